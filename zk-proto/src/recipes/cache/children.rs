@@ -6,7 +6,7 @@ use std::sync::Arc;
 use super::{
     default_window,
     event_stream::CacheEvents,
-    mirror::{Watching, nodes::CachedNode, scope::Scope},
+    mirror::{WatchMode, nodes::CachedNode, scope::Scope},
     tree::Handle,
     view::CacheView,
 };
@@ -110,7 +110,7 @@ impl ChildrenCache {
         let scope = Scope { root, shows_root: false, depth: 1, keeps_data, accept: None, descend: None };
         // A recursive watch would also report nodes below the children. So start with a watch per
         // node; the background task switches when there are many children.
-        Ok(Self(Handle::start(client, scope, Watching::PerNode, default_window(client))))
+        Ok(Self(Handle::start(client, scope, WatchMode::PerNode, default_window(client))))
     }
 
     /// Returns the path of the parent.
@@ -142,7 +142,7 @@ impl ChildrenCache {
     /// [retry](crate::recipes#when-the-server-refuses).
     #[doc(alias = "ready")]
     pub async fn synced(&self) -> Result<ChildrenView, Error> {
-        Ok(self.view(self.0.shared.synced(&self.0.client, &self.0.demand).await?))
+        Ok(self.view(self.0.shared.synced(&self.0.client, &self.0.retry_trigger).await?))
     }
 
     /// Waits until the view differs from `known`, and returns the new view.

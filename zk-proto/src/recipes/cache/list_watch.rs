@@ -17,32 +17,32 @@ const PERIOD: Duration = Duration::from_secs(60);
 
 /// By how many events the noise may outnumber the children's events in one period. Each cached
 /// child adds one to this limit.
-const MAX_SURPLUS: usize = 1_000;
+const MAX_EXCESS_NOISE: usize = 1_000;
 
 /// The longest time on one-shot watches before the cache tries the recursive watch again.
-const LONGEST_PAUSE: Duration = Duration::from_secs(3_600);
+const MAX_FALLBACK: Duration = Duration::from_secs(3_600);
 
-/// Measures the noise of a recursive watch.
 #[derive(Debug)]
-pub(super) struct Noise {
+pub(super) struct NoiseMeter {
     period_end: Instant,
     /// By how many events the noise outnumbers the children's events in this period.
-    surplus: usize,
+    excess_noise: usize,
     /// How long the latest fallback to one-shot watches lasts.
-    pause: Duration,
-    pause_end: Instant,
+    fallback: Duration,
+    fallback_end: Instant,
 }
 
-impl Noise {
+impl NoiseMeter {
     pub(super) fn new() -> Self {
-        Self { period_end: Instant::ORIGIN, surplus: 0, pause: Duration::ZERO, pause_end: Instant::ORIGIN }
+        Self { period_end: Instant::ORIGIN, excess_noise: 0, fallback: Duration::ZERO, fallback_end: Instant::ORIGIN }
     }
 
     /// Counts a batch of events, for a cache that contains `children` nodes.
     ///
-    /// If there is too much noise, returns for how long to use one-shot watches. This pause doubles
-    /// each time the noise recurs, because each switch of watches costs a read for each child.
-    pub(super) fn count(
+    /// If there is too much noise, returns for how long to use one-shot watches. This fallback
+    /// doubles each time the noise recurs, because each switch of watches costs a read for each
+    /// child.
+    pub(super) fn record_events(
         &mut self,
         now: Instant,
         child_events: usize,
@@ -51,17 +51,17 @@ impl Noise {
     ) -> Option<Duration> {
         if now >= self.period_end {
             self.period_end = now + PERIOD;
-            self.surplus = 0;
+            self.excess_noise = 0;
         }
-        self.surplus = (self.surplus + noise_events).saturating_sub(child_events);
-        if self.surplus <= MAX_SURPLUS + children {
+        self.excess_noise = (self.excess_noise + noise_events).saturating_sub(child_events);
+        if self.excess_noise <= MAX_EXCESS_NOISE + children {
             return None;
         }
-        // After a pause of two minutes, for example, noise within the next two minutes is
+        // After a fallback of two minutes, for example, noise within the next two minutes is
         // recurring.
-        let is_recurring = now < self.pause_end + self.pause;
-        self.pause = if is_recurring { (self.pause * 2).min(LONGEST_PAUSE) } else { PERIOD };
-        self.pause_end = now + self.pause;
-        Some(self.pause)
+        let is_recurring = now < self.fallback_end + self.fallback;
+        self.fallback = if is_recurring { (self.fallback * 2).min(MAX_FALLBACK) } else { PERIOD };
+        self.fallback_end = now + self.fallback;
+        Some(self.fallback)
     }
 }

@@ -40,8 +40,8 @@
 // * `mirror` is the in-memory copy of the tree. It applies replies and watch events, and decides
 //   what to read next. It does no IO. Begin reading there.
 // * `engine` is the background task. It sends the reads, and receives the replies and watch events.
-//   It uses `sweep` to find changes whose events the server withheld, `list_watch` to choose the
-//   watches for a child list, and `quarantine` to suspend reads that cause disconnects.
+//   It uses `periodic_check` to find changes whose events the server withheld, `list_watch` to
+//   choose the watches for a child list, and `quarantine` to suspend reads that cause disconnects.
 // * `shared` is the state that the task shares with callers. Callers get a `view` of all nodes, or
 //   the changes as an `event_stream`.
 
@@ -52,9 +52,9 @@ mod event_stream;
 mod list_watch;
 mod mirror;
 mod node;
+mod periodic_check;
 mod quarantine;
 mod shared;
-mod sweep;
 mod tree;
 mod view;
 mod watches;

@@ -19,24 +19,30 @@ use crate::{
 
 /// The reads that have caused disconnects, by path.
 #[derive(Default)]
-pub(super) struct Quarantine(BTreeMap<Arc<str>, CostlyRead>);
+pub(super) struct Quarantine(BTreeMap<Arc<str>, SuspendedRead>);
 
-/// A read in quarantine.
-struct CostlyRead {
+struct SuspendedRead {
     read_kind: ReadKind,
     error: Error,
     backoff: Backoff,
     /// When the read may be sent again.
     until: Instant,
     /// The fewest bytes or children that a probe has shown.
-    least_size: Option<i32>,
+    min_size: Option<i32>,
+}
+
+pub(super) struct ProbeOutcome {
+    /// The answer to the read that the probe replaced.
+    pub(super) answer: Answer,
+    /// Whether the node has shrunk or was replaced, so that the read may succeed now.
+    pub(super) should_retry: bool,
 }
 
 impl Quarantine {
     /// Returns whether a probe has to take the place of a read.
-    pub(super) fn holds(&self, client: &Client, pending: &PendingRead) -> bool {
-        let costly = self.0.get(&pending.path);
-        costly.is_some_and(|costly| costly.read_kind == pending.read_kind && client.driver_time() < costly.until)
+    pub(super) fn is_suspended(&self, client: &Client, pending: &PendingRead) -> bool {
+        let read = self.0.get(&pending.path);
+        read.is_some_and(|read| read.read_kind == pending.read_kind && client.driver_time() < read.until)
     }
 
     /// Begins, prolongs or ends the quarantine of a read, by its answer.
@@ -46,12 +52,12 @@ impl Quarantine {
             self.begin_or_prolong(client, pending, error);
             return;
         }
-        let Some(costly) = self.0.get(path) else { return };
+        let Some(read) = self.0.get(path) else { return };
         // The quarantine ends if the node is gone, or if the same kind of read (node or child list)
         // has succeeded.
         let is_over = match answer {
             Answer::Absent => true,
-            Answer::Node(_) | Answer::Children(..) | Answer::Present => costly.read_kind == *read_kind,
+            Answer::Node(_) | Answer::Children(..) | Answer::Present => read.read_kind == *read_kind,
             Answer::Refused(_) | Answer::Lost => false,
         };
         if is_over {
@@ -62,40 +68,37 @@ impl Quarantine {
     /// Quarantines a read for the next step of its back-off.
     fn begin_or_prolong(&mut self, client: &Client, pending: &PendingRead, error: &Error) {
         let read_kind = pending.read_kind;
-        let (mut backoff, least_size) = match self.0.remove(&pending.path) {
-            Some(earlier) if earlier.read_kind == read_kind => (earlier.backoff, earlier.least_size),
+        let (mut backoff, min_size) = match self.0.remove(&pending.path) {
+            Some(earlier) if earlier.read_kind == read_kind => (earlier.backoff, earlier.min_size),
             _ => (Backoff::COSTLY, None),
         };
         let now = client.driver_time();
         let delay = backoff.count(now);
         let until = now + jittered(client, delay);
-        self.0.insert(pending.path.clone(), CostlyRead { read_kind, error: error.clone(), backoff, until, least_size });
+        self.0
+            .insert(pending.path.clone(), SuspendedRead { read_kind, error: error.clone(), backoff, until, min_size });
     }
 
-    /// Converts a probe's answer into an answer to the read that the probe replaced. Returns
-    /// whether the node has shrunk, so that the read is worth another attempt.
-    pub(super) fn handle_probe(&mut self, path: &str, answer: &mut Answer) -> bool {
+    pub(super) fn handle_probe(&mut self, path: &str, answer: Answer) -> ProbeOutcome {
         if let Answer::Absent = answer {
             self.0.remove(path);
         }
-        let Answer::Node(node) = answer else { return false };
-        let Some(costly) = self.0.get_mut(path) else {
+        let Answer::Node(node) = &answer else { return ProbeOutcome { answer, should_retry: false } };
+        let Some(read) = self.0.get_mut(path) else {
             // The quarantined node was deleted meanwhile, and this is a new one. `Present` makes
             // the cache read it.
-            *answer = Answer::Present;
-            return true;
+            return ProbeOutcome { answer: Answer::Present, should_retry: true };
         };
-        let size = if costly.read_kind == ReadKind::Children { node.stat.num_children } else { node.stat.data_length };
+        let size = if read.read_kind == ReadKind::Children { node.stat.num_children } else { node.stat.data_length };
         // The first probe only records the size, for later probes to compare with.
-        let least_size = *costly.least_size.get_or_insert(size);
-        let has_shrunk = size < least_size;
+        let min_size = *read.min_size.get_or_insert(size);
+        let has_shrunk = size < min_size;
         if has_shrunk {
-            costly.least_size = Some(size);
+            read.min_size = Some(size);
             // End the back-off, by moving its deadline into the past.
-            costly.until = Instant::ORIGIN;
+            read.until = Instant::ORIGIN;
         }
         // A probe fetches neither data nor children, so the read still reports its old error.
-        *answer = Answer::Refused(costly.error.clone());
-        has_shrunk
+        ProbeOutcome { answer: Answer::Refused(read.error.clone()), should_retry: has_shrunk }
     }
 }

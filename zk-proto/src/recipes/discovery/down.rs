@@ -28,13 +28,12 @@ impl Default for DownPolicy {
 /// without errors.
 pub(super) type Identity = (String, Zxid);
 
-/// The recent errors, by instance.
 #[derive(Debug, Default)]
-pub(super) struct Errors(BTreeMap<Identity, VecDeque<Instant>>);
+pub(super) struct RecentErrors(BTreeMap<Identity, VecDeque<Instant>>);
 
-impl Errors {
+impl RecentErrors {
     /// Notes an error, and forgets the outdated errors of all instances.
-    pub(super) fn note(&mut self, instance: Identity, now: Instant, policy: &DownPolicy) {
+    pub(super) fn add(&mut self, instance: Identity, now: Instant, policy: &DownPolicy) {
         self.0.retain(|_, errors| {
             errors.retain(|at| is_within_window(*at, now, policy));
             !errors.is_empty()
@@ -47,12 +46,10 @@ impl Errors {
         }
     }
 
-    /// Returns whether no error is noted.
     pub(super) fn is_empty(&self) -> bool {
         self.0.is_empty()
     }
 
-    /// Returns whether an instance counts as down.
     pub(super) fn is_down(&self, instance: &Identity, now: Instant, policy: &DownPolicy) -> bool {
         let errors =
             self.0.get(instance).into_iter().flatten().filter(|at| is_within_window(**at, now, policy)).count();
@@ -79,15 +76,15 @@ mod tests {
     #[test]
     fn errors_count_together_within_the_window_and_for_the_same_instance() {
         let policy = DownPolicy::default();
-        let mut errors = Errors::default();
+        let mut errors = RecentErrors::default();
 
-        errors.note(instance(1), at(0), &policy);
+        errors.add(instance(1), at(0), &policy);
         assert!(!errors.is_down(&instance(1), at(0), &policy));
-        errors.note(instance(1), at(29), &policy);
+        errors.add(instance(1), at(29), &policy);
         assert!(errors.is_down(&instance(1), at(29), &policy));
         assert!(!errors.is_down(&instance(2), at(29), &policy), "this instance has registered again");
         assert!(!errors.is_down(&instance(1), at(30), &policy), "the first one is too old");
-        errors.note(instance(1), at(31), &policy);
+        errors.add(instance(1), at(31), &policy);
         assert!(errors.is_down(&instance(1), at(58), &policy));
         assert!(!errors.is_down(&instance(1), at(59), &policy));
     }
@@ -95,11 +92,11 @@ mod tests {
     #[test]
     fn the_number_of_kept_errors_is_bounded() {
         let policy = DownPolicy::default();
-        let mut errors = Errors::default();
+        let mut errors = RecentErrors::default();
         // Each second, instance 1 fails again, and a new instance (2, 3, ...) fails once.
         for second in 0..1_000 {
-            errors.note(instance(1), at(second), &policy);
-            errors.note(instance(i64::try_from(second).unwrap() + 2), at(second), &policy);
+            errors.add(instance(1), at(second), &policy);
+            errors.add(instance(i64::try_from(second).unwrap() + 2), at(second), &policy);
         }
         // What remains is instance 1 and the 30 instances of the 30 s window, with at most two
         // errors each.

@@ -1,15 +1,9 @@
 //! An instance of a service, and its JSON.
 
-use core::net::Ipv6Addr;
-
 use serde::{Deserialize, Deserializer, Serialize, de};
 use serde_json::{Map, Value};
 
-use super::{
-    Format,
-    coercion::coerce,
-    uri::{UriPart, UriSpec},
-};
+use super::{Format, coercion::coerce, uri::UriSpec};
 use crate::client::Error;
 
 /// An instance of a service: its address, and data about it.
@@ -272,65 +266,6 @@ impl<'a> LegacyFields<'a> {
             service_type: &instance.service_type,
             uri_spec: instance.uri_spec.as_ref(),
         }
-    }
-}
-
-impl UriSpec {
-    /// Builds the URI. The values of variables come from the function `variable`, or else from the
-    /// instance. Unknown variables are left out. An IPv6 `address` gets brackets where it is the
-    /// host: after `//` or `@`, or before `:`.
-    pub fn build(&self, instance: Option<&ServiceInstance>, variable: impl Fn(&str) -> Option<String>) -> String {
-        let mut uri = String::new();
-        let mut parts = self.parts().iter().peekable();
-        while let Some(UriPart { value: name, variable: is_variable }) = parts.next() {
-            if !is_variable {
-                uri += name;
-                continue;
-            }
-            let value = variable(name).or_else(|| builtin_variable(name, instance)).unwrap_or_default();
-            let has_port = parts.peek().is_some_and(|next| next.value.starts_with(':'));
-            let is_host = name == "address" && (has_port || uri.ends_with("//") || uri.ends_with('@'));
-            let text = if is_host { as_host(value) } else { value };
-            uri += &text;
-        }
-        uri
-    }
-}
-
-/// Puts an IPv6 address in brackets (RFC 3986), and escapes the `%` before its zone (RFC 6874).
-fn as_host(address: String) -> String {
-    let without_zone = address.split('%').next().unwrap_or_default();
-    if without_zone.parse::<Ipv6Addr>().is_ok() { format!("[{}]", address.replacen('%', "%25", 1)) } else { address }
-}
-
-/// Returns the value of a predefined variable, or of one that the instance has.
-fn builtin_variable(variable: &str, instance: Option<&ServiceInstance>) -> Option<String> {
-    match variable {
-        // `{[}` and `{]}` are the template's escapes for literal braces.
-        "[" => return Some("{".to_string()),
-        "]" => return Some("}".to_string()),
-        "scheme" => {
-            let is_encrypted = instance.is_some_and(|instance| instance.ssl_port.is_some());
-            return Some(if is_encrypted { "https" } else { "http" }.to_string());
-        }
-        _ => {}
-    }
-    let instance = instance?;
-    match variable {
-        "name" => Some(instance.name.clone()),
-        "id" => Some(instance.id.clone()),
-        "address" => instance.address.clone(),
-        "port" => instance.port.map(|port| port.to_string()),
-        "ssl-port" => instance.ssl_port.map(|port| port.to_string()),
-        "registration-time-utc" => Some(instance.registered_at_ms.to_string()),
-        "service-type" => match &instance.service_type {
-            ServiceType::Dynamic => Some("dynamic".to_string()),
-            ServiceType::Static => Some("static".to_string()),
-            ServiceType::Permanent => Some("permanent".to_string()),
-            ServiceType::DynamicSequential => Some("dynamic_sequential".to_string()),
-            ServiceType::Other(name) => Some(name.to_lowercase()),
-        },
-        _ => None,
     }
 }
 

@@ -20,10 +20,10 @@ use crate::{
 #[derive(Debug)]
 #[must_use = "dropping it unregisters the instance"]
 pub struct ServiceRegistration {
-    wanted: Mutex<DesiredInstance>,
+    desired: Mutex<DesiredInstance>,
     format: Format,
     /// The instance's node, which a background task creates and restores.
-    kept: Kept,
+    node: Kept,
 }
 
 /// The instance that should be registered.
@@ -59,30 +59,30 @@ impl ServiceRegistration {
         if let Some(acl) = &discovery.acl {
             spec = spec.acl(acl);
         }
-        let wanted = DesiredInstance { instance: instance.clone(), data };
-        Ok(Self { wanted: Mutex::new(wanted), format: discovery.format, kept: spec.keep() })
+        let desired = DesiredInstance { instance: instance.clone(), data };
+        Ok(Self { desired: Mutex::new(desired), format: discovery.format, node: spec.keep() })
     }
 
     /// Returns the instance that should be registered: as it was set last, or as another client has
     /// changed it, if that is [accepted](Discovery::on_change).
     pub fn instance(&self) -> ServiceInstance {
-        self.current().instance.clone()
+        self.lock_desired().instance.clone()
     }
 
-    /// Locks the desired instance. First updates it if `kept` has accepted data from another
+    /// Locks the desired instance. First updates it if `node` has accepted data from another
     /// client.
-    fn current(&self) -> MutexGuard<'_, DesiredInstance> {
-        let mut wanted = self.wanted.lock().unwrap_or_else(PoisonError::into_inner);
-        let data = self.kept.data();
-        if data != wanted.data {
+    fn lock_desired(&self) -> MutexGuard<'_, DesiredInstance> {
+        let mut desired = self.desired.lock().unwrap_or_else(PoisonError::into_inner);
+        let data = self.node.data();
+        if data != desired.data {
             // Data that is not an instance stays on the server until the next update, but is
             // ignored here.
             if let Ok(accepted) = ServiceInstance::from_json(&data) {
-                wanted.replace(accepted);
+                desired.replace(accepted);
             }
-            wanted.data = data;
+            desired.data = data;
         }
-        wanted
+        desired
     }
 
     /// Changes the instance. The client writes the change in the background, as soon as there is a
@@ -91,24 +91,24 @@ impl ServiceRegistration {
     ///
     /// The registration is locked while `change` runs, so the function must not call its methods.
     pub fn update(&self, change: impl FnOnce(&mut ServiceInstance)) {
-        let mut wanted = self.current();
-        let mut changed = wanted.instance.clone();
+        let mut desired = self.lock_desired();
+        let mut changed = desired.instance.clone();
         change(&mut changed);
-        wanted.replace(changed);
+        desired.replace(changed);
         // Under the lock, so that the later one of two updates is written last.
-        wanted.data = wanted.instance.encode(self.format).into();
-        self.kept.set_data(&wanted.data);
+        desired.data = desired.instance.encode(self.format).into();
+        self.node.set_data(&desired.data);
     }
 
     /// Returns the state of the registration. It is [`Blocked`](KeptState::Blocked) when another
     /// process has registered the same id.
     pub fn state(&self) -> KeptState {
-        self.kept.state()
+        self.node.state()
     }
 
     /// Waits until the state differs from `known`, and returns it. This method is cancel safe.
     pub async fn changed(&self, known: &KeptState) -> KeptState {
-        self.kept.changed(known).await
+        self.node.changed(known).await
     }
 
     /// Waits until the instance is registered as it was set last. If another process has registered
@@ -122,12 +122,12 @@ impl ServiceRegistration {
     ///
     /// When the server refuses permanently, or the client has ended.
     pub async fn registered(&self) -> Result<Presence, Error> {
-        self.kept.established().await
+        self.node.established().await
     }
 
     /// Retries now, after a [failure](KeptState::Failed).
     pub fn retry(&self) {
-        self.kept.retry();
+        self.node.retry();
     }
 
     /// Unregisters an instance of any type, and waits until the server has deleted its node, even
@@ -138,6 +138,6 @@ impl ServiceRegistration {
     ///
     /// The server's errors, such as [`NoAuth`](crate::code::ErrorCode::NoAuth).
     pub async fn unregister(self) -> Result<(), Error> {
-        self.kept.remove().await
+        self.node.remove().await
     }
 }

@@ -39,7 +39,7 @@ pub(super) fn pick(
     strategy: Strategy,
     instances: &[&DiscoveredInstance],
     key: Option<&[u8]>,
-    memory: &mut PickState,
+    state: &mut PickState,
     mut random: impl FnMut() -> u64,
 ) -> Option<usize> {
     if instances.is_empty() {
@@ -47,8 +47,8 @@ pub(super) fn pick(
     }
     let index = match (strategy, key) {
         (Strategy::Random, _) | (Strategy::RendezvousHash, None) => pick_random(instances, random())?,
-        (Strategy::RoundRobin, _) => pick_next(instances, memory),
-        (Strategy::Sticky, _) => match find_last_pick(instances, memory) {
+        (Strategy::RoundRobin, _) => pick_next(instances, state),
+        (Strategy::Sticky, _) => match find_last_pick(instances, state) {
             Some(same) => return Some(same),
             None => pick_random(instances, random())?,
         },
@@ -58,24 +58,24 @@ pub(super) fn pick(
         }
     };
     if let Strategy::RoundRobin | Strategy::Sticky = strategy {
-        memory.last = instances.get(index).map(|instance| instance.identity());
+        state.last = instances.get(index).map(|instance| instance.identity());
     }
     Some(index)
 }
 
 fn pick_random(instances: &[&DiscoveredInstance], random: u64) -> Option<usize> {
     let count = u64::try_from(instances.len()).ok()?;
-    usize::try_from(below(random, count)).ok()
+    usize::try_from(scale_random(random, count)).ok()
 }
 
 /// Picks the first instance whose name sorts after the previous pick, wrapping around.
-fn pick_next(instances: &[&DiscoveredInstance], memory: &PickState) -> usize {
-    let Some((last_name, _)) = &memory.last else { return 0 };
+fn pick_next(instances: &[&DiscoveredInstance], state: &PickState) -> usize {
+    let Some((last_name, _)) = &state.last else { return 0 };
     instances.partition_point(|instance| instance.node <= *last_name) % instances.len()
 }
 
-fn find_last_pick(instances: &[&DiscoveredInstance], memory: &PickState) -> Option<usize> {
-    let (name, created) = memory.last.as_ref()?;
+fn find_last_pick(instances: &[&DiscoveredInstance], state: &PickState) -> Option<usize> {
+    let (name, created) = state.last.as_ref()?;
     instances.iter().position(|instance| instance.is_node(name, *created))
 }
 
@@ -90,7 +90,7 @@ fn pick_weighted(
     if total == 0 {
         return pick_random(instances, random());
     }
-    let mut point = below(random(), total);
+    let mut point = scale_random(random(), total);
     for (index, weight) in weights().enumerate() {
         if point < weight {
             return Some(index);
@@ -101,7 +101,7 @@ fn pick_weighted(
 }
 
 /// Maps a random number to one below `limit`.
-pub(super) fn below(random: u64, limit: u64) -> u64 {
+pub(super) fn scale_random(random: u64, limit: u64) -> u64 {
     // The upper half of the product. Its bias is at most one part in 2⁶⁴ / limit.
     u64::try_from((u128::from(random) * u128::from(limit)) >> 64).unwrap_or(0)
 }
@@ -138,7 +138,7 @@ mod tests {
     }
 
     /// Picks among the instances `ids` once for each of `keys`, and returns the picked ids.
-    fn picks(strategy: Strategy, ids: &[&str], keys: &[Option<&[u8]>], memory: &mut PickState) -> Vec<String> {
+    fn picks(strategy: Strategy, ids: &[&str], keys: &[Option<&[u8]>], state: &mut PickState) -> Vec<String> {
         let all = instances(ids);
         let all: Vec<&DiscoveredInstance> = all.iter().collect();
         let mut seed = 1_u64;
@@ -148,7 +148,7 @@ mod tests {
             seed
         };
         let pick_id =
-            |key: &Option<&[u8]>| pick(strategy, &all, *key, memory, &mut random).map(|index| all[index].id.clone());
+            |key: &Option<&[u8]>| pick(strategy, &all, *key, state, &mut random).map(|index| all[index].id.clone());
         keys.iter().filter_map(pick_id).collect()
     }
 
@@ -167,29 +167,25 @@ mod tests {
 
     #[test]
     fn round_robin_continues_after_the_last_pick_even_if_it_was_removed() {
-        let mut memory = PickState::default();
+        let mut state = PickState::default();
         let ids = ["a", "b", "c"];
-        assert_eq!(picks(Strategy::RoundRobin, &ids, &[None; 5], &mut memory), ["a", "b", "c", "a", "b"]);
-        assert_eq!(picks(Strategy::RoundRobin, &["a", "c", "d"], &[None; 3], &mut memory), ["c", "d", "a"]);
+        assert_eq!(picks(Strategy::RoundRobin, &ids, &[None; 5], &mut state), ["a", "b", "c", "a", "b"]);
+        assert_eq!(picks(Strategy::RoundRobin, &["a", "c", "d"], &[None; 3], &mut state), ["c", "d", "a"]);
     }
 
     #[test]
     fn sticky_keeps_its_instance_until_that_is_gone_or_has_registered_again() {
-        let mut memory = PickState::default();
-        let first = picks(Strategy::Sticky, &["a", "b", "c"], &[None; 9], &mut memory);
+        let mut state = PickState::default();
+        let first = picks(Strategy::Sticky, &["a", "b", "c"], &[None; 9], &mut state);
         assert_eq!(first.iter().collect::<BTreeSet<_>>().len(), 1);
         let id = first[0].clone();
-        assert_eq!(picks(Strategy::Sticky, &["x", "y", &id], &[None], &mut memory), [id.as_str()]);
+        assert_eq!(picks(Strategy::Sticky, &["x", "y", &id], &[None], &mut state), [id.as_str()]);
 
         // The same id with another zxid forces a random pick, and 0 selects the first instance.
         let again = DiscoveredInstance::of(ServiceInstance::new("svc", &id), Zxid(9_999));
         let other = DiscoveredInstance::of(ServiceInstance::new("svc", "other"), Zxid(1));
-        pick(Strategy::Sticky, &[&other, &again], None, &mut memory, || 0);
-        assert_eq!(
-            memory.last.as_ref().map(|(id, _)| id.as_str()),
-            Some("other"),
-            "this instance has registered again"
-        );
+        pick(Strategy::Sticky, &[&other, &again], None, &mut state, || 0);
+        assert_eq!(state.last.as_ref().map(|(id, _)| id.as_str()), Some("other"), "this instance has registered again");
     }
 
     #[test]

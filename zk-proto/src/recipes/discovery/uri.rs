@@ -1,8 +1,10 @@
-//! Parses and prints the URI template of a service instance, Curator's `UriSpec`.
+//! Parses, prints and expands the URI template of a service instance, Curator's `UriSpec`.
 
-use std::{fmt, str::FromStr};
+use std::{fmt, net::Ipv6Addr, str::FromStr};
 
 use serde::{Deserialize, Serialize};
+
+use super::{ServiceInstance, ServiceType};
 
 /// The template of an instance's URI: text with variables in braces, such as
 /// `{scheme}://{address}:{port}/search`.
@@ -52,6 +54,63 @@ impl UriSpec {
     /// Returns the parts.
     pub fn parts(&self) -> &[UriPart] {
         &self.parts
+    }
+
+    /// Builds the URI. The values of variables come from the function `variable`, or else from the
+    /// instance. Unknown variables are left out. An IPv6 `address` gets brackets where it is the
+    /// host: after `//` or `@`, or before `:`.
+    pub fn build(&self, instance: Option<&ServiceInstance>, variable: impl Fn(&str) -> Option<String>) -> String {
+        let mut uri = String::new();
+        let mut parts = self.parts().iter().peekable();
+        while let Some(UriPart { value: name, variable: is_variable }) = parts.next() {
+            if !is_variable {
+                uri += name;
+                continue;
+            }
+            let value = variable(name).or_else(|| builtin_variable(name, instance)).unwrap_or_default();
+            let has_port = parts.peek().is_some_and(|next| next.value.starts_with(':'));
+            let is_host = name == "address" && (has_port || uri.ends_with("//") || uri.ends_with('@'));
+            let text = if is_host { as_host(value) } else { value };
+            uri += &text;
+        }
+        uri
+    }
+}
+
+/// Puts an IPv6 address in brackets (RFC 3986), and escapes the `%` before its zone (RFC 6874).
+fn as_host(address: String) -> String {
+    let without_zone = address.split('%').next().unwrap_or_default();
+    if without_zone.parse::<Ipv6Addr>().is_ok() { format!("[{}]", address.replacen('%', "%25", 1)) } else { address }
+}
+
+/// Returns the value of a predefined variable, or of one that the instance has.
+fn builtin_variable(variable: &str, instance: Option<&ServiceInstance>) -> Option<String> {
+    match variable {
+        // `{[}` and `{]}` are the template's escapes for literal braces.
+        "[" => return Some("{".to_string()),
+        "]" => return Some("}".to_string()),
+        "scheme" => {
+            let is_encrypted = instance.is_some_and(|instance| instance.ssl_port.is_some());
+            return Some(if is_encrypted { "https" } else { "http" }.to_string());
+        }
+        _ => {}
+    }
+    let instance = instance?;
+    match variable {
+        "name" => Some(instance.name.clone()),
+        "id" => Some(instance.id.clone()),
+        "address" => instance.address.clone(),
+        "port" => instance.port.map(|port| port.to_string()),
+        "ssl-port" => instance.ssl_port.map(|port| port.to_string()),
+        "registration-time-utc" => Some(instance.registered_at_ms.to_string()),
+        "service-type" => match &instance.service_type {
+            ServiceType::Dynamic => Some("dynamic".to_string()),
+            ServiceType::Static => Some("static".to_string()),
+            ServiceType::Permanent => Some("permanent".to_string()),
+            ServiceType::DynamicSequential => Some("dynamic_sequential".to_string()),
+            ServiceType::Other(name) => Some(name.to_lowercase()),
+        },
+        _ => None,
     }
 }
 
@@ -111,10 +170,7 @@ impl fmt::Display for UriSpec {
 
 #[cfg(test)]
 mod tests {
-    use super::{
-        super::{ServiceInstance, ServiceType},
-        *,
-    };
+    use super::*;
 
     #[test]
     fn variables_are_those_of_the_instance_and_of_the_caller() {

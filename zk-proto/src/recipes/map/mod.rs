@@ -4,6 +4,7 @@
 //! [`view`] is what callers see. Writes are [updates](super::Update) of one entry. Begin reading at
 //! [`SharedMap`].
 
+mod task;
 mod view;
 
 use std::sync::Arc;
@@ -26,7 +27,7 @@ use crate::{
     record::{Acl, Stat},
 };
 
-use view::Published;
+use task::Published;
 pub use view::{MapEntry, SharedMapView};
 
 /// A map from keys to values, such as a directory of settings. Any number of clients watch the map,
@@ -112,7 +113,7 @@ pub struct SharedMap<C: ValueCodec> {
     /// Receives the latest view from the background task, like the receiver of a watch channel.
     handle: Arc<Subscription<Published<C::Value>>>,
     /// Lets `ready` ask the cache to retry a read that the server has denied.
-    demand: Arc<Demand>,
+    retry_trigger: Arc<Demand>,
 }
 
 impl<C: ValueCodec> Clone for SharedMap<C> {
@@ -125,7 +126,7 @@ impl<C: ValueCodec> Clone for SharedMap<C> {
             has_unique_writes: self.has_unique_writes,
             codec: self.codec.clone(),
             handle: self.handle.clone(),
-            demand: self.demand.clone(),
+            retry_trigger: self.retry_trigger.clone(),
         }
     }
 }
@@ -138,10 +139,10 @@ impl<C: ValueCodec> SharedMap<C> {
     /// [`Error::Invalid`] when `root` is not a valid path.
     pub fn new(client: &Client, root: &str, codec: C) -> Result<Self, Error> {
         let cache = TreeCache::new(client, root)?;
-        let demand = cache.demand().clone();
+        let retry_trigger = cache.retry_trigger().clone();
         let codec = Arc::new(codec);
         let (publisher, handle) = publish(client, Published::default());
-        client.spawn(|client| view::follow(client, cache, codec.clone(), publisher));
+        client.spawn(|client| task::run(client, cache, codec.clone(), publisher));
         Ok(Self {
             client: client.for_recipe(),
             root: root.into(),
@@ -150,7 +151,7 @@ impl<C: ValueCodec> SharedMap<C> {
             has_unique_writes: false,
             codec,
             handle: Arc::new(handle),
-            demand,
+            retry_trigger,
         })
     }
 
@@ -200,7 +201,7 @@ impl<C: ValueCodec> SharedMap<C> {
     pub async fn ready(&self) -> Result<SharedMapView<C::Value>, Error> {
         // Waits until the closure returns `Some`: all entries were read, or reading the root has
         // failed.
-        let found = self.demand.result(&self.client, &self.handle, |Published { observed, is_initialized }| {
+        let found = self.retry_trigger.result(&self.client, &self.handle, |Published { observed, is_initialized }| {
             if *is_initialized {
                 Some(Ok(observed.clone()))
             } else {

@@ -1,19 +1,13 @@
-//! Views of a map: its entries at one moment, and the background task that decodes them.
+//! Snapshots of a `SharedMap`, each built from the previous one and the changed nodes.
 
 use std::{collections::BTreeMap, sync::Arc};
 
 use crate::{
     Zxid,
-    client::{Background, Error},
+    client::Error,
     recipes::{
-        cache::{CacheView, CachedNode, TreeCache},
-        support::{
-            futures::first,
-            observable::{Publisher, Status},
-            persistent_map::PersistentMap,
-            report::Report,
-            revision::Revision,
-        },
+        cache::{CacheView, CachedNode},
+        support::{persistent_map::PersistentMap, revision::Revision},
         value::{CodecError, ValueCodec},
     },
 };
@@ -62,64 +56,35 @@ impl<T> SharedMapView<T> {
         Self(Arc::new(MapState { entries, changes: *changes, errors, is_stale: true }))
     }
 
-    /// Returns the view after a change of the cache, and whether it differs from this one. Decodes
-    /// only nodes that have changed.
+    /// Returns the view after a change of the cache. Decodes only nodes that have changed.
     ///
     /// `changed` contains the paths that may have changed since this view. If it is `None`, the
     /// entries are rebuilt from all nodes of the cache's `view`. `on_rejected` is called with the
     /// path of each node that the codec cannot decode.
-    pub(super) fn next<C: ValueCodec<Value = T>>(
+    pub(super) fn updated<C: ValueCodec<Value = T>>(
         &self,
         root: &str,
         view: &CacheView,
         changed: Option<&[Arc<str>]>,
         codec: &C,
         on_rejected: impl Fn(&str),
-    ) -> (Self, bool) {
-        let known = &self.0.entries;
-        let mut entries = if changed.is_some() { known.clone() } else { Entries::default() };
-        let mut is_changed = false;
-        // Brings the entry for `path` up to date. `node` is `None` if the node was deleted.
-        let mut update_entry = |path: &str, node: Option<&Arc<CachedNode>>| {
-            let Some(key) = key_of(root, path) else { return };
-            let known = known.get_key_value(key);
-            // A node without data is not an entry.
-            let Some(node) = node.filter(|node| !node.data.is_empty()) else {
-                is_changed |= known.is_some() && entries.remove(key);
-                return;
-            };
-            let revision = Revision::of(&node.stat);
-            let decode = |last_value: Option<Arc<T>>| {
-                let decoded = codec.read(&node.data);
-                if decoded.is_err() {
-                    on_rejected(path);
-                }
-                Arc::new(MapEntry::from_decoded(last_value, revision, decoded))
-            };
-            let (key, entry) = match known {
-                Some((key, unchanged)) if unchanged.revision == revision => (key.clone(), unchanged.clone()),
-                Some((key, outdated)) => {
-                    is_changed = true;
-                    (key.clone(), decode(outdated.value.clone()))
-                }
-                None => {
-                    is_changed = true;
-                    (Arc::from(key), decode(None))
-                }
-            };
-            entries.insert(key, entry);
-        };
+    ) -> Self {
+        let previous = &self.0.entries;
+        let entries = if changed.is_some() { previous.clone() } else { Entries::default() };
+        let mut builder = EntriesBuilder { root, codec, on_rejected, previous, entries, has_changed: false };
         match changed {
-            Some(paths) => paths.iter().for_each(|path| update_entry(path, view.get(path))),
-            None => view.iter().for_each(|(path, node)| update_entry(path, Some(node))),
+            Some(paths) => paths.iter().for_each(|path| builder.update(path, view.get(path))),
+            None => view.iter().for_each(|(path, node)| builder.update(path, Some(node))),
         }
         // A rebuild does not visit deleted nodes, so only the number of entries reveals them.
-        is_changed |= entries.len() != known.len();
-        let changes = self.0.changes + u64::from(is_changed);
-        let next =
-            Self(Arc::new(MapState { entries, changes, errors: view.errors().clone(), is_stale: view.is_stale() }));
-        let is_new = !next.is_same_as(self);
-        (next, is_new)
+        let has_changed = builder.has_changed || builder.entries.len() != previous.len();
+        let changes = self.0.changes + u64::from(has_changed);
+        Self(Arc::new(MapState {
+            entries: builder.entries,
+            changes,
+            errors: view.errors().clone(),
+            is_stale: view.is_stale(),
+        }))
     }
 
     /// Returns the value of an entry, or the last one that the codec could read. `None` when there
@@ -170,15 +135,6 @@ impl<T> SharedMapView<T> {
 }
 
 impl<T> MapEntry<T> {
-    /// Builds an entry from `read`, the result of decoding new data. Keeps the `last` value if
-    /// decoding has failed.
-    fn from_decoded(last: Option<Arc<T>>, revision: Revision, read: Result<T, CodecError>) -> Self {
-        match read {
-            Ok(value) => Self { value: Some(Arc::new(value)), revision, rejected: None },
-            Err(why) => Self { value: last, revision, rejected: Some(why) },
-        }
-    }
-
     /// Returns the value, or the last one that the codec could read. `None` when it could not read
     /// any yet.
     pub fn value(&self) -> Option<&T> {
@@ -205,67 +161,55 @@ impl<T> MapEntry<T> {
     }
 }
 
+/// Builds the entries of the next view.
+struct EntriesBuilder<'a, C: ValueCodec, F> {
+    root: &'a str,
+    codec: &'a C,
+    on_rejected: F,
+    previous: &'a Entries<C::Value>,
+    entries: Entries<C::Value>,
+    has_changed: bool,
+}
+
+impl<C: ValueCodec, F: Fn(&str)> EntriesBuilder<'_, C, F> {
+    /// Brings the entry for `path` up to date. `node` is `None` if the node was deleted.
+    fn update(&mut self, path: &str, node: Option<&Arc<CachedNode>>) {
+        let Some(key) = key_of(self.root, path) else { return };
+        let (old_key, old_entry) = self.previous.get_key_value(key).unzip();
+        // A node without data is not an entry.
+        let Some(node) = node.filter(|node| !node.data.is_empty()) else {
+            if old_entry.is_some() {
+                self.has_changed |= self.entries.remove(key);
+            }
+            return;
+        };
+        let entry = match old_entry {
+            Some(old) if old.revision == Revision::of(&node.stat) => old.clone(),
+            _ => {
+                self.has_changed = true;
+                let last_value = old_entry.and_then(|old| old.value.clone());
+                Arc::new(self.decode(path, node, last_value))
+            }
+        };
+        self.entries.insert(old_key.cloned().unwrap_or_else(|| key.into()), entry);
+    }
+
+    fn decode(&self, path: &str, node: &CachedNode, last_value: Option<Arc<C::Value>>) -> MapEntry<C::Value> {
+        let revision = Revision::of(&node.stat);
+        match self.codec.read(&node.data) {
+            Ok(value) => MapEntry { value: Some(Arc::new(value)), revision, rejected: None },
+            Err(error) => {
+                (self.on_rejected)(path);
+                MapEntry { value: last_value, revision, rejected: Some(error) }
+            }
+        }
+    }
+}
+
 /// Returns the key of a node below the root.
 fn key_of<'a>(root: &str, path: &'a str) -> Option<&'a str> {
     let root = if root == "/" { "" } else { root };
     path.strip_prefix(root)?.strip_prefix('/').filter(|key| !key.is_empty())
-}
-
-/// State shared by the handles and the background task.
-#[derive(Debug)]
-pub(super) struct Published<T> {
-    pub(super) observed: SharedMapView<T>,
-    pub(super) is_initialized: bool,
-}
-
-impl<T> Default for Published<T> {
-    fn default() -> Self {
-        Self { observed: SharedMapView::empty(), is_initialized: false }
-    }
-}
-
-impl<T> Status for Published<T> {
-    fn end(&mut self) {
-        self.observed = self.observed.to_stale();
-    }
-}
-
-/// The map's background task. Decodes changed nodes and publishes new views until all handles were
-/// dropped or the client has ended. The task owns the cache, which keeps the session open, so it
-/// has to end when the last handle is dropped.
-pub(super) async fn follow<C: ValueCodec>(
-    client: Background,
-    cache: TreeCache,
-    codec: Arc<C>,
-    published: Publisher<Published<C::Value>>,
-) {
-    let mut view = cache.snapshot();
-    let mut before: Option<Arc<CacheView>> = None;
-    loop {
-        // Clone the view, so that the codec runs without holding the mutex of `published`.
-        let known = published.with(|published| published.observed.clone());
-        let changed = before.and_then(|before| cache.changes(&before, &view));
-        let on_rejected = |path: &str| Report::ValueRejected.emit(&client, path);
-        let (next, has_changed) = known.next(cache.path(), &view, changed.as_deref(), &*codec, on_rejected);
-        // Returning true wakes the callers that wait for a new view.
-        published.update(|published| {
-            let is_new = has_changed || published.is_initialized != view.is_initialized();
-            if is_new {
-                published.observed = next;
-                published.is_initialized = view.is_initialized();
-            }
-            is_new
-        });
-        first! {
-            // The last handle was dropped.
-            () = published.unwanted() => return,
-            newer = cache.changed(&view) => match newer {
-                Ok(newer) => before = Some(std::mem::replace(&mut view, newer)),
-                // The client has ended.
-                Err(_) => return,
-            },
-        }
-    }
 }
 
 #[cfg(test)]

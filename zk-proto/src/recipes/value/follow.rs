@@ -5,7 +5,7 @@
 
 use std::sync::Arc;
 
-use super::{ValueCodec, view::SharedView};
+use super::{CodecError, ValueCodec, view::SharedView};
 use crate::{
     client::{Background, Client, Error},
     code::ErrorCode,
@@ -50,9 +50,13 @@ impl<T> Observable<Published<T>> {
     }
 
     /// Waits until the node was read, and returns the view. Fails if the first read gets `NoAuth`
-    /// or `ReplyTooLarge`. Through `demand`, it can ask the task to retry first.
-    pub(in crate::recipes) async fn ready(&self, client: &Client, demand: &Demand) -> Result<SharedView<T>, Error> {
-        let found = demand.result(client, self, |published| match &published.read_error {
+    /// or `ReplyTooLarge`. Through `retry_trigger`, it can ask the task to retry first.
+    pub(in crate::recipes) async fn ready(
+        &self,
+        client: &Client,
+        retry_trigger: &Demand,
+    ) -> Result<SharedView<T>, Error> {
+        let found = retry_trigger.result(client, self, |published| match &published.read_error {
             _ if published.is_initialized => Some(Ok(published.observed.clone())),
             Some(error @ (Error::Server(ErrorCode::NoAuth) | Error::ReplyTooLarge { .. })) => Some(Err(error.clone())),
             Some(_) | None => None,
@@ -95,6 +99,13 @@ pub(super) async fn follow<C: ValueCodec>(
     }
 }
 
+enum ValueChange<T> {
+    Decoded(T),
+    Rejected(CodecError),
+    NodeMissing,
+    Unchanged,
+}
+
 /// Decodes the cached node, and publishes the result. Calls `on_rejected` if the codec fails.
 fn publish<C: ValueCodec>(
     view: &NodeView,
@@ -102,32 +113,33 @@ fn publish<C: ValueCodec>(
     published: &Observable<Published<C::Value>>,
     on_rejected: impl Fn(),
 ) {
-    let known = published.view();
-    // The `Stat` fields that change with the data; `None` if there is no node.
+    let previous = published.view();
     let revision = view.revision();
-    let is_known = revision == known.revision;
-    // The codec runs outside the lock, and only if the node has changed.
-    let read = match view.data() {
-        Some(data) if !is_known => Some(codec.read(data).inspect_err(|_| on_rejected())),
-        Some(_) | None => None,
+    // The codec runs outside the lock.
+    let change = match view.data() {
+        None => ValueChange::NodeMissing,
+        Some(_) if revision == previous.revision => ValueChange::Unchanged,
+        Some(data) => match codec.read(data) {
+            Ok(value) => ValueChange::Decoded(value),
+            Err(error) => {
+                on_rejected();
+                ValueChange::Rejected(error)
+            }
+        },
     };
     published.update(|published| {
         let observed = &mut published.observed;
-        match read {
-            Some(Ok(value)) => {
+        match change {
+            ValueChange::Decoded(value) => {
                 observed.value = Some(Arc::new(value));
                 observed.rejected = None;
             }
-            Some(Err(why)) => {
-                observed.rejected = Some(why);
-            }
-            // The node does not exist.
-            None if revision.is_none() => {
+            ValueChange::Rejected(error) => observed.rejected = Some(error),
+            ValueChange::NodeMissing => {
                 observed.value = None;
                 observed.rejected = None;
             }
-            // The node is unchanged.
-            None => {}
+            ValueChange::Unchanged => {}
         }
         observed.revision = revision;
         observed.is_stale = view.is_stale;

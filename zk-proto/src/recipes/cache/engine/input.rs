@@ -21,43 +21,37 @@ use super::{
 };
 use crate::{
     client::{Error, WatchEnd, Watcher},
-    recipes::cache::{mirror::reads::ReadKind, sweep::Checked},
+    recipes::cache::{mirror::reads::ReadKind, periodic_check::CheckResult},
     session::{State, WatchedEvent},
 };
 
 /// The task yields after this many polls for input, so that a busy cache cannot starve other tasks.
 const POLLS_BEFORE_YIELD: u32 = 256;
 
-/// An input that the task must handle.
 pub(super) enum Input {
-    /// The session's state has changed.
     SessionState(State),
     /// The recursive watch has reported these events.
     Events(Vec<WatchedEvent>),
-    /// The recursive watch has ended.
     WatchEnded(WatchEnd),
     /// A one-shot watch has fired. Contains the path and kind of the read that set the watch.
-    Fired(Arc<str>, ReadKind),
+    WatchFired(Arc<str>, ReadKind),
     /// The `addWatch` request for the recursive watch has completed.
     WatchAdded(Result<Watcher, Error>),
-    /// Reads have completed.
     Replies(Vec<Reply>),
     /// The back-off after a refused request is over.
     BackoffOver,
     /// Reads that failed with `NoAuth` should be retried now, because a caller is waiting for them
     /// or the client has new credentials.
     EarlyRetryRequested,
-    /// The pause after a throttled read is over.
     ThrottlePauseOver,
     /// The recursive watch can be tried again. The engine had given it up for a while, because it
-    /// reported too many irrelevant events ([`FallbackReason::Noise`]).
-    NoisePauseOver,
+    /// reported too many irrelevant events ([`FallbackReason::IrrelevantEvents`]).
+    RetryRecursiveWatch,
     /// The mirror must now remove the deleted nodes that it still shows. It keeps them while it
     /// reads new nodes that may replace them, but only for
     /// [`REMOVAL_TIMEOUT`](super::REMOVAL_TIMEOUT).
-    RemovalsDue,
-    /// The periodic check of a node has completed.
-    Checked(Checked),
+    RemovalTimeout,
+    NodeChecked(CheckResult),
 }
 
 impl Engine {
@@ -73,8 +67,8 @@ impl Engine {
             return Poll::Pending;
         }
         // This timer comes first, so that a steady stream of events or replies cannot postpone it.
-        if self.removal_timer.take_if(|(_, timer)| is_ready(timer, cx)).is_some() {
-            return Poll::Ready(Some(Input::RemovalsDue));
+        if self.removal_timer.take_if(|timer| is_ready(&mut timer.sleep, cx)).is_some() {
+            return Poll::Ready(Some(Input::RemovalTimeout));
         }
         // The server sends a watch event before any reply that shows the change, and the mirror
         // must get them in the same order. So after collecting replies, the loop polls the watches
@@ -109,16 +103,15 @@ impl Engine {
         if clear_if_ready(&mut self.throttle_pause, cx) {
             return Poll::Ready(Input::ThrottlePauseOver);
         }
-        let is_noise_over = |reason: &mut FallbackReason| match reason {
-            FallbackReason::Noise(timer) => is_ready(timer, cx),
+        let has_expired = |reason: &mut FallbackReason| match reason {
+            FallbackReason::IrrelevantEvents(timer) => is_ready(timer, cx),
             FallbackReason::Unsupported | FallbackReason::Denied => false,
         };
-        if self.fallback_reason.take_if(is_noise_over).is_some() {
-            return Poll::Ready(Input::NoisePauseOver);
+        if self.fallback_reason.take_if(has_expired).is_some() {
+            return Poll::Ready(Input::RetryRecursiveWatch);
         }
-        // `sweep` is the periodic check of one node. It needs no clearing, because `handle_input`
-        // replaces it with the check of the next node.
-        self.sweep.as_mut().poll(cx).map(Input::Checked)
+        // This needs no clearing, because `handle_input` replaces it with the next check.
+        self.periodic_check.as_mut().poll(cx).map(Input::NodeChecked)
     }
 
     /// Polls for watch events, and for the reply to the `addWatch` request.
@@ -133,12 +126,13 @@ impl Engine {
                 *add_watch_reply = None;
                 Poll::Ready(Input::WatchAdded(added))
             }
-            Watch::PerNode(watches) => watches.poll_next(cx).map(|(path, read_kind)| Input::Fired(path, read_kind)),
+            Watch::PerNode(watches) => {
+                watches.poll_next(cx).map(|(path, read_kind)| Input::WatchFired(path, read_kind))
+            }
         }
     }
 }
 
-/// Polls a timer or another future, and returns whether it has completed.
 fn is_ready(future: &mut (impl Future + Unpin), cx: &mut Context<'_>) -> bool {
     Pin::new(future).poll(cx).is_ready()
 }

@@ -10,37 +10,30 @@
 //! # The approach
 //!
 //! The [`Mirror`](super::mirror::Mirror) holds the cached nodes and decides what to read, but does
-//! no IO. The [`Engine`] sends the requests and runs the timers for it. [`follow`] loops over three
+//! no IO. The [`Engine`] sends the requests and runs the timers for it. [`run`] loops over three
 //! steps:
 //!
 //! 1. [`Engine::poll_input`] waits for an [`Input`]: a session state, watch events, replies or a
 //!    timer.
-//! 2. [`Engine::handle_input`] passes the input to the mirror. For the event above, it *touches*
-//!    `/app/a`, which queues a read of that node. For the reply, the mirror stores the new data.
+//! 2. [`Engine::handle_input`] passes the input to the mirror. For the event above, the mirror
+//!    queues a read of `/app/a`. For the reply, it stores the new data.
 //! 3. [`Engine::send_reads`] sends the reads that the mirror has queued.
 //!
-//! Each submodule adds the engine's methods for one job:
+//! # Resyncs and staleness
 //!
-//! * [`input`] waits for the next input.
-//! * [`watching`] learns of changes, from one recursive watch or from one-shot watches.
-//! * [`reads`] sends reads, and collects their replies.
-//! * [`replies`] applies those replies to the mirror, and schedules retries.
-//!
-//! # Rounds and staleness
-//!
-//! A *round* checks every node against the server. The mirror is *complete* when it has all the
-//! replies for its latest round. Callers see a *view* of the mirror, which is *synced* or *stale*
-//! (possibly out of date). The engine controls staleness and rounds separately:
+//! A resync checks every node against the server. The mirror is *complete* when it has all the
+//! replies for its latest resync. Callers see a *view* of the mirror, which is *synced* or *stale*
+//! (possibly out of date). The engine controls staleness and resyncs separately:
 //!
 //! * `mark_view_stale` only informs callers. The view is synced again as soon as replies leave the
 //!   mirror complete. That is enough after a throttled read, for example.
-//! * `require_round` keeps the mirror incomplete until a new round has started and finished. That
+//! * `require_resync` keeps the mirror incomplete until a new resync has started and finished. That
 //!   is necessary whenever events may have been missed.
 //!
-//! With the recursive watch, a round starts only once that watch is set, or it could miss changes.
+//! With the recursive watch, a resync starts only once that watch is set, or it could miss changes.
 //! With one-shot watches, it starts as soon as the client is connected, because its reads set them.
 //!
-//! | situation | view | round |
+//! | situation | view | resync |
 //! |---|---|---|
 //! | the connection or the recursive watch is lost | marked stale | required, and started as soon as possible |
 //! | a read is throttled, or the server refuses to read the root | marked stale | none |
@@ -60,12 +53,12 @@ use std::{
 };
 
 use super::{
-    list_watch::Noise,
-    mirror::{Watching, reads::ReadKind},
+    list_watch::NoiseMeter,
+    mirror::{WatchMode, reads::ReadKind},
+    periodic_check::{PeriodicCheck, check_next_node},
     quarantine::Quarantine,
     reread_limit,
     shared::CacheState,
-    sweep::{Sweep, sweep},
     watches::Watches,
 };
 use crate::{
@@ -88,15 +81,15 @@ use watching::{FallbackReason, Watch};
 const REMOVAL_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// Keeps the cache up to date until all its handles are dropped or the client has ended.
-pub(super) async fn follow(client: Background, shared: Publisher<CacheState>, retry_requests: Arc<Demand>) {
+pub(super) async fn run(client: Background, shared: Publisher<CacheState>, retry_trigger: Arc<Demand>) {
     let root = shared.with(|state| state.mirror.scope.root.clone());
-    let watch = match shared.with(|state| state.mirror.watching()) {
-        Watching::Recursive => Watch::Recursive { watcher: None, add_watch_reply: None },
-        Watching::PerNode => Watch::PerNode(Watches::default()),
+    let watch = match shared.with(|state| state.mirror.watch_mode()) {
+        WatchMode::Recursive => Watch::Recursive { watcher: None, add_watch_reply: None },
+        WatchMode::PerNode => Watch::PerNode(Watches::default()),
     };
     let states = client.states();
     let mut engine = Engine {
-        sweep: sweep(&client, &shared, None),
+        periodic_check: check_next_node(&client, &shared, None),
         client,
         root,
         states,
@@ -106,20 +99,20 @@ pub(super) async fn follow(client: Background, shared: Publisher<CacheState>, re
         replies: Vec::new(),
         window_share: WindowShare::default(),
         quarantine: Quarantine::default(),
-        is_recovering_from_lost_read: false,
+        resend_watched_reads: false,
         session: None,
         is_connected: false,
         connection_number: 0,
         backoff: Backoff::TREE,
         retry_timer: None,
-        retry_requests,
+        retry_trigger,
         early_retry: None,
         throttle_pause: None,
         removal_timer: None,
-        round_start_zxid: Zxid(0),
+        resync_start_zxid: Zxid(0),
         poll_count: 0,
         fallback_reason: None,
-        noise: Noise::new(),
+        noise: NoiseMeter::new(),
     };
     while let Some(input) = poll_fn(|cx| engine.poll_input(cx)).await {
         engine.handle_input(input);
@@ -135,7 +128,6 @@ pub(super) async fn follow(client: Background, shared: Publisher<CacheState>, re
 struct Engine {
     client: Background,
     root: Arc<str>,
-    /// The session's state changes.
     states: States,
     /// The mirror and the cache's status, shared with the cache's handles. `with` gives access to
     /// them; `change` also publishes a new view if callers can see a difference. Queueing a read
@@ -151,9 +143,8 @@ struct Engine {
     window_share: WindowShare,
     /// Reads that are suspended because they have repeatedly caused disconnects.
     quarantine: Quarantine,
-    /// Set until the mirror is complete. Meanwhile, the session also resends reads that set a
-    /// watch: see [`reads`].
-    is_recovering_from_lost_read: bool,
+    /// Set from a lost read until the mirror is complete. [`reads`] explains why.
+    resend_watched_reads: bool,
     /// The session of the latest connection, to detect a new session.
     session: Option<SessionId>,
     /// Whether the client is connected, as far as the engine knows. It sends reads only then.
@@ -167,25 +158,31 @@ struct Engine {
     retry_timer: Option<Sleep>,
     /// Receives requests to retry before the back-off is over, after a read has failed with
     /// `NoAuth`. They come from callers of the cache's `synced`, and from `Client::add_auth`.
-    retry_requests: Arc<Demand>,
+    retry_trigger: Arc<Demand>,
     /// Completes at the next such request. Set when a read fails with `NoAuth`.
     early_retry: Option<Pin<Box<dyn Future<Output = ()> + Send>>>,
     /// The pause after the server has throttled a read. The engine sends no reads while it is set.
     throttle_pause: Option<Sleep>,
-    /// The id of the mirror's delayed batch of removals, and the timer that limits the delay.
-    removal_timer: Option<(u32, Sleep)>,
+    removal_timer: Option<RemovalTimer>,
     /// The next periodic `exists`. It checks the nodes in turn, to find changes whose events the
     /// server has withheld.
-    sweep: Sweep,
-    /// The last zxid that the client had seen when the latest round began. Once the round is
+    periodic_check: PeriodicCheck,
+    /// The last zxid that the client had seen when the latest resync began. Once the resync is
     /// complete, the view includes every change up to this zxid.
-    round_start_zxid: Zxid,
+    resync_start_zxid: Zxid,
     /// Counts the polls for input, so that the task can yield regularly.
     poll_count: u32,
     /// Set while one-shot watches are used as a fallback for the recursive watch.
     fallback_reason: Option<FallbackReason>,
-    /// Counts the irrelevant events of the recursive watch: see [`FallbackReason::Noise`].
-    noise: Noise,
+    /// Counts the irrelevant events of the recursive watch: see
+    /// [`FallbackReason::IrrelevantEvents`].
+    noise: NoiseMeter,
+}
+
+/// Limits how long the mirror delays one batch of removals.
+struct RemovalTimer {
+    batch_id: u32,
+    sleep: Sleep,
 }
 
 impl Engine {
@@ -198,31 +195,30 @@ impl Engine {
             ) => {
                 self.is_connected = false;
                 self.update_removal_timer();
-                self.mark_stale_and_require_round();
+                self.mark_stale_and_require_resync();
             }
             Input::Events(events) => self.handle_events(events),
             Input::WatchEnded(WatchEnd::Unsupported) => {
-                self.mark_stale_and_require_round();
+                self.mark_stale_and_require_resync();
                 self.fall_back_to_per_node(FallbackReason::Unsupported);
             }
             // The watch has ended with its session.
             Input::WatchEnded(_) => {
-                self.mark_stale_and_require_round();
+                self.mark_stale_and_require_resync();
                 self.start_new_recursive_watch();
             }
             Input::WatchAdded(Ok(watcher)) => {
                 // With a size limit, a burst of events could overflow the watcher's queue and force
-                // a new round. `take_events` keeps the queue short.
+                // a new resync. `take_events` keeps the queue short.
                 watcher.lift_limit();
                 self.watch = Watch::Recursive { watcher: Some(watcher), add_watch_reply: None };
-                self.start_round();
+                self.start_resync();
             }
             Input::WatchAdded(Err(error)) => self.handle_add_watch_error(error),
-            // A one-shot watch has fired.
-            Input::Fired(path, read_kind) => self.shared.change(|state| match read_kind {
-                ReadKind::Children => state.mirror.touch_list(&path),
+            Input::WatchFired(path, read_kind) => self.shared.change(|state| match read_kind {
+                ReadKind::Children => state.mirror.child_watch_fired(&path),
                 // A `Presence` read waits for a missing root to be created.
-                ReadKind::Node | ReadKind::Presence => state.mirror.touch(&path, ReadKind::Node),
+                ReadKind::Node | ReadKind::Presence => state.mirror.queue_read(&path, ReadKind::Node),
             }),
             Input::Replies(replies) => {
                 self.handle_replies(replies);
@@ -231,27 +227,25 @@ impl Engine {
             // One timer serves both a failed `addWatch` and refused reads.
             Input::BackoffOver => {
                 self.add_recursive_watch();
-                self.shared.change(|state| state.mirror.retry());
+                self.shared.change(|state| state.mirror.retry_refused());
             }
             Input::EarlyRetryRequested => self.shared.with(|state| state.mirror.retry_denied()),
             // `send_reads` runs after every input, and is no longer held back.
             Input::ThrottlePauseOver => {}
             // The view now shows the removals without the new nodes, so it is stale.
-            Input::RemovalsDue => self.shared.change(|state| {
+            Input::RemovalTimeout => self.shared.change(|state| {
                 state.mirror.force_removals();
                 state.mark_view_stale();
             }),
-            // The recursive watch was given up for its many irrelevant events. Try it again.
-            Input::NoisePauseOver => self.start_new_recursive_watch(),
-            // The periodic `exists` has returned. Compare it, and schedule the next node's.
-            Input::Checked((path, reply)) => {
-                self.shared.change(|state| state.mirror.check(&path, &reply));
-                self.sweep = sweep(&self.client, &self.shared, Some(path));
+            Input::RetryRecursiveWatch => self.start_new_recursive_watch(),
+            Input::NodeChecked((path, reply)) => {
+                self.shared.change(|state| state.mirror.handle_periodic_check(&path, &reply));
+                self.periodic_check = check_next_node(&self.client, &self.shared, Some(path));
             }
         }
     }
 
-    /// Restores the watches after a connect or reconnect, which leads to a new round.
+    /// Restores the watches after a connect or reconnect, which leads to a new resync.
     fn handle_connected(&mut self, session: SessionId) {
         let is_new_session = self.session != Some(session);
         self.session = Some(session);
@@ -259,7 +253,7 @@ impl Engine {
         self.backoff.reset();
         self.connection_number += 1;
         match &mut self.watch {
-            // The round starts once the watch is set. If the watch still exists, the session
+            // The resync starts once the watch is set. If the watch still exists, the session
             // restores it and reports the event `Resync`. If not, `add_recursive_watch` leads to
             // `Input::WatchAdded`.
             Watch::Recursive { .. } => self.add_recursive_watch(),
@@ -269,26 +263,25 @@ impl Engine {
                     watches.clear();
                     self.shared.with(|state| state.mirror.forget_watches());
                 }
-                self.mark_stale_and_require_round();
-                self.start_round();
+                self.mark_stale_and_require_resync();
+                self.start_resync();
             }
         }
     }
 
-    /// Notes that events may be missed from now on. The view is stale until the next round is done.
-    fn mark_stale_and_require_round(&self) {
+    /// Notes that events may be missed from now on. The view is stale until the next resync is
+    /// done.
+    fn mark_stale_and_require_resync(&self) {
         self.shared.change(|state| {
             state.mark_view_stale();
-            state.mirror.require_round();
+            state.mirror.require_resync();
         });
     }
 
-    /// Starts a round, which checks every node against the server.
-    fn start_round(&mut self) {
-        self.round_start_zxid = self.client.last_zxid();
-        // Nodes up to this size are simply reread. For larger ones, the `Stat` is compared first.
+    fn start_resync(&mut self) {
+        self.resync_start_zxid = self.client.last_zxid();
         let max_reread_bytes = reread_limit(&self.client);
-        self.shared.change(|state| state.mirror.start_round(max_reread_bytes));
+        self.shared.change(|state| state.mirror.start_resync(max_reread_bytes));
     }
 
     /// Starts, restarts or stops the timer that limits how long the mirror delays a removal.
@@ -297,16 +290,16 @@ impl Engine {
     /// forcing the removal would leave the view without both the old and the new node for the whole
     /// outage.
     fn update_removal_timer(&mut self) {
-        let delayed_batch = self.shared.with(|state| state.mirror.waiting_removals());
-        let timed_batch = self.removal_timer.as_ref().map(|(batch, _)| *batch);
+        let delayed_batch = self.shared.with(|state| state.mirror.delayed_removal_batch());
+        let timed_batch = self.removal_timer.as_ref().map(|timer| timer.batch_id);
         if !self.is_connected {
             self.removal_timer = None;
         } else if delayed_batch != timed_batch {
-            self.removal_timer = delayed_batch.map(|batch| (batch, self.client.sleep(REMOVAL_TIMEOUT)));
+            self.removal_timer =
+                delayed_batch.map(|batch_id| RemovalTimer { batch_id, sleep: self.client.sleep(REMOVAL_TIMEOUT) });
         }
     }
 
-    /// Starts the retry timer, unless it is already running.
     fn retry_later(&mut self) {
         if self.retry_timer.is_none() {
             self.retry_timer = Some(self.backoff.wait(&self.client));

@@ -11,8 +11,8 @@
 //!
 //! By default, however, the client does not resend a read that sets a watch. The read fails, and
 //! the mirror queues a new one, whose count starts at zero. The session would never detect such a
-//! read. So after one is lost, the engine sets `is_recovering_from_lost_read`, which has them
-//! resent too, until the mirror has caught up with the server.
+//! read. So after one is lost, the engine sets `resend_watched_reads` until the mirror has
+//! caught up with the server.
 
 use core::task::{Context, Poll};
 
@@ -66,7 +66,7 @@ impl Engine {
         for (read_mode, wants_data, pending) in reads {
             // `ReadMode::Deleted` is answered locally, because an event has reported the deletion.
             // It cannot cause a disconnect, so it needs no probe.
-            let is_probe = read_mode != ReadMode::Deleted && self.quarantine.holds(&self.client, &pending);
+            let is_probe = read_mode != ReadMode::Deleted && self.quarantine.is_suspended(&self.client, &pending);
             let read = if is_probe {
                 Read::Stat(self.client.exists(&pending.path).send())
             } else {
@@ -76,7 +76,7 @@ impl Engine {
                     pending.read_kind,
                     read_mode,
                     wants_data,
-                    self.is_recovering_from_lost_read,
+                    self.resend_watched_reads,
                 )
             };
             self.reads.push_back(ReadInFlight { pending, connection_number: self.connection_number, read, is_probe });
@@ -94,16 +94,17 @@ impl Engine {
             let Some(ReadInFlight { pending, connection_number, is_probe, .. }) = self.reads.pop_front() else {
                 return;
             };
-            // The answer to an ordinary read may put that read into quarantine, or release it. The
-            // answer to a probe is rewritten, usually to the error of the suspended read.
-            if !is_probe {
+            if is_probe {
+                let outcome = self.quarantine.handle_probe(&pending.path, answer);
+                answer = outcome.answer;
+                if outcome.should_retry {
+                    self.shared.with(|state| state.mirror.queue_read(&pending.path, pending.read_kind));
+                }
+            } else {
                 self.quarantine.handle_answer(&self.client, &pending, &answer);
-            } else if self.quarantine.handle_probe(&pending.path, &mut answer) {
-                // The node has shrunk or was replaced, so the suspended read may succeed now.
-                self.shared.with(|state| state.mirror.touch(&pending.path, pending.read_kind));
             }
             if matches!(answer, Answer::Lost) {
-                self.is_recovering_from_lost_read = true;
+                self.resend_watched_reads = true;
             }
             self.replies.push(Reply { pending, connection_number, answer, watcher });
         }

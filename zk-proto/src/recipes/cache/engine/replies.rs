@@ -4,8 +4,7 @@
 //! callers see. Afterwards the [`Engine`] schedules retries for refused reads, including
 //! throttled ones, and may switch to the recursive watch.
 //!
-//! A *round* checks every node against the server. The mirror is *complete* once the reads of the
-//! current round are answered. A view is *stale* while it may be out of date.
+//! The mirror is complete once its latest resync, a reread of every node, has all its replies.
 
 use super::{
     Engine,
@@ -30,7 +29,6 @@ use crate::{
 /// What one batch of replies has shown.
 struct ReplySummary {
     progress: Progress,
-    /// Whether the server has throttled one of the reads.
     is_throttled: bool,
     /// Whether a reply lists more than [`LONG_LIST`] children.
     has_long_list: bool,
@@ -44,17 +42,16 @@ enum Progress {
     /// Replies are still missing, the root is unreadable, or the client is disconnected.
     Incomplete,
     /// The server had refused to return the root, and no longer does. It may have withheld events
-    /// meanwhile, so the view stays stale until a new round is complete.
+    /// meanwhile, so the view stays stale until a new resync is complete.
     RootReadableAgain,
 }
 
 impl Engine {
-    /// Applies a batch of replies, and reacts to what they have shown.
     pub(super) fn handle_replies(&mut self, replies: Vec<Reply>) {
         self.handle_failed_reads(&replies);
         let summary = self.apply_replies(replies);
         if summary.progress == Progress::Complete {
-            self.is_recovering_from_lost_read = false;
+            self.resend_watched_reads = false;
         }
         self.schedule_retries(&summary);
         self.adjust_watch(&summary);
@@ -70,7 +67,7 @@ impl Engine {
                     let path: &str = &reply.pending.path;
                     if *path == *self.root {
                         // Callers of `synced` may be waiting for the result of this read.
-                        self.retry_requests.note_failure();
+                        self.retry_trigger.note_failure();
                     }
                     self.listen_for_early_retry();
                 }
@@ -83,30 +80,30 @@ impl Engine {
     fn listen_for_early_retry(&mut self) {
         self.early_retry.get_or_insert_with(|| {
             let client = self.client.clone();
-            let retry_requests = self.retry_requests.clone();
-            Box::pin(async move { retry_requests.next_attempt(&client).await })
+            let retry_trigger = self.retry_trigger.clone();
+            Box::pin(async move { retry_trigger.next_attempt(&client).await })
         });
     }
 
     /// Applies replies to the mirror, and publishes the result as one change of the view.
     fn apply_replies(&mut self, replies: Vec<Reply>) -> ReplySummary {
         let has_long_list = replies.iter().any(Reply::is_long_list);
-        let is_throttled = replies.iter().any(Reply::is_throttled);
+        let is_throttled = replies.iter().any(|reply| reply.answer.is_throttled());
         let mut progress = Progress::Incomplete;
         self.shared.change(|state| {
-            let was_root_refused = state.mirror.refusal().is_some();
+            let was_root_refused = state.mirror.root_error().is_some();
             for reply in replies {
-                note_reply_size(&mut self.window_share, &reply.answer, state.mirror.scope.keeps_data);
+                record_reply_size(&mut self.window_share, &reply.answer, state.mirror.scope.keeps_data);
                 apply_reply(reply, &mut state.mirror, &mut self.watch);
             }
-            let is_root_refused = state.mirror.refusal().is_some();
+            let is_root_refused = state.mirror.root_error().is_some();
             if was_root_refused && !is_root_refused {
                 progress = Progress::RootReadableAgain;
             } else if self.is_connected && state.mirror.is_complete() {
                 progress = Progress::Complete;
             }
             if progress == Progress::Complete {
-                state.set_synced(self.round_start_zxid);
+                state.set_synced(self.resync_start_zxid);
             } else if is_throttled || is_root_refused {
                 state.mark_view_stale();
             }
@@ -131,16 +128,16 @@ impl Engine {
         }
     }
 
-    /// Switches to the recursive watch, or starts a round, if the replies call for it.
+    /// Switches to the recursive watch, or starts a resync, if the replies call for it.
     fn adjust_watch(&mut self, summary: &ReplySummary) {
         if self.should_try_recursive_watch(summary) {
             self.start_new_recursive_watch();
         }
-        // While the engine is waiting for a recursive watch, a round could still miss events. It
+        // While the engine is waiting for a recursive watch, a resync could still miss events. It
         // starts one when that watch is set, on `Input::WatchAdded`.
         let is_waiting_for_watch = matches!(self.watch, Watch::Recursive { watcher: None, .. });
         if summary.progress == Progress::RootReadableAgain && !is_waiting_for_watch {
-            self.start_round();
+            self.start_resync();
         }
     }
 
@@ -149,15 +146,14 @@ impl Engine {
         if !matches!(self.watch, Watch::PerNode(_)) {
             return false;
         }
-        // Why the engine gave up the recursive watch, if it did. `Noise` means too many events for
-        // deeper nodes; a timer ends that fallback.
         match self.fallback_reason {
             // With one-shot watches, a `ChildrenCache` would reread a long child list for every new
             // or deleted child.
             None => summary.has_long_list && self.is_children_cache() && self.is_connected,
             // The client can read the root again, so it may be allowed to watch the root too.
             Some(FallbackReason::Denied) => summary.progress == Progress::RootReadableAgain,
-            Some(FallbackReason::Unsupported | FallbackReason::Noise(_)) => false,
+            // A timer ends the fallback for too many irrelevant events.
+            Some(FallbackReason::Unsupported | FallbackReason::IrrelevantEvents(_)) => false,
         }
     }
 }
@@ -166,14 +162,10 @@ impl Reply {
     fn is_long_list(&self) -> bool {
         matches!(&self.answer, Answer::Children(names, _) if names.len() > LONG_LIST)
     }
-
-    fn is_throttled(&self) -> bool {
-        matches!(self.answer, Answer::Refused(Error::Server(ErrorCode::ThrottledOp)))
-    }
 }
 
 /// Reports a reply to the cache's share of the request window, which depends on reply sizes.
-fn note_reply_size(share: &mut WindowShare, answer: &Answer, keeps_data: bool) {
+fn record_reply_size(share: &mut WindowShare, answer: &Answer, keeps_data: bool) {
     match answer {
         // Count the data even if only the `Stat` was read, because the next read may fetch it.
         Answer::Node(node) if keeps_data => share.note_reply(node.stat.data_length.unsigned_abs() as usize),
@@ -187,23 +179,23 @@ fn note_reply_size(share: &mut WindowShare, answer: &Answer, keeps_data: bool) {
 fn apply_reply(reply: Reply, mirror: &mut Mirror, watch: &mut Watch) {
     let Reply { pending, answer, watcher, .. } = reply;
     let Watch::PerNode(watches) = watch else {
-        mirror.answer(pending, answer);
+        mirror.handle_answer(pending, answer);
         // Removed nodes have no watches of their own to drop, so discard their paths.
         mirror.take_removed();
         return;
     };
     let path = pending.path.clone();
     let read_kind = pending.read_kind;
-    mirror.answer(pending, answer);
+    mirror.handle_answer(pending, answer);
     for removed in mirror.take_removed() {
         // A removed node may have been created again.
-        if !mirror.knows(&removed) {
+        if !mirror.contains(&removed) {
             watches.remove(&removed);
         }
     }
     let Some(watcher) = watcher else { return };
     // Keep the watch only for a cached node, or to learn when the missing root is created.
-    if read_kind == ReadKind::Presence || mirror.knows(&path) {
+    if read_kind == ReadKind::Presence || mirror.contains(&path) {
         watches.insert(path, read_kind, watcher);
     }
 }

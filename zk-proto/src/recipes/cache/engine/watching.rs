@@ -2,11 +2,9 @@
 //!
 //! The [`Engine`] uses either one recursive watch on the cache's root, or one-shot watches on each
 //! node. It can switch between the two: see [`Watch`] and [`FallbackReason`]. A switch can miss
-//! events, so it is followed by a *round*, which checks every node against the server.
+//! events, so it is followed by a resync, which checks every node against the server.
 //!
-//! The engine is the cache's background task. It updates the *mirror*, the in-memory copy of the
-//! nodes; `touch` queues a read of one. Users see the mirror as a *view*, whose status is *stale*
-//! while it may be out of date.
+//! The engine is the cache's background task, and `mirror` is its in-memory copy of the nodes.
 
 use core::time::Duration;
 
@@ -16,7 +14,7 @@ use crate::{
     code::{AddWatchMode, ErrorCode},
     recipes::{
         cache::{
-            mirror::{Watching, reads::ReadKind},
+            mirror::{WatchMode, reads::ReadKind},
             watches::Watches,
         },
         support::session::ErrorClass,
@@ -42,7 +40,7 @@ pub(super) enum FallbackReason {
     Denied,
     /// The cache contains only a node's children, and the watch has reported too many changes to
     /// deeper nodes. The engine tries the recursive watch again when the timer expires.
-    Noise(Sleep),
+    IrrelevantEvents(Sleep),
 }
 
 impl Engine {
@@ -73,56 +71,56 @@ impl Engine {
         }
     }
 
-    /// Falls back to one-shot watches, and starts a round whose reads set them. The view keeps its
+    /// Falls back to one-shot watches, and starts a resync whose reads set them. The view keeps its
     /// status, so a caller that knows of missed events marks it stale first.
     pub(super) fn fall_back_to_per_node(&mut self, fallback_reason: FallbackReason) {
         self.fallback_reason = Some(fallback_reason);
         self.watch = Watch::PerNode(Watches::default());
-        self.shared.change(|state| state.mirror.watch_by(Watching::PerNode));
-        self.start_round();
+        self.shared.change(|state| state.mirror.set_watch_mode(WatchMode::PerNode));
+        self.start_resync();
     }
 
     /// Switches to a new recursive watch. This replaces one-shot watches, or a recursive watch that
-    /// has ended. The view keeps its status, and a round starts once the watch is set. If the
+    /// has ended. The view keeps its status, and a resync starts once the watch is set. If the
     /// server does not support the watch, the engine falls back again.
     pub(super) fn start_new_recursive_watch(&mut self) {
         self.fallback_reason = None;
         self.watch = Watch::Recursive { watcher: None, add_watch_reply: None };
         self.shared.change(|state| {
-            state.mirror.watch_by(Watching::Recursive);
-            state.mirror.require_round();
+            state.mirror.set_watch_mode(WatchMode::Recursive);
+            state.mirror.require_resync();
         });
         self.add_recursive_watch();
     }
 
     /// Queues the mirror's reads for the events of the recursive watch.
     pub(super) fn handle_events(&mut self, mut events: Vec<WatchedEvent>) {
-        let noise_pause = self.discard_noise(&mut events);
+        let fallback_time = self.discard_irrelevant_events(&mut events);
         for event in events {
             let path: &str = &event.path;
             match event.kind {
                 // The session has restored the watch after a reconnect, and events may be missing.
                 WatchedEventKind::Resync => {
-                    self.mark_stale_and_require_round();
-                    self.start_round();
+                    self.mark_stale_and_require_resync();
+                    self.start_resync();
                 }
                 WatchedEventKind::NodeCreated | WatchedEventKind::NodeDataChanged => {
-                    self.shared.with(|state| state.mirror.touch(path, ReadKind::Node));
+                    self.shared.with(|state| state.mirror.queue_read(path, ReadKind::Node));
                 }
-                WatchedEventKind::NodeDeleted => self.shared.with(|state| state.mirror.touch_deleted(path)),
+                WatchedEventKind::NodeDeleted => self.shared.with(|state| state.mirror.queue_deletion(path)),
                 // A recursive watch never reports `NodeChildrenChanged`, and `Unsupported` arrives
                 // as `Input::WatchEnded`.
                 WatchedEventKind::NodeChildrenChanged | WatchedEventKind::Unsupported => {}
             }
         }
-        if let Some(pause) = noise_pause {
-            self.fall_back_to_per_node(FallbackReason::Noise(self.client.sleep(pause)));
+        if let Some(pause) = fallback_time {
+            self.fall_back_to_per_node(FallbackReason::IrrelevantEvents(self.client.sleep(pause)));
         }
     }
 
     /// For a `ChildrenCache`, discards and counts the events from below the children. If there are
     /// too many, returns for how long to use one-shot watches instead.
-    fn discard_noise(&mut self, events: &mut Vec<WatchedEvent>) -> Option<Duration> {
+    fn discard_irrelevant_events(&mut self, events: &mut Vec<WatchedEvent>) -> Option<Duration> {
         if !self.is_children_cache() {
             return None;
         }
@@ -131,11 +129,10 @@ impl Engine {
         let root = &*self.root;
         events.retain(|event| &*event.path == root || crate::path::parent(&event.path) == Some(root));
         let discarded = received - events.len();
-        self.noise.count(self.client.driver_time(), events.len(), discarded, cached_nodes)
+        self.noise.record_events(self.client.driver_time(), events.len(), discarded, cached_nodes)
     }
 
-    /// Returns whether the cache contains only the children of its root.
     pub(super) fn is_children_cache(&self) -> bool {
-        self.shared.with(|state| state.mirror.scope.is_list())
+        self.shared.with(|state| state.mirror.scope.is_children_cache())
     }
 }

@@ -1,33 +1,29 @@
 //! Counts a cache's *additions*: the pending reads that may add a node.
 //!
-//! The cache [delays removals](super::removals) until earlier additions are answered. Such a delay
-//! is a *wait*. Suppose that reads A and B are pending when a wait begins, and C is queued later. A
-//! and B are then *awaited*, and C is not.
+//! The [removal](super::removals) of a node waits for earlier additions, but not for later ones. If
+//! reads A and B are pending when the wait begins, and C is queued later, only A and B are awaited.
 //!
-//! To begin a wait without visiting each read, every addition holds a [`Ticket`], a generation
-//! number. A wait advances the current generation, and all reads with an older ticket are awaited.
+//! To begin a wait without visiting each read, every addition stores a [`Generation`]. A wait
+//! advances the current generation, and all reads of older generations are awaited.
 
 /// The numbers of pending and awaited additions.
 #[derive(Clone, Copy, Debug, Default)]
 pub(super) struct Additions {
-    all: usize,
+    pending: usize,
     awaited: usize,
-    /// The current generation. Reads with any other ticket are awaited.
-    ticket: Ticket,
-    /// Identifies the current wait.
-    wait_number: u32,
+    current: Generation,
+    wait_id: u32,
     /// Whether the current wait has had its one [extension](Self::extend_wait).
     is_extended: bool,
 }
 
-/// The generation to which an addition belongs. Each pending read stores an `Option<Ticket>`, which
-/// is `None` if the read is not an addition.
+/// Each pending read stores an `Option<Generation>`, which is `None` if it is not an addition.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub(super) struct Ticket(u32);
+pub(super) struct Generation(u32);
 
 impl Additions {
     pub(super) fn is_empty(&self) -> bool {
-        self.all == 0
+        self.pending == 0
     }
 
     pub(super) fn has_awaited(&self) -> bool {
@@ -35,20 +31,20 @@ impl Additions {
     }
 
     pub(super) fn are_all_awaited(&self) -> bool {
-        self.awaited == self.all
+        self.awaited == self.pending
     }
 
-    pub(super) fn is_awaited(&self, ticket: Option<Ticket>) -> bool {
-        ticket.is_some_and(|ticket| ticket != self.ticket)
+    pub(super) fn is_awaited(&self, generation: Option<Generation>) -> bool {
+        generation.is_some_and(|generation| generation != self.current)
     }
 
-    pub(super) fn wait_number(&self) -> u32 {
-        self.wait_number
+    pub(super) fn wait_id(&self) -> u32 {
+        self.wait_id
     }
 
     /// Begins a new wait, which covers all pending additions.
     pub(super) fn begin_wait(&mut self) {
-        self.wait_number = self.wait_number.wrapping_add(1);
+        self.wait_id = self.wait_id.wrapping_add(1);
         self.is_extended = false;
         self.await_all();
     }
@@ -63,32 +59,34 @@ impl Additions {
     }
 
     fn await_all(&mut self) {
-        self.ticket = Ticket(self.ticket.0.wrapping_add(1));
-        self.awaited = self.all;
+        self.current = Generation(self.current.0.wrapping_add(1));
+        self.awaited = self.pending;
     }
 
-    /// Counts a read as an addition, and sets its ticket. A read is never counted twice, and an
-    /// awaited read stays awaited.
-    pub(super) fn insert(&mut self, ticket: &mut Option<Ticket>, is_awaited: bool) {
-        let is_awaited = is_awaited || self.is_awaited(*ticket);
-        self.remove(ticket);
-        // Any ticket but the current one marks a read as awaited, so use the previous generation.
-        let older = Ticket(self.ticket.0.wrapping_sub(1));
-        *ticket = Some(if is_awaited { older } else { self.ticket });
-        self.all += 1;
-        if is_awaited {
-            self.awaited += 1;
+    /// Counts a read as an addition of the current generation, unless it is counted already.
+    pub(super) fn insert(&mut self, generation: &mut Option<Generation>) {
+        if generation.is_none() {
+            *generation = Some(self.current);
+            self.pending += 1;
         }
     }
 
-    /// Stops counting a read, and clears its ticket.
-    pub(super) fn remove(&mut self, ticket: &mut Option<Ticket>) {
-        if self.is_awaited(*ticket) {
+    /// Counts a read as an awaited addition, by putting it into the previous generation.
+    pub(super) fn insert_awaited(&mut self, generation: &mut Option<Generation>) {
+        self.remove(generation);
+        *generation = Some(Generation(self.current.0.wrapping_sub(1)));
+        self.pending += 1;
+        self.awaited += 1;
+    }
+
+    /// Stops counting a read, and clears its generation.
+    pub(super) fn remove(&mut self, generation: &mut Option<Generation>) {
+        if self.is_awaited(*generation) {
             self.awaited -= 1;
         }
-        if ticket.is_some() {
-            self.all -= 1;
+        if generation.is_some() {
+            self.pending -= 1;
         }
-        *ticket = None;
+        *generation = None;
     }
 }

@@ -26,19 +26,29 @@ pub struct CachedNode {
 
 /// A node, and what is known about its list of children.
 #[derive(Debug)]
-pub(super) struct KnownNode {
+pub(super) struct StoredNode {
     pub(super) node: Arc<CachedNode>,
     /// Whether callers can see the node.
-    pub(super) is_shown: bool,
+    pub(super) is_visible: bool,
     pub(super) list: ChildListState,
     /// The node's `aversion` at the last read that proved the client's read permission. An `exists`
     /// does not prove it, because servers before 3.8.4 and 3.9.2 check no ACL for that request.
     pub(super) acl_version: i32,
 }
 
-impl KnownNode {
-    pub(super) fn new(node: Arc<CachedNode>, is_shown: bool) -> Self {
-        Self { acl_version: node.stat.aversion, node, is_shown, list: ChildListState::default() }
+impl StoredNode {
+    pub(super) fn new(node: Arc<CachedNode>, is_visible: bool) -> Self {
+        Self { acl_version: node.stat.aversion, node, is_visible, list: ChildListState::default() }
+    }
+
+    /// Applies a new read of the same node. Returns whether its data was set in between.
+    pub(super) fn update(&mut self, node: CachedNode) -> bool {
+        self.acl_version = node.stat.aversion;
+        let has_changed = Revision::of(&node.stat) != Revision::of(&self.node.stat);
+        if has_changed {
+            self.node = Arc::new(node);
+        }
+        has_changed
     }
 
     /// Returns whether a node with this `Stat` has the known data and ACL.
@@ -47,7 +57,6 @@ impl KnownNode {
     }
 }
 
-/// What is known about a node's list of children.
 #[derive(Clone, Copy, Debug, Default)]
 pub(super) struct ChildListState {
     /// The node's child counters when the list was requested.
@@ -56,8 +65,8 @@ pub(super) struct ChildListState {
     is_applied: bool,
     /// Whether the list has set a watch that has not fired yet.
     pub(super) is_watched: bool,
-    /// The last *round* (a reread of the whole tree) in which the list was known to be complete.
-    pub(super) checked_in_round: u32,
+    /// The last resync of the tree in which the list was known to be complete.
+    pub(super) checked_in_resync: u32,
 }
 
 /// The `Stat` fields that change when a child is created or deleted. `pzxid` alone is not enough:
@@ -88,34 +97,34 @@ impl ChildListState {
     }
 
     /// Marks the child list as outdated, and expects a new one that matches `stat`.
-    pub(super) fn expect(&mut self, stat: &Stat) {
+    pub(super) fn mark_outdated(&mut self, stat: &Stat) {
         self.counters = ChildCounters::of(stat);
         self.is_applied = false;
     }
 
-    /// As `expect`, but also forgets the list's watch and last check. Used when the node may have
-    /// children that no event has reported.
-    pub(super) fn forget(&mut self, stat: &Stat) {
+    /// As `mark_outdated`, but also forgets the list's watch and last check. Used when the node may
+    /// have children that no event has reported.
+    pub(super) fn reset(&mut self, stat: &Stat) {
         *self = Self::default();
-        self.expect(stat);
+        self.mark_outdated(stat);
     }
 
     /// Notes that the list was applied. `stat` is that of the node at that time, if it came with
     /// the list.
-    pub(super) fn apply(&mut self, stat: Option<&Stat>, round: u32) {
+    pub(super) fn mark_applied(&mut self, stat: Option<&Stat>, resync_id: u32) {
         if let Some(stat) = stat {
             self.counters = ChildCounters::of(stat);
         }
         self.is_applied = true;
         self.is_watched = true;
-        self.checked_in_round = round;
+        self.checked_in_resync = resync_id;
     }
 }
 
 /// Nodes by their paths. The parent of each node is also there, except for the root's.
 #[derive(Debug, Default)]
 pub(super) struct Nodes {
-    nodes: BTreeMap<Arc<str>, KnownNode>,
+    nodes: BTreeMap<Arc<str>, StoredNode>,
     /// The last parent that `has_parent` has found. Siblings mostly arrive together, and need no
     /// search for their parent.
     recent_parent: Option<Arc<str>>,
@@ -130,25 +139,24 @@ impl Nodes {
         self.nodes.contains_key(path)
     }
 
-    pub(super) fn get(&self, path: &str) -> Option<&KnownNode> {
+    pub(super) fn get(&self, path: &str) -> Option<&StoredNode> {
         self.nodes.get(path)
     }
 
-    pub(super) fn get_mut(&mut self, path: &str) -> Option<&mut KnownNode> {
+    pub(super) fn get_mut(&mut self, path: &str) -> Option<&mut StoredNode> {
         self.nodes.get_mut(path)
     }
 
-    pub(super) fn insert(&mut self, path: Arc<str>, known: KnownNode) {
-        self.nodes.insert(path, known);
+    pub(super) fn insert(&mut self, path: Arc<str>, stored: StoredNode) {
+        self.nodes.insert(path, stored);
     }
 
-    /// Returns the map entry of a node.
-    pub(super) fn entry(&mut self, path: &Arc<str>) -> Entry<'_, Arc<str>, KnownNode> {
+    pub(super) fn entry(&mut self, path: &Arc<str>) -> Entry<'_, Arc<str>, StoredNode> {
         self.nodes.entry(path.clone())
     }
 
     /// Returns all nodes, parents before their children.
-    pub(super) fn iter(&self) -> impl Iterator<Item = (&Arc<str>, &KnownNode)> {
+    pub(super) fn iter(&self) -> impl Iterator<Item = (&Arc<str>, &StoredNode)> {
         self.nodes.iter()
     }
 
@@ -157,7 +165,7 @@ impl Nodes {
         self.nodes.range::<str, _>((Bound::Excluded(path), Bound::Unbounded)).map(|(path, _)| path)
     }
 
-    pub(super) fn values_mut(&mut self) -> impl Iterator<Item = &mut KnownNode> {
+    pub(super) fn values_mut(&mut self) -> impl Iterator<Item = &mut StoredNode> {
         self.nodes.values_mut()
     }
 
@@ -194,7 +202,7 @@ impl Nodes {
     }
 
     /// Removes a node and all nodes below it. Returns them, children before their parents.
-    pub(super) fn remove_tree(&mut self, path: &str) -> Vec<(Arc<str>, KnownNode)> {
+    pub(super) fn remove_tree(&mut self, path: &str) -> Vec<(Arc<str>, StoredNode)> {
         self.recent_parent = None;
         let Some(first) = self.nodes.remove_entry(path) else { return Vec::new() };
         let DescendantRange { from, to } = DescendantRange::of(path);
@@ -225,8 +233,8 @@ mod tests {
 
     fn nodes(paths: &[&str]) -> Nodes {
         let node = Arc::new(CachedNode { data: Bytes::new(), stat: Stat::default() });
-        let known = || KnownNode::new(node.clone(), true);
-        Nodes { nodes: paths.iter().map(|path| ((*path).into(), known())).collect(), recent_parent: None }
+        let stored = || StoredNode::new(node.clone(), true);
+        Nodes { nodes: paths.iter().map(|path| ((*path).into(), stored())).collect(), recent_parent: None }
     }
 
     fn paths<'a>(paths: impl Iterator<Item = &'a Arc<str>>) -> Vec<&'a str> {

@@ -1,8 +1,7 @@
 //! Which nodes of a tree are cached.
 //!
-//! Callers see a node if the scope *shows* it. The cache reads a node's children if the scope
-//! *descends* into it. Either puts the node in the scope, so a hidden node can have visible
-//! children.
+//! A node is cached if callers see it, or if its children are cached. So a hidden node can have
+//! visible children.
 
 use core::fmt;
 use std::sync::Arc;
@@ -25,35 +24,37 @@ pub(crate) struct Scope {
 }
 
 impl Scope {
-    /// Returns whether the cache contains exactly the children of a node.
-    pub(crate) fn is_list(&self) -> bool {
+    pub(crate) fn is_children_cache(&self) -> bool {
         !self.shows_root && self.depth == 1
+    }
+
+    pub(crate) fn is_hidden_root(&self, path: &str) -> bool {
+        !self.shows_root && path == &*self.root
     }
 
     /// Returns whether callers see this node.
     pub(crate) fn shows(&self, path: &str) -> bool {
-        let is_hidden_root = !self.shows_root && path == &*self.root;
-        !is_hidden_root && passes(self.accept.as_ref(), path)
+        !self.is_hidden_root(path) && passes(self.accept.as_ref(), path)
     }
 
     /// Returns whether the children of a node belong to the scope, given that the node is below the
     /// root or is the root.
-    pub(crate) fn descends(&self, path: &str) -> bool {
+    pub(crate) fn includes_children_of(&self, path: &str) -> bool {
         let is_within_depth = self.depth == usize::MAX || self.level(path).is_some_and(|level| level < self.depth);
         is_within_depth && passes(self.descend.as_ref(), path)
     }
 
     /// Returns whether a node belongs to the scope, given that its parent does.
-    pub(crate) fn contains(&self, path: &str) -> bool {
-        path == &*self.root || self.shows(path) || self.descends(path)
+    pub(crate) fn includes_given_parent(&self, path: &str) -> bool {
+        path == &*self.root || self.shows(path) || self.includes_children_of(path)
     }
 
     /// Returns whether a node belongs to the scope. Checks all nodes above it too.
-    pub(crate) fn reaches(&self, path: &str) -> bool {
+    pub(crate) fn includes(&self, path: &str) -> bool {
         let Some(level) = self.level(path) else { return false };
         // From the node's parent up to the cache's root. `ancestors` begins with `path` itself.
         let mut ancestors = crate::path::ancestors(path).skip(1).take(level);
-        self.contains(path) && ancestors.all(|ancestor| self.descends(ancestor))
+        self.includes_given_parent(path) && ancestors.all(|ancestor| self.includes_children_of(ancestor))
     }
 
     /// Returns how many levels a node is below the root, or `None` if it is outside the root's
@@ -110,7 +111,7 @@ mod tests {
             Case { root: "/", depth: 2, path: "/a/b", expected: true },
         ];
         for Case { root, depth, path, expected } in cases {
-            assert_eq!(scope(root, depth).reaches(path), expected, "{path} from {root} to {depth}");
+            assert_eq!(scope(root, depth).includes(path), expected, "{path} from {root} to {depth}");
         }
     }
 
@@ -119,22 +120,22 @@ mod tests {
         struct Case<'a> {
             path: &'a str,
             shows: bool,
-            reaches: bool,
+            includes: bool,
         }
         let accept: Filter = Arc::new(|path| !path.ends_with("hidden"));
         let descend: Filter = Arc::new(|path| !path.ends_with("closed"));
         let scope = Scope { accept: Some(accept), descend: Some(descend), ..scope("/a", 9) };
         let cases = [
-            Case { path: "/a/hidden", shows: false, reaches: true },
-            Case { path: "/a/hidden/b", shows: true, reaches: true },
-            Case { path: "/a/closed", shows: true, reaches: true },
-            Case { path: "/a/closed/b", shows: true, reaches: false },
-            Case { path: "/a/closed/b/c", shows: true, reaches: false },
+            Case { path: "/a/hidden", shows: false, includes: true },
+            Case { path: "/a/hidden/b", shows: true, includes: true },
+            Case { path: "/a/closed", shows: true, includes: true },
+            Case { path: "/a/closed/b", shows: true, includes: false },
+            Case { path: "/a/closed/b/c", shows: true, includes: false },
         ];
-        for Case { path, shows, reaches } in cases {
-            assert_eq!((scope.shows(path), scope.reaches(path)), (shows, reaches), "{path}");
+        for Case { path, shows, includes } in cases {
+            assert_eq!((scope.shows(path), scope.includes(path)), (shows, includes), "{path}");
         }
         // At depth 1 the node's children are out of scope too, so there is no reason to read it.
-        assert!(!Scope { depth: 1, ..scope }.reaches("/a/hidden"), "neither shown nor entered");
+        assert!(!Scope { depth: 1, ..scope }.includes("/a/hidden"), "neither shown nor entered");
     }
 }

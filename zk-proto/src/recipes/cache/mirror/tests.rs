@@ -1,32 +1,33 @@
 //! Tests the [`Mirror`], a cache's in-memory copy of a tree, without a server. The mirror queues
 //! the reads that it needs, and each test answers them by hand.
 //!
-//! The `touch*` methods stand for watch events. `start_round(0)` begins a *round*, a reread of
-//! every node as after a reconnect; its argument is a data size limit, and these nodes have no
-//! data. The mirror is *complete* once the round's reads are answered.
+//! A test simulates a watch event with `queue_read`, `queue_deletion` or `child_watch_fired`, and
+//! a reconnect with `start_resync(0)`. That argument limits the data size, and these nodes have no
+//! data.
 
-use super::*;
-use crate::Zxid;
+use bytes::Bytes;
 
-/// Returns an empty mirror of `/r` that has begun its first round, with ample depth and window.
-fn mirror(watching: Watching) -> Mirror {
+use super::{reads::Answer, *};
+use crate::{Zxid, code::ErrorCode, record::Stat};
+
+/// Returns an empty mirror of `/r` that has begun its first resync, with ample depth and window.
+fn mirror(watch_mode: WatchMode) -> Mirror {
     let root = "/r".into();
     let scope = Scope { root, shows_root: true, depth: 9, keeps_data: true, accept: None, descend: None };
     let window = 64;
-    let mut mirror = Mirror::new(scope, watching, window, HashKey::new([1, 2]));
-    mirror.start_round(0);
+    let mut mirror = Mirror::new(scope, watch_mode, window, HashKey::new([1, 2]));
+    mirror.start_resync(0);
     mirror
 }
 
 impl Mirror {
     /// Takes the next queued read, which is then in flight.
-    fn next(&mut self) -> Option<PendingRead> {
+    fn take_next_read(&mut self) -> Option<PendingRead> {
         let force_request = false;
-        self.pending_reads.next(force_request)
+        self.pending_reads.take_next(force_request)
     }
 }
 
-/// Returns a `Stat` with these zxids and this number of children.
 fn stat(czxid: i64, mzxid: i64, children: i32, pzxid: i64) -> Stat {
     let czxid = Zxid(czxid);
     let mzxid = Zxid(mzxid);
@@ -44,113 +45,112 @@ fn list(names: &[&str], stat: Stat) -> Answer {
 
 /// Checks the next read, and answers it. The answer contains only what the read asks for.
 fn answer(mirror: &mut Mirror, path: &str, read_kind: ReadKind, answer: Answer) {
-    let pending = mirror.next().expect("a read is queued");
+    let pending = mirror.take_next_read().expect("a read is queued");
     assert_eq!((&*pending.path, pending.read_kind), (path, read_kind));
     let answer = match (answer, mirror.read_mode(&pending)) {
         (Answer::Children(names, _), ReadMode::NamesOnly(_)) => Answer::Children(names, None),
         (answer, _) => answer,
     };
-    mirror.answer(pending, answer);
+    mirror.handle_answer(pending, answer);
 }
 
 /// Returns the path, `czxid` and `mzxid` of each node that callers see.
-fn shown(mirror: &Mirror) -> Vec<(&str, i64, i64)> {
+fn visible(mirror: &Mirror) -> Vec<(&str, i64, i64)> {
     mirror.nodes().map(|(path, node)| (&**path, node.stat.czxid.0, node.stat.mzxid.0)).collect()
 }
 
-/// Takes the paths that have changed since the last call.
 fn changed(mirror: &mut Mirror) -> Vec<String> {
     mirror.take_changed().iter().map(|path| path.to_string()).collect()
 }
 
 /// Returns a mirror that has loaded `/r`, `/r/a` and `/r/a/b`, created at zxids 1, 2 and 3.
-fn filled(watching: Watching) -> Mirror {
-    let mut mirror = mirror(watching);
+fn loaded(watch_mode: WatchMode) -> Mirror {
+    let mut mirror = mirror(watch_mode);
     answer(&mut mirror, "/r", ReadKind::Node, node(stat(1, 1, 1, 2)));
     answer(&mut mirror, "/r", ReadKind::Children, list(&["a"], stat(1, 1, 1, 2)));
     answer(&mut mirror, "/r/a", ReadKind::Node, node(stat(2, 2, 1, 3)));
     answer(&mut mirror, "/r/a", ReadKind::Children, list(&["b"], stat(2, 2, 1, 3)));
     assert!(!mirror.is_complete());
     answer(&mut mirror, "/r/a/b", ReadKind::Node, node(stat(3, 3, 0, 3)));
-    if watching == Watching::PerNode {
+    if watch_mode == WatchMode::PerNode {
         answer(&mut mirror, "/r/a/b", ReadKind::Children, list(&[], stat(3, 3, 0, 3)));
     }
     assert!(mirror.is_complete());
-    assert_eq!(mirror.next(), None);
+    assert_eq!(mirror.take_next_read(), None);
     assert_eq!(changed(&mut mirror), ["/r", "/r/a", "/r/a/b"]);
     mirror
 }
 
 #[test]
 fn a_tree_is_read_from_the_root_and_a_recursive_watch_saves_the_lists_of_leaves() {
-    for watching in [Watching::Recursive, Watching::PerNode] {
-        assert_eq!(shown(&filled(watching)), [("/r", 1, 1), ("/r/a", 2, 2), ("/r/a/b", 3, 3)]);
+    for watch_mode in [WatchMode::Recursive, WatchMode::PerNode] {
+        assert_eq!(visible(&loaded(watch_mode)), [("/r", 1, 1), ("/r/a", 2, 2), ("/r/a/b", 3, 3)]);
     }
 }
 
 #[test]
 fn a_reply_in_flight_does_not_restore_a_deleted_node() {
-    let mut mirror = filled(Watching::Recursive);
-    mirror.touch("/r/a/b", ReadKind::Node);
-    let late = mirror.next().unwrap();
-    mirror.touch_deleted("/r/a/b");
+    let mut mirror = loaded(WatchMode::Recursive);
+    mirror.queue_read("/r/a/b", ReadKind::Node);
+    let late = mirror.take_next_read().unwrap();
+    mirror.queue_deletion("/r/a/b");
 
-    mirror.answer(late, node(stat(3, 9, 0, 3)));
-    let deletion = mirror.next().unwrap();
+    mirror.handle_answer(late, node(stat(3, 9, 0, 3)));
+    let deletion = mirror.take_next_read().unwrap();
     // The deletion is queued like a read, but needs no request: the event has given the answer.
     assert_eq!(mirror.read_mode(&deletion), ReadMode::Deleted);
-    mirror.answer(deletion, Answer::Absent);
+    mirror.handle_answer(deletion, Answer::Absent);
 
-    assert_eq!(mirror.next(), None);
-    assert_eq!(shown(&mirror), [("/r", 1, 1), ("/r/a", 2, 2)]);
+    assert_eq!(mirror.take_next_read(), None);
+    assert_eq!(visible(&mirror), [("/r", 1, 1), ("/r/a", 2, 2)]);
 }
 
 #[test]
 fn a_node_created_again_before_a_late_reply_is_read_again() {
-    let mut mirror = filled(Watching::Recursive);
-    mirror.touch("/r/a/b", ReadKind::Node);
-    let late = mirror.next().unwrap();
-    mirror.touch_deleted("/r/a/b");
-    mirror.touch("/r/a/b", ReadKind::Node);
+    let mut mirror = loaded(WatchMode::Recursive);
+    mirror.queue_read("/r/a/b", ReadKind::Node);
+    let late = mirror.take_next_read().unwrap();
+    mirror.queue_deletion("/r/a/b");
+    mirror.queue_read("/r/a/b", ReadKind::Node);
 
-    mirror.answer(late, node(stat(3, 9, 0, 3)));
+    mirror.handle_answer(late, node(stat(3, 9, 0, 3)));
 
-    assert_eq!(shown(&mirror)[2], ("/r/a/b", 3, 9));
+    assert_eq!(visible(&mirror)[2], ("/r/a/b", 3, 9));
     answer(&mut mirror, "/r/a/b", ReadKind::Node, node(stat(11, 11, 0, 11)));
-    assert_eq!(shown(&mirror)[2], ("/r/a/b", 11, 11));
+    assert_eq!(visible(&mirror)[2], ("/r/a/b", 11, 11));
 }
 
 #[test]
 fn the_cache_is_not_complete_before_a_node_created_again_was_read() {
-    let mut mirror = filled(Watching::Recursive);
-    // A round starts while a read of the root is in flight, and the root is recreated.
-    mirror.touch("/r", ReadKind::Node);
-    let earlier = mirror.next().unwrap();
-    mirror.start_round(0);
-    mirror.touch_deleted("/r");
-    mirror.touch("/r", ReadKind::Node);
-    mirror.answer(earlier, Answer::Lost);
+    let mut mirror = loaded(WatchMode::Recursive);
+    // A resync starts while a read of the root is in flight, and the root is recreated.
+    mirror.queue_read("/r", ReadKind::Node);
+    let earlier = mirror.take_next_read().unwrap();
+    mirror.start_resync(0);
+    mirror.queue_deletion("/r");
+    mirror.queue_read("/r", ReadKind::Node);
+    mirror.handle_answer(earlier, Answer::Lost);
     for path in ["/r/a", "/r/a/b"] {
         answer(&mut mirror, path, ReadKind::Node, Answer::Absent);
     }
     // The root is deleted once more, and recreated before the mirror has applied that deletion.
-    mirror.touch_deleted("/r");
-    let deletion = mirror.next().unwrap();
-    mirror.touch("/r", ReadKind::Node);
-    mirror.answer(deletion, Answer::Absent);
+    mirror.queue_deletion("/r");
+    let deletion = mirror.take_next_read().unwrap();
+    mirror.queue_read("/r", ReadKind::Node);
+    mirror.handle_answer(deletion, Answer::Absent);
     assert!(!mirror.is_complete());
 
     answer(&mut mirror, "/r", ReadKind::Node, node(stat(12, 12, 0, 12)));
 
     assert!(mirror.is_complete());
-    assert_eq!(shown(&mirror), [("/r", 12, 12)]);
+    assert_eq!(visible(&mirror), [("/r", 12, 12)]);
 }
 
 #[test]
-fn a_round_waits_for_the_children_in_a_list_that_overtakes_the_read_of_its_node() {
-    let mut mirror = filled(Watching::PerNode);
-    mirror.start_round(0);
-    mirror.touch_list("/r");
+fn a_resync_waits_for_the_children_in_a_list_that_overtakes_the_read_of_its_node() {
+    let mut mirror = loaded(WatchMode::PerNode);
+    mirror.start_resync(0);
+    mirror.child_watch_fired("/r");
     // Throttling sends the root's data read to the end of the queue, behind its child list.
     answer(&mut mirror, "/r", ReadKind::Node, Answer::Refused(Error::Server(ErrorCode::ThrottledOp)));
     answer(&mut mirror, "/r/a", ReadKind::Node, Answer::Absent);
@@ -164,27 +164,27 @@ fn a_round_waits_for_the_children_in_a_list_that_overtakes_the_read_of_its_node(
 
 #[test]
 fn many_events_during_a_read_cause_one_more_read() {
-    let mut mirror = filled(Watching::Recursive);
-    mirror.touch("/r/a", ReadKind::Node);
-    let first = mirror.next().unwrap();
+    let mut mirror = loaded(WatchMode::Recursive);
+    mirror.queue_read("/r/a", ReadKind::Node);
+    let first = mirror.take_next_read().unwrap();
     for _ in 0..9 {
-        mirror.touch("/r/a", ReadKind::Node);
+        mirror.queue_read("/r/a", ReadKind::Node);
     }
-    assert_eq!(mirror.next(), None);
+    assert_eq!(mirror.take_next_read(), None);
 
-    mirror.answer(first, node(stat(2, 10, 1, 3)));
+    mirror.handle_answer(first, node(stat(2, 10, 1, 3)));
 
     answer(&mut mirror, "/r/a", ReadKind::Node, node(stat(2, 19, 1, 3)));
-    assert_eq!(mirror.next(), None);
+    assert_eq!(mirror.take_next_read(), None);
     assert_eq!(changed(&mut mirror), ["/r/a", "/r/a"]);
 }
 
 #[test]
 fn a_replaced_node_is_removed_and_added_with_its_children() {
-    for watching in [Watching::Recursive, Watching::PerNode] {
-        let mut mirror = filled(watching);
+    for watch_mode in [WatchMode::Recursive, WatchMode::PerNode] {
+        let mut mirror = loaded(watch_mode);
         mirror.forget_watches();
-        mirror.start_round(0);
+        mirror.start_resync(0);
         // `/r/a` was deleted and recreated with another child. Only its zxids show that.
         answer(&mut mirror, "/r", ReadKind::Node, node(Stat { cversion: 3, ..stat(1, 1, 1, 12) }));
         answer(&mut mirror, "/r/a", ReadKind::Node, node(stat(12, 12, 1, 13)));
@@ -194,19 +194,19 @@ fn a_replaced_node_is_removed_and_added_with_its_children() {
         answer(&mut mirror, "/r", ReadKind::Children, list(&["a"], Stat { cversion: 3, ..stat(1, 1, 1, 12) }));
         answer(&mut mirror, "/r/a", ReadKind::Children, list(&["c"], stat(12, 12, 1, 13)));
         answer(&mut mirror, "/r/a/c", ReadKind::Node, node(stat(13, 13, 0, 13)));
-        if watching == Watching::PerNode {
+        if watch_mode == WatchMode::PerNode {
             answer(&mut mirror, "/r/a/c", ReadKind::Children, list(&[], stat(13, 13, 0, 13)));
         }
         assert!(mirror.is_complete());
-        assert_eq!(shown(&mirror), [("/r", 1, 1), ("/r/a", 12, 12), ("/r/a/c", 13, 13)]);
+        assert_eq!(visible(&mirror), [("/r", 1, 1), ("/r/a", 12, 12), ("/r/a/c", 13, 13)]);
     }
 }
 
 #[test]
-fn a_round_lists_again_and_accepts_older_states() {
-    for watching in [Watching::Recursive, Watching::PerNode] {
-        let mut mirror = filled(watching);
-        mirror.start_round(0);
+fn a_resync_lists_again_and_accepts_older_states() {
+    for watch_mode in [WatchMode::Recursive, WatchMode::PerNode] {
+        let mut mirror = loaded(watch_mode);
+        mirror.start_resync(0);
         answer(&mut mirror, "/r", ReadKind::Node, node(stat(1, 1, 1, 2)));
         // The child counters are the same, and the data is older.
         answer(&mut mirror, "/r/a", ReadKind::Node, node(stat(2, 1, 1, 3)));
@@ -214,21 +214,21 @@ fn a_round_lists_again_and_accepts_older_states() {
         answer(&mut mirror, "/r", ReadKind::Children, list(&["a"], stat(1, 1, 1, 2)));
         answer(&mut mirror, "/r/a", ReadKind::Children, list(&["c"], stat(2, 1, 1, 3)));
         answer(&mut mirror, "/r/a/c", ReadKind::Node, node(stat(3, 3, 0, 3)));
-        if watching == Watching::PerNode {
+        if watch_mode == WatchMode::PerNode {
             answer(&mut mirror, "/r/a/c", ReadKind::Children, list(&[], stat(3, 3, 0, 3)));
         }
-        assert_eq!(shown(&mirror), [("/r", 1, 1), ("/r/a", 2, 1), ("/r/a/c", 3, 3)]);
+        assert_eq!(visible(&mirror), [("/r", 1, 1), ("/r/a", 2, 1), ("/r/a/c", 3, 3)]);
         assert_eq!(changed(&mut mirror), ["/r/a", "/r/a/b", "/r/a/c"]);
     }
 }
 
 #[test]
 fn a_lost_read_is_repeated_and_a_list_counts_only_after_it_has_arrived() {
-    let mut mirror = mirror(Watching::Recursive);
+    let mut mirror = mirror(WatchMode::Recursive);
     answer(&mut mirror, "/r", ReadKind::Node, node(stat(1, 1, 1, 2)));
     answer(&mut mirror, "/r", ReadKind::Children, Answer::Lost);
     assert!(!mirror.is_complete());
-    mirror.start_round(0);
+    mirror.start_resync(0);
     answer(&mut mirror, "/r", ReadKind::Children, list(&["a"], stat(1, 1, 1, 2)));
     answer(&mut mirror, "/r", ReadKind::Node, node(stat(1, 1, 1, 2)));
     answer(&mut mirror, "/r/a", ReadKind::Node, Answer::Lost);
@@ -239,7 +239,7 @@ fn a_lost_read_is_repeated_and_a_list_counts_only_after_it_has_arrived() {
 
 #[test]
 fn the_cache_completes_without_a_deleted_or_a_forbidden_child() {
-    let mut mirror = mirror(Watching::Recursive);
+    let mut mirror = mirror(WatchMode::Recursive);
     answer(&mut mirror, "/r", ReadKind::Node, node(stat(1, 1, 2, 3)));
     answer(&mut mirror, "/r", ReadKind::Children, list(&["a", "b"], stat(1, 1, 2, 3)));
     answer(&mut mirror, "/r/a", ReadKind::Node, Answer::Absent);
@@ -248,10 +248,10 @@ fn the_cache_completes_without_a_deleted_or_a_forbidden_child() {
     assert!(mirror.is_complete());
     assert_eq!(mirror.errors().iter().map(|(path, error)| (&**path, error)).next(), Some(("/r/b", &refused)));
 
-    // A retry is refused too. In the next round `/r/b` is readable, which clears the error.
-    mirror.retry();
+    // A retry is refused too. In the next resync `/r/b` is readable, which clears the error.
+    mirror.retry_refused();
     answer(&mut mirror, "/r/b", ReadKind::Node, Answer::Refused(refused));
-    mirror.start_round(0);
+    mirror.start_resync(0);
     answer(&mut mirror, "/r", ReadKind::Node, node(stat(1, 1, 2, 3)));
     assert!(!mirror.is_complete());
     answer(&mut mirror, "/r/b", ReadKind::Node, node(stat(3, 3, 0, 3)));
@@ -261,34 +261,34 @@ fn the_cache_completes_without_a_deleted_or_a_forbidden_child() {
 
 #[test]
 fn a_missing_root_is_watched_by_exists_when_there_is_no_recursive_watch() {
-    let mut recursive = mirror(Watching::Recursive);
+    let mut recursive = mirror(WatchMode::Recursive);
     answer(&mut recursive, "/r", ReadKind::Node, Answer::Absent);
-    assert!(recursive.is_complete() && recursive.next().is_none());
+    assert!(recursive.is_complete() && recursive.take_next_read().is_none());
 
-    let mut per_node = mirror(Watching::PerNode);
+    let mut per_node = mirror(WatchMode::PerNode);
     answer(&mut per_node, "/r", ReadKind::Node, Answer::Absent);
     assert!(!per_node.is_complete());
     // The root is created before `exists`, and deleted again before the data read.
     answer(&mut per_node, "/r", ReadKind::Presence, Answer::Present);
     answer(&mut per_node, "/r", ReadKind::Node, Answer::Absent);
     answer(&mut per_node, "/r", ReadKind::Presence, Answer::Absent);
-    assert!(per_node.is_complete() && per_node.next().is_none());
+    assert!(per_node.is_complete() && per_node.take_next_read().is_none());
 }
 
 #[test]
 fn a_list_of_a_replaced_node_is_not_applied() {
-    let mut mirror = filled(Watching::PerNode);
-    mirror.touch_list("/r/a");
+    let mut mirror = loaded(WatchMode::PerNode);
+    mirror.child_watch_fired("/r/a");
     answer(&mut mirror, "/r/a", ReadKind::Children, list(&[], stat(12, 12, 0, 12)));
-    assert_eq!(shown(&mirror).len(), 3, "the list belongs to a new node, which has to be read first");
+    assert_eq!(visible(&mirror).len(), 3, "the list belongs to a new node, which has to be read first");
     answer(&mut mirror, "/r/a", ReadKind::Node, node(stat(12, 12, 0, 12)));
-    assert_eq!(shown(&mirror), [("/r", 1, 1), ("/r/a", 12, 12)]);
+    assert_eq!(visible(&mirror), [("/r", 1, 1), ("/r/a", 12, 12)]);
 }
 
 #[test]
 fn the_window_limits_the_reads_in_flight() {
-    let mut mirror = mirror(Watching::Recursive);
-    mirror.window = 3;
+    let mut mirror = mirror(WatchMode::Recursive);
+    mirror.max_in_flight = 3;
     let names: Vec<String> = (0..10).map(|name| name.to_string()).collect();
     answer(&mut mirror, "/r", ReadKind::Node, node(stat(1, 1, 10, 11)));
     answer(

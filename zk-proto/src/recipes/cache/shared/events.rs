@@ -4,9 +4,9 @@
 //! times while the consumer is busy, the queue would hold 1,000 events, although one `Updated` with
 //! the newest data brings the consumer up to date.
 //!
-//! So each stream has a [`Reader`], which stores the nodes that its consumer has been given, and
-//! the set of paths that have changed since. When the consumer asks for an event, the `Reader`
-//! compares those paths with the [`Mirror`], the cache's current copy of the tree.
+//! So each stream has an [`EventReader`], which stores the nodes that its consumer has been given,
+//! and the set of paths that have changed since. When the consumer asks for an event, the
+//! `EventReader` compares those paths with the [`Mirror`], the cache's current copy of the tree.
 //!
 //! One such comparison yields a list of events, called a *pass*:
 //!
@@ -110,27 +110,27 @@ impl CacheEvent {
 
 /// The state of one event stream: what its consumer has been given, and what it still needs.
 #[derive(Debug, Default)]
-pub(crate) struct Reader {
+pub(crate) struct EventReader {
     /// The node events of the current pass that the consumer has not taken yet.
     pass: vec::IntoIter<CacheEvent>,
     /// The cache's status when the current pass began. `None` once the pass has ended.
-    state_of_pass: Option<SyncState>,
+    state_at_pass_start: Option<SyncState>,
     /// The nodes that the consumer will have once it has taken all events of the current pass.
     published: BTreeMap<Arc<str>, Arc<CachedNode>>,
     /// The last status reported to the consumer. `None` before the first `Synced`.
-    sync_state: Option<SyncState>,
+    reported_state: Option<SyncState>,
     /// The paths to compare in the next pass. Each is in `published` or in the mirror.
     changed: BTreeSet<Arc<str>>,
 }
 
-impl Reader {
+impl EventReader {
     /// Creates a reader whose first pass reports every cached node as added.
     pub(crate) fn new(mirror: &Mirror) -> Self {
         Self { changed: mirror.nodes().map(|(path, _)| path.clone()).collect(), ..Self::default() }
     }
 
     /// Schedules the paths in `changed` for the next pass.
-    pub(crate) fn note(&mut self, mirror: &Mirror, changed: &[Arc<str>]) {
+    pub(crate) fn mark_changed(&mut self, mirror: &Mirror, changed: &[Arc<str>]) {
         for path in changed {
             if self.published.contains_key(path) || mirror.get(path).is_some() {
                 self.changed.insert(path.clone());
@@ -166,7 +166,7 @@ impl Reader {
         let mut pass = self.publish_removals(mirror, &changed);
         // `changed` is sorted by path, so parents are added before their children.
         pass.extend(changed.into_iter().filter_map(|path| self.publish_node(mirror, path)));
-        self.state_of_pass = Some(sync_state);
+        self.state_at_pass_start = Some(sync_state);
         self.pass = pass.into_iter();
     }
 
@@ -223,9 +223,9 @@ impl Reader {
     /// `Synced` requires that the cache was synced when the pass began, because the pass contains
     /// only the changes known at that time. It also requires that the cache is not stale now.
     fn end_pass(&mut self, current: SyncState) -> Option<CacheEvent> {
-        let at_start = self.state_of_pass.take()?;
+        let at_start = self.state_at_pass_start.take()?;
         let sync_state = if current == SyncState::Stale { current } else { at_start };
-        let has_changed = match (self.sync_state, sync_state) {
+        let has_changed = match (self.reported_state, sync_state) {
             // Every cache is stale during its initial load, which needs no event.
             (None, SyncState::Stale) => false,
             (reported, _) => reported != Some(sync_state),
@@ -233,7 +233,7 @@ impl Reader {
         if !has_changed {
             return None;
         }
-        self.sync_state = Some(sync_state);
+        self.reported_state = Some(sync_state);
         Some(match sync_state {
             SyncState::Synced(zxid) => CacheEvent::Synced { zxid },
             SyncState::Stale => CacheEvent::Stale,

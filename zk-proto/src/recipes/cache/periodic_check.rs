@@ -1,6 +1,6 @@
 //! Periodically checks each node of a cache with `exists`, one node at a time.
 //!
-//! This *sweep* finds the changes whose events a server has
+//! This finds the changes whose events a server has
 //! [withheld](crate::recipes::support::recheck).
 
 use core::{future::Future, pin::Pin};
@@ -14,14 +14,13 @@ use crate::{
 };
 
 /// A node, and the reply to `exists`.
-pub(super) type Checked = (Arc<str>, Result<Option<Stat>, Error>);
+pub(super) type CheckResult = (Arc<str>, Result<Option<Stat>, Error>);
 
-/// The check of the next node.
-pub(super) type Sweep = Pin<Box<dyn Future<Output = Checked> + Send>>;
+pub(super) type PeriodicCheck = Pin<Box<dyn Future<Output = CheckResult> + Send>>;
 
 /// Checks the next cached node after the path `last`. If there is none, or `last` is `None`, pauses
 /// and then checks the root. Never completes if checks are turned off, or the client has ended.
-pub(super) fn sweep(client: &Background, shared: &Shared, last: Option<Arc<str>>) -> Sweep {
+pub(super) fn check_next_node(client: &Background, shared: &Shared, last: Option<Arc<str>>) -> PeriodicCheck {
     let client = client.clone();
     let shared = shared.clone();
     Box::pin(async move {

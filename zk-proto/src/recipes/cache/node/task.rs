@@ -1,0 +1,271 @@
+//! The background task of a `NodeCache`: reads the node, publishes it, and waits for its watch.
+//!
+//! The watch is a [`CheckedWatcher`], which also polls for changes whose events a server withholds.
+
+use std::{
+    future::{Future, pending},
+    pin::Pin,
+    sync::Arc,
+};
+
+use super::{NodeState, NodeView};
+use crate::{
+    client::{Background, Client, Error, Sleep, States},
+    code::ErrorCode,
+    recipes::{
+        cache::REQUEST_BYTES,
+        support::{
+            futures::first,
+            observable::Publisher,
+            recheck::CheckedWatcher,
+            retry::{
+                demand::{DENIED, Demand},
+                pause::Backoff,
+            },
+            revision::Revision,
+        },
+    },
+    record::Stat,
+    session::State,
+};
+
+type Read = Pin<Box<dyn Future<Output = Result<NodeRead, Error>> + Send>>;
+
+/// The result of a read, with the watch that it has set.
+enum NodeRead {
+    Node(NodeState, CheckedWatcher),
+    /// The client may not read the node, but may watch it.
+    Denied(Error, CheckedWatcher),
+}
+
+/// What the task waits for, besides the session's states.
+enum Waiting {
+    Reply(Read),
+    Connection,
+    /// A watch event, or the end of the back-off before a retry.
+    Change {
+        watcher: Option<CheckedWatcher>,
+        retry: Option<Sleep>,
+    },
+}
+
+enum Input {
+    /// All handles were dropped, or the client is closing.
+    End,
+    State(State),
+    NodeRead(Result<NodeRead, Error>),
+    /// The watch has fired, or the delay is over: read again.
+    ReadAgain,
+    /// The watch has ended with its session. The next session has to be waited for.
+    SessionOver,
+}
+
+/// After this many consecutive reads lost to a disconnect, the read itself is the likely cause. A
+/// rolling restart of five servers loses fewer.
+const SUSPICIOUS_LOST_READS: u32 = 6;
+
+struct Task {
+    /// Lets callers ask for an early retry, and learn of its failure.
+    retry_trigger: Arc<Demand>,
+    publisher: Publisher<NodeView>,
+    path: String,
+    client: Background,
+    is_connected: bool,
+    backoff: Backoff,
+    /// The number of consecutive reads that were lost to a disconnect.
+    lost_reads: u32,
+}
+
+/// Reads the node whenever it changes, until all handles were dropped or the client has ended.
+pub(super) async fn run(client: Background, path: String, publisher: Publisher<NodeView>, retry_trigger: Arc<Demand>) {
+    let mut task =
+        Task { retry_trigger, publisher, path, client, is_connected: false, backoff: Backoff::TREE, lost_reads: 0 };
+    // The first state is the current one. If the client is connected, that starts the first read.
+    let mut states = task.client.states();
+    let mut waiting = Waiting::Connection;
+    loop {
+        // After `NoAuth`, a caller or new credentials can trigger a retry during the back-off.
+        let is_reading = matches!(waiting, Waiting::Reply(_));
+        let is_denied = !is_reading && task.publisher.with(|view| view.trouble == Some(DENIED));
+        let early_retry = async {
+            if task.is_connected && is_denied {
+                // Boxed, because few caches ever need it.
+                Box::pin(task.retry_trigger.next_attempt(&task.client)).await;
+            } else {
+                pending::<()>().await;
+            }
+        };
+        let input = first! {
+            input = next_input(&task.publisher, &mut states, &mut waiting) => input,
+            () = early_retry => Input::ReadAgain,
+        };
+        waiting = match input {
+            Input::End => return,
+            Input::State(State::Connected { .. }) => task.handle_connected(waiting),
+            Input::State(State::Connecting | State::Suspended { .. } | State::PresumedLost | State::Ended(_)) => {
+                task.is_connected = false;
+                task.update_view(|view| view.is_stale = true);
+                continue;
+            }
+            Input::ReadAgain => task.start_read(None, waiting),
+            Input::NodeRead(Ok(read)) => task.handle_reply(read),
+            Input::SessionOver | Input::NodeRead(Err(Error::Ended { .. })) => {
+                task.lost_reads = 0;
+                Waiting::Connection
+            }
+            Input::NodeRead(Err(Error::Lost)) => task.handle_lost_read(),
+            Input::NodeRead(Err(error)) => {
+                task.publish_error(error);
+                Waiting::Change { watcher: None, retry: Some(task.backoff.wait(&task.client)) }
+            }
+        };
+    }
+}
+
+impl Task {
+    fn handle_connected(&mut self, waiting: Waiting) -> Waiting {
+        self.is_connected = true;
+        if self.lost_reads >= SUSPICIOUS_LOST_READS {
+            // The read probably causes the disconnects, so let its back-off continue. Only a read
+            // in flight is restarted, because its session may have ended.
+            let is_reading = matches!(waiting, Waiting::Reply(_));
+            return if is_reading { self.start_read(None, waiting) } else { waiting };
+        }
+        self.backoff.reset();
+        // The session restores the watch, but the server may not accept it. So read anyway.
+        let expected = self.publisher.with(|view| view.trouble.is_none().then(|| view.node.clone()));
+        self.start_read(expected, waiting)
+    }
+
+    fn handle_reply(&mut self, read: NodeRead) -> Waiting {
+        self.lost_reads = 0;
+        match read {
+            NodeRead::Node(node, watcher) => {
+                self.backoff.reset();
+                self.update_view(|view| *view = NodeView { node, is_stale: !self.is_connected, trouble: None });
+                Waiting::Change { watcher: Some(watcher), retry: None }
+            }
+            NodeRead::Denied(error, watcher) => {
+                self.publish_error(error);
+                Waiting::Change { watcher: Some(watcher), retry: Some(self.backoff.wait(&self.client)) }
+            }
+        }
+    }
+
+    fn handle_lost_read(&mut self) -> Waiting {
+        self.lost_reads += 1;
+        if self.lost_reads < SUSPICIOUS_LOST_READS {
+            return Waiting::Connection;
+        }
+        let retry = self.backoff.wait(&self.client);
+        self.publish_error(Error::LostRepeatedly { connections: self.lost_reads });
+        Waiting::Change { watcher: None, retry: Some(retry) }
+    }
+
+    /// Starts a new read. Drops the old watch only after the read has set a new one, so that the
+    /// node stays watched. `expected` is the state that the node probably still has.
+    fn start_read(&self, expected: Option<NodeState>, before: Waiting) -> Waiting {
+        let client = self.client.clone();
+        let path = self.path.clone();
+        let watcher = match before {
+            Waiting::Change { watcher, .. } => watcher,
+            Waiting::Reply(_) | Waiting::Connection => None,
+        };
+        Waiting::Reply(Box::pin(async move {
+            let found = read(&client, &path, expected).await;
+            drop(watcher);
+            found
+        }))
+    }
+
+    fn publish_error(&self, error: Error) {
+        self.update_view(|view| {
+            view.is_stale = true;
+            view.trouble = Some(error);
+        });
+        self.retry_trigger.note_failure();
+    }
+
+    /// Changes the view, and wakes waiting callers if the view differs afterwards.
+    fn update_view(&self, change: impl FnOnce(&mut NodeView)) {
+        self.publisher.update(|view| {
+            let before = view.clone();
+            change(view);
+            !view.is_same_as(&before)
+        });
+    }
+}
+
+/// Waits for the next input. `Input::End` and session states take priority over the node's inputs.
+async fn next_input(publisher: &Publisher<NodeView>, states: &mut States, waiting: &mut Waiting) -> Input {
+    let node = async {
+        match waiting {
+            Waiting::Reply(read) => Input::NodeRead(read.await),
+            Waiting::Connection => pending().await,
+            Waiting::Change { watcher, retry } => wait_for_change(watcher, retry).await,
+        }
+    };
+    first! {
+        () = publisher.unwanted() => Input::End,
+        state = states.next_while_open() => state.map_or(Input::End, Input::State),
+        input = node => input,
+    }
+}
+
+/// Waits until the watch fires, or the delay before the next read is over.
+async fn wait_for_change(watcher: &mut Option<CheckedWatcher>, sleep: &mut Option<Sleep>) -> Input {
+    let event = async {
+        match watcher {
+            Some(watcher) => watcher.changed().await,
+            None => pending().await,
+        }
+    };
+    let pause = async {
+        match sleep {
+            Some(sleep) => sleep.await,
+            None => pending().await,
+        }
+    };
+    first! {
+        event = event => event.map_or(Input::SessionOver, |_| Input::ReadAgain),
+        slept = pause => slept.map_or(Input::SessionOver, |()| Input::ReadAgain),
+    }
+}
+
+/// Reads the node and sets a watch on it, whether or not it exists.
+async fn read(client: &Client, path: &str, expected: Option<NodeState>) -> Result<NodeRead, Error> {
+    // If the `expected` data is large, compare the `Stat` first, to avoid fetching the same data.
+    // If the `Stat` differs, keep the watch of that `exists` until the read below has set its own.
+    let _watcher = match expected {
+        Some(NodeState::Present { data, stat: known }) if data.len() > REQUEST_BYTES => {
+            let (stat, watcher) = client.exists(path).watch().await?;
+            let is_same = |stat: &Stat| Revision::of(stat) == Revision::of(&known) && stat.aversion == known.aversion;
+            if let Some(stat) = stat.filter(is_same) {
+                let watcher = CheckedWatcher::of_cached(client, path, Some(stat), watcher);
+                return Ok(NodeRead::Node(NodeState::Present { data, stat }, watcher));
+            }
+            Some(watcher)
+        }
+        Some(_) | None => None,
+    };
+    loop {
+        let denial = match client.get_data(path).watch_copied().await {
+            Ok((data, stat, watcher)) => {
+                let watcher = CheckedWatcher::of_cached(client, path, Some(stat), watcher);
+                return Ok(NodeRead::Node(NodeState::Present { data, stat }, watcher));
+            }
+            // Only `exists` can watch a missing node.
+            Err(Error::Server(ErrorCode::NoNode)) => None,
+            Err(error @ Error::Server(ErrorCode::NoAuth)) => Some(error),
+            Err(error) => return Err(error),
+        };
+        let (stat, watcher) = client.exists(path).watch().await?;
+        let watcher = CheckedWatcher::of_cached(client, path, stat, watcher);
+        match (stat, denial) {
+            (None, _) => return Ok(NodeRead::Node(NodeState::Absent, watcher)),
+            (Some(_), Some(error)) => return Ok(NodeRead::Denied(error, watcher)),
+            // The node was created between the two requests.
+            (Some(_), None) => {}
+        }
+    }
+}

@@ -1,0 +1,75 @@
+//! The background task of a `SharedMap`, which turns each view of a cache into a view of the map.
+
+use std::sync::Arc;
+
+use super::SharedMapView;
+use crate::{
+    client::Background,
+    recipes::{
+        cache::{CacheView, TreeCache},
+        support::{
+            futures::first,
+            observable::{Publisher, Status},
+            report::Report,
+        },
+        value::ValueCodec,
+    },
+};
+
+/// State shared by the handles and the background task.
+#[derive(Debug)]
+pub(super) struct Published<T> {
+    pub(super) observed: SharedMapView<T>,
+    pub(super) is_initialized: bool,
+}
+
+impl<T> Default for Published<T> {
+    fn default() -> Self {
+        Self { observed: SharedMapView::empty(), is_initialized: false }
+    }
+}
+
+impl<T> Status for Published<T> {
+    fn end(&mut self) {
+        self.observed = self.observed.to_stale();
+    }
+}
+
+/// Decodes changed nodes and publishes new views until all handles were
+/// dropped or the client has ended. The task owns the cache, which keeps the session open, so it
+/// has to end when the last handle is dropped.
+pub(super) async fn run<C: ValueCodec>(
+    client: Background,
+    cache: TreeCache,
+    codec: Arc<C>,
+    published: Publisher<Published<C::Value>>,
+) {
+    let mut view = cache.snapshot();
+    let mut before: Option<Arc<CacheView>> = None;
+    loop {
+        // Clone the view, so that the codec runs without holding the mutex of `published`.
+        let known = published.with(|published| published.observed.clone());
+        let changed = before.and_then(|before| cache.changes(&before, &view));
+        let on_rejected = |path: &str| Report::ValueRejected.emit(&client, path);
+        let next = known.updated(cache.path(), &view, changed.as_deref(), &*codec, on_rejected);
+        let has_changed = !next.is_same_as(&known);
+        // Returning true wakes the callers that wait for a new view.
+        published.update(|published| {
+            let is_new = has_changed || published.is_initialized != view.is_initialized();
+            if is_new {
+                published.observed = next;
+                published.is_initialized = view.is_initialized();
+            }
+            is_new
+        });
+        first! {
+            // The last handle was dropped.
+            () = published.unwanted() => return,
+            newer = cache.changed(&view) => match newer {
+                Ok(newer) => before = Some(std::mem::replace(&mut view, newer)),
+                // The client has ended.
+                Err(_) => return,
+            },
+        }
+    }
+}
