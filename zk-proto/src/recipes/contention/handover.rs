@@ -76,21 +76,15 @@ const MAX_TRUSTED: Duration = Duration::from_secs(1);
 
 /// A contender's node that has become first in the queue.
 #[derive(Debug)]
-pub(crate) struct Turn {
+pub(crate) struct Acquired {
     pub(crate) own: OwnNode,
     /// The watch on that node, if one was set while waiting. It saves the holder a read.
     pub(crate) watch: Option<Box<OwnWatch>>,
 }
 
-impl Turn {
-    pub(super) fn new(own: OwnNode, watch: Option<OwnWatch>) -> Self {
-        Self { own, watch: watch.map(Box::new) }
-    }
-}
-
-impl From<OwnNode> for Turn {
+impl From<OwnNode> for Acquired {
     fn from(own: OwnNode) -> Self {
-        Self::new(own, None)
+        Self { own, watch: None }
     }
 }
 
@@ -110,7 +104,7 @@ pub(crate) struct OwnWatch {
 impl OwnWatch {
     /// Reads and watches the node. Returns `None` if the node is gone, the client is not connected
     /// to a read-write server, or the read fails.
-    async fn set(own: &OwnNode) -> Option<Self> {
+    async fn read(own: &OwnNode) -> Option<Self> {
         let client = own.client();
         let mut states = client.states();
         // The first item of `states` is the current state, so it is ready at once.
@@ -139,12 +133,12 @@ impl OwnWatch {
 
 /// The result of setting a watch on a node ahead. `Ok(None)` means that the node is already
 /// deleted. A `CheckedWatcher` also checks the node periodically, in case an event is withheld.
-type Watched = Result<Option<CheckedWatcher>, Error>;
+type WatchResult = Result<Option<CheckedWatcher>, Error>;
 
 /// The watches of a waiter that expects to be the next holder.
 pub(super) struct Watches {
     predecessor: String,
-    on_predecessor: Watched,
+    on_predecessor: WatchResult,
     on_own: Option<OwnWatch>,
 }
 
@@ -155,36 +149,49 @@ impl Watches {
     }
 }
 
+/// How a waiter continues after a node ahead has changed.
+pub(super) enum WaitOutcome<'a> {
+    /// The waiter is known to be first, without another list.
+    First(Box<OwnWatch>),
+    ListAgain,
+    ListAndWatch {
+        likely_holder: &'a str,
+    },
+}
+
 impl ContenderQueue {
     /// Watches the predecessor and the contender's own node, in one round trip.
     pub(super) async fn watch_as_next(&self, own: &OwnNode, predecessor: &str) -> Watches {
-        let (on_predecessor, on_own) = join(self.watch(own.session(), predecessor), OwnWatch::set(own)).await;
+        let (on_predecessor, on_own) = join(self.watch(own.session(), predecessor), OwnWatch::read(own)).await;
         Watches { predecessor: predecessor.to_string(), on_predecessor, on_own }
     }
 
-    /// Waits until `second`, the second node ahead, is deleted, and returns `true`. If the server
-    /// refuses to show that node, waits for a change of `predecessor` instead, and returns `false`.
-    pub(super) async fn wait_for_second(&self, own: &OwnNode, predecessor: &str, second: &str) -> Result<bool, Error> {
+    /// Waits until `second`, the second node ahead, is deleted. If the server refuses to show that
+    /// node, waits for a change of `predecessor` instead.
+    pub(super) async fn wait_for_second<'a>(
+        &self,
+        own: &OwnNode,
+        predecessor: &'a str,
+        second: &str,
+    ) -> Result<WaitOutcome<'a>, Error> {
         let session = own.session();
         match self.wait_until_gone(session, second, self.watch(session, second).await).await {
-            Ok(()) => Ok(true),
+            Ok(()) => Ok(WaitOutcome::ListAndWatch { likely_holder: predecessor }),
             Err(error) if ErrorClass::of(&error) == ErrorClass::Definite => {
-                self.wait_for_change(session, predecessor).await.map(|()| false)
+                self.wait_for_change(session, predecessor).await?;
+                Ok(WaitOutcome::ListAgain)
             }
             Err(error) => Err(error),
         }
     }
 
     /// Waits until `predecessor`, the only node ahead, is deleted.
-    ///
-    /// Returns the watch on the contender's own node if the contender is now known to be first.
-    /// Returns `None` if the caller must list the queue to find out.
     pub(super) async fn wait_as_next(
         &self,
         own: &OwnNode,
         predecessor: &str,
         watches: Option<Watches>,
-    ) -> Result<Option<OwnWatch>, Error> {
+    ) -> Result<WaitOutcome<'static>, Error> {
         let Watches { on_predecessor, on_own, .. } = match watches {
             Some(watches) if watches.predecessor == predecessor => watches,
             Some(_) | None => self.watch_as_next(own, predecessor).await,
@@ -192,17 +199,18 @@ impl ContenderQueue {
         self.wait_until_gone(own.session(), predecessor, on_predecessor).await?;
         // List again if the node has changed or the client has reconnected. The servers may have
         // been restored from a backup in between, which can put other nodes ahead.
-        let Some(earlier) = on_own.and_then(OwnWatch::if_unchanged) else { return Ok(None) };
+        let Some(earlier) = on_own.and_then(OwnWatch::if_unchanged) else { return Ok(WaitOutcome::ListAgain) };
         if earlier.is_recent(&self.client) {
-            return Ok(Some(earlier));
+            return Ok(WaitOutcome::First(Box::new(earlier)));
         }
         // The read is too old, so read again. `earlier` is dropped only after the new watch is set,
         // so that the client does not remove the watch from the server in between.
-        Ok(OwnWatch::set(own).await.and_then(OwnWatch::if_unchanged))
+        let fresh = OwnWatch::read(own).await.and_then(OwnWatch::if_unchanged);
+        Ok(fresh.map_or(WaitOutcome::ListAgain, |watch| WaitOutcome::First(Box::new(watch))))
     }
 
     /// Waits until a node is deleted. Ignores changes of its data, which do not affect the queue.
-    async fn wait_until_gone(&self, session: SessionId, name: &str, mut watched: Watched) -> Result<(), Error> {
+    async fn wait_until_gone(&self, session: SessionId, name: &str, mut watched: WatchResult) -> Result<(), Error> {
         loop {
             match watched {
                 Ok(None) => return Ok(()),
@@ -227,8 +235,7 @@ impl ContenderQueue {
         }
     }
 
-    /// Sets a watch on the node `name` in the queue.
-    async fn watch(&self, session: SessionId, name: &str) -> Watched {
+    async fn watch(&self, session: SessionId, name: &str) -> WatchResult {
         let path = child(&self.path, name);
         // Not `exists`: on a deleted node, it would leave a watch that never fires, because the
         // name is not used again.

@@ -23,7 +23,7 @@ use core::fmt;
 pub(crate) struct Number {
     value: i32,
     /// Whether the minus sign may instead be a hyphen at the end of the prefix.
-    is_ambiguous: bool,
+    has_ambiguous_sign: bool,
 }
 
 /// An upper bound on how far past the wrap concurrent creates can push an exhausted counter.
@@ -31,7 +31,7 @@ const MAX_OVERSHOOT: i32 = 1 << 20;
 
 impl Number {
     fn new(value: i32) -> Self {
-        Self { value, is_ambiguous: false }
+        Self { value, has_ambiguous_sign: false }
     }
 
     /// Parses a sequence number in the server's format, `%010d`: ten characters, padded with zeros
@@ -46,7 +46,7 @@ impl Number {
 
     /// Returns how many nodes can follow this one before the counter is exhausted.
     pub(crate) fn remaining(self) -> u32 {
-        i32::MAX.abs_diff(self.rank())
+        i32::MAX.abs_diff(self.comparison_value())
     }
 
     /// Returns the number for a node that replaces the holder's node, which has this number.
@@ -54,17 +54,21 @@ impl Number {
     /// That is normally the same number. But at `i32::MAX`, the waiters have that number too, and
     /// the newer node would be ordered behind them. So it gets a lower number.
     pub(crate) fn for_successor(self) -> Self {
-        if self.rank() == i32::MAX { Self::new(i32::MAX - 1) } else { self }
+        if self.comparison_value() == i32::MAX { Self::new(i32::MAX - 1) } else { self }
     }
 
     /// Returns how far this number is behind `other`: negative if it comes first, and zero if the
     /// two count as equal.
-    pub(crate) fn behind(self, other: Self) -> i32 {
-        if self.is_ambiguous || other.is_ambiguous { 0 } else { self.rank().wrapping_sub(other.rank()) }
+    pub(crate) fn offset_from(self, other: Self) -> i32 {
+        if self.has_ambiguous_sign || other.has_ambiguous_sign {
+            0
+        } else {
+            self.comparison_value().wrapping_sub(other.comparison_value())
+        }
     }
 
-    /// Returns the value to compare by. Numbers just past the wrap count as `i32::MAX`.
-    fn rank(self) -> i32 {
+    /// Numbers just past the wrap count as `i32::MAX`.
+    fn comparison_value(self) -> i32 {
         if self.value < i32::MIN + MAX_OVERSHOOT { i32::MAX } else { self.value }
     }
 }
@@ -83,8 +87,7 @@ pub(crate) struct Contender<'a> {
     pub(crate) number: Number,
 }
 
-/// Parses the name of any sequential node.
-pub(crate) fn sequential(name: &str) -> Option<Contender<'_>> {
+pub(crate) fn parse_sequential(name: &str) -> Option<Contender<'_>> {
     let suffix_number = |length: usize| name.get(name.len().checked_sub(length)?..).and_then(Number::parse);
     // In Curator's names, the prefix ends with a known marker, whose hyphen is not a sign.
     let after_marker = ["lock-", "latch-"].into_iter().find_map(|marker| Number::parse(name.rsplit_once(marker)?.1));
@@ -93,7 +96,7 @@ pub(crate) fn sequential(name: &str) -> Option<Contender<'_>> {
     }
     // Eleven characters parse only as a hyphen and ten digits. That hyphen may end the prefix.
     let number = match suffix_number(11) {
-        Some(negative) => Number { is_ambiguous: true, ..negative },
+        Some(negative) => Number { has_ambiguous_sign: true, ..negative },
         None => suffix_number(10)?,
     };
     Some(Contender { name, number })
@@ -114,16 +117,12 @@ pub(crate) enum Place<'a> {
 /// Finds the place of the node called `own` among the contenders that can block it.
 pub(crate) fn place<'a>(own: &str, contenders: impl Iterator<Item = Contender<'a>> + Clone) -> Place<'a> {
     let Some(own) = contenders.clone().find(|contender| contender.name == own) else { return Place::Missing };
-    let ahead = contenders.clone().filter(|other| other.number.behind(own.number) < 0);
-    let tied: Vec<&str> =
-        contenders.filter(|other| other.number.behind(own.number) == 0 && other.name != own.name).map(name).collect();
+    let is_tied = |other: &Contender<'_>| other.number.offset_from(own.number) == 0 && other.name != own.name;
+    let tied: Vec<&str> = contenders.clone().filter(is_tied).map(name).collect();
     if !tied.is_empty() {
         return Place::Tied(tied);
     }
-    match ahead.max_by_key(|other| other.number.behind(own.number)) {
-        Some(nearest) => Place::After(nearest.name),
-        None => Place::First,
-    }
+    nearest_lower(own.number, contenders).map_or(Place::First, Place::After)
 }
 
 /// The nearest nodes ahead of a waiter: its `predecessor`, and the `second` node ahead, if any.
@@ -148,39 +147,39 @@ pub(crate) fn ahead<'a>(own: &str, contenders: impl Iterator<Item = Contender<'a
     }
 }
 
-/// Resolves a tie by the order of creation. `own` is the zxid that created the contender's node,
-/// and `equals` has the name and that zxid of each tied node. `lower` is the nearest node with a
-/// lower number, which the oldest of the tied nodes waits for.
-pub(crate) fn place_among_equals<'a>(own: i64, equals: &[(&'a str, i64)], lower: Option<&'a str>) -> Place<'a> {
-    let ahead = equals.iter().filter(|(_, created)| *created < own).max_by_key(|(_, created)| *created);
-    match (ahead, lower) {
-        (Some((next, _)), _) => Place::After(next),
-        (None, Some(next)) => Place::After(next),
-        (None, None) => Place::First,
+/// Resolves a tie by the order of creation. `tied` has the name and `czxid` of each other tied
+/// node. The oldest node of the tie waits for `nearest_lower`.
+pub(crate) fn break_tie<'a>(own_czxid: i64, tied: &[(&'a str, i64)], nearest_lower: Option<&'a str>) -> Place<'a> {
+    let older = tied.iter().filter(|(_, czxid)| *czxid < own_czxid);
+    match older.max_by_key(|(_, czxid)| *czxid) {
+        Some((predecessor, _)) => Place::After(predecessor),
+        None => nearest_lower.map_or(Place::First, Place::After),
     }
 }
 
 /// Returns the nearest node with a number lower than `own`.
-pub(crate) fn before_equals<'a>(own: Number, contenders: impl Iterator<Item = Contender<'a>>) -> Option<&'a str> {
-    contenders.filter(|other| other.number.behind(own) < 0).max_by_key(|other| other.number.behind(own)).map(name)
+pub(crate) fn nearest_lower<'a>(own: Number, contenders: impl Iterator<Item = Contender<'a>>) -> Option<&'a str> {
+    contenders
+        .filter(|other| other.number.offset_from(own) < 0)
+        .max_by_key(|other| other.number.offset_from(own))
+        .map(name)
 }
 
 /// Returns the nodes with the lowest number: one, or several if they are tied. The result is empty
 /// if there are no contenders.
-pub(crate) fn head<'a>(contenders: impl Iterator<Item = Contender<'a>> + Clone) -> Vec<&'a str> {
+pub(crate) fn lowest_numbered<'a>(contenders: impl Iterator<Item = Contender<'a>> + Clone) -> Vec<&'a str> {
     let numbers = contenders.clone().map(|contender| contender.number);
     // Wrapping numbers can only be compared by their distance from a reference. Choose an ambiguous
     // number if there is one: it equals all others, so all contenders are then tied.
-    let Some(reference) = numbers.max_by_key(|number| number.is_ambiguous) else { return Vec::new() };
-    let lowest = contenders.clone().map(|other| other.number.behind(reference)).min();
-    contenders.filter(|other| Some(other.number.behind(reference)) == lowest).map(name).collect()
+    let Some(reference) = numbers.max_by_key(|number| number.has_ambiguous_sign) else { return Vec::new() };
+    let lowest = contenders.clone().map(|other| other.number.offset_from(reference)).min();
+    contenders.filter(|other| Some(other.number.offset_from(reference)) == lowest).map(name).collect()
 }
 
-/// Sorts contenders by their sequence numbers.
-pub(crate) fn in_order<'a>(contenders: impl Iterator<Item = Contender<'a>>) -> Vec<Contender<'a>> {
+pub(crate) fn sort_by_number<'a>(contenders: impl Iterator<Item = Contender<'a>>) -> Vec<Contender<'a>> {
     let mut contenders: Vec<_> = contenders.collect();
     if let Some(reference) = contenders.first().map(|contender| contender.number) {
-        contenders.sort_by_key(|contender| contender.number.behind(reference));
+        contenders.sort_by_key(|contender| contender.number.offset_from(reference));
     }
     contenders
 }
@@ -264,17 +263,17 @@ mod tests {
             ("V_", None),
             ("", None),
         ] {
-            assert_eq!(sequential(name).map(|contender| contender.number.value), expected, "{name}");
+            assert_eq!(parse_sequential(name).map(|contender| contender.number.value), expected, "{name}");
         }
     }
 
     #[test]
     fn creation_decides_if_a_hyphen_may_be_a_sign() {
         let names = ["ours_1000000001", "theirs-1000000000", "ours_1000000002"];
-        let contenders = names.into_iter().filter_map(sequential);
+        let contenders = names.into_iter().filter_map(parse_sequential);
 
         assert_eq!(place("ours_1000000001", contenders.clone()), Place::Tied(vec!["theirs-1000000000"]));
-        assert_eq!(head(contenders), names);
+        assert_eq!(lowest_numbered(contenders), names);
     }
 
     #[test]
@@ -284,7 +283,7 @@ mod tests {
         assert_eq!(place("old#2147483646", contenders(&names)), Place::First);
         assert_eq!(place("new#-2140000000", contenders(&names)), Place::After("old#2147483646"));
         assert_eq!(place("newer#-2139999999", contenders(&names)), Place::After("new#-2140000000"));
-        let order: Vec<_> = in_order(contenders(&names)).iter().map(|contender| contender.name).collect();
+        let order: Vec<_> = sort_by_number(contenders(&names)).iter().map(|contender| contender.name).collect();
         assert_eq!(order, ["old#2147483646", "new#-2140000000", "newer#-2139999999"]);
     }
 
@@ -294,7 +293,7 @@ mod tests {
         assert_eq!(place("a#2147483646", contenders(&names)), Place::First);
         assert_eq!(place("b#-2147483648", contenders(&names)), Place::Tied(vec!["c#2147483647", "d#-2147483647"]));
         assert_eq!(place("c#2147483647", contenders(&names)), Place::Tied(vec!["b#-2147483648", "d#-2147483647"]));
-        assert_eq!(before_equals(Number::new(i32::MIN), contenders(&names)), Some("a#2147483646"));
+        assert_eq!(nearest_lower(Number::new(i32::MIN), contenders(&names)), Some("a#2147483646"));
         assert!(matches!(
             place("e#-2140000000", contenders(&names)),
             Place::After("b#-2147483648" | "c#2147483647" | "d#-2147483647")
@@ -322,22 +321,25 @@ mod tests {
 
     #[test]
     fn the_nodes_with_the_lowest_number_come_first() {
-        assert_eq!(head(contenders(&["stranger"])), [""; 0]);
-        assert_eq!(head(contenders(&["c#0000000007", "stranger", "b#0000000005"])), ["b#0000000005"]);
-        assert_eq!(head(contenders(&["new#-2147483648", "old#2147483646"])), ["old#2147483646"]);
+        assert_eq!(lowest_numbered(contenders(&["stranger"])), [""; 0]);
+        assert_eq!(lowest_numbered(contenders(&["c#0000000007", "stranger", "b#0000000005"])), ["b#0000000005"]);
+        assert_eq!(lowest_numbered(contenders(&["new#-2147483648", "old#2147483646"])), ["old#2147483646"]);
         // Numbers around the end of the counter are equal.
-        assert_eq!(head(contenders(&["new#-2147483648", "old#2147483647"])), ["new#-2147483648", "old#2147483647"]);
-        assert_eq!(head(contenders(&["a#2147483647", "b#2147483647"])), ["a#2147483647", "b#2147483647"]);
+        assert_eq!(
+            lowest_numbered(contenders(&["new#-2147483648", "old#2147483647"])),
+            ["new#-2147483648", "old#2147483647"]
+        );
+        assert_eq!(lowest_numbered(contenders(&["a#2147483647", "b#2147483647"])), ["a#2147483647", "b#2147483647"]);
     }
 
     #[test]
     fn equal_numbers_are_ordered_by_creation() {
         let names = ["a#2147483647", "b#2147483647", "c#2147483646"];
         assert_eq!(place("a#2147483647", contenders(&names)), Place::Tied(vec!["b#2147483647"]));
-        let before = before_equals(Number::new(i32::MAX), contenders(&names));
+        let before = nearest_lower(Number::new(i32::MAX), contenders(&names));
         assert_eq!(before, Some("c#2147483646"));
-        assert_eq!(place_among_equals(7, &[("b", 5), ("d", 6), ("e", 8)], before), Place::After("d"));
-        assert_eq!(place_among_equals(4, &[("b", 5)], before), Place::After("c#2147483646"));
-        assert_eq!(place_among_equals(4, &[("b", 5)], None), Place::First);
+        assert_eq!(break_tie(7, &[("b", 5), ("d", 6), ("e", 8)], before), Place::After("d"));
+        assert_eq!(break_tie(4, &[("b", 5)], before), Place::After("c#2147483646"));
+        assert_eq!(break_tie(4, &[("b", 5)], None), Place::First);
     }
 }

@@ -17,10 +17,10 @@ pub(crate) struct PendingTry {
 }
 
 impl PendingTry {
-    /// Registers a try below `parent`, until the result is dropped. Returns `None` if `holders`
+    /// Registers a try below `parent`, until the result is dropped. Returns `None` if `max_holders`
     /// tries are pending there already, because a node behind theirs cannot win.
-    pub(crate) fn begin(client: &Client, session: SessionId, parent: &str, holders: usize) -> Option<Entry<Self>> {
+    pub(crate) fn begin(client: &Client, session: SessionId, parent: &str, max_holders: usize) -> Option<Entry<Self>> {
         let ahead = Registry::<Self>::at(client, parent).filter(|other| other.session == session).count();
-        (ahead < holders).then(|| Registry::add(client, parent, Self { session }))
+        (ahead < max_holders).then(|| Registry::add(client, parent, Self { session }))
     }
 }

@@ -5,7 +5,7 @@
 
 use super::{
     DoubleBarrier, is_race,
-    state::{NextStep, members, next_step},
+    state::{LeaveStep, leave_step, members},
 };
 use crate::{
     SessionId, Zxid,
@@ -83,7 +83,7 @@ impl DoubleBarrierGuard {
         loop {
             let client = &self.barrier.client;
             let list = client.get_children(&self.barrier.path).resend();
-            let watch_ready = client.exists(&self.barrier.ready).watch().resend();
+            let watch_ready = client.exists(&self.barrier.ready_path).watch().resend();
             let (listed, watched) = join(list.into_future(), watch_ready.into_future()).await;
             let ((names, barrier_stat), (ready_stat, ready_watcher)) = match (listed, watched) {
                 (Ok(list_reply), Ok(exists_reply)) => (list_reply, exists_reply),
@@ -119,13 +119,13 @@ impl DoubleBarrierGuard {
         } else {
             // The last member to leave has deleted `ready`, or a kazoo member has begun to leave:
             // it deletes `ready` first.
-            self.still_inside(names).await?
+            self.members_from_before_opening(names).await?
         };
         if !is_round_open && inside.iter().all(|name| *name == self.name) {
             return Ok(Progress::RoundOver);
         }
-        match next_step(&self.name, inside.into_iter()) {
-            NextStep::Clear => {
+        match leave_step(&self.name, inside.into_iter()) {
+            LeaveStep::Clear => {
                 let has_own_node = names.iter().any(|name| name == self.name);
                 match self.clear(version, has_own_node).await {
                     Ok(()) => Ok(Progress::Cleared),
@@ -133,10 +133,10 @@ impl DoubleBarrierGuard {
                     Err(error) => Err(error),
                 }
             }
-            NextStep::WaitFor(name) => {
+            LeaveStep::WaitFor(name) => {
                 Ok(Progress::WaitFor { member_path: child(&self.barrier.path, name), delete_own_first: false })
             }
-            NextStep::DeleteAndWaitFor(name) => {
+            LeaveStep::DeleteAndWaitFor(name) => {
                 Ok(Progress::WaitFor { member_path: child(&self.barrier.path, name), delete_own_first: true })
             }
         }
@@ -151,7 +151,7 @@ impl DoubleBarrierGuard {
             Err(Error::Server(ErrorCode::NoNode)) => return Ok(()),
             Err(error) => return recover(client, error).await,
         };
-        let mut ready_node = CheckedWatcher::of_data(client, &self.barrier.ready, ready_stat, ready_watcher);
+        let mut ready_node = CheckedWatcher::of_data(client, &self.barrier.ready_path, ready_stat, ready_watcher);
         first! {
             _ = member_node.changed() => {},
             _ = ready_node.changed() => {},
@@ -159,9 +159,8 @@ impl DoubleBarrierGuard {
         Ok(())
     }
 
-    /// Returns the members that were here before the barrier opened. Later ones may be waiting for
-    /// the next round.
-    async fn still_inside<'a>(&self, names: &'a Children) -> Result<Vec<&'a str>, Error> {
+    /// Omits later members, which may be waiting for the next round.
+    async fn members_from_before_opening<'a>(&self, names: &'a Children) -> Result<Vec<&'a str>, Error> {
         let mut inside = Vec::new();
         for name in members(names.iter()) {
             let path = child(&self.barrier.path, name);
@@ -173,7 +172,6 @@ impl DoubleBarrierGuard {
         Ok(inside)
     }
 
-    /// Deletes the member's own node, if it still exists.
     async fn delete_own(&mut self) -> Result<(), Error> {
         match self.own.take() {
             Some(own) => own.delete().await,
@@ -194,13 +192,15 @@ impl DoubleBarrierGuard {
         if let Some(own) = &own {
             multi = multi.delete(own.path(), None).in_session(own.session());
         }
-        let result = multi.delete(&barrier.ready, None).await;
-        // If the transaction or the session's end has deleted the node, `forget` skips the delete
-        // on drop. Otherwise keep the node for another attempt.
-        match (&result, own) {
-            (Ok(_), Some(own)) => own.forget(),
-            (Err(error), Some(own)) if ErrorClass::of(error) == ErrorClass::SessionOver => own.forget(),
-            (_, own) => self.own = own,
+        let result = multi.delete(&barrier.ready_path, None).await;
+        let is_own_node_gone = match &result {
+            Ok(_) => true,
+            Err(error) => ErrorClass::of(error) == ErrorClass::SessionOver,
+        };
+        match own {
+            Some(own) if is_own_node_gone => own.forget(),
+            // Keep the node for another attempt.
+            own => self.own = own,
         }
         result.map(|_| ())
     }

@@ -15,42 +15,39 @@ pub(super) fn members<'a>(names: impl Iterator<Item = &'a str> + Clone) -> impl 
 /// `ready`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum EntryState {
-    /// The member's node is gone.
-    Gone,
-    /// The barrier opened after the member came, so the member is inside.
-    Open(Zxid),
-    /// The barrier opened before the member came. Either other members are still inside, or all
-    /// have left without deleting `ready`. The caller finds out from the `Stat`s of their nodes.
-    Earlier(Zxid),
-    /// There are enough members, so one of them has to open the barrier.
-    Full,
-    /// There are too few members.
-    Waiting,
+    OwnNodeGone,
+    /// The member is inside.
+    OpenedAfterArrival(Zxid),
+    /// Either other members are still inside, or all have left without deleting `ready`.
+    OpenedBeforeArrival(Zxid),
+    /// One of the members has to open the barrier.
+    EnoughMembers,
+    TooFewMembers,
 }
 
-/// Returns the state for the member whose node has the name `own` and the `czxid` `created`.
-/// `names` are the barrier's children, and `wanted` is the number of members that it needs. `ready`
-/// is the `czxid` of the `ready` node, if that exists. It must be read after the names.
+/// `names` are the barrier's children. `ready` is the `czxid` of the `ready` node, if that exists,
+/// and must be read after the names.
 pub(super) fn entry_state<'a>(
-    (own, created): (&str, Zxid),
+    own: &str,
+    own_czxid: Zxid,
     names: impl Iterator<Item = &'a str> + Clone,
     ready: Option<Zxid>,
-    wanted: usize,
+    min_members: usize,
 ) -> EntryState {
     if !members(names.clone()).any(|name| name == own) {
-        return EntryState::Gone;
+        return EntryState::OwnNodeGone;
     }
     match ready {
-        Some(ready) if ready > created => EntryState::Open(ready),
-        Some(ready) => EntryState::Earlier(ready),
-        None if members(names).count() >= wanted => EntryState::Full,
-        None => EntryState::Waiting,
+        Some(ready) if ready > own_czxid => EntryState::OpenedAfterArrival(ready),
+        Some(ready) => EntryState::OpenedBeforeArrival(ready),
+        None if members(names).count() >= min_members => EntryState::EnoughMembers,
+        None => EntryState::TooFewMembers,
     }
 }
 
 /// What a member that wants to leave does next.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum NextStep<'a> {
+pub(super) enum LeaveStep<'a> {
     /// It is the last one, and deletes `ready` along with its own node.
     Clear,
     /// It waits for this member, and keeps its own node, because all others wait for it.
@@ -63,13 +60,13 @@ pub(super) enum NextStep<'a> {
 ///
 /// As in ZooKeeper's recipe, the member with the lowest name leaves last. It waits for the highest,
 /// and all others wait for it. Any order would work, as long as all members use the same.
-pub(super) fn next_step<'a>(own: &str, names: impl Iterator<Item = &'a str> + Clone) -> NextStep<'a> {
-    let is_here = names.clone().any(|name| name == own);
+pub(super) fn leave_step<'a>(own: &str, names: impl Iterator<Item = &'a str> + Clone) -> LeaveStep<'a> {
+    let has_own_node = names.clone().any(|name| name == own);
     let others = members(names).filter(|name| *name != own);
     match (others.clone().min(), others.max()) {
-        (Some(lowest), Some(highest)) if is_here && own < lowest => NextStep::WaitFor(highest),
-        (Some(lowest), _) => NextStep::DeleteAndWaitFor(lowest),
-        (None, _) => NextStep::Clear,
+        (Some(lowest), Some(highest)) if has_own_node && own < lowest => LeaveStep::WaitFor(highest),
+        (Some(lowest), _) => LeaveStep::DeleteAndWaitFor(lowest),
+        (None, _) => LeaveStep::Clear,
     }
 }
 
@@ -80,26 +77,29 @@ mod tests {
     #[test]
     fn a_member_decides_by_the_ready_node_first_and_by_the_number_of_members_second() {
         // Member `b` was created at zxid 10, and the barrier needs two members.
-        let state_of_b = |names: &[&str], ready: Option<i64>| {
-            entry_state(("b", Zxid(10)), names.iter().copied(), ready.map(Zxid), 2)
-        };
-        assert_eq!(state_of_b(&["a", "c", READY], Some(12)), EntryState::Gone);
-        assert_eq!(state_of_b(&["b"], None), EntryState::Waiting);
-        assert_eq!(state_of_b(&["b", READY], None), EntryState::Waiting, "ready is not a member");
-        assert_eq!(state_of_b(&["a", "b"], None), EntryState::Full);
-        assert_eq!(state_of_b(&["a", "b", "c"], None), EntryState::Full);
-        assert_eq!(state_of_b(&["b"], Some(12)), EntryState::Open(Zxid(12)), "others may have left again");
-        assert_eq!(state_of_b(&["a", "b", READY], Some(9)), EntryState::Earlier(Zxid(9)));
+        let state_of_b =
+            |names: &[&str], ready: Option<i64>| entry_state("b", Zxid(10), names.iter().copied(), ready.map(Zxid), 2);
+        assert_eq!(state_of_b(&["a", "c", READY], Some(12)), EntryState::OwnNodeGone);
+        assert_eq!(state_of_b(&["b"], None), EntryState::TooFewMembers);
+        assert_eq!(state_of_b(&["b", READY], None), EntryState::TooFewMembers, "ready is not a member");
+        assert_eq!(state_of_b(&["a", "b"], None), EntryState::EnoughMembers);
+        assert_eq!(state_of_b(&["a", "b", "c"], None), EntryState::EnoughMembers);
+        assert_eq!(
+            state_of_b(&["b"], Some(12)),
+            EntryState::OpenedAfterArrival(Zxid(12)),
+            "others may have left again"
+        );
+        assert_eq!(state_of_b(&["a", "b", READY], Some(9)), EntryState::OpenedBeforeArrival(Zxid(9)));
     }
 
     #[test]
     fn members_wait_for_the_lowest_and_the_lowest_waits_for_the_highest() {
-        let step_of = |own: &'static str, names: &'static [&'static str]| next_step(own, names.iter().copied());
-        assert_eq!(step_of("a", &["c", "a", READY, "b"]), NextStep::WaitFor("c"));
-        assert_eq!(step_of("b", &["c", "a", READY, "b"]), NextStep::DeleteAndWaitFor("a"));
-        assert_eq!(step_of("b", &["c", READY]), NextStep::DeleteAndWaitFor("c"), "its node is gone already");
-        assert_eq!(step_of("a", &["z", READY]), NextStep::DeleteAndWaitFor("z"));
-        assert_eq!(step_of("a", &["a", READY]), NextStep::Clear);
-        assert_eq!(step_of("a", &[READY]), NextStep::Clear);
+        let step_of = |own: &'static str, names: &'static [&'static str]| leave_step(own, names.iter().copied());
+        assert_eq!(step_of("a", &["c", "a", READY, "b"]), LeaveStep::WaitFor("c"));
+        assert_eq!(step_of("b", &["c", "a", READY, "b"]), LeaveStep::DeleteAndWaitFor("a"));
+        assert_eq!(step_of("b", &["c", READY]), LeaveStep::DeleteAndWaitFor("c"), "its node is gone already");
+        assert_eq!(step_of("a", &["z", READY]), LeaveStep::DeleteAndWaitFor("z"));
+        assert_eq!(step_of("a", &["a", READY]), LeaveStep::Clear);
+        assert_eq!(step_of("a", &[READY]), LeaveStep::Clear);
     }
 }

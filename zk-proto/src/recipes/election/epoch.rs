@@ -114,19 +114,18 @@ impl Candidate {
                 }
                 Err(Error::Server(ErrorCode::NoNode)) => None,
                 Err(error) => {
-                    // Waits until a retry is possible in the same session, or returns the error.
                     recover_in_session(client, error).await?;
                     continue;
                 }
             };
 
-            // Write the next epoch. `fenced` starts a transaction that fails if the term is over.
+            // Write the next epoch. The transaction fails if the term is over.
             let last = stored.map_or(0, |(epoch, _)| epoch);
             let epoch = last.checked_add(1).ok_or_else(|| EpochError::Exhausted { path: path.to_string() })?;
             let text = EpochRecord { epoch, token: term.fencing_token() }.to_text();
             let write = match stored {
-                Some((_, version)) => self.fenced(term).set_data(path, text.as_bytes(), version),
-                None => self.fenced(term).create_with(self.epoch_node_request(path, text.as_bytes())),
+                Some((_, version)) => self.fenced_multi(term).set_data(path, text.as_bytes(), version),
+                None => self.fenced_multi(term).create_with(self.epoch_node_request(path, text.as_bytes())),
             };
             match write.await {
                 Ok(_) => return Ok(epoch),

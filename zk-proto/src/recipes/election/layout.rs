@@ -1,7 +1,7 @@
 //! The node names of an election's participants, compatible with Curator or kazoo.
 
 use crate::recipes::{
-    contention::{Contender, Names, Number, every_contender},
+    contention::{Contender, NamingRules, Number, always_blocking},
     lock::LockLayout,
     support::guid::Guid,
 };
@@ -27,22 +27,20 @@ pub enum ElectionLayout {
 }
 
 impl ElectionLayout {
-    /// Returns how this layout builds a node's name (`prefix`), how it parses one (`contender`),
-    /// and which nodes ahead a participant waits for (`is_awaited`).
-    pub(super) fn names(self) -> Names {
+    pub(super) fn naming(self) -> NamingRules {
         match self {
             Self::Curator => {
                 let prefix: fn(Guid) -> String = |guid| format!("_c_{}-latch-", guid.dashed());
-                Names { prefix, contender, is_awaited: every_contender }
+                NamingRules { prefix, parse: parse_contender, is_blocking: always_blocking }
             }
-            Self::CuratorSelector => LockLayout::Curator.names(),
-            Self::Kazoo => LockLayout::Kazoo.names(),
+            Self::CuratorSelector => LockLayout::Curator.naming(),
+            Self::Kazoo => LockLayout::Kazoo.naming(),
         }
     }
 }
 
 /// Parses the name of a participant's node.
-fn contender(name: &str) -> Option<Contender<'_>> {
+fn parse_contender(name: &str) -> Option<Contender<'_>> {
     let number = name.rsplit_once("latch-").and_then(|(_, number)| Number::parse(number))?;
     Some(Contender { name, number })
 }
@@ -56,22 +54,17 @@ mod tests {
         let latch = "_c_3be498f4-e420-4aaa-bb40-031367eba665-latch-0000000007";
         let selector = "_c_3be498f4-e420-4aaa-bb40-031367eba665-lock-0000000007";
         let kazoo = "2df2301d2b0546b1a40cb7594efb1a35__lock__0000000007";
-        let strangers = ["latch-7", "latch-0000000007-x", "epoch", "_c_3be498f4-latch-", "latch0000000007"];
-        // Each layout with the names that it must accept. A sequence number is negative after
-        // overflow.
-        for (layout, counted) in [
-            (ElectionLayout::Curator, &[latch, "latch-0000000007", "x-latch--2147483648"][..]),
-            (ElectionLayout::CuratorSelector, &[selector, kazoo]),
-            (ElectionLayout::Kazoo, &[selector, kazoo]),
-        ] {
-            let contender = layout.names().contender;
-            let is_counted = |name: &&str| contender(name).is_some();
-            let all = [latch, selector, kazoo, "latch-0000000007", "x-latch--2147483648"];
-            let found: Vec<&str> = all.into_iter().filter(is_counted).collect();
-            assert_eq!(found.len(), counted.len(), "{layout:?}: {found:?}");
-            assert!(counted.iter().all(|name| found.contains(name)), "{layout:?}: {found:?}");
-            assert!(!strangers.iter().any(is_counted), "{layout:?}");
-        }
+        let invalid = ["latch-7", "latch-0000000007-x", "epoch", "_c_3be498f4-latch-", "latch0000000007"];
+        let plain = "latch-0000000007";
+        let wrapped = "x-latch--2147483648";
+        let recognized_by = |layout: ElectionLayout| -> Vec<&str> {
+            let all = [latch, selector, kazoo, plain, wrapped].into_iter().chain(invalid);
+            all.filter(|name| (layout.naming().parse)(name).is_some()).collect()
+        };
+
+        assert_eq!(recognized_by(ElectionLayout::Curator), [latch, plain, wrapped]);
+        assert_eq!(recognized_by(ElectionLayout::CuratorSelector), [selector, kazoo]);
+        assert_eq!(recognized_by(ElectionLayout::Kazoo), [selector, kazoo]);
     }
 
     #[test]
@@ -82,11 +75,11 @@ mod tests {
             (ElectionLayout::Kazoo, "__lock__"),
         ] {
             let client = crate::client::Builder::new("a").expect("a name").build([7; 32]).0;
-            let names = layout.names();
-            let prefix = (names.prefix)(Guid::new(&client, crate::SessionId(1)));
+            let naming = layout.naming();
+            let prefix = (naming.prefix)(Guid::new(&client, crate::SessionId(1)));
             assert!(prefix.ends_with(end), "{layout:?}: {prefix}");
             let name = format!("{prefix}0000000003");
-            assert!((names.contender)(&name).is_some(), "{layout:?}: {name}");
+            assert!((naming.parse)(&name).is_some(), "{layout:?}: {name}");
         }
     }
 }

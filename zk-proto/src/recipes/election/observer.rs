@@ -5,7 +5,7 @@ use crate::{
     client::{Background, Client, Error},
     code::ErrorCode,
     recipes::{
-        contention::{ContenderQueue, Names, Participant, head, sequential},
+        contention::{ContenderQueue, NamingRules, Participant, lowest_numbered, parse_sequential},
         support::{
             cleanup::child,
             futures::first,
@@ -123,19 +123,19 @@ impl LeaderObserver {
     ///
     /// Returns [`Error::Invalid`] if `path` is not a valid path.
     pub fn new(client: &Client, path: &str) -> Result<Self, Error> {
-        ContenderQueue::new(client, path, ElectionLayout::default().names()).map(Self)
+        ContenderQueue::new(client, path, ElectionLayout::default().naming()).map(Self)
     }
 
     /// Sets how the participants' nodes are named. Default: [`ElectionLayout::Curator`].
     pub fn layout(mut self, layout: ElectionLayout) -> Self {
-        self.0.set_names(layout.names());
+        self.0.set_naming(layout.naming());
         self
     }
 
     /// Counts every node as a participant if its name ends with a sequence number. Use this for
     /// elections with a [`node_prefix`](super::LeaderLatch::node_prefix).
     pub fn any_names(mut self) -> Self {
-        self.0.set_names(Names { contender: sequential, ..self.0.names });
+        self.0.set_naming(NamingRules { parse: parse_sequential, ..self.0.naming });
         self
     }
 
@@ -157,7 +157,6 @@ impl LeaderObserver {
 
     /// Starts watching the leader in the background, until the [`Observation`] is dropped.
     pub fn observe(&self) -> Observation {
-        // Like a watch channel: the task writes to `publisher`, and callers read `view`.
         let (publisher, view) = publish(&self.0.client, Observed::Unknown);
         self.0.client.spawn(|client| watch(client, self.0.clone(), publisher));
         Observation { view, _client: self.0.client.clone() }
@@ -216,11 +215,12 @@ async fn publish_states(contenders: &ContenderQueue, publisher: &Publisher<Obser
     while session(&contenders.client).await.is_ok() {
         let mut connections = contenders.client.connections();
         let error = match read_state(contenders).await {
+            // The election changed during the read.
             Ok(None) => {
                 backoff.reset();
                 continue;
             }
-            Ok(Some((observed, mut watcher))) => {
+            Ok(Some(WatchedState { observed, mut watcher })) => {
                 backoff.reset();
                 publisher.publish(observed);
                 // Read again after any outcome of the watch: an event does not contain the new
@@ -248,15 +248,19 @@ async fn publish_states(contenders: &ContenderQueue, publisher: &Publisher<Obser
     }
 }
 
-/// Reads the current state, and sets a watch that fires when the state changes. Returns `None` if
-/// the state changed between two reads; the caller then reads again. A `CheckedWatcher` also polls
-/// its node, in case an ACL makes the server withhold the event.
-async fn read_state(contenders: &ContenderQueue) -> Result<Option<(Observed, CheckedWatcher)>, Error> {
+struct WatchedState {
+    observed: Observed,
+    /// Fires when `observed` is out of date.
+    watcher: CheckedWatcher,
+}
+
+/// Returns `None` if the election changed between two requests, so that the caller must read again.
+async fn read_state(contenders: &ContenderQueue) -> Result<Option<WatchedState>, Error> {
     let client = &contenders.client;
     match client.get_children(&contenders.path).resend().await {
         Ok((names, _)) => {
             if let Some((leader, watcher)) = watch_first(contenders, &names).await? {
-                return Ok(Some((Observed::Leader(leader), watcher)));
+                return Ok(Some(WatchedState { observed: Observed::Leader(leader), watcher }));
             }
         }
         // The election's path is missing, so watch for its creation.
@@ -266,7 +270,7 @@ async fn read_state(contenders: &ContenderQueue) -> Result<Option<(Observed, Che
                 return Ok(None);
             }
             let watcher = CheckedWatcher::of_data(client, &contenders.path, None, watcher);
-            return Ok(Some((Observed::Nobody, watcher)));
+            return Ok(Some(WatchedState { observed: Observed::Nobody, watcher }));
         }
         Err(error) => return Err(error),
     }
@@ -277,8 +281,8 @@ async fn read_state(contenders: &ContenderQueue) -> Result<Option<(Observed, Che
         children => children?,
     };
     let watcher = CheckedWatcher::of_children(client, &contenders.path, stat, watcher);
-    let has_participants = names.iter().any(|name| (contenders.names.contender)(name).is_some());
-    if has_participants { Ok(None) } else { Ok(Some((Observed::Nobody, watcher))) }
+    let has_participants = names.iter().any(|name| (contenders.naming.parse)(name).is_some());
+    if has_participants { Ok(None) } else { Ok(Some(WatchedState { observed: Observed::Nobody, watcher })) }
 }
 
 /// Reads the first participant, and watches its node. Returns `None` if there is no participant, or
@@ -288,7 +292,7 @@ async fn watch_first(
     names: &Children,
 ) -> Result<Option<(Participant, CheckedWatcher)>, Error> {
     let client = &contenders.client;
-    let Some(path) = first_participant(client, contenders, names).await? else { return Ok(None) };
+    let Some(path) = first_participant_path(contenders, names).await? else { return Ok(None) };
     match client.get_data(&path).watch().resend().await {
         Ok((data, stat, watcher)) => {
             let watcher = CheckedWatcher::of_data(client, &path, Some(stat), watcher);
@@ -299,21 +303,16 @@ async fn watch_first(
     }
 }
 
-/// Returns the path of the first participant among these nodes.
-async fn first_participant(
-    client: &Client,
-    contenders: &ContenderQueue,
-    names: &Children,
-) -> Result<Option<String>, Error> {
-    let lowest_numbered = head(names.iter().filter_map(contenders.names.contender));
-    let mut paths: Vec<String> = lowest_numbered.into_iter().map(|name| child(&contenders.path, name)).collect();
+async fn first_participant_path(contenders: &ContenderQueue, names: &Children) -> Result<Option<String>, Error> {
+    let lowest = lowest_numbered(names.iter().filter_map(contenders.naming.parse));
+    let mut paths: Vec<String> = lowest.into_iter().map(|name| child(&contenders.path, name)).collect();
     if paths.len() <= 1 {
         return Ok(paths.pop());
     }
     // Several nodes are tied, as when the sequence counter is exhausted. The oldest is first.
     let mut created = Vec::with_capacity(paths.len());
     for path in paths {
-        if let Some(stat) = client.exists(&path).resend().await? {
+        if let Some(stat) = contenders.client.exists(&path).resend().await? {
             created.push((stat.czxid, path));
         }
     }

@@ -8,17 +8,8 @@
 //! session confirmed   lapse (`valid_until`)  earliest expiry on the server
 //! ```
 //!
-//! There are two futures because they need different priorities among the task's events:
-//!
-//! * [`check_now`] makes the same check as `LockGuard::status`. That method may have shown the
-//!   lapse to the program already, so the task polls this future before any reply that would
-//!   confirm the node.
-//! * [`timer`] wakes the task when the lapse is due. It can be polled last, because [`check_now`]
-//!   then finds the lapse. If the client has no clock of its own to read, that check finds nothing,
-//!   and the timer itself reports the lapse.
-//!
-//! Neither completes for a guard that is already lost. That concerns an election's leader, whose
-//! task keeps running after a lapse, and must not handle the same lapse again and again.
+//! Neither future completes for a guard that is already lost. An election's task keeps running
+//! after a lapse, and would otherwise handle it again and again.
 
 use std::{
     future::{pending, poll_fn},
@@ -28,23 +19,24 @@ use std::{
 use super::publishing::StatusPublisher;
 use crate::client::Error;
 
-/// Checks for a lapse each time that it is polled, and completes if there is one. It wakes no task:
-/// that is the job of [`timer`], so the two must be polled together.
-pub(super) async fn check_now(guard: &StatusPublisher) {
-    if guard.is_lost() {
+/// Checks for a lapse each time that it is polled, as `LockGuard::status` does. Registers no waker,
+/// so it must be polled together with [`timer`].
+pub(super) async fn detect_on_poll(publisher: &StatusPublisher) {
+    if publisher.is_lost() {
         return pending().await;
     }
-    poll_fn(|_| if guard.detect_lapse() { Poll::Ready(()) } else { Poll::Pending }).await;
+    poll_fn(|_| if publisher.detect_lapse() { Poll::Ready(()) } else { Poll::Pending }).await;
 }
 
-/// Completes when the session lapses. Each confirmation of the session postpones that.
+/// Completes when the session lapses. Each confirmation of the session postpones that. Unlike
+/// [`detect_on_poll`], this also works if the client has no clock of its own to read.
 ///
 /// # Errors
 ///
 /// When the client has ended.
-pub(super) async fn timer(guard: &StatusPublisher) -> Result<(), Error> {
-    if guard.is_lost() {
+pub(super) async fn timer(publisher: &StatusPublisher) -> Result<(), Error> {
+    if publisher.is_lost() {
         return pending().await;
     }
-    guard.client.sleep_until_lapse().await
+    publisher.client.sleep_until_lapse().await
 }

@@ -35,9 +35,8 @@ impl<'a> RunningWork<'a> {
             return;
         }
         let client = self.own.client();
-        // Warn if the guard is lost, or if no server has answered for so long that the session may
-        // have expired (`is_lapse_due`). Both checks only read. `current_status` would declare the
-        // lock lost for good in the second case, although an unread reply may still confirm it.
+        // Not `LockGuard::status`: if the session may have expired, it declares the lock lost for
+        // good, although an unread reply may still confirm it.
         let is_lost = self.shared.with(|shared| matches!(shared.status, LockStatus::Lost(_)));
         if (is_lost || client.is_lapse_due()) && !client.was_closed() {
             warn_once(client, self.shared, self.own.path());
@@ -53,19 +52,19 @@ impl Drop for RunningWork<'_> {
 
 /// Warns if a guard that has just been lost still has work after [`WORK_GRACE`].
 pub(super) fn warn_of_late_work(client: &Client, shared: &Observable<SharedState>, path: &str) {
-    if !cfg!(feature = "tracing") || !has_work(shared) {
+    if !cfg!(feature = "tracing") || !is_work_running(shared) {
         return;
     }
     let shared = shared.clone();
     let path = path.to_owned();
     client.spawn(|client| async move {
-        if sleep_while_open(&client, WORK_GRACE).await && has_work(&shared) {
+        if sleep_while_open(&client, WORK_GRACE).await && is_work_running(&shared) {
             warn_once(&client, &shared, &path);
         }
     });
 }
 
-fn has_work(shared: &Observable<SharedState>) -> bool {
+fn is_work_running(shared: &Observable<SharedState>) -> bool {
     shared.with(|shared| shared.work.running > 0)
 }
 

@@ -1,7 +1,7 @@
 //! The node names of a lock's contenders, compatible with clients in other languages.
 
 use crate::recipes::{
-    contention::{Contender, Names, Number, every_contender},
+    contention::{Contender, NamingRules, Number, always_blocking},
     support::guid::Guid,
 };
 
@@ -31,20 +31,18 @@ pub enum LockLayout {
 }
 
 impl LockLayout {
-    /// Returns the rules for this layout: how to name a new node, how to parse the names of others,
-    /// and which earlier contenders to wait for (all of them).
-    pub(crate) fn names(self) -> Names {
+    pub(crate) fn naming(self) -> NamingRules {
         let prefix: fn(Guid) -> String = match self {
             Self::Curator => |guid| format!("_c_{}-lock-", guid.dashed()),
             Self::Kazoo => |guid| format!("{}__lock__", guid.plain()),
             Self::GoZookeeper => |guid| format!("_c_{}-lock-", guid.plain()),
         };
-        Names { prefix, contender, is_awaited: every_contender }
+        NamingRules { prefix, parse: parse_contender, is_blocking: always_blocking }
     }
 }
 
 /// Parses the name of a contender's node, in any layout.
-pub(crate) fn contender(name: &str) -> Option<Contender<'_>> {
+pub(crate) fn parse_contender(name: &str) -> Option<Contender<'_>> {
     let after = |mark| name.rsplit_once(mark).and_then(|(_, number)| Number::parse(number));
     let number = after("lock-").or_else(|| after("__lock__"))?;
     Some(Contender { name, number })
@@ -62,11 +60,11 @@ mod tests {
             "_c_2df2301d2b0546b1a40cb7594efb1a35-lock-0000000007",
             "lock-0000000007",
         ] {
-            assert_eq!(contender(name).map(|contender| contender.number), Number::parse("0000000007"), "{name}");
+            assert_eq!(parse_contender(name).map(|contender| contender.number), Number::parse("0000000007"), "{name}");
         }
         for name in ["lease-0000000007", "lock-", "lock-7", "__rlock__", "config", "lock-0000000007-x"] {
-            assert_eq!(contender(name), None, "{name}");
+            assert_eq!(parse_contender(name), None, "{name}");
         }
-        assert!(contender("x-lock--2147483648").is_some(), "a counter that has wrapped");
+        assert!(parse_contender("x-lock--2147483648").is_some(), "a counter that has wrapped");
     }
 }

@@ -6,7 +6,7 @@ use crate::{
     code::ErrorCode,
     path,
     recipes::{
-        contention::Admission,
+        contention::{HolderLimit, NodesAhead},
         support::{
             cleanup::{self, Removable, child},
             futures::join,
@@ -22,7 +22,7 @@ use crate::{
 };
 
 /// The data that Curator's clients write to a lock's node to ask its holder for a release.
-pub(super) const REVOKE: &[u8] = b"__REVOKE__";
+pub(super) const REVOKE_MARKER: &[u8] = b"__REVOKE__";
 
 /// Identifies the ephemeral node that a guard stands for.
 #[derive(Clone)]
@@ -35,17 +35,19 @@ pub(super) struct GuardedNode {
     ///
     /// A stalled server can deliver one of the holder's writes late, and that write must not hit
     /// the later node. So this node is kept until the tracker rules out such a write.
-    shared_name: Option<LateWriteTracker>,
+    late_writes: Option<LateWriteTracker>,
 }
 
 /// The result of reading the guarded node.
 pub(super) enum NodeState {
     /// The node exists, and the read has set a watch on it.
-    Watched { is_revoked: bool, watcher: CheckedWatcher },
+    Watched {
+        is_revoked: bool,
+        watcher: CheckedWatcher,
+    },
     /// The node exists, but the client cannot watch it: an ACL forbids the read, or the client has
     /// reached its limit of watches.
     Unwatched,
-    /// The node no longer exists.
     Removed,
 }
 
@@ -57,14 +59,18 @@ impl GuardedNode {
             created: own.created(),
             // No `with_remedy`: that helper tracks a single call, but this tracker covers all
             // writes that the program sends during the guard's life.
-            shared_name: own.has_reusable_name().then(|| LateWriteTracker::begin(own.client())),
+            late_writes: own.has_reusable_name().then(|| LateWriteTracker::begin(own.client())),
         }
     }
 
     /// Returns whether `stat` belongs to this node, and not to another one at the same path.
     pub(super) fn matches(&self, stat: &Stat) -> bool {
-        let is_same_node = self.shared_name.is_none() || self.created == stat.czxid;
+        let is_same_node = self.has_unique_name() || self.created == stat.czxid;
         stat.ephemeral_owner == self.session && is_same_node
+    }
+
+    fn has_unique_name(&self) -> bool {
+        self.late_writes.is_none()
     }
 
     fn parent(&self) -> &str {
@@ -78,7 +84,7 @@ impl GuardedNode {
             Ok((data, stat, watcher)) if self.matches(&stat) => {
                 // Also polls the node's `Stat`, in case an ACL makes the server withhold the event.
                 let watcher = CheckedWatcher::of_data(client, &self.path, Some(stat), watcher);
-                return Ok(NodeState::Watched { is_revoked: data == REVOKE, watcher });
+                return Ok(NodeState::Watched { is_revoked: data == REVOKE_MARKER, watcher });
             }
             Ok(_) | Err(Error::Server(ErrorCode::NoNode)) => return Ok(NodeState::Removed),
             Err(error @ (Error::Server(ErrorCode::NoAuth) | Error::TooManyWatches { .. })) => error,
@@ -88,7 +94,7 @@ impl GuardedNode {
         let is_exact_name = |suffix: &str| suffix.is_empty();
         match search_for(client, self.session, self.parent(), path::name(&self.path), &is_exact_name).await? {
             None => Ok(NodeState::Removed),
-            Some(_) if self.shared_name.is_none() => Ok(NodeState::Unwatched),
+            Some(_) if self.has_unique_name() => Ok(NodeState::Unwatched),
             // The list has only paths, so it cannot tell this node from a later one at its path.
             Some(_) => Err(error),
         }
@@ -100,7 +106,11 @@ impl GuardedNode {
     /// Restoring the servers from a backup can bring back an earlier holder's node, together with
     /// its session. If that has happened, this function deletes the guarded node, so that the
     /// holder's guarded transactions fail.
-    pub(super) async fn read_in_queue(&self, client: &Background, admission: Admission) -> Result<NodeState, Error> {
+    pub(super) async fn read_and_check_position(
+        &self,
+        client: &Background,
+        limit: HolderLimit,
+    ) -> Result<NodeState, Error> {
         let holder = client.for_holder();
         let list = holder.get_children(self.parent()).in_session(self.session).resend();
         let (state, list) = join(self.read(client), list.into_future()).await;
@@ -109,19 +119,18 @@ impl GuardedNode {
             return Ok(NodeState::Removed);
         }
         let (names, _) = list?;
-        // `ahead` counts the contenders that block this node. `None` means that it is not listed.
-        let Some((mut ahead, same_number)) = admission.rivals(path::name(&self.path), &names) else {
+        let Some(NodesAhead { lower_numbered, tied }) = limit.nodes_ahead(path::name(&self.path), &names) else {
             return Ok(NodeState::Removed);
         };
+        let mut ahead = lower_numbered;
         // Among nodes with the same sequence number, the one that was created first is ahead.
-        for name in same_number {
+        for name in tied {
             let stat = holder.exists(&child(self.parent(), name)).in_session(self.session).resend().await?;
             if stat.is_some_and(|stat| stat.czxid < self.created) {
                 ahead += 1;
             }
         }
-        // `holders` is how many nodes may hold at once: 1 for a mutex.
-        if ahead < admission.holders {
+        if ahead < limit.max_holders {
             return Ok(state);
         }
         // If the delete fails, the client retries it in the background.
@@ -137,8 +146,7 @@ impl Removable for GuardedNode {
 
     /// Deletes the node, unless the node at its path is another one by now.
     async fn try_remove(&mut self, client: &Client, session: SessionId) -> Result<(), Error> {
-        // With a reusable path, first wait until no late write can arrive (see `shared_name`).
-        let is_own = match self.shared_name {
+        let is_own = match self.late_writes {
             Some(tracker) => wait_until_deletable(client, session, &self.path, self.created, tracker).await?,
             None => exists_behind_sync(client, session, &self.path).await?.is_some_and(|stat| self.matches(&stat)),
         };

@@ -12,6 +12,7 @@ use std::{
     future::{pending, poll_fn},
     sync::Arc,
     task::{Poll, Wake},
+    time::Duration,
 };
 
 use super::{
@@ -30,7 +31,7 @@ struct WaitingAcquires(Arc<Wakers>);
 
 /// Warns, once for each guard, if a guard of `client` blocks the acquire below `parent`. The caller
 /// races this future against the acquire; it never completes.
-pub(crate) async fn warn_of_own_blocker<T>(client: &Client, parent: &str) -> T {
+pub(crate) async fn warn_if_blocked_by_own_guard<T>(client: &Client, parent: &str) -> T {
     if cfg!(feature = "tracing") {
         // If the client ends, the acquire returns that error. Boxing keeps the acquire's future
         // small.
@@ -48,21 +49,13 @@ pub(super) fn wake_waiting_acquires(client: &Client) {
 /// after the client is connected again.
 async fn warn_when_blocked(client: &Client, parent: &str) -> Result<(), Error> {
     loop {
-        let guard = wait_for_doubted_guard(client, parent).await;
+        let guard = wait_for_possible_blocker(client, parent).await;
         // Start counting at the next connection: until then, the outage is what blocks the acquire.
-        let mut states = client.states();
-        let timeout = loop {
-            match states.next().await {
-                Some(State::Connected { timeout, .. }) => break timeout,
-                Some(_) => {}
-                None => return Ok(()),
-            }
-        };
-        drop(states);
+        let Some(timeout) = session_timeout_once_connected(client).await else { return Ok(()) };
         client.sleep(timeout).await?;
         let is_connected = client.record_lapse_and_snapshot().connection.is_some();
         if is_connected && is_keeping_node(client, &guard) {
-            let has_warned = guard.0.with(|shared| std::mem::replace(&mut shared.has_warned, true));
+            let has_warned = guard.shared.with(|shared| std::mem::replace(&mut shared.has_warned_of_blocking, true));
             if !has_warned {
                 Report::BlockedByOwnGuard.emit(client, parent);
             }
@@ -71,17 +64,25 @@ async fn warn_when_blocked(client: &Client, parent: &str) -> Result<(), Error> {
     }
 }
 
+async fn session_timeout_once_connected(client: &Client) -> Option<Duration> {
+    let mut states = client.states();
+    loop {
+        if let State::Connected { timeout, .. } = states.next().await? {
+            return Some(timeout);
+        }
+    }
+}
+
 /// Waits until the client has a guard below `parent` that has been in doubt and keeps its node.
-async fn wait_for_doubted_guard(client: &Client, parent: &str) -> StatusReader {
+async fn wait_for_possible_blocker(client: &Client, parent: &str) -> StatusReader {
     let acquires = client.shared_value::<WaitingAcquires>();
     let mut wait = acquires.0.wait();
     poll_fn(|cx| {
         wait.register(cx);
-        // The registry lists the client's guards below `parent`. A disconnect puts all guards of a
-        // client in doubt, so it is enough to check the oldest.
+        // A disconnect puts all guards of a client in doubt, so it is enough to check the oldest.
         let oldest = Registry::<StatusReader>::at(client, parent).find(|guard| is_keeping_node(client, guard));
         match oldest {
-            Some(guard) if guard.0.with(|shared| shared.has_ever_been_in_doubt) => Poll::Ready(guard),
+            Some(guard) if guard.shared.with(|shared| shared.has_ever_been_in_doubt) => Poll::Ready(guard),
             _ => Poll::Pending,
         }
     })
@@ -90,9 +91,8 @@ async fn wait_for_doubted_guard(client: &Client, parent: &str) -> StatusReader {
 
 /// Returns whether the guard's node may still exist, and will stay until the program acts.
 fn is_keeping_node(client: &Client, guard: &StatusReader) -> bool {
-    let shared = guard.0.get();
+    let shared = guard.shared.get();
     let is_gone = matches!(shared.status, LockStatus::Lost(Loss::SessionOver | Loss::Removed));
-    // The program has allowed the node's deletion, or the deletion has begun.
     let is_given_up = shared.is_abandoned || shared.deleter.is_some();
     !is_gone && !is_given_up && client.session() == Some(shared.session)
 }

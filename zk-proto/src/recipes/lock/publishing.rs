@@ -4,15 +4,10 @@
 //! also wakes the holder, and a loss is written to the client's log and metrics.
 //!
 //! The session *lapses* when no server has answered for so long that it may have expired. A guard
-//! is then presumed lost. Its `lapse_baseline` excludes the lapses from before it became held.
-//! `client/validity.rs` explains all steps from a lapse to the holder. This file is the last step.
+//! is then presumed lost.
 //!
-//! The guard of an election's *leader* differs from other guards in three ways:
-//!
-//! * It can recover from a presumed loss.
-//! * A leader can be configured to keep working while it is in doubt, so its guard is presumed lost
-//!   if the server keeps refusing to read the node.
-//! * The election does its own logging, and deletes the node itself.
+//! Only the guard of an election's leader can recover from a presumed loss. It logs no losses,
+//! because the election does.
 
 use super::{
     late_work::warn_of_late_work,
@@ -54,15 +49,13 @@ impl StatusPublisher {
             node,
             shared,
             policy,
-            // A leader's loss is logged by its election.
             must_log_loss: policy == AfterPresumedLoss::StayLost,
             refusal_deadline: None,
             earliest_expiry: None,
         }
     }
 
-    /// Returns whether the guard belongs to an election.
-    pub(super) fn is_leader(&self) -> bool {
+    pub(super) fn is_election_guard(&self) -> bool {
         self.policy == AfterPresumedLoss::Recover
     }
 
@@ -71,7 +64,6 @@ impl StatusPublisher {
         matches!(self.shared.get().status, LockStatus::Lost(_))
     }
 
-    /// Returns the earliest expiry of the session, if the guard has been presumed lost.
     pub(super) fn earliest_expiry(&self) -> Option<Instant> {
         self.earliest_expiry
     }
@@ -84,25 +76,24 @@ impl StatusPublisher {
     /// Returns whether the session has lapsed since the guard became held. Like
     /// `LockGuard::status`, this reads the clock and records a lapse that is due.
     pub(super) fn detect_lapse(&self) -> bool {
-        self.client.record_lapse_and_snapshot().has_lapsed_since(self.shared.get().lapse_baseline)
+        self.client.record_lapse_and_snapshot().has_lapsed_since(self.shared.get().ignore_lapses_before)
     }
 
     /// Publishes that a read on the current connection has confirmed the node. Unlike
     /// [`publish`](Self::publish), this also records the connection, in the same step.
-    pub(super) fn handle_confirmed(&mut self) {
+    pub(super) fn publish_confirmed(&mut self) {
         self.refusal_deadline = None;
-        // Get the current connection, and the last time at which the session was known to be alive.
         let validity = self.client.record_lapse_and_snapshot();
         let mut was_in_doubt = false;
         self.shared.update(|shared| {
             // After a reconnect, `LockGuard::status` returns `InDoubt` even if `Held` is published.
-            let has_reconnected = shared.connection != validity.connection;
+            let has_reconnected = shared.confirmed_connection != validity.connection;
             was_in_doubt = shared.status != LockStatus::Held || has_reconnected;
             // A leader has recovered, so the lapse that it has survived must no longer count.
             if shared.status == PRESUMED_LOST {
-                shared.lapse_baseline = validity.confirmed;
+                shared.ignore_lapses_before = validity.confirmed;
             }
-            shared.connection = validity.connection;
+            shared.confirmed_connection = validity.connection;
             shared.status = next_status(shared.status, Observation::Confirmed, self.policy);
             // Wake the holder only if it sees a change.
             was_in_doubt
@@ -121,44 +112,36 @@ impl StatusPublisher {
             // Many holders stop their work when they are in doubt, so tolerate one refusal. The
             // task retries quickly.
             None => self.refusal_deadline = Some(self.valid_until()),
-            Some(deadline) => self.handle_unconfirmed(deadline),
+            Some(deadline) => self.publish_unconfirmed(deadline),
         }
     }
 
-    /// Publishes that the node cannot be confirmed at present. The status normally becomes
-    /// `InDoubt`.
-    pub(super) fn handle_unconfirmed(&mut self, valid_until: Instant) {
-        if self.is_leader() && !self.may_leader_be_in_doubt() {
-            // Treat this like a lapse, so that the guard is presumed lost until a read succeeds.
+    pub(super) fn publish_unconfirmed(&mut self, valid_until: Instant) {
+        if self.is_election_guard() && (self.has_refusal_deadline_passed() || self.detect_lapse()) {
+            // A leader may keep working while `InDoubt`. Refused reads must not allow that for
+            // longer than an outage would, nor may a disconnect undo an earlier presumed loss.
             self.publish(Observation::Lapsed);
         } else {
             self.publish(Observation::Unconfirmed { valid_until });
         }
     }
 
-    /// Returns whether `InDoubt` is still safe for a leader, which may keep working in that state.
-    fn may_leader_be_in_doubt(&self) -> bool {
-        // Refused reads must not keep a leader working for longer than an outage would.
-        if self.refusal_deadline.is_some_and(|deadline| deadline <= self.client.driver_time()) {
-            return false;
-        }
-        // After a lapse, a mere disconnect must not turn `Lost(Presumed)` back into `InDoubt`.
-        !self.detect_lapse()
+    fn has_refusal_deadline_passed(&self) -> bool {
+        self.refusal_deadline.is_some_and(|deadline| deadline <= self.client.driver_time())
     }
 
-    /// Publishes a presumed loss. Returns whether the guard can recover from it.
-    pub(super) fn publish_lapse(&mut self) -> bool {
-        let status = self.publish(Observation::Lapsed);
-        !is_final(status, self.policy)
+    /// Returns whether no observation can change `status` any more.
+    pub(super) fn is_final(&self, status: LockStatus) -> bool {
+        is_final(status, self.policy)
     }
 
     /// Applies `observation` to the guard's status, and returns the new status.
     pub(super) fn publish(&mut self, observation: Observation) -> LockStatus {
-        let SharedState { status: old_status, lapse_baseline, .. } = self.shared.get();
+        let SharedState { status: old_status, ignore_lapses_before, .. } = self.shared.get();
         let status = next_status(old_status, observation, self.policy);
         if status == PRESUMED_LOST && old_status != PRESUMED_LOST {
-            self.client.record_lapse_cause(lapse_baseline);
-            self.earliest_expiry = Some(self.client.earliest_expiry(lapse_baseline));
+            self.client.record_lapse_cause(ignore_lapses_before);
+            self.earliest_expiry = Some(self.client.earliest_expiry(ignore_lapses_before));
         }
         // Log first: a holder that is woken may drop the guard, which suppresses the log entry.
         if let LockStatus::Lost(loss) = status {
@@ -176,7 +159,6 @@ impl StatusPublisher {
         status
     }
 
-    /// Publishes that another client has asked the holder to release the lock.
     pub(super) fn publish_revoked(&self) {
         self.shared.update(|shared| {
             let is_new = !shared.is_revoked;
@@ -189,7 +171,7 @@ impl StatusPublisher {
     /// this guard for long, its acquire logs a [warning](super::own_blocker).
     fn mark_ever_in_doubt(&self) {
         let was_marked = self.shared.with(|shared| std::mem::replace(&mut shared.has_ever_been_in_doubt, true));
-        if !was_marked && !self.is_leader() {
+        if !was_marked && !self.is_election_guard() {
             // An acquire that is already waiting now has to start the timer for that warning.
             wake_waiting_acquires(&self.client);
         }
@@ -206,7 +188,6 @@ impl StatusPublisher {
         let is_released = !self.shared.is_wanted() || self.shared.get().deleter.is_some();
         if !is_released && !self.client.was_closed() {
             Report::LockLost(loss).emit(&self.client, &self.node.path);
-            // Also warn if the holder's work is still running after a grace period.
             warn_of_late_work(&self.client, &self.shared, &self.node.path);
         }
     }

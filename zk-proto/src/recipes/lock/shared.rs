@@ -28,10 +28,9 @@ pub(super) struct SharedState {
     /// The session that owns the node.
     pub(super) session: SessionId,
     /// The number of the connection on which a server last confirmed the node.
-    pub(super) connection: Option<u64>,
-    /// The guard ignores lapses before this time, at which a server last confirmed the session
-    /// before the guard became held.
-    pub(super) lapse_baseline: Instant,
+    pub(super) confirmed_connection: Option<u64>,
+    /// When a server last confirmed the session before the guard became held.
+    pub(super) ignore_lapses_before: Instant,
     /// Whether another client has asked the holder to release the lock.
     pub(super) is_revoked: bool,
     /// Whether the program has given up the node, so that the task may delete it after a presumed
@@ -42,7 +41,7 @@ pub(super) struct SharedState {
     /// Whether the guard has ever been in doubt or presumed lost.
     pub(super) has_ever_been_in_doubt: bool,
     /// Whether an acquire has [warned](super::own_blocker) that it waits behind this guard.
-    pub(super) has_warned: bool,
+    pub(super) has_warned_of_blocking: bool,
     pub(super) work: WorkState,
 }
 
@@ -66,7 +65,7 @@ impl SharedState {
             return status;
         }
         let now = client.record_lapse_and_snapshot();
-        if now.has_lapsed_since(self.lapse_baseline) {
+        if now.has_lapsed_since(self.ignore_lapses_before) {
             status = next_status(status, Observation::Lapsed, self.policy);
         }
         if !now.is_open || now.session != Some(self.session) {
@@ -74,7 +73,7 @@ impl SharedState {
         }
         // A confirmation holds only for its own connection: the node may have been deleted while
         // the client was disconnected.
-        if status == LockStatus::Held && now.connection != self.connection {
+        if status == LockStatus::Held && now.connection != self.confirmed_connection {
             status = next_status(status, Observation::Unconfirmed { valid_until: now.valid_until }, self.policy);
         }
         status
@@ -114,11 +113,13 @@ pub(super) enum Deleter {
 
 /// Reads the status of a guard without owning the guard.
 #[derive(Clone, Debug)]
-pub(crate) struct StatusReader(pub(super) Observable<SharedState>);
+pub(crate) struct StatusReader {
+    pub(super) shared: Observable<SharedState>,
+}
 
 impl StatusReader {
     /// Returns the guard's current status. This does not count as reporting a loss to the program.
     pub(crate) fn status(&self, client: &Client) -> LockStatus {
-        self.0.with(|shared| shared.current_status(client))
+        self.shared.with(|shared| shared.current_status(client))
     }
 }

@@ -1,7 +1,7 @@
 //! The node names of readers and writers, compatible with Curator or kazoo.
 
 use crate::recipes::{
-    contention::{Contender, Names, Number, every_contender},
+    contention::{Contender, NamingRules, Number, always_blocking},
     support::guid::Guid,
 };
 
@@ -33,25 +33,24 @@ pub enum RwLockLayout {
 
 impl RwLockLayout {
     /// Returns the naming rules for readers, which wait only for writers.
-    pub(super) fn readers(self) -> Names {
+    pub(super) fn readers(self) -> NamingRules {
         let prefix: fn(Guid) -> String = match self {
             Self::Curator => |guid| format!("_c_{}-__READ__", guid.dashed()),
             Self::Kazoo => |guid| format!("{}__rlock__", guid.plain()),
         };
-        Names { prefix, contender, is_awaited: is_writer }
+        NamingRules { prefix, parse: parse_contender, is_blocking: is_writer }
     }
 
     /// Returns the naming rules for writers, which wait for readers and writers.
-    pub(super) fn writers(self) -> Names {
+    pub(super) fn writers(self) -> NamingRules {
         let prefix: fn(Guid) -> String = match self {
             Self::Curator => |guid| format!("_c_{}-__WRIT__", guid.dashed()),
             Self::Kazoo => |guid| format!("{}__lock__", guid.plain()),
         };
-        Names { prefix, contender, is_awaited: every_contender }
+        NamingRules { prefix, parse: parse_contender, is_blocking: always_blocking }
     }
 }
 
-/// Whether a contender is a reader or a writer.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Intent {
     Read,
@@ -70,7 +69,7 @@ fn parse(name: &str) -> Option<(Intent, Number)> {
 }
 
 /// Parses the name of a reader's or a writer's node. Returns `None` for any other node.
-fn contender(name: &str) -> Option<Contender<'_>> {
+fn parse_contender(name: &str) -> Option<Contender<'_>> {
     parse(name).map(|(_, number)| Contender { name, number })
 }
 
@@ -99,7 +98,7 @@ mod tests {
         // A plain lock's node, no number, a short number, text after the number, and no marker.
         for name in ["_c_3be498f4-lock-0000000007", "x__READ__", "x__WRIT__7", "x__rlock__0000000007-", "config"] {
             assert_eq!(parse(name), None, "{name}");
-            assert!(!is_writer(name) && contender(name).is_none(), "{name}");
+            assert!(!is_writer(name) && parse_contender(name).is_none(), "{name}");
         }
         assert!(is_writer("x-__WRIT__-2147483648"), "a counter that has wrapped");
     }

@@ -11,7 +11,7 @@ mod write;
 use core::time::Duration;
 
 use super::{
-    contention::{ContenderQueue, Names},
+    contention::{ContenderQueue, NamingRules},
     lock::LockGuard,
 };
 use crate::{
@@ -238,14 +238,14 @@ impl RwLock {
     /// Returns the lock's queue as a reader uses it: with a reader's node name, and waiting only
     /// for writers.
     fn readers(&self) -> ContenderQueue {
-        self.queue_with_names(self.layout.readers())
+        self.queue_with_naming(self.layout.readers())
     }
 
     fn writers(&self) -> ContenderQueue {
-        self.queue_with_names(self.layout.writers())
+        self.queue_with_naming(self.layout.writers())
     }
 
-    fn queue_with_names(&self, names: Names) -> ContenderQueue {
-        ContenderQueue { names, ..self.contenders.clone() }
+    fn queue_with_naming(&self, naming: NamingRules) -> ContenderQueue {
+        ContenderQueue { naming, ..self.contenders.clone() }
     }
 }

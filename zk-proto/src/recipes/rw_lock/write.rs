@@ -54,19 +54,19 @@ impl WriteGuard {
     async fn downgrade_unlimited(self) -> Result<LockGuard, Error> {
         let Self { guard, readers } = self;
         let number = guard.number();
-        // `write` and `read` own the two nodes, and delete them if this call fails or is dropped.
-        let write = guard.into_own();
+        // Both nodes are deleted on drop, that is, if this call fails or is cancelled.
+        let write_node = guard.into_own();
         // Name the reader's node: a reader's prefix with a unique id, then the writer's sequence
         // number. The create is not sequential, so the node keeps the writer's place in the queue.
-        let prefix = (readers.names.prefix)(tagged_name(&readers.client, write.session(), &readers.path));
-        let name = number.map(|number| format!("{prefix}{}", number.for_successor()));
-        let read = write.replaced_by(child(&readers.path, &name.expect("it stands in line, so it has a number")));
+        let prefix = (readers.naming.prefix)(tagged_name(&readers.client, write_node.session(), &readers.path));
+        let number = number.expect("it stands in line, so it has a number");
+        let read_node = write_node.replaced_by(child(&readers.path, &format!("{prefix}{}", number.for_successor())));
         loop {
-            let mut create = Create2::new(read.path(), &*readers.data);
+            let mut create = Create2::new(read_node.path(), &*readers.data);
             create.mode = CreateMode::Ephemeral;
             create.acl = readers.acl.as_deref();
-            let multi = readers.client.multi().create_with(create).delete(write.path(), None);
-            let Err(error) = multi.in_session(write.session()).await else { break };
+            let multi = readers.client.multi().create_with(create).delete(write_node.path(), None);
+            let Err(error) = multi.in_session(write_node.session()).await else { break };
             // The name is unique to this call. If the node exists, an earlier attempt has created
             // it.
             if error.code() == Some(ErrorCode::NodeExists) {
@@ -77,8 +77,8 @@ impl WriteGuard {
             recover_in_session(&readers.client, error).await?;
         }
         // The transaction has deleted the writer's node.
-        write.forget();
-        Ok(LockGuard::new(read, readers.names))
+        write_node.forget();
+        Ok(LockGuard::new(read_node, readers.naming))
     }
 
     /// Releases the lock, like [`LockGuard::release`].

@@ -5,9 +5,9 @@
 use crate::{
     code::CreateMode,
     recipes::{
-        contention::{Admission, Contender, Number, every_contender},
+        contention::{Contender, HolderLimit, Number, always_blocking},
         lock::LockLayout,
-        support::guid::Guid,
+        support::{cleanup::child, guid::Guid},
     },
 };
 
@@ -44,17 +44,20 @@ impl SemaphoreLayout {
     ///
     /// Only Curator's layout needs a rule. There, a waiter creates its lease nodes in advance, so a
     /// backup can contain more than `max` of them.
-    pub(super) fn admission(self, max: u32) -> Option<Admission> {
-        fn contender(name: &str) -> Option<Contender<'_>> {
+    pub(super) fn holder_limit(self, max: u32) -> Option<HolderLimit> {
+        fn parse_contender(name: &str) -> Option<Contender<'_>> {
             Some(Contender { name, number: Number::parse(name.rsplit_once("lease-")?.1)? })
         }
-        // `contender` parses a lease node's sequence number. Every node with a lower number counts.
-        (self == Self::Curator).then_some(Admission { contender, is_awaited: every_contender, holders: max as usize })
+        (self == Self::Curator).then_some(HolderLimit {
+            parse: parse_contender,
+            is_blocking: always_blocking,
+            max_holders: max as usize,
+        })
     }
 
     pub(super) fn lock_path(self, path: &str) -> String {
         match self {
-            Self::Curator => crate::recipes::support::cleanup::child(path, "locks"),
+            Self::Curator => child(path, "locks"),
             Self::Kazoo => format!("{path}-__lock__"),
         }
     }
@@ -69,26 +72,16 @@ impl SemaphoreLayout {
     /// Returns the path of the lease nodes' parent.
     pub(super) fn leases_path(self, path: &str) -> String {
         match self {
-            Self::Curator => crate::recipes::support::cleanup::child(path, "leases"),
+            Self::Curator => child(path, "leases"),
             Self::Kazoo => path.to_string(),
         }
     }
 
-    /// Returns the name of a lease node (its prefix, if the node is sequential) and its create
-    /// mode.
-    pub(super) fn lease(self, guid: Guid) -> (String, CreateMode) {
+    /// If the node is sequential, the name is only a prefix.
+    pub(super) fn lease_name_and_mode(self, guid: Guid) -> (String, CreateMode) {
         match self {
             Self::Curator => (format!("_c_{}-lease-", guid.dashed()), CreateMode::EphemeralSequential),
             Self::Kazoo => (guid.plain(), CreateMode::Ephemeral),
-        }
-    }
-
-    /// Returns whether a client must wait for room before it creates lease nodes. Otherwise it
-    /// creates them first, and then waits.
-    pub(super) fn wants_room_first(self) -> bool {
-        match self {
-            Self::Curator => false,
-            Self::Kazoo => true,
         }
     }
 }

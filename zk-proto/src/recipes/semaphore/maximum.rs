@@ -37,7 +37,7 @@ impl Maximum {
             Self::Node(path) => path,
         };
         match client.get_data(path).in_session(session).resend().await {
-            Ok((data, _)) => count(path, &data),
+            Ok((data, _)) => parse_count(path, &data),
             Err(Error::Server(ErrorCode::NoNode)) => Ok(0),
             Err(error) => Err(error.into()),
         }
@@ -57,7 +57,8 @@ impl Maximum {
         loop {
             match client.get_data(path).watch().in_session(session).resend().await {
                 Ok((data, stat, watcher)) => {
-                    return Ok((count(path, &data)?, Some(CheckedWatcher::of_data(client, path, Some(stat), watcher))));
+                    let max = parse_count(path, &data)?;
+                    return Ok((max, Some(CheckedWatcher::of_data(client, path, Some(stat), watcher))));
                 }
                 Err(Error::Server(ErrorCode::NoNode)) => {}
                 Err(error) => return Err(error.into()),
@@ -73,7 +74,7 @@ impl Maximum {
 }
 
 /// Parses the data of Curator's `SharedCount`. A negative count means zero.
-fn count(path: &str, data: &[u8]) -> Result<u32, SemaphoreError> {
+fn parse_count(path: &str, data: &[u8]) -> Result<u32, SemaphoreError> {
     match <[u8; 4]>::try_from(data) {
         Ok(bytes) => Ok(u32::try_from(i32::from_be_bytes(bytes)).unwrap_or(0)),
         Err(_) => Err(SemaphoreError::NotACount { path: path.to_string(), length: data.len() }),
@@ -96,7 +97,7 @@ mod tests {
             (&[0; 8], Err(8)),
         ] {
             let expected = expected.map_err(|length| SemaphoreError::NotACount { path: "/count".to_string(), length });
-            assert_eq!(count("/count", data), expected, "{data:?}");
+            assert_eq!(parse_count("/count", data), expected, "{data:?}");
         }
     }
 }

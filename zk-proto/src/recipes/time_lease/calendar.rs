@@ -12,21 +12,20 @@ const DAY: u64 = 86_400;
 const DAYS_TO_1970: u64 = 719_468;
 
 /// An *era* is 400 years, after which the Gregorian calendar repeats.
-const DAYS_OF_ERA: u64 = 146_097;
+const DAYS_PER_ERA: u64 = 146_097;
 
-/// The last second of the year 9999.
-const LAST: u64 = 253_402_300_799;
+const END_OF_9999: u64 = 253_402_300_799;
 
 /// Returns the time `duration` after `now` in whole seconds, capped at the end of the year 9999.
-pub(super) fn end(now: SystemTime, duration: Duration) -> SystemTime {
+pub(super) fn lease_end(now: SystemTime, duration: Duration) -> SystemTime {
     let since = now.duration_since(SystemTime::UNIX_EPOCH).unwrap_or_default();
-    SystemTime::UNIX_EPOCH + Duration::from_secs(since.saturating_add(duration).as_secs().min(LAST))
+    SystemTime::UNIX_EPOCH + Duration::from_secs(since.saturating_add(duration).as_secs().min(END_OF_9999))
 }
 
 /// Formats a time without fractions of a second. Times before 1970 become 1970.
-pub(super) fn write(time: SystemTime) -> String {
+pub(super) fn format(time: SystemTime) -> String {
     let seconds = time.duration_since(SystemTime::UNIX_EPOCH).unwrap_or_default().as_secs();
-    let (year, month, day) = date(seconds / DAY);
+    let (year, month, day) = date_from_days(seconds / DAY);
     let hour = seconds % DAY / 3_600;
     let minute = seconds % 3_600 / 60;
     let second = seconds % 60;
@@ -34,7 +33,7 @@ pub(super) fn write(time: SystemTime) -> String {
 }
 
 /// Parses a time from 1970 to 9999.
-pub(super) fn read(text: &str) -> Option<SystemTime> {
+pub(super) fn parse(text: &str) -> Option<SystemTime> {
     let bytes = text.as_bytes();
     // The form is `YYYY-MM-DDThh:mm:ss`.
     let is_in_form = bytes.len() == 19
@@ -57,15 +56,15 @@ pub(super) fn read(text: &str) -> Option<SystemTime> {
     if year < 1970 || hour > 23 || minute > 59 || second > 59 {
         return None;
     }
-    let days = days(year, month, day)?;
+    let days = days_from_date(year, month, day)?;
     Some(SystemTime::UNIX_EPOCH + Duration::from_secs(days * DAY + hour * 3_600 + minute * 60 + second))
 }
 
 /// Returns the year, month and day of a day number, counted from 1970-01-01.
-fn date(days: u64) -> (u64, u64, u64) {
+fn date_from_days(days: u64) -> (u64, u64, u64) {
     let days = days + DAYS_TO_1970;
-    let era = days / DAYS_OF_ERA;
-    let day_of_era = days % DAYS_OF_ERA;
+    let era = days / DAYS_PER_ERA;
+    let day_of_era = days % DAYS_PER_ERA;
     // Leave out the leap days: one in 4 years, none in 100, but one in 400. The divisors are the
     // days in 4 years (without the leap day), in 100 years, and in 400 years (without the last
     // day).
@@ -82,20 +81,20 @@ fn date(days: u64) -> (u64, u64, u64) {
 }
 
 /// Returns the day of a date, counted from 1970-01-01. `None` when there is no such date.
-fn days(year: u64, month: u64, day: u64) -> Option<u64> {
+fn days_from_date(year: u64, month: u64, day: u64) -> Option<u64> {
     if !(1..=12).contains(&month) || !(1..=31).contains(&day) {
         return None;
     }
-    // The inverse of `date`, which explains the numbers.
+    // The inverse of `date_from_days`, which explains the numbers.
     let year_from_march = year - u64::from(month <= 2);
     let era = year_from_march / 400;
     let year_of_era = year_from_march % 400;
     let month_from_march = (month + 9) % 12;
     let day_of_year = (153 * month_from_march + 2) / 5 + day - 1;
     let day_of_era = year_of_era * 365 + year_of_era / 4 - year_of_era / 100 + day_of_year;
-    let days = (era * DAYS_OF_ERA + day_of_era).checked_sub(DAYS_TO_1970)?;
+    let days = (era * DAYS_PER_ERA + day_of_era).checked_sub(DAYS_TO_1970)?;
     // The 30th of February would become a day in March.
-    (date(days) == (year, month, day)).then_some(days)
+    (date_from_days(days) == (year, month, day)).then_some(days)
 }
 
 #[cfg(test)]
@@ -119,30 +118,34 @@ mod tests {
             (253_402_300_799, "9999-12-31T23:59:59"),
         ];
         for (seconds, text) in table {
-            assert_eq!(write(at(seconds)), text);
-            assert_eq!(read(text), Some(at(seconds)), "{text}");
+            assert_eq!(format(at(seconds)), text);
+            assert_eq!(parse(text), Some(at(seconds)), "{text}");
         }
-        assert_eq!(write(at(1) + Duration::from_millis(999)), "1970-01-01T00:00:01", "the part of a second is dropped");
-        assert_eq!(write(SystemTime::UNIX_EPOCH - Duration::from_secs(5)), "1970-01-01T00:00:00");
+        assert_eq!(
+            format(at(1) + Duration::from_millis(999)),
+            "1970-01-01T00:00:01",
+            "the part of a second is dropped"
+        );
+        assert_eq!(format(SystemTime::UNIX_EPOCH - Duration::from_secs(5)), "1970-01-01T00:00:00");
     }
 
     #[test]
     fn every_day_of_four_centuries_is_written_as_by_jiff_and_read_back() {
-        for day in 0..DAYS_OF_ERA {
+        for day in 0..DAYS_PER_ERA {
             // `day % DAY` varies the time of day too.
             let time = at(day * DAY + day % DAY);
             let expected = jiff::Timestamp::from_second(i64::try_from(day * DAY + day % DAY).unwrap()).unwrap();
-            let text = write(time);
+            let text = format(time);
             assert_eq!(format!("{text}Z"), expected.to_string());
-            assert_eq!(read(&text), Some(time));
+            assert_eq!(parse(&text), Some(time));
         }
     }
 
     #[test]
     fn an_end_is_a_whole_second_that_can_be_written() {
-        assert_eq!(end(at(5) + Duration::from_millis(900), Duration::from_millis(200)), at(6));
-        assert_eq!(read(&write(end(at(5), Duration::MAX))), Some(at(LAST)));
-        assert_eq!(end(SystemTime::UNIX_EPOCH - Duration::from_secs(9), Duration::from_secs(2)), at(2));
+        assert_eq!(lease_end(at(5) + Duration::from_millis(900), Duration::from_millis(200)), at(6));
+        assert_eq!(parse(&format(lease_end(at(5), Duration::MAX))), Some(at(END_OF_9999)));
+        assert_eq!(lease_end(SystemTime::UNIX_EPOCH - Duration::from_secs(9), Duration::from_secs(2)), at(2));
     }
 
     #[test]
@@ -163,7 +166,7 @@ mod tests {
             "+001-01-01T00:00:00",
             "２00-01-01T00:00:00",
         ] {
-            assert_eq!(read(text), None, "{text}");
+            assert_eq!(parse(text), None, "{text}");
         }
     }
 }

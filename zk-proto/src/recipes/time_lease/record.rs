@@ -14,7 +14,7 @@ pub(super) struct Record {
 
 /// The result of parsing a node's data.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(super) enum Read {
+pub(super) enum Parsed {
     Record(Record),
     /// A later format.
     OtherVersion,
@@ -23,7 +23,7 @@ pub(super) enum Read {
 
 impl Record {
     /// Formats the record as JSON, and escapes everything but printable ASCII.
-    pub(super) fn write(&self) -> String {
+    pub(super) fn to_json(&self) -> String {
         let mut holder = String::new();
         for char in self.holder.chars() {
             match char {
@@ -37,21 +37,21 @@ impl Record {
                 }
             }
         }
-        format!(r#"{{"version": 1, "holder": "{holder}", "end": "{}"}}"#, calendar::write(self.end))
+        format!(r#"{{"version": 1, "holder": "{holder}", "end": "{}"}}"#, calendar::format(self.end))
     }
 
-    pub(super) fn read(data: &[u8]) -> Read {
+    pub(super) fn parse(data: &[u8]) -> Parsed {
         let fields = std::str::from_utf8(data).ok().and_then(|text| parse_object(text.trim()));
-        let Some(fields) = fields else { return Read::Unreadable };
+        let Some(fields) = fields else { return Parsed::Unreadable };
         // If a key occurs twice, the last value wins.
         let field = |name: &str| fields.iter().rev().find(|(key, _)| key == name).map(|(_, value)| value);
         match (field("version"), field("holder"), field("end")) {
-            (Some(Value::Number(version)), ..) if version != "1" => Read::OtherVersion,
-            (Some(Value::Number(_)), Some(Value::Text(holder)), Some(Value::Text(end))) => match calendar::read(end) {
-                Some(end) => Read::Record(Self { holder: holder.clone(), end }),
-                None => Read::Unreadable,
+            (Some(Value::Number(version)), ..) if version != "1" => Parsed::OtherVersion,
+            (Some(Value::Number(_)), Some(Value::Text(holder)), Some(Value::Text(end))) => match calendar::parse(end) {
+                Some(end) => Parsed::Record(Self { holder: holder.clone(), end }),
+                None => Parsed::Unreadable,
             },
-            _ => Read::Unreadable,
+            _ => Parsed::Unreadable,
         }
     }
 }
@@ -148,28 +148,28 @@ mod tests {
 
     #[test]
     fn a_record_is_written_as_kazoo_writes_it_and_read_back() {
-        let written = record("host-7").write();
+        let written = record("host-7").to_json();
         assert_eq!(written, r#"{"version": 1, "holder": "host-7", "end": "2001-09-09T01:46:40"}"#);
         for holder in ["", "host-7", "quote \" and \\", "é 😀\n\u{7F}"] {
-            assert_eq!(Record::read(record(holder).write().as_bytes()), Read::Record(record(holder)));
+            assert_eq!(Record::parse(record(holder).to_json().as_bytes()), Parsed::Record(record(holder)));
         }
         // One escape for `é`, and a surrogate pair for the emoji.
-        assert_eq!(record("é😀").write().matches("\\u").count(), 3, "only ASCII, as Python does");
+        assert_eq!(record("é😀").to_json().matches("\\u").count(), 3, "only ASCII, as Python does");
     }
 
     #[test]
     fn other_orders_and_spaces_are_accepted_and_other_versions_are_recognized() {
         let spaced = br#" {"end":"2001-09-09T01:46:40" , "more": -1.5e3, "holder":"a\/\u00e9","version":1} "#;
-        assert_eq!(Record::read(spaced), Read::Record(record("a/é")));
-        assert_eq!(Record::read(br#"{"version": 2}"#), Read::OtherVersion);
-        assert_eq!(Record::read(br#"{"version": 2, "holder": "a", "end": "x"}"#), Read::OtherVersion);
+        assert_eq!(Record::parse(spaced), Parsed::Record(record("a/é")));
+        assert_eq!(Record::parse(br#"{"version": 2}"#), Parsed::OtherVersion);
+        assert_eq!(Record::parse(br#"{"version": 2, "holder": "a", "end": "x"}"#), Parsed::OtherVersion);
     }
 
     #[test]
     fn other_data_is_refused_without_a_panic() {
-        let good = record("a\"é😀").write();
+        let good = record("a\"é😀").to_json();
         for end in 0..good.len() {
-            assert_eq!(Record::read(&good.as_bytes()[..end]), Read::Unreadable, "{end}");
+            assert_eq!(Record::parse(&good.as_bytes()[..end]), Parsed::Unreadable, "{end}");
         }
         for text in [
             "null",
@@ -182,7 +182,7 @@ mod tests {
             r#"{"version": 1,}"#,
             r#"{"version": [1]}"#,
         ] {
-            assert_eq!(Record::read(text.as_bytes()), Read::Unreadable, "{text}");
+            assert_eq!(Record::parse(text.as_bytes()), Parsed::Unreadable, "{text}");
         }
     }
 }

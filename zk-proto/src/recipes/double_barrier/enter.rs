@@ -1,0 +1,231 @@
+//! How a member enters a double barrier.
+//!
+//! The barrier is open while its child `ready` exists. One such period is a *round*, identified by
+//! the zxid that created `ready`. Opening and closing also raise the version of the barrier's node,
+//! so that a transaction based on an outdated read fails.
+
+use super::{
+    DoubleBarrier, DoubleBarrierGuard, is_race,
+    state::{EntryState, entry_state, members},
+};
+use crate::{
+    SessionId, Zxid,
+    client::{Error, Sleep},
+    code::{CreateMode, ErrorCode},
+    recipes::support::{
+        cleanup::child,
+        futures::{BoxFuture, first, join},
+        orphans::tagged_name,
+        protected::{self, NodeSpec, OwnNode},
+        recheck::CheckedWatcher,
+        session::{ErrorClass, recover_in_session, retry_in_session, session},
+    },
+    request::{Children, Create2},
+};
+
+/// Ends a call if another client keeps deleting the member's node.
+const MAX_RESTARTS: usize = 16;
+
+/// The result of trying to enter with one node.
+enum Attempt {
+    Inside(OwnNode, Zxid),
+    TimedOut,
+    Removed,
+}
+
+/// The result of acting on one [`Snapshot`].
+enum Step {
+    Inside(Zxid),
+    Withdrawn,
+    Removed,
+    ReadAgain,
+}
+
+struct Snapshot {
+    state: EntryState,
+    names: Children,
+    barrier_version: i32,
+    ready_watcher: CheckedWatcher,
+}
+
+struct Deadline<'a> {
+    timer: &'a mut Option<Sleep>,
+    has_passed: bool,
+}
+
+impl DoubleBarrier {
+    /// Enters, and starts over if the session ends or the member's node is deleted. Returns `None`
+    /// if the member gives up because `timer` has expired.
+    pub(super) fn enter_before<'a>(
+        &'a self,
+        timer: &'a mut Option<Sleep>,
+    ) -> BoxFuture<'a, Result<Option<DoubleBarrierGuard>, Error>> {
+        Box::pin(async move {
+            let mut restarts_left = MAX_RESTARTS;
+            let mut deadline = Deadline { timer, has_passed: false };
+            while !deadline.has_passed {
+                let session = session(&self.client).await?;
+                match self.enter_once(session, &mut deadline).await {
+                    Ok(Attempt::Inside(own, round)) => {
+                        let name = own.name().to_string();
+                        let barrier = self.clone();
+                        return Ok(Some(DoubleBarrierGuard { barrier, own: Some(own), name, session, round }));
+                    }
+                    Ok(Attempt::TimedOut) => return Ok(None),
+                    Ok(Attempt::Removed) if restarts_left > 0 => restarts_left -= 1,
+                    Ok(Attempt::Removed) => return Err(Error::Server(ErrorCode::NoNode)),
+                    Err(error) if ErrorClass::of(&error) == ErrorClass::SessionOver => {}
+                    Err(error) => return Err(error),
+                }
+            }
+            Ok(None)
+        })
+    }
+
+    async fn enter_once(&self, session: SessionId, deadline: &mut Deadline<'_>) -> Result<Attempt, Error> {
+        // Dropping `own` deletes the node; `forget` skips that once the node is gone.
+        let own = self.create_member_node(session).await?;
+        loop {
+            let mut snapshot = match retry_in_session(&self.client, || self.read(session, &own)).await {
+                Ok(snapshot) => snapshot,
+                Err(Error::Server(ErrorCode::NoNode)) => {
+                    own.forget();
+                    return Ok(Attempt::Removed);
+                }
+                Err(error) => return Err(error),
+            };
+            let step = self.act_on(&mut snapshot, &own, deadline).await;
+            match step {
+                Ok(Step::Inside(round)) => return Ok(Attempt::Inside(own, round)),
+                Ok(Step::Withdrawn) => {
+                    own.forget();
+                    return Ok(Attempt::TimedOut);
+                }
+                Ok(Step::Removed) => {
+                    own.forget();
+                    return Ok(Attempt::Removed);
+                }
+                Ok(Step::ReadAgain) => {}
+                Err(error) if is_race(&error) => {}
+                Err(error) => recover_in_session(&self.client, error).await?,
+            }
+        }
+    }
+
+    async fn act_on(&self, snapshot: &mut Snapshot, own: &OwnNode, deadline: &mut Deadline<'_>) -> Result<Step, Error> {
+        let session = own.session();
+        match snapshot.state {
+            EntryState::OwnNodeGone => return Ok(Step::Removed),
+            EntryState::OpenedAfterArrival(round) => return Ok(Step::Inside(round)),
+            EntryState::OpenedBeforeArrival(round) => {
+                if let Some(member) = self.find_inside(session, &snapshot.names, round).await? {
+                    self.enter_late(own, &member).await?;
+                    return Ok(Step::Inside(round));
+                }
+                self.close_abandoned_round(session, snapshot.barrier_version).await?;
+            }
+            EntryState::EnoughMembers => self.open(session, snapshot).await?,
+            EntryState::TooFewMembers if deadline.has_passed => {
+                self.withdraw(session, own, snapshot.barrier_version).await?;
+                return Ok(Step::Withdrawn);
+            }
+            EntryState::TooFewMembers => self.wait(own, snapshot, deadline).await?,
+        }
+        Ok(Step::ReadAgain)
+    }
+
+    async fn create_member_node(&self, session: SessionId) -> Result<OwnNode, Error> {
+        let name = (self.member_name)(tagged_name(&self.client, session, &self.path));
+        let spec = NodeSpec {
+            parent: &self.path,
+            is_nested: false,
+            prefix: &name,
+            is_unique: true,
+            data: &self.data,
+            acl: self.acl.as_deref(),
+            mode: CreateMode::Ephemeral,
+        };
+        protected::create(&self.client, session, &spec).await
+    }
+
+    /// Waits until `ready` or the member's own node changes, or the deadline passes.
+    async fn wait(&self, own: &OwnNode, snapshot: &mut Snapshot, deadline: &mut Deadline<'_>) -> Result<(), Error> {
+        let (_, stat, watcher) = self.client.get_data(own.path()).watch().in_session(own.session()).resend().await?;
+        let mut own_watcher = CheckedWatcher::of_data(&self.client, own.path(), Some(stat), watcher);
+        let timer = deadline.timer.as_mut();
+        let time_up = async {
+            match timer {
+                Some(timer) => timer.await,
+                None => std::future::pending().await,
+            }
+        };
+        let has_timed_out = first! {
+            _ = snapshot.ready_watcher.changed() => false,
+            _ = own_watcher.changed() => false,
+            _ = time_up => true,
+        };
+        deadline.has_passed = has_timed_out;
+        Ok(())
+    }
+
+    async fn read(&self, session: SessionId, own: &OwnNode) -> Result<Snapshot, Error> {
+        // List the members before reading `ready`. If the barrier opens or closes in between, the
+        // version that came with the list is outdated, so a write based on this snapshot fails.
+        let list = self.client.get_children(&self.path).in_session(session).resend();
+        let watch_ready = self.client.exists(&self.ready_path).watch().in_session(session).resend();
+        let (listed, watched) = join(list.into_future(), watch_ready.into_future()).await;
+        let (names, stat) = listed?;
+        let (ready_stat, watcher) = watched?;
+        let watcher = CheckedWatcher::of_data(&self.client, &self.ready_path, ready_stat, watcher);
+        let open_round = ready_stat.map(|stat| stat.czxid);
+        let state = entry_state(own.name(), own.created(), names.iter(), open_round, self.min_members);
+        Ok(Snapshot { state, barrier_version: stat.version, names, ready_watcher: watcher })
+    }
+
+    /// Returns the path of a member that is inside: it came before the barrier opened, or has
+    /// [entered late](Self::enter_late).
+    async fn find_inside(&self, session: SessionId, names: &Children, round: Zxid) -> Result<Option<String>, Error> {
+        for name in members(names.iter()) {
+            let path = child(&self.path, name);
+            let stat = self.client.exists(&path).in_session(session).resend().retry_throttled().await?;
+            // `enter_late` marks a node by setting its data, which raises its version above 0.
+            if stat.is_some_and(|stat| stat.czxid < round || stat.version > 0) {
+                return Ok(Some(path));
+            }
+        }
+        Ok(None)
+    }
+
+    /// Enters a barrier that is already open, provided that `member` is still inside.
+    ///
+    /// Marks the node `own` as inside by setting its data. Also raises the version of the barrier's
+    /// node, so that a client that has not seen the mark fails to close the barrier.
+    async fn enter_late(&self, own: &OwnNode, member: &str) -> Result<(), Error> {
+        let multi =
+            self.client.multi().check(member, None).check(&self.ready_path, None).set_data(&self.path, b"", None);
+        multi.set_data(own.path(), &*self.data, None).in_session(own.session()).await.map(|_| ())
+    }
+
+    /// Opens the barrier, if the members that were counted are still there.
+    async fn open(&self, session: SessionId, snapshot: &Snapshot) -> Result<(), Error> {
+        let checked: Vec<String> =
+            members(snapshot.names.iter()).take(self.min_members).map(|name| child(&self.path, name)).collect();
+        let mut multi = self.client.multi().set_data(&self.path, b"", snapshot.barrier_version);
+        for path in &checked {
+            multi = multi.check(path, None);
+        }
+        let create_ready = Create2 { acl: self.acl.as_deref(), ..Create2::new(&self.ready_path, b"") };
+        multi.create_with(create_ready).in_session(session).await.map(|_| ())
+    }
+
+    async fn close_abandoned_round(&self, session: SessionId, version: i32) -> Result<(), Error> {
+        let multi = self.client.multi().set_data(&self.path, b"", version).delete(&self.ready_path, None);
+        multi.in_session(session).await.map(|_| ())
+    }
+
+    /// Deletes the member's own node, unless the barrier has opened since it was last read.
+    async fn withdraw(&self, session: SessionId, own: &OwnNode, version: i32) -> Result<(), Error> {
+        let multi = self.client.multi().check(&self.path, version);
+        multi.delete(own.path(), None).in_session(session).await.map(|_| ())
+    }
+}

@@ -1,0 +1,127 @@
+//! Creates a [`LockGuard`] for a node, and spawns the [`Tracker`] task that updates its status.
+
+use super::{
+    LockGuard,
+    abandoned::abandon_lost_guards,
+    node::REVOKE_MARKER,
+    own_blocker::warn_if_blocked_by_own_guard,
+    shared::{LossReported, SharedState, WorkState},
+    status::{AfterPresumedLoss, LockStatus, Observation, next_status},
+    tracking::Tracker,
+};
+use crate::{
+    client::Error,
+    recipes::{
+        contention::{Acquired, ContenderQueue, HolderLimit, NamingRules},
+        support::{
+            futures::{BoxFuture, first},
+            observable::publish,
+            protected::OwnNode,
+            report::Report,
+        },
+    },
+};
+
+impl LockGuard {
+    /// Joins `queue`, waits until the new node holds the lock, and returns its guard. First
+    /// abandons the nodes of this client's guards that have reported a loss of this lock, because
+    /// they would block the new node.
+    pub(crate) fn acquire(queue: &ContenderQueue) -> BoxFuture<'_, Result<Self, Error>> {
+        Box::pin(async move {
+            abandon_lost_guards(&queue.client, &queue.path);
+            let acquired = first! {
+                acquired = queue.acquire() => acquired?,
+                never = warn_if_blocked_by_own_guard(&queue.client, &queue.path) => never,
+            };
+            Ok(Self::new(acquired, queue.naming))
+        })
+    }
+
+    /// Like [`acquire`](Self::acquire), but returns `None` if another contender is ahead.
+    pub(crate) fn try_acquire(queue: &ContenderQueue) -> BoxFuture<'_, Result<Option<Self>, Error>> {
+        Box::pin(async move {
+            abandon_lost_guards(&queue.client, &queue.path);
+            Ok(queue.try_acquire().await?.map(|acquired| Self::new(acquired, queue.naming)))
+        })
+    }
+
+    /// Guards a node that has reached the front of a lock's queue.
+    pub(crate) fn new(acquired: impl Into<Acquired>, naming: NamingRules) -> Self {
+        let acquired = acquired.into();
+        let number = (naming.parse)(acquired.own.name()).map(|own| own.number);
+        let mut guard =
+            Self::start_tracking(acquired, Some(naming.into()), LockStatus::Held, AfterPresumedLoss::StayLost);
+        guard.number = number;
+        guard.log_acquired();
+        guard
+    }
+
+    /// Guards a node outside a lock's queue, such as a semaphore's lease or a work queue's claim.
+    /// Without a `holder_limit`, the guard is held for as long as the node exists.
+    pub(crate) fn for_node(own: OwnNode, holder_limit: Option<HolderLimit>) -> Self {
+        let guard = Self::start_tracking(own.into(), holder_limit, LockStatus::Held, AfterPresumedLoss::StayLost);
+        guard.log_acquired();
+        guard
+    }
+
+    /// Guards the node of an election's leader. Unlike other guards, it can be held again after a
+    /// presumed loss, and it starts in doubt unless a read has already confirmed the node.
+    pub(crate) fn for_election(acquired: Acquired, naming: NamingRules) -> Self {
+        // The acquire gets a watch only from a read that has found the node in this session.
+        let status = match acquired.watch {
+            Some(_) => LockStatus::Held,
+            None => LockStatus::InDoubt { valid_until: acquired.own.client().driver_time() },
+        };
+        Self::start_tracking(acquired, Some(naming.into()), status, AfterPresumedLoss::Recover)
+    }
+
+    /// Creates the guard and spawns its task. `status` is what the acquire's last reply showed.
+    fn start_tracking(
+        Acquired { own, watch }: Acquired,
+        holder_limit: Option<HolderLimit>,
+        mut status: LockStatus,
+        policy: AfterPresumedLoss,
+    ) -> Self {
+        // The caller may have polled the acquire long after that reply arrived. By now the session
+        // may have ended, or have lost its connection, or have gone unconfirmed for so long that it
+        // may have expired.
+        let may_have_expired = own.client().is_confirmation_too_old();
+        let validity = own.client().record_lapse_and_snapshot();
+        if validity.session != Some(own.session()) {
+            status = next_status(status, Observation::SessionEnded, policy);
+        }
+        if validity.connection.is_none() || may_have_expired {
+            status = next_status(status, Observation::Unconfirmed { valid_until: validity.valid_until }, policy);
+        }
+
+        let watch = watch.map(|watch| *watch);
+        let is_revoked = watch.as_ref().is_some_and(|watch| watch.data == REVOKE_MARKER);
+        // If the session may have expired, discard the watch. The task then starts by reading the
+        // node, which shows whether the lock is still held.
+        let watch = watch.filter(|_| !may_have_expired);
+
+        let (publisher, shared) = publish(
+            own.client(),
+            SharedState {
+                status,
+                policy,
+                session: own.session(),
+                confirmed_connection: validity.connection,
+                ignore_lapses_before: validity.confirmed,
+                is_revoked,
+                is_abandoned: false,
+                loss_reported: LossReported::default(),
+                deleter: None,
+                has_ever_been_in_doubt: false,
+                has_warned_of_blocking: false,
+                work: WorkState::default(),
+            },
+        );
+        own.client().spawn(|client| Tracker::new(client, &own, holder_limit, publisher).run(watch));
+        Self { shared, own: Some(own), number: None }
+    }
+
+    fn log_acquired(&self) {
+        Report::LockAcquired(self.fencing_token()).emit(self.client(), self.path());
+    }
+}

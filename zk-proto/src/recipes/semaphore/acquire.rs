@@ -1,0 +1,313 @@
+//! The protocol for acquiring leases.
+//!
+//! 1. The caller acquires the semaphore's internal lock.
+//! 2. It creates one node for each lease that it wants.
+//! 3. It counts all lease nodes. If there are more than the maximum, it waits for releases.
+//! 4. It releases the internal lock.
+//!
+//! With kazoo's layout, the caller waits for room before step 2 instead, and deletes its nodes
+//! again if step 3 finds too many.
+//!
+//! The caller keeps the lock for as long as it waits, however many leases it wants. So only one
+//! waiter watches the leases. And two waiters cannot deadlock by each holding a part of the leases
+//! that they want.
+//!
+//! The internal lock does not enforce the maximum, because a caller can lose the lock. The maximum
+//! holds because every caller counts *after* creating its nodes: the owner of the newest node sees
+//! all leases.
+//!
+//! A *try* is a call that does not wait (`WhenBusy::Return`). Concurrent tries would fail on the
+//! internal lock although leases are free. So a try for one lease skips the lock, and relies on
+//! counting alone. This needs sequential lease nodes and a fixed maximum.
+
+use super::{
+    Maximum, Semaphore, SemaphoreError, SemaphoreLayout,
+    snapshot::{Snapshot, Watchers},
+};
+use crate::{
+    SessionId,
+    client::Error,
+    code::ErrorCode,
+    recipes::{
+        contention::{HolderLimit, PendingTry, WhenBusy, always_blocking},
+        support::{
+            cleanup::wait_for_removals,
+            futures::{join, join_all},
+            orphans::tagged_name,
+            protected::{self, NodeSpec, OwnNode},
+            session::{ErrorClass, recover_in_session, session},
+        },
+    },
+};
+
+/// Ends a call if another client keeps deleting its nodes. The limit applies to each session.
+const MAX_RESTARTS: usize = 16;
+
+/// Lease nodes, and the maximum under which they were granted.
+pub(super) struct Grant {
+    pub(super) leases: Vec<OwnNode>,
+    pub(super) max: u32,
+}
+
+/// The outcome of one pass through the four steps.
+enum Attempt {
+    Granted(Grant),
+    /// There is no room or another call is ahead, and the caller does not wait.
+    Busy,
+    /// Another client has deleted one of the caller's nodes, or has lowered the maximum below the
+    /// number of leases that the caller wants.
+    Interrupted,
+    /// The caller wanted more leases than the maximum, and has waited until the maximum changed.
+    MaximumChanged,
+}
+
+impl Semaphore {
+    /// Returns `None` if the semaphore is busy and the caller does not wait.
+    pub(super) async fn acquire_nodes(
+        &self,
+        count: usize,
+        when_busy: WhenBusy,
+    ) -> Result<Option<Grant>, SemaphoreError> {
+        let mut restarts_left = MAX_RESTARTS;
+        let mut last_session = None;
+        loop {
+            let session = session(&self.lock_queue.client).await?;
+            if last_session != Some(session) {
+                last_session = Some(session);
+                restarts_left = MAX_RESTARTS;
+            }
+            match self.attempt(session, count, when_busy).await {
+                Ok(Attempt::Granted(grant)) => return Ok(Some(grant)),
+                Ok(Attempt::Busy) => return Ok(None),
+                Ok(Attempt::MaximumChanged) => restarts_left = MAX_RESTARTS,
+                Ok(Attempt::Interrupted) if restarts_left > 0 => restarts_left -= 1,
+                Ok(Attempt::Interrupted) => return Err(Error::Server(ErrorCode::NoNode).into()),
+                Err(SemaphoreError::Client(error)) if ErrorClass::of(&error) == ErrorClass::SessionOver => {
+                    if self.lock_queue.stays_in_session {
+                        return Err(Error::SessionChanged.into());
+                    }
+                }
+                Err(error) => return Err(error),
+            }
+        }
+    }
+
+    async fn attempt(&self, session: SessionId, count: usize, when_busy: WhenBusy) -> Result<Attempt, SemaphoreError> {
+        self.check_stored_maximum().await?;
+        if when_busy == WhenBusy::Wait && count > 1 && self.wait_if_maximum_too_low(session, count).await? {
+            return Ok(Attempt::MaximumChanged);
+        }
+        if when_busy == WhenBusy::Return {
+            // Leases that this client has just dropped must not count as held.
+            wait_for_removals(&self.lock_queue.client, &self.leases_path, always_blocking).await;
+            let snapshot = self.snapshot(session).await?;
+            if !snapshot.has_room(count) {
+                return Ok(Attempt::Busy);
+            }
+            if let Some(limit) = self.limit_for_lock_free_try(count) {
+                return self.try_without_lock(session, limit).await;
+            }
+        }
+
+        let Some(lock) = self.lock_queue.acquire_in(session, when_busy).await? else { return Ok(Attempt::Busy) };
+        let outcome = match self.layout {
+            SemaphoreLayout::Curator => self.create_then_wait(&lock.own, count, when_busy).await?,
+            SemaphoreLayout::Kazoo => self.wait_then_create(&lock.own, count, when_busy).await?,
+        };
+        // `lock` may still have a watcher on this node, and the delete fires it. Dropping that
+        // watcher first would cost a request to remove the watch.
+        lock.own.delete().await?;
+        // The delete also succeeds if the session has ended, and then the leases are gone too.
+        if self.lock_queue.client.session() != Some(session) {
+            return Err(Error::SessionChanged.into());
+        }
+        Ok(outcome)
+    }
+
+    /// Returns `None` if a try for `count` leases needs the internal lock.
+    fn limit_for_lock_free_try(&self, count: usize) -> Option<HolderLimit> {
+        match self.max {
+            Maximum::Fixed(max) if count == 1 => self.layout.holder_limit(max),
+            Maximum::Fixed(_) | Maximum::Node(_) => None,
+        }
+    }
+
+    /// Acquires one lease without the internal lock. Succeeds if no other call is queued at that
+    /// lock, and the older leases leave room.
+    async fn try_without_lock(&self, session: SessionId, limit: HolderLimit) -> Result<Attempt, SemaphoreError> {
+        if self.lock_queue.is_busy().await? {
+            return Ok(Attempt::Busy);
+        }
+        // Create no node if this client's concurrent tries are enough to take all leases.
+        let Some(pending) = PendingTry::begin(&self.lock_queue.client, session, &self.leases_path, limit.max_holders)
+        else {
+            return Ok(Attempt::Busy);
+        };
+        let (leases, snapshot) = self.create_and_count(session, 1).await?;
+        drop(pending);
+        let is_listed = snapshot.contains_all(&leases);
+        if is_listed && snapshot.fits_with_older_nodes(&leases, limit) {
+            return Ok(Attempt::Granted(Grant { leases, max: snapshot.max }));
+        }
+        delete_all(leases).await?;
+        Ok(if is_listed { Attempt::Busy } else { Attempt::Interrupted })
+    }
+
+    /// Waits for the maximum to change if it is too low for `count` leases, but not zero. The
+    /// caller waits outside the queue, so that it does not block smaller requests. Returns whether
+    /// it has waited.
+    async fn wait_if_maximum_too_low(&self, session: SessionId, count: usize) -> Result<bool, SemaphoreError> {
+        let client = &self.lock_queue.client;
+        loop {
+            let error = match self.max.watch(client, session).await {
+                Ok((max, Some(mut watcher))) if blocks_smaller_requests(count, max) => {
+                    watcher.changed().await.map_err(|_| Error::SessionChanged)?;
+                    return Ok(true);
+                }
+                Err(SemaphoreError::Client(error)) => error,
+                Err(error) => return Err(error),
+                Ok(_) => return Ok(false),
+            };
+            recover_in_session(client, error).await?;
+        }
+    }
+
+    /// Steps 2 and 3 as in Curator: creates the lease nodes, and keeps them while it waits.
+    async fn create_then_wait(
+        &self,
+        lock_node: &OwnNode,
+        count: usize,
+        when_busy: WhenBusy,
+    ) -> Result<Attempt, SemaphoreError> {
+        let (leases, snapshot) = self.create_and_count(lock_node.session(), count).await?;
+        let failure = if !snapshot.contains_all(&leases) {
+            Attempt::Interrupted
+        } else if self.fits(&snapshot, &leases, when_busy) {
+            return Ok(Attempt::Granted(Grant { leases, max: snapshot.max }));
+        } else if when_busy == WhenBusy::Return {
+            Attempt::Busy
+        } else {
+            match self.wait_for_room(lock_node, &leases, count).await? {
+                Some(max) => return Ok(Attempt::Granted(Grant { leases, max })),
+                None => Attempt::Interrupted,
+            }
+        };
+        delete_all(leases).await?;
+        Ok(failure)
+    }
+
+    /// Steps 2 and 3 as in kazoo: creates the lease nodes only when there is room.
+    async fn wait_then_create(
+        &self,
+        lock_node: &OwnNode,
+        count: usize,
+        when_busy: WhenBusy,
+    ) -> Result<Attempt, SemaphoreError> {
+        let session = lock_node.session();
+        loop {
+            if !self.snapshot(session).await?.has_room(count) {
+                if when_busy == WhenBusy::Return {
+                    return Ok(Attempt::Busy);
+                }
+                if self.wait_for_room(lock_node, &[], count).await?.is_none() {
+                    return Ok(Attempt::Interrupted);
+                }
+            }
+            let (leases, snapshot) = self.create_and_count(session, count).await?;
+            if !snapshot.contains_all(&leases) {
+                delete_all(leases).await?;
+                return Ok(Attempt::Interrupted);
+            }
+            if snapshot.is_within_maximum() {
+                return Ok(Attempt::Granted(Grant { leases, max: snapshot.max }));
+            }
+            // Another client has just created a lease node without holding the internal lock.
+            delete_all(leases).await?;
+            if when_busy == WhenBusy::Return {
+                return Ok(Attempt::Busy);
+            }
+        }
+    }
+
+    /// Returns whether the caller's new lease nodes `own` fit within the maximum.
+    fn fits(&self, snapshot: &Snapshot, own: &[OwnNode], when_busy: WhenBusy) -> bool {
+        if snapshot.is_within_maximum() {
+            return true;
+        }
+        // A try ignores newer nodes. Otherwise this try and a later one that skips the internal
+        // lock could each count the other's node, and both fail.
+        let is_try = when_busy == WhenBusy::Return && !own.is_empty();
+        is_try && self.layout.holder_limit(snapshot.max).is_some_and(|limit| snapshot.fits_with_older_nodes(own, limit))
+    }
+
+    /// Creates `count` lease nodes, and then reads all lease nodes and the maximum.
+    async fn create_and_count(
+        &self,
+        session: SessionId,
+        count: usize,
+    ) -> Result<(Vec<OwnNode>, Snapshot), SemaphoreError> {
+        // The requests are pipelined, so they take one round trip together.
+        let (leases, snapshot) = join(self.create_leases(session, count), self.snapshot(session)).await;
+        let leases = leases?;
+        let mut snapshot = snapshot?;
+        if !snapshot.contains_all(&leases) {
+            // The list may have been read before all nodes were created.
+            snapshot = self.snapshot(session).await?;
+        }
+        Ok((leases, snapshot))
+    }
+
+    async fn create_leases(&self, session: SessionId, count: usize) -> Result<Vec<OwnNode>, Error> {
+        let mut leases = Vec::with_capacity(count);
+        for _ in 0..count {
+            leases.push(self.create_lease(session));
+        }
+        join_all(leases).await.into_iter().collect()
+    }
+
+    /// Creates one ephemeral lease node with a unique name, and any missing parents. Dropping the
+    /// returned `OwnNode` deletes the node in the background.
+    async fn create_lease(&self, session: SessionId) -> Result<OwnNode, Error> {
+        let (prefix, mode) =
+            self.layout.lease_name_and_mode(tagged_name(&self.lock_queue.client, session, &self.leases_path));
+        let data = &*self.data;
+        let acl = self.lock_queue.acl.as_deref();
+        let is_nested = self.lock_queue.is_nested;
+        let spec = NodeSpec { parent: &self.leases_path, is_nested, prefix: &prefix, is_unique: true, data, acl, mode };
+        protected::create(&self.lock_queue.client, session, &spec).await
+    }
+
+    /// Waits until there is room for `count` leases, of which `own` exist already. Returns the
+    /// maximum, or `None` if the attempt is [interrupted](Attempt::Interrupted).
+    async fn wait_for_room(
+        &self,
+        lock_node: &OwnNode,
+        own: &[OwnNode],
+        count: usize,
+    ) -> Result<Option<u32>, SemaphoreError> {
+        let mut watchers: Option<Watchers> = None;
+        loop {
+            let Some((snapshot, new_watchers)) = self.watch_snapshot(lock_node).await? else { return Ok(None) };
+            if !snapshot.contains_all(own) || blocks_smaller_requests(count, snapshot.max) {
+                return Ok(None);
+            }
+            if snapshot.has_room(count - own.len()) {
+                return Ok(Some(snapshot.max));
+            }
+            // `insert` drops the previous watchers only now that the new ones are set. Otherwise
+            // the client would remove the watch from the server in between.
+            watchers.insert(new_watchers).changed().await?;
+        }
+    }
+}
+
+/// Returns whether a call for `count` leases cannot succeed under `max`, while smaller requests
+/// could. Such a call must not keep the internal lock, because it would block them.
+fn blocks_smaller_requests(count: usize, max: u32) -> bool {
+    // A maximum of 0 admits no request at all, so waiting with the lock blocks no other call.
+    max > 0 && count > max as usize
+}
+
+async fn delete_all(leases: Vec<OwnNode>) -> Result<(), Error> {
+    join_all(leases.into_iter().map(OwnNode::delete)).await.into_iter().collect()
+}

@@ -1,0 +1,142 @@
+//! Reads and watches a semaphore's lease nodes together with its maximum.
+
+use std::future::pending;
+
+use super::{Semaphore, SemaphoreError};
+use crate::{
+    SessionId,
+    client::Error,
+    code::ErrorCode,
+    recipes::{
+        contention::HolderLimit,
+        support::{
+            futures::{first, join},
+            protected::OwnNode,
+            recheck::CheckedWatcher,
+            session::recover_in_session,
+        },
+    },
+    request::Children,
+};
+
+pub(super) struct Snapshot {
+    /// The names of all lease nodes.
+    leases: Children,
+    pub(super) max: u32,
+}
+
+/// Watchers for everything that ends a wait for room: a change of the lease nodes, of the maximum,
+/// or of the caller's node in the internal lock.
+pub(super) struct Watchers {
+    leases: Option<CheckedWatcher>,
+    max: Option<CheckedWatcher>,
+    lock_node: Option<CheckedWatcher>,
+}
+
+impl Snapshot {
+    pub(super) fn is_within_maximum(&self) -> bool {
+        self.has_room(0)
+    }
+
+    /// Returns whether `more` additional leases would fit within the maximum.
+    pub(super) fn has_room(&self, more: usize) -> bool {
+        u64::try_from(self.leases.len() + more).is_ok_and(|all| all <= u64::from(self.max))
+    }
+
+    /// Returns whether `own` and all older lease nodes together fit within the maximum. Newer nodes
+    /// can be ignored, because their owners count `own`.
+    pub(super) fn fits_with_older_nodes(&self, own: &[OwnNode], limit: HolderLimit) -> bool {
+        let number = |name: &str| Some((limit.parse)(name)?.number);
+        let is_later_than = |name: &str, own: &OwnNode| match (number(name), number(own.name())) {
+            (Some(other), Some(own)) => other.offset_from(own) > 0,
+            _ => false,
+        };
+        let is_later = |name: &str| own.iter().all(|own| is_later_than(name, own));
+        self.leases.iter().filter(|name| !is_later(name)).count() <= limit.max_holders
+    }
+
+    pub(super) fn contains_all(&self, own: &[OwnNode]) -> bool {
+        own.iter().all(|own| self.leases.iter().any(|name| name == own.name()))
+    }
+}
+
+impl Watchers {
+    /// Waits until any of the watchers fires.
+    pub(super) async fn changed(&mut self) -> Result<(), Error> {
+        async fn fired(watcher: Option<&mut CheckedWatcher>) -> Result<(), Error> {
+            match watcher {
+                Some(watcher) => watcher.changed().await.map(drop).map_err(|_| Error::SessionChanged),
+                None => pending().await,
+            }
+        }
+        first! {
+            result = fired(self.leases.as_mut()) => result,
+            result = fired(self.max.as_mut()) => result,
+            result = fired(self.lock_node.as_mut()) => result,
+        }
+    }
+}
+
+impl Semaphore {
+    /// Reads the lease nodes and the maximum. Retries after a lost connection or throttling.
+    pub(super) async fn snapshot(&self, session: SessionId) -> Result<Snapshot, SemaphoreError> {
+        loop {
+            match self.snapshot_once(session).await {
+                Err(SemaphoreError::Client(error)) => recover_in_session(&self.lock_queue.client, error).await?,
+                result => return result,
+            }
+        }
+    }
+
+    async fn snapshot_once(&self, session: SessionId) -> Result<Snapshot, SemaphoreError> {
+        let client = &self.lock_queue.client;
+        let list = client.get_children(&self.leases_path).in_session(session).resend();
+        let (list, max) = join(list.into_future(), self.max.read(client, session)).await;
+        let leases = match list {
+            Ok((leases, _)) => leases,
+            Err(Error::Server(ErrorCode::NoNode)) => Children::default(),
+            Err(error) => return Err(error.into()),
+        };
+        Ok(Snapshot { leases, max: max? })
+    }
+
+    /// Like [`snapshot`](Self::snapshot), but also sets watches. Returns `None` if `lock_node`
+    /// has been deleted.
+    pub(super) async fn watch_snapshot(
+        &self,
+        lock_node: &OwnNode,
+    ) -> Result<Option<(Snapshot, Watchers)>, SemaphoreError> {
+        loop {
+            match self.watch_once(lock_node.session(), lock_node).await {
+                Err(SemaphoreError::Client(error)) => recover_in_session(&self.lock_queue.client, error).await?,
+                result => return result,
+            }
+        }
+    }
+
+    async fn watch_once(
+        &self,
+        session: SessionId,
+        lock_node: &OwnNode,
+    ) -> Result<Option<(Snapshot, Watchers)>, SemaphoreError> {
+        let client = &self.lock_queue.client;
+        let list = client.get_children(&self.leases_path).watch().in_session(session).resend();
+        let lock_read = client.get_data(lock_node.path()).watch().in_session(session).resend();
+        let reads = join(list.into_future(), lock_read.into_future());
+        let ((list, lock_read), max) = join(reads, self.max.watch(client, session)).await;
+        let lock_watcher = match lock_read {
+            Ok((_, stat, watcher)) => Some(CheckedWatcher::of_data(client, lock_node.path(), Some(stat), watcher)),
+            Err(Error::Server(ErrorCode::NoNode)) => return Ok(None),
+            Err(error) => return Err(error.into()),
+        };
+        let (leases, watcher) = match list {
+            Ok((leases, stat, watcher)) => {
+                (leases, Some(CheckedWatcher::of_children(client, &self.leases_path, stat, watcher)))
+            }
+            Err(Error::Server(ErrorCode::NoNode)) => (Children::default(), None),
+            Err(error) => return Err(error.into()),
+        };
+        let (max, max_watcher) = max?;
+        Ok(Some((Snapshot { leases, max }, Watchers { leases: watcher, max: max_watcher, lock_node: lock_watcher })))
+    }
+}
