@@ -5,9 +5,6 @@
 //! A large frame is counted in *parts* as it arrives, to detect a server that sends too slowly.
 //! [`oversize`] defines their size. A [bundle](super::requests::bundle) is a batch of reads that
 //! were sent as one `multiRead`.
-//!
-//! The *link* is the current connection. Once its handshake is done, `Ready` has its requests in
-//! flight, and `Contact` records when the server was last heard.
 
 use alloc::{boxed::Box, vec::Vec};
 
@@ -36,15 +33,15 @@ use crate::{
 
 impl<T, W: Clone> Session<T, W> {
     /// Takes whole frames off the front of `input`, as long as there is room for their events.
-    pub(super) fn take_frames(&mut self, input: &mut BytesMut) {
+    pub(super) fn handle_frames(&mut self, input: &mut BytesMut) {
         self.note_arrived_bytes(input);
         let Some((link, _)) = self.phase.link() else { return };
         let mut has_taken = false;
-        while self.has_room() && self.phase.is(link) {
+        while self.has_event_room() && self.phase.is(link) {
             match self.split_next_frame(input) {
                 Ok(Some(frame)) => {
                     has_taken = true;
-                    self.take_frame(frame);
+                    self.handle_frame(frame);
                     if input.is_empty() {
                         break;
                     }
@@ -57,41 +54,46 @@ impl<T, W: Clone> Session<T, W> {
                         Err(violation) => self.drop_link(violation.into()),
                     }
                 }
-                Err(error) => {
-                    let violation = match self.phase {
-                        Phase::Handshake { .. } if handshake::is_tls(input) => Violation::Tls,
-                        Phase::Handshake { .. } if handshake::is_http(input) => Violation::Http,
-                        _ => Violation::from(error),
-                    };
-                    self.drop_link(violation.into());
-                }
+                Err(error) => self.drop_link(self.framing_violation(error, input).into()),
             }
         }
         self.note_unparsed_input(input, has_taken);
         self.leave_if_idle();
     }
 
-    /// Records that the server is alive, and whether a partial frame has made progress.
+    fn framing_violation(&self, error: FrameError, input: &[u8]) -> Violation {
+        match self.phase {
+            Phase::Handshake { .. } if handshake::is_tls(input) => Violation::Tls,
+            Phase::Handshake { .. } if handshake::is_http(input) => Violation::Http,
+            _ => Violation::from(error),
+        }
+    }
+
+    /// Records that the server is alive, and whether a partial frame has made progress. Discards
+    /// the bytes of a reply that is being skipped.
     #[inline(always)]
     fn note_arrived_bytes(&mut self, input: &mut BytesMut) {
         let now = self.now;
-        let silence = self.liveness.silence_nanos();
-        if let (Phase::Ready(ready), Some(contact)) = (&mut self.phase, self.liveness.contact_mut()) {
-            // New bytes count as a sign of life. So does backpressure: the session read nothing
-            // while its event queue was full, so the silence was not the server's.
-            if input.len() > ready.unparsed_len || ready.backpressured {
-                // Do not blame the server for a slow frame after backpressure, or if this process
-                // was suspended: bytes that came meanwhile may still be in the socket.
-                let was_suspended = ready.backpressured || contact.last_heard().plus_nanos(silence) <= now;
-                contact.handle_bytes(now);
-                let parts =
-                    if ready.skipping.is_none() { parts(input) } else { ready.skip(input, contact, &mut self.stats) };
-                // A frame makes progress when it begins, and with each further part.
-                if !contact.is_in_frame() || was_suspended || parts > ready.parts {
-                    contact.handle_frame_progress(now);
-                    ready.parts = parts;
-                }
-            }
+        let max_silence = self.liveness.max_silence_nanos();
+        let (Phase::Ready(ready), Some(contact)) = (&mut self.phase, self.liveness.contact_mut()) else { return };
+        let has_new_bytes = input.len() > ready.unparsed_len;
+        if !has_new_bytes && !ready.backpressured {
+            return;
+        }
+        // The server is not to blame for time in which the client did not read, because its event
+        // queue was full or its process was suspended.
+        let was_not_reading = ready.backpressured || contact.last_heard().plus_nanos(max_silence) <= now;
+        contact.handle_bytes(now);
+
+        let arrived = if ready.skipping.is_none() {
+            parts(input)
+        } else {
+            ready.continue_skipping(input, contact, &mut self.stats)
+        };
+        let is_new_frame = !contact.is_in_frame();
+        if is_new_frame || was_not_reading || arrived > ready.frame_parts {
+            contact.handle_frame_progress(now);
+            ready.frame_parts = arrived;
         }
     }
 
@@ -125,12 +127,12 @@ impl<T, W: Clone> Session<T, W> {
     /// Remembers what is left in `input`, for the next `note_arrived_bytes`.
     #[inline(always)]
     fn note_unparsed_input(&mut self, input: &BytesMut, has_taken_frame: bool) {
-        let backpressured = !self.has_room();
+        let backpressured = !self.has_event_room();
         if let (Phase::Ready(ready), Some(contact)) = (&mut self.phase, self.liveness.contact_mut()) {
             if ready.skipping.is_none() {
                 if has_taken_frame {
                     contact.handle_frame_progress(self.now);
-                    ready.parts = parts(input);
+                    ready.frame_parts = parts(input);
                 }
                 if input.is_empty() {
                     contact.handle_frame_end();
@@ -141,17 +143,17 @@ impl<T, W: Clone> Session<T, W> {
         }
     }
 
-    fn take_frame(&mut self, mut frame: Bytes) {
+    fn handle_frame(&mut self, mut frame: Bytes) {
         // Count the length field too.
         self.stats.bytes_received += frame.len() as u64 + 4;
         let outcome = match &mut self.phase {
             Phase::Handshake { sent: Some(sent), .. } => {
                 let sent = *sent;
                 handshake::response(frame, &self.config, self.identity.as_ref())
-                    .map(|outcome| self.handshake_done(outcome, sent))
+                    .map(|outcome| self.handle_handshake(outcome, sent))
             }
-            Phase::Sasl { .. } => self.take_sasl(Decoder::new(frame)),
-            Phase::Auth { .. } => self.take_auth(Decoder::new(frame)),
+            Phase::Sasl { .. } => self.handle_sasl_reply(Decoder::new(frame)),
+            Phase::Auth { .. } => self.handle_auth_reply(Decoder::new(frame)),
             Phase::Ready(_) => match Decoder::take_front(&mut frame) {
                 Ok(header) => self.take_reply(&header, frame),
                 Err(error) => Err(error.into()),
@@ -175,11 +177,9 @@ impl<T, W: Clone> Session<T, W> {
     pub(super) fn skip_reply(&mut self, input: &mut BytesMut, len: usize, limit: usize) -> Result<Skipped, Violation> {
         let Phase::Ready(ready) = &mut self.phase else { return Ok(Skipped::Part) };
         let too_long = || Violation::from(FrameError::TooLong { len, limit });
-        let is_awaited = |owner: &Owner<T>| !matches!(owner, Owner::Session(_));
-        let Some(oldest) = ready.in_flight.front().filter(|oldest| is_awaited(&oldest.owner)) else {
-            return Err(too_long());
-        };
-        if !(ReplyHeader::MIN_BYTES..=oversize::LONGEST_BYTES).contains(&len) {
+        let oldest = ready.in_flight.front().ok_or_else(too_long)?;
+        let is_internal = matches!(oldest.owner, Owner::Session(_));
+        if is_internal || !(ReplyHeader::MIN_BYTES..=oversize::LONGEST_BYTES).contains(&len) {
             return Err(too_long());
         }
         // The reply header follows the 4-byte length field.
@@ -234,7 +234,7 @@ impl<T, W: Clone> Session<T, W> {
         }
         if let (Phase::Ready(ready), Some(contact)) = (&mut self.phase, self.liveness.contact_mut()) {
             contact.handle_frame_progress(self.now);
-            ready.parts = parts;
+            ready.frame_parts = parts;
             ready.skipping = Some(Box::new(skipping));
         }
         Skipped::Part
@@ -258,7 +258,7 @@ impl<T> Ready<T> {
     /// Discards the newly arrived bytes of the reply that is being skipped. Returns how many
     /// parts of the current frame have arrived.
     #[cold]
-    pub(super) fn skip(&mut self, input: &mut BytesMut, contact: &mut Contact, stats: &mut SessionStats) -> usize {
+    fn continue_skipping(&mut self, input: &mut BytesMut, contact: &mut Contact, stats: &mut SessionStats) -> usize {
         let Some(skipping) = &mut self.skipping else { return 0 };
         let parts_skipped = skipping.skip(input, stats);
         if skipping.left > 0 {

@@ -26,7 +26,7 @@ const LONGEST_STALL: Duration = Duration::from_secs(40);
 
 /// If the peer closes the connection this soon after a handshake, it has rejected the handshake, as
 /// a server without a leader does. A later close may be the timeout of a balancer.
-const TURNED_AWAY_WITHIN: Duration = Duration::from_secs(1);
+const MAX_REJECTION_DELAY: Duration = Duration::from_secs(1);
 
 /// A point in the life of a client: the number of links that it had lost.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -45,10 +45,9 @@ pub(crate) struct Stall {
 /// The links that were lost with writes in flight.
 #[derive(Debug)]
 pub(super) struct LateWrites {
-    /// The most recent of these links.
     last: LostLink,
     /// The most recent one that was followed by an abandoned handshake, so its writes may land.
-    unsettled: Option<LostLink>,
+    may_land: Option<LostLink>,
 }
 
 #[derive(Clone, Copy, Debug)]
@@ -66,7 +65,7 @@ impl<T, W: Clone> Session<T, W> {
     /// Returns until when a stalled server could deliver a write that was submitted since `mark`.
     /// These times may be in the past. Returns `None` if no such write can arrive late.
     pub(crate) fn stall_since(&self, mark: WriteMark) -> Option<Stall> {
-        let lost = self.late_writes.as_ref()?.unsettled?;
+        let lost = self.late_writes.as_ref()?.may_land?;
         let was_lost_before_write = lost.mark < mark;
         if was_lost_before_write {
             return None;
@@ -78,29 +77,30 @@ impl<T, W: Clone> Session<T, W> {
         LONGEST_STALL.max(self.config.late_write_wait.saturating_mul(2))
     }
 
-    /// Notes what the current link leaves unanswered, just before it is dropped.
-    pub(super) fn note_unanswered(&mut self, cause: &DisconnectReason) {
-        let this_link = LostLink { mark: self.write_mark(), at: self.now };
-        let longest_stall = self.longest_stall();
-        match (&self.phase, &mut self.late_writes) {
-            // First condition: the link is lost with a write in flight.
-            (Phase::Ready(ready), late) if ready.in_flight.iter().any(|entry| entry.is_write()) => match late {
-                Some(late) => late.last = this_link,
-                None => *late = Some(Box::new(LateWrites { last: this_link, unsettled: None })),
-            },
-            // Second condition: a later handshake is abandoned while the old server may still
-            // stall.
-            (Phase::Handshake { sent: Some(sent), .. }, Some(late)) => {
-                let is_abandoned = match cause {
-                    DisconnectReason::Silence | DisconnectReason::Left => true,
-                    DisconnectReason::Hangup | DisconnectReason::Transport(_) => *sent + TURNED_AWAY_WITHIN <= self.now,
-                    _ => false,
-                };
-                if is_abandoned && self.now < late.last.at + longest_stall {
-                    late.unsettled = Some(late.last);
-                }
+    /// Records what the current link leaves unanswered, just before it is dropped.
+    pub(super) fn track_late_writes(&mut self, cause: &DisconnectReason) {
+        if matches!(&self.phase, Phase::Ready(ready) if ready.in_flight.iter().any(|entry| entry.is_write())) {
+            let last = LostLink { mark: self.write_mark(), at: self.now };
+            match &mut self.late_writes {
+                Some(late) => late.last = last,
+                None => self.late_writes = Some(Box::new(LateWrites { last, may_land: None })),
             }
-            _ => {}
+        } else if self.abandons_handshake(cause) {
+            let longest_stall = self.longest_stall();
+            let Some(late) = &mut self.late_writes else { return };
+            if self.now < late.last.at + longest_stall {
+                late.may_land = Some(late.last);
+            }
+        }
+    }
+
+    /// Returns whether the link ends with a connect request that the server may still process.
+    fn abandons_handshake(&self, cause: &DisconnectReason) -> bool {
+        let Phase::Handshake { sent: Some(sent), .. } = self.phase else { return false };
+        match cause {
+            DisconnectReason::Silence | DisconnectReason::Left => true,
+            DisconnectReason::Hangup | DisconnectReason::Transport(_) => sent + MAX_REJECTION_DELAY <= self.now,
+            _ => false,
         }
     }
 }

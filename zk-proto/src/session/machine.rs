@@ -21,9 +21,7 @@ impl<T, W: Clone> Machine for Session<T, W> {
         if let Phase::Dialing(attempt) = &self.phase {
             if attempt.id == link {
                 let mut attempt = attempt.clone();
-                // If the host name has other addresses to try, give this one a deadline for its
-                // answer (`answer_by`).
-                attempt.expect_answer(self.now, self.dials);
+                attempt.start_address_timer(self.now, self.dials);
                 self.enter(Phase::Handshake { attempt, sent: None });
             }
         }
@@ -41,29 +39,26 @@ impl<T, W: Clone> Machine for Session<T, W> {
             Stage::Connect { addresses } => {
                 let before = self.rotation.servers_per_name();
                 self.rotation.note_addresses(addresses);
-                // `rejections` records the servers that closed a handshake without a response. It
-                // identifies them by address index, so it is invalid once the address count
-                // changes.
+                // Closed handshakes are recorded by address index, which depends on the count.
                 if self.rotation.servers_per_name() != before {
-                    self.rejections = None;
+                    self.closed_handshakes = None;
                 }
                 attempt.addresses = addresses;
-                attempt.answer_by = None;
+                attempt.address_deadline = None;
             }
-            // The TCP connection is open. If this address stays silent, try the next one soon.
-            Stage::Tls => attempt.expect_answer(self.now, dials),
-            _ => attempt.answer_by = None,
+            Stage::Tls => attempt.start_address_timer(self.now, dials),
+            _ => attempt.address_deadline = None,
         }
     }
 
     fn handle_input(&mut self, link: LinkId, input: &mut BytesMut, now: Instant) {
         self.advance_time(now);
         if self.phase.is(link) {
-            return self.take_frames(input);
+            return self.handle_frames(input);
         }
         let probe = self.probe.as_ref().filter(|probe| probe.id == link);
-        if let Some(answer) = probe.and_then(|probe| probe.read(input)) {
-            self.probed(answer);
+        if let Some(answer) = probe.and_then(|probe| probe.parse_answer(input)) {
+            self.handle_probe_answer(answer);
         }
     }
 
@@ -84,12 +79,11 @@ impl<T, W: Clone> Machine for Session<T, W> {
 
     fn handle_wall_clock(&mut self, wall: Duration, now: Instant) {
         self.advance_time(now);
-        // `history` collects facts, such as clock jumps, that explain a lost connection or session.
-        self.history.wall_clock(wall, self.now, self.liveness.confirmed());
+        self.history.record_wall_clock(wall, self.now, self.liveness.confirmed());
     }
 
     fn handle_delivery(&mut self, link: LinkId, delivery: Delivery) {
-        self.history.delivery(link, delivery);
+        self.history.record_delivery(link, delivery);
     }
 
     fn wants(&self) -> Wants {
@@ -106,13 +100,13 @@ impl<T, W: Clone> Machine for Session<T, W> {
 
     #[inline]
     fn wants_input(&self) -> bool {
-        self.has_room()
+        self.has_event_room()
     }
 
     fn link_deadline(&self, link: LinkId) -> Option<Instant> {
         match &self.probe {
             Some(probe) if probe.id == link => Some(probe.deadline),
-            _ if self.phase.is(link) => self.phase.opening_deadline(),
+            _ if self.phase.is(link) => self.phase.connect_deadline(),
             _ => None,
         }
     }
@@ -163,7 +157,7 @@ impl<T, W: Clone> Session<T, W> {
         if self.phase.is(link) {
             self.handle_closed(cause());
         } else if let Some(probe) = self.probe.as_ref().filter(|probe| probe.id == link) {
-            self.probed(probe.unanswered());
+            self.handle_probe_answer(probe.answer_on_close());
         }
     }
 
@@ -176,12 +170,12 @@ impl<T, W: Clone> Session<T, W> {
             return self.handle_failure(link, &error, now);
         }
         self.handle_disconnected(link, now);
-        self.history.explain(link, DisconnectReason::Transport(error.into()));
+        self.history.record_transport_error(link, DisconnectReason::Transport(error.into()));
     }
 
     /// Notes for the report that the driver is gone although the program has not closed the client.
     #[cfg(feature = "client")]
     pub(crate) fn note_driver_stopped(&mut self, panicked: bool) {
-        self.history.driver_stopped(panicked, self.timeout(), self.now);
+        self.history.record_driver_stop(panicked, self.timeout(), self.now);
     }
 }

@@ -4,7 +4,7 @@
 //! *silent* if its last attempt got no answer at all.
 //!
 //! [`timing`] computes the *ordinary* time limits. They grow over a *cycle* of four rounds, and
-//! then start again. [`remainder`] shortens them while a reconnect can still save the session from
+//! then start again. [`time_left`] shortens them while a reconnect can still save the session from
 //! expiring. After that, one *favoured* server in each round gets more time than the others.
 //! [`timeout_fractions`](super::timeout_fractions) has an example.
 
@@ -15,10 +15,10 @@ use super::{
     handshake::Identity,
     phase::{ConnectAttempt, Phase},
     probe::Question,
-    remainder::{self, Candidate, Remainder, Round},
+    time_left::{self, Candidate, Round, TimeLeft},
     timing,
 };
-use crate::session::Session;
+use crate::session::{Lapse, Session};
 
 /// The number of rounds after which the time limits of `timing::link_timeout` repeat.
 const ROUNDS_PER_CYCLE: usize = 4;
@@ -36,18 +36,16 @@ impl<T, W: Clone> Session<T, W> {
         self.dials = self.dials.saturating_add(1);
         self.stats.dials += 1;
         self.stats.note_outage_start(self.now);
-        // `identity` is the id and password of a session to resume. That session counts as
-        // disconnected until a server accepts it.
+        // A session to resume counts as disconnected until a server accepts it.
         if self.identity.is_some() {
-            let was_silent = false;
-            self.liveness.handle_disconnected(self.now, was_silent);
+            self.liveness.handle_disconnected(self.now, Lapse::Disconnected);
         }
         let mut server = self.rotation.next(&mut self.rng);
         server.starts_session = Identity::resumable(self.identity.as_ref()).is_none();
         let deadline = self.now + self.attempt_timeout();
-        let id = self.new_link();
+        let id = self.new_link_id();
         let attempt =
-            ConnectAttempt { id, server, since: self.now, deadline, stage: None, addresses: 0, answer_by: None };
+            ConnectAttempt { id, server, since: self.now, deadline, stage: None, addresses: 0, address_deadline: None };
         self.enter(Phase::Dialing(Box::new(attempt)));
     }
 
@@ -57,7 +55,7 @@ impl<T, W: Clone> Session<T, W> {
     /// The attempts so far were short, to save the session. But the servers may only be slow, and a
     /// new client would be giving them more time by now.
     fn skip_short_rounds(&mut self) {
-        let could_save = |at| self.liveness.remainder(at).is_some();
+        let could_save = |at| self.liveness.time_left(at).is_some();
         let has_run_out = self.identity.is_some() && could_save(self.round_began) && !could_save(self.now);
         let servers = self.rotation.len();
         let silent = self.rotation.silent_count();
@@ -77,9 +75,8 @@ impl<T, W: Clone> Session<T, W> {
         self.dials as usize % targets.max(1) == 0
     }
 
-    /// Returns how long the attempt that is about to start may take.
     fn attempt_timeout(&self) -> Duration {
-        let (rounds, _) = self.round_and_position();
+        let rounds = self.completed_rounds();
         if self.config.link_timeout.is_some() {
             return self.ordinary_attempt_timeout(rounds);
         }
@@ -88,18 +85,19 @@ impl<T, W: Clone> Session<T, W> {
             let minimum = (self.liveness.connect_time() * 3 / 2).min(self.timeout());
             return self.ordinary_attempt_timeout(rounds).max(minimum);
         };
-        match self.remainder() {
+        match self.time_left() {
             Some(time_left) => self.attempt_timeout_before_expiry(time_left),
             None => self.attempt_timeout_after_expiry(identity.timeout),
         }
     }
 
-    /// Returns the current attempt's round, and its position in that round, both from zero.
-    fn round_and_position(&self) -> (usize, usize) {
-        let servers = self.rotation.len().max(1);
-        // `self.dials` already includes this attempt.
-        let earlier_dials = self.dials.saturating_sub(1) as usize;
-        (earlier_dials / servers, earlier_dials % servers)
+    /// Returns the number of dials before the current one, since the last stable connection.
+    fn earlier_dials(&self) -> usize {
+        self.dials.saturating_sub(1) as usize
+    }
+
+    fn completed_rounds(&self) -> usize {
+        self.earlier_dials() / self.rotation.len().max(1)
     }
 
     /// Returns the time limit after this many rounds, regardless of when the session expires.
@@ -112,14 +110,16 @@ impl<T, W: Clone> Session<T, W> {
     }
 
     /// Returns the time limit while a reconnect can still save the session.
-    fn attempt_timeout_before_expiry(&self, time_left: Remainder) -> Duration {
+    fn attempt_timeout_before_expiry(&self, time_left: TimeLeft) -> Duration {
         let servers = self.rotation.len();
-        let candidate =
-            Candidate { is_silent: self.rotation.is_current_silent(), silent: self.rotation.silent_count(), servers };
-        let share_of_time_left = time_left.attempt(candidate, self.liveness.connect_time());
+        let candidate = Candidate {
+            is_silent: self.rotation.is_current_silent(),
+            silent_servers: self.rotation.silent_count(),
+            servers,
+        };
+        let share_of_time_left = time_left.attempt_timeout(candidate, self.liveness.connect_time());
         // Later rounds give a slow server more time, but only if no other server waits its turn.
-        let (rounds, _) = self.round_and_position();
-        let rounds = if servers == 1 { rounds } else { 0 };
+        let rounds = if servers == 1 { self.completed_rounds() } else { 0 };
         share_of_time_left.min(self.ordinary_attempt_timeout(rounds))
     }
 
@@ -127,7 +127,8 @@ impl<T, W: Clone> Session<T, W> {
     /// expired, but a restarted ensemble may still have it.
     fn attempt_timeout_after_expiry(&self, session_timeout: Duration) -> Duration {
         let servers = self.rotation.len();
-        let (rounds, position) = self.round_and_position();
+        let rounds = self.completed_rounds();
+        let position = self.earlier_dials() % servers.max(1);
         let cycle = rounds / ROUNDS_PER_CYCLE;
         let favoured_position = cycle % servers.max(1);
         let is_silent = self.rotation.is_current_silent();
@@ -138,37 +139,36 @@ impl<T, W: Clone> Session<T, W> {
             // ensemble too late to resume the session.
             return timing::link_timeout(&self.config, self.config.session_timeout, servers, rounds);
         }
-        let limit = remainder::attempt_after_expiry(session_timeout, servers, is_favoured);
+        let limit = time_left::attempt_after_expiry(session_timeout, servers, is_favoured);
         limit.min(self.ordinary_attempt_timeout(rounds))
     }
 
     /// Returns the time that a session without a link has left, if a server may still have the
     /// session.
-    fn remainder(&self) -> Option<Remainder> {
+    fn time_left(&self) -> Option<TimeLeft> {
         let has_session = self.identity.is_some();
-        if has_session { self.liveness.remainder(self.now) } else { None }
+        if has_session { self.liveness.time_left(self.now) } else { None }
     }
 
-    /// Returns how long to wait before the next dial.
-    pub(in crate::session) fn pause(&mut self) -> Duration {
-        self.pause_among(self.rotation.len())
+    pub(in crate::session) fn backoff(&mut self) -> Duration {
+        self.backoff_among(self.rotation.len())
     }
 
     /// Returns how long to wait before the next dial, if a round consists of this many dials.
-    pub(super) fn pause_among(&mut self, targets: usize) -> Duration {
+    pub(super) fn backoff_among(&mut self, targets: usize) -> Duration {
         let mut ordinary = self.config.backoff.delay(self.dials, targets, &mut self.rng);
         // Keep back-offs short, so that several attempts are possible within the close timeout.
         if self.closing.is_some() {
-            ordinary = remainder::cap_with_jitter(ordinary, self.config.close_wait() / 8, &mut self.rng);
+            ordinary = time_left::cap_with_jitter(ordinary, self.config.close_wait() / 8, &mut self.rng);
         }
         let round = if self.is_round_over(targets) {
             Round::Over { took: self.now.saturating_since(self.round_began) }
         } else {
             Round::Open { targets }
         };
-        match (self.remainder(), &self.identity) {
-            (Some(remainder), _) => remainder.pause(ordinary, round, &mut self.rng),
-            (None, Some(identity)) => remainder::pause_after_expiry(identity.timeout, ordinary, round, &mut self.rng),
+        match (self.time_left(), &self.identity) {
+            (Some(time_left), _) => time_left.backoff(ordinary, round, &mut self.rng),
+            (None, Some(identity)) => time_left::backoff_after_expiry(identity.timeout, ordinary, round, &mut self.rng),
             (None, None) => ordinary,
         }
     }

@@ -25,13 +25,12 @@ pub(in crate::session) struct FailedLogins {
 impl<T, W: Clone> Session<T, W> {
     /// Records a link that ends because its login failed. Once the recorded failures span a session
     /// timeout, returns a pause that is long enough for the servers to expire the session.
-    pub(super) fn pause_after_failed_login(&mut self, cause: &DisconnectReason) -> Option<Duration> {
+    pub(super) fn backoff_after_failed_login(&mut self, cause: &DisconnectReason) -> Option<Duration> {
         let Phase::Sasl { outcome, .. } = &self.phase else { return None };
         let has_login_failed = matches!(cause, DisconnectReason::Sasl(_) | DisconnectReason::Deferred);
-        // For 1.5 session timeouts after a disconnect, `remainder` is `Some` and connection
-        // attempts have short time limits. Ignore those failures: a slow login may succeed with
-        // more time.
-        let has_short_time_limit = self.liveness.remainder(self.now).is_some();
+        // Attempts are short while the client hurries to save the session. Ignore those failures: a
+        // slow login may succeed with more time.
+        let has_short_time_limit = self.liveness.time_left(self.now).is_some();
         // A read-only server renews no session.
         if !has_login_failed || has_short_time_limit || outcome.read_only || !self.may_block_others_forever() {
             return None;
@@ -51,6 +50,6 @@ impl<T, W: Clone> Session<T, W> {
         // A session that was never connected owns no nodes, unless it resumes that of another
         // process (`credentials`).
         let is_new = self.state == State::Connecting && self.config.credentials.is_none();
-        !is_new && self.may_have_nodes() && self.config.give_up_after.is_none()
+        !is_new && self.may_have_ephemerals() && self.config.give_up_after.is_none()
     }
 }

@@ -37,18 +37,16 @@ pub(in crate::session) struct Identity {
     pub(in crate::session) timeout: Duration,
     /// Whether a writable server knows the session. All other servers refuse a session that only a
     /// read-only server knows.
-    pub(in crate::session) global: bool,
+    pub(in crate::session) is_resumable: bool,
     /// Whether the session is local to the current server (`localSessionsEnabled`). The client
     /// infers that when one server refuses the session and another then resumes it.
-    ///
-    /// This is not the opposite of `global`: a local session on a writable server has both set.
     pub(in crate::session) is_local: bool,
 }
 
 impl Identity {
     /// Returns the session to resume, or `None` if no writable server can know it.
     pub(in crate::session) fn resumable(identity: Option<&Self>) -> Option<&Self> {
-        identity.filter(|identity| identity.global)
+        identity.filter(|identity| identity.is_resumable)
     }
 }
 
@@ -60,7 +58,7 @@ pub(in crate::session) enum HandshakeOutcome {
         read_only: bool,
         /// Whether the response lacks a field that every ZooKeeper since 3.4 sends. The server is
         /// then another implementation, or very old.
-        foreign: bool,
+        is_keeper_like: bool,
     },
     Expired,
     /// The server has refused the connection, without declaring the session expired.
@@ -137,10 +135,10 @@ pub(in crate::session) fn response(
             password: response.passwd.detach(),
             timeout,
             // A read-only server may resume a session of the whole ensemble.
-            global: !read_only || to_resume.is_some(),
+            is_resumable: !read_only || to_resume.is_some(),
             is_local: false,
         },
         read_only,
-        foreign: response.read_only.is_none(),
+        is_keeper_like: response.read_only.is_none(),
     })
 }

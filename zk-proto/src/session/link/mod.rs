@@ -1,23 +1,23 @@
 //! One link: from dialling a server to the loss of its connection.
 //!
-//! [`phase`] lists the phases of a link, and the state that each of them owns. The phases follow
-//! each other in [`lifecycle`], which is where to begin reading: [`dial`] opens a link,
-//! [`handshake`] and [`auth`] make it ready, and [`lifecycle`] decides what becomes of its requests
-//! when it is lost. [`search`] looks for a better server meanwhile, by a [`probe`], and [`home`]
-//! returns to the only server that knows a local session. [`failed_logins`] lets a session expire
-//! whose client can no longer log in.
-//!
-//! [`timing`] and [`remainder`] compute deadlines and pauses, and know nothing of sessions.
+//! * [`phase`] lists the phases of a link, and the state that each owns. Begin reading there.
+//! * [`dial`] opens a link, with time limits from [`timing`] and [`time_left`].
+//! * [`handshake`], [`auth`] and [`lifecycle`] put it into service.
+//! * [`disconnect`] handles its loss.
+//! * [`search`] looks for a better server, with a [`probe`].
+//! * [`local_session`] returns to the only server that knows a session.
+//! * [`failed_logins`] lets a session expire whose client can no longer log in.
 
 pub(super) mod auth;
 mod dial;
+mod disconnect;
 pub(super) mod failed_logins;
 pub(super) mod handshake;
-pub(super) mod home;
 mod lifecycle;
+pub(super) mod local_session;
 pub(super) mod phase;
 pub(super) mod probe;
-pub(super) mod remainder;
 mod search;
+pub(super) mod time_left;
 mod timeout_fractions;
 pub(super) mod timing;

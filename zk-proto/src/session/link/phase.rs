@@ -14,7 +14,7 @@ use crate::{
     sasl::Mechanism,
     session::{
         error::End,
-        liveness::Proof,
+        liveness::ProofRule,
         requests::{
             capabilities::{Capabilities, UnsupportedOps},
             entry::{Entry, RequestId},
@@ -54,7 +54,6 @@ pub(in crate::session) enum Phase<T> {
 pub(in crate::session) struct ConnectAttempt {
     pub(in crate::session) id: LinkId,
     pub(in crate::session) server: Server,
-    /// When it started.
     pub(in crate::session) since: Instant,
     /// When the link must be ready.
     pub(in crate::session) deadline: Instant,
@@ -63,14 +62,14 @@ pub(in crate::session) struct ConnectAttempt {
     /// The number of addresses of the server's name, if the loop reports it.
     pub(in crate::session) addresses: usize,
     /// When the server must have answered, because its name has other addresses to try.
-    pub(in crate::session) answer_by: Option<Instant>,
+    pub(in crate::session) address_deadline: Option<Instant>,
 }
 
 impl ConnectAttempt {
     /// Limits the time in which a server that has just accepted the connection must answer, if its
     /// name has other addresses. `dials` counts the attempts since a link last worked.
-    pub(in crate::session) fn expect_answer(&mut self, now: Instant, dials: u32) {
-        self.answer_by = timing::address_timeout(self.addresses, dials).map(|limit| now + limit);
+    pub(in crate::session) fn start_address_timer(&mut self, now: Instant, dials: u32) {
+        self.address_deadline = timing::address_timeout(self.addresses, dials).map(|limit| now + limit);
     }
 }
 
@@ -82,18 +81,18 @@ pub(in crate::session) struct Accepted {
     pub(in crate::session) read_only: bool,
     pub(in crate::session) resumed: bool,
     /// Whether the server is another implementation, such as ClickHouse Keeper, or older than 3.4.
-    pub(super) foreign: bool,
+    pub(super) is_keeper_like: bool,
 }
 
 impl Accepted {
-    /// Returns which replies prove that the session is alive. `is_global` says whether a writable
-    /// server knows the session.
-    pub(super) fn proof(&self, is_global: bool) -> Proof {
+    /// Returns which replies prove that the session is alive. `is_resumable` says whether a
+    /// writable server knows the session.
+    pub(super) fn proof(&self, is_resumable: bool) -> ProofRule {
         match self {
-            Self { read_only: true, .. } if is_global => Proof::ReadOnly,
-            Self { read_only: true, .. } => Proof::Local,
-            Self { foreign: true, .. } => Proof::PingsAndWrites,
-            Self { .. } => Proof::Replies,
+            Self { read_only: true, .. } if is_resumable => ProofRule::ReadOnly,
+            Self { read_only: true, .. } => ProofRule::Local,
+            Self { is_keeper_like: true, .. } => ProofRule::PingsAndWrites,
+            Self { .. } => ProofRule::Replies,
         }
     }
 }
@@ -101,10 +100,9 @@ impl Accepted {
 /// A SASL exchange in progress.
 pub(in crate::session) struct Exchange {
     pub(super) mechanism: Box<dyn Mechanism>,
-    /// The token to send.
     pub(in crate::session) outgoing: Option<Bytes>,
     /// Whether any next answer of the server completes the exchange.
-    pub(in crate::session) last: bool,
+    pub(in crate::session) is_last_step: bool,
     /// Whether the mechanism has deferred its next token, so that the session waits for it.
     pub(in crate::session) deferred: bool,
 }
@@ -138,7 +136,7 @@ pub(in crate::session) struct Ready<T> {
     /// Watches that have to be set again.
     pub(in crate::session) replay: Option<Box<Replay>>,
     /// Watches that the server was too busy to set again.
-    pub(in crate::session) throttled: Option<Box<Throttled>>,
+    pub(in crate::session) throttled_replay: Option<Box<Throttled>>,
     /// Watches that the server was too busy to remove.
     pub(in crate::session) throttled_removals: Option<Box<ThrottledRemovals>>,
     /// The last transaction that the session had seen at the handshake. All watches are set again
@@ -153,7 +151,7 @@ pub(in crate::session) struct Ready<T> {
     pub(in crate::session) unparsed_len: usize,
     /// How many parts (of at least 16 KiB) of the incomplete frame have arrived. Each new part
     /// counts as a sign of life.
-    pub(in crate::session) parts: usize,
+    pub(in crate::session) frame_parts: usize,
     /// A reply larger than `Limits::receive_frame_bytes`, which is being discarded.
     pub(in crate::session) skipping: Option<Box<Skipping>>,
     /// Memory for large replies.
@@ -161,7 +159,7 @@ pub(in crate::session) struct Ready<T> {
     /// The operations that the server does not support, or seems not to support.
     pub(in crate::session) unsupported: UnsupportedOps,
     /// The operations that the server has refused as unknown on this link.
-    pub(in crate::session) unknown: UnsupportedOps,
+    pub(in crate::session) refused_ops: UnsupportedOps,
     /// Decides which requests may be in flight together.
     pub(in crate::session) gate: Gate,
     /// Whether reads may be *bundled*: combined into one `multiRead`.
@@ -193,30 +191,29 @@ impl<T> Ready<T> {
             window: Window::new(outcome.sent, now),
             auths: VecDeque::new(),
             replay: Some(Box::new(Replay::of_all())),
-            throttled: None,
+            throttled_replay: None,
             throttled_removals: None,
             replay_zxid: last_zxid,
             leaving: false,
             backpressured: false,
             unparsed_len: 0,
-            parts: 0,
+            frame_parts: 0,
             skipping: None,
             buffer_pool: BufferPool::default(),
             unsupported: learnt.unsupported,
-            unknown: UnsupportedOps::NOTHING,
+            refused_ops: UnsupportedOps::NOTHING,
             // `unproven` operations may be unsupported, which only trying them shows. ClickHouse
-            // Keeper (`foreign`) lists its features instead.
-            gate: Gate::new(if outcome.foreign { UnsupportedOps::NOTHING } else { learnt.unproven }),
+            // Keeper lists its features instead.
+            gate: Gate::new(if outcome.is_keeper_like { UnsupportedOps::NOTHING } else { learnt.unproven }),
             bundles_reads: true,
             pause_until_drained: false,
-            send_state: if outcome.foreign { SendState::FeatureQueryDue } else { SendState::Running },
+            send_state: if outcome.is_keeper_like { SendState::FeatureQueryDue } else { SendState::Running },
             has_replied: false,
             writable_search: outcome.read_only.then(|| Box::new(Search::new(now))),
             preferred_search: None,
         }
     }
 
-    /// Returns the oldest request in flight.
     pub(in crate::session) fn oldest(&self) -> Option<RequestId> {
         self.in_flight.front().map(|entry| entry.id)
     }
@@ -228,8 +225,8 @@ impl<T> Ready<T> {
 
     /// Notes that the server has said that it does not support an operation.
     pub(in crate::session) fn note_unsupported(&mut self, op: OpCode) {
-        self.unknown = self.unknown.and(UnsupportedOps::with(op));
-        self.unsupported = self.unsupported.and(self.unknown);
+        self.refused_ops = self.refused_ops.and(UnsupportedOps::with(op));
+        self.unsupported = self.unsupported.and(self.refused_ops);
         self.gate.disprove(self.unsupported);
     }
 
@@ -268,7 +265,6 @@ impl<T> Phase<T> {
         ready.position(request).and_then(|index| ready.in_flight.get_mut(index))
     }
 
-    /// Returns the current link.
     pub(in crate::session) fn link(&self) -> Option<(LinkId, &Server)> {
         match self {
             Self::Ready(ready) => Some((ready.id, &ready.server)),
@@ -301,18 +297,18 @@ impl<T> Phase<T> {
     }
 
     /// Returns when an unfinished link is given up.
-    pub(in crate::session) fn opening_deadline(&self) -> Option<Instant> {
+    pub(in crate::session) fn connect_deadline(&self) -> Option<Instant> {
         let attempt = self.attempt()?;
         let has_answered = matches!(self, Self::Sasl { .. } | Self::Auth { .. });
-        match attempt.answer_by {
-            Some(answer_by) if !has_answered => Some(answer_by.min(attempt.deadline)),
+        match attempt.address_deadline {
+            Some(address_deadline) if !has_answered => Some(address_deadline.min(attempt.deadline)),
             _ => Some(attempt.deadline),
         }
     }
 
     /// Returns the number of addresses of the server's name, if the attempt has got as far as
     /// choosing one of them. Otherwise returns 0.
-    pub(super) fn addresses_left(&self) -> usize {
+    pub(super) fn address_count(&self) -> usize {
         match self {
             Self::Dialing(attempt) if attempt.stage != Some(Stage::Tls) => 0,
             _ => self.attempt().map_or(0, |attempt| attempt.addresses),

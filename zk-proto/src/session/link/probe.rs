@@ -41,7 +41,6 @@ impl Question {
     }
 }
 
-/// A server's answer.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(in crate::session) enum Answer {
     Writable,
@@ -50,10 +49,9 @@ pub(in crate::session) enum Answer {
     /// Why the server closes connections, as far as its answer shows.
     ServerStatus(ServerStatus),
     /// Another answer, or none.
-    Useless,
+    Inconclusive,
 }
 
-/// A question to one server.
 #[derive(Debug)]
 pub(in crate::session) struct Probe {
     pub(in crate::session) id: LinkId,
@@ -90,12 +88,12 @@ impl Probe {
     }
 
     /// Decodes the answer. Returns `None` while it is incomplete.
-    pub(in crate::session) fn read(&self, input: &[u8]) -> Option<Answer> {
+    pub(in crate::session) fn parse_answer(&self, input: &[u8]) -> Option<Answer> {
         match self.question {
             Question::IsReadOnly => match input {
                 [] | [b'r'] => None,
                 [b'r', b'w', ..] => Some(Answer::Writable),
-                _ => Some(Answer::Useless),
+                _ => Some(Answer::Inconclusive),
             },
             Question::LastZxid => parse_last_zxid(input),
             Question::IsServing => {
@@ -109,11 +107,11 @@ impl Probe {
     }
 
     /// Returns what it means that the connection has ended before the answer.
-    pub(in crate::session) fn unanswered(&self) -> Answer {
+    pub(in crate::session) fn answer_on_close(&self) -> Answer {
         if self.question == Question::IsServing && self.stage != Stage::Dialing {
             Answer::ServerStatus(ServerStatus::Closed)
         } else {
-            Answer::Useless
+            Answer::Inconclusive
         }
     }
 }
@@ -128,11 +126,11 @@ fn parse_last_zxid(input: &[u8]) -> Option<Answer> {
     };
     match (field("Zxid: 0x"), field("Mode: ")) {
         // A read-only server may be far behind the quorum.
-        (_, Some("read-only")) => Some(Answer::Useless),
+        (_, Some("read-only")) => Some(Answer::Inconclusive),
         (Some(zxid), Some(_)) => {
-            Some(i64::from_str_radix(zxid, 16).map_or(Answer::Useless, |zxid| Answer::Serving(Zxid(zxid))))
+            Some(i64::from_str_radix(zxid, 16).map_or(Answer::Inconclusive, |zxid| Answer::Serving(Zxid(zxid))))
         }
-        _ if input.len() > MAX_ANSWER_BYTES => Some(Answer::Useless),
+        _ if input.len() > MAX_ANSWER_BYTES => Some(Answer::Inconclusive),
         _ => None,
     }
 }
@@ -156,7 +154,7 @@ impl Search {
     }
 
     /// Notes that a server is asked now. The next one is asked after a pause of at most `longest`.
-    pub(in crate::session) fn probed(&mut self, now: Instant, longest: Duration) {
+    pub(in crate::session) fn schedule_next(&mut self, now: Instant, longest: Duration) {
         self.pause = (self.pause * 2).min(LONGEST_PAUSE).min(longest);
         self.due = now + self.pause;
     }
@@ -164,7 +162,7 @@ impl Search {
 
 /// Links in a row that were closed during the handshake without a response.
 #[derive(Debug)]
-pub(in crate::session) struct Rejections {
+pub(in crate::session) struct ClosedHandshakes {
     pub(in crate::session) count: u32,
     pub(in crate::session) since: Instant,
     /// Servers that have since reported a last transaction before the session's.

@@ -4,17 +4,14 @@
 //! A connected session probes for a better server: a writable or a preferred one. A disconnected
 //! session probes to learn why servers close its connections: they may have no leader, or be behind
 //! the session's last zxid.
-//!
-//! `rotation` is the server list in dial order. The *loss report* tells the program why the client
-//! is disconnected. A session is `global` if a writable server knows it.
 
 use alloc::{boxed::Box, vec::Vec};
 use core::time::Duration;
 
 use super::{
     phase::Phase,
-    probe::{Answer, PROBE_TIMEOUT, Probe, Question, Rejections},
-    remainder::Remainder,
+    probe::{Answer, ClosedHandshakes, PROBE_TIMEOUT, Probe, Question},
+    time_left::TimeLeft,
 };
 use crate::{
     Server,
@@ -32,14 +29,14 @@ impl<T, W: Clone> Session<T, W> {
     /// Asks the next server whether it is writable, because the current one is not.
     pub(in crate::session) fn search_writable(&mut self) {
         let now = self.now;
-        let longest_pause = self.longest_search_pause();
+        let longest_pause = self.max_probe_interval();
         let Phase::Ready(ready) = &mut self.phase else { return };
         if let Some(search) = &mut ready.writable_search {
-            search.probed(now, longest_pause);
+            search.schedule_next(now, longest_pause);
         }
         // Without a server to ask, the search stays scheduled, because the server list may change.
         let Some(server) = self.rotation.next_writable_probe() else { return };
-        let id = self.new_link();
+        let id = self.new_link_id();
         let mut probe = Probe::new(id, server, Question::IsReadOnly, now);
         probe.deadline = now + PROBE_TIMEOUT.min(longest_pause);
         self.probe = Some(Box::new(probe));
@@ -51,18 +48,17 @@ impl<T, W: Clone> Session<T, W> {
         let Phase::Ready(ready) = &mut self.phase else { return };
         if let Some(search) = &mut ready.preferred_search {
             let longest_pause = Duration::MAX;
-            search.probed(now, longest_pause);
+            search.schedule_next(now, longest_pause);
         }
         let Some(server) = self.rotation.next_preferred_probe() else { return };
-        let id = self.new_link();
-        self.probe = Some(Box::new(Probe::new(id, server, Question::LastZxid, now)));
+        self.start_probe(server, Question::LastZxid);
     }
 
     /// Returns the longest pause between two probes for a writable server.
     ///
     /// The connected read-only server does not keep a session of the ensemble alive, so a writable
     /// server must be found before the session expires.
-    pub(super) fn longest_search_pause(&self) -> Duration {
+    pub(super) fn max_probe_interval(&self) -> Duration {
         // If the list has a single host name, each of its addresses counts as a server.
         let other_servers = match self.rotation.servers_per_name() {
             1 => self.rotation.len() - 1,
@@ -70,12 +66,12 @@ impl<T, W: Clone> Session<T, W> {
             addresses => addresses,
         };
         let Some(identity) = &self.identity else { return Duration::MAX };
-        if !identity.global || other_servers == 0 {
+        if !identity.is_resumable || other_servers == 0 {
             return Duration::MAX;
         }
         let last_heard = self.liveness.confirmed().unwrap_or_default();
-        match Remainder::new(identity.timeout, self.liveness.confirmed(), last_heard, self.now) {
-            Some(time_to_expiry) => time_to_expiry.pause_of_search(other_servers),
+        match TimeLeft::new(identity.timeout, self.liveness.confirmed(), last_heard, self.now) {
+            Some(time_to_expiry) => time_to_expiry.max_probe_interval(other_servers),
             // The session has expired, unless the ensemble was down. A restarted ensemble keeps it
             // for one more timeout, so probe twice in that time.
             None => identity.timeout / 2,
@@ -85,55 +81,59 @@ impl<T, W: Clone> Session<T, W> {
     /// Records that a server closed the connection during the handshake without a response. It may
     /// lack a quorum, or be behind what this session has seen. When all servers have done so for
     /// long enough, the session probes them to find out which is the case.
-    pub(super) fn note_rejection(&mut self, server: Server) {
+    pub(super) fn record_closed_handshake(&mut self, server: Server) {
         // No server can be behind a session that has seen no transaction.
         if self.last_zxid.0 <= 0 {
             return;
         }
         let now = self.now;
-        let first = || Box::new(Rejections { count: 0, since: now, behind: Vec::new() });
-        let rejections = self.rejections.get_or_insert_with(first);
-        rejections.count += 1;
-        let rounds = rejections.count / u32::try_from(self.rotation.len()).unwrap_or(u32::MAX).max(1);
+        let closed = self
+            .closed_handshakes
+            .get_or_insert_with(|| Box::new(ClosedHandshakes { count: 0, since: now, behind: Vec::new() }));
+        closed.count += 1;
+        let rounds = closed.count / u32::try_from(self.rotation.len()).unwrap_or(u32::MAX).max(1);
         let addresses = self.rotation.servers_per_name();
-        let is_known_behind = rejections.behind.iter().any(|behind| {
+        let is_known_behind = closed.behind.iter().any(|behind| {
             behind.same_place(&server) && behind.first_address(addresses) == server.first_address(addresses)
         });
-        let has_lasted_a_timeout = now.saturating_since(rejections.since) >= self.timeout();
+        let has_lasted_a_timeout = now.saturating_since(closed.since) >= self.timeout();
         if rounds >= REJECTED_ROUNDS_TO_PROBE && has_lasted_a_timeout && !is_known_behind && self.probe.is_none() {
-            let id = self.new_link();
-            self.probe = Some(Box::new(Probe::new(id, server, Question::LastZxid, now)));
+            self.start_probe(server, Question::LastZxid);
         }
     }
 
     /// Asks a server that keeps closing connections whether it serves clients, in the pause after a
     /// round. The answer distinguishes a missing leader from a load balancer or a connection limit.
-    ///
-    /// A server that had no leader at first may later turn out to be behind the session.
-    /// `note_rejection` detects that only if *all* servers close connections. If some do not, for
-    /// example because one is down, this method asks again after 4, 8, 16, … rounds.
-    pub(super) fn ask_why_closed(&mut self) {
-        let servers = u32::try_from(self.rotation.len()).unwrap_or(u32::MAX).max(1);
-        let all_close = self.rejections.as_ref().is_some_and(|rejections| rejections.count >= servers);
-        let rounds = self.dials / servers;
-        let has_seen_transaction = self.last_zxid.0 > 0;
-        let is_repeat_round = rounds > 2 && rounds.is_power_of_two();
-        let asks_again = has_seen_transaction && !all_close && is_repeat_round;
-        let is_due = self.status_probes < MAX_STATUS_PROBES || asks_again;
+    pub(super) fn probe_server_status(&mut self) {
+        let is_due = self.status_probes < MAX_STATUS_PROBES || self.is_status_recheck_due();
         if !is_due || self.probe.is_some() || !self.is_round_over(self.rotation.len()) {
             return;
         }
-        let Some(server) = self.history.keeps_closing().cloned() else { return };
+        let Some(server) = self.history.server_that_keeps_closing().cloned() else { return };
         self.status_probes = self.status_probes.saturating_add(1);
-        let id = self.new_link();
-        self.probe = Some(Box::new(Probe::new(id, server, Question::IsServing, self.now)));
+        self.start_probe(server, Question::IsServing);
     }
 
-    /// Handles the end of a probe.
-    pub(in crate::session) fn probed(&mut self, answer: Answer) {
+    /// A server that had no leader at first may later turn out to be behind the session.
+    /// `record_closed_handshake` detects that only if all servers close connections. Otherwise,
+    /// for example if one is down, the session asks again after 4, 8, 16, … rounds.
+    fn is_status_recheck_due(&self) -> bool {
+        let servers = u32::try_from(self.rotation.len()).unwrap_or(u32::MAX).max(1);
+        let all_close = self.closed_handshakes.as_ref().is_some_and(|closed| closed.count >= servers);
+        let rounds = self.dials / servers;
+        let has_seen_transaction = self.last_zxid.0 > 0;
+        has_seen_transaction && !all_close && rounds > 2 && rounds.is_power_of_two()
+    }
+
+    fn start_probe(&mut self, server: Server, question: Question) {
+        let id = self.new_link_id();
+        self.probe = Some(Box::new(Probe::new(id, server, question, self.now)));
+    }
+
+    pub(in crate::session) fn handle_probe_answer(&mut self, answer: Answer) {
         let Some(probe) = self.probe.take() else { return };
         self.record_server_status(&probe.server, answer);
-        // An `IsServing` probe is only for the loss report.
+        // An `IsServing` probe is only for the `SessionReport`.
         if probe.question == Question::IsServing {
             return;
         }
@@ -144,23 +144,23 @@ impl<T, W: Clone> Session<T, W> {
             Answer::Serving(zxid) if zxid < self.last_zxid => self.note_server_behind(probe.server),
             Answer::Serving(_) if seeks_preferred => self.move_to_probed(&probe.server),
             // This server is not known to be behind, so start counting anew.
-            Answer::Serving(_) | Answer::Useless if !is_connected => self.rejections = None,
-            Answer::Serving(_) | Answer::Useless | Answer::ServerStatus(_) => {}
+            Answer::Serving(_) | Answer::Inconclusive if !is_connected => self.closed_handshakes = None,
+            Answer::Serving(_) | Answer::Inconclusive | Answer::ServerStatus(_) => {}
         }
     }
 
-    /// Records a probe's answer for the loss report. One answer ends the routine status probes.
+    /// Records a probe's answer for the `SessionReport`. One answer ends the routine status probes.
     fn record_server_status(&mut self, server: &Server, answer: Answer) {
         let status = match answer {
             Answer::ServerStatus(status) => Some(status),
             Answer::Serving(_) if matches!(self.phase, Phase::Ready(_)) => None,
             Answer::Serving(zxid) if zxid < self.last_zxid => Some(ServerStatus::Behind),
             Answer::Serving(_) => Some(ServerStatus::Serving),
-            Answer::Writable | Answer::Useless => None,
+            Answer::Writable | Answer::Inconclusive => None,
         };
         if let Some(status) = status {
             self.status_probes = MAX_STATUS_PROBES;
-            self.history.asked(server.clone(), status, self.now);
+            self.history.record_probe(server.clone(), status, self.now);
         }
     }
 
@@ -174,10 +174,10 @@ impl<T, W: Clone> Session<T, W> {
     /// Records that `server` is behind the session's last zxid. Ends the session once that holds
     /// for every address of every server.
     fn note_server_behind(&mut self, server: Server) {
-        let Some(rejections) = &mut self.rejections else { return };
-        rejections.behind.push(server);
+        let Some(closed) = &mut self.closed_handshakes else { return };
+        closed.behind.push(server);
         let all_addresses = self.rotation.len() * self.rotation.servers_per_name();
-        if rejections.behind.len() >= all_addresses {
+        if closed.behind.len() >= all_addresses {
             self.end(End::Rejected);
         }
     }

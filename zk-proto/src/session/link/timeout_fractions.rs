@@ -4,7 +4,7 @@
 //! limits do not work for that. For example, waiting 5 s for a silent server is harmless with a
 //! session timeout of 60 s, but loses a session with a timeout of 4 s.
 //!
-//! So [`remainder`](super::remainder) divides the time that the session has left among the servers.
+//! So [`time_left`](super::time_left) divides the time that the session has left among the servers.
 //! This file has the lower and upper bounds of that calculation. Each bound is a fraction of the
 //! session timeout, so that it scales with the timeout. The times in parentheses are for the
 //! default timeout of 10 s.

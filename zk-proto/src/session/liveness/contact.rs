@@ -7,14 +7,8 @@
 //! answer without the leader. For example, a read-only server keeps answering reads while the rest
 //! of the ensemble expires the session and gives the lock to another client.
 //!
-//! A [`Contact`] holds what the session needs to know about one connection:
-//!
-//! * The [`Proof`] rule says which of this server's replies count. [`Contact::handle_reply`]
-//!   applies it.
-//! * Timestamps say when the client last sent and received something.
-//! * Flags say whether a heartbeat (ping) or a *periodic `sync`* is due. The session sends that
-//!   `sync` while the client holds a lock or another guard. A follower needs its leader to answer a
-//!   `sync`, so the reply shows that the follower is not cut off.
+//! While the client holds a lock or another guard, the session also sends a *periodic `sync`*. A
+//! follower needs its leader to answer it, so the reply shows that the follower is not cut off.
 //!
 //! This file only records. [`Liveness`](super::Liveness) computes all deadlines from these records,
 //! and has the tuned numbers.
@@ -27,7 +21,7 @@ use crate::{Instant, code::ErrorCode};
 ///
 /// The handshake chooses the rule. It changes later only between `Replies` and `Throttled`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(in crate::session) enum Proof {
+pub(in crate::session) enum ProofRule {
     /// Every reply counts. This is the rule for an ordinary ZooKeeper server.
     Replies,
     /// Only replies to pings and writes count. This is the rule for ClickHouse Keeper, where a
@@ -59,7 +53,7 @@ pub(in crate::session) enum Message {
 /// The liveness records of the connection that serves the session.
 #[derive(Debug)]
 pub(in crate::session) struct Contact {
-    pub(super) proof: Proof,
+    pub(super) proof: ProofRule,
     /// Whether there is another server address that the session could move to.
     pub(super) has_other_address: bool,
     /// When bytes last arrived.
@@ -84,7 +78,7 @@ pub(in crate::session) struct Contact {
 
 impl Contact {
     /// Creates the records of a connection that has become ready at `now`.
-    pub(in crate::session) fn new(proof: Proof, handshake_sent: Instant, now: Instant) -> Self {
+    pub(in crate::session) fn new(proof: ProofRule, handshake_sent: Instant, now: Instant) -> Self {
         Self {
             proof,
             has_other_address: true,
@@ -99,12 +93,11 @@ impl Contact {
         }
     }
 
-    /// Sets whether there is another server address that the session could move to. Default: true.
     pub(in crate::session) fn with_other_address(self, has_other_address: bool) -> Self {
         Self { has_other_address, ..self }
     }
 
-    /// Applies the [`Proof`] rule to a reply, and changes the rule if throttling begins or ends.
+    /// Applies the [`ProofRule`] to a reply, and changes the rule if throttling begins or ends.
     ///
     /// Returns whether the reply proves that the session was alive when the request was sent.
     #[inline]
@@ -113,33 +106,32 @@ impl Contact {
             return false;
         }
         match self.proof {
-            Proof::Replies => {
+            ProofRule::Replies => {
                 if message == Message::PeriodicSync && matches!(error, ErrorCode::ThrottledOp) {
-                    self.proof = Proof::Throttled;
+                    self.proof = ProofRule::Throttled;
                 }
                 // The throttled reply itself still counts. Any reply between two periodic `sync`s
                 // may come from a server that is cut off, and the lock holder's deadline has a
                 // safety margin for that.
                 true
             }
-            Proof::Throttled => {
+            ProofRule::Throttled => {
                 let needs_leader = matches!(message, Message::Sync | Message::PeriodicSync | Message::Write);
                 let has_reached_leader = needs_leader && matches!(error, ErrorCode::Ok);
                 if has_reached_leader {
-                    self.proof = Proof::Replies;
+                    self.proof = ProofRule::Replies;
                 }
                 has_reached_leader
             }
-            Proof::PingsAndWrites => matches!(message, Message::Ping | Message::Write),
-            Proof::ReadOnly => false,
-            Proof::Local => true,
+            ProofRule::PingsAndWrites => matches!(message, Message::Ping | Message::Write),
+            ProofRule::ReadOnly => false,
+            ProofRule::Local => true,
         }
     }
 }
 
 /// Receiving: how long the server has been silent.
 impl Contact {
-    /// Records that bytes have arrived.
     #[inline]
     pub(in crate::session) fn handle_bytes(&mut self, now: Instant) {
         self.last_heard = now;
@@ -167,7 +159,6 @@ impl Contact {
         }
     }
 
-    /// Returns when bytes last arrived.
     #[inline]
     pub(in crate::session) fn last_heard(&self) -> Instant {
         self.last_heard
@@ -196,12 +187,11 @@ impl Contact {
     /// Records that requests were sent, which postpones the next heartbeat. With ClickHouse Keeper
     /// it does not: reads do not count there, so heartbeats keep a fixed interval.
     pub(in crate::session) fn handle_requests_sent(&mut self, now: Instant) {
-        if self.proof != Proof::PingsAndWrites {
+        if self.proof != ProofRule::PingsAndWrites {
             self.last_sent = now;
         }
     }
 
-    /// Makes a heartbeat due now.
     pub(in crate::session) fn request_ping(&mut self) {
         self.is_ping_due = true;
     }
@@ -233,7 +223,6 @@ impl Contact {
         sent
     }
 
-    /// Makes the session's own `sync` due now.
     pub(in crate::session) fn request_sync(&mut self) {
         self.is_sync_due = true;
     }

@@ -19,10 +19,6 @@
 //! | 9 s | `valid_until`: guards are lost |
 //! | 12 s | `earliest_expiry`: the leader may expire the session |
 //!
-//! `Contact` records what was sent and heard on the current connection. Its `Proof` says which
-//! replies show that the session is alive: normally all, but none after a throttled `sync`, for
-//! example.
-//!
 //! Durations are `u64` nanoseconds, which are cheaper to divide than a `Duration`. The event loop
 //! asks for the deadlines in every turn.
 
@@ -32,9 +28,9 @@ mod tests;
 
 use core::time::Duration;
 
-use super::{link::remainder::Remainder, loss::LATE};
+use super::{link::time_left::TimeLeft, loss::MIN_LATENESS};
 use crate::{Config, Instant, code::ErrorCode};
-pub(super) use contact::{Contact, Message, Proof};
+pub(super) use contact::{Contact, Message, ProofRule};
 
 /// Why no server confirmed the session before its [`valid_until`](super::Session::valid_until), so
 /// that guards were lost. The session itself may have survived.
@@ -67,7 +63,7 @@ enum State {
     Suspended {
         since: Instant,
         #[cfg_attr(not(feature = "recipes"), allow(dead_code, reason = "only guards ask why"))]
-        was_silent: bool,
+        cause: Lapse,
     },
 }
 
@@ -84,7 +80,7 @@ pub(super) struct Liveness {
     /// How long the last connection took to become ready.
     connect_time: u64,
     /// Whether guards end at [`valid_until`](Self::valid_until).
-    pub(super) has_holders: bool,
+    pub(super) has_guards: bool,
     #[cfg(feature = "test-hooks")]
     pub(super) skips_syncs: bool,
 }
@@ -97,7 +93,7 @@ impl Liveness {
             margin: 0,
             confirmed: None,
             connect_time: 0,
-            has_holders: false,
+            has_guards: false,
             #[cfg(feature = "test-hooks")]
             skips_syncs: false,
         };
@@ -117,8 +113,8 @@ impl Liveness {
     }
 
     /// Notes that a server has accepted the connect request that was sent at `sent`.
-    pub(super) fn handle_handshake(&mut self, sent: Instant, proof: Proof) {
-        if proof != Proof::ReadOnly {
+    pub(super) fn handle_handshake(&mut self, sent: Instant, proof: ProofRule) {
+        if proof != ProofRule::ReadOnly {
             self.confirmed = self.confirmed.max(Some(sent));
         }
     }
@@ -139,7 +135,7 @@ impl Liveness {
     /// `sent`.
     #[inline]
     pub(super) fn has_confirmed(&self, sent: Instant) -> bool {
-        self.confirmed >= Some(sent) && self.contact().is_some_and(|contact| contact.proof != Proof::Throttled)
+        self.confirmed >= Some(sent) && self.contact().is_some_and(|contact| contact.proof != ProofRule::Throttled)
     }
 
     /// Notes the answer to a message that was sent at `sent`.
@@ -153,9 +149,9 @@ impl Liveness {
     }
 
     /// Records the start of an outage. Further calls in the same outage change nothing.
-    pub(super) fn handle_disconnected(&mut self, now: Instant, was_silent: bool) {
+    pub(super) fn handle_disconnected(&mut self, now: Instant, cause: Lapse) {
         if self.suspended_at().is_none() {
-            self.state = State::Suspended { since: now, was_silent };
+            self.state = State::Suspended { since: now, cause };
         }
     }
 
@@ -174,7 +170,7 @@ impl Liveness {
         };
         let late = now.saturating_since(ping);
         let Some(contact) = self.contact_mut() else { return };
-        if late >= LATE && contact.pings_in_flight.is_empty() {
+        if late >= MIN_LATENESS && contact.pings_in_flight.is_empty() {
             let halfway_to_expiry = now + expiry.saturating_since(now) / 2;
             contact.grace_until = (leave + late).min(halfway_to_expiry);
         }
@@ -236,12 +232,12 @@ impl Liveness {
     #[cfg(any(feature = "recipes", test))]
     pub(super) fn why_unconfirmed(&self) -> Lapse {
         match &self.state {
-            State::Suspended { was_silent: true, .. } => Lapse::Stalled,
-            State::Suspended { .. } | State::Unconnected => Lapse::Disconnected,
+            State::Suspended { cause, .. } => *cause,
+            State::Unconnected => Lapse::Disconnected,
             State::Connected(contact) => match contact.proof {
-                Proof::Throttled => Lapse::Throttled,
-                Proof::ReadOnly => Lapse::ReadOnly,
-                Proof::Replies | Proof::PingsAndWrites | Proof::Local => Lapse::Late,
+                ProofRule::Throttled => Lapse::Throttled,
+                ProofRule::ReadOnly => Lapse::ReadOnly,
+                ProofRule::Replies | ProofRule::PingsAndWrites | ProofRule::Local => Lapse::Late,
             },
         }
     }
@@ -267,41 +263,40 @@ impl Liveness {
             return None;
         }
         let contact = self.contact()?;
-        let is_needed = contact.proof == Proof::Throttled || (contact.proof == Proof::Replies && self.has_holders);
+        let is_needed =
+            contact.proof == ProofRule::Throttled || (contact.proof == ProofRule::Replies && self.has_guards);
         is_needed.then(|| contact.last_leader_check.plus_nanos(self.timeout / 8))
     }
 
     /// Returns for how long a server may be silent: two thirds of the timeout. A margin above the
     /// default ends guards earlier, so its excess over the default is subtracted.
     #[inline]
-    pub(super) fn silence_nanos(&self) -> u64 {
+    pub(super) fn max_silence_nanos(&self) -> u64 {
         let default_margin = self.timeout / 4;
         let capped_margin = self.margin.min(self.timeout / 2);
         let excess_margin = capped_margin.saturating_sub(default_margin);
         self.timeout.saturating_mul(2) / 3 - excess_margin
     }
 
-    /// Returns when to leave a silent server: normally after `silence_nanos`.
-    ///
-    /// A holder that knows another server leaves earlier, to save its guards. It reserves twice the
-    /// last connect time plus a sixth of the timeout before `lapses_at`. But it always tolerates
-    /// silence for a third of the timeout.
-    ///
-    /// With a 12 s timeout and a connect time of 0.5 s, it reserves 3 s, and leaves at 6 s.
+    /// Returns when to leave a silent server: normally after `max_silence_nanos`.
     #[inline]
     pub(super) fn leave_at(&self) -> Option<Instant> {
         let contact = self.contact()?;
-        let since = contact.silent_since();
-        let mut at = since.plus_nanos(self.silence_nanos());
-        let can_save_guards = self.has_holders && contact.has_other_address;
-        let guards_end = if can_save_guards { self.lapses_at() } else { None };
-        if let Some(guards_end) = guards_end {
-            let time_to_move = Duration::from_nanos(self.timeout / 6) + self.connect_time() * 2;
-            let not_before = since.plus_nanos(self.timeout / 3);
-            let holder_leaves_at = (guards_end - time_to_move).max(not_before);
-            at = at.min(holder_leaves_at);
-        }
+        let usual = contact.silent_since().plus_nanos(self.max_silence_nanos());
+        let at = self.leave_to_save_guards_at(contact).map_or(usual, |early| early.min(usual));
         Some(at.max(contact.grace_until))
+    }
+
+    /// Returns when to leave a silent server in order to reach another one before guards are lost.
+    /// With a 12 s timeout and a connect time of 0.5 s, the move gets 3 s, and starts at 6 s.
+    #[inline]
+    fn leave_to_save_guards_at(&self, contact: &Contact) -> Option<Instant> {
+        if !self.has_guards || !contact.has_other_address {
+            return None;
+        }
+        let time_to_move = Duration::from_nanos(self.timeout / 6) + self.connect_time() * 2;
+        let not_before = contact.silent_since().plus_nanos(self.timeout / 3);
+        Some((self.lapses_at()? - time_to_move).max(not_before))
     }
 
     /// Returns the earliest deadline of the connection.
@@ -313,14 +308,14 @@ impl Liveness {
 
     /// Returns how much time is left for reconnect attempts, if a server may still have the
     /// session.
-    pub(super) fn remainder(&self, now: Instant) -> Option<Remainder> {
+    pub(super) fn time_left(&self, now: Instant) -> Option<TimeLeft> {
         let lost = self.suspended_at().unwrap_or(now);
-        let remainder = Remainder::new(Duration::from_nanos(self.timeout), self.confirmed, lost, now)?;
+        let time_left = TimeLeft::new(Duration::from_nanos(self.timeout), self.confirmed, lost, now)?;
         let until_guards_end = match self.valid_until() {
-            Some(end) if self.has_holders && now < end => Some(end.saturating_since(now)),
+            Some(end) if self.has_guards && now < end => Some(end.saturating_since(now)),
             Some(_) | None => None,
         };
-        Some(remainder.with_guards(until_guards_end))
+        Some(time_left.with_guards(until_guards_end))
     }
 }
 

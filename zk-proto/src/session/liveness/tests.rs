@@ -3,10 +3,6 @@
 //!
 //! The default margin is 3 s, so the session is valid for 9 s after the last confirmed message. A
 //! *holder* is a client with a lock or another guard.
-//!
-//! A `Proof` is the rule for which replies confirm the session: all (`Replies`, or `Local` for a
-//! local session), only `PingsAndWrites` (ClickHouse Keeper), none (`ReadOnly`), or none until a
-//! `sync` or write succeeds (`Throttled`). A `Lapse` says why a session went unconfirmed.
 
 use super::*;
 
@@ -15,50 +11,51 @@ fn at(millis: u64) -> Instant {
 }
 
 /// Returns a connected session that has last heard from the server at `connect_time / 2`.
-fn connected(proof: Proof, margin: Option<u64>, connect_time: u64) -> Liveness {
+fn connected(proof: ProofRule, margin: Option<u64>, connect_time: u64) -> Liveness {
     let mut config = Config::new("a".parse().unwrap());
     config.session_timeout = Duration::from_secs(12);
     config.validity_margin = margin.map(Duration::from_millis);
     let mut liveness = Liveness::new(&config);
-    liveness.handle_handshake(at(0), Proof::Replies);
+    liveness.handle_handshake(at(0), ProofRule::Replies);
     liveness.handle_ready(Contact::new(proof, at(0), at(connect_time / 2)), Duration::from_millis(connect_time));
     liveness
 }
 
 #[test]
 fn a_reply_confirms_the_session_only_if_the_leader_hears_of_its_request() {
-    use {ErrorCode::*, Message::*, Proof::*};
+    use {ErrorCode::*, Message::*, ProofRule::*};
     #[derive(Clone, Copy, Debug)]
     struct Case {
-        before: Proof,
+        before: ProofRule,
         message: Message,
         error: ErrorCode,
-        confirms: bool,
-        after: Proof,
+        valid_until: u64,
+        after: ProofRule,
     }
+    // The message is sent at 1 s, so a reply that confirms it extends the validity to 10 s.
     let table = [
-        Case { before: Replies, message: Read, error: NoNode, confirms: true, after: Replies },
-        Case { before: Replies, message: Write, error: SessionMoved, confirms: false, after: Replies },
-        Case { before: Replies, message: Ping, error: SessionExpired, confirms: false, after: Replies },
-        Case { before: Replies, message: Sync, error: ThrottledOp, confirms: true, after: Replies },
-        Case { before: Replies, message: PeriodicSync, error: ThrottledOp, confirms: true, after: Throttled },
-        Case { before: Throttled, message: PeriodicSync, error: ThrottledOp, confirms: false, after: Throttled },
-        Case { before: Throttled, message: Ping, error: Ok, confirms: false, after: Throttled },
-        Case { before: Throttled, message: Read, error: Ok, confirms: false, after: Throttled },
-        Case { before: Throttled, message: Sync, error: Ok, confirms: true, after: Replies },
-        Case { before: Throttled, message: Write, error: Ok, confirms: true, after: Replies },
-        Case { before: PingsAndWrites, message: Read, error: Ok, confirms: false, after: PingsAndWrites },
-        Case { before: PingsAndWrites, message: Ping, error: Ok, confirms: true, after: PingsAndWrites },
-        Case { before: PingsAndWrites, message: Write, error: Ok, confirms: true, after: PingsAndWrites },
-        Case { before: ReadOnly, message: Ping, error: Ok, confirms: false, after: ReadOnly },
-        Case { before: Local, message: Read, error: Ok, confirms: true, after: Local },
+        Case { before: Replies, message: Read, error: NoNode, valid_until: 10_000, after: Replies },
+        Case { before: Replies, message: Write, error: SessionMoved, valid_until: 9_000, after: Replies },
+        Case { before: Replies, message: Ping, error: SessionExpired, valid_until: 9_000, after: Replies },
+        Case { before: Replies, message: Sync, error: ThrottledOp, valid_until: 10_000, after: Replies },
+        Case { before: Replies, message: PeriodicSync, error: ThrottledOp, valid_until: 10_000, after: Throttled },
+        Case { before: Throttled, message: PeriodicSync, error: ThrottledOp, valid_until: 9_000, after: Throttled },
+        Case { before: Throttled, message: Ping, error: Ok, valid_until: 9_000, after: Throttled },
+        Case { before: Throttled, message: Read, error: Ok, valid_until: 9_000, after: Throttled },
+        Case { before: Throttled, message: Sync, error: Ok, valid_until: 10_000, after: Replies },
+        Case { before: Throttled, message: Write, error: Ok, valid_until: 10_000, after: Replies },
+        Case { before: PingsAndWrites, message: Read, error: Ok, valid_until: 9_000, after: PingsAndWrites },
+        Case { before: PingsAndWrites, message: Ping, error: Ok, valid_until: 10_000, after: PingsAndWrites },
+        Case { before: PingsAndWrites, message: Write, error: Ok, valid_until: 10_000, after: PingsAndWrites },
+        Case { before: ReadOnly, message: Ping, error: Ok, valid_until: 9_000, after: ReadOnly },
+        Case { before: Local, message: Read, error: Ok, valid_until: 10_000, after: Local },
     ];
-    for row @ Case { before, message, error, confirms, after } in table {
+    for row @ Case { before, message, error, valid_until, after } in table {
         let mut liveness = connected(before, None, 0);
 
         liveness.handle_reply(message, error, at(1_000));
 
-        assert_eq!(liveness.valid_until(), Some(at(if confirms { 10_000 } else { 9_000 })), "{row:?}");
+        assert_eq!(liveness.valid_until(), Some(at(valid_until)), "{row:?}");
         assert_eq!(liveness.contact().unwrap().proof, after, "{row:?}");
     }
 }
@@ -67,27 +64,27 @@ fn a_reply_confirms_the_session_only_if_the_leader_hears_of_its_request() {
 fn a_holder_leaves_a_silent_server_in_time_for_the_move() {
     #[derive(Clone, Copy, Debug)]
     struct Case {
-        has_holders: bool,
+        has_guards: bool,
         margin: Option<u64>,
         connect_time: u64,
         leave_at: u64,
     }
     let table = [
         // Two thirds of the timeout after the server was last heard.
-        Case { has_holders: false, margin: None, connect_time: 0, leave_at: 8_000 },
-        Case { has_holders: false, margin: None, connect_time: 600, leave_at: 8_300 },
+        Case { has_guards: false, margin: None, connect_time: 0, leave_at: 8_000 },
+        Case { has_guards: false, margin: None, connect_time: 600, leave_at: 8_300 },
         // 9 s, minus a sixth of the timeout, minus twice the connect time.
-        Case { has_holders: true, margin: None, connect_time: 0, leave_at: 7_000 },
-        Case { has_holders: true, margin: None, connect_time: 600, leave_at: 5_800 },
+        Case { has_guards: true, margin: None, connect_time: 0, leave_at: 7_000 },
+        Case { has_guards: true, margin: None, connect_time: 600, leave_at: 5_800 },
         // But at least a third of the timeout after the server was last heard.
-        Case { has_holders: true, margin: None, connect_time: 3_000, leave_at: 5_500 },
-        Case { has_holders: true, margin: Some(5_000), connect_time: 600, leave_at: 4_300 },
+        Case { has_guards: true, margin: None, connect_time: 3_000, leave_at: 5_500 },
+        Case { has_guards: true, margin: Some(5_000), connect_time: 600, leave_at: 4_300 },
         // The margin is capped at 6 s. That is 3 s above the default, so the client leaves at 5 s
         // instead of 8 s.
-        Case { has_holders: false, margin: Some(11_000), connect_time: 0, leave_at: 5_000 },
+        Case { has_guards: false, margin: Some(11_000), connect_time: 0, leave_at: 5_000 },
     ];
-    for row @ Case { has_holders, margin, connect_time, leave_at } in table {
-        let liveness = Liveness { has_holders, ..connected(Proof::Replies, margin, connect_time) };
+    for row @ Case { has_guards, margin, connect_time, leave_at } in table {
+        let liveness = Liveness { has_guards, ..connected(ProofRule::Replies, margin, connect_time) };
 
         assert_eq!(liveness.leave_at(), Some(at(leave_at)), "{row:?}");
     }
@@ -97,21 +94,21 @@ fn a_holder_leaves_a_silent_server_in_time_for_the_move() {
 fn a_sync_is_due_only_where_it_shows_something() {
     #[derive(Clone, Copy, Debug)]
     struct Case {
-        proof: Proof,
-        has_holders: bool,
+        proof: ProofRule,
+        has_guards: bool,
         sync_at: Option<u64>,
         lapse: Lapse,
     }
     let table = [
         // A `sync` is due after an eighth of the timeout (1.5 s), a ping after a quarter (3 s).
-        Case { proof: Proof::Replies, has_holders: false, sync_at: None, lapse: Lapse::Late },
-        Case { proof: Proof::Replies, has_holders: true, sync_at: Some(1_500), lapse: Lapse::Late },
-        Case { proof: Proof::Throttled, has_holders: false, sync_at: Some(1_500), lapse: Lapse::Throttled },
-        Case { proof: Proof::PingsAndWrites, has_holders: true, sync_at: None, lapse: Lapse::Late },
-        Case { proof: Proof::ReadOnly, has_holders: true, sync_at: None, lapse: Lapse::ReadOnly },
+        Case { proof: ProofRule::Replies, has_guards: false, sync_at: None, lapse: Lapse::Late },
+        Case { proof: ProofRule::Replies, has_guards: true, sync_at: Some(1_500), lapse: Lapse::Late },
+        Case { proof: ProofRule::Throttled, has_guards: false, sync_at: Some(1_500), lapse: Lapse::Throttled },
+        Case { proof: ProofRule::PingsAndWrites, has_guards: true, sync_at: None, lapse: Lapse::Late },
+        Case { proof: ProofRule::ReadOnly, has_guards: true, sync_at: None, lapse: Lapse::ReadOnly },
     ];
-    for row @ Case { proof, has_holders, sync_at, lapse } in table {
-        let liveness = Liveness { has_holders, ..connected(proof, None, 0) };
+    for row @ Case { proof, has_guards, sync_at, lapse } in table {
+        let liveness = Liveness { has_guards, ..connected(proof, None, 0) };
 
         assert_eq!(liveness.sync_at(), sync_at.map(at), "{row:?}");
         assert_eq!(liveness.ping_at(), Some(at(3_000)), "{row:?}");
@@ -121,11 +118,10 @@ fn a_sync_is_due_only_where_it_shows_something() {
 
 #[test]
 fn an_outage_keeps_its_beginning_and_its_cause() {
-    let mut liveness = connected(Proof::Replies, None, 0);
+    let mut liveness = connected(ProofRule::Replies, None, 0);
 
-    // The flag says whether the server was silent, which is reported as `Stalled`.
-    liveness.handle_disconnected(at(8_000), true);
-    liveness.handle_disconnected(at(8_500), false);
+    liveness.handle_disconnected(at(8_000), Lapse::Stalled);
+    liveness.handle_disconnected(at(8_500), Lapse::Disconnected);
 
     assert_eq!(liveness.suspended_at(), Some(at(8_000)));
     assert_eq!(liveness.why_unconfirmed(), Lapse::Stalled);

@@ -2,29 +2,33 @@
 //!
 //! [`History`] records a few facts around an incident: whether the driver ran late or the wall
 //! clock jumped, and how each connection and each attempt ended. `obstacle.rs` interprets a single
-//! failed connection or attempt, `judge.rs` derives the cause from all facts, and `report.rs`
+//! failed connection or attempt, `diagnosis.rs` derives the cause from all facts, and `report.rs`
 //! contains the texts.
 
+mod diagnosis;
+mod evidence;
 mod history;
-mod judge;
 mod obstacle;
+mod outage;
 mod report;
+#[cfg(test)]
+mod tests;
 
 use core::time::Duration;
 
 use super::DisconnectReason;
 use crate::{Delivery, Instant, LinkId, Server, Stage};
 
-pub(super) use history::{History, LATE};
 #[cfg(feature = "recipes")]
-pub(super) use judge::is_program_stalled;
+pub(super) use diagnosis::is_program_stalled;
+pub(super) use history::{History, MIN_LATENESS};
 pub use report::{LossCause, Observation, SessionReport};
 
 /// What a session records for its reports on losses.
 #[derive(Clone, Debug)]
 struct Fact {
     at: Instant,
-    what: FactKind,
+    kind: FactKind,
 }
 
 #[derive(Clone, Debug)]
@@ -34,19 +38,18 @@ enum FactKind {
     /// The wall clock advanced more than the driver's clock, by this duration.
     ClockJumped(Duration),
     /// A connection was lost that had served the session.
-    Lost { server: Server, reason: DisconnectReason, silent: Duration },
-    /// Several attempts to connect failed in the same way. The last one took `took`, and all of
-    /// them together `spent`.
-    Failed {
+    Disconnected { server: Server, reason: DisconnectReason, silent: Duration },
+    /// Several attempts to connect failed in the same way. `took` is the time of the last one.
+    DialsFailed {
         server: Server,
         stage: Option<Stage>,
         reason: DisconnectReason,
         took: Duration,
-        spent: Duration,
+        total_time: Duration,
         times: u32,
     },
     /// A server that closes connections was asked whether it serves clients.
-    Asked { server: Server, status: ServerStatus },
+    Probed { server: Server, status: ServerStatus },
 }
 
 /// The result of a `srvr` probe, which asks a server whether it serves clients.
@@ -62,19 +65,17 @@ pub(super) enum ServerStatus {
 
 /// A connection that was lost.
 #[derive(Clone, Debug)]
-pub(super) struct Lost {
+pub(super) struct LostLink {
     pub(super) link: LinkId,
     pub(super) server: Server,
     pub(super) reason: DisconnectReason,
     pub(super) at: Instant,
-    /// When the server last sent something.
-    pub(super) heard: Instant,
+    pub(super) last_heard: Instant,
     /// The send time of the latest message that a server is known to have received.
     pub(super) last_confirmed: Instant,
     /// The session timeout.
     pub(super) timeout: Duration,
-    /// The number of servers.
-    pub(super) servers: usize,
+    pub(super) server_count: usize,
     /// Whether the server's TCP stack had acknowledged the sent bytes, if this is known.
     pub(super) delivery: Option<Delivery>,
     /// Whether a server's host has acknowledged all bytes (TCP) while the server answered nothing.
@@ -82,4 +83,21 @@ pub(super) struct Lost {
     pub(super) is_server_silent: bool,
     /// Whether the client has reconnected or the session has ended.
     pub(super) is_outage_over: bool,
+}
+
+#[derive(Debug, PartialEq, Eq)]
+pub(super) struct Verdict {
+    pub(super) cause: LossCause,
+    /// Whether the facts exclude other causes.
+    pub(super) is_certain: bool,
+}
+
+impl Verdict {
+    fn certain(cause: LossCause) -> Self {
+        Self { cause, is_certain: true }
+    }
+
+    fn likely(cause: LossCause) -> Self {
+        Self { cause, is_certain: false }
+    }
 }

@@ -29,11 +29,11 @@ use crate::{Instant, hosts::between, rng::Rng};
 const SHORTEST_ATTEMPT: Duration = Duration::from_millis(50);
 
 /// The least pause between dials, so that a long list of servers does not keep the client busy.
-const SHORTEST_PAUSE: Duration = Duration::from_millis(10);
+const SHORTEST_BACKOFF: Duration = Duration::from_millis(10);
 
 /// The time that a session without a link has left.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(in crate::session) struct Remainder {
+pub(in crate::session) struct TimeLeft {
     timeout: Duration,
     /// For how long no server can expire the session. If `is_taken_over`, only an upper bound.
     left: Duration,
@@ -46,11 +46,8 @@ pub(in crate::session) struct Remainder {
 /// The server to be dialled next, and how it compares with the others.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(in crate::session) struct Candidate {
-    /// Whether it did not answer when it was last dialled.
     pub(super) is_silent: bool,
-    /// How many servers did not answer, itself included.
-    pub(in crate::session) silent: usize,
-    /// The number of servers.
+    pub(in crate::session) silent_servers: usize,
     pub(in crate::session) servers: usize,
 }
 
@@ -63,7 +60,7 @@ pub(in crate::session) enum Round {
     Over { took: Duration },
 }
 
-impl Remainder {
+impl TimeLeft {
     /// Returns the time left at `now`. Returns `None` once the latest possible expiry has passed.
     /// Only a restart of the ensemble, which resets session timers, can have saved the session
     /// then.
@@ -99,22 +96,26 @@ impl Remainder {
 
     /// Returns how long to wait before the next dial: the `ordinary` back-off, or less if the
     /// session could expire meanwhile.
-    pub(in crate::session) fn pause(&self, ordinary: Duration, round: Round, rng: &mut Rng) -> Duration {
-        // The longest time between two dials of the same server: half of the time left.
+    pub(in crate::session) fn backoff(&self, ordinary: Duration, round: Round, rng: &mut Rng) -> Duration {
+        let round_interval = self.round_interval();
+        let longest = match round {
+            // All back-offs within a round share a quarter of the interval.
+            Round::Open { targets } => round_interval / 4 / divisor(targets),
+            // Wait for the rest of the interval. Even after a slow round, allow an eighth of it.
+            Round::Over { took } => round_interval.saturating_sub(took).max(round_interval / 8),
+        };
+        cap_with_jitter(ordinary, longest.max(SHORTEST_BACKOFF), rng)
+    }
+
+    /// Returns the longest time between two dials of the same server: half of the time left.
+    fn round_interval(&self) -> Duration {
         let for_session = (self.budget() / 2)
             .max(MIN_ROUND_INTERVAL.of(self.timeout))
             .min(self.takeover_limit(MAX_ROUND_INTERVAL_AFTER_TAKEOVER));
         let for_guards = self
             .guards_left
             .map_or(Duration::MAX, |left| (left / 2).max(MIN_ROUND_INTERVAL_WITH_GUARDS.of(self.timeout)));
-        let round_interval = for_session.min(for_guards);
-        let longest = match round {
-            // All pauses within a round share a quarter of the interval.
-            Round::Open { targets } => round_interval / 4 / divisor(targets),
-            // Wait for the rest of the interval. Even after a slow round, allow an eighth of it.
-            Round::Over { took } => round_interval.saturating_sub(took).max(round_interval / 8),
-        };
-        cap_with_jitter(ordinary, longest.max(SHORTEST_PAUSE), rng)
+        for_session.min(for_guards)
     }
 
     /// Returns `limit` if the session was taken over from another process, and no limit otherwise.
@@ -124,51 +125,57 @@ impl Remainder {
 
     /// Returns the longest pause between two probes while the client searches `servers` servers for
     /// a writable one, which can save the session.
-    pub(super) fn pause_of_search(&self, servers: usize) -> Duration {
+    pub(super) fn max_probe_interval(&self, servers: usize) -> Duration {
         (WRITABLE_SEARCH_INTERVAL.of(self.timeout) / divisor(servers)).max(SHORTEST_ATTEMPT)
     }
 
     /// Returns how long an attempt may take, so that time is left for the other servers.
-    ///
-    /// Each server gets an equal part, and one part is kept in reserve. Servers that did not answer
-    /// the last time share one part. If there is only one server, it gets all but the time for
-    /// three short dials, because clocks differ. `last_connect_time` is how long the last link took
-    /// to become ready.
-    pub(in crate::session) fn attempt(&self, candidate: Candidate, last_connect_time: Duration) -> Duration {
-        let for_session = self.attempt_for_session(candidate, last_connect_time);
-        let Some(left) = self.guards_left else { return for_session };
-        // A server may only be slow. So guards shorten an attempt only to leave time for a second
-        // dial of the only server, or to get from a silent server to one that is not silent.
-        let for_guards = match candidate {
-            Candidate { servers: 1, .. } => left
-                .saturating_sub(SINGLE_SERVER_GUARD_RESERVE.of(self.timeout))
-                .max(MIN_SINGLE_SERVER_ATTEMPT_WITH_GUARDS.of(self.timeout)),
-            Candidate { is_silent: true, silent, servers } if silent < servers => {
-                (left / divisor(servers)).max(MIN_SILENT_SERVER_ATTEMPT_WITH_GUARDS.of(self.timeout))
-            }
-            Candidate { .. } => return for_session,
+    /// `last_connect_time` is how long the last link took to become ready.
+    pub(in crate::session) fn attempt_timeout(&self, candidate: Candidate, last_connect_time: Duration) -> Duration {
+        let slow_connect = last_connect_time * 2;
+        let minimum = slow_connect.min(MAX_EXTENDED_ATTEMPT.of(self.timeout));
+        let for_session = if candidate.servers == 1 {
+            self.share_of_only_server(minimum)
+        } else {
+            self.share_among_servers(candidate).max(minimum).max(SHORTEST_ATTEMPT)
         };
-        for_session.min(for_guards.max(last_connect_time * 2).max(SHORTEST_ATTEMPT))
+        let Some(for_guards) = self.attempt_limit_for_guards(candidate) else { return for_session };
+        for_session.min(for_guards.max(slow_connect).max(SHORTEST_ATTEMPT))
     }
 
-    fn attempt_for_session(&self, candidate: Candidate, last_connect_time: Duration) -> Duration {
-        let Candidate { is_silent, silent, servers } = candidate;
-        let for_slow_connect = (last_connect_time * 2).min(MAX_EXTENDED_ATTEMPT.of(self.timeout));
-        if servers == 1 {
-            let short_dial = MIN_ATTEMPT.of(self.timeout).max(for_slow_connect);
-            let longest = self.takeover_limit(MAX_SINGLE_SERVER_ATTEMPT_AFTER_TAKEOVER);
-            return self.left.saturating_sub(short_dial * 3).max(short_dial).min(longest);
+    /// A server may only be slow. So guards limit an attempt only to leave time for a second dial
+    /// of the only server, or to get from a silent server to one that is not silent.
+    fn attempt_limit_for_guards(&self, candidate: Candidate) -> Option<Duration> {
+        let left = self.guards_left?;
+        if candidate.servers == 1 {
+            let limit = left.saturating_sub(SINGLE_SERVER_GUARD_RESERVE.of(self.timeout));
+            return Some(limit.max(MIN_SINGLE_SERVER_ATTEMPT_WITH_GUARDS.of(self.timeout)));
         }
+        if candidate.is_silent && candidate.silent_servers < candidate.servers {
+            let limit = left / divisor(candidate.servers);
+            return Some(limit.max(MIN_SILENT_SERVER_ATTEMPT_WITH_GUARDS.of(self.timeout)));
+        }
+        None
+    }
+
+    /// Returns the time left, minus a reserve for three short dials because clocks differ.
+    fn share_of_only_server(&self, minimum: Duration) -> Duration {
+        let short_dial = MIN_ATTEMPT.of(self.timeout).max(minimum);
+        let longest = self.takeover_limit(MAX_SINGLE_SERVER_ATTEMPT_AFTER_TAKEOVER);
+        self.left.saturating_sub(short_dial * 3).max(short_dial).min(longest)
+    }
+
+    fn share_among_servers(&self, candidate: Candidate) -> Duration {
+        let Candidate { is_silent, silent_servers, servers } = candidate;
         let left = self.budget().max(MIN_ATTEMPT_BUDGET.of(self.timeout));
         // One part for each server that is not silent, one for all silent ones, and one in reserve.
-        let parts = servers.saturating_sub(silent) + usize::from(silent > 0) + 1;
+        let parts = servers.saturating_sub(silent_servers) + usize::from(silent_servers > 0) + 1;
         let part = left / divisor(parts);
-        let share = if is_silent { part / divisor(silent) } else { part.max(MIN_ATTEMPT.of(self.timeout)) };
-        share.max(for_slow_connect).max(SHORTEST_ATTEMPT)
+        if is_silent { part / divisor(silent_servers) } else { part.max(MIN_ATTEMPT.of(self.timeout)) }
     }
 }
 
-/// Returns how long an attempt may take after the latest possible expiry (see `Remainder::new`).
+/// Returns how long an attempt may take after the latest possible expiry (see `TimeLeft::new`).
 ///
 /// One server in each round is *favoured* with a long attempt, in case it is slow. The servers take
 /// turns, four rounds each.
@@ -182,20 +189,20 @@ pub(super) fn attempt_after_expiry(timeout: Duration, servers: usize, is_favoure
 }
 
 /// Returns how long to wait before the next dial after the latest possible expiry.
-pub(super) fn pause_after_expiry(timeout: Duration, ordinary: Duration, round: Round, rng: &mut Rng) -> Duration {
+pub(super) fn backoff_after_expiry(timeout: Duration, ordinary: Duration, round: Round, rng: &mut Rng) -> Duration {
     let longest = match round {
         Round::Open { targets } => ALL_BACKOFFS_IN_ROUND.of(timeout) / divisor(targets),
         Round::Over { took } => {
             ROUND_INTERVAL_AFTER_EXPIRY.of(timeout).saturating_sub(took).max(BACKOFF_AFTER_SLOW_ROUND.of(timeout))
         }
     };
-    cap_with_jitter(ordinary, longest.max(SHORTEST_PAUSE), rng)
+    cap_with_jitter(ordinary, longest.max(SHORTEST_BACKOFF), rng)
 }
 
-/// Returns `pause`, or a random part of `longest` if `pause` is longer: many clients must not all
-/// wait for the same time.
-pub(super) fn cap_with_jitter(pause: Duration, longest: Duration, rng: &mut Rng) -> Duration {
-    if pause <= longest { pause } else { between(longest / 2, longest, rng) }
+/// Returns `backoff`, or a random part of `longest` if `backoff` is longer: many clients must not
+/// all wait for the same time.
+pub(super) fn cap_with_jitter(backoff: Duration, longest: Duration, rng: &mut Rng) -> Duration {
+    if backoff <= longest { backoff } else { between(longest / 2, longest, rng) }
 }
 
 fn divisor(number: usize) -> u32 {
@@ -212,13 +219,13 @@ mod tests {
         Instant::ORIGIN + Duration::from_secs(seconds)
     }
 
-    fn remainder(left_ms: u64) -> Remainder {
-        Remainder { timeout: TIMEOUT, left: Duration::from_millis(left_ms), is_taken_over: false, guards_left: None }
+    fn time_left(left_ms: u64) -> TimeLeft {
+        TimeLeft { timeout: TIMEOUT, left: Duration::from_millis(left_ms), is_taken_over: false, guards_left: None }
     }
 
     #[test]
     fn a_session_may_be_alive_until_the_last_tick_in_which_a_server_can_expire_it() {
-        let left = |now| Remainder::new(TIMEOUT, Some(at(100)), at(104), at(now)).map(|remainder| remainder.left);
+        let left = |now| TimeLeft::new(TIMEOUT, Some(at(100)), at(104), at(now)).map(|time_left| time_left.left);
 
         // The session is safe until 100 + 16 s, and may be alive until 104 + 16 s plus a
         // tick of 8 s.
@@ -233,28 +240,28 @@ mod tests {
     fn a_round_is_cut_to_half_of_what_is_left() {
         let over = |took_ms| Round::Over { took: Duration::from_millis(took_ms) };
         // Times are milliseconds. With 5,000 left, the reserve of 1,000 (a sixteenth of the
-        // timeout) leaves 4,000. A round gets half of that, and jitter makes the pause 1,000 to
+        // timeout) leaves 4,000. A round gets half of that, and jitter makes the back-off 1,000 to
         // 2,000.
         struct Case {
             left: u64,
             round: Round,
-            min_pause: u128,
-            max_pause: u128,
+            min_ms: u128,
+            max_ms: u128,
         }
         let table = [
-            Case { left: 13_000, round: over(0), min_pause: 3_000, max_pause: 5_000 },
-            Case { left: 5_000, round: over(0), min_pause: 1_000, max_pause: 2_000 },
-            Case { left: 5_000, round: over(1_500), min_pause: 250, max_pause: 500 },
-            Case { left: 5_000, round: over(9_000), min_pause: 125, max_pause: 250 },
-            Case { left: 0, round: over(0), min_pause: 400, max_pause: 800 },
-            Case { left: 5_000, round: Round::Open { targets: 5 }, min_pause: 50, max_pause: 100 },
-            Case { left: 0, round: Round::Open { targets: 1_000 }, min_pause: 5, max_pause: 10 },
+            Case { left: 13_000, round: over(0), min_ms: 3_000, max_ms: 5_000 },
+            Case { left: 5_000, round: over(0), min_ms: 1_000, max_ms: 2_000 },
+            Case { left: 5_000, round: over(1_500), min_ms: 250, max_ms: 500 },
+            Case { left: 5_000, round: over(9_000), min_ms: 125, max_ms: 250 },
+            Case { left: 0, round: over(0), min_ms: 400, max_ms: 800 },
+            Case { left: 5_000, round: Round::Open { targets: 5 }, min_ms: 50, max_ms: 100 },
+            Case { left: 0, round: Round::Open { targets: 1_000 }, min_ms: 5, max_ms: 10 },
         ];
-        for Case { left, round, min_pause, max_pause } in table {
+        for Case { left, round, min_ms, max_ms } in table {
             for seed in 0..=255 {
                 let ordinary = Duration::from_secs(5);
-                let pause = remainder(left).pause(ordinary, round, &mut Rng::new([seed; 32]));
-                assert!((min_pause..=max_pause).contains(&pause.as_millis()), "{left} ms, {round:?}: {pause:?}");
+                let backoff = time_left(left).backoff(ordinary, round, &mut Rng::new([seed; 32]));
+                assert!((min_ms..=max_ms).contains(&backoff.as_millis()), "{left} ms, {round:?}: {backoff:?}");
             }
         }
     }
@@ -262,16 +269,18 @@ mod tests {
     #[test]
     fn an_ordinary_pause_that_is_short_enough_is_kept() {
         let round = Round::Over { took: Duration::ZERO };
-        let pause = |ordinary| remainder(0).pause(ordinary, round, &mut Rng::new([1; 32]));
+        let backoff = |ordinary| time_left(0).backoff(ordinary, round, &mut Rng::new([1; 32]));
         for millis in [0, 7, 800] {
-            assert_eq!(pause(Duration::from_millis(millis)), Duration::from_millis(millis));
+            assert_eq!(backoff(Duration::from_millis(millis)), Duration::from_millis(millis));
         }
     }
 
     #[test]
     fn silent_servers_together_use_up_no_more_than_one_part() {
-        let attempt = |left, is_silent, silent, servers| {
-            remainder(left).attempt(Candidate { is_silent, silent, servers }, Duration::ZERO).as_millis()
+        let attempt = |left, is_silent, silent_servers, servers| {
+            time_left(left)
+                .attempt_timeout(Candidate { is_silent, silent_servers, servers }, Duration::ZERO)
+                .as_millis()
         };
 
         assert_eq!(attempt(13_000, false, 0, 3), 3_000, "the first of three");
@@ -285,8 +294,8 @@ mod tests {
     #[test]
     fn the_only_server_gets_all_but_the_time_for_three_more_dials() {
         for is_silent in [false, true] {
-            let only = Candidate { is_silent, silent: usize::from(is_silent), servers: 1 };
-            let attempt = |left| remainder(left).attempt(only, Duration::ZERO).as_millis();
+            let only = Candidate { is_silent, silent_servers: usize::from(is_silent), servers: 1 };
+            let attempt = |left| time_left(left).attempt_timeout(only, Duration::ZERO).as_millis();
             // A short dial gets 800 ms (`MIN_ATTEMPT`), so 2,400 ms are held back.
             assert_eq!([12_000, 3_400, 900, 0].map(attempt), [9_600, 1_000, 800, 800]);
         }
@@ -298,11 +307,11 @@ mod tests {
             for seed in 0..=255 {
                 let attempt = |place| attempt_after_expiry(TIMEOUT, servers, place == 0);
                 let mut rng = Rng::new([seed; 32]);
-                let mut pause = |round| pause_after_expiry(TIMEOUT, Duration::from_secs(60), round, &mut rng);
+                let mut backoff = |round| backoff_after_expiry(TIMEOUT, Duration::from_secs(60), round, &mut rng);
                 let mut took: Duration = (0..servers).map(attempt).sum();
-                took += (1..servers).map(|_| pause(Round::Open { targets: servers })).sum::<Duration>();
+                took += (1..servers).map(|_| backoff(Round::Open { targets: servers })).sum::<Duration>();
 
-                let round = took + pause(Round::Over { took });
+                let round = took + backoff(Round::Over { took });
 
                 assert!(round <= TIMEOUT * 9 / 10, "{servers} servers: {round:?}");
                 assert!(attempt(0) == TIMEOUT / 2, "a slow server is reached");
@@ -312,33 +321,35 @@ mod tests {
 
     #[test]
     fn a_session_of_another_process_is_not_left_to_one_long_attempt() {
-        let only = Candidate { is_silent: true, silent: 1, servers: 1 };
-        let taken_over = Remainder { is_taken_over: true, ..remainder(16_000) };
-        let attempt = taken_over.attempt(only, Duration::ZERO);
+        let only = Candidate { is_silent: true, silent_servers: 1, servers: 1 };
+        let taken_over = TimeLeft { is_taken_over: true, ..time_left(16_000) };
+        let attempt = taken_over.attempt_timeout(only, Duration::ZERO);
         let round = Round::Over { took: attempt };
 
-        let pause = taken_over.pause(Duration::from_secs(60), round, &mut Rng::new([1; 32]));
+        let backoff = taken_over.backoff(Duration::from_secs(60), round, &mut Rng::new([1; 32]));
 
         assert_eq!(attempt, TIMEOUT / 4);
-        assert!(attempt + pause <= TIMEOUT / 2, "{pause:?}");
+        assert!(attempt + backoff <= TIMEOUT / 2, "{backoff:?}");
     }
 
     #[test]
     fn an_attempt_gets_twice_the_time_that_the_last_link_took() {
-        let silent = Candidate { is_silent: true, silent: 4, servers: 4 };
-        let attempt =
-            |last_connect_time| remainder(0).attempt(silent, Duration::from_millis(last_connect_time)).as_millis();
+        let silent = Candidate { is_silent: true, silent_servers: 4, servers: 4 };
+        let attempt = |last_connect_time| {
+            time_left(0).attempt_timeout(silent, Duration::from_millis(last_connect_time)).as_millis()
+        };
         // The ordinary share is 200 ms, and `MAX_EXTENDED_ATTEMPT` is 1,600 ms.
         assert_eq!([0, 300, 5_000].map(attempt), [200, 600, 1_600]);
     }
 
     #[test]
     fn guards_shorten_no_attempt_at_a_server_that_may_only_be_slow() {
-        let session = remainder(5_000);
-        let next = Candidate { is_silent: false, silent: 1, servers: 3 };
-        let attempt = |candidate| session.with_guards(Some(Duration::from_secs(1))).attempt(candidate, Duration::ZERO);
+        let session = time_left(5_000);
+        let next = Candidate { is_silent: false, silent_servers: 1, servers: 3 };
+        let attempt =
+            |candidate| session.with_guards(Some(Duration::from_secs(1))).attempt_timeout(candidate, Duration::ZERO);
 
-        assert_eq!(attempt(next), session.attempt(next, Duration::ZERO));
+        assert_eq!(attempt(next), session.attempt_timeout(next, Duration::ZERO));
         assert_eq!(attempt(Candidate { is_silent: true, ..next }), TIMEOUT / 40);
     }
 

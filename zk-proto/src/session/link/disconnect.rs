@@ -1,0 +1,257 @@
+//! Handles the end of a link (a connection to one server): fails or requeues the requests in
+//! flight, and schedules the next dial.
+
+use alloc::{sync::Arc, vec::Vec};
+use core::time::Duration;
+
+use super::phase::{Phase, Ready};
+use crate::{
+    Instant, Server,
+    session::{
+        Session,
+        error::{DisconnectReason, End, RequestError},
+        event::{Event, State},
+        frames::xid,
+        liveness::{Contact, Lapse},
+        loss::LostLink,
+        requests::{
+            capabilities::UnsupportedOps,
+            entry::{Entry, Owner, RequestId, WriteKind},
+            resend_limits,
+        },
+    },
+};
+
+/// If a link that has lasted this long is lost, the next dial follows without a back-off.
+const STABLE_LINK_AGE: Duration = Duration::from_secs(1);
+
+impl<T, W: Clone> Session<T, W> {
+    /// Drops the link and then reconnects or ends the session.
+    pub(in crate::session) fn drop_link(&mut self, cause: DisconnectReason) {
+        let is_closed = matches!(cause, DisconnectReason::Hangup | DisconnectReason::Transport(_));
+        let closed_during_handshake = is_closed && matches!(self.phase, Phase::Handshake { sent: Some(_), .. });
+        let Some((_, server)) = self.phase.link() else { return };
+        let server = server.clone();
+
+        #[cfg(feature = "recipes")]
+        self.track_late_writes(&cause);
+        self.reset_backoff_if_stable(&cause);
+        self.record_silence(&cause);
+        self.record_link_end(&cause);
+        let was_last_chance = self.has_return_to_last_server_failed(&cause);
+        self.update_last_server(&cause);
+
+        let left_on_purpose = cause == DisconnectReason::Left;
+        let backoff = self.backoff_after(&cause);
+        // `None` dials as soon as the time is next passed in. `self.now` may be outdated, because
+        // calls such as `set_servers` take no time argument.
+        let until = if left_on_purpose { None } else { Some(self.now + backoff) };
+        self.go_offline(until, &server, cause);
+
+        // A closing session normally ends with its link. But if it has left the link on purpose, as
+        // after an unsupported operation, it first sends the remaining requests on the next one.
+        let has_more_to_send = left_on_purpose && !self.send_queue.is_empty();
+        if self.closing.is_some() && !has_more_to_send && !self.reconnects_to_close() {
+            return self.end(End::Closed);
+        }
+        if was_last_chance {
+            return self.end(End::Expired);
+        }
+
+        if closed_during_handshake {
+            self.record_closed_handshake(server);
+        } else {
+            self.closed_handshakes = None;
+        }
+        if left_on_purpose {
+            return;
+        }
+        if backoff.is_zero() {
+            self.dial();
+        } else {
+            self.probe_server_status();
+        }
+    }
+
+    /// Returns the delay before the next dial, and records whether all servers have now failed.
+    fn backoff_after(&mut self, cause: &DisconnectReason) -> Duration {
+        let dials_per_round = self.rotation.len().max(self.phase.address_count());
+        if *cause != DisconnectReason::Left && self.dials as usize >= dials_per_round {
+            self.has_failed_round = true;
+        }
+        self.backoff_after_failed_login(cause).unwrap_or_else(|| self.backoff_among(dials_per_round))
+    }
+
+    fn reset_backoff_if_stable(&mut self, cause: &DisconnectReason) {
+        let Phase::Ready(ready) = &self.phase else { return };
+        let was_stable = ready.has_replied && self.now.saturating_since(ready.since) >= STABLE_LINK_AGE;
+        if was_stable && !matches!(cause, DisconnectReason::Violation(_)) {
+            self.dials = 0;
+        }
+    }
+
+    /// Enters the offline phase, and reports the lost link or the failed attempt.
+    fn go_offline(&mut self, until: Option<Instant>, server: &Server, cause: DisconnectReason) {
+        let old = self.enter(Phase::Offline { until });
+        if let Phase::Ready(ready) = old {
+            self.stats.links_lost += 1;
+            self.stats.note_outage_start(self.now);
+            self.capabilities.note(&ready.server, ready.learnt(), self.now);
+            self.suspend(*ready, cause);
+        } else {
+            self.capabilities.forget(server);
+            self.stats.links_failed += 1;
+            if self.events.len() < self.config.limits.events {
+                self.events.push_back(Event::LinkFailed { server: server.clone(), cause });
+            }
+        }
+    }
+
+    /// Records how the link ends, for [`last_loss`](Self::last_loss).
+    pub(super) fn record_link_end(&mut self, cause: &DisconnectReason) {
+        let now = self.now;
+        if let Phase::Ready(ready) = &self.phase {
+            self.history.record_disconnect(LostLink {
+                link: ready.id,
+                server: ready.server.clone(),
+                reason: cause.clone(),
+                at: now,
+                last_heard: self.liveness.contact().map_or(now, Contact::last_heard),
+                last_confirmed: self.liveness.confirmed().unwrap_or(now),
+                timeout: self.timeout(),
+                server_count: self.rotation.len(),
+                delivery: None,
+                is_server_silent: false,
+                is_outage_over: false,
+            });
+        } else if let Some(attempt) = self.phase.attempt() {
+            let took = now.saturating_since(attempt.since);
+            self.history.record_failed_attempt(&attempt.server, self.phase.stage(), cause, took, now);
+        }
+    }
+
+    /// Records whether the link is dropped because the server was silent, and in which step.
+    fn record_silence(&mut self, cause: &DisconnectReason) {
+        let is_silent = *cause == DisconnectReason::Silence;
+        self.stalled_at = if is_silent { self.phase.stage() } else { None };
+        // An attempt that ends before its deadline only moves on to the next address of the same
+        // name. That does not mark the server as silent.
+        let only_skips_address = self.phase.attempt().is_some_and(|attempt| attempt.deadline > self.now);
+        self.rotation.note_silence(is_silent && !only_skips_address);
+    }
+
+    /// Suspends the session after the loss of a link that was serving it.
+    fn suspend(&mut self, mut ready: Ready<T>, cause: DisconnectReason) {
+        // If watches were still being restored, the next `setWatches` must start from the same
+        // zxid.
+        let unset_since = self.unset_since(&ready);
+        if let Some(watches) = self.watches.existing() {
+            watches.link_lost(unset_since);
+        }
+        self.probe = None;
+        self.resync = None;
+        resend_limits::record_connection_loss(&mut ready.in_flight, &cause);
+        self.shrink_combined_requests(&mut ready);
+        self.requeue_or_fail_requests(ready);
+        // Queue `exists` calls to learn the reply size of lost `multiRead`s, where needed.
+        self.measure_lost_reads();
+        let lapse = if cause == DisconnectReason::Silence { Lapse::Stalled } else { Lapse::Disconnected };
+        self.liveness.handle_disconnected(self.now, lapse);
+        let valid_until = self.valid_until().unwrap_or(self.now);
+        self.set_state(State::Suspended { cause, valid_until });
+    }
+
+    /// Requeues the requests in flight that are safe to resend, and fails the others. Also fails
+    /// the queued requests that concern only this link, or may depend on a lost write.
+    fn requeue_or_fail_requests(&mut self, ready: Ready<T>) {
+        let refused_ops = ready.refused_ops;
+        let has_replied = ready.has_replied;
+        let is_resent = |entry: &Entry<T>| should_resend(entry, refused_ops, has_replied);
+        let (mut to_resend, lost): (Vec<_>, Vec<_>) = ready.in_flight.into_iter().partition(is_resent);
+        // Without the `resend` option, a request is resent only if it had no effect. So it counts
+        // as never sent.
+        to_resend.iter_mut().filter(|entry| !entry.resend).for_each(|entry| entry.sent = None);
+        // The queued writes behind a lost one also fail with `Lost`. If they were reported as not
+        // sent, their callers would resubmit them at once, without the lost write.
+        let first_to_fail = self.first_write_to_fail(&lost);
+        let follows_lost_write = |entry: &Entry<T>| {
+            entry.is_write() && !entry.resend && first_to_fail.is_some_and(|first| entry.id >= first)
+        };
+        let stale =
+            self.send_queue.remove_where(|entry| matches!(entry.owner, Owner::Session(_)) || follows_lost_write(entry));
+        // In the send queue, the time limits of these requests still apply.
+        to_resend.into_iter().rev().for_each(|entry| self.send_queue.put_back(entry));
+        for entry in lost.into_iter().chain(stale) {
+            let error = entry.lost_repeatedly_error(has_replied).unwrap_or(RequestError::Lost);
+            self.fail_entry(entry, error);
+        }
+    }
+
+    /// Returns the id from which queued writes have to fail, given the `lost` requests.
+    ///
+    /// The program's direct writes may rely on earlier writes. So if any write is lost, all queued
+    /// direct writes fail. A recipe's write fails only if it follows a failed direct write. For
+    /// example, a queue's `put` may announce a node that the program has just tried to create.
+    fn first_write_to_fail(&self, lost: &[Entry<T>]) -> Option<RequestId> {
+        if !lost.iter().any(Entry::is_write) {
+            return None;
+        }
+        let mut writes = lost.iter().chain(self.send_queue.iter()).filter(|entry| entry.is_write() && !entry.resend);
+        writes.find(|entry| entry.write_kind == WriteKind::Program).map(|entry| entry.id)
+    }
+
+    /// Shrinks later read batches or `setWatches` frames if one was in flight on the lost link: its
+    /// size may have caused the disconnect.
+    fn shrink_combined_requests(&mut self, ready: &mut Ready<T>) {
+        /// Frames up to this size are not shrunk: any usable `jute.maxbuffer` admits them.
+        const SMALL_FRAME_BYTES: usize = 2 << 10;
+        if ready.dissolve_bundles() {
+            self.bundling.note_lost_bundle();
+        }
+        let watches = ready.in_flight.front().filter(|oldest| oldest.xid == xid::SET_WATCHES);
+        if let Some(frame) = watches.filter(|frame| frame.bytes() > SMALL_FRAME_BYTES) {
+            let chunk_bytes = &mut Arc::make_mut(&mut self.config).limits.watch_chunk_bytes;
+            *chunk_bytes = (*chunk_bytes).min(frame.bytes() / 2);
+        }
+    }
+
+    /// Leaves the link for another server: at once, or when all requests in flight are answered.
+    pub(in crate::session) fn leave(&mut self) {
+        if self.closing.is_some() {
+            return;
+        }
+        match &mut self.phase {
+            Phase::Ready(ready) => ready.leaving = true,
+            Phase::Offline { .. } | Phase::Ended(_) => {}
+            Phase::Dialing(_) | Phase::Handshake { .. } | Phase::Sasl { .. } | Phase::Auth { .. } => {
+                self.drop_link(DisconnectReason::Left);
+            }
+        }
+    }
+
+    pub(in crate::session) fn leave_if_idle(&mut self) {
+        if let Phase::Ready(ready) = &self.phase {
+            if ready.leaving && !ready.has_unanswered() {
+                self.drop_link(DisconnectReason::Left);
+            }
+        }
+    }
+}
+
+/// Returns whether to resend a request that was in flight on a lost link. `refused_ops` are those
+/// that the server has refused as unknown; a suspected lack of support is not enough.
+fn should_resend<T>(entry: &Entry<T>, refused_ops: UnsupportedOps, server_has_replied: bool) -> bool {
+    let is_wanted = matches!(entry.owner, Owner::Caller { .. }) && !entry.overtakes;
+    if !is_wanted || entry.lost_repeatedly_error(server_has_replied).is_some() {
+        return false;
+    }
+    if entry.resend {
+        return true;
+    }
+    // If the server has refused an operation and closed the connection, two more kinds of request
+    // are safe to resend: those with that operation, which it cannot have applied, and those that
+    // only set a watch.
+    let closed_after_refusal = refused_ops != UnsupportedOps::NOTHING;
+    let is_harmless = refused_ops.contains(entry.op) || entry.watch().is_some();
+    closed_after_refusal && is_harmless && entry.keeps_frame()
+}
