@@ -42,7 +42,7 @@ pub enum GroupEvent {
 pub struct GroupEvents {
     members: Members,
     /// The last view that was turned into events.
-    published: Option<GroupView>,
+    previous: Option<GroupView>,
     /// Whether the last status event was `Synced`.
     is_synced: bool,
     pending: VecDeque<GroupEvent>,
@@ -57,7 +57,7 @@ impl Members {
 
 impl GroupEvents {
     pub(super) fn new(members: Members) -> Self {
-        Self { members, published: None, is_synced: false, pending: VecDeque::new() }
+        Self { members, previous: None, is_synced: false, pending: VecDeque::new() }
     }
 
     /// Waits for the next event. `None` when the client has ended. This method is cancel safe.
@@ -66,24 +66,22 @@ impl GroupEvents {
             if let Some(event) = self.pending.pop_front() {
                 return Some(event);
             }
-            // A *listed* view has only the members on the server, without this client's pending
-            // joins.
-            let now = match &self.published {
-                None => self.members.listed(),
-                Some(published) => self.members.next_listed(published).await.ok()?,
+            let now = match &self.previous {
+                None => self.members.server_snapshot(),
+                Some(previous) => self.members.next_server_snapshot(previous).await.ok()?,
             };
             self.queue_member_events(&now);
             self.queue_status_event(&now);
-            self.published = Some(now);
+            self.previous = Some(now);
         }
     }
 
-    /// Queues an event for each member that differs between the last published view and `now`.
+    /// Queues an event for each member that differs between the previous view and `now`.
     fn queue_member_events(&mut self, now: &GroupView) {
         // Compare only the changed nodes, or all nodes if the changes are not known.
-        let changed = self.published.as_ref().and_then(|before| self.members.changes(before, now));
+        let changed = self.previous.as_ref().and_then(|before| self.members.changes(before, now));
         let nothing = Values::default();
-        let before = self.published.as_ref().map_or(&nothing, GroupView::members);
+        let before = self.previous.as_ref().map_or(&nothing, GroupView::members);
         let names: BTreeSet<&str> = match &changed {
             Some(names) => names.iter().map(|name| &**name).collect(),
             None => before.keys().chain(now.members().keys()).map(|name| &**name).collect(),

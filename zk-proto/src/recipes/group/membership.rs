@@ -4,7 +4,7 @@ use super::GroupLayout;
 use crate::{
     client::Error,
     recipes::{
-        kept::{Kept, KeptState, Observer, Presence},
+        kept::{Kept, KeptObserver, KeptState, Presence},
         support::guid::LateName,
     },
 };
@@ -68,7 +68,7 @@ impl Membership {
         self.kept.established().await
     }
 
-    pub(in crate::recipes) fn observer(&self) -> Observer {
+    pub(in crate::recipes) fn observer(&self) -> KeptObserver {
         self.kept.observer()
     }
 

@@ -14,7 +14,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use super::{
     ChildrenCache,
-    kept::{Kept, KeptNode, Observer},
+    kept::{Kept, KeptNode, KeptObserver},
 };
 use crate::{
     client::{Client, Error},
@@ -109,12 +109,12 @@ struct OwnMember {
     /// The name of the member's node. It can be provisional until the client has a session.
     name: LateName,
     /// Reads the state and data of the member's node.
-    observer: Observer,
+    observer: KeptObserver,
 }
 
 impl OwnMembers {
     /// Locks the list, and removes the memberships that have ended or are ending.
-    fn present(&self) -> MutexGuard<'_, Vec<OwnMember>> {
+    fn lock_active(&self) -> MutexGuard<'_, Vec<OwnMember>> {
         let mut all = self.0.lock().unwrap_or_else(PoisonError::into_inner);
         all.retain(|own| !own.observer.is_ending());
         all
@@ -126,7 +126,7 @@ impl OwnMembers {
     fn add(&self, id: &str, name: &LateName, node: KeptNode) -> Option<Kept> {
         // One lock covers the check and the insertion, because two threads may join at the same
         // time.
-        let mut all = self.present();
+        let mut all = self.lock_active();
         let is_taken = all.iter().any(|own| own.name.as_str() == name.as_str());
         if is_taken {
             return None;

@@ -1,7 +1,6 @@
 //! Views of a group's members.
 //!
-//! A member is *listed* once the cache has read its node from the server. The views that callers
-//! get also contain this process's own memberships that are not listed yet.
+//! A view contains the members on the server, and this process's own pending joins.
 
 use std::sync::{Arc, Mutex, PoisonError};
 
@@ -26,10 +25,9 @@ pub struct Members {
     layout: GroupLayout,
     /// The memberships of this process.
     own: Arc<OwnMembers>,
-    /// The listed members, kept so that a new view decodes only the nodes that have changed.
-    listed: Arc<Decoded<Arc<Member>>>,
-    /// The newest view of the listed members. The next view derives its `by_id` index from this
-    /// one's.
+    /// The members on the server, kept so that a new view decodes only the nodes that have changed.
+    decoded: Arc<Decoded<Arc<Member>>>,
+    /// The newest result of `server_view`, from which the next one derives its `by_id` index.
     latest: Arc<Mutex<Option<GroupView>>>,
 }
 
@@ -44,13 +42,13 @@ pub struct GroupView {
 
 impl Members {
     pub(super) fn new(cache: ChildrenCache, layout: GroupLayout, own: Arc<OwnMembers>) -> Self {
-        Self { cache, layout, own, listed: Arc::default(), latest: Arc::default() }
+        Self { cache, layout, own, decoded: Arc::default(), latest: Arc::default() }
     }
 
     /// Returns the members as far as they are known now. It includes memberships of this process,
     /// in the same [`Group`](super::Group), that the server does not show yet.
     pub fn snapshot(&self) -> GroupView {
-        self.view(self.cache.snapshot())
+        self.view_with_pending_joins(self.cache.snapshot())
     }
 
     /// Waits until the client has read all members, at the beginning or after a lost connection,
@@ -65,7 +63,7 @@ impl Members {
     /// [retry](crate::recipes#when-the-server-refuses).
     #[doc(alias = "ready")]
     pub async fn synced(&self) -> Result<GroupView, Error> {
-        Ok(self.view(self.cache.synced().await?))
+        Ok(self.view_with_pending_joins(self.cache.synced().await?))
     }
 
     /// Waits until the group on the server differs from `known`, and returns the new view. If the
@@ -76,17 +74,15 @@ impl Members {
     ///
     /// When the client has ended.
     pub async fn changed(&self, known: &GroupView) -> Result<GroupView, Error> {
-        Ok(self.view(self.cache.changed(&known.children).await?))
+        Ok(self.view_with_pending_joins(self.cache.changed(&known.children).await?))
     }
 
-    /// Returns only the members that the server shows.
-    pub(super) fn listed(&self) -> GroupView {
-        self.read(self.cache.snapshot())
+    pub(super) fn server_snapshot(&self) -> GroupView {
+        self.server_view(self.cache.snapshot())
     }
 
-    /// Like `changed`, but returns only the listed members.
-    pub(super) async fn next_listed(&self, known: &GroupView) -> Result<GroupView, Error> {
-        Ok(self.read(self.cache.changed(&known.children).await?))
+    pub(super) async fn next_server_snapshot(&self, known: &GroupView) -> Result<GroupView, Error> {
+        Ok(self.server_view(self.cache.changed(&known.children).await?))
     }
 
     /// Returns the names of all members that may differ between two views; `None` when too much
@@ -95,8 +91,7 @@ impl Members {
         self.cache.changes(&from.children, &to.children)
     }
 
-    /// Decodes the members that the server lists, and updates their index by id.
-    fn read(&self, children: ChildrenView) -> GroupView {
+    fn server_view(&self, children: ChildrenView) -> GroupView {
         let decode = |name: &str, node: &CachedNode, known: Option<&Arc<Member>>| {
             let joined = Some(node.stat.czxid);
             let updated = Some(node.stat.mzxid);
@@ -109,7 +104,7 @@ impl Members {
             }
         };
         // Calls `decode` only for changed nodes, with the previous member of that name as `known`.
-        let members = self.listed.values(&self.cache, &children, decode);
+        let members = self.decoded.values(&self.cache, &children, decode);
 
         let mut latest = self.latest.lock().unwrap_or_else(PoisonError::into_inner);
         let updated_index = latest.as_ref().and_then(|latest| self.updated_index(latest, &children, &members));
@@ -144,16 +139,14 @@ impl Members {
         Some(by_id)
     }
 
-    /// Like [`read`](Self::read), but adds this process's memberships that are not listed yet.
-    fn view(&self, children: ChildrenView) -> GroupView {
-        let mut view = self.read(children);
-        for own in self.own.present().iter() {
-            // A membership counts if its node exists or is being created.
-            let counts = match own.observer.state() {
+    fn view_with_pending_joins(&self, children: ChildrenView) -> GroupView {
+        let mut view = self.server_view(children);
+        for own in self.own.lock_active().iter() {
+            let is_joining_or_joined = match own.observer.state() {
                 KeptState::Pending | KeptState::Present(_) => true,
                 KeptState::Blocked { .. } | KeptState::Failed(_) | KeptState::Ended => false,
             };
-            if counts && !view.members.contains_key(own.name.as_str()) {
+            if is_joining_or_joined && !view.members.contains_key(own.name.as_str()) {
                 let name: Arc<str> = own.name.as_str().into();
                 let payload = self.layout.read(&name, &own.observer.data()).map(|(_, payload)| payload);
                 let payload = payload.unwrap_or_default();

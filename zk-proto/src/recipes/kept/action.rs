@@ -1,6 +1,6 @@
 //! Decides the next step for a [`KeptNode`](super::KeptNode), from the node's `Stat` on the server.
 //!
-//! An *edition* is a version number of the desired data. It is local to the client, and increases
+//! A *generation* is a version number of the desired data. It is local to the client, and increases
 //! whenever the caller sets new data.
 
 use super::OnForeign;
@@ -8,30 +8,27 @@ use crate::{SessionId, Zxid, record::Stat};
 
 /// What the client wants, and what it knows from earlier steps.
 #[derive(Clone, Copy, Debug)]
-pub(super) struct View<'a> {
+pub(super) struct LocalView<'a> {
     pub(super) session: SessionId,
-    /// Earlier sessions of this client.
-    pub(super) former: &'a [SessionId],
+    pub(super) former_sessions: &'a [SessionId],
     pub(super) is_ephemeral: bool,
     /// What to do if another client's node is at the path.
     pub(super) on_foreign: OnForeign,
-    /// The edition of the data that the node should have.
-    pub(super) edition: u64,
+    /// The generation of the data that the node should have.
+    pub(super) generation: u64,
     pub(super) known: Option<KnownData>,
 }
 
-/// The edition that the node had when last seen, and the transaction that wrote it.
+/// The generation that the node had when last seen, and the transaction that wrote it.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct KnownData {
-    pub(super) edition: u64,
+    pub(super) generation: u64,
     pub(super) mzxid: Zxid,
 }
 
-/// What to do next.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Action {
-    /// The node is as it should be.
-    Settled,
+    UpToDate,
     /// The node is missing.
     Create,
     /// The node is this client's, but may have data that this client has not seen.
@@ -47,15 +44,15 @@ pub(super) enum Action {
 }
 
 /// Returns what to do about a node, or about its absence.
-pub(super) fn next_action(stat: Option<&Stat>, view: &View<'_>) -> Action {
+pub(super) fn next_action(stat: Option<&Stat>, view: &LocalView<'_>) -> Action {
     let Some(stat) = stat else { return Action::Create };
     let wanted_owner = if view.is_ephemeral { view.session } else { SessionId(0) };
     if stat.ephemeral_owner == wanted_owner {
         return match view.known {
             // The node's data is unchanged since this client last saw it.
-            Some(KnownData { edition, mzxid }) if mzxid == stat.mzxid => {
-                if edition == view.edition {
-                    Action::Settled
+            Some(KnownData { generation, mzxid }) if mzxid == stat.mzxid => {
+                if generation == view.generation {
+                    Action::UpToDate
                 } else {
                     Action::Write
                 }
@@ -65,7 +62,7 @@ pub(super) fn next_action(stat: Option<&Stat>, view: &View<'_>) -> Action {
         };
     }
     // The node is left over from an earlier session of this client.
-    if view.is_ephemeral && view.former.contains(&stat.ephemeral_owner) {
+    if view.is_ephemeral && view.former_sessions.contains(&stat.ephemeral_owner) {
         return Action::TakeOver;
     }
     match view.on_foreign {
@@ -85,11 +82,18 @@ mod tests {
     /// The `ephemeral_owner` of a persistent node.
     const NONE: SessionId = SessionId(0);
 
-    const CURRENT: KnownData = KnownData { edition: 3, mzxid: Zxid(12) };
-    const OUTDATED: KnownData = KnownData { edition: 2, ..CURRENT };
+    const CURRENT: KnownData = KnownData { generation: 3, mzxid: Zxid(12) };
+    const OUTDATED: KnownData = KnownData { generation: 2, ..CURRENT };
 
-    fn view(known: Option<KnownData>) -> View<'static> {
-        View { session: OURS, former: &[FORMER], is_ephemeral: true, on_foreign: OnForeign::Wait, edition: 3, known }
+    fn view(known: Option<KnownData>) -> LocalView<'static> {
+        LocalView {
+            session: OURS,
+            former_sessions: &[FORMER],
+            is_ephemeral: true,
+            on_foreign: OnForeign::Wait,
+            generation: 3,
+            known,
+        }
     }
 
     fn node(owner: SessionId, mzxid: i64) -> Stat {
@@ -105,7 +109,7 @@ mod tests {
         }
         let cases = [
             Case { stat: None, known: None, expected: Action::Create },
-            Case { stat: Some(node(OURS, 12)), known: Some(CURRENT), expected: Action::Settled },
+            Case { stat: Some(node(OURS, 12)), known: Some(CURRENT), expected: Action::UpToDate },
             Case { stat: Some(node(OURS, 12)), known: Some(OUTDATED), expected: Action::Write },
             Case { stat: Some(node(OURS, 13)), known: Some(CURRENT), expected: Action::Read },
             Case { stat: Some(node(OURS, 13)), known: Some(OUTDATED), expected: Action::Read },
@@ -121,9 +125,9 @@ mod tests {
 
     #[test]
     fn a_persistent_node_belongs_to_every_client_and_an_ephemeral_one_to_its_session() {
-        let view = View { is_ephemeral: false, ..view(Some(CURRENT)) };
+        let view = LocalView { is_ephemeral: false, ..view(Some(CURRENT)) };
         let table = [
-            (node(NONE, 12), Action::Settled),
+            (node(NONE, 12), Action::UpToDate),
             (node(NONE, 13), Action::Read),
             (node(OURS, 12), Action::Wait),
             (node(FORMER, 12), Action::Wait),

@@ -38,9 +38,9 @@ pub struct Kept {
 
 /// Read access to the state of a kept node. Unlike `Kept`, dropping it does not affect the node.
 #[derive(Clone, Debug)]
-pub(in crate::recipes) struct Observer(Observable<SharedStatus>);
+pub(in crate::recipes) struct KeptObserver(Observable<SharedStatus>);
 
-impl Observer {
+impl KeptObserver {
     pub(in crate::recipes) fn state(&self) -> KeptState {
         self.0.get().state
     }
@@ -75,8 +75,8 @@ impl Kept {
         self.status.get().state
     }
 
-    pub(in crate::recipes) fn observer(&self) -> Observer {
-        Observer(self.status.clone())
+    pub(in crate::recipes) fn observer(&self) -> KeptObserver {
+        KeptObserver(self.status.clone())
     }
 
     /// Returns the client that keeps the node.
@@ -113,7 +113,7 @@ impl Kept {
     ///   `NoAuth`. The client may keep retrying in the background.
     /// * [`Error::Ended`] when the client has ended.
     pub async fn established(&self) -> Result<Presence, Error> {
-        let settled = |status: &SharedStatus| match &status.state {
+        let outcome = |status: &SharedStatus| match &status.state {
             KeptState::Present(presence) if presence.is_current => Some(Ok(presence.clone())),
             KeptState::Failed(error) if is_permanent(error) => Some(Err(error.clone())),
             KeptState::Ended => Some(Err(Error::Ended { end: End::Closed, sent: Sent::No })),
@@ -123,7 +123,7 @@ impl Kept {
         if let failed @ KeptState::Failed(_) = self.state() {
             delay_error(&self.client, self.changed(&failed)).await;
         }
-        self.status.find(settled).await
+        self.status.find(outcome).await
     }
 
     /// Returns the data that the node should have: what the caller set last, or what the client

@@ -38,7 +38,7 @@ const MAX_REMEMBERED: usize = 4;
 #[derive(Clone, Debug)]
 struct LostCreate {
     /// Knows for how long a stalled server could still apply this create.
-    write: LateWriteTracker,
+    tracker: LateWriteTracker,
     data: Bytes,
 }
 
@@ -55,11 +55,10 @@ impl Clone for LostCreates {
 
 impl LostCreates {
     /// Returns the tracker of the oldest lost create. A tracker also covers all later requests.
-    pub(super) fn oldest(&self) -> Option<LateWriteTracker> {
-        self.lock().first().map(|create| create.write)
+    pub(super) fn oldest_tracker(&self) -> Option<LateWriteTracker> {
+        self.lock().first().map(|create| create.tracker)
     }
 
-    /// Returns whether one of the lost creates has this data.
     pub(super) fn has_data(&self, data: &Bytes) -> bool {
         self.lock().iter().any(|create| create.data == *data)
     }
@@ -77,10 +76,9 @@ impl StepContext {
         create: impl IntoFuture<Output = Result<T, Error>>,
     ) -> Result<T, Error> {
         // Record the create before sending it, so that it is remembered even if this future is
-        // dropped. Other recipes clean up right after the write (`with_remedy`), but here that
-        // happens later, in `remove_late_nodes`.
-        let write = LateWriteTracker::begin(&self.client);
-        self.spec.lost_creates.lock().push(LostCreate { write, data: data.clone() });
+        // dropped.
+        let tracker = LateWriteTracker::begin(&self.client);
+        self.spec.lost_creates.lock().push(LostCreate { tracker, data: data.clone() });
         let result = create.await;
 
         let is_outcome_known = match &result {
@@ -98,17 +96,17 @@ impl StepContext {
 
     /// Starts a [sweep](LateWriteTracker::sweep) for each lost create, which deletes its node if it
     /// appears.
-    pub(super) fn remove_late_nodes(&self, naming: Naming) {
+    pub(super) fn sweep_late_creates(&self, naming: Naming) {
         let lost = match naming {
             // This sweep skips the path of the kept node. Once that node and its parent are
             // deleted, the numbers restart, and a late create can get exactly that path. So keep
             // the creates for another sweep when the node is removed.
-            Naming::Numbered { kept: Some(_) } => self.spec.lost_creates.lock().clone(),
-            Naming::Numbered { kept: None } | Naming::Fixed => std::mem::take(&mut *self.spec.lost_creates.lock()),
+            Naming::Sequential { except: Some(_) } => self.spec.lost_creates.lock().clone(),
+            Naming::Sequential { except: None } | Naming::Fixed => std::mem::take(&mut *self.spec.lost_creates.lock()),
         };
-        for LostCreate { write, data } in lost {
+        for LostCreate { tracker, data } in lost {
             let node = LateNode { path: self.path.clone(), naming: naming.clone(), data };
-            write.sweep(&self.client, self.session, &node);
+            tracker.sweep(&self.client, self.session, &node);
         }
     }
 }
@@ -123,9 +121,9 @@ pub(super) enum Naming {
     /// Exactly the path in the request.
     Fixed,
     /// The path in the request, followed by any sequence number.
-    Numbered {
+    Sequential {
         /// The path of the node that is being kept, which must stay.
-        kept: Option<String>,
+        except: Option<String>,
     },
 }
 
@@ -146,17 +144,17 @@ impl Removable for LateNode {
     async fn try_remove(&mut self, client: &Client, session: SessionId) -> Result<(), Error> {
         match &self.naming {
             Naming::Fixed => self.remove_if_late(client, session, &self.path).await,
-            Naming::Numbered { kept } => self.remove_numbered(client, session, kept.as_deref()).await,
+            Naming::Sequential { except } => self.remove_sequential(client, session, except.as_deref()).await,
         }
     }
 }
 
 impl LateNode {
-    /// Checks each node of the session that has this path and a sequence number, except `kept`.
-    async fn remove_numbered(&self, client: &Client, session: SessionId, kept: Option<&str>) -> Result<(), Error> {
+    /// Checks each node of the session that has this path and a sequence number.
+    async fn remove_sequential(&self, client: &Client, session: SessionId, except: Option<&str>) -> Result<(), Error> {
         let parent = path::parent(&self.path).unwrap_or("/");
         let prefix = path::name(&self.path);
-        let mut skipped = Vec::from_iter(kept.map(str::to_owned));
+        let mut skipped = Vec::from_iter(except.map(str::to_owned));
         loop {
             // `search_for` passes in the part of each name that follows `prefix`.
             let needs_check = |number: &str| {

@@ -29,7 +29,7 @@ use crate::{
 };
 
 pub use handle::Kept;
-pub(super) use handle::Observer;
+pub(super) use handle::KeptObserver;
 pub use status::{KeptState, Presence};
 
 /// The name of the child that keeps a node with a [TTL](KeptNode::ttl) alive, as in Curator's
@@ -122,15 +122,15 @@ struct KeptSpec {
     is_protected: bool,
     /// A name with a unique id, which depends on the session. It replaces the provisional last
     /// segment of `path` when the first session begins.
-    name: Option<LateName>,
+    pending_name: Option<LateName>,
     mode: KeptMode,
     acl: Option<Arc<[Acl]>>,
     on_foreign: OnForeign,
     on_change: OnChange,
-    parents: Parents,
+    on_missing_parent: OnMissingParent,
     parent_mode: CreateMode,
     /// Earlier sessions whose node this client may replace: see `KeptNode::replaces_session`.
-    former: Vec<SessionId>,
+    former_sessions: Vec<SessionId>,
     /// The creates that got no reply, and that a stalled server may still apply.
     lost_creates: lost_creates::LostCreates,
 }
@@ -179,13 +179,10 @@ pub enum OnChange {
     Accept,
 }
 
-/// What to do when the parent is missing.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Parents {
-    /// Create it.
-    Ensured,
-    /// Fail.
-    Expected,
+enum OnMissingParent {
+    Create,
+    Fail,
 }
 
 impl KeptNode {
@@ -199,14 +196,14 @@ impl KeptNode {
         let spec = KeptSpec {
             path: path.to_string(),
             is_protected: false,
-            name: None,
+            pending_name: None,
             mode: KeptMode::default(),
             acl: None,
             on_foreign: OnForeign::default(),
             on_change: OnChange::default(),
-            parents: Parents::Ensured,
+            on_missing_parent: OnMissingParent::Create,
             parent_mode: client.ancestor_mode(),
-            former: Vec::new(),
+            former_sessions: Vec::new(),
             lost_creates: Default::default(),
         };
         Ok(Self { client: client.clone(), spec, data: Bytes::new() })
@@ -271,7 +268,7 @@ impl KeptNode {
 
     /// [Fails](KeptState::Failed) when the parent is missing (CURATOR-590), instead of creating it.
     pub fn require_parent(mut self) -> Self {
-        self.spec.parents = Parents::Expected;
+        self.spec.on_missing_parent = OnMissingParent::Fail;
         self
     }
 
@@ -279,7 +276,7 @@ impl KeptNode {
     /// it were its own. Use this if you know that the session will not be used again, but have no
     /// [ticket](crate::client::Builder::resume) to resume it.
     pub fn replaces_session(mut self, session: SessionId) -> Self {
-        self.spec.former.push(session);
+        self.spec.former_sessions.push(session);
         self
     }
 
@@ -291,7 +288,7 @@ impl KeptNode {
 
     /// Replaces the last segment of the path with `name` when the first session begins.
     pub(super) fn named(mut self, name: &LateName) -> Self {
-        self.spec.name = Some(name.clone());
+        self.spec.pending_name = Some(name.clone());
         self
     }
 
@@ -305,7 +302,7 @@ impl KeptNode {
             let name =
                 LateName::new(&client, path::name(&spec.path), |name, guid| format!("_c_{}-{name}", guid.dashed()));
             spec.rename(name.as_str());
-            spec.name = Some(name);
+            spec.pending_name = Some(name);
         }
         Kept::new(client, spec, data)
     }

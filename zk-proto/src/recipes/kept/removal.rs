@@ -1,14 +1,12 @@
 //! Deletes the node of a [`KeptNode`](super::KeptNode), even if earlier writes to it got no reply.
 //!
-//! Such a *lost* write can still *land late*: a stalled server applies it after the client has
-//! moved to another connection. A [`LateWriteTracker`] knows for how long that is possible, for all
-//! requests sent since the tracker was created. The trackers here outlive a single call, so they do
-//! not come from the usual helper, `with_remedy`.
+//! A stalled server can still apply such a write after the client has moved to another connection.
+//! A [`LateWriteTracker`] knows for how long that is possible, for all requests since its creation.
 
 use super::{
     KeptMode, TOUCH,
     lost_creates::Naming,
-    steps::{StepContext, version},
+    steps::{StepContext, expected_version},
 };
 use crate::{
     SessionId, Zxid,
@@ -28,6 +26,81 @@ use crate::{
 
 /// The `ephemeral_owner` of a persistent node.
 const NO_OWNER: SessionId = SessionId(0);
+
+impl StepContext {
+    /// Deletes the node if it is this client's: an ephemeral node only if this session owns it.
+    ///
+    /// # Errors
+    ///
+    /// Returns the server's errors; the end of the session is not an error. After an error, the
+    /// client keeps trying to delete an ephemeral node in the background. A persistent node stays,
+    /// because any client may rely on it later.
+    pub(super) async fn remove(self, is_path_known: bool) -> Result<(), Error> {
+        if !self.spec.mode.is_ephemeral() {
+            return self.remove_persistent().await;
+        }
+        let client = self.client.clone();
+        let session = self.session;
+        let kept_until = client.last_zxid();
+        let tracker = LateWriteTracker::begin(&client);
+        let node = NodeToRemove { context: self, is_path_known, kept_until, tracker };
+        cleanup::remove(&client, session, node).await
+    }
+
+    async fn remove_persistent(&self) -> Result<(), Error> {
+        let client = &self.client;
+        let lost_creates = &self.spec.lost_creates;
+        let tracker = lost_creates.oldest_tracker().unwrap_or_else(|| LateWriteTracker::begin(client));
+        let remove = || async {
+            let context = Self { session: session(client).await?, ..self.clone() };
+            context.try_to_remove(tracker).await
+        };
+        retry_in_any_session(client, remove).await?;
+
+        // If the node was already missing, a lost create can still bring it back. Wait until that
+        // is no longer possible, and delete the node if it has such a create's data.
+        let may_have_reappeared = lost_creates.oldest_tracker().is_some() && tracker.wait(client).await;
+        if !may_have_reappeared {
+            return Ok(());
+        }
+        let found = retry_in_any_session(client, || Found::read_after_sync(client, &self.path)).await?;
+        if found.is_some_and(|found| lost_creates.has_data(&found.data)) {
+            retry_in_any_session(client, remove).await?;
+        }
+        Ok(())
+    }
+
+    /// Deletes the node, but first waits while a write can land late. A late create would bring the
+    /// node back, and a late delete would remove the next node at this path.
+    async fn try_to_remove(&self, tracker: LateWriteTracker) -> Result<(), Error> {
+        let owner = if self.spec.mode.is_ephemeral() { self.session } else { NO_OWNER };
+        // This sees the effect of earlier requests: they are either ahead of the `sync`, or went
+        // over a connection that the session has left.
+        let find = || async {
+            let stat = exists_behind_sync(&self.client, self.session, &self.path).await?;
+            Ok(stat.filter(|stat| stat.ephemeral_owner == owner))
+        };
+        loop {
+            let Some(stat) = tracker.wait_to_delete(&self.client, find).await? else { return Ok(()) };
+            if let KeptMode::Ttl(_) = self.spec.mode {
+                // Delete the child that the client writes to in order to renew the TTL.
+                self.delete(&child(&self.path, TOUCH), Version::Any).await?;
+            }
+            match self.delete(&self.path, expected_version(&stat)).await {
+                // Another client has written to the node or replaced it: check it again.
+                Err(Error::Server(ErrorCode::BadVersion)) => {}
+                deleted => return deleted,
+            }
+        }
+    }
+
+    async fn delete(&self, path: &str, version: Version) -> Result<(), Error> {
+        match self.client.delete(path).version(version).in_session(self.session).await {
+            Err(Error::Server(ErrorCode::NoNode)) => Ok(()),
+            result => result,
+        }
+    }
+}
 
 /// An ephemeral node that is no longer kept.
 struct NodeToRemove {
@@ -56,88 +129,17 @@ impl Removable for NodeToRemove {
         self.context.path.to_string()
     }
 
-    // Deletes the node. `remove_late_nodes` then starts background tasks that delete it again if a
-    // lost create lands.
     async fn try_remove(&mut self, _: &Client, _: SessionId) -> Result<(), Error> {
         if self.is_path_known {
             self.context.try_to_remove(self.tracker).await?;
-            self.context.remove_late_nodes(Naming::Fixed);
+            self.context.sweep_late_creates(Naming::Fixed);
             return Ok(());
         }
         // The node's sequence number is unknown, so search the parent's children for it.
-        if let Some((path, _)) = self.context.find_numbered().await? {
+        if let Some((path, _)) = self.context.find_sequential().await? {
             self.context.delete(&path, Version::Any).await?;
         }
-        self.context.remove_late_nodes(Naming::Numbered { kept: None });
+        self.context.sweep_late_creates(Naming::Sequential { except: None });
         Ok(())
-    }
-}
-
-impl StepContext {
-    /// Deletes the node if it is this client's: an ephemeral node only if this session owns it.
-    ///
-    /// Looks for the node behind a `sync`, so that it sees the effect of earlier requests. They are
-    /// either ahead of the `sync`, or went over a connection that the session has left.
-    ///
-    /// # Errors
-    ///
-    /// Returns the server's errors; the end of the session is not an error. After an error, the
-    /// client keeps trying to delete an ephemeral node in the background. A persistent node stays,
-    /// because any client may rely on it later.
-    pub(super) async fn remove(self, is_path_known: bool) -> Result<(), Error> {
-        let client = self.client.clone();
-        if self.spec.mode.is_ephemeral() {
-            let session = self.session;
-            let kept_until = client.last_zxid();
-            // The tracker moves into `node`, because a background task may continue the removal.
-            let tracker = LateWriteTracker::begin(&client);
-            let node = NodeToRemove { context: self, is_path_known, kept_until, tracker };
-            return cleanup::remove(&client, session, node).await;
-        }
-        // The node is persistent. The tracker of the oldest lost create covers all later requests
-        // too, so use it if there is one.
-        let tracker = self.spec.lost_creates.oldest().unwrap_or_else(|| LateWriteTracker::begin(&client));
-        let remove =
-            || async { Self { session: session(&client).await?, ..self.clone() }.try_to_remove(tracker).await };
-        retry_in_any_session(&client, remove).await?;
-        // If the node was already missing, a lost create can still land and bring it back. Wait
-        // until that is no longer possible, and delete the node if it has such a create's data.
-        let may_have_reappeared = self.spec.lost_creates.oldest().is_some() && tracker.wait(&client).await;
-        if may_have_reappeared {
-            let found = retry_in_any_session(&client, || Found::read_after_sync(&client, &self.path)).await?;
-            if found.is_some_and(|found| self.spec.lost_creates.has_data(&found.data)) {
-                retry_in_any_session(&client, remove).await?;
-            }
-        }
-        Ok(())
-    }
-
-    /// Deletes the node, but first waits while a write can land late. A late create would bring the
-    /// node back, and a late delete would remove the next node at this path.
-    async fn try_to_remove(&self, tracker: LateWriteTracker) -> Result<(), Error> {
-        let owner = if self.spec.mode.is_ephemeral() { self.session } else { NO_OWNER };
-        let find = || async {
-            let stat = exists_behind_sync(&self.client, self.session, &self.path).await?;
-            Ok(stat.filter(|stat| stat.ephemeral_owner == owner))
-        };
-        loop {
-            let Some(stat) = tracker.wait_to_delete(&self.client, find).await? else { return Ok(()) };
-            if let KeptMode::Ttl(_) = self.spec.mode {
-                // Delete the child that the client writes to in order to renew the TTL.
-                self.delete(&child(&self.path, TOUCH), Version::Any).await?;
-            }
-            match self.delete(&self.path, version(&stat)).await {
-                // Another client has written to the node or replaced it: check it again.
-                Err(Error::Server(ErrorCode::BadVersion)) => {}
-                deleted => return deleted,
-            }
-        }
-    }
-
-    async fn delete(&self, path: &str, version: Version) -> Result<(), Error> {
-        match self.client.delete(path).version(version).in_session(self.session).await {
-            Err(Error::Server(ErrorCode::NoNode)) => Ok(()),
-            result => result,
-        }
     }
 }

@@ -17,7 +17,7 @@ pub(super) struct SharedStatus {
     pub(super) data: Bytes,
     /// A local counter for `data`, unrelated to the node's version. It increases whenever the
     /// caller sets different data.
-    pub(super) edition: u64,
+    pub(super) generation: u64,
     /// How often the caller asked for a retry.
     pub(super) retry_requests: u64,
     /// Set once the caller has asked the task to stop keeping the node.
@@ -25,7 +25,7 @@ pub(super) struct SharedStatus {
     pub(super) state: KeptState,
     /// The last failure that was logged, so that retries do not log it again. Cleared once the node
     /// has the desired data.
-    pub(super) reported: Option<Error>,
+    pub(super) logged_error: Option<Error>,
     /// The result of the removal, if there was one.
     pub(super) removed: Option<Result<(), Error>>,
 }
@@ -50,11 +50,11 @@ impl SharedStatus {
     pub(super) fn new(data: Bytes) -> Self {
         Self {
             data,
-            edition: 0,
+            generation: 0,
             retry_requests: 0,
             ending: None,
             state: KeptState::Pending,
-            reported: None,
+            logged_error: None,
             removed: None,
         }
     }
@@ -65,7 +65,7 @@ impl SharedStatus {
             return false;
         }
         self.data = data;
-        self.edition += 1;
+        self.generation += 1;
         if let KeptState::Present(presence) = &mut self.state {
             presence.is_current = false;
         }
@@ -80,11 +80,11 @@ impl SharedStatus {
         }
     }
 
-    /// Sets the state, and returns whether it changed. `edition` is that of the data on the server,
-    /// if known. A present node is current only if that is the latest edition.
-    pub(super) fn publish(&mut self, mut state: KeptState, edition: Option<u64>) -> bool {
+    /// Sets the state, and returns whether it changed. `generation` is that of the data on the
+    /// server, if known. A present node is current only if that is the latest generation.
+    pub(super) fn publish(&mut self, mut state: KeptState, generation: Option<u64>) -> bool {
         if let KeptState::Present(presence) = &mut state {
-            presence.is_current = edition == Some(self.edition);
+            presence.is_current = generation == Some(self.generation);
         }
         let is_new = self.state != state;
         self.state = state;

@@ -19,8 +19,8 @@ pub enum NumberLayout {
 }
 
 impl NumberLayout {
-    /// Decodes a number. Returns `None` if the data is not a number.
-    pub(super) fn read(self, data: &[u8]) -> Option<i64> {
+    /// Returns `None` if the data is not a number.
+    pub(super) fn decode(self, data: &[u8]) -> Option<i64> {
         if data.is_empty() {
             return Some(0);
         }
@@ -31,8 +31,8 @@ impl NumberLayout {
         }
     }
 
-    /// Encodes a number. Returns `None` if it is out of range.
-    pub(super) fn write(self, number: i64) -> Option<Bytes> {
+    /// Returns `None` if it is out of range.
+    pub(super) fn encode(self, number: i64) -> Option<Bytes> {
         match self {
             Self::CuratorLong => Some(Bytes::copy_from_slice(&number.to_be_bytes())),
             Self::CuratorInt => i32::try_from(number).ok().map(|number| Bytes::copy_from_slice(&number.to_be_bytes())),
@@ -55,10 +55,10 @@ mod tests {
             number: i64,
         }
         for layout in LAYOUTS {
-            assert_eq!(layout.read(b""), Some(0), "{layout:?}");
+            assert_eq!(layout.decode(b""), Some(0), "{layout:?}");
             for number in [0, 1, -1, 258, i64::from(i32::MIN), i64::from(i32::MAX)] {
-                let written = layout.write(number).expect("there is room");
-                assert_eq!(layout.read(&written), Some(number), "{layout:?}");
+                let written = layout.encode(number).expect("there is room");
+                assert_eq!(layout.decode(&written), Some(number), "{layout:?}");
             }
         }
         let cases = [
@@ -72,7 +72,7 @@ mod tests {
             Case { layout: Decimal, data: b"9223372036854775807", number: i64::MAX },
         ];
         for Case { layout, data, number } in cases {
-            assert_eq!(layout.read(data), Some(number), "{data:?}");
+            assert_eq!(layout.decode(data), Some(number), "{data:?}");
         }
     }
 
@@ -90,9 +90,9 @@ mod tests {
             (Decimal, b"\0\0\0\0\0\0\0\x01"),
         ];
         for (layout, data) in table {
-            assert_eq!(layout.read(data), None, "{layout:?} {data:?}");
+            assert_eq!(layout.decode(data), None, "{layout:?} {data:?}");
         }
-        assert_eq!(CuratorInt.write(i64::from(i32::MAX) + 1), None);
-        assert_eq!(CuratorInt.write(i64::MIN), None);
+        assert_eq!(CuratorInt.encode(i64::from(i32::MAX) + 1), None);
+        assert_eq!(CuratorInt.encode(i64::MIN), None);
     }
 }

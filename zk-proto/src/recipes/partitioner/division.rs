@@ -14,14 +14,14 @@ use std::sync::Arc;
 /// Returns the owner of each partition, as an index into `members`. All callers must pass both
 /// lists in the same order, and at least one member.
 pub(super) fn divide<P: AsRef<str>, M: AsRef<str>>(partitions: &[P], members: &[M]) -> Vec<usize> {
-    let least = partitions.len() / members.len().max(1);
-    // Every member gets `least` partitions, and `surplus` members get one more.
+    let min_share = partitions.len() / members.len().max(1);
+    // Every member gets `min_share` partitions, and `surplus` members get one more.
     let mut surplus = partitions.len() % members.len().max(1);
     let mut loads = vec![0; members.len()];
     let mut owners = vec![None; partitions.len()];
     for (_, partition, member) in pairs_by_score(partitions, members) {
-        let needs_surplus = loads[member] == least;
-        let has_room = loads[member] < least || (needs_surplus && surplus > 0);
+        let needs_surplus = loads[member] == min_share;
+        let has_room = loads[member] < min_share || (needs_surplus && surplus > 0);
         if has_room && owners[partition].is_none() {
             owners[partition] = Some(member);
             loads[member] += 1;
@@ -97,9 +97,9 @@ mod tests {
                 let owners = divide(&names("p", count), &names("m", members));
                 assert_eq!(owners.len(), count, "{count} among {members}");
                 let sizes = sizes(&owners, members);
-                let least = sizes.iter().min().unwrap();
-                let most = sizes.iter().max().unwrap();
-                assert!(most - least <= 1, "{count} among {members}: {sizes:?}");
+                let min_share = sizes.iter().min().unwrap();
+                let max_share = sizes.iter().max().unwrap();
+                assert!(max_share - min_share <= 1, "{count} among {members}: {sizes:?}");
             }
         }
     }

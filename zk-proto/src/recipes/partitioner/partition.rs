@@ -4,7 +4,7 @@
 
 use std::sync::Arc;
 
-use super::status::{Acquired, EndReason, SharedStatus};
+use super::status::{EndReason, PartitionLock, SharedStatus};
 use crate::{
     client::{Client, Error},
     recipes::{
@@ -21,7 +21,7 @@ use crate::{
 #[must_use = "dropping it releases the partition"]
 pub struct Partition {
     name: Arc<str>,
-    acquired: Acquired,
+    acquired: PartitionLock,
     status: SharedStatus,
     /// Dropped last, because it may be what keeps the session open.
     client: Client,
@@ -44,7 +44,7 @@ pub enum PartitionEnd {
 }
 
 impl Partition {
-    pub(super) fn new(client: Client, name: Arc<str>, acquired: Acquired, status: SharedStatus) -> Self {
+    pub(super) fn new(client: Client, name: Arc<str>, acquired: PartitionLock, status: SharedStatus) -> Self {
         Self { name, acquired, status, client }
     }
 
@@ -67,7 +67,7 @@ impl Partition {
     pub async fn ended(&self) -> PartitionEnd {
         first! {
             loss = self.acquired.guard.lost_keeping_node() => PartitionEnd::Lost(loss),
-            reason = self.status.unwanted(&self.name) => match reason {
+            reason = self.status.until_unassigned(&self.name) => match reason {
                 // The member is still active, but the partition is no longer in its share.
                 None => PartitionEnd::Reassigned,
                 Some(EndReason::Left | EndReason::ClientEnded) => PartitionEnd::Left,
@@ -83,7 +83,7 @@ impl Partition {
     ///
     /// As [`LockGuard::release`].
     pub async fn release(self) -> Result<(), Error> {
-        let Self { acquired: Acquired { guard, return_signal }, client, .. } = self;
+        let Self { acquired: PartitionLock { guard, release_signal }, client, .. } = self;
         let released = match guard.status() {
             LockStatus::Held | LockStatus::InDoubt { .. } => first! {
                 released = client.limit_call(guard.release()) => released,
@@ -97,7 +97,7 @@ impl Partition {
             }
         };
         // Dropping the signal lets the partition's background task acquire the lock again.
-        drop((return_signal, client));
+        drop((release_signal, client));
         released
     }
 }

@@ -17,8 +17,7 @@ use crate::{
     },
 };
 
-/// The partitions that are offered and not yet taken, with their names.
-type OfferedPartitions = VecDeque<(Arc<str>, Acquired)>;
+type OfferedPartitions = VecDeque<(Arc<str>, PartitionLock)>;
 
 /// The state of one member. Cheap to clone.
 #[derive(Clone, Debug)]
@@ -28,14 +27,14 @@ pub(super) struct SharedStatus {
     published: Observable<Published>,
     /// Partitions that were acquired, and that [`Share::next`](super::Share::next) has not returned
     /// yet, oldest first. A partition that is released and acquired again goes to the back.
-    ready: Arc<Mutex<OfferedPartitions>>,
+    offered: Arc<Mutex<OfferedPartitions>>,
 }
 
 #[derive(Clone, Debug)]
 pub(super) struct Published {
     state: ShareState,
-    /// How many partitions were acquired so far. `take` waits for this count to change.
-    acquired: u64,
+    /// `take` waits for this count to change.
+    offer_count: u64,
     end: Option<EndReason>,
 }
 
@@ -43,27 +42,25 @@ pub(super) struct Published {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum EndReason {
     Left,
-    /// The client has ended.
     ClientEnded,
 }
 
-/// A partition that was acquired.
 #[derive(Debug)]
-pub(super) struct Acquired {
-    // Fields drop in order, so the lock's release begins before `return_signal` wakes the task.
+pub(super) struct PartitionLock {
+    // Fields drop in order, so the lock's release begins before `release_signal` wakes the task.
     pub(super) guard: LockGuard,
     /// Tells the partition's task, when dropped, that the caller no longer has the partition.
-    pub(super) return_signal: Publisher<()>,
+    pub(super) release_signal: Publisher<()>,
 }
 
 impl SharedStatus {
     pub(super) fn new(client: &Client) -> (Publisher<Published>, Self) {
         let (publisher, published) = publish(client, Published::new());
-        (publisher, Self { published: Observable::clone(&published), ready: Arc::default() })
+        (publisher, Self { published: Observable::clone(&published), offered: Arc::default() })
     }
 
-    fn ready(&self) -> MutexGuard<'_, OfferedPartitions> {
-        self.ready.lock().unwrap_or_else(PoisonError::into_inner)
+    fn offered(&self) -> MutexGuard<'_, OfferedPartitions> {
+        self.offered.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     pub(super) fn state(&self) -> ShareState {
@@ -92,9 +89,9 @@ impl SharedStatus {
     }
 
     /// Waits until the member should have the partition. `Err` when it no longer wants any.
-    pub(super) async fn wanted(&self, partition: &str) -> Result<(), EndReason> {
+    pub(super) async fn until_assigned(&self, partition: &str) -> Result<(), EndReason> {
         let outcome = |published: &Published| match published.end {
-            None => published.wants(partition).then_some(Ok(())),
+            None => published.is_assigned(partition).then_some(Ok(())),
             Some(end) => Some(Err(end)),
         };
         self.published.find(outcome).await
@@ -102,10 +99,10 @@ impl SharedStatus {
 
     /// Waits until the member should no longer have the partition. Returns `None` if it was
     /// reassigned, and otherwise why the member has ended.
-    pub(super) async fn unwanted(&self, partition: &str) -> Option<EndReason> {
+    pub(super) async fn until_unassigned(&self, partition: &str) -> Option<EndReason> {
         let outcome = |published: &Published| {
-            let is_wanted = published.end.is_none() && published.wants(partition);
-            if is_wanted { None } else { Some(published.end) }
+            let is_assigned = published.end.is_none() && published.is_assigned(partition);
+            if is_assigned { None } else { Some(published.end) }
         };
         self.published.find(outcome).await
     }
@@ -115,10 +112,10 @@ impl SharedStatus {
     }
 
     /// Makes an acquired partition available to [`take`](Self::take).
-    pub(super) fn offer(&self, partition: Arc<str>, acquired: Acquired) {
-        self.ready().push_back((partition, acquired));
+    pub(super) fn offer(&self, partition: Arc<str>, acquired: PartitionLock) {
+        self.offered().push_back((partition, acquired));
         self.published.update(|published| {
-            published.acquired += 1;
+            published.offer_count += 1;
             published.state.refusal = None;
             true
         });
@@ -127,34 +124,35 @@ impl SharedStatus {
     /// Releases a partition that was offered and not yet taken.
     pub(super) fn withdraw(&self, partition: &str) {
         let withdrawn = {
-            let mut ready = self.ready();
-            ready.iter().position(|(name, _)| **name == *partition).and_then(|index| ready.remove(index))
+            let mut offered = self.offered();
+            offered.iter().position(|(name, _)| **name == *partition).and_then(|index| offered.remove(index))
         };
         // Dropping the guard releases the partition. The mutex is unlocked by now.
         drop(withdrawn);
     }
 
     /// Waits for an acquired partition.
-    pub(super) async fn take(&self) -> Result<(Arc<str>, Acquired), EndReason> {
+    pub(super) async fn take(&self) -> Result<(Arc<str>, PartitionLock), EndReason> {
         loop {
             let before = self.published.get();
-            let next = self.ready().pop_front();
-            match (next, before.end) {
-                // Dropping the lost guard makes the partition's task acquire it again, if the
-                // member should still have it.
-                (Some((_, lost)), _) if matches!(lost.guard.status(), LockStatus::Lost(_)) => continue,
-                // The partition was reassigned since it was offered. Dropping it releases its lock.
-                (Some((name, _)), _) if !before.wants(&name) => continue,
-                (Some(taken), _) => return Ok(taken),
-                (None, Some(end)) => return Err(end),
-                (None, None) => {}
+            let next = self.offered().pop_front();
+            if let Some((name, acquired)) = next {
+                let is_lost = matches!(acquired.guard.status(), LockStatus::Lost(_));
+                if !is_lost && before.is_assigned(&name) {
+                    return Ok((name, acquired));
+                }
+                // This releases the lock. Its task acquires it again if it is still assigned.
+                drop(acquired);
+                continue;
             }
-            let is_new = |published: &Published| published.acquired != before.acquired || published.end.is_some();
+            if let Some(end) = before.end {
+                return Err(end);
+            }
+            let is_new = |published: &Published| published.offer_count != before.offer_count || published.end.is_some();
             self.published.find(|published| is_new(published).then_some(())).await;
         }
     }
 
-    /// Publishes that the server has refused a request with `error`.
     pub(super) fn publish_refusal(&self, error: Error) {
         self.set(|state| state.refusal = Some(error));
     }
@@ -168,8 +166,8 @@ impl SharedStatus {
             }
             is_first
         });
-        let ready = std::mem::take(&mut *self.ready());
-        drop(ready);
+        let offered = std::mem::take(&mut *self.offered());
+        drop(offered);
     }
 }
 
@@ -184,10 +182,10 @@ impl Published {
     fn new() -> Self {
         let empty: Arc<[Arc<str>]> = Arc::new([]);
         let state = ShareState { due: empty.clone(), members: empty.clone(), dissenters: empty, refusal: None };
-        Self { state, acquired: 0, end: None }
+        Self { state, offer_count: 0, end: None }
     }
 
-    fn wants(&self, partition: &str) -> bool {
+    fn is_assigned(&self, partition: &str) -> bool {
         self.state.due.binary_search_by(|name| (**name).cmp(partition)).is_ok()
     }
 }

@@ -9,14 +9,14 @@ use std::sync::Arc;
 use super::{
     ShareState,
     division::divide,
-    status::{Acquired, Published, SharedStatus},
+    status::{PartitionLock, Published, SharedStatus},
 };
 use crate::{
     client::{Background, Client, Error},
     recipes::{
         ChildrenCache, Lock,
         cache::ChildrenView,
-        kept::{KeptState, Observer},
+        kept::{KeptObserver, KeptState},
         support::{
             futures::first,
             observable::{Publisher, promise},
@@ -28,8 +28,7 @@ use crate::{
 
 /// What the task needs to watch the member list and compute this member's share.
 pub(super) struct ShareUpdater {
-    /// The parent of the members' nodes.
-    pub(super) group: String,
+    pub(super) group_path: String,
     pub(super) id: String,
     /// A hash of the partitions' names, which each member stores in its node. Members with another
     /// fingerprint, the *dissenters*, divide another set and are left out of this division.
@@ -38,14 +37,14 @@ pub(super) struct ShareUpdater {
     /// How long the member list must be unchanged before the share is recomputed.
     pub(super) settle: Duration,
     /// Reports the state of this member's own node.
-    pub(super) membership: Observer,
+    pub(super) membership: KeptObserver,
     pub(super) status: SharedStatus,
 }
 
 /// Watches the member list and computes this member's share, until the member leaves or the client
 /// ends. `_publisher` is dropped with the task, which marks the status as ended.
 pub(super) async fn update_share(client: Background, updater: ShareUpdater, _publisher: Publisher<Published>) {
-    let Ok(cache) = ChildrenCache::new(&client, &updater.group) else { return };
+    let Ok(cache) = ChildrenCache::new(&client, &updater.group_path) else { return };
     first! {
         _ = updater.status.ended() => {},
         () = wait_for_close(&client) => {},
@@ -65,7 +64,7 @@ impl ShareUpdater {
             };
             let membership = self.membership.state();
             self.status.set(|state| {
-                self.compute(&view, &membership, state);
+                self.compute_share(&view, &membership, state);
                 state.refusal = view.errors().next().map(|(_, error)| error.clone());
             });
             // Wait for a change of the member list or of this member's node. If the server still
@@ -81,14 +80,14 @@ impl ShareUpdater {
 
     /// Computes the share, `state.due`, from the members in `view`. A member that cannot have its
     /// own node gets no partitions.
-    fn compute(&self, view: &ChildrenView, membership: &KeptState, state: &mut ShareState) {
+    fn compute_share(&self, view: &ChildrenView, membership: &KeptState, state: &mut ShareState) {
         let (same, others): (Vec<_>, Vec<_>) = view.iter().partition(|(_, node)| node.data == self.fingerprint);
         let ids = |nodes: Vec<(&str, _)>| nodes.into_iter().map(|(id, _)| Arc::from(id)).collect::<Arc<[Arc<str>]>>();
         state.members = ids(same);
         state.dissenters = ids(others);
-        let place = state.members.iter().position(|id| **id == *self.id);
-        match (membership, place) {
-            (KeptState::Present(_), Some(place)) => state.due = self.due(&state.members, place),
+        let index = state.members.iter().position(|id| **id == *self.id);
+        match (membership, index) {
+            (KeptState::Present(_), Some(index)) => state.due = self.share_of(&state.members, index),
             // The member's node is being created, or is not listed yet. Keep the old share until
             // the join succeeds or fails.
             (KeptState::Present(_) | KeptState::Pending, _) => {}
@@ -96,10 +95,10 @@ impl ShareUpdater {
         }
     }
 
-    /// Returns the partitions that `members[place]` should have.
-    fn due(&self, members: &[Arc<str>], place: usize) -> Arc<[Arc<str>]> {
+    /// Returns the partitions that `members[index]` should have.
+    fn share_of(&self, members: &[Arc<str>], index: usize) -> Arc<[Arc<str>]> {
         let owners = divide(&self.partitions, members);
-        let own = self.partitions.iter().zip(owners).filter(|(_, owner)| *owner == place);
+        let own = self.partitions.iter().zip(owners).filter(|(_, owner)| *owner == index);
         own.map(|(name, _)| name.clone()).collect()
     }
 }
@@ -115,9 +114,9 @@ pub(super) async fn acquire_partition(client: Background, lock: Lock, partition:
 
 async fn acquire_repeatedly(client: &Client, lock: &Lock, partition: &Arc<str>, status: &SharedStatus) {
     let mut backoff = Backoff::TASK;
-    while status.wanted(partition).await.is_ok() {
+    while status.until_assigned(partition).await.is_ok() {
         let acquired = first! {
-            _ = status.unwanted(partition) => continue,
+            _ = status.until_unassigned(partition) => continue,
             acquired = lock.acquire() => acquired,
         };
         let guard = match acquired {
@@ -133,16 +132,16 @@ async fn acquire_repeatedly(client: &Client, lock: &Lock, partition: &Arc<str>, 
         };
         backoff.reset();
         // Hand the partition and its lock to the caller. `promise` acts as a oneshot channel:
-        // releasing the partition drops `return_signal`, which completes `returned.ended()`.
-        let (return_signal, returned) = promise(());
-        status.offer(partition.clone(), Acquired { guard, return_signal });
+        // releasing the partition drops `release_signal`, which completes `released.ended()`.
+        let (release_signal, released) = promise(());
+        status.offer(partition.clone(), PartitionLock { guard, release_signal });
         // A lost lock does not end this wait: the caller may still be working on the partition.
         first! {
-            _ = returned.ended() => {},
-            _ = status.unwanted(partition) => {
+            _ = released.ended() => {},
+            _ = status.until_unassigned(partition) => {
                 // A partition that the caller has not taken yet can be released without asking.
                 status.withdraw(partition);
-                returned.ended().await;
+                released.ended().await;
             },
         }
     }

@@ -16,8 +16,9 @@
 use bytes::Bytes;
 
 use super::{
-    layout::{Part, ReleaseState},
-    store::{Proof, Store, Switch},
+    layout::{ReleaseState, SettingNode},
+    pointer::{ReleaseWrite, Switch},
+    store::Store,
 };
 use crate::{
     SessionId,
@@ -32,7 +33,7 @@ use crate::{
             parents::{ensure_container, with_parents},
             protected::OwnNode,
             retry::attempts::{RetryLoop, WriteAttempt},
-            session::{ErrorClass, exists_now, is_refusal, session},
+            session::{ErrorClass, exists_now, is_refusal},
             write_budget::WriteBudget,
         },
         update::evidence::PriorState,
@@ -48,10 +49,115 @@ const UNFLAGGED_VERSION: Version = Version::Exactly(0);
 pub(super) struct Draft<'a> {
     store: &'a Store,
     pub(super) name: String,
-    /// The path of the release's node.
-    release: String,
-    /// The node that shows that a client is writing the release.
+    path: String,
     marker: OwnNode,
+}
+
+impl<'a> Draft<'a> {
+    pub(super) fn new(store: &'a Store, session: SessionId, name: &str) -> Self {
+        let path = store.paths.marker(name);
+        let marker = OwnNode::before_create(&store.client, session, path.clone(), Leftover::Node { path });
+        Self { store, name: name.into(), path: store.paths.release(name), marker }
+    }
+
+    /// Writes all of the release except its manifest.
+    pub(super) async fn write(
+        &self,
+        retries: &RetryLoop<'_>,
+        batches: &[Vec<SettingNode<'_>>],
+    ) -> Result<WriteAttempt, Error> {
+        match retries.in_time(self.create_nodes(batches)).await {
+            Ok(Some(())) => Ok(WriteAttempt::Applied(())),
+            Ok(None) => Ok(WriteAttempt::TimedOut),
+            Err(error) => self.handle_write_error(retries, error).await,
+        }
+    }
+
+    /// Completes the release and sets the pointer, if that is still in the state `before`. After a
+    /// conflict, also returns the draft, so that the caller can retry without writing it again.
+    pub(super) async fn publish(
+        self,
+        retries: &RetryLoop<'_>,
+        before: PriorState,
+        manifest: Bytes,
+    ) -> Result<(WriteAttempt, Option<Self>), Error> {
+        let set = SetData { path: &self.path, data: manifest.into(), version: UNFLAGGED_VERSION };
+        let ops = [Op::SetData(set), Op::Delete(Delete { path: self.marker.path(), version: Version::Any })];
+        let switch = Switch {
+            before,
+            name: &self.name,
+            release_write: ReleaseWrite::Publish,
+            session: Some(self.marker.session()),
+        };
+        let switched = self.store.switch(retries, &switch, &ops).await;
+        let attempt = switched.inspect_err(|error| self.discard_if_refused(error))?;
+        match attempt {
+            WriteAttempt::Conflict => return Ok((attempt, Some(self))),
+            // The transaction has deleted the marker, so its guard has nothing left to do.
+            WriteAttempt::Applied(()) => self.marker.forget(),
+            _ => {}
+        }
+        Ok((attempt, None))
+    }
+
+    /// Deletes the draft in the background if a write was refused or is too large.
+    fn discard_if_refused(&self, error: &Error) {
+        if is_refusal(error) || matches!(error, Error::TooLarge { .. }) {
+            clean_up(&self.store.client, self.marker.session(), RefusedDraft(self.path.clone()));
+        }
+    }
+
+    async fn handle_write_error(&self, retries: &RetryLoop<'_>, error: Error) -> Result<WriteAttempt, Error> {
+        self.discard_if_refused(&error);
+        match (&error, ErrorClass::of(&error)) {
+            (_, ErrorClass::SessionOver) => retries.next_session().await,
+            // Another client has deleted the release.
+            (Error::Multi(failure), _) if matches!(failure.error, ErrorCode::NoNode | ErrorCode::BadVersion) => {
+                Ok(WriteAttempt::Conflict)
+            }
+            (Error::Multi(failure), _) => Err(Error::Server(failure.error)),
+            (_, _) => Err(error),
+        }
+    }
+
+    /// Creates the marker and the release's node, and then writes each batch of settings in one
+    /// transaction.
+    async fn create_nodes(&self, batches: &[Vec<SettingNode<'_>>]) -> Result<(), Error> {
+        let store = self.store;
+        let first_ops = || {
+            let marker = store.create_op(self.marker.path(), Bytes::new(), CreateMode::Ephemeral);
+            vec![marker, store.create_op(&self.path, ReleaseState::Writing.encode(), CreateMode::Persistent)]
+        };
+        let create_parents = || async {
+            ensure_container(&store.client, &store.paths.writing, store.acl.as_deref()).await?;
+            ensure_container(&store.client, &store.paths.releases, store.acl.as_deref()).await
+        };
+        // `create_parents` runs only if the transaction finds a parent missing.
+        with_parents(create_parents, || self.run_exactly_once(first_ops(), &self.path)).await?;
+        for batch in batches {
+            let Some((first, _)) = batch.first() else { continue };
+            let check = Op::Check { path: &self.path, version: UNFLAGGED_VERSION };
+            let ops = core::iter::once(check).chain(batch.iter().map(|node| store.create_setting_op(node))).collect();
+            self.run_exactly_once(ops, first).await?;
+        }
+        Ok(())
+    }
+
+    /// After a lost reply, `created_path` shows whether the transaction was applied.
+    async fn run_exactly_once(&self, ops: Vec<Op<'_>>, created_path: &str) -> Result<(), Error> {
+        let client = &self.store.client;
+        let session = self.marker.session();
+        let write = || async {
+            let multi = ops.iter().cloned().fold(client.multi(), |multi, op| multi.op(op));
+            multi.in_session(session).await.map(|_| Some(()))
+        };
+        let find = || async { Ok(exists_now(client, session, created_path).await?.map(|_| ())) };
+        write_once(client, write, find).await?;
+        // Charge this one transaction to the budget that limits the average size of transactions.
+        let transactions = 1;
+        WriteBudget::new(client).settle(&ops, transactions);
+        Ok(())
+    }
 }
 
 /// A cleanup job that deletes the draft at this path, after the server has refused to complete it.
@@ -68,116 +174,6 @@ impl Removable for RefusedDraft {
         if exists_now(client, session, &self.0).await?.is_some() {
             delete_recursive(client, &self.0).await?;
         }
-        Ok(())
-    }
-}
-
-impl<'a> Draft<'a> {
-    /// Writes all of a release except its manifest. Returns `Ok(Err(_))` for a failure that the
-    /// caller's retry loop handles: a timeout, a conflict or an expired session.
-    pub(super) async fn begin(
-        store: &'a Store,
-        retries: &RetryLoop<'_>,
-        name: &str,
-        batches: &[Vec<Part<'_>>],
-    ) -> Result<Result<Self, WriteAttempt>, Error> {
-        let Some(session) = retries.in_time(session(&store.client)).await? else {
-            return Ok(Err(WriteAttempt::TimedOut));
-        };
-        let path = store.paths.marker(name);
-        // Sends nothing. This guard deletes the marker when it is dropped, in case `write` below
-        // has created it by then.
-        let marker = OwnNode::before_create(&store.client, session, path.clone(), Leftover::Node { path });
-        let draft = Draft { store, name: name.into(), release: store.paths.release(name), marker };
-        match retries.in_time(draft.write(batches)).await {
-            Ok(Some(())) => Ok(Ok(draft)),
-            Ok(None) => Ok(Err(WriteAttempt::TimedOut)),
-            Err(error) => draft.handle_write_error(retries, error).await.map(Err),
-        }
-    }
-
-    /// Completes the release and sets the pointer, if that is still in the state `before`. After a
-    /// conflict, also returns the draft, so that the caller can retry without writing it again.
-    pub(super) async fn publish(
-        self,
-        retries: &RetryLoop<'_>,
-        before: PriorState,
-        manifest: Bytes,
-    ) -> Result<(WriteAttempt, Option<Self>), Error> {
-        let set = SetData { path: &self.release, data: manifest.into(), version: UNFLAGGED_VERSION };
-        let ops = [Op::SetData(set), Op::Delete(Delete { path: self.marker.path(), version: Version::Any })];
-        // One transaction sets the pointer and runs `ops`. If its reply is lost, the manifest in
-        // the release's node shows whether it was applied (`Proof::Published`).
-        let switch = Switch { before, name: &self.name, proof: Proof::Published, session: Some(self.marker.session()) };
-        let switched = self.store.switch(retries, &switch, &ops).await;
-        let attempt = switched.inspect_err(|error| self.discard_if_refused(error))?;
-        match attempt {
-            WriteAttempt::Conflict => return Ok((attempt, Some(self))),
-            // The transaction has deleted the marker, so its guard has nothing left to do.
-            WriteAttempt::Applied(()) => self.marker.forget(),
-            _ => {}
-        }
-        Ok((attempt, None))
-    }
-
-    /// Deletes the draft in the background if a write was refused or is too large.
-    fn discard_if_refused(&self, error: &Error) {
-        if is_refusal(error) || matches!(error, Error::TooLarge { .. }) {
-            clean_up(&self.store.client, self.marker.session(), RefusedDraft(self.release.clone()));
-        }
-    }
-
-    /// Handles an error of `write`. Returns `Ok` if the caller's retry loop can deal with it.
-    async fn handle_write_error(&self, retries: &RetryLoop<'_>, error: Error) -> Result<WriteAttempt, Error> {
-        self.discard_if_refused(&error);
-        match (&error, ErrorClass::of(&error)) {
-            (_, ErrorClass::SessionOver) => retries.next_session().await,
-            // Another client has deleted the release.
-            (Error::Multi(failure), _) if matches!(failure.error, ErrorCode::NoNode | ErrorCode::BadVersion) => {
-                Ok(WriteAttempt::Conflict)
-            }
-            (Error::Multi(failure), _) => Err(Error::Server(failure.error)),
-            (_, _) => Err(error),
-        }
-    }
-
-    /// Creates the marker and the release's node, and then writes each batch of settings in one
-    /// transaction.
-    async fn write(&self, batches: &[Vec<Part<'_>>]) -> Result<(), Error> {
-        let store = self.store;
-        let begin = || {
-            let marker = store.create(self.marker.path(), Bytes::new(), CreateMode::Ephemeral);
-            vec![marker, store.create(&self.release, ReleaseState::Writing.write(), CreateMode::Persistent)]
-        };
-        let create_parents = || async {
-            ensure_container(&store.client, &store.paths.writing, store.acl.as_deref()).await?;
-            ensure_container(&store.client, &store.paths.releases, store.acl.as_deref()).await
-        };
-        // `create_parents` runs only if the transaction finds a parent missing.
-        with_parents(create_parents, || self.run_once(begin(), &self.release)).await?;
-        for batch in batches {
-            let Some((first, _)) = batch.first() else { continue };
-            let check = Op::Check { path: &self.release, version: UNFLAGGED_VERSION };
-            let ops = core::iter::once(check).chain(batch.iter().map(|part| store.setting(part))).collect();
-            self.run_once(ops, first).await?;
-        }
-        Ok(())
-    }
-
-    /// Runs a transaction exactly once, however often the connection breaks. `proof` is a node
-    /// that it creates, and shows whether it was applied.
-    async fn run_once(&self, ops: Vec<Op<'_>>, proof: &str) -> Result<(), Error> {
-        let client = &self.store.client;
-        let session = self.marker.session();
-        let write = || async {
-            let multi = ops.iter().cloned().fold(client.multi(), |multi, op| multi.op(op));
-            multi.in_session(session).await.map(|_| Some(()))
-        };
-        let find = || async { Ok(exists_now(client, session, proof).await?.map(|_| ())) };
-        write_once(client, write, find).await?;
-        // Charge this one transaction to the budget that limits the average size of transactions.
-        let transactions = 1;
-        WriteBudget::new(client).settle(&ops, transactions);
         Ok(())
     }
 }

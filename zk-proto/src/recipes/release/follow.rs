@@ -28,7 +28,6 @@ use crate::{
 /// last handle is dropped.
 pub(super) struct Follower<C: ReleaseCodec> {
     pub(super) client: Background,
-    /// The cache of the pointer.
     pub(super) cache: NodeCache,
     pub(super) paths: Arc<Paths>,
     pub(super) codec: Arc<C>,
@@ -40,19 +39,19 @@ pub(super) struct Follower<C: ReleaseCodec> {
 enum ReadOutcome {
     Release(Arc<str>, Settings),
     /// The pointer is invalid, or a node is too large to read. The task schedules no retry.
-    Broken(CodecError),
+    Unreadable(CodecError),
     /// Nodes of the release are missing or wrong. The task retries, because a tool that copies the
     /// tree may still be writing them.
     Damaged(CodecError),
     /// The server refuses to show the release, perhaps only for now.
     Refused(ErrorCode),
-    /// The pointer names another release now.
-    MovedOn,
+    PointerChanged,
+    /// The pointer is missing or unchanged.
+    Skipped,
 }
 
-/// How the subscribers' view changes after a look at the pointer.
+/// How the subscribers' view changes.
 enum ViewChange<T> {
-    /// Show this release.
     Show(NamedRelease<T>),
     /// Keep the last release, and report why the current one is unusable.
     Reject(CodecError),
@@ -64,7 +63,6 @@ enum ViewChange<T> {
     Superseded,
 }
 
-/// The delays before a release is read again, after `Refused` and after `Damaged`.
 struct Backoffs {
     refused: Backoff,
     damaged: Backoff,
@@ -72,6 +70,18 @@ struct Backoffs {
 
 impl Backoffs {
     const FIRST: Self = Self { refused: Backoff::TASK, damaged: Backoff::TREE };
+
+    /// Retries need a timer, because no watch reports that a release has become readable.
+    fn retry_timer(&mut self, client: &Background, outcome: &ReadOutcome) -> Option<Sleep> {
+        match outcome {
+            ReadOutcome::Refused(_) => Some(self.refused.wait(client)),
+            ReadOutcome::Damaged(_) => Some(self.damaged.wait(client)),
+            _ => {
+                *self = Self::FIRST;
+                None
+            }
+        }
+    }
 }
 
 impl<C: ReleaseCodec> Follower<C> {
@@ -79,123 +89,105 @@ impl<C: ReleaseCodec> Follower<C> {
     pub(super) async fn run(self) {
         first! {
             () = self.publisher.unwanted() => {},
-            () = self.watch_pointer() => {},
+            _ = self.watch_pointer() => {},
         }
     }
 
-    async fn watch_pointer(&self) {
+    async fn watch_pointer(&self) -> Result<(), Error> {
         let mut pointer_view = self.cache.current();
         let mut backoffs = Backoffs::FIRST;
         loop {
-            let Ok((newest, retry)) = self.read_and_publish(&pointer_view, &mut backoffs).await else { return };
-            if retry.is_none() {
-                backoffs = Backoffs::FIRST;
-            }
-            // The pointer's state has changed during the read, so handle the new state at once.
-            if newest.revision() != pointer_view.revision() || newest.is_stale != pointer_view.is_stale {
-                pointer_view = newest;
-                continue;
-            }
-            let changed = self.cache.changed(&newest);
-            let newer = if let Some(retry) = retry {
-                first! {
-                    newer = changed => newer,
-                    waited = retry => waited.map(|()| newest.clone()),
-                    // A caller of `ready` asks for a retry, or the client has new credentials.
-                    () = self.cache.demand().next_attempt(&self.client) => Ok(newest.clone()),
-                }
-            } else {
-                changed.await
+            let (outcome, newest) = match self.pointer_to_read(&pointer_view) {
+                Some(pointer) => self.read_while_watching(&pointer_view, pointer).await?,
+                None => (ReadOutcome::Skipped, pointer_view.clone()),
             };
-            let Ok(newer) = newer else { return };
-            pointer_view = newer;
+            let retry_timer = backoffs.retry_timer(&self.client, &outcome);
+            self.publish(&pointer_view, &newest, outcome);
+            if retry_timer.is_some() {
+                // Wake the callers of `ready` that wait for the result of this read.
+                self.cache.demand().note_failure();
+            }
+            let changed_during_read =
+                newest.revision() != pointer_view.revision() || newest.is_stale != pointer_view.is_stale;
+            pointer_view =
+                if changed_during_read { newest } else { self.next_change_or_retry(&newest, retry_timer).await? };
         }
     }
 
-    /// Reads and publishes the release named by `pointer_view`, a snapshot of the pointer.
-    ///
-    /// Returns the newest snapshot of the pointer, and a timer if the read must be retried. The
-    /// timer is needed because no watch reports that a release has become readable.
-    async fn read_and_publish(
+    async fn next_change_or_retry(&self, known: &NodeView, retry_timer: Option<Sleep>) -> Result<NodeView, Error> {
+        let changed = self.cache.changed(known);
+        let Some(retry_timer) = retry_timer else { return changed.await };
+        first! {
+            newer = changed => newer,
+            waited = retry_timer => waited.map(|()| known.clone()),
+            // A caller of `ready` asks for a retry, or the client has new credentials.
+            () = self.cache.demand().next_attempt(&self.client) => Ok(known.clone()),
+        }
+    }
+
+    /// Returns the pointer's data, if the release that it names must be read.
+    fn pointer_to_read<'a>(&self, pointer_view: &'a NodeView) -> Option<&'a [u8]> {
+        let shown = self.publisher.view();
+        let has_pointer_changed = shown.revision != pointer_view.revision();
+        let retries_rejected = shown.rejected.is_some() && !pointer_view.is_stale;
+        let data: &[u8] = pointer_view.data()?;
+        (has_pointer_changed || retries_rejected).then_some(data)
+    }
+
+    /// Reads the release, and also returns the newest view of the pointer. A change does not cancel
+    /// the read, so that subscribers see a release even if the pointer keeps changing.
+    async fn read_while_watching(
         &self,
         pointer_view: &NodeView,
-        backoffs: &mut Backoffs,
-    ) -> Result<(NodeView, Option<Sleep>), Error> {
-        // Read if the pointer was set since the last publish. Also read a rejected release again,
-        // but not while the pointer's snapshot is stale.
-        let known = self.publisher.view();
-        let has_pointer_changed = known.revision != pointer_view.revision();
-        let retries_rejected = known.rejected.is_some() && !pointer_view.is_stale;
-        let pointer_to_read = if has_pointer_changed || retries_rejected { pointer_view.data() } else { None };
-        let Some(pointer) = pointer_to_read else {
-            self.publish(pointer_view, pointer_view, None);
-            return Ok((pointer_view.clone(), None));
-        };
+        pointer: &[u8],
+    ) -> Result<(ReadOutcome, NodeView), Error> {
         let mut reading = pin!(self.read(pointer_view, pointer));
         let mut newest = pointer_view.clone();
         loop {
-            // If the pointer keeps changing, still finish each read that was started, so that
-            // subscribers see a release.
             first! {
-                outcome = &mut reading => {
-                    let retry = match outcome {
-                        Ok(ReadOutcome::Refused(_)) => Some(backoffs.refused.wait(&self.client)),
-                        Ok(ReadOutcome::Damaged(_)) => Some(backoffs.damaged.wait(&self.client)),
-                        _ => None,
-                    };
-                    self.publish(pointer_view, &newest, Some(outcome?));
-                    if retry.is_some() {
-                        // Wake the callers of `ready` that wait for the result of this read.
-                        self.cache.demand().note_failure();
-                    }
-                    return Ok((newest, retry));
-                },
-                newer = self.cache.changed(&newest) => {
-                    newest = newer?;
-                    self.publish_staleness(newest.is_stale);
-                },
+                outcome = &mut reading => return Ok((outcome?, newest)),
+                newer = self.cache.changed(&newest) => newest = newer?,
             }
+            self.publish_staleness(newest.is_stale);
         }
     }
 
-    /// Reads the release that a pointer names.
     async fn read(&self, pointer_view: &NodeView, pointer: &[u8]) -> Result<ReadOutcome, Error> {
-        let name = match layout::pointed(pointer) {
+        let name = match layout::parse_pointer(pointer) {
             Ok(name) => name,
-            Err(why) => return Ok(ReadOutcome::Broken(why)),
+            Err(why) => return Ok(ReadOutcome::Unreadable(why)),
         };
         match retry_in_any_session(&self.client, || self.read_once(pointer_view, name)).await {
             Err(Error::Server(code)) => Ok(ReadOutcome::Refused(code)),
-            Err(error @ Error::ReplyTooLarge { .. }) => Ok(ReadOutcome::Broken(CodecError::new(error))),
+            Err(error @ Error::ReplyTooLarge { .. }) => Ok(ReadOutcome::Unreadable(CodecError::new(error))),
             outcome => outcome,
         }
     }
 
     async fn read_once(&self, pointer_view: &NodeView, name: &str) -> Result<ReadOutcome, Error> {
-        let why = match read::read(&self.client, &self.paths.release(name)).await? {
+        let why = match read::read_settings(&self.client, &self.paths.release(name)).await? {
             Ok(settings) => return Ok(ReadOutcome::Release(name.into(), settings)),
             Err(why) => why,
         };
         // The pointer may have changed since, and the release may have been deleted.
         match self.client.exists(&self.paths.current).resend().await {
             Ok(Some(stat)) if Some(Revision::of(&stat)) == pointer_view.revision() => Ok(ReadOutcome::Damaged(why)),
-            Ok(_) | Err(Error::Server(ErrorCode::NoNode)) => Ok(ReadOutcome::MovedOn),
+            Ok(_) | Err(Error::Server(ErrorCode::NoNode)) => Ok(ReadOutcome::PointerChanged),
             Err(error) => Err(error),
         }
     }
 
-    /// Decodes the release, if one was read, and returns how the subscribers' view changes.
-    fn decode(&self, pointer_view: &NodeView, outcome: Option<ReadOutcome>) -> ViewChange<C::Value> {
+    fn decode(&self, pointer_view: &NodeView, outcome: ReadOutcome) -> ViewChange<C::Value> {
         match outcome {
-            Some(ReadOutcome::Release(name, settings)) => match self.codec.read(&settings) {
+            ReadOutcome::Release(name, settings) => match self.codec.read(&settings) {
                 Ok(value) => ViewChange::Show(NamedRelease { name, value: Arc::new(value) }),
                 Err(why) => ViewChange::Reject(why),
             },
-            Some(ReadOutcome::Broken(why) | ReadOutcome::Damaged(why)) => ViewChange::Reject(why),
-            Some(ReadOutcome::Refused(code)) => ViewChange::Reject(CodecError::new(code)),
-            Some(ReadOutcome::MovedOn) => ViewChange::Superseded,
-            None if pointer_view.revision().is_none() => ViewChange::Clear,
-            None => ViewChange::Keep,
+            ReadOutcome::Unreadable(why) | ReadOutcome::Damaged(why) => ViewChange::Reject(why),
+            ReadOutcome::Refused(code) => ViewChange::Reject(CodecError::new(code)),
+            ReadOutcome::PointerChanged => ViewChange::Superseded,
+            ReadOutcome::Skipped if pointer_view.revision().is_none() => ViewChange::Clear,
+            ReadOutcome::Skipped => ViewChange::Keep,
         }
     }
 
@@ -208,11 +200,10 @@ impl<C: ReleaseCodec> Follower<C> {
     }
 
     /// Updates the subscribers' view. `pointer_view` and `newest` are the snapshots from before
-    /// and after the read. `outcome` is `None` if no read was needed: the pointer is missing or
-    /// unchanged.
-    fn publish(&self, pointer_view: &NodeView, newest: &NodeView, outcome: Option<ReadOutcome>) {
-        let is_forbidden = matches!(outcome, Some(ReadOutcome::Refused(ErrorCode::NoAuth)));
-        let is_read = outcome.is_some() || pointer_view.revision().is_none();
+    /// and after the read.
+    fn publish(&self, pointer_view: &NodeView, newest: &NodeView, outcome: ReadOutcome) {
+        let is_forbidden = matches!(outcome, ReadOutcome::Refused(ErrorCode::NoAuth));
+        let is_result_known = !matches!(outcome, ReadOutcome::Skipped) || pointer_view.revision().is_none();
         // Decode before `update`, so that the codec does not run under the publisher's mutex.
         let change = self.decode(pointer_view, outcome);
         // A damaged release is retried, so report it only once for each state of the pointer.
@@ -237,7 +228,7 @@ impl<C: ReleaseCodec> Follower<C> {
             }
             observed.revision = pointer_view.revision();
             // `ready` waits for this flag. Any result of the first read sets it, except `NoAuth`.
-            published.is_initialized |= pointer_view.is_initialized() && is_read && !is_forbidden;
+            published.is_initialized |= pointer_view.is_initialized() && is_result_known && !is_forbidden;
             published.read_error =
                 if is_forbidden { Some(Error::Server(ErrorCode::NoAuth)) } else { newest.trouble.clone() };
             true

@@ -43,7 +43,6 @@ impl Paths {
         Self { root: root.to_string(), current, releases, writing }
     }
 
-    /// Returns the path of a release.
     pub(super) fn release(&self, name: &str) -> String {
         child(&self.releases, name)
     }
@@ -73,8 +72,7 @@ pub(super) fn pointer(name: &str, guid: Guid) -> Bytes {
     format!("{name} {}", guid.plain()).into()
 }
 
-/// Returns the name of the release that a pointer names.
-pub(super) fn pointed(pointer: &[u8]) -> Result<&str, CodecError> {
+pub(super) fn parse_pointer(pointer: &[u8]) -> Result<&str, CodecError> {
     let text = std::str::from_utf8(pointer).map_err(CodecError::new)?;
     let name = text.split_ascii_whitespace().next().unwrap_or_default();
     if number(name).is_some() { Ok(name) } else { Err(CodecError::new(format!("{text:?} does not name a release"))) }
@@ -104,7 +102,7 @@ impl Manifest {
 }
 
 impl ReleaseState {
-    pub(super) fn write(self) -> Bytes {
+    pub(super) fn encode(self) -> Bytes {
         match self {
             Self::Writing => Bytes::from_static(b"writing"),
             Self::Published(Manifest { settings, checksum }) => format!("published {settings} {checksum:016x}").into(),
@@ -112,8 +110,8 @@ impl ReleaseState {
         }
     }
 
-    /// Decodes the state. Returns `None` if the node contains something else.
-    pub(super) fn read(data: &[u8]) -> Option<Self> {
+    /// Returns `None` if the node contains something else.
+    pub(super) fn decode(data: &[u8]) -> Option<Self> {
         let mut words = std::str::from_utf8(data).ok()?.split_ascii_whitespace();
         match words.next()? {
             "writing" => Some(Self::Writing),
@@ -188,7 +186,7 @@ pub(super) fn key(name: &str) -> Option<String> {
 }
 
 /// The path of a setting's node, and its data.
-pub(super) type Part<'a> = (String, &'a Bytes);
+pub(super) type SettingNode<'a> = (String, &'a Bytes);
 
 /// Divides the settings of a release into batches, each of which one transaction writes.
 /// A batch has at most `max_nodes` nodes, whose `size`s add up to at most `max_bytes`. A setting
@@ -198,20 +196,20 @@ pub(super) fn batches<'a>(
     settings: &'a Settings,
     max_nodes: usize,
     max_bytes: usize,
-    size: impl Fn(&Part<'_>) -> usize,
-) -> Vec<Vec<Part<'a>>> {
+    size: impl Fn(&SettingNode<'_>) -> usize,
+) -> Vec<Vec<SettingNode<'a>>> {
     let mut batches = Vec::new();
     let mut batch = Vec::new();
     let mut bytes = 0;
     for (key, data) in settings {
-        let part = (child(release, &node_name(key)), data);
-        let cost = size(&part);
+        let node = (child(release, &node_name(key)), data);
+        let cost = size(&node);
         if !batch.is_empty() && (batch.len() >= max_nodes || bytes + cost > max_bytes) {
             batches.push(std::mem::take(&mut batch));
             bytes = 0;
         }
         bytes += cost;
-        batch.push(part);
+        batch.push(node);
     }
     if !batch.is_empty() {
         batches.push(batch);
@@ -240,10 +238,10 @@ mod tests {
         for (name, expected) in table {
             assert_eq!(number(name), expected, "{name}");
         }
-        assert_eq!(pointed(format!("{NAME} somebody").as_bytes()), Ok(NAME));
-        assert_eq!(pointed(format!("{NAME}\n").as_bytes()), Ok(NAME), "as written by hand");
+        assert_eq!(parse_pointer(format!("{NAME} somebody").as_bytes()), Ok(NAME));
+        assert_eq!(parse_pointer(format!("{NAME}\n").as_bytes()), Ok(NAME), "as written by hand");
         for bad in [&b""[..], b" ", b"../x", b"\xFF", b"7"] {
-            assert!(pointed(bad).is_err(), "{bad:?}");
+            assert!(parse_pointer(bad).is_err(), "{bad:?}");
         }
     }
 
@@ -251,10 +249,10 @@ mod tests {
     fn each_state_survives_a_round_trip_and_other_data_is_refused() {
         let manifest = Manifest { settings: 12, checksum: 0x00AB_CDEF };
         for state in [ReleaseState::Writing, ReleaseState::Leaving, ReleaseState::Published(manifest)] {
-            assert_eq!(ReleaseState::read(&state.write()), Some(state));
+            assert_eq!(ReleaseState::decode(&state.encode()), Some(state));
         }
         for bad in [&b""[..], b"published", b"published 1", b"published x 1", b"published 1 x", b"\xFF", b"else"] {
-            assert_eq!(ReleaseState::read(bad), None, "{bad:?}");
+            assert_eq!(ReleaseState::decode(bad), None, "{bad:?}");
         }
     }
 

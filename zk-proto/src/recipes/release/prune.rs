@@ -33,8 +33,18 @@ use crate::{
 /// How often a prune in the background is retried while the server refuses it.
 const RETRIES: usize = 5;
 
-/// The position of the marker's create in the transaction of [`Store::begin_deletion`].
+/// The position of the marker's create in the transaction of [`Store::try_set_leaving`].
 const CREATE_MARKER_INDEX: usize = 2;
+
+/// The result of the transaction that sets a release to `Leaving`.
+#[derive(PartialEq, Eq)]
+enum TxnResult {
+    Applied,
+    /// The pointer or the release has changed, or the draft's writer is alive.
+    Conflict,
+    MarkerParentMissing,
+    MarkerOverQuota,
+}
 
 impl Store {
     /// Prunes after a publish. If the server refuses all retries, the old releases stay until the
@@ -54,10 +64,6 @@ impl Store {
     }
 
     /// Deletes old releases, and those that were never completed. Returns how many.
-    ///
-    /// # Errors
-    ///
-    /// Those of the client and of the server.
     pub(super) async fn prune(&self) -> Result<usize, Error> {
         let retries = RetryLoop::begin(&self.client, self.retry).await?;
         let mut deleted = 0;
@@ -79,21 +85,21 @@ impl Store {
         // Read the pointer after the releases. A change between the two reads is seen here, and a
         // later one has increased the pointer's version.
         let Some(pointer) = Found::read(&self.client, &self.paths.current).await? else { return Ok(()) };
-        let current_name = layout::pointed(&pointer.data).unwrap_or_default();
+        let current_name = layout::parse_pointer(&pointer.data).unwrap_or_default();
         let mut published_seen = 0;
         // Newest first, so that the newest `self.keep` published releases stay.
         for StoredRelease { name, found, .. } in releases.iter().rev() {
             let is_current = name == current_name;
-            let must_delete = match ReleaseState::read(&found.data) {
+            let must_delete = match ReleaseState::decode(&found.data) {
                 Some(ReleaseState::Published(_)) => {
                     published_seen += 1;
                     if is_current || published_seen <= self.keep {
                         continue;
                     }
-                    self.begin_deletion(name, found, &pointer).await?
+                    self.try_set_leaving(name, found, &pointer).await?
                 }
                 Some(_) if is_current => false,
-                Some(ReleaseState::Writing) => self.begin_deletion(name, found, &pointer).await?,
+                Some(ReleaseState::Writing) => self.try_set_leaving(name, found, &pointer).await?,
                 Some(ReleaseState::Leaving) => true,
                 // The node was not written by this recipe.
                 None => false,
@@ -106,56 +112,51 @@ impl Store {
         Ok(())
     }
 
-    /// Sets a release's state to `Leaving`, unless it is current or being written. Returns whether
-    /// the state was set. `found` and `pointer` are the release's node and the pointer, as the
-    /// caller has read them.
-    async fn begin_deletion(&self, name: &str, found: &Found, pointer: &Found) -> Result<bool, Error> {
-        let is_draft = matches!(ReleaseState::read(&found.data), Some(ReleaseState::Writing));
+    /// Returns false if the release is being written, or if it or the pointer has changed since
+    /// they were read as `found` and `pointer`.
+    async fn try_set_leaving(&self, name: &str, found: &Found, pointer: &Found) -> Result<bool, Error> {
+        let is_draft = matches!(ReleaseState::decode(&found.data), Some(ReleaseState::Writing));
         let release = self.paths.release(name);
         let marker = self.paths.marker(name);
         let exactly = |found: &Found| Version::Exactly(found.stat.version);
-        let leaving = SetData { path: &release, data: ReleaseState::Leaving.write().into(), version: exactly(found) };
+        let leaving = SetData { path: &release, data: ReleaseState::Leaving.encode().into(), version: exactly(found) };
         let mut ops = vec![Op::Check { path: &self.paths.current, version: exactly(pointer) }, Op::SetData(leaving)];
         if is_draft {
             // Prove that no client is writing it: creating the marker fails if there is one.
-            ops.push(self.create(&marker, bytes::Bytes::new(), CreateMode::Ephemeral));
+            ops.push(self.create_op(&marker, bytes::Bytes::new(), CreateMode::Ephemeral));
             ops.push(Op::Delete(Delete { path: &marker, version: Version::Any }));
         }
-        let mut has_created_parent = false;
-        loop {
-            let multi = ops.iter().cloned().fold(self.client.multi(), |multi, op| multi.op(op));
-            let failure = match multi.retry_throttled().await {
-                Ok(_) => return Ok(true),
-                Err(Error::Multi(failure)) => failure,
+        let mut result = self.send_transaction(&ops).await?;
+        if result == TxnResult::MarkerParentMissing {
+            result = match ensure_container(&self.client, &self.paths.writing, self.acl.as_deref()).await {
+                Ok(()) => self.send_transaction(&ops).await?,
+                Err(error) if error.code() == Some(ErrorCode::QuotaExceeded) => TxnResult::MarkerOverQuota,
                 Err(error) => return Err(error),
             };
-            let error = match failure.error {
-                // The parent of the markers is missing.
-                ErrorCode::NoNode if failure.index == CREATE_MARKER_INDEX && !has_created_parent => {
-                    has_created_parent = true;
-                    match ensure_container(&self.client, &self.paths.writing, self.acl.as_deref()).await {
-                        Ok(()) => continue,
-                        Err(error) => error,
-                    }
-                }
-                // The pointer or the release has changed, or the draft's writer is alive.
-                ErrorCode::BadVersion | ErrorCode::NoNode | ErrorCode::NodeExists => return Ok(false),
-                code => Error::Server(code),
-            };
-            let is_marker_over_quota =
-                failure.index == CREATE_MARKER_INDEX && error.code() == Some(ErrorCode::QuotaExceeded);
-            if !is_marker_over_quota {
-                return Err(error);
-            }
-            // A quota forbids creating the marker, perhaps because this very draft fills it. A
-            // writer creates its marker only once, together with the draft, so a read can also
-            // prove that the writer is gone. In that case, retry without the marker's create and
-            // delete.
+        }
+        if result == TxnResult::MarkerOverQuota {
+            // This very draft may fill the quota. A writer creates its marker only once, together
+            // with the draft, so a read can also prove that the writer is gone.
             let is_writer_alive = behind_sync(self.client.sync(&marker), self.client.exists(&marker)).await?.is_some();
             if is_writer_alive {
                 return Ok(false);
             }
-            ops.truncate(CREATE_MARKER_INDEX);
+            result = self.send_transaction(&ops[..CREATE_MARKER_INDEX]).await?;
+        }
+        Ok(result == TxnResult::Applied)
+    }
+
+    async fn send_transaction(&self, ops: &[Op<'_>]) -> Result<TxnResult, Error> {
+        let failure = match self.client.multi().ops(ops.iter().cloned()).retry_throttled().await {
+            Ok(_) => return Ok(TxnResult::Applied),
+            Err(Error::Multi(failure)) => failure,
+            Err(error) => return Err(error),
+        };
+        match (failure.error, failure.index) {
+            (ErrorCode::NoNode, CREATE_MARKER_INDEX) => Ok(TxnResult::MarkerParentMissing),
+            (ErrorCode::QuotaExceeded, CREATE_MARKER_INDEX) => Ok(TxnResult::MarkerOverQuota),
+            (ErrorCode::BadVersion | ErrorCode::NoNode | ErrorCode::NodeExists, _) => Ok(TxnResult::Conflict),
+            (code, _) => Err(Error::Server(code)),
         }
     }
 }

@@ -11,8 +11,9 @@ use bytes::Bytes;
 use super::{
     Settings,
     draft::Draft,
-    layout::{self, Manifest, Part, ReleaseState},
-    store::{Expected, Proof, Store, Switch, timed_out},
+    layout::{self, Manifest, ReleaseState, SettingNode},
+    pointer::{ExpectedPointer, PointerCheck, ReleaseWrite, Switch, timed_out},
+    store::Store,
 };
 use crate::{
     client::Error,
@@ -21,6 +22,7 @@ use crate::{
         support::{
             guid::Guid,
             retry::attempts::{RetryLoop, WriteAttempt},
+            session::session,
             write_budget::WriteBudget,
         },
         update::{Outcome, evidence::PriorState},
@@ -29,22 +31,20 @@ use crate::{
 
 impl Store {
     /// Publishes settings as a new release, and returns its name.
-    ///
-    /// # Errors
-    ///
-    /// When the client has ended, or the server refuses a request.
-    pub(super) async fn publish(&self, expected: Expected, settings: &Settings) -> Result<Outcome<String>, Error> {
+    pub(super) async fn publish(
+        &self,
+        expected: ExpectedPointer,
+        settings: &Settings,
+    ) -> Result<Outcome<String>, Error> {
         let mut retries = RetryLoop::begin(&self.client, self.retry).await?;
-        let manifest = ReleaseState::Published(Manifest::of(settings)).write();
+        let manifest = ReleaseState::Published(Manifest::of(settings)).encode();
         // The draft of the last attempt, and the pointer state that it expected. It is reused,
         // because writing a large release again after each lost race would fill the server's heap.
         let mut last_draft: Option<(Draft<'_>, PriorState)> = None;
         loop {
-            // `Applied` means that the pointer is as expected. Other outcomes contain no value, so
-            // `map` only converts their type.
             let pointer = match self.check_pointer(&retries, expected).await? {
-                Outcome::Applied(pointer) => pointer,
-                other => return Ok(other.map(|_| String::new())),
+                PointerCheck::Passed(pointer) => pointer,
+                PointerCheck::Failed(reason) => return Ok(Outcome::NotApplied(reason)),
             };
             // Reuse the draft only if the pointer has changed. Otherwise the draft itself has
             // caused the conflict, for example because it was pruned, and a new one is needed.
@@ -60,27 +60,21 @@ impl Store {
                 },
             };
             let batches = self.batches(&name, settings);
-            let attempt = match (pointer, &batches[..]) {
+            let attempt = match pointer {
                 // The pointer's parent was deleted just now. The next attempt creates it again.
-                (None, _) => WriteAttempt::Conflict,
-                (Some(pointer), [] | [_]) => {
+                None => WriteAttempt::Conflict,
+                Some(pointer) if batches.len() <= 1 => {
                     self.publish_in_one_transaction(&retries, pointer, &name, &manifest, &batches).await?
                 }
-                // Several batches: write them as a draft, and then set the pointer.
-                (Some(pointer), _) => {
-                    let written_draft = match reused_draft {
-                        Some(draft) => Ok(draft),
-                        None => Draft::begin(self, &retries, &name, &batches).await?,
-                    };
-                    let (attempt, unpublished_draft) = match written_draft {
-                        Ok(draft) => draft.publish(&retries, pointer, manifest.clone()).await?,
-                        Err(failed_attempt) => (failed_attempt, None),
+                Some(pointer) => {
+                    let (attempt, unpublished_draft) = match reused_draft {
+                        Some(draft) => draft.publish(&retries, pointer, manifest.clone()).await?,
+                        None => self.publish_new_draft(&retries, pointer, &name, &manifest, &batches).await?,
                     };
                     last_draft = unpublished_draft.map(|draft| (draft, pointer));
                     attempt
                 }
             };
-            // `None` asks for another attempt. After a conflict, `conclude` backs off first.
             if let Some(outcome) = retries.conclude(attempt).await? {
                 return Ok(outcome.map(|()| name));
             }
@@ -95,12 +89,31 @@ impl Store {
     }
 
     /// Divides the settings of the release `name` into transactions. Each batch uses at most half
-    /// of a transaction's size limit, which leaves room for the pointer and the manifest (the
-    /// number of settings and their checksum).
-    fn batches<'a>(&self, name: &str, settings: &'a Settings) -> Vec<Vec<Part<'a>>> {
+    /// of a transaction's size limit, which leaves room for the pointer and the manifest.
+    fn batches<'a>(&self, name: &str, settings: &'a Settings) -> Vec<Vec<SettingNode<'a>>> {
         let budget = WriteBudget::new(&self.client);
-        let size = |part: &Part<'_>| budget.size(&self.setting(part));
+        let size = |node: &SettingNode<'_>| budget.size(&self.create_setting_op(node));
         layout::batches(&self.paths.release(name), settings, self.batch, budget.limit / 2, size)
+    }
+
+    /// Also returns the draft if it was written, but setting the pointer met a conflict.
+    async fn publish_new_draft(
+        &self,
+        retries: &RetryLoop<'_>,
+        pointer: PriorState,
+        name: &str,
+        manifest: &Bytes,
+        batches: &[Vec<SettingNode<'_>>],
+    ) -> Result<(WriteAttempt, Option<Draft<'_>>), Error> {
+        let Some(session) = retries.in_time(session(&self.client)).await? else {
+            return Ok((WriteAttempt::TimedOut, None));
+        };
+        let draft = Draft::new(self, session, name);
+        let written = draft.write(retries, batches).await?;
+        match written {
+            WriteAttempt::Applied(()) => draft.publish(retries, pointer, manifest.clone()).await,
+            failed => Ok((failed, None)),
+        }
     }
 
     /// Writes the release `name` and sets the pointer to it, if the pointer is still in the state
@@ -111,15 +124,13 @@ impl Store {
         pointer: PriorState,
         name: &str,
         manifest: &Bytes,
-        batches: &[Vec<Part<'_>>],
+        batches: &[Vec<SettingNode<'_>>],
     ) -> Result<WriteAttempt, Error> {
         let path = self.paths.release(name);
-        let release = self.create(&path, manifest.clone(), CreateMode::Persistent);
-        let settings = batches.iter().flatten().map(|part| self.setting(part));
+        let release = self.create_op(&path, manifest.clone(), CreateMode::Persistent);
+        let settings = batches.iter().flatten().map(|node| self.create_setting_op(node));
         let ops: Vec<_> = core::iter::once(release).chain(settings).collect();
-        // Send `ops` and the pointer's update in one multi. If the reply is lost, the published
-        // release proves that the multi was applied.
-        let switch = Switch { before: pointer, name, proof: Proof::Published, session: None };
+        let switch = Switch { before: pointer, name, release_write: ReleaseWrite::Publish, session: None };
         let attempt = self.switch(retries, &switch, &ops).await?;
         if let WriteAttempt::Applied(()) = attempt {
             // Charge this one transaction to the budget that limits the average size of

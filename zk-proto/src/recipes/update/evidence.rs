@@ -24,23 +24,27 @@ use crate::{
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(in crate::recipes) enum PriorState {
     /// The node did not exist, and its parent's child list was in this state.
-    Absent(Children),
-    /// The node existed, with this `czxid` and this data version.
-    Present { created: Zxid, version: i32 },
+    Absent(ChildListState),
+    /// The node existed.
+    Present { czxid: Zxid, version: i32 },
+}
+
+impl PriorState {
+    pub(in crate::recipes) fn present(stat: &Stat) -> Self {
+        Self::Present { czxid: stat.czxid, version: stat.version }
+    }
 }
 
 /// Identifies one state of a node's child list. It changes whenever a child is created or deleted.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(in crate::recipes) struct Children {
-    /// The parent's `czxid`.
-    created: Zxid,
-    /// The parent's `pzxid`.
-    changed: Zxid,
+pub(in crate::recipes) struct ChildListState {
+    czxid: Zxid,
+    pzxid: Zxid,
 }
 
-impl Children {
+impl ChildListState {
     pub(in crate::recipes) fn of(parent: &Stat) -> Self {
-        Self { created: parent.czxid, changed: parent.pzxid }
+        Self { czxid: parent.czxid, pzxid: parent.pzxid }
     }
 }
 
@@ -48,23 +52,24 @@ impl Children {
 #[derive(Clone, Copy, Debug)]
 pub(in crate::recipes) struct CurrentState<'a> {
     /// `None` if the node does not exist.
-    pub(in crate::recipes) node: Option<NodeState<'a>>,
+    node: Option<NodeState<'a>>,
     /// The parent's child list, or `None` if there is no parent. Only needed after a create.
-    pub(in crate::recipes) parent: Option<Children>,
+    parent: Option<ChildListState>,
+}
+
+impl<'a> CurrentState<'a> {
+    pub(in crate::recipes) fn new(node: Option<&'a Found>, parent: Option<&Stat>) -> Self {
+        let node = node.map(|Found { data, stat }| NodeState { czxid: stat.czxid, version: stat.version, data });
+        Self { node, parent: parent.map(ChildListState::of) }
+    }
 }
 
 /// The parts of an existing node that the verdict depends on.
 #[derive(Clone, Copy, Debug)]
-pub(in crate::recipes) struct NodeState<'a> {
-    created: Zxid,
+struct NodeState<'a> {
+    czxid: Zxid,
     version: i32,
     data: &'a [u8],
-}
-
-impl<'a> NodeState<'a> {
-    pub(in crate::recipes) fn of(found: &'a Found) -> Self {
-        Self { created: found.stat.czxid, version: found.stat.version, data: &found.data }
-    }
 }
 
 /// Whether the written bytes identify their writer.
@@ -95,11 +100,11 @@ pub(in crate::recipes) fn verdict(
     content: Content,
     now: CurrentState<'_>,
 ) -> Verdict {
-    let (created, version) = match before {
+    let (czxid, version) = match before {
         PriorState::Absent(children) => return verdict_on_create(children, written, content, now),
-        PriorState::Present { created, version } => (created, version),
+        PriorState::Present { czxid, version } => (czxid, version),
     };
-    let Some(node) = now.node.filter(|node| node.created == created) else {
+    let Some(node) = now.node.filter(|node| node.czxid == czxid) else {
         // The node was deleted, and perhaps created again. Any client may have done that, before or
         // after this write.
         return Verdict::Unknown;
@@ -114,7 +119,7 @@ pub(in crate::recipes) fn verdict(
 /// Decides whether a create was applied. A missing node alone proves nothing, because it may have
 /// been created and deleted again. An unchanged child list of the parent rules that out.
 fn verdict_on_create(
-    children_before: Children,
+    children_before: ChildListState,
     written: Option<&[u8]>,
     content: Content,
     now: CurrentState<'_>,
@@ -146,13 +151,18 @@ fn verdict_on_set_data(expected_version: i32, written: &[u8], content: Content, 
 mod tests {
     use super::*;
 
-    const PARENT: Children = Children { created: Zxid(1), changed: Zxid(5) };
-    const CHANGED: Children = Children { changed: Zxid(9), ..PARENT };
-    const PRESENT: PriorState = PriorState::Present { created: Zxid(7), version: 3 };
+    const PARENT: ChildListState = ChildListState { czxid: Zxid(1), pzxid: Zxid(5) };
+    const CHANGED: ChildListState = ChildListState { pzxid: Zxid(9), ..PARENT };
+    const PRESENT: PriorState = PriorState::Present { czxid: Zxid(7), version: 3 };
 
     /// Returns the verdict for unique content. `node` is the current `czxid`, version and data.
-    fn judge(before: PriorState, wrote: Option<&[u8]>, node: Option<(i64, i32, &[u8])>, parent: Children) -> Verdict {
-        let node = node.map(|(created, version, data)| NodeState { created: Zxid(created), version, data });
+    fn judge(
+        before: PriorState,
+        wrote: Option<&[u8]>,
+        node: Option<(i64, i32, &[u8])>,
+        parent: ChildListState,
+    ) -> Verdict {
+        let node = node.map(|(czxid, version, data)| NodeState { czxid: Zxid(czxid), version, data });
         let now = CurrentState { node, parent: Some(parent) };
         let shared = verdict(before, wrote, Content::Shared, now);
         let unique = verdict(before, wrote, Content::Unique, now);
@@ -174,13 +184,13 @@ mod tests {
         assert_eq!(set(Some((8, 3, b"old"))), Verdict::Unknown, "it was deleted and created again");
         assert_eq!(set(None), Verdict::Unknown);
         // The version wraps around.
-        let last = PriorState::Present { created: Zxid(7), version: i32::MAX };
+        let last = PriorState::Present { czxid: Zxid(7), version: i32::MAX };
         assert_eq!(judge(last, Some(b"ours"), Some((7, i32::MIN, b"ours")), PARENT), Verdict::Applied(()));
     }
 
     #[test]
     fn bytes_that_other_clients_may_write_prove_nothing() {
-        let node = NodeState { created: Zxid(7), version: 4, data: b"6" };
+        let node = NodeState { czxid: Zxid(7), version: 4, data: b"6" };
         let now = CurrentState { node: Some(node), parent: Some(PARENT) };
         assert_eq!(verdict(PRESENT, Some(b"6"), Content::Shared, now), Verdict::Unknown);
     }

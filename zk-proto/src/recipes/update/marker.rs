@@ -22,7 +22,7 @@ use crate::{
 };
 
 /// Chooses the marker's path for a write to the node `target`, and returns a guard for that path.
-pub(super) fn marker(client: &Client, session: SessionId, target: &str) -> OwnNode {
+pub(super) fn new_guard(client: &Client, session: SessionId, target: &str) -> OwnNode {
     let parent = parent(target);
     // A unique name of 32 hexadecimal digits.
     let name = tagged_name(client, session, &parent).plain();
@@ -48,7 +48,7 @@ pub(super) fn create<'a>(marker: &'a OwnNode, acl: Option<&'a [Acl]>) -> Op<'a> 
 /// When the session has ended, and server errors.
 pub(super) async fn block_late_write(
     marker: OwnNode,
-    write: LateWriteTracker,
+    tracker: LateWriteTracker,
     acl: Option<&[Acl]>,
 ) -> Result<Verdict, Error> {
     let client = marker.client();
@@ -68,7 +68,7 @@ pub(super) async fn block_late_write(
         Err(error) => return Err(error),
     }
     // Keep the marker until the lost transaction can no longer arrive.
-    marker.delete_when_settled(write);
+    marker.delete_when_settled(tracker);
     Ok(Verdict::NotApplied)
 }
 

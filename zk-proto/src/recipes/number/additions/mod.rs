@@ -1,0 +1,173 @@
+//! Batches a client's concurrent additions to an [`AtomicNumber`] into one write.
+//!
+//! Callers put their additions into the number's [`AdditionQueue`]. A background task, the
+//! [`Writer`], reads the node, and adds all queued additions as one *batch*. It uses a single
+//! [`Update`](super::Update), so the additions share its conflicts, lost replies, refusals and
+//! outcome. No caller does the work for others, so a future that is dropped or not polled delays no
+//! other.
+
+mod writer;
+
+use std::{
+    collections::BTreeMap,
+    pin::pin,
+    sync::{Arc, Mutex, MutexGuard, PoisonError},
+    task::Waker,
+};
+
+use super::{AtomicNumber, Counted, NumberError};
+use crate::{
+    client::Error,
+    recipes::{
+        support::observable::{Publisher, Status, promise},
+        update::{Outcome, Reason},
+    },
+};
+
+use writer::Writer;
+
+/// The result of one addition.
+#[derive(Clone, Debug)]
+pub(super) enum Reply {
+    Done(Result<Outcome<Counted>, NumberError>),
+    /// Nothing was added, and the caller must make its own update.
+    NotBatched,
+}
+
+impl Reply {
+    const UNKNOWN: Self = Self::Done(Ok(Outcome::Unknown));
+}
+
+/// The queues of one client.
+#[derive(Default)]
+struct AdditionQueues(Mutex<State>);
+
+#[derive(Default)]
+struct State {
+    /// Keyed by the number's path on the server. A queue is here as long as its writer runs.
+    queues: BTreeMap<Arc<str>, AdditionQueue>,
+    /// The id of the next addition, in any queue.
+    next_id: u64,
+}
+
+/// The additions to one number that have no reply yet.
+struct AdditionQueue {
+    /// The handle with the settings that all queued additions share.
+    number: AtomicNumber,
+    /// By id, which is the order of arrival.
+    additions: BTreeMap<u64, Addition>,
+    /// The additions with a lower id are in a write that may be applied.
+    maybe_applied_below_id: u64,
+    /// Woken when the last addition leaves.
+    writer_waker: Option<Waker>,
+}
+
+struct Addition {
+    delta: i64,
+    reply: Publisher<Option<Reply>>,
+}
+
+impl Status for Option<Reply> {
+    /// Reports an unknown outcome if the addition is dropped without a reply.
+    fn end(&mut self) {
+        self.get_or_insert(Reply::UNKNOWN);
+    }
+}
+
+impl AdditionQueues {
+    fn lock(&self) -> MutexGuard<'_, State> {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+/// Adds `delta` together with the client's other additions.
+pub(super) async fn add(number: &AtomicNumber, delta: i64) -> Reply {
+    // Works like a one-shot channel: the writer sends through `publisher`, and `find` receives.
+    let (publisher, reply) = promise(None);
+    let Some(queued) = QueueGuard::enqueue(number, Addition { delta, reply: publisher }) else {
+        return Reply::NotBatched;
+    };
+    let mut reply = pin!(reply.find(Clone::clone));
+    let Some(limit) = number.update.time_limit() else { return reply.await };
+    let error = match number.update.client().timeout(limit, reply.as_mut()).await {
+        Ok(reply) => return reply,
+        Err(error) => error,
+    };
+    // The time is up, or the client has ended. Withdraw the addition.
+    match (queued.withdraw(), error) {
+        (Withdrawal::TooLate, _) => reply.await,
+        (Withdrawal::MaybeApplied, _) => Reply::UNKNOWN,
+        (Withdrawal::NotApplied, Error::TimedOut { .. }) => Reply::Done(Ok(Outcome::NotApplied(Reason::GaveUp))),
+        (Withdrawal::NotApplied, ended) => Reply::Done(Err(ended.into())),
+    }
+}
+
+/// What is known of an addition that is withdrawn from its queue.
+enum Withdrawal {
+    NotApplied,
+    MaybeApplied,
+    /// The writer has taken it out, and is about to publish its reply.
+    TooLate,
+}
+
+/// Withdraws an addition from its queue when dropped.
+struct QueueGuard {
+    queues: Arc<AdditionQueues>,
+    path: Arc<str>,
+    id: u64,
+}
+
+impl QueueGuard {
+    /// Joins the number's queue, and starts a writer if the queue is new. `None` if the additions
+    /// in it have other settings.
+    fn enqueue(number: &AtomicNumber, addition: Addition) -> Option<Self> {
+        let client = number.update.client();
+        let queues = client.shared_value::<AdditionQueues>();
+        let path: Arc<str> = client.root().to_server(number.path()).into();
+        let (id, is_new) = {
+            let mut state = queues.lock();
+            let id = state.next_id;
+            state.next_id += 1;
+            let is_new = !state.queues.contains_key(&path);
+            let new_queue = || AdditionQueue {
+                number: number.clone(),
+                additions: BTreeMap::new(),
+                maybe_applied_below_id: 0,
+                writer_waker: None,
+            };
+            let queue = state.queues.entry(path.clone()).or_insert_with(new_queue);
+            if queue.number.layout != number.layout || !queue.number.update.has_same_node_and_options(&number.update) {
+                return None;
+            }
+            queue.additions.insert(id, addition);
+            (id, is_new)
+        };
+        if is_new {
+            let writer = Writer::new(queues.clone(), path.clone());
+            // The writer uses the caller's client, so that closing it refuses further additions.
+            client.spawn(|_| writer.run(number.clone()));
+        }
+        Some(Self { queues, path, id })
+    }
+
+    fn withdraw(&self) -> Withdrawal {
+        let mut state = self.queues.lock();
+        let Some(queue) = state.queues.get_mut(&self.path) else { return Withdrawal::TooLate };
+        let Some(_addition) = queue.additions.remove(&self.id) else { return Withdrawal::TooLate };
+        let withdrawal =
+            if self.id < queue.maybe_applied_below_id { Withdrawal::MaybeApplied } else { Withdrawal::NotApplied };
+        let writer = if queue.additions.is_empty() { queue.writer_waker.take() } else { None };
+        // The addition's `Drop` also wakes a task, so both happen outside the mutex.
+        drop(state);
+        if let Some(writer) = writer {
+            writer.wake();
+        }
+        withdrawal
+    }
+}
+
+impl Drop for QueueGuard {
+    fn drop(&mut self) {
+        self.withdraw();
+    }
+}

@@ -1,0 +1,170 @@
+//! The background task that writes the queued additions to an [`AtomicNumber`], in batches.
+//!
+//! * Each attempt includes all queued additions. But if the retry policy limits the attempts, a
+//!   retry includes no new ones, so that each addition gets the full number of attempts.
+//! * The writer has no deadline. An addition that times out or is dropped leaves the queue, and is
+//!   not part of any later attempt.
+//! * An addition that is out of range is left out of the sum, and fails alone.
+
+use std::{collections::BTreeMap, future::poll_fn, sync::Arc, task::Poll};
+
+use super::{Addition, AdditionQueues, Reply, State};
+use crate::{
+    client::Error,
+    recipes::{
+        number::{AtomicNumber, Counted, NumberError, NumberLayout},
+        support::futures::first,
+        update::{Change, Found, Outcome, Reason},
+    },
+};
+
+pub(super) struct Writer {
+    queues: Arc<AdditionQueues>,
+    path: Arc<str>,
+    batch: Batch,
+    /// Once set, any queue at `path` belongs to another writer.
+    has_removed_queue: bool,
+}
+
+impl Writer {
+    pub(super) fn new(queues: Arc<AdditionQueues>, path: Arc<str>) -> Self {
+        Self { queues, path, batch: Batch::default(), has_removed_queue: false }
+    }
+
+    /// Writes one batch after another, until the queue is empty.
+    pub(super) async fn run(mut self, number: AtomicNumber) {
+        while self.begin_batch() {
+            let Self { queues, path, batch, .. } = &mut self;
+            let sum = |found: Option<&Found>| batch.prepare_attempt(&mut queues.lock(), path, found);
+            let on_not_applied = || {
+                if let Some(queue) = queues.lock().queues.get_mut(path) {
+                    queue.maybe_applied_below_id = 0;
+                }
+            };
+            let update = number.update.run_without_deadline(sum, &on_not_applied);
+            let result = first! {
+                result = update => result,
+                // All callers have given up, so cancel the update.
+                () = wait_until_empty(queues, path) => continue,
+            };
+            for (id, addition) in self.take_batch() {
+                addition.send_reply(self.batch.reply_for(id, &result));
+            }
+        }
+    }
+
+    /// Begins a batch with the additions that wait. If there are none, removes the queue and
+    /// returns false.
+    fn begin_batch(&mut self) -> bool {
+        let mut state = self.queues.lock();
+        self.batch = Batch { end_id: state.next_id, ..Batch::default() };
+        let has_additions = state.queues.get(&self.path).is_some_and(|queue| !queue.additions.is_empty());
+        self.has_removed_queue = !has_additions;
+        if self.has_removed_queue {
+            state.queues.remove(&self.path);
+        }
+        has_additions
+    }
+
+    fn take_batch(&self) -> BTreeMap<u64, Addition> {
+        let mut state = self.queues.lock();
+        let Some(queue) = state.queues.get_mut(&self.path) else { return BTreeMap::new() };
+        let later = queue.additions.split_off(&self.batch.end_id);
+        std::mem::replace(&mut queue.additions, later)
+    }
+}
+
+/// The driver drops its tasks when the client ends.
+impl Drop for Writer {
+    fn drop(&mut self) {
+        if self.has_removed_queue {
+            return;
+        }
+        let Some(queue) = self.queues.lock().queues.remove(&self.path) else { return };
+        for (id, addition) in queue.additions {
+            let may_be_applied = id < queue.maybe_applied_below_id;
+            let reply = if may_be_applied { Reply::UNKNOWN } else { Reply::NotBatched };
+            addition.send_reply(reply);
+        }
+    }
+}
+
+/// The additions that one update writes.
+#[derive(Default)]
+struct Batch {
+    /// Ids count up in order of arrival. The additions with a lower id belong to the batch.
+    end_id: u64,
+    /// The result of each addition, if the latest attempt is applied.
+    results: BTreeMap<u64, Result<Counted, NumberError>>,
+    has_attempted: bool,
+}
+
+impl Batch {
+    /// Records each addition's result, and marks the additions as possibly applied.
+    /// Returns the write that adds them to `found`, the node's current state.
+    fn prepare_attempt(&mut self, state: &mut State, path: &str, found: Option<&Found>) -> Change {
+        let Some(queue) = state.queues.get_mut(path) else { return Change::None };
+        let AtomicNumber { update, layout } = &queue.number;
+        // Extend the batch to all queued additions, except in a retry with limited attempts.
+        if !self.has_attempted || !update.has_attempt_limit() {
+            self.end_id = state.next_id;
+        }
+        self.has_attempted = true;
+        self.results.clear();
+        // `change` writes the running total. A failed addition alters neither.
+        let mut total = layout.decode_node(found);
+        let mut change = Change::None;
+        for (&id, addition) in queue.additions.range(..self.end_id) {
+            let sum = total.clone().and_then(|before| add_and_encode(*layout, before, addition.delta));
+            let counted = match sum {
+                Ok((counted, data)) => {
+                    total = Ok(counted.after);
+                    change = Change::Set(data);
+                    queue.maybe_applied_below_id = queue.maybe_applied_below_id.max(id + 1);
+                    Ok(counted)
+                }
+                Err(error) => Err(error),
+            };
+            self.results.insert(id, counted);
+        }
+        change
+    }
+
+    fn reply_for<T>(&self, id: u64, result: &Result<Outcome<T>, Error>) -> Reply {
+        Reply::Done(match result {
+            // `Declined` means that every addition has failed. `results` contains their errors.
+            Ok(Outcome::Applied(_) | Outcome::NotApplied(Reason::Declined)) => {
+                let Some(counted) = self.results.get(&id) else { return Reply::NotBatched };
+                counted.clone().map(Outcome::Applied)
+            }
+            Ok(Outcome::NotApplied(reason)) => Ok(Outcome::NotApplied(*reason)),
+            Ok(Outcome::Unknown) => Ok(Outcome::Unknown),
+            Err(error) => Err(error.clone().into()),
+        })
+    }
+}
+
+impl Addition {
+    /// Stores the reply, and wakes the caller by dropping the publisher. Do not hold the mutex of
+    /// the queues meanwhile, because a waker may start another addition.
+    fn send_reply(self, reply: Reply) {
+        self.reply.with(|slot| *slot = Some(reply));
+    }
+}
+
+async fn wait_until_empty(queues: &AdditionQueues, path: &str) {
+    poll_fn(|cx| match queues.lock().queues.get_mut(path) {
+        Some(queue) if !queue.additions.is_empty() => {
+            queue.writer_waker = Some(cx.waker().clone());
+            Poll::Pending
+        }
+        Some(_) | None => Poll::Ready(()),
+    })
+    .await;
+}
+
+fn add_and_encode(layout: NumberLayout, before: i64, delta: i64) -> Result<(Counted, bytes::Bytes), NumberError> {
+    let after = before.checked_add(delta).ok_or(NumberError::Overflow)?;
+    let data = layout.encode(after).ok_or(NumberError::Overflow)?;
+    Ok((Counted { before, after }, data))
+}
