@@ -22,7 +22,7 @@ use crate::rng::Rng;
 
 /// The sizes of the old and the new list, and the number of servers in both.
 #[derive(Clone, Copy)]
-pub(super) struct Lists {
+pub(super) struct ListSizes {
     pub(super) old: usize,
     pub(super) new: usize,
     pub(super) kept: usize,
@@ -37,7 +37,7 @@ pub(super) enum Decision {
     Move { odds_of_added: f64 },
 }
 
-impl Lists {
+impl ListSizes {
     /// Decides whether a client moves. `current` is the index of its server in the new list, if
     /// that contains it.
     pub(super) fn decide(self, current: Option<usize>, rng: &mut Rng) -> Decision {
@@ -97,19 +97,19 @@ mod tests {
     fn the_odds_are_those_of_the_table() {
         // The odds that a client of a removed server tries an added server first.
         let table = [
-            (Lists { old: 3, new: 5, kept: 2 }, 1.0),
-            (Lists { old: 3, new: 3, kept: 2 }, 1.0),
-            (Lists { old: 3, new: 3, kept: 0 }, 1.0),
-            (Lists { old: 3, new: 2, kept: 2 }, 0.0),
-            (Lists { old: 9, new: 6, kept: 6 }, 0.0),
-            (Lists { old: 9, new: 6, kept: 0 }, 1.0),
-            (Lists { old: 9, new: 6, kept: 3 }, 1.0 - 3.0 * 3.0 / (6.0 * 6.0)),
-            (Lists { old: 5, new: 4, kept: 2 }, 1.0 - 2.0 / (4.0 * 3.0)),
+            (ListSizes { old: 3, new: 5, kept: 2 }, 1.0),
+            (ListSizes { old: 3, new: 3, kept: 2 }, 1.0),
+            (ListSizes { old: 3, new: 3, kept: 0 }, 1.0),
+            (ListSizes { old: 3, new: 2, kept: 2 }, 0.0),
+            (ListSizes { old: 9, new: 6, kept: 6 }, 0.0),
+            (ListSizes { old: 9, new: 6, kept: 0 }, 1.0),
+            (ListSizes { old: 9, new: 6, kept: 3 }, 1.0 - 3.0 * 3.0 / (6.0 * 6.0)),
+            (ListSizes { old: 5, new: 4, kept: 2 }, 1.0 - 2.0 / (4.0 * 3.0)),
         ];
 
-        for (lists, odds_of_added) in table {
-            let Lists { old, new, kept } = lists;
-            let decision = lists.decide(None, &mut rng(10));
+        for (sizes, odds_of_added) in table {
+            let ListSizes { old, new, kept } = sizes;
+            let decision = sizes.decide(None, &mut rng(10));
             let Decision::Move { odds_of_added: odds } = decision else { panic!("{decision:?}") };
             assert!((odds - odds_of_added).abs() < 1e-12, "{old} to {new}, {kept} kept: {odds}");
         }

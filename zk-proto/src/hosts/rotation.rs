@@ -20,7 +20,7 @@
 use alloc::{boxed::Box, vec::Vec};
 use core::net::IpAddr;
 
-use super::migration::{Decision, Lists, Migration};
+use super::migration::{Decision, ListSizes, Migration};
 use super::{Preference, Server, Servers};
 use crate::rng::Rng;
 
@@ -35,12 +35,10 @@ pub(crate) struct Rotation {
     current: Option<usize>,
     /// The server to return next, out of order.
     next_override: Option<usize>,
-    /// The server that was probed last.
-    probed: Option<usize>,
+    last_probed: Option<usize>,
     /// The migration in progress. Boxed, because it is rare.
     migration: Option<Box<Migration>>,
-    /// How many servers `next` has returned since the last `note_connected`.
-    attempts: u32,
+    dials_since_connect: u32,
     /// The program's setting, kept to sort the next server list.
     preference: Option<Preference>,
     /// How many of the servers are preferred. They come first.
@@ -59,9 +57,9 @@ impl Rotation {
             servers,
             current: None,
             next_override: None,
-            probed: None,
+            last_probed: None,
             migration: None,
-            attempts: 0,
+            dials_since_connect: 0,
             preference: None,
             preferred_count: 0,
         }
@@ -85,9 +83,9 @@ impl Rotation {
     /// Advances to the next preferred server to probe. Returns `None` unless the client is on a
     /// fallback server.
     pub(crate) fn next_preferred_probe(&mut self) -> Option<Server> {
-        let index = self.probed.map_or(0, |index| index + 1);
+        let index = self.last_probed.map_or(0, |index| index + 1);
         let index = if index < self.preferred_count { index } else { 0 };
-        self.probed = Some(index);
+        self.last_probed = Some(index);
         self.is_on_fallback_server().then(|| self.servers[index].start_dial())
     }
 
@@ -96,7 +94,7 @@ impl Rotation {
         let index =
             self.next_override.take().or_else(|| self.next_in_migration(rng)).unwrap_or_else(|| self.next_in_order());
         self.current = Some(index);
-        self.attempts = self.attempts.saturating_add(1);
+        self.dials_since_connect = self.dials_since_connect.saturating_add(1);
         self.servers[index].start_dial()
     }
 
@@ -142,15 +140,14 @@ impl Rotation {
 
     /// Notes that the current server works: a new round begins, and any migration ends.
     pub(crate) fn note_connected(&mut self) {
-        self.attempts = 0;
+        self.dials_since_connect = 0;
         self.migration = None;
         self.servers.iter_mut().for_each(|state| state.is_silent = false);
     }
 
-    /// Returns how many servers were dialled since one of them last worked.
     #[cfg(test)]
-    pub(crate) fn attempts(&self) -> u32 {
-        self.attempts
+    pub(crate) fn dials_since_connect(&self) -> u32 {
+        self.dials_since_connect
     }
 
     /// Returns the number of servers, which is the number of dials in a round.
@@ -182,14 +179,14 @@ impl Rotation {
     /// Skips the current server, unless it is the only one. In that case a host name is probed,
     /// because it may resolve to further addresses, and an IP address gives `None`.
     pub(crate) fn next_writable_probe(&mut self) -> Option<Server> {
-        let mut index = self.index_after(self.probed);
+        let mut index = self.index_after(self.last_probed);
         if Some(index) == self.current {
             index = self.index_after(Some(index));
         }
         if Some(index) == self.current && self.servers[index].server.host.parse::<IpAddr>().is_ok() {
             return None;
         }
-        self.probed = Some(index);
+        self.last_probed = Some(index);
         Some(self.servers[index].start_dial())
     }
 
@@ -205,13 +202,14 @@ impl Rotation {
 
         let new = Self::new(list, rng).with_preference(self.preference.clone());
         let old = core::mem::replace(self, new);
-        let (kept, added) = self.inherit_dial_history(&old);
-        // New servers restart the back-off: the count of attempts drops to 1. It must not drop to
+        let ListChange { kept, added } = self.inherit_dial_history(&old);
+        // New servers restart the back-off: the count drops to 1. It must not drop to
         // 0, which means "connected".
-        self.attempts = if added.is_empty() { old.attempts } else { old.attempts.min(1) };
+        self.dials_since_connect =
+            if added.is_empty() { old.dials_since_connect } else { old.dials_since_connect.min(1) };
 
         let Some(old_index) = old_index else { return false };
-        let lists = Lists { old: old.len(), new: self.len(), kept: kept.len() };
+        let lists = ListSizes { old: old.len(), new: self.len(), kept: kept.len() };
         let new_index = self.find(&old.servers[old_index].server);
         let decision = match new_index {
             // Preferred servers are more important than an even load. Without a migration, the
@@ -222,14 +220,7 @@ impl Rotation {
         };
         match decision {
             Decision::Stay(index) => {
-                match old.current {
-                    Some(_) => {
-                        self.current = Some(index);
-                        self.next_override = old.next_override.and_then(|index| self.find(&old.servers[index].server));
-                    }
-                    // The client was only about to dial this server, so it must still do that.
-                    None => self.next_override = Some(index),
-                }
+                self.stay_with(index, &old);
                 false
             }
             Decision::Move { odds_of_added } => {
@@ -239,9 +230,18 @@ impl Rotation {
         }
     }
 
-    /// Copies what `old` knows of the servers that are in both lists. Returns the indices of these
-    /// kept servers, and those of the added ones.
-    fn inherit_dial_history(&mut self, old: &Self) -> (Vec<usize>, Vec<usize>) {
+    fn stay_with(&mut self, index: usize, old: &Self) {
+        if old.current.is_none() {
+            // The client was only about to dial this server, so it must still do that.
+            self.next_override = Some(index);
+            return;
+        }
+        self.current = Some(index);
+        self.next_override = old.next_override.and_then(|old_index| self.find(&old.servers[old_index].server));
+    }
+
+    /// Copies what `old` knows of the servers that are in both lists.
+    fn inherit_dial_history(&mut self, old: &Self) -> ListChange {
         let mut kept = Vec::new();
         let mut added = Vec::new();
         for (index, state) in self.servers.iter_mut().enumerate() {
@@ -256,7 +256,7 @@ impl Rotation {
                 None => added.push(index),
             }
         }
-        (kept, added)
+        ListChange { kept, added }
     }
 
     /// Returns the next server of the migration, and ends the migration when all were tried.
@@ -271,7 +271,7 @@ impl Rotation {
     /// Returns the server after the current one. With preferred servers, the order restarts when a
     /// working connection is lost, unless that would dial the same server again.
     fn next_in_order(&self) -> usize {
-        let was_connected = self.attempts == 0;
+        let was_connected = self.dials_since_connect == 0;
         let restarts = self.preferred_count > 0 && was_connected && self.current != Some(0);
         if restarts { 0 } else { self.index_after(self.current) }
     }
@@ -285,12 +285,17 @@ impl Rotation {
     }
 }
 
+/// The indices of a new list, by whether the old list had the server too.
+struct ListChange {
+    kept: Vec<usize>,
+    added: Vec<usize>,
+}
+
 /// A server, and what this client has learned from dialling it.
 #[derive(Clone, Debug)]
 struct ServerState {
     /// The server as `next` last returned it.
     server: Server,
-    /// How often it was dialled.
     dials: u32,
     /// How many addresses its name had when it was last dialled. At least 1.
     address_count: u16,
@@ -322,13 +327,13 @@ mod tests {
     fn an_override_is_dialled_next_at_the_address_that_was_probed() {
         let (mut rotation, mut rng) = connected(5, 8);
         // Probes cycle through the four other servers, so the seventh is a second attempt.
-        let probed = (0..7).map(|_| rotation.next_writable_probe().unwrap()).last().unwrap();
-        assert_eq!(probed.attempt, 1);
+        let last_probed = (0..7).map(|_| rotation.next_writable_probe().unwrap()).last().unwrap();
+        assert_eq!(last_probed.attempt, 1);
 
-        rotation.override_next(&probed);
+        rotation.override_next(&last_probed);
 
-        assert_eq!(rotation.next(&mut rng), probed);
-        assert!(!rotation.next(&mut rng).same_place(&probed));
+        assert_eq!(rotation.next(&mut rng), last_probed);
+        assert!(!rotation.next(&mut rng).same_place(&last_probed));
     }
 
     #[test]
@@ -418,12 +423,12 @@ mod tests {
         }
 
         rotation.replace(&hosts(0..2), &mut rng);
-        assert_eq!(rotation.attempts(), 20);
+        assert_eq!(rotation.dials_since_connect(), 20);
         // Each of the two servers got half of the 20 dials.
         assert_eq!(rotation.next(&mut rng).attempt, 10);
 
         rotation.replace(&hosts(0..3), &mut rng);
-        assert_eq!(rotation.attempts(), 1);
+        assert_eq!(rotation.dials_since_connect(), 1);
     }
 
     #[test]

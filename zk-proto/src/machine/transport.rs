@@ -21,14 +21,14 @@ const MAX_READS_PER_TURN: usize = 8;
 
 /// A timer that is this late shows that the loop was paused. A turn then reads as much as a socket
 /// can hold, so that no request times out whose reply has arrived.
-const PAUSE: Duration = Duration::from_millis(100);
+const PAUSE_THRESHOLD: Duration = Duration::from_millis(100);
 /// The maximum number of reads in a turn after such a pause: enough for 8 MiB.
 const READS_AFTER_PAUSE: usize = (8 << 20) / READ_BYTES;
 
 /// Smaller chunks are copied into one write of up to this size.
-const GATHERED_BYTES: usize = 64 * 1024;
+const COALESCED_BYTES: usize = 64 * 1024;
 
-/// Enough chunks to fill `GATHERED_BYTES`. Only payloads of 4 KiB or more get their own chunk, so
+/// Enough chunks to fill `COALESCED_BYTES`. Only payloads of 4 KiB or more get their own chunk, so
 /// that takes at most 16 payloads, each preceded by a chunk with its header.
 const MAX_CHUNKS_PER_WRITE: usize = 32;
 
@@ -37,7 +37,7 @@ const MAX_CHUNKS_PER_WRITE: usize = 32;
 pub(super) struct Transport<S> {
     pub(super) link: LinkId,
     pub(super) stream: S,
-    is_open: bool,
+    is_connected: bool,
     /// Whether the machine stopped taking input. Unprocessed bytes may be left in `input`, or in
     /// the machine's TLS layer.
     is_stalled: bool,
@@ -48,34 +48,34 @@ pub(super) struct Transport<S> {
 
 impl<S> Transport<S> {
     pub(super) fn new(link: LinkId, stream: S) -> Self {
-        Self { link, stream, is_open: false, is_stalled: false, input: BytesMut::new(), output: None }
+        Self { link, stream, is_connected: false, is_stalled: false, input: BytesMut::new(), output: None }
     }
 
     /// Returns whether the loop must wait for the stream to become writable.
     pub(super) fn wants_writable(&self) -> bool {
-        !self.is_open || self.output.is_some()
+        !self.is_connected || self.output.is_some()
     }
 }
 
 impl<S: Read + Write> Transport<S> {
     /// Reports a newly connected stream to the machine, and passes it the received bytes. Sets
-    /// `has_work` if the machine got input, even if a later read fails.
+    /// `has_input` if the machine got input, even if a later read fails.
     pub(super) fn receive<M: Machine + ?Sized>(
         &mut self,
         machine: &mut M,
         now: Instant,
-        has_work: &mut bool,
+        has_input: &mut bool,
     ) -> io::Result<()> {
-        if !self.is_open {
+        if !self.is_connected {
             if !self.check_connected()? {
                 return Ok(());
             }
-            self.is_open = true;
+            self.is_connected = true;
             machine.handle_connected(self.link, now);
         }
-        *has_work |= self.pass_on_leftovers(machine, now);
-        self.read_available(machine, now, has_work)?;
-        if *has_work && !machine.wants_input() {
+        *has_input |= self.deliver_buffered(machine, now);
+        self.read_available(machine, now, has_input)?;
+        if *has_input && !machine.wants_input() {
             self.is_stalled = true;
         }
         if self.input.is_empty() {
@@ -96,10 +96,10 @@ impl<S: Read + Write> Transport<S> {
 
     /// Passes in the frames that were left over when the machine stopped taking input. Returns
     /// whether the machine may have processed any.
-    fn pass_on_leftovers<M: Machine + ?Sized>(&mut self, machine: &mut M, now: Instant) -> bool {
+    fn deliver_buffered<M: Machine + ?Sized>(&mut self, machine: &mut M, now: Instant) -> bool {
         let was_stalled = self.is_stalled;
-        let may_have_leftovers = was_stalled || !self.input.is_empty();
-        if !machine.wants_input() || !may_have_leftovers {
+        let may_have_buffered = was_stalled || !self.input.is_empty();
+        if !machine.wants_input() || !may_have_buffered {
             return false;
         }
         let bytes_before = self.input.len();
@@ -109,12 +109,12 @@ impl<S: Read + Write> Transport<S> {
     }
 
     /// Reads until the stream would block, the machine stops taking input, or the turn's limit is
-    /// reached. Sets `has_work` if it has read anything.
+    /// reached. Sets `has_input` if it has read anything.
     fn read_available<M: Machine + ?Sized>(
         &mut self,
         machine: &mut M,
         now: Instant,
-        has_work: &mut bool,
+        has_input: &mut bool,
     ) -> io::Result<()> {
         let mut buffer = [0; READ_BYTES];
         // Normally a turn ends after `MAX_READS_PER_TURN` reads. After a pause, it must empty the
@@ -122,7 +122,7 @@ impl<S: Read + Write> Transport<S> {
         // count towards the limit.
         let mut short_reads = 0;
         for reads in 0..READS_AFTER_PAUSE {
-            let was_paused = || machine.poll_timeout().is_some_and(|due| due + PAUSE <= now);
+            let was_paused = || machine.poll_timeout().is_some_and(|due| due + PAUSE_THRESHOLD <= now);
             let may_read = reads < MAX_READS_PER_TURN || (short_reads < MAX_READS_PER_TURN && was_paused());
             if !may_read || !machine.wants_input() {
                 break;
@@ -133,8 +133,8 @@ impl<S: Read + Write> Transport<S> {
                     if count < READ_BYTES {
                         short_reads += 1;
                     }
-                    self.pass_on(machine, &buffer[..count], now);
-                    *has_work = true;
+                    self.deliver(machine, &buffer[..count], now);
+                    *has_input = true;
                 }
                 Err(error) if is_would_block(&error) => break,
                 Err(error) if error.kind() == ErrorKind::Interrupted => {}
@@ -145,7 +145,7 @@ impl<S: Read + Write> Transport<S> {
     }
 
     /// Passes the bytes of one read to the machine.
-    fn pass_on<M: Machine + ?Sized>(&mut self, machine: &mut M, bytes: &[u8], now: Instant) {
+    fn deliver<M: Machine + ?Sized>(&mut self, machine: &mut M, bytes: &[u8], now: Instant) {
         // If `input` holds part of a large frame, the machine has reserved room for the rest. Fill
         // that room first, and let the machine take the frame. Appending everything at once could
         // double the buffer, and a small reply that slices it would then keep all of it alive.
@@ -178,7 +178,7 @@ impl<S: Read + Write> Transport<S> {
 fn write_and_flush(stream: &mut impl Write, bytes: &mut Transmit) -> io::Result<()> {
     while bytes.has_remaining() {
         // A socket's `write_vectored` can raise `SIGPIPE`; its `write` does not.
-        match stream.write(&gather(bytes))? {
+        match stream.write(&coalesce(bytes))? {
             0 => return Err(ErrorKind::WriteZero.into()),
             count => bytes.advance(count),
         }
@@ -188,18 +188,18 @@ fn write_and_flush(stream: &mut impl Write, bytes: &mut Transmit) -> io::Result<
 }
 
 /// Returns the bytes for the next write in one piece.
-fn gather(bytes: &Transmit) -> Cow<'_, [u8]> {
-    let wanted = bytes.remaining().min(GATHERED_BYTES);
+fn coalesce(bytes: &Transmit) -> Cow<'_, [u8]> {
+    let wanted = bytes.remaining().min(COALESCED_BYTES);
     if bytes.chunk().len() >= wanted {
         return Cow::Borrowed(bytes.chunk());
     }
     let mut chunks = [IoSlice::new(&[]); MAX_CHUNKS_PER_WRITE];
     let count = bytes.chunks_vectored(&mut chunks);
-    let mut gathered = Vec::with_capacity(wanted);
+    let mut coalesced = Vec::with_capacity(wanted);
     for chunk in &chunks[..count] {
-        gathered.extend_from_slice(&chunk[..chunk.len().min(wanted - gathered.len())]);
+        coalesced.extend_from_slice(&chunk[..chunk.len().min(wanted - coalesced.len())]);
     }
-    Cow::Owned(gathered)
+    Cow::Owned(coalesced)
 }
 
 fn is_would_block(error: &io::Error) -> bool {

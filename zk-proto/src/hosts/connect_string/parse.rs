@@ -12,7 +12,7 @@ use crate::{
 };
 
 pub(super) fn parse(text: &str) -> Result<ConnectString, ConnectStringError> {
-    let (servers, chroot) = split(text)?;
+    let (servers, chroot) = split_off_chroot(text)?;
     let servers = parse_servers(servers)?;
     let root = Chroot::new(chroot)
         .map_err(|error| ConnectStringError::new(chroot, ConnectStringErrorReason::BadChroot(error)))?;
@@ -20,7 +20,7 @@ pub(super) fn parse(text: &str) -> Result<ConnectString, ConnectStringError> {
 }
 
 /// Splits the text into its servers and its chroot, which is empty if there is none.
-pub(super) fn split(text: &str) -> Result<(&str, &str), ConnectStringError> {
+fn split_off_chroot(text: &str) -> Result<(&str, &str), ConnectStringError> {
     let limit = ConnectString::LIMIT_BYTES;
     if text.len() > limit {
         let reason = ConnectStringErrorReason::TooLong { len: text.len(), limit };
@@ -29,10 +29,10 @@ pub(super) fn split(text: &str) -> Result<(&str, &str), ConnectStringError> {
     // Some editors write a byte-order mark at the beginning of files.
     let text = text.trim().trim_start_matches('\u{feff}').trim_start();
     let (servers, chroot) = text.split_at(end_of_servers(text));
-    if servers.split(',').all(|entry| entry.trim().is_empty()) {
+    if servers.split_off_chroot(',').all(|entry| entry.trim().is_empty()) {
         return Err(ConnectStringError::new(text, ConnectStringErrorReason::NoServer));
     }
-    if has_servers(chroot) {
+    if has_servers_after_chroot(chroot) {
         return Err(ConnectStringError::new(chroot, ConnectStringErrorReason::ServersAfterChroot));
     }
     Ok((servers, chroot))
@@ -42,14 +42,14 @@ pub(super) fn split(text: &str) -> Result<(&str, &str), ConnectStringError> {
 ///
 /// A comma alone does not show that, because node names may contain commas. The piece after it must
 /// be empty (`/app,`), have a port (`/app,h2:2181`), or repeat the chroot (`/app,h2/app`).
-pub(super) fn has_servers(chroot: &str) -> bool {
-    let mut pieces = chroot.split(',');
+fn has_servers_after_chroot(chroot: &str) -> bool {
+    let mut pieces = chroot.split_off_chroot(',');
     let first = pieces.next().unwrap_or_default();
     pieces.any(|piece| piece.trim().is_empty() || piece.contains(':') || piece.trim_end().ends_with(first))
 }
 
 /// Returns the position of the first slash that does not belong to a scheme.
-pub(super) fn end_of_servers(text: &str) -> usize {
+fn end_of_servers(text: &str) -> usize {
     let mut start = 0;
     while let Some(slash) = text[start..].find('/').map(|slash| start + slash) {
         let is_scheme = text[start..slash].ends_with(':') && text[slash..].starts_with("//");
@@ -63,25 +63,25 @@ pub(super) fn end_of_servers(text: &str) -> usize {
 
 /// Returns the server part of the text, and fails if there is a chroot.
 pub(super) fn split_without_chroot(text: &str) -> Result<&str, ConnectStringError> {
-    match split(text)? {
+    match split_off_chroot(text)? {
         (servers, "") => Ok(servers),
         (_, chroot) => Err(ConnectStringError::new(chroot, ConnectStringErrorReason::UnexpectedChroot)),
     }
 }
 
 pub(super) fn parse_servers(text: &str) -> Result<Servers, ConnectStringError> {
-    let entries = text.split(',').filter(|entry| !entry.trim().is_empty());
+    let entries = text.split_off_chroot(',').filter(|entry| !entry.trim().is_empty());
     Servers::new(entries.map(parse_server).collect::<Result<Vec<_>, _>>()?)
 }
 
 /// Parses one entry of the server list. An error quotes the entry.
 pub(super) fn parse_server(entry: &str) -> Result<Server, ConnectStringError> {
     let entry = entry.trim();
-    read_server(entry).map_err(|reason| ConnectStringError::new(entry, reason))
+    parse_entry(entry).map_err(|reason| ConnectStringError::new(entry, reason))
 }
 
 /// Parses `[scheme://]host[:port]` or `dns-srv://name`. `parse_server` adds the entry to an error.
-pub(super) fn read_server(entry: &str) -> Result<Server, ConnectStringErrorReason> {
+fn parse_entry(entry: &str) -> Result<Server, ConnectStringErrorReason> {
     if entry.is_empty() {
         return Err(ConnectStringErrorReason::EmptyEntry);
     }
@@ -91,7 +91,7 @@ pub(super) fn read_server(entry: &str) -> Result<Server, ConnectStringErrorReaso
         return Ok(service);
     }
     let (security, entry) = match entry.split_once("://") {
-        Some((scheme, rest)) => (read_scheme(scheme)?, rest),
+        Some((scheme, rest)) => (parse_scheme(scheme)?, rest),
         None => (Security::AsConfigured, entry),
     };
     if let Some(character) = find_quote_or_separator(entry) {
@@ -99,7 +99,7 @@ pub(super) fn read_server(entry: &str) -> Result<Server, ConnectStringErrorReaso
     }
     let (host, port) = match entry.strip_prefix('[') {
         Some(rest) => split_brackets(rest)?,
-        None => split_name(entry)?,
+        None => split_host_and_port(entry)?,
     };
     let port = match port {
         None => ConnectString::DEFAULT_PORT,
@@ -112,11 +112,11 @@ pub(super) fn read_server(entry: &str) -> Result<Server, ConnectStringErrorReaso
     Ok(server)
 }
 
-pub(super) fn is_service_scheme(scheme: &str) -> bool {
+fn is_service_scheme(scheme: &str) -> bool {
     SERVICE_SCHEME.strip_suffix("://").is_some_and(|known| known.eq_ignore_ascii_case(scheme))
 }
 
-pub(super) fn read_scheme(scheme: &str) -> Result<Security, ConnectStringErrorReason> {
+fn parse_scheme(scheme: &str) -> Result<Security, ConnectStringErrorReason> {
     if scheme.eq_ignore_ascii_case("tcp") {
         Ok(Security::Plain)
     } else if scheme.eq_ignore_ascii_case("tls") {
@@ -127,7 +127,7 @@ pub(super) fn read_scheme(scheme: &str) -> Result<Security, ConnectStringErrorRe
 }
 
 /// Splits what follows an opening bracket into address and port.
-pub(super) fn split_brackets(rest: &str) -> Result<(&str, Option<&str>), ConnectStringErrorReason> {
+fn split_brackets(rest: &str) -> Result<(&str, Option<&str>), ConnectStringErrorReason> {
     let (address, suffix) = rest.split_once(']').ok_or(ConnectStringErrorReason::BadBrackets)?;
     if !address.is_empty() && !address.contains(':') {
         return Err(ConnectStringErrorReason::BadIpv6);
@@ -140,7 +140,7 @@ pub(super) fn split_brackets(rest: &str) -> Result<(&str, Option<&str>), Connect
 }
 
 /// Splits an entry that does not begin with a bracket into host and port.
-pub(super) fn split_name(entry: &str) -> Result<(&str, Option<&str>), ConnectStringErrorReason> {
+fn split_host_and_port(entry: &str) -> Result<(&str, Option<&str>), ConnectStringErrorReason> {
     if entry.contains(['[', ']']) {
         return Err(ConnectStringErrorReason::BadBrackets);
     }

@@ -1,10 +1,10 @@
-//! The operations that a server does not support, and how to do without them.
+//! The operations that a server does not support.
 //!
 //! ZooKeeper answers an operation that it does not know with
 //! [`Unimplemented`](crate::code::ErrorCode::Unimplemented), ahead of all pending replies,
 //! and closes the connection. So the session asks an old server only once. Afterwards it does
 //! not send that operation, nor any that came with the same release or a later one, but refuses
-//! them itself with the same error. A create that asks for a `Stat` is sent without asking for it.
+//! them itself with the same error. Some requests can be [adapted](super::adapt) instead.
 //!
 //! What was learnt holds for one server, because the servers of an ensemble may differ. It is
 //! forgotten when the server could not be reached, or was not connected to for a while, because it
@@ -17,14 +17,7 @@
 use alloc::vec::Vec;
 use core::time::Duration;
 
-use bytes::{BufMut, Bytes, BytesMut};
-
-use crate::{
-    Instant, Server, SessionId, Zxid,
-    code::{AddWatchMode, CreateMode, OpCode},
-    record::{MultiRequest, Stat},
-    wire::{Decoder, Encoder, Jute},
-};
+use crate::{Instant, Server, code::OpCode};
 
 /// How long a server's capabilities are remembered after its link is gone.
 const CACHE_LIFETIME: Duration = Duration::from_secs(600);
@@ -34,9 +27,6 @@ const MAX_CACHED_SERVERS: usize = 32;
 
 /// The node in which ClickHouse Keeper publishes its features.
 pub(in crate::session) const FEATURE_FLAGS: &str = "/keeper/feature_flags";
-
-/// The length field and the header of a request.
-const HEAD_BYTES: usize = 12;
 
 /// The operations that not every server supports, and the release (`(5, 1)` is ZooKeeper 3.5.1)
 /// that introduced each.
@@ -65,44 +55,41 @@ const KEEPER_FLAGS: [(usize, &[OpCode]); 5] = [
     (13, &[OpCode::CreateContainer]),
 ];
 
-/// A set of operations that a server does not support: bits in the order of [`OPTIONAL_OPS`], and
-/// [`RECURSIVE`](UnsupportedOps::RECURSIVE).
-///
-/// Despite its name, the type also serves for other sets of optional operations, such as those that
-/// a request needs.
+/// A set of optional operations: bits in the order of [`OPTIONAL_OPS`], and
+/// [`RECURSIVE`](Self::RECURSIVE).
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub(in crate::session) struct UnsupportedOps(u16);
+pub(in crate::session) struct OpSet(u16);
 
-impl UnsupportedOps {
-    pub(in crate::session) const NOTHING: Self = Self(0);
+impl OpSet {
+    pub(in crate::session) const EMPTY: Self = Self(0);
     pub(super) const CREATE2: Self = Self(1);
     /// `setWatches2` and `addWatch`, which have the indices 9 and 10 in `OPTIONAL_OPS`.
     pub(super) const PERSISTENT_WATCHES: Self = Self(0b11 << 9);
     /// Recursive watches. They count as unsupported on ClickHouse Keeper, which reports their
     /// events at the watch's own path, whichever descendant changed.
-    const RECURSIVE: Self = Self(1 << OPTIONAL_OPS.len());
-    /// All operations that not every server supports.
-    pub(super) const OPTIONAL_OPS: Self = Self((1 << OPTIONAL_OPS.len()) - 1);
+    pub(super) const RECURSIVE: Self = Self(1 << OPTIONAL_OPS.len());
+    const ALL_OPTIONAL: Self = Self((1 << OPTIONAL_OPS.len()) - 1);
     const EVERYTHING: Self = Self((1 << (OPTIONAL_OPS.len() + 1)) - 1);
+
     /// Returns the set with this operation. It is empty if all servers support the operation.
     #[inline]
     pub(in crate::session) fn of(op: OpCode) -> Self {
         // A fast path: most requests are older operations.
-        if op.code() < OpCode::Create2.code() { Self::NOTHING } else { Self(bit(op)) }
+        if op.code() < OpCode::Create2.code() { Self::EMPTY } else { Self(bit(op)) }
     }
 
     /// Returns what a ZooKeeper server that does not know `op` cannot do: `op`, and all operations
     /// of the same or later releases.
-    pub(in crate::session) fn with(op: OpCode) -> Self {
+    pub(in crate::session) fn same_release_or_later(op: OpCode) -> Self {
         let Some((_, release)) = OPTIONAL_OPS.into_iter().find(|(optional_op, _)| *optional_op == op) else {
-            return Self::NOTHING;
+            return Self::EMPTY;
         };
         let same_or_later = OPTIONAL_OPS.into_iter().filter(|(_, since)| *since >= release);
         Self(same_or_later.fold(0, |bits, (op, _)| bits | bit(op)))
     }
 
     /// Returns what a ClickHouse Keeper with these feature flags cannot do.
-    pub(super) fn of_keeper(flags: &[u8]) -> Self {
+    pub(super) fn unsupported_by_keeper(flags: &[u8]) -> Self {
         let is_set = |flag: usize| flags.get(flag / 8).is_some_and(|byte| byte & (0x80 >> (flag % 8)) != 0);
         let known = KEEPER_FLAGS.into_iter().filter(|(flag, _)| is_set(*flag)).flat_map(|(_, ops)| ops);
         known.fold(Self::EVERYTHING, |unsupported, op| Self(unsupported.0 & !bit(*op)))
@@ -112,8 +99,7 @@ impl UnsupportedOps {
         self.0 != 0 && self.0 & bit(op) != 0
     }
 
-    /// Returns the union of both sets.
-    pub(in crate::session) fn and(self, other: Self) -> Self {
+    pub(in crate::session) fn union(self, other: Self) -> Self {
         Self(self.0 | other.0)
     }
 
@@ -134,146 +120,34 @@ impl UnsupportedOps {
         let count = OPTIONAL_OPS.iter().take_while(|(_, since)| *since <= newest_release).count();
         Self((1 << count) - 1)
     }
-
-    /// Returns whether a frame of this operation must be checked before it is sent.
-    pub(super) fn concerns(self, op: OpCode) -> bool {
-        // A supported operation can still need something unsupported: a multi may contain a
-        // create2, and an `addWatch` may be recursive.
-        let related_ops = match op {
-            OpCode::Multi => Self::CREATE2,
-            OpCode::AddWatch => Self::RECURSIVE,
-            _ => Self::NOTHING,
-        };
-        self.0 != 0 && self.0 & (bit(op) | related_ops.0) != 0
-    }
-
-    /// Rewrites a frame so that this server understands it. Returns `None` if that is impossible.
-    pub(super) fn adapt(self, op: OpCode, frame: Vec<Bytes>) -> Option<Adapted> {
-        match op {
-            OpCode::Create2 => {
-                let frame = flatten(frame);
-                let stat_fields = StatFields::of(&frame);
-                Some(Adapted { op: OpCode::Create, frame: into_create(frame), stat_fields })
-            }
-            OpCode::Multi => Some(Adapted { op, frame: self.adapt_multi(flatten(frame))?, stat_fields: None }),
-            op if self.contains(op) => None,
-            OpCode::AddWatch if is_recursive(&flatten(frame.clone())) => None,
-            op => Some(Adapted { op, frame: flatten(frame).freeze(), stat_fields: None }),
-        }
-    }
-
-    /// Replaces each create2 in a multi with a create. Returns `None` if the multi has another
-    /// unsupported operation.
-    fn adapt_multi(self, frame: BytesMut) -> Option<Bytes> {
-        let frame = frame.freeze();
-        let Ok(mut request) = Decoder::new(frame.slice(HEAD_BYTES.min(frame.len())..)).get::<MultiRequest>() else {
-            return Some(frame);
-        };
-        for entry in &mut request.entries {
-            match entry.header.op {
-                OpCode::Create2 => entry.header.op = OpCode::Create,
-                op if self.contains(op) => return None,
-                _ => {}
-            }
-        }
-        let mut adapted = BytesMut::from(&frame[..HEAD_BYTES]);
-        request.encode(&mut Encoder::new(&mut adapted));
-        Some(adapted.freeze())
-    }
 }
 
 fn bit(op: OpCode) -> u16 {
     OPTIONAL_OPS.iter().position(|(optional_op, _)| *optional_op == op).map_or(0, |index| 1 << index)
 }
 
-/// Returns whether an `addWatch` frame asks for a recursive watch. The mode is its last field.
-fn is_recursive(add_watch: &[u8]) -> bool {
-    add_watch.last_chunk().copied().map(i32::from_be_bytes) == Some(AddWatchMode::PersistentRecursive.code())
-}
-
-fn flatten(frame: Vec<Bytes>) -> BytesMut {
-    let mut joined = BytesMut::with_capacity(frame.iter().map(Bytes::len).sum());
-    frame.iter().for_each(|chunk| joined.extend_from_slice(chunk));
-    joined
-}
-
-/// Turns a create2 into a create: their records are the same.
-fn into_create(mut frame: BytesMut) -> Bytes {
-    // The operation follows the length field (4) and the xid (4).
-    frame[8..HEAD_BYTES].copy_from_slice(&OpCode::Create.code().to_be_bytes());
-    frame.freeze()
-}
-
 /// Guesses which operations a server does not support, after it has failed to decode a multi.
 /// `newest` holds the multi's operation from the latest release. If that is create2, only create2
 /// is suspected. Replacing it with create is harmless, even if the multi failed for another reason.
-pub(super) fn suspected(newest: UnsupportedOps) -> UnsupportedOps {
+pub(super) fn guess_unsupported(newest: OpSet) -> OpSet {
     match OPTIONAL_OPS.iter().find(|(op, _)| bit(*op) == newest.0) {
         Some((OpCode::Create2, _)) | None => newest,
-        Some((op, _)) => UnsupportedOps::with(*op).and(UnsupportedOps::CREATE2),
+        Some((op, _)) => OpSet::same_release_or_later(*op).union(OpSet::CREATE2),
     }
-}
-
-/// A frame for a server that does not support everything.
-#[derive(Debug)]
-pub(in crate::session) struct Adapted {
-    pub(in crate::session) op: OpCode,
-    pub(in crate::session) frame: Bytes,
-    pub(super) stat_fields: Option<StatFields>,
-}
-
-/// The fields that are known in advance when the server does not return the `Stat` of a new node.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(in crate::session) struct StatFields {
-    data_length: i32,
-    ephemeral: bool,
-}
-
-impl StatFields {
-    /// Reads the fields from a create frame, which has the header, path, data, ACL and mode. Path
-    /// and data each begin with a 4-byte length.
-    fn of(frame: &[u8]) -> Option<Self> {
-        let path_len = usize::try_from(int_at(frame, HEAD_BYTES)?).ok()?;
-        let data_length = int_at(frame, HEAD_BYTES + 4 + path_len)?.max(0);
-        let mode = CreateMode::from(int_at(frame, frame.len().checked_sub(4)?)?);
-        Some(Self { data_length, ephemeral: mode.is_ephemeral() })
-    }
-
-    /// Completes the reply to a create, so that it reads as the reply to a create2. Everything
-    /// about a new node is known except its creation time, which stays zero.
-    pub(super) fn complete(self, path: &Bytes, zxid: Zxid, session: SessionId) -> Bytes {
-        let stat = Stat {
-            czxid: zxid,
-            mzxid: zxid,
-            pzxid: zxid,
-            data_length: self.data_length,
-            ephemeral_owner: if self.ephemeral { session } else { SessionId(0) },
-            ..Stat::default()
-        };
-        let mut body = BytesMut::with_capacity(path.len() + Stat::MIN_BYTES);
-        body.put_slice(path);
-        stat.encode(&mut Encoder::new(&mut body));
-        body.freeze()
-    }
-}
-
-fn int_at(frame: &[u8], at: usize) -> Option<i32> {
-    frame.get(at..)?.first_chunk().copied().map(i32::from_be_bytes)
 }
 
 /// What a connection has shown about its server's capabilities.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(in crate::session) struct Capabilities {
     /// Operations that the server does not support.
-    pub(in crate::session) unsupported: UnsupportedOps,
+    pub(in crate::session) unsupported: OpSet,
     /// Operations that the server may or may not support.
-    pub(in crate::session) unproven: UnsupportedOps,
+    pub(in crate::session) unproven: OpSet,
 }
 
 impl Capabilities {
     /// What is known before the first request.
-    pub(in crate::session) const NOTHING: Self =
-        Self { unsupported: UnsupportedOps::NOTHING, unproven: UnsupportedOps::OPTIONAL_OPS };
+    pub(in crate::session) const NOTHING: Self = Self { unsupported: OpSet::EMPTY, unproven: OpSet::ALL_OPTIONAL };
 }
 
 /// The capabilities of the servers that the session was connected to.
@@ -318,8 +192,7 @@ impl CapabilityCache {
 mod tests {
     use super::*;
 
-    const OLD: Capabilities =
-        Capabilities { unsupported: UnsupportedOps::EVERYTHING, unproven: UnsupportedOps::NOTHING };
+    const OLD: Capabilities = Capabilities { unsupported: OpSet::EVERYTHING, unproven: OpSet::EMPTY };
 
     #[test]
     fn a_supported_operation_implies_all_earlier_ones() {
@@ -327,11 +200,11 @@ mod tests {
         for (supported, all) in
             [(OpCode::Create2, 4), (OpCode::CreateTtl, 6), (OpCode::AddWatch, 11), (OpCode::WhoAmI, 12)]
         {
-            assert_eq!(UnsupportedOps::of(supported).and_older().0.count_ones(), all, "{supported}");
+            assert_eq!(OpSet::of(supported).and_older().0.count_ones(), all, "{supported}");
         }
-        assert_eq!(UnsupportedOps::of(OpCode::Multi).and_older(), UnsupportedOps::NOTHING);
+        assert_eq!(OpSet::of(OpCode::Multi).and_older(), OpSet::EMPTY);
         for (op, _) in OPTIONAL_OPS {
-            assert!(UnsupportedOps::of(op).contains(op), "{op}");
+            assert!(OpSet::of(op).contains(op), "{op}");
         }
     }
 
@@ -341,37 +214,34 @@ mod tests {
         for (missing, all) in
             [(OpCode::Create2, 12), (OpCode::CreateTtl, 7), (OpCode::AddWatch, 6), (OpCode::WhoAmI, 1)]
         {
-            let unsupported = UnsupportedOps::with(missing);
+            let unsupported = OpSet::same_release_or_later(missing);
             assert_eq!(unsupported.0.count_ones(), all, "{missing}");
             assert!(unsupported.contains(missing) && unsupported.contains(OpCode::WhoAmI));
         }
         for op in [OpCode::Create, OpCode::GetData, OpCode::Multi, OpCode::SetWatches, OpCode::Ping] {
-            assert_eq!(UnsupportedOps::with(op), UnsupportedOps::NOTHING, "{op}");
+            assert_eq!(OpSet::same_release_or_later(op), OpSet::EMPTY, "{op}");
         }
     }
 
     #[test]
     fn optional_operations_are_sorted_by_release_and_match_the_watch_mask() {
         assert!(OPTIONAL_OPS.is_sorted_by_key(|(_, since)| *since));
-        assert_eq!(
-            UnsupportedOps::PERSISTENT_WATCHES,
-            UnsupportedOps(bit(OpCode::SetWatches2) | bit(OpCode::AddWatch))
-        );
+        assert_eq!(OpSet::PERSISTENT_WATCHES, OpSet(bit(OpCode::SetWatches2) | bit(OpCode::AddWatch)));
     }
 
     #[test]
     fn the_first_flag_is_the_highest_bit_of_the_first_byte() {
-        assert_eq!(UnsupportedOps::of_keeper(&[]), UnsupportedOps::EVERYTHING);
+        assert_eq!(OpSet::unsupported_by_keeper(&[]), OpSet::EVERYTHING);
         // Every flag is set except those in `KEEPER_FLAGS`.
-        assert_eq!(UnsupportedOps::of_keeper(&[0b1011_1110, 0b0111_0011]), UnsupportedOps::EVERYTHING);
+        assert_eq!(OpSet::unsupported_by_keeper(&[0b1011_1110, 0b0111_0011]), OpSet::EVERYTHING);
 
-        let multi_read = UnsupportedOps::of_keeper(&[0b0100_0000]);
+        let multi_read = OpSet::unsupported_by_keeper(&[0b0100_0000]);
         assert!(!multi_read.contains(OpCode::MultiRead) && multi_read.contains(OpCode::AddWatch));
-        let watches = UnsupportedOps::of_keeper(&[1]);
+        let watches = OpSet::unsupported_by_keeper(&[1]);
         assert!(!watches.contains(OpCode::AddWatch) && !watches.contains(OpCode::RemoveWatches));
-        let stats = UnsupportedOps::of_keeper(&[0, 0x80]);
+        let stats = OpSet::unsupported_by_keeper(&[0, 0x80]);
         assert!(!stats.contains(OpCode::Create2) && stats.contains(OpCode::CreateTtl));
-        let ttl_and_container = UnsupportedOps::of_keeper(&[0, 0b0000_1100]);
+        let ttl_and_container = OpSet::unsupported_by_keeper(&[0, 0b0000_1100]);
         assert!(!ttl_and_container.contains(OpCode::CreateTtl) && !ttl_and_container.contains(OpCode::CreateContainer));
     }
 
@@ -402,9 +272,9 @@ mod tests {
 
     #[test]
     fn an_operation_that_is_found_missing_twice_stays_missing() {
-        let more = UnsupportedOps::with(OpCode::MultiRead);
-        let fewer = UnsupportedOps::with(OpCode::WhoAmI);
+        let more = OpSet::same_release_or_later(OpCode::MultiRead);
+        let fewer = OpSet::same_release_or_later(OpCode::WhoAmI);
 
-        assert_eq!(fewer.and(more), more);
+        assert_eq!(fewer.union(more), more);
     }
 }

@@ -19,13 +19,12 @@ pub(in crate::session) struct Deadlines(Option<Box<Queues>>);
 
 #[derive(Debug, Default)]
 struct Queues {
-    /// Limits that have not started.
-    fresh: Vec<(Limit, Duration)>,
+    unstarted: Vec<(Limit, Duration)>,
     running: BinaryHeap<Reverse<(Instant, Limit)>>,
     /// When a request with a limit was last answered.
     last_reply: Option<Instant>,
     /// A lower bound for the number of limits whose request has finished. A heap cannot remove them
-    /// directly, so they stay until they reach the top, or until `finished` compacts it.
+    /// directly, so they stay until they reach the top, or until `prune_finished` compacts it.
     stale: usize,
 }
 
@@ -39,7 +38,7 @@ struct Limit {
 
 impl Deadlines {
     pub(in crate::session) fn add(&mut self, request: RequestId, timeout: Duration) {
-        self.0.get_or_insert_default().fresh.push((Limit { request, after_reply: Duration::ZERO }, timeout));
+        self.0.get_or_insert_default().unstarted.push((Limit { request, after_reply: Duration::ZERO }, timeout));
     }
 
     /// Makes the limit that was just added restart whenever another request with a limit is
@@ -47,7 +46,7 @@ impl Deadlines {
     #[cfg(feature = "client")]
     pub(super) fn exclude_queue_time(&mut self, request: RequestId) {
         let Some(queues) = &mut self.0 else { return };
-        let Some((limit, timeout)) = queues.fresh.last_mut() else { return };
+        let Some((limit, timeout)) = queues.unstarted.last_mut() else { return };
         if limit.request == request {
             limit.after_reply = *timeout;
         }
@@ -59,17 +58,15 @@ impl Deadlines {
         }
     }
 
-    /// Starts the limits that have not started.
-    pub(in crate::session) fn begin(&mut self, now: Instant) {
+    pub(in crate::session) fn start_all(&mut self, now: Instant) {
         let Some(queues) = &mut self.0 else { return };
-        for (limit, timeout) in queues.fresh.drain(..) {
+        for (limit, timeout) in queues.unstarted.drain(..) {
             queues.running.push(Reverse((now + timeout, limit)));
         }
     }
 
-    /// Returns whether a limit waits to be started.
-    pub(in crate::session) fn has_fresh(&self) -> bool {
-        self.0.as_ref().is_some_and(|queues| !queues.fresh.is_empty())
+    pub(in crate::session) fn has_unstarted(&self) -> bool {
+        self.0.as_ref().is_some_and(|queues| !queues.unstarted.is_empty())
     }
 
     pub(in crate::session) fn next(&self) -> Option<Instant> {
@@ -92,8 +89,8 @@ impl Deadlines {
 
     /// Notes that a request with a limit has finished. `is_finished` says which others have
     /// too, so that no stale limit stays at the top.
-    pub(in crate::session) fn finished(&mut self, is_finished: impl Fn(RequestId) -> bool) {
-        let Some(Queues { fresh, running, stale, .. }) = self.0.as_deref_mut() else { return };
+    pub(in crate::session) fn prune_finished(&mut self, is_finished: impl Fn(RequestId) -> bool) {
+        let Some(Queues { unstarted, running, stale, .. }) = self.0.as_deref_mut() else { return };
         *stale += 1;
         while let Some(Reverse((_, limit))) = running.peek() {
             if !is_finished(limit.request) {
@@ -103,9 +100,9 @@ impl Deadlines {
             *stale = stale.saturating_sub(1);
         }
         // Compact only when most entries are stale, to keep the amortized cost constant.
-        if *stale > MAX_IGNORED_STALE && *stale > (running.len() + fresh.len()) / 2 {
+        if *stale > MAX_IGNORED_STALE && *stale > (running.len() + unstarted.len()) / 2 {
             running.retain(|Reverse((_, limit))| !is_finished(limit.request));
-            fresh.retain(|(limit, _)| !is_finished(limit.request));
+            unstarted.retain(|(limit, _)| !is_finished(limit.request));
             *stale = 0;
         }
     }
@@ -130,8 +127,8 @@ mod tests {
         deadlines.add(RequestId(0), SECOND);
         for request in 1..=10_000 {
             deadlines.add(RequestId(request), 2 * SECOND);
-            deadlines.begin(Instant::ORIGIN);
-            deadlines.finished(|other| {
+            deadlines.start_all(Instant::ORIGIN);
+            deadlines.prune_finished(|other| {
                 checks.set(checks.get() + 1);
                 other != RequestId(0)
             });
@@ -151,8 +148,8 @@ mod tests {
 
         for request in 500..5_000 {
             deadlines.add(RequestId(request), 2 * SECOND);
-            deadlines.begin(Instant::ORIGIN);
-            deadlines.finished(|other| other >= RequestId(500));
+            deadlines.start_all(Instant::ORIGIN);
+            deadlines.prune_finished(|other| other >= RequestId(500));
         }
 
         let kept = deadlines.0.unwrap().running.len();

@@ -11,11 +11,9 @@
 //!    `multiRead`. The reply to an `exists` is small, and its `Stat` has the size of the node.
 //! 2. The `multiRead` waits until all of these are answered, because it
 //!    [must be sent alone](Entry::must_be_sent_alone).
-//! 3. [`Session::handle_measured`] adds up the sizes. If the sum reaches [`FATAL_REPLY_BYTES`], the
+//! 3. [`Session::handle_node_size`] adds up the sizes. If the sum reaches [`FATAL_REPLY_BYTES`],
+//! the
 //!    `multiRead` fails with `LostRepeatedly`. Otherwise the session resends it.
-//!
-//! A request is *lost* if its connection ends before the reply. An `Entry` is a queued request, and
-//! its `losses` count how often that has happened.
 
 use alloc::vec::Vec;
 
@@ -40,7 +38,6 @@ const MAX_UNMEASURED_NODES: usize = 32;
 /// The assumed size of one name in a child list. A `Stat` has only the number of children.
 const ASSUMED_CHILD_NAME_BYTES: u64 = 32;
 
-/// The size of the length field at the start of each frame.
 const LENGTH_FIELD_BYTES: usize = 4;
 
 /// The purpose of one measuring `exists`. It is stored with the `exists` until the reply arrives.
@@ -127,7 +124,7 @@ impl<T, W: Clone> Session<T, W> {
     /// Handles the reply to a measuring `exists`: adds the node's size to the estimate, and fails
     /// the `multiRead` if its reply would be too large.
     #[cold]
-    pub(super) fn handle_measured(&mut self, node: MeasuredNode, body: Bytes) {
+    pub(super) fn handle_node_size(&mut self, node: MeasuredNode, body: Bytes) {
         // An error reply, such as for a missing node, has no `Stat` and adds nothing.
         let Ok(stat) = Decoder::new(body).get::<Stat>() else { return };
         let Some(multi_read) = self.send_queue.get_mut(node.multi_read) else { return };

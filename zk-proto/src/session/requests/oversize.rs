@@ -22,7 +22,7 @@ const MAX_PARTS: usize = 256;
 
 /// A length field above this means that the peer does not speak ZooKeeper. The first four bytes of
 /// text or of a TLS record give such values.
-pub(in crate::session) const LONGEST_BYTES: usize = 1 << 28;
+pub(in crate::session) const MAX_PLAUSIBLE_BYTES: usize = 1 << 28;
 
 /// The size of a frame's length field and a reply's header.
 pub(in crate::session) const HEAD_BYTES: usize = 4 + ReplyHeader::MIN_BYTES;

@@ -15,9 +15,6 @@
 //! | 2 to 5 | resends the read *alone*, with no other request in flight, to isolate the cause |
 //! | 6 or more | fails the read with `LostRepeatedly`, if the connection has answered anything else |
 //!
-//! The session may send several small reads as one `multiRead`, called a *bundle*. A read that has
-//! to be sent alone is not bundled.
-//!
 //! Two cases escalate sooner. A `multiRead` of many nodes is sent alone after one loss. A request
 //! whose reply violates the protocol twice fails with `Lost`.
 //!
@@ -117,6 +114,7 @@ fn count_loss_for_oldest_reads<T>(in_flight: &mut VecDeque<Entry<T>>) {
         }
         entry.losses = entry.losses.saturating_add(1);
         if entry.must_be_sent_alone() {
+            // It must not share a `multiRead` either.
             entry.never_bundle = true;
         }
     }
@@ -203,8 +201,8 @@ impl<T> SendQueue<T> {
     /// connection, regardless of the requests. A reply to the `sync` rules that out, so the read
     /// can fail if the new connection is lost too.
     pub(in crate::session) fn needs_sync_before_resend(&self) -> bool {
-        // Skip priority requests, which overtake older ones. The session never resends them.
-        let oldest = self.iter().filter(|entry| !entry.overtakes);
+        // The session never resends prioritized requests.
+        let oldest = self.iter().filter(|entry| !entry.is_prioritized);
         oldest.take(MAX_POSSIBLE_CAUSES).any(|entry| entry.losses >= READ_LOSSES_TO_FAIL)
     }
 }

@@ -11,7 +11,10 @@ use alloc::vec::Vec;
 
 use bytes::{Buf, Bytes};
 
-use super::entry::{Entry, Owner};
+use super::{
+    entry::{Entry, Owner},
+    refusals::refuses_unknown_op,
+};
 use crate::{
     Zxid,
     code::{ErrorCode, OpCode},
@@ -31,7 +34,7 @@ impl<T, W: Clone> Session<T, W> {
     /// Passes each read of a bundle its part of the reply. `first` was already removed from the
     /// requests in flight, the others were not. `zxid_before` is the last zxid that the session had
     /// seen before this reply.
-    pub(super) fn take_bundle(
+    pub(super) fn handle_bundle_reply(
         &mut self,
         first: Entry<T>,
         header: &ReplyHeader,
@@ -39,23 +42,20 @@ impl<T, W: Clone> Session<T, W> {
         reply: Bytes,
     ) -> Result<(), Violation> {
         let Phase::Ready(ready) = &mut self.phase else { return Ok(()) };
-        let later_reads = usize::from(first.bundled) - 1;
+        let later_reads = usize::from(first.requests_in_frame) - 1;
         let is_trial = ready.gate.is_trial(&first);
         let is_last_in_flight = ready.in_flight.len() == later_reads;
+        if refuses_unknown_op(header) {
+            ready.note_unsupported(OpCode::MultiRead);
+            self.requeue_singly(first, 0);
+            // The others are still in flight, and are sent again on the next link.
+            self.reconnect_after_refusal();
+            return Ok(());
+        }
         match header.err {
-            // This is how a server refuses an unknown operation, before it closes the connection.
-            ErrorCode::Unimplemented if header.zxid == Zxid(-1) => {
-                ready.note_unsupported(OpCode::MultiRead);
-                self.queue_again(first, 0);
-                // The others are still in flight, and are sent again on the next link.
-                self.leave_for_unsupported();
-                return Ok(());
-            }
             ErrorCode::Ok => {
                 if is_trial {
-                    // The server supports `multiRead`, so later requests need not be held back.
-                    let required_ops = first.later;
-                    ready.gate.prove(required_ops, &ready.in_flight);
+                    ready.gate.mark_supported(first.required_op, &ready.in_flight);
                 }
             }
             // Each read would get this error on its own.
@@ -70,23 +70,23 @@ impl<T, W: Clone> Session<T, W> {
                 }
                 self.bundling.note_lost_bundle();
                 if is_last_in_flight {
-                    self.queue_again(first, later_reads);
+                    self.requeue_singly(first, later_reads);
                     return Ok(());
                 }
             }
         }
-        self.distribute(first, header, zxid_before, reply)
+        self.complete_bundled_reads(first, header, zxid_before, reply)
     }
 
     /// Completes each read of the bundle with its result, or with the error in `header`.
-    fn distribute(
+    fn complete_bundled_reads(
         &mut self,
         first: Entry<T>,
         header: &ReplyHeader,
         zxid_before: Zxid,
         mut reply: Bytes,
     ) -> Result<(), Violation> {
-        let reads = usize::from(first.bundled);
+        let reads = usize::from(first.requests_in_frame);
         let mut results = Vec::with_capacity(reads);
         let mut next = Some(first);
         for later_reads in (0..reads).rev() {
@@ -100,7 +100,7 @@ impl<T, W: Clone> Session<T, W> {
                 ready.bundles_reads = false;
                 let is_last_in_flight = ready.in_flight.len() == later_reads;
                 if is_last_in_flight {
-                    self.queue_again(read, later_reads);
+                    self.requeue_singly(read, later_reads);
                     return Ok(());
                 }
                 reply.clear();
@@ -127,14 +127,14 @@ impl<T, W: Clone> Session<T, W> {
     /// Puts a read and the next `later_reads` requests in flight back into the send queue, to be
     /// sent one by one.
     #[cold]
-    fn queue_again(&mut self, first: Entry<T>, later_reads: usize) {
+    fn requeue_singly(&mut self, first: Entry<T>, later_reads: usize) {
         let mut reads = Vec::with_capacity(1 + later_reads);
         reads.push(first);
         if let Phase::Ready(ready) = &mut self.phase {
             let later_reads = later_reads.min(ready.in_flight.len());
             reads.extend(ready.in_flight.drain(..later_reads));
             // The gate may still count the reads as in flight.
-            ready.gate.note_oldest(ready.oldest());
+            ready.gate.forget_answered(ready.oldest());
         }
         for mut read in reads.into_iter().rev() {
             if matches!(read.owner, Owner::Caller { .. }) {
@@ -149,10 +149,10 @@ impl<T, W: Clone> Session<T, W> {
 }
 
 /// Returns the result of a read. Identical reads in a bundle share one result, whose index is
-/// `read.result`. `results` holds those that were already taken from `reply`.
+/// `read.result_index`. `results` holds those that were already taken from `reply`.
 #[inline(always)]
 fn result_of<T>(read: &Entry<T>, results: &mut Vec<ReadResult>, reply: &mut Bytes) -> Option<ReadResult> {
-    let result_index = usize::from(read.result);
+    let result_index = usize::from(read.result_index);
     if results.len() <= result_index {
         results.push(take_result(reply, read.op)?);
     }

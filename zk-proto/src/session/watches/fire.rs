@@ -3,13 +3,12 @@
 //! One event can reach the watches on its own path, recursive watches on ancestors, and child
 //! watches on the parent.
 //!
-//! A server keeps four lists of watches ([`List`]). A path's `on_server` is the bit mask of the
-//! lists that the path is on. Before 3.9, a recursive watch replaces a persistent one on the same
-//! path; `modes_apart` says that the server is known to keep both. A *carried* watch has no entry
-//! of its own on the server, and gets its events through another watch on its path.
+//! Before 3.9, a recursive watch replaces a persistent one on the same path. It then *carries* the
+//! persistent watch: the session derives the events of that watch from those of the recursive one.
 
 use super::{
     Registry, Removal,
+    child_tracking::ForPersistent,
     lists::{List, fired_lists, receives},
     slots::{PathKey, Watch},
 };
@@ -36,24 +35,24 @@ impl<W: Clone> Registry<W> {
         mut notify: impl FnMut(W, WatchedEvent),
     ) -> [Option<Removal>; 2] {
         // Only servers from 3.9 on send a zxid, and those also keep several modes per path.
-        self.modes_apart |= zxid.is_some();
+        self.server_keeps_all_modes |= zxid.is_some();
         self.events_have_zxid |= zxid.is_some();
         // When `/a/b` is created, `notify_parent` may derive a `NodeChildrenChanged` for `/a`, and
         // remember that path here. If the server's own event for `/a` comes next, persistent
         // watches must not get it a second time.
-        let notified_parent = self.list_notified.take();
-        let removal = self.paths.find(server_path).and_then(|path| {
+        let notified_parent = self.derived_event_path.take();
+        let mut removal = None;
+        if let Some(path) = self.paths.find(server_path) {
             if !may_be_replayed {
-                self.paths.get_mut(path).on_server &= !fired_lists(kind);
+                self.paths.get_mut(path).on_server.remove_all(fired_lists(kind));
             }
             let was_derived = notified_parent == Some(path);
-            // Whether the path's persistent watches get the event, or it is a duplicate for them.
-            let notifies_persistent = self.notifies_followers(kind, path, zxid, was_derived);
+            let notifies_persistent = self.track_event(kind, path, zxid, was_derived) == ForPersistent::Deliver;
             let gets_event = |watch: &Watch<W>| {
                 receives(watch.kind, kind) && (notifies_persistent || watch.kind != WatchKind::Persistent)
             };
-            self.notify_path(kind, path, server_path, zxid, gets_event, &mut notify)
-        });
+            removal = self.notify_path(kind, path, server_path, zxid, gets_event, &mut notify);
+        }
         // A child watch on a descendant may cause a `NodeChildrenChanged` event. Recursive watches
         // do not get those.
         if self.recursive.count > 0 && kind != WatchedEventKind::NodeChildrenChanged {
@@ -77,12 +76,12 @@ impl<W: Clone> Registry<W> {
     ) {
         // The server may send a path of any depth. Searching all of its ancestors would take time
         // quadratic in its length.
-        let is_too_long = |ancestor: &&str| ancestor.len() > self.recursive.longest;
+        let is_too_long = |ancestor: &&str| ancestor.len() > self.recursive.max_path_len;
         for ancestor in path::ancestors(server_path).skip_while(is_too_long) {
             let Some(path) = self.paths.find(ancestor) else { continue };
             let is_recursive = |watch: &Watch<W>| watch.kind == WatchKind::PersistentRecursive;
             self.slots.fire(&mut self.paths.get_mut(path).watches, is_recursive, |watch| {
-                notify(watch.handle.clone(), WatchedEvent { kind, path: watch.path_of(server_path), zxid });
+                notify(watch.handle.clone(), WatchedEvent { kind, path: watch.strip_chroot(server_path), zxid });
             });
         }
     }
@@ -102,13 +101,12 @@ impl<W: Clone> Registry<W> {
         let path = self.paths.find(server_path)?;
         let record = self.paths.get_mut(path);
         let on_server = record.on_server;
-        if on_server & List::Recursive.bit() == 0 {
+        if !on_server.contains(List::Recursive) {
             return None;
         }
         // The same transaction uses up the one-shot watch on the server.
-        record.on_server &= !List::Child.bit();
-        // A server that keeps both modes notifies the persistent watch itself.
-        let server_notifies_persistent = self.modes_apart && on_server & List::Persistent.bit() != 0;
+        record.on_server.remove(List::Child);
+        let server_notifies_persistent = self.server_keeps_all_modes && on_server.contains(List::Persistent);
         let kind = WatchedEventKind::NodeChildrenChanged;
         let receives = |watch: &Watch<W>| match watch.kind {
             WatchKind::Child => true,
@@ -116,13 +114,13 @@ impl<W: Clone> Registry<W> {
             WatchKind::Data | WatchKind::Exist | WatchKind::PersistentRecursive => false,
         };
         if !server_notifies_persistent {
-            self.note_list_notified(path);
+            self.track_derived_event(path);
         }
         self.notify_path(kind, path, &Text::from(server_path), zxid, receives, &mut notify)
     }
 
-    /// Passes an event to the set watches of a path that `receives` selects, and drops the one-shot
-    /// ones. Returns the watch to remove from the server.
+    /// Passes an event to the confirmed watches of a path that `receives` selects, and drops the
+    /// one-shot ones. Returns the watch to remove from the server.
     ///
     /// Takes the `PathKey` to save a second lookup: a server may send 100,000 events at once.
     fn notify_path(
@@ -135,7 +133,7 @@ impl<W: Clone> Registry<W> {
         notify: &mut impl FnMut(W, WatchedEvent),
     ) -> Option<Removal> {
         self.slots.fire(&mut self.paths.get_mut(path).watches, receives, |watch| {
-            notify(watch.handle.clone(), WatchedEvent { kind, path: watch.path_of(server_path), zxid });
+            notify(watch.handle.clone(), WatchedEvent { kind, path: watch.strip_chroot(server_path), zxid });
         });
         self.release_unused(path)
     }

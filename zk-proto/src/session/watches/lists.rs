@@ -1,12 +1,12 @@
 //! The lists of watches that a server keeps, and how each kind of watch relates to them.
-//!
-//! Sets of lists and sets of watch kinds are both `u8` masks: see [`List::bit`] and [`bit`].
+
+use core::marker::PhantomData;
 
 use crate::{code::WatcherType, request::WatchKind, session::WatchedEventKind};
 
 /// The lists that a server keeps for a connection.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum List {
+pub(in crate::session) enum List {
     Data,
     Child,
     Persistent,
@@ -25,10 +25,6 @@ impl List {
         }
     }
 
-    pub(super) fn bit(self) -> u8 {
-        1 << self as u8
-    }
-
     pub(super) fn watcher_type(self) -> WatcherType {
         match self {
             Self::Data => WatcherType::Data,
@@ -39,29 +35,29 @@ impl List {
     }
 }
 
-pub(super) const PERSISTENT_LISTS: u8 = 1 << List::Persistent as u8 | 1 << List::Recursive as u8;
+pub(super) const PERSISTENT_LISTS: ListSet = Set(1 << List::Persistent as u8 | 1 << List::Recursive as u8, PhantomData);
 
-/// Returns a kind as a bit in a set.
-pub(super) fn bit(kind: WatchKind) -> u8 {
-    1 << kind as u8
+/// Returns the kinds of the persistent and recursive watches on these lists.
+pub(super) fn persistent_kinds(lists: ListSet) -> KindSet {
+    let mut kinds = KindSet::EMPTY;
+    for kind in [WatchKind::Persistent, WatchKind::PersistentRecursive] {
+        if lists.contains(List::of(kind)) {
+            kinds.insert(kind);
+        }
+    }
+    kinds
 }
 
-/// Converts a mask of lists to a mask of watch kinds, ignoring the one-shot lists.
-pub(super) fn persistent_kinds(lists: u8) -> u8 {
-    let kinds = [(List::Persistent, WatchKind::Persistent), (List::Recursive, WatchKind::PersistentRecursive)];
-    kinds.into_iter().filter(|(list, _)| lists & list.bit() != 0).fold(0, |kinds, (_, kind)| kinds | bit(kind))
-}
-
-/// Returns whether the existing watches on a path (the mask `kinds`) can *carry* a further watch of
+/// Returns whether the existing watches on a path (`kinds`) can *carry* a further watch of
 /// `kind`. They can if they get every event that it would get, so that it needs no entry of its own
 /// on the server.
 ///
 /// A recursive watch cannot carry a child watch, because their ACL checks differ. The recursive
 /// watch reports a child only if the session may read that child, whereas the child watch needs
 /// only the permission to read the parent.
-pub(super) fn can_carry(kinds: u8, kind: WatchKind) -> bool {
-    let persistent = kinds & bit(WatchKind::Persistent) != 0;
-    let recursive = kinds & bit(WatchKind::PersistentRecursive) != 0;
+pub(super) fn can_carry(kinds: KindSet, kind: WatchKind) -> bool {
+    let persistent = kinds.contains(WatchKind::Persistent);
+    let recursive = kinds.contains(WatchKind::PersistentRecursive);
     match kind {
         WatchKind::PersistentRecursive => false,
         WatchKind::Persistent => recursive,
@@ -72,12 +68,12 @@ pub(super) fn can_carry(kinds: u8, kind: WatchKind) -> bool {
 }
 
 /// Returns the one-shot lists that an event of this kind uses up on the server.
-pub(super) fn fired_lists(kind: WatchedEventKind) -> u8 {
+pub(super) fn fired_lists(kind: WatchedEventKind) -> ListSet {
     match kind {
-        WatchedEventKind::NodeCreated | WatchedEventKind::NodeDataChanged => List::Data.bit(),
-        WatchedEventKind::NodeDeleted => List::Data.bit() | List::Child.bit(),
-        WatchedEventKind::NodeChildrenChanged => List::Child.bit(),
-        WatchedEventKind::Resync | WatchedEventKind::Unsupported => 0,
+        WatchedEventKind::NodeCreated | WatchedEventKind::NodeDataChanged => ListSet::of(List::Data),
+        WatchedEventKind::NodeDeleted => ListSet::of(List::Data).with(List::Child),
+        WatchedEventKind::NodeChildrenChanged => ListSet::of(List::Child),
+        WatchedEventKind::Resync | WatchedEventKind::Unsupported => ListSet::EMPTY,
     }
 }
 
@@ -91,5 +87,74 @@ pub(super) fn receives(watch: WatchKind, event: WatchedEventKind) -> bool {
         WatchedEventKind::NodeDeleted => watch != WatchKind::PersistentRecursive,
         WatchedEventKind::NodeChildrenChanged => matches!(watch, WatchKind::Child | WatchKind::Persistent),
         WatchedEventKind::Resync | WatchedEventKind::Unsupported => false,
+    }
+}
+
+pub(in crate::session) type ListSet = Set<List>;
+pub(super) type KindSet = Set<WatchKind>;
+
+/// A set of enum variants, in one byte.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(in crate::session) struct Set<T>(u8, PhantomData<T>);
+
+pub(in crate::session) trait Member: Copy {
+    fn bit(self) -> u8;
+}
+
+impl Member for List {
+    #[inline]
+    fn bit(self) -> u8 {
+        1 << self as u8
+    }
+}
+
+impl Member for WatchKind {
+    #[inline]
+    fn bit(self) -> u8 {
+        1 << self as u8
+    }
+}
+
+impl<T: Member> Set<T> {
+    pub(super) const EMPTY: Self = Self(0, PhantomData);
+
+    pub(super) fn of(member: T) -> Self {
+        Self(member.bit(), PhantomData)
+    }
+
+    pub(super) fn len(self) -> u32 {
+        self.0.count_ones()
+    }
+
+    pub(super) fn is_empty(self) -> bool {
+        self.0 == 0
+    }
+
+    pub(super) fn contains(self, member: T) -> bool {
+        self.overlaps(Self::of(member))
+    }
+
+    pub(super) fn overlaps(self, other: Self) -> bool {
+        self.0 & other.0 != 0
+    }
+
+    pub(super) fn union(self, other: Self) -> Self {
+        Self(self.0 | other.0, PhantomData)
+    }
+
+    pub(super) fn with(self, member: T) -> Self {
+        self.union(Self::of(member))
+    }
+
+    pub(super) fn insert(&mut self, member: T) {
+        self.0 |= member.bit();
+    }
+
+    pub(super) fn remove(&mut self, member: T) {
+        self.remove_all(Self::of(member));
+    }
+
+    pub(super) fn remove_all(&mut self, other: Self) {
+        self.0 &= !other.0;
     }
 }

@@ -5,7 +5,10 @@
 
 use alloc::{string::String, vec::Vec};
 
-use super::slots::{Chain, PathKey};
+use super::{
+    lists::ListSet,
+    slots::{Chain, PathKey},
+};
 use crate::hash::{HashKey, Table};
 
 /// The result of looking for a path. Valid until a path is added or forgotten.
@@ -19,28 +22,24 @@ pub(super) struct Paths {
     hash_key: HashKey,
     /// The numbers of the records, by the hashes of their paths.
     table: Table,
-    records: Vec<Record>,
+    records: Vec<PathRecord>,
     /// The head of the free list, or `NONE`. A free record stores the next free one in `start`.
     free: u32,
     len: usize,
     text: String,
-    /// The number of bytes of `text` that are holes.
-    holes: usize,
+    hole_bytes: usize,
 }
 
-/// The record of a path.
-pub(super) struct Record {
+pub(super) struct PathRecord {
     /// The offset of the path in `Paths::text`.
     start: u32,
     len: u32,
-    /// Its watches.
     pub(super) watches: Chain,
-    /// The server's watch lists (data, child, persistent, recursive) that should have this path:
-    /// bits of [`List`](super::lists::List).
-    pub(super) on_server: u8,
+    /// The server's watch lists that should have this path.
+    pub(super) on_server: ListSet,
     /// The lists that may still have a watch, because the server has throttled its removal. No
     /// watcher can rely on these.
-    pub(super) left_over: u8,
+    pub(super) removal_throttled: ListSet,
     /// False while the record is on the free list.
     is_taken: bool,
 }
@@ -56,7 +55,15 @@ const KEPT_HOLE_BYTES: usize = 4096;
 
 impl Paths {
     pub(super) const fn new(hash_key: HashKey) -> Self {
-        Self { hash_key, table: Table::new(), records: Vec::new(), free: NONE, len: 0, text: String::new(), holes: 0 }
+        Self {
+            hash_key,
+            table: Table::new(),
+            records: Vec::new(),
+            free: NONE,
+            len: 0,
+            text: String::new(),
+            hole_bytes: 0,
+        }
     }
 
     /// Forgets all paths and releases the memory.
@@ -69,7 +76,6 @@ impl Paths {
         u32::try_from(self.text.len().saturating_add(path.len())).is_ok()
     }
 
-    /// Looks for a path.
     pub(super) fn locate(&self, path: &str) -> PathLookup {
         let hash = self.hash(path);
         let has_same_text = |number| self.text(PathKey(number)) == path;
@@ -88,7 +94,14 @@ impl Paths {
         let [start, len] = [self.text.len(), path.len()].map(|len| u32::try_from(len).expect("there is room"));
         self.text.push_str(path);
         self.len += 1;
-        let record = Record { start, len, watches: Chain::EMPTY, on_server: 0, left_over: 0, is_taken: true };
+        let record = PathRecord {
+            start,
+            len,
+            watches: Chain::EMPTY,
+            on_server: ListSet::EMPTY,
+            removal_throttled: ListSet::EMPTY,
+            is_taken: true,
+        };
         let number = match self.records.get_mut(self.free as usize) {
             Some(free) => {
                 let number = self.free;
@@ -105,7 +118,6 @@ impl Paths {
         PathKey(number)
     }
 
-    /// Forgets a path.
     pub(super) fn forget(&mut self, path: PathKey) {
         self.table.remove(self.hash(self.text(path)), path.0);
         let free = self.free;
@@ -114,11 +126,11 @@ impl Paths {
         record.is_taken = false;
         record.start = free;
         self.free = path.0;
-        self.holes += len;
+        self.hole_bytes += len;
         self.len -= 1;
         if self.len == 0 && self.records.capacity() > KEPT_PATHS {
             self.clear();
-        } else if self.holes > KEPT_HOLE_BYTES && self.holes > self.text.len() / 2 {
+        } else if self.hole_bytes > KEPT_HOLE_BYTES && self.hole_bytes > self.text.len() / 2 {
             self.close_holes();
         }
     }
@@ -127,11 +139,11 @@ impl Paths {
         self.get(path).text(&self.text)
     }
 
-    pub(super) fn get(&self, path: PathKey) -> &Record {
+    pub(super) fn get(&self, path: PathKey) -> &PathRecord {
         &self.records[path.0 as usize]
     }
 
-    pub(super) fn get_mut(&mut self, path: PathKey) -> &mut Record {
+    pub(super) fn get_mut(&mut self, path: PathKey) -> &mut PathRecord {
         &mut self.records[path.0 as usize]
     }
 
@@ -147,24 +159,23 @@ impl Paths {
     }
 
     fn close_holes(&mut self) {
-        let mut text = String::with_capacity(self.text.len() - self.holes);
+        let mut text = String::with_capacity(self.text.len() - self.hole_bytes);
         for record in self.records.iter_mut().filter(|record| record.is_taken) {
             let start = text.len();
             text.push_str(record.text(&self.text));
             record.start = u32::try_from(start).expect("paths only move towards the start");
         }
         self.text = text;
-        self.holes = 0;
+        self.hole_bytes = 0;
     }
 }
 
-impl Record {
+impl PathRecord {
     fn text<'a>(&self, text: &'a str) -> &'a str {
         &text[self.start as usize..][..self.len as usize]
     }
 }
 
-/// Converts an index into the number of a record.
 fn record_number(index: usize) -> u32 {
     u32::try_from(index).expect("the limit on watches is below 2^32")
 }
@@ -217,7 +228,7 @@ mod tests {
         for key in keys {
             paths.forget(key);
             // No holes right after a `forget` means that the remaining text was just copied.
-            if paths.holes == 0 {
+            if paths.hole_bytes == 0 {
                 copied += paths.text.len();
             }
         }

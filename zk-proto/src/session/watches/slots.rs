@@ -10,9 +10,9 @@
 //! For example, a path with the groups `a` and `b` is linked like this:
 //!
 //! ```text
-//! Chain -> a1 --link--> b1        the heads of the groups
-//!          |next        |next
-//!          a2           b2        here `link` points back up
+//! Chain -> a1 -> b1    a head's `prev_or_next_group` is the head of the next group
+//!          |     |
+//!          a2    b2    any other watch's is the watch above it
 //! ```
 
 use alloc::vec::Vec;
@@ -37,8 +37,7 @@ pub(super) struct Watch<W> {
     pub(super) path: PathKey,
     /// The next watch of its group.
     next: u32,
-    /// The previous watch of its group. The head of a group names the head of the next group here.
-    link: u32,
+    prev_or_next_group: u32,
     /// The length of the chroot, which the watch's owner does not see.
     root_len: u32,
     pub(super) kind: WatchKind,
@@ -55,8 +54,7 @@ pub(super) enum Stage {
     Pending,
     /// As `Pending`, but its owner has given it up.
     Abandoned,
-    /// The server has confirmed it.
-    Set,
+    Confirmed,
 }
 
 impl<W> Watch<W> {
@@ -72,11 +70,25 @@ impl<W> Watch<W> {
         // Strip nothing from a path outside the chroot, such as `/zookeeper/config`.
         let root_len = if root.to_client(server_path).is_some() { root.as_str().len() } else { 0 };
         let root_len = u32::try_from(root_len).expect("no frame holds a longer path");
-        Self { generation: 0, path, next: NONE, link: NONE, root_len, kind, carried, stage: Stage::Pending, handle }
+        Self {
+            generation: 0,
+            path,
+            next: NO_SLOT,
+            prev_or_next_group: NO_SLOT,
+            root_len,
+            kind,
+            carried,
+            stage: Stage::Pending,
+            handle,
+        }
     }
 
     fn group(&self) -> (WatchKind, Stage, bool) {
         (self.kind, self.stage, self.carried)
+    }
+
+    pub(super) fn is_confirmed_persistent(&self) -> bool {
+        self.kind.is_persistent() && self.stage == Stage::Confirmed
     }
 
     /// Returns whether its request is not answered yet and does not ask the server to set a watch.
@@ -89,13 +101,13 @@ impl<W> Watch<W> {
     /// After the reply, returns the watch's own kind.
     pub(super) fn requested_kind(&self) -> WatchKind {
         match self.kind {
-            WatchKind::Persistent if self.carried && self.stage != Stage::Set => WatchKind::PersistentRecursive,
+            WatchKind::Persistent if self.carried && self.stage != Stage::Confirmed => WatchKind::PersistentRecursive,
             kind => kind,
         }
     }
 
     /// Strips the watch's chroot from `server_path`, which is the watched path or one below it.
-    pub(super) fn path_of(&self, server_path: &Text) -> Text {
+    pub(super) fn strip_chroot(&self, server_path: &Text) -> Text {
         let root_len = self.root_len as usize;
         if root_len == 0 {
             return server_path.clone();
@@ -132,11 +144,10 @@ enum Slot<W> {
     Taken(Watch<W>),
 }
 
-/// No slot.
-const NONE: u32 = u32::MAX;
+const NO_SLOT: u32 = u32::MAX;
 
 fn to_option(index: u32) -> Option<u32> {
-    (index != NONE).then_some(index)
+    (index != NO_SLOT).then_some(index)
 }
 
 /// The watches of a path. Names the head of the first group.
@@ -144,10 +155,10 @@ fn to_option(index: u32) -> Option<u32> {
 pub(super) struct Chain(u32);
 
 impl Chain {
-    pub(super) const EMPTY: Self = Self(NONE);
+    pub(super) const EMPTY: Self = Self(NO_SLOT);
 
     pub(super) fn is_empty(self) -> bool {
-        self.0 == NONE
+        self.0 == NO_SLOT
     }
 }
 
@@ -156,7 +167,7 @@ const KEPT_SLOTS: usize = 64;
 
 impl<W> Slots<W> {
     pub(super) const fn new() -> Self {
-        Self { slots: Vec::new(), free: NONE, len: 0, last_generation: 0 }
+        Self { slots: Vec::new(), free: NO_SLOT, len: 0, last_generation: 0 }
     }
 
     /// Forgets every watch. Ids that were in use are not reused.
@@ -198,32 +209,34 @@ impl<W> Slots<W> {
         self.heads(chain).map(|(_, head)| head)
     }
 
-    /// Calls `notify` with each set watch of the groups that `receives` selects, oldest first, and
-    /// removes the one-shot ones.
+    /// Calls `notify` with each confirmed watch of the groups that `receives` selects, oldest
+    /// first, and removes the one-shot ones.
     pub(super) fn fire(
         &mut self,
         chain: &mut Chain,
         receives: impl Fn(&Watch<W>) -> bool,
         mut notify: impl FnMut(&Watch<W>),
     ) {
-        // Collect the slots to notify. Most events have one receiver, which stays in `last` and
-        // needs no allocation. If there are more, all of them end up in `several`.
+        // Most events have one receiver, which stays in `last` and needs no allocation.
         let mut last = None;
-        let mut several = Vec::new();
-        for (head, _) in self.heads(*chain).filter(|(_, head)| head.stage == Stage::Set && receives(head)) {
+        let mut all = Vec::new();
+        for (head, _) in self.heads(*chain).filter(|(_, head)| head.stage == Stage::Confirmed && receives(head)) {
             for index in successors(Some(head), |index| to_option(self.at(*index).next)) {
-                if let Some(other) = last.replace(index) {
-                    several.push(other);
+                if let Some(previous) = last {
+                    all.push(previous);
                 }
+                last = Some(index);
             }
         }
-        if !several.is_empty() {
-            several.extend(last.take());
-            // Sort by age, allowing for generations that wrap around. This is cheap: replies come
-            // in order, so each group is already a sorted run.
-            several.sort_by_key(|index| Reverse(self.last_generation.wrapping_sub(self.at(*index).generation)));
-        }
-        let receivers = if several.is_empty() { last.as_slice() } else { several.as_slice() };
+        let receivers = if all.is_empty() {
+            last.as_slice()
+        } else {
+            all.extend(last);
+            let age = |index| self.last_generation.wrapping_sub(self.at(index).generation);
+            // This is cheap: replies come in order, so each group is already a sorted run.
+            all.sort_by_key(|index| Reverse(age(*index)));
+            all.as_slice()
+        };
         for &index in receivers {
             let watch = self.at(index);
             notify(watch);
@@ -238,11 +251,11 @@ impl<W> Slots<W> {
         self.change_at(id.index, chain, change);
     }
 
-    /// Updates the `carried` flag of a path's watches in `Stage::Set`. A kind for which
+    /// Updates the `carried` flag of a path's watches in `Stage::Confirmed`. A kind for which
     /// `is_carried` returns `None` stays as it is.
     pub(super) fn set_carried(&mut self, chain: &mut Chain, is_carried: impl Fn(WatchKind) -> Option<bool>) {
         let is_outdated = |head: &Watch<W>| {
-            head.stage == Stage::Set && is_carried(head.kind).is_some_and(|wanted| wanted != head.carried)
+            head.stage == Stage::Confirmed && is_carried(head.kind).is_some_and(|wanted| wanted != head.carried)
         };
         loop {
             let Some((index, _)) = self.heads(*chain).find(|(_, head)| is_outdated(head)) else { return };
@@ -285,11 +298,11 @@ impl<W> Slots<W> {
 
     fn heads(&self, chain: Chain) -> impl Iterator<Item = (u32, &Watch<W>)> {
         let head = |index| to_option(index).map(|index| (index, self.at(index)));
-        successors(head(chain.0), move |(_, watch)| head(watch.link))
+        successors(head(chain.0), move |(_, watch)| head(watch.prev_or_next_group))
     }
 
     /// Returns the field that points to the head of the group of the watch at `index`. If the group
-    /// does not exist, returns the field at the end of the chain, which holds `NONE`.
+    /// does not exist, returns the field at the end of the chain, which holds `NO_SLOT`.
     #[inline]
     fn link_to_group<'a>(&'a mut self, index: u32, chain: &'a mut Chain) -> &'a mut u32 {
         if chain.is_empty() || chain.0 == index {
@@ -297,7 +310,7 @@ impl<W> Slots<W> {
         }
         let group = self.at(index).group();
         match self.heads(*chain).take_while(|(_, head)| head.group() != group).last() {
-            Some((before, _)) => &mut self.at_mut(before).link,
+            Some((before, _)) => &mut self.at_mut(before).prev_or_next_group,
             None => &mut chain.0,
         }
     }
@@ -307,25 +320,28 @@ impl<W> Slots<W> {
     fn join_group(&mut self, index: u32, chain: &mut Chain) {
         let old_head = core::mem::replace(self.link_to_group(index, chain), index);
         // The old head now points back to this watch, which takes over its link to the next group.
-        let next_group =
-            if old_head == NONE { NONE } else { core::mem::replace(&mut self.at_mut(old_head).link, index) };
+        let next_group = if old_head == NO_SLOT {
+            NO_SLOT
+        } else {
+            core::mem::replace(&mut self.at_mut(old_head).prev_or_next_group, index)
+        };
         let watch = self.at_mut(index);
         watch.next = old_head;
-        watch.link = next_group;
+        watch.prev_or_next_group = next_group;
     }
 
     #[inline]
     fn leave_group(&mut self, index: u32, chain: &mut Chain) {
-        let &Watch { next, link, .. } = self.at(index);
+        let &Watch { next, prev_or_next_group, .. } = self.at(index);
         let head = self.link_to_group(index, chain);
         if *head == index {
             // The next watch becomes the head. Without one, the chain skips to the next group.
-            *head = to_option(next).unwrap_or(link);
+            *head = to_option(next).unwrap_or(prev_or_next_group);
         } else {
-            self.at_mut(link).next = next;
+            self.at_mut(prev_or_next_group).next = next;
         }
-        if next != NONE {
-            self.at_mut(next).link = link;
+        if next != NO_SLOT {
+            self.at_mut(next).prev_or_next_group = prev_or_next_group;
         }
     }
 
@@ -378,7 +394,7 @@ pub(super) mod tests {
             // Join the groups in another order than that of creation.
             for place in [1, 2, 0] {
                 slots.change(ids[place], &mut chain, |watch| {
-                    watch.stage = Stage::Set;
+                    watch.stage = Stage::Confirmed;
                     watch.carried = carried & 1 << place != 0;
                 });
             }

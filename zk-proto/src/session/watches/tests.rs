@@ -2,12 +2,12 @@
 //! the number of accesses to the entries of the watch `Registry`, which `VISITS` counts.
 
 use super::{slots::tests::VISITS, *};
-use crate::session::WatchedEventKind;
+use crate::{Chroot, session::WatchedEventKind};
 
 /// Adds a watch on `/a` whose request is not answered yet.
 fn add_unconfirmed(registry: &mut Registry<()>, kind: WatchKind) -> WatchId {
     let (mode, found) = registry.wire_mode(kind, "/a");
-    registry.add_pending(kind, mode, ("/a", found), &Chroot::default(), ())
+    registry.add_pending(kind, mode, "/a", found, &Chroot::default(), ())
 }
 
 /// Adds a watch on `/a` that the server has set.

@@ -1,31 +1,21 @@
 //! Keeps the server's watches in line with the session's [`Registry`].
 //!
-//! This file passes watch events and replies to the registry, and queues the `setWatches` and
-//! `removeWatches` requests that result. It retries those that an overloaded server has throttled.
-//!
-//! A *link* is one connection, and `Ready` is its state after the handshake. Two more terms recur:
-//!
-//! * The *replay* is the series of `setWatches` frames that restores all watches after a reconnect.
-//! * A *followed* child list works around servers before 3.9. There, a recursive watch replaces a
-//!   persistent watch on the same path, which then gets no child events. To supply them, the
-//!   session sends an `exists` and sets a one-shot child watch after each change.
+//! This file passes watch events and replies to the registry, and queues the requests that result.
+//! It also resends the `setWatches` frames that an overloaded server has throttled. Most of those
+//! belong to the [`replay`], which restores all watches after a reconnect.
 
-use alloc::{
-    boxed::Box,
-    collections::{BTreeMap, VecDeque},
-    sync::Arc,
-    vec::Vec,
-};
+use alloc::{boxed::Box, collections::VecDeque};
 use core::time::Duration;
 
 use super::{
-    Confirmed, ListId, Registry, Removal, WatchId,
+    Registry, TrackerId, WatchId,
+    adding::Confirmed,
     replay::{self, ReplayFrame, Throttled},
 };
 use crate::{
-    Instant, Zxid,
+    Zxid,
     code::{ErrorCode, OpCode},
-    record::{RemoveWatchesRequest, ReplyHeader, RequestHeader, WatcherEvent},
+    record::{ReplyHeader, WatcherEvent},
     request::WatchKind,
     session::{
         Session,
@@ -34,12 +24,15 @@ use crate::{
         link::phase::{Phase, Ready, SendState},
         requests::entry::{Entry, Internal, Owner},
     },
-    wire::{Decoder, Jute},
+    wire::Decoder,
 };
+
+/// How long to wait after a server was too busy to set watches again, or to remove one.
+pub(super) const THROTTLE_BACKOFF: Duration = Duration::from_millis(200);
 
 impl<T, W: Clone> Session<T, W> {
     /// Queues a watch event of the server for each watch that gets it.
-    pub(in crate::session) fn take_notification(
+    pub(in crate::session) fn handle_notification(
         &mut self,
         header: &ReplyHeader,
         mut input: Decoder,
@@ -51,7 +44,7 @@ impl<T, W: Clone> Session<T, W> {
         let zxid = (header.zxid.0 > 0).then_some(header.zxid);
         // An event that a `setWatches` triggers has no zxid, and arrives before the reply to it.
         let may_be_replayed =
-            zxid.is_none() && matches!(&self.phase, Phase::Ready(ready) if ready.is_setting_a_watch());
+            zxid.is_none() && matches!(&self.phase, Phase::Ready(ready) if ready.awaits_single_watch_reply());
         let events = &mut self.events;
         let count = &mut self.stats.watch_events;
         let emit_event = |watch, event| {
@@ -61,7 +54,7 @@ impl<T, W: Clone> Session<T, W> {
         for removal in self.watches.get_or_create().fire(kind, &path, zxid, may_be_replayed, emit_event) {
             self.remove_from_server(removal);
         }
-        self.read_lists();
+        self.check_child_trackers();
         Ok(())
     }
 
@@ -91,25 +84,26 @@ impl<T, W: Clone> Session<T, W> {
             // before 3.9 has just replaced it with a recursive one. Set it from `zxid_before`,
             // because a change that it has missed may be older than the reply's zxid.
             self.submit_internal(OpCode::SetWatches, Internal::SetWatch { since: zxid_before }, |out| {
-                replay::set_one(&path, kind, zxid_before, out);
+                replay::encode_single_watch(&path, kind, zxid_before, out);
             });
         }
-        self.read_lists();
+        self.check_child_trackers();
     }
 
-    /// Queues an `exists` for each followed child list that needs one.
+    /// Queues an `exists` for each [child tracker](super::child_tracking) that has to check its
+    /// node for missed changes.
     #[inline]
-    pub(in crate::session) fn read_lists(&mut self) {
-        if !self.watches.lists_to_read.is_empty() {
-            self.submit_list_reads();
+    pub(in crate::session) fn check_child_trackers(&mut self) {
+        if !self.watches.trackers_to_check.is_empty() {
+            self.submit_tracker_checks();
         }
     }
 
     #[cold]
-    fn submit_list_reads(&mut self) {
-        while let Some((list, path)) = self.watches.existing().and_then(|watches| watches.next_list_to_read()) {
+    fn submit_tracker_checks(&mut self) {
+        while let Some((tracker, path)) = self.watches.existing().and_then(Registry::next_tracker_to_check) {
             if self.closing.is_none() {
-                self.submit_internal(OpCode::Exists, Internal::ReadList(list), |out| {
+                self.submit_internal(OpCode::Exists, Internal::TrackerStat(tracker), |out| {
                     out.text(&path);
                     let sets_watch = false;
                     out.put(&sets_watch);
@@ -118,10 +112,10 @@ impl<T, W: Clone> Session<T, W> {
         }
     }
 
-    /// Handles the reply to the `exists` for a followed child list, and watches the list again.
-    pub(in crate::session) fn list_was_read(
+    /// Handles the reply to a child tracker's `exists`, and sets its child watch again.
+    pub(in crate::session) fn handle_tracker_stat(
         &mut self,
-        list: ListId,
+        tracker: TrackerId,
         error: ErrorCode,
         mut input: Decoder,
     ) -> Result<(), Violation> {
@@ -133,13 +127,13 @@ impl<T, W: Clone> Session<T, W> {
             events.push_back(Event::Watch { watch, event });
         };
         if let Some((path, since)) =
-            self.watches.get_or_create().list_was_read(list, outcome, self.last_zxid, emit_event)
+            self.watches.get_or_create().handle_tracker_stat(tracker, outcome, self.last_zxid, emit_event)
         {
-            self.submit_internal(OpCode::SetWatches, Internal::SetList(list), |out| {
-                replay::set_one(&path, WatchKind::Child, since, out);
+            self.submit_internal(OpCode::SetWatches, Internal::TrackerWatch(tracker), |out| {
+                replay::encode_single_watch(&path, WatchKind::Child, since, out);
             });
         }
-        self.read_lists();
+        self.check_child_trackers();
         self.check_auth_required(error);
         Ok(())
     }
@@ -158,34 +152,11 @@ impl<T, W: Clone> Session<T, W> {
         }
     }
 
-    /// Queues the removal of a watch that no watcher uses any more.
-    #[inline]
-    pub(in crate::session) fn remove_from_server(&mut self, removal: Option<Removal>) {
-        if let Some(removal) = removal {
-            self.submit_removal(removal);
-        }
-    }
-
-    #[inline(never)]
-    fn submit_removal(&mut self, Removal { path, watcher_type, watch_mask }: Removal) {
-        let Phase::Ready(ready) = &self.phase else { return };
-        // `unsupported` is incomplete while the session still asks for the server's features. That
-        // does no harm, because no watch is set before the answer.
-        let can_remove = !ready.unsupported.contains(OpCode::RemoveWatches);
-        if can_remove && !self.is_close_requested {
-            self.submit_internal(OpCode::RemoveWatches, Internal::RemoveWatches { watch_mask }, |out| {
-                out.text(&path);
-                out.put(&watcher_type);
-            });
-        }
-    }
-
     /// Returns the resync event of the next persistent watch that may have missed something.
     pub(in crate::session) fn next_resync(&mut self) -> Option<Event<T, W>> {
-        // `resync` is the registry index at which to continue, or `None` if no such event is due.
-        let found = self.watches.next_persistent(self.resync?);
-        self.resync = found.as_ref().map(|(_, _, next)| *next);
-        let (watch, path, _) = found?;
+        let slot = self.resync.take()?;
+        let (watch, path, next_slot) = self.watches.next_persistent(slot)?;
+        self.resync = Some(next_slot);
         self.stats.watch_events += 1;
         Some(Event::Watch { watch, event: WatchedEvent { kind: WatchedEventKind::Resync, path, zxid: None } })
     }
@@ -201,17 +172,17 @@ impl<T, W: Clone> Session<T, W> {
             Internal::SetWatch { since } => Some(since),
             _ => None,
         };
-        // Such a request is queued or in flight (`unanswered`), was throttled, or has not been
-        // built by the replay yet (`is_unfinished`).
         let unanswered = ready.in_flight.iter().chain(self.send_queue.iter()).filter_map(|entry| match entry.owner {
             Owner::Session(internal) => Some(internal),
             Owner::Caller { .. } | Owner::Orphan { .. } => None,
         });
         let to_resend = ready.replay.iter().flat_map(|replay| &replay.to_resend);
         let throttled = ready.throttled.iter().flat_map(|throttled| &throttled.frames).chain(to_resend);
-        let is_unfinished = ready.replay.as_ref().is_some_and(|replay| replay.scans_registry());
-        let unset = unanswered.chain(throttled.map(|frame| frame.internal)).filter_map(since);
-        unset.chain(is_unfinished.then_some(ready.replay_zxid)).min()
+        let oldest_built = unanswered.chain(throttled.map(|frame| frame.internal)).filter_map(since).min();
+
+        let has_unbuilt_frames = ready.replay.as_ref().is_some_and(|replay| replay.scans_registry());
+        let oldest_unbuilt = has_unbuilt_frames.then_some(ready.replay_zxid);
+        [oldest_built, oldest_unbuilt].into_iter().flatten().min()
     }
 
     /// Schedules a throttled `setWatches` frame to be resent unchanged, and pauses all other
@@ -231,7 +202,7 @@ impl<T, W: Clone> Session<T, W> {
         let (Phase::Ready(ready), &Owner::Session(internal)) = (&mut self.phase, &entry.owner) else { return };
         let until = self.now + THROTTLE_BACKOFF;
         let throttled = ready.throttled.get_or_insert_with(|| Box::new(Throttled { until, frames: VecDeque::new() }));
-        if matches!(internal, Internal::SetWatches { .. }) && !throttled.has_replay() {
+        if matches!(internal, Internal::SetWatches { .. }) && !throttled.has_replay_frame() {
             // This is the first throttled frame of the replay. Make `next_resync` start over.
             let first_slot = 0;
             let has_persistent_watch = self.watches.next_persistent(first_slot).is_some();
@@ -253,76 +224,10 @@ impl<T, W: Clone> Session<T, W> {
     }
 }
 
-/// How long to wait after a server was too busy to set watches again, or to remove one.
-pub(super) const THROTTLE_BACKOFF: Duration = Duration::from_millis(200);
-
 impl<T> Ready<T> {
     /// Returns whether the next reply is that to a request that sets a single watch again.
-    fn is_setting_a_watch(&self) -> bool {
+    fn awaits_single_watch_reply(&self) -> bool {
         let owner = self.in_flight.front().map(|entry| &entry.owner);
-        matches!(owner, Some(Owner::Session(Internal::SetWatch { .. } | Internal::SetList(_))))
-    }
-}
-
-/// The throttled removals of a link.
-///
-/// Such a request cannot be resent unchanged: the path may have new watchers by then, and they
-/// would lose their watch. So the registry decides anew what no watcher uses.
-#[derive(Debug)]
-pub(in crate::session) struct ThrottledRemovals {
-    /// When to retry the next removal. A busy server gets one per `THROTTLE_BACKOFF`.
-    pub(in crate::session) due: Instant,
-    /// The watches to remove from each path. Has at most `Limits::watches` paths.
-    masks: BTreeMap<Arc<str>, u8>,
-}
-
-impl<T, W: Clone> Session<T, W> {
-    /// Schedules the retry of a throttled removal. `watch_mask` has the bits of `List::bit`.
-    #[cold]
-    pub(in crate::session) fn handle_throttled_removal(&mut self, entry: &Entry<T>, watch_mask: u8) {
-        let Phase::Ready(ready) = &mut self.phase else { return };
-        // Recover the path from the sent frame, behind the 4-byte length and the header.
-        let record = entry.kept_frame().iter().flatten().skip(4 + RequestHeader::MIN_BYTES).copied().collect();
-        let Ok(RemoveWatchesRequest { path: Some(path), .. }) = Decoder::new(record).get() else { return };
-        let first = || Box::new(ThrottledRemovals { due: self.now + THROTTLE_BACKOFF, masks: BTreeMap::new() });
-        let throttled = ready.throttled_removals.get_or_insert_with(first);
-        if throttled.masks.len() < self.config.limits.watches {
-            *throttled.masks.entry(Arc::from(&*path)).or_default() |= watch_mask;
-        }
-    }
-
-    pub(in crate::session) fn retry_removal_if_due(&mut self) {
-        let Phase::Ready(ready) = &self.phase else { return };
-        if ready.throttled_removals.as_ref().is_some_and(|throttled| throttled.due <= self.now) {
-            self.retry_removal();
-        }
-    }
-
-    /// Retries the throttled removals of one path, and restarts the back-off for the others.
-    pub(in crate::session) fn retry_removal(&mut self) {
-        let Phase::Ready(ready) = &mut self.phase else { return };
-        let Some(throttled) = &mut ready.throttled_removals else { return };
-        throttled.due = self.now + THROTTLE_BACKOFF;
-        let next = throttled.masks.pop_first();
-        if throttled.masks.is_empty() {
-            ready.throttled_removals = None;
-        }
-        let Some((path, watch_mask)) = next else { return };
-        for removal in self.watches.get_or_create().release_left_over(&path, watch_mask) {
-            self.remove_from_server(Some(removal));
-        }
-    }
-}
-
-impl<W: Clone> Registry<W> {
-    /// Records that the server may still watch the path, because it has throttled a removal.
-    /// Returns the removals to send now. A watch that is in use again is removed later, when its
-    /// watchers have left.
-    fn release_left_over(&mut self, server_path: &str, watch_mask: u8) -> Vec<Removal> {
-        if self.paths.has_room_for(server_path) {
-            let path = self.paths.add(self.paths.locate(server_path), server_path);
-            self.paths.get_mut(path).left_over |= watch_mask;
-        }
-        core::iter::from_fn(|| self.release_unused(self.paths.find(server_path)?)).collect()
+        matches!(owner, Some(Owner::Session(Internal::SetWatch { .. } | Internal::TrackerWatch(_))))
     }
 }

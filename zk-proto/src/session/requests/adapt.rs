@@ -1,0 +1,129 @@
+//! Rewrites requests for a server that does not support them.
+//!
+//! A create2 becomes a create, and the client fills in the `Stat` that its reply lacks.
+
+use alloc::vec::Vec;
+
+use bytes::{BufMut, Bytes, BytesMut};
+
+use super::capabilities::OpSet;
+use crate::{
+    SessionId, Zxid,
+    code::{AddWatchMode, CreateMode, OpCode},
+    record::{MultiRequest, Stat},
+    wire::{Decoder, Encoder, Jute},
+};
+
+/// The length field and the header of a request.
+const HEAD_BYTES: usize = 12;
+
+#[inline]
+pub(super) fn may_need_adapting(unsupported: OpSet, op: OpCode) -> bool {
+    // A supported operation can still need something unsupported: a multi may contain a
+    // create2, and an `addWatch` may be recursive.
+    let related_ops = match op {
+        OpCode::Multi => OpSet::CREATE2,
+        OpCode::AddWatch => OpSet::RECURSIVE,
+        _ => OpSet::EMPTY,
+    };
+    unsupported != OpSet::EMPTY && (unsupported.contains(op) || unsupported.overlaps(related_ops))
+}
+
+/// Rewrites a frame so that the server understands it. Returns `None` if that is impossible.
+pub(super) fn adapt(unsupported: OpSet, op: OpCode, frame: Vec<Bytes>) -> Option<Adapted> {
+    match op {
+        OpCode::Create2 => {
+            let frame = flatten(frame);
+            let stat_fields = StatFields::of(&frame);
+            Some(Adapted { op: OpCode::Create, frame: into_create(frame), stat_fields })
+        }
+        OpCode::Multi => Some(Adapted { op, frame: adapt_multi(unsupported, flatten(frame))?, stat_fields: None }),
+        op if unsupported.contains(op) => None,
+        OpCode::AddWatch if is_recursive(&flatten(frame.clone())) => None,
+        op => Some(Adapted { op, frame: flatten(frame).freeze(), stat_fields: None }),
+    }
+}
+
+/// Replaces each create2 in a multi with a create. Returns `None` if the multi has another
+/// unsupported operation.
+fn adapt_multi(unsupported: OpSet, frame: BytesMut) -> Option<Bytes> {
+    let frame = frame.freeze();
+    let Ok(mut request) = Decoder::new(frame.slice(HEAD_BYTES.min(frame.len())..)).get::<MultiRequest>() else {
+        return Some(frame);
+    };
+    for entry in &mut request.entries {
+        match entry.header.op {
+            OpCode::Create2 => entry.header.op = OpCode::Create,
+            op if unsupported.contains(op) => return None,
+            _ => {}
+        }
+    }
+    let mut adapted = BytesMut::from(&frame[..HEAD_BYTES]);
+    request.encode(&mut Encoder::new(&mut adapted));
+    Some(adapted.freeze())
+}
+
+/// Returns whether an `addWatch` frame asks for a recursive watch. The mode is its last field.
+fn is_recursive(add_watch: &[u8]) -> bool {
+    add_watch.last_chunk().copied().map(i32::from_be_bytes) == Some(AddWatchMode::PersistentRecursive.code())
+}
+
+fn flatten(frame: Vec<Bytes>) -> BytesMut {
+    let mut joined = BytesMut::with_capacity(frame.iter().map(Bytes::len).sum());
+    frame.iter().for_each(|chunk| joined.extend_from_slice(chunk));
+    joined
+}
+
+/// Turns a create2 into a create: their records are the same.
+fn into_create(mut frame: BytesMut) -> Bytes {
+    // The operation follows the length field (4) and the xid (4).
+    frame[8..HEAD_BYTES].copy_from_slice(&OpCode::Create.code().to_be_bytes());
+    frame.freeze()
+}
+
+/// A frame for a server that does not support everything.
+#[derive(Debug)]
+pub(in crate::session) struct Adapted {
+    pub(in crate::session) op: OpCode,
+    pub(in crate::session) frame: Bytes,
+    pub(super) stat_fields: Option<StatFields>,
+}
+
+/// The fields that are known in advance when the server does not return the `Stat` of a new node.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(in crate::session) struct StatFields {
+    data_length: i32,
+    ephemeral: bool,
+}
+
+impl StatFields {
+    /// Reads the fields from a create frame, which has the header, path, data, ACL and mode. Path
+    /// and data each begin with a 4-byte length.
+    fn of(frame: &[u8]) -> Option<Self> {
+        let path_len = usize::try_from(int_at(frame, HEAD_BYTES)?).ok()?;
+        let data_length = int_at(frame, HEAD_BYTES + 4 + path_len)?.max(0);
+        let mode = CreateMode::from(int_at(frame, frame.len().checked_sub(4)?)?);
+        Some(Self { data_length, ephemeral: mode.is_ephemeral() })
+    }
+
+    /// Completes the reply to a create, so that it reads as the reply to a create2. Everything
+    /// about a new node is known except its creation time, which stays zero.
+    pub(super) fn complete(self, path: &Bytes, zxid: Zxid, session: SessionId) -> Bytes {
+        let stat = Stat {
+            czxid: zxid,
+            mzxid: zxid,
+            pzxid: zxid,
+            data_length: self.data_length,
+            ephemeral_owner: if self.ephemeral { session } else { SessionId(0) },
+            ..Stat::default()
+        };
+        let mut body = BytesMut::with_capacity(path.len() + Stat::MIN_BYTES);
+        body.put_slice(path);
+        stat.encode(&mut Encoder::new(&mut body));
+        body.freeze()
+    }
+}
+
+fn int_at(frame: &[u8], at: usize) -> Option<i32> {
+    frame.get(at..)?.first_chunk().copied().map(i32::from_be_bytes)
+}

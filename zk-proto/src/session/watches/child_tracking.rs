@@ -1,0 +1,254 @@
+//! Keeps `NodeChildrenChanged` events coming for a persistent watch that shares its path with a
+//! recursive one.
+//!
+//! Before 3.9, a server keeps one mode for each path, and a recursive watch replaces a persistent
+//! one (ZOOKEEPER-4466). That can lose events. The recursive watch reports a created or deleted
+//! child only if the session may read that *child*. The persistent watch would have reported it if
+//! the session may read the *parent*.
+//!
+//! So a [`ChildTracker`] keeps a one-shot child watch on the parent. When that watch fires, it:
+//!
+//! * sends an `exists` for the parent;
+//! * compares the `cversion` in the reply, which counts the changes of the child list, with the
+//!   number of changes that it has reported, and emits an event if one was missed;
+//! * sets the child watch again, starting from the `pzxid` in the reply.
+//!
+//! None of this is needed if the server is known to keep several modes per path.
+
+use alloc::sync::Arc;
+
+use super::{
+    Registry,
+    lists::List,
+    slots::{PathKey, Stage, Watch},
+};
+use crate::{
+    Zxid,
+    code::ErrorCode,
+    record::Stat,
+    request::WatchKind,
+    session::{WatchedEvent, WatchedEventKind},
+    wire::Text,
+};
+
+/// A `PathKey` can be reused, so `generation` identifies late replies for a removed tracker.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(in crate::session) struct TrackerId {
+    path: PathKey,
+    generation: u32,
+}
+
+#[derive(Debug)]
+pub(super) struct ChildTracker {
+    generation: u32,
+    baseline: Baseline,
+    /// The number of changes that the watches got events for since `baseline`.
+    reported_changes: i32,
+    child_watch: ChildWatch,
+}
+
+/// The last state of the child list that the persistent watches are known to have been told of.
+#[derive(Debug)]
+enum Baseline {
+    /// The list as of this zxid. Used while the `cversion` is not known.
+    Transaction(Zxid),
+    /// The `cversion` of the parent.
+    Version(i32),
+}
+
+/// The state of the one-shot child watch.
+#[derive(Debug, PartialEq, Eq)]
+enum ChildWatch {
+    /// An `exists` is to be sent, or was not answered yet.
+    AwaitingStat,
+    /// The one-shot watch is being set. An event that arrives now may be for an earlier change.
+    Setting,
+    /// The one-shot watch is set: it will report the next change.
+    Set,
+    /// The node does not exist. The recursive watch will report its creation.
+    NoNode,
+}
+
+/// What to do with an event for the persistent watches on its path.
+#[derive(PartialEq, Eq)]
+pub(super) enum ForPersistent {
+    Deliver,
+    Suppress,
+}
+
+impl ChildTracker {
+    /// The node was created or deleted, so its list starts from the beginning.
+    fn restart(&mut self) {
+        self.baseline = Baseline::Version(0);
+        self.reported_changes = 0;
+    }
+}
+
+impl<W: Clone> Registry<W> {
+    /// Tracks the child list of a path, if a persistent watch needs that. The watches got events
+    /// for all changes up to `baseline`.
+    pub(super) fn track_children_if_replaced(&mut self, path: PathKey, baseline: Zxid) {
+        let is_replaced = !self.server_keeps_all_modes && self.paths.get(path).on_server.contains(List::Recursive);
+        let is_active_persistent =
+            |watch: &Watch<W>| watch.kind == WatchKind::Persistent && watch.stage == Stage::Confirmed;
+        if !is_replaced
+            || self.child_trackers.contains_key(&path)
+            || !self.distinct_watches(path).any(is_active_persistent)
+        {
+            return;
+        }
+        self.last_tracker_generation = self.last_tracker_generation.wrapping_add(1);
+        let baseline = Baseline::Transaction(baseline);
+        let generation = self.last_tracker_generation;
+        self.child_trackers.insert(
+            path,
+            ChildTracker { generation, baseline, reported_changes: 0, child_watch: ChildWatch::AwaitingStat },
+        );
+        self.trackers_to_check.push(TrackerId { path, generation });
+    }
+
+    /// Removes and returns the next tracker that needs an `exists`, with the path of its node.
+    pub(in crate::session) fn next_tracker_to_check(&mut self) -> Option<(TrackerId, Arc<str>)> {
+        while let Some(id) = self.trackers_to_check.pop() {
+            if self.child_trackers.get(&id.path).is_some_and(|tracker| tracker.generation == id.generation) {
+                return Some((id, self.paths.text(id.path).into()));
+            }
+        }
+        None
+    }
+
+    /// Handles the reply to the `exists`. Returns the path, and the transaction from which to watch
+    /// its list again.
+    pub(in crate::session) fn handle_tracker_stat(
+        &mut self,
+        id: TrackerId,
+        outcome: Result<Stat, ErrorCode>,
+        last_zxid: Zxid,
+        notify: impl FnMut(W, WatchedEvent),
+    ) -> Option<(Arc<str>, Zxid)> {
+        let tracker = self.child_trackers.get_mut(&id.path).filter(|tracker| tracker.generation == id.generation)?;
+        let (since, is_missed) = match outcome {
+            Ok(stat) => {
+                let is_missed = match tracker.baseline {
+                    Baseline::Transaction(baseline) => stat.pzxid > baseline,
+                    Baseline::Version(version) => stat.cversion.wrapping_sub(version) != tracker.reported_changes,
+                };
+                tracker.baseline = Baseline::Version(stat.cversion);
+                (stat.pzxid, is_missed)
+            }
+            Err(ErrorCode::NoNode) => {
+                tracker.restart();
+                tracker.child_watch = ChildWatch::NoNode;
+                return None;
+            }
+            // The server is too busy: ask again.
+            Err(ErrorCode::ThrottledOp) => {
+                self.trackers_to_check.push(id);
+                return None;
+            }
+            // A session that may not read the parent gets no events for its list until an ACL
+            // allows it.
+            Err(_) => {
+                tracker.baseline = Baseline::Transaction(last_zxid);
+                (last_zxid, false)
+            }
+        };
+        tracker.reported_changes = 0;
+        tracker.child_watch = ChildWatch::Setting;
+        let record = self.paths.get_mut(id.path);
+        record.on_server.insert(List::Child);
+        let server_path: Arc<str> = self.paths.text(id.path).into();
+        if is_missed {
+            self.report_missed_change(id.path, &server_path, notify);
+        }
+        Some((server_path, since))
+    }
+
+    /// Emits a `NodeChildrenChanged` to the persistent watches on a path.
+    fn report_missed_change(&mut self, path: PathKey, server_path: &str, mut notify: impl FnMut(W, WatchedEvent)) {
+        let text = Text::from(server_path);
+        let is_persistent = |watch: &Watch<W>| watch.kind == WatchKind::Persistent;
+        self.slots.fire(&mut self.paths.get_mut(path).watches, is_persistent, |watch| {
+            let kind = WatchedEventKind::NodeChildrenChanged;
+            notify(watch.handle.clone(), WatchedEvent { kind, path: watch.strip_chroot(&text), zxid: None });
+        });
+    }
+
+    /// Notes that the watch on the list is set, unless it has fired already.
+    pub(in crate::session) fn confirm_tracker_watch(&mut self, id: TrackerId) {
+        let Some(tracker) = self.child_trackers.get_mut(&id.path) else { return };
+        if tracker.generation == id.generation && tracker.child_watch == ChildWatch::Setting {
+            tracker.child_watch = ChildWatch::Set;
+        }
+    }
+
+    /// Updates the tracker of `path`, if any, for an event on that path.
+    ///
+    /// `was_derived` says that the session has just derived a `NodeChildrenChanged` for this path
+    /// from an event of a child. The same event from the server is then a duplicate.
+    pub(super) fn track_event(
+        &mut self,
+        kind: WatchedEventKind,
+        path: PathKey,
+        zxid: Option<Zxid>,
+        was_derived: bool,
+    ) -> ForPersistent {
+        let is_children_changed = kind == WatchedEventKind::NodeChildrenChanged;
+        let server_kept_persistent =
+            self.server_keeps_all_modes && self.paths.get(path).on_server.contains(List::Persistent);
+        if server_kept_persistent {
+            self.child_trackers.remove(&path);
+            // If this server normally sends a zxid, an event without one comes from setting the
+            // one-shot watch, and reports a past change. The persistent watch has already got that.
+            let is_past_change = is_children_changed && zxid.is_none() && self.events_have_zxid;
+            return if is_past_change { ForPersistent::Suppress } else { ForPersistent::Deliver };
+        }
+        if is_children_changed && was_derived {
+            self.schedule_exists(path);
+            return ForPersistent::Suppress;
+        }
+        let Some(tracker) = self.child_trackers.get_mut(&path) else { return ForPersistent::Deliver };
+        match kind {
+            WatchedEventKind::NodeChildrenChanged => {
+                if tracker.child_watch != ChildWatch::Set {
+                    // The reply to the next `exists` shows whether a change went unreported.
+                    self.schedule_exists(path);
+                    return ForPersistent::Suppress;
+                }
+                tracker.reported_changes = tracker.reported_changes.wrapping_add(1);
+                self.schedule_exists(path);
+            }
+            WatchedEventKind::NodeCreated => {
+                tracker.restart();
+                self.schedule_exists(path);
+            }
+            WatchedEventKind::NodeDeleted => {
+                tracker.restart();
+                if tracker.child_watch != ChildWatch::AwaitingStat {
+                    tracker.child_watch = ChildWatch::NoNode;
+                }
+            }
+            WatchedEventKind::NodeDataChanged | WatchedEventKind::Resync | WatchedEventKind::Unsupported => {}
+        }
+        ForPersistent::Deliver
+    }
+
+    /// Notes that persistent watches got an event for the list, derived from a recursive watch's
+    /// event.
+    pub(super) fn track_derived_event(&mut self, path: PathKey) {
+        self.derived_event_path = Some(path);
+        if let Some(tracker) = self.child_trackers.get_mut(&path) {
+            tracker.reported_changes = tracker.reported_changes.wrapping_add(1);
+            // The same change uses up the one-shot watch on the list.
+            self.schedule_exists(path);
+        }
+    }
+
+    fn schedule_exists(&mut self, path: PathKey) {
+        let Some(tracker) = self.child_trackers.get_mut(&path) else { return };
+        if tracker.child_watch != ChildWatch::AwaitingStat {
+            tracker.child_watch = ChildWatch::AwaitingStat;
+            self.trackers_to_check.push(TrackerId { path, generation: tracker.generation });
+        }
+    }
+}

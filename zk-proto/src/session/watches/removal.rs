@@ -1,0 +1,184 @@
+//! Removes watches that no watcher uses from the server, and retries throttled removals.
+
+use alloc::{boxed::Box, collections::BTreeMap, sync::Arc, vec::Vec};
+
+use super::{
+    Registry,
+    lists::{List, ListSet, PERSISTENT_LISTS},
+    slots::PathKey,
+    upkeep::THROTTLE_BACKOFF,
+};
+use crate::{
+    Instant,
+    code::{OpCode, WatcherType},
+    record::{RemoveWatchesRequest, RequestHeader},
+    request::WatchKind,
+    session::{
+        Session,
+        link::phase::Phase,
+        requests::entry::{Entry, Internal},
+    },
+    wire::{Decoder, Jute},
+};
+
+/// A `removeWatches` request to send.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(in crate::session) struct Removal {
+    path: Arc<str>,
+    watcher_type: WatcherType,
+    /// The server's watch lists that it takes the path off.
+    lists: ListSet,
+}
+
+impl<W: Clone> Registry<W> {
+    /// Forgets a server-side watch of the path that no watcher uses, and returns its removal.
+    pub(super) fn release_unused(&mut self, path: PathKey) -> Option<Removal> {
+        if !self.child_trackers.is_empty()
+            && !self.distinct_watches(path).any(|watch| watch.kind == WatchKind::Persistent)
+        {
+            self.child_trackers.remove(&path);
+        }
+        let removal = self.next_removal(path);
+        if let Some(removal) = &removal {
+            let record = self.paths.get_mut(path);
+            record.on_server.remove_all(removal.lists);
+            record.removal_throttled.remove_all(removal.lists);
+        }
+        self.forget_path_if_unused(path);
+        removal
+    }
+
+    fn next_removal(&self, path: PathKey) -> Option<Removal> {
+        let record = self.paths.get(path);
+        let used = self.used_lists(path);
+        let mut unused = record.on_server.union(record.removal_throttled);
+        unused.remove_all(used);
+        if unused.is_empty() {
+            return None;
+        }
+        let removal = |watcher_type, lists| Removal { path: self.paths.text(path).into(), watcher_type, lists };
+        if used.is_empty() {
+            return Some(removal(WatcherType::Any, unused));
+        }
+        let path_lists = used.union(unused);
+        let list =
+            List::ALL.into_iter().find(|&list| unused.contains(list) && self.can_remove_singly(list, path_lists))?;
+        Some(removal(list.watcher_type(), ListSet::of(list)))
+    }
+
+    /// Returns whether the server can take a path off `list` without affecting its other lists.
+    fn can_remove_singly(&self, list: List, path_lists: ListSet) -> bool {
+        if self.server_keeps_all_modes || !path_lists.overlaps(PERSISTENT_LISTS) {
+            return true;
+        }
+        // Before 3.9, removing a watch by type removes the persistent watches too. The exception is
+        // a child watch beside a recursive one, which the server keeps among its data watches.
+        list == List::Child && !path_lists.contains(List::Persistent)
+    }
+
+    /// Returns the server's lists that the watches of a path use.
+    fn used_lists(&self, path: PathKey) -> ListSet {
+        let record = self.paths.get(path);
+        let has_separate_persistent = self.server_keeps_all_modes && record.on_server.contains(List::Persistent);
+        let mut used = if self.child_trackers.contains_key(&path) { ListSet::of(List::Child) } else { ListSet::EMPTY };
+        for watch in self.slots.groups(record.watches) {
+            used.insert(List::of(watch.kind));
+            // A carried watch gets its events through a persistent or recursive watch, which must
+            // stay.
+            if watch.carried {
+                match watch.kind {
+                    WatchKind::Persistent if has_separate_persistent => {}
+                    WatchKind::Persistent => used.insert(List::Recursive),
+                    WatchKind::Child => used.insert(List::Persistent),
+                    _ => used = used.union(PERSISTENT_LISTS),
+                }
+            }
+        }
+        used
+    }
+
+    /// Records that the server may still watch the path, because it has throttled a removal.
+    /// Returns the removals to send now. A watch that is in use again is removed later, when its
+    /// watchers have left.
+    fn release_after_throttling(&mut self, server_path: &str, lists: ListSet) -> Vec<Removal> {
+        if self.paths.has_room_for(server_path) {
+            let path = self.paths.add(self.paths.locate(server_path), server_path);
+            let record = self.paths.get_mut(path);
+            record.removal_throttled = record.removal_throttled.union(lists);
+        }
+        core::iter::from_fn(|| self.release_unused(self.paths.find(server_path)?)).collect()
+    }
+}
+
+/// The throttled removals of a link.
+///
+/// Such a request cannot be resent unchanged: the path may have new watchers by then, and they
+/// would lose their watch. So the registry decides anew what no watcher uses.
+#[derive(Debug)]
+pub(in crate::session) struct ThrottledRemovals {
+    /// When to retry the next removal. A busy server gets one per `THROTTLE_BACKOFF`.
+    pub(in crate::session) due: Instant,
+    /// The watches to remove from each path. Has at most `Limits::watches` paths.
+    by_path: BTreeMap<Arc<str>, ListSet>,
+}
+
+impl<T, W: Clone> Session<T, W> {
+    /// Queues the removal of a watch that no watcher uses any more.
+    #[inline]
+    pub(in crate::session) fn remove_from_server(&mut self, removal: Option<Removal>) {
+        if let Some(removal) = removal {
+            self.submit_removal(removal);
+        }
+    }
+
+    #[inline(never)]
+    fn submit_removal(&mut self, Removal { path, watcher_type, lists }: Removal) {
+        let Phase::Ready(ready) = &self.phase else { return };
+        // `unsupported` is incomplete while the session still asks for the server's features. That
+        // does no harm, because no watch is set before the answer.
+        let can_remove = !ready.unsupported.contains(OpCode::RemoveWatches);
+        if can_remove && !self.is_close_requested {
+            self.submit_internal(OpCode::RemoveWatches, Internal::RemoveWatches { lists }, |out| {
+                out.text(&path);
+                out.put(&watcher_type);
+            });
+        }
+    }
+
+    /// Schedules the retry of a throttled removal.
+    #[cold]
+    pub(in crate::session) fn handle_throttled_removal(&mut self, entry: &Entry<T>, lists: ListSet) {
+        let Phase::Ready(ready) = &mut self.phase else { return };
+        // Recover the path from the sent frame, behind the 4-byte length and the header.
+        let record = entry.kept_frame().iter().flatten().skip(4 + RequestHeader::MIN_BYTES).copied().collect();
+        let Ok(RemoveWatchesRequest { path: Some(path), .. }) = Decoder::new(record).get() else { return };
+        let first = || Box::new(ThrottledRemovals { due: self.now + THROTTLE_BACKOFF, by_path: BTreeMap::new() });
+        let throttled = ready.throttled_removals.get_or_insert_with(first);
+        if throttled.by_path.len() < self.config.limits.watches {
+            let pending = throttled.by_path.entry(Arc::from(&*path)).or_insert(ListSet::EMPTY);
+            *pending = pending.union(lists);
+        }
+    }
+
+    pub(in crate::session) fn retry_removal_if_due(&mut self) {
+        let Phase::Ready(ready) = &self.phase else { return };
+        if ready.throttled_removals.as_ref().is_some_and(|throttled| throttled.due <= self.now) {
+            self.retry_removal();
+        }
+    }
+
+    /// Retries the throttled removals of one path, and restarts the back-off for the others.
+    pub(in crate::session) fn retry_removal(&mut self) {
+        let Phase::Ready(ready) = &mut self.phase else { return };
+        let Some(throttled) = &mut ready.throttled_removals else { return };
+        throttled.due = self.now + THROTTLE_BACKOFF;
+        let next = throttled.by_path.pop_first();
+        if throttled.by_path.is_empty() {
+            ready.throttled_removals = None;
+        }
+        let Some((path, lists)) = next else { return };
+        for removal in self.watches.get_or_create().release_after_throttling(&path, lists) {
+            self.remove_from_server(Some(removal));
+        }
+    }
+}
