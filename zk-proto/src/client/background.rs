@@ -24,7 +24,7 @@ pub struct Background(pub(super) Client);
 impl Background {
     /// Returns a client without a chroot, for a task that all recipes share.
     pub(super) fn for_recipes(shared: Arc<super::state::shared::Shared>) -> Self {
-        let session_ref = Arc::new(SessionRef { shared, by: RefKind::Background, request_timeout: None });
+        let session_ref = Arc::new(SessionRef { shared, kind: RefKind::Background, request_timeout: None });
         Self(Client { caller: Caller::RecipeTask, ..Client::new(session_ref, crate::Chroot::default()) })
     }
 }
@@ -56,16 +56,16 @@ impl Client {
         };
         let request_timeout = self.session_ref.request_timeout;
         let session_ref =
-            SessionRef { shared: self.session_ref.shared.clone(), by: RefKind::Background, request_timeout };
+            SessionRef { shared: self.session_ref.shared.clone(), kind: RefKind::Background, request_timeout };
         let background =
             Background(Self { session_ref: Arc::new(session_ref), root: self.root.clone(), caller, ..*self });
         // The closure only borrows the `Option`, so a rejected future is dropped outside the lock.
         let mut future: Option<BoxedTask> = Some(Box::pin(work(background)));
-        self.session_ref.shared.with(|inner, wakes| {
+        self.session_ref.shared.with(|state, wakes| {
             // Accept the task unless the client has ended permanently.
-            if inner.final_end().is_none() {
-                inner.task_queue.add(future.take().expect("it is added once"));
-                inner.wake_driver(wakes);
+            if state.permanent_end().is_none() {
+                state.task_queue.add(future.take().expect("it is added once"));
+                state.wake_driver(wakes);
             }
         });
     }

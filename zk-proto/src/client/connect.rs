@@ -1,17 +1,10 @@
 //! The builder, which creates a client from a connect string or a configuration.
-//!
-//! The `Client` methods at the end build the errors that explain why a client has no connection.
 
-use core::{
-    future::poll_fn,
-    pin::pin,
-    task::{Context, Poll},
-    time::Duration,
-};
+use core::{future::poll_fn, pin::pin, task::Poll, time::Duration};
 use std::sync::Arc;
 
 use super::{
-    Client, ConnectFailure, Driver, Error, OnExpiry, Runtime,
+    Client, Driver, Error, OnExpiry, Runtime,
     state::{
         ClientState, Session,
         shared::{RefKind, SessionRef, Shared},
@@ -19,14 +12,12 @@ use super::{
 };
 use crate::{
     AuthInfo, Backoff, Config, ConnectString, ConnectStringError, Limits, Preference, Server, SessionTicket,
-    acl::DefaultAcl,
-    record::Acl,
-    sasl,
-    session::{LossCause, State},
+    acl::DefaultAcl, record::Acl, sasl,
 };
 #[cfg(feature = "tls")]
 use crate::{
     Security,
+    client::ConnectFailure,
     tls::{self, Tls},
 };
 
@@ -47,7 +38,6 @@ pub struct Builder<R = ()> {
     options: ClientOptions,
 }
 
-/// The chosen options.
 #[derive(Clone, Debug)]
 struct ClientOptions {
     /// Shared by all clients that are made from clones of a builder.
@@ -66,7 +56,7 @@ struct ClientOptions {
 impl ClientOptions {
     /// Returns the failure if no server can be dialled, because all of them require TLS and the
     /// client has no TLS configuration.
-    fn cannot_connect(&self) -> Option<ConnectFailure> {
+    fn missing_tls_failure(&self) -> Option<ConnectFailure> {
         let servers = &self.config.servers;
         if self.tls.is_some() || servers.iter().any(|server| server.security != Security::Tls) {
             return None;
@@ -393,7 +383,7 @@ impl<R> Builder<R> {
         // All clones of the client share this reference. Dropping the last one closes the session.
         let session_ref = Arc::new(SessionRef {
             shared: shared.clone(),
-            by: RefKind::User,
+            kind: RefKind::User,
             request_timeout: options.request_timeout,
         });
         #[cfg(feature = "tls")]
@@ -427,7 +417,7 @@ impl<R: Runtime> Builder<R> {
     /// outside a runtime.
     pub async fn connect(self) -> Result<Client, Error> {
         #[cfg(feature = "tls")]
-        if let Some(failure) = self.options.cannot_connect() {
+        if let Some(failure) = self.options.missing_tls_failure() {
             return Err(failure.into());
         }
         let limit = self.options.connect_timeout;
@@ -436,12 +426,12 @@ impl<R: Runtime> Builder<R> {
         let ready = async {
             // Wait for the server's first reply: a handshake alone does not show that the server
             // accepts this client's requests.
-            let mut confirmed = pin!(client.confirmed());
-            poll_fn(|cx| match confirmed.as_mut().poll(cx) {
+            let mut first_reply = pin!(client.check_access());
+            poll_fn(|cx| match first_reply.as_mut().poll(cx) {
                 // Ignore the result. An error means that the session has ended, and `connected`
                 // below reports why.
                 Poll::Ready(_) => Poll::Ready(Ok(())),
-                Poll::Pending if fails_fast => client.poll_failed_round(cx).map(Err),
+                Poll::Pending if fails_fast => client.poll_all_servers_failed(cx).map(Err),
                 Poll::Pending => Poll::Pending,
             })
             .await?;
@@ -469,59 +459,5 @@ impl<R: Runtime> Builder<R> {
         let (client, driver) = Builder { runtime: (), start: None, options }.build(runtime.seed());
         start.unwrap_or(R::start)(&runtime, driver);
         client
-    }
-}
-
-impl Client {
-    /// Waits until each server has failed once, and returns the error of `connect`.
-    fn poll_failed_round(&self, cx: &Context<'_>) -> Poll<Error> {
-        let failed = self.session_ref.shared.poll(cx, |inner, _| match inner.session.has_failed_round() {
-            // How long the client has been without a connection.
-            true => Ok(inner.session.metrics().disconnected),
-            // `Shared::poll` stores the waker in this slot, and returns `Pending`.
-            false => Err(&mut inner.round_waker),
-        });
-        // In whole milliseconds, for the message. Rounded up, to include the first attempt.
-        let rounded = |waited: Duration| Duration::from_millis(waited.as_nanos().div_ceil(1_000_000) as u64);
-        failed.map(|waited| self.connect_failure(rounded(waited)).into())
-    }
-
-    /// Returns the error of `connect` if the driver could not start or has stopped.
-    fn driver_failure(&self) -> Option<Error> {
-        if let Some(failure) = self.start_failure() {
-            return Some(failure);
-        }
-        let cause = self.last_loss()?.cause;
-        if !matches!(cause, LossCause::DriverStopped { .. }) {
-            return None;
-        }
-        Some(ConnectFailure { cause: Some(cause), is_certain: true, ..self.connect_failure(Duration::ZERO) }.into())
-    }
-
-    /// Returns the error of `connect` if the system could not start the driver.
-    pub(super) fn start_failure(&self) -> Option<Error> {
-        let inner = self.session_ref.shared.lock();
-        let cause = inner.start_failure.as_deref()?;
-        let servers =
-            inner.session.config().servers.iter().map(|server| (server.clone(), Some(cause.into()))).collect();
-        Some(ConnectFailure { waited: Duration::ZERO, servers, cause: None, is_certain: true }.into())
-    }
-
-    /// Returns why the client has no connection, if it is trying to get one.
-    pub(super) fn no_connection(&self) -> Option<ConnectFailure> {
-        let is_dialling = matches!(self.state(), State::Connecting | State::Suspended { .. } | State::PresumedLost);
-        is_dialling.then(|| self.connect_failure(self.metrics().disconnected))
-    }
-
-    /// Collects each server's last error, and the session's diagnosis of why it has had no
-    /// connection for `waited`.
-    fn connect_failure(&self, waited: Duration) -> ConnectFailure {
-        let inner = self.session_ref.shared.lock();
-        let last_error =
-            |server| inner.failures.iter().find(|(known, _)| known.same_place(server)).map(|(_, text)| text);
-        let servers =
-            inner.session.config().servers.iter().map(|server| (server.clone(), last_error(server).cloned())).collect();
-        let (cause, is_certain) = inner.session.cause_of_no_connection(waited).unzip();
-        ConnectFailure { waited, servers, cause, is_certain: is_certain.unwrap_or_default() }
     }
 }

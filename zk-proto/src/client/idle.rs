@@ -16,7 +16,7 @@ use crate::Instant;
 pub struct Idling(pub(super) Weak<Shared>);
 
 /// The state of a client whose driver sleeps through heartbeats.
-pub(crate) struct Skipping {
+pub(crate) struct SkippedHeartbeats {
     /// The driver's clock. Without it, the client's time would stand still for callers.
     clock: Arc<dyn Fn() -> Instant + Send + Sync>,
     /// The number of heartbeats skipped so far.
@@ -28,12 +28,12 @@ impl Idling {
     /// for the periodic `sync` that a client sends while it has a guard, such as a lock.
     pub fn hold_rechecks(&self, is_held: bool) {
         let Some(shared) = self.0.upgrade() else { return };
-        shared.with(|inner, wakes| {
-            inner.holds_rechecks = is_held;
-            inner.session.skip_syncs(is_held);
+        shared.with(|state, wakes| {
+            state.are_rechecks_suspended = is_held;
+            state.session.skip_syncs(is_held);
             if !is_held {
-                inner.timers.release();
-                inner.wake_driver(wakes);
+                state.timers.resume_suspended();
+                state.wake_driver(wakes);
             }
         });
     }
@@ -41,17 +41,17 @@ impl Idling {
     /// Starts to record the paths of rechecks, and forgets those of an earlier connection.
     pub fn note_checks(&self) {
         if let Some(shared) = self.0.upgrade() {
-            shared.lock().checks = Some(Vec::new());
+            shared.lock().rechecks_in_flight = Some(Vec::new());
         }
     }
 
     /// Returns whether a recipe has sent a recheck of this node, and removes it from the record.
     pub fn take_check(&self, path: &str) -> bool {
         let Some(shared) = self.0.upgrade() else { return false };
-        let mut inner = shared.lock();
-        let Some(checks) = &mut inner.checks else { return false };
-        let Some(index) = checks.iter().position(|checked| checked == path) else { return false };
-        checks.swap_remove(index);
+        let mut state = shared.lock();
+        let Some(paths) = &mut state.rechecks_in_flight else { return false };
+        let Some(index) = paths.iter().position(|checked| checked == path) else { return false };
+        paths.swap_remove(index);
         true
     }
 
@@ -68,21 +68,21 @@ impl Idling {
     /// is the client's next deadline apart from heartbeats, if it has one.
     pub fn skip_heartbeats(&self, clock: &Arc<dyn Fn() -> Instant + Send + Sync>) -> Option<Option<Instant>> {
         let shared = self.0.upgrade()?;
-        let mut inner = shared.lock();
-        if !inner.session.is_idle() {
+        let mut state = shared.lock();
+        if !state.session.is_idle() {
             return None;
         }
-        inner.skipping = Some(Box::new(Skipping { clock: clock.clone(), count: 0 }));
-        Some(inner.deadline_without_heartbeats())
+        state.skipped_heartbeats = Some(Box::new(SkippedHeartbeats { clock: clock.clone(), count: 0 }));
+        Some(state.deadline_without_heartbeats())
     }
 
     /// Ends the skipping. Returns how many heartbeats were skipped, and when the last one or the
     /// last request was sent. Returns `None` if the client was not skipping, or is gone.
     pub fn resume_heartbeats(&self, now: Instant) -> Option<(u64, Instant)> {
         let shared = self.0.upgrade()?;
-        let mut inner = shared.lock();
-        let before = inner.skipping.take()?.count;
-        let (count, last_sent) = inner.session.skip_heartbeats(now);
+        let mut state = shared.lock();
+        let before = state.skipped_heartbeats.take()?.count;
+        let (count, last_sent) = state.session.skip_heartbeats(now);
         Some((before + count, last_sent))
     }
 }
@@ -90,16 +90,16 @@ impl Idling {
 impl ClientState {
     /// While heartbeats are being skipped, counts those that were due by now, and advances the
     /// client's time to the last send.
-    pub(super) fn note_skipped_heartbeats(&mut self) {
-        let Some(skipping) = &mut self.skipping else { return };
-        let (count, last_sent) = self.session.skip_heartbeats((skipping.clock)());
-        skipping.count += count;
+    pub(super) fn count_skipped_heartbeats(&mut self) {
+        let Some(skipped_heartbeats) = &mut self.skipped_heartbeats else { return };
+        let (count, last_sent) = self.session.skip_heartbeats((skipped_heartbeats.clock)());
+        skipped_heartbeats.count += count;
         self.advance_time(last_sent);
     }
 }
 
-impl fmt::Debug for Skipping {
+impl fmt::Debug for SkippedHeartbeats {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("Skipping").field("count", &self.count).finish_non_exhaustive()
+        f.debug_struct("SkippedHeartbeats").field("count", &self.count).finish_non_exhaustive()
     }
 }

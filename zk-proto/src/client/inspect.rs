@@ -24,8 +24,8 @@ pub struct Inspection {
 }
 
 impl Inspection {
-    fn new(inner: &ClientState) -> Self {
-        let ClientState { session, requests, watchers, timers, states, .. } = inner;
+    fn new(state: &ClientState) -> Self {
+        let ClientState { session, requests, watchers, timers, states, .. } = state;
         Self {
             session: session.id(),
             state: session.state().clone(),

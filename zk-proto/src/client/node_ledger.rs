@@ -2,7 +2,7 @@
 //!
 //! Restoring the servers from a backup can bring back a node that a recipe has already released,
 //! such as that of a lock. No guard owns this *orphan*, so it would block other clients until the
-//! session ends. After each reconnect, `recipes/support/orphans.rs` uses the ledger to find and
+//! session ends. After each reconnect, a background task uses the ledger to find and
 //! delete orphans. It recognizes the nodes of recipes in two ways:
 //!
 //! * Most have a *tagged* name, which ends with a keyed hash of the parent's path. Such a node is
@@ -55,12 +55,10 @@ impl Released {
 /// Where a recipe has created nodes without a tagged name. Paths include the chroot.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Place {
-    /// One node.
     Node(String),
-    /// Sequential nodes with this path prefix.
-    Numbered(String),
-    /// Children of this node, with a unique name as their data.
-    Claims(String),
+    SequentialPrefix(String),
+    /// Children of this node whose data is a unique name that identifies their creator.
+    ClaimsBelow(String),
 }
 
 #[derive(Default)]
@@ -68,19 +66,18 @@ pub(crate) struct NodeLedger {
     /// The secret key of the hash in tagged names.
     pub(crate) tag_key: Option<HashKey>,
     /// The tagged names that have an [`Ownership`], without what follows the tag.
-    pub(crate) owned: BTreeSet<String>,
+    pub(crate) owned_names: BTreeSet<String>,
     pub(crate) released: Released,
     /// For each place, the range of zxids in which a recipe may have created a node there.
     pub(crate) places: BTreeMap<Place, RangeInclusive<Zxid>>,
     /// The task to start after each reconnect, once a recipe has used the session.
-    pub(crate) after_reconnect: Option<fn(Background) -> BoxedTask>,
-    /// Whether the servers cannot list the nodes of a session.
-    pub(crate) is_unsupported: bool,
+    pub(crate) orphan_search: Option<fn(Background) -> BoxedTask>,
+    pub(crate) lacks_get_ephemerals: bool,
 }
 
 impl fmt::Debug for NodeLedger {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("NodeLedger").field("owned", &self.owned.len()).finish_non_exhaustive()
+        f.debug_struct("NodeLedger").field("owned", &self.owned_names.len()).finish_non_exhaustive()
     }
 }
 
@@ -97,28 +94,32 @@ impl NodeLedger {
         let last = *created.end().max(known.end());
         *known = first..=last;
         if self.places.len() > MAX_PLACES {
-            let oldest = self.places.iter().min_by_key(|(_, created)| created.end()).map(|(place, _)| place.clone());
-            if let Some(place) = oldest {
-                self.places.remove(&place);
-            }
+            self.forget_oldest_place();
+        }
+    }
+
+    fn forget_oldest_place(&mut self) {
+        let oldest = self.places.iter().min_by_key(|(_, created)| created.end()).map(|(place, _)| place.clone());
+        if let Some(place) = oldest {
+            self.places.remove(&place);
         }
     }
 
     /// Forgets what held only for the session that has ended.
     pub(super) fn end_session(&mut self) {
         self.places.clear();
-        self.after_reconnect = None;
-        self.is_unsupported = false;
+        self.orphan_search = None;
+        self.lacks_get_ephemerals = false;
     }
 
     /// Returns the task that searches for orphans after a reconnect. Returns `None` if there can be
     /// no orphans, or the servers cannot list them.
-    pub(super) fn task(&self, shared: Weak<Shared>) -> Option<BoxedTask> {
+    pub(super) fn orphan_search_task(&self, shared: Weak<Shared>) -> Option<BoxedTask> {
         let may_have_orphans = !matches!(self.released, Released::Nowhere);
-        if !may_have_orphans || self.is_unsupported {
+        if !may_have_orphans || self.lacks_get_ephemerals {
             return None;
         }
-        let start = self.after_reconnect?;
+        let start = self.orphan_search?;
         Some(Box::pin(async move {
             if let Some(shared) = shared.upgrade() {
                 start(Background::for_recipes(shared)).await;
@@ -137,7 +138,7 @@ pub(crate) struct Ownership {
 
 impl Ownership {
     pub(crate) fn new(client: &Client, parent: &str, name: &str) -> Self {
-        client.with_ledger(|ledger| ledger.owned.insert(name.to_string()));
+        client.with_ledger(|ledger| ledger.owned_names.insert(name.to_string()));
         Self { shared: client.session_ref.shared.clone(), parent: parent.to_string(), name: name.to_string() }
     }
 }
@@ -145,8 +146,8 @@ impl Ownership {
 impl Drop for Ownership {
     fn drop(&mut self) {
         let mut state = self.shared.lock();
-        let ledger = state.ledger.get_or_insert_default();
-        ledger.owned.remove(&self.name);
+        let ledger = state.recipes.ledger.get_or_insert_default();
+        ledger.owned_names.remove(&self.name);
         ledger.released.add(std::mem::take(&mut self.parent));
     }
 }
@@ -154,12 +155,12 @@ impl Drop for Ownership {
 impl Client {
     /// Passes the ledger to `work`, which must not call the client.
     pub(crate) fn with_ledger<T>(&self, work: impl FnOnce(&mut NodeLedger) -> T) -> T {
-        work(self.session_ref.shared.lock().ledger.get_or_insert_default())
+        work(self.session_ref.shared.lock().recipes.ledger.get_or_insert_default())
     }
 }
 
-/// A caller's exclusive claim to a node whose name does not show which of the client's callers owns
-/// it. The claim ends when it is dropped, and does not keep the session open.
+/// Reserves a node for one of the client's callers, until it is dropped. For nodes whose name does
+/// not show their owner. Does not keep the session open.
 #[derive(Debug)]
 pub(crate) struct NodeReservation {
     shared: Arc<Shared>,
@@ -169,11 +170,11 @@ pub(crate) struct NodeReservation {
 }
 
 impl NodeReservation {
-    /// Claims the session's node whose `czxid` is `created`. Returns `None` if another caller has
-    /// already claimed it.
+    /// Reserves the session's node whose `czxid` is `created`. Returns `None` if another caller has
+    /// reserved it.
     pub(crate) fn new(client: &Client, session: SessionId, created: Zxid) -> Option<Self> {
         let shared = &client.session_ref.shared;
-        let is_free = shared.with(|state, _| state.claimed_nodes.insert((session, created)));
+        let is_free = shared.with(|state, _| state.recipes.reserved_nodes.insert((session, created)));
         is_free.then(|| Self { shared: shared.clone(), session, created })
     }
 
@@ -186,8 +187,8 @@ impl NodeReservation {
 impl Drop for NodeReservation {
     fn drop(&mut self) {
         self.shared.with(|state, _| {
-            state.claimed_nodes.remove(&(self.session, self.created));
-            state.ledger.get_or_insert_default().released = Released::Anywhere;
+            state.recipes.reserved_nodes.remove(&(self.session, self.created));
+            state.recipes.ledger.get_or_insert_default().released = Released::Anywhere;
         });
     }
 }

@@ -1,15 +1,11 @@
-//! Lets the background task of a guard wait for a *lapse*, and describe it.
+//! Lets the background task of a lock guard wait for a *lapse*, and describe it.
 //!
-//! A *guard* is the value by which a program holds a lock or leadership. A *confirmation* is a
-//! reply that proves that the session was alive. The session lapses when the latest confirmation
-//! *runs out*: it is so old that the session may have expired. [`validity`](super::validity)
-//! explains the terms, and all steps from a lapse to the holder of a lock. This file is step 4. It
-//! uses the time of the driver's last run, and needs no clock.
+//! A session lapses when no reply has confirmed it for so long that it may have expired. Its locks
+//! and leaderships are then presumed lost.
 //!
-//! A guard's getter may have recorded the lapse long before the task handles it. The client may
-//! even have reconnected since. So the functions that describe the lapse prefer that record, and
-//! use the session's present state only if there is none. Their `baseline` is the time of the
-//! confirmation with which the guard began.
+//! [`validity`](super::validity) may have recorded the lapse long before the task runs, and the
+//! client may have reconnected since. So that record takes precedence over the session's present
+//! state. A record concerns a guard unless it predates the guard's first confirmation.
 
 use super::{Client, Sleep, state::timers::When};
 use crate::{Instant, session::Lapse};
@@ -35,24 +31,25 @@ impl Client {
     /// [`last_loss`](Self::last_loss), which describes the last lost connection, has no report of
     /// it.
     pub fn last_lapse(&self) -> Option<Lapse> {
-        self.session_ref.shared.lock().lapses.cause
+        self.session_ref.shared.lock().recipes.lapses.cause
     }
 
     /// Sets the cause that [`last_lapse`](Self::last_lapse) returns, when a guard's task publishes
     /// a presumed loss.
-    pub(crate) fn record_lapse_cause(&self, baseline: Instant) {
+    pub(crate) fn record_lapse_cause(&self, first_confirmation: Instant) {
         let mut state = self.session_ref.shared.lock();
         // A recorded lapse has its cause already.
-        if state.lapses.run_out_since(baseline).is_none() {
-            state.lapses.cause = Some(state.session.lapse_cause(state.now()));
+        if state.recipes.lapses.lapsed_confirmation_since(first_confirmation).is_none() {
+            state.recipes.lapses.cause = Some(state.session.lapse_cause(state.now()));
         }
     }
 
     /// Returns when a server could expire the session of a guard that is presumed lost: one session
-    /// timeout, without any margin, after the confirmation that has run out.
-    pub(crate) fn earliest_expiry(&self, baseline: Instant) -> Instant {
+    /// timeout, without any margin, after the confirmation that has lapsed.
+    pub(crate) fn earliest_expiry(&self, first_confirmation: Instant) -> Instant {
         let state = self.session_ref.shared.lock();
-        match state.lapses.run_out_since(baseline).or(state.session.last_confirmed()) {
+        let recorded = state.recipes.lapses.lapsed_confirmation_since(first_confirmation);
+        match recorded.or(state.session.last_confirmed()) {
             Some(confirmed) => confirmed + state.session.timeout(),
             None => state.now(),
         }

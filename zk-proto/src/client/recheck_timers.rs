@@ -3,8 +3,8 @@
 //! A server withholds a watch event if an ACL denies the client read access to the node. So recipes
 //! periodically read the `Stat` of the nodes that they watch: see [`Config::recheck_interval`].
 //!
-//! A recipe first waits for a random *pause*, and then for its *turn* among the client's recipes.
-//! The turns limit the client's total rate of checks.
+//! Before a recheck, a recipe sleeps for a random pause, and then waits for its turn in a queue
+//! that limits the rate of the whole client.
 
 use core::time::Duration;
 
@@ -19,26 +19,25 @@ const MAX_NODES_PER_INTERVAL: u32 = 32;
 
 struct Rate {
     /// The longest pause of a recipe between its checks.
-    pause: Duration,
+    max_pause: Duration,
     /// The least time between two checks of the client.
-    turn: Duration,
+    min_spacing: Duration,
 }
 
 impl Client {
     /// Returns the pause before a recipe's next check, or `None` if checks are turned off. It is
     /// random, so that clients which one event has woken do not check together.
     pub(crate) fn recheck_pause(&self) -> Option<Sleep> {
-        let half = self.recheck_rate()?.pause / 2;
+        let half = self.recheck_rate()?.max_pause / 2;
         let mut random = [0];
         self.fill_random(&mut random);
         // Between half of the longest pause and all of it.
         let pause = half + half / 256 * u32::from(random[0]);
-        // A test cluster holds the pause back (`When::Held`) until an ACL denies a read. Before
-        // that, its server cannot withhold events.
+        // A test cluster suspends rechecks until an ACL denies a read.
         let shared = &self.session_ref.shared;
         #[cfg(feature = "test-hooks")]
-        if shared.lock().holds_rechecks {
-            return Some(Sleep::new(shared, When::Held(pause)));
+        if shared.lock().are_rechecks_suspended {
+            return Some(Sleep::new(shared, When::Suspended(pause)));
         }
         Some(Sleep::new(shared, When::In(pause)))
     }
@@ -47,35 +46,34 @@ impl Client {
     /// Recipes get their turns in order, even if an earlier one is not polled. All caches share one
     /// place in that order, so that they delay a lock's holder or waiter by one turn at most.
     pub(crate) fn recheck_turn(&self, is_cache: bool) -> Option<Sleep> {
-        let turn = self.recheck_rate()?.turn;
-        Some(Sleep::new(&self.session_ref.shared, if is_cache { When::InSharedTurn(turn) } else { When::InTurn(turn) }))
+        let spacing = self.recheck_rate()?.min_spacing;
+        let when = if is_cache { When::CacheRecheck(spacing) } else { When::Recheck(spacing) };
+        Some(Sleep::new(&self.session_ref.shared, when))
     }
 
     /// Tells a test cluster that the next read of this node's `Stat` is a check.
     #[cfg(feature = "test-hooks")]
-    pub(crate) fn note_check(&self, path: &str) {
-        if let Some(checks) = &mut self.session_ref.shared.lock().checks {
-            checks.push(self.root().to_server(path).into_owned());
+    pub(crate) fn report_recheck_to_test_cluster(&self, path: &str) {
+        if let Some(rechecks_in_flight) = &mut self.session_ref.shared.lock().rechecks_in_flight {
+            rechecks_in_flight.push(self.root().to_server(path).into_owned());
         }
     }
 
     fn recheck_rate(&self) -> Option<Rate> {
         let state = self.session_ref.shared.lock();
-        Some(match state.session.config().recheck_interval? {
-            // The default: check at least once per heartbeat interval, so that the checks replace
-            // the heartbeats. With a 12 s session timeout, that interval is 3 s: a pause of up to 1
-            // s, and a turn of 2 s.
-            Config::RECHECK_BY_HEARTBEATS => {
-                let turn = match state.session.state() {
-                    State::Connected { timeout, .. } => *timeout / 6,
-                    _ => state.session.config().session_timeout / 6,
-                };
-                Rate { pause: turn / 2, turn }
-            }
-            interval => {
-                let pause = interval.max(MIN_INTERVAL);
-                Rate { pause, turn: pause / MAX_NODES_PER_INTERVAL }
-            }
-        })
+        let config = state.session.config();
+        let interval = config.recheck_interval?;
+        if interval != Config::RECHECK_BY_HEARTBEATS {
+            let max_pause = interval.max(MIN_INTERVAL);
+            return Some(Rate { max_pause, min_spacing: max_pause / MAX_NODES_PER_INTERVAL });
+        }
+        let session_timeout = match state.session.state() {
+            State::Connected { timeout, .. } => *timeout,
+            _ => config.session_timeout,
+        };
+        // By default, rechecks replace the heartbeats. So spacing and pause add up to the heartbeat
+        // interval: 1/6 + 1/12 = 1/4 of the session timeout.
+        let min_spacing = session_timeout / 6;
+        Some(Rate { max_pause: min_spacing / 2, min_spacing })
     }
 }

@@ -7,27 +7,15 @@ use std::sync::Arc;
 use super::{Client, Error, state::shared::Shared};
 use crate::Instant;
 
-/// The part of the client's state that concerns refusals.
-#[derive(Debug, Default)]
-pub(crate) struct Refusals {
-    /// When the last back-off after a throttled request began, and its length.
-    overload: Option<(Instant, Duration)>,
-    /// The number of [`UndeletedNode`]s.
-    pub(super) undeleted_nodes: usize,
-    /// How often [`Client::add_auth`] has added credentials. Wraps around.
-    /// Recipes that mirror nodes retry their denied reads when this changes.
-    pub(super) credentials: u32,
-}
-
 impl Client {
-    /// Returns whether there is an [`UndeletedNode`].
     pub(crate) fn has_undeleted_nodes(&self) -> bool {
-        self.session_ref.shared.lock().refusals.undeleted_nodes > 0
+        self.session_ref.shared.lock().recipes.undeleted_nodes > 0
     }
 
-    /// Returns a count that changes whenever credentials are added.
+    /// Returns a count that changes whenever credentials are added. Recipes that mirror nodes then
+    /// retry their denied reads.
     pub(crate) fn auth_count(&self) -> u32 {
-        self.session_ref.shared.lock().refusals.credentials
+        self.session_ref.shared.lock().recipes.auth_count
     }
 
     /// Waits until `auth_count` differs from `known`. Waits for ever if the client has ended.
@@ -44,8 +32,8 @@ impl Client {
 
     /// Runs `change` on the back-off that all throttled requests share, under the client's lock.
     /// The pair is the start and the length of the last back-off.
-    pub(crate) fn with_overload<T>(&self, change: impl FnOnce(&mut Option<(Instant, Duration)>) -> T) -> T {
-        change(&mut self.session_ref.shared.lock().refusals.overload)
+    pub(crate) fn with_throttle_backoff<T>(&self, change: impl FnOnce(&mut Option<(Instant, Duration)>) -> T) -> T {
+        change(&mut self.session_ref.shared.lock().recipes.throttle_backoff)
     }
 }
 
@@ -64,7 +52,7 @@ impl UndeletedNode {
     #[cfg_attr(not(feature = "tracing"), expect(unused_variables, reason = "only logs use path and error"))]
     pub(crate) fn new(client: &Client, path: &str, error: &Error) -> Self {
         let shared = client.session_ref.shared.clone();
-        shared.with(|state, _| state.refusals.undeleted_nodes += 1);
+        shared.with(|state, _| state.recipes.undeleted_nodes += 1);
         let node = Self {
             shared,
             #[cfg(feature = "tracing")]
@@ -77,11 +65,11 @@ impl UndeletedNode {
 
     /// Returns how many such nodes the client has.
     pub(crate) fn total(&self) -> usize {
-        self.shared.lock().refusals.undeleted_nodes
+        self.shared.lock().recipes.undeleted_nodes
     }
 
     /// Reports that the node was deleted after all, or that its session has ended.
-    pub(crate) fn gone(self) {
+    pub(crate) fn log_gone(self) {
         #[cfg(feature = "tracing")]
         tracing::info!(target: "zk::cleanup", path = ?self.path, "the node is gone");
     }
@@ -89,6 +77,6 @@ impl UndeletedNode {
 
 impl Drop for UndeletedNode {
     fn drop(&mut self) {
-        self.shared.with(|state, _| state.refusals.undeleted_nodes -= 1);
+        self.shared.with(|state, _| state.recipes.undeleted_nodes -= 1);
     }
 }

@@ -19,7 +19,7 @@ impl Client {
         // Dropping a value may call the client. So the closure returns all references that it has
         // upgraded, and they are dropped after the lock is released.
         let (value, _upgraded) = self.session_ref.shared.with(|state, _| {
-            let values = &mut state.shared_values.0;
+            let values = &mut state.recipes.shared_values.0;
             values.retain(|value| value.strong_count() > 0);
             let upgraded: Vec<_> = values.iter().filter_map(Weak::upgrade).collect();
             let value = upgraded.iter().find_map(|value| value.clone().downcast().ok()).unwrap_or_else(|| {

@@ -11,7 +11,12 @@ use std::sync::Arc;
 
 use super::{
     Error,
-    state::{ClientState, shared::Shared, slots::Key, timers::When},
+    state::{
+        ClientState,
+        shared::{Readiness, Shared},
+        slots::Key,
+        timers::When,
+    },
 };
 use crate::session::Sent;
 
@@ -28,21 +33,19 @@ pub struct Sleep {
 
 impl Sleep {
     pub(super) fn new(shared: &Arc<Shared>, when: When) -> Self {
-        let timer = shared.with(|inner, wakes| {
-            inner.wake_driver(wakes);
-            let timer = inner.timers.start(when);
-            // Each held lock or other guard has a timer for the moment when the session may be
-            // about to expire (`When::Lapse`). The session sends a periodic `sync` while such a
-            // timer exists, so update it whenever a timer starts or is cancelled.
-            inner.tell_session_about_guards();
+        let timer = shared.with(|state, wakes| {
+            state.wake_driver(wakes);
+            let timer = state.timers.start(when);
+            // The session counts locks as held while there is a `When::Lapse` timer.
+            state.update_session_has_guards();
             timer
         });
         Self { shared: shared.clone(), timer }
     }
 
     /// Returns how long the timer still runs.
-    pub(super) fn remaining(&self, inner: &ClientState) -> Duration {
-        inner.timers.remaining(self.timer, inner.now())
+    pub(super) fn remaining(&self, state: &ClientState) -> Duration {
+        state.timers.remaining(self.timer, state.now())
     }
 }
 
@@ -50,14 +53,14 @@ impl Future for Sleep {
     type Output = Result<(), Error>;
 
     fn poll(self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Self::Output> {
-        self.shared.poll(cx, |inner, _| {
-            let final_end = inner.final_end();
-            match (inner.timers.waker_slot(self.timer), final_end) {
-                // The timer has fired.
-                (None, _) => Ok(Ok(())),
-                (Some(_), Some(end)) => Ok(Err(Error::Ended { end, sent: Sent::No })),
-                // Still running: `Shared::poll` stores the waker, and returns `Pending`.
-                (Some(waker_slot), None) => Err(waker_slot),
+        self.shared.poll(cx, |state| {
+            let permanent_end = state.permanent_end();
+            let Readiness::Pending(waker_slot) = state.timers.poll_fired(self.timer) else {
+                return Readiness::Ready(Ok(()));
+            };
+            match permanent_end {
+                Some(end) => Readiness::Ready(Err(Error::Ended { end, sent: Sent::No })),
+                None => Readiness::Pending(waker_slot),
             }
         })
     }
@@ -65,9 +68,9 @@ impl Future for Sleep {
 
 impl Drop for Sleep {
     fn drop(&mut self) {
-        self.shared.with(|inner, wakes| {
-            inner.timers.cancel(self.timer, wakes);
-            inner.tell_session_about_guards();
+        self.shared.with(|state, wakes| {
+            state.timers.cancel(self.timer, wakes);
+            state.update_session_has_guards();
         });
     }
 }
@@ -79,7 +82,7 @@ impl fmt::Debug for Sleep {
 }
 
 /// Runs `future` until `sleep` completes.
-pub(super) async fn limited<F: Future>(sleep: Sleep, future: F) -> Result<F::Output, Error> {
+pub(super) async fn with_timeout<F: Future>(sleep: Sleep, future: F) -> Result<F::Output, Error> {
     let mut future = pin!(future);
     // Declared last, so that the timer is cancelled before the future is dropped.
     let mut sleep = sleep;

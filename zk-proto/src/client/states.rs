@@ -34,13 +34,12 @@ pub struct States {
 
 impl States {
     pub(super) fn new(shared: &Arc<Shared>) -> Self {
-        let (key, position) = shared.with(|inner, _| inner.states.subscribe(inner.session.state()));
+        let (key, position) = shared.with(|state, _| state.states.subscribe(state.session.state()));
         Self { shared: shared.clone(), key, position }
     }
 
-    /// Calls `question` with the client's state, under the lock.
-    pub(super) fn with_state<T>(&self, question: impl FnOnce(&ClientState) -> T) -> T {
-        question(&self.shared.lock())
+    pub(super) fn with_state<T>(&self, read: impl FnOnce(&ClientState) -> T) -> T {
+        read(&self.shared.lock())
     }
 
     /// Waits for the next state. Returns `None` when the client has ended permanently and the last
@@ -57,9 +56,12 @@ impl States {
     pub(crate) async fn next_while_open(&mut self) -> Option<State> {
         poll_fn(|cx| {
             let Self { shared, key, position } = &mut *self;
-            shared.poll(cx, |inner, _| match inner.is_open() {
-                true => inner.states.next(*key, position, false),
-                false => Ok(None),
+            shared.poll(cx, |state| {
+                if !state.is_open() {
+                    return super::state::shared::Readiness::Ready(None);
+                }
+                let has_client_ended = false;
+                state.states.next(*key, position, has_client_ended)
             })
         })
         .await
@@ -72,16 +74,16 @@ impl Stream for States {
     fn poll_next(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Option<State>> {
         let Self { shared, key, position } = &mut *self;
         // Runs under the client's lock, and registers the waker if the log has no new state.
-        shared.poll(cx, |inner, _| {
-            let is_over = inner.final_end().is_some();
-            inner.states.next(*key, position, is_over)
+        shared.poll(cx, |state| {
+            let has_client_ended = state.permanent_end().is_some();
+            state.states.next(*key, position, has_client_ended)
         })
     }
 }
 
 impl Drop for States {
     fn drop(&mut self) {
-        self.shared.with(|inner, wakes| inner.states.unsubscribe(self.key, wakes));
+        self.shared.with(|state, wakes| state.states.unsubscribe(self.key, wakes));
     }
 }
 

@@ -4,14 +4,14 @@ use core::{
     fmt,
     future::poll_fn,
     pin::Pin,
-    task::{Context, Poll, Waker},
+    task::{Context, Poll},
 };
 use std::sync::Arc;
 
 use futures_core::Stream;
 
 use super::state::{
-    shared::SessionRef,
+    shared::{Readiness, SessionRef},
     slots::Key,
     watchers::{WatchEnd, Watchers},
 };
@@ -66,24 +66,16 @@ impl Watcher {
         poll_fn(|cx| self.poll_watchers(cx, Watchers::next)).await
     }
 
-    /// Removes the limit on unread events.
-    ///
     /// Use this only in a background task that consumes all events each time that it is polled. The
     /// driver polls its tasks between reads from the socket, so the queue then holds only the
     /// events from those reads.
     #[cfg(feature = "recipes")]
-    pub(crate) fn lift_limit(&self) {
-        self.session_ref.shared.lock().watchers.lift_limit(self.key);
+    pub(crate) fn remove_event_limit(&self) {
+        self.session_ref.shared.lock().watchers.remove_event_limit(self.key);
     }
 
-    /// Calls `try_take` under the client's lock. It returns `Ok` with the value, or `Err` with the
-    /// slot for the waker if the value is not ready.
-    fn poll_watchers<T>(
-        &self,
-        cx: &Context<'_>,
-        try_take: impl Fn(&mut Watchers, Key) -> Result<T, &mut Option<Waker>>,
-    ) -> Poll<T> {
-        self.session_ref.shared.poll(cx, |inner, _| try_take(&mut inner.watchers, self.key))
+    fn poll_watchers<T>(&self, cx: &Context<'_>, try_take: impl Fn(&mut Watchers, Key) -> Readiness<'_, T>) -> Poll<T> {
+        self.session_ref.shared.poll(cx, |state| try_take(&mut state.watchers, self.key))
     }
 }
 
@@ -97,7 +89,7 @@ impl Stream for Watcher {
 
 impl Drop for Watcher {
     fn drop(&mut self) {
-        self.session_ref.shared.with(|inner, wakes| inner.unwatch(self.key, wakes));
+        self.session_ref.shared.with(|state, wakes| state.unwatch(self.key, wakes));
     }
 }
 

@@ -86,22 +86,21 @@ impl<'a, R: Request, T> Call<'a, R, T> {
     /// # }
     /// ```
     pub fn detailed(self) -> impl Future<Output = Result<T, CallError>> + use<'a, R, T> {
-        // Copy the operation and the paths now, and attach them if the call fails.
-        self.subject().explain(self.client(), self)
+        self.error_context().attach_to(self.client(), self)
     }
 }
 
 /// The operation and the paths of a request, for an error message. They are copied, because the
 /// request is dropped once it is encoded.
 #[derive(Debug)]
-pub(crate) struct Subject {
+pub(crate) struct ErrorContext {
     operation: OpCode,
     root: Chroot,
     /// Each path that the request names, with its operation. A `multi` has one per operation.
     nodes: Vec<(OpCode, String)>,
 }
 
-impl Subject {
+impl ErrorContext {
     pub(super) fn new(request: &impl Request, root: &Chroot) -> Self {
         let mut nodes = Vec::new();
         request.named_nodes(&mut |operation, path| nodes.push((operation, path.into())));
@@ -114,7 +113,7 @@ impl Subject {
     }
 
     /// Awaits `call`, and adds the operation and the path to its error.
-    pub(crate) fn explain<'a, T, C>(
+    pub(crate) fn attach_to<'a, T, C>(
         self,
         client: &'a Client,
         call: C,
@@ -126,13 +125,12 @@ impl Subject {
         async move {
             call.await.map_err(|error| {
                 let no_connection = if matches!(error, Error::TimedOut { .. }) { client.no_connection() } else { None };
-                CallError { no_connection: no_connection.map(Box::new), ..self.failed(error) }
+                CallError { no_connection: no_connection.map(Box::new), ..self.into_call_error(error) }
             })
         }
     }
 
-    /// Adds the operation and the path to `error`.
-    pub(super) fn failed(self, error: Error) -> CallError {
+    pub(super) fn into_call_error(self, error: Error) -> CallError {
         let failed_node = match (self.operation, &error) {
             (OpCode::Multi, Error::Multi(failure)) => self.nodes.into_iter().nth(failure.index),
             // The `multi` failed as a whole.

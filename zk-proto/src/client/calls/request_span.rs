@@ -36,7 +36,7 @@ mod on {
     use tracing::{Level, Span, debug, debug_span, enabled, field, warn};
 
     use crate::{
-        client::{CallError, Client, Error, calls::detailed::Subject, handle::Caller},
+        client::{CallError, Client, Error, calls::detailed::ErrorContext, handle::Caller},
         code::{ErrorCode, OpCode},
         request::Request,
     };
@@ -51,7 +51,7 @@ mod on {
     struct Traced {
         span: Span,
         /// The operation and the paths, for the event. Set only for a recipe's request.
-        subject: Option<Subject>,
+        context: Option<ErrorContext>,
         caller: Caller,
     }
 
@@ -64,9 +64,9 @@ mod on {
             }
             let span = span(request.op());
             let caller = client.caller;
-            let subject = wants_subject(caller).then(|| Subject::new(request, &client.root));
-            if !span.is_disabled() || subject.is_some() {
-                self.0 = Some(Box::new(Traced { span, subject, caller }));
+            let context = needs_error_context(caller).then(|| ErrorContext::new(request, &client.root));
+            if !span.is_disabled() || context.is_some() {
+                self.0 = Some(Box::new(Traced { span, context, caller }));
             }
         }
 
@@ -84,7 +84,7 @@ mod on {
 
     /// Returns whether a failure of this caller's request could be logged, so that its paths must
     /// be copied.
-    fn wants_subject(caller: Caller) -> bool {
+    fn needs_error_context(caller: Caller) -> bool {
         // A recipe's call may warn, but its background task logs only at the debug level.
         match caller {
             Caller::User => false,
@@ -103,8 +103,8 @@ mod on {
                 }
                 (None, _) => self.span.record("error", "not sent, or not understood"),
             };
-            let Some(subject) = self.subject else { return };
-            let CallError { operation, path, root, error, .. } = subject.failed(error.clone());
+            let Some(context) = self.context else { return };
+            let CallError { operation, path, root, error, .. } = context.into_call_error(error.clone());
             let path = path.as_deref().map(|path| field::debug(root.to_server(path)));
             // Warn only of a refusal in a call that the user awaits. Other errors, such as missing
             // nodes and conflicts, are routine for recipes. A background task (`RecipeTask`) keeps

@@ -37,7 +37,7 @@ const MAX_CHUNKS_PER_WRITE: usize = 32;
 ///
 /// `S` is the stream, and `F` the future of a dial.
 pub(super) struct Connection<S, F> {
-    pub(super) link: LinkId,
+    pub(super) id: LinkId,
     pub(super) stage: Stage<S, F>,
 }
 
@@ -55,7 +55,7 @@ pub(super) enum Stage<S, F> {
     /// The stream to this address was passed to a [`Pump`](crate::Pump).
     InPump(SocketAddr),
     /// The connection failed, and the failure was reported to the machine.
-    Gone,
+    Failed,
 }
 
 pub(super) struct Open<S> {
@@ -67,56 +67,61 @@ pub(super) struct Open<S> {
     sizer: ReadBufferSizer,
     /// The machine has stopped accepting input, so `input` may hold complete frames. They are
     /// passed to it before the next read.
-    is_stalled: bool,
+    is_input_paused: bool,
     /// Whether a read has returned `LARGE_READ_BYTES` or more since the last `should_yield`.
     had_large_read: bool,
     /// Whether the last call of `should_yield` returned true.
     has_yielded: bool,
     /// The unwritten rest of a transmit. Boxed, because it is rare.
-    output: Option<Box<Transmit>>,
+    unwritten: Option<Box<Transmit>>,
+}
+
+pub(super) enum DialOutcome<S> {
+    /// The caller sets the connection's next stage.
+    Connected { stream: S, address: SocketAddr },
+    /// The error was reported to the machine.
+    Failed,
 }
 
 impl<S, F: Future<Output = Result<Dialled<S>, DialError>> + Unpin> Connection<S, F> {
-    /// Polls the dial, if there is one. On success, returns the stream and its address, and the
-    /// caller sets the next stage. On failure, reports the error to the machine and returns
-    /// `Ready(None)`.
+    /// Polls the dial, if there is one.
     #[cold]
     pub(super) fn poll_dial(
         &mut self,
         machine: &mut impl Machine,
-        silent: &mut SilentAddresses,
+        silent_addresses: &mut SilentAddresses,
         cx: &mut Context<'_>,
         now: Instant,
-    ) -> Poll<Option<(S, SocketAddr)>> {
+    ) -> Poll<DialOutcome<S>> {
         let Stage::Dialing { dial, lookup_error, .. } = &mut self.stage else { return Poll::Pending };
         match ready!(Pin::new(dial).poll(cx)) {
             Ok(dialled) => {
                 for address in dialled.silent {
-                    silent.note(address, now);
+                    silent_addresses.insert(address, now);
                 }
                 // The connected address also counts as silent, until the server has sent something.
-                silent.note(dialled.address, now);
-                Poll::Ready(Some((dialled.stream, dialled.address)))
+                silent_addresses.insert(dialled.address, now);
+                Poll::Ready(DialOutcome::Connected { stream: dialled.stream, address: dialled.address })
             }
             Err(error) => {
                 match lookup_error.take() {
                     Some(lookup) => {
-                        self.fail(machine, &format_args!("{lookup}; at its earlier addresses: {error}"), now)
+                        self.fail(machine, &format_args!("{lookup}; at its earlier addresses: {error}"), now);
                     }
                     None => self.fail(machine, &error, now),
-                };
-                Poll::Ready(None)
+                }
+                Poll::Ready(DialOutcome::Failed)
             }
         }
     }
 
-    /// Reads what has arrived. Returns whether there may be more.
+    /// Reads what has arrived. Returns whether the loop needs another turn.
     #[inline]
     pub(super) fn receive<M, I>(
         &mut self,
         machine: &mut M,
         io: &I,
-        silent: &mut SilentAddresses,
+        silent_addresses: &mut SilentAddresses,
         cx: &mut Context<'_>,
         now: Instant,
     ) -> bool
@@ -125,30 +130,33 @@ impl<S, F: Future<Output = Result<Dialled<S>, DialError>> + Unpin> Connection<S,
         I: Io<Stream = S>,
     {
         match &mut self.stage {
-            Stage::Gone | Stage::Resolving(_) | Stage::InPump(_) => false,
+            Stage::Failed | Stage::Resolving(_) | Stage::InPump(_) => false,
             Stage::Dialing { .. } => {
-                let Poll::Ready(dialled) = self.poll_dial(machine, silent, cx, now) else { return false };
-                if let Some((stream, address)) = dialled {
+                let Poll::Ready(dialled) = self.poll_dial(machine, silent_addresses, cx, now) else { return false };
+                if let DialOutcome::Connected { stream, address } = dialled {
                     self.stage = Stage::Open(Open::new(stream, address));
-                    machine.handle_connected(self.link, now);
+                    machine.handle_connected(self.id, now);
                 }
                 true
             }
             Stage::Open(open) => {
-                let received = open.receive(self.link, machine, io, cx, now);
+                let received = open.receive(self.id, machine, io, cx, now);
                 // Do this even if the read ended with an error: a server closes the connection
                 // right after it has answered a four-letter word.
                 if open.has_answered {
                     if let Some(address) = open.unconfirmed_address.take() {
-                        silent.forget(address);
+                        silent_addresses.forget(address);
                     }
                 }
-                received.unwrap_or_else(|error| self.fail(machine, &error, now))
+                received.unwrap_or_else(|error| {
+                    self.fail(machine, &error, now);
+                    true
+                })
             }
         }
     }
 
-    /// Writes what the machine has to send. Returns whether there may be more.
+    /// Writes what the machine has to send. Returns whether the loop needs another turn.
     #[inline]
     pub(super) fn send<M, I>(&mut self, machine: &mut M, io: &I, cx: &mut Context<'_>, now: Instant) -> bool
     where
@@ -156,9 +164,12 @@ impl<S, F: Future<Output = Result<Dialled<S>, DialError>> + Unpin> Connection<S,
         I: Io<Stream = S>,
     {
         let Stage::Open(open) = &mut self.stage else { return false };
-        match open.send(self.link, machine, io, cx, now) {
+        match open.send(self.id, machine, io, cx, now) {
             Ok(is_busy) => is_busy,
-            Err(error) => self.fail(machine, &error, now),
+            Err(error) => {
+                self.fail(machine, &error, now);
+                true
+            }
         }
     }
 
@@ -181,26 +192,16 @@ impl<S, F: Future<Output = Result<Dialled<S>, DialError>> + Unpin> Connection<S,
         }
     }
 
-    /// Returns the addresses that are being dialled, if the dial is still in progress.
-    pub(super) fn unanswered_dial(&self) -> Option<DialOrder> {
-        match &self.stage {
-            Stage::Dialing { order, .. } => Some(order.clone()),
-            Stage::Resolving(_) | Stage::Open(_) | Stage::InPump(_) | Stage::Gone => None,
-        }
-    }
-
     /// Returns whether the connection waits for a lookup of DNS SRV records.
     pub(super) fn waits_for_service(&self) -> bool {
         matches!(&self.stage, Stage::Resolving(server) if server.is_service())
     }
 
-    /// Closes the connection and reports `error` to the machine. Always returns true, because the
-    /// loop then has more to do.
+    /// Closes the connection and reports `error` to the machine.
     #[cold]
-    pub(super) fn fail(&mut self, machine: &mut impl Machine, error: &dyn fmt::Display, now: Instant) -> bool {
-        self.stage = Stage::Gone;
-        machine.handle_failure(self.link, error, now);
-        true
+    pub(super) fn fail(&mut self, machine: &mut impl Machine, error: &dyn fmt::Display, now: Instant) {
+        self.stage = Stage::Failed;
+        machine.handle_failure(self.id, error, now);
     }
 }
 
@@ -212,10 +213,10 @@ impl<S> Open<S> {
             has_answered: false,
             input: BytesMut::new(),
             sizer: ReadBufferSizer::default(),
-            is_stalled: false,
+            is_input_paused: false,
             had_large_read: false,
             has_yielded: false,
-            output: None,
+            unwritten: None,
         }
     }
 
@@ -235,24 +236,23 @@ impl<S> Open<S> {
     {
         for _ in 0..MAX_READS_PER_TURN {
             if !machine.wants_input() {
-                self.is_stalled = true;
+                self.is_input_paused = true;
                 return Ok(false);
             }
-            if self.is_stalled {
-                self.is_stalled = false;
+            if self.is_input_paused {
+                self.is_input_paused = false;
                 machine.handle_input(link, &mut self.input, now);
                 continue;
             }
             let room = self.sizer.make_room(&mut self.input);
             match io.poll_read(&mut self.stream, cx, &mut self.input) {
                 Poll::Pending => {
-                    // Frees the read buffer if the connection is idle.
-                    self.sizer.wait(&mut self.input);
+                    self.sizer.free_if_idle(&mut self.input);
                     return Ok(false);
                 }
                 Poll::Ready(Ok(0)) => return Err(io::Error::new(io::ErrorKind::UnexpectedEof, "connection closed")),
                 Poll::Ready(Ok(count)) => {
-                    self.sizer.note(count, room);
+                    self.sizer.record_read(count, room);
                     self.has_answered = true;
                     self.had_large_read |= count >= LARGE_READ_BYTES;
                     machine.handle_input(link, &mut self.input, now);
@@ -279,7 +279,7 @@ impl<S> Open<S> {
         I: Io<Stream = S>,
     {
         for _ in 0..MAX_WRITES_PER_TURN {
-            let rest = self.output.take().map(|rest| *rest);
+            let rest = self.unwritten.take().map(|rest| *rest);
             let Some(mut transmit) = rest.or_else(|| machine.poll_transmit(link, now)) else { return Ok(false) };
             let is_blocked = match poll_write(io, &mut self.stream, cx, &transmit) {
                 Poll::Pending => true,
@@ -295,7 +295,7 @@ impl<S> Open<S> {
             let is_last = transmit.is_last;
             let is_written = !transmit.has_remaining();
             if !is_written {
-                self.output = Some(Box::new(transmit));
+                self.unwritten = Some(Box::new(transmit));
             }
             if is_blocked || (is_written && is_last) {
                 return Ok(false);

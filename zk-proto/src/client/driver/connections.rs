@@ -4,16 +4,14 @@
 //! the session runs, and a short-lived *probe*, which sends a four-letter word to a server. A
 //! *service* is a DNS name whose SRV records list the servers.
 
-use core::{
-    borrow::Borrow,
-    task::{Context, Poll},
-};
+use core::task::{Context, Poll};
 
 use super::{
-    addresses::{DialOrder, Names, Resolved, SilentAddresses, order_for_attempt},
+    addresses::{DialOrder, SilentAddresses, rotate_for_attempt},
     connection::{Connection, Stage},
     dial::DialError,
     dialer::Dialer,
+    dns_cache::{DnsCache, LookupStatus, Resolved},
     service::Service,
 };
 use crate::{
@@ -24,41 +22,64 @@ use crate::{
 /// The connections of a machine, and what is remembered from one dial to the next.
 pub(super) struct Connections<D: Dialer> {
     pub(super) dialer: D,
-    names: Names<D::LookUp>,
+    dns_cache: DnsCache<D::LookUp>,
     /// The state of SRV lookups. Boxed, because few clients use them.
     service: Option<Box<Service<D::LookUpService>>>,
     /// Addresses that did not answer recently. The link's dials try them last.
-    pub(super) silent: SilentAddresses,
+    pub(super) silent_addresses: SilentAddresses,
     pub(super) link: Option<Connection<D::Stream, D::Dial>>,
     /// Boxed, because a probe is rare and a process may have a thousand drivers.
     pub(super) probe: Option<Box<Connection<D::Stream, D::Dial>>>,
 }
 
+#[derive(Default)]
+pub(super) struct LookupProgress {
+    /// Whether the driver should poll again at once.
+    pub(super) is_busy: bool,
+    /// When a dial stops waiting for its lookup, and uses the addresses found earlier.
+    pub(super) deadline: Option<Instant>,
+}
+
 impl<D: Dialer> Connections<D> {
     pub(super) fn new(dialer: D) -> Self {
-        Self { dialer, names: Names::new(), service: None, silent: SilentAddresses::default(), link: None, probe: None }
+        Self {
+            dialer,
+            dns_cache: DnsCache::new(),
+            service: None,
+            silent_addresses: SilentAddresses::default(),
+            link: None,
+            probe: None,
+        }
     }
 
-    /// Polls the lookups of names and services. Returns `(is_busy, lookup_deadline)`: whether the
-    /// driver should poll again at once, and the time at which a dial stops waiting for its lookup
-    /// and uses the addresses found earlier.
+    fn link_id(&self) -> Option<LinkId> {
+        self.link.as_ref().map(|link| link.id)
+    }
+
+    fn probe_id(&self) -> Option<LinkId> {
+        self.probe.as_ref().map(|probe| probe.id)
+    }
+
+    /// Polls the lookups of names and services.
     #[inline]
     pub(super) fn poll_lookups(
         &mut self,
         machine: &mut impl Machine,
         cx: &mut Context<'_>,
         now: Instant,
-    ) -> (bool, Option<Instant>) {
-        let (mut is_busy, lookup_deadline) =
-            if self.names.is_busy() { self.resolve(machine, cx, now) } else { (false, None) };
+    ) -> LookupProgress {
+        let mut progress = if self.dns_cache.is_busy() {
+            self.dial_resolved_names(machine, cx, now)
+        } else {
+            LookupProgress::default()
+        };
         if self.service.is_some() {
-            is_busy |= self.poll_service(machine, cx, now);
+            progress.is_busy |= self.poll_service(machine, cx, now);
         }
-        (is_busy, lookup_deadline)
+        progress
     }
 
-    /// Returns when the servers of a service are to be looked up again.
-    pub(super) fn refresh_due(&self) -> Option<Instant> {
+    pub(super) fn srv_refresh_at(&self) -> Option<Instant> {
         self.service.as_ref()?.due()
     }
 
@@ -69,23 +90,18 @@ impl<D: Dialer> Connections<D> {
     ///
     /// The end of the session, after which the machine wants no connection.
     #[inline]
-    pub(super) fn follow_wants<M: Machine>(
+    pub(super) fn reconcile<M: Machine>(
         &mut self,
         machine: &mut M,
         now: Instant,
         on_new_link: impl FnOnce(&mut M),
     ) -> Result<bool, End> {
-        // `Connection::link` is the id that the machine has given to a connection, even to a probe.
-        let link = self.link.as_ref().map(|connection| connection.link);
-        let probe = self.probe.as_ref().map(|connection| connection.link);
-        if machine.links_match(link, probe) {
+        if machine.links_match(self.link_id(), self.probe_id()) {
             return Ok(false);
         }
         self.replace_connections(machine, now, on_new_link)
     }
 
-    /// The part of [`follow_wants`](Self::follow_wants) that runs only when the wanted connections
-    /// have changed.
     #[cold]
     fn replace_connections<M: Machine>(
         &mut self,
@@ -105,31 +121,28 @@ impl<D: Dialer> Connections<D> {
         now: Instant,
         on_new_link: impl FnOnce(&mut M),
     ) -> Result<bool, End> {
-        let mut is_opening = false;
-        // Save the link's unfinished dial before the link is replaced.
-        let unanswered =
-            self.link.as_ref().and_then(|connection| Some((connection.link, connection.unanswered_dial()?)));
-        match machine.wants() {
+        let wanted = match machine.wants() {
             Wants::Nothing(end) => return Err(end),
-            Wants::Offline => self.link = None,
-            Wants::Link { id, server } => {
-                if replace_unless_current(&mut self.link, id, &server) {
-                    on_new_link(machine);
-                    machine.handle_stage(id, ReportedStage::Lookup, now);
-                    self.look_up(&server, now);
-                    is_opening = true;
-                }
-            }
+            Wants::Offline => None,
+            Wants::Link { id, .. } if self.link_id() == Some(id) => return Ok(false),
+            Wants::Link { id, server } => Some((id, server)),
+        };
+        // The old connection must not be open while the new one is.
+        self.close_link(now);
+        let Some((id, server)) = wanted else { return Ok(false) };
+        self.link = Some(Connection { id, stage: Stage::Resolving(server.clone()) });
+        on_new_link(machine);
+        machine.handle_stage(id, ReportedStage::Lookup, now);
+        self.look_up(&server, now);
+        Ok(true)
+    }
+
+    fn close_link(&mut self, now: Instant) {
+        // The next dial is to begin with the addresses that this one did not get to.
+        if let Some(Connection { stage: Stage::Dialing { order, .. }, .. }) = &self.link {
+            self.silent_addresses.insert_abandoned_dial(order, now);
         }
-        // If that dial was just abandoned, mark the addresses that it has tried as silent. The next
-        // dial then begins with those that it did not get to.
-        if let Some((dialled, order)) = unanswered {
-            let is_still_dialling = self.link.as_ref().is_some_and(|connection| connection.link == dialled);
-            if !is_still_dialling {
-                self.silent.note_dial(&order, now);
-            }
-        }
-        Ok(is_opening)
+        self.link = None;
     }
 
     /// As `replace_link`, for the probe.
@@ -138,11 +151,12 @@ impl<D: Dialer> Connections<D> {
             self.probe = None;
             return false;
         };
-        let is_opening = replace_unless_current(&mut self.probe, id, &server);
-        if is_opening {
-            self.look_up(&server, now);
+        if self.probe_id() == Some(id) {
+            return false;
         }
-        is_opening
+        self.probe = Some(Box::new(Connection { id, stage: Stage::Resolving(server.clone()) }));
+        self.look_up(&server, now);
+        true
     }
 
     /// Looks up the addresses of a server that is to be dialled, or the servers of a service.
@@ -155,7 +169,7 @@ impl<D: Dialer> Connections<D> {
                 // Schedules a refresh of the SRV records if they are old.
                 service.handle_dial(now);
             }
-            self.names.look_up(server, now, || self.dialer.look_up(server.clone()));
+            self.dns_cache.look_up(server, now, || self.dialer.look_up(server.clone()));
         }
     }
 
@@ -183,58 +197,47 @@ impl<D: Dialer> Connections<D> {
         true
     }
 
-    /// Polls the lookups, and dials the addresses that were found. Returns the same pair as
-    /// `poll_lookups`.
+    /// Polls the lookups, and dials the addresses that were found.
     #[cold]
-    fn resolve(&mut self, machine: &mut impl Machine, cx: &mut Context<'_>, now: Instant) -> (bool, Option<Instant>) {
-        self.names.poll(cx, now);
-        let mut is_busy = false;
-        let mut lookup_deadline = None;
-        let probe = self.probe.as_ref().map(|connection| connection.link);
+    fn dial_resolved_names(
+        &mut self,
+        machine: &mut impl Machine,
+        cx: &mut Context<'_>,
+        now: Instant,
+    ) -> LookupProgress {
+        self.dns_cache.poll(cx, now);
+        let mut progress = LookupProgress::default();
+        let probe = self.probe_id();
         for connection in self.link.iter_mut().chain(self.probe.as_deref_mut()) {
             let Stage::Resolving(server) = &connection.stage else { continue };
-            let (found, fallback_at) = self.names.take(server, now);
-            lookup_deadline = earliest([lookup_deadline, fallback_at]);
-            match found {
-                None => continue,
-                Some(Ok(Resolved { addresses, .. })) if addresses.is_empty() => {
+            let result = match self.dns_cache.take(server, now) {
+                LookupStatus::Ready(result) => result,
+                LookupStatus::Pending { fallback_at } => {
+                    progress.deadline = earliest([progress.deadline, fallback_at]);
+                    continue;
+                }
+            };
+            match result {
+                Ok(Resolved { addresses, .. }) if addresses.is_empty() => {
                     connection.fail(machine, &DialError::NoAddress, now);
                 }
-                Some(Ok(Resolved { mut addresses, error })) => {
-                    // Rotate the addresses, so that each attempt begins with another one.
-                    order_for_attempt(&mut addresses, server);
+                Ok(Resolved { mut addresses, error }) => {
+                    rotate_for_attempt(&mut addresses, server);
                     // A probe looks for a server that has come back, so it does not avoid silent
                     // addresses.
-                    if Some(connection.link) != probe {
-                        self.silent.sort(&mut addresses, now);
+                    if Some(connection.id) != probe {
+                        self.silent_addresses.sort(&mut addresses, now);
                     }
-                    machine.handle_stage(connection.link, ReportedStage::Connect { addresses: addresses.len() }, now);
+                    machine.handle_stage(connection.id, ReportedStage::Connect { addresses: addresses.len() }, now);
                     let lookup_error = error.map(|error| Box::new(DialError::Resolve(error)));
-                    let order = DialOrder { addresses: addresses.clone(), since: now };
+                    let order = DialOrder { addresses: addresses.clone(), started_at: now };
                     let dial = self.dialer.dial(server.clone(), addresses);
                     connection.stage = Stage::Dialing { dial, order, lookup_error };
                 }
-                Some(Err(error)) => _ = connection.fail(machine, &DialError::Resolve(error), now),
+                Err(error) => connection.fail(machine, &DialError::Resolve(error), now),
             }
-            is_busy = true;
+            progress.is_busy = true;
         }
-        (is_busy, lookup_deadline)
+        progress
     }
-}
-
-/// Replaces `connection` with a new one for `link`, and returns true. The caller then starts the
-/// name lookup. Returns false if `connection` already has this id.
-///
-/// `T` is a `Connection` or, for the probe, a boxed one.
-fn replace_unless_current<S, F, T>(connection: &mut Option<T>, link: LinkId, server: &Server) -> bool
-where
-    T: Borrow<Connection<S, F>> + From<Connection<S, F>>,
-{
-    if connection.as_ref().is_some_and(|connection| connection.borrow().link == link) {
-        return false;
-    }
-    // Close the old connection first: it must not be open while the new one is.
-    *connection = None;
-    *connection = Some(Connection { link, stage: Stage::Resolving(server.clone()) }.into());
-    true
 }

@@ -11,7 +11,7 @@ use core::{
 };
 use std::io;
 
-use super::addresses::order_for_attempt;
+use super::addresses::rotate_for_attempt;
 use crate::{Instant, Server, client::Io};
 
 /// How long an address may take before the next one is tried in parallel.
@@ -29,7 +29,7 @@ pub(super) const HEAD_START: Duration = Duration::from_millis(250);
 /// When the name has no address, or none of its addresses can be reached.
 pub async fn dial<I: Io>(io: &I, server: &Server) -> Result<I::Stream, DialError> {
     let mut addresses = look_up(io, server).await.map_err(DialError::Resolve)?;
-    order_for_attempt(&mut addresses, server);
+    rotate_for_attempt(&mut addresses, server);
     Ok(open(io, server, addresses).await?.stream)
 }
 

@@ -45,13 +45,12 @@ pub fn drive<M: Machine, I: Io>(mut machine: M, io: I) -> impl Future<Output = E
     async move {
         let machine = &mut machine;
         let io = &io;
-        // How to resolve a host name, look up DNS SRV records, and open a connection.
         let dialer = DialerFns {
             look_up: move |server: Server| Box::pin(async move { look_up(io, &server).await }),
             look_up_service: move |service: Server| Box::pin(async move { look_up_service(io, &service).await }),
             dial: move |server: Server, addresses| Box::pin(async move { open(io, &server, addresses).await }),
         };
-        Driving { machine, io, connections: Connections::new(dialer), timer: io.timer(), armed: None }.await
+        EventLoop { machine, io, connections: Connections::new(dialer), timer: io.timer(), timer_deadline: None }.await
     }
 }
 
@@ -66,46 +65,41 @@ fn pass_wall_clock(machine: &mut impl Machine, io: &impl Io, now: Instant) {
 }
 
 /// A machine and its connections.
-struct Driving<'a, M, I: Io, D: Dialer> {
+struct EventLoop<'a, M, I: Io, D: Dialer> {
     machine: &'a mut M,
     io: &'a I,
     connections: Connections<D>,
     timer: I::Timer,
-    /// The deadline for which the timer is set. It may be earlier than the machine's.
-    armed: Option<Instant>,
+    /// May be earlier than the machine's deadline.
+    timer_deadline: Option<Instant>,
 }
 
-impl<M: Machine, I: Io, D: Dialer<Stream = I::Stream>> Future for Driving<'_, M, I, D> {
+impl<M: Machine, I: Io, D: Dialer<Stream = I::Stream>> Future for EventLoop<'_, M, I, D> {
     type Output = End;
 
     fn poll(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<End> {
         let this = &mut *self;
         for _ in 0..MAX_TURNS_PER_POLL {
             let now = this.io.now();
-            // Poll DNS lookups, and read. `silent` records the addresses that did not answer a
-            // dial. Any step sets `is_busy` if the loop must take another turn without waiting.
-            let (mut is_busy, lookup_deadline) = this.connections.poll_lookups(this.machine, cx, now);
-            for connection in this.connections.link.iter_mut().chain(this.connections.probe.as_deref_mut()) {
-                is_busy |= connection.receive(this.machine, this.io, &mut this.connections.silent, cx, now);
-            }
+            let lookups = this.connections.poll_lookups(this.machine, cx, now);
+            // Whether the loop must take another turn without waiting.
+            let mut is_busy = lookups.is_busy;
+            is_busy |= this.receive(cx, now);
 
             // Callers that just got a reply usually send another request. Yield once, so that they
             // run before the write: one turn then sends all their requests, and none of them has to
-            // wake this task. Yield only once, or a server that never stops sending would never be
-            // answered.
+            // wake this task.
             if I::SHARES_EXECUTOR && this.connections.link.as_mut().is_some_and(Connection::should_yield) {
                 cx.waker().wake_by_ref();
                 return Poll::Pending;
             }
 
             // Close the connections that the machine no longer wants, start new ones, and write.
-            match this.connections.follow_wants(this.machine, now, |machine| pass_wall_clock(machine, this.io, now)) {
+            match this.connections.reconcile(this.machine, now, |machine| pass_wall_clock(machine, this.io, now)) {
                 Ok(has_changed) => is_busy |= has_changed,
                 Err(end) => return Poll::Ready(end),
             }
-            for connection in this.connections.link.iter_mut().chain(this.connections.probe.as_deref_mut()) {
-                is_busy |= connection.send(this.machine, this.io, cx, now);
-            }
+            is_busy |= this.send(cx, now);
 
             let deadline = this.machine.poll_timeout();
             if deadline.is_some_and(|deadline| deadline <= now) {
@@ -115,8 +109,8 @@ impl<M: Machine, I: Io, D: Dialer<Stream = I::Stream>> Future for Driving<'_, M,
 
             // A request that another thread submitted after `poll_timeout` makes this turn busy.
             is_busy |= this.machine.poll_work(cx, now).is_ready();
-            let srv_refresh = this.connections.refresh_due();
-            if !is_busy && this.poll_timer(earliest([deadline, lookup_deadline, srv_refresh]), cx).is_pending() {
+            let srv_refresh = this.connections.srv_refresh_at();
+            if !is_busy && this.poll_timer(earliest([deadline, lookups.deadline, srv_refresh]), cx).is_pending() {
                 return Poll::Pending;
             }
         }
@@ -126,22 +120,42 @@ impl<M: Machine, I: Io, D: Dialer<Stream = I::Stream>> Future for Driving<'_, M,
 }
 
 /// No field is ever pinned: the futures that must not move are boxed.
-impl<M, I: Io, D: Dialer> Unpin for Driving<'_, M, I, D> {}
+impl<M, I: Io, D: Dialer> Unpin for EventLoop<'_, M, I, D> {}
 
-impl<M: Machine, I: Io, D: Dialer<Stream = I::Stream>> Driving<'_, M, I, D> {
+impl<M: Machine, I: Io, D: Dialer<Stream = I::Stream>> EventLoop<'_, M, I, D> {
+    #[inline]
+    fn receive(&mut self, cx: &mut Context<'_>, now: Instant) -> bool {
+        let Connections { link, probe, silent_addresses, .. } = &mut self.connections;
+        let mut is_busy = false;
+        for connection in link.iter_mut().chain(probe.as_deref_mut()) {
+            is_busy |= connection.receive(self.machine, self.io, silent_addresses, cx, now);
+        }
+        is_busy
+    }
+
+    #[inline]
+    fn send(&mut self, cx: &mut Context<'_>, now: Instant) -> bool {
+        let Connections { link, probe, .. } = &mut self.connections;
+        let mut is_busy = false;
+        for connection in link.iter_mut().chain(probe.as_deref_mut()) {
+            is_busy |= connection.send(self.machine, self.io, cx, now);
+        }
+        is_busy
+    }
+
     /// Runs the machine's timers, and shrinks the read buffer of an idle connection.
     fn handle_timeout(&mut self, now: Instant) {
         pass_wall_clock(self.machine, self.io, now);
         self.machine.handle_timeout(now);
         self.report_tcp_acks();
-        self.armed = None;
+        self.timer_deadline = None;
         self.connections.link.iter_mut().for_each(Connection::shrink_if_quiet);
     }
 
     /// If the machine has given up the open connection, tells it whether the peer has acknowledged
     /// the written bytes. That distinguishes a silent server from a network that loses packets.
     fn report_tcp_acks(&mut self) {
-        let Some(Connection { link, stage: Stage::Open(open) }) = &self.connections.link else { return };
+        let Some(Connection { id: link, stage: Stage::Open(open) }) = &self.connections.link else { return };
         if matches!(self.machine.wants(), Wants::Link { id, .. } if id == *link) {
             return;
         }
@@ -155,12 +169,12 @@ impl<M: Machine, I: Io, D: Dialer<Stream = I::Stream>> Driving<'_, M, I, D> {
     /// needless turn now and then.
     fn poll_timer(&mut self, deadline: Option<Instant>, cx: &mut Context<'_>) -> Poll<()> {
         if let Some(deadline) = deadline {
-            self.armed = Some(self.armed.map_or(deadline, |armed| armed.min(deadline)));
+            self.timer_deadline = Some(self.timer_deadline.map_or(deadline, |current| current.min(deadline)));
         }
-        let Some(armed) = self.armed else { return Poll::Pending };
-        let polled = self.io.poll_timer(&mut self.timer, cx, armed);
+        let Some(timer_deadline) = self.timer_deadline else { return Poll::Pending };
+        let polled = self.io.poll_timer(&mut self.timer, cx, timer_deadline);
         if polled.is_ready() {
-            self.armed = None;
+            self.timer_deadline = None;
         }
         polled
     }

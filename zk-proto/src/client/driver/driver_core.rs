@@ -19,8 +19,6 @@ use crate::{
 };
 
 /// The part of a `Driver` inside its TLS layer. `Driver` documents the methods that it forwards.
-///
-/// Each call distributes the session's events to callers and watchers, and wakes them.
 pub(crate) struct DriverCore {
     shared: Arc<Shared>,
     tasks: Tasks,
@@ -38,31 +36,37 @@ impl DriverCore {
     /// Runs `work` under the lock, distributes the events that result from it, and wakes the
     /// waiting tasks after the release.
     #[inline(always)]
-    fn with<T>(&mut self, work: impl FnOnce(&mut ClientState, &mut DeferredWakes) -> T) -> T {
+    fn update<T>(&mut self, work: impl FnOnce(&mut ClientState, &mut DeferredWakes) -> T) -> T {
         let Self { shared, wakes, waker, .. } = self;
-        let (result, has_leftover_tasks) = {
-            let mut inner = shared.lock();
-            // The loop is running, so it takes its waker back from the shared state.
-            inner.driver_awake(waker, wakes);
-            let result = work(&mut inner, wakes);
-            inner.distribute_events(wakes);
-            (result, inner.final_end().is_some() && !inner.task_queue.is_empty())
+        let (result, has_ended_with_tasks) = {
+            let mut state = shared.lock();
+            state.reclaim_driver_waker(waker, wakes);
+            let result = work(&mut state, wakes);
+            state.distribute_events(wakes);
+            (result, state.permanent_end().is_some() && !state.task_queue.is_empty())
         };
         wakes.deliver();
-        if has_leftover_tasks {
+        if has_ended_with_tasks {
             self.drop_tasks();
         }
         result
+    }
+
+    #[inline(always)]
+    fn update_at<T>(&mut self, now: Instant, work: impl FnOnce(&mut ClientState, &mut DeferredWakes) -> T) -> T {
+        self.update(|state, wakes| {
+            state.advance_time(now);
+            work(state, wakes)
+        })
     }
 
     /// Polls background tasks without holding the lock.
     #[inline(never)]
     fn run_tasks(&mut self, batch: TaskBatch) {
         let finished = self.tasks.run(batch, &self.shared);
-        self.with(|inner, _| {
-            inner.task_queue.finish(finished);
-            // A closing client waits for its last task, so it may be able to close now.
-            inner.drain();
+        self.update(|state, _| {
+            state.task_queue.finish(finished);
+            state.close_if_drained();
         });
     }
 
@@ -78,9 +82,9 @@ impl DriverCore {
 
     /// Stores the time of the runtime's clock of type `T` that corresponds to `Instant::ORIGIN`.
     pub(crate) fn set_origin<T: Copy + Send + Sync + 'static>(&self, origin: T) {
-        let origins = &mut self.shared.lock().origins;
-        origins.retain(|known| !known.is::<T>());
-        origins.push(Box::new(origin));
+        let clock_origins = &mut self.shared.lock().clock_origins;
+        clock_origins.retain(|known| !known.is::<T>());
+        clock_origins.push(Box::new(origin));
     }
 
     /// Sets the clock with which the guards of recipes, such as held locks, check that they are
@@ -89,7 +93,7 @@ impl DriverCore {
     pub(crate) fn set_clock(&self, clock: Option<Box<dyn Fn() -> Instant + Send + Sync>>) {
         // The former clock is dropped after the lock is released.
         #[cfg(feature = "recipes")]
-        let _former = core::mem::replace(&mut self.shared.lock().lapses.clock, clock);
+        let _former = core::mem::replace(&mut self.shared.lock().recipes.lapses.clock, clock);
     }
 
     pub(crate) fn unanswered(&self) -> impl Fn() -> usize + Send + Sync + use<> {
@@ -114,22 +118,18 @@ impl DriverCore {
 
 impl Machine for DriverCore {
     fn handle_connected(&mut self, link: LinkId, now: Instant) {
-        self.with(|inner, _| {
-            inner.advance_time(now);
-            inner.session.handle_connected(link, now);
-        });
+        self.update_at(now, |state, _| state.session.handle_connected(link, now));
     }
 
     fn handle_input(&mut self, link: LinkId, input: &mut BytesMut, now: Instant) {
-        self.with(|inner, wakes| {
-            inner.advance_time(now);
+        self.update_at(now, |state, wakes| {
             loop {
-                inner.session.handle_input(link, input, now);
+                state.session.handle_input(link, input, now);
                 // The session stops when its event queue is full. Empty the queue, so that it can
                 // go on with the rest of the input.
-                let was_full = !inner.session.wants_input();
-                inner.distribute_events(wakes);
-                let can_resume = was_full && inner.session.wants_input();
+                let was_full = !state.session.wants_input();
+                state.distribute_events(wakes);
+                let can_resume = was_full && state.session.wants_input();
                 if !can_resume {
                     break;
                 }
@@ -138,65 +138,52 @@ impl Machine for DriverCore {
     }
 
     fn handle_disconnected(&mut self, link: LinkId, now: Instant) {
-        self.with(|inner, _| {
-            inner.advance_time(now);
-            inner.session.handle_disconnected(link, now);
-        });
+        self.update_at(now, |state, _| state.session.handle_disconnected(link, now));
     }
 
     fn handle_failure(&mut self, link: LinkId, error: &dyn fmt::Display, now: Instant) {
         let error = error.to_string();
-        self.with(|inner, _| {
-            inner.advance_time(now);
-            inner.session.handle_hangup(link, &error, now);
-        });
+        self.update_at(now, |state, _| state.session.handle_hangup(link, &error, now));
     }
 
     fn handle_stage(&mut self, link: LinkId, stage: Stage, now: Instant) {
-        self.with(|inner, _| {
-            inner.advance_time(now);
-            inner.session.handle_stage(link, stage, now);
-        });
+        self.update_at(now, |state, _| state.session.handle_stage(link, stage, now));
     }
 
     fn handle_wall_clock(&mut self, wall: Duration, now: Instant) {
-        self.with(|inner, _| {
-            inner.advance_time(now);
-            inner.session.handle_wall_clock(wall, now);
-        });
+        self.update_at(now, |state, _| state.session.handle_wall_clock(wall, now));
     }
 
     fn handle_timeout(&mut self, now: Instant) {
-        self.with(|inner, wakes| {
-            inner.advance_time(now);
+        self.update_at(now, |state, wakes| {
             // An expired timer may start something that is due at once: a new session, or the
             // closing of this one.
-            while inner.deadline().is_some_and(|deadline| deadline <= inner.now()) {
-                inner.handle_timeout(wakes);
-                inner.distribute_events(wakes);
+            while state.deadline().is_some_and(|deadline| deadline <= state.now()) {
+                state.handle_timeout(wakes);
+                state.distribute_events(wakes);
             }
         });
     }
 
     fn handle_delivery(&mut self, link: LinkId, delivery: Delivery) {
-        self.with(|inner, _| inner.session.handle_delivery(link, delivery));
+        self.update(|state, _| state.session.handle_delivery(link, delivery));
     }
 
     fn wants(&self) -> Wants {
-        self.with_state(|inner| inner.session.wants())
+        self.with_state(|state| state.session.wants())
     }
 
     fn wants_probe(&self) -> Option<(LinkId, Server)> {
-        self.with_state(|inner| inner.session.wants_probe())
+        self.with_state(|state| state.session.wants_probe())
     }
 
     #[inline]
     fn wants_input(&self) -> bool {
-        self.with_state(|inner| inner.session.wants_input())
+        self.with_state(|state| state.session.wants_input())
     }
 
     fn link_deadline(&self, link: LinkId) -> Option<Instant> {
-        self.with_state(|inner| inner.session.link_deadline(link))
+        self.with_state(|state| state.session.link_deadline(link))
     }
 
     #[inline]
@@ -213,23 +200,19 @@ impl Machine for DriverCore {
     }
 
     fn handle_servers(&mut self, servers: Servers, now: Instant) {
-        self.with(|inner, _| {
-            inner.advance_time(now);
-            inner.session.handle_servers(servers, now);
-        });
+        self.update_at(now, |state, _| state.session.handle_servers(servers, now));
     }
 
     fn poll_transmit(&mut self, link: LinkId, now: Instant) -> Option<Transmit> {
-        self.with(|inner, wakes| {
-            inner.advance_time(now);
-            let mut transmit = inner.session.poll_transmit(link, now);
+        self.update_at(now, |state, wakes| {
+            let mut transmit = state.session.poll_transmit(link, now);
             // Transmitting can produce events: a request that the server does not support fails
             // when it reaches the front of the send queue.
-            inner.distribute_events(wakes);
+            state.distribute_events(wakes);
             if let Some(transmit) = &mut transmit {
                 // The send queue may have room for a waiting caller now.
-                inner.wait_queue.wake_first(wakes);
-                transmit.is_last = !inner.session.has_output();
+                state.wait_queue.wake_first(wakes);
+                transmit.is_last = !state.session.has_output();
             }
             transmit
         })
@@ -245,14 +228,14 @@ impl Machine for DriverCore {
         }
         let Self { shared, waker, .. } = self;
         let batch = {
-            let mut inner = shared.lock();
-            inner.advance_time(now);
-            if !inner.task_queue.is_due() {
+            let mut state = shared.lock();
+            state.advance_time(now);
+            if !state.task_queue.has_runnable() {
                 // Stores the waker and sleeps, unless another thread has made a change that the
                 // loop has not seen yet.
-                return if inner.driver_asleep(waker) { Poll::Pending } else { Poll::Ready(()) };
+                return if state.try_park_driver(waker) { Poll::Pending } else { Poll::Ready(()) };
             }
-            inner.task_queue.take()
+            state.task_queue.take()
         };
         self.run_tasks(batch);
         Poll::Ready(())
@@ -262,11 +245,11 @@ impl Machine for DriverCore {
 impl Drop for DriverCore {
     fn drop(&mut self) {
         // Without a driver, callers would wait for ever: end the session for them.
-        self.with(|inner, wakes| {
-            if inner.phase == Phase::Open {
-                inner.session.note_driver_stopped(system::is_panicking());
+        self.update(|state, wakes| {
+            if state.phase == Phase::Open {
+                state.session.note_driver_stopped(system::is_panicking());
             }
-            inner.detach_session(wakes);
+            state.detach_session(wakes);
         });
         self.drop_tasks();
         // The clock may keep the resources of a runtime alive.

@@ -1,7 +1,7 @@
 //! The driver: the half of the client that an event loop runs. It shares its state, behind one
 //! lock, with the other half: the `Client` handles. An *adapter* is a crate for one runtime.
 //!
-//! The loop itself is in `drive.rs`. Through `connections.rs`, it looks up servers (`addresses.rs`,
+//! The loop itself is in `drive.rs`. Through `connections.rs`, it looks up servers (`dns_cache.rs`,
 //! `service.rs`) and opens connections (`dial.rs`). `pump_dialer.rs` does the same for other loops.
 //!
 //! A connection (`connection.rs`) moves bytes between the adapter's [`Io`](super::Io) and a
@@ -14,6 +14,7 @@ mod connections;
 mod connector;
 mod dial;
 mod dialer;
+mod dns_cache;
 mod drive;
 mod driver_core;
 mod inet_diag;

@@ -2,9 +2,6 @@
 //! [`drive`](super::drive()).
 //!
 //! Not part of the API: the `Dialer` of `zk-blocking` adds threads and sockets to this.
-//!
-//! A *link* is one connection to one server, and a *probe* is a second, short-lived link. A *turn*
-//! is one iteration of the loop. Addresses that did not answer are remembered as *silent*.
 
 use core::{
     net::SocketAddr,
@@ -18,7 +15,7 @@ use std::{
 };
 
 use super::{
-    connection::Stage,
+    connection::{DialOutcome, Stage},
     connections::Connections,
     dial::{DialError, Dialled, race},
     dialer::Dialer,
@@ -30,7 +27,7 @@ use crate::{
 };
 
 /// How far the timeout of `Network::connect` exceeds the machine's deadline for the link. The
-/// machine must give up first, because only then is the address remembered as silent.
+/// machine must give up first, because only then is the address tried last in future.
 const CONNECT_MARGIN: Duration = Duration::from_secs(1);
 
 const NOT_ENCRYPTED: &str = "TLS: the server requires TLS, but the loop does not encrypt: drive a `Driver` or a \
@@ -62,8 +59,8 @@ pub trait Network: Clone + Send + Sync + 'static {
 
 /// Looks up and dials the servers that the machine of a pump wants.
 pub struct PumpDialer<N: Network> {
-    /// The link and the probe. Each goes through the stages `Resolving`, `Dialing` and `InPump`; in
-    /// the last, the pump owns the stream and moves its bytes to and from the session's machine.
+    /// The session's connection (`link`), and a short-lived one that checks a server (`probe`).
+    /// Once they are open, the pump owns their streams.
     connections: Connections<NetworkDialer<N>>,
     /// Whether the loop adds TLS to the streams.
     pub has_own_tls: bool,
@@ -83,18 +80,17 @@ impl<N: Network> PumpDialer<N> {
         now: Instant,
         prepare: impl FnMut(LinkId, &Server, N::Stream) -> io::Result<S>,
     ) -> Next {
-        let next = pump.turn_reporting_input(machine, now, |link| self.handle_input(link));
+        let next = pump.turn_reporting_input(machine, now, |link| self.mark_address_answered(link));
         self.connections.dialer.clock.begin_turn(now, &next);
         // Start no link while the pump has work, because it must close the old stream first.
         let mut is_busy = matches!(next, Next::Work) || self.start_wanted_links(machine, now);
         is_busy |= self.refuse_plain_text(machine, now);
-        let (has_lookup_work, lookup_deadline) =
-            self.connections.poll_lookups(machine, &mut Context::from_waker(pump.waker()), now);
-        is_busy |= has_lookup_work;
+        let lookups = self.connections.poll_lookups(machine, &mut Context::from_waker(pump.waker()), now);
+        is_busy |= lookups.is_busy;
         is_busy |= self.poll_dials(pump, machine, now, prepare);
         match next {
             Next::Wait { timeout, read, write } if !is_busy => {
-                let until_deadline = self.next_deadline(lookup_deadline).map(|due| due.saturating_since(now));
+                let until_deadline = self.next_deadline(lookups.deadline).map(|due| due.saturating_since(now));
                 // Without a waker, the loop must poll to notice that a lookup or dial has ended.
                 let polling_interval = if self.is_opening() { pump.links().polling_interval() } else { None };
                 let timeout = [timeout, until_deadline, polling_interval].into_iter().flatten().min();
@@ -110,23 +106,23 @@ impl<N: Network> PumpDialer<N> {
 
     /// Starts the links that the machine wants. Returns whether the loop needs another turn.
     fn start_wanted_links(&mut self, machine: &mut impl Machine, now: Instant) -> bool {
-        // `Ok(true)` means that a link has begun to open, and `Err` that the session has ended.
-        let has_nothing_to_open = self.connections.follow_wants(machine, now, |_| {}) == Ok(false);
-        !has_nothing_to_open
+        let Ok(is_opening) = self.connections.reconcile(machine, now, |_| {}) else {
+            // The session has ended, which the next turn reports.
+            return true;
+        };
+        is_opening
     }
 
-    /// Returns the earliest of the dialer's own deadlines.
     fn next_deadline(&self, lookup_deadline: Option<Instant>) -> Option<Instant> {
-        let next_address_at = self.connections.dialer.clock.times().deadline;
-        earliest([lookup_deadline, next_address_at, self.connections.refresh_due()])
+        let next_address_at = self.connections.dialer.clock.times().next_address_at;
+        earliest([lookup_deadline, next_address_at, self.connections.srv_refresh_at()])
     }
 
-    /// Notes that the server of a link has sent something, so its address is no longer silent.
-    fn handle_input(&mut self, answered: LinkId) {
-        let Connections { link, probe, silent, .. } = &mut self.connections;
-        for connection in link.iter().chain(probe.as_deref()).filter(|connection| connection.link == answered) {
+    fn mark_address_answered(&mut self, answered: LinkId) {
+        let Connections { link, probe, silent_addresses, .. } = &mut self.connections;
+        for connection in link.iter().chain(probe.as_deref()).filter(|connection| connection.id == answered) {
             if let Stage::InPump(address) = connection.stage {
-                silent.forget(address);
+                silent_addresses.forget(address);
             }
         }
     }
@@ -140,7 +136,8 @@ impl<N: Network> PumpDialer<N> {
         let mut has_refused = false;
         for connection in link.iter_mut().chain(probe.as_deref_mut()) {
             if matches!(&connection.stage, Stage::Resolving(server) if server.security == Security::Tls) {
-                has_refused = connection.fail(machine, &NOT_ENCRYPTED, now);
+                connection.fail(machine, &NOT_ENCRYPTED, now);
+                has_refused = true;
             }
         }
         has_refused
@@ -154,21 +151,21 @@ impl<N: Network> PumpDialer<N> {
         now: Instant,
         mut prepare: impl FnMut(LinkId, &Server, N::Stream) -> io::Result<S>,
     ) -> bool {
-        let Connections { link, probe, silent, .. } = &mut self.connections;
+        let Connections { link, probe, silent_addresses, .. } = &mut self.connections;
         let mut has_ended = false;
         for connection in link.iter_mut().chain(probe.as_deref_mut()) {
             // The pump registers only one new link per turn, and closes a stream whose link it does
             // not know yet. So this dial has to wait for a later turn.
-            if !pump.links().contains(connection.link) {
+            if !pump.links().contains(connection.id) {
                 continue;
             }
-            let polled = connection.poll_dial(machine, silent, &mut Context::from_waker(pump.waker()), now);
+            let polled = connection.poll_dial(machine, silent_addresses, &mut Context::from_waker(pump.waker()), now);
             has_ended |= polled.is_ready();
-            let Poll::Ready(Some(((server, stream), address))) = polled else { continue };
+            let Poll::Ready(DialOutcome::Connected { stream: (server, stream), address }) = polled else { continue };
             connection.stage = Stage::InPump(address);
-            match prepare(connection.link, &server, stream) {
-                Ok(stream) => pump.open(connection.link, stream),
-                Err(error) => _ = connection.fail(machine, &error, now),
+            match prepare(connection.id, &server, stream) {
+                Ok(stream) => pump.open(connection.id, stream),
+                Err(error) => connection.fail(machine, &error, now),
             }
         }
         has_ended
@@ -187,9 +184,8 @@ struct Clock(Arc<Mutex<Times>>);
 #[derive(Default)]
 struct Times {
     now: Instant,
-    /// The earliest timer that a dial has polled in this turn. When it expires, that dial also
-    /// tries its server's next address.
-    deadline: Option<Instant>,
+    /// When a dial is to try its server's next address. Recomputed in each turn.
+    next_address_at: Option<Instant>,
     /// When the machine will have given up all links that are being opened.
     links_deadline: Instant,
 }
@@ -202,7 +198,7 @@ impl Clock {
     fn begin_turn(&self, now: Instant, next: &Next) {
         let mut times = self.times();
         times.now = now;
-        times.deadline = None;
+        times.next_address_at = None;
         if let Next::Dial { timeout, .. } = next {
             times.links_deadline = times.links_deadline.max(now + *timeout);
         }
@@ -219,7 +215,7 @@ impl Clock {
         if deadline <= times.now {
             return Poll::Ready(());
         }
-        times.deadline = earliest([times.deadline, Some(deadline)]);
+        times.next_address_at = earliest([times.next_address_at, Some(deadline)]);
         Poll::Pending
     }
 }

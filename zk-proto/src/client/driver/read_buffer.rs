@@ -1,6 +1,4 @@
 //! The size of the read buffer: small while a connection is idle, large under load.
-//!
-//! The *machine* is the session's state machine, which consumes frames from the buffer `input`.
 
 use bytes::BytesMut;
 
@@ -9,7 +7,7 @@ use bytes::BytesMut;
 #[derive(Clone, Copy, Debug)]
 pub(super) struct ReadBufferSizer {
     /// The target for the buffer's spare capacity before a read.
-    room: usize,
+    target_room: usize,
     /// How many reads in a row have left most of the room unused.
     small_reads: u32,
     /// Whether to release memory that is larger than needed.
@@ -20,7 +18,7 @@ pub(super) struct ReadBufferSizer {
 
 impl Default for ReadBufferSizer {
     fn default() -> Self {
-        Self { room: Self::IDLE_ROOM, small_reads: 0, should_shrink: false, is_quiet: false }
+        Self { target_room: Self::IDLE_ROOM, small_reads: 0, should_shrink: false, is_quiet: false }
     }
 }
 
@@ -37,20 +35,20 @@ impl ReadBufferSizer {
     /// Makes room at the end of `input`. Returns how much there is.
     #[inline]
     pub(super) fn make_room(&mut self, input: &mut BytesMut) -> usize {
-        // Shrink only an empty buffer: the machine may have reserved room for a partly read frame.
+        // Shrink only an empty buffer: the session may have reserved room for a partly read frame.
         if self.should_shrink && input.is_empty() {
             self.should_shrink = false;
-            if input.capacity() > Self::GROWTH_FACTOR * self.room {
+            if input.capacity() > Self::GROWTH_FACTOR * self.target_room {
                 *input = BytesMut::new();
             }
         }
         let spare = input.capacity() - input.len();
         // `reserve` may copy the buffered bytes, which is worthwhile only if they are few. If they
-        // are many, they begin a large frame, and the machine has reserved room for its rest.
-        let is_cheap_to_copy = input.len() < self.room / 2;
-        let is_running_low = spare < self.room / 2;
+        // are many, they begin a large frame, and the session has reserved room for its rest.
+        let is_cheap_to_copy = input.len() < self.target_room / 2;
+        let is_running_low = spare < self.target_room / 2;
         if spare == 0 || (is_running_low && is_cheap_to_copy) {
-            input.reserve(self.room);
+            input.reserve(self.target_room);
         }
         input.capacity() - input.len()
     }
@@ -58,22 +56,22 @@ impl ReadBufferSizer {
     /// Adapts the size after a read of `count` bytes into `spare` bytes of capacity. A read
     /// that fills the buffer grows it, and a series of small reads shrinks it.
     #[inline]
-    pub(super) fn note(&mut self, count: usize, spare: usize) {
+    pub(super) fn record_read(&mut self, count: usize, spare: usize) {
         // A read below 32 bytes is taken for a heartbeat reply, which has 20.
         self.is_quiet &= count < Self::IDLE_ROOM / 2;
         let is_filled = count >= spare;
-        if is_filled && self.room == Self::IDLE_ROOM {
-            self.room = Self::MIN_ROOM;
+        if is_filled && self.target_room == Self::IDLE_ROOM {
+            self.target_room = Self::MIN_ROOM;
         } else if is_filled {
-            self.room = (self.room * Self::GROWTH_FACTOR).min(Self::MAX_ROOM);
+            self.target_room = (self.target_room * Self::GROWTH_FACTOR).min(Self::MAX_ROOM);
             self.small_reads = 0;
-        } else if count > self.room / Self::GROWTH_FACTOR {
+        } else if count > self.target_room / Self::GROWTH_FACTOR {
             self.small_reads = 0;
         } else {
             self.small_reads += 1;
             if self.small_reads >= Self::SMALL_READS_TO_SHRINK {
                 // Stop at `MIN_ROOM`, but do not raise a target that is already at `IDLE_ROOM`.
-                self.room = (self.room / Self::GROWTH_FACTOR).max(Self::MIN_ROOM.min(self.room));
+                self.target_room = (self.target_room / Self::GROWTH_FACTOR).max(Self::MIN_ROOM.min(self.target_room));
                 self.small_reads = 0;
                 self.should_shrink = true;
             }
@@ -83,8 +81,8 @@ impl ReadBufferSizer {
     /// Called when a read would block. An idle connection keeps no buffer while it waits;
     /// allocating one again is quick.
     #[inline]
-    pub(super) fn wait(self, input: &mut BytesMut) {
-        if self.room == Self::IDLE_ROOM && input.is_empty() {
+    pub(super) fn free_if_idle(self, input: &mut BytesMut) {
+        if self.target_room == Self::IDLE_ROOM && input.is_empty() {
             *input = BytesMut::new();
         }
     }
@@ -92,7 +90,7 @@ impl ReadBufferSizer {
     /// Shrinks the buffer to the idle size if only heartbeats have arrived since the last call.
     pub(super) fn shrink_if_quiet(&mut self, input: &mut BytesMut) {
         if self.is_quiet && input.is_empty() {
-            self.room = Self::IDLE_ROOM;
+            self.target_room = Self::IDLE_ROOM;
             if input.capacity() > Self::IDLE_ROOM {
                 *input = BytesMut::new();
             }
@@ -116,7 +114,7 @@ mod tests {
             let room = sizer.make_room(input);
             let count = bytes.min(room);
             input.resize(count, 0);
-            sizer.note(count, room);
+            sizer.record_read(count, room);
             input.clear();
             bytes -= count;
             reads += 1;
@@ -129,13 +127,13 @@ mod tests {
         let mut sizer = ReadBufferSizer::default();
         let mut input = BytesMut::new();
         assert!(read(&mut sizer, &mut input, 1 << 20) < 10);
-        assert_eq!(sizer.room, ReadBufferSizer::MAX_ROOM);
+        assert_eq!(sizer.target_room, ReadBufferSizer::MAX_ROOM);
 
         for _ in 0..100 {
             read(&mut sizer, &mut input, HEARTBEAT_REPLY_BYTES);
         }
 
-        assert_eq!(sizer.room, ReadBufferSizer::MIN_ROOM);
+        assert_eq!(sizer.target_room, ReadBufferSizer::MIN_ROOM);
         assert!(
             input.capacity() <= ReadBufferSizer::GROWTH_FACTOR * ReadBufferSizer::MIN_ROOM,
             "{} kept",
@@ -153,7 +151,7 @@ mod tests {
             read(&mut sizer, &mut input, HEARTBEAT_REPLY_BYTES);
         }
         assert!(input.capacity() <= ReadBufferSizer::IDLE_ROOM, "{} kept", input.capacity());
-        sizer.wait(&mut input);
+        sizer.free_if_idle(&mut input);
         assert_eq!(input.capacity(), 0);
 
         // A reply above `IDLE_ROOM` takes two reads. That grows the buffer, so the next takes one.
@@ -163,7 +161,7 @@ mod tests {
 
     #[test]
     fn the_beginning_of_a_large_frame_stays_where_it_is() {
-        let mut sizer = ReadBufferSizer { room: ReadBufferSizer::MAX_ROOM, ..ReadBufferSizer::default() };
+        let mut sizer = ReadBufferSizer { target_room: ReadBufferSizer::MAX_ROOM, ..ReadBufferSizer::default() };
         let mut input = BytesMut::with_capacity(1_000_000);
         input.resize(999_000, 0);
         let place = input.as_ptr();
@@ -178,11 +176,11 @@ mod tests {
         let mut sizer = ReadBufferSizer::default();
         let mut input = BytesMut::new();
         read(&mut sizer, &mut input, 5000);
-        // The machine has reserved room for a large frame, which a slow network delivers in pieces.
+        // The session has reserved room for a large frame, which a slow network delivers in pieces.
         input = BytesMut::with_capacity(2_000_000);
         for _ in 0..100 {
             sizer.make_room(&mut input);
-            sizer.note(60_000, 2_000_000);
+            sizer.record_read(60_000, 2_000_000);
             assert!(input.capacity() >= 2_000_000);
         }
 

@@ -48,27 +48,26 @@ impl Wake for TaskWaker {
             return;
         }
         if let Some(shared) = self.shared.upgrade() {
-            shared.with(|inner, wakes| {
-                inner.task_queue.mark_due(self.key);
-                inner.wake_driver(wakes);
+            shared.with(|state, wakes| {
+                state.task_queue.mark_woken(self.key);
+                state.wake_driver(wakes);
             });
         }
     }
 }
 
 impl Tasks {
-    /// Polls the tasks of a batch: the newly spawned ones (`incoming`), and the woken ones (`due`).
-    /// Returns how many have finished. Must not be called under the lock.
+    /// Polls a batch of tasks, and returns how many have finished. Must not run under the lock.
     pub(crate) fn run(&mut self, batch: TaskBatch, shared: &Arc<Shared>) -> usize {
         let tasks = self.0.get_or_insert_default();
-        let mut due = Vec::with_capacity(batch.incoming.len() + batch.due.len());
-        for future in batch.incoming {
+        let mut due = Vec::with_capacity(batch.spawned.len() + batch.woken.len());
+        for future in batch.spawned {
             let key = tasks.next_key();
             let task_waker =
                 Arc::new(TaskWaker { key, is_queued: AtomicBool::new(true), shared: Arc::downgrade(shared) });
             due.push(tasks.insert(Task { future, waker: Waker::from(task_waker.clone()), task_waker }));
         }
-        due.extend(batch.due);
+        due.extend(batch.woken);
         let mut finished = 0;
         for key in due {
             if tasks.poll(key) {

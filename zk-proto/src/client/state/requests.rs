@@ -2,18 +2,17 @@
 //!
 //! A request's tag is the key of its slot, so a reply finds its caller without a search. The
 //! session returns each tag exactly once. When a caller gives up a request that was sent, the slot
-//! stays, as `Orphaned`, until the session returns its tag.
+//! stays, as `Abandoned`, until the session returns its tag.
 //!
 //! All methods run under the client's mutex, so `wakes` collects the wakers to call after
-//! unlocking. `by` says whether the user or a background task makes a request: while the client is
-//! closing, `admit` refuses the user's requests first.
+//! unlocking.
 
 use core::task::Waker;
 
 use super::{
     ClientState, Session,
     deferred_wakes::DeferredWakes,
-    shared::RefKind,
+    shared::{Readiness, RefKind},
     slots::{Key, Slots},
     watchers::EventBuffer,
 };
@@ -38,7 +37,7 @@ pub(crate) enum Submission<R> {
     Plain,
     /// The request sets a watch. Both functions need `R: Watched`. Storing them as pointers lets
     /// `ClientState::submit` work without that bound.
-    Watched { submit: SubmitWatched<R>, events: fn(&R) -> EventBuffer },
+    Watched { submit: SubmitWatched<R>, event_buffer: fn(&R) -> EventBuffer },
 }
 
 type SubmitWatched<R> =
@@ -46,7 +45,7 @@ type SubmitWatched<R> =
 
 impl<R: Watched> Submission<R> {
     pub(crate) fn watched() -> Self {
-        Self::Watched { submit: Session::submit_watched::<R>, events: EventBuffer::for_request::<R> }
+        Self::Watched { submit: Session::submit_watched::<R>, event_buffer: EventBuffer::for_request::<R> }
     }
 }
 
@@ -67,7 +66,7 @@ pub(crate) struct Outcome {
 
 #[derive(Debug)]
 struct Slot {
-    /// `None` for `add_auth` and `confirm`, which cannot be withdrawn.
+    /// `None` for `add_auth` and `submit_access_check`, which cannot be withdrawn.
     request: Option<RequestId>,
     watcher: Option<Key>,
     progress: Progress,
@@ -83,10 +82,9 @@ impl Slot {
 enum Progress {
     /// The reply is missing. Holds the waker of the caller once it has polled.
     Waiting(Option<Waker>),
-    /// The reply has arrived.
-    Over(Result<Reply, RequestError>),
+    Completed(Result<Reply, RequestError>),
     /// The caller gave up. The reply frees the slot.
-    Orphaned,
+    Abandoned,
 }
 
 /// Requests that have no outcome yet, or one that the caller has not taken.
@@ -94,9 +92,33 @@ enum Progress {
 pub(crate) struct Requests(Slots<Slot>);
 
 impl Requests {
-    /// Returns the number of these requests.
     pub(crate) fn len(&self) -> usize {
         self.0.len()
+    }
+
+    /// Takes the outcome of a request, if it has arrived, and frees its slot.
+    #[inline(always)]
+    pub(crate) fn take_outcome(&mut self, key: Key) -> Readiness<'_, Outcome> {
+        let slot = self.slot(key);
+        let Progress::Completed(result) = &mut slot.progress else { return Readiness::Pending(self.waker_slot(key)) };
+        // `Lost` is only a placeholder, which is discarded with the slot.
+        let result = core::mem::replace(result, Err(RequestError::Lost));
+        let outcome = Outcome { result, watcher: slot.watcher };
+        self.0.discard(key);
+        Readiness::Ready(outcome)
+    }
+
+    #[inline(always)]
+    pub(crate) fn waker_slot(&mut self, key: Key) -> &mut Option<Waker> {
+        match &mut self.slot(key).progress {
+            Progress::Waiting(waker) => waker,
+            Progress::Completed(_) | Progress::Abandoned => unreachable!("the caller still waits for this request"),
+        }
+    }
+
+    #[inline(always)]
+    fn slot(&mut self, key: Key) -> &mut Slot {
+        self.0.get_mut(key).expect("a request keeps its slot until its outcome is taken")
     }
 }
 
@@ -106,14 +128,14 @@ impl ClientState {
     #[inline(always)]
     pub(crate) fn submit<R: Request>(
         &mut self,
-        by: RefKind,
+        submitter: RefKind,
         request: &R,
         submission: Submission<R>,
         max_node_bytes: Option<usize>,
         options: SubmitOptions,
         wakes: &mut DeferredWakes,
     ) -> Result<Key, SubmitErrorKind> {
-        self.admit(by)?;
+        self.check_accepts_requests(submitter)?;
         // Fill the slots only after the session has accepted the request: it may refuse it, and a
         // caller's own `Request` may panic.
         let Self { session, requests, watchers, .. } = self;
@@ -125,12 +147,12 @@ impl ClientState {
                     session.submit_small(request, max_bytes, tag, options).map_err(|refused| refused.reason)?;
                 (request_id, None)
             }
-            Submission::Watched { submit, events } => {
-                let events = events(request);
+            Submission::Watched { submit, event_buffer } => {
+                let event_buffer = event_buffer(request);
                 let watch_tag = WatchTag(watchers.next_key());
                 let (request_id, watch_id) =
                     submit(session, request, tag, watch_tag, options).map_err(|refused| refused.reason)?;
-                (request_id, Some(watchers.insert(events, watch_id)))
+                (request_id, Some(watchers.insert(event_buffer, watch_id)))
             }
         };
         let key = requests.0.insert(Slot::waiting(Some(request_id), watcher));
@@ -141,17 +163,17 @@ impl ClientState {
     /// Queues credentials.
     pub(crate) fn add_auth(
         &mut self,
-        by: RefKind,
+        submitter: RefKind,
         auth: AuthInfo,
         wakes: &mut DeferredWakes,
     ) -> Result<Key, SubmitErrorKind> {
-        self.admit(by)?;
+        self.check_accepts_requests(submitter)?;
         let tag = Tag(self.requests.0.next_key());
         self.session.add_auth(auth, tag).map_err(|refused| refused.reason)?;
         #[cfg(feature = "recipes")]
         {
-            // Recipes that wait for new credentials watch this count, and are woken via `states`.
-            self.refusals.credentials = self.refusals.credentials.wrapping_add(1);
+            // Recipes that wait for new credentials watch this count, and subscribe to `states`.
+            self.recipes.auth_count = self.recipes.auth_count.wrapping_add(1);
             self.states.wake_all(wakes);
         }
         let key = self.requests.0.insert(Slot::waiting(None, None));
@@ -161,8 +183,12 @@ impl ClientState {
 
     /// Queues a check that the server accepts the session's requests. A server that requires
     /// authentication accepts every handshake, and refuses only the first request.
-    pub(crate) fn confirm(&mut self, by: RefKind, wakes: &mut DeferredWakes) -> Result<Key, SubmitErrorKind> {
-        self.admit(by)?;
+    pub(crate) fn submit_access_check(
+        &mut self,
+        submitter: RefKind,
+        wakes: &mut DeferredWakes,
+    ) -> Result<Key, SubmitErrorKind> {
+        self.check_accepts_requests(submitter)?;
         let tag = Tag(self.requests.0.next_key());
         self.session.confirm(tag).map_err(|refused| refused.reason)?;
         let key = self.requests.0.insert(Slot::waiting(None, None));
@@ -170,32 +196,12 @@ impl ClientState {
         Ok(key)
     }
 
-    /// Takes the outcome of a request. If there is none yet, returns `Err` with the slot in which
-    /// `Shared::poll` stores the caller's waker.
-    #[inline(always)]
-    pub(crate) fn collect(&mut self, key: Key) -> Result<Outcome, &mut Option<Waker>> {
-        const KEPT: &str = "a request keeps its slot until its outcome is taken";
-        let slots = &mut self.requests.0;
-        let slot = slots.get_mut(key).expect(KEPT);
-        if let Progress::Over(result) = &mut slot.progress {
-            // `Lost` is only a placeholder, which is discarded with the slot.
-            let result = core::mem::replace(result, Err(RequestError::Lost));
-            let outcome = Outcome { result, watcher: slot.watcher };
-            slots.discard(key);
-            return Ok(outcome);
-        }
-        match &mut slots.get_mut(key).expect(KEPT).progress {
-            Progress::Waiting(waker) => Err(waker),
-            Progress::Over(_) | Progress::Orphaned => unreachable!("the caller still waits for this request"),
-        }
-    }
-
-    /// Gives up a request: withdraws it if it was not sent yet, and removes its watch in any case.
-    pub(crate) fn give_up(&mut self, key: Key, wakes: &mut DeferredWakes) {
+    /// Withdraws a request if it was not sent yet, and removes its watch in any case.
+    pub(crate) fn cancel_request(&mut self, key: Key, wakes: &mut DeferredWakes) {
         let Some(slot) = self.requests.0.get_mut(key) else { return };
         let watcher = slot.watcher.take();
         let request = slot.request;
-        match core::mem::replace(&mut slot.progress, Progress::Orphaned) {
+        match core::mem::replace(&mut slot.progress, Progress::Abandoned) {
             Progress::Waiting(waker) => {
                 wakes.discard(waker);
                 let is_withdrawn = request.and_then(|request| self.session.withdraw(request)).is_some();
@@ -205,7 +211,7 @@ impl ClientState {
                     self.wait_queue.wake_first(wakes);
                 }
             }
-            Progress::Over(_) | Progress::Orphaned => self.requests.0.discard(key),
+            Progress::Completed(_) | Progress::Abandoned => self.requests.0.discard(key),
         }
         if let Some(watcher) = watcher {
             self.unwatch(watcher, wakes);
@@ -213,15 +219,15 @@ impl ClientState {
     }
 
     /// Lets a request go on without a caller that waits for its outcome.
-    pub(crate) fn detach(&mut self, key: Key, wakes: &mut DeferredWakes) {
+    pub(crate) fn detach_request(&mut self, key: Key, wakes: &mut DeferredWakes) {
         let Some(slot) = self.requests.0.get_mut(key) else { return };
         let watcher = slot.watcher.take();
         if let Some(request) = slot.request {
             self.session.stop_resending(request);
         }
-        match core::mem::replace(&mut slot.progress, Progress::Orphaned) {
+        match core::mem::replace(&mut slot.progress, Progress::Abandoned) {
             Progress::Waiting(waker) => wakes.discard(waker),
-            Progress::Over(_) | Progress::Orphaned => self.requests.0.discard(key),
+            Progress::Completed(_) | Progress::Abandoned => self.requests.0.discard(key),
         }
         if let Some(watcher) = watcher {
             self.unwatch(watcher, wakes);
@@ -236,9 +242,9 @@ impl ClientState {
         wakes: &mut DeferredWakes,
     ) {
         let Some(slot) = self.requests.0.get_mut(key) else { return };
-        match core::mem::replace(&mut slot.progress, Progress::Over(result)) {
+        match core::mem::replace(&mut slot.progress, Progress::Completed(result)) {
             Progress::Waiting(waker) => wakes.wake(waker),
-            Progress::Over(_) | Progress::Orphaned => self.requests.0.discard(key),
+            Progress::Completed(_) | Progress::Abandoned => self.requests.0.discard(key),
         }
     }
 }

@@ -8,12 +8,12 @@ use std::collections::VecDeque;
 
 use super::{
     deferred_wakes::DeferredWakes,
+    shared::Readiness,
     slots::{Key, Slots},
 };
 use crate::session::State;
 
-/// How many states the log keeps.
-const KEPT_STATES: usize = 64;
+const MAX_STATES: usize = 64;
 
 /// The newest states, and the readers that wait for the next one. `None` while there is no reader,
 /// because a new reader begins with the current state.
@@ -31,7 +31,7 @@ struct Log {
 impl StateLog {
     pub(crate) fn push(&mut self, state: State, wakes: &mut DeferredWakes) {
         let Some(log) = &mut self.0 else { return };
-        if log.states.len() == KEPT_STATES {
+        if log.states.len() == MAX_STATES {
             log.states.pop_front();
             log.dropped += 1;
         }
@@ -50,10 +50,10 @@ impl StateLog {
     }
 
     /// Adds a reader. Returns its key and its first position, that of the current state.
-    pub(crate) fn subscribe(&mut self, present: &State) -> (Key, u64) {
+    pub(crate) fn subscribe(&mut self, current: &State) -> (Key, u64) {
         let log = self.0.get_or_insert_default();
         if log.states.is_empty() {
-            log.states.push_back(present.clone());
+            log.states.push_back(current.clone());
         }
         (log.readers.insert(None), log.dropped + log.states.len() as u64 - 1)
     }
@@ -67,25 +67,23 @@ impl StateLog {
         }
     }
 
-    /// Returns the state at a reader's `position`, and advances the position. At the end of the
-    /// log, returns `Ok(None)` if the client `is_over`, or else `Err` with the slot for the
-    /// reader's waker.
+    /// Returns the state at a reader's `position`, and advances the position.
     pub(crate) fn next(
         &mut self,
         key: Key,
         position: &mut u64,
-        is_over: bool,
-    ) -> Result<Option<State>, &mut Option<Waker>> {
+        has_client_ended: bool,
+    ) -> Readiness<'_, Option<State>> {
         let log = self.0.as_mut().expect("the log exists while it has readers");
         // A reader that has fallen behind continues with the oldest state that is left.
         let index = position.saturating_sub(log.dropped);
         match usize::try_from(index).ok().and_then(|index| log.states.get(index)) {
             Some(state) => {
                 *position = log.dropped + index + 1;
-                Ok(Some(state.clone()))
+                Readiness::Ready(Some(state.clone()))
             }
-            None if is_over => Ok(None),
-            None => Err(log.readers.get_mut(key).expect("a reader keeps its slot")),
+            None if has_client_ended => Readiness::Ready(None),
+            None => Readiness::Pending(log.readers.get_mut(key).expect("a reader keeps its slot")),
         }
     }
 }

@@ -17,55 +17,52 @@ pub(crate) type BoxedTask = Pin<Box<dyn Future<Output = ()> + Send>>;
 /// New tasks, and the keys of tasks to poll. Shared by callers and driver; `None` while there is no
 /// task.
 #[derive(Default)]
-pub(crate) struct TaskQueue(Option<Box<Work>>);
+pub(crate) struct TaskQueue(Option<Box<Queue>>);
 
 #[derive(Default)]
-struct Work {
+struct Queue {
     /// New tasks. The driver takes over their futures when it first polls them.
-    incoming: VecDeque<BoxedTask>,
-    /// The keys of started tasks that were woken.
-    due: VecDeque<Key>,
+    spawned: VecDeque<BoxedTask>,
+    woken: VecDeque<Key>,
     /// The number of unfinished tasks, new ones included.
     unfinished: usize,
 }
 
 impl TaskQueue {
     pub(crate) fn add(&mut self, future: BoxedTask) {
-        let work = self.0.get_or_insert_default();
-        work.incoming.push_back(future);
-        work.unfinished += 1;
+        let queue = self.0.get_or_insert_default();
+        queue.spawned.push_back(future);
+        queue.unfinished += 1;
     }
 
-    /// Returns whether no task is left.
     pub(crate) fn is_empty(&self) -> bool {
         self.0.is_none()
     }
 
-    /// Returns whether there is a task to poll.
-    pub(crate) fn is_due(&self) -> bool {
-        self.0.as_ref().is_some_and(|work| !work.incoming.is_empty() || !work.due.is_empty())
+    pub(crate) fn has_runnable(&self) -> bool {
+        self.0.as_ref().is_some_and(|queue| !queue.spawned.is_empty() || !queue.woken.is_empty())
     }
 
     /// Queues a task to be polled. It may have finished in the meantime.
-    pub(crate) fn mark_due(&mut self, key: Key) {
-        if let Some(work) = &mut self.0 {
-            work.due.push_back(key);
+    pub(crate) fn mark_woken(&mut self, key: Key) {
+        if let Some(queue) = &mut self.0 {
+            queue.woken.push_back(key);
         }
     }
 
     /// Takes the tasks that the driver polls in one turn.
     pub(crate) fn take(&mut self) -> TaskBatch {
-        let Some(work) = &mut self.0 else { return TaskBatch::default() };
-        let incoming = work.incoming.len().min(MAX_POLLS_PER_TURN);
-        let due = work.due.len().min(MAX_POLLS_PER_TURN - incoming);
-        TaskBatch { incoming: work.incoming.drain(..incoming).collect(), due: work.due.drain(..due).collect() }
+        let Some(queue) = &mut self.0 else { return TaskBatch::default() };
+        let spawned = queue.spawned.len().min(MAX_POLLS_PER_TURN);
+        let woken = queue.woken.len().min(MAX_POLLS_PER_TURN - spawned);
+        TaskBatch { spawned: queue.spawned.drain(..spawned).collect(), woken: queue.woken.drain(..woken).collect() }
     }
 
     /// Notes that `count` tasks have finished.
     pub(crate) fn finish(&mut self, count: usize) {
-        let Some(work) = &mut self.0 else { return };
-        work.unfinished -= count;
-        if work.unfinished == 0 {
+        let Some(queue) = &mut self.0 else { return };
+        queue.unfinished -= count;
+        if queue.unfinished == 0 {
             self.0 = None;
         }
     }
@@ -73,13 +70,13 @@ impl TaskQueue {
     /// Removes all tasks and returns the new ones. The caller drops them after it has unlocked the
     /// client's state, which contains this queue.
     pub(crate) fn clear(&mut self) -> VecDeque<BoxedTask> {
-        self.0.take().map(|work| work.incoming).unwrap_or_default()
+        self.0.take().map(|queue| queue.spawned).unwrap_or_default()
     }
 }
 
 impl fmt::Debug for TaskQueue {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let unfinished = self.0.as_ref().map_or(0, |work| work.unfinished);
+        let unfinished = self.0.as_ref().map_or(0, |queue| queue.unfinished);
         f.debug_struct("TaskQueue").field("unfinished", &unfinished).finish_non_exhaustive()
     }
 }
@@ -87,6 +84,6 @@ impl fmt::Debug for TaskQueue {
 /// The tasks that the driver polls in one turn.
 #[derive(Default)]
 pub(crate) struct TaskBatch {
-    pub(crate) incoming: Vec<BoxedTask>,
-    pub(crate) due: Vec<Key>,
+    pub(crate) spawned: Vec<BoxedTask>,
+    pub(crate) woken: Vec<Key>,
 }

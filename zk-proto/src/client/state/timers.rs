@@ -3,19 +3,16 @@
 //! The client reads no clock. A timer is made with a duration, which starts when the driver next
 //! passes in the time; until then, the driver's deadline is immediate.
 //!
-//! Recipes use two special kinds of timers:
-//!
-//! * Timers that take *turns* run one after another, which limits the rate of the recipes' periodic
-//!   checks. Caches wait in a second queue, and *share* one position in the first. So a lock that
-//!   comes after 100 caches waits for one turn, not for 100. See `client/recheck_timers.rs`.
-//! * *Lapse* timers fire when no server has confirmed the session for so long that held locks and
-//!   other guards count as lost.
+//! Recipes periodically recheck the nodes that they watch. To limit the rate of rechecks, their
+//! timers wait in a queue, and run one after another. Only one cache at a time is in that queue, so
+//! a lock that comes after 100 caches waits for one of them, not for all.
 
 use core::{task::Waker, time::Duration};
 use std::collections::{BTreeMap, BTreeSet};
 
 use super::{
     deferred_wakes::DeferredWakes,
+    shared::Readiness,
     slots::{Key, Slots},
 };
 use crate::Instant;
@@ -31,21 +28,20 @@ struct Table {
     running: BTreeSet<(Instant, Key)>,
     /// Timers to start when the driver next passes in the time. May include cancelled ones.
     unstarted: Vec<Key>,
-    /// The queue of timers that take turns, by position. Only the first one runs.
-    turns: BTreeMap<u64, Key>,
-    /// The queue of `InSharedTurn` timers, by position. Only the first one is also in `turns`.
-    sharing: BTreeMap<u64, Key>,
-    /// The timers that wait for the session to lapse.
-    lapsing: BTreeSet<Key>,
+    /// Recheck timers by position. Only the first one runs.
+    recheck_queue: BTreeMap<u64, Key>,
+    /// `CacheRecheck` timers by position. Only the first one is also in `recheck_queue`.
+    cache_queue: BTreeMap<u64, Key>,
+    lapse_timers: BTreeSet<Key>,
 }
 
 #[derive(Debug)]
 struct Timer {
     when: When,
-    /// Its key in `turns`, until it fires.
-    turn: Option<u64>,
-    /// Its key in `sharing`, until it fires.
-    share: Option<u64>,
+    /// Its key in `recheck_queue`, until it fires.
+    recheck_position: Option<u64>,
+    /// Its key in `cache_queue`, until it fires.
+    cache_position: Option<u64>,
     waker: Option<Waker>,
 }
 
@@ -55,69 +51,62 @@ pub(crate) enum When {
     /// This long after the driver next passes in the time.
     In(Duration),
     /// This long after all earlier timers of this kind have fired or were cancelled.
-    #[cfg_attr(not(feature = "recipes"), expect(dead_code, reason = "only recipes take turns"))]
-    InTurn(Duration),
-    /// As `InTurn`, but it joins the queue of turns only after all earlier timers of this kind have
-    /// ended.
-    #[cfg_attr(not(feature = "recipes"), expect(dead_code, reason = "only recipes take turns"))]
-    InSharedTurn(Duration),
-    /// Suspended by a test cluster. Fires this long after [`release`](Timers::release).
+    #[cfg_attr(not(feature = "recipes"), expect(dead_code, reason = "only recipes recheck"))]
+    Recheck(Duration),
+    /// As `Recheck`, but first waits until all earlier `CacheRecheck` timers have ended.
+    #[cfg_attr(not(feature = "recipes"), expect(dead_code, reason = "only recipes recheck"))]
+    CacheRecheck(Duration),
+    /// Suspended by a test cluster. Fires this long after `Timers::resume_suspended`.
     #[cfg_attr(
         not(all(feature = "recipes", feature = "test-hooks")),
         expect(dead_code, reason = "only test clusters hold rechecks")
     )]
-    Held(Duration),
-    /// When the session [lapses](crate::Session::lapses_at), which each reply postpones.
+    Suspended(Duration),
+    /// When no reply has confirmed the session for so long that held locks count as lost.
     #[cfg_attr(not(feature = "recipes"), expect(dead_code, reason = "only guards of recipes wait for it"))]
     Lapse,
-    /// At this time.
     At(Instant),
-    /// It has fired.
     Fired,
 }
 
 impl Timers {
-    /// Returns the number of timers.
     pub(crate) fn len(&self) -> usize {
         self.0.as_ref().map_or(0, |table| table.slots.len())
     }
 
-    /// Adds a timer.
     pub(crate) fn start(&mut self, when: When) -> Key {
         let table = self.0.get_or_insert_default();
-        let share = matches!(when, When::InSharedTurn(_)).then(|| next_position(&table.sharing));
-        let key = table.slots.insert(Timer { when, turn: None, share, waker: None });
-        if let Some(position) = share {
-            table.sharing.insert(position, key);
+        let cache_position = matches!(when, When::CacheRecheck(_)).then(|| next_position(&table.cache_queue));
+        let key = table.slots.insert(Timer { when, recheck_position: None, cache_position, waker: None });
+        if let Some(position) = cache_position {
+            table.cache_queue.insert(position, key);
         }
         match when {
             When::In(_) => table.unstarted.push(key),
-            When::InTurn(_) => table.enqueue_turn(key),
-            When::InSharedTurn(_) => table.promote_first_shared(),
+            When::Recheck(_) => table.enqueue_recheck(key),
+            When::CacheRecheck(_) => table.enqueue_first_cache(),
             When::At(at) => _ = table.running.insert((at, key)),
-            When::Lapse => _ = table.lapsing.insert(key),
-            When::Held(_) | When::Fired => {}
+            When::Lapse => _ = table.lapse_timers.insert(key),
+            When::Suspended(_) | When::Fired => {}
         }
         key
     }
 
-    /// Returns whether a timer waits for the session to lapse.
-    pub(crate) fn awaits_lapse(&self) -> bool {
-        self.0.as_ref().is_some_and(|table| !table.lapsing.is_empty())
+    pub(crate) fn has_lapse_timers(&self) -> bool {
+        self.0.as_ref().is_some_and(|table| !table.lapse_timers.is_empty())
     }
 
-    /// Makes all `Lapse` timers due, so that the next call of `handle` fires them.
-    pub(crate) fn fire_lapse_timers(&mut self, now: Instant) {
+    /// Makes all `Lapse` timers due, so that the next call of `handle_timeout` fires them.
+    pub(crate) fn make_lapse_timers_due(&mut self, now: Instant) {
         let Some(table) = &mut self.0 else { return };
-        table.running.extend(core::mem::take(&mut table.lapsing).into_iter().map(|key| (now, key)));
+        table.running.extend(core::mem::take(&mut table.lapse_timers).into_iter().map(|key| (now, key)));
     }
 
-    /// Starts the timers that are held.
     #[cfg(feature = "test-hooks")]
-    pub(crate) fn release(&mut self) {
+    pub(crate) fn resume_suspended(&mut self) {
         let Some(table) = &mut self.0 else { return };
         for (key, timer) in table.slots.iter_mut() {
-            if let When::Held(duration) = timer.when {
+            if let When::Suspended(duration) = timer.when {
                 timer.when = When::In(duration);
                 table.unstarted.push(key);
             }
@@ -128,19 +117,18 @@ impl Timers {
     /// zero for a `Lapse` timer.
     pub(crate) fn remaining(&self, key: Key, now: Instant) -> Duration {
         match self.0.as_ref().and_then(|table| table.slots.get(key)).map(|timer| timer.when) {
-            Some(When::In(duration) | When::InTurn(duration) | When::InSharedTurn(duration) | When::Held(duration)) => {
-                duration
-            }
+            Some(
+                When::In(duration) | When::Recheck(duration) | When::CacheRecheck(duration) | When::Suspended(duration),
+            ) => duration,
             Some(When::At(at)) => at.saturating_since(now),
             Some(When::Lapse | When::Fired) | None => Duration::ZERO,
         }
     }
 
-    /// Returns `None` if the timer has fired, or else the place for the waker.
-    pub(crate) fn waker_slot(&mut self, key: Key) -> Option<&mut Option<Waker>> {
-        match self.0.as_mut()?.slots.get_mut(key)? {
-            Timer { when: When::Fired, .. } => None,
-            timer => Some(&mut timer.waker),
+    pub(crate) fn poll_fired(&mut self, key: Key) -> Readiness<'_, ()> {
+        match self.0.as_mut().and_then(|table| table.slots.get_mut(key)) {
+            None | Some(Timer { when: When::Fired, .. }) => Readiness::Ready(()),
+            Some(timer) => Readiness::Pending(&mut timer.waker),
         }
     }
 
@@ -150,15 +138,15 @@ impl Timers {
         if let When::At(at) = timer.when {
             table.running.remove(&(at, key));
         }
-        table.lapsing.remove(&key);
-        table.end_turn(timer.turn, timer.share);
+        table.lapse_timers.remove(&key);
+        table.leave_queues(timer.recheck_position, timer.cache_position);
         wakes.discard(timer.waker);
         if table.slots.len() == 0 {
             self.0 = None;
         }
     }
 
-    /// Returns when to call [`handle`](Self::handle) next. `now` is the latest time that the driver
+    /// Returns when to call `handle_timeout` next. `now` is the latest time that the driver
     /// has passed in.
     pub(crate) fn deadline(&self, now: Instant) -> Option<Instant> {
         let table = self.0.as_ref()?;
@@ -166,14 +154,14 @@ impl Timers {
     }
 
     /// Starts the new timers and fires those that are due.
-    pub(crate) fn handle(&mut self, now: Instant, wakes: &mut DeferredWakes) {
+    pub(crate) fn handle_timeout(&mut self, now: Instant, wakes: &mut DeferredWakes) {
         let Some(table) = &mut self.0 else { return };
         table.start_unstarted(now);
         table.fire_due(now, wakes);
     }
 
     /// Wakes all waiting tasks, because the client has ended and their timers will never fire.
-    pub(crate) fn stop(&mut self, wakes: &mut DeferredWakes) {
+    pub(crate) fn wake_all(&mut self, wakes: &mut DeferredWakes) {
         let Some(table) = &mut self.0 else { return };
         table.slots.values_mut().for_each(|timer| wakes.wake(timer.waker.take()));
     }
@@ -198,47 +186,45 @@ impl Table {
             if let Some(timer) = self.slots.get_mut(key) {
                 timer.when = When::Fired;
                 wakes.wake(timer.waker.take());
-                let turn = timer.turn.take();
-                let share = timer.share.take();
-                self.end_turn(turn, share);
+                let recheck_position = timer.recheck_position.take();
+                let cache_position = timer.cache_position.take();
+                self.leave_queues(recheck_position, cache_position);
             }
         }
     }
 
-    /// Starts the timer whose turn it is, unless it runs.
-    fn start_turn(&mut self) {
-        let Some((_, &key)) = self.turns.first_key_value() else { return };
+    fn start_first_recheck(&mut self) {
+        let Some((_, &key)) = self.recheck_queue.first_key_value() else { return };
         let Some(timer) = self.slots.get_mut(key) else { return };
-        if let When::InTurn(duration) | When::InSharedTurn(duration) = timer.when {
+        if let When::Recheck(duration) | When::CacheRecheck(duration) = timer.when {
             timer.when = When::In(duration);
             self.unstarted.push(key);
         }
     }
 
-    /// Appends a timer to `turns`, unless it is already there.
-    fn enqueue_turn(&mut self, key: Key) {
+    /// Appends a timer to `recheck_queue`, unless it is already there.
+    fn enqueue_recheck(&mut self, key: Key) {
         let Some(timer) = self.slots.get_mut(key) else { return };
-        let turn = *timer.turn.get_or_insert(next_position(&self.turns));
-        self.turns.insert(turn, key);
-        self.start_turn();
+        let recheck_position = *timer.recheck_position.get_or_insert(next_position(&self.recheck_queue));
+        self.recheck_queue.insert(recheck_position, key);
+        self.start_first_recheck();
     }
 
-    /// Gives the shared position in `turns` to the first timer in `sharing`.
-    fn promote_first_shared(&mut self) {
-        if let Some((_, &key)) = self.sharing.first_key_value() {
-            self.enqueue_turn(key);
+    fn enqueue_first_cache(&mut self) {
+        if let Some((_, &key)) = self.cache_queue.first_key_value() {
+            self.enqueue_recheck(key);
         }
     }
 
     /// Removes a fired or cancelled timer from both queues, and starts the next one.
-    fn end_turn(&mut self, turn: Option<u64>, share: Option<u64>) {
-        if let Some(turn) = turn {
-            self.turns.remove(&turn);
-            self.start_turn();
+    fn leave_queues(&mut self, recheck_position: Option<u64>, cache_position: Option<u64>) {
+        if let Some(recheck_position) = recheck_position {
+            self.recheck_queue.remove(&recheck_position);
+            self.start_first_recheck();
         }
-        if let Some(share) = share {
-            self.sharing.remove(&share);
-            self.promote_first_shared();
+        if let Some(cache_position) = cache_position {
+            self.cache_queue.remove(&cache_position);
+            self.enqueue_first_cache();
         }
     }
 }

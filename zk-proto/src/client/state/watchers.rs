@@ -13,6 +13,7 @@ use std::collections::VecDeque;
 
 use super::{
     deferred_wakes::DeferredWakes,
+    shared::Readiness,
     slots::{Key, Slots},
 };
 use crate::{
@@ -37,7 +38,6 @@ pub enum WatchEnd {
     Fired,
 }
 
-/// The events that watchers have not read yet.
 #[derive(Debug)]
 pub(crate) struct Watchers {
     /// `None` until there is a watcher.
@@ -59,11 +59,11 @@ struct Table {
 #[derive(Debug)]
 enum Slot {
     /// No event, and no waiting task. The id is `None` once the session has forgotten the watch.
-    Quiet(Option<WatchId>),
-    /// As `Quiet`, but the session has ended.
-    Over(End),
+    Idle(Option<WatchId>),
+    /// As `Idle`, but the session has ended.
+    SessionEnded(End),
     /// The key of the watcher's full state in `Table::active`.
-    ActiveWatcher(Key),
+    Active(Key),
 }
 
 #[derive(Debug)]
@@ -84,10 +84,8 @@ pub(crate) struct EventBuffer(Option<Box<BufferedEvents>>);
 
 #[derive(Debug)]
 enum BufferedEvents {
-    /// The event of a one-shot watch.
-    Once(WatchedEvent),
-    /// The events of a persistent watch.
-    Queue(Queue),
+    OneShot(WatchedEvent),
+    Persistent(Queue),
 }
 
 #[derive(Debug)]
@@ -106,16 +104,16 @@ impl EventBuffer {
             return Self(None);
         }
         let queue = Queue { path: Text::from(request.path()), events: VecDeque::new(), is_limited: true };
-        Self(Some(Box::new(BufferedEvents::Queue(queue))))
+        Self(Some(Box::new(BufferedEvents::Persistent(queue))))
     }
 
     fn pop(&mut self) -> Option<WatchedEvent> {
-        if let Some(BufferedEvents::Queue(queue)) = self.0.as_deref_mut() {
+        if let Some(BufferedEvents::Persistent(queue)) = self.0.as_deref_mut() {
             return queue.events.pop_front();
         }
         match *self.0.take()? {
-            BufferedEvents::Once(event) => Some(event),
-            BufferedEvents::Queue(_) => unreachable!("the first match has handled queues"),
+            BufferedEvents::OneShot(event) => Some(event),
+            BufferedEvents::Persistent(_) => unreachable!("the first match has handled queues"),
         }
     }
 }
@@ -141,7 +139,6 @@ impl Watchers {
         Self { table: None, limit }
     }
 
-    /// Returns the number of watchers.
     pub(crate) fn len(&self) -> usize {
         self.table.as_ref().map_or(0, |table| table.slots.len())
     }
@@ -155,10 +152,8 @@ impl Watchers {
     pub(crate) fn insert(&mut self, events: EventBuffer, id: WatchId) -> Key {
         let table = self.table.get_or_insert_default();
         let slot = match events {
-            EventBuffer(None) => Slot::Quiet(Some(id)),
-            events => {
-                Slot::ActiveWatcher(table.active.insert(ActiveWatcher { events, ..ActiveWatcher::new(Some(id), None) }))
-            }
+            EventBuffer(None) => Slot::Idle(Some(id)),
+            events => Slot::Active(table.active.insert(ActiveWatcher { events, ..ActiveWatcher::new(Some(id), None) })),
         };
         table.slots.insert(slot)
     }
@@ -167,9 +162,9 @@ impl Watchers {
     pub(crate) fn remove(&mut self, key: Key, wakes: &mut DeferredWakes) -> Option<WatchId> {
         let table = self.table.as_mut()?;
         match table.slots.remove(key)? {
-            Slot::Quiet(id) => id,
-            Slot::Over(_) => None,
-            Slot::ActiveWatcher(key) => {
+            Slot::Idle(id) => id,
+            Slot::SessionEnded(_) => None,
+            Slot::Active(key) => {
                 let active = table.active.remove(key)?;
                 wakes.discard(active.waker);
                 active.id
@@ -188,9 +183,9 @@ impl Watchers {
             // whole read buffer alive.
             let event = WatchedEvent { path: event.path.detach(), ..event };
             match active.events.0.as_deref_mut() {
-                Some(BufferedEvents::Queue(queue)) => queue.push(event, limit),
-                Some(BufferedEvents::Once(_)) | None => {
-                    active.events = EventBuffer(Some(Box::new(BufferedEvents::Once(event))));
+                Some(BufferedEvents::Persistent(queue)) => queue.push(event, limit),
+                Some(BufferedEvents::OneShot(_)) | None => {
+                    active.events = EventBuffer(Some(Box::new(BufferedEvents::OneShot(event))));
                     active.end = Some(WatchEnd::Fired);
                     active.id = None;
                 }
@@ -201,9 +196,9 @@ impl Watchers {
 
     /// Lets a watcher have any number of unread events.
     #[cfg(feature = "recipes")]
-    pub(crate) fn lift_limit(&mut self, key: Key) {
+    pub(crate) fn remove_event_limit(&mut self, key: Key) {
         let Some(active) = self.activate(key) else { return };
-        if let Some(BufferedEvents::Queue(queue)) = active.events.0.as_deref_mut() {
+        if let Some(BufferedEvents::Persistent(queue)) = active.events.0.as_deref_mut() {
             queue.is_limited = false;
         }
     }
@@ -212,8 +207,8 @@ impl Watchers {
     pub(crate) fn end(&mut self, end: End, wakes: &mut DeferredWakes) {
         let Some(table) = &mut self.table else { return };
         for slot in table.slots.values_mut() {
-            if let Slot::Quiet(_) = slot {
-                *slot = Slot::Over(end);
+            if let Slot::Idle(_) = slot {
+                *slot = Slot::SessionEnded(end);
             }
         }
         for active in table.active.values_mut() {
@@ -223,43 +218,42 @@ impl Watchers {
         }
     }
 
-    /// Polls for `Watcher::changed`. The outer `Result` stands for `Poll`: `Ok` is ready, and `Err`
-    /// is pending, with the place where the caller stores its waker.
-    pub(crate) fn changed(&mut self, key: Key) -> Result<Result<WatchedEvent, WatchEnd>, &mut Option<Waker>> {
+    /// Implements `Watcher::changed`.
+    pub(crate) fn changed(&mut self, key: Key) -> Readiness<'_, Result<WatchedEvent, WatchEnd>> {
         let active = self.activate(key).expect("a watcher keeps its slot");
-        match (active.events.pop(), active.end) {
-            (Some(event), _) => Ok(Ok(event)),
-            (None, Some(end)) => Ok(Err(end)),
-            (None, None) => Err(&mut active.waker),
+        if let Some(event) = active.events.pop() {
+            return Readiness::Ready(Ok(event));
+        }
+        match active.end {
+            Some(end) => Readiness::Ready(Err(end)),
+            None => Readiness::Pending(&mut active.waker),
         }
     }
 
-    /// Polls for `Watcher::next`, with the outer `Result` of `changed`. Yields the reason for the
-    /// watch's end once, unless it is `Fired`, and then `None`.
-    pub(crate) fn next(&mut self, key: Key) -> Result<Option<Result<WatchedEvent, WatchEnd>>, &mut Option<Waker>> {
+    /// Implements `Watcher::next`.
+    pub(crate) fn next(&mut self, key: Key) -> Readiness<'_, Option<Result<WatchedEvent, WatchEnd>>> {
         let active = self.activate(key).expect("a watcher keeps its slot");
-        match (active.events.pop(), active.end) {
-            (Some(event), _) => Ok(Some(Ok(event))),
-            (None, Some(WatchEnd::Fired)) => Ok(None),
-            (None, Some(_)) if active.is_end_reported => Ok(None),
-            (None, Some(end)) => {
-                active.is_end_reported = true;
-                Ok(Some(Err(end)))
-            }
-            (None, None) => Err(&mut active.waker),
+        if let Some(event) = active.events.pop() {
+            return Readiness::Ready(Some(Ok(event)));
         }
+        let Some(end) = active.end else { return Readiness::Pending(&mut active.waker) };
+        if end == WatchEnd::Fired || active.is_end_reported {
+            return Readiness::Ready(None);
+        }
+        active.is_end_reported = true;
+        Readiness::Ready(Some(Err(end)))
     }
 
-    /// Returns the full state of a watcher. Creates it first if the slot is `Quiet` or `Over`.
+    /// Returns the full state of a watcher, and creates it if there is none yet.
     fn activate(&mut self, key: Key) -> Option<&mut ActiveWatcher> {
         let Table { slots, active } = self.table.as_deref_mut()?;
         let slot = slots.get_mut(key)?;
         let key = match *slot {
-            Slot::Quiet(id) => active.insert(ActiveWatcher::new(id, None)),
-            Slot::Over(end) => active.insert(ActiveWatcher::new(None, Some(WatchEnd::Session(end)))),
-            Slot::ActiveWatcher(key) => key,
+            Slot::Idle(id) => active.insert(ActiveWatcher::new(id, None)),
+            Slot::SessionEnded(end) => active.insert(ActiveWatcher::new(None, Some(WatchEnd::Session(end)))),
+            Slot::Active(key) => key,
         };
-        *slot = Slot::ActiveWatcher(key);
+        *slot = Slot::Active(key);
         active.get_mut(key)
     }
 }

@@ -1,0 +1,320 @@
+//! Caches the DNS lookups of host names between dials (attempts to connect).
+//!
+//! A lookup that outlasts its dial goes on, and the next dial uses its answer. Otherwise a slow
+//! name server would be asked again and again, and its answers never used. While a name server is
+//! slow or fails, dials use the addresses found earlier, if there are any. By now, an old address
+//! may belong to another ensemble, and a new session would silently start there. So old addresses
+//! are forgotten before a dial for a new session, and when the name no longer exists.
+
+use core::{
+    future::Future,
+    net::SocketAddr,
+    pin::Pin,
+    task::{Context, Poll},
+    time::Duration,
+};
+use std::{io, sync::Arc};
+
+use crate::{Instant, Server};
+
+/// The maximum number of cached host names. A further one evicts the oldest.
+const MAX_NAMES: usize = 32;
+
+/// How long an unused lookup result stays valid. A result is unused if it arrived after its dial
+/// was abandoned. It expires because a name's addresses may change.
+const ANSWER_LIFETIME: Duration = Duration::from_secs(60);
+
+/// How long a dial waits for a lookup before it uses the addresses found earlier.
+const LOOKUP_HEAD_START: Duration = Duration::from_millis(100);
+
+/// The addresses of host names, as last looked up. `F` is the future of a lookup.
+pub(crate) struct DnsCache<F> {
+    entries: Vec<Entry<F>>,
+    /// Whether a dial waits for an address, or a lookup is in progress.
+    is_busy: bool,
+}
+
+struct Entry<F> {
+    host: Arc<str>,
+    port: u16,
+    lookup: Option<F>,
+    /// An answer that no dial has used yet, and when it arrived.
+    answer: Option<(io::Result<Vec<SocketAddr>>, Instant)>,
+    /// The addresses that the last successful lookup found.
+    last_addresses: Vec<SocketAddr>,
+    /// When a dial stops waiting for the lookup and uses the known addresses.
+    fallback_at: Instant,
+}
+
+impl<F> Entry<F> {
+    fn matches_server(&self, server: &Server) -> bool {
+        self.port == server.port && self.host == server.host
+    }
+}
+
+/// The addresses of a server that is being dialled.
+#[derive(Debug)]
+pub(crate) struct Resolved {
+    pub(crate) addresses: Vec<SocketAddr>,
+    /// Why the lookup failed, if the addresses are those found earlier.
+    pub(crate) error: Option<io::Error>,
+}
+
+pub(crate) enum LookupStatus {
+    Ready(io::Result<Resolved>),
+    Pending {
+        /// When the dial gets the addresses found earlier. `None` if there are none.
+        fallback_at: Option<Instant>,
+    },
+}
+
+impl<F: Future<Output = io::Result<Vec<SocketAddr>>> + Unpin> DnsCache<F> {
+    pub(crate) fn new() -> Self {
+        Self { entries: Vec::new(), is_busy: false }
+    }
+
+    /// Returns whether [`poll`](Self::poll) may have something to do. Cheap.
+    pub(crate) fn is_busy(&self) -> bool {
+        self.is_busy
+    }
+
+    /// Looks up the name of a server that is about to be dialled, unless a lookup is in progress or
+    /// was answered since the last dial.
+    pub(crate) fn look_up(&mut self, server: &Server, now: Instant, start_lookup: impl FnOnce() -> F) {
+        self.is_busy = true;
+        let index =
+            self.entries.iter().position(|entry| entry.matches_server(server)).unwrap_or_else(|| self.add(server));
+        let entry = &mut self.entries[index];
+        if server.starts_session {
+            entry.last_addresses.clear();
+        }
+        entry.fallback_at = now + LOOKUP_HEAD_START;
+        if let Some((unused_answer, arrived_at)) = &entry.answer {
+            let has_expired = now.saturating_since(*arrived_at) >= ANSWER_LIFETIME;
+            if unused_answer.is_err() || has_expired {
+                entry.answer = None;
+            }
+        }
+        if entry.answer.is_none() && entry.lookup.is_none() {
+            entry.lookup = Some(start_lookup());
+        }
+    }
+
+    fn add(&mut self, server: &Server) -> usize {
+        if self.entries.len() == MAX_NAMES {
+            self.entries.remove(0);
+        }
+        self.entries.push(Entry {
+            host: server.host.clone(),
+            port: server.port,
+            lookup: None,
+            answer: None,
+            last_addresses: Vec::new(),
+            fallback_at: Instant::ORIGIN,
+        });
+        self.entries.len() - 1
+    }
+
+    /// Polls the lookups in progress.
+    pub(crate) fn poll(&mut self, cx: &mut Context<'_>, now: Instant) {
+        self.is_busy = false;
+        for entry in &mut self.entries {
+            let Some(lookup) = &mut entry.lookup else { continue };
+            match Pin::new(lookup).poll(cx) {
+                Poll::Pending => self.is_busy = true,
+                Poll::Ready(answer) => {
+                    entry.lookup = None;
+                    let has_no_address = match &answer {
+                        Ok(addresses) => addresses.is_empty(),
+                        Err(error) => is_no_such_name(error),
+                    };
+                    if has_no_address {
+                        entry.last_addresses.clear();
+                    }
+                    entry.answer = Some((answer, now));
+                }
+            }
+        }
+    }
+
+    /// Takes the lookup result for a server that is being dialled.
+    pub(crate) fn take(&mut self, server: &Server, now: Instant) -> LookupStatus {
+        let Some(entry) = self.entries.iter_mut().find(|entry| entry.matches_server(server)) else {
+            return LookupStatus::Pending { fallback_at: None };
+        };
+        let has_fallback = !entry.last_addresses.is_empty();
+        let result = match entry.answer.take() {
+            Some((Ok(addresses), _)) => {
+                entry.last_addresses.clone_from(&addresses);
+                Ok(Resolved { addresses, error: None })
+            }
+            Some((Err(error), _)) if has_fallback => {
+                Ok(Resolved { addresses: entry.last_addresses.clone(), error: Some(error) })
+            }
+            Some((Err(error), _)) => Err(error),
+            None if has_fallback && now >= entry.fallback_at => {
+                Ok(Resolved { addresses: entry.last_addresses.clone(), error: None })
+            }
+            None => {
+                // The dial must be polled again, even if no lookup is in progress.
+                self.is_busy = true;
+                return LookupStatus::Pending { fallback_at: has_fallback.then_some(entry.fallback_at) };
+            }
+        };
+        LookupStatus::Ready(result)
+    }
+}
+
+/// Returns whether the resolver says that the name has no address, as opposed to a temporary
+/// failure. On Unix, `std` gives only the text of `gai_strerror`.
+fn is_no_such_name(error: &io::Error) -> bool {
+    // `EAI_NONAME` and `EAI_NODATA` of glibc, musl and macOS; `WSAHOST_NOT_FOUND` and `WSANO_DATA`.
+    const ENDINGS: [&str; 6] = [
+        "not known",
+        "No address associated with hostname",
+        "Name does not resolve",
+        "Name has no usable address",
+        "(os error 11001)",
+        "(os error 11004)",
+    ];
+    let text = error.to_string();
+    ENDINGS.iter().any(|ending| text.ends_with(ending))
+}
+
+#[cfg(test)]
+mod tests {
+    use core::{future::Ready, task::Waker};
+
+    use super::*;
+
+    fn address(number: u8) -> SocketAddr {
+        SocketAddr::new([10, 0, 0, number].into(), 2181)
+    }
+
+    fn at(seconds: u64) -> Instant {
+        Instant::ORIGIN + Duration::from_secs(seconds)
+    }
+
+    fn answer(number: u8) -> Ready<io::Result<Vec<SocketAddr>>> {
+        core::future::ready(Ok(vec![address(number)]))
+    }
+
+    type Lookup = Pin<Box<dyn Future<Output = io::Result<Vec<SocketAddr>>>>>;
+
+    /// Returns the addresses that a dial gets, or the time until which it has to wait.
+    fn try_take<F>(cache: &mut DnsCache<F>, server: &Server, now: Instant) -> Result<Vec<SocketAddr>, Option<Instant>>
+    where
+        F: Future<Output = io::Result<Vec<SocketAddr>>> + Unpin,
+    {
+        match cache.take(server, now) {
+            LookupStatus::Ready(result) => Ok(result.unwrap().addresses),
+            LookupStatus::Pending { fallback_at } => Err(fallback_at),
+        }
+    }
+
+    fn expect_ready(status: LookupStatus) -> io::Result<Resolved> {
+        let LookupStatus::Ready(result) = status else { panic!("the lookup is pending") };
+        result
+    }
+
+    fn poll<F: Future<Output = io::Result<Vec<SocketAddr>>> + Unpin>(cache: &mut DnsCache<F>, now: Instant) {
+        cache.poll(&mut Context::from_waker(Waker::noop()), now);
+    }
+
+    #[test]
+    fn the_next_dial_uses_a_late_answer_for_a_minute() {
+        // The first answer, address 1, is never taken. After 60 s, a new lookup finds address 2.
+        for (seconds, expected) in [(59, 1), (60, 2)] {
+            let mut cache = DnsCache::new();
+            let server = Server::new("h", 1);
+            cache.look_up(&server, at(0), || answer(1));
+            poll(&mut cache, at(0));
+
+            cache.look_up(&server, at(seconds), || answer(2));
+            poll(&mut cache, at(seconds));
+
+            assert_eq!(try_take(&mut cache, &server, at(seconds)), Ok([address(expected)].into()), "after {seconds} s");
+            assert!(!cache.is_busy());
+        }
+    }
+
+    #[test]
+    fn known_addresses_are_used_while_a_lookup_hangs() {
+        let mut cache = DnsCache::<Lookup>::new();
+        let server = Server::new("h", 1);
+        let never = || -> Lookup { Box::pin(core::future::pending()) };
+        cache.look_up(&server, at(0), || Box::pin(answer(1)));
+        poll(&mut cache, at(0));
+        assert_eq!(try_take(&mut cache, &server, at(0)), Ok(vec![address(1)]));
+
+        cache.look_up(&server, at(5), never);
+        poll(&mut cache, at(5));
+
+        let fallback_at = at(5) + LOOKUP_HEAD_START;
+        assert_eq!(try_take(&mut cache, &server, at(5)), Err(Some(fallback_at)));
+        assert_eq!(try_take(&mut cache, &server, fallback_at), Ok(vec![address(1)]));
+        poll(&mut cache, fallback_at);
+        assert!(cache.is_busy(), "the lookup goes on");
+        let other = Server::new("other", 1);
+        cache.look_up(&other, at(5), never);
+        assert_eq!(try_take(&mut cache, &other, at(50)), Err(None), "nothing is known");
+    }
+
+    #[test]
+    fn known_addresses_are_used_when_a_lookup_fails_and_the_error_is_kept() {
+        let mut cache = DnsCache::<Lookup>::new();
+        let server = Server::new("h", 1);
+        let fail = || -> Lookup { Box::pin(core::future::ready(Err(io::Error::other("try again")))) };
+        cache.look_up(&server, at(0), fail);
+        poll(&mut cache, at(0));
+        assert_eq!(expect_ready(cache.take(&server, at(0))).unwrap_err().to_string(), "try again");
+
+        cache.look_up(&server, at(1), || Box::pin(answer(1)));
+        poll(&mut cache, at(1));
+        assert_eq!(try_take(&mut cache, &server, at(1)), Ok(vec![address(1)]));
+        cache.look_up(&server, at(2), fail);
+        poll(&mut cache, at(2));
+        let found = expect_ready(cache.take(&server, at(2))).unwrap();
+        assert_eq!((found.addresses, found.error.unwrap().to_string()), (vec![address(1)], "try again".into()));
+    }
+
+    #[test]
+    fn the_addresses_of_a_withdrawn_name_are_forgotten() {
+        let unknown = io::Error::other("failed to lookup address information: Name or service not known");
+        for withdrawn in [Err(unknown), Ok(Vec::new())] {
+            let mut cache = DnsCache::new();
+            let server = Server::new("h", 1);
+            cache.look_up(&server, at(0), || answer(1));
+            poll(&mut cache, at(0));
+            assert_eq!(try_take(&mut cache, &server, at(0)), Ok(vec![address(1)]));
+
+            cache.look_up(&server, at(1), || core::future::ready(withdrawn));
+            poll(&mut cache, at(1));
+
+            assert!(!expect_ready(cache.take(&server, at(1))).is_ok_and(|found| !found.addresses.is_empty()));
+        }
+    }
+
+    #[test]
+    fn two_dials_of_one_server_share_an_answer() {
+        let mut cache = DnsCache::new();
+        let server = Server::new("h", 1);
+        cache.look_up(&server, at(0), || answer(1));
+        cache.look_up(&server, at(0), || panic!("it is under way"));
+        poll(&mut cache, at(0));
+
+        assert_eq!(try_take(&mut cache, &server, at(0)), Ok(vec![address(1)]));
+        assert_eq!(try_take(&mut cache, &server, at(0)), Err(Some(at(0) + LOOKUP_HEAD_START)));
+        assert!(cache.is_busy(), "the other dial waits");
+        assert_eq!(try_take(&mut cache, &server, at(1)), Ok(vec![address(1)]));
+    }
+
+    #[test]
+    fn lookups_that_never_end_do_not_pile_up() {
+        let mut cache = DnsCache::new();
+        for port in 1..=1000 {
+            cache.look_up(&Server::new("h", port), at(0), core::future::pending);
+        }
+        assert_eq!(cache.entries.len(), MAX_NAMES);
+    }
+}

@@ -1,0 +1,37 @@
+//! The part of the client's state that only recipes use.
+
+use core::{task::Waker, time::Duration};
+use std::{collections::BTreeSet, sync::Arc};
+
+use super::{
+    NodeLedger, for_recipes::FailureCounts, shared_values::SharedValues, state::slots::Slots, validity::Lapses,
+};
+use crate::{Instant, SessionId, Zxid};
+
+#[derive(Debug, Default)]
+pub(super) struct RecipeState {
+    /// The session and `czxid` of each [`NodeReservation`](super::NodeReservation).
+    pub(super) reserved_nodes: BTreeSet<(SessionId, Zxid)>,
+    /// The wakers to call when the client ends.
+    pub(super) end_hooks: Option<Box<Slots<Option<Waker>>>>,
+    /// Which ephemeral nodes belong to recipes. Boxed, because most clients have none.
+    pub(super) ledger: Option<Box<NodeLedger>>,
+    /// How often the client has connected.
+    pub(super) connection_count: u64,
+    /// How often `Client::add_auth` has added credentials. Wraps around.
+    pub(super) auth_count: u32,
+    /// When the last back-off after a throttled request began, and its length.
+    pub(super) throttle_backoff: Option<(Instant, Duration)>,
+    /// The number of nodes that the server refuses to delete.
+    pub(super) undeleted_nodes: usize,
+    /// When a transaction of combined writes was last lost with its connection.
+    pub(super) batch_lost_at: Option<Instant>,
+    /// The bytes by which recent write batches have stayed below the allowed average size.
+    pub(super) write_credit: u32,
+    /// Each active cache load or other bulk job holds a clone.
+    pub(super) job_counter: Option<Arc<()>>,
+    /// When and why locks last counted as lost, because the session might have expired.
+    pub(super) lapses: Lapses,
+    pub(super) failure_counts: FailureCounts,
+    pub(super) shared_values: SharedValues,
+}
