@@ -7,8 +7,9 @@ use std::time::Duration;
 
 use zk_proto::{Zxid, path, recipes::delete_recursive, session::WatchedEventKind};
 
-use super::caches::edit;
+use super::caches::edit_randomly;
 use super::script::{Script, Worker};
+use super::task::{ClientEnded, Pause};
 use crate::sim::{Change, Oracle, Violation, report::ensure};
 
 /// The trees. The second lies in the first.
@@ -31,7 +32,7 @@ impl Script for Deletions {
     fn start(worker: Worker<Self>) {
         worker.spawn(worker.clone().delete());
         // Keeps changing the trees, with nodes named a, b or c, up to three levels deep.
-        worker.spawn(edit(worker.task.clone(), &TREES, &["a", "b", "c"], 3));
+        worker.spawn(edit_randomly(worker.task.clone(), &TREES, &["a", "b", "c"], 3));
     }
 
     fn check_change(&self, change: &Change, _: &Oracle) -> Result<(), Violation> {
@@ -43,7 +44,7 @@ impl Script for Deletions {
 impl Worker<Deletions> {
     /// Deletes trees now and then, and once more when no client creates nodes any more.
     async fn delete(self) {
-        self.create_all(&UNRELATED).await;
+        self.create_empty_nodes(&UNRELATED).await;
         let delete = async || {
             let tree = self.choose(&TREES);
             if self.once_in(6) {
@@ -54,12 +55,11 @@ impl Worker<Deletions> {
                 self.delete_once(tree).await;
             }
         };
-        // Pauses for up to 4 s between deletions. False means that the client has ended.
-        if !self.repeat(4_000, delete).await {
+        if let Err(ClientEnded) = self.repeat_while_active(Pause { max_ms: 4_000 }, delete).await {
             return;
         }
         // Writers may still create nodes for a while.
-        if self.sleep(Duration::from_secs(10)).await && self.delete_once(TREES[0]).await {
+        if self.sleep(Duration::from_secs(10)).await.is_ok() && self.delete_once(TREES[0]).await {
             self.count("deleted at rest");
         }
         self.wait_for_shutdown().await;
@@ -69,11 +69,11 @@ impl Worker<Deletions> {
     async fn delete_once(&self, tree: &str) -> bool {
         // After the `sync` below, the client's server knows all transactions up to this one.
         let since = self.last_committed();
-        let _call = self.track_call(format!("to delete {tree}"));
+        let _hang_guard = self.detect_hang(format!("to delete {tree}"));
         if self.client.sync(tree).resend().await.is_err() {
             return false;
         }
-        let Some(count) = self.call(&[tree], delete_recursive(&self.client, tree)).await else { return false };
+        let Some(count) = self.checked_call(&[tree], delete_recursive(&self.client, tree)).await else { return false };
         self.count(match count {
             0 => "there was none",
             1 => "deleted",

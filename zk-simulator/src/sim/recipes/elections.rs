@@ -9,7 +9,6 @@
 //! [`script`](crate::sim::recipes::script) explains the structure and the terms of a workload.
 //!
 //! The `Oracle` holds all committed transactions. `count` records that a run has reached a case.
-//! `is_settling` means that faults have ended. Bare time limits, such as `4_000`, are milliseconds.
 
 use std::cell::{Cell, RefCell};
 use std::time::Duration;
@@ -25,6 +24,7 @@ use zk_proto::{
 };
 
 use super::script::{Script, Worker};
+use super::task::ClientEnded;
 use crate::sim::check::exceptions::Scope;
 use crate::sim::futures::cancel_after_polls;
 use crate::sim::{Change, Oracle, Phase, Process, Violation, report::ensure};
@@ -174,13 +174,12 @@ impl Participants {
                     Leadership::Refused(error) => return violation(format!("P{process} is refused: {error}")),
                     _ => candidates += 1,
                 },
-                Role::Observer(observation) => match observation.now() {
-                    Observed::Over => {}
-                    Observed::Leader(leader)
-                        if Some(leader.path.as_str()) == first && leader.data == oracle.data(&leader.path) => {}
-                    Observed::Nobody if first.is_none() => {}
-                    seen => return violation(format!("P{process} sees {seen:?}, the first is {first:?}")),
-                },
+                Role::Observer(observation) => {
+                    let seen = observation.now();
+                    if !is_observation_right(&seen, first, oracle) {
+                        return violation(format!("P{process} sees {seen:?}, the first is {first:?}"));
+                    }
+                }
             }
         }
         if queue.len() != candidates {
@@ -190,6 +189,17 @@ impl Participants {
             return violation(format!("the first is {first:?}, and these lead: {leading:?}"));
         }
         Ok(())
+    }
+}
+
+fn is_observation_right(seen: &Observed, first_node: Option<&str>, oracle: &Oracle) -> bool {
+    match seen {
+        Observed::Over => true,
+        Observed::Leader(leader) => {
+            Some(leader.path.as_str()) == first_node && leader.data == oracle.data(&leader.path)
+        }
+        Observed::Nobody => first_node.is_none(),
+        _ => false,
     }
 }
 
@@ -207,17 +217,17 @@ impl Worker<Participants> {
     async fn run_observer(self) {
         while self.is_active() {
             let observation = self.observe(self.below(ELECTIONS.len()));
-            let mut known = observation.now();
+            let mut last_seen = observation.now();
             for _ in 0..self.between(1, 8) {
-                if let Ok(current) = self.with_random_timeout(4_000, observation.changed(&known)).await {
+                if let Ok(current) = self.timeout_up_to_ms(4_000, observation.changed(&last_seen)).await {
                     self.count_if(matches!(current, Observed::Leader(_)), "observed a leader");
                     self.count_if(matches!(current, Observed::Nobody), "observed nobody");
-                    known = current;
+                    last_seen = current;
                 }
             }
         }
         let roles = (0..ELECTIONS.len()).map(|index| (index, Role::Observer(self.observe(index)))).collect();
-        self.keep_roles(roles).await;
+        self.keep_roles_until_shutdown(roles).await;
     }
 
     fn observe(&self, election: usize) -> Observation {
@@ -227,7 +237,7 @@ impl Worker<Participants> {
 
     /// Stores `roles`, each with the index of its election, for `check_at_rest`. Drops this task's
     /// client handle at once, and the roles when the run ends.
-    async fn keep_roles(self, roles: Vec<(usize, Role)>) {
+    async fn keep_roles_until_shutdown(self, roles: Vec<(usize, Role)>) {
         let process = self.process.clone();
         let shared = self.shared.clone();
         for (election, role) in roles {
@@ -242,30 +252,25 @@ impl Worker<Participants> {
     /// Campaigns in one election after the other until faults end, and then in one until all
     /// processes must leave.
     async fn run_candidate(self) {
-        self.create_all(&ELECTIONS.map(|election| election.guarded)).await;
+        self.create_empty_nodes(&ELECTIONS.map(|election| election.guarded)).await;
         while self.is_active() {
             let campaign = self.campaign();
             match self.below(6) {
-                0 => {
-                    // Withdraws at any moment, even while the node is being created.
-                    let led = cancel_after_polls(campaign.candidate.lead(|_| async {}), self.below(12));
-                    let led = self.client.timeout(self.millis(1, 3_000), led).await;
-                    self.count_if(matches!(led, Ok(None)), "withdrawn at once");
-                }
+                0 => self.lead_and_cancel(&campaign).await,
                 1 | 2 => self.lead(&campaign).await,
                 _ => self.watch_leadership(&campaign).await,
             }
-            if self.is_settling() {
+            if self.have_faults_ended() {
                 break;
             }
             drop(campaign);
             self.count("withdrawn");
-            if !self.sleep_up_to(500).await {
+            if let Err(ClientEnded) = self.sleep_up_to_ms(500).await {
                 break;
             }
         }
         let Campaign { election, candidate, .. } = self.campaign();
-        self.keep_roles(vec![(election, Role::Candidate(candidate))]).await;
+        self.keep_roles_until_shutdown(vec![(election, Role::Candidate(candidate))]).await;
     }
 
     fn campaign(&self) -> Campaign {
@@ -280,23 +285,23 @@ impl Worker<Participants> {
 
     /// Returns whether a read-only server, a quota or an ACL explains an error.
     fn is_expected_error(&self, campaign: &Campaign, error: &Error) -> bool {
-        error.code() == Some(ErrorCode::NotReadOnly) || self.is_refused(&campaign.scope, error)
+        error.code() == Some(ErrorCode::NotReadOnly) || self.is_quota_or_acl_error(&campaign.scope, error)
     }
 
     /// Checks the candidate's leadership changes for a while, and acts while it leads.
     async fn watch_leadership(&self, campaign: &Campaign) {
-        let mut known = campaign.candidate.leadership();
-        let mut newest = None;
+        let mut last_seen = campaign.candidate.leadership();
+        let mut latest_term = None;
         for _ in 0..self.between(1, 12) {
-            if self.is_settling() {
+            if self.have_faults_ended() {
                 return;
             }
-            if let Ok(current) = self.with_random_timeout(6_000, campaign.candidate.changed(&known)).await {
-                self.check_transition(campaign, &known, &current, &mut newest);
-                known = current;
+            if let Ok(current) = self.timeout_up_to_ms(6_000, campaign.candidate.changed(&last_seen)).await {
+                self.check_transition(campaign, &last_seen, &current, &mut latest_term);
+                last_seen = current;
             }
-            self.check_policy(campaign).await;
-            match &known {
+            self.check_suspend_policy(campaign).await;
+            match &last_seen {
                 Leadership::Leading(term) => self.act_as_leader(campaign, term).await,
                 Leadership::Over => return,
                 _ => {}
@@ -304,22 +309,22 @@ impl Worker<Participants> {
         }
     }
 
-    /// Checks the change from `known` to `current`: gains and losses of leadership must alternate,
-    /// and fencing tokens must grow. Keeps the candidate's latest term in `newest`.
+    /// Checks the change from `last_seen` to `current`: gains and losses of leadership must
+    /// alternate, and fencing tokens must grow. Keeps the candidate's latest term in `latest_term`.
     fn check_transition(
         &self,
         campaign: &Campaign,
-        known: &Leadership,
+        last_seen: &Leadership,
         current: &Leadership,
-        newest: &mut Option<Term>,
+        latest_term: &mut Option<Term>,
     ) {
-        let violation = |what: &str| self.fail("alternation", format!("{what}: {known:?}, then {current:?}"));
+        let violation = |what: &str| self.fail("alternation", format!("{what}: {last_seen:?}, then {current:?}"));
         match current {
             Leadership::Leading(term) => {
-                if known.is_leading() {
+                if last_seen.is_leading() {
                     violation("gains what it has");
                 }
-                match newest.replace(term.clone()) {
+                match latest_term.replace(term.clone()) {
                     Some(before) if before == *term => self.count("leads again in the same term"),
                     Some(before) if before.fencing_token() >= term.fencing_token() => {
                         violation("the token does not grow")
@@ -332,7 +337,7 @@ impl Worker<Participants> {
                 }
             }
             Leadership::Lost(token, loss) => {
-                if newest.as_ref().is_some_and(|term| *token < term.fencing_token()) {
+                if latest_term.as_ref().is_some_and(|term| *token < term.fencing_token()) {
                     violation("loses an old term");
                 }
                 self.count(match loss {
@@ -353,7 +358,7 @@ impl Worker<Participants> {
 
     /// Checks that a disconnected candidate leads no longer than its `OnSuspend` policy allows. The
     /// candidate gets `NOTIFICATION_DELAY` to react.
-    async fn check_policy(&self, Campaign { candidate, on_suspend, .. }: &Campaign) {
+    async fn check_suspend_policy(&self, Campaign { candidate, on_suspend, .. }: &Campaign) {
         let state = self.client.state();
         if matches!(state, State::Connected { read_only: false, .. }) || !candidate.is_leading() {
             return;
@@ -367,7 +372,7 @@ impl Worker<Participants> {
             OnSuspend::UntilExpired => true,
             _ => false,
         };
-        if self.sleep(NOTIFICATION_DELAY).await && self.client.state() == state && candidate.is_leading() {
+        if self.sleep(NOTIFICATION_DELAY).await.is_ok() && self.client.state() == state && candidate.is_leading() {
             self.count("leads without a link");
             self.ensure(may_lead, "policy", || format!("leads while the session is {state:?}, by {on_suspend:?}"));
         }
@@ -410,19 +415,26 @@ impl Worker<Participants> {
             let length = self.millis(0, 3_000);
             let work = async |term: Term| {
                 self.act_as_leader(campaign, &term).await;
-                self.sleep(length).await;
+                _ = self.sleep(length).await;
             };
             match self.client.timeout(self.millis(1, 9_000), campaign.candidate.lead(work)).await {
                 Ok(Ok(LeadOutcome::Done(()))) => self.count("led to the end of the work"),
                 Ok(Ok(LeadOutcome::Lost(_))) => self.count("work cut short"),
-                Ok(Err(error)) if self.has_ended() || self.is_expected_error(campaign, &error) => return,
+                Ok(Err(error)) if self.has_client_ended() || self.is_expected_error(campaign, &error) => return,
                 Ok(Err(error)) => self.report_violation(error.to_string()),
                 Err(_) => self.count("work given up"),
             }
-            if self.is_settling() {
+            if self.have_faults_ended() {
                 return;
             }
         }
+    }
+
+    /// Cancels `lead` at any moment, even while the node is being created.
+    async fn lead_and_cancel(&self, campaign: &Campaign) {
+        let led = cancel_after_polls(campaign.candidate.lead(|_| async {}), self.below(12));
+        let led = self.client.timeout(self.millis(1, 3_000), led).await;
+        self.count_if(matches!(led, Ok(None)), "withdrawn at once");
     }
 }
 

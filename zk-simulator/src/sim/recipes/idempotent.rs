@@ -9,6 +9,7 @@
 use zk_proto::{Zxid, client::Error, code::ErrorCode, record::Stat};
 
 use super::script::{Script, Worker};
+use super::task::{ClientEnded, Pause};
 use crate::sim::workload::LateWrites;
 
 const ROOT: &str = "/idempotent";
@@ -50,8 +51,7 @@ impl Worker<IdempotentWrites> {
             nodes += 1;
             self.write_until_error(&format!("{ROOT}/{}-{task}-{nodes}", self.number())).await;
         };
-        let max_pause_ms = 500;
-        self.repeat_then_wait(max_pause_ms, write_next).await;
+        self.repeat_then_idle(Pause { max_ms: 500 }, write_next).await;
     }
 
     async fn write_until_error(&self, path: &str) {
@@ -66,7 +66,7 @@ impl Worker<IdempotentWrites> {
             let Ok(written) = self.write_and_check(path, step).await else { return self.count("failed") };
             stat = written;
             let zxid_at_return = self.last_committed();
-            if !self.sleep_up_to(300).await {
+            if let Err(ClientEnded) = self.sleep_up_to_ms(300).await {
                 return;
             }
             self.check_unchanged(path, zxid_at_return);
@@ -75,7 +75,7 @@ impl Worker<IdempotentWrites> {
 
     /// Makes a call, and checks its result against the committed state.
     async fn write_and_check(&self, path: &str, step: Step) -> Result<Option<Stat>, Error> {
-        let _call = self.track_call(format!("for {step:?} of {path}"));
+        let _hang_guard = self.detect_hang(format!("for {step:?} of {path}"));
         let scope = self.scope(&[path]);
         let data = format!("{:?}", self.now());
         let zxid_at_call = self.last_committed();

@@ -50,12 +50,14 @@ mod load;
 mod numbers;
 mod partitions;
 mod queues;
+mod registry;
 mod releases;
 mod script;
 mod sizes;
 mod task;
 mod time_leases;
 mod values;
+mod views;
 
 pub use barriers::Barriers;
 pub use caches::{ChildrenCaching, NodeCaching, TreeCaching};

@@ -20,8 +20,9 @@ use zk_proto::{
     recipes::{KeptState, LockStatus, Partition, PartitionEnd, Partitioner, Share},
 };
 
-use super::script::{Beliefs, Entry, Registry, Script, Worker};
-use super::task::EXITS;
+use super::registry::{AssumedHolds, Entry, Registry};
+use super::script::{Script, Worker};
+use super::task::{ClientEnded, RELEASE_MODES, ReleaseSpec};
 use crate::sim::futures::{cancel_on, until_phase};
 use crate::sim::{Application, Oracle, Phase, Rng, Violation, Workload, report::ensure};
 
@@ -34,8 +35,10 @@ const PARTITIONS: [&str; 6] = ["p0", "p1", "p2", "p3", "p4", "p5"];
 const GUARDED: [&str; PARTITIONS.len()] =
     ["/guarded-0", "/guarded-1", "/guarded-2", "/guarded-3", "/guarded-4", "/guarded-5"];
 
-/// A cancelled `leave` or `release` is polled fewer times than this.
-const MAX_EXIT_POLLS: usize = 4;
+const LEAVE: ReleaseSpec =
+    ReleaseSpec { max_polls_before_cancel: 4, drop_counter: "share dropped", success_counter: "share left" };
+const RELEASE: ReleaseSpec =
+    ReleaseSpec { max_polls_before_cancel: 4, drop_counter: "dropped", success_counter: "released" };
 
 /// An id that several processes use.
 const COMMON_ID: &str = "common";
@@ -78,22 +81,19 @@ impl Workload for Partitions {
     }
 
     fn begin(&self, mut rng: Rng) -> Box<dyn Application> {
-        Shares { sets: if rng.once_in(4) { 2 } else { 1 }, ..Shares::default() }.into_application()
+        PartitionScript { set_count: if rng.once_in(4) { 2 } else { 1 }, ..PartitionScript::default() }
+            .into_application()
     }
 }
 
-/// Returns the partitions that a member is configured with: set 0 is `p0` to `p4`, and set 1 is
-/// `p1` to `p5`.
-fn partition_set(number: usize) -> &'static [&'static str] {
-    // Both sets have the same size, so that only the names differ.
-    &PARTITIONS[number..PARTITIONS.len() - 1 + number]
-}
+/// The sets that a member can be configured with. Only their names differ, not their sizes.
+const PARTITION_SETS: [&[&str]; 2] = [&["p0", "p1", "p2", "p3", "p4"], &["p1", "p2", "p3", "p4", "p5"]];
 
 /// A membership that has not ended.
 struct Member {
     number: u64,
     id: String,
-    /// Which set of partitions it is configured with: 0 or 1.
+    /// An index into [`PARTITION_SETS`].
     set: usize,
     /// The recipe's handle, which yields the partitions that are assigned to the member.
     share: Share,
@@ -108,33 +108,33 @@ struct Assignment {
 }
 
 #[derive(Default)]
-struct Shares {
+struct PartitionScript {
     /// How many different sets of partitions are in use: 2 if members disagree, otherwise 1.
-    sets: usize,
+    set_count: usize,
     /// How many members have joined so far.
     joins: Cell<u64>,
     members: Registry<Member>,
     /// The partitions that were assigned and not returned.
     assigned: Registry<Assignment>,
     /// The partitions that clients believe to hold.
-    beliefs: Beliefs<usize>,
+    assumed_holds: AssumedHolds<usize>,
 }
 
-impl Script for Shares {
+impl Script for PartitionScript {
     const CHECK: &'static str = "partitions";
 
     fn start(worker: Worker<Self>) {
-        let number = worker.below(worker.shared.sets);
-        let partitioner = Partitioner::new(&worker.client, PATH, partition_set(number)).expect("the path is valid");
+        let set = worker.below(worker.shared.set_count);
+        let partitioner = Partitioner::new(&worker.client, PATH, PARTITION_SETS[set]).expect("the path is valid");
         let partitioner = partitioner.settle(worker.millis(0, 1_500));
         for task in 0..worker.between(1, 2) {
-            worker.spawn(worker.clone().run(partitioner.clone(), number, task));
+            worker.spawn(worker.clone().join_and_leave(partitioner.clone(), set, task));
         }
     }
 
     fn check(&self, oracle: &Oracle) -> Result<(), Violation> {
         let mut owned = BTreeSet::new();
-        self.beliefs.with_existing_node(oracle).into_iter().try_for_each(|partition| {
+        self.assumed_holds.with_existing_node(oracle).into_iter().try_for_each(|partition| {
             ensure(owned.insert(partition), Self::CHECK, || format!("two have {}", PARTITIONS[partition]))
         })
     }
@@ -151,15 +151,14 @@ impl Script for Shares {
     }
 }
 
-impl Shares {
+impl PartitionScript {
     /// For each set that includes a partition, one member must contend for the partition's lock.
     /// Exactly one of those contenders must hold it.
     fn check_holders(&self, oracle: &Oracle, active: &[&Member]) -> Result<(), Violation> {
         let assigned = self.assigned.all();
         let sets_in_use: BTreeSet<usize> = active.iter().map(|member| member.set).collect();
         for (index, name) in PARTITIONS.iter().enumerate() {
-            let expected_contenders =
-                sets_in_use.iter().filter(|number| partition_set(**number).contains(name)).count();
+            let expected_contenders = sets_in_use.iter().filter(|set| PARTITION_SETS[**set].contains(name)).count();
             let contenders = oracle.children(&format!("{PATH}/locks/{name}")).count();
             ensure(contenders == expected_contenders, Self::CHECK, || {
                 format!("{contenders} have {name} or wait for it, and {expected_contenders} are to")
@@ -167,8 +166,12 @@ impl Shares {
 
             let expected_holders = expected_contenders.min(1);
             let assignments = assigned.iter().filter(|assigned| assigned.partition == index).count();
-            let holders =
-                self.beliefs.with_existing_node(oracle).into_iter().filter(|partition| *partition == index).count();
+            let holders = self
+                .assumed_holds
+                .with_existing_node(oracle)
+                .into_iter()
+                .filter(|partition| *partition == index)
+                .count();
             ensure(assignments == expected_holders && holders == expected_holders, Self::CHECK, || {
                 format!("{name} is assigned {assignments} times, and rightly held by {holders}")
             })?;
@@ -178,7 +181,7 @@ impl Shares {
 
     /// If all members use the same set, their numbers of partitions must differ by one at most.
     fn check_shares_are_even(&self, active: &[&Member]) -> Result<(), Violation> {
-        if self.sets > 1 {
+        if self.set_count > 1 {
             return Ok(());
         }
         let assigned = self.assigned.all();
@@ -212,45 +215,36 @@ fn check_member(member: &Entry<Member>, active: &[&Member]) -> Result<(), Violat
     }
 }
 
-impl Worker<Shares> {
+impl Worker<PartitionScript> {
     /// Joins and leaves again and again, mostly with the same id.
-    async fn run(self, partitioner: Partitioner, set_number: usize, task: usize) {
-        self.create_all(&GUARDED).await;
+    async fn join_and_leave(self, partitioner: Partitioner, set: usize, task: usize) {
+        self.create_empty_nodes(&GUARDED).await;
         while self.is_active() {
-            if let Some(member) = self.join(&partitioner, set_number, task) {
-                _ = self.with_random_timeout(15_000, self.serve(&member)).await;
+            if let Some(member) = self.join(&partitioner, set, task) {
+                _ = self.timeout_up_to_ms(15_000, self.accept_partitions(&member)).await;
                 let is_blocked = matches!(member.share.membership().state(), KeptState::Blocked { .. });
-                if self.is_settling() {
-                    let state = member.share.state();
-                    self.count("member at rest");
-                    self.count_if(!state.dissenters.is_empty(), "dissent at rest");
-                    self.count_if(
-                        state.members.len() > partition_set(set_number).len(),
-                        "more members than partitions",
-                    );
+                if self.have_faults_ended() {
+                    self.count_member_at_rest(&member);
                     self.count_if(is_blocked, "blocked at rest");
-                    until_phase(&self, Phase::Leaving, self.serve(&member)).await;
+                    until_phase(&self, Phase::Leaving, self.accept_partitions(&member)).await;
                     return self.wait_for_shutdown().await;
                 }
                 self.count_if(is_blocked, "blocked");
                 let share = member.into_value().share;
-                // Leave in a random way: drop the handle, cancel `leave`, or await it. The two
-                // strings name coverage counters.
-                self.give_up(
-                    &[PATH],
-                    share,
-                    self.choose(&EXITS),
-                    MAX_EXIT_POLLS,
-                    ["share dropped", "share left"],
-                    Share::leave,
-                )
-                .await;
+                self.release(&[PATH], share, self.choose(&RELEASE_MODES), LEAVE, Share::leave).await;
             }
-            if !self.sleep_up_to(700).await {
+            if let Err(ClientEnded) = self.sleep_up_to_ms(700).await {
                 break;
             }
         }
         self.wait_for_shutdown().await;
+    }
+
+    fn count_member_at_rest(&self, member: &Member) {
+        let state = member.share.state();
+        self.count("member at rest");
+        self.count_if(!state.dissenters.is_empty(), "dissent at rest");
+        self.count_if(state.members.len() > PARTITION_SETS[member.set].len(), "more members than partitions");
     }
 
     fn join(&self, partitioner: &Partitioner, set: usize, task: usize) -> Option<Rc<Entry<Member>>> {
@@ -270,11 +264,11 @@ impl Worker<Shares> {
     }
 
     /// Starts a task for each partition that is assigned.
-    async fn serve(&self, member: &Member) {
+    async fn accept_partitions(&self, member: &Member) {
         while let Ok(partition) = member.share.next().await {
             self.spawn(self.clone().hold(member.number, partition));
-            // Some members are slow to accept partitions.
-            if !self.is_settling() && self.once_in(4) && !self.sleep_up_to(3_000).await {
+            let is_slow = !self.have_faults_ended() && self.once_in(4);
+            if is_slow && self.sleep_up_to_ms(3_000).await.is_err() {
                 return;
             }
         }
@@ -290,7 +284,7 @@ impl Worker<Shares> {
         self.note(|| format!("share {number} is handed {name}: {}", partition.held().path()));
         self.count("handed out");
         let assignment = self.shared.assigned.add(&self, assignment);
-        let belief = self.shared.beliefs.hold(partition.held().path(), index);
+        let listed_hold = self.shared.assumed_holds.insert(partition.held().path(), index);
 
         match self.use_partition(&partition, GUARDED[index]).await {
             Some(PartitionEnd::Reassigned) => self.count("asked for: Reassigned"),
@@ -303,18 +297,10 @@ impl Worker<Shares> {
         // The work takes time to stop, and relies on the partition meanwhile.
         let pause = self.millis(0, 2_000);
         if self.phase() < Phase::Leaving {
-            self.sleep(pause).await;
+            _ = self.sleep(pause).await;
         }
-        drop((belief, assignment));
-        self.give_up(
-            &[PATH],
-            partition,
-            self.choose(&EXITS),
-            MAX_EXIT_POLLS,
-            ["dropped", "released"],
-            Partition::release,
-        )
-        .await;
+        drop((listed_hold, assignment));
+        self.release(&[PATH], partition, self.choose(&RELEASE_MODES), RELEASE, Partition::release).await;
     }
 
     /// Writes under the partition's lock until the recipe ends the assignment, and returns the
@@ -322,16 +308,10 @@ impl Worker<Shares> {
     async fn use_partition(&self, partition: &Partition, guarded: &str) -> Option<PartitionEnd> {
         let held = partition.held();
         let mut previous_status = LockStatus::Held;
-        while !self.is_settling() {
+        while !self.have_faults_ended() {
             match self.below(16) {
                 0 => self.delete_as_operator(held.path(), "lock deleted").await,
-                1 => {
-                    let parent = format!("{PATH}/members");
-                    let members = self.oracle(|oracle| oracle.children(&parent).map(str::to_owned).collect());
-                    if let Some(member) = self.pick(members) {
-                        self.delete_as_operator(&member, "member deleted").await;
-                    }
-                }
+                1 => self.delete_random_member().await,
                 2 => {
                     self.count("given back unasked");
                     return None;
@@ -342,13 +322,9 @@ impl Worker<Shares> {
                 }
             }
             let status = held.status();
-            self.count_if(
-                previous_status == LockStatus::Held && matches!(status, LockStatus::InDoubt { .. }),
-                "in doubt",
-            );
-            self.count_if(previous_status != LockStatus::Held && status == LockStatus::Held, "held after all");
+            self.count_status_change(previous_status, status);
             previous_status = status;
-            match self.with_random_timeout(4_000, partition.ended()).await {
+            match self.timeout_up_to_ms(4_000, partition.ended()).await {
                 Err(Error::TimedOut { .. }) => {}
                 end => return end.ok(),
             }
@@ -356,5 +332,18 @@ impl Worker<Shares> {
         let mut end = None;
         cancel_on(self.reached(Phase::Leaving), async { end = Some(partition.ended().await) }).await;
         end
+    }
+
+    async fn delete_random_member(&self) {
+        let parent = format!("{PATH}/members");
+        let members = self.oracle(|oracle| oracle.children(&parent).map(str::to_owned).collect());
+        if let Some(member) = self.pick(members) {
+            self.delete_as_operator(&member, "member deleted").await;
+        }
+    }
+
+    fn count_status_change(&self, previous: LockStatus, status: LockStatus) {
+        self.count_if(previous == LockStatus::Held && matches!(status, LockStatus::InDoubt { .. }), "in doubt");
+        self.count_if(previous != LockStatus::Held && status == LockStatus::Held, "held after all");
     }
 }

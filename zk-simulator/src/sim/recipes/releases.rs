@@ -22,7 +22,8 @@ use zk_proto::{
 };
 
 use super::script::{Script, Worker};
-use super::values::was_as_expected;
+use super::task::{ClientEnded, Pause};
+use super::views::was_swap_valid;
 use crate::sim::check::exceptions::Scope;
 use crate::sim::futures::cancel_after_polls;
 use crate::sim::{Change, Oracle, Violation, report::ensure};
@@ -35,8 +36,8 @@ const WRITING: &str = "/config/writing";
 /// The `Version::number` that the codec rejects. All other numbers are lower.
 const INVALID_NUMBER: u64 = 13;
 
-/// How many settings are written in one transaction.
-const BATCH: usize = 3;
+const SETTINGS_PER_BATCH: usize = 3;
+const MAX_VIEWS: usize = 30;
 
 workload! {
     /// Releases of configurations.
@@ -106,11 +107,11 @@ fn setting_count(number: u64) -> u64 {
 
 #[derive(Default)]
 struct Publications {
-    count: Cell<u64>,
+    last_publication: Cell<u64>,
     /// The names of the releases from which the workload has deleted a setting on purpose.
     damaged: RefCell<BTreeSet<String>>,
     /// The publications that were reported as not applied, with the last transaction at that time.
-    failed: RefCell<BTreeMap<u64, Zxid>>,
+    not_applied: RefCell<BTreeMap<u64, Zxid>>,
 }
 
 impl Script for Publications {
@@ -132,7 +133,7 @@ impl Script for Publications {
         if &*change.path == CURRENT {
             self.check_not_reported_as_failed(oracle, &name, change.zxid)?;
         }
-        if self.damaged.borrow().contains(&name) { Ok(()) } else { check_current(oracle, &name) }
+        if self.damaged.borrow().contains(&name) { Ok(()) } else { check_release_is_complete(oracle, &name) }
     }
 }
 
@@ -140,7 +141,7 @@ impl Publications {
     /// Checks that the release that became current at `switched_at` was not reported as failed.
     fn check_not_reported_as_failed(&self, oracle: &Oracle, name: &str, switched_at: Zxid) -> Result<(), Violation> {
         let Some(version) = version_of(oracle, name) else { return Ok(()) };
-        let Some(reported_at) = self.failed.borrow().get(&version.publication).copied() else { return Ok(()) };
+        let Some(reported_at) = self.not_applied.borrow().get(&version.publication).copied() else { return Ok(()) };
         // One sequence is allowed. A stalled server holds back the write to the pointer, and the
         // call reports a failure. Then the pointer is recreated, and has the expected node version
         // again. So the write succeeds when it finally arrives.
@@ -164,7 +165,7 @@ fn check_deletion_mark(change: &Change, oracle: &Oracle) -> Result<(), Violation
 }
 
 /// Checks that the current release is complete, and from one publication.
-fn check_current(oracle: &Oracle, name: &str) -> Result<(), Violation> {
+fn check_release_is_complete(oracle: &Oracle, name: &str) -> Result<(), Violation> {
     let release = format!("{RELEASES}/{name}");
     let state = String::from_utf8_lossy(oracle.data(&release));
     let found: Vec<_> = oracle.children(&release).map(|path| parse_version(oracle.data(path))).collect();
@@ -177,53 +178,23 @@ fn check_current(oracle: &Oracle, name: &str) -> Result<(), Violation> {
     ensure(is_whole, "releases", || format!("{name} is the current release, says {state:?}, and has {found:?}"))
 }
 
-/// Returns the release that was current at a transaction.
-fn current_release_at(oracle: &Oracle, at: Zxid) -> Option<String> {
-    let data = oracle.node_at(CURRENT, at)?.data.clone()?;
-    std::str::from_utf8(&data).ok()?.split(' ').next().map(str::to_string)
-}
-
-fn parse_version(data: &[u8]) -> Option<Version> {
-    let (publication, number) = std::str::from_utf8(data).ok()?.split_once(' ')?;
-    Some(Version { publication: publication.parse().ok()?, number: number.parse().ok()? })
-}
-
-/// Returns each transaction that set the pointer, with the name of the release.
-fn switches(oracle: &Oracle) -> impl Iterator<Item = (Zxid, String)> {
-    let sets = oracle.changes_since(Zxid(0)).iter().filter(|change| &*change.path == CURRENT);
-    sets.filter_map(|change| Some((change.zxid, current_release_at(oracle, change.zxid)?)))
-}
-
-/// Returns the version that a release contains, or has contained.
-fn version_of(oracle: &Oracle, name: &str) -> Option<Version> {
-    // Every release has the setting `db/0`, whose slash is escaped in the node's name.
-    let setting = format!("{RELEASES}/{name}/db%2F0");
-    let states = oracle.states(&setting, Zxid(0), oracle.last());
-    states.into_iter().flatten().find_map(|state| parse_version(state.data.as_ref()?))
-}
-
-/// Returns whether a view says that the client may not read the release.
-fn is_denied(view: &ReleaseView<Version>) -> bool {
-    view.rejected() == Some(&CodecError::new(ErrorCode::NoAuth))
-}
-
 impl Worker<Publications> {
     fn releases(&self) -> ConfigReleases<VersionCodec> {
         let releases = ConfigReleases::new(&self.client, PATH, VersionCodec).expect("the path is valid");
-        releases.keep(self.between(1, 3)).batch(BATCH)
+        releases.keep(self.between(1, 3)).batch(SETTINGS_PER_BATCH)
     }
 
-    /// Subscribes to the current release, checks up to 30 views, and starts over.
+    /// Subscribes to the current release, checks some views, and starts over.
     async fn watch(self) {
         let is_newest = |seen: &ReleaseView<Version>, oracle: &Oracle| {
-            seen.set_by() == oracle.node(CURRENT).map(|node| node.mzxid) && !seen.is_stale() && !is_denied(seen)
+            seen.set_by() == oracle.node(CURRENT).map(|node| node.mzxid) && !seen.is_stale() && !is_read_denied(seen)
         };
         while self.is_active() {
             let followed = self.releases().follow().expect("the path is valid");
-            let changed = async |before: &_| followed.changed(before).await;
+            let changed = async |previous: &_| followed.changed(previous).await;
             let scope = self.scope(&[PATH]);
-            let check = |before: &_, seen: &_| self.expect(self.check_view(&scope, before, seen));
-            self.follow_views(&scope, 30, || followed.current(), changed, check, is_newest).await;
+            let check = |previous: &_, seen: &_| self.expect(self.check_view(&scope, previous, seen));
+            self.follow_views(&scope, MAX_VIEWS, || followed.current(), changed, check, is_newest).await;
         }
         self.wait_for_shutdown().await;
     }
@@ -232,10 +203,10 @@ impl Worker<Publications> {
     fn check_view(
         &self,
         scope: &Scope,
-        before: &ReleaseView<Version>,
+        previous: &ReleaseView<Version>,
         seen: &ReleaseView<Version>,
     ) -> Result<(), Violation> {
-        let violation = |what: &str| Err(Violation::new("releases", format!("{what}: {seen:?} behind {before:?}")));
+        let violation = |what: &str| Err(Violation::new("releases", format!("{what}: {seen:?} behind {previous:?}")));
         self.count_if(seen.is_stale(), "seen stale");
         let Some(set_by) = seen.set_by() else {
             self.count("seen absent");
@@ -244,65 +215,70 @@ impl Worker<Publications> {
         };
         // Within a session reads never go back, and the next session begins where the last one
         // ended.
-        if before.set_by().is_some_and(|before| set_by < before) {
+        if previous.set_by().is_some_and(|previous| set_by < previous) {
             return violation("an older release");
         }
         let name = self.oracle(|oracle| current_release_at(oracle, set_by));
         let version = name.as_ref().and_then(|name| self.oracle(|oracle| version_of(oracle, name)));
         let (Some(name), Some(version)) = (name, version) else { return violation("a pointer to nothing") };
-        let is_damaged = self.shared.damaged.borrow().contains(&name);
-        match seen.rejected() {
-            Some(_) if version.number == INVALID_NUMBER || is_damaged => {
+        let is_invalid = version.number == INVALID_NUMBER;
+        if seen.rejected().is_some() {
+            if is_invalid || self.shared.damaged.borrow().contains(&name) {
                 self.count_if(seen.value().is_some(), "seen rejected, with an older value");
-                Ok(())
+                return Ok(());
             }
-            Some(_) if is_denied(seen) && self.is_refusal_in(scope, &Error::Server(ErrorCode::NoAuth)) => Ok(()),
-            Some(_) => violation("a good release that was rejected"),
-            None if version.number == INVALID_NUMBER => violation("an unwanted release"),
-            None if seen.name() != Some(&*name) || seen.value() != Some(&version) => violation("not what was current"),
-            None => {
-                self.count("seen");
-                Ok(())
-            }
+            let is_injected = is_read_denied(seen) && self.is_refusal_in(scope, &Error::Server(ErrorCode::NoAuth));
+            return if is_injected { Ok(()) } else { violation("a good release that was rejected") };
         }
+        if is_invalid {
+            return violation("an unwanted release");
+        }
+        if seen.name() != Some(&*name) || seen.value() != Some(&version) {
+            return violation("not what was current");
+        }
+        self.count("seen");
+        Ok(())
     }
 
     /// Publishes in random ways, rolls back, deletes, and damages releases.
     async fn write(self) {
         let followed = self.releases().follow().expect("the path is valid");
-        let write = async || {
-            let releases = self.releases();
-            let _call = self.track_call("to write releases");
-            match self.below(20) {
-                0 => self.damage(&followed.current()).await,
-                1 => self.delete_as_operator(CURRENT, "pointer deleted").await,
-                2..=5 => self.switch(&releases, &followed).await,
-                6 | 7 => {
-                    let pruned = self.call(&[PATH], releases.prune()).await.unwrap_or(0);
-                    self.count_if(pruned > 0, "pruned");
-                }
-                8 => {
-                    let polls = self.below(12);
-                    let version = self.next_version();
-                    self.count_if(cancel_after_polls(releases.publish(&version), polls).await.is_none(), "dropped");
-                }
-                9..=13 => self.publish_after(&releases, &followed.current()).await,
-                _ => {
-                    let version = self.next_version();
-                    self.check_outcome(&self.scope(&[PATH]), version, "published", releases.publish(&version).await);
-                }
+        let random_call = async || self.make_random_call(&followed).await;
+        if let Err(ClientEnded) = self.repeat_while_active(Pause { max_ms: 2_000 }, random_call).await {
+            return;
+        }
+        drop(followed);
+        self.wait_for_shutdown().await;
+    }
+
+    async fn make_random_call(&self, followed: &FollowedRelease<Version>) {
+        let releases = self.releases();
+        let _hang_guard = self.detect_hang("to write releases");
+        match self.below(20) {
+            0 => self.maybe_delete_setting(&followed.current()).await,
+            1 => self.delete_as_operator(CURRENT, "pointer deleted").await,
+            2..=5 => self.switch(&releases, followed).await,
+            6 | 7 => {
+                let pruned = self.checked_call(&[PATH], releases.prune()).await.unwrap_or(0);
+                self.count_if(pruned > 0, "pruned");
             }
-        };
-        if self.repeat(2_000, write).await {
-            drop(followed);
-            self.wait_for_shutdown().await;
+            8 => {
+                let polls = self.below(12);
+                let version = self.next_version();
+                self.count_if(cancel_after_polls(releases.publish(&version), polls).await.is_none(), "dropped");
+            }
+            9..=13 => self.publish_after(&releases, &followed.current()).await,
+            _ => {
+                let version = self.next_version();
+                self.check_outcome(&self.scope(&[PATH]), version, "published", releases.publish(&version).await);
+            }
         }
     }
 
     /// Returns a version that was not published before.
     fn next_version(&self) -> Version {
-        let publication = self.shared.count.get() + 1;
-        self.shared.count.set(publication);
+        let publication = self.shared.last_publication.get() + 1;
+        self.shared.last_publication.set(publication);
         Version { publication, number: if self.once_in(8) { INVALID_NUMBER } else { self.below(12) as u64 } }
     }
 
@@ -314,8 +290,8 @@ impl Worker<Publications> {
         self.count_if(matches!(outcome, Ok(Outcome::NotApplied(_))), "not published: it was not as expected");
         if let Ok(Outcome::Applied(name)) = &outcome {
             let is_valid = self.oracle(|oracle| {
-                let first = switches(oracle).find(|(_, current)| current == name);
-                first.is_some_and(|(at, _)| was_as_expected(oracle, CURRENT, at, seen.set_by()))
+                let first = pointer_writes(oracle).find(|(_, current)| current == name);
+                first.is_some_and(|(at, _)| was_swap_valid(oracle, CURRENT, at, seen.set_by()))
             });
             self.require(is_valid, || format!("{name} was published, but did not replace {seen:?}"));
         }
@@ -324,11 +300,13 @@ impl Worker<Publications> {
 
     /// Makes a random existing release the current one.
     async fn switch(&self, releases: &ConfigReleases<VersionCodec>, followed: &FollowedRelease<Version>) {
-        let Some(names) = self.call(&[PATH], releases.list()).await.filter(|names| !names.is_empty()) else { return };
+        let Some(names) = self.checked_call(&[PATH], releases.list()).await.filter(|names| !names.is_empty()) else {
+            return;
+        };
         // The oldest release is the one that another client may be about to delete.
         let name = &names[if self.once_in(2) { 0 } else { self.below(names.len()) }];
         // Gives other clients a chance to delete the release.
-        if !self.sleep_up_to(100).await {
+        if let Err(ClientEnded) = self.sleep_up_to_ms(100).await {
             return;
         }
         let scope = self.scope(&[PATH]);
@@ -336,7 +314,7 @@ impl Worker<Publications> {
             true => releases.switch_after(&followed.current(), name).await,
             false => releases.switch_to(name).await,
         };
-        match self.ok(&scope, outcome) {
+        match self.check_result(&scope, outcome) {
             Some(Outcome::Applied(())) => self.count("switched"),
             Some(Outcome::NotApplied(Reason::Declined)) => self.count("not switched"),
             Some(Outcome::Unknown) => self.count("outcome unknown"),
@@ -345,7 +323,7 @@ impl Worker<Publications> {
     }
 
     /// Deletes a setting of the current release, in half of the calls.
-    async fn damage(&self, seen: &ReleaseView<Version>) {
+    async fn maybe_delete_setting(&self, seen: &ReleaseView<Version>) {
         let Some(name) = seen.name() else { return };
         if !self.once_in(2) {
             return;
@@ -363,19 +341,49 @@ impl Worker<Publications> {
         outcome: Result<Outcome<String>, Error>,
     ) {
         let was_current =
-            self.oracle(|oracle| switches(oracle).any(|(_, name)| version_of(oracle, &name) == Some(version)));
-        match self.ok(scope, outcome) {
+            self.oracle(|oracle| pointer_writes(oracle).any(|(_, name)| version_of(oracle, &name) == Some(version)));
+        match self.check_result(scope, outcome) {
             Some(Outcome::Applied(_)) => {
                 self.count(counter);
-                self.count_if(setting_count(version.number) > BATCH as u64, "published in several steps");
+                self.count_if(setting_count(version.number) > SETTINGS_PER_BATCH as u64, "published in several steps");
                 self.require(was_current, || format!("{version:?} was published, but never became current"));
             }
             Some(Outcome::NotApplied(_)) => {
                 self.require(!was_current, || format!("{version:?} was not published, but became current"));
-                self.shared.failed.borrow_mut().insert(version.publication, self.oracle(Oracle::last));
+                self.shared.not_applied.borrow_mut().insert(version.publication, self.oracle(Oracle::last));
             }
             Some(Outcome::Unknown) => self.count("outcome unknown"),
             None => {}
         }
     }
+}
+
+/// Returns the release that was current at a transaction.
+fn current_release_at(oracle: &Oracle, at: Zxid) -> Option<String> {
+    let data = oracle.node_at(CURRENT, at)?.data.clone()?;
+    std::str::from_utf8(&data).ok()?.split(' ').next().map(str::to_string)
+}
+
+fn parse_version(data: &[u8]) -> Option<Version> {
+    let (publication, number) = std::str::from_utf8(data).ok()?.split_once(' ')?;
+    Some(Version { publication: publication.parse().ok()?, number: number.parse().ok()? })
+}
+
+/// Returns each transaction that set the pointer, with the name of the release.
+fn pointer_writes(oracle: &Oracle) -> impl Iterator<Item = (Zxid, String)> {
+    let sets = oracle.changes_since(Zxid(0)).iter().filter(|change| &*change.path == CURRENT);
+    sets.filter_map(|change| Some((change.zxid, current_release_at(oracle, change.zxid)?)))
+}
+
+/// Returns the version that a release contains, or has contained.
+fn version_of(oracle: &Oracle, name: &str) -> Option<Version> {
+    // Every release has the setting `db/0`, whose slash is escaped in the node's name.
+    let setting = format!("{RELEASES}/{name}/db%2F0");
+    let states = oracle.states(&setting, Zxid(0), oracle.last());
+    states.into_iter().flatten().find_map(|state| parse_version(state.data.as_ref()?))
+}
+
+/// Returns whether a view says that the client may not read the release.
+fn is_read_denied(view: &ReleaseView<Version>) -> bool {
+    view.rejected() == Some(&CodecError::new(ErrorCode::NoAuth))
 }

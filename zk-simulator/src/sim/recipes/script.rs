@@ -6,12 +6,11 @@
 //! Checks compare the results with the [`Oracle`], the committed history. They run after each
 //! event, and once more *at rest*: when the faults have ended, and clients have had time to finish.
 //!
-//! Tasks expose their state to the checks through a [`Registry`] or [`Beliefs`].
+//! Tasks expose their state to the checks through a [`Registry`].
 
-use std::cell::RefCell;
 use std::collections::BTreeMap;
 use std::ops::Deref;
-use std::rc::{Rc, Weak};
+use std::rc::Rc;
 use std::sync::Arc;
 
 use zk_proto::{
@@ -19,6 +18,7 @@ use zk_proto::{
     client::{Builder, Client, OnExpiry},
 };
 
+use super::registry::Registry;
 use super::task::Task;
 use crate::sim::workload::LateWrites;
 use crate::sim::{Application, Change, Oracle, Process, Violation, report::ensure};
@@ -29,12 +29,12 @@ pub(super) trait Script: Sized + 'static {
     /// The name of the check that an unexpected error or result violates.
     const CHECK: &'static str;
     /// One in this many clients ends when its session expires, instead of starting a new session.
-    const ENDS_ONCE_IN: usize = 6;
+    const END_ON_EXPIRY_ONCE_IN: usize = 6;
     /// How often a write is applied after later requests of its session.
     const LATE_WRITES: LateWrites = LateWrites::Rare;
 
     fn configure(&self, process: &Process, builder: Builder) -> Builder {
-        end_on_expiry_once_in(Self::ENDS_ONCE_IN, process, builder)
+        end_on_expiry_once_in(Self::END_ON_EXPIRY_ONCE_IN, process, builder)
     }
 
     /// Spawns the tasks of a new process.
@@ -58,7 +58,12 @@ pub(super) trait Script: Sized + 'static {
     /// Returns the application that runs this script.
     fn into_application(self) -> Box<dyn Application> {
         let script = Rc::new(self);
-        Box::new(Running { script, calls: Registry::default(), tokens: BTreeMap::new(), checked_until: Zxid(0) })
+        Box::new(ScriptRunner {
+            script,
+            pending_calls: Registry::default(),
+            tokens: BTreeMap::new(),
+            checked_until: Zxid(0),
+        })
     }
 }
 
@@ -88,17 +93,17 @@ impl<S> Deref for Worker<S> {
 }
 
 /// Adapts a script to the simulator's [`Application`] trait, and adds the common checks.
-struct Running<S> {
+struct ScriptRunner<S> {
     script: Rc<S>,
     /// The calls that tasks wait for. One that is left at rest has hung.
-    calls: Registry<String>,
+    pending_calls: Registry<String>,
     /// The last fencing token in each node whose path begins with `/guarded`.
     tokens: BTreeMap<Arc<str>, u64>,
     /// The last transaction up to which changes were checked.
     checked_until: Zxid,
 }
 
-impl<S: Script> Application for Running<S> {
+impl<S: Script> Application for ScriptRunner<S> {
     fn configure(&mut self, process: &Process, builder: Builder) -> Builder {
         self.script.configure(process, builder)
     }
@@ -107,7 +112,7 @@ impl<S: Script> Application for Running<S> {
         process.common.late_writes.set(S::LATE_WRITES);
         // Scripts keep the default timeouts, so the simulator can check how soon clients reconnect.
         process.common.has_default_timing.set(true);
-        let task = Task { process, client, calls: self.calls.clone(), check: S::CHECK };
+        let task = Task { process, client, pending_calls: self.pending_calls.clone(), check_name: S::CHECK };
         S::start(Worker { task, shared: self.script.clone() });
     }
 
@@ -121,7 +126,7 @@ impl<S: Script> Application for Running<S> {
     }
 
     fn check_at_rest(&mut self, oracle: &Oracle) -> Result<(), Violation> {
-        match self.calls.all().first() {
+        match self.pending_calls.all().first() {
             Some(call) => Err(call.violation("liveness", format!("still waits: {}", call.value))),
             None => self.script.check_at_rest(oracle),
         }
@@ -132,7 +137,7 @@ impl<S: Script> Application for Running<S> {
     }
 }
 
-impl<S> Running<S> {
+impl<S> ScriptRunner<S> {
     /// Holders write their fencing tokens to the node that their lock guards. If one wrote after it
     /// had lost the lock, the tokens in that node would decrease.
     fn check_fencing_token(&mut self, change: &Change, oracle: &Oracle) -> Result<(), Violation> {
@@ -143,103 +148,6 @@ impl<S> Running<S> {
         let Some(token) = text.and_then(|text| text.parse().ok()) else { return Ok(()) };
         let last = self.tokens.insert(change.path.clone(), token).unwrap_or(0);
         ensure(token >= last, "fencing", || format!("holder {token} writes {} after holder {last}", change.path))
-    }
-}
-
-/// Values that tasks own and checks inspect. An entry is listed until its task drops it, which also
-/// happens when the process is killed. Cheap to clone.
-pub(super) struct Registry<T>(Rc<RefCell<Vec<Weak<Entry<T>>>>>);
-
-/// A value in a [`Registry`], with its owner.
-pub(super) struct Entry<T> {
-    pub(super) task: Task,
-    pub(super) value: T,
-}
-
-impl<T> Registry<T> {
-    pub(super) fn add(&self, task: &Task, value: T) -> Rc<Entry<T>> {
-        let entry = Rc::new(Entry { task: task.clone(), value });
-        let mut entries = self.0.borrow_mut();
-        entries.retain(|entry| entry.strong_count() > 0);
-        entries.push(Rc::downgrade(&entry));
-        entry
-    }
-
-    /// Returns the entries, oldest first. The caller must not keep them across an await.
-    pub(super) fn all(&self) -> Vec<Rc<Entry<T>>> {
-        self.0.borrow().iter().filter_map(Weak::upgrade).collect()
-    }
-
-    /// Returns the entries of clients that have not ended.
-    pub(super) fn of_live_clients(&self) -> Vec<Rc<Entry<T>>> {
-        self.all().into_iter().filter(|entry| !entry.task.has_ended()).collect()
-    }
-}
-
-impl<T> Default for Registry<T> {
-    fn default() -> Self {
-        Self(Rc::default())
-    }
-}
-
-impl<T> Clone for Registry<T> {
-    fn clone(&self) -> Self {
-        Self(self.0.clone())
-    }
-}
-
-impl<T> Entry<T> {
-    /// Removes the entry from its registry.
-    pub(super) fn into_value(self: Rc<Self>) -> T {
-        Rc::into_inner(self).expect("only its task keeps an entry").value
-    }
-
-    /// Returns a violation that names the owner.
-    pub(super) fn violation(&self, check: &'static str, what: String) -> Violation {
-        Violation::new(check, format!("client P{} {what}", self.task.number()))
-    }
-}
-
-impl<T> Deref for Entry<T> {
-    type Target = T;
-
-    fn deref(&self) -> &T {
-        &self.value
-    }
-}
-
-/// The locks or leases that clients believe to hold, by the paths of their nodes. Cheap to clone.
-#[derive(Clone)]
-pub(super) struct Beliefs<T>(Rc<RefCell<BTreeMap<String, T>>>);
-
-/// Marks a lock or lease as believed to be held until this is dropped.
-pub(super) struct Belief<T> {
-    beliefs: Beliefs<T>,
-    path: String,
-}
-
-impl<T> Default for Beliefs<T> {
-    fn default() -> Self {
-        Self(Rc::default())
-    }
-}
-
-impl<T: Copy> Beliefs<T> {
-    /// Records that a client believes to hold `what` from now on.
-    pub(super) fn hold(&self, path: &str, what: T) -> Belief<T> {
-        self.0.borrow_mut().insert(path.to_owned(), what);
-        Belief { beliefs: self.clone(), path: path.to_owned() }
-    }
-
-    /// Returns the locks or leases whose nodes still exist.
-    pub(super) fn with_existing_node(&self, oracle: &Oracle) -> Vec<T> {
-        self.0.borrow().iter().filter(|(path, _)| oracle.node(path).is_some()).map(|(_, what)| *what).collect()
-    }
-}
-
-impl<T> Drop for Belief<T> {
-    fn drop(&mut self) {
-        self.beliefs.0.borrow_mut().remove(&self.path);
     }
 }
 

@@ -36,11 +36,11 @@ const MANY_LARGE: usize = 20;
 /// How many rounds of work a process does. They are few, because each may transfer every node.
 const STEPS: usize = 4;
 
-/// How many nodes `create_protected` creates. Together, their ACLs exceed the budget of one
+/// How many nodes `create_with_large_acls` creates. Together, their ACLs exceed the budget of one
 /// transaction.
-const PROTECTED_NODES: usize = 200;
-/// How many long identities the client of `create_protected` authenticates with.
-const IDS: usize = 30;
+const LARGE_ACL_NODES: usize = 200;
+/// How many long identities the client of `create_with_large_acls` authenticates with.
+const IDENTITIES: usize = 30;
 
 /// The data of every node is the beginning of this.
 static DATA: LazyLock<Bytes> = LazyLock::new(|| (0..=250).cycle().take(LARGE).collect());
@@ -97,8 +97,8 @@ impl Script for Nodes {
     const LATE_WRITES: LateWrites = LateWrites::Never;
 
     fn configure(&self, process: &Process, mut builder: Builder) -> Builder {
-        if has_many_ids(process) {
-            for id in 0..IDS {
+        if has_many_identities(process) {
+            for id in 0..IDENTITIES {
                 // Each user name is padded to 400 characters.
                 builder = builder.auth(AuthInfo::digest(&format!("{id:0400}"), "password"));
             }
@@ -118,8 +118,8 @@ impl Script for Nodes {
     }
 }
 
-/// Returns whether this is the one process of the run that has `IDS` identities.
-fn has_many_ids(process: &Process) -> bool {
+/// Returns whether this is the one process of the run that has `IDENTITIES` identities.
+fn has_many_identities(process: &Process) -> bool {
     process.number() == 3
 }
 
@@ -127,23 +127,23 @@ fn path(node: usize) -> String {
     format!("{ROOT}/{node:03}")
 }
 
+struct BatchedWrite {
+    /// Unique in the run.
+    data: String,
+    /// `None` if the future was dropped.
+    result: Option<Result<OpResult, Error>>,
+}
+
 impl Worker<Nodes> {
     async fn work(self) {
         for step in 0..STEPS {
-            if !self.sleep_up_to(10_000).await || !self.is_active() {
+            if self.sleep_up_to_ms(10_000).await.is_err() || !self.is_active() {
                 break;
             }
-            let _call = self.track_call(format!("step {step}"));
-            // Only one process fills the tree at a time. The creates of a second one would fail,
-            // but still transfer all their data. `calls` lists the pending `track_call` labels of
-            // all processes, so the label "to fill" serves as a lock.
-            let is_being_filled = self.calls.all().iter().any(|call| call.value == "to fill");
-            if !is_being_filled {
-                let _call = self.track_call("to fill");
-                self.fill().await;
-            }
+            let _hang_guard = self.detect_hang(format!("step {step}"));
+            self.create_missing_nodes().await;
             match self.below(4) {
-                _ if step == 0 && has_many_ids(&self.process) => self.create_protected().await,
+                _ if step == 0 && has_many_identities(&self.process) => self.create_with_large_acls().await,
                 0 => self.walk().await,
                 1 => self.cache().await,
                 _ => self.read_and_write().await,
@@ -153,8 +153,14 @@ impl Worker<Nodes> {
         self.wait_for_shutdown().await;
     }
 
-    /// Creates the nodes that are missing.
-    async fn fill(&self) {
+    async fn create_missing_nodes(&self) {
+        // Only one process does this at a time. The creates of a second one would fail, but still
+        // transfer all their data. `pending_calls` lists the calls of all processes.
+        const LABEL: &str = "to fill";
+        if self.pending_calls.all().iter().any(|call| call.value == LABEL) {
+            return;
+        }
+        let _hang_guard = self.detect_hang(LABEL);
         let nodes = self.shared.sizes.iter().enumerate().map(|(node, size)| (path(node), *size));
         let is_missing = |path: &str| self.czxid_of(path).is_none();
         let missing = [(ROOT.to_owned(), 0)].into_iter().chain(nodes).filter(|(path, _)| is_missing(path));
@@ -165,9 +171,9 @@ impl Worker<Nodes> {
 
     /// Creates empty nodes with the creator's ACL. The requests are small, but the server expands
     /// each ACL to all identities of the client, which makes the transaction large.
-    async fn create_protected(&self) {
+    async fn create_with_large_acls(&self) {
         let acl = Acl::creator_all();
-        let paths: Vec<_> = (0..PROTECTED_NODES).map(|node| format!("/protected-{node}")).collect();
+        let paths: Vec<_> = (0..LARGE_ACL_NODES).map(|node| format!("/protected-{node}")).collect();
         let ops = paths.iter().map(|path| Op::Create(Create2::new(path, b"").acl(&acl)));
         let mut writes = BulkWrites::new(&self.client, ops);
         while let Some(written) = writes.next().await {
@@ -191,7 +197,7 @@ impl Worker<Nodes> {
                 return;
             }
             if self.once_in(5) {
-                self.sleep_up_to(20).await;
+                _ = self.sleep_up_to_ms(20).await;
             }
             let is_awaited = !self.once_in(8);
             writes.push((data, is_awaited.then_some(write)));
@@ -202,17 +208,16 @@ impl Worker<Nodes> {
                 Some(write) => Some(write.await),
                 None => None,
             };
-            results.push((data, result));
+            results.push(BatchedWrite { data, result });
         }
         self.check_batched(results);
     }
 
-    /// Checks the results of writes of unique data, and their order. A dropped future has no
-    /// result.
-    fn check_batched(&self, results: Vec<(String, Option<Result<OpResult, Error>>)>) {
+    /// Checks the results of the writes, and their order.
+    fn check_batched(&self, results: Vec<BatchedWrite>) {
         let mut last_zxid: Option<Zxid> = None;
         let mut last_version: Option<i32> = None;
-        for (data, result) in results {
+        for BatchedWrite { data, result } in results {
             // The transactions in the committed history that wrote this data.
             let zxids = self.oracle(|oracle| oracle.writes_of(data.as_bytes()).to_vec());
             let is_consistent = match &result {
@@ -242,7 +247,7 @@ impl Worker<Nodes> {
         let mut walk = TreeWalk::new(&self.client, ROOT).expect("the path is valid");
         while let Some(Ok(walked)) = walk.next().await {
             if let Ok(node) = walked.node {
-                self.check(&walked.path, node.data.as_deref().unwrap_or_default(), &node.stat);
+                self.check_was_committed(&walked.path, node.data.as_deref().unwrap_or_default(), &node.stat);
                 self.count("walked");
             }
         }
@@ -251,7 +256,7 @@ impl Worker<Nodes> {
     async fn cache(&self) {
         let cache = TreeCache::new(&self.client, ROOT).expect("the path is valid");
         if let Some(Ok(view)) = until_phase(&self.process, Phase::Settling, cache.synced()).await {
-            view.iter().for_each(|(path, node)| self.check(path, &node.data, &node.stat));
+            view.iter().for_each(|(path, node)| self.check_was_committed(path, &node.data, &node.stat));
             self.count("cached");
         }
     }
@@ -289,13 +294,13 @@ impl Worker<Nodes> {
     /// Sends a read for each node, and for some a second one.
     fn send_reads(&self, nodes: Range<usize>) -> Vec<ResponseFuture<(Bytes, Stat)>> {
         let read = |node| self.client.get_data(&path(node)).send();
-        let repeat = |node| {
+        let read_once_or_twice = |node| {
             if self.once_in(10) {
                 drop(read(node));
             }
             read(node)
         };
-        nodes.map(repeat).collect()
+        nodes.map(read_once_or_twice).collect()
     }
 
     /// Checks the results of reads, which begin at the node `first`. Returns the `Stat` of each
@@ -304,7 +309,7 @@ impl Worker<Nodes> {
         let mut stats = Vec::new();
         for (node, read) in (first..).zip(reads) {
             stats.push(read.await.ok().map(|(data, stat)| {
-                self.check(&path(node), &data, &stat);
+                self.check_was_committed(&path(node), &data, &stat);
                 self.count(if data.len() == LARGE { "read 1 MB" } else { "read" });
                 stat
             }));
@@ -313,7 +318,7 @@ impl Worker<Nodes> {
     }
 
     /// Checks that a node had this data and `Stat`.
-    fn check(&self, path: &str, data: &[u8], stat: &Stat) {
+    fn check_was_committed(&self, path: &str, data: &[u8], stat: &Stat) {
         let was_committed = self.oracle(|oracle| {
             let state = oracle.node_at(path, stat.mzxid).filter(|state| state.mzxid == stat.mzxid);
             state.is_some_and(|state| state.version == stat.version) && oracle.data_at(path, stat.mzxid) == data

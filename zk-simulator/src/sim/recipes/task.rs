@@ -21,7 +21,7 @@ use zk_proto::{
     recipes::Loss,
 };
 
-use super::script::{Entry, Registry};
+use super::registry::{Entry, Registry};
 use crate::sim::check::exceptions::Scope;
 use crate::sim::futures::{cancel_after_polls, now_or_never};
 use crate::sim::{Oracle, Phase, Process};
@@ -32,9 +32,9 @@ pub(super) struct Task {
     pub(super) process: Process,
     pub(super) client: Client,
     /// The calls that must return before the run is at rest.
-    pub(super) calls: Registry<String>,
+    pub(super) pending_calls: Registry<String>,
     /// The name of the check that an unexpected error or result violates.
-    pub(super) check: &'static str,
+    pub(super) check_name: &'static str,
 }
 
 impl Deref for Task {
@@ -52,53 +52,74 @@ pub(super) enum Attempt {
     Timeout(Duration),
     /// Drops the future after a number of polls, so at any of its awaits.
     Cancel(usize),
-    /// Waits without a limit. Holds the random number that chose this variant, which a workload may
-    /// use to disturb some of the waits.
-    Wait(usize),
+    Wait,
 }
 
 /// How a client releases a guard, a membership or a registration.
 #[derive(Clone, Copy)]
-pub(super) enum Exit {
+pub(super) enum ReleaseMode {
     Drop,
-    /// Begins the call that gives it up, and drops the future at any of its awaits.
+    /// Begins the call that releases it, and drops the future at any of its awaits.
     Cancel,
-    /// Waits for that call.
-    Wait,
+    Await,
 }
 
-/// The choices for a random [`Exit`]. `Wait` is twice as likely as each of the others.
-pub(super) const EXITS: [Exit; 4] = [Exit::Drop, Exit::Cancel, Exit::Wait, Exit::Wait];
+/// The choices for a random mode. `Await` is twice as likely as each of the others.
+pub(super) const RELEASE_MODES: [ReleaseMode; 4] =
+    [ReleaseMode::Drop, ReleaseMode::Cancel, ReleaseMode::Await, ReleaseMode::Await];
+
+/// The parameters of [`Task::release`] for one type of guard.
+#[derive(Clone, Copy)]
+pub(super) struct ReleaseSpec {
+    pub(super) max_polls_before_cancel: usize,
+    pub(super) drop_counter: &'static str,
+    pub(super) success_counter: &'static str,
+}
+
+/// One call in `once_in` is cancelled, after fewer than `max_polls` polls.
+#[derive(Clone, Copy)]
+pub(super) struct CancelOdds {
+    pub(super) once_in: usize,
+    pub(super) max_polls: usize,
+}
+
+pub(super) const NO_POLL_LIMIT: usize = usize::MAX;
+
+/// A pause of random length.
+#[derive(Clone, Copy)]
+pub(super) struct Pause {
+    pub(super) max_ms: u64,
+}
+
+/// The error of a sleep: the client has ended, and its timers with it.
+pub(super) struct ClientEnded;
 
 /// # Time
 impl Task {
     /// Returns whether the client has ended, so that it gets no other session.
-    pub(super) fn has_ended(&self) -> bool {
+    pub(super) fn has_client_ended(&self) -> bool {
         matches!(now_or_never(self.client.connected()), Some(Err(_)))
     }
 
     /// Returns whether the client still begins new work: faults happen, and it has not ended.
     pub(super) fn is_active(&self) -> bool {
-        !self.is_settling() && !self.has_ended()
+        !self.have_faults_ended() && !self.has_client_ended()
     }
 
-    /// Returns whether all faults have ended.
-    pub(super) fn is_settling(&self) -> bool {
+    pub(super) fn have_faults_ended(&self) -> bool {
         self.phase() > Phase::Trouble
     }
 
-    /// Sleeps. Returns false if the client has ended.
-    pub(super) async fn sleep(&self, time: Duration) -> bool {
-        self.client.sleep(time).await.is_ok()
+    pub(super) async fn sleep(&self, time: Duration) -> Result<(), ClientEnded> {
+        self.client.sleep(time).await.map_err(|_| ClientEnded)
     }
 
-    /// Sleeps for a random time. Returns false if the client has ended.
-    pub(super) async fn sleep_up_to(&self, longest_ms: u64) -> bool {
+    pub(super) async fn sleep_up_to_ms(&self, longest_ms: u64) -> Result<(), ClientEnded> {
         self.sleep(self.millis(0, longest_ms)).await
     }
 
     /// Waits for a future, for a random time at most.
-    pub(super) async fn with_random_timeout<T>(
+    pub(super) async fn timeout_up_to_ms<T>(
         &self,
         longest_ms: u64,
         future: impl Future<Output = T>,
@@ -112,21 +133,21 @@ impl Task {
         self.reached(Phase::Leaving).await;
     }
 
-    /// Repeats `round` with random pauses while the client is active. Returns false if the client
-    /// has ended in a pause.
-    pub(super) async fn repeat(&self, longest_pause_ms: u64, mut round: impl AsyncFnMut()) -> bool {
+    pub(super) async fn repeat_while_active(
+        &self,
+        pause: Pause,
+        mut round: impl AsyncFnMut(),
+    ) -> Result<(), ClientEnded> {
         while self.is_active() {
             round().await;
-            if !self.sleep_up_to(longest_pause_ms).await {
-                return false;
-            }
+            self.sleep_up_to_ms(pause.max_ms).await?;
         }
-        true
+        Ok(())
     }
 
-    /// Like `repeat`, and then keeps a live client until the run ends.
-    pub(super) async fn repeat_then_wait(&self, longest_pause_ms: u64, round: impl AsyncFnMut()) {
-        if self.repeat(longest_pause_ms, round).await {
+    /// Repeats `round` while the client is active, and then keeps a live client until the run ends.
+    pub(super) async fn repeat_then_idle(&self, pause: Pause, round: impl AsyncFnMut()) {
+        if self.repeat_while_active(pause, round).await.is_ok() {
             self.wait_for_shutdown().await;
         }
     }
@@ -136,14 +157,18 @@ impl Task {
 impl Task {
     /// Registers a call as pending until the returned entry is dropped. A call that is still
     /// pending at rest is reported as hung.
-    pub(super) fn track_call(&self, what: impl Into<String>) -> Rc<Entry<String>> {
-        self.calls.add(self, what.into())
+    pub(super) fn detect_hang(&self, what: impl Into<String>) -> Rc<Entry<String>> {
+        self.pending_calls.add(self, what.into())
     }
 
     /// Waits for a call that uses these trees. Returns its output, or checks its error.
-    pub(super) async fn call<T>(&self, roots: &[&str], call: impl Future<Output = Result<T, Error>>) -> Option<T> {
+    pub(super) async fn checked_call<T>(
+        &self,
+        roots: &[&str],
+        call: impl Future<Output = Result<T, Error>>,
+    ) -> Option<T> {
         let scope = self.scope(roots);
-        self.ok(&scope, call.await)
+        self.check_result(&scope, call.await)
     }
 
     /// Waits for a call that must return before the run is at rest. Returns whether it has
@@ -154,8 +179,8 @@ impl Task {
         counter: &'static str,
         call: impl Future<Output = Result<(), Error>>,
     ) -> bool {
-        let _call = self.track_call(format!("to have {counter}"));
-        self.count_if(self.call(roots, call).await.is_some(), counter)
+        let _hang_guard = self.detect_hang(format!("to have {counter}"));
+        self.count_if(self.checked_call(roots, call).await.is_some(), counter)
     }
 
     /// Drops a future after a random number of polls, unless it ends before.
@@ -163,37 +188,36 @@ impl Task {
         cancel_after_polls(future, self.below(max_polls)).await
     }
 
-    /// Draws after how many polls to drop a future: fewer than `max_polls` with a probability of
-    /// 1/`n`, and otherwise `usize::MAX`, which means never.
-    pub(super) fn draw_poll_limit(&self, n: usize, max_polls: usize) -> usize {
-        if self.once_in(n) { self.below(max_polls) } else { usize::MAX }
+    /// Draws after how many polls to drop a future.
+    pub(super) fn draw_poll_limit(&self, odds: CancelOdds) -> usize {
+        if self.once_in(odds.once_in) { self.below(odds.max_polls) } else { NO_POLL_LIMIT }
     }
 
-    /// Releases `guard` as `exit` says: drops it, cancels `leave` within `max_polls` polls, or
-    /// awaits `leave`. `dropped` and `left` name the counters of the first and the last case.
-    /// Returns true only if `leave` was awaited and has succeeded.
-    pub(super) async fn give_up<G>(
+    /// Releases `guard`. Returns true only if `call` was awaited and has succeeded.
+    pub(super) async fn release<G>(
         &self,
         roots: &[&str],
         guard: G,
-        exit: Exit,
-        max_polls: usize,
-        [dropped, left]: [&'static str; 2],
-        leave: impl AsyncFnOnce(G) -> Result<(), Error>,
+        mode: ReleaseMode,
+        spec: ReleaseSpec,
+        call: impl AsyncFnOnce(G) -> Result<(), Error>,
     ) -> bool {
-        match exit {
-            Exit::Drop => {
+        match mode {
+            ReleaseMode::Drop => {
                 drop(guard);
-                self.count(dropped);
+                self.count(spec.drop_counter);
+                false
             }
-            Exit::Cancel => _ = self.cancel_within_polls(max_polls, leave(guard)).await,
-            Exit::Wait => return self.call_and_count(roots, left, leave(guard)).await,
+            ReleaseMode::Cancel => {
+                self.cancel_within_polls(spec.max_polls_before_cancel, call(guard)).await;
+                false
+            }
+            ReleaseMode::Await => self.call_and_count(roots, spec.success_counter, call(guard)).await,
         }
-        false
     }
 
     /// Creates empty nodes, unless another client has.
-    pub(super) async fn create_all(&self, paths: &[&str]) {
+    pub(super) async fn create_empty_nodes(&self, paths: &[&str]) {
         for path in paths {
             _ = self.client.create(path, b"").await;
         }
@@ -224,17 +248,17 @@ impl Task {
 
     /// Reports a violation of the script's check.
     pub(super) fn report_violation(&self, what: impl Into<String>) {
-        self.fail(self.check, what);
+        self.fail(self.check_name, what);
     }
 
     /// Reports a violation of the script's check unless a condition holds.
     pub(super) fn require(&self, holds: bool, what: impl FnOnce() -> String) {
-        self.ensure(holds, self.check, what);
+        self.ensure(holds, self.check_name, what);
     }
 
     /// Returns whether an injected quota or ACL explains `error`. Throttling does not count,
     /// because recipes must resend throttled requests.
-    pub(super) fn is_refused(&self, scope: &Scope, error: &Error) -> bool {
+    pub(super) fn is_quota_or_acl_error(&self, scope: &Scope, error: &Error) -> bool {
         self.is_refusal_in(scope, error) && error.code() != Some(ErrorCode::ThrottledOp)
     }
 
@@ -247,12 +271,13 @@ impl Task {
     /// Reports a violation, unless the client has ended or a server has refused.
     pub(super) fn check_error(&self, scope: &Scope, error: &Error) {
         self.note(|| format!("has a call that fails: {error}"));
-        let is_expected = matches!(error, Error::Ended { .. }) || self.has_ended() || self.is_refused(scope, error);
+        let is_expected =
+            matches!(error, Error::Ended { .. }) || self.has_client_ended() || self.is_quota_or_acl_error(scope, error);
         self.require(is_expected, || format!("a call on {:?} from {:?} fails: {error}", scope.roots, scope.since));
     }
 
     /// Returns the output of a call, or checks its error.
-    pub(super) fn ok<T>(&self, scope: &Scope, result: Result<T, Error>) -> Option<T> {
+    pub(super) fn check_result<T>(&self, scope: &Scope, result: Result<T, Error>) -> Option<T> {
         result.inspect_err(|error| self.check_error(scope, error)).ok()
     }
 

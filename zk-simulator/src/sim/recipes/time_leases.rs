@@ -18,6 +18,7 @@ use zk_proto::{
 };
 
 use super::script::{Script, Worker, check_none_left};
+use super::task::{ClientEnded, Pause};
 use crate::sim::{Change, Oracle, Phase, Process, Violation, report::ensure};
 
 const LEASES: [&str; 2] = ["/leases/a", "/leases/b"];
@@ -50,13 +51,13 @@ workload! {
     ],
 }
 
-/// The true time of day, as of the last call of `set`. It is an atomic copy of the simulated time,
-/// because the clock of a `TimeLease` must be `Send`.
+/// The true time of day, as of the last call of `update`. It is an atomic copy of the simulated
+/// time, because the clock of a `TimeLease` must be `Send`.
 #[derive(Clone, Default)]
 struct TrueTime(Arc<AtomicU64>);
 
 impl TrueTime {
-    fn set(&self, process: &Process) {
+    fn update(&self, process: &Process) {
         self.0.store(process.now().as_nanos(), Ordering::Relaxed);
     }
 
@@ -79,17 +80,20 @@ impl SkewedClock {
     }
 }
 
-/// Maps a lease's path and a process to the expiry that the process assumes, and to its clock.
-type Beliefs = BTreeMap<(&'static str, u32), (SystemTime, SkewedClock)>;
+/// A lease that a process believes it holds, until `clock` shows `until`.
+struct AssumedLease {
+    until: SystemTime,
+    clock: SkewedClock,
+}
 
 #[derive(Default)]
 struct Holders {
-    /// The leases that processes believe they hold.
-    beliefs: RefCell<Beliefs>,
+    /// By lease path and process number.
+    assumed_leases: RefCell<BTreeMap<(&'static str, u32), AssumedLease>>,
     time: TrueTime,
     /// Coverage events from `check_change`, which has no access to the counters. `tick` counts
     /// them.
-    uncounted: RefCell<Vec<&'static str>>,
+    pending_counters: RefCell<Vec<&'static str>>,
 }
 
 impl Script for Holders {
@@ -99,8 +103,8 @@ impl Script for Holders {
         worker.spawn(worker.clone().tick());
         let ahead = worker.rng(|rng| rng.duration(Duration::ZERO, 2 * MAX_SKEW));
         for path in LEASES {
-            worker.spawn(worker.clone().work(path, SkewedClock { time: worker.shared.time.clone(), ahead }));
-            worker.spawn(worker.clone().delete_waiters(path));
+            worker.spawn(worker.clone().use_lease(path, SkewedClock { time: worker.shared.time.clone(), ahead }));
+            worker.spawn(worker.clone().delete_lock_nodes(path));
         }
     }
 
@@ -115,7 +119,7 @@ impl Script for Holders {
             return Ok(());
         }
         let now = self.time.get();
-        self.uncounted.borrow_mut().push(match end <= now {
+        self.pending_counters.borrow_mut().push(match end <= now {
             true => "taken over when its time was up",
             false => "taken over before that, by a clock that is ahead",
         });
@@ -125,16 +129,16 @@ impl Script for Holders {
     }
 
     fn check_at_rest(&self, oracle: &Oracle) -> Result<(), Violation> {
-        check_none_left(LEASES.into_iter().flat_map(|lease| waiters(oracle, lease)), "no client obtains the lease")
+        check_none_left(LEASES.into_iter().flat_map(|lease| lock_nodes(oracle, lease)), "no client obtains the lease")
     }
 
     fn killed(&self, process: u32) {
-        self.beliefs.borrow_mut().retain(|(_, holder), _| *holder != process);
+        self.assumed_leases.borrow_mut().retain(|(_, holder), _| *holder != process);
     }
 }
 
 /// Returns the nodes of the lock under which a lease is written.
-fn waiters<'a>(oracle: &'a Oracle, lease: &'a str) -> impl Iterator<Item = &'a str> {
+fn lock_nodes<'a>(oracle: &'a Oracle, lease: &'a str) -> impl Iterator<Item = &'a str> {
     oracle.children(lease).filter(|path| !path.ends_with("/lease_holder"))
 }
 
@@ -152,23 +156,21 @@ impl Worker<Holders> {
     /// Advances the time of day, and counts events.
     async fn tick(self) {
         while self.phase() < Phase::Leaving {
-            self.shared.time.set(&self);
-            self.shared.uncounted.take().into_iter().for_each(|name| self.count(name));
-            if !self.sleep(Duration::from_millis(200)).await {
+            self.shared.time.update(&self);
+            self.shared.pending_counters.take().into_iter().for_each(|name| self.count(name));
+            if let Err(ClientEnded) = self.sleep(Duration::from_millis(200)).await {
                 return;
             }
         }
     }
 
     /// Obtains a lease again and again.
-    async fn work(self, path: &'static str, clock: SkewedClock) {
+    async fn use_lease(self, path: &'static str, clock: SkewedClock) {
         let name = format!("P{}", self.number());
         let own_clock = clock.clone();
         let lease = TimeLease::new(&self.client, path, &name, move || own_clock.get()).expect("the path is valid");
         let random_call = async || self.make_random_call(&lease, path, &clock).await;
-        // Makes calls, up to 3 s apart, until the faults end. False means that the client has
-        // ended.
-        if !self.repeat(3_000, random_call).await {
+        if let Err(ClientEnded) = self.repeat_while_active(Pause { max_ms: 3_000 }, random_call).await {
             return;
         }
         self.obtain_after_faults(&lease, path, &clock).await;
@@ -177,15 +179,15 @@ impl Worker<Holders> {
 
     /// Gives up the lease, cancels an attempt to obtain it, or obtains it.
     async fn make_random_call(&self, lease: &TimeLease, path: &'static str, clock: &SkewedClock) {
-        let _call = self.track_call(format!("to obtain or give up {path}"));
+        let _hang_guard = self.detect_hang(format!("to obtain or give up {path}"));
         match self.below(6) {
             0 => {
-                self.forget_belief(path);
-                let Some(was_ours) = self.call(&[path], lease.give_up()).await else { return };
+                self.stop_relying_on(path);
+                let Some(was_ours) = self.checked_call(&[path], lease.give_up()).await else { return };
                 self.count(if was_ours { "given up" } else { "not given up: held by another client" });
             }
             1 => {
-                self.forget_belief(path);
+                self.stop_relying_on(path);
                 let attempt = lease.try_obtain(Duration::from_secs(1));
                 let was_cancelled = self.cancel_within_polls(20, attempt).await.is_none();
                 self.count_if(was_cancelled, "dropped");
@@ -196,15 +198,15 @@ impl Worker<Holders> {
 
     /// Obtains the lease and gives it up. This must succeed once the current lease has expired.
     async fn obtain_after_faults(&self, lease: &TimeLease, path: &'static str, clock: &SkewedClock) {
-        let _call = self.track_call(format!("to obtain {path} in the end"));
-        while !self.has_ended() {
+        let _hang_guard = self.detect_hang(format!("to obtain {path} in the end"));
+        while !self.has_client_ended() {
             if self.obtain(lease, path, clock).await {
                 self.count("obtained at rest");
-                self.forget_belief(path);
-                self.call(&[path], lease.give_up()).await;
+                self.stop_relying_on(path);
+                self.checked_call(&[path], lease.give_up()).await;
                 return;
             }
-            if !self.sleep(Duration::from_secs(1)).await {
+            if let Err(ClientEnded) = self.sleep(Duration::from_secs(1)).await {
                 return;
             }
         }
@@ -214,19 +216,19 @@ impl Worker<Holders> {
     async fn obtain(&self, lease: &TimeLease, path: &'static str, clock: &SkewedClock) -> bool {
         let duration = self.millis(0, 8_000);
         let key = (path, self.number());
-        let beliefs = &self.shared.beliefs;
-        clock.time.set(self);
+        let assumed_leases = &self.shared.assumed_leases;
+        clock.time.update(self);
         // A renewal that shortens the lease takes effect before its reply arrives, so stop relying
         // on the old expiry now.
-        if beliefs.borrow().get(&key).is_some_and(|(until, _)| clock.get() + duration < *until) {
-            self.forget_belief(path);
+        if assumed_leases.borrow().get(&key).is_some_and(|old| clock.get() + duration < old.until) {
+            self.stop_relying_on(path);
         }
-        let leased = self.call(&[path], lease.try_obtain(duration)).await;
-        let was_ours = self.forget_belief(path);
+        let leased = self.checked_call(&[path], lease.try_obtain(duration)).await;
+        let was_ours = self.stop_relying_on(path);
         match leased {
             Some(Leased::Obtained { until }) => {
                 self.check_no_other_holder(path, until);
-                beliefs.borrow_mut().insert(key, (until, clock.clone()));
+                assumed_leases.borrow_mut().insert(key, AssumedLease { until, clock: clock.clone() });
                 self.count(if was_ours { "renewed" } else { "obtained" });
                 return true;
             }
@@ -246,7 +248,10 @@ impl Worker<Holders> {
             // A fast clock shows the new lease as expired already, so it may have a new holder.
             return;
         }
-        for ((_, holder), (until, clock)) in self.shared.beliefs.borrow().iter().filter(|((at, _), _)| *at == path) {
+        for ((lease_path, holder), AssumedLease { until, clock }) in self.shared.assumed_leases.borrow().iter() {
+            if *lease_path != path {
+                continue;
+            }
             self.require(*until <= now + MAX_SKEW, || {
                 format!("{path} is had at {now:?}, and by P{holder} until {until:?}")
             });
@@ -254,16 +259,15 @@ impl Worker<Holders> {
         }
     }
 
-    /// Stops relying on the lease. Returns whether the process relied on it.
-    fn forget_belief(&self, path: &'static str) -> bool {
-        self.shared.beliefs.borrow_mut().remove(&(path, self.number())).is_some()
+    /// Returns whether the process relied on the lease.
+    fn stop_relying_on(&self, path: &'static str) -> bool {
+        self.shared.assumed_leases.borrow_mut().remove(&(path, self.number())).is_some()
     }
 
-    /// Deletes nodes of the lease's lock, as an operator might, until the faults end
-    /// (`is_settling`).
-    async fn delete_waiters(self, path: &str) {
-        while !self.is_settling() && self.sleep_up_to(10_000).await && !self.is_settling() {
-            if let Some(found) = self.oracle(|oracle| waiters(oracle, path).next().map(str::to_owned)) {
+    /// Deletes nodes of the lease's lock, as an operator might, until the faults end.
+    async fn delete_lock_nodes(self, path: &str) {
+        while !self.have_faults_ended() && self.sleep_up_to_ms(10_000).await.is_ok() && !self.have_faults_ended() {
+            if let Some(found) = self.oracle(|oracle| lock_nodes(oracle, path).next().map(str::to_owned)) {
                 self.note(|| format!("deletes {found}"));
                 _ = self.client.delete(&found).await;
             }

@@ -1,5 +1,5 @@
-//! The barrier workload. It has single barriers ("gates"), which some clients set while others
-//! wait, and [`DoubleBarrier`]s ("rooms"), which clients enter and leave together.
+//! The barrier workload. This file tests [`DoubleBarrier`]s ("rooms"), which clients enter and
+//! leave together. [`single`] tests plain barriers in the same runs.
 //!
 //! A room opens when its `ready` node is created. That must happen only with enough members
 //! present, and no member may enter before it. Each opening starts a *round*. A latecomer joins the
@@ -7,7 +7,7 @@
 //!
 //! [`script`](crate::sim::recipes::script) explains the structure and the terms of a workload.
 
-mod gates;
+mod single;
 
 use std::cell::RefCell;
 use std::collections::BTreeMap;
@@ -19,13 +19,22 @@ use zk_proto::{
     session::WatchedEventKind,
 };
 
-use super::script::{Registry, Script, Worker};
+use super::registry::Registry;
+use super::script::{Script, Worker};
+use super::task::Pause;
 use crate::sim::futures::until_phase;
 use crate::sim::workload::LateWrites;
 use crate::sim::{Change, Oracle, Phase, Violation, report::ensure};
 
-/// The paths of double barriers, and how many members open each.
-const ROOMS: [(&str, usize); 2] = [("/rooms/two", 2), ("/rooms/three", 3)];
+#[derive(Clone, Copy)]
+struct RoomSpec {
+    path: &'static str,
+    /// How many members open the room.
+    required: usize,
+}
+
+const ROOMS: [RoomSpec; 2] =
+    [RoomSpec { path: "/rooms/two", required: 2 }, RoomSpec { path: "/rooms/three", required: 3 }];
 
 const LAYOUTS: [DoubleBarrierLayout; 2] = [DoubleBarrierLayout::Curator, DoubleBarrierLayout::Kazoo];
 
@@ -36,7 +45,7 @@ workload! {
     /// Barriers, single and double.
     pub struct Barriers;
     name: "barriers",
-    script: Rooms::default(),
+    script: BarrierScript::default(),
     counters: [
         "barrier set",
         "barrier removed",
@@ -74,15 +83,14 @@ impl Membership {
 
 /// The committed history of one double barrier.
 #[derive(Default)]
-struct Room {
+struct RoomHistory {
     members: BTreeMap<Arc<str>, Membership>,
     /// The transactions that opened it.
     openings: Vec<Zxid>,
-    /// How many of them were checked.
-    checked: usize,
+    checked_openings: usize,
 }
 
-impl Room {
+impl RoomHistory {
     /// Starts a round, and admits the members that are present.
     fn open(&mut self, at: Zxid) {
         self.openings.push(at);
@@ -127,29 +135,29 @@ fn open_states_since(oracle: &Oracle, room: &str, start: Zxid) -> Vec<OpenState>
 /// The state that all clients of a run share, and check against the *oracle*, the record of
 /// committed transactions.
 #[derive(Default)]
-struct Rooms {
-    rooms: RefCell<[Room; ROOMS.len()]>,
+struct BarrierScript {
+    rooms: RefCell<[RoomHistory; ROOMS.len()]>,
     /// The rooms that clients wait to enter.
     entering: Registry<&'static str>,
-    setters: Registry<gates::Setter>,
+    setters: Registry<single::Setter>,
 }
 
-impl Script for Rooms {
+impl Script for BarrierScript {
     const CHECK: &'static str = "barrier";
     const LATE_WRITES: LateWrites = LateWrites::Frequent;
 
     fn start(worker: Worker<Self>) {
-        worker.spawn(worker.clone().operate_gates());
-        worker.spawn(worker.clone().wait_at_gates());
+        worker.spawn(worker.clone().set_and_remove_barriers());
+        worker.spawn(worker.clone().wait_at_barriers());
         for room in 0..ROOMS.len() {
             worker.spawn(worker.clone().visit(room));
         }
     }
 
     fn check_change(&self, change: &Change, oracle: &Oracle) -> Result<(), Violation> {
-        gates::check_change(&self.setters, change, oracle)?;
+        single::check_change(&self.setters, change, oracle)?;
         let parent = path::parent(&change.path);
-        let Some(index) = ROOMS.iter().position(|(room, _)| Some(*room) == parent) else { return Ok(()) };
+        let Some(index) = ROOMS.iter().position(|room| Some(room.path) == parent) else { return Ok(()) };
         let room = &mut self.rooms.borrow_mut()[index];
         match (path::name(&change.path), change.kind) {
             ("ready", WatchedEventKind::NodeCreated) => room.open(change.zxid),
@@ -162,18 +170,18 @@ impl Script for Rooms {
     }
 
     fn check(&self, _: &Oracle) -> Result<(), Violation> {
-        for (room, (path, required)) in self.rooms.borrow_mut().iter_mut().zip(ROOMS) {
-            for opening in &room.openings[room.checked..] {
+        for (room, RoomSpec { path, required }) in self.rooms.borrow_mut().iter_mut().zip(ROOMS) {
+            for opening in &room.openings[room.checked_openings..] {
                 let present = room.members.values().filter(|member| member.is_present(*opening)).count();
                 ensure(present >= required, Self::CHECK, || format!("{path} is opened for {present} of {required}"))?;
             }
-            room.checked = room.openings.len();
+            room.checked_openings = room.openings.len();
         }
         Ok(())
     }
 
     fn check_at_rest(&self, oracle: &Oracle) -> Result<(), Violation> {
-        for (room, required) in ROOMS {
+        for RoomSpec { path: room, required } in ROOMS {
             let members = oracle.children(room).filter(|path| !path.ends_with("/ready")).count();
             let waiting = self.entering.all().iter().filter(|entering| entering.value == room).count();
             ensure(members == waiting, "clean-up", || format!("{room} has {members} members although {waiting} wait"))?;
@@ -183,78 +191,80 @@ impl Script for Rooms {
     }
 }
 
-impl Worker<Rooms> {
+impl Worker<BarrierScript> {
     /// Enters and leaves a room again and again.
     async fn visit(self, room: usize) {
-        let (path, required) = ROOMS[room];
+        let RoomSpec { path, required } = ROOMS[room];
         let visit = async || {
             let barrier = DoubleBarrier::new(&self.client, path, required).expect("the path is valid");
             let barrier = barrier.layout(self.choose(&LAYOUTS));
             let Some(guard) = self.enter(room, &barrier).await else { return };
-            let own = format!("{path}/{}", guard.name());
+            let own_node = format!("{path}/{}", guard.name());
             if self.once_in(20) {
                 // An operator deletes the member's node.
-                _ = self.client.delete(&own).await;
+                _ = self.client.delete(&own_node).await;
             }
-            self.sleep_up_to(600).await;
-            self.leave(guard, path, &own).await;
+            _ = self.sleep_up_to_ms(600).await;
+            self.leave(guard, path, &own_node).await;
         };
-        self.repeat_then_wait(600, visit).await;
+        self.repeat_then_idle(Pause { max_ms: 600 }, visit).await;
     }
 
     /// Tries to enter a room with a call that is cancelled, has a timeout, or waits without limit.
     async fn enter(&self, room: usize, barrier: &DoubleBarrier) -> Option<DoubleBarrierGuard> {
-        let began = self.last_committed();
+        let zxid_before = self.last_committed();
         let session = self.client.session();
-        let entering = self.shared.entering.add(self, ROOMS[room].0);
-        // Lets `ok` accept an error that an injected quota or ACL causes in this room.
-        let scope = self.scope(&[ROOMS[room].0]);
+        let entering = self.shared.entering.add(self, ROOMS[room].path);
+        let scope = self.scope(&[ROOMS[room].path]);
         let entered = match self.below(6) {
             0 => {
-                let entered =
-                    until_phase(self, Phase::Leaving, self.cancel_within_polls(MAX_POLLS, barrier.enter())).await?;
-                self.count_if(entered.is_none(), "gave up entering");
-                entered?.map(Some)
+                let call = self.cancel_within_polls(MAX_POLLS, barrier.enter());
+                let Some(result) = until_phase(self, Phase::Leaving, call).await? else {
+                    self.count("gave up entering");
+                    return None;
+                };
+                result.map(Some)
             }
             1..=3 => barrier.enter_timeout(self.millis(1, 2_500)).await,
             // If too few members come, the client waits until the end.
             _ => until_phase(self, Phase::Leaving, barrier.enter()).await?.map(Some),
         };
         drop(entering);
-        let guard = self.ok(&scope, entered)?;
+        let guard = self.check_result(&scope, entered)?;
         match &guard {
-            Some(guard) => self.check_entered(room, guard, began),
-            None => self.check_withdrawn(room, session, began),
+            Some(guard) => self.check_entered(room, guard, zxid_before),
+            None => self.check_withdrawn(room, session, zxid_before),
         }
         guard
     }
 
-    /// Checks that the member was admitted, and that the room was open at some time since `began`.
-    fn check_entered(&self, room: usize, guard: &DoubleBarrierGuard, began: Zxid) {
-        let path = ROOMS[room].0;
-        let own = format!("{path}/{}", guard.name());
-        let member = self.shared.rooms.borrow()[room].members.get(own.as_str()).copied();
-        let open_states = self.oracle(|oracle| open_states_since(oracle, path, began));
+    /// Checks that the member was admitted, and that the room was open at some time since
+    /// `zxid_before`.
+    fn check_entered(&self, room: usize, guard: &DoubleBarrierGuard, zxid_before: Zxid) {
+        let path = ROOMS[room].path;
+        let own_node = format!("{path}/{}", guard.name());
+        let member = self.shared.rooms.borrow()[room].members.get(own_node.as_str()).copied();
+        let open_states = self.oracle(|oracle| open_states_since(oracle, path, zxid_before));
         let is_admitted = member.is_some_and(|member| member.is_admitted);
         self.require(is_admitted && !open_states.is_empty(), || {
-            format!("{own} has entered an empty room before its time")
+            format!("{own_node} has entered an empty room before its time")
         });
 
         // The rest only counts which case the run has covered.
         let is_latecomer = open_states.iter().all(|state| member.is_some_and(|member| member.since >= state.opened_by));
         self.count(if is_latecomer { "entered late" } else { "entered" });
-        let was_already_open = open_states.first().is_some_and(|state| state.at == began);
+        let was_already_open = open_states.first().is_some_and(|state| state.at == zxid_before);
         self.count_if(was_already_open && !is_latecomer, "entered behind an earlier round");
     }
 
     /// Checks a member whose `enter_timeout` has timed out: the room must not have opened while the
     /// member's node existed.
-    fn check_withdrawn(&self, room: usize, session: Option<SessionId>, began: Zxid) {
+    fn check_withdrawn(&self, room: usize, session: Option<SessionId>, zxid_before: Zxid) {
         self.count("withdrew");
         // The end of a session deletes the node even if the room has opened, so there is no check.
         let Some(session) = session.filter(|session| self.oracle(|oracle| oracle.is_alive(*session))) else { return };
         let room = &self.shared.rooms.borrow()[room];
-        for (path, member) in room.members.iter().filter(|(_, member)| member.since > began) {
+        for (path, member) in room.members.iter().filter(|(_, member)| member.since > zxid_before) {
             let owner = self.oracle(|oracle| oracle.node_at(path, member.since).map(|node| node.owner));
             if owner != Some(session) {
                 continue;
@@ -267,8 +277,8 @@ impl Worker<Rooms> {
         }
     }
 
-    async fn leave(&self, guard: DoubleBarrierGuard, room: &str, own: &str) {
-        let _call = self.track_call(format!("to leave as {own}"));
+    async fn leave(&self, guard: DoubleBarrierGuard, room: &str, own_node: &str) {
+        let _hang_guard = self.detect_hang(format!("to leave as {own_node}"));
         match self.below(6) {
             0 => {
                 drop(guard);
@@ -280,7 +290,9 @@ impl Worker<Rooms> {
             }
             _ => {
                 if self.call_and_count(&[room], "left", guard.leave()).await {
-                    self.require(self.czxid_of(own).is_none(), || format!("{own} has left and is still there"));
+                    self.require(self.czxid_of(own_node).is_none(), || {
+                        format!("{own_node} has left and is still there")
+                    });
                 }
             }
         }

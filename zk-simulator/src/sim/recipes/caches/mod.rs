@@ -1,8 +1,8 @@
 //! Workloads of the caches of nodes, children and trees.
 //!
-//! Clients change nodes at random with [`edit`], while caches watch those nodes. Begin with `node`.
-//! `tree` tests the caches that report events. `replay` builds a tree from these events, and
-//! compares it with the committed history.
+//! Clients change nodes at random with [`edit_randomly`], while caches watch those nodes. Begin
+//! with `node`. `tree` tests the caches that report events. `replay` builds a tree from these
+//! events, and compares it with the committed history.
 
 mod node;
 mod replay;
@@ -10,7 +10,7 @@ mod tree;
 
 use zk_proto::client::{Client, Error};
 
-use super::task::Task;
+use super::task::{Pause, Task};
 use crate::sim::Rng;
 
 pub use node::NodeCaching;
@@ -19,7 +19,7 @@ pub use tree::{ChildrenCaching, TreeCaching};
 /// Changes these nodes and what is below them until no more faults happen, or the client has ended.
 ///
 /// Children get one of `names`, down to `depth` levels below the roots.
-pub(super) async fn edit(task: Task, roots: &[&str], names: &[&str], depth: usize) {
+pub(super) async fn edit_randomly(task: Task, roots: &[&str], names: &[&str], depth: usize) {
     let mut number = 0;
     let edit_one_node = async || {
         let mut path = task.choose(roots).to_owned();
@@ -34,8 +34,7 @@ pub(super) async fn edit(task: Task, roots: &[&str], names: &[&str], depth: usiz
             change(&task, &path, names, &data).await;
         }
     };
-    // Pauses for up to 1,500 ms between edits.
-    task.repeat(1_500, edit_one_node).await;
+    _ = task.repeat_while_active(Pause { max_ms: 1_500 }, edit_one_node).await;
 }
 
 /// Makes one random change to a node, if that is possible.

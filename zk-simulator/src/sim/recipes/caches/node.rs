@@ -8,10 +8,11 @@ use std::cell::RefCell;
 
 use zk_proto::recipes::{NodeCache, NodeState, NodeView};
 
-use super::edit;
+use super::edit_randomly;
 use crate::sim::futures::{cancel_after_polls, until_phase};
-use crate::sim::recipes::script::{Registry, Script, Worker};
-use crate::sim::recipes::task::Task;
+use crate::sim::recipes::registry::Registry;
+use crate::sim::recipes::script::{Script, Worker};
+use crate::sim::recipes::task::{CancelOdds, Task};
 use crate::sim::{Oracle, Phase, Violation};
 
 /// The nodes that clients cache.
@@ -38,13 +39,15 @@ workload! {
     ],
 }
 
-/// The caches that exist at the end, with the last view that each has reported.
 #[derive(Default)]
-struct NodeCaches(Registry<(NodeCache, RefCell<NodeView>)>);
+struct NodeCaches {
+    /// The caches that exist at the end, with the last view that each has reported.
+    final_caches: Registry<(NodeCache, RefCell<NodeView>)>,
+}
 
 impl Script for NodeCaches {
     const CHECK: &'static str = "node cache";
-    const ENDS_ONCE_IN: usize = 8;
+    const END_ON_EXPIRY_ONCE_IN: usize = 8;
 
     fn start(worker: Worker<Self>) {
         for _ in 0..worker.between(1, 3) {
@@ -52,14 +55,14 @@ impl Script for NodeCaches {
         }
         let task = worker.task.clone();
         worker.spawn(async move {
-            task.create_all(&["/above"]).await;
-            // Changes the nodes at random while faults last. At depth 0, it creates no children.
-            edit(task, &NODES, &["x", "y"], 0).await;
+            task.create_empty_nodes(&["/above"]).await;
+            // At depth 0, this creates no children.
+            edit_randomly(task, &NODES, &["x", "y"], 0).await;
         });
     }
 
     fn check_at_rest(&self, oracle: &Oracle) -> Result<(), Violation> {
-        for entry in self.0.of_live_clients() {
+        for entry in self.final_caches.of_live_clients() {
             let (cache, reported) = &entry.value;
             let path = cache.path();
             let view = cache.current();
@@ -94,13 +97,12 @@ fn view_matches(node: Option<&crate::sim::NodeState>, view: &NodeState) -> bool 
 impl Worker<NodeCaches> {
     /// Caches a random node, checks a few views, drops the cache, and starts over.
     async fn use_caches(self) {
-        while !self.has_ended() {
+        while !self.has_client_ended() {
             let path = self.choose(&NODES);
             let cache = NodeCache::new(&self.client, path).expect("the path is valid");
             let mut view = cache.current();
             self.check_some_views(&cache, path, &mut view).await;
-            let have_faults_ended = self.is_settling();
-            if have_faults_ended {
+            if self.have_faults_ended() {
                 self.keep_until_the_end(cache, path, view).await;
                 break;
             }
@@ -112,16 +114,16 @@ impl Worker<NodeCaches> {
     /// Checks the next few views of a cache, and leaves the last one in `view`.
     async fn check_some_views(&self, cache: &NodeCache, path: &str, view: &mut NodeView) {
         for _ in 0..self.between(1, 12) {
-            if self.is_settling() {
+            if self.have_faults_ended() {
                 break;
             }
-            // One wait in four is cancelled after a few polls.
-            let changed = cancel_after_polls(cache.changed(view), self.draw_poll_limit(4, 4));
+            let changed =
+                cancel_after_polls(cache.changed(view), self.draw_poll_limit(CancelOdds { once_in: 4, max_polls: 4 }));
             let Some(outcome) = until_phase(self, Phase::Settling, changed).await else { break };
             match outcome {
                 Some(Ok(next)) => check_next_view(self, path, view, next),
                 Some(Err(error)) => {
-                    self.require(self.has_ended(), || format!("the cache ends before its client: {error}"));
+                    self.require(self.has_client_ended(), || format!("the cache ends before its client: {error}"));
                     self.count("over with its client");
                     break;
                 }
@@ -133,7 +135,7 @@ impl Worker<NodeCaches> {
     /// Registers a cache for `check_at_rest`, and keeps checking its views.
     async fn keep_until_the_end(&self, cache: NodeCache, path: &str, mut view: NodeView) {
         self.count("kept until the end");
-        let entry = self.shared.0.add(self, (cache, RefCell::new(view.clone())));
+        let entry = self.shared.final_caches.add(self, (cache, RefCell::new(view.clone())));
         let (cache, reported) = &entry.value;
         while let Some(Ok(next)) = until_phase(self, Phase::Leaving, cache.changed(&view)).await {
             check_next_view(self, path, &mut view, next);

@@ -8,21 +8,20 @@
 //! [`script`](crate::sim::recipes::script) explains the structure and the terms of a workload.
 
 use std::cell::RefCell;
+use std::ops::ControlFlow;
 
-use zk_proto::{
-    client::Builder,
-    recipes::{CacheEvents, ChildrenCache, TreeCache},
-};
+use zk_proto::recipes::{CacheEvents, ChildrenCache, TreeCache};
 
-use super::{edit, replay::Replay};
+use super::{edit_randomly, replay::Replay};
 use crate::sim::futures::{cancel_after_polls, now_or_never, until_phase};
-use crate::sim::recipes::script::{Registry, Script, Worker, end_on_expiry_once_in};
-use crate::sim::{Oracle, Phase, Process, Violation};
+use crate::sim::recipes::registry::Registry;
+use crate::sim::recipes::script::{Script, Worker};
+use crate::sim::recipes::task::{ClientEnded, NO_POLL_LIMIT};
+use crate::sim::{Oracle, Phase, Violation};
 
 const PARENT: &str = "/parent";
 const ROOT: &str = "/tree";
 const DEPTH: usize = 3;
-const NO_POLL_LIMIT: usize = usize::MAX;
 
 workload! {
     /// Caches of the children of a node.
@@ -80,20 +79,17 @@ struct Caches {
 
 impl Script for Caches {
     const CHECK: &'static str = "cache";
-
-    fn configure(&self, process: &Process, builder: Builder) -> Builder {
-        end_on_expiry_once_in(8, process, builder)
-    }
+    const END_ON_EXPIRY_ONCE_IN: usize = 8;
 
     fn start(worker: Worker<Self>) {
         for _ in 0..worker.between(1, 2) {
             worker.spawn(worker.clone().use_caches());
         }
         if worker.shared.uses_tree_caches {
-            worker.spawn(edit(worker.task.clone(), &[ROOT], &["a", "b", "c"], DEPTH));
+            worker.spawn(edit_randomly(worker.task.clone(), &[ROOT], &["a", "b", "c"], DEPTH));
         } else {
             // Changes reach below the children, which the cache must ignore.
-            worker.spawn(edit(worker.task.clone(), &[PARENT], &["a", "b", "c", "d", "e"], 2));
+            worker.spawn(edit_randomly(worker.task.clone(), &[PARENT], &["a", "b", "c", "d", "e"], 2));
         }
     }
 
@@ -147,17 +143,17 @@ impl Cache {
 impl Worker<Caches> {
     /// Starts a cache, makes some random calls on it, drops it, and starts over.
     async fn use_caches(self) {
-        while !self.has_ended() {
+        while !self.has_client_ended() {
             let (cache, mut replay) =
                 if self.shared.uses_tree_caches { self.start_tree() } else { self.start_children() };
             let mut events = cache.events();
             for _ in 0..self.between(1, 60) {
-                if self.is_settling() || !self.make_random_call(&cache, &mut events, &mut replay).await {
+                if self.have_faults_ended() || self.make_random_call(&cache, &mut events, &mut replay).await.is_break()
+                {
                     break;
                 }
             }
-            let have_faults_ended = self.is_settling();
-            if have_faults_ended {
+            if self.have_faults_ended() {
                 self.keep_until_the_end(cache, &mut events, replay).await;
                 break;
             }
@@ -209,64 +205,74 @@ impl Worker<Caches> {
         (Cache::Tree(builder.start()), Replay::new(ROOT, 0..=depth, has_data))
     }
 
-    /// Makes one random call on a cache. Returns whether to keep using the cache.
-    async fn make_random_call(&self, cache: &Cache, events: &mut CacheEvents, replay: &mut Replay) -> bool {
-        // Most choices reach the last arm, which takes one event.
+    /// Makes one random call on a cache. Breaks if the client or the event stream has ended.
+    async fn make_random_call(&self, cache: &Cache, events: &mut CacheEvents, replay: &mut Replay) -> ControlFlow<()> {
         let choices = if self.shared.uses_tree_caches { 12 } else { 14 };
         match (self.below(choices), cache) {
             (0, _) => {
                 let max_polls = self.below(3);
-                return self.take_event(events, replay, max_polls).await;
+                self.take_event(events, replay, max_polls).await?;
             }
             // A slow reader: many changes happen meanwhile.
-            (1, _) => return self.sleep_up_to(5_000).await,
-            (2, Cache::Children(cache)) => {
-                if let Some(Ok(view)) = until_phase(self, Phase::Settling, cache.synced()).await {
-                    self.count_if(!view.has_parent(), "parent missing");
-                    self.check_synced(!view.is_stale() && view.is_initialized());
+            (1, _) => {
+                if let Err(ClientEnded) = self.sleep_up_to_ms(5_000).await {
+                    return ControlFlow::Break(());
                 }
             }
-            (2, Cache::Tree(cache)) => {
-                if let Some(Ok(view)) = until_phase(self, Phase::Settling, cache.synced()).await {
-                    self.check_synced(!view.is_stale() && view.is_initialized());
-                }
-            }
-            (3, Cache::Children(cache)) => {
-                let settled = self.with_random_timeout(6_000, cache.settled(self.millis(0, 2_000)));
-                if let Some(settled) = until_phase(self, Phase::Settling, settled).await {
-                    self.count(if matches!(settled, Ok(Ok(_))) { "settled" } else { "not settled in time" });
-                }
-            }
-            // Takes all ready events. The replay must then equal the cache's snapshot.
+            (2, _) => self.wait_until_synced(cache).await,
+            (3, Cache::Children(cache)) => self.wait_until_settled(cache).await,
             (3, Cache::Tree(_)) | (4, Cache::Children(_)) => {
-                while let Some(event) = now_or_never(events.next()) {
-                    let Some(event) = event else { return false };
-                    replay.apply(self, event);
-                }
+                self.take_ready_events(events, replay)?;
                 self.count("compared with the snapshot");
                 self.expect(cache.compare_with(replay));
             }
-            _ => return self.take_event(events, replay, NO_POLL_LIMIT).await,
+            _ => self.take_event(events, replay, NO_POLL_LIMIT).await?,
         }
-        true
+        ControlFlow::Continue(())
     }
 
-    /// Waits for one event, and cancels the wait after `max_polls`. Returns false if the event
-    /// stream has ended.
-    async fn take_event(&self, events: &mut CacheEvents, replay: &mut Replay, max_polls: usize) -> bool {
+    /// Waits for one event, and cancels the wait after `max_polls`. Breaks if the stream has ended.
+    async fn take_event(&self, events: &mut CacheEvents, replay: &mut Replay, max_polls: usize) -> ControlFlow<()> {
         let next_event = cancel_after_polls(events.next(), max_polls);
-        let Some(unless_cancelled) = until_phase(self, Phase::Settling, next_event).await else { return true };
-        let Some(next) = unless_cancelled else {
-            self.count("events given up");
-            return true;
+        let Some(unless_cancelled) = until_phase(self, Phase::Settling, next_event).await else {
+            return ControlFlow::Continue(());
         };
-        let Some(event) = next else { return false };
-        replay.apply(self, event);
-        true
+        match unless_cancelled {
+            Some(Some(event)) => replay.apply(self, event),
+            Some(None) => return ControlFlow::Break(()),
+            None => self.count("events given up"),
+        }
+        ControlFlow::Continue(())
     }
 
-    fn check_synced(&self, is_current: bool) {
+    fn take_ready_events(&self, events: &mut CacheEvents, replay: &mut Replay) -> ControlFlow<()> {
+        while let Some(next) = now_or_never(events.next()) {
+            let Some(event) = next else { return ControlFlow::Break(()) };
+            replay.apply(self, event);
+        }
+        ControlFlow::Continue(())
+    }
+
+    async fn wait_until_synced(&self, cache: &Cache) {
+        let is_current = match cache {
+            Cache::Children(cache) => {
+                let Some(Ok(view)) = until_phase(self, Phase::Settling, cache.synced()).await else { return };
+                self.count_if(!view.has_parent(), "parent missing");
+                !view.is_stale() && view.is_initialized()
+            }
+            Cache::Tree(cache) => {
+                let Some(Ok(view)) = until_phase(self, Phase::Settling, cache.synced()).await else { return };
+                !view.is_stale() && view.is_initialized()
+            }
+        };
         self.count("waited for everything");
         self.require(is_current, || "it waits for everything, and is stale".to_owned());
+    }
+
+    async fn wait_until_settled(&self, cache: &ChildrenCache) {
+        let settled = self.timeout_up_to_ms(6_000, cache.settled(self.millis(0, 2_000)));
+        if let Some(settled) = until_phase(self, Phase::Settling, settled).await {
+            self.count(if matches!(settled, Ok(Ok(_))) { "settled" } else { "not settled in time" });
+        }
     }
 }

@@ -19,7 +19,9 @@ use zk_proto::{
 
 use crate::sim::check::progress::check_presumed_loss;
 use crate::sim::futures::until_phase;
-use crate::sim::recipes::script::{Entry, Registry, Script, Worker};
+use crate::sim::recipes::registry::{Entry, Registry};
+use crate::sim::recipes::script::{Script, Worker};
+use crate::sim::recipes::task::Pause;
 use crate::sim::{Oracle, Phase, Violation};
 
 workload! {
@@ -63,7 +65,9 @@ impl Script for Holding {
 
     fn start(worker: Worker<Self>) {
         let holder = worker.clone();
-        worker.spawn(async move { holder.repeat_then_wait(500, async || holder.hold_until_lost().await).await });
+        worker.spawn(async move {
+            holder.repeat_then_idle(Pause { max_ms: 500 }, async || holder.hold_until_lost().await).await
+        });
     }
 
     fn check(&self, _: &Oracle) -> Result<(), Violation> {
@@ -95,10 +99,10 @@ impl Worker<Holding> {
     async fn hold_until_lost(&self) {
         let path = format!("/locks/{}", self.number());
         let lock = Lock::new(&self.client, &path).expect("the path is valid");
-        let Some(guard) = self.call(&[&path], lock.acquire()).await.map(Rc::new) else { return };
-        let State::Connected { timeout, .. } = self.client.state() else { return };
+        let Some(guard) = self.checked_call(&[&path], lock.acquire()).await.map(Rc::new) else { return };
+        let State::Connected { timeout: session_timeout, .. } = self.client.state() else { return };
         if self.once_in(5) {
-            return self.work_while_trying_to_acquire(&lock, &guard, timeout).await;
+            return self.work_while_trying_to_acquire(&lock, &guard, session_timeout).await;
         }
         let monitored = Monitored { guard: guard.clone(), was_lost: Cell::new(false) };
         let _monitored = self.once_in(2).then(|| self.shared.monitored.add(self, monitored));
@@ -113,20 +117,20 @@ impl Worker<Holding> {
         if loss != Loss::Presumed {
             return;
         }
-        self.check_unreachable(&guard, timeout);
+        self.check_loss_was_unavoidable(&guard, session_timeout);
         match reaction {
             Reaction::DropGuard => {}
-            Reaction::FinishWork => self.finish_work(&guard, timeout).await,
+            Reaction::FinishWork => self.finish_work(&guard, session_timeout).await,
             Reaction::AcquireAgain => self.acquire_again(&lock, &guard).await,
         }
     }
 
     /// Works for a while without checking the guard, while the same client calls `try_acquire`. The
     /// guard has reported no loss, so no such call may succeed in its session.
-    async fn work_while_trying_to_acquire(&self, lock: &Lock, guard: &LockGuard, timeout: Duration) {
-        let end = self.now() + timeout * 3;
-        while self.now() < end && self.sleep_up_to(1_000).await {
-            let Some(Some(second)) = self.call(&[lock.path()], lock.try_acquire()).await else { continue };
+    async fn work_while_trying_to_acquire(&self, lock: &Lock, guard: &LockGuard, session_timeout: Duration) {
+        let end = self.now() + session_timeout * 3;
+        while self.now() < end && self.sleep_up_to_ms(1_000).await.is_ok() {
+            let Some(Some(second)) = self.checked_call(&[lock.path()], lock.try_acquire()).await else { continue };
             return self.require(second.session() != guard.session(), || format!("holds {} twice", lock.path()));
         }
         let has_survived = guard.status() == LockStatus::Lost(Loss::Presumed) && self.czxid_of(guard.path()).is_some();
@@ -134,19 +138,19 @@ impl Worker<Holding> {
     }
 
     /// Checks that a holder could not have prevented a presumed loss.
-    fn check_unreachable(&self, guard: &LockGuard, timeout: Duration) {
+    fn check_loss_was_unavoidable(&self, guard: &LockGuard, session_timeout: Duration) {
         // The holder confirms its session with a `sync`. A throttled one proves no quorum, so the
         // loss is justified even though the server was reachable.
-        if !self.net.borrow().wire.refusal_log().has_throttled(guard.session(), self.now() - timeout) {
+        if !self.net.borrow().wire.refusal_log().has_throttled(guard.session(), self.now() - session_timeout) {
             // For how long this process has been able to reach a server with a quorum.
             let served_for = self.net.borrow().served_for(self.number());
-            self.expect(check_presumed_loss(served_for, timeout));
+            self.expect(check_presumed_loss(served_for, session_timeout));
         }
     }
 
     /// Works on for a session timeout, and checks that the client has kept the node meanwhile.
-    async fn finish_work(&self, guard: &LockGuard, timeout: Duration) {
-        if self.sleep(timeout).await && self.oracle(|oracle| oracle.is_alive(guard.session())) {
+    async fn finish_work(&self, guard: &LockGuard, session_timeout: Duration) {
+        if self.sleep(session_timeout).await.is_ok() && self.oracle(|oracle| oracle.is_alive(guard.session())) {
             self.require(self.czxid_of(guard.path()).is_some(), || {
                 format!("{} is deleted during the work", guard.path())
             });
@@ -156,8 +160,8 @@ impl Worker<Holding> {
 
     /// Acquires the lock, which hangs unless the client deletes the node of the lost guard.
     async fn acquire_again(&self, lock: &Lock, lost: &LockGuard) {
-        let _call = self.track_call(format!("to acquire {} again", lock.path()));
-        if let Some(next) = self.call(&[lock.path()], lock.acquire()).await {
+        let _hang_guard = self.detect_hang(format!("to acquire {} again", lock.path()));
+        if let Some(next) = self.checked_call(&[lock.path()], lock.acquire()).await {
             self.count_if(next.session() == lost.session(), "acquired behind its lost guard");
         }
     }

@@ -15,22 +15,26 @@ use zk_proto::{
     session::WatchedEventKind,
 };
 
-use super::{check_all_free, spawn_contenders};
+use super::{AttemptWeights, check_all_free, spawn_contenders};
 use crate::sim::futures::{cancel_on, inspect_polls};
 use crate::sim::recipes::script::{Script, Worker};
 use crate::sim::recipes::task::Attempt;
 use crate::sim::{Oracle, Violation};
 
-const LOCKS: [&str; 3] = ["/locks/a", "/locks/b", NAMED];
+const LOCKS: [&str; 3] = ["/locks/a", "/locks/b", FIXED_PREFIX_LOCK];
 
 /// The lock whose contenders all use the same `node_prefix`. Its node names have no unique id, so
 /// the checks that identify a node by its name skip this lock.
-const NAMED: &str = "/locks/named";
+const FIXED_PREFIX_LOCK: &str = "/locks/named";
 
 /// The node that each lock guards.
 const GUARDED: [&str; LOCKS.len()] = ["/guarded-a", "/guarded-b", "/guarded-named"];
 
 const LAYOUTS: [LockLayout; 3] = [LockLayout::Curator, LockLayout::Kazoo, LockLayout::GoZookeeper];
+
+const MAX_TASKS: usize = 3;
+const ATTEMPT_WEIGHTS: AttemptWeights = AttemptWeights { waits: 5, waits_with_interference: 0 };
+const MAX_POLLS_BEFORE_CANCEL: usize = 12;
 
 workload! {
     /// Locks that clients contend for.
@@ -63,8 +67,7 @@ impl Script for Locks {
     const CHECK: &'static str = "lock";
 
     fn start(worker: Worker<Self>) {
-        // Up to three tasks each create the guarded nodes, and then repeat `lock_once`.
-        spawn_contenders(&worker, 3, &GUARDED, Worker::<Self>::lock_once);
+        spawn_contenders(&worker, MAX_TASKS, &GUARDED, Worker::<Self>::lock_once);
     }
 
     fn check_at_rest(&self, oracle: &Oracle) -> Result<(), Violation> {
@@ -82,29 +85,25 @@ impl Worker<Locks> {
         if stays_in_session {
             lock = lock.stay_in_session();
         }
-        // `Try`, `Timeout` and `Cancel` each have a chance of one in `choices`. `Cancel` drops the
-        // call within `max_polls` polls.
-        let choices = 8;
-        let max_polls = 12;
-        let attempt = self.draw_attempt(choices, max_polls);
+        let attempt = self.draw_plan(ATTEMPT_WEIGHTS, MAX_POLLS_BEFORE_CANCEL).attempt;
         let mut polls = 0;
         let call = async {
             match attempt {
                 Attempt::Try => lock.try_acquire().await,
                 Attempt::Timeout(limit) => lock.acquire_timeout(limit).await,
-                Attempt::Cancel(_) | Attempt::Wait(_) => lock.acquire().await.map(Some),
+                Attempt::Cancel(_) | Attempt::Wait => lock.acquire().await.map(Some),
             }
         };
-        let Some(guard) = self.acquire(&[path], attempt, stays_in_session, inspect_polls(call, || polls += 1)).await
-        else {
+        let call = inspect_polls(call, || polls += 1);
+        let Some(guard) = self.acquire(&[path], attempt, stays_in_session, call).await else {
             return;
         };
         self.count("acquired");
         self.count_if(matches!(attempt, Attempt::Try), "tried and taken");
         // More than a few polls indicate that the call had to wait for another holder.
-        self.count_if(matches!(attempt, Attempt::Wait(_)) && polls > 4, "acquired after waiting");
-        if path != NAMED {
-            let blocker = self.oracle(|oracle| lasting_blocker(oracle, guard.path()));
+        self.count_if(matches!(attempt, Attempt::Wait) && polls > 4, "acquired after waiting");
+        if path != FIXED_PREFIX_LOCK {
+            let blocker = self.oracle(|oracle| sibling_always_ahead_of(oracle, guard.path()));
             self.ensure(blocker.is_none(), "first", || format!("{} is held, behind {blocker:?}", guard.path()));
             if self.once_in(3) {
                 return self.hand_over_quickly(guard, path).await;
@@ -115,7 +114,7 @@ impl Worker<Locks> {
 
     fn lock_with_random_layout(&self, path: &str) -> Lock {
         let mut lock = Lock::new(&self.client, path).expect("the path is valid").layout(self.choose(&LAYOUTS));
-        if path == NAMED {
+        if path == FIXED_PREFIX_LOCK {
             lock = lock.node_prefix("worker_").expect("a number can follow it");
         }
         if self.number() % 2 == 0 {
@@ -134,12 +133,11 @@ impl Worker<Locks> {
             waiters.min_by_key(|node| oracle.node(node).map(|node| node.czxid)).map(str::to_owned)
         });
         if let Some(next) = next {
-            if !self.is_settling() && self.once_in(2) {
+            if !self.have_faults_ended() && self.once_in(2) {
                 self.delete_as_operator(&next, "deleted the next waiter").await;
             }
         }
-        let by_drop = false;
-        self.release(&[lock], guard, by_drop, LockGuard::release).await;
+        self.call_and_count(&[lock], "released", guard.release()).await;
     }
 
     /// Writes under the lock while operators interfere, and then releases it.
@@ -148,20 +146,21 @@ impl Worker<Locks> {
         let token = guard.fencing_token();
         self.note(|| format!("holds {path} with token {token}"));
         self.check_token_is_czxid(&guard);
-        let mut known = LockStatus::Held;
+        let mut last_status = LockStatus::Held;
         for _ in 0..self.between(1, 4) {
             // Once faults have ended, holders release at once so that all waiters finish.
-            if self.is_settling() {
+            if self.have_faults_ended() {
                 break;
             }
             match self.below(12) {
-                // An operator deletes the holder's node. Not for `NAMED`: a later node might get
-                // the same name, and the guard's transaction would mistake it for its own.
-                0 if !path.starts_with(NAMED) => _ = self.client.delete(path).await,
+                // An operator deletes the holder's node. Not with a fixed prefix: a later node
+                // might get the same name, and the guard's transaction would mistake it for its
+                // own.
+                0 if !path.starts_with(FIXED_PREFIX_LOCK) => _ = self.client.delete(path).await,
                 1 => self.revoke_own_lock(&guard).await,
                 _ => self.count_guarded_write(guard.transaction().set_data(guarded, token.to_string(), None).await),
             }
-            let Ok(status) = self.with_random_timeout(4_000, guard.changed(known)).await else { continue };
+            let Ok(status) = self.timeout_up_to_ms(4_000, guard.changed(last_status)).await else { continue };
             match status {
                 LockStatus::Held => self.count("held after all"),
                 LockStatus::InDoubt { .. } => self.count("in doubt"),
@@ -170,10 +169,14 @@ impl Worker<Locks> {
                     break;
                 }
             }
-            known = status;
+            last_status = status;
         }
-        let by_drop = !self.once_in(2);
-        self.release(&[lock], guard, by_drop, LockGuard::release).await;
+        if self.once_in(2) {
+            self.call_and_count(&[lock], "released", guard.release()).await;
+        } else {
+            drop(guard);
+            self.count("dropped");
+        }
     }
 
     fn check_token_is_czxid(&self, guard: &LockGuard) {
@@ -199,7 +202,7 @@ impl Worker<Locks> {
 ///
 /// Returns `None` if an ACL suppressed a watch event of `own`, because the waiter may then learn
 /// too late that its node was deleted.
-fn lasting_blocker(oracle: &Oracle, own: &str) -> Option<String> {
+fn sibling_always_ahead_of(oracle: &Oracle, own: &str) -> Option<String> {
     let changes = oracle.changes_since(Zxid(0));
     let last_change = |kind| changes.iter().rfind(|change| &*change.path == own && change.kind == kind);
     let created = last_change(WatchedEventKind::NodeCreated)?.zxid;
@@ -210,10 +213,10 @@ fn lasting_blocker(oracle: &Oracle, own: &str) -> Option<String> {
     // resends the request after the lock's parent node was created again.
     let deletion = last_change(WatchedEventKind::NodeDeleted).filter(|deletion| deletion.zxid > created);
     let end = deletion.map_or(oracle.last(), |deletion| deletion.zxid);
-    let is_lasting = |path: &str| oracle.node_at(path, end).is_some_and(|node| node.czxid < created);
+    let is_always_ahead = |path: &str| oracle.node_at(path, end).is_some_and(|node| node.czxid < created);
     let earlier = changes.iter().take_while(|change| change.zxid < created);
     let mut siblings = earlier.filter(|change| path::parent(&change.path) == path::parent(own));
-    siblings.find(|sibling| is_lasting(&sibling.path)).map(|sibling| sibling.path.to_string())
+    siblings.find(|sibling| is_always_ahead(&sibling.path)).map(|sibling| sibling.path.to_string())
 }
 
 #[cfg(test)]
@@ -232,7 +235,7 @@ mod tests {
             ("+/a -/a +/own +/a", None),
         ];
         for (steps, blocker) in table {
-            assert_eq!(lasting_blocker(&Oracle::with_history(steps), "/own").as_deref(), blocker, "{steps}");
+            assert_eq!(sibling_always_ahead_of(&Oracle::with_history(steps), "/own").as_deref(), blocker, "{steps}");
         }
     }
 }

@@ -14,7 +14,7 @@ use std::future::Future;
 use zk_proto::{client::Error, recipes::SemaphoreError};
 
 use super::script::{Worker, check_none_left};
-use super::task::{Attempt, Task};
+use super::task::{Attempt, NO_POLL_LIMIT, Pause, Task};
 use crate::sim::futures::cancel_after_polls;
 use crate::sim::{Oracle, Violation};
 
@@ -23,6 +23,20 @@ pub use locks::Locks;
 pub use multi_locks::MultiLocks;
 pub use rw_locks::RwLocks;
 pub use semaphores::Semaphores;
+
+/// The weights with which `draw_plan` picks a way to acquire. `Try`, `Timeout` and `Cancel` each
+/// have the weight 1.
+#[derive(Clone, Copy)]
+struct AttemptWeights {
+    waits: usize,
+    waits_with_interference: usize,
+}
+
+struct AcquirePlan {
+    attempt: Attempt,
+    /// Whether an operator deletes one of the recipe's nodes during the attempt.
+    operator_interferes: bool,
+}
 
 /// Starts up to `max_tasks` tasks. Each creates the guarded nodes, and then repeats `round`.
 fn spawn_contenders<S: 'static>(
@@ -34,9 +48,8 @@ fn spawn_contenders<S: 'static>(
     for _ in 0..worker.between(1, max_tasks) {
         let contender = worker.clone();
         worker.spawn(async move {
-            contender.create_all(guarded).await;
-            // Pauses up to 500 ms between rounds, and then keeps the client until the run ends.
-            contender.repeat_then_wait(500, async || round(&contender).await).await;
+            contender.create_empty_nodes(guarded).await;
+            contender.repeat_then_idle(Pause { max_ms: 500 }, async || round(&contender).await).await;
         });
     }
 }
@@ -48,16 +61,17 @@ fn check_all_free(parents: &[&str], oracle: &Oracle) -> Result<(), Violation> {
 
 /// # Locks and semaphores
 impl Task {
-    /// Draws a way to acquire: without waiting, with a timeout, cancelled after some polls, or by
-    /// waiting. The first three each have a chance of one in `choices`. `Wait` takes the remaining
-    /// draws, and carries the drawn number (3 or more).
-    fn draw_attempt(&self, choices: usize, max_polls: usize) -> Attempt {
-        match self.below(choices) {
+    fn draw_plan(&self, weights: AttemptWeights, max_polls_before_cancel: usize) -> AcquirePlan {
+        const FIRST_WAIT: usize = 3;
+        let with_interference = FIRST_WAIT..FIRST_WAIT + weights.waits_with_interference;
+        let choice = self.below(with_interference.end + weights.waits);
+        let attempt = match choice {
             0 => Attempt::Try,
             1 => Attempt::Timeout(self.millis(1, 3_000)),
-            2 => Attempt::Cancel(self.below(max_polls)),
-            choice => Attempt::Wait(choice),
-        }
+            2 => Attempt::Cancel(self.below(max_polls_before_cancel)),
+            _ => Attempt::Wait,
+        };
+        AcquirePlan { attempt, operator_interferes: with_interference.contains(&choice) }
     }
 
     /// Awaits `call`, or cancels it if `attempt` says so. Returns the guard if it succeeds.
@@ -71,13 +85,11 @@ impl Task {
         stays_in_session: bool,
         call: impl Future<Output = Result<Option<G>, E>>,
     ) -> Option<G> {
-        let _call = self.track_call(format!("to acquire {}", roots.join(", ")));
-        // Lets `check_error` accept an error if a server has refused a request in these subtrees.
+        let _hang_guard = self.detect_hang(format!("to acquire {}", roots.join(", ")));
         let scope = self.scope(roots);
-        let no_poll_limit = usize::MAX;
         let (failure_counter, max_polls) = match attempt {
-            Attempt::Try => ("tried in vain", no_poll_limit),
-            Attempt::Timeout(_) | Attempt::Wait(_) => ("not had in time", no_poll_limit),
+            Attempt::Try => ("tried in vain", NO_POLL_LIMIT),
+            Attempt::Timeout(_) | Attempt::Wait => ("not had in time", NO_POLL_LIMIT),
             Attempt::Cancel(polls) => ("given up", polls),
         };
         // A cancelled call counts as one that got no guard.
@@ -89,20 +101,14 @@ impl Task {
                 self.count("stayed in its session")
             }
             Err(SemaphoreError::Client(error)) => self.check_error(&scope, &error),
-            Err(error) => self.require(self.has_ended(), || format!("acquiring fails: {error}")),
+            Err(error) => self.require(self.has_client_ended(), || format!("acquiring fails: {error}")),
         }
         None
     }
 
-    /// Drops a guard, or releases it and waits for that.
-    async fn release<G>(
-        &self,
-        roots: &[&str],
-        guard: G,
-        by_drop: bool,
-        release: impl AsyncFnOnce(G) -> Result<(), Error>,
-    ) {
-        if by_drop {
+    /// Drops a guard or awaits its release, at random.
+    async fn drop_or_release<G>(&self, roots: &[&str], guard: G, release: impl AsyncFnOnce(G) -> Result<(), Error>) {
+        if self.once_in(2) {
             drop(guard);
             self.count("dropped");
         } else {
@@ -112,8 +118,8 @@ impl Task {
 
     /// Deletes the first node below some parents after a pause, as an operator might. `parents` is
     /// called after the pause.
-    async fn delete_a_node(self, longest_pause_ms: u64, parents: impl FnOnce(&Self) -> Vec<&'static str>) {
-        if !self.sleep_up_to(longest_pause_ms).await || self.is_settling() {
+    async fn delete_first_child_after(self, pause: Pause, parents: impl FnOnce(&Self) -> Vec<&'static str>) {
+        if self.sleep_up_to_ms(pause.max_ms).await.is_err() || self.have_faults_ended() {
             return;
         }
         let parents = parents(&self);

@@ -8,15 +8,19 @@
 
 use zk_proto::recipes::{Lock, LockGuard, LockStatus, MultiLock, MultiLockGuard};
 
-use super::{check_all_free, spawn_contenders};
+use super::{AcquirePlan, AttemptWeights, check_all_free, spawn_contenders};
 use crate::sim::recipes::script::{Script, Worker};
-use crate::sim::recipes::task::Attempt;
+use crate::sim::recipes::task::{Attempt, Pause};
 use crate::sim::{Oracle, Violation};
 
 const LOCKS: [&str; 4] = ["/locks/a", "/locks/b", "/locks/c", "/locks/d"];
 
 /// The node that each lock guards.
 const GUARDED: [&str; LOCKS.len()] = ["/guarded-a", "/guarded-b", "/guarded-c", "/guarded-d"];
+
+const MAX_TASKS: usize = 3;
+const ATTEMPT_WEIGHTS: AttemptWeights = AttemptWeights { waits: 3, waits_with_interference: 2 };
+const MAX_POLLS_BEFORE_CANCEL: usize = 20;
 
 workload! {
     /// Locks of which clients acquire several at once.
@@ -42,8 +46,7 @@ impl Script for MultiLocks {
     const CHECK: &'static str = "multi-lock";
 
     fn start(worker: Worker<Self>) {
-        // Up to three tasks each create the guarded nodes, and then repeat `lock_once`.
-        spawn_contenders(&worker, 3, &GUARDED, Worker::<Self>::lock_once);
+        spawn_contenders(&worker, MAX_TASKS, &GUARDED, Worker::<Self>::lock_once);
     }
 
     fn check_at_rest(&self, oracle: &Oracle) -> Result<(), Violation> {
@@ -64,10 +67,10 @@ impl Worker<MultiLocks> {
     async fn lock_single(&self) {
         let path = self.choose(&LOCKS);
         let lock = Lock::new(&self.client, path).expect("the path is valid");
-        let _call = self.track_call(format!("to acquire {path}"));
-        if let Some(_guard) = self.call(&[path], lock.acquire()).await {
+        let _hang_guard = self.detect_hang(format!("to acquire {path}"));
+        if let Some(_guard) = self.checked_call(&[path], lock.acquire()).await {
             self.count("got one alone");
-            self.sleep_up_to(1_000).await;
+            _ = self.sleep_up_to_ms(1_000).await;
         }
     }
 
@@ -76,18 +79,17 @@ impl Worker<MultiLocks> {
         let locks = MultiLock::new(&self.client, &paths).expect("the paths are valid");
         let stays_in_session = self.once_in(5);
         let locks = if stays_in_session { locks.stay_in_session() } else { locks };
-        // Draws a number below 8: 0 is `Try`, 1 is `Timeout`, 2 is `Cancel` (within 20 polls), and
-        // any other is `Wait(number)`.
-        let attempt = self.draw_attempt(8, 20);
-        if matches!(attempt, Attempt::Wait(3 | 4)) {
-            // Within 1,000 ms, another task deletes a node of a random lock, as an operator might.
-            self.spawn(self.task.clone().delete_a_node(1_000, |task| vec![task.choose(&LOCKS)]));
+        let AcquirePlan { attempt, operator_interferes } = self.draw_plan(ATTEMPT_WEIGHTS, MAX_POLLS_BEFORE_CANCEL);
+        if operator_interferes {
+            self.spawn(
+                self.task.clone().delete_first_child_after(Pause { max_ms: 1_000 }, |task| vec![task.choose(&LOCKS)]),
+            );
         }
         let call = async {
             match attempt {
                 Attempt::Try => locks.try_acquire().await,
                 Attempt::Timeout(limit) => locks.acquire_timeout(limit).await,
-                Attempt::Cancel(_) | Attempt::Wait(_) => locks.acquire().await.map(Some),
+                Attempt::Cancel(_) | Attempt::Wait => locks.acquire().await.map(Some),
             }
         };
         if let Some(guards) = self.acquire(&paths, attempt, stays_in_session, call).await {
@@ -107,7 +109,7 @@ impl Worker<MultiLocks> {
         self.require(guards.iter().all(|(_, guard)| is_held(guard)), || format!("not all are held: {guards:?}"));
         for _ in 0..self.between(1, 3) {
             // Once faults have ended, holders release at once so that all waiters finish.
-            if self.is_settling() {
+            if self.have_faults_ended() {
                 break;
             }
             let mut writes = guards.transaction();
@@ -116,12 +118,11 @@ impl Worker<MultiLocks> {
                 writes = writes.set_data(GUARDED[index], guard.fencing_token().to_string(), None);
             }
             self.count_guarded_write(writes.await);
-            if self.with_random_timeout(2_000, guards.lost()).await.is_ok() {
+            if self.timeout_up_to_ms(2_000, guards.lost()).await.is_ok() {
                 self.count("lost one of them");
                 break;
             }
         }
-        let by_drop = self.once_in(2);
-        self.release(paths, guards, by_drop, MultiLockGuard::release).await;
+        self.drop_or_release(paths, guards, MultiLockGuard::release).await;
     }
 }

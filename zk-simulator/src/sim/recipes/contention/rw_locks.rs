@@ -1,7 +1,7 @@
 //! The [`RwLock`] workload: clients read and write under a lock, downgrade from writing to reading,
 //! cancel at any point, and lose their locks.
 //!
-//! [`Beliefs`] lists the clients that believe they hold a lock. Among those whose nodes still
+//! [`AssumedHolds`] lists the clients that believe they hold a lock. Among those whose nodes still
 //! exist, a writer must be the only holder. Writers also write their fencing tokens to a node that
 //! the lock guards, even after a downgrade. The tokens in that node must never decrease.
 //!
@@ -13,10 +13,11 @@ use zk_proto::{
     recipes::{LockGuard, LockStatus, RwLock, RwLockLayout, WriteGuard},
 };
 
-use super::{check_all_free, spawn_contenders};
+use super::{AttemptWeights, check_all_free, spawn_contenders};
 use crate::sim::futures::cancel_after_polls;
-use crate::sim::recipes::script::{Beliefs, Script, Worker};
-use crate::sim::recipes::task::Attempt;
+use crate::sim::recipes::registry::AssumedHolds;
+use crate::sim::recipes::script::{Script, Worker};
+use crate::sim::recipes::task::{Attempt, CancelOdds};
 use crate::sim::{Oracle, Violation, report::ensure};
 
 const LOCKS: [&str; 2] = ["/rw/a", "/rw/b"];
@@ -28,8 +29,7 @@ const LAYOUTS: [RwLockLayout; 2] = [RwLockLayout::Curator, RwLockLayout::Kazoo];
 
 const MAX_TASKS: usize = 4;
 
-/// One in this many acquires is a try, one has a timeout, and one is cancelled. The others wait.
-const ATTEMPT_CHOICES: usize = 8;
+const ATTEMPT_WEIGHTS: AttemptWeights = AttemptWeights { waits: 5, waits_with_interference: 0 };
 const MAX_POLLS_BEFORE_CANCEL: usize = 12;
 
 workload! {
@@ -68,13 +68,13 @@ struct Hold {
 
 #[derive(Default)]
 struct Holders {
-    beliefs: Beliefs<Hold>,
+    assumed_holds: AssumedHolds<Hold>,
 }
 
 impl Holders {
     /// Returns how many clients hold a lock, and how many of them are writers.
     fn count_holders(&self, lock: usize, oracle: &Oracle) -> (usize, usize) {
-        let holds = self.beliefs.with_existing_node(oracle);
+        let holds = self.assumed_holds.with_existing_node(oracle);
         let of_lock = || holds.iter().filter(|hold| hold.lock == lock);
         (of_lock().count(), of_lock().filter(|hold| hold.is_writer).count())
     }
@@ -129,16 +129,9 @@ impl Worker<Holders> {
         let stays_in_session = self.once_in(5);
         let lock = if stays_in_session { lock.stay_in_session() } else { lock };
         let is_writer = self.once_in(3);
-        let attempt = self.draw_attempt(ATTEMPT_CHOICES, MAX_POLLS_BEFORE_CANCEL);
+        let attempt = self.draw_plan(ATTEMPT_WEIGHTS, MAX_POLLS_BEFORE_CANCEL).attempt;
         let call = async move {
-            Ok::<_, Error>(match (attempt, is_writer) {
-                (Attempt::Try, false) => lock.try_read().await?.map(AnyGuard::Read),
-                (Attempt::Try, true) => lock.try_write().await?.map(AnyGuard::Write),
-                (Attempt::Timeout(limit), false) => lock.read_timeout(limit).await?.map(AnyGuard::Read),
-                (Attempt::Timeout(limit), true) => lock.write_timeout(limit).await?.map(AnyGuard::Write),
-                (_, false) => Some(AnyGuard::Read(lock.read().await?)),
-                (_, true) => Some(AnyGuard::Write(lock.write().await?)),
-            })
+            if is_writer { acquire_write(&lock, attempt).await } else { acquire_read(&lock, attempt).await }
         };
         if let Some(holding) = self.acquire(&[LOCKS[index]], attempt, stays_in_session, call).await {
             self.hold(index, holding).await;
@@ -147,16 +140,16 @@ impl Worker<Holders> {
 
     /// Uses or downgrades the lock while operators interfere, and then releases it.
     async fn hold(&self, lock: usize, mut holding: AnyGuard) {
-        let beliefs = &self.shared.beliefs;
+        let assumed_holds = &self.shared.assumed_holds;
         let was_writer = matches!(holding, AnyGuard::Write(_));
         self.note(|| format!("holds {} with token {}", holding.guard().path(), holding.guard().fencing_token()));
-        let mut belief = beliefs.hold(holding.guard().path(), Hold { lock, is_writer: was_writer });
+        let mut listed_hold = assumed_holds.insert(holding.guard().path(), Hold { lock, is_writer: was_writer });
         self.count(if was_writer { "writes" } else { "reads" });
         let (holders, _) = self.oracle(|oracle| self.shared.count_holders(lock, oracle));
         self.count_if(holders > 1, "several read at once");
         for _ in 0..self.between(1, 4) {
             // Once faults have ended, holders release at once so that all waiters finish.
-            if self.is_settling() {
+            if self.have_faults_ended() {
                 break;
             }
             match self.below(10) {
@@ -166,29 +159,30 @@ impl Worker<Holders> {
                     if let AnyGuard::Write(write) = holding {
                         // Whether the downgrade succeeds or not, the lock is no longer held for
                         // writing.
-                        drop(belief);
+                        drop(listed_hold);
                         let Some(read) = self.downgrade(write).await else { return };
-                        belief = beliefs.hold(read.path(), Hold { lock, is_writer: false });
+                        listed_hold = assumed_holds.insert(read.path(), Hold { lock, is_writer: false });
                         holding = AnyGuard::Read(read);
                     }
                 }
-                // Writes the fencing token, in a transaction that fails if the lock's node is gone.
-                _ if was_writer => {
-                    let token = holding.guard().fencing_token().to_string();
-                    self.count_guarded_write(holding.guard().transaction().set_data(GUARDED[lock], token, None).await);
-                }
+                _ if was_writer => self.write_fencing_token(holding.guard(), GUARDED[lock]).await,
                 _ => {}
             }
-            if let Ok(loss) = self.with_random_timeout(3_000, holding.guard().lost()).await {
+            if let Ok(loss) = self.timeout_up_to_ms(3_000, holding.guard().lost()).await {
                 self.count_loss(loss);
             }
             if matches!(holding.guard().status(), LockStatus::Lost(_)) {
                 break;
             }
         }
-        drop(belief);
-        let by_drop = self.once_in(2);
-        self.release(&[LOCKS[lock]], holding, by_drop, AnyGuard::release).await;
+        drop(listed_hold);
+        self.drop_or_release(&[LOCKS[lock]], holding, AnyGuard::release).await;
+    }
+
+    /// Writes in a transaction that fails if the lock's node is gone.
+    async fn write_fencing_token(&self, guard: &LockGuard, guarded: &str) {
+        let token = guard.fencing_token().to_string();
+        self.count_guarded_write(guard.transaction().set_data(guarded, token, None).await);
     }
 
     /// Downgrades to a reader, or cancels that at a random point.
@@ -200,8 +194,8 @@ impl Worker<Holders> {
             _ = self.client.delete(&writer).await;
         }
         let scope = self.scope(&[&writer]);
-        // One downgrade in four is dropped after fewer than four polls.
-        match cancel_after_polls(write.downgrade(), self.draw_poll_limit(4, 4)).await {
+        let max_polls = self.draw_poll_limit(CancelOdds { once_in: 4, max_polls: 4 });
+        match cancel_after_polls(write.downgrade(), max_polls).await {
             None => self.count("gave up going on as reader"),
             Some(Ok(read)) => {
                 self.count("went on as reader");
@@ -231,4 +225,22 @@ impl Worker<Holders> {
             format!("{} takes the place of {writer} with token {}", read.path(), read.fencing_token())
         });
     }
+}
+
+async fn acquire_read(lock: &RwLock, attempt: Attempt) -> Result<Option<AnyGuard>, Error> {
+    let guard = match attempt {
+        Attempt::Try => lock.try_read().await?,
+        Attempt::Timeout(limit) => lock.read_timeout(limit).await?,
+        Attempt::Cancel(_) | Attempt::Wait => Some(lock.read().await?),
+    };
+    Ok(guard.map(AnyGuard::Read))
+}
+
+async fn acquire_write(lock: &RwLock, attempt: Attempt) -> Result<Option<AnyGuard>, Error> {
+    let guard = match attempt {
+        Attempt::Try => lock.try_write().await?,
+        Attempt::Timeout(limit) => lock.write_timeout(limit).await?,
+        Attempt::Cancel(_) | Attempt::Wait => Some(lock.write().await?),
+    };
+    Ok(guard.map(AnyGuard::Write))
 }

@@ -1,8 +1,8 @@
 //! The [`Semaphore`] workload: clients acquire one or several leases at once, cancel at any point,
 //! and lose leases, while operators delete nodes and change the number of leases.
 //!
-//! [`Beliefs`] lists the leases that clients believe they hold. Whenever a lease is granted, the
-//! number of those whose nodes still exist must not exceed the semaphore's maximum.
+//! [`AssumedHolds`] lists the leases that clients believe they hold. Whenever a lease is granted,
+//! the number of those whose nodes still exist must not exceed the semaphore's maximum.
 //!
 //! [`script`](crate::sim::recipes::script) explains the structure and the terms of a workload.
 
@@ -11,9 +11,10 @@ use zk_proto::{
     recipes::{Lease, LockStatus, Maximum, Semaphore, SemaphoreLayout},
 };
 
-use super::{check_all_free, spawn_contenders};
-use crate::sim::recipes::script::{Beliefs, Script, Worker};
-use crate::sim::recipes::task::Attempt;
+use super::{AcquirePlan, AttemptWeights, check_all_free, spawn_contenders};
+use crate::sim::recipes::registry::AssumedHolds;
+use crate::sim::recipes::script::{Script, Worker};
+use crate::sim::recipes::task::{Attempt, ClientEnded, Pause};
 use crate::sim::{Oracle, Phase, Violation};
 
 /// The node that sets the number of leases of the shared semaphore.
@@ -32,7 +33,7 @@ struct SemaphoreSpec {
     /// The number of leases; `None` if [`LIMIT_NODE`] sets it.
     max: Option<u32>,
     /// The parents of its nodes.
-    directories: [&'static str; 2],
+    parents: [&'static str; 2],
 }
 
 const SEMAPHORES: [SemaphoreSpec; 3] = [
@@ -40,21 +41,25 @@ const SEMAPHORES: [SemaphoreSpec; 3] = [
         path: "/sem/curator",
         layout: SemaphoreLayout::Curator,
         max: Some(2),
-        directories: ["/sem/curator/locks", "/sem/curator/leases"],
+        parents: ["/sem/curator/locks", "/sem/curator/leases"],
     },
     SemaphoreSpec {
         path: "/sem/kazoo",
         layout: SemaphoreLayout::Kazoo,
         max: Some(3),
-        directories: ["/sem/kazoo-__lock__", "/sem/kazoo"],
+        parents: ["/sem/kazoo-__lock__", "/sem/kazoo"],
     },
     SemaphoreSpec {
         path: "/sem/shared",
         layout: SemaphoreLayout::Curator,
         max: None,
-        directories: ["/sem/shared/locks", "/sem/shared/leases"],
+        parents: ["/sem/shared/locks", "/sem/shared/leases"],
     },
 ];
+
+const MAX_TASKS: usize = 3;
+const ATTEMPT_WEIGHTS: AttemptWeights = AttemptWeights { waits: 5, waits_with_interference: 1 };
+const MAX_POLLS_BEFORE_CANCEL: usize = 20;
 
 workload! {
     /// Semaphores with leases that clients contend for.
@@ -82,7 +87,7 @@ workload! {
 
 /// A lease that a client holds.
 #[derive(Clone, Copy)]
-struct Hold {
+struct HeldLease {
     /// The index of its semaphore in [`SEMAPHORES`].
     index: usize,
     /// The last transaction before the client asked for it.
@@ -90,7 +95,7 @@ struct Hold {
 }
 
 /// Returns how many leases are held, and how many may be.
-fn held_and_limit(holds: &[Hold], index: usize, oracle: &Oracle) -> (u32, u32) {
+fn held_and_limit(holds: &[HeldLease], index: usize, oracle: &Oracle) -> (u32, u32) {
     let requested_after: Vec<Zxid> =
         holds.iter().filter(|hold| hold.index == index).map(|hold| hold.requested_after).collect();
     let oldest_request = requested_after.iter().min().copied().unwrap_or_default();
@@ -108,7 +113,7 @@ fn highest_limit_since(since: Zxid, oracle: &Oracle) -> u32 {
 
 #[derive(Default)]
 struct Holders {
-    beliefs: Beliefs<Hold>,
+    assumed_holds: AssumedHolds<HeldLease>,
 }
 
 impl Script for Holders {
@@ -116,12 +121,11 @@ impl Script for Holders {
 
     fn start(worker: Worker<Self>) {
         worker.spawn(worker.clone().change_limit());
-        let max_tasks = 3;
-        spawn_contenders(&worker, max_tasks, &[GUARDED], Worker::<Self>::acquire_once);
+        spawn_contenders(&worker, MAX_TASKS, &[GUARDED], Worker::<Self>::acquire_once);
     }
 
     fn check_at_rest(&self, oracle: &Oracle) -> Result<(), Violation> {
-        SEMAPHORES.iter().try_for_each(|spec| check_all_free(&spec.directories, oracle))
+        SEMAPHORES.iter().try_for_each(|spec| check_all_free(&spec.parents, oracle))
     }
 }
 
@@ -136,14 +140,14 @@ impl Worker<Holders> {
         let most = MAX_LEASES.to_be_bytes();
         _ = client.create(LIMIT_NODE, &most).await;
         while self.is_active() {
-            if !self.sleep(self.millis(500, 10_000)).await {
+            if let Err(ClientEnded) = self.sleep(self.millis(500, 10_000)).await {
                 return;
             }
             let set = client.set_data(LIMIT_NODE, &self.draw_count(MAX_LEASES).to_be_bytes()).await;
             self.count_if(set.is_ok(), "changed how many there are");
         }
         self.reached(Phase::Settling).await;
-        while !self.has_ended() {
+        while !self.has_client_ended() {
             let is_set = client.set_data(LIMIT_NODE, &most).await.is_ok();
             if is_set || client.create(LIMIT_NODE, &most).await.is_ok() {
                 break;
@@ -163,22 +167,15 @@ impl Worker<Holders> {
         let semaphore = if stays_in_session { semaphore.stay_in_session() } else { semaphore };
         let requested_after = self.last_committed();
         let count = self.draw_count(spec.max.unwrap_or(MAX_LEASES));
-        // `Try`, `Timeout` and `Cancel` (within 20 polls) each have a chance of one in nine. The
-        // other draws give `Wait(3)` to `Wait(8)`.
-        let choices = 9;
-        let max_polls = 20;
-        let attempt = self.draw_attempt(choices, max_polls);
-        // In one of nine attempts, an operator deletes one of the semaphore's nodes meanwhile.
-        let operator_interferes = matches!(attempt, Attempt::Wait(3));
+        let AcquirePlan { attempt, operator_interferes } = self.draw_plan(ATTEMPT_WEIGHTS, MAX_POLLS_BEFORE_CANCEL);
         if operator_interferes {
-            let longest_pause_ms = 500;
-            self.spawn(self.task.clone().delete_a_node(longest_pause_ms, |_| spec.directories.to_vec()));
+            self.spawn(self.task.clone().delete_first_child_after(Pause { max_ms: 500 }, |_| spec.parents.to_vec()));
         }
         let call = async {
             match attempt {
                 Attempt::Try => semaphore.try_acquire_many(count).await,
                 Attempt::Timeout(limit) => semaphore.acquire_many_timeout(count, limit).await,
-                Attempt::Cancel(_) | Attempt::Wait(_) => semaphore.acquire_many(count).await.map(Some),
+                Attempt::Cancel(_) | Attempt::Wait => semaphore.acquire_many(count).await.map(Some),
             }
         };
         if let Some(leases) = self.acquire(&[spec.path, LIMIT_NODE], attempt, stays_in_session, call).await {
@@ -189,27 +186,29 @@ impl Worker<Holders> {
 
     /// Checks the number of holders, then uses and releases each lease while operators interfere.
     async fn hold(&self, index: usize, requested_after: Zxid, mut leases: Vec<Lease>) {
-        let beliefs = &self.shared.beliefs;
+        let assumed_holds = &self.shared.assumed_holds;
         let path = SEMAPHORES[index].path;
         for lease in &leases {
             self.note(|| format!("holds {}", lease.path()));
         }
-        let mut held: Vec<_> =
-            leases.iter().map(|lease| beliefs.hold(lease.path(), Hold { index, requested_after })).collect();
+        let mut listed_holds: Vec<_> = leases
+            .iter()
+            .map(|lease| assumed_holds.insert(lease.path(), HeldLease { index, requested_after }))
+            .collect();
         self.check_limit(index);
         while let Some(lease) = leases.pop() {
             self.use_lease(&lease).await;
-            // Drop the belief in this lease before another client can acquire it.
-            held.pop();
-            let by_drop = self.once_in(2);
-            self.release(&[path], lease, by_drop, Lease::release).await;
+            // Unlist this lease before another client can acquire it.
+            listed_holds.pop();
+            self.drop_or_release(&[path], lease, Lease::release).await;
         }
     }
 
     fn check_limit(&self, index: usize) {
-        let beliefs = &self.shared.beliefs;
+        let assumed_holds = &self.shared.assumed_holds;
         let path = SEMAPHORES[index].path;
-        let (count, max) = self.oracle(|oracle| held_and_limit(&beliefs.with_existing_node(oracle), index, oracle));
+        let (count, max) =
+            self.oracle(|oracle| held_and_limit(&assumed_holds.with_existing_node(oracle), index, oracle));
         self.count_if(count == max, "got the last one");
         self.ensure(count <= max, "too many", || format!("{count} leases of {path} are held, and there are {max}"));
     }
@@ -217,7 +216,7 @@ impl Worker<Holders> {
     async fn use_lease(&self, lease: &Lease) {
         let hold_time = self.millis(0, 3_000);
         // Once faults have ended, holders release at once so that all waiters finish.
-        if !self.is_settling() {
+        if !self.have_faults_ended() {
             match self.below(8) {
                 // An operator deletes the holder's node.
                 0 => _ = self.client.delete(lease.path()).await,

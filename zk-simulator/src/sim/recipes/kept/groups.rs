@@ -1,8 +1,9 @@
 //! The [`Group`] workload: processes join and leave groups of every layout, and watch their member
 //! lists. Most member ids are unique, but several processes compete for `COMMON_ID`.
 //!
-//! Events and views are checked against the committed history. The `Ledger` checks that each
-//! deletion of a member's node has a cause, such as a call of `leave` or the end of the session.
+//! Events and views are checked against the committed history. The `DeletionLedger` checks that
+//! each deletion of a member's node has a cause, such as a call of `leave` or the end of the
+//! session.
 //!
 //! [`script`](crate::sim::recipes::script) explains the structure and the terms of a workload.
 
@@ -18,10 +19,11 @@ use zk_proto::{
     recipes::{Group, GroupEvent, GroupLayout, KeptState, Member, Members, Membership},
 };
 
-use super::{Ledger, path_if_present};
+use super::{DeletionLedger, path_if_present};
 use crate::sim::futures::cancel_on;
-use crate::sim::recipes::script::{Entry, Registry, Script, Worker};
-use crate::sim::recipes::task::EXITS;
+use crate::sim::recipes::registry::{Entry, Registry};
+use crate::sim::recipes::script::{Script, Worker};
+use crate::sim::recipes::task::{ClientEnded, RELEASE_MODES, ReleaseSpec};
 use crate::sim::{Change, NodeState, Oracle, Phase, Violation, report::ensure};
 
 /// The groups, and the layout of each.
@@ -33,6 +35,8 @@ const GROUPS: [(&str, GroupLayout); 3] = [
 
 /// An id that several processes use.
 const COMMON_ID: &str = "common";
+
+const LEAVE: ReleaseSpec = ReleaseSpec { max_polls_before_cancel: 6, drop_counter: "dropped", success_counter: "left" };
 
 workload! {
     /// Group membership.
@@ -58,8 +62,7 @@ workload! {
     ],
 }
 
-/// A membership that has not ended.
-struct Joined {
+struct ActiveMember {
     number: u64,
     group: usize,
     membership: Membership,
@@ -118,8 +121,8 @@ fn event_counter(event: &GroupEvent) -> &'static str {
 
 #[derive(Default)]
 struct Memberships {
-    ledger: RefCell<Ledger>,
-    joined: Registry<Joined>,
+    ledger: RefCell<DeletionLedger>,
+    joined: Registry<ActiveMember>,
     observers: Registry<Observer>,
 }
 
@@ -130,9 +133,9 @@ impl Script for Memberships {
         let index = worker.below(GROUPS.len());
         let (path, layout) = GROUPS[index];
         let group = Group::new(&worker.client, path).expect("the path is valid").layout(layout);
-        worker.spawn(worker.clone().watch(group.clone(), index));
+        worker.spawn(worker.clone().observe(group.clone(), index));
         for _ in 0..worker.between(1, 3) {
-            worker.spawn(worker.clone().run(group.clone(), index));
+            worker.spawn(worker.clone().join_and_leave(group.clone(), index));
         }
     }
 
@@ -160,7 +163,7 @@ impl Script for Memberships {
 }
 
 /// Checks a membership at rest. Returns whether it has a node.
-fn check_member(joined: &Entry<Joined>, oracle: &Oracle) -> Result<bool, Violation> {
+fn check_member(joined: &Entry<ActiveMember>, oracle: &Oracle) -> Result<bool, Violation> {
     let id = joined.membership.id();
     let state = joined.membership.state();
     let payload = joined.payload.borrow();
@@ -217,10 +220,10 @@ fn matches_node(member: &Member, name: &str, node: &NodeState, layout: GroupLayo
 
 impl Worker<Memberships> {
     /// Follows all events, and checks that they come in a possible order.
-    async fn watch(self, group: Group, index: usize) {
+    async fn observe(self, group: Group, index: usize) {
         let Ok(members) = group.members() else { return };
         let mut events = members.events();
-        let number = self.shared.ledger.borrow_mut().number();
+        let number = self.shared.ledger.borrow_mut().next_number();
         let observer =
             Observer { number, group: index, members, reported: RefCell::default(), is_synced: false.into() };
         let observer = self.shared.observers.add(&self, observer);
@@ -236,27 +239,24 @@ impl Worker<Memberships> {
     }
 
     /// Joins and leaves the group again and again.
-    async fn run(self, group: Group, index: usize) {
+    async fn join_and_leave(self, group: Group, index: usize) {
         while self.is_active() {
             if let Some(joined) = self.join(&group, index) {
                 self.act_as_member(&joined).await;
-                let stays_until_shutdown = self.count_if(self.is_settling(), "member at rest");
+                let stays_until_shutdown = self.have_faults_ended();
                 if stays_until_shutdown {
+                    self.count("member at rest");
                     self.wait_for_shutdown().await;
                 }
                 let membership = joined.into_value().membership;
-                // Tells the ledger that the node's deletion is now expected.
-                self.shared.ledger.borrow_mut().leave(&self, &format!("{}/{}", group.path(), membership.name()));
+                let node = format!("{}/{}", group.path(), membership.name());
+                self.shared.ledger.borrow_mut().allow_deletion_by_owner(&self, &node);
                 if stays_until_shutdown {
                     return;
                 }
-                // Leaves in a random way: drops the membership, cancels `leave`, or awaits it.
-                let max_polls = 6;
-                let counters = ["dropped", "left"];
-                self.give_up(&[group.path()], membership, self.choose(&EXITS), max_polls, counters, Membership::leave)
-                    .await;
+                self.release(&[group.path()], membership, self.choose(&RELEASE_MODES), LEAVE, Membership::leave).await;
             }
-            if !self.sleep_up_to(700).await {
+            if let Err(ClientEnded) = self.sleep_up_to_ms(700).await {
                 return;
             }
         }
@@ -264,33 +264,41 @@ impl Worker<Memberships> {
     }
 
     /// Joins `GROUPS[index]`, and checks that the process's own view shows the new member at once.
-    fn join(&self, group: &Group, index: usize) -> Option<Rc<Entry<Joined>>> {
+    fn join(&self, group: &Group, index: usize) -> Option<Rc<Entry<ActiveMember>>> {
         let Memberships { ledger, joined, observers } = &*self.shared;
-        let number = ledger.borrow_mut().number();
+        let number = ledger.borrow_mut().next_number();
         let id = if self.once_in(3) { COMMON_ID.to_string() } else { format!("member-{number}") };
         let is_taken = joined.all().iter().any(|own| own.task.number() == self.number() && own.membership.id() == id);
         let needs_unique_ids = GROUPS[index].1 == GroupLayout::Curator;
         let payload = format!("first of {number}");
-        let membership = group.join(&id, &payload).inspect_err(|error| match error {
-            Error::Server(ErrorCode::NodeExists) if needs_unique_ids => self.count("refused to join twice"),
-            error => self.report_violation(format!("{id} cannot join: {error}")),
-        });
-        let membership = membership.ok()?;
+        let membership = match group.join(&id, &payload) {
+            Ok(membership) => membership,
+            Err(Error::Server(ErrorCode::NodeExists)) if needs_unique_ids => {
+                self.count("refused to join twice");
+                return None;
+            }
+            Err(error) => {
+                self.report_violation(format!("{id} cannot join: {error}"));
+                return None;
+            }
+        };
         self.require(!(is_taken && needs_unique_ids), || format!("{id} has joined twice"));
         self.note(|| format!("joins {} as {id}", group.path()));
         self.count("joined");
         if let Some(observer) = observers.all().iter().find(|observer| observer.task.number() == self.number()) {
             let is_shown = self.count_if(observer.members.snapshot().by_id(&id).next().is_some(), "shown at once");
             // A client that has ended knows of no members.
-            self.require(is_shown || self.has_ended(), || format!("{id} is not shown: {:?}", membership.state()));
+            self.require(is_shown || self.has_client_ended(), || {
+                format!("{id} is not shown: {:?}", membership.state())
+            });
         }
-        Some(joined.add(self, Joined { number, group: index, membership, payload: payload.into() }))
+        Some(joined.add(self, ActiveMember { number, group: index, membership, payload: payload.into() }))
     }
 
     /// Acts as a member, while operators interfere.
-    async fn act_as_member(&self, Joined { number, membership, payload, .. }: &Joined) {
+    async fn act_as_member(&self, ActiveMember { number, membership, payload, .. }: &ActiveMember) {
         for round in 0..self.between(0, 8) {
-            if self.is_settling() {
+            if self.have_faults_ended() {
                 return;
             }
             match self.below(6) {
@@ -301,18 +309,18 @@ impl Worker<Memberships> {
                 }
                 // Acts as an operator, and deletes the node of another process's member.
                 2 => {
-                    let path = |other: &Joined| {
+                    let path = |other: &ActiveMember| {
                         let state = other.membership.state();
                         if other.membership.id() == COMMON_ID { None } else { path_if_present(state) }
                     };
-                    if let Some(path) = self.pick_foreign(&self.shared.joined, path) {
-                        self.delete_foreign(&self.shared.ledger, &path, "disturbed").await;
+                    if let Some(path) = self.pick_node_of_other_process(&self.shared.joined, path) {
+                        self.record_and_delete_as_operator(&self.shared.ledger, &path, "disturbed").await;
                     }
                 }
                 _ => {}
             }
             self.count_if(matches!(membership.state(), KeptState::Blocked { .. }), "conflict");
-            if !self.sleep_up_to(4_000).await {
+            if let Err(ClientEnded) = self.sleep_up_to_ms(4_000).await {
                 return;
             }
         }

@@ -18,9 +18,10 @@ use zk_proto::{
     recipes::{Kept, KeptMode, KeptNode, KeptState, OnChange, OnForeign},
 };
 
-use super::Ledger;
-use crate::sim::recipes::script::{Entry, Registry, Script, Worker, check_none_left};
-use crate::sim::recipes::task::Task;
+use super::DeletionLedger;
+use crate::sim::recipes::registry::{Entry, Registry};
+use crate::sim::recipes::script::{Script, Worker, check_none_left};
+use crate::sim::recipes::task::{ClientEnded, Task};
 use crate::sim::workload::LateWrites;
 use crate::sim::{Change, NodeState, Oracle, Violation};
 
@@ -73,15 +74,22 @@ enum Kind {
     Persistent,
 }
 
+struct NodeChoice {
+    kind: Kind,
+    path: String,
+    /// The session of the killed process that kept this path before.
+    predecessor: Option<SessionId>,
+}
+
 /// A node that is kept.
 struct Node {
     number: u64,
     kind: Kind,
-    kept: Kept,
+    handle: Kept,
     /// The path; for a sequential node, a part of the path.
     path: String,
     /// The data that the process set last.
-    wanted: RefCell<String>,
+    wanted_data: RefCell<String>,
     on_change: OnChange,
 }
 
@@ -97,7 +105,7 @@ struct StateHistory {
 #[derive(Default)]
 struct Keepers {
     /// Records the reasons for deletions, and checks each committed deletion against them.
-    ledger: RefCell<Ledger>,
+    ledger: RefCell<DeletionLedger>,
     nodes: Registry<Node>,
     /// The keeper and the path of each current node of `Kind::Own`, by `Node::number`.
     owners: RefCell<BTreeMap<u64, (Task, String)>>,
@@ -111,8 +119,8 @@ impl Script for Keepers {
 
     fn start(worker: Worker<Self>) {
         for task in 0..worker.between(1, 3) {
-            let may_share = task == 0;
-            worker.spawn(worker.clone().run(may_share));
+            let competes_for_shared = task == 0;
+            worker.spawn(worker.clone().keep_nodes(competes_for_shared));
         }
     }
 
@@ -122,12 +130,12 @@ impl Script for Keepers {
     }
 
     fn check_at_rest(&self, oracle: &Oracle) -> Result<(), Violation> {
-        let mut claimed = BTreeSet::new();
+        let mut kept_paths = BTreeSet::new();
         for entry in self.nodes.of_live_clients() {
-            claimed.extend(entry.check_at_rest(oracle)?);
+            kept_paths.extend(entry.check_at_rest(oracle)?);
         }
         check_none_left(
-            oracle.children(EPHEMERAL_PARENT).filter(|path| !claimed.contains(*path)),
+            oracle.children(EPHEMERAL_PARENT).filter(|path| !kept_paths.contains(*path)),
             "no process keeps it",
         )
     }
@@ -147,9 +155,9 @@ impl Entry<Node> {
     /// Compares the keeper's state with the committed tree after all faults have ended. Checks the
     /// node's owner and data, and returns its path if it exists.
     fn check_at_rest(&self, oracle: &Oracle) -> Result<Option<String>, Violation> {
-        let state = self.kept.state();
+        let state = self.handle.state();
         let session = self.task.client.session().unwrap_or_default();
-        let wanted = self.wanted.borrow();
+        let wanted_data = self.wanted_data.borrow();
         let violation = |what: &str, node: Option<&NodeState>| {
             Err(self.violation("kept", format!("of {session} keeps {}: {what}; {state:?}, {node:?}", self.path)))
         };
@@ -166,9 +174,9 @@ impl Entry<Node> {
                 // owner succeeds if the new node happens to have the expected version.
                 let may_be_foreign = data == OPERATOR_DATA || matches!(self.kind, Kind::Shared(_));
                 let is_accepted = self.on_change == OnChange::Accept && may_be_foreign;
-                let is_wanted = data == wanted.as_bytes() || is_accepted;
-                if !presence.is_current || data != self.kept.data() || !is_wanted {
-                    return violation(&format!("it has other data, and was to have {wanted}"), node);
+                let is_wanted = data == wanted_data.as_bytes() || is_accepted;
+                if !presence.is_current || data != self.handle.data() || !is_wanted {
+                    return violation(&format!("it has other data, and was to have {wanted_data}"), node);
                 }
                 if !presence.path.contains(&self.path) {
                     return violation("it is somewhere else", node);
@@ -186,54 +194,54 @@ impl Entry<Node> {
 }
 
 impl Worker<Keepers> {
-    /// Keeps one node after the other. `may_share` lets this task compete for `SHARED`.
-    async fn run(self, may_share: bool) {
+    /// Keeps one node after the other.
+    async fn keep_nodes(self, competes_for_shared: bool) {
         while self.is_active() {
-            let node = self.keep(may_share);
+            let node = self.keep_random_node(competes_for_shared);
             self.use_node(&node).await;
             // Two processes that steal the node from each other would never come to rest.
-            let stays_until_shutdown = node.kind != Kind::Shared(OnForeign::Steal) && self.is_settling();
-            if self.count_if(stays_until_shutdown, "kept at rest") {
+            let stays_until_shutdown = node.kind != Kind::Shared(OnForeign::Steal) && self.have_faults_ended();
+            if stays_until_shutdown {
+                self.count("kept at rest");
                 self.wait_for_shutdown().await;
             }
             self.shared.owners.borrow_mut().remove(&node.number);
-            // From now on, the keeper may delete its node.
-            self.shared.ledger.borrow_mut().leave(&self, &node.path);
+            self.shared.ledger.borrow_mut().allow_deletion_by_owner(&self, &node.path);
             if stays_until_shutdown {
                 return;
             }
-            self.end(node.into_value()).await;
-            if !self.sleep_up_to(500).await {
+            self.release_randomly(node.into_value()).await;
+            if let Err(ClientEnded) = self.sleep_up_to_ms(500).await {
                 return;
             }
         }
         self.wait_for_shutdown().await;
     }
 
-    /// Returns a random kind, a path, and the session of the path's killed keeper, if any.
-    fn choose_node(&self, number: u64, may_share: bool) -> (Kind, String, Option<SessionId>) {
+    fn choose_node(&self, number: u64, competes_for_shared: bool) -> NodeChoice {
+        let fresh = |kind, path| NodeChoice { kind, path, predecessor: None };
         let policies = [OnForeign::Wait, OnForeign::Wait, OnForeign::Steal, OnForeign::Fail];
         match self.below(8) {
-            0 | 1 if may_share => (Kind::Shared(self.choose(&policies)), SHARED.to_owned(), None),
-            2 | 3 => (Kind::Sequential, format!("{EPHEMERAL_PARENT}/seq-{number}-"), None),
-            4 => (Kind::Persistent, format!("{PERSISTENT_PARENT}/{number}"), None),
+            0 | 1 if competes_for_shared => fresh(Kind::Shared(self.choose(&policies)), SHARED.to_owned()),
+            2 | 3 => fresh(Kind::Sequential, format!("{EPHEMERAL_PARENT}/seq-{number}-")),
+            4 => fresh(Kind::Persistent, format!("{PERSISTENT_PARENT}/{number}")),
             _ => match self.shared.orphans.borrow_mut().pop() {
-                Some((path, session)) => (Kind::Own, path, session),
-                None => (Kind::Own, format!("{EPHEMERAL_PARENT}/own-{number}"), None),
+                Some((path, predecessor)) => NodeChoice { kind: Kind::Own, path, predecessor },
+                None => fresh(Kind::Own, format!("{EPHEMERAL_PARENT}/own-{number}")),
             },
         }
     }
 
     /// Begins to keep a node of a random kind.
-    fn keep(&self, may_share: bool) -> Rc<Entry<Node>> {
+    fn keep_random_node(&self, competes_for_shared: bool) -> Rc<Entry<Node>> {
         let mut ledger = self.shared.ledger.borrow_mut();
-        self.count_if(std::mem::take(&mut ledger.replaced), "replaced in one transaction");
-        let number = ledger.number();
-        let (kind, mut path, predecessor) = self.choose_node(number, may_share);
+        self.count_if(std::mem::take(&mut ledger.saw_atomic_replace), "replaced in one transaction");
+        let number = ledger.next_number();
+        let NodeChoice { kind, mut path, predecessor } = self.choose_node(number, competes_for_shared);
         let on_change = if self.once_in(3) { OnChange::Accept } else { OnChange::Restore };
-        let wanted = format!("first of {number}");
+        let wanted_data = format!("first of {number}");
         let mut builder =
-            KeptNode::new(&self.client, &path).expect("the path is valid").on_change(on_change).data(&wanted);
+            KeptNode::new(&self.client, &path).expect("the path is valid").on_change(on_change).data(&wanted_data);
         self.note(|| format!("keeps {path}: {kind:?}, {on_change:?}"));
         match kind {
             Kind::Own => _ = self.shared.owners.borrow_mut().insert(number, (self.task.clone(), path.clone())),
@@ -246,7 +254,7 @@ impl Worker<Keepers> {
                 }
                 // The full name is not known yet, so the ledger identifies the node by this part.
                 path = path::name(&path).to_owned();
-                ledger.sequential.insert(path.clone());
+                ledger.sequential_tags.insert(path.clone());
             }
             Kind::Persistent => builder = builder.mode(KeptMode::Persistent),
         }
@@ -256,37 +264,38 @@ impl Worker<Keepers> {
                 builder = builder.replaces_session(session);
             }
         }
-        self.shared.nodes.add(self, Node { number, kind, kept: builder.keep(), path, wanted: wanted.into(), on_change })
+        let node = Node { number, kind, handle: builder.keep(), path, wanted_data: wanted_data.into(), on_change };
+        self.shared.nodes.add(self, node)
     }
 
     /// Makes a few random calls on a kept node, and counts its state changes for coverage.
     async fn use_node(&self, node: &Node) {
-        let mut known = KeptState::Pending;
+        let mut last_state = KeptState::Pending;
         let mut history = StateHistory::default();
         for round in 0..self.between(0, 8) {
-            if self.is_settling() {
+            if self.have_faults_ended() {
                 break;
             }
             match self.below(8) {
                 0 | 1 => self.set_new_data(node, format!("{round} of {}", node.number)),
                 2 => self.interfere_as_operator().await,
                 3 if node.kind == Kind::Own => {
-                    let outcome = self.cancel_within_polls(12, node.kept.established()).await;
+                    let outcome = self.cancel_within_polls(12, node.handle.established()).await;
                     self.count_if(matches!(outcome, Some(Ok(_))), "established");
                 }
-                4 => node.kept.retry(),
+                4 => node.handle.retry(),
                 _ => {}
             }
-            let Ok(state) = self.with_random_timeout(4_000, node.kept.changed(&known)).await else { continue };
+            let Ok(state) = self.timeout_up_to_ms(4_000, node.handle.changed(&last_state)).await else { continue };
             self.count_state(node, &state, &mut history);
-            known = state;
+            last_state = state;
         }
     }
 
     fn set_new_data(&self, node: &Node, data: String) {
-        self.count(if node.kept.presence().is_none() { "set while away" } else { "set" });
-        node.wanted.replace(data);
-        node.kept.set_data(&*node.wanted.borrow());
+        self.count(if node.handle.presence().is_none() { "set while away" } else { "set" });
+        node.wanted_data.replace(data);
+        node.handle.set_data(&*node.wanted_data.borrow());
     }
 
     /// Updates the coverage counters for a new `state` of `node`.
@@ -319,44 +328,45 @@ impl Worker<Keepers> {
         }
         // The keeper's own data always ends with the node's number. Other data was accepted
         // from another writer.
-        let has_own_data = node.kept.data().ends_with(format!(" of {}", node.number).as_bytes());
+        let has_own_data = node.handle.data().ends_with(format!(" of {}", node.number).as_bytes());
         self.count_if(!has_own_data, "accepted");
     }
 
     /// Deletes or changes the node of another process, as operators do.
     async fn interfere_as_operator(&self) {
-        let path = self.pick_foreign(&self.shared.nodes, |node| Some(node.kept.presence()?.path.to_string()));
+        let path =
+            self.pick_node_of_other_process(&self.shared.nodes, |node| Some(node.handle.presence()?.path.to_string()));
         // Skip `SHARED`: this process may own that node by the time the request arrives.
         let Some(path) = path.filter(|path| path != SHARED) else { return };
         if self.once_in(2) {
-            self.delete_foreign(&self.shared.ledger, &path, "disturbed by deletion").await;
+            self.record_and_delete_as_operator(&self.shared.ledger, &path, "disturbed by deletion").await;
         } else if self.client.set_data(&path, OPERATOR_DATA).await.is_ok() {
             self.count("disturbed by data");
         }
     }
 
     /// Gives up a node in a random way.
-    async fn end(&self, Node { kind, kept, path, .. }: Node) {
-        self.note(|| format!("lets go of {path} in {:?}", kept.state()));
+    async fn release_randomly(&self, Node { kind, handle, path, .. }: Node) {
+        self.note(|| format!("lets go of {path} in {:?}", handle.state()));
         match self.below(4) {
             0 if kind == Kind::Persistent => {
-                kept.leave();
+                handle.leave();
                 self.count("left");
             }
             0 => {
-                let is_cancelled = self.cancel_within_polls(6, kept.remove()).await.is_none();
+                let is_cancelled = self.cancel_within_polls(6, handle.remove()).await.is_none();
                 self.count_if(is_cancelled, "removal given up");
             }
             1 | 2 => {
                 let root = if kind == Kind::Sequential { EPHEMERAL_PARENT } else { &path };
-                let is_removed = self.call_and_count(&[root], "removed", kept.remove()).await;
+                let is_removed = self.call_and_count(&[root], "removed", handle.remove()).await;
                 // An operator's write may still arrive, but the keeper does not recreate the node.
                 if is_removed && kind == Kind::Persistent {
                     self.require(self.czxid_of(&path).is_none(), || format!("{path} was removed, and is there"));
                 }
             }
             _ => {
-                drop(kept);
+                drop(handle);
                 self.count("dropped");
             }
         }

@@ -19,9 +19,10 @@ use zk_proto::{
     },
 };
 
-use super::{Ledger, path_if_present};
-use crate::sim::recipes::script::{Entry, Registry, Script, Worker, check_none_left};
-use crate::sim::recipes::task::{EXITS, Exit};
+use super::{DeletionLedger, path_if_present};
+use crate::sim::recipes::registry::{Entry, Registry};
+use crate::sim::recipes::script::{Script, Worker, check_none_left};
+use crate::sim::recipes::task::{ClientEnded, RELEASE_MODES, ReleaseMode, ReleaseSpec};
 use crate::sim::{Change, Oracle, Violation};
 
 const BASE: &str = "/services";
@@ -29,6 +30,9 @@ const SERVICES: [&str; 2] = ["search", "store"];
 
 /// The name of a node with invalid JSON, which directories must report as unreadable.
 const GARBAGE: &str = "garbage";
+
+const UNREGISTER: ReleaseSpec =
+    ReleaseSpec { max_polls_before_cancel: 6, drop_counter: "dropped", success_counter: "unregistered" };
 
 workload! {
     /// Service discovery.
@@ -63,7 +67,7 @@ struct Registered {
 #[derive(Default)]
 struct Registrations {
     /// Records which deletions were asked for, so that any other deletion is a violation.
-    ledger: RefCell<Ledger>,
+    ledger: RefCell<DeletionLedger>,
     registered: Registry<Registered>,
     directories: Registry<(&'static str, ServiceDirectory)>,
 }
@@ -189,7 +193,7 @@ impl Worker<Registrations> {
             if self.once_in(10) {
                 self.toggle_garbage(service).await;
             }
-            if !self.sleep(self.millis(10, 1_500)).await {
+            if let Err(ClientEnded) = self.sleep(self.millis(10, 1_500)).await {
                 break;
             }
         }
@@ -209,20 +213,21 @@ impl Worker<Registrations> {
         while self.is_active() {
             let entry = self.register();
             self.update_instance(&entry).await;
-            let stays_until_shutdown = self.count_if(self.is_settling(), "registered at rest");
+            let stays_until_shutdown = self.have_faults_ended();
             if stays_until_shutdown {
+                self.count("registered at rest");
                 self.wait_for_shutdown().await;
             }
             let Registered { path, registration, wanted } = entry.into_value();
             let ServiceInstance { id, service_type, .. } = wanted.into_inner();
-            // Tell the ledger to expect the node's deletion. It knows a sequential node by its id.
+            // The ledger knows a sequential node by its id.
             let node = if service_type == ServiceType::DynamicSequential { &id } else { &path };
-            self.shared.ledger.borrow_mut().leave(&self, node);
+            self.shared.ledger.borrow_mut().allow_deletion_by_owner(&self, node);
             if stays_until_shutdown {
                 return;
             }
             self.end_registration(registration, service_type, &path, &id).await;
-            if !self.sleep_up_to(700).await {
+            if let Err(ClientEnded) = self.sleep_up_to_ms(700).await {
                 return;
             }
         }
@@ -238,17 +243,14 @@ impl Worker<Registrations> {
         id: &str,
     ) {
         // A permanent instance outlives its session, so always wait until it is unregistered.
-        let exit = self.choose(if service_type == ServiceType::Permanent { &[Exit::Wait] } else { &EXITS });
+        let mode =
+            self.choose(if service_type == ServiceType::Permanent { &[ReleaseMode::Await] } else { &RELEASE_MODES });
         let root = match service_type {
             ServiceType::DynamicSequential => path::parent(path).unwrap_or(BASE),
             _ => path,
         };
-        // Depending on `exit`, `give_up` drops the registration, cancels `unregister` within
-        // `max_polls` polls, or awaits it. Only the last case can return true.
-        let counters = ["dropped", "unregistered"];
-        let max_polls = 6;
         let was_unregistered =
-            self.give_up(&[root], registration, exit, max_polls, counters, ServiceRegistration::unregister).await;
+            self.release(&[root], registration, mode, UNREGISTER, ServiceRegistration::unregister).await;
         if was_unregistered {
             self.require(self.czxid_of(path).is_none(), || format!("{id} was unregistered, and is there"));
         }
@@ -256,7 +258,7 @@ impl Worker<Registrations> {
 
     fn register(&self) -> Rc<Entry<Registered>> {
         let mut ledger = self.shared.ledger.borrow_mut();
-        let id = format!("instance-{}-", ledger.number());
+        let id = format!("instance-{}-", ledger.next_number());
         let service = self.choose(&SERVICES);
         let (service_type, name) = match self.below(4) {
             0 => (ServiceType::DynamicSequential, "type DynamicSequential"),
@@ -266,7 +268,7 @@ impl Worker<Registrations> {
         self.count(name);
         self.note(|| format!("registers {id} of {service} as {service_type:?}"));
         if service_type == ServiceType::DynamicSequential {
-            ledger.sequential.insert(id.clone());
+            ledger.sequential_tags.insert(id.clone());
         }
         let instance = ServiceInstance::new(service, &id).port(self.between(1, 9) as u16).service_type(service_type);
         let registration = self.discovery().register(&instance).expect("the names are valid");
@@ -277,7 +279,7 @@ impl Worker<Registrations> {
     /// Changes a registered instance, while operators interfere.
     async fn update_instance(&self, Registered { registration, wanted, .. }: &Registered) {
         for round in 0..self.between(0, 8) {
-            if self.is_settling() {
+            if self.have_faults_ended() {
                 return;
             }
             match self.below(6) {
@@ -295,13 +297,13 @@ impl Worker<Registrations> {
                 // Acts as an operator, and deletes an instance of another process.
                 2 => {
                     let path = |other: &Registered| path_if_present(other.registration.state());
-                    if let Some(path) = self.pick_foreign(&self.shared.registered, path) {
-                        self.delete_foreign(&self.shared.ledger, &path, "disturbed").await;
+                    if let Some(path) = self.pick_node_of_other_process(&self.shared.registered, path) {
+                        self.record_and_delete_as_operator(&self.shared.ledger, &path, "disturbed").await;
                     }
                 }
                 _ => {}
             }
-            if !self.sleep_up_to(4_000).await {
+            if let Err(ClientEnded) = self.sleep_up_to_ms(4_000).await {
                 return;
             }
         }

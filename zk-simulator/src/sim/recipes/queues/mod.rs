@@ -19,7 +19,7 @@ macro_rules! with_queue {
 }
 
 /// Like `with_queue!`, but wraps the result in the same variant of `AnyQueue` again.
-macro_rules! map {
+macro_rules! map_queue {
     ($queue:expr, $($kind:ident)|+, $inner:ident => $do:expr) => {
         match $queue {
             $(AnyQueue::$kind($inner) => AnyQueue::$kind($do),)+
@@ -43,8 +43,8 @@ use zk_proto::{
     session::State,
 };
 
-use super::script::Registry;
-use super::task::{Attempt, Task};
+use super::registry::Registry;
+use super::task::{Attempt, ClientEnded, Pause, Task};
 use crate::sim::futures::{cancel_after_polls, inspect_polls, until_phase};
 use crate::sim::{Phase, Violation, report::ensure};
 
@@ -55,9 +55,9 @@ pub use work::WorkQueues;
 /// list. Simulated queues are short, so most of the values are low.
 const KEEP_LIST_THRESHOLDS: [usize; 4] = [0, 0, 2, 100];
 
-/// How long a rush (all consumers take at once) lasts, and how often one begins.
-const RUSH_MS: u64 = 400;
-const RUSH_INTERVAL_MS: u64 = 5_000;
+/// How long a burst of takes lasts, and how often one begins.
+const BURST_MS: u64 = 400;
+const BURST_INTERVAL_MS: u64 = 5_000;
 
 /// A child that the recipe did not create and must ignore.
 const FOREIGN_CHILD: &str = "stranger";
@@ -69,16 +69,16 @@ const SEQUENCE_DIGITS: usize = 10;
 #[derive(Default)]
 struct Clients {
     /// Whether consumers let items pile up, and then all take at once.
-    rushes: bool,
+    take_in_bursts: bool,
     /// The takes that wait, by the names of their queues.
-    takes: Registry<&'static str>,
+    waiting_takes: Registry<&'static str>,
     /// The sessions that each process has had, in order.
     sessions: RefCell<BTreeMap<u32, Vec<SessionId>>>,
 }
 
 impl Clients {
     /// Records the sessions of a process until its client ends.
-    async fn note_sessions(&self, process: u32, mut states: States) {
+    async fn record_sessions(&self, process: u32, mut states: States) {
         while let Some(state) = states.next().await {
             if let State::Connected { session, .. } = state {
                 let mut all = self.sessions.borrow_mut();
@@ -94,16 +94,15 @@ impl Clients {
         self.sessions.borrow().get(&process).cloned().unwrap_or_default()
     }
 
-    /// Sleeps between two takes: for a random time, or until the next rush. Returns false if the
-    /// client has ended.
-    async fn sleep_between_takes(&self, task: &Task, longest_ms: u64) -> bool {
-        if !self.rushes {
-            return task.sleep_up_to(longest_ms).await;
+    /// Sleeps between two takes: for a random time, or until the next burst.
+    async fn sleep_between_takes(&self, task: &Task, pause: Pause) -> Result<(), ClientEnded> {
+        if !self.take_in_bursts {
+            return task.sleep_up_to_ms(pause.max_ms).await;
         }
         let now_ms = task.now().as_nanos() / 1_000_000;
-        let since_rush_start_ms = now_ms % RUSH_INTERVAL_MS;
-        let is_in_rush = since_rush_start_ms < RUSH_MS;
-        let sleep_ms = if is_in_rush { 1 } else { RUSH_INTERVAL_MS - since_rush_start_ms };
+        let since_burst_start_ms = now_ms % BURST_INTERVAL_MS;
+        let is_in_burst = since_burst_start_ms < BURST_MS;
+        let sleep_ms = if is_in_burst { 1 } else { BURST_INTERVAL_MS - since_burst_start_ms };
         task.sleep(Duration::from_millis(sleep_ms)).await
     }
 
@@ -124,8 +123,8 @@ impl Clients {
             Attempt::Cancel(polls) => {
                 until_phase(task, Phase::Leaving, cancel_after_polls(call, polls)).await.flatten()
             }
-            Attempt::Wait(_) => {
-                let _waiting = self.takes.add(task, queue);
+            Attempt::Wait => {
+                let _waiting = self.waiting_takes.add(task, queue);
                 until_phase(task, Phase::Leaving, inspect_polls(call, on_poll)).await
             }
         };
@@ -139,7 +138,7 @@ impl Clients {
             (Attempt::Try, None) => task.count("tried in vain"),
             (Attempt::Timeout(_), None) => task.count("not had in time"),
             (Attempt::Cancel(_), None) => task.count("take given up"),
-            (Attempt::Timeout(_) | Attempt::Cancel(_) | Attempt::Wait(_), _) => {}
+            (Attempt::Timeout(_) | Attempt::Cancel(_) | Attempt::Wait, _) => {}
         }
         Ok(taken)
     }
@@ -149,21 +148,20 @@ impl Clients {
 impl Task {
     /// Returns whether the client still takes items: until all processes must leave, or it has
     /// ended.
-    fn is_taking(&self) -> bool {
-        self.phase() < Phase::Leaving && !self.has_ended()
+    fn should_keep_taking(&self) -> bool {
+        self.phase() < Phase::Leaving && !self.has_client_ended()
     }
 
-    /// Draws how to take the next item. Once faults have ended, consumers always wait. Queue
-    /// workloads ignore the number in `Wait`.
+    /// Draws how to take the next item. Once faults have ended, consumers always wait.
     fn draw_take(&self) -> Attempt {
-        if self.is_settling() {
-            return Attempt::Wait(0);
+        if self.have_faults_ended() {
+            return Attempt::Wait;
         }
         match self.below(8) {
             0 | 1 => Attempt::Try,
             2 => Attempt::Timeout(self.millis(1, 2_000)),
             3 => Attempt::Cancel(self.below(14)),
-            way => Attempt::Wait(way),
+            _ => Attempt::Wait,
         }
     }
 
@@ -175,8 +173,6 @@ impl Task {
         put: impl Future<Output = Result<Put, Error>>,
         polls: usize,
     ) -> Option<Result<Put, Error>> {
-        // Lets `check_error` accept an error that a server has returned to this process, from now
-        // on, for a path below `roots`.
         let scope = self.scope(roots);
         let outcome = until_phase(self, Phase::Leaving, cancel_after_polls(put, polls)).await.flatten();
         match &outcome {
@@ -192,10 +188,10 @@ impl Task {
 
     /// Creates a child in a container once faults have ended, so that the servers do not delete the
     /// container and the run comes to rest.
-    async fn keep_container(self, container: String) {
+    async fn prevent_container_deletion(self, container: String) {
         self.reached(Phase::Settling).await;
         let child = format!("{container}/{FOREIGN_CHILD}");
-        while !self.has_ended() {
+        while !self.has_client_ended() {
             let container_exists = ensure_path(&self.client, &container, None).await.is_ok();
             let child_exists = match self.client.create(&child, b"").await {
                 Ok(_) => true,
@@ -204,8 +200,7 @@ impl Task {
             if container_exists && child_exists {
                 break;
             }
-            let is_running = self.sleep(Duration::from_millis(100)).await;
-            if !is_running {
+            if let Err(ClientEnded) = self.sleep(Duration::from_millis(100)).await {
                 break;
             }
         }

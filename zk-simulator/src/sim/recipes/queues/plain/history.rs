@@ -21,7 +21,7 @@ use zk_proto::{
     session::WatchedEventKind,
 };
 
-use super::{DELAY, PRIORITY, Plain, QUEUES};
+use super::{DELAY, PRIORITY, PlainScript, QUEUES};
 use crate::sim::recipes::queues::{Clients, SEQUENCE_DIGITS, check_put, item_text};
 use crate::sim::recipes::script::{Worker, check_none_left};
 use crate::sim::{Change, Oracle, Process, Violation, report::ensure};
@@ -38,13 +38,13 @@ pub(super) struct ItemRecord {
     /// The result of the put, or `None` if it is pending or was cancelled.
     pub(super) outcome: Option<Result<Put, Error>>,
     /// How many sessions the process had had when it put the item.
-    pub(super) sessions: usize,
+    pub(super) session_count: usize,
     /// The nodes that were created for it.
     pub(super) paths: BTreeSet<Arc<str>>,
     /// How often it was put. Putting it back does not count.
-    pub(super) puts: usize,
+    pub(super) times_put: usize,
     /// How many processes report that they have taken it.
-    pub(super) taken: usize,
+    pub(super) times_taken: usize,
 }
 
 /// Identifies an entry: the node at this path that this transaction created.
@@ -60,21 +60,37 @@ impl Entry {
     }
 }
 
+/// What a cancelled take does with an item whose entry it has already deleted.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) enum CancelledTake {
+    PutsItemBack,
+    MayLoseItem,
+}
+
+/// The state at the start of a take.
+#[derive(Clone, Copy)]
+pub(super) struct TakeStart {
+    pub(super) last_committed: Zxid,
+    pub(super) last_seen_by_client: Zxid,
+    /// How many sessions the process had had.
+    pub(super) session_count: usize,
+}
+
 #[derive(Default)]
 pub(super) struct History {
     /// The items by their data.
     pub(super) items: BTreeMap<String, ItemRecord>,
     /// The session that deleted each entry.
-    deleted: BTreeMap<Entry, SessionId>,
+    deleted_by: BTreeMap<Entry, SessionId>,
     /// The process that reports to have taken each entry.
-    pub(super) taken: BTreeMap<Entry, u32>,
+    pub(super) taken_by: BTreeMap<Entry, u32>,
     /// Entries for which a take reported an unknown outcome.
     pub(super) maybe_taken: BTreeSet<Entry>,
     /// Entries that operators tried to delete.
     pub(super) operator_deletes: BTreeSet<String>,
 
-    /// Sessions in which a take was cancelled, and whether it would have left a receipt.
-    pub(super) cancelled: BTreeSet<(SessionId, bool)>,
+    /// The sessions in which a take was cancelled.
+    pub(super) cancelled_takes: BTreeSet<(SessionId, CancelledTake)>,
     pub(super) killed: BTreeSet<u32>,
 }
 
@@ -97,7 +113,7 @@ impl History {
         match change.kind {
             WatchedEventKind::NodeDeleted => {
                 if let Some(node) = oracle.node_at(&change.path, zxid_before) {
-                    self.deleted.insert(Entry { path: change.path.clone(), czxid: node.czxid }, transaction.session);
+                    self.deleted_by.insert(Entry { path: change.path.clone(), czxid: node.czxid }, transaction.session);
                 }
                 Ok(())
             }
@@ -116,9 +132,11 @@ impl History {
         let Some(item) = self.items.get_mut(&text) else { return Ok(()) };
         item.paths.insert(change.path.clone());
         if !is_put_back {
-            item.puts += 1;
+            item.times_put += 1;
         }
-        ensure(item.puts <= 1 || item.may_duplicate, "put twice", || format!("{text} is there again: {:?}", item.paths))
+        ensure(item.times_put <= 1 || item.may_duplicate, "put twice", || {
+            format!("{text} is there again: {:?}", item.paths)
+        })
     }
 
     /// Checks that no item and no receipt is left over or lost, and that no client waits in vain.
@@ -134,13 +152,15 @@ impl History {
     }
 
     fn check_takes_match_deletions(&self, clients: &Clients, oracle: &Oracle) -> Result<(), Violation> {
-        for (entry, process) in &self.taken {
-            let is_deleted =
-                self.deleted.iter().any(|(deleted, by)| is_taken_by(clients, entry, *process, deleted, *by));
+        for (entry, process) in &self.taken_by {
+            let is_deleted = self
+                .deleted_by
+                .iter()
+                .any(|(deleted, deleter)| take_explains_deletion(clients, entry, *process, deleted, *deleter));
             ensure(is_deleted, "taken", || format!("P{process} has taken {entry:?}, which it has not deleted"))?;
         }
-        for (entry, session) in &self.deleted {
-            let is_known = self.is_accounted_for(clients, entry, *session, oracle);
+        for (entry, session) in &self.deleted_by {
+            let is_known = self.is_deletion_explained(clients, entry, *session, oracle);
             ensure(is_known, "lost", || format!("{entry:?} was deleted in {session}, and no process has it"))?;
         }
         Ok(())
@@ -148,74 +168,71 @@ impl History {
 
     /// Checks that no take waits at a queue in which an item is due.
     fn check_waiting_takes(&self, clients: &Clients, oracle: &Oracle) -> Result<(), Violation> {
-        for take in clients.takes.all() {
+        for take in clients.waiting_takes.all() {
             let queue = take.value;
             // A delayed item gets 1 s of slack, because the consumer reads its clock only now and
             // then.
-            let is_due = |item: &ItemRecord| queue != DELAY || item.rank + 1_000 < millis(take.task.now());
-            let mut entries = oracle.children(queue);
-            if let Some(left) = entries.find(|entry| self.items.get(&item_text(oracle.data(entry))).is_some_and(is_due))
-            {
+            let is_due = |item: &ItemRecord| queue != DELAY || item.rank + 1_000 < to_millis(take.task.now());
+            let has_due_item = |entry: &str| self.items.get(&item_text(oracle.data(entry))).is_some_and(is_due);
+            if let Some(left) = oracle.children(queue).find(|entry| has_due_item(entry)) {
                 return Err(take.violation("liveness", format!("waits at {queue}, where {left} is")));
             }
         }
         Ok(())
     }
 
-    /// Returns whether there is an explanation for the deletion of `entry` by `session`.
-    fn is_accounted_for(&self, clients: &Clients, entry: &Entry, session: SessionId, oracle: &Oracle) -> bool {
-        let is_taken = self.taken.iter().any(|(taken, process)| is_taken_by(clients, taken, *process, entry, session));
-        let is_maybe_taken = self
-            .maybe_taken
+    fn is_deletion_explained(&self, clients: &Clients, entry: &Entry, session: SessionId, oracle: &Oracle) -> bool {
+        let is_taken = self
+            .taken_by
             .iter()
-            .any(|maybe_taken| maybe_taken.path == entry.path && maybe_taken.czxid <= entry.czxid);
+            .any(|(taken, process)| take_explains_deletion(clients, taken, *process, entry, session));
+        let is_same_or_older = |other: &Entry| other.path == entry.path && other.czxid <= entry.czxid;
+        let is_maybe_taken = self.maybe_taken.iter().any(is_same_or_older);
         if is_taken || is_maybe_taken || self.operator_deletes.contains(&*entry.path) {
             return true;
         }
         let later_states = oracle.states(&entry.path, entry.czxid, oracle.last());
         let was_put_back = later_states.into_iter().flatten().any(|state| state.czxid > entry.czxid);
-        if was_put_back {
-            return true;
-        }
-        // An item may be lost if its consumer was killed, or cancelled a take that has no receipt.
-        // With a receipt, it may be lost only if the session has ended too.
-        let was_killed = clients
-            .sessions
-            .borrow()
-            .iter()
-            .all(|(process, sessions)| !sessions.contains(&session) || self.killed.contains(process));
-        let cancelled_without_receipt = self.cancelled.contains(&(session, false));
-        let cancelled_with_receipt = self.cancelled.contains(&(session, true));
-        was_killed || cancelled_without_receipt || (cancelled_with_receipt && !oracle.is_alive(session))
+        was_put_back || self.may_lose_items(clients, session, oracle)
+    }
+
+    /// Returns whether a kill or a cancelled take excuses the loss of an item in `session`.
+    fn may_lose_items(&self, clients: &Clients, session: SessionId, oracle: &Oracle) -> bool {
+        let sessions_by_process = clients.sessions.borrow();
+        let mut owners = sessions_by_process.iter().filter(|(_, sessions)| sessions.contains(&session));
+        let was_killed = owners.all(|(process, _)| self.killed.contains(process));
+        let has_cancelled = |take: CancelledTake| self.cancelled_takes.contains(&(session, take));
+        let could_not_put_back = has_cancelled(CancelledTake::PutsItemBack) && !oracle.is_alive(session);
+        was_killed || has_cancelled(CancelledTake::MayLoseItem) || could_not_put_back
     }
 }
 
-/// Returns whether the deletion of `deleted` in session `by` can be the take of `entry` that
+/// Returns whether the deletion of `deleted` in session `deleter` can be the take of `entry` that
 /// `process` has reported. `deleted` may be newer, if the item was put back after it was read.
-fn is_taken_by(clients: &Clients, entry: &Entry, process: u32, deleted: &Entry, by: SessionId) -> bool {
-    entry.path == deleted.path && entry.czxid <= deleted.czxid && clients.sessions_of(process).contains(&by)
+fn take_explains_deletion(clients: &Clients, entry: &Entry, process: u32, deleted: &Entry, deleter: SessionId) -> bool {
+    entry.path == deleted.path && entry.czxid <= deleted.czxid && clients.sessions_of(process).contains(&deleter)
 }
 
-pub(super) fn millis(at: Instant) -> i64 {
+pub(super) fn to_millis(at: Instant) -> i64 {
     i64::try_from(at.as_nanos() / 1_000_000).unwrap_or(i64::MAX)
 }
 
-impl Worker<Plain> {
+impl Worker<PlainScript> {
     /// Records an item that was taken, and checks that no other process has it.
     pub(super) fn check_taken(&self, queue: &str, item: &Item) {
         self.count("taken");
         self.note(|| format!("has taken {} of {}", item.path(), item.id()));
         let mut history = self.shared.history.borrow_mut();
-        history.taken.insert(Entry::of(item), self.number());
+        history.taken_by.insert(Entry::of(item), self.number());
         let text = item_text(&item.data());
         let Some(record) = history.items.get_mut(&text).filter(|record| record.queue == queue) else {
             return self.fail("content", format!("{} has {text:?}, which no process has put there", item.path()));
         };
-        record.taken += 1;
-        self.ensure(record.taken <= record.puts, "taken twice", || {
-            format!("{text} is taken {} times, and was put {} times", record.taken, record.puts)
+        record.times_taken += 1;
+        self.ensure(record.times_taken <= record.times_put, "taken twice", || {
+            format!("{text} is taken {} times, and was put {} times", record.times_taken, record.times_put)
         });
-        let is_due = queue != DELAY || record.rank <= millis(self.now());
+        let is_due = queue != DELAY || record.rank <= to_millis(self.now());
         self.ensure(is_due, "due", || format!("{} is taken before its time, {}", item.path(), record.rank));
         let was_there_before = |oracle: &Oracle| {
             let Some(first_path) = record.paths.first() else { return false };
@@ -226,29 +243,17 @@ impl Worker<Plain> {
 
     /// Checks that the take of `item` skipped no more urgent item that the same client had put, and
     /// that existed throughout the take.
-    ///
-    /// The other arguments are from the start of the take: `began` is the last committed zxid,
-    /// `seen` the last one that the client had seen, and `sessions` its number of sessions.
-    pub(super) fn check_priority_order(&self, item: &Item, began: Zxid, seen: Zxid, sessions: usize) {
+    pub(super) fn check_priority_order(&self, item: &Item, start: TakeStart) {
         let Some(priority) = item.priority() else { return };
-        if self.session_count() != sessions {
+        if self.session_count() != start.session_count {
             return;
         }
         let is_kazoo = item.path().contains("/entry-");
-        let until = self.last_committed();
-        let own_sessions = self.shared.clients.sessions_of(self.number());
-        // The client's server may lag, and not yet have an entry that another session has put back.
-        let is_visible = |path: &str| {
-            self.oracle(|oracle| {
-                let is_own = |created| oracle.deed(created).is_some_and(|deed| own_sessions.contains(&deed.session));
-                oracle.node(path).is_some_and(|node| node.czxid <= seen || is_own(node.czxid))
-            })
-        };
         for (data, record) in &self.shared.history.borrow().items {
             let is_own_certain_put = record.process == self.number()
                 && record.queue == PRIORITY
                 && matches!(record.outcome, Some(Ok(Put::Done)))
-                && record.sessions == sessions
+                && record.session_count == start.session_count
                 && !record.may_duplicate;
             // Kazoo's layout has no priorities below zero.
             let stored_priority = if is_kazoo { record.rank.max(0) } else { record.rank };
@@ -256,30 +261,49 @@ impl Worker<Plain> {
             if !is_own_certain_put || !is_more_urgent {
                 continue;
             }
-            let was_there =
-                |path: &Arc<str>| self.oracle(|oracle| oracle.states(path, began, until).iter().all(Option::is_some));
-            if let Some(path) = record.paths.iter().find(|path| was_there(path) && is_visible(path)) {
+            if let Some(path) = record.paths.iter().find(|path| self.was_visible_since(path, start)) {
                 self.fail("urgency", format!("{} is taken although {data} in {path} is more urgent", item.path()));
             }
         }
     }
+
+    /// Returns whether the entry at `path` has existed since `start`, and the client must have seen
+    /// it.
+    fn was_visible_since(&self, path: &str, start: TakeStart) -> bool {
+        let own_sessions = self.shared.clients.sessions_of(self.number());
+        self.oracle(|oracle| {
+            let Some(node) = oracle.node(path) else { return false };
+            let has_existed = oracle.states(path, start.last_committed, oracle.last()).iter().all(Option::is_some);
+            // The client's server may lag, and not yet have an entry that another session has put
+            // back.
+            let is_own = oracle.deed(node.czxid).is_some_and(|txn| own_sessions.contains(&txn.session));
+            has_existed && (node.czxid <= start.last_seen_by_client || is_own)
+        })
+    }
 }
 
-/// The sequence number and `czxid` of the last entry that a task has taken in order.
+/// Checks that one consumer gets the items in the order in which they were put.
 #[derive(Default)]
-pub(super) struct LastTaken(Option<(i64, Zxid)>);
+pub(super) struct FifoOrder {
+    last_taken: Option<Position>,
+}
 
-impl LastTaken {
-    /// Checks that a single taker gets the items in the order in which they were put, unless one
-    /// was put back in between.
-    pub(super) fn check(&mut self, process: &Process, item: &Item) {
-        let digits = item.path().len() - SEQUENCE_DIGITS;
-        let number: i64 = item.path()[digits..].parse().unwrap_or(-1);
-        if let Some((before, created)) = self.0 {
-            if number < before && item.id() < created {
-                process.fail("order", format!("{} comes behind number {before}, which was put later", item.path()));
+#[derive(Clone, Copy)]
+struct Position {
+    sequence: i64,
+    czxid: Zxid,
+}
+
+impl FifoOrder {
+    pub(super) fn check_next(&mut self, process: &Process, item: &Item) {
+        let path = item.path();
+        let sequence: i64 = path[path.len() - SEQUENCE_DIGITS..].parse().unwrap_or(-1);
+        if let Some(last) = self.last_taken {
+            // An item that was put back keeps its sequence number, but gets a new `czxid`.
+            if sequence < last.sequence && item.id() < last.czxid {
+                process.fail("order", format!("{path} comes behind number {}, which was put later", last.sequence));
             }
         }
-        self.0 = Some((number, item.id()));
+        self.last_taken = Some(Position { sequence, czxid: item.id() });
     }
 }

@@ -21,10 +21,10 @@ use zk_proto::{
 
 use super::{Clients, FOREIGN_CHILD, KEEP_LIST_THRESHOLDS};
 use crate::sim::recipes::script::{Script, Worker};
-use crate::sim::recipes::task::Attempt;
+use crate::sim::recipes::task::{Attempt, CancelOdds, ClientEnded, Pause};
 use crate::sim::workload::LateWrites;
 use crate::sim::{Application, Change, Oracle, Rng, Violation, Workload};
-use history::{Entry, History, ItemRecord, LastTaken, millis};
+use history::{CancelledTake, Entry, FifoOrder, History, ItemRecord, TakeStart, to_millis};
 
 /// The queues of a run, one of each kind. Each run draws their layouts.
 const FIFO: &str = "/queues/fifo";
@@ -36,11 +36,7 @@ const LAYOUTS: [QueueLayout; 4] = [QueueLayout::Native, QueueLayout::Simple, Que
 
 const PRIORITY_LAYOUTS: [PriorityLayout; 3] = [PriorityLayout::Native, PriorityLayout::Curator, PriorityLayout::Kazoo];
 
-/// One in this many puts is cancelled, within `MAX_PUT_POLLS` polls.
-const CANCEL_PUT_ONCE_IN: usize = 8;
-const MAX_PUT_POLLS: usize = 12;
-
-const MAX_TAKE_PAUSE_MS: u64 = 600;
+const CANCEL_PUT: CancelOdds = CancelOdds { once_in: 8, max_polls: 12 };
 
 /// Queues that clients put into and take from.
 #[derive(Clone, Copy, Debug, Default)]
@@ -72,16 +68,17 @@ impl Workload for Queues {
     }
 
     fn begin(&self, mut rng: Rng) -> Box<dyn Application> {
-        let clients = Clients { rushes: rng.once_in(6), ..Clients::default() };
+        let clients = Clients { take_in_bursts: rng.once_in(6), ..Clients::default() };
         let layout = rng.choose(&LAYOUTS);
         let priority_layout = rng.choose(&PRIORITY_LAYOUTS);
         let keep_list_threshold = rng.choose(&KEEP_LIST_THRESHOLDS);
-        Plain { clients, history: RefCell::default(), layout, priority_layout, keep_list_threshold }.into_application()
+        PlainScript { clients, history: RefCell::default(), layout, priority_layout, keep_list_threshold }
+            .into_application()
     }
 }
 
 /// The state that all processes of a run share.
-struct Plain {
+struct PlainScript {
     clients: Clients,
     history: RefCell<History>,
     layout: QueueLayout,
@@ -89,26 +86,24 @@ struct Plain {
     keep_list_threshold: usize,
 }
 
-impl Script for Plain {
+impl Script for PlainScript {
     const CHECK: &'static str = "queue";
     const LATE_WRITES: LateWrites = LateWrites::Frequent;
-    // One client in eight ends when its session expires, instead of starting a new session.
-    const ENDS_ONCE_IN: usize = 8;
+    const END_ON_EXPIRY_ONCE_IN: usize = 8;
 
     fn start(worker: Worker<Self>) {
         let shared = worker.shared.clone();
         let number = worker.number();
         let states = worker.client.states();
-        worker.spawn(async move { shared.clients.note_sessions(number, states).await });
+        worker.spawn(async move { shared.clients.record_sessions(number, states).await });
         let wall_clock = WallClock::default();
         for name in QUEUES {
-            worker.spawn(worker.task.clone().keep_container(name.to_owned()));
+            worker.spawn(worker.task.clone().prevent_container_deletion(name.to_owned()));
             if worker.once_in(2) {
                 worker.spawn(worker.clone().produce(name, worker.queue(name, wall_clock.clone())));
             }
-            // In a run with rushes (all consumers take at once), each process has an extra
-            // consumer.
-            for _ in 0..worker.below(3) + usize::from(worker.shared.clients.rushes) {
+            let min_consumers = usize::from(worker.shared.clients.take_in_bursts);
+            for _ in 0..min_consumers + worker.below(3) {
                 worker.spawn(worker.clone().consume(name, worker.queue(name, wall_clock.clone()), wall_clock.clone()));
             }
         }
@@ -130,8 +125,8 @@ impl Script for Plain {
 /// The wall clock of a process, in nanoseconds since 1970.
 type WallClock = Arc<AtomicU64>;
 
-/// A queue of any kind. The macros `with_queue!` and `map!` apply one expression to whichever queue
-/// is inside; `map!` wraps the result again.
+/// A queue of any kind. The macros `with_queue!` and `map_queue!` apply one expression to whichever
+/// queue is inside; `map_queue!` wraps the result again.
 #[derive(Clone)]
 enum AnyQueue {
     Fifo(Queue),
@@ -156,13 +151,13 @@ impl AnyQueue {
 /// A queue configured for one take, and the options that the checks depend on.
 struct TakeOptions {
     queue: AnyQueue,
-    is_exact: bool,
+    if_cancelled: CancelledTake,
     is_ordered: bool,
 }
 
-impl Worker<Plain> {
+impl Worker<PlainScript> {
     fn queue(&self, name: &str, wall_clock: WallClock) -> AnyQueue {
-        let Plain { layout, priority_layout, keep_list_threshold, .. } = &*self.shared;
+        let PlainScript { layout, priority_layout, keep_list_threshold, .. } = &*self.shared;
         let client = &self.client;
         let clock = move || SystemTime::UNIX_EPOCH + Duration::from_nanos(wall_clock.load(Ordering::Relaxed));
         let queue = match name {
@@ -172,55 +167,55 @@ impl Worker<Plain> {
             ),
             _ => AnyQueue::Delay(DelayQueue::new(client, name, clock).expect("the path is valid")),
         };
-        map!(queue, Fifo | Priority | Delay, queue => queue.keep_list_above(*keep_list_threshold))
+        map_queue!(queue, Fifo | Priority | Delay, queue => queue.keep_list_above(*keep_list_threshold))
     }
 
     /// Puts items until no more faults happen, or the client has ended.
     async fn produce(self, name: &'static str, queue: AnyQueue) {
-        let put = async || {
-            let rank = match name {
-                FIFO => 0,
-                // Includes the priorities that kazoo supports.
-                PRIORITY => self.choose(&[-2, -1, 0, 1, 5, 700]),
-                _ => millis(self.now() + self.millis(0, 4_000)),
-            };
-            let mut queue = queue.clone();
-            if self.once_in(3) {
-                queue = map!(queue, Fifo | Priority | Delay, queue => queue.exact());
-            }
-            let may_duplicate = self.once_in(5);
-            if may_duplicate {
-                queue = map!(queue, Fifo | Priority | Delay, queue => queue.put_again());
-            }
-            if self.once_in(3) {
-                let when_full = self.choose(&[WhenFull::Wait, WhenFull::Refuse, WhenFull::Refuse]);
-                queue = map!(queue, Fifo | Priority | Delay, queue => queue.limit(2, when_full));
-            }
-            let item = ItemRecord { queue: name, process: self.number(), may_duplicate, rank, ..ItemRecord::default() };
-            let data = self.shared.history.borrow_mut().add(item);
-            let outcome = self
-                .put(&[name], queue.put(rank, data.as_bytes()), self.draw_poll_limit(CANCEL_PUT_ONCE_IN, MAX_PUT_POLLS))
-                .await;
-            if let Some(item) = self.shared.history.borrow_mut().items.get_mut(&data) {
-                self.count_if(item.puts > 1, "put twice on demand");
-                item.outcome = outcome;
-                item.sessions = self.session_count();
-            }
-        };
-        let max_pause_ms = if self.shared.clients.rushes { 300 } else { 800 };
-        self.repeat(max_pause_ms, put).await;
+        let max_pause_ms = if self.shared.clients.take_in_bursts { 300 } else { 800 };
+        _ = self.repeat_while_active(Pause { max_ms: max_pause_ms }, async || self.put_once(name, &queue).await).await;
         self.wait_for_shutdown().await;
+    }
+
+    async fn put_once(&self, name: &'static str, queue: &AnyQueue) {
+        let rank = match name {
+            FIFO => 0,
+            // Includes the priorities that kazoo supports.
+            PRIORITY => self.choose(&[-2, -1, 0, 1, 5, 700]),
+            _ => to_millis(self.now() + self.millis(0, 4_000)),
+        };
+        let mut queue = queue.clone();
+        if self.once_in(3) {
+            queue = map_queue!(queue, Fifo | Priority | Delay, queue => queue.exact());
+        }
+        let may_duplicate = self.once_in(5);
+        if may_duplicate {
+            queue = map_queue!(queue, Fifo | Priority | Delay, queue => queue.put_again());
+        }
+        if self.once_in(3) {
+            let when_full = self.choose(&[WhenFull::Wait, WhenFull::Refuse, WhenFull::Refuse]);
+            queue = map_queue!(queue, Fifo | Priority | Delay, queue => queue.limit(2, when_full));
+        }
+        let item = ItemRecord { queue: name, process: self.number(), may_duplicate, rank, ..ItemRecord::default() };
+        let data = self.shared.history.borrow_mut().add(item);
+        let max_polls = self.draw_poll_limit(CANCEL_PUT);
+        let outcome = self.put(&[name], queue.put(rank, data.as_bytes()), max_polls).await;
+        if let Some(item) = self.shared.history.borrow_mut().items.get_mut(&data) {
+            self.count_if(item.times_put > 1, "put twice on demand");
+            item.outcome = outcome;
+            item.session_count = self.session_count();
+        }
     }
 
     /// Takes items until all processes must leave, or the client has ended.
     async fn consume(self, name: &'static str, base_queue: AnyQueue, wall_clock: WallClock) {
-        let mut last = LastTaken::default();
-        while self.is_taking() {
-            self.take_once(name, &base_queue, &wall_clock, &mut last).await;
+        let mut order = FifoOrder::default();
+        while self.should_keep_taking() {
+            self.take_once(name, &base_queue, &wall_clock, &mut order).await;
             // Once faults have ended, processes only take.
-            if !self.is_settling() {
+            if !self.have_faults_ended() {
                 self.interfere(name, &base_queue).await;
-                if !self.shared.clients.sleep_between_takes(&self, MAX_TAKE_PAUSE_MS).await {
+                if let Err(ClientEnded) = self.shared.clients.sleep_between_takes(&self, Pause { max_ms: 600 }).await {
                     break;
                 }
             }
@@ -229,53 +224,56 @@ impl Worker<Plain> {
     }
 
     /// Takes an item in a random way, and checks the result.
-    async fn take_once(&self, name: &'static str, base_queue: &AnyQueue, wall_clock: &WallClock, last: &mut LastTaken) {
+    async fn take_once(
+        &self,
+        name: &'static str,
+        base_queue: &AnyQueue,
+        wall_clock: &WallClock,
+        order: &mut FifoOrder,
+    ) {
         let update_clock = || wall_clock.store(self.now().as_nanos(), Ordering::Relaxed);
         update_clock();
-        let TakeOptions { queue, is_exact, is_ordered } = self.draw_take_options(base_queue);
-        let committed_before = self.last_committed();
-        let seen_before = self.client.last_zxid();
-        let sessions_before = self.session_count();
+        let TakeOptions { queue, if_cancelled, is_ordered } = self.draw_take_options(base_queue);
+        let start = TakeStart {
+            last_committed: self.last_committed(),
+            last_seen_by_client: self.client.last_zxid(),
+            session_count: self.session_count(),
+        };
         let attempt = self.draw_take();
         let mut polls = 0;
         let call = async {
             with_queue!(&queue, Fifo | Priority | Delay, queue => match attempt {
                 Attempt::Try => queue.try_take().await,
                 Attempt::Timeout(limit) => queue.take_timeout(limit).await,
-                Attempt::Cancel(_) | Attempt::Wait(_) => queue.take().await.map(Some),
+                Attempt::Cancel(_) | Attempt::Wait => queue.take().await.map(Some),
             })
         };
         let on_poll = || {
             polls += 1;
             update_clock();
         };
-        let taken = self.call(&[name], self.shared.clients.take(self, name, attempt, call, on_poll)).await;
+        let take = self.shared.clients.take(self, name, attempt, call, on_poll);
+        let Some(taken) = self.checked_call(&[name], take).await else { return };
         // More than a few polls indicate that the call had to wait for an item.
-        self.count_if(matches!(taken, Some(Some(_))) && polls > 6, "taken after waiting");
+        self.count_if(taken.is_some() && polls > 6, "taken after waiting");
         match taken {
-            Some(Some(Taken::Item(item))) => {
+            Some(Taken::Item(item)) => {
                 self.check_taken(name, &item);
-                match name {
-                    FIFO if is_ordered => last.check(self, &item),
-                    PRIORITY if is_ordered => {
-                        self.check_priority_order(&item, committed_before, seen_before, sessions_before)
-                    }
-                    _ => {}
+                if is_ordered && name == FIFO {
+                    order.check_next(self, &item);
+                } else if is_ordered && name == PRIORITY {
+                    self.check_priority_order(&item, start);
                 }
             }
-            Some(Some(Taken::Unknown(item))) => {
+            Some(Taken::Unknown(item)) => {
                 self.count("taken perhaps");
                 self.shared.history.borrow_mut().maybe_taken.insert(Entry::of(&item));
             }
-            // The queue was empty, or the take timed out or was cancelled.
-            Some(None) => match attempt {
+            None => match attempt {
                 Attempt::Try => {}
-                // A take that times out puts its item back, like a cancelled `exact` take.
-                Attempt::Timeout(_) => self.note_cancelled(sessions_before, true),
-                Attempt::Cancel(_) | Attempt::Wait(_) => self.note_cancelled(sessions_before, is_exact),
+                Attempt::Timeout(_) => self.record_cancelled_take(start, CancelledTake::PutsItemBack),
+                Attempt::Cancel(_) | Attempt::Wait => self.record_cancelled_take(start, if_cancelled),
             },
-            // The take has failed, and `call` has checked its error.
-            None => {}
         }
     }
 
@@ -284,15 +282,16 @@ impl Worker<Plain> {
         let is_exact = self.once_in(2);
         let is_ordered = !self.once_in(6);
         if is_exact {
-            queue = map!(queue, Fifo | Priority | Delay, queue => queue.exact());
+            queue = map_queue!(queue, Fifo | Priority | Delay, queue => queue.exact());
         }
         if !is_ordered {
-            queue = map!(queue, Fifo | Priority | Delay, queue => queue.among(3));
+            queue = map_queue!(queue, Fifo | Priority | Delay, queue => queue.among(3));
         }
         if self.once_in(6) {
-            queue = map!(queue, Fifo | Priority | Delay, queue => queue.in_turn());
+            queue = map_queue!(queue, Fifo | Priority | Delay, queue => queue.in_turn());
         }
-        TakeOptions { queue, is_exact, is_ordered }
+        let if_cancelled = if is_exact { CancelledTake::PutsItemBack } else { CancelledTake::MayLoseItem };
+        TakeOptions { queue, if_cancelled, is_ordered }
     }
 
     /// Interferes as other programs and operators do.
@@ -318,11 +317,10 @@ impl Worker<Plain> {
         self.shared.clients.sessions_of(self.number()).len()
     }
 
-    /// Records a cancelled take for each session that it may have used. `since` is the
-    /// `session_count` at its start. `has_receipt` says whether the client can find out that it has
-    /// taken an item, and put that back.
-    fn note_cancelled(&self, since: usize, has_receipt: bool) {
-        let sessions = self.shared.clients.sessions_of(self.number()).into_iter().skip(since.saturating_sub(1));
-        self.shared.history.borrow_mut().cancelled.extend(sessions.map(|session| (session, has_receipt)));
+    /// Records the take for each session that it may have used.
+    fn record_cancelled_take(&self, start: TakeStart, take: CancelledTake) {
+        let ended_before_take = start.session_count.saturating_sub(1);
+        let sessions = self.shared.clients.sessions_of(self.number()).into_iter().skip(ended_before_take);
+        self.shared.history.borrow_mut().cancelled_takes.extend(sessions.map(|session| (session, take)));
     }
 }

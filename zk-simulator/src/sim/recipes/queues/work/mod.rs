@@ -1,11 +1,12 @@
 //! The workload of [`WorkQueue`] and [`IdQueue`]: workers claim items, finish or abandon them, lose
-//! their claims, and learn of that late. [`history`] has the checks.
+//! their claims, and learn of that late. [`history`] and [`deliveries`] have the checks.
 //!
 //! An *entry* is the node of an item, and a *claim* is the ephemeral node that reserves it. Some
-//! runs have *rushes*, in which workers let items pile up and then all take at once.
+//! runs have *bursts*, in which workers let items pile up and then all take at once.
 //!
 //! [`script`](crate::sim::recipes::script) explains the structure and the terms of a workload.
 
+mod deliveries;
 mod history;
 
 use std::cell::RefCell;
@@ -17,8 +18,9 @@ use zk_proto::{
 };
 
 use super::{Clients, KEEP_LIST_THRESHOLDS};
-use crate::sim::recipes::script::{Registry, Script, Worker};
-use crate::sim::recipes::task::Attempt;
+use crate::sim::recipes::registry::Registry;
+use crate::sim::recipes::script::{Script, Worker};
+use crate::sim::recipes::task::{Attempt, CancelOdds, ClientEnded, Pause};
 use crate::sim::{Application, Change, Oracle, Rng, Violation, Workload};
 use history::{History, ItemRecord};
 
@@ -76,11 +78,11 @@ impl Workload for WorkQueues {
         let layout = rng.choose(&LAYOUTS);
         let keep_list_threshold = rng.choose(&KEEP_LIST_THRESHOLDS);
         let paths = QUEUES.map(|queue| QueuePaths::new(queue, layout));
-        // No rushes with `max_claims`: workers then try one item at a time, however many compete.
-        let clients = Clients { rushes: max_claims.is_none() && rng.once_in(3), ..Clients::default() };
+        // No bursts with `max_claims`: workers then try one item at a time, however many compete.
+        let clients = Clients { take_in_bursts: max_claims.is_none() && rng.once_in(3), ..Clients::default() };
         let history = RefCell::default();
-        let held = Registry::default();
-        Work { clients, history, held, paths, layout, keep_list_threshold, max_claims }.into_application()
+        let unsettled = Registry::default();
+        WorkScript { clients, history, unsettled, paths, layout, keep_list_threshold, max_claims }.into_application()
     }
 }
 
@@ -107,11 +109,10 @@ impl QueuePaths {
     }
 }
 
-struct Work {
+struct WorkScript {
     clients: Clients,
     history: RefCell<History>,
-    /// The deliveries that workers have not settled.
-    held: Registry<Delivery>,
+    unsettled: Registry<Delivery>,
     paths: [QueuePaths; QUEUES.len()],
     layout: WorkLayout,
     keep_list_threshold: usize,
@@ -119,28 +120,27 @@ struct Work {
     max_claims: Option<u32>,
 }
 
-impl Script for Work {
+impl Script for WorkScript {
     const CHECK: &'static str = "queue";
-    // One client in eight ends when its session expires, instead of starting a new one.
-    const ENDS_ONCE_IN: usize = 8;
+    const END_ON_EXPIRY_ONCE_IN: usize = 8;
 
     fn start(worker: Worker<Self>) {
         let shared = worker.shared.clone();
         let number = worker.number();
         let states = worker.client.states();
-        worker.spawn(async move { shared.clients.note_sessions(number, states).await });
+        worker.spawn(async move { shared.clients.record_sessions(number, states).await });
         for (index, paths) in worker.shared.paths.iter().enumerate() {
             for container in [&paths.entries, &paths.claims] {
-                worker.spawn(worker.task.clone().keep_container(container.clone()));
+                worker.spawn(worker.task.clone().prevent_container_deletion(container.clone()));
             }
             let queue = worker.queue(paths.queue);
             if worker.once_in(2) {
                 worker.spawn(worker.clone().produce(index, queue.clone()));
             }
-            let min_consumers = usize::from(worker.shared.clients.rushes);
+            let min_consumers = usize::from(worker.shared.clients.take_in_bursts);
             let consumers = min_consumers + worker.below(3);
             for _ in 0..consumers {
-                worker.spawn(worker.clone().work(index, queue.clone()));
+                worker.spawn(worker.clone().consume(index, queue.clone()));
             }
         }
     }
@@ -154,15 +154,15 @@ impl Script for Work {
     }
 }
 
-/// A queue of either kind. The macros `with_queue!` and `map!` apply one expression to whichever
-/// queue is inside; `map!` wraps the result again.
+/// A queue of either kind. The macros `with_queue!` and `map_queue!` apply one expression to
+/// whichever queue is inside; `map_queue!` wraps the result again.
 #[derive(Clone)]
 enum AnyQueue {
     Plain(WorkQueue),
     Ids(IdQueue),
 }
 
-impl Worker<Work> {
+impl Worker<WorkScript> {
     fn queue(&self, name: &str) -> AnyQueue {
         let queue = match name {
             PLAIN => AnyQueue::Plain(
@@ -170,34 +170,35 @@ impl Worker<Work> {
             ),
             _ => AnyQueue::Ids(IdQueue::new(&self.client, name).expect("the path is valid")),
         };
-        let queue = map!(queue, Plain | Ids, queue => queue.keep_list_above(self.shared.keep_list_threshold));
+        let queue = map_queue!(queue, Plain | Ids, queue => queue.keep_list_above(self.shared.keep_list_threshold));
         match self.shared.max_claims {
-            Some(most) => map!(queue, Plain | Ids, queue => queue.divert_after(most)),
+            Some(most) => map_queue!(queue, Plain | Ids, queue => queue.divert_after(most)),
             None => queue,
         }
     }
 
     /// Puts items until no more faults happen, or the client has ended.
     async fn produce(self, index: usize, queue: AnyQueue) {
-        let put = async || {
-            let mut queue = queue.clone();
-            if self.once_in(3) {
-                queue = map!(queue, Plain | Ids, queue => queue.exact());
-            }
-            let may_duplicate = self.once_in(5);
-            if may_duplicate {
-                queue = map!(queue, Plain | Ids, queue => queue.put_again());
-            }
-            let (texts, outcome) = self.put_to(&self.shared.paths[index], &queue, may_duplicate).await;
-            for text in texts {
-                if let Some(item) = self.shared.history.borrow_mut().items.get_mut(&text) {
-                    item.outcome.clone_from(&outcome);
-                }
-            }
-        };
-        let max_pause_ms = if self.shared.clients.rushes { 400 } else { 1_000 };
-        self.repeat(max_pause_ms, put).await;
+        let max_pause_ms = if self.shared.clients.take_in_bursts { 400 } else { 1_000 };
+        _ = self.repeat_while_active(Pause { max_ms: max_pause_ms }, async || self.put_once(index, &queue).await).await;
         self.wait_for_shutdown().await;
+    }
+
+    async fn put_once(&self, index: usize, queue: &AnyQueue) {
+        let mut queue = queue.clone();
+        if self.once_in(3) {
+            queue = map_queue!(queue, Plain | Ids, queue => queue.exact());
+        }
+        let may_duplicate = self.once_in(5);
+        if may_duplicate {
+            queue = map_queue!(queue, Plain | Ids, queue => queue.put_again());
+        }
+        let (texts, outcome) = self.put_to(&self.shared.paths[index], &queue, may_duplicate).await;
+        for text in texts {
+            if let Some(item) = self.shared.history.borrow_mut().items.get_mut(&text) {
+                item.outcome.clone_from(&outcome);
+            }
+        }
     }
 
     /// Puts one item or two. Returns their data, and the outcome.
@@ -211,13 +212,12 @@ impl Worker<Work> {
             let item = ItemRecord { queue: paths.queue, id, may_duplicate, ..ItemRecord::default() };
             self.shared.history.borrow_mut().add(self.number(), item)
         };
-        // One put in ten is cancelled, after fewer than ten polls.
-        let polls = self.draw_poll_limit(10, 10);
+        let max_polls = self.draw_poll_limit(CancelOdds { once_in: 10, max_polls: 10 });
         match queue {
             AnyQueue::Ids(queue) => {
                 let id = self.choose(&IDS);
                 let text = add_item(Some(id));
-                let outcome = self.put(&[paths.queue], queue.put(id, text.as_bytes()), polls).await;
+                let outcome = self.put(&[paths.queue], queue.put(id, text.as_bytes()), max_polls).await;
                 (vec![text], outcome)
             }
             AnyQueue::Plain(queue) if self.once_in(4) => {
@@ -227,62 +227,38 @@ impl Worker<Work> {
                 let first = add_item(None);
                 let second = if shares_entry { "besides".to_owned() } else { add_item(None) };
                 let outcome =
-                    self.put(&[paths.queue], queue.put_all(&[first.as_bytes(), second.as_bytes()]), polls).await;
+                    self.put(&[paths.queue], queue.put_all(&[first.as_bytes(), second.as_bytes()]), max_polls).await;
                 self.count_if(matches!(outcome, Some(Ok(Put::Done))), "put several");
                 (vec![first, second], outcome)
             }
             AnyQueue::Plain(queue) => {
                 let text = add_item(None);
                 let priority = self.choose(&[1, 5, 200]);
-                let outcome = self.put(&[paths.queue], queue.put_with_priority(priority, text.as_bytes()), polls).await;
+                let outcome =
+                    self.put(&[paths.queue], queue.put_with_priority(priority, text.as_bytes()), max_polls).await;
                 (vec![text], outcome)
             }
         }
     }
 
     /// Works on items until all processes must leave, or the client has ended.
-    async fn work(self, index: usize, queue: AnyQueue) {
+    async fn consume(self, index: usize, queue: AnyQueue) {
         let paths = &self.shared.paths[index];
         let is_ordered = !self.once_in(4);
-        let queue = if is_ordered { queue } else { map!(queue, Plain | Ids, queue => queue.among(3)) };
-        while self.is_taking() {
-            let zxid_before = self.client.last_zxid();
-            let session = self.client.session();
-            let attempt = self.draw_take();
-            let call = async {
-                with_queue!(&queue, Plain | Ids, queue => match attempt {
-                    Attempt::Try => queue.try_take().await,
-                    Attempt::Timeout(limit) => queue.take_timeout(limit).await,
-                    Attempt::Cancel(_) | Attempt::Wait(_) => queue.take().await.map(Some),
-                })
-            };
-            let scope = self.scope(&[paths.queue]);
-            match self.shared.clients.take(&self, paths.queue, attempt, call, || {}).await {
-                Ok(Some(delivery)) => {
-                    if is_ordered && session == Some(delivery.session()) {
-                        self.check_order(paths, delivery.item(), zxid_before);
-                    }
-                    self.handle(paths, delivery).await;
-                    if self.has_ended() {
-                        break;
-                    }
-                }
-                Ok(None) => {
-                    if matches!(attempt, Attempt::Try) && session.is_some() && self.client.session() == session {
-                        self.check_nothing_was_free(paths, zxid_before);
-                    }
-                }
-                Err(error) => self.check_error(&scope, &error),
+        let queue = if is_ordered { queue } else { map_queue!(queue, Plain | Ids, queue => queue.among(3)) };
+        while self.should_keep_taking() {
+            let was_delivered = self.take_and_process(paths, &queue, is_ordered).await;
+            if was_delivered && self.has_client_ended() {
+                break;
             }
-            // `is_settling` is about the run, not a delivery: it means that all faults have ended.
-            if !self.is_settling() {
+            if !self.have_faults_ended() {
                 if self.once_in(20) {
                     self.remove_by_id(&queue).await;
                 }
                 if self.once_in(10) {
                     self.take_dead_letter(&queue).await;
                 }
-                if !self.shared.clients.sleep_between_takes(&self, 500).await {
+                if let Err(ClientEnded) = self.shared.clients.sleep_between_takes(&self, Pause { max_ms: 500 }).await {
                     break;
                 }
             }
@@ -290,10 +266,42 @@ impl Worker<Work> {
         self.wait_for_shutdown().await;
     }
 
+    /// Takes an item in a random way, and processes it. Returns whether one was delivered.
+    async fn take_and_process(&self, paths: &QueuePaths, queue: &AnyQueue, is_ordered: bool) -> bool {
+        let zxid_before = self.client.last_zxid();
+        let session = self.client.session();
+        let attempt = self.draw_take();
+        let call = async {
+            with_queue!(queue, Plain | Ids, queue => match attempt {
+                Attempt::Try => queue.try_take().await,
+                Attempt::Timeout(limit) => queue.take_timeout(limit).await,
+                Attempt::Cancel(_) | Attempt::Wait => queue.take().await.map(Some),
+            })
+        };
+        let scope = self.scope(&[paths.queue]);
+        match self.shared.clients.take(self, paths.queue, attempt, call, || {}).await {
+            Ok(Some(delivery)) => {
+                if is_ordered && session == Some(delivery.session()) {
+                    self.check_order(paths, delivery.item(), zxid_before);
+                }
+                self.process_delivery(paths, delivery).await;
+                return true;
+            }
+            Ok(None) => {
+                let is_same_session = session.is_some() && self.client.session() == session;
+                if matches!(attempt, Attempt::Try) && is_same_session {
+                    self.check_nothing_was_free(paths, zxid_before);
+                }
+            }
+            Err(error) => self.check_error(&scope, &error),
+        }
+        false
+    }
+
     async fn remove_by_id(&self, queue: &AnyQueue) {
         let AnyQueue::Ids(queue) = queue else { return };
         let id = self.choose(&IDS);
-        self.shared.history.borrow_mut().removed.insert(id);
+        self.shared.history.borrow_mut().removed_ids.insert(id);
         self.count_if(matches!(queue.remove(id).await, Ok(1..)), "removed by id");
     }
 
@@ -306,21 +314,21 @@ impl Worker<Work> {
     }
 
     /// Works on an item for a while, or until its claim is lost. Then it settles the delivery.
-    async fn handle(&self, paths: &QueuePaths, delivery: Delivery) {
+    async fn process_delivery(&self, paths: &QueuePaths, delivery: Delivery) {
         self.note(|| format!("has {} by {}", delivery.item().path(), delivery.session()));
         self.check_delivery(paths, &delivery);
-        if self.is_settling() {
+        if self.have_faults_ended() {
             return self.ack(paths, delivery).await;
         }
-        let held = self.shared.held.add(self, delivery);
-        self.maybe_delete_claim_or_entry(&held).await;
+        let unsettled = self.shared.unsettled.add(self, delivery);
+        self.maybe_delete_claim_or_entry(&unsettled).await;
         let limit = if self.once_in(4) { self.millis(0, 12_000) } else { self.millis(0, 800) };
-        // A rush is short, so the work must be short too.
-        let limit = if self.shared.clients.rushes { limit / 50 } else { limit };
-        if let Ok(loss) = self.client.timeout(limit, held.lost()).await {
+        // A burst is short, so the work must be short too.
+        let limit = if self.shared.clients.take_in_bursts { limit / 50 } else { limit };
+        if let Ok(loss) = self.client.timeout(limit, unsettled.lost()).await {
             self.count_loss(loss);
         }
-        self.settle_randomly(paths, held.into_value()).await;
+        self.settle_randomly(paths, unsettled.into_value()).await;
     }
 
     async fn settle_randomly(&self, paths: &QueuePaths, delivery: Delivery) {
@@ -331,7 +339,7 @@ impl Worker<Work> {
             }
             1 | 2 => _ = self.call_and_count(&[paths.queue], "nacked", delivery.nack()).await,
             3 => {
-                let settled = self.call(&[paths.queue], delivery.requeue_at_tail()).await;
+                let settled = self.checked_call(&[paths.queue], delivery.requeue_at_tail()).await;
                 self.count_if(settled == Some(Settled::Done), "requeued");
             }
             4 => _ = self.cancel_within_polls(6, delivery.ack()).await,

@@ -2,38 +2,36 @@
 //! [`transact`].
 //!
 //! Each process makes one change at a time. So the committed history shows how often each change
-//! was carried out, and that is compared with what the client reported. Only [`SHARED`] gets
+//! was carried out, and that is compared with what the client reported. Only one number gets
 //! several additions of a process at once.
 //!
 //! [`script`](crate::sim::recipes::script) explains the structure and the terms of a workload.
-//!
-//! A *process* is a simulated program with one client. The `Oracle` knows the committed history. A
-//! `Scope` holds a call's paths and start time, so that its error can be checked against what the
-//! servers refused.
+
+mod audit;
 
 use std::cell::RefCell;
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 use std::num::NonZeroU32;
 use std::time::Duration;
 
 use bytes::Bytes;
 use zk_proto::{
-    SessionId, Zxid,
-    client::{Error, States},
+    SessionId,
+    client::Error,
     code::ErrorCode,
     recipes::{
         AtomicNumber, Change, Effect, IdAllocator, NumberError, NumberLayout, Outcome, Reason, RetryPolicy,
         Transaction, Update, transact,
     },
-    session::{State, WatchedEventKind},
 };
 
 use super::script::{Script, Worker, check_none_left};
-use super::task::Task;
+use super::task::{CancelOdds, ClientEnded};
 use crate::sim::check::exceptions::Scope;
-use crate::sim::futures::{cancel_after_polls, now_or_never};
+use crate::sim::futures::cancel_after_polls;
 use crate::sim::workload::LateWrites;
 use crate::sim::{Oracle, Rng, Violation, report::ensure};
+use audit::{Audit, Reported};
 
 /// A number that all clients add to.
 #[derive(Clone, Copy)]
@@ -53,7 +51,7 @@ const NUMBERS: [NumberSpec; 4] = [
 
 /// The index of the number to which several tasks of a process add at once. The recipe may combine
 /// their additions in one write.
-const SHARED: usize = NUMBERS.len() - 1;
+const CONCURRENT_INDEX: usize = NUMBERS.len() - 1;
 
 /// The node from which blocks of ids are allocated.
 const IDS: &str = "/numbers/ids";
@@ -70,16 +68,14 @@ const ABSENT: &str = "/accounts/nobody/at/all";
 /// The size in bytes at which the log starts over.
 const LOG_LIMIT: usize = 60;
 
-/// One in this many calls is cancelled, within the following numbers of polls.
-const CANCEL_ONCE_IN: usize = 8;
-const MAX_POLLS: usize = 8;
-const MAX_TRANSFER_POLLS: usize = 12;
+const CANCEL_CALL: CancelOdds = CancelOdds { once_in: 8, max_polls: 8 };
+const CANCEL_TRANSFER: CancelOdds = CancelOdds { once_in: 8, max_polls: 12 };
 
 workload! {
     /// Atomic numbers that all clients change.
     pub struct Numbers;
     name: "numbers",
-    script: Ledger::default(),
+    script: NumberScript::default(),
     counters: [
         "added",
         "added once",
@@ -113,16 +109,15 @@ struct NumberRecord {
     /// The sum of the additions that were reported as applied.
     applied: i64,
     /// The sum of additions that are under way, or have an unknown outcome.
-    in_doubt: i64,
+    maybe_applied: i64,
     /// The values that additions have reported. Each may be reported only once.
     results: BTreeSet<i64>,
 }
 
 impl NumberRecord {
-    /// Records the outcome of an addition that was under way.
-    fn settle(&mut self, delta: i64, reported: Reported) {
+    fn record_outcome(&mut self, delta: i64, reported: Reported) {
         if !matches!(reported, Reported::Unknown | Reported::Dropped) {
-            self.in_doubt -= delta;
+            self.maybe_applied -= delta;
         }
         if reported == Reported::Applied {
             self.applied += delta;
@@ -131,12 +126,12 @@ impl NumberRecord {
 }
 
 #[derive(Default)]
-struct Ledger {
+struct NumberScript {
     numbers: [RefCell<NumberRecord>; NUMBERS.len()],
     ids: RefCell<BTreeSet<i64>>,
 }
 
-impl Script for Ledger {
+impl Script for NumberScript {
     const CHECK: &'static str = "number";
     const LATE_WRITES: LateWrites = LateWrites::Frequent;
 
@@ -146,11 +141,13 @@ impl Script for Ledger {
 
     fn check(&self, oracle: &Oracle) -> Result<(), Violation> {
         for (NumberSpec { path, layout, is_at_least_once }, record) in NUMBERS.into_iter().zip(&self.numbers) {
-            let NumberRecord { applied, in_doubt, .. } = *record.borrow();
+            let NumberRecord { applied, maybe_applied, .. } = *record.borrow();
             let value = decode_number(layout, oracle.data(path));
             let is_valid =
-                value.is_some_and(|value| value >= applied && (is_at_least_once || value <= applied + in_doubt));
-            ensure(is_valid, "sum", || format!("{path} is {value:?}: {applied} and perhaps {in_doubt} were added"))?;
+                value.is_some_and(|value| value >= applied && (is_at_least_once || value <= applied + maybe_applied));
+            ensure(is_valid, "sum", || {
+                format!("{path} is {value:?}: {applied} and perhaps {maybe_applied} were added")
+            })?;
         }
         let balances = ACCOUNTS.map(|path| decode_number(NumberLayout::Decimal, oracle.data(path)));
         ensure(matches!(balances, [Some(a), Some(b)] if a + b == 0), "sum", || {
@@ -165,179 +162,15 @@ impl Script for Ledger {
     }
 }
 
-/// Decodes the data of a number's node.
-fn decode_number(layout: NumberLayout, data: &[u8]) -> Option<i64> {
-    match layout {
-        _ if data.is_empty() => Some(0),
-        NumberLayout::CuratorLong => Some(i64::from_be_bytes(data.try_into().ok()?)),
-        NumberLayout::CuratorInt => Some(i32::from_be_bytes(data.try_into().ok()?).into()),
-        NumberLayout::Decimal => std::str::from_utf8(data).ok()?.parse().ok(),
-        _ => None,
-    }
-}
-
-/// Compares what a client reports of its changes with what the ensemble has committed.
-struct Audit {
-    states: States,
-    /// All sessions that the client has had, according to `states`.
-    sessions: BTreeSet<SessionId>,
-    nodes: BTreeMap<&'static str, NodeChanges>,
-}
-
-/// A client's changes to one node.
-#[derive(Default)]
-struct NodeChanges {
-    /// The last transaction up to which they were counted.
-    counted: Zxid,
-    /// How many may still be carried out, because the client did not wait for them.
-    late: usize,
-    stalled: StalledWrite,
-}
-
-/// What a write that a stalled server holds back may still do, after the client's later changes.
-/// Each variant allows more than the one before.
-#[derive(Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord)]
-enum StalledWrite {
-    #[default]
-    Nothing,
-    /// It may set the data of a recreated node that has the same version. Only the marker node of
-    /// an exactly-once change prevents that.
-    SetData,
-    /// It may make any change, because the client has promised nothing about its outcome.
-    Anything,
-}
-
-impl Audit {
-    /// Compares the reported outcome of a change with the number of changes that the client's
-    /// sessions have committed since the last call. Returns that number.
-    fn check(&mut self, task: &Task, path: &'static str, reported: Reported, effect: Effect) -> usize {
-        let has_met_stall = self.record_new_sessions(task);
-        if has_met_stall {
-            self.note_stall(path, reported, effect);
-        }
-        let kinds = self.take_committed_changes(task, path);
-        let node = self.nodes.entry(path).or_default();
-        let changes = kinds.len();
-        let stalled = match node.stalled {
-            StalledWrite::Nothing => 0,
-            StalledWrite::SetData => usize::from(kinds.contains(&WatchedEventKind::NodeDataChanged)),
-            StalledWrite::Anything => 1,
-        };
-        task.note(|| format!("{reported:?} of {path}, changed {changes} times, {} may be late", node.late));
-        // Some of the committed changes may be late writes of earlier calls.
-        let max_late = (node.late + stalled).min(changes);
-        let is_consistent = (0..=max_late).any(|late| reported.matches(changes - late, effect));
-        task.ensure(is_consistent, "outcome", || {
-            format!("{reported:?} of {path}, which was carried out {changes} times")
-        });
-        node.late = match reported {
-            // No earlier write is pending after a success: requests of one session keep their
-            // order, and servers refuse those of an earlier session.
-            Reported::Applied => 0,
-            Reported::NotApplied(_) | Reported::Failed => node.late.saturating_sub(changes),
-            Reported::Unknown | Reported::Dropped => (node.late + 1).saturating_sub(changes),
-        };
-        changes
-    }
-
-    /// Records the sessions since the last call. Returns whether one was on a stalled server.
-    fn record_new_sessions(&mut self, task: &Task) -> bool {
-        let mut has_met_stall = false;
-        while let Some(Some(state)) = now_or_never(self.states.next()) {
-            if let State::Connected { session, .. } = state {
-                self.sessions.insert(session);
-                has_met_stall |= task.oracle(|oracle| oracle.stalled == Some(session));
-            }
-        }
-        has_met_stall
-    }
-
-    /// Returns the changes to `path` that the client's sessions have committed since the last call.
-    fn take_committed_changes(&mut self, task: &Task, path: &'static str) -> Vec<WatchedEventKind> {
-        let node = self.nodes.entry(path).or_default();
-        let is_own = |oracle: &Oracle, zxid| oracle.deed(zxid).is_some_and(|txn| self.sessions.contains(&txn.session));
-        let (kinds, last_zxid) = task.oracle(|oracle| {
-            let changes = oracle.changes_since(node.counted).iter().filter(|change| &*change.path == path);
-            let own = changes.filter(|change| is_own(oracle, change.zxid));
-            (Vec::from_iter(own.map(|change| change.kind)), oracle.last())
-        });
-        node.counted = last_zxid;
-        kinds
-    }
-
-    /// Records that the client has left a stalled server during this change.
-    ///
-    /// This matters only for `LOG`. A held-back write expects a version, which can only recur if
-    /// the node is deleted and recreated. No other node is ever deleted.
-    fn note_stall(&mut self, path: &str, reported: Reported, effect: Effect) {
-        let log = self.nodes.entry(LOG).or_default();
-        log.stalled = log.stalled.max(match (reported, effect) {
-            // The held-back write may belong to an earlier call whose outcome is still open.
-            _ if log.late > 0 => StalledWrite::Anything,
-            _ if path != LOG => StalledWrite::Nothing,
-            (Reported::Unknown | Reported::Dropped, _) | (_, Effect::AtLeastOnce) => StalledWrite::Anything,
-            (_, Effect::AtMostOnce) => StalledWrite::SetData,
-            _ => StalledWrite::Nothing,
-        });
-    }
-}
-
-/// The outcome that a client has reported of a change.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Reported {
-    Applied,
-    NotApplied(Reason),
-    Unknown,
-    /// The call failed, which means that nothing was changed.
-    Failed,
-    /// The future was dropped before its end.
-    Dropped,
-}
-
-impl Reported {
-    /// Classifies the result of a call; `None` means that its future was dropped.
-    fn of<T, E>(outcome: Option<&Result<Outcome<T>, E>>, check_error: impl FnOnce(&E)) -> Self {
-        match outcome {
-            Some(Ok(Outcome::Applied(_))) => Self::Applied,
-            Some(Ok(Outcome::NotApplied(reason))) => Self::NotApplied(*reason),
-            Some(Ok(Outcome::Unknown)) => Self::Unknown,
-            Some(Err(error)) => {
-                check_error(error);
-                Self::Failed
-            }
-            None => Self::Dropped,
-        }
-    }
-
-    /// Returns whether the report is right if the change was carried out `changes` times.
-    fn matches(self, changes: usize, effect: Effect) -> bool {
-        match self {
-            Self::Applied => changes == 1 || (effect == Effect::AtLeastOnce && changes > 1),
-            Self::NotApplied(_) | Self::Failed => changes == 0,
-            Self::Unknown | Self::Dropped => changes <= 1 || effect == Effect::AtLeastOnce,
-        }
-    }
-}
-
-fn random_policy(rng: &mut Rng) -> RetryPolicy {
-    let policy = if rng.once_in(2) { RetryPolicy::default() } else { RetryPolicy::fixed(rng.millis(0, 50)) };
-    match rng.below(8) {
-        0 => RetryPolicy::never(),
-        1 => policy.attempts(2),
-        2 => policy.deadline(rng.millis(1, 5_000)),
-        _ => policy,
-    }
-}
-
-impl Worker<Ledger> {
+impl Worker<NumberScript> {
     /// Changes numbers until no more faults happen, or the client has ended.
     async fn run(self) {
-        let mut audit = Audit { states: self.client.states(), sessions: BTreeSet::new(), nodes: BTreeMap::new() };
+        let mut audit = Audit::new(self.client.states());
         let block = NonZeroU32::new(self.choose(&[1, 2, 3, 4])).expect("it is not zero");
         let mut ids = IdAllocator::new(self.atomic(IDS), block);
-        self.create_all(&["/accounts"]).await;
+        self.create_empty_nodes(&["/accounts"]).await;
         while self.is_active() {
-            let call = self.track_call("to count");
+            let hang_guard = self.detect_hang("to count");
             if self.once_in(25) {
                 self.spawn_concurrent_adds();
             }
@@ -347,8 +180,8 @@ impl Worker<Ledger> {
                 1..=3 => self.change_log(&mut audit).await,
                 _ => self.add(&mut audit).await,
             }
-            drop(call);
-            if !self.sleep_up_to(self.choose(&[0, 20, 400])).await {
+            drop(hang_guard);
+            if let Err(ClientEnded) = self.sleep_up_to_ms(self.choose(&[0, 20, 400])).await {
                 return;
             }
         }
@@ -366,9 +199,9 @@ impl Worker<Ledger> {
         }
     }
 
-    /// Adds to a random number other than `SHARED`, and checks the reported outcome.
+    /// Adds to a random number before `CONCURRENT_INDEX`, and checks the reported outcome.
     async fn add(&self, audit: &mut Audit) {
-        let index = self.below(SHARED);
+        let index = self.below(CONCURRENT_INDEX);
         let NumberSpec { path, layout, is_at_least_once } = NUMBERS[index];
         let record = &self.shared.numbers[index];
         let effect = if is_at_least_once {
@@ -383,26 +216,17 @@ impl Worker<Ledger> {
 
         let session = self.client.session();
         let scope = self.scope(&[path]);
-        record.borrow_mut().in_doubt += delta;
+        record.borrow_mut().maybe_applied += delta;
         let adding = number.update(|before| if declines { None } else { before.checked_add(delta) });
-        let outcome = cancel_after_polls(adding, self.draw_poll_limit(CANCEL_ONCE_IN, MAX_POLLS)).await;
+        let outcome = cancel_after_polls(adding, self.draw_poll_limit(CANCEL_CALL)).await;
 
         let reported = Reported::of(outcome.as_ref(), |error| self.check_number_error(&scope, error));
-        let changes = audit.check(self, path, reported, effect);
-        record.borrow_mut().settle(delta, reported);
-        self.count_addition(reported, effect, changes);
+        let commits = audit.check_and_count_commits(self, path, reported, effect);
+        record.borrow_mut().record_outcome(delta, reported);
+        self.count_addition(reported, effect, commits);
         if reported == Reported::Unknown && effect == Effect::ExactlyOnce {
             self.count("unknown, of what was to be once");
-            // An exactly-once change may be `Unknown` only if its policy gave up, a server refused
-            // the resend, or the session or client ended. To see whether the policy can give up,
-            // ask it for a retry after an endless time.
-            let may_give_up = retry.pause(1, Duration::MAX, 0).is_none();
-            let was_refused = self.has_refused_resend(&scope);
-            self.ensure(
-                may_give_up || was_refused || self.client.session() != session || self.has_ended(),
-                "exactly once",
-                || format!("the outcome of {path} is unknown, in the same session and with time enough"),
-            );
+            self.check_unknown_is_allowed(path, retry, &scope, session);
         }
         if let Some(Ok(Outcome::Applied(counted))) = outcome {
             let is_new = record.borrow_mut().results.insert(counted.after);
@@ -413,13 +237,25 @@ impl Worker<Ledger> {
         }
     }
 
-    fn count_addition(&self, reported: Reported, effect: Effect, changes: usize) {
+    /// An exactly-once change may be `Unknown` only if its policy gave up, a server refused the
+    /// resend, or the session or client ended.
+    fn check_unknown_is_allowed(&self, path: &str, retry: RetryPolicy, scope: &Scope, session: Option<SessionId>) {
+        // A policy that still retries after an endless time never gives up.
+        let may_give_up = retry.pause(1, Duration::MAX, 0).is_none();
+        let was_refused = self.has_refused_resend(scope);
+        let is_allowed = may_give_up || was_refused || self.client.session() != session || self.has_client_ended();
+        self.ensure(is_allowed, "exactly once", || {
+            format!("the outcome of {path} is unknown, in the same session and with time enough")
+        });
+    }
+
+    fn count_addition(&self, reported: Reported, effect: Effect, commits: usize) {
         match reported {
             Reported::Applied if effect == Effect::ExactlyOnce => self.count("added once"),
-            Reported::Applied => self.count(if changes > 1 { "added twice" } else { "added" }),
+            Reported::Applied => self.count(if commits > 1 { "added twice" } else { "added" }),
             Reported::NotApplied(Reason::Declined) => self.count("not added: declined"),
             Reported::NotApplied(_) => self.count("not added: gave up"),
-            Reported::Unknown => self.count(if changes > 0 { "unknown, and added" } else { "unknown, and not added" }),
+            Reported::Unknown => self.count(if commits > 0 { "unknown, and added" } else { "unknown, and not added" }),
             Reported::Dropped => self.count("change dropped"),
             Reported::Failed => {}
         }
@@ -428,25 +264,25 @@ impl Worker<Ledger> {
     /// Starts tasks that add to one number at about the same time, and with the same settings.
     fn spawn_concurrent_adds(&self) {
         let effect = self.choose(&[Effect::AtMostOnce, Effect::ExactlyOnce]);
-        let number = self.atomic(NUMBERS[SHARED].path).effect(effect).retry(self.rng(random_policy));
+        let number = self.atomic(NUMBERS[CONCURRENT_INDEX].path).effect(effect).retry(self.rng(random_policy));
         for _ in 0..self.between(2, 4) {
             self.spawn(self.clone().add_concurrently(number.clone()));
         }
     }
 
-    /// Adds to the [`SHARED`] number, or gives up at any time. The ranges `before..after` that
-    /// additions report must not overlap.
+    /// Adds to the number at [`CONCURRENT_INDEX`], or gives up at any time. The ranges
+    /// `before..after` that additions report must not overlap.
     async fn add_concurrently(self, number: AtomicNumber) {
-        let _call = self.track_call("to add");
-        self.sleep(Duration::from_millis(self.choose(&[0, 0, 5, 30]))).await;
+        let _hang_guard = self.detect_hang("to add");
+        _ = self.sleep(Duration::from_millis(self.choose(&[0, 0, 5, 30]))).await;
         let delta = self.choose(&[1, 2, 3]);
-        let record = &self.shared.numbers[SHARED];
+        let record = &self.shared.numbers[CONCURRENT_INDEX];
         let limit = if self.once_in(5) { self.millis(0, 30) } else { Duration::from_secs(3_600) };
-        record.borrow_mut().in_doubt += delta;
-        let scope = self.scope(&[NUMBERS[SHARED].path]);
+        record.borrow_mut().maybe_applied += delta;
+        let scope = self.scope(&[NUMBERS[CONCURRENT_INDEX].path]);
         let outcome = self.client.timeout(limit, number.add(delta)).await.ok();
         let reported = Reported::of(outcome.as_ref(), |error| self.check_number_error(&scope, error));
-        record.borrow_mut().settle(delta, reported);
+        record.borrow_mut().record_outcome(delta, reported);
         match outcome {
             Some(Ok(Outcome::Applied(counted))) => {
                 self.count("added beside others");
@@ -462,7 +298,7 @@ impl Worker<Ledger> {
 
     async fn take_id(&self, ids: &mut IdAllocator) {
         let scope = self.scope(&[IDS]);
-        match cancel_after_polls(ids.take(), self.draw_poll_limit(CANCEL_ONCE_IN, MAX_POLLS)).await {
+        match cancel_after_polls(ids.take(), self.draw_poll_limit(CANCEL_CALL)).await {
             Some(Ok(id)) => {
                 self.count("id taken");
                 self.ensure(self.shared.ids.borrow_mut().insert(id), "ids", || format!("{id} was taken twice"));
@@ -491,18 +327,18 @@ impl Worker<Ledger> {
             Ok(())
         });
         let scope = self.scope(&[from, to, ABSENT]);
-        let outcome = cancel_after_polls(transferring, self.draw_poll_limit(CANCEL_ONCE_IN, MAX_TRANSFER_POLLS)).await;
+        let outcome = cancel_after_polls(transferring, self.draw_poll_limit(CANCEL_TRANSFER)).await;
 
         let reported = Reported::of(outcome.as_ref(), |error| match error {
             // The parent of the accounts does not exist yet.
             Error::Server(ErrorCode::NoNode) => {}
             error => self.check_error(&scope, error),
         });
-        let changes = audit.check(self, from, reported, Effect::AtMostOnce);
+        let commits = audit.check_and_count_commits(self, from, reported, Effect::AtMostOnce);
         match reported {
             Reported::Applied => self.count("transferred"),
             Reported::NotApplied(_) => self.count("not transferred: gave up"),
-            Reported::Unknown if changes > 0 => self.count("unknown, and transferred"),
+            Reported::Unknown if commits > 0 => self.count("unknown, and transferred"),
             Reported::Unknown => self.count("unknown, and not transferred"),
             Reported::Failed | Reported::Dropped => {}
         }
@@ -530,18 +366,39 @@ impl Worker<Ledger> {
             change
         });
         let scope = self.scope(&[LOG]);
-        let outcome = cancel_after_polls(changing, self.draw_poll_limit(CANCEL_ONCE_IN, MAX_POLLS)).await;
+        let outcome = cancel_after_polls(changing, self.draw_poll_limit(CANCEL_CALL)).await;
 
         let reported = Reported::of(outcome.as_ref(), |error| self.check_error(&scope, error));
-        let changes = audit.check(self, LOG, reported, effect);
+        let commits = audit.check_and_count_commits(self, LOG, reported, effect);
         match reported {
             Reported::Applied if is_deletion => self.count("log deleted"),
             Reported::Applied => self.count(if is_unique { "logged by a telling write" } else { "logged" }),
             Reported::NotApplied(Reason::Declined) => self.count("not logged: declined"),
             Reported::NotApplied(_) => self.count("not logged: gave up"),
-            Reported::Unknown if changes > 0 => self.count("unknown, and logged"),
+            Reported::Unknown if commits > 0 => self.count("unknown, and logged"),
             Reported::Unknown => self.count("unknown, and not logged"),
             Reported::Failed | Reported::Dropped => {}
         }
+    }
+}
+
+/// Decodes the data of a number's node.
+fn decode_number(layout: NumberLayout, data: &[u8]) -> Option<i64> {
+    match layout {
+        _ if data.is_empty() => Some(0),
+        NumberLayout::CuratorLong => Some(i64::from_be_bytes(data.try_into().ok()?)),
+        NumberLayout::CuratorInt => Some(i32::from_be_bytes(data.try_into().ok()?).into()),
+        NumberLayout::Decimal => std::str::from_utf8(data).ok()?.parse().ok(),
+        _ => None,
+    }
+}
+
+fn random_policy(rng: &mut Rng) -> RetryPolicy {
+    let policy = if rng.once_in(2) { RetryPolicy::default() } else { RetryPolicy::fixed(rng.millis(0, 50)) };
+    match rng.below(8) {
+        0 => RetryPolicy::never(),
+        1 => policy.attempts(2),
+        2 => policy.deadline(rng.millis(1, 5_000)),
+        _ => policy,
     }
 }

@@ -1,0 +1,177 @@
+//! The workload of single [`Barrier`]s, which some clients set and remove while others wait.
+//!
+//! A barrier node must not reappear after its removal. So only a `set` in progress may create it,
+//! with one exception. If a `set` is abandoned (cancelled or failed), a stalled server may hold
+//! back its create, and deliver it after later requests of the session, as a *late write*.
+//!
+//! [`script`](crate::sim::recipes::script) explains the structure and the terms of a workload.
+
+use std::cell::Cell;
+use std::time::Duration;
+
+use zk_proto::{SessionId, Zxid, recipes::Barrier, session::WatchedEventKind};
+
+use super::BarrierScript;
+use crate::sim::futures::cancel_after_polls;
+use crate::sim::recipes::registry::Registry;
+use crate::sim::recipes::script::{Script, Worker};
+use crate::sim::recipes::task::{CancelOdds, ClientEnded, NO_POLL_LIMIT, Pause};
+use crate::sim::{Change, Oracle, Phase, Violation, report::ensure};
+
+const BARRIERS: [&str; 2] = ["/gates/a", "/gates/b"];
+
+const CANCEL_WAIT: CancelOdds = CancelOdds { once_in: 6, max_polls: 10 };
+
+/// The calls of one client that may still create one barrier.
+#[derive(Default)]
+pub(super) struct Setter {
+    path: &'static str,
+    /// Whether a `set` has begun, and neither it nor a later call has succeeded.
+    has_unresolved_set: Cell<bool>,
+    /// The session whose server was stalled when a `set` was abandoned.
+    stalled_set_session: Cell<Option<SessionId>>,
+}
+
+/// Checks that a `set` in progress, or the late write of a cancelled one, explains a new barrier.
+pub(super) fn check_change(setters: &Registry<Setter>, change: &Change, oracle: &Oracle) -> Result<(), Violation> {
+    let Change { zxid, path, kind: WatchedEventKind::NodeCreated } = change else { return Ok(()) };
+    let session = author_of(oracle, *zxid);
+    let mut setters = setters.all().into_iter().filter(|setter| setter.path == &**path);
+    let Some(setter) = setters.find(|setter| setter.task.client.session() == session) else { return Ok(()) };
+    // An abandoned `set` excuses only one late write.
+    let is_late_write = oracle.is_late(*zxid) && setter.stalled_set_session.take() == session;
+    ensure(setter.has_unresolved_set.get() || is_late_write, BarrierScript::CHECK, || {
+        format!("{path} comes back in {zxid}, after client P{} has finished setting it", setter.task.number())
+    })
+}
+
+impl Worker<BarrierScript> {
+    fn barrier(&self, path: &str) -> Barrier {
+        Barrier::new(&self.client, path).expect("the path is valid")
+    }
+
+    /// Sets and removes barriers, and writes to them, which must not let a waiter pass.
+    pub(super) async fn set_and_remove_barriers(self) {
+        let setters = BARRIERS.map(|path| self.shared.setters.add(&self, Setter { path, ..Setter::default() }));
+        let operate = async || self.make_random_call(&setters[self.below(BARRIERS.len())]).await;
+        if let Err(ClientEnded) = self.repeat_while_active(Pause { max_ms: 1_500 }, operate).await {
+            return;
+        }
+        // Faults have ended, and all waiters must pass. Other clients may still finish a `set`, so
+        // keep removing barriers. That cannot hide a barrier that reappears: `check_change` reports
+        // it.
+        while self.phase() < Phase::Leaving && self.sleep(Duration::from_secs(1)).await.is_ok() {
+            for setter in setters.iter().filter(|setter| self.czxid_of(setter.path).is_some()) {
+                self.remove(setter, &self.barrier(setter.path)).await;
+            }
+        }
+    }
+
+    async fn make_random_call(&self, setter: &Setter) {
+        let barrier = self.barrier(setter.path);
+        let barrier = if self.once_in(4) { barrier.ephemeral() } else { barrier };
+        match self.below(8) {
+            0..=2 => self.set(setter, &barrier, NO_POLL_LIMIT).await,
+            3..=4 => self.remove(setter, &barrier).await,
+            5 => {
+                let max_polls = self.below(6);
+                self.set(setter, &barrier, max_polls).await;
+            }
+            _ => _ = self.client.set_data(setter.path, b"boo").await,
+        }
+    }
+
+    /// Sets a barrier, and cancels the call after `max_polls`.
+    async fn set(&self, setter: &Setter, barrier: &Barrier, max_polls: usize) {
+        let was_previous_abandoned = setter.has_unresolved_set.get();
+        setter.has_unresolved_set.set(true);
+        let outcome = cancel_after_polls(self.checked_call(&[setter.path], barrier.set()), max_polls).await;
+        // The outer `None` means cancelled, and the inner one failed.
+        let is_set = outcome.flatten().is_some();
+        if was_previous_abandoned || !is_set {
+            self.record_abandoned_set(setter);
+        }
+        setter.has_unresolved_set.set(!is_set);
+        self.count_if(is_set, "barrier set");
+    }
+
+    /// Records whether a stalled server may have the create of a `set` that was abandoned.
+    fn record_abandoned_set(&self, setter: &Setter) {
+        let session = self.client.session();
+        if self.oracle(|oracle| oracle.stalled) == session {
+            setter.stalled_set_session.set(session);
+        }
+    }
+
+    /// Removes a barrier, and checks that the call deletes it, and at most once.
+    async fn remove(&self, setter: &Setter, barrier: &Barrier) {
+        let zxid_before = self.last_committed();
+        let session = self.client.session();
+        let Some(was_set) = self.checked_call(&[setter.path], barrier.remove()).await else { return };
+        if setter.has_unresolved_set.get() {
+            setter.has_unresolved_set.set(false);
+            self.record_abandoned_set(setter);
+        }
+        let old_node_remains = self.czxid_of(setter.path).is_some_and(|created| created <= zxid_before);
+        self.require(!old_node_remains, || format!("{} was removed, and is still there", setter.path));
+        self.count(if was_set { "barrier removed" } else { "nothing to remove" });
+        let removed = self.oracle(|oracle| count_deletions(oracle, barrier.path(), session, zxid_before));
+        // No other task of this process removes barriers, so this call made all these deletions.
+        // The exception is a session that has ended, which deletes its ephemeral barrier.
+        if removed > 1 && self.client.session() == session {
+            self.report_violation(format!("{} was removed {removed} times by one call", barrier.path()));
+        }
+    }
+
+    /// Waits at random barriers, and checks that each was open at some point during the wait.
+    pub(super) async fn wait_at_barriers(self) {
+        while self.is_active() {
+            let path = self.choose(&BARRIERS);
+            let barrier = self.barrier(path);
+            let zxid_before = self.last_committed();
+            let hang_guard = self.detect_hang(format!("to pass {path}"));
+            let scope = self.scope(&[path]);
+            let passed = cancel_after_polls(barrier.wait(), self.draw_poll_limit(CANCEL_WAIT)).await;
+            drop(hang_guard);
+            let Some(passed) = passed else {
+                self.count("gave up waiting");
+                continue;
+            };
+            if self.check_result(&scope, passed).is_none() {
+                return;
+            }
+            self.check_was_open(path, zxid_before);
+            if let Err(ClientEnded) = self.sleep_up_to_ms(500).await {
+                return;
+            }
+        }
+        self.wait_for_shutdown().await;
+    }
+
+    /// Checks that a barrier was open at some point since the transaction `since`.
+    fn check_was_open(&self, path: &str, since: Zxid) {
+        let (has_changed, was_open) = self.oracle(|oracle| {
+            let states = oracle.states(path, since, oracle.last());
+            (states.len() > 1, states.iter().any(Option::is_none))
+        });
+        if !was_open {
+            self.report_violation(format!("{path} was passed although it was closed all the time"));
+        } else if has_changed {
+            self.count("passed after waiting");
+        } else {
+            self.count("passed at once");
+        }
+    }
+}
+
+/// Returns the session that made a transaction.
+fn author_of(oracle: &Oracle, zxid: Zxid) -> Option<SessionId> {
+    oracle.deed(zxid).map(|transaction| transaction.session)
+}
+
+/// Counts how often `session` has deleted `path` since the transaction `since`.
+fn count_deletions(oracle: &Oracle, path: &str, session: Option<SessionId>, since: Zxid) -> usize {
+    let changes = oracle.changes_since(since).iter();
+    let deletions = changes.filter(|change| &*change.path == path && change.kind == WatchedEventKind::NodeDeleted);
+    deletions.filter(|change| author_of(oracle, change.zxid) == session).count()
+}

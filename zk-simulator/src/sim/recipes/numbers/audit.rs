@@ -1,0 +1,195 @@
+//! Checks that a client's change was committed as often as its reported outcome says.
+//!
+//! A client makes one audited change at a time. So its commits since the previous check belong to
+//! this change, unless they are late writes: those of earlier calls with an unknown outcome, or one
+//! that a stalled server has held back.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use zk_proto::{
+    SessionId, Zxid,
+    client::States,
+    recipes::{Effect, Outcome, Reason},
+    session::{State, WatchedEventKind},
+};
+
+use super::LOG;
+use crate::sim::Oracle;
+use crate::sim::futures::now_or_never;
+use crate::sim::recipes::task::Task;
+
+/// Compares what a client reports of its changes with what the ensemble has committed.
+pub(super) struct Audit {
+    states: States,
+    /// All sessions that the client has had, according to `states`.
+    sessions: BTreeSet<SessionId>,
+    nodes: BTreeMap<&'static str, NodeChanges>,
+}
+
+impl Audit {
+    pub(super) fn new(states: States) -> Self {
+        Self { states, sessions: BTreeSet::new(), nodes: BTreeMap::new() }
+    }
+
+    /// Compares the reported outcome of a change with the number of commits to `path` that the
+    /// client's sessions have made since the last call. Returns that number.
+    pub(super) fn check_and_count_commits(
+        &mut self,
+        task: &Task,
+        path: &'static str,
+        reported: Reported,
+        effect: Effect,
+    ) -> usize {
+        let was_on_stalled_server = self.record_new_sessions(task);
+        if was_on_stalled_server {
+            self.record_stall(path, reported, effect);
+        }
+        let kinds = self.take_committed_changes(task, path);
+        let commits = kinds.len();
+        let node = self.nodes.entry(path).or_default();
+        task.note(|| format!("{reported:?} of {path}, changed {commits} times, {} may be late", node.unresolved));
+
+        let is_consistent = (0..=node.max_late_writes(&kinds)).any(|late| reported.matches(commits - late, effect));
+        task.ensure(is_consistent, "outcome", || {
+            format!("{reported:?} of {path}, which was carried out {commits} times")
+        });
+        node.update_unresolved(reported, commits);
+        commits
+    }
+
+    /// Records the sessions since the last call. Returns whether one was on a stalled server.
+    fn record_new_sessions(&mut self, task: &Task) -> bool {
+        let mut was_on_stalled_server = false;
+        while let Some(Some(state)) = now_or_never(self.states.next()) {
+            if let State::Connected { session, .. } = state {
+                self.sessions.insert(session);
+                was_on_stalled_server |= task.oracle(|oracle| oracle.stalled == Some(session));
+            }
+        }
+        was_on_stalled_server
+    }
+
+    /// Returns the changes to `path` that the client's sessions have committed since the last call.
+    fn take_committed_changes(&mut self, task: &Task, path: &'static str) -> Vec<WatchedEventKind> {
+        let node = self.nodes.entry(path).or_default();
+        let is_own = |oracle: &Oracle, zxid| oracle.deed(zxid).is_some_and(|txn| self.sessions.contains(&txn.session));
+        let (kinds, last_zxid) = task.oracle(|oracle| {
+            let commits = oracle.changes_since(node.counted_until).iter().filter(|change| &*change.path == path);
+            let own = commits.filter(|change| is_own(oracle, change.zxid));
+            (Vec::from_iter(own.map(|change| change.kind)), oracle.last())
+        });
+        node.counted_until = last_zxid;
+        kinds
+    }
+
+    /// Records that the client has left a stalled server during this change.
+    ///
+    /// This matters only for `LOG`. A held-back write expects a version, which can only recur if
+    /// the node is deleted and recreated. No other node is ever deleted.
+    fn record_stall(&mut self, path: &str, reported: Reported, effect: Effect) {
+        let log = self.nodes.entry(LOG).or_default();
+        let stalled_write = if log.unresolved > 0 {
+            // The held-back write may belong to an earlier call whose outcome is still open.
+            StalledWrite::Anything
+        } else if path == LOG {
+            StalledWrite::of_change(reported, effect)
+        } else {
+            StalledWrite::Nothing
+        };
+        log.stalled_write = log.stalled_write.max(stalled_write);
+    }
+}
+
+/// A client's changes to one node.
+#[derive(Default)]
+struct NodeChanges {
+    counted_until: Zxid,
+    /// How many may still be carried out, because the client did not wait for them.
+    unresolved: usize,
+    stalled_write: StalledWrite,
+}
+
+impl NodeChanges {
+    /// Returns how many of these commits may be late writes of earlier calls.
+    fn max_late_writes(&self, commits: &[WatchedEventKind]) -> usize {
+        let held_back = match self.stalled_write {
+            StalledWrite::Nothing => 0,
+            StalledWrite::SetData => usize::from(commits.contains(&WatchedEventKind::NodeDataChanged)),
+            StalledWrite::Anything => 1,
+        };
+        (self.unresolved + held_back).min(commits.len())
+    }
+
+    fn update_unresolved(&mut self, reported: Reported, commits: usize) {
+        self.unresolved = match reported {
+            // No earlier write is pending after a success: requests of one session keep their
+            // order, and servers refuse those of an earlier session.
+            Reported::Applied => 0,
+            Reported::NotApplied(_) | Reported::Failed => self.unresolved.saturating_sub(commits),
+            Reported::Unknown | Reported::Dropped => (self.unresolved + 1).saturating_sub(commits),
+        };
+    }
+}
+
+/// What a write that a stalled server holds back may still do, after the client's later changes.
+/// Each variant allows more than the one before.
+#[derive(Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord)]
+enum StalledWrite {
+    #[default]
+    Nothing,
+    /// It may set the data of a recreated node that has the same version. Only the marker node of
+    /// an exactly-once change prevents that.
+    SetData,
+    /// It may make any change, because the client has promised nothing about its outcome.
+    Anything,
+}
+
+impl StalledWrite {
+    fn of_change(reported: Reported, effect: Effect) -> Self {
+        if matches!(reported, Reported::Unknown | Reported::Dropped) {
+            return Self::Anything;
+        }
+        match effect {
+            Effect::AtLeastOnce => Self::Anything,
+            Effect::AtMostOnce => Self::SetData,
+            _ => Self::Nothing,
+        }
+    }
+}
+
+/// The outcome that a client has reported of a change.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Reported {
+    Applied,
+    NotApplied(Reason),
+    Unknown,
+    /// The call failed, which means that nothing was changed.
+    Failed,
+    /// The future was dropped before its end.
+    Dropped,
+}
+
+impl Reported {
+    /// Classifies the result of a call; `None` means that its future was dropped.
+    pub(super) fn of<T, E>(outcome: Option<&Result<Outcome<T>, E>>, check_error: impl FnOnce(&E)) -> Self {
+        match outcome {
+            Some(Ok(Outcome::Applied(_))) => Self::Applied,
+            Some(Ok(Outcome::NotApplied(reason))) => Self::NotApplied(*reason),
+            Some(Ok(Outcome::Unknown)) => Self::Unknown,
+            Some(Err(error)) => {
+                check_error(error);
+                Self::Failed
+            }
+            None => Self::Dropped,
+        }
+    }
+
+    /// Returns whether the report is right if the change was carried out `commits` times.
+    fn matches(self, commits: usize, effect: Effect) -> bool {
+        match self {
+            Self::Applied => commits == 1 || (effect == Effect::AtLeastOnce && commits > 1),
+            Self::NotApplied(_) | Self::Failed => commits == 0,
+            Self::Unknown | Self::Dropped => commits <= 1 || effect == Effect::AtLeastOnce,
+        }
+    }
+}

@@ -1,0 +1,171 @@
+//! The [`SharedMap`] workload: all clients follow a map's entries, compare-and-set them, write data
+//! that the codec rejects, and delete them. Each view must be a committed state, and views never go
+//! backwards.
+//!
+//! [`script`](crate::sim::recipes::script) explains the structure and the terms of a workload.
+
+use zk_proto::{
+    Zxid,
+    recipes::{MapEntry, SharedMap, SharedMapView, ValueCodec},
+};
+
+use super::{Decimal, INVALID_DATA, Seen, has_value};
+use crate::sim::check::exceptions::Scope;
+use crate::sim::recipes::script::{Script, Worker};
+use crate::sim::recipes::task::Pause;
+use crate::sim::{NodeState, Oracle};
+
+const MAP: &str = "/settings";
+
+/// The keys of the map. One is the parent of another.
+const KEYS: [&str; 3] = ["a", "a/b", "c"];
+
+/// The most changes that a subscriber checks before it starts over.
+const MAX_CHANGES: usize = 60;
+
+workload! {
+    /// Shared maps.
+    pub struct Maps;
+    name: "maps",
+    script: Maps,
+    counters: [
+        "seen",
+        "seen stale",
+        "seen rejected, with an older value",
+        "seen rejected, without a value",
+        "seen to go",
+        "seeded",
+        "set",
+        "set as expected",
+        "not set: it was not as expected",
+        "removed",
+        "removed, with another below it",
+        "emptied",
+        "deleted",
+        "made anew",
+        "spoilt",
+        "outcome unknown",
+        "dropped",
+        "newest at rest",
+    ],
+}
+
+impl Script for Maps {
+    const CHECK: &'static str = "maps";
+
+    fn start(worker: Worker<Self>) {
+        worker.spawn(worker.clone().watch());
+        for _ in 0..2 {
+            worker.spawn(worker.clone().write());
+        }
+    }
+}
+
+impl Worker<Maps> {
+    /// Subscribes to the map, checks some views, and starts over.
+    async fn watch(self) {
+        let is_newest = |seen: &SharedMapView<u64>, oracle: &Oracle| {
+            let committed_entry = |key| {
+                let node = oracle.node(&format!("{MAP}/{key}"))?;
+                has_value(node).then_some((key, node.mzxid))
+            };
+            let entries = seen.entries().map(|(key, entry)| (key, entry.set_by()));
+            !seen.is_stale() && entries.eq(KEYS.into_iter().filter_map(committed_entry))
+        };
+        while self.is_active() {
+            let map = SharedMap::new(&self.client, MAP, Decimal).expect("the path is valid");
+            let check = |previous: &_, seen: &_| self.check_view(previous, seen);
+            self.follow_views(
+                &self.scope(&[MAP]),
+                MAX_CHANGES,
+                || map.current(),
+                async |previous| map.changed(previous).await,
+                check,
+                is_newest,
+            )
+            .await;
+        }
+        self.wait_for_shutdown().await;
+    }
+
+    fn check_view(&self, previous: &SharedMapView<u64>, seen: &SharedMapView<u64>) {
+        self.count_if(seen.is_stale(), "seen stale");
+        self.require(seen.entries().all(|(key, _)| KEYS.contains(&key)), || format!("an unknown key: {seen:?}"));
+        for key in KEYS {
+            match (previous.entry(key).map(Seen::of_entry), seen.entry(key).map(Seen::of_entry)) {
+                (Some(previous), Some(seen)) if previous.set_by == seen.set_by => {}
+                (previous, Some(seen)) => {
+                    self.count_if(seen.is_rejected && seen.value.is_none(), "seen rejected, without a value");
+                    self.check_viewed_value(&format!("{MAP}/{key}"), previous, seen);
+                }
+                (Some(_), None) => self.count("seen to go"),
+                (None, None) => {}
+            }
+        }
+    }
+
+    /// Changes entries in random ways.
+    async fn write(self) {
+        let map = SharedMap::new(&self.client, MAP, Decimal).expect("the path is valid");
+        let write = async || {
+            let key = self.choose(&KEYS);
+            let new = self.below(5) as u64;
+            let path = format!("{MAP}/{key}");
+            let _hang_guard = self.detect_hang(format!("to write {key}"));
+            let scope = self.scope(&[&path]);
+            match self.below(12) {
+                0 | 1 => self.change_as_operator(&path, &Decimal.write(&new)).await,
+                2 => _ = self.count_outcome(&scope, "seeded", map.set_if_missing(key, &new).await),
+                3 => _ = self.count_outcome(&scope, "set", map.set(key, &new).await),
+                4 => {
+                    let is_cancelled = self.cancel_within_polls(8, map.set(key, &new)).await.is_none();
+                    self.count_if(is_cancelled, "dropped");
+                }
+                5 | 6 => {
+                    // A node with children is emptied instead of deleted, and then has a `Stat`.
+                    let emptied = self.count_outcome(&scope, "removed", map.remove(key).await).flatten();
+                    self.count_if(emptied.is_some(), "removed, with another below it");
+                }
+                _ => self.compare_and_set(&scope, &map, key, new).await,
+            }
+        };
+        self.repeat_then_idle(Pause { max_ms: 800 }, write).await;
+    }
+
+    async fn compare_and_set(&self, scope: &Scope, map: &SharedMap<Decimal>, key: &str, new: u64) {
+        let seen = map.current();
+        // Gives other clients a chance to write.
+        _ = self.sleep_up_to_ms(300).await;
+        let Some(zxid) = self.count_compare_and_set(scope, map.compare_and_set(&seen, key, &new).await) else {
+            return;
+        };
+        let path = format!("{MAP}/{key}");
+        let expected = seen.entry(key).map(MapEntry::set_by);
+        let is_valid = self.oracle(|oracle| was_entry_swap_valid(oracle, &path, zxid, expected));
+        self.require(is_valid, || format!("{zxid} has set {key}, which was not as of {expected:?}"));
+    }
+
+    /// Changes an entry without the recipe, as other programs may.
+    async fn change_as_operator(&self, path: &str, data: &[u8]) {
+        let client = &self.client;
+        match self.below(5) {
+            0 => self.count_if(client.set_data(path, b"").await.is_ok(), "emptied"),
+            1 => self.count_if(client.delete(path).await.is_ok(), "deleted"),
+            2 => self.count_if(client.multi().delete(path, None).create(path, data).await.is_ok(), "made anew"),
+            _ => self.count_if(client.set_data(path, INVALID_DATA).await.is_ok(), "spoilt"),
+        };
+    }
+}
+
+/// Returns whether the compare-and-set in transaction `replaced_by` was right to succeed. Just
+/// before it, the node must have had the `mzxid` in `expected`, or been absent or empty for `None`.
+fn was_entry_swap_valid(oracle: &Oracle, path: &str, replaced_by: Zxid, expected: Option<Zxid>) -> bool {
+    let before = Zxid(replaced_by.0 - 1);
+    let Some(replaced) = oracle.node_at(path, before) else { return expected.is_none() };
+    let is_expected = |node: &NodeState| has_value(node).then_some(node.mzxid) == expected;
+    // The server compares only versions. So the write is also valid if the expected node was
+    // replaced by a new one with the same version.
+    let matches_before_recreation =
+        |node: &NodeState| node.czxid != replaced.czxid && node.version == replaced.version && is_expected(node);
+    is_expected(replaced) || oracle.states(path, Zxid(0), before).into_iter().flatten().any(matches_before_recreation)
+}

@@ -1,0 +1,118 @@
+//! The codec and the checks that the workloads of [`single`] shared values and of [`maps`] both
+//! use. A *view* is what a subscriber sees. It must match the oracle, the committed history.
+
+mod maps;
+mod single;
+
+use bytes::Bytes;
+use zk_proto::{
+    Zxid,
+    client::Error,
+    recipes::{CodecError, MapEntry, Outcome, SharedView, ValueCodec},
+    record::Stat,
+};
+
+use super::task::Task;
+use crate::sim::check::exceptions::Scope;
+use crate::sim::{NodeState, Oracle};
+
+pub use maps::Maps;
+pub use single::Values;
+
+/// Data that the codec rejects.
+const INVALID_DATA: &[u8] = b"?";
+
+/// Numbers in decimal.
+#[derive(Clone, Copy, Debug)]
+struct Decimal;
+
+impl ValueCodec for Decimal {
+    type Value = u64;
+
+    fn read(&self, data: &Bytes) -> Result<u64, CodecError> {
+        let text = std::str::from_utf8(data).map_err(CodecError::new)?;
+        text.parse().map_err(CodecError::new)
+    }
+
+    fn write(&self, value: &u64) -> Bytes {
+        value.to_string().into()
+    }
+}
+
+/// What a view shows of a node that exists.
+#[derive(Clone, Copy, Debug)]
+struct Seen {
+    /// The node's `mzxid`.
+    set_by: Zxid,
+    /// The last value that the codec has accepted.
+    value: Option<u64>,
+    /// Whether the codec has rejected the node's current data.
+    is_rejected: bool,
+}
+
+impl Seen {
+    fn of_value(view: &SharedView<u64>) -> Option<Self> {
+        Some(Self { set_by: view.set_by()?, value: view.value().copied(), is_rejected: view.rejected().is_some() })
+    }
+
+    fn of_entry(entry: &MapEntry<u64>) -> Self {
+        Self { set_by: entry.set_by(), value: entry.value().copied(), is_rejected: entry.rejected().is_some() }
+    }
+}
+
+/// Returns whether a node has a value. A map ignores empty nodes.
+fn has_value(node: &NodeState) -> bool {
+    node.data.as_ref().is_some_and(|data| !data.is_empty())
+}
+
+/// # Shared values and maps
+impl Task {
+    /// Checks a value against the committed history, and against the one that was known before.
+    fn check_viewed_value(&self, path: &str, previous: Option<Seen>, seen: Seen) {
+        let require =
+            |holds, what: &str| self.require(holds, || format!("{path}: {what}: {seen:?} behind {previous:?}"));
+        let data = self.oracle(|oracle| oracle.node_at(path, seen.set_by).and_then(|node| node.data.clone()));
+        require(data.is_some(), "a node that was not there");
+        let is_invalid = data.as_deref() == Some(INVALID_DATA);
+        require(seen.is_rejected == is_invalid, "nonsense, and only that, is to be rejected");
+        // Within a session reads never go back, and the next session begins where the last one
+        // ended.
+        if let Some(previous) = previous {
+            require(previous.set_by <= seen.set_by, "an older value");
+        }
+        if !seen.is_rejected {
+            self.count("seen");
+            require(seen.value.map(|value| Decimal.write(&value)) == data, "a value that was not there");
+        } else if seen.value.is_some() {
+            // The previous value stays. It may not be the one that was seen before, because another
+            // one may have been read since.
+            self.count("seen rejected, with an older value");
+        } else if let Some(previous) = previous.filter(|previous| previous.value.is_some()) {
+            // The view may forget its last valid value only if the node was absent in between.
+            let is_absent = |node: Option<&NodeState>| !node.is_some_and(has_value);
+            let was_absent =
+                |oracle: &Oracle| oracle.states(path, previous.set_by, seen.set_by).into_iter().any(is_absent);
+            require(self.oracle(was_absent), "an older value that was lost");
+        }
+    }
+
+    /// Counts the outcome of a write, as `counter` if it was applied. Returns its output then.
+    fn count_outcome<T>(&self, scope: &Scope, counter: &'static str, outcome: Result<Outcome<T>, Error>) -> Option<T> {
+        match self.check_result(scope, outcome)? {
+            Outcome::Applied(output) => {
+                self.count(counter);
+                return Some(output);
+            }
+            Outcome::Unknown => self.count("outcome unknown"),
+            Outcome::NotApplied(_) => {}
+        }
+        None
+    }
+
+    /// Counts the outcome of a conditional write. Returns its transaction, if that is known.
+    fn count_compare_and_set(&self, scope: &Scope, outcome: Result<Outcome<Option<Stat>>, Error>) -> Option<Zxid> {
+        self.count_if(matches!(outcome, Ok(Outcome::NotApplied(_))), "not set: it was not as expected");
+        let stat_if_known = self.count_outcome(scope, "set as expected", outcome)?;
+        stat_if_known.map(|stat| stat.mzxid)
+    }
+}
