@@ -12,17 +12,17 @@ use std::task::{Context, Poll, Wake, Waker};
 use super::Rng;
 
 /// A future of a process.
-pub(crate) type Job = Pin<Box<dyn Future<Output = ()>>>;
+pub(crate) type TaskFuture = Pin<Box<dyn Future<Output = ()>>>;
 
 /// Futures that wait to be started, each with its process.
-pub(crate) type NewJobs = Rc<RefCell<Vec<(u32, Job)>>>;
+pub(crate) type SpawnQueue = Rc<RefCell<Vec<(u32, TaskFuture)>>>;
 
 /// The tasks that were woken and wait to be polled.
-type Queue = Arc<Mutex<VecDeque<u64>>>;
+type ReadyQueue = Arc<Mutex<VecDeque<u64>>>;
 
 struct Task {
     process: u32,
-    job: Job,
+    future: TaskFuture,
     task_waker: Arc<TaskWaker>,
     waker: Waker,
 }
@@ -31,7 +31,7 @@ struct Task {
 struct TaskWaker {
     task: u64,
     is_queued: AtomicBool,
-    queue: Queue,
+    queue: ReadyQueue,
 }
 
 impl Wake for TaskWaker {
@@ -50,26 +50,25 @@ impl Wake for TaskWaker {
 #[derive(Default)]
 pub(crate) struct Executor {
     tasks: BTreeMap<u64, Task>,
-    queue: Queue,
-    new: NewJobs,
+    queue: ReadyQueue,
+    spawn_queue: SpawnQueue,
     next_task: u64,
     /// The paused processes, each with its tasks that were woken during the pause.
     paused: BTreeMap<u32, Vec<u64>>,
 }
 
 impl Executor {
-    /// Returns the list to which new futures are added.
-    pub(crate) fn new_jobs(&self) -> NewJobs {
-        self.new.clone()
+    pub(crate) fn spawn_queue(&self) -> SpawnQueue {
+        self.spawn_queue.clone()
     }
 
-    fn start_new_jobs(&mut self) {
-        for (process, job) in self.new.take() {
+    fn start_spawned(&mut self) {
+        for (process, future) in self.spawn_queue.take() {
             let task = self.next_task;
             self.next_task += 1;
             let task_waker = Arc::new(TaskWaker { task, is_queued: AtomicBool::new(false), queue: self.queue.clone() });
             task_waker.wake_by_ref();
-            self.tasks.insert(task, Task { process, job, waker: Waker::from(task_waker.clone()), task_waker });
+            self.tasks.insert(task, Task { process, future, waker: Waker::from(task_waker.clone()), task_waker });
         }
     }
 
@@ -77,7 +76,7 @@ impl Executor {
     /// no task waits.
     pub(crate) fn step(&mut self, rng: &mut Rng) -> Option<u32> {
         loop {
-            self.start_new_jobs();
+            self.start_spawned();
             let id = {
                 let mut queue = self.queue.lock().unwrap_or_else(PoisonError::into_inner);
                 // Three times in four, takes the task that has waited longest, so that a task that
@@ -94,7 +93,7 @@ impl Executor {
             // Cleared before the poll, so that a wake-up during the poll causes another one.
             task.task_waker.is_queued.store(false, Ordering::Release);
             let process = task.process;
-            if let Poll::Ready(()) = task.job.as_mut().poll(&mut Context::from_waker(&task.waker)) {
+            if let Poll::Ready(()) = task.future.as_mut().poll(&mut Context::from_waker(&task.waker)) {
                 self.tasks.remove(&id);
             }
             return Some(process);
@@ -115,7 +114,7 @@ impl Executor {
 
     /// Drops all tasks of a process, in the order in which they were started.
     pub(crate) fn kill(&mut self, process: u32) {
-        self.start_new_jobs();
+        self.start_spawned();
         self.paused.remove(&process);
         let of_process = self.tasks.iter().filter(|(_, task)| task.process == process).map(|(id, _)| *id);
         for id in of_process.collect::<Vec<_>>() {
@@ -123,8 +122,7 @@ impl Executor {
         }
     }
 
-    /// Returns how many tasks a process has.
-    pub(crate) fn count(&self, process: u32) -> usize {
+    pub(crate) fn task_count(&self, process: u32) -> usize {
         self.tasks.values().filter(|task| task.process == process).count()
     }
 }
@@ -141,8 +139,8 @@ mod tests {
         let done = Rc::new(RefCell::new(Vec::new()));
         for process in 1..=3 {
             let done = done.clone();
-            let job = Box::pin(async move { done.borrow_mut().push(process) });
-            executor.new_jobs().borrow_mut().push((process, job));
+            let future = Box::pin(async move { done.borrow_mut().push(process) });
+            executor.spawn_queue().borrow_mut().push((process, future));
         }
         executor.pause(1);
         executor.kill(3);
@@ -153,6 +151,6 @@ mod tests {
         while executor.step(&mut rng).is_some() {}
 
         assert_eq!(*done.borrow(), [2, 1]);
-        assert_eq!(executor.count(1), 0);
+        assert_eq!(executor.task_count(1), 0);
     }
 }

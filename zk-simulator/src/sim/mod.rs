@@ -187,6 +187,6 @@ pub fn run(seed: u64, config: &Config, workload: &dyn Workload) -> Result<Report
         let violation = Violation::new("panic", text.unwrap_or("without a message"));
         let mut net = net.borrow_mut();
         let at = net.now.saturating_since(zk_proto::Instant::ORIGIN);
-        Err(Failure { seed, violation, at, faults: net.faults, trace: net.trace.take() })
+        Err(Failure { seed, violation, at, faults: net.fault_count, trace: net.trace.take() })
     })
 }

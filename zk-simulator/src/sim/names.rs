@@ -1,8 +1,8 @@
 //! The names under which [`Coverage`](super::Coverage) counts operations, errors and events, and
 //! the list of those that are [`expected`] to occur over many seeds.
 //!
-//! A new operation, error or event is named `UNDECIDED`, which fails tests. To fix them, classify
-//! it here as either expected or impossible in a simulation.
+//! A new operation, error or event is named `UNCLASSIFIED`, which fails tests. To fix them,
+//! classify it here as either expected or impossible in a simulation.
 
 use super::{
     faults::{Fault, Refusal},
@@ -15,20 +15,20 @@ use zk_proto::{
 };
 
 /// The name of anything that the functions below do not classify. It must never be counted.
-pub(crate) const UNDECIDED: &str = "undecided";
+pub(crate) const UNCLASSIFIED: &str = "undecided";
 
 /// The name of operations that no client sends.
-const NEVER: &str = "never";
+const NEVER_SENT: &str = "never";
 
 /// Expands each `A to B` to `("A", "B", "A to B")`.
-macro_rules! steps {
+macro_rules! named_transitions {
     ($($from:ident to $to:ident,)+) => {
         &[$((stringify!($from), stringify!($to), concat!(stringify!($from), " to ", stringify!($to)))),+]
     };
 }
 
 /// The state transitions of a connection, as `(from, to, name)`.
-const STEPS: &[(&str, &str, &str)] = steps! {
+const NAMED_TRANSITIONS: &[(&str, &str, &str)] = named_transitions! {
     Offline to Dialing,
     Offline to Ended,
     Dialing to Handshake,
@@ -52,8 +52,8 @@ const STEPS: &[(&str, &str, &str)] = steps! {
 };
 
 /// Returns the name of a state transition.
-pub(crate) fn step(from: &str, to: &str) -> &'static str {
-    STEPS.iter().find(|(a, b, _)| (*a, *b) == (from, to)).map_or(UNDECIDED, |(_, _, name)| *name)
+pub(crate) fn transition(from: &str, to: &str) -> &'static str {
+    NAMED_TRANSITIONS.iter().find(|(a, b, _)| (*a, *b) == (from, to)).map_or(UNCLASSIFIED, |(_, _, name)| *name)
 }
 
 /// Returns the name of an operation that a client sends.
@@ -88,8 +88,10 @@ pub(crate) fn operation(op: OpCode) -> &'static str {
         OpCode::WhoAmI => "whoAmI",
         OpCode::CloseSession => "closeSession",
         OpCode::Unknown(_) => "unknown to servers",
-        OpCode::Notification | OpCode::Check | OpCode::DeleteContainer | OpCode::Error | OpCode::CreateSession => NEVER,
-        _ => UNDECIDED,
+        OpCode::Notification | OpCode::Check | OpCode::DeleteContainer | OpCode::Error | OpCode::CreateSession => {
+            NEVER_SENT
+        }
+        _ => UNCLASSIFIED,
     }
 }
 
@@ -116,7 +118,7 @@ pub(crate) fn error(error: &client::Error) -> &'static str {
         client::Error::Watch(_) => "Watch",
         client::Error::Connect(_) => "Connect",
         client::Error::ConnectString(_) => "ConnectString",
-        _ => UNDECIDED,
+        _ => UNCLASSIFIED,
     }
 }
 
@@ -148,7 +150,7 @@ pub(crate) fn event(kind: WatchedEventKind) -> &'static str {
         WatchedEventKind::NodeChildrenChanged => "NodeChildrenChanged",
         WatchedEventKind::Resync => "Resync",
         WatchedEventKind::Unsupported => "Unsupported",
-        _ => UNDECIDED,
+        _ => UNCLASSIFIED,
     }
 }
 
@@ -169,39 +171,39 @@ pub(crate) fn end(end: End) -> &'static str {
 pub fn expected(workload: &dyn Workload) -> Vec<(&'static str, &'static str)> {
     const SESSION_ENDED: &str = "its session is over";
     let mut expected = Vec::new();
-    let mut class =
+    let mut expect =
         |class: &'static str, names: &[&'static str]| expected.extend(names.iter().map(|name| (class, *name)));
     if !workload.is_load_test() {
-        class("fault", &Fault::ALL.map(Fault::name));
-        class("fault", &Refusal::ALL.iter().map(|refusal| refusal.name()).collect::<Vec<_>>());
+        expect("fault", &Fault::ALL.map(Fault::name));
+        expect("fault", &Refusal::ALL.iter().map(|refusal| refusal.name()).collect::<Vec<_>>());
     }
-    class("workload", workload.counters());
+    expect("workload", workload.counters());
     if !workload.is_thorough() {
         return expected;
     }
-    class("link", &STEPS.iter().map(|(_, _, name)| *name).collect::<Vec<_>>());
-    let operations: Vec<_> = OpCode::NAMED.iter().map(|op| operation(*op)).filter(|name| *name != NEVER).collect();
-    class("operation", &operations);
-    class("operation", &["unknown to servers"]);
+    expect("link", &NAMED_TRANSITIONS.iter().map(|(_, _, name)| *name).collect::<Vec<_>>());
+    let operations: Vec<_> = OpCode::NAMED.iter().map(|op| operation(*op)).filter(|name| *name != NEVER_SENT).collect();
+    expect("operation", &operations);
+    expect("operation", &["unknown to servers"]);
     // `Malformed` is not expected, because servers send only valid replies. Nor are `Watch`,
     // `Connect` and `ConnectString`, because no call of a client fails with them.
-    class(
+    expect(
         "error",
         &["Server", "Multi", "Lost", "TimedOut, not sent", "TimedOut, perhaps carried out", "SessionChanged"],
     );
-    class(
+    expect(
         "error",
         &["Ended, not sent", "Ended, perhaps carried out", "Full", "TooManyWatches", "TooLarge", "Invalid", "Modes"],
     );
-    class(
+    expect(
         "code",
         &["NoNode", "NoAuth", "BadVersion", "NoChildrenForEphemerals", "NodeExists", "NotEmpty", "InvalidAcl"],
     );
-    class("code", &["NotReadOnly", "NoWatcher", "ReconfigDisabled", "ThrottledOp", "QuotaExceeded"]);
-    class("connect response", &["new", "resumed", "refused", "read-only", "turned away"]);
+    expect("code", &["NotReadOnly", "NoWatcher", "ReconfigDisabled", "ThrottledOp", "QuotaExceeded"]);
+    expect("connect response", &["new", "resumed", "refused", "read-only", "turned away"]);
     // Four-letter words.
-    class("word", &["isro", "srvr"]);
-    class(
+    expect("word", &["isro", "srvr"]);
+    expect(
         "state",
         &[
             "Connecting",
@@ -214,16 +216,16 @@ pub fn expected(workload: &dyn Workload) -> Vec<(&'static str, &'static str)> {
         ],
     );
     // Not `Rejected`: no ensemble loses what it has committed.
-    class("end", &["Closed", "Expired", "AuthFailed"]);
+    expect("end", &["Closed", "Expired", "AuthFailed"]);
     // The remaining classes are the kinds of watches, each with the events that it must report. Not
     // `Unsupported`: all servers support persistent watches.
-    class("data", &["NodeDataChanged", "NodeDeleted", SESSION_ENDED]);
-    class("exists", &["NodeCreated", SESSION_ENDED]);
-    class("children", &["NodeChildrenChanged", "NodeDeleted", SESSION_ENDED]);
+    expect("data", &["NodeDataChanged", "NodeDeleted", SESSION_ENDED]);
+    expect("exists", &["NodeCreated", SESSION_ENDED]);
+    expect("children", &["NodeChildrenChanged", "NodeDeleted", SESSION_ENDED]);
     let changes = ["NodeCreated", "NodeDeleted", "NodeDataChanged", "Resync", SESSION_ENDED];
-    class("persistent", &changes);
-    class("persistent", &["NodeChildrenChanged"]);
-    class("recursive", &changes);
+    expect("persistent", &changes);
+    expect("persistent", &["NodeChildrenChanged"]);
+    expect("recursive", &changes);
     expected
 }
 
@@ -236,13 +238,13 @@ mod tests {
     #[test]
     fn every_operation_is_either_expected_or_never_sent() {
         for op in OpCode::NAMED {
-            assert_ne!(operation(*op), UNDECIDED, "{op}");
+            assert_ne!(operation(*op), UNCLASSIFIED, "{op}");
         }
     }
 
     #[test]
     fn every_state_transition_of_a_connection_has_a_name() {
-        let named: Vec<_> = STEPS.iter().map(|(from, to, _)| (*from, *to)).collect();
+        let named: Vec<_> = NAMED_TRANSITIONS.iter().map(|(from, to, _)| (*from, *to)).collect();
         assert!(TRANSITIONS.iter().eq(named.iter()));
     }
 }

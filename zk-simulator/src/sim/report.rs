@@ -4,11 +4,16 @@ use std::collections::BTreeMap;
 use std::fmt;
 use std::time::Duration;
 
-use zk_proto::Instant;
+use zk_proto::{Instant, Zxid};
 
 // The digest is a variant of the 64-bit FNV-1a hash.
 const FNV_OFFSET_BASIS: u64 = 0xCBF2_9CE4_8422_2325;
 const FNV_PRIME: u64 = 0x0000_0100_0000_01B3;
+
+// Each event in the digest begins with four numbers, of which the first is one of these tags.
+const WRITE_TAG: u64 = 1;
+const READ_TAG: u64 = 2;
+const TRANSACTION_TAG: u64 = 3;
 
 /// The result of a run without a violation.
 #[derive(Clone, Debug)]
@@ -92,22 +97,34 @@ impl Trace {
         Self { lines: is_kept.then(Vec::new), digest: FNV_OFFSET_BASIS }
     }
 
-    /// Adds a line.
-    pub(crate) fn note(&mut self, at: Instant, line: impl FnOnce() -> String) {
+    pub(crate) fn add_line(&mut self, at: Instant, line: impl FnOnce() -> String) {
         if let Some(lines) = &mut self.lines {
             lines.push(format!("{:>12.6} {}", at.as_nanos() as f64 / 1e9, line()));
         }
     }
 
+    pub(crate) fn hash_write(&mut self, connection: u32, bytes: &[u8], at: Instant) {
+        self.mix([WRITE_TAG, u64::from(connection), bytes.len() as u64, at.as_nanos()]);
+        self.mix_bytes(bytes);
+    }
+
+    pub(crate) fn hash_read(&mut self, connection: u32, len: usize, at: Instant) {
+        self.mix([READ_TAG, u64::from(connection), len as u64, at.as_nanos()]);
+    }
+
+    pub(crate) fn hash_transaction(&mut self, zxid: Zxid, effect_count: usize) {
+        self.mix([TRANSACTION_TAG, u64::try_from(zxid.0).unwrap_or_default(), effect_count as u64, 0]);
+    }
+
     /// Mixes numbers into the digest.
-    pub(crate) fn mix(&mut self, numbers: impl IntoIterator<Item = u64>) {
+    fn mix(&mut self, numbers: impl IntoIterator<Item = u64>) {
         for number in numbers {
             self.digest = (self.digest ^ number).wrapping_mul(FNV_PRIME).rotate_left(17);
         }
     }
 
     /// Mixes bytes into the digest, eight at a time.
-    pub(crate) fn mix_bytes(&mut self, bytes: &[u8]) {
+    fn mix_bytes(&mut self, bytes: &[u8]) {
         let words = bytes.chunks_exact(8);
         let rest = words.remainder();
         self.mix(words.map(|word| u64::from_le_bytes(word.try_into().expect("a chunk has eight bytes"))));
@@ -159,7 +176,7 @@ impl Coverage {
     /// Returns whether the run met an operation, error or event for which the simulator has no name
     /// yet, so that [`expected`](super::expected) cannot list it.
     pub fn has_undecided(&self) -> bool {
-        self.counts.keys().any(|(_, name)| *name == super::names::UNDECIDED)
+        self.counts.keys().any(|(_, name)| *name == super::names::UNCLASSIFIED)
     }
 
     /// Returns all counts, by class and name.

@@ -13,8 +13,8 @@ use zk_proto::{
 
 use super::{
     Rng,
-    check::exceptions::Scope,
-    executor::NewJobs,
+    check::exceptions::CallScope,
+    executor::SpawnQueue,
     net::{Clock, Net},
     oracle::Oracle,
     report::Violation,
@@ -115,7 +115,7 @@ pub(crate) enum LateWrites {
 
 /// State shared by all processes of a run.
 #[derive(Default)]
-pub(crate) struct Common {
+pub(crate) struct RunState {
     pub(crate) phase: Cell<Phase>,
     pub(crate) late_writes: Cell<LateWrites>,
     /// Whether the workload keeps the clients' server list, timeouts and back-off unchanged. Only
@@ -125,7 +125,7 @@ pub(crate) struct Common {
     waiting: RefCell<Vec<Waker>>,
 }
 
-impl Common {
+impl RunState {
     pub(crate) fn enter(&self, phase: Phase) {
         self.phase.set(phase);
         self.waiting.take().into_iter().for_each(Waker::wake);
@@ -141,12 +141,12 @@ pub struct Process {
     /// How many processes run at a time in its run.
     pub(crate) concurrent_clients: usize,
     /// The clock of the process, if its client got it through `Driver::set_clock`.
-    pub(crate) lent_clock: Option<Clock>,
+    pub(crate) driver_clock: Option<Clock>,
     pub(crate) net: Rc<RefCell<Net>>,
     /// Spawned futures that the executor has yet to pick up.
-    pub(crate) jobs: NewJobs,
+    pub(crate) spawn_queue: SpawnQueue,
     pub(crate) rng: Rc<RefCell<Rng>>,
-    pub(crate) common: Rc<Common>,
+    pub(crate) run_state: Rc<RunState>,
 }
 
 impl Process {
@@ -157,7 +157,7 @@ impl Process {
 
     /// Runs a future as part of the process.
     pub fn spawn(&self, future: impl Future<Output = ()> + 'static) {
-        self.jobs.borrow_mut().push((self.number, Box::pin(future)));
+        self.spawn_queue.borrow_mut().push((self.number, Box::pin(future)));
     }
 
     /// Returns the simulated time. The process's own clock may differ.
@@ -174,25 +174,25 @@ impl Process {
     /// Returns whether `error` has the code of a [`Refusal`](super::Refusal) that has begun in this
     /// run. That is a fault in which servers reject requests, for example because of a quota.
     pub fn is_refusal(&self, error: &Error) -> bool {
-        self.net.borrow().refusals.refusals().any(|refusal| error.code() == Some(refusal.code()))
+        self.net.borrow().injected_refusals.refusals().any(|refusal| error.code() == Some(refusal.code()))
     }
 
-    /// Describes a call that begins now and uses the subtrees at `roots`. `is_refusal_in` needs
-    /// that to find the call's requests.
-    pub(crate) fn scope(&self, roots: &[&str]) -> Scope {
-        Scope { process: self.number, roots: roots.iter().map(ToString::to_string).collect(), since: self.now() }
+    /// Describes a call that begins now and uses the subtrees at `roots`. `is_injected_refusal`
+    /// needs that to find the call's requests.
+    pub(crate) fn call_scope(&self, roots: &[&str]) -> CallScope {
+        CallScope { process: self.number, roots: roots.iter().map(ToString::to_string).collect(), since: self.now() }
     }
 
     /// Like `is_refusal`, but a server must also have returned this error to a request in `scope`.
-    pub(crate) fn is_refusal_in(&self, scope: &Scope, error: &Error) -> bool {
+    pub(crate) fn is_injected_refusal(&self, scope: &CallScope, error: &Error) -> bool {
         let net = self.net.borrow();
-        self.is_refusal(error) && error.code().is_some_and(|code| net.wire.refusal_log().has_refused(scope, code))
+        self.is_refusal(error) && error.code().is_some_and(|code| net.checker.refusal_log().has_refused(scope, code))
     }
 
     /// Returns whether a server was too busy to set the client's watches again on its latest
     /// connection. Replies may then show a change before its event comes.
-    pub(crate) fn has_deferred_watches(&self) -> bool {
-        self.net.borrow().wire.has_deferred_watches(self.number)
+    pub(crate) fn was_set_watches_throttled(&self) -> bool {
+        self.net.borrow().checker.was_set_watches_throttled(self.number)
     }
 
     /// Draws from the random numbers of the process.
@@ -222,7 +222,7 @@ impl Process {
 
     /// Calls a function with the ensemble's committed history.
     pub fn oracle<T>(&self, read: impl FnOnce(&Oracle) -> T) -> T {
-        read(&self.net.borrow().wire.oracle)
+        read(&self.net.borrow().checker.oracle)
     }
 
     #[doc(hidden)]
@@ -249,7 +249,7 @@ impl Process {
     /// Writes a line into the trace of this run, if one is kept.
     pub fn note(&self, line: impl FnOnce() -> String) {
         let number = self.number;
-        self.net.borrow_mut().note(|| format!("P{number} {}", line()));
+        self.net.borrow_mut().trace_line(|| format!("P{number} {}", line()));
     }
 
     /// Ends the run if a check has found a violation.
@@ -274,7 +274,7 @@ impl Process {
 
     /// Returns the current phase of the run.
     pub fn phase(&self) -> Phase {
-        self.common.phase.get()
+        self.run_state.phase.get()
     }
 
     /// Waits until the run has reached a phase.
@@ -283,7 +283,7 @@ impl Process {
             if self.phase() >= phase {
                 return Poll::Ready(());
             }
-            self.common.waiting.borrow_mut().push(cx.waker().clone());
+            self.run_state.waiting.borrow_mut().push(cx.waker().clone());
             Poll::Pending
         })
         .await;

@@ -26,7 +26,7 @@ use zk_proto::{Instant, SessionId, code::ErrorCode, path};
 
 /// The client, the nodes and the start of a call.
 #[derive(Clone, Debug)]
-pub(crate) struct Scope {
+pub(crate) struct CallScope {
     pub(crate) process: u32,
     /// The roots of the subtrees that the call uses. A root `/a` also stands for siblings such as
     /// `/a-claims`, and for its ancestors, which the call may create.
@@ -34,7 +34,7 @@ pub(crate) struct Scope {
     pub(crate) since: Instant,
 }
 
-impl Scope {
+impl CallScope {
     /// Returns whether a refusal went to this call's client, for a node that the call uses.
     fn covers(&self, refused: &Refused) -> bool {
         let is_used = |root: &String| {
@@ -75,7 +75,7 @@ impl RefusalLog {
     }
 
     /// Returns whether a server has refused a request of a call with this code.
-    pub(crate) fn has_refused(&self, scope: &Scope, code: ErrorCode) -> bool {
+    pub(crate) fn has_refused(&self, scope: &CallScope, code: ErrorCode) -> bool {
         self.since(scope.since).any(|refused| refused.code == code && scope.covers(refused))
     }
 
@@ -83,7 +83,7 @@ impl RefusalLog {
     /// arrive. The call then cannot know the outcome. That takes two events in one session during
     /// the call: a handshake goes unanswered, so that a late write is possible, and then a quota or
     /// an ACL refuses a request.
-    pub(crate) fn has_refused_resend(&self, scope: &Scope) -> bool {
+    pub(crate) fn has_refused_resend(&self, scope: &CallScope) -> bool {
         self.since(scope.since).any(|refused| {
             let mut handshakes = self.unanswered_handshakes.get(&refused.session).into_iter().flatten();
             refused.code != ErrorCode::ThrottledOp
@@ -116,8 +116,8 @@ mod tests {
         log
     }
 
-    fn scope(process: u32, root: &str, since: u64) -> Scope {
-        Scope { process, roots: vec![root.into()], since: Instant::from_nanos(since) }
+    fn scope(process: u32, root: &str, since: u64) -> CallScope {
+        CallScope { process, roots: vec![root.into()], since: Instant::from_nanos(since) }
     }
 
     #[test]

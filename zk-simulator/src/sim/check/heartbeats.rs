@@ -67,7 +67,7 @@ impl Heartbeats {
     }
 
     /// Records that a server has crashed, or is cut off from the others.
-    pub(crate) fn lost_leader(&mut self, server: usize, at: Instant) {
+    pub(crate) fn record_server_cut_off(&mut self, server: usize, at: Instant) {
         self.cut_off.insert(server);
         for heartbeat in self.by_session.values_mut() {
             let may_await_report = at.saturating_since(heartbeat.at) < REPORT_DELAY;
@@ -78,7 +78,7 @@ impl Heartbeats {
     }
 
     /// Records that a server can reach the others again.
-    pub(crate) fn rejoined(&mut self, server: usize) {
+    pub(crate) fn record_server_rejoined(&mut self, server: usize) {
         self.cut_off.remove(&server);
     }
 
@@ -133,14 +133,14 @@ mod tests {
     fn a_server_that_loses_the_leader_loses_the_latest_heartbeats() {
         let mut heartbeats = connected();
         heartbeats.record_heartbeat(SESSION, 1, at(11_000));
-        heartbeats.lost_leader(0, at(11_100));
+        heartbeats.record_server_cut_off(0, at(11_100));
         assert!(!heartbeats.may_be_unreported(SESSION, at(16_000)), "another server lost the leader");
-        heartbeats.lost_leader(1, at(12_500));
+        heartbeats.record_server_cut_off(1, at(12_500));
         assert!(!heartbeats.may_be_unreported(SESSION, at(16_000)), "the heartbeat was already reported");
 
         heartbeats.record_heartbeat(SESSION, 1, at(12_600));
         assert!(heartbeats.may_be_unreported(SESSION, at(16_000)), "the server is cut off");
-        heartbeats.rejoined(1);
+        heartbeats.record_server_rejoined(1);
         heartbeats.record_heartbeat(SESSION, 1, at(16_100));
 
         assert!(!heartbeats.may_be_unreported(SESSION, at(17_500)));

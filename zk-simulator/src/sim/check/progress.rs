@@ -8,22 +8,21 @@ use crate::sim::report::{Violation, ensure};
 const LATENCY: Duration = Duration::from_millis(50);
 
 /// Returns the limit for a promised time, allowing for latency and a clock that is 7 % slow.
-fn allowed(promised: Duration) -> Duration {
+fn with_tolerance(promised: Duration) -> Duration {
     promised * 100 / 93 + LATENCY
 }
 
 /// Checks a guard (of a lock, say) that its client has given up as lost. That must not happen if a
-/// server with a quorum was reachable for the last half of the session timeout. `served_for` is how
-/// long one has been reachable.
-pub(crate) fn check_presumed_loss(served_for: Duration, timeout: Duration) -> Result<(), Violation> {
-    ensure(served_for <= allowed(timeout / 2), "guard", || {
-        format!("loses a guard with a timeout of {timeout:?}, and could reach a server for the last {served_for:?}")
+/// server with a quorum was reachable for the last half of the session timeout.
+pub(crate) fn check_presumed_loss(reachable_for: Duration, timeout: Duration) -> Result<(), Violation> {
+    ensure(reachable_for <= with_tolerance(timeout / 2), "guard", || {
+        format!("loses a guard with a timeout of {timeout:?}, and could reach a server for the last {reachable_for:?}")
     })
 }
 
 /// Checks that a client reconnects within two session timeouts plus 5 s after the last fault.
 pub(crate) fn check_reconnected(process: u32, disconnected_for: Duration, timeout: Duration) -> Result<(), Violation> {
-    ensure(disconnected_for <= allowed(timeout * 2 + Duration::from_secs(5)), "back", || {
+    ensure(disconnected_for <= with_tolerance(timeout * 2 + Duration::from_secs(5)), "back", || {
         format!("client P{process} with a timeout of {timeout:?} is not back {disconnected_for:?} after the last fault")
     })
 }

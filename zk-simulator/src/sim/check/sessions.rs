@@ -48,19 +48,23 @@ pub(crate) struct Expired {
 /// With a 10 s timeout, the check fails if a server was reachable for over 1 s before the expiry. A
 /// client that took the session over from another process gets 5 s, because it cannot know when the
 /// session ends.
-pub(crate) fn check_saved(process: u32, expired: Expired) -> Result<(), Violation> {
+pub(crate) fn check_expiry_was_unavoidable(process: u32, expired: Expired) -> Result<(), Violation> {
     /// The time of a dial and the handshake.
     const LATENCY: Duration = Duration::from_millis(50);
     let Expired { session, timeout, silent_for, reachable_for, longest_dial, is_taken_over } = expired;
     // After a silence of 1.4 timeouts, the session can only have survived if the ensemble was
     // restarted. So the client dials less often.
-    let is_overdue = silent_for > timeout * 14 / 10;
-    let time_to_reconnect = match (is_overdue, is_taken_over) {
+    let dials_less_often = silent_for > timeout * 14 / 10;
+    let time_to_reconnect = if dials_less_often {
         // With a 10 s timeout, dialling every server once then takes up to 9 s, including 5 s for
         // the longest dial. Every fourth round allows a longer dial: one of 7 s adds 2 s.
-        (true, _) => timeout * 9 / 10 + longest_dial.saturating_sub(timeout / 2),
-        (false, true) => timeout / 2,
-        (false, false) => timeout / 10,
+        let dial_round = timeout * 9 / 10;
+        let extra_dial_time = longest_dial.saturating_sub(timeout / 2);
+        dial_round + extra_dial_time
+    } else if is_taken_over {
+        timeout / 2
+    } else {
+        timeout / 10
     };
     ensure(reachable_for <= time_to_reconnect + LATENCY, "saved", || {
         format!("client P{process} let {session} expire, and could reach a server for the last {reachable_for:?}")
@@ -98,10 +102,10 @@ pub(crate) fn check_idle(process: u32, inspection: &Inspection) -> Result<(), Vi
     })
 }
 
-/// Checks that sessions were closed. `left` has the process and the session of each client that
+/// Checks that sessions were closed. `exited` has the process and the session of each client that
 /// shut down while it was connected.
-pub(crate) fn check_closed(left: &[(u32, SessionId)], oracle: &Oracle) -> Result<(), Violation> {
-    left.iter().try_for_each(|(process, session)| {
+pub(crate) fn check_closed(exited: &[(u32, SessionId)], oracle: &Oracle) -> Result<(), Violation> {
+    exited.iter().try_for_each(|(process, session)| {
         ensure(!oracle.is_alive(*session), "close", || {
             format!("client P{process} has left, and {session} is not closed")
         })
@@ -114,7 +118,7 @@ pub(crate) fn check_nothing_left(ensemble: &Ensemble, net: &Net) -> Result<(), V
     if let Some(session) = ensemble.sessions().first() {
         return violation(format!("session {} is left after its clients have ended", session.id));
     }
-    let oracle = &net.wire.oracle;
+    let oracle = &net.checker.oracle;
     if let Some((session, life)) = oracle.sessions().find(|(_, life)| life.ended.is_none()) {
         return violation(format!("session {session}, begun with {}, has never ended", life.began));
     }
@@ -181,7 +185,7 @@ mod tests {
                 longest_dial: millis(5_000),
                 is_taken_over,
             };
-            assert_eq!(check_saved(1, expired).is_ok(), is_valid, "{expired:?}");
+            assert_eq!(check_expiry_was_unavoidable(1, expired).is_ok(), is_valid, "{expired:?}");
         }
     }
 

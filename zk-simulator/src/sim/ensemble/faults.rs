@@ -38,11 +38,11 @@ impl Ensemble {
     /// nothing is committed meanwhile.
     pub(crate) fn isolate(&mut self, server: usize, now: Instant) {
         self.advance(now);
-        let gives_up_at = self.now + self.options.sync_limit;
+        let sync_deadline = self.now + self.options.sync_limit;
         let Some(member) = self.members.get_mut(server).filter(|member| !member.is_isolated) else { return };
         member.is_isolated = true;
         match member.state {
-            State::Serving { .. } => member.state = State::Serving { gives_up_at: Some(gives_up_at) },
+            State::Serving { .. } => member.state = State::Serving { sync_deadline: Some(sync_deadline) },
             State::Joining(_) => self.start_looking(server, self.now),
             State::Crashed | State::Looking => {}
         }
@@ -56,17 +56,17 @@ impl Ensemble {
         member.is_isolated = false;
         member.stable_since = self.now;
         match member.state {
-            State::Serving { .. } => member.state = State::Serving { gives_up_at: None },
+            State::Serving { .. } => member.state = State::Serving { sync_deadline: None },
             State::Crashed | State::Looking | State::Joining(_) => {}
         }
         self.update_leadership(self.now);
-        self.deliver();
+        self.deliver_due_messages();
     }
 
     /// Lets a server throttle a share of all requests until some time.
     pub(crate) fn overload(&mut self, server: usize, percent: usize, until: Instant, rng: Rng) {
         if let Some(member) = self.members.get_mut(server) {
-            member.machine.overload(percent, until, rng);
+            member.replica.overload(percent, until, rng);
         }
     }
 
@@ -79,7 +79,7 @@ impl Ensemble {
         // Validate the write as the leader would. No connection waits for a reply, hence `None`.
         if let Ok(txn) = self.committed.decide(SessionId(0), &[], op, body.freeze()) {
             self.commit(txn, None);
-            self.deliver();
+            self.deliver_due_messages();
         }
     }
 
@@ -88,8 +88,8 @@ impl Ensemble {
     pub(crate) fn change_leader(&mut self, now: Instant) {
         self.advance(now);
         match self.leadership {
-            Leadership::Led { .. } => self.step_down(self.now),
-            Leadership::Electing { .. } | Leadership::Vacant { .. } => {}
+            Leadership::Established { .. } => self.step_down(self.now),
+            Leadership::Electing { .. } | Leadership::NoQuorum { .. } => {}
         }
     }
 }

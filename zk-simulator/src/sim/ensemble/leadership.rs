@@ -16,52 +16,51 @@ use crate::server::ServerRole;
 /// The state of the leadership.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Leadership {
-    /// Server `by` leads. While it has no majority, it commits nothing, and it steps down at
-    /// `gives_up_at`.
-    Led { by: usize, gives_up_at: Option<Instant> },
+    /// While the leader has no majority, it commits nothing, and it steps down at `sync_deadline`.
+    Established { leader: usize, sync_deadline: Option<Instant> },
     /// A majority elects a leader until `until`. It prefers any other server to the last leader.
-    Electing { until: Instant, last: Option<usize> },
+    Electing { until: Instant, last_leader: Option<usize> },
     /// There is no connected majority, so no election.
-    Vacant { last: Option<usize> },
+    NoQuorum { last_leader: Option<usize> },
 }
 
 impl Leadership {
     pub(super) fn leader(self) -> Option<usize> {
         match self {
-            Self::Led { by, .. } => Some(by),
-            Self::Electing { .. } | Self::Vacant { .. } => None,
+            Self::Established { leader, .. } => Some(leader),
+            Self::Electing { .. } | Self::NoQuorum { .. } => None,
         }
     }
 
     /// Returns the current leader, or else the most recent one.
-    fn last(self) -> Option<usize> {
+    fn last_leader(self) -> Option<usize> {
         match self {
-            Self::Led { by, .. } => Some(by),
-            Self::Electing { last, .. } | Self::Vacant { last } => last,
+            Self::Established { leader, .. } => Some(leader),
+            Self::Electing { last_leader, .. } | Self::NoQuorum { last_leader } => last_leader,
         }
     }
 }
 
 impl Ensemble {
-    /// Returns whether writes can be decided, that is, whether there is a leader with a majority.
-    pub(super) fn is_deciding(&self) -> bool {
+    /// Returns whether there is a leader with a majority.
+    pub(super) fn can_commit(&self) -> bool {
         match self.leadership {
-            Leadership::Led { gives_up_at, .. } => gives_up_at.is_none(),
-            Leadership::Electing { .. } | Leadership::Vacant { .. } => false,
+            Leadership::Established { sync_deadline, .. } => sync_deadline.is_none(),
+            Leadership::Electing { .. } | Leadership::NoQuorum { .. } => false,
         }
     }
 
     /// Returns when the leadership or the state of a server changes next.
     pub(super) fn next_state_change(&self) -> Option<Instant> {
         let leader = match self.leadership {
-            Leadership::Led { gives_up_at, .. } => gives_up_at,
+            Leadership::Established { sync_deadline, .. } => sync_deadline,
             Leadership::Electing { until, .. } => Some(until),
-            Leadership::Vacant { .. } => None,
+            Leadership::NoQuorum { .. } => None,
         };
         let members = self.members.iter().map(|member| match member.state {
             State::Crashed | State::Looking => None,
             State::Joining(at) => Some(at),
-            State::Serving { gives_up_at } => gives_up_at,
+            State::Serving { sync_deadline } => sync_deadline,
         });
         members.chain([leader]).flatten().min()
     }
@@ -69,14 +68,14 @@ impl Ensemble {
     /// Applies the changes of leadership and of servers that are due.
     pub(super) fn apply_due_state_changes(&mut self, now: Instant) {
         match self.leadership {
-            Leadership::Led { gives_up_at: Some(at), .. } if at <= now => self.step_down(now),
-            Leadership::Electing { until, last } if until <= now => self.elect(last, now),
-            Leadership::Led { .. } | Leadership::Electing { .. } | Leadership::Vacant { .. } => {}
+            Leadership::Established { sync_deadline: Some(at), .. } if at <= now => self.step_down(now),
+            Leadership::Electing { until, last_leader } if until <= now => self.elect(last_leader, now),
+            Leadership::Established { .. } | Leadership::Electing { .. } | Leadership::NoQuorum { .. } => {}
         }
         for index in 0..self.members.len() {
             match self.members[index].state {
                 State::Joining(at) if at <= now => self.members[index].join(&self.log, &self.committed, now),
-                State::Serving { gives_up_at: Some(at) } if at <= now => self.start_looking(index, now),
+                State::Serving { sync_deadline: Some(at) } if at <= now => self.start_looking(index, now),
                 State::Crashed | State::Looking | State::Joining(_) | State::Serving { .. } => {}
             }
         }
@@ -86,49 +85,48 @@ impl Ensemble {
     pub(super) fn update_leadership(&mut self, now: Instant) {
         let has_majority = self.is_majority(|member| member.is_connected());
         match self.leadership {
-            Leadership::Led { by, gives_up_at } => self.update_term(by, gives_up_at, now),
-            Leadership::Electing { last, .. } if !has_majority => {
-                self.leadership = Leadership::Vacant { last };
+            Leadership::Established { leader, sync_deadline } => self.update_term(leader, sync_deadline, now),
+            Leadership::Electing { last_leader, .. } if !has_majority => {
+                self.leadership = Leadership::NoQuorum { last_leader };
                 self.update_looking_roles(now);
             }
-            Leadership::Vacant { last } if has_majority => {
-                self.leadership = Leadership::Electing { until: now + self.options.election, last };
+            Leadership::NoQuorum { last_leader } if has_majority => {
+                self.leadership = Leadership::Electing { until: now + self.options.election, last_leader };
                 self.update_looking_roles(now);
             }
-            Leadership::Electing { .. } | Leadership::Vacant { .. } => self.update_looking_roles(now),
+            Leadership::Electing { .. } | Leadership::NoQuorum { .. } => self.update_looking_roles(now),
         }
     }
 
     /// Decides whether the leader's term continues. Crashes end it at once. Isolation ends it only
     /// after the sync limit.
-    fn update_term(&mut self, leader: usize, gives_up_at: Option<Instant>, now: Instant) {
+    fn update_term(&mut self, leader: usize, sync_deadline: Option<Instant>, now: Instant) {
         let is_majority_running = self.is_majority(|member| !member.is_crashed());
         if self.members[leader].is_crashed() || !is_majority_running {
             self.step_down(now);
             return;
         }
-        let was_without_quorum = gives_up_at.is_some();
+        let was_without_quorum = sync_deadline.is_some();
         if was_without_quorum {
-            // `decides_since` says since when the leader has had a majority without a break.
-            self.decides_since = now;
+            self.can_commit_since = now;
         }
         let has_quorum = self.members[leader].is_connected() && self.is_majority(|member| member.is_connected());
         if has_quorum {
-            self.leadership = Leadership::Led { by: leader, gives_up_at: None };
+            self.leadership = Leadership::Established { leader, sync_deadline: None };
             self.admit_followers(now);
         } else if !was_without_quorum {
-            self.leadership = Leadership::Led { by: leader, gives_up_at: Some(now + self.options.sync_limit) };
+            self.leadership = Leadership::Established { leader, sync_deadline: Some(now + self.options.sync_limit) };
         }
     }
 
     /// Ends the term of a leader. All servers drop their clients, and requests that were not
     /// committed are lost.
     pub(super) fn step_down(&mut self, now: Instant) {
-        let last = self.leadership.last();
+        let last_leader = self.leadership.last_leader();
         self.leadership = if self.is_majority(|member| member.is_connected()) {
-            Leadership::Electing { until: now + self.options.election, last }
+            Leadership::Electing { until: now + self.options.election, last_leader }
         } else {
-            Leadership::Vacant { last }
+            Leadership::NoQuorum { last_leader }
         };
         for index in 0..self.members.len() {
             if !self.members[index].is_crashed() {
@@ -137,21 +135,21 @@ impl Ensemble {
         }
     }
 
-    /// Ends an election: picks a random connected server, if possible not the `last` leader.
-    fn elect(&mut self, last: Option<usize>, now: Instant) {
+    /// Ends an election: picks a random connected server, if possible not the last leader.
+    fn elect(&mut self, last_leader: Option<usize>, now: Instant) {
         let mut candidates: Vec<_> = self.members.iter().filter(|member| member.is_connected()).collect();
         if candidates.len() > 1 {
-            candidates.retain(|member| Some(member.index) != last);
+            candidates.retain(|member| Some(member.index) != last_leader);
         }
-        let by = candidates[self.rng.below(candidates.len())].index;
-        self.leadership = Leadership::Led { by, gives_up_at: None };
-        self.decides_since = now;
+        let leader = candidates[self.rng.below(candidates.len())].index;
+        self.leadership = Leadership::Established { leader, sync_deadline: None };
+        self.can_commit_since = now;
         // The new leader does not know which server each session is connected to.
         self.session_owners.clear();
         self.committed.begin_epoch();
         // Gives every session its full timeout.
         self.committed.restart(now);
-        self.members[by].join(&self.log, &self.committed, now);
+        self.members[leader].join(&self.log, &self.committed, now);
         self.admit_followers(now);
     }
 
@@ -177,7 +175,7 @@ impl Ensemble {
         for index in 0..self.members.len() {
             let role = self.role_without_leader(index);
             let member = &mut self.members[index];
-            if member.state == State::Looking && member.machine.role() != role {
+            if member.state == State::Looking && member.replica.role() != role {
                 member.reset_to(State::Looking, role, now);
             }
         }
@@ -185,8 +183,8 @@ impl Ensemble {
 
     fn role_without_leader(&self, index: usize) -> ServerRole {
         let is_without_quorum = match self.leadership {
-            Leadership::Led { .. } | Leadership::Electing { .. } => self.members[index].is_isolated,
-            Leadership::Vacant { .. } => true,
+            Leadership::Established { .. } | Leadership::Electing { .. } => self.members[index].is_isolated,
+            Leadership::NoQuorum { .. } => true,
         };
         match self.options.read_only {
             Some(mode) if is_without_quorum => ServerRole::ReadOnly(mode),

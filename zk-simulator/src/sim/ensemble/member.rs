@@ -22,7 +22,7 @@ const MAX_HEALTHY_LAG: Duration = Duration::from_millis(20);
 pub(super) struct Member {
     pub(super) index: usize,
     /// The sans-IO server, which has the tree and the client connections.
-    pub(super) machine: Server,
+    pub(super) replica: Server,
     pub(super) state: State,
     /// Whether it is cut off from the other servers.
     pub(super) is_isolated: bool,
@@ -50,8 +50,8 @@ pub(super) enum State {
     Looking,
     /// The server has found a leader, and will have caught up with it at this time.
     Joining(Instant),
-    /// The server serves clients. If it is cut off, it drops them at `gives_up_at`.
-    Serving { gives_up_at: Option<Instant> },
+    /// The server serves clients. If it is cut off, it drops them at `sync_deadline`.
+    Serving { sync_deadline: Option<Instant> },
 }
 
 pub(super) enum ToLeader {
@@ -59,7 +59,7 @@ pub(super) enum ToLeader {
     /// A request that a stalled server has held back while its session moved to another server.
     Late(Proposal),
     /// The sessions that were active on this server, with their timeouts in milliseconds.
-    Touched(BTreeMap<SessionId, i32>),
+    ActiveSessions(BTreeMap<SessionId, i32>),
 }
 
 pub(super) enum FromLeader {
@@ -104,10 +104,10 @@ impl<T> Channel<T> {
 }
 
 impl Member {
-    pub(super) fn new(index: usize, machine: Server, lag: Duration) -> Self {
+    pub(super) fn new(index: usize, replica: Server, lag: Duration) -> Self {
         Self {
             index,
-            machine,
+            replica,
             state: State::Looking,
             is_isolated: false,
             to_leader: Channel::default(),
@@ -136,7 +136,7 @@ impl Member {
     /// Returns whether it serves clients without any fault.
     pub(super) fn is_healthy(&self) -> bool {
         let is_quick = self.lag <= MAX_HEALTHY_LAG;
-        !self.is_isolated && is_quick && self.state == State::Serving { gives_up_at: None }
+        !self.is_isolated && is_quick && self.state == State::Serving { sync_deadline: None }
     }
 
     /// Draws the latency of the next message: between half the lag and all of it.
@@ -152,14 +152,14 @@ impl Member {
         self.from_leader.clear();
         self.stall = None;
         self.report_due = None;
-        self.machine.set_role(role, now);
+        self.replica.set_role(role, now);
     }
 
     /// Applies the rest of the log, and begins to serve.
     pub(super) fn join(&mut self, log: &Log, leader: &Server, now: Instant) {
-        self.reset_to(State::Serving { gives_up_at: None }, ServerRole::Member, now);
+        self.reset_to(State::Serving { sync_deadline: None }, ServerRole::Member, now);
         self.apply(log, log.end(), now);
-        self.machine.set_zxid(leader.zxid());
+        self.replica.set_zxid(leader.zxid());
     }
 
     /// Applies the log up to a position, and answers the clients that wait for it.
@@ -170,7 +170,7 @@ impl Member {
             // Connection ids are only valid at their own server.
             let requester =
                 requester.filter(|requester| requester.server == self.index).map(|requester| requester.connection);
-            self.machine.commit(txn, requester, now);
+            self.replica.commit(txn, requester, now);
         }
     }
 }

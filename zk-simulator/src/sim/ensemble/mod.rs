@@ -32,6 +32,7 @@ mod tests;
 
 pub(crate) use crate::server::Effect;
 pub(crate) use replication::Transaction;
+pub(crate) use stall::ReleaseOrder;
 
 use crate::{
     server::{self, ConnectionId, NodeInfo, Peaks, ReadOnly, Server, SessionInfo, WatchInfo},
@@ -89,9 +90,8 @@ pub(crate) struct Ensemble {
     options: EnsembleOptions,
     members: Vec<Member>,
     leadership: Leadership,
-    /// Since when the ensemble has been *deciding*: it has a leader with a majority, and can
-    /// commit.
-    decides_since: Instant,
+    /// Since when there has been a leader with a majority, without a break.
+    can_commit_since: Instant,
     /// The committed state, with all sessions and their deadlines.
     committed: Server,
     /// The server that each session is connected to. Cleared at each election.
@@ -123,8 +123,8 @@ impl Ensemble {
         let mut ensemble = Self {
             options,
             members,
-            leadership: Leadership::Led { by: leader, gives_up_at: None },
-            decides_since: Instant::ORIGIN,
+            leadership: Leadership::Established { leader, sync_deadline: None },
+            can_commit_since: Instant::ORIGIN,
             committed,
             session_owners: BTreeMap::new(),
             moved: BTreeSet::new(),
@@ -155,7 +155,7 @@ impl Ensemble {
     pub(crate) fn connect(&mut self, server: usize, peer: SocketAddr, now: Instant) -> Option<Endpoint> {
         self.advance(now);
         let member = self.members.get_mut(server).filter(|member| !member.is_crashed())?;
-        Some(Endpoint { server, connection: member.machine.connect(peer, now) })
+        Some(Endpoint { server, connection: member.replica.connect(peer, now) })
     }
 
     /// Handles bytes of a connection, as [`Server::handle_input`] does.
@@ -163,11 +163,11 @@ impl Ensemble {
         self.advance(now);
         while let Some(member) = self.members.get_mut(at.server) {
             let before = input.len();
-            member.machine.handle_input(at.connection, input, self.now);
-            self.forward(at.server);
-            self.deliver();
-            // A server pauses its input when it needs the leader. `deliver` may have brought the
-            // answer, so retry as long as the server consumes input.
+            member.replica.handle_input(at.connection, input, self.now);
+            self.forward_to_leader(at.server);
+            self.deliver_due_messages();
+            // A server pauses its input when it needs the leader. The answer may just have
+            // arrived, so retry as long as the server consumes input.
             if input.is_empty() || input.len() == before {
                 return;
             }
@@ -177,7 +177,7 @@ impl Ensemble {
     /// Forgets a closed connection. Its session stays, and so do its forwarded requests.
     pub(crate) fn handle_disconnected(&mut self, at: Endpoint) {
         if let Some(member) = self.members.get_mut(at.server) {
-            member.machine.handle_disconnected(at.connection);
+            member.replica.handle_disconnected(at.connection);
         }
     }
 
@@ -187,19 +187,19 @@ impl Ensemble {
         self.advance(now);
         self.apply_due_state_changes(self.now);
         self.report_sessions();
-        self.deliver();
+        self.deliver_due_messages();
         self.expire_overdue();
         for member in &mut self.members {
-            member.machine.handle_timeout(self.now);
+            member.replica.handle_timeout(self.now);
         }
         self.reap_overdue();
     }
 
     /// Returns when to call [`handle_timeout`](Self::handle_timeout) next.
     pub(crate) fn poll_timeout(&self) -> Option<Instant> {
-        let leader = self.is_deciding().then(|| self.committed.poll_timeout()).flatten();
+        let leader = self.can_commit().then(|| self.committed.poll_timeout()).flatten();
         let arrival = self.next_arrival().map(|(arrival, _)| arrival);
-        let members = self.members.iter().flat_map(|member| [member.machine.poll_timeout(), member.report_due]);
+        let members = self.members.iter().flat_map(|member| [member.replica.poll_timeout(), member.report_due]);
         members.chain([leader, arrival, self.next_state_change()]).flatten().min()
     }
 
@@ -207,27 +207,27 @@ impl Ensemble {
     /// the connection only once.
     pub(crate) fn poll_ready(&mut self) -> Option<Endpoint> {
         let mut members = self.members.iter_mut();
-        members.find_map(|member| Some(Endpoint { server: member.index, connection: member.machine.poll_ready()? }))
+        members.find_map(|member| Some(Endpoint { server: member.index, connection: member.replica.poll_ready()? }))
     }
 
     /// Returns bytes to send on a connection, as [`Server::poll_transmit`] does.
     pub(crate) fn poll_transmit(&mut self, at: Endpoint) -> Option<Bytes> {
-        self.members.get_mut(at.server)?.machine.poll_transmit(at.connection)
+        self.members.get_mut(at.server)?.replica.poll_transmit(at.connection)
     }
 
     /// Returns whether the server would take input of a connection.
     pub(crate) fn wants_input(&self, at: Endpoint) -> bool {
-        self.members.get(at.server).is_some_and(|member| member.machine.wants_input(at.connection))
+        self.members.get(at.server).is_some_and(|member| member.replica.wants_input(at.connection))
     }
 
     /// Returns whether to close a connection once all output is sent.
     pub(crate) fn wants_close(&self, at: Endpoint) -> bool {
-        self.members.get(at.server).is_none_or(|member| member.machine.wants_close(at.connection))
+        self.members.get(at.server).is_none_or(|member| member.replica.wants_close(at.connection))
     }
 
     /// Returns whether to close a connection without sending its output.
     pub(crate) fn wants_drop(&self, at: Endpoint) -> bool {
-        self.members.get(at.server).is_none_or(|member| member.machine.wants_drop(at.connection))
+        self.members.get(at.server).is_none_or(|member| member.replica.wants_drop(at.connection))
     }
 
     fn advance(&mut self, now: Instant) {
@@ -259,22 +259,22 @@ impl Ensemble {
     }
 
     /// Returns since when at least one server has served its clients normally, without a break.
-    pub(crate) fn serves_since(&self) -> Option<Instant> {
-        if !self.is_deciding() {
+    pub(crate) fn available_since(&self) -> Option<Instant> {
+        if !self.can_commit() {
             return None;
         }
         let healthy_since = self.members.iter().filter(|member| member.is_healthy()).map(|member| member.stable_since);
-        Some(healthy_since.min()?.max(self.decides_since))
+        Some(healthy_since.min()?.max(self.can_commit_since))
     }
 
     /// Returns all watches of a server, by session and path.
     pub(crate) fn watches(&self, server: usize) -> Vec<WatchInfo> {
-        self.members.get(server).map(|member| member.machine.watches()).unwrap_or_default()
+        self.members.get(server).map(|member| member.replica.watches()).unwrap_or_default()
     }
 
     /// Returns the connections of a server that have not been reported as closed.
     pub(crate) fn connections(&self, server: usize) -> Vec<ConnectionId> {
-        self.members.get(server).map(|member| member.machine.connections()).unwrap_or_default()
+        self.members.get(server).map(|member| member.replica.connections()).unwrap_or_default()
     }
 
     /// Returns the first server that is not serving, or that differs from the committed state. A
@@ -286,13 +286,13 @@ impl Ensemble {
         };
         let committed = state(&self.committed);
         let is_current =
-            |member: &Member| member.from_leader.next_arrival().is_some() || state(&member.machine) == committed;
+            |member: &Member| member.from_leader.next_arrival().is_some() || state(&member.replica) == committed;
         self.members.iter().position(|member| !member.is_serving() || !is_current(member))
     }
 
     /// Returns the largest reply and transaction of each server.
     pub(crate) fn peaks(&self) -> impl Iterator<Item = Peaks> {
-        self.members.iter().map(|member| member.machine.peaks())
+        self.members.iter().map(|member| member.replica.peaks())
     }
 
     /// Returns the largest size that the ephemeral paths of one session have had.

@@ -2,12 +2,10 @@
 //!
 //! A server forwards a request as a `Proposal`. The leader answers with a transaction, which goes
 //! to all servers, or with a `Verdict` for the sender alone. Servers also report their active
-//! ("touched") sessions every half tick. The leader itself starts the transactions that expire
-//! sessions, containers and TTL nodes.
+//! sessions every half tick. The leader itself starts the transactions that expire sessions,
+//! containers and TTL nodes.
 //!
-//! `self.committed` is the leader's tree with its sessions. Each server is a *member*, with its own
-//! copy in `member.machine`. A session's *owner* is the server that it is connected to.
-//! `is_deciding` means that there is a leader with a majority.
+//! `self.committed` is the leader's tree with its sessions. Each member has a replica of it.
 
 use std::collections::VecDeque;
 use std::time::Duration;
@@ -78,21 +76,21 @@ pub(super) enum Arrival {
 impl Ensemble {
     /// Sends a server's requests to the leader. Its active sessions are reported later, unless it
     /// is the leader itself.
-    pub(super) fn forward(&mut self, from: usize) {
+    pub(super) fn forward_to_leader(&mut self, from: usize) {
         let is_leader = self.leader() == Some(from);
         let half_tick = (self.options.server.tick_time / 2).max(Duration::from_millis(1));
         let Some(member) = self.members.get_mut(from) else { return };
-        for proposal in member.machine.take_proposals() {
+        for proposal in member.replica.take_proposals() {
             // An injected stall may hold the proposal back: see `stall.rs`.
             let passed = match &mut member.stall {
-                Some(stall) => stall.pass(proposal),
+                Some(stall) => stall.pass_or_hold(proposal),
                 None => Some(proposal),
             };
             let Some(proposal) = passed else { continue };
             let delay = if is_leader { Duration::ZERO } else { member.delay(&mut self.rng) };
             member.to_leader.send(self.now + delay, ToLeader::Proposal(proposal));
         }
-        if member.report_due.is_none() && member.machine.has_touched() {
+        if member.report_due.is_none() && member.replica.has_touched() {
             let due = if is_leader { self.now } else { next_multiple(self.now, half_tick) };
             member.report_due = Some(due);
         }
@@ -111,17 +109,17 @@ impl Ensemble {
             }
             member.report_due = None;
             let delay = if leader == Some(member.index) { Duration::ZERO } else { member.delay(&mut self.rng) };
-            member.to_leader.send(self.now + delay, ToLeader::Touched(member.machine.take_touched()));
+            member.to_leader.send(self.now + delay, ToLeader::ActiveSessions(member.replica.take_touched()));
         }
     }
 
     /// Returns when and where the next message arrives. All messages of a server that is cut off
     /// wait. Messages to a leader without a majority wait too.
     pub(super) fn next_arrival(&self) -> Option<(Instant, Arrival)> {
-        let is_deciding = self.is_deciding();
+        let can_commit = self.can_commit();
         let members = self.members.iter().filter(|member| !member.is_isolated && member.is_serving());
         let arrivals = members.flat_map(|member| {
-            let to = member.to_leader.next_arrival().filter(|_| is_deciding);
+            let to = member.to_leader.next_arrival().filter(|_| can_commit);
             let to = to.map(|due| (due, Arrival::ToLeader { from: member.index }));
             let from = member.from_leader.next_arrival().map(|due| (due, Arrival::FromLeader { to: member.index }));
             [to, from]
@@ -130,7 +128,7 @@ impl Ensemble {
     }
 
     /// Delivers all messages that are due, and those that result from them.
-    pub(super) fn deliver(&mut self) {
+    pub(super) fn deliver_due_messages(&mut self) {
         while let Some((due, arrival)) = self.next_arrival() {
             if due > self.now {
                 break;
@@ -147,15 +145,15 @@ impl Ensemble {
     fn deliver_to_leader(&mut self, from: usize) {
         let Some(message) = self.members[from].to_leader.take(self.now) else { return };
         match message {
-            ToLeader::Proposal(proposal) => self.decide(from, proposal),
+            ToLeader::Proposal(proposal) => self.handle_proposal(from, proposal),
             ToLeader::Late(proposal) => {
                 let first_new = self.history.len();
-                self.decide(from, proposal);
+                self.handle_proposal(from, proposal);
                 for transaction in &mut self.history[first_new..] {
                     transaction.is_late = true;
                 }
             }
-            ToLeader::Touched(sessions) => {
+            ToLeader::ActiveSessions(sessions) => {
                 for (session, timeout_ms) in sessions {
                     self.committed.touch_session(session, timeout_ms, self.now);
                 }
@@ -168,15 +166,15 @@ impl Ensemble {
         match member.from_leader.take(self.now) {
             Some(FromLeader::Committed(until)) => member.apply(&self.log, until, self.now),
             Some(FromLeader::Verdict(connection, verdict)) => {
-                member.machine.handle_verdict(connection, verdict, self.now);
+                member.replica.handle_verdict(connection, verdict, self.now);
             }
             None => {}
         }
-        self.forward(to);
+        self.forward_to_leader(to);
     }
 
     /// Handles a proposal at the leader: commits a transaction, or sends a [`Verdict`] back.
-    fn decide(&mut self, from: usize, proposal: Proposal) {
+    fn handle_proposal(&mut self, from: usize, proposal: Proposal) {
         let Proposal { connection, session, request } = proposal;
         let requester = Endpoint { server: from, connection };
         let verdict = match request {
@@ -241,33 +239,33 @@ impl Ensemble {
 
     /// Ends the sessions that have expired.
     pub(super) fn expire_overdue(&mut self) {
-        while self.is_deciding() {
+        while self.can_commit() {
             let Some(txn) = self.committed.propose_expiry(self.now) else { return };
             self.commit(txn, None);
-            self.deliver();
+            self.deliver_due_messages();
         }
     }
 
     /// Deletes empty containers and TTL nodes that are overdue, when the check for them is due.
     pub(super) fn reap_overdue(&mut self) {
-        if !self.is_deciding() {
+        if !self.can_commit() {
             return;
         }
         for path in self.committed.overdue_nodes(self.now) {
             let txn = self.committed.propose_reaping(&path);
             self.commit(txn, None);
         }
-        self.deliver();
+        self.deliver_due_messages();
     }
 
     /// Expires a session early. Returns whether the session existed, and a leader could end it.
     pub(crate) fn expire(&mut self, session: SessionId) -> bool {
-        if !self.is_deciding() {
+        if !self.can_commit() {
             return false;
         }
         let Some(txn) = self.committed.propose_end(session, self.now) else { return false };
         self.commit(txn, None);
-        self.deliver();
+        self.deliver_due_messages();
         true
     }
 }

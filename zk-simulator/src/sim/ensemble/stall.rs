@@ -12,6 +12,14 @@ use zk_proto::{Instant, SessionId};
 use super::{Endpoint, Ensemble, member::ToLeader};
 use crate::server::{Proposal, Request};
 
+/// The order in which held messages reach the leader.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum ReleaseOrder {
+    AsReceived,
+    /// Handshakes overtake the writes, whose transactions are marked as late for the run's checks.
+    HandshakesFirst,
+}
+
 /// The messages of a session that a server holds back, from its next write on.
 pub(super) struct Stall {
     session: SessionId,
@@ -20,7 +28,7 @@ pub(super) struct Stall {
 
 impl Stall {
     /// Returns a message unless it is held back.
-    pub(super) fn pass(&mut self, proposal: Proposal) -> Option<Proposal> {
+    pub(super) fn pass_or_hold(&mut self, proposal: Proposal) -> Option<Proposal> {
         let has_begun = !self.held.is_empty() || matches!(proposal.request, Request::Write(_));
         if proposal.session != self.session || !has_begun {
             return Some(proposal);
@@ -51,18 +59,21 @@ impl Ensemble {
         held.any(|proposal| proposal.connection == at.connection && is_handshake(proposal))
     }
 
-    /// Sends what a server has held back. With `handshakes_first`, the handshakes overtake the
-    /// writes. The messages then go as `ToLeader::Late`, so that the run's checks can tell which
-    /// transactions a stalled server has delivered.
-    pub(crate) fn end_stall(&mut self, server: usize, handshakes_first: bool, now: Instant) {
+    /// Sends what a server has held back.
+    pub(crate) fn end_stall(&mut self, server: usize, order: ReleaseOrder, now: Instant) {
         self.advance(now);
         let member = &mut self.members[server];
         let Some(Stall { mut held, .. }) = member.stall.take() else { return };
-        if handshakes_first {
+        if order == ReleaseOrder::HandshakesFirst {
             held.sort_by_key(|proposal| if is_handshake(proposal) { 0 } else { 1 });
         }
-        let message = if handshakes_first { ToLeader::Late } else { ToLeader::Proposal };
-        held.into_iter().for_each(|proposal| member.to_leader.send(now, message(proposal)));
-        self.deliver();
+        for proposal in held {
+            let message = match order {
+                ReleaseOrder::AsReceived => ToLeader::Proposal(proposal),
+                ReleaseOrder::HandshakesFirst => ToLeader::Late(proposal),
+            };
+            member.to_leader.send(now, message);
+        }
+        self.deliver_due_messages();
     }
 }

@@ -54,32 +54,32 @@ pub(crate) struct Ledger {
     /// The writes, by their unique payloads.
     writes: BTreeMap<Bytes, Write>,
     /// The calls that have not returned, by their numbers.
-    open: BTreeMap<u64, PendingCall>,
-    next: u64,
+    pending_calls: BTreeMap<u64, PendingCall>,
+    last_number: u64,
 }
 
 impl Ledger {
     /// Allocates a number that no other call or write has.
-    pub(super) fn number(&mut self) -> u64 {
-        self.next += 1;
-        self.next
+    pub(super) fn next_number(&mut self) -> u64 {
+        self.last_number += 1;
+        self.last_number
     }
 
     /// Records that a call begins. Returns its number.
-    pub(super) fn begin(&mut self, process: u32, what: &str, since: Instant) -> u64 {
-        let call = self.number();
-        self.open.insert(call, PendingCall { process, what: what.to_owned(), since });
+    pub(super) fn begin_call(&mut self, process: u32, what: &str, since: Instant) -> u64 {
+        let call = self.next_number();
+        self.pending_calls.insert(call, PendingCall { process, what: what.to_owned(), since });
         call
     }
 
     /// Records that a call has ended.
-    pub(super) fn end(&mut self, call: u64) {
-        self.open.remove(&call);
+    pub(super) fn end_call(&mut self, call: u64) {
+        self.pending_calls.remove(&call);
     }
 
     /// Forgets the calls of a process that was killed. Its unfinished writes are now in doubt.
     pub(super) fn killed(&mut self, process: u32) {
-        self.open.retain(|_, open| open.process != process);
+        self.pending_calls.retain(|_, call| call.process != process);
         self.writes
             .values_mut()
             .filter(|write| write.process == process && write.outcome == WriteOutcome::Open)
@@ -87,7 +87,7 @@ impl Ledger {
     }
 
     /// Records a write with a unique payload.
-    pub(super) fn write(&mut self, process: u32, payload: &Bytes, what: &str) {
+    pub(super) fn begin_write(&mut self, process: u32, payload: &Bytes, what: &str) {
         self.writes.insert(payload.clone(), Write { process, what: what.to_owned(), outcome: WriteOutcome::Open });
     }
 
@@ -110,7 +110,7 @@ impl Ledger {
 
     /// Checks that every call has ended.
     pub(super) fn check_nothing_pending(&self) -> Result<(), Violation> {
-        match self.open.values().next() {
+        match self.pending_calls.values().next() {
             None => Ok(()),
             Some(PendingCall { process, what, since }) => {
                 let what = format!("client P{process}: {what} is pending since {since:?}");
@@ -163,9 +163,9 @@ mod tests {
     #[test]
     fn a_call_that_has_not_ended_is_pending() {
         let mut ledger = Ledger::default();
-        let first = ledger.begin(1, "get /a", Instant::ORIGIN);
-        ledger.begin(2, "get /b", Instant::ORIGIN);
-        ledger.end(first);
+        let first = ledger.begin_call(1, "get /a", Instant::ORIGIN);
+        ledger.begin_call(2, "get /b", Instant::ORIGIN);
+        ledger.end_call(first);
 
         assert!(ledger.check_nothing_pending().unwrap_err().what.contains("P2: get /b"));
         ledger.killed(2);

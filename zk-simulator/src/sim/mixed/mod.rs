@@ -11,9 +11,9 @@
 //! run is *at rest* when the faults have ended and the clients have had time to finish.
 
 mod actor;
+mod doubles;
 mod ledger;
 mod stream;
-mod unusual;
 mod watch_set;
 
 use std::cell::RefCell;
@@ -33,9 +33,9 @@ use zk_proto::{
 
 use super::{Application, Oracle, Phase, Process, Rng, Violation, Workload, futures::until_phase, names};
 use actor::Actor;
+use doubles::Sasl;
 use ledger::Ledger;
-use unusual::Sasl;
-use watch_set::WatchSet;
+use watch_set::{Resync, WatchSet};
 
 /// Random calls of all operations. The default workload.
 #[derive(Clone, Copy, Debug, Default)]
@@ -75,7 +75,7 @@ impl Workload for Mixed {
 }
 
 /// The back-off before the owner of a watch retries a read that a server has refused.
-const RETRY_PAUSE: Duration = Duration::from_millis(300);
+const RETRY_BACKOFF: Duration = Duration::from_millis(300);
 
 /// State shared by all processes.
 #[derive(Default)]
@@ -123,11 +123,11 @@ impl Application for MixedApp {
             builder = builder.watcher_queue(rng.between(1, 3));
         }
         match self.shared.borrow_mut().tickets.pop() {
-            Some(credentials) => {
+            Some(ticket) => {
                 process.count("session taken up");
                 // Keep the ticket's timeout. A connect request of the previous process may still be
                 // in transit, and would overwrite a different one on the server.
-                builder.session_timeout(credentials.timeout).resume(credentials)
+                builder.session_timeout(ticket.timeout).resume(ticket)
             }
             None => builder,
         }
@@ -232,9 +232,9 @@ async fn poll_watches(actor: Actor) {
             return Poll::Ready(());
         }
         // After a `Resync` event, the owner of a persistent watch must read again.
-        let to_read = std::mem::take(&mut watch_set.borrow_mut().to_read);
-        for (watch, resync) in to_read {
-            process.spawn(read_again(actor.clone(), watch, resync));
+        let pending_resyncs = std::mem::take(&mut watch_set.borrow_mut().pending_resyncs);
+        for resync in pending_resyncs {
+            process.spawn(read_after_resync(actor.clone(), resync));
         }
         while let Poll::Ready(next_state) = pin!(states.next()).poll(cx) {
             // The states end when the client has ended.
@@ -251,24 +251,27 @@ async fn poll_watches(actor: Actor) {
 }
 
 /// Reads the node of a persistent watch after a `Resync` event, so that the checks of its events
-/// can resume. `watch` is its id, and `resync` counts its `Resync` events so far.
-async fn read_again(Actor { process, client, shared, watch_set }: Actor, watch: u64, resync: u64) {
-    let path = watch_set.borrow().path(watch);
+/// can resume.
+async fn read_after_resync(Actor { process, client, shared, watch_set }: Actor, resync: Resync) {
+    let path = watch_set.borrow().path(resync.watch);
     let Some((root, path)) = path else { return };
     let client = if root.is_none() { Ok(client) } else { client.chroot(root.as_str()) };
     let Ok(client) = client else { return };
-    let call = shared.borrow_mut().ledger.begin(process.number(), &format!("read {path} again"), process.now());
-    let mut read = client.exists(&path).resend().await;
-    while read.as_ref().is_err_and(|error| process.is_refusal(error)) && client.sleep(RETRY_PAUSE).await.is_ok() {
-        read = client.exists(&path).resend().await;
-    }
-    shared.borrow_mut().ledger.end(call);
+    let call = shared.borrow_mut().ledger.begin_call(process.number(), &format!("read {path} again"), process.now());
+    let read = loop {
+        let read = client.exists(&path).resend().await;
+        let is_refused = read.as_ref().is_err_and(|error| process.is_refusal(error));
+        if !is_refused || client.sleep(RETRY_BACKOFF).await.is_err() {
+            break read;
+        }
+    };
+    shared.borrow_mut().ledger.end_call(call);
     if read.is_ok() {
         let covered = client.last_zxid();
         // Check the events that preceded the reply first: they belong to the resync.
         let events_checked = watch_set.borrow_mut().poll_events(&process, client.session());
         process.expect(events_checked);
-        process.oracle(|oracle| watch_set.borrow_mut().read_again(watch, resync, covered, oracle));
+        process.oracle(|oracle| watch_set.borrow_mut().finish_resync(resync, covered, oracle));
     }
 }
 

@@ -75,36 +75,48 @@ impl Stream {
         path == self.path || (self.is_recursive && path::ancestors(path).any(|above| above == self.path))
     }
 
-    /// Returns false between a `Resync` event and the owner's next read.
-    pub(super) fn is_covered(&self) -> bool {
-        self.covered.is_some()
+    pub(super) fn is_resyncing(&self) -> bool {
+        self.covered.is_none()
     }
 
     /// Records that the owner was asked to read again.
-    pub(super) fn resync(&mut self) {
+    pub(super) fn begin_resync(&mut self) {
         self.covered = None;
         self.during_resync.clear();
         self.resyncs += 1;
     }
 
     /// Records that the owner has read again, and knows all changes up to `covered`.
-    pub(super) fn read_again(&mut self, covered: Zxid, oracle: &Oracle) {
+    pub(super) fn finish_resync(&mut self, covered: Zxid, oracle: &Oracle) {
         self.load_changes(oracle);
         self.covered = Some(covered);
-        let first = self.first_after(covered);
-        let unreported = self.next.first().and_then(|next| self.expected.get(*next..first)).unwrap_or_default();
-        self.may_catch_up = unreported.iter().any(|expected| expected.kind == WatchedEventKind::NodeChildrenChanged);
-        // Events that arrived during the resync may be newer than the read. If the read covers
-        // change 3, and events 3 and 4 have arrived, the watch may continue at 5. So try each
-        // `count` of such newer events, and keep the positions that match.
-        let during_resync = std::mem::take(&mut self.during_resync);
-        self.next.clear();
-        for count in 0..=during_resync.len() {
-            let last_events = &during_resync[during_resync.len() - count..];
-            if self.are_expected_from(first, last_events) {
-                self.next.push(first + count);
+        let first_unread = self.first_after(covered);
+        self.may_catch_up = self.has_unreported_child_change(first_unread);
+        self.next = self.positions_after_resync(first_unread);
+        self.during_resync.clear();
+    }
+
+    /// Returns whether the watch may have skipped a `NodeChildrenChanged` before index `end`.
+    fn has_unreported_child_change(&self, end: usize) -> bool {
+        let Some(&earliest_position) = self.next.first() else { return false };
+        let unreported = self.expected.get(earliest_position..end).unwrap_or_default();
+        unreported.iter().any(|expected| expected.kind == WatchedEventKind::NodeChildrenChanged)
+    }
+
+    /// Returns the positions at which the watch may continue after its owner's read.
+    ///
+    /// The last events of the resync may be newer than the read. If the read covers change 3, and
+    /// events 3 and 4 have arrived, the watch may continue at 5.
+    fn positions_after_resync(&self, first_unread: usize) -> Vec<usize> {
+        let events = &self.during_resync;
+        let mut positions = Vec::new();
+        for newer_count in 0..=events.len() {
+            let newer_events = &events[events.len() - newer_count..];
+            if self.are_expected_from(first_unread, newer_events) {
+                positions.push(first_unread + newer_count);
             }
         }
+        positions
     }
 
     /// Returns whether `events` match the expected events that begin at index `first`.
@@ -133,7 +145,7 @@ impl Stream {
             return Ok(());
         }
         // During a resync the position is unknown, so the event only has to match some change.
-        if self.covered.is_none() {
+        if self.is_resyncing() {
             self.during_resync.push((kind, path.to_owned(), zxid));
             let is_known = zxid.is_none() || self.expected.iter().any(|expected| is_match(expected, kind, path, zxid));
             return if is_known { Ok(()) } else { Err(self.unexpected_event(kind, path, zxid)) };
@@ -176,7 +188,7 @@ impl Stream {
     }
 
     /// Checks that all changes up to `seen` were reported.
-    pub(super) fn check(&mut self, seen: Zxid, oracle: &Oracle) -> Result<(), Violation> {
+    pub(super) fn check_reported_up_to(&mut self, seen: Zxid, oracle: &Oracle) -> Result<(), Violation> {
         self.load_changes(oracle);
         let Some(covered) = self.covered else { return Ok(()) };
         let after = self.first_after(seen);
@@ -264,13 +276,16 @@ mod tests {
             let stream = || Stream::new("/a", is_recursive, Zxid(0), &Oracle::new(true));
             let mut complete = stream();
             check_event(&mut complete, &events, &oracle).unwrap();
-            assert_eq!(complete.check(Zxid(5), &oracle), Ok(()));
+            assert_eq!(complete.check_reported_up_to(Zxid(5), &oracle), Ok(()));
 
             for left_out in 0..events.len() {
                 let mut incomplete = stream();
                 let rest = [&events[..left_out], &events[left_out + 1..]].concat();
                 let reported = check_event(&mut incomplete, &rest, &oracle);
-                assert!(reported.is_err() || incomplete.check(Zxid(5), &oracle).is_err(), "{is_recursive}: {left_out}");
+                assert!(
+                    reported.is_err() || incomplete.check_reported_up_to(Zxid(5), &oracle).is_err(),
+                    "{is_recursive}: {left_out}"
+                );
             }
         }
     }
@@ -293,10 +308,10 @@ mod tests {
 
         stream.check_event(NodeChildrenChanged, "/a", None, &oracle).unwrap();
         stream.check_event(NodeChildrenChanged, "/a", None, &oracle).unwrap();
-        assert_eq!(stream.check(Zxid(6), &oracle).unwrap_err().check, "watches");
+        assert_eq!(stream.check_reported_up_to(Zxid(6), &oracle).unwrap_err().check, "watches");
         stream.check_event(NodeDataChanged, "/a", None, &oracle).unwrap();
 
-        assert_eq!(stream.check(Zxid(6), &oracle), Ok(()));
+        assert_eq!(stream.check_reported_up_to(Zxid(6), &oracle), Ok(()));
     }
 
     #[test]
@@ -305,8 +320,8 @@ mod tests {
         for (history, allowed) in [("+/a +/a/b =/a", 1), ("+/a =/a =/a", 0)] {
             let oracle = Oracle::with_history_before_3_9(history);
             let mut stream = Stream::new("/a", false, Zxid(1), &oracle);
-            stream.resync();
-            stream.read_again(Zxid(3), &oracle);
+            stream.begin_resync();
+            stream.finish_resync(Zxid(3), &oracle);
 
             let accepted = (0..2).filter(|_| stream.check_event(NodeChildrenChanged, "/a", None, &oracle).is_ok());
 
@@ -319,19 +334,19 @@ mod tests {
         let oracle = Oracle::with_history(HISTORY);
         let resynced = || {
             let mut stream = Stream::new("/a", false, Zxid(0), &Oracle::new(true));
-            stream.resync();
+            stream.begin_resync();
             stream
         };
         let mut silent = resynced();
-        assert_eq!(silent.check(Zxid(5), &oracle), Ok(()), "its owner has not read yet");
-        silent.read_again(Zxid(3), &oracle);
-        assert_eq!(silent.check(Zxid(5), &oracle).unwrap_err().check, "watches");
+        assert_eq!(silent.check_reported_up_to(Zxid(5), &oracle), Ok(()), "its owner has not read yet");
+        silent.finish_resync(Zxid(3), &oracle);
+        assert_eq!(silent.check_reported_up_to(Zxid(5), &oracle).unwrap_err().check, "watches");
 
         let mut during_resync = resynced();
         check_event(&mut during_resync, &PERSISTENT[2..4], &oracle).unwrap();
-        during_resync.read_again(Zxid(3), &oracle);
-        assert!(during_resync.check(Zxid(5), &oracle).is_err());
+        during_resync.finish_resync(Zxid(3), &oracle);
+        assert!(during_resync.check_reported_up_to(Zxid(5), &oracle).is_err());
         check_event(&mut during_resync, &PERSISTENT[4..], &oracle).unwrap();
-        assert_eq!(during_resync.check(Zxid(5), &oracle), Ok(()));
+        assert_eq!(during_resync.check_reported_up_to(Zxid(5), &oracle), Ok(()));
     }
 }

@@ -26,7 +26,7 @@ pub(super) enum KnownState {
     Missing(Zxid),
     /// A node's children, identified by its `czxid` and `pzxid`.
     Children(Zxid, Zxid),
-    /// All changes, for a persistent watch. The `Stream` checks its events against the history.
+    /// All changes, for a persistent watch.
     Everything(Stream),
 }
 
@@ -46,8 +46,7 @@ impl KnownState {
 struct ActiveWatch {
     watcher: Watcher,
     root: Chroot,
-    /// The server's path.
-    path: String,
+    server_path: String,
     session: Option<SessionId>,
     known: KnownState,
     /// The last transaction that the client had seen when it asked for the watch.
@@ -55,7 +54,20 @@ struct ActiveWatch {
     /// Whether the watch was set while the client still had to restore older watches after a
     /// reconnect. Restoring them may fire this watch too, for a change that its owner already
     /// knows.
-    may_repeat: bool,
+    may_fire_for_known_change: bool,
+}
+
+/// A `Resync` event of a persistent watch, after which its owner must read the node again.
+#[derive(Clone, Copy)]
+pub(super) struct Resync {
+    pub(super) watch: u64,
+    /// How many such events the watch has had, this one included.
+    number: u64,
+}
+
+enum WatchStatus {
+    Active,
+    Ended,
 }
 
 /// All watches of a process.
@@ -64,9 +76,7 @@ pub(super) struct WatchSet {
     active: BTreeMap<u64, ActiveWatch>,
     /// Wakes the task that polls the watches.
     pub(super) waker: Option<Waker>,
-    /// The persistent watches whose owners must read again after a `Resync` event: the id of each,
-    /// and how many such events it has had.
-    pub(super) to_read: Vec<(u64, u64)>,
+    pub(super) pending_resyncs: Vec<Resync>,
     /// Whether the watches are no longer polled.
     pub(super) is_closed: bool,
     /// The id of the watch that was added last.
@@ -93,10 +103,13 @@ impl WatchSet {
         }
         let root = client.root().clone();
         self.last_id += 1;
-        let path = root.to_server(path).into_owned();
+        let server_path = root.to_server(path).into_owned();
         let session = client.session();
-        let may_repeat = process.has_deferred_watches();
-        self.active.insert(self.last_id, ActiveWatch { watcher, root, path, session, known, since, may_repeat });
+        let may_fire_for_known_change = process.was_set_watches_throttled();
+        self.active.insert(
+            self.last_id,
+            ActiveWatch { watcher, root, server_path, session, known, since, may_fire_for_known_change },
+        );
         if let Some(waker) = &self.waker {
             waker.wake_by_ref();
         }
@@ -128,16 +141,15 @@ impl WatchSet {
     /// Returns the client's path of a watch, and the chroot.
     pub(super) fn path(&self, watch: u64) -> Option<(Chroot, String)> {
         let active = self.active.get(&watch)?;
-        Some((active.root.clone(), active.root.to_client(&active.path)?.to_owned()))
+        Some((active.root.clone(), active.root.to_client(&active.server_path)?.to_owned()))
     }
 
     /// Records that the owner of a persistent watch has read again, and knows all changes up to
-    /// `covered`. `resync` is the watch's count of `Resync` events that prompted the read. If
-    /// another has arrived since, the read is ignored.
-    pub(super) fn read_again(&mut self, watch: u64, resync: u64, covered: Zxid, oracle: &Oracle) {
-        if let Some(ActiveWatch { known: KnownState::Everything(stream), .. }) = self.active.get_mut(&watch) {
-            if stream.resyncs == resync {
-                stream.read_again(covered, oracle);
+    /// `covered`. The read is ignored if another `Resync` event has arrived since it began.
+    pub(super) fn finish_resync(&mut self, resync: Resync, covered: Zxid, oracle: &Oracle) {
+        if let Some(ActiveWatch { known: KnownState::Everything(stream), .. }) = self.active.get_mut(&resync.watch) {
+            if stream.resyncs == resync.number {
+                stream.finish_resync(covered, oracle);
             }
         }
     }
@@ -159,11 +171,10 @@ impl WatchSet {
         let mut cx = Context::from_waker(&waker);
         let mut ended = Vec::new();
         for (id, active) in &mut self.active {
-            let has_ended = active.drain_events(process, &mut cx, |resyncs| self.to_read.push((*id, resyncs)))?;
-            if has_ended {
-                ended.push(*id);
-            } else {
-                active.check_session(process, current_session)?;
+            let on_resync = |number| self.pending_resyncs.push(Resync { watch: *id, number });
+            match active.drain_events(process, &mut cx, on_resync)? {
+                WatchStatus::Active => active.check_session(process, current_session)?,
+                WatchStatus::Ended => ended.push(*id),
             }
         }
         for watch in ended {
@@ -173,20 +184,25 @@ impl WatchSet {
     }
 
     /// Checks that every watch on an older state has fired before a read shows a newer one.
-    pub(super) fn check_reply_state(&mut self, path: &str, stat: &Stat, oracle: &Oracle) -> Result<(), Violation> {
+    pub(super) fn check_fired_before_read(
+        &mut self,
+        path: &str,
+        stat: &Stat,
+        oracle: &Oracle,
+    ) -> Result<(), Violation> {
         for active in self.active.values_mut() {
-            let is_late = match &mut active.known {
-                KnownState::Data(mzxid) => active.path == path && stat.mzxid > *mzxid,
-                KnownState::Missing(zxid) => active.path == path && stat.czxid > *zxid,
-                KnownState::Children(_, pzxid) => active.path == path && stat.pzxid > *pzxid,
+            let should_have_fired = match &mut active.known {
+                KnownState::Data(mzxid) => active.server_path == path && stat.mzxid > *mzxid,
+                KnownState::Missing(zxid) => active.server_path == path && stat.czxid > *zxid,
+                KnownState::Children(_, pzxid) => active.server_path == path && stat.pzxid > *pzxid,
                 KnownState::Everything(stream) => {
                     if stream.watches_path(path) {
-                        stream.check(stat.mzxid, oracle)?;
+                        stream.check_reported_up_to(stat.mzxid, oracle)?;
                     }
                     false
                 }
             };
-            if is_late {
+            if should_have_fired {
                 let what =
                     format!("{path} is shown as {stat:?}, and a watch that knows {:?} did not tell", active.known);
                 return Err(Violation::new("watch order", what));
@@ -199,7 +215,7 @@ impl WatchSet {
     pub(super) fn check_at_rest(&mut self, oracle: &Oracle) -> Result<(), Violation> {
         self.remove_withheld(oracle);
         for active in self.active.values_mut() {
-            let node = oracle.node(&active.path);
+            let node = oracle.node(&active.server_path);
             let is_current = match &mut active.known {
                 KnownState::Data(mzxid) => node.is_some_and(|node| node.mzxid == *mzxid),
                 KnownState::Missing(_) => node.is_none(),
@@ -207,12 +223,13 @@ impl WatchSet {
                     node.is_some_and(|node| (node.czxid, node.pzxid) == (*czxid, *pzxid))
                 }
                 KnownState::Everything(stream) => {
-                    stream.check(oracle.last(), oracle)?;
-                    stream.is_covered()
+                    stream.check_reported_up_to(oracle.last(), oracle)?;
+                    !stream.is_resyncing()
                 }
             };
             if !is_current {
-                let what = format!("the watch on {} knows {:?}, and does not tell {node:?}", active.path, active.known);
+                let what =
+                    format!("the watch on {} knows {:?}, and does not tell {node:?}", active.server_path, active.known);
                 return Err(Violation::new("watches", what));
             }
         }
@@ -228,23 +245,23 @@ impl ActiveWatch {
         process: &Process,
         cx: &mut Context<'_>,
         mut on_resync: impl FnMut(u64),
-    ) -> Result<bool, Violation> {
+    ) -> Result<WatchStatus, Violation> {
         loop {
             let reported = pin!(self.watcher.changed()).poll(cx);
             let event = match reported {
-                Poll::Pending => return Ok(false),
+                Poll::Pending => return Ok(WatchStatus::Active),
                 Poll::Ready(Ok(event)) => event,
                 Poll::Ready(Err(end)) => {
                     process.count_in(self.known.name(), end_name(end));
-                    process.note(|| format!("hears of {}: {end}", self.path));
-                    return Ok(true);
+                    process.note(|| format!("hears of {}: {end}", self.server_path));
+                    return Ok(WatchStatus::Ended);
                 }
             };
             process.count_in(self.known.name(), names::event(event.kind));
             process.note(|| format!("hears {:?} of {}", event.kind, event.path));
             process.oracle(|oracle| self.check_event(&event, oracle))?;
             // A one-shot watch ends with its first event.
-            let KnownState::Everything(stream) = &self.known else { return Ok(true) };
+            let KnownState::Everything(stream) = &self.known else { return Ok(WatchStatus::Ended) };
             if event.kind == WatchedEventKind::Resync {
                 on_resync(stream.resyncs);
             }
@@ -259,7 +276,7 @@ impl ActiveWatch {
         }
         let is_in_history = |session| process.oracle(|oracle| oracle.session(session).is_some());
         if self.session.is_some_and(is_in_history) {
-            let what = format!("the watch on {} of an old session is not told that this is over", self.path);
+            let what = format!("the watch on {} of an old session is not told that this is over", self.server_path);
             return Err(Violation::new("watches", what));
         }
         self.session = current_session;
@@ -270,7 +287,7 @@ impl ActiveWatch {
     fn depends_on(&self, path: &str) -> bool {
         match &self.known {
             KnownState::Everything(stream) => stream.watches_path(path),
-            KnownState::Data(_) | KnownState::Missing(_) | KnownState::Children(..) => path == self.path,
+            KnownState::Data(_) | KnownState::Missing(_) | KnownState::Children(..) => path == self.server_path,
         }
     }
 
@@ -279,23 +296,23 @@ impl ActiveWatch {
         let violation = |what: String| Err(Violation::new("events", what));
         if let KnownState::Everything(stream) = &mut self.known {
             if event.kind == WatchedEventKind::Resync {
-                stream.resync();
-                return if path == self.path {
+                stream.begin_resync();
+                return if path == self.server_path {
                     Ok(())
                 } else {
-                    violation(format!("{path} is to be read again, not {}", self.path))
+                    violation(format!("{path} is to be read again, not {}", self.server_path))
                 };
             }
             return stream.check_event(event.kind, &path, event.zxid, oracle);
         }
-        if path != self.path {
-            return violation(format!("the watch on {} tells of {path}", self.path));
+        if path != self.server_path {
+            return violation(format!("the watch on {} tells of {path}", self.server_path));
         }
-        let is_allowed_repeat = self.may_repeat && event.zxid.is_none();
+        let is_allowed_repeat = self.may_fire_for_known_change && event.zxid.is_none();
         if self.history_explains(event.kind, oracle) || is_allowed_repeat {
             return Ok(());
         }
-        violation(format!("the watch on {} knows {:?} and tells {:?}", self.path, self.known, event.kind))
+        violation(format!("the watch on {} knows {:?} and tells {:?}", self.server_path, self.known, event.kind))
     }
 
     /// Returns whether the history has a change that explains the event of a one-shot watch.
@@ -303,7 +320,7 @@ impl ActiveWatch {
         use WatchedEventKind::{NodeChildrenChanged, NodeCreated, NodeDataChanged, NodeDeleted};
 
         // A state is `None` while the node does not exist.
-        let states_since = |zxid| oracle.states(&self.path, zxid, oracle.last());
+        let states_since = |zxid| oracle.states(&self.server_path, zxid, oracle.last());
         match (&self.known, kind) {
             (KnownState::Data(mzxid), NodeDataChanged | NodeDeleted) => {
                 states_since(*mzxid).iter().any(|state| state.is_none_or(|state| state.mzxid > *mzxid))
@@ -322,6 +339,6 @@ fn end_name(end: WatchEnd) -> &'static str {
         WatchEnd::Session(_) => "its session is over",
         WatchEnd::Unsupported => "unsupported",
         WatchEnd::Fired => "fired already",
-        _ => names::UNDECIDED,
+        _ => names::UNCLASSIFIED,
     }
 }

@@ -1,8 +1,8 @@
 //! Delays simulated traffic according to a [`Capacity`]: the bandwidth of connections, the request
 //! rate of servers, and the speed of their disks.
 //!
-//! Each direction of a connection ("up" to the server, "down" to the client) has the whole
-//! bandwidth. All connections of a server share its request rate, first come, first served.
+//! Each direction of a connection has the whole bandwidth. All connections of a server share its
+//! request rate, first come, first served.
 //!
 //! A slow server is modelled as a delay in the network: a request arrives only when the server
 //! would have processed it, and a write only when the disk would have committed it. Reply bytes
@@ -105,8 +105,8 @@ impl Resource {
 /// has written.
 #[derive(Debug, Default)]
 pub(super) struct Usage {
-    up: Resource,
-    down: Resource,
+    to_server: Resource,
+    to_client: Resource,
     /// The length field and the header of the current request, as far as they are written.
     head: Vec<u8>,
     /// How many bytes of that request the client has written.
@@ -159,48 +159,48 @@ fn is_write(RequestHeader { xid, op }: RequestHeader) -> bool {
 
 impl Net {
     /// Schedules the arrival of `bytes` at the server of connection `id`, request by request.
-    pub(super) fn transmit_up(&mut self, id: u32, mut bytes: Bytes) {
+    pub(super) fn transmit_to_server(&mut self, id: u32, mut bytes: Bytes) {
         let Some(connection) = self.connections.get_mut(&id) else { return };
         while !bytes.is_empty() {
             let mut count = bytes.len();
-            let mut done = self.now;
+            let mut done_at = self.now;
             if let Some(capacity) = capacity_for(connection.process, self.capacity) {
                 let request_end = connection.usage.consume_request(&bytes);
                 count = request_end.map_or(count, |end| end.offset);
-                done = connection.usage.up.occupy(self.now, count, capacity.bytes_per_second);
+                done_at = connection.usage.to_server.occupy(self.now, count, capacity.bytes_per_second);
                 self.traffic.bytes += count;
                 // The last bytes of a request also wait for the server and, in a write, its disk.
                 if let (Some(RequestEnd { is_write, .. }), Some(endpoint)) = (request_end, connection.endpoint) {
                     let server = self.servers.entry(endpoint.server).or_default();
-                    done = done.max(server.occupy(self.now, 1, capacity.requests_per_second));
+                    done_at = done_at.max(server.occupy(self.now, 1, capacity.requests_per_second));
                     self.traffic.requests += 1;
                     if is_write {
-                        done = capacity.commit_time(done);
+                        done_at = capacity.commit_time(done_at);
                         self.traffic.writes += 1;
                     }
                 }
             }
-            if let Some(at) = connection.up.send(bytes.split_to(count), done + connection.latency) {
+            if let Some(at) = connection.to_server.send(bytes.split_to(count), done_at + connection.latency) {
                 self.event_queue.add(at, SimEvent::ArriveAtServer(id));
             }
         }
     }
 
     /// Schedules the arrival of `bytes` at the client of connection `id`, segment by segment.
-    pub(super) fn transmit_down(&mut self, id: u32, mut bytes: Bytes) {
+    pub(super) fn transmit_to_client(&mut self, id: u32, mut bytes: Bytes) {
         let Some(connection) = self.connections.get_mut(&id) else { return };
         while !bytes.is_empty() {
             let mut count = bytes.len();
-            let mut done = self.now;
+            let mut done_at = self.now;
             if let Some(capacity) = capacity_for(connection.process, self.capacity) {
                 // A fast connection gets larger segments: one per millisecond is enough.
                 let bytes_per_millisecond = capacity.bytes_per_second / 1_000;
                 count = count.min(SEGMENT_BYTES.max(bytes_per_millisecond));
-                done = connection.usage.down.occupy(self.now, count, capacity.bytes_per_second);
+                done_at = connection.usage.to_client.occupy(self.now, count, capacity.bytes_per_second);
                 self.traffic.bytes += count;
-                self.traffic.held_bytes = self.traffic.held_bytes.max(connection.down.len() + count);
+                self.traffic.held_bytes = self.traffic.held_bytes.max(connection.to_client.len() + count);
             }
-            if let Some(at) = connection.down.send(bytes.split_to(count), done + connection.latency) {
+            if let Some(at) = connection.to_client.send(bytes.split_to(count), done_at + connection.latency) {
                 self.event_queue.add(at, SimEvent::ArriveAtClient(id));
             }
         }
@@ -210,7 +210,7 @@ impl Net {
     pub(crate) fn check_held_replies(&self) -> Result<(), Violation> {
         let limit = self.capacity.map_or(usize::MAX, |capacity| capacity.bytes_per_second * HELD_SECONDS);
         self.connections.values().try_for_each(|connection| {
-            let held = connection.down.len();
+            let held = connection.to_client.len();
             let process = connection.process;
             ensure(held <= limit, "held replies", || {
                 format!("a server holds {held} bytes for client P{process}, more than {limit}")

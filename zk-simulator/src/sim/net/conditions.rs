@@ -1,8 +1,5 @@
 //! The current conditions of the simulated network: latency, fault rates, server addresses, and the
 //! client processes that are cut off.
-//!
-//! The methods of [`Net`] in this file track how long each process has been able to reach the
-//! servers. Checks need that to decide whether a client had the time to reconnect.
 
 use std::collections::BTreeMap;
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
@@ -10,7 +7,6 @@ use std::time::Duration;
 
 use zk_proto::Instant;
 
-use super::Net;
 use crate::sim::{Rng, faults::Fault};
 
 pub(crate) const PORT: u16 = 2181;
@@ -128,70 +124,6 @@ impl NetworkConditions {
             [10, 0, 0, number] => self.server_index(number),
             _ => None,
         }
-    }
-}
-
-/// When a fault last kept processes from reaching servers. The checks use it to distinguish a
-/// session that its client could not save from one that it let expire.
-#[derive(Debug, Default)]
-pub(crate) struct Obstacles {
-    all_processes_until: Instant,
-    per_process_until: BTreeMap<u32, Instant>,
-}
-
-impl Net {
-    /// Records that a process could not reach servers until `until`.
-    pub(crate) fn obstruct(&mut self, process: u32, until: Instant) {
-        let last = self.obstacles.per_process_until.entry(process).or_default();
-        *last = (*last).max(until);
-    }
-
-    /// Records that no process could reach servers until now.
-    pub(crate) fn obstruct_all(&mut self) {
-        self.obstacles.all_processes_until = self.obstacles.all_processes_until.max(self.now);
-    }
-
-    /// Ends the faults of names, dials and latencies.
-    pub(crate) fn restore_network(&mut self) {
-        if self.conditions.is_degraded() {
-            // A connection attempt that began in the slow network stays slow. It takes up to two
-            // round trips, or four latencies: one for the dial, and one for the handshake.
-            let (_, max_latency) = self.conditions.latency;
-            let connected_at = self.now + max_latency * 4;
-            self.obstacles.all_processes_until = self.obstacles.all_processes_until.max(connected_at);
-        }
-        self.conditions.restore_except_cut_offs();
-    }
-
-    /// Returns for how long a process has been able to reach a server with a quorum.
-    pub(crate) fn served_for(&self, process: u32) -> Duration {
-        let Some(reachable_since) = self.reachable_since(process) else { return Duration::ZERO };
-        let Some(quorum_since) = self.serves_since else { return Duration::ZERO };
-        self.now.saturating_since(reachable_since.max(quorum_since))
-    }
-
-    /// Returns since when a process can reach the servers, or `None` while it cannot.
-    pub(crate) fn reachable_since(&self, process: u32) -> Option<Instant> {
-        if self.conditions.is_degraded() || self.conditions.is_cut_off(process, self.now) {
-            return None;
-        }
-        let resumed = match self.resumed.get(&process) {
-            Some(Some(resumed_at)) => *resumed_at,
-            // The process is still paused.
-            Some(None) => return None,
-            // The process was never paused.
-            None => Instant::ORIGIN,
-        };
-        // Take the latest end of anything that hindered the process, including faults of its open
-        // connections.
-        let mut since = self.obstacles.all_processes_until.max(resumed).max(self.conditions.last_cut_off(process));
-        since = since.max(self.obstacles.per_process_until.get(&process).copied().unwrap_or_default());
-        for connection in self.connections.values().filter(|connection| connection.process == process) {
-            if connection.is_open_at_client {
-                since = since.max(connection.unimpeded_since(self.now)?);
-            }
-        }
-        (since <= self.now).then_some(since)
     }
 }
 

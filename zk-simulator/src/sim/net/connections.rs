@@ -1,11 +1,8 @@
 //! Simulated TCP connections: a process reads and writes at one end, a server at the other.
 //!
-//! "Up" is the direction from the client to the server, and "down" the opposite one. Each is a
-//! [`Pipe`] of bytes in transit. Besides reads, writes and closes, this file has the faults of a
-//! connection: cuts, stalls, and lost bytes or replies.
-//!
-//! `Net::wire` checks all traffic against the protocol. In traces, `P1` is a process and `C1` a
-//! connection.
+//! Each direction is a [`Pipe`] of bytes in transit. Besides reads, writes and closes, this file
+//! has the faults of a connection: cuts, stalls, and lost bytes or replies. In traces, `P1` is a
+//! process and `C1` a connection.
 
 use std::io::{self, ErrorKind, IoSlice};
 use std::task::{Poll, Waker};
@@ -20,10 +17,8 @@ use crate::sim::{check::wire::Recorder, ensemble::Endpoint, faults::Fault};
 /// A direction of a connection.
 #[derive(Clone, Copy, Debug)]
 pub(crate) enum Direction {
-    /// From the client to the server.
-    Up,
-    /// From the server to the client.
-    Down,
+    ToServer,
+    ToClient,
 }
 
 /// A connection between a process and a server.
@@ -32,13 +27,12 @@ pub(crate) struct Connection {
     pub(crate) process: u32,
     /// The server's side, while it is open.
     pub(crate) endpoint: Option<Endpoint>,
-    pub(crate) up: Pipe,
-    pub(crate) down: Pipe,
+    pub(crate) to_server: Pipe,
+    pub(crate) to_client: Pipe,
     /// Whether the process has it open still.
     pub(crate) is_open_at_client: bool,
     /// Bytes that the server was offered and has not taken.
-    pub(crate) input: BytesMut,
-    /// The latency of this connection.
+    pub(crate) unconsumed_input: BytesMut,
     pub(super) latency: Duration,
     /// How much of its bandwidth is in use.
     pub(super) usage: Usage,
@@ -46,7 +40,6 @@ pub(crate) struct Connection {
     pub(super) chunk_size: usize,
     /// Whether to cut it when the next bytes have reached the server.
     pub(crate) cuts_after_request: bool,
-    /// Whether to drop the next reply.
     pub(crate) drops_next_reply: bool,
     pub(super) reader: Option<Waker>,
     pub(super) writer: Option<Waker>,
@@ -55,7 +48,7 @@ pub(crate) struct Connection {
 impl Connection {
     /// Returns since when bytes get through in both directions, or `None` while they do not.
     pub(super) fn unimpeded_since(&self, now: Instant) -> Option<Instant> {
-        Some(self.up.unimpeded_since(now)?.max(self.down.unimpeded_since(now)?))
+        Some(self.to_server.unimpeded_since(now)?.max(self.to_client.unimpeded_since(now)?))
     }
 }
 
@@ -65,12 +58,12 @@ impl Net {
         let Some(connection) = self.connections.get_mut(&id) else {
             return Poll::Ready(Err(ErrorKind::NotConnected.into()));
         };
-        if connection.down.closed == Some(Close::Reset) {
+        if connection.to_client.closed == Some(Close::Reset) {
             return Poll::Ready(Err(ErrorKind::ConnectionReset.into()));
         }
-        let available = connection.down.arrived.len();
+        let available = connection.to_client.arrived.len();
         if available == 0 {
-            if connection.down.closed.is_some() {
+            if connection.to_client.closed.is_some() {
                 return Poll::Ready(Ok(0));
             }
             connection.reader = Some(waker.clone());
@@ -79,10 +72,10 @@ impl Net {
         let room = input.capacity() - input.len();
         let limit = piece_limit(connection.chunk_size, available);
         let count = available.min(room).min(self.rng.between(1, limit));
-        let bytes = connection.down.arrived.split_to(count);
+        let bytes = connection.to_client.arrived.split_to(count);
         input.put_slice(&bytes);
         let recorder = Recorder { now: self.now, coverage: &mut self.coverage, trace: &mut self.trace };
-        let checked = self.wire.read(id, &bytes, recorder);
+        let checked = self.checker.check_read(id, &bytes, recorder);
         self.report(checked);
         Poll::Ready(Ok(count))
     }
@@ -92,10 +85,10 @@ impl Net {
         let Some(connection) = self.connections.get_mut(&id) else {
             return Poll::Ready(Err(ErrorKind::NotConnected.into()));
         };
-        if connection.down.closed == Some(Close::Reset) {
+        if connection.to_client.closed == Some(Close::Reset) {
             return Poll::Ready(Err(ErrorKind::BrokenPipe.into()));
         }
-        let room = self.send_buffer.saturating_sub(connection.up.len());
+        let room = self.send_buffer.saturating_sub(connection.to_server.len());
         if room == 0 {
             connection.writer = Some(waker.clone());
             return Poll::Pending;
@@ -110,9 +103,9 @@ impl Net {
         }
         let bytes = bytes.freeze();
         let recorder = Recorder { now: self.now, coverage: &mut self.coverage, trace: &mut self.trace };
-        let checked = self.wire.sent(id, &bytes, recorder);
-        if connection.up.closed.is_none() {
-            self.transmit_up(id, bytes);
+        let checked = self.checker.check_written(id, &bytes, recorder);
+        if connection.to_server.closed.is_none() {
+            self.transmit_to_server(id, bytes);
         }
         self.report(checked);
         Poll::Ready(Ok(count))
@@ -127,23 +120,23 @@ impl Net {
         connection.reader = None;
         connection.writer = None;
         let at = self.now + connection.latency;
-        if let Some(at) = connection.up.close(Close::Fin, at) {
+        if let Some(at) = connection.to_server.close(Close::Fin, at) {
             self.event_queue.add(at, SimEvent::ArriveAtServer(id));
         }
         let process = connection.process;
         // Remember the last connection that this process closed before the server did.
-        if connection.down.closed.is_none() {
+        if connection.to_client.closed.is_none() {
             if let Some(endpoint) = connection.endpoint {
-                self.abandoned.insert(process, endpoint);
+                self.last_abandoned.insert(process, endpoint);
             }
         }
         // A fault was blocking this connection, whose state is about to be removed. Record for the
         // checks that the process could not reach a server until now.
         if was_impeded {
-            self.obstruct(process, now);
+            self.record_unreachable(process, now);
         }
-        self.note(|| format!("P{process} lets go of C{id}"));
-        self.wire.close(id, self.now);
+        self.trace_line(|| format!("P{process} lets go of C{id}"));
+        self.checker.close(id, self.now);
         self.remove_if_closed(id);
     }
 
@@ -156,18 +149,18 @@ impl Net {
     }
 
     /// Sends bytes from the server to the client.
-    pub(crate) fn send_down(&mut self, id: u32, mut bytes: Bytes) {
+    pub(crate) fn send_to_client(&mut self, id: u32, mut bytes: Bytes) {
         let now = self.now;
         let Some(connection) = self.connections.get_mut(&id) else { return };
         let without_reply = if connection.drops_next_reply { without_first_reply(&bytes) } else { None };
         if let Some(remaining) = without_reply {
             bytes = remaining;
             connection.drops_next_reply = false;
-            self.wire.drop_reply(id);
+            self.checker.drop_reply(id);
             self.coverage.count("fault", Fault::Swallow.name());
-            self.trace.note(now, || format!("C{id} loses a reply"));
+            self.trace.add_line(now, || format!("C{id} loses a reply"));
         }
-        self.transmit_down(id, bytes);
+        self.transmit_to_client(id, bytes);
     }
 
     /// Closes a connection on the side of the server.
@@ -175,14 +168,14 @@ impl Net {
         let now = self.now;
         let Some(connection) = self.connections.get_mut(&id) else { return };
         let endpoint = connection.endpoint.take();
-        connection.up.closed.get_or_insert(Close::Fin);
-        if let Some(at) = connection.down.close(close, now + connection.latency) {
+        connection.to_server.closed.get_or_insert(Close::Fin);
+        if let Some(at) = connection.to_client.close(close, now + connection.latency) {
             self.event_queue.add(at, SimEvent::ArriveAtClient(id));
         }
         if let Some(endpoint) = endpoint {
             self.by_endpoint.remove(&endpoint);
         }
-        self.note(|| format!("the server closes C{id}"));
+        self.trace_line(|| format!("the server closes C{id}"));
         self.remove_if_closed(id);
     }
 
@@ -190,7 +183,7 @@ impl Net {
     pub(crate) fn arrive_at_client(&mut self, id: u32) {
         let now = self.now;
         let Some(connection) = self.connections.get_mut(&id) else { return };
-        if connection.down.arrive(now) {
+        if connection.to_client.arrive(now) {
             // Wakes the writer as well, which must learn of a reset.
             [connection.reader.take(), connection.writer.take()].into_iter().flatten().for_each(Waker::wake);
         }
@@ -200,10 +193,10 @@ impl Net {
     pub(crate) fn arrive_at_server(&mut self, id: u32) -> bool {
         let now = self.now;
         let Some(connection) = self.connections.get_mut(&id) else { return false };
-        let has_arrived = connection.up.arrive(now);
+        let has_arrived = connection.to_server.arrive(now);
         if has_arrived {
             if let Some(endpoint) = connection.endpoint {
-                self.wire.record_heartbeat(id, endpoint.server, now);
+                self.checker.record_heartbeat(id, endpoint.server, now);
             }
             if let Some(writer) = connection.writer.take() {
                 writer.wake();
@@ -216,33 +209,44 @@ impl Net {
     /// in transit.
     pub(crate) fn cut(&mut self, id: u32, close: Close) {
         let Some(connection) = self.connections.get_mut(&id) else { return };
-        let up = connection.up.len();
-        let down = connection.down.len();
-        let [kept_up, kept_down] =
-            [up, down].map(|len| if close == Close::Reset { 0 } else { self.rng.between(0, len) });
-        let up_at = self.now + connection.latency + self.rng.millis(0, 20);
-        let down_at = self.now + connection.latency + self.rng.millis(0, 20);
-        connection.up.cut(kept_up, close, up_at);
-        connection.down.cut(kept_down, close, down_at);
+        let mut draw_delivered = |pipe: &Pipe| match close {
+            Close::Fin => self.rng.between(0, pipe.len()),
+            Close::Reset => 0,
+        };
+        let bytes_to_server = draw_delivered(&connection.to_server);
+        let bytes_to_client = draw_delivered(&connection.to_client);
+        let server_notices_at = self.now + connection.latency + self.rng.millis(0, 20);
+        let client_notices_at = self.now + connection.latency + self.rng.millis(0, 20);
+        connection.to_server.cut(bytes_to_server, close, server_notices_at);
+        connection.to_client.cut(bytes_to_client, close, client_notices_at);
         let process = connection.process;
-        self.event_queue.add(up_at, SimEvent::ArriveAtServer(id));
-        self.event_queue.add(down_at, SimEvent::ArriveAtClient(id));
-        self.obstruct(process, down_at);
+        self.event_queue.add(server_notices_at, SimEvent::ArriveAtServer(id));
+        self.event_queue.add(client_notices_at, SimEvent::ArriveAtClient(id));
+        self.record_unreachable(process, client_notices_at);
     }
 
     /// Holds back the bytes in transit to the server, or to the client.
     pub(crate) fn stall(&mut self, id: u32, direction: Direction, until: Instant) {
         let Some(connection) = self.connections.get_mut(&id) else { return };
         let (pipe, event) = match direction {
-            Direction::Up => (&mut connection.up, SimEvent::ArriveAtServer(id)),
-            Direction::Down => (&mut connection.down, SimEvent::ArriveAtClient(id)),
+            Direction::ToServer => (&mut connection.to_server, SimEvent::ArriveAtServer(id)),
+            Direction::ToClient => (&mut connection.to_client, SimEvent::ArriveAtClient(id)),
         };
         let at = pipe.hold(until);
         self.event_queue.add(at, event);
     }
 
+    /// Makes a connection silently lose all bytes in one direction from now on.
+    pub(crate) fn black_hole(&mut self, id: u32, direction: Direction) {
+        let Some(connection) = self.connections.get_mut(&id) else { return };
+        match direction {
+            Direction::ToServer => connection.to_server.black_hole(),
+            Direction::ToClient => connection.to_client.black_hole(),
+        }
+    }
+
     /// Lowers the latency of old connections to that of new ones.
-    pub(crate) fn speed_up(&mut self) {
+    pub(crate) fn reset_latencies(&mut self) {
         for connection in self.connections.values_mut() {
             connection.latency = connection.latency.min(self.conditions.latency.1);
         }
@@ -251,8 +255,8 @@ impl Net {
     /// Loses all bytes of a process, as when its computer loses power.
     pub(crate) fn lose_all_bytes(&mut self, process: u32) {
         for connection in self.connections.values_mut().filter(|connection| connection.process == process) {
-            connection.up.lose();
-            connection.down.lose();
+            connection.to_server.black_hole();
+            connection.to_client.black_hole();
         }
     }
 
@@ -264,14 +268,16 @@ impl Net {
             .count()
     }
 
-    /// Returns the connections that are open on both sides, of one process or of all.
-    pub(crate) fn live(&self, process: Option<u32>) -> Vec<u32> {
-        let is_live = |connection: &Connection| {
-            connection.is_open_at_client
-                && connection.endpoint.is_some()
-                && process.is_none_or(|process| connection.process == process)
-        };
-        self.connections.iter().filter(|(_, connection)| is_live(connection)).map(|(id, _)| *id).collect()
+    /// Returns the connections that are open on both sides.
+    pub(crate) fn established_connections(&self) -> Vec<u32> {
+        let is_established = |connection: &Connection| connection.is_open_at_client && connection.endpoint.is_some();
+        self.connections.iter().filter(|(_, connection)| is_established(connection)).map(|(id, _)| *id).collect()
+    }
+
+    pub(crate) fn established_connections_of(&self, process: u32) -> Vec<u32> {
+        let mut ids = self.established_connections();
+        ids.retain(|id| self.connections[id].process == process);
+        ids
     }
 }
 

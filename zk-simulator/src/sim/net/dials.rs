@@ -1,7 +1,7 @@
 //! Simulated name resolution and connection attempts (dials), with their faults.
 //!
 //! A client process calls `dial`, and waits in `poll_dial`. One latency later, the simulation calls
-//! `dialled` to learn the target server, and then `answer_dial` with that server's answer. In
+//! `dial_arrived` to learn the target server, and then `answer_dial` with that server's answer. In
 //! traces, `P1` is a process, `S1` a server and `C1` a connection.
 
 use std::io::{self, ErrorKind};
@@ -33,15 +33,14 @@ impl Net {
         let rng = &mut self.rng;
         let soon = self.now + rng.millis(0, 3);
         if let Some((fault, after)) = self.conditions.name_fault(rng) {
-            self.note(|| format!("P{process} cannot look up {host}: {}", fault.name()));
+            self.trace_line(|| format!("P{process} cannot look up {host}: {}", fault.name()));
             self.record_fault(fault);
             return match fault {
                 Fault::NoName => (soon, Err(ErrorKind::NotFound)),
                 Fault::NoAddress => (soon, Ok(Vec::new())),
                 // `Fault::SlowName`: the answer is right, but late.
                 _ => {
-                    // Tells the checks that the process cannot reach a server until then.
-                    self.obstruct(process, self.now + after);
+                    self.record_unreachable(process, self.now + after);
                     (self.now + after, Ok(self.conditions.addresses(host)))
                 }
             };
@@ -53,17 +52,9 @@ impl Net {
     pub(super) fn dial(&mut self, process: u32, address: SocketAddr) -> u32 {
         let id = self.next_id();
         let arrival = self.now + self.conditions.latency(&mut self.rng);
-        let mut dial = Dial { process, since: self.now, outcome: None, server: None, waker: None };
-        let injected = match self.conditions.server_at(address) {
-            None => Some(Fault::DeadAddress),
-            Some(_) if self.conditions.is_cut_off(process, self.now) => Some(Fault::Offline),
-            Some(server) => {
-                dial.server = Some(server);
-                self.conditions.dial_fault(&mut self.rng)
-            }
-        };
-        if let Some(fault) = injected {
-            dial.server = None;
+        let route = self.draw_route(process, address);
+        self.dials.insert(id, Dial { process, since: self.now, outcome: None, server: route.ok(), waker: None });
+        if let Err(fault) = route {
             self.record_fault(fault);
             let is_refused = match fault {
                 Fault::RefusedDial => true,
@@ -72,22 +63,32 @@ impl Net {
             };
             // No event is scheduled for an unanswered dial, so it hangs until it is cancelled.
             if !is_refused {
-                self.note(|| format!("P{process} dials {address} into the void: {}", fault.name()));
-                self.dials.insert(id, dial);
+                self.trace_line(|| format!("P{process} dials {address} into the void: {}", fault.name()));
                 return id;
             }
         }
-        self.note(|| format!("P{process} dials {address}"));
-        self.dials.insert(id, dial);
-        self.event_queue.add(arrival, SimEvent::Dialled(id));
+        self.trace_line(|| format!("P{process} dials {address}"));
+        self.event_queue.add(arrival, SimEvent::DialArrived(id));
         id
+    }
+
+    /// Returns the server that a dial will reach, or the fault that prevents that.
+    fn draw_route(&mut self, process: u32, address: SocketAddr) -> Result<usize, Fault> {
+        let server = self.conditions.server_at(address).ok_or(Fault::DeadAddress)?;
+        if self.conditions.is_cut_off(process, self.now) {
+            return Err(Fault::Offline);
+        }
+        match self.conditions.dial_fault(&mut self.rng) {
+            Some(fault) => Err(fault),
+            None => Ok(server),
+        }
     }
 
     /// Handles the arrival of a dial, and returns its process and the index of its server.
     ///
     /// Returns `None` if the dial was cancelled. If a fault keeps it from reaching a server, fails
     /// it with `ConnectionRefused`, and also returns `None`.
-    pub(crate) fn dialled(&mut self, id: u32) -> Option<(u32, usize)> {
+    pub(crate) fn dial_arrived(&mut self, id: u32) -> Option<(u32, usize)> {
         let dial = self.dials.get(&id)?;
         let Some(server) = dial.server else {
             self.answer_dial(id, None);
@@ -109,10 +110,10 @@ impl Net {
                 let connection = Connection {
                     process,
                     endpoint: Some(endpoint),
-                    up: Pipe::default(),
-                    down: Pipe::default(),
+                    to_server: Pipe::default(),
+                    to_client: Pipe::default(),
                     is_open_at_client: true,
-                    input: BytesMut::new(),
+                    unconsumed_input: BytesMut::new(),
                     latency,
                     usage: Usage::default(),
                     chunk_size,
@@ -130,8 +131,8 @@ impl Net {
             waker.wake();
         }
         if let Some(endpoint) = endpoint {
-            self.wire.open(connection_id, process);
-            self.note(|| format!("P{process} is connected to S{} by C{connection_id}", endpoint.server));
+            self.checker.open(connection_id, process);
+            self.trace_line(|| format!("P{process} is connected to S{} by C{connection_id}", endpoint.server));
         }
     }
 

@@ -51,14 +51,14 @@ impl Drop for SimTimer {
 
 impl SimIo {
     /// Lets a driver read the clock of its process, as runtime adapters such as `zk-tokio` do.
-    pub(crate) fn lend_clock(&self, driver: &mut Driver) {
+    pub(crate) fn install_clock(&self, driver: &mut Driver) {
         let now = self.net.borrow().shared_now.clone();
         let clock = self.clock;
-        driver.set_clock(move || clock.read(Instant::from_nanos(now.load(Ordering::Relaxed))));
+        driver.set_clock(move || clock.local_time(Instant::from_nanos(now.load(Ordering::Relaxed))));
     }
 
     /// Waits until `at` by the simulation's clock, not by that of the process.
-    pub(crate) async fn until(&self, at: Instant) {
+    pub(crate) async fn sleep_until(&self, at: Instant) {
         let sleep = self.timer();
         poll_fn(|cx| self.net.borrow_mut().poll_until(sleep.timer, at, cx.waker())).await;
     }
@@ -81,12 +81,12 @@ impl Io for SimIo {
     type Timer = SimTimer;
 
     fn now(&self) -> Instant {
-        self.clock.read(self.net.borrow().now)
+        self.clock.local_time(self.net.borrow().now)
     }
 
     async fn resolve(&self, host: &str, _port: u16) -> io::Result<Vec<SocketAddr>> {
         let (at, answer) = self.net.borrow_mut().look_up(self.process, host);
-        self.until(at).await;
+        self.sleep_until(at).await;
         Ok(answer?)
     }
 
@@ -111,7 +111,7 @@ impl Io for SimIo {
     }
 
     fn poll_timer(&self, timer: &mut SimTimer, cx: &mut Context<'_>, deadline: Instant) -> Poll<()> {
-        self.net.borrow_mut().poll_until(timer.timer, self.clock.when(deadline), cx.waker())
+        self.net.borrow_mut().poll_until(timer.timer, self.clock.simulated_time(deadline), cx.waker())
     }
 }
 
@@ -134,13 +134,13 @@ impl Clock {
     }
 
     /// Returns what the clock shows at a simulated time.
-    pub(crate) fn read(self, at: Instant) -> Instant {
+    pub(crate) fn local_time(self, at: Instant) -> Instant {
         let passed = u128::from(at.as_nanos()) * u128::from(self.rate) / u128::from(Self::EXACT);
         Instant::from_nanos(u64::try_from(u128::from(self.origin) + passed).unwrap_or(u64::MAX))
     }
 
     /// Returns the first simulated time at which the clock shows at least `shows`.
-    pub(crate) fn when(self, shows: Instant) -> Instant {
+    pub(crate) fn simulated_time(self, shows: Instant) -> Instant {
         let passed = u128::from(shows.as_nanos().saturating_sub(self.origin)) * u128::from(Self::EXACT);
         Instant::from_nanos(u64::try_from(passed.div_ceil(u128::from(self.rate))).unwrap_or(u64::MAX))
     }
@@ -151,13 +151,13 @@ mod tests {
     use super::*;
 
     #[test]
-    fn when_returns_the_first_instant_at_which_the_clock_reaches_a_deadline() {
+    fn simulated_time_is_the_first_instant_at_which_the_clock_reaches_a_deadline() {
         for rate in [920_000, 999_999, Clock::EXACT, 1_000_001, 1_080_000] {
             let clock = Clock::new(12_345, rate);
             for shows in [12_345, 12_346, 1_000_000_007, 86_400_000_000_000].map(Instant::from_nanos) {
-                let when = clock.when(shows);
-                assert!(clock.read(when) >= shows, "{rate}");
-                assert!(when == Instant::ORIGIN || clock.read(Instant::from_nanos(when.as_nanos() - 1)) < shows);
+                let when = clock.simulated_time(shows);
+                assert!(clock.local_time(when) >= shows, "{rate}");
+                assert!(when == Instant::ORIGIN || clock.local_time(Instant::from_nanos(when.as_nanos() - 1)) < shows);
             }
         }
     }

@@ -9,7 +9,8 @@
 //!
 //! * `connections`: reads and writes, through one [`pipe`] for each direction;
 //! * `dials`: name resolution and connection attempts;
-//! * `conditions`: latency, fault rates, and how long a process has been able to reach a server;
+//! * `conditions`: latency, fault rates and addresses;
+//! * `reachability`: how long a process has been able to reach a server;
 //! * `capacity`: bandwidth limits.
 
 mod capacity;
@@ -18,6 +19,7 @@ mod connections;
 mod dials;
 mod io;
 mod pipe;
+mod reachability;
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -29,7 +31,7 @@ use zk_proto::Instant;
 
 use super::{
     Rng,
-    check::wire::Wire,
+    check::wire::WireChecker,
     ensemble::Endpoint,
     faults::{Fault, Faults},
     report::{Coverage, Trace, Violation},
@@ -37,12 +39,13 @@ use super::{
 use capacity::Resource;
 pub use capacity::{Capacity, Traffic};
 pub(crate) use conditions::NetworkConditions;
-use conditions::Obstacles;
 use connections::Connection;
 pub(crate) use connections::Direction;
 use dials::Dial;
 pub(crate) use io::{Clock, SimIo};
 pub(crate) use pipe::Close;
+pub(crate) use reachability::Pause;
+use reachability::UnreachableUntil;
 
 /// The process that prepares and observes a [scripted](super::scripted) run. No [`Capacity`]
 /// limits it. Other processes count from 1.
@@ -58,45 +61,36 @@ pub(crate) enum SimEvent {
     /// Bytes may have arrived at the client's side of the connection with this id.
     ArriveAtClient(u32),
     /// A dial has reached the server.
-    Dialled(u32),
+    DialArrived(u32),
     /// A timer may be due.
     Timer(u32),
-    /// The next fault.
     NextFault,
     /// The next *refusal* begins: a period in which overload, a quota or an ACL makes servers
     /// reject requests.
     NextRefusal,
-    /// The end of the ACL change or the quota with this number.
+    /// The end of the ACL change or the quota with this id.
     EndOfRefusal(u32),
-    /// The end of a fault.
-    Recovery(Recovery),
-    /// A process starts.
-    Start,
+    FaultStep(FaultStep),
+    StartProcess,
     /// The periodic check that clients leave silent servers and reconnect.
     CheckSilence,
-    /// All faults end.
-    Heal,
+    EndAllFaults,
 }
 
 /// The scheduled end of a fault, or its next stage.
 #[derive(Clone, Copy, Debug)]
-pub(crate) enum Recovery {
-    /// This crashed server starts again.
-    Restart(usize),
-    /// This isolated server reaches the others again.
-    Rejoin(usize),
-    /// This server stops lagging.
-    CatchUp(usize),
-    /// This paused process resumes.
-    Resume(u32),
-    /// This connection is reset.
-    CutOff(u32),
+pub(crate) enum FaultStep {
+    RestartServer(usize),
+    EndIsolation(usize),
+    EndLag(usize),
+    ResumeProcess(u32),
+    ResetConnection(u32),
     /// This connection starts to lose all bytes to the server.
-    LoseUp(u32),
+    BlackHoleToServer(u32),
     /// A stalled server passes the write and the handshake that it has held back to the leader.
-    LateHandshake,
+    EndServerStall,
     /// Ends faults of names, dials and latencies.
-    Network,
+    RestoreNetwork,
 }
 
 /// Events in the order of their times. Events of the same time keep the order in which they were
@@ -145,16 +139,15 @@ pub(crate) struct Net {
     pub(crate) trace: Trace,
     pub(crate) coverage: Coverage,
     /// The checker of all bytes that clients write and read.
-    pub(crate) wire: Wire,
+    pub(crate) checker: WireChecker,
     pub(crate) violation: Option<Violation>,
-    /// How many faults have happened.
-    pub(crate) faults: usize,
+    pub(crate) fault_count: usize,
     /// The kinds of refusals that have begun.
-    pub(crate) refusals: Faults,
+    pub(crate) injected_refusals: Faults,
     /// For each cancelled dial: its process, and the period in which that process waited for it.
     cancelled_dials: Vec<(u32, std::ops::Range<Instant>)>,
-    /// When processes that were paused last resumed; `None` for those that are still paused.
-    pub(crate) resumed: BTreeMap<u32, Option<Instant>>,
+    /// The last pause of each process that has had one.
+    pub(crate) last_pause: BTreeMap<u32, Pause>,
     pub(crate) conditions: NetworkConditions,
     /// The limits of bandwidth and server speed, or `None` if there are none.
     pub(crate) capacity: Option<Capacity>,
@@ -164,14 +157,14 @@ pub(crate) struct Net {
     /// How busy each server is, by its index.
     servers: BTreeMap<usize, Resource>,
     /// Since when a server with a quorum has served clients.
-    pub(crate) serves_since: Option<Instant>,
+    pub(crate) available_since: Option<Instant>,
     /// When faults last kept processes from reaching servers.
-    obstacles: Obstacles,
+    unreachable_until: UnreachableUntil,
     pub(crate) connections: BTreeMap<u32, Connection>,
     /// The id of each connection, by its server's side.
     pub(crate) by_endpoint: BTreeMap<Endpoint, u32>,
     /// The last connection that each process has closed before its server did.
-    pub(crate) abandoned: BTreeMap<u32, Endpoint>,
+    pub(crate) last_abandoned: BTreeMap<u32, Endpoint>,
     rng: Rng,
     dials: BTreeMap<u32, Dial>,
     timers: BTreeMap<u32, Timer>,
@@ -187,22 +180,22 @@ impl Net {
             event_queue: EventQueue::default(),
             trace: Trace::new(trace),
             coverage: Coverage::default(),
-            wire: Wire::default(),
+            checker: WireChecker::default(),
             violation: None,
-            faults: 0,
-            refusals: Faults::NONE,
+            fault_count: 0,
+            injected_refusals: Faults::NONE,
             cancelled_dials: Vec::new(),
-            resumed: BTreeMap::new(),
+            last_pause: BTreeMap::new(),
             conditions,
             capacity: None,
             traffic: Traffic::default(),
             send_buffer: 64 << 10,
             servers: BTreeMap::new(),
-            serves_since: None,
-            obstacles: Obstacles::default(),
+            available_since: None,
+            unreachable_until: UnreachableUntil::default(),
             connections: BTreeMap::new(),
             by_endpoint: BTreeMap::new(),
-            abandoned: BTreeMap::new(),
+            last_abandoned: BTreeMap::new(),
             rng,
             dials: BTreeMap::new(),
             timers: BTreeMap::new(),
@@ -216,9 +209,8 @@ impl Net {
         self.shared_now.store(self.now.as_nanos(), Ordering::Relaxed);
     }
 
-    /// Adds a line to the trace.
-    pub(crate) fn note(&mut self, line: impl FnOnce() -> String) {
-        self.trace.note(self.now, line);
+    pub(crate) fn trace_line(&mut self, line: impl FnOnce() -> String) {
+        self.trace.add_line(self.now, line);
     }
 
     /// Counts a fault that took effect.
@@ -231,6 +223,10 @@ impl Net {
         if let Err(violation) = checked {
             self.violation.get_or_insert(violation);
         }
+    }
+
+    pub(crate) fn take_violation(&mut self) -> Result<(), Violation> {
+        self.violation.take().map_or(Ok(()), Err)
     }
 
     fn next_id(&mut self) -> u32 {
@@ -264,19 +260,9 @@ impl Net {
         }
     }
 
-    /// Returns whether a process was paused at some time since `since`.
-    pub(crate) fn has_paused_since(&self, process: u32, since: Instant) -> bool {
-        let Some(last_pause) = self.resumed.get(&process) else { return false };
-        match last_pause {
-            Some(resumed_at) => *resumed_at >= since,
-            // The process is still paused.
-            None => true,
-        }
-    }
-
     /// Checks that clients leave silent servers, and schedules the next check.
     pub(crate) fn check_silence(&mut self) {
-        let checked = self.wire.check_silence(self.now, |process, since| self.has_paused_since(process, since));
+        let checked = self.checker.check_silence(self.now, |process, since| self.has_paused_since(process, since));
         self.report(checked);
         self.event_queue.add(self.now + SILENCE_CHECK_INTERVAL, SimEvent::CheckSilence);
     }

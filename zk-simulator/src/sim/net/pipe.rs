@@ -18,18 +18,16 @@ pub(crate) enum Close {
 #[derive(Debug, Default)]
 pub(crate) struct Pipe {
     /// The chunks in transit, each with its arrival time.
-    sent: VecDeque<(Instant, Bytes)>,
+    in_transit: VecDeque<(Instant, Bytes)>,
     /// How many bytes are in transit, lost ones included.
     len: usize,
     /// The FIN or reset that follows the bytes in transit, with its arrival time.
-    close: Option<(Instant, Close)>,
+    sent_close: Option<(Instant, Close)>,
     /// Nothing arrives before this time.
     held_until: Instant,
-    /// When the last byte arrives.
-    last: Instant,
+    last_arrival: Instant,
     /// Whether everything that is sent gets lost.
-    is_lost: bool,
-    /// What has arrived.
+    is_black_hole: bool,
     pub(crate) arrived: BytesMut,
     /// The FIN or reset, once it has arrived.
     pub(crate) closed: Option<Close>,
@@ -44,46 +42,46 @@ impl Pipe {
     /// Sends bytes that arrive at `at`, but not before earlier bytes. Returns their arrival time,
     /// or `None` if the pipe is closed or loses them.
     pub(crate) fn send(&mut self, bytes: Bytes, at: Instant) -> Option<Instant> {
-        if self.close.is_some() {
+        if self.sent_close.is_some() {
             return None;
         }
         self.len += bytes.len();
-        if self.is_lost {
+        if self.is_black_hole {
             return None;
         }
-        self.last = self.last.max(at).max(self.held_until);
-        self.sent.push_back((self.last, bytes));
-        Some(self.last)
+        self.last_arrival = self.last_arrival.max(at).max(self.held_until);
+        self.in_transit.push_back((self.last_arrival, bytes));
+        Some(self.last_arrival)
     }
 
     /// Sends a FIN or reset behind the bytes in transit. Returns its arrival time, or `None` if the
     /// pipe is closed already or loses it.
     pub(crate) fn close(&mut self, close: Close, at: Instant) -> Option<Instant> {
-        if self.is_lost || self.close.is_some() {
+        if self.is_black_hole || self.sent_close.is_some() {
             return None;
         }
-        self.last = self.last.max(at).max(self.held_until);
-        self.close = Some((self.last, close));
-        Some(self.last)
+        self.last_arrival = self.last_arrival.max(at).max(self.held_until);
+        self.sent_close = Some((self.last_arrival, close));
+        Some(self.last_arrival)
     }
 
-    /// Closes the pipe at time `at`. The first `kept` bytes in transit arrive then, and the rest is
-    /// lost.
-    pub(crate) fn cut(&mut self, kept: usize, close: Close, at: Instant) {
-        let mut left = kept;
-        let sent = std::mem::take(&mut self.sent);
-        for (_, bytes) in sent {
+    /// Closes the pipe at time `at`. The first `delivered` bytes in transit arrive then, and the
+    /// rest is lost.
+    pub(crate) fn cut(&mut self, delivered: usize, close: Close, at: Instant) {
+        let mut left = delivered;
+        let in_transit = std::mem::take(&mut self.in_transit);
+        for (_, bytes) in in_transit {
             let taken = bytes.len().min(left);
             left -= taken;
-            if taken > 0 && !self.is_lost {
-                self.sent.push_back((at, bytes.slice(..taken)));
+            if taken > 0 && !self.is_black_hole {
+                self.in_transit.push_back((at, bytes.slice(..taken)));
             }
         }
         // The receiver must learn of the cut, even if the pipe was stalled or losing bytes.
         self.held_until = Instant::ORIGIN;
-        self.is_lost = false;
-        self.close = Some((at, close));
-        self.last = at;
+        self.is_black_hole = false;
+        self.sent_close = Some((at, close));
+        self.last_arrival = at;
     }
 
     /// Holds everything back until `until`. Returns when to look for arrivals again.
@@ -93,17 +91,17 @@ impl Pipe {
     }
 
     /// Loses everything from now on.
-    pub(crate) fn lose(&mut self) {
-        self.is_lost = true;
-        self.sent.clear();
+    pub(crate) fn black_hole(&mut self) {
+        self.is_black_hole = true;
+        self.in_transit.clear();
     }
 
-    pub(crate) fn is_lost(&self) -> bool {
-        self.is_lost
+    pub(crate) fn is_black_hole(&self) -> bool {
+        self.is_black_hole
     }
 
     fn is_blocked(&self, now: Instant) -> bool {
-        self.is_lost || now < self.held_until
+        self.is_black_hole || now < self.held_until
     }
 
     /// Returns since when bytes get through, or `None` while they do not.
@@ -118,17 +116,17 @@ impl Pipe {
             return false;
         }
         let mut has_arrived = false;
-        while let Some((at, _)) = self.sent.front() {
+        while let Some((at, _)) = self.in_transit.front() {
             if *at > now {
                 return has_arrived;
             }
-            if let Some((_, bytes)) = self.sent.pop_front() {
+            if let Some((_, bytes)) = self.in_transit.pop_front() {
                 self.len = self.len.saturating_sub(bytes.len());
                 self.arrived.extend_from_slice(&bytes);
                 has_arrived = true;
             }
         }
-        let Some((close_at, close)) = self.close else { return has_arrived };
+        let Some((close_at, close)) = self.sent_close else { return has_arrived };
         if close_at <= now && self.closed.is_none() {
             if close == Close::Reset {
                 self.arrived.clear();
@@ -170,7 +168,7 @@ mod tests {
         assert!(!pipe.arrive(at(10)));
         assert!(pipe.arrive(at(20)));
 
-        pipe.lose();
+        pipe.black_hole();
         assert_eq!(pipe.send("b".into(), at(21)), None);
         assert_eq!(pipe.close(Close::Fin, at(22)), None);
         assert!(!pipe.arrive(at(99)));

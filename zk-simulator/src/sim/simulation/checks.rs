@@ -16,11 +16,10 @@ use crate::sim::{
 
 impl Simulation {
     /// Checks a session that has expired for lack of heartbeats. Its client must have stopped
-    /// relying on it (`check_validity`), and must have had no chance to reconnect in time
-    /// (`check_saved`).
+    /// relying on it, and must have had no chance to reconnect in time.
     pub(super) fn check_ended_session(&self, session: SessionId) -> Result<(), Violation> {
         let net = self.net.borrow();
-        if self.expired_by_fault.contains(&session) || net.wire.is_closing(session) {
+        if self.expired_by_fault.contains(&session) || net.checker.is_closing(session) {
             return Ok(());
         }
         for (process, running) in &self.running {
@@ -30,17 +29,16 @@ impl Simulation {
             }
             // The client is not to blame if its server may have failed to report a heartbeat to the
             // leader.
-            if net.wire.heartbeats.may_be_unreported(session, net.now) {
+            if net.checker.heartbeats.may_be_unreported(session, net.now) {
                 continue;
             }
-            // Converted from the process's clock to simulated time.
-            let valid_until = inspection.valid_until.map(|local_time| running.clock.when(local_time));
+            let valid_until = inspection.valid_until.map(|local_time| running.clock.simulated_time(local_time));
             sessions::check_validity(*process, session, valid_until, net.now)?;
             if matches!(inspection.state, State::Ended(_)) {
                 continue;
             }
             if let Some(facts) = self.expiry_facts(*process, session, &net) {
-                sessions::check_saved(*process, facts)?;
+                sessions::check_expiry_was_unavoidable(*process, facts)?;
             }
         }
         Ok(())
@@ -49,8 +47,8 @@ impl Simulation {
     /// Collects the facts that show whether the client could have kept an expired session alive.
     /// Returns `None` if it could reach no server at the time of the expiry.
     fn expiry_facts(&self, process: u32, session: SessionId, net: &Net) -> Option<Expired> {
-        let (timeout, last_heartbeat) = net.wire.heartbeats.last(session)?;
-        let reachable_since = net.reachable_since(process)?.max(self.ensemble.serves_since()?);
+        let (timeout, last_heartbeat) = net.checker.heartbeats.last(session)?;
+        let reachable_since = net.reachable_since(process)?.max(self.ensemble.available_since()?);
         Some(Expired {
             session,
             timeout,
@@ -58,7 +56,7 @@ impl Simulation {
             reachable_for: net.now.saturating_since(reachable_since),
             longest_dial: net.longest_dial(process, reachable_since),
             // The process has taken the session over from another one, and has never connected.
-            is_taken_over: self.running.get(&process).is_some_and(|running| last_heartbeat < running.since),
+            is_taken_over: self.running.get(&process).is_some_and(|running| last_heartbeat < running.started_at),
         })
     }
 
@@ -66,14 +64,15 @@ impl Simulation {
     pub(super) fn check_all_reconnected(&mut self) {
         let mut net = self.net.borrow_mut();
         for (process, running) in &mut self.running {
-            let must_be_connected = self.is_healed && self.common.has_default_timing.get();
-            if !must_be_connected || matches!(running.states.inspect().state, State::Connected { .. } | State::Ended(_))
-            {
-                running.last_ok_at = net.now;
+            let must_be_connected = self.have_faults_ended && self.run_state.has_default_timing.get();
+            let is_reconnect_pending = must_be_connected
+                && !matches!(running.states.inspect().state, State::Connected { .. } | State::Ended(_));
+            if !is_reconnect_pending {
+                running.reconnect_timer_start = net.now;
             }
-            let since_last_ok = net.now.saturating_since(running.last_ok_at);
+            let elapsed = net.now.saturating_since(running.reconnect_timer_start);
             // Count only the time in which the process could reach a server with a quorum.
-            let disconnected_for = net.served_for(*process).min(since_last_ok);
+            let disconnected_for = net.quorum_reachable_for(*process).min(elapsed);
             net.report(progress::check_reconnected(*process, disconnected_for, running.timeout));
         }
     }
@@ -90,14 +89,11 @@ impl Simulation {
 
     /// Checks the servers' trees, the application's invariants, and that all clients are idle.
     pub(super) fn check_at_rest(&mut self) -> Result<(), Violation> {
-        sessions::check_tree(&self.net.borrow().wire.oracle, &self.ensemble)?;
-        let application_result = self.application.check_at_rest(&self.net.borrow().wire.oracle);
+        sessions::check_tree(&self.net.borrow().checker.oracle, &self.ensemble)?;
+        let application_result = self.application.check_at_rest(&self.net.borrow().checker.oracle);
         self.net.borrow_mut().report(application_result);
         self.check_all_idle()?;
-        match self.net.borrow_mut().violation.take() {
-            Some(violation) => Err(violation),
-            None => Ok(()),
-        }
+        self.net.borrow_mut().take_violation()
     }
 
     pub(super) fn check_all_idle(&self) -> Result<(), Violation> {
@@ -107,7 +103,7 @@ impl Simulation {
     /// Checks that nothing is left once all processes have ended.
     pub(super) fn check_at_end(&mut self) -> Result<(), Violation> {
         if let Some(process) = self.processes().first() {
-            let count = self.executor.count(*process);
+            let count = self.executor.task_count(*process);
             return Err(Violation::new("rest", format!("client P{process} does not come to its end: {count} tasks")));
         }
         sessions::check_nothing_left(&self.ensemble, &self.net.borrow())

@@ -1,45 +1,31 @@
-//! Injects [`Fault`]s into a simulation, and ends them.
+//! Injects [`Fault`]s into a simulation.
 //!
-//! Calm periods alternate with bursts, in which faults follow each other quickly. Each fault ends
-//! by itself after a while, and [`heal`](Simulation::heal) ends all that are left.
-//!
-//! `obstruct_all` tells the checks that a fault may have kept all clients from reaching a server
-//! until now. In traces, `P1` is a process, `S1` a server and `C1` a connection. "Up" is the
-//! direction from client to server.
+//! Calm periods alternate with bursts, in which faults follow each other quickly. A fault may
+//! schedule a [`FaultStep`] for its end or its next stage, which [`recovery`](super::recovery)
+//! handles. In traces, `P1` is a process, `S1` a server and `C1` a connection.
 
-use std::time::Duration;
-
-use zk_proto::{Instant, SessionId};
+use zk_proto::SessionId;
 
 use super::Simulation;
 use crate::sim::{
     faults::Fault,
-    net::{Close, Direction, Recovery, SimEvent},
+    net::{Close, Direction, FaultStep, SimEvent},
 };
 
 impl Simulation {
-    pub(super) fn now(&self) -> Instant {
-        self.net.borrow().now
-    }
-
-    pub(super) fn schedule(&mut self, after: Duration, event: SimEvent) {
-        let at = self.now() + after;
-        self.net.borrow_mut().event_queue.add(at, event);
-    }
-
     /// Injects the next fault, and schedules the one after it.
     pub(super) fn inject_next_fault(&mut self) {
-        if self.is_healed {
+        if self.have_faults_ended {
             return;
         }
         let now = self.now();
-        let pause = if now < self.burst_until {
+        let delay = if now < self.burst_until {
             self.rng.millis(5, 700)
         } else {
             self.burst_until = now + self.rng.millis(500, 8_000);
             self.rng.millis(500, 6_000)
         };
-        self.schedule(pause, SimEvent::NextFault);
+        self.schedule(delay, SimEvent::NextFault);
         // Some workloads ask for server stalls in place of most other faults.
         let is_extra_stall = self.draw_extra_stall();
         let fault = if is_extra_stall { Fault::StallUp } else { self.rng.choose(&Fault::ALL) };
@@ -47,84 +33,54 @@ impl Simulation {
         // numbers afterwards, even if this kind of fault is switched off.
         let fault_rng = self.rng.fork();
         let main_rng = std::mem::replace(&mut self.rng, fault_rng);
-        let is_at_limit = self.config.fault_limit.is_some_and(|limit| self.net.borrow().faults >= limit);
-        if self.config.faults.contains(fault) && !is_at_limit {
+        if self.config.faults.contains(fault) && !self.is_at_fault_limit() {
             let is_injected = if is_extra_stall { self.stall_server() } else { self.inject(fault) };
             if is_injected {
-                self.net.borrow_mut().faults += 1;
+                self.net.borrow_mut().fault_count += 1;
             }
         }
         self.rng = main_rng;
     }
 
+    pub(super) fn is_at_fault_limit(&self) -> bool {
+        self.config.fault_limit.is_some_and(|limit| self.net.borrow().fault_count >= limit)
+    }
+
     /// Injects a fault. Returns whether it was possible.
     fn inject(&mut self, fault: Fault) -> bool {
         match fault {
-            // Faults of one connection.
-            Fault::Cut => self.break_connection(fault, Close::Fin),
-            Fault::Reset => self.break_connection(fault, Close::Reset),
-            Fault::CutBehindRequest => self.with_connection(None, |sim, id| {
-                if let Some(connection) = sim.net.borrow_mut().connections.get_mut(&id) {
-                    connection.cuts_after_request = true;
-                }
-            }),
-            Fault::Swallow => self.with_connection(None, |sim, id| {
-                if let Some(connection) = sim.net.borrow_mut().connections.get_mut(&id) {
-                    connection.drops_next_reply = true;
-                }
-                // Reset the connection later. Without a further reply, the client could not tell
-                // the lost one from a slow server.
-                let after = sim.rng.millis(300, 3_000);
-                sim.schedule(after, SimEvent::Recovery(Recovery::CutOff(id)));
-            }),
-            Fault::StallUp | Fault::StallDown => self.with_connection(Some(fault), |sim, id| {
-                let until = sim.now() + sim.rng.millis(50, 9_000);
-                // Half of the time, try to stall the server instead: see `stall_server`.
-                if fault == Fault::StallUp && sim.rng.once_in(2) && sim.begin_late_handshake(id) {
-                    return;
-                }
-                let direction = if fault == Fault::StallUp { Direction::Up } else { Direction::Down };
-                sim.net.borrow_mut().stall(id, direction, until);
-            }),
-            Fault::DeafServer | Fault::DeafClient => self.with_connection(Some(fault), |sim, id| {
-                if let Some(connection) = sim.net.borrow_mut().connections.get_mut(&id) {
-                    if fault == Fault::DeafServer { connection.up.lose() } else { connection.down.lose() }
-                }
-            }),
-            Fault::Fade => self.with_connection(Some(fault), |sim, id| sim.delay_then_cut_off(id)),
-            // Faults of the network.
-            Fault::Offline => self.with_process(None, |sim, process| {
-                let until = sim.now() + sim.rng.millis(200, 20_000);
-                sim.cut_off(process, until);
-            }),
+            Fault::Cut => self.on_random_connection(fault, |sim, id| sim.net.borrow_mut().cut(id, Close::Fin)),
+            Fault::Reset => self.on_random_connection(fault, |sim, id| sim.net.borrow_mut().cut(id, Close::Reset)),
+            Fault::CutBehindRequest => self.cut_after_next_request(),
+            Fault::Swallow => self.drop_next_reply(),
+            Fault::StallUp => self.on_random_connection(fault, |sim, id| sim.stall(id, Direction::ToServer)),
+            Fault::StallDown => self.on_random_connection(fault, |sim, id| sim.stall(id, Direction::ToClient)),
+            Fault::DeafServer => {
+                self.on_random_connection(fault, |sim, id| sim.net.borrow_mut().black_hole(id, Direction::ToServer))
+            }
+            Fault::DeafClient => {
+                self.on_random_connection(fault, |sim, id| sim.net.borrow_mut().black_hole(id, Direction::ToClient))
+            }
+            Fault::Fade => self.on_random_connection(fault, Self::delay_then_cut_off),
+            Fault::Offline => self.cut_off_random_process(),
             Fault::RefusedDial | Fault::BlackHole | Fault::NoName | Fault::NoAddress | Fault::SlowName => {
-                let percent = self.rng.choose(&[20, 50, 100]);
-                self.net.borrow_mut().conditions.failure_percents.insert(fault, percent);
-                self.restore_network_within_ms(6_000);
+                self.raise_failure_rate(fault);
                 true
             }
             Fault::SlowNetwork => {
-                let most = self.rng.millis(5, 400);
-                self.net.borrow_mut().conditions.latency = (most / 4, most);
-                self.net.borrow_mut().record_fault(fault);
-                self.restore_network_within_ms(10_000);
+                self.raise_latency();
                 true
             }
             Fault::TinyPieces => {
-                let max_chunk_size = self.rng.choose(&[1, 3, 20, 100]);
-                self.net.borrow_mut().conditions.max_chunk_size = max_chunk_size;
-                self.net.borrow_mut().record_fault(fault);
-                self.restore_network_within_ms(10_000);
+                self.limit_chunk_size();
                 true
             }
-            // Addresses and clocks are chosen when the run begins.
-            Fault::DeadAddress | Fault::Skew => false,
-            // Faults of the ensemble.
             Fault::NewLeader => {
-                self.record_fault(fault, |now| format!("the ensemble looks for another leader at {now:?}"));
-                self.net.borrow_mut().obstruct_all();
-                let now = self.now();
-                self.ensemble.change_leader(now);
+                self.change_leader();
+                true
+            }
+            Fault::Lag => {
+                self.lag_random_server();
                 true
             }
             Fault::Crash => {
@@ -133,81 +89,94 @@ impl Simulation {
             }
             Fault::Outage => self.crash_majority(),
             Fault::Isolation => self.isolate_random_server(),
-            Fault::Lag => {
-                let server = self.rng.below(self.ensemble.len());
-                let lag = self.rng.millis(20, 500);
-                self.record_fault(fault, |_| format!("S{server} lags behind by {lag:?}"));
-                self.net.borrow_mut().obstruct_all();
-                self.ensemble.set_lag(server, lag);
-                let after = self.rng.millis(500, 10_000);
-                self.schedule(after, SimEvent::Recovery(Recovery::CatchUp(server)));
-                true
-            }
             Fault::Expiry => self.expire_random_session(),
-            // Faults of one client process.
-            Fault::ShortPause | Fault::LongPause => {
-                let (least, most) = if fault == Fault::ShortPause { (1_000, 5_000) } else { (8_000, 20_000) };
-                self.with_process(Some(fault), |sim, process| {
-                    sim.pause(process);
-                    let after = sim.rng.millis(least, most);
-                    sim.schedule(after, SimEvent::Recovery(Recovery::Resume(process)));
-                })
-            }
-            Fault::Kill => self.with_process(Some(fault), Simulation::kill),
-            Fault::PowerLoss => self.with_process(Some(fault), |sim, process| {
+            Fault::ShortPause => self.on_random_process(fault, |sim, process| sim.pause_for_ms(process, 1_000, 5_000)),
+            Fault::LongPause => self.on_random_process(fault, |sim, process| sim.pause_for_ms(process, 8_000, 20_000)),
+            Fault::Kill => self.on_random_process(fault, Self::kill),
+            Fault::PowerLoss => self.on_random_process(fault, |sim, process| {
                 sim.net.borrow_mut().lose_all_bytes(process);
                 sim.kill(process);
             }),
+            // Addresses are chosen when the run begins, and clocks when a process starts.
+            Fault::DeadAddress | Fault::Skew => false,
         }
     }
 
-    fn record_fault(&mut self, fault: Fault, line: impl FnOnce(Instant) -> String) {
-        let mut net = self.net.borrow_mut();
-        net.record_fault(fault);
-        let now = net.now;
-        net.note(|| line(now));
-    }
-
-    /// Calls `inject` with a random open connection, and returns whether there is one. Pass no
-    /// `fault` if it is counted later, when it takes effect.
-    fn with_connection(&mut self, fault: Option<Fault>, inject: impl FnOnce(&mut Self, u32)) -> bool {
-        let open_connections = self.net.borrow().live(None);
-        if open_connections.is_empty() {
-            return false;
-        }
-        let id = self.rng.choose(&open_connections);
-        if let Some(fault) = fault {
-            self.record_fault(fault, |_| format!("C{id} suffers: {}", fault.name()));
-        }
+    /// Records `fault`, and injects it into a random open connection. Returns whether there is one.
+    fn on_random_connection(&mut self, fault: Fault, inject: impl FnOnce(&mut Self, u32)) -> bool {
+        let Some(id) = self.random_connection() else { return false };
+        self.record_fault(fault, || format!("C{id} suffers: {}", fault.name()));
         inject(self, id);
         true
     }
 
-    /// Like [`Self::with_connection`], for a random process.
-    fn with_process(&mut self, fault: Option<Fault>, inject: impl FnOnce(&mut Self, u32)) -> bool {
-        let processes = self.processes();
-        if processes.is_empty() {
-            return false;
-        }
-        let process = self.rng.choose(&processes);
-        if let Some(fault) = fault {
-            self.record_fault(fault, |_| format!("P{process} suffers: {}", fault.name()));
-        }
+    /// Records `fault`, and injects it into a random process. Returns whether there is one.
+    fn on_random_process(&mut self, fault: Fault, inject: impl FnOnce(&mut Self, u32)) -> bool {
+        let Some(process) = self.random_process() else { return false };
+        self.record_fault(fault, || format!("P{process} suffers: {}", fault.name()));
         inject(self, process);
         true
     }
 
-    /// Makes a server hold back a session's requests to the leader, so that they can commit after
-    /// the client has reconnected. Only one such stall (`late_handshake`) exists at a time.
-    fn stall_server(&mut self) -> bool {
-        if self.late_handshake.is_some() {
-            return false;
-        }
-        self.with_connection(Some(Fault::StallUp), |sim, id| _ = sim.begin_late_handshake(id))
+    fn random_connection(&mut self) -> Option<u32> {
+        let connections = self.net.borrow().established_connections();
+        if connections.is_empty() { None } else { Some(self.rng.choose(&connections)) }
     }
 
-    fn break_connection(&mut self, fault: Fault, close: Close) -> bool {
-        self.with_connection(Some(fault), |sim, id| sim.net.borrow_mut().cut(id, close))
+    fn random_process(&mut self) -> Option<u32> {
+        let processes = self.processes();
+        if processes.is_empty() { None } else { Some(self.rng.choose(&processes)) }
+    }
+
+    fn record_fault(&mut self, fault: Fault, line: impl FnOnce() -> String) {
+        let mut net = self.net.borrow_mut();
+        net.record_fault(fault);
+        net.trace_line(line);
+    }
+}
+
+/// # Faults of one connection or process
+///
+/// A fault that waits for a request, a reply or a dial is recorded only when it takes effect.
+impl Simulation {
+    fn cut_after_next_request(&mut self) -> bool {
+        let Some(id) = self.random_connection() else { return false };
+        if let Some(connection) = self.net.borrow_mut().connections.get_mut(&id) {
+            connection.cuts_after_request = true;
+        }
+        true
+    }
+
+    fn drop_next_reply(&mut self) -> bool {
+        let Some(id) = self.random_connection() else { return false };
+        if let Some(connection) = self.net.borrow_mut().connections.get_mut(&id) {
+            connection.drops_next_reply = true;
+        }
+        // Reset the connection later. Without a further reply, the client could not tell the lost
+        // one from a slow server.
+        let after = self.rng.millis(300, 3_000);
+        self.schedule(after, SimEvent::FaultStep(FaultStep::ResetConnection(id)));
+        true
+    }
+
+    /// Holds back a connection's bytes. Half of the stalls towards the server try to stall the
+    /// server itself instead.
+    fn stall(&mut self, id: u32, direction: Direction) {
+        let until = self.now() + self.rng.millis(50, 9_000);
+        let prefers_server_stall = matches!(direction, Direction::ToServer) && self.rng.once_in(2);
+        if prefers_server_stall && self.try_begin_server_stall(id) {
+            return;
+        }
+        self.net.borrow_mut().stall(id, direction, until);
+    }
+
+    /// Makes a server hold back a session's requests to the leader, so that they can commit after
+    /// the client has reconnected.
+    fn stall_server(&mut self) -> bool {
+        if self.server_stall.is_some() {
+            return false;
+        }
+        self.on_random_connection(Fault::StallUp, |sim, id| _ = sim.try_begin_server_stall(id))
     }
 
     /// Delays the replies to a client, and then cuts it off. This catches a client that computes
@@ -215,50 +184,100 @@ impl Simulation {
     fn delay_then_cut_off(&mut self, id: u32) {
         let Some(process) = self.net.borrow().connections.get(&id).map(|connection| connection.process) else { return };
         let until = self.now() + self.rng.millis(800, 6_000);
-        self.net.borrow_mut().stall(id, Direction::Down, until);
+        self.net.borrow_mut().stall(id, Direction::ToClient, until);
         let after = self.rng.millis(0, 400);
-        self.schedule(after, SimEvent::Recovery(Recovery::LoseUp(id)));
+        self.schedule(after, SimEvent::FaultStep(FaultStep::BlackHoleToServer(id)));
         let offline_until = until + self.rng.millis(8_000, 20_000);
         self.net.borrow_mut().conditions.cut_off(process, offline_until);
     }
 
-    /// Cuts a process off from all servers.
-    fn cut_off(&mut self, process: u32, until: Instant) {
-        let open_connections = self.net.borrow().live(Some(process));
+    /// Cuts a random process off from all servers. Its connections fall silent, or are reset.
+    fn cut_off_random_process(&mut self) -> bool {
+        let Some(process) = self.random_process() else { return false };
+        let until = self.now() + self.rng.millis(200, 20_000);
+        let open_connections = self.net.borrow().established_connections_of(process);
         let is_silent = self.rng.once_in(2);
         let mut net = self.net.borrow_mut();
-        net.note(|| format!("P{process} is cut off until {until:?}"));
+        net.trace_line(|| format!("P{process} is cut off until {until:?}"));
         net.conditions.cut_off(process, until);
         for id in open_connections {
             if is_silent {
-                if let Some(connection) = net.connections.get_mut(&id) {
-                    connection.up.lose();
-                    connection.down.lose();
-                }
+                net.black_hole(id, Direction::ToServer);
+                net.black_hole(id, Direction::ToClient);
             } else {
                 net.cut(id, Close::Reset);
             }
         }
+        true
     }
 
-    /// Schedules the end of all network faults.
+    fn pause_for_ms(&mut self, process: u32, least_ms: u64, most_ms: u64) {
+        self.pause(process);
+        let after = self.rng.millis(least_ms, most_ms);
+        self.schedule(after, SimEvent::FaultStep(FaultStep::ResumeProcess(process)));
+    }
+}
+
+/// # Faults of the whole network
+impl Simulation {
+    /// Makes a share of all dials or name look-ups fail with `fault`.
+    fn raise_failure_rate(&mut self, fault: Fault) {
+        let percent = self.rng.choose(&[20, 50, 100]);
+        self.net.borrow_mut().conditions.failure_percents.insert(fault, percent);
+        self.restore_network_within_ms(6_000);
+    }
+
+    fn raise_latency(&mut self) {
+        let longest = self.rng.millis(5, 400);
+        self.net.borrow_mut().conditions.latency = (longest / 4, longest);
+        self.net.borrow_mut().record_fault(Fault::SlowNetwork);
+        self.restore_network_within_ms(10_000);
+    }
+
+    fn limit_chunk_size(&mut self) {
+        let max_chunk_size = self.rng.choose(&[1, 3, 20, 100]);
+        self.net.borrow_mut().conditions.max_chunk_size = max_chunk_size;
+        self.net.borrow_mut().record_fault(Fault::TinyPieces);
+        self.restore_network_within_ms(10_000);
+    }
+
     fn restore_network_within_ms(&mut self, most_ms: u64) {
         let after = self.rng.millis(200, most_ms);
-        self.schedule(after, SimEvent::Recovery(Recovery::Network));
+        self.schedule(after, SimEvent::FaultStep(FaultStep::RestoreNetwork));
+    }
+}
+
+/// # Faults of the ensemble
+impl Simulation {
+    fn change_leader(&mut self) {
+        let now = self.now();
+        self.record_fault(Fault::NewLeader, || format!("the ensemble looks for another leader at {now:?}"));
+        self.net.borrow_mut().record_unreachable_for_all();
+        self.ensemble.change_leader(now);
+    }
+
+    fn lag_random_server(&mut self) {
+        let server = self.rng.below(self.ensemble.len());
+        let lag = self.rng.millis(20, 500);
+        self.record_fault(Fault::Lag, || format!("S{server} lags behind by {lag:?}"));
+        self.net.borrow_mut().record_unreachable_for_all();
+        self.ensemble.set_lag(server, lag);
+        let after = self.rng.millis(500, 10_000);
+        self.schedule(after, SimEvent::FaultStep(FaultStep::EndLag(server)));
     }
 
     /// Crashes a server, and schedules its restart. Returns false if it is down already.
     fn crash(&mut self, fault: Fault, server: usize) -> bool {
-        if !self.down.insert(server) {
+        if !self.crashed.insert(server) {
             return false;
         }
-        self.record_fault(fault, |_| format!("S{server} crashes"));
-        self.net.borrow_mut().obstruct_all();
+        self.record_fault(fault, || format!("S{server} crashes"));
+        self.net.borrow_mut().record_unreachable_for_all();
         let now = self.now();
         self.ensemble.crash(server, now);
-        self.net.borrow_mut().wire.heartbeats.lost_leader(server, now);
+        self.net.borrow_mut().checker.heartbeats.record_server_cut_off(server, now);
         let after = self.rng.millis(50, 8_000);
-        self.schedule(after, SimEvent::Recovery(Recovery::Restart(server)));
+        self.schedule(after, SimEvent::FaultStep(FaultStep::RestartServer(server)));
         true
     }
 
@@ -275,16 +294,16 @@ impl Simulation {
     /// Returns false if the chosen server is down or isolated already.
     fn isolate_random_server(&mut self) -> bool {
         let server = self.rng.below(self.ensemble.len());
-        if self.down.contains(&server) || !self.isolated.insert(server) {
+        if self.crashed.contains(&server) || !self.isolated.insert(server) {
             return false;
         }
-        self.record_fault(Fault::Isolation, |_| format!("S{server} is cut off from the others"));
-        self.net.borrow_mut().obstruct_all();
+        self.record_fault(Fault::Isolation, || format!("S{server} is cut off from the others"));
+        self.net.borrow_mut().record_unreachable_for_all();
         let now = self.now();
         self.ensemble.isolate(server, now);
-        self.net.borrow_mut().wire.heartbeats.lost_leader(server, now);
+        self.net.borrow_mut().checker.heartbeats.record_server_cut_off(server, now);
         let after = self.rng.millis(100, 10_000);
-        self.schedule(after, SimEvent::Recovery(Recovery::Rejoin(server)));
+        self.schedule(after, SimEvent::FaultStep(FaultStep::EndIsolation(server)));
         true
     }
 
@@ -299,85 +318,7 @@ impl Simulation {
             return false;
         }
         self.expired_by_fault.insert(session);
-        self.record_fault(Fault::Expiry, |_| format!("{session} is expired"));
+        self.record_fault(Fault::Expiry, || format!("{session} is expired"));
         true
-    }
-
-    /// Ends a fault. `LoseUp` is the exception: it is the second step of `delay_then_cut_off`.
-    pub(super) fn recover(&mut self, recovery: Recovery) {
-        let now = self.now();
-        match recovery {
-            Recovery::Restart(server) => {
-                if self.down.remove(&server) {
-                    self.net.borrow_mut().note(|| format!("S{server} starts again"));
-                    self.ensemble.restart(server, now);
-                    self.record_if_rejoined(server);
-                }
-            }
-            Recovery::Rejoin(server) => {
-                if self.isolated.remove(&server) {
-                    self.net.borrow_mut().note(|| format!("S{server} is back with the others"));
-                    self.ensemble.rejoin(server, now);
-                    self.record_if_rejoined(server);
-                }
-            }
-            Recovery::CatchUp(server) => {
-                self.ensemble.set_lag(server, Duration::from_millis(2));
-                self.net.borrow_mut().obstruct_all();
-            }
-            Recovery::Resume(process) => {
-                self.net.borrow_mut().note(|| format!("P{process} goes on"));
-                self.resume(process);
-            }
-            Recovery::LoseUp(_) if self.is_healed => {}
-            Recovery::LoseUp(id) => {
-                if let Some(connection) = self.net.borrow_mut().connections.get_mut(&id) {
-                    connection.up.lose();
-                }
-            }
-            Recovery::CutOff(id) => self.net.borrow_mut().cut(id, Close::Reset),
-            Recovery::LateHandshake => self.end_late_handshake(),
-            Recovery::Network => self.net.borrow_mut().restore_network(),
-        }
-    }
-
-    fn record_if_rejoined(&mut self, server: usize) {
-        if !self.down.contains(&server) && !self.isolated.contains(&server) {
-            self.net.borrow_mut().wire.heartbeats.rejoined(server);
-        }
-    }
-
-    /// Ends all faults.
-    pub(super) fn heal(&mut self) {
-        self.net.borrow_mut().note(|| "everything heals".to_owned());
-        self.is_healed = true;
-        self.end_late_handshake();
-        self.net.borrow_mut().restore_network();
-        self.net.borrow_mut().conditions.restore();
-        self.net.borrow_mut().obstruct_all();
-        self.net.borrow_mut().speed_up();
-        for server in 0..self.ensemble.len() {
-            for recovery in [Recovery::Restart(server), Recovery::Rejoin(server), Recovery::CatchUp(server)] {
-                self.recover(recovery);
-            }
-        }
-        for process in self.paused() {
-            self.recover(Recovery::Resume(process));
-        }
-        self.reset_lossy_connections();
-    }
-
-    /// Resets the connections that lose data, because a client cannot tell them from slow ones.
-    fn reset_lossy_connections(&mut self) {
-        let mut net = self.net.borrow_mut();
-        let ids: Vec<u32> = net.connections.keys().copied().collect();
-        for id in ids {
-            let is_broken = net.connections.get(&id).is_some_and(|connection| {
-                connection.up.is_lost() || connection.down.is_lost() || connection.drops_next_reply
-            });
-            if is_broken {
-                net.cut(id, Close::Reset);
-            }
-        }
     }
 }

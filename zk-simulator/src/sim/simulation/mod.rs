@@ -6,10 +6,11 @@
 
 mod checks;
 mod faults;
-mod late_handshake;
 mod processes;
+mod recovery;
 mod refusals;
 pub mod scripted;
+mod server_stall;
 mod transport;
 
 use std::cell::RefCell;
@@ -29,12 +30,12 @@ use super::{
     net::{Capacity, Net, NetworkConditions, SimEvent},
     oracle::Oracle,
     report::{Failure, Report, Violation},
-    workload::{Application, Common, Phase, Workload},
+    workload::{Application, Phase, RunState, Workload},
 };
 use crate::server::{self, ReadOnly, Version};
-use late_handshake::LateHandshake;
-use processes::Running;
+use processes::RunningProcess;
 use refusals::RefusalInjector;
+use server_stall::ServerStall;
 
 /// How long clients may take to become idle once all faults have ended.
 const RECOVERY_LIMIT: Duration = Duration::from_secs(60);
@@ -56,24 +57,20 @@ pub(super) struct Simulation {
     refusals: RefusalInjector,
     /// The workload's program, which each process runs with its own client.
     application: Box<dyn Application>,
-    /// The phase of the run, and other state that all processes share.
-    common: Rc<Common>,
-    running: BTreeMap<u32, Running>,
+    run_state: Rc<RunState>,
+    running: BTreeMap<u32, RunningProcess>,
     next_process: u32,
-    /// How many processes run at a time.
-    clients: usize,
+    concurrent_clients: usize,
     /// Sessions that a fault has expired early.
     expired_by_fault: BTreeSet<SessionId>,
     /// Until when faults follow each other quickly.
     burst_until: Instant,
-    /// Whether all faults have ended.
-    is_healed: bool,
-    /// Servers that have crashed.
-    down: BTreeSet<usize>,
+    have_faults_ended: bool,
+    crashed: BTreeSet<usize>,
     /// Servers that are cut off from the others.
     isolated: BTreeSet<usize>,
-    /// An injected fault that delays a handshake until its client has abandoned the connection.
-    late_handshake: Option<LateHandshake>,
+    /// The injected fault, if any, in which a server holds back one session's requests.
+    server_stall: Option<ServerStall>,
 }
 
 impl Simulation {
@@ -94,16 +91,16 @@ impl Simulation {
         let mut net = Net::new(conditions, config.trace, rng.fork());
         let capacity = draw_capacity(is_load_test, seed);
         net.capacity = capacity;
-        net.wire.oracle = initial_oracle(&ensemble, events_have_zxid);
+        net.checker.oracle = initial_oracle(&ensemble, events_have_zxid);
 
         let clients = rng.between(*config.clients.start(), *config.clients.end());
         let faults_end_at = Instant::ORIGIN + config.trouble;
         schedule_first_events(&mut net, clients, faults_end_at, &mut rng);
         let mut refusals = RefusalInjector::new(seed);
-        if let Some(delay) = refusals.pause() {
+        if let Some(delay) = refusals.draw_delay() {
             net.event_queue.add(Instant::ORIGIN + delay, SimEvent::NextRefusal);
         }
-        net.note(|| format!("seed {seed}: {servers} servers, {clients} clients, {capacity:?}"));
+        net.trace_line(|| format!("seed {seed}: {servers} servers, {clients} clients, {capacity:?}"));
         Self {
             seed,
             config,
@@ -114,16 +111,16 @@ impl Simulation {
             application: workload.begin(rng.fork()),
             rng,
             refusals,
-            common: Rc::default(),
+            run_state: Rc::default(),
             running: BTreeMap::new(),
             next_process: 1,
-            clients,
+            concurrent_clients: clients,
             expired_by_fault: BTreeSet::new(),
             burst_until: Instant::ORIGIN,
-            is_healed: false,
-            down: BTreeSet::new(),
+            have_faults_ended: false,
+            crashed: BTreeSet::new(),
             isolated: BTreeSet::new(),
-            late_handshake: None,
+            server_stall: None,
         }
     }
 
@@ -146,7 +143,7 @@ impl Simulation {
     fn failure(&self, violation: Violation) -> Failure {
         let mut net = self.net.borrow_mut();
         let at = net.now.saturating_since(Instant::ORIGIN);
-        Failure { seed: self.seed, violation, at, faults: net.faults, trace: net.trace.take() }
+        Failure { seed: self.seed, violation, at, faults: net.fault_count, trace: net.trace.take() }
     }
 
     /// Goes through each [`Phase`]: injects faults, lets the clients settle, and ends all
@@ -166,15 +163,15 @@ impl Simulation {
     /// Tells all processes to exit. Each client that is connected now must have closed its session
     /// by `deadline`.
     fn shut_down_processes(&mut self, deadline: Instant) -> Result<(), Violation> {
-        self.net.borrow_mut().note(|| "all processes must leave".to_owned());
+        self.net.borrow_mut().trace_line(|| "all processes must leave".to_owned());
         let mut connected = self.connected_sessions();
-        self.common.enter(Phase::Leaving);
+        self.run_state.enter(Phase::Leaving);
         self.run_until(deadline)?;
         // A delayed handshake on an abandoned connection may have moved the session. The server
         // that then gets the close request breaks the connection instead, and the session lives
         // until it expires.
         connected.retain(|(_, session)| !self.ensemble.has_moved(*session));
-        sessions::check_closed(&connected, &self.net.borrow().wire.oracle)
+        sessions::check_closed(&connected, &self.net.borrow().checker.oracle)
     }
 
     /// Returns each process whose client is connected, with its session.
@@ -221,24 +218,33 @@ impl Simulation {
         }
     }
 
+    fn now(&self) -> Instant {
+        self.net.borrow().now
+    }
+
+    fn schedule(&mut self, after: Duration, event: SimEvent) {
+        let at = self.now() + after;
+        self.net.borrow_mut().event_queue.add(at, event);
+    }
+
     fn handle_event(&mut self, event: SimEvent) {
         match event {
             SimEvent::ArriveAtServer(id) => self.arrive_at_server(id),
             SimEvent::ArriveAtClient(id) => self.net.borrow_mut().arrive_at_client(id),
-            SimEvent::Dialled(id) => self.dialled(id),
+            SimEvent::DialArrived(id) => self.complete_dial(id),
             SimEvent::Timer(timer) => self.net.borrow_mut().fire_timer(timer),
             SimEvent::NextFault => self.inject_next_fault(),
             SimEvent::NextRefusal => self.inject_next_refusal(),
-            SimEvent::EndOfRefusal(number) => self.end_refusal(number),
-            SimEvent::Recovery(recovery) => self.recover(recovery),
-            SimEvent::Start => self.start(),
+            SimEvent::EndOfRefusal(id) => self.end_refusal(id),
+            SimEvent::FaultStep(step) => self.apply_fault_step(step),
+            SimEvent::StartProcess => self.start_process(),
             SimEvent::CheckSilence => {
                 self.net.borrow_mut().check_silence();
                 self.check_all_reconnected();
             }
-            SimEvent::Heal => {
-                self.heal();
-                self.common.enter(Phase::Settling);
+            SimEvent::EndAllFaults => {
+                self.end_all_faults();
+                self.run_state.enter(Phase::Settling);
             }
         }
     }
@@ -258,11 +264,11 @@ fn initial_oracle(ensemble: &Ensemble, events_have_zxid: bool) -> Oracle {
 /// Schedules the start of each client, the first fault and check, and the end of all faults.
 fn schedule_first_events(net: &mut Net, clients: usize, faults_end_at: Instant, rng: &mut Rng) {
     for _ in 0..clients {
-        net.event_queue.add(Instant::ORIGIN + rng.millis(0, 3_000), SimEvent::Start);
+        net.event_queue.add(Instant::ORIGIN + rng.millis(0, 3_000), SimEvent::StartProcess);
     }
     net.event_queue.add(Instant::ORIGIN + rng.millis(500, 5_000), SimEvent::NextFault);
     net.event_queue.add(Instant::ORIGIN, SimEvent::CheckSilence);
-    net.event_queue.add(faults_end_at, SimEvent::Heal);
+    net.event_queue.add(faults_end_at, SimEvent::EndAllFaults);
 }
 
 /// Draws how fast connections and servers are. Without a limit, many frames arrive at once, which

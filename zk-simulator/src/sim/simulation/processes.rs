@@ -14,7 +14,7 @@ use super::Simulation;
 use crate::sim::{
     faults::Fault,
     names,
-    net::{Clock, SimEvent, SimIo},
+    net::{Clock, Pause, SimEvent, SimIo},
     report::{Coverage, Violation},
     workload::Process,
 };
@@ -27,14 +27,13 @@ const MAX_POLLS_PER_INSTANT: u32 = 200_000;
 const WITHOUT_CLOCK_ONCE_IN: u64 = 7;
 
 /// A running process.
-pub(super) struct Running {
+pub(super) struct RunningProcess {
     pub(super) clock: Clock,
     pub(super) states: States,
     is_paused: bool,
-    /// When the process started.
-    pub(super) since: Instant,
+    pub(super) started_at: Instant,
     /// When a check last found the client connected, or had no reason to expect that.
-    pub(super) last_ok_at: Instant,
+    pub(super) reconnect_timer_start: Instant,
     /// The randomly chosen session timeout.
     pub(super) timeout: Duration,
 }
@@ -48,30 +47,28 @@ impl Simulation {
             if polls > MAX_POLLS_PER_INSTANT {
                 return Err(Violation::new("rest", format!("client P{process} is busy without end")));
             }
-            self.check_process(process)?;
+            self.after_poll(process)?;
             // Checks the workload's invariants against the oracle, which has the committed history.
-            let checked = self.application.check(&self.net.borrow().wire.oracle);
+            let checked = self.application.check(&self.net.borrow().checker.oracle);
             let mut net = self.net.borrow_mut();
             net.report(checked);
-            if let Some(violation) = net.violation.take() {
-                return Err(violation);
-            }
+            net.take_violation()?;
         }
         Ok(())
     }
 
     /// Checks the connections of a process after one of its tasks ran. If that was its last task,
     /// removes the process and, while faults happen, schedules a replacement.
-    fn check_process(&mut self, process: u32) -> Result<(), Violation> {
+    fn after_poll(&mut self, process: u32) -> Result<(), Violation> {
         let open = self.net.borrow().open_connections(process);
         // One connection for the session, and one for a four-letter word.
         if open > 2 {
             return Err(Violation::new("bounds", format!("client P{process} has {open} connections open")));
         }
-        let remaining_tasks = self.executor.count(process);
+        let remaining_tasks = self.executor.task_count(process);
         if remaining_tasks == 0 {
-            self.finish(process);
-            if !self.is_healed {
+            self.remove_process(process);
+            if !self.have_faults_ended {
                 self.schedule_replacement();
             }
         }
@@ -79,8 +76,8 @@ impl Simulation {
     }
 
     /// Starts a process with a new client, unless enough are running or the faults have ended.
-    pub(super) fn start(&mut self) {
-        if self.is_healed || self.running.len() >= self.clients {
+    pub(super) fn start_process(&mut self) {
+        if self.have_faults_ended || self.running.len() >= self.concurrent_clients {
             return;
         }
         let number = self.next_process;
@@ -93,27 +90,27 @@ impl Simulation {
         let process = Process {
             number,
             session_timeout: timeout,
-            concurrent_clients: self.clients,
-            lent_clock: has_clock.then_some(clock),
+            concurrent_clients: self.concurrent_clients,
+            driver_clock: has_clock.then_some(clock),
             net: self.net.clone(),
-            jobs: self.executor.new_jobs(),
+            spawn_queue: self.executor.spawn_queue(),
             rng: Rc::new(RefCell::new(process_rng)),
-            common: self.common.clone(),
+            run_state: self.run_state.clone(),
         };
         let builder = self.client_builder(timeout);
         let (client, mut driver) = self.application.configure(&process, builder).build(self.rng.seed());
         if has_clock {
-            io.lend_clock(&mut driver);
+            io.install_clock(&mut driver);
         }
         self.record_start(number);
         self.running.insert(
             number,
-            Running {
+            RunningProcess {
                 clock,
                 states: client.states(),
                 is_paused: false,
-                since: self.now(),
-                last_ok_at: self.now(),
+                started_at: self.now(),
+                reconnect_timer_start: self.now(),
                 timeout,
             },
         );
@@ -137,16 +134,15 @@ impl Simulation {
         // Recipes can reread their nodes periodically, in case an ACL has suppressed a watch event.
         // Enable that only in runs with ACL changes: elsewhere it would hide a missed event. The
         // default interval is too long for a cache to reread all its nodes within a run.
-        let may_suppress_events = self.refusals.may_withhold();
+        let may_suppress_events = self.refusals.may_change_acls();
         builder.recheck_interval(may_suppress_events.then_some(Duration::from_secs(8)))
     }
 
     fn record_start(&self, process: u32) {
         let mut net = self.net.borrow_mut();
-        net.note(|| format!("P{process} starts"));
+        net.trace_line(|| format!("P{process} starts"));
         let now = net.now;
-        // Tells the checks that the process could not reach a server before now.
-        net.obstruct(process, now);
+        net.record_unreachable(process, now);
         if self.config.faults.contains(Fault::Skew) {
             net.record_fault(Fault::Skew);
         }
@@ -154,20 +150,20 @@ impl Simulation {
 
     fn schedule_replacement(&mut self) {
         let at = self.net.borrow().now + self.rng.millis(1, 3_000);
-        self.net.borrow_mut().event_queue.add(at, SimEvent::Start);
+        self.net.borrow_mut().event_queue.add(at, SimEvent::StartProcess);
     }
 
     /// Removes a process that has ended.
-    fn finish(&mut self, process: u32) {
+    fn remove_process(&mut self, process: u32) {
         let Some(running) = self.running.remove(&process) else { return };
         let mut net = self.net.borrow_mut();
-        net.note(|| format!("P{process} is over"));
+        net.trace_line(|| format!("P{process} is over"));
         count_transitions(running.states.inspect().steps, &mut net.coverage);
     }
 
     /// Kills a process with all its tasks.
     pub(super) fn kill(&mut self, process: u32) {
-        self.finish(process);
+        self.remove_process(process);
         self.executor.kill(process);
         self.application.killed(process);
         self.schedule_replacement();
@@ -176,9 +172,7 @@ impl Simulation {
     pub(super) fn pause(&mut self, process: u32) {
         if let Some(running) = self.running.get_mut(&process) {
             running.is_paused = true;
-            // `resumed` has the end of each process's last pause. `None` means that it is still
-            // paused.
-            self.net.borrow_mut().resumed.insert(process, None);
+            self.net.borrow_mut().last_pause.insert(process, Pause::Ongoing);
             self.executor.pause(process);
         }
     }
@@ -188,7 +182,7 @@ impl Simulation {
             running.is_paused = false;
             let mut net = self.net.borrow_mut();
             let now = net.now;
-            net.resumed.insert(process, Some(now));
+            net.last_pause.insert(process, Pause::EndedAt(now));
             self.executor.resume(process);
         }
     }
@@ -213,7 +207,7 @@ impl Simulation {
 fn count_transitions(steps: u32, coverage: &mut Coverage) {
     for (index, (from, to)) in TRANSITIONS.iter().enumerate() {
         if steps & (1 << index) != 0 {
-            coverage.count("link", names::step(from, to));
+            coverage.count("link", names::transition(from, to));
         }
     }
 }

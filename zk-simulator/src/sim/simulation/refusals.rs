@@ -20,11 +20,11 @@ use super::Simulation;
 use crate::sim::{Rng, faults::Refusal, net::SimEvent};
 
 /// Refusals end this long before the other faults, so that every server has applied their end.
-const MARGIN: Duration = Duration::from_secs(1);
+const END_MARGIN: Duration = Duration::from_secs(1);
 
 /// The sets of permissions that an operator may revoke; repeated ones are more likely. `ADMIN`
 /// stays, so that the operator can restore the ACL.
-const DENIED: [i32; 6] = {
+const REVOKED_PERMS: [i32; 6] = {
     let read = Perms::READ.0;
     let writes = Perms::WRITE.0 | Perms::CREATE.0 | Perms::DELETE.0;
     [read, read, read | writes, read | writes, writes, Perms::DELETE.0]
@@ -35,9 +35,9 @@ pub(super) struct RefusalInjector {
     /// The kinds that the seed has chosen.
     kinds: Vec<Refusal>,
     rng: Rng,
-    /// The restrictions in force, by the number in their `SimEvent::EndOfRefusal`.
+    /// The restrictions in force, by the id in their `SimEvent::EndOfRefusal`.
     active: BTreeMap<u32, Restriction>,
-    last_number: u32,
+    last_id: u32,
 }
 
 /// What an operator has to undo.
@@ -59,17 +59,17 @@ impl RefusalInjector {
             5 => vec![Refusal::Throttling, Refusal::Quota],
             _ => Refusal::ALL.to_vec(),
         };
-        Self { kinds, rng, active: BTreeMap::new(), last_number: 0 }
+        Self { kinds, rng, active: BTreeMap::new(), last_id: 0 }
     }
 
     /// Returns whether this run may change ACLs. Servers withhold the watch events of a node that
     /// the client may not read.
-    pub(super) fn may_withhold(&self) -> bool {
+    pub(super) fn may_change_acls(&self) -> bool {
         self.kinds.contains(&Refusal::AclChange)
     }
 
     /// Draws the time until the next refusal, if this run has any.
-    pub(super) fn pause(&mut self) -> Option<Duration> {
+    pub(super) fn draw_delay(&mut self) -> Option<Duration> {
         (!self.kinds.is_empty()).then(|| self.rng.millis(100, 4_000))
     }
 }
@@ -80,8 +80,8 @@ impl Simulation {
         let now = self.now();
         // `trouble` is the length of the run's first phase, in which faults are injected.
         let end_of_faults = Instant::ORIGIN + self.config.trouble;
-        let latest_end = end_of_faults - MARGIN;
-        let Some(delay) = self.refusals.pause() else { return };
+        let latest_end = end_of_faults - END_MARGIN;
+        let Some(delay) = self.refusals.draw_delay() else { return };
         if now >= latest_end {
             return;
         }
@@ -99,8 +99,7 @@ impl Simulation {
 
     fn config_allows_refusal(&self, refusal: Refusal) -> bool {
         let is_enabled = self.config.faults.refusals().any(|enabled| enabled == refusal);
-        let is_limit_reached = self.config.fault_limit.is_some_and(|limit| self.net.borrow().faults >= limit);
-        is_enabled && !is_limit_reached
+        is_enabled && !self.is_at_fault_limit()
     }
 
     /// Begins a refusal that ends at `until`.
@@ -117,15 +116,15 @@ impl Simulation {
         };
         let Some(restriction) = restriction else { return };
         self.record_refusal(refusal);
-        self.refusals.last_number += 1;
-        let number = self.refusals.last_number;
-        self.refusals.active.insert(number, restriction);
-        self.schedule(until.saturating_since(now), SimEvent::EndOfRefusal(number));
+        self.refusals.last_id += 1;
+        let id = self.refusals.last_id;
+        self.refusals.active.insert(id, restriction);
+        self.schedule(until.saturating_since(now), SimEvent::EndOfRefusal(id));
     }
 
     /// Removes a quota, or opens ACLs again.
-    pub(super) fn end_refusal(&mut self, number: u32) {
-        match self.refusals.active.remove(&number) {
+    pub(super) fn end_refusal(&mut self, id: u32) {
+        match self.refusals.active.remove(&id) {
             Some(Restriction::Acl(nodes)) => {
                 for (path, created) in nodes {
                     // Skip a node that was deleted or recreated meanwhile.
@@ -136,7 +135,7 @@ impl Simulation {
             }
             Some(Restriction::Quota(nodes)) => {
                 for path in nodes.iter().rev() {
-                    self.write(OpCode::Delete, &DeleteRequest { path: text(path), version: -1 });
+                    self.write_as_operator(OpCode::Delete, &DeleteRequest { path: text(path), version: -1 });
                 }
             }
             None => {}
@@ -145,8 +144,8 @@ impl Simulation {
 
     fn record_refusal(&mut self, refusal: Refusal) {
         let mut net = self.net.borrow_mut();
-        net.faults += 1;
-        net.refusals = net.refusals.with_refusal(refusal);
+        net.fault_count += 1;
+        net.injected_refusals = net.injected_refusals.with_refusal(refusal);
         net.coverage.count("fault", refusal.name());
     }
 
@@ -155,7 +154,7 @@ impl Simulation {
         let one = rng.below(self.ensemble.len());
         let percent = rng.choose(&[5, 30, 30, 100]);
         let servers = if rng.once_in(2) { one..one + 1 } else { 0..self.ensemble.len() };
-        self.net.borrow_mut().note(|| format!("servers {servers:?} throttle {percent} % until {until:?}"));
+        self.net.borrow_mut().trace_line(|| format!("servers {servers:?} throttle {percent} % until {until:?}"));
         servers.for_each(|server| self.ensemble.overload(server, percent, until, rng.fork()));
     }
 
@@ -168,19 +167,22 @@ impl Simulation {
         if self.ensemble.node(&quota).is_some() {
             return None;
         }
-        let tree: Vec<_> = self.tree(top).iter().filter_map(|path| self.ensemble.node(path)).collect();
+        let tree: Vec<_> = self.subtree_paths(top).iter().filter_map(|path| self.ensemble.node(path)).collect();
         let limit = if rng.once_in(2) {
             format!("countHardLimit={}", (tree.len() + rng.below(4)).saturating_sub(2))
         } else {
             let bytes: usize = tree.iter().filter_map(|node| node.data.as_ref()).map(Bytes::len).sum();
             format!("byteHardLimit={}", (bytes + rng.below(40)).saturating_sub(20))
         };
-        self.net.borrow_mut().note(|| format!("{top} gets {limit}"));
+        self.net.borrow_mut().trace_line(|| format!("{top} gets {limit}"));
         let nodes = [quota.clone(), format!("{quota}/zookeeper_limits"), format!("{quota}/zookeeper_stats")];
         for (path, data) in nodes.iter().zip([String::new(), limit, String::new()]) {
             let data = Some(data.into());
             let acl = Some(Acl::open());
-            self.write(OpCode::Create, &CreateRequest { path: text(path), data, acl, mode: CreateMode::Persistent });
+            self.write_as_operator(
+                OpCode::Create,
+                &CreateRequest { path: text(path), data, acl, mode: CreateMode::Persistent },
+            );
         }
         Some(Restriction::Quota(nodes))
     }
@@ -189,13 +191,13 @@ impl Simulation {
     fn tighten_acls(&mut self, rng: &mut Rng) -> Option<Restriction> {
         let chosen = self.choose_path(rng)?;
         let paths = match (rng.below(3), path::parent(&chosen)) {
-            (0, Some(parent)) => self.tree(parent),
+            (0, Some(parent)) => self.subtree_paths(parent),
             (1, Some(parent)) => vec![parent.to_owned()],
             _ => vec![chosen],
         };
         let open = paths.iter().filter_map(|path| self.ensemble.node(path)).filter(|node| node.acl == Acl::open());
         let nodes: Vec<_> = open.map(|node| (node.path, node.stat.czxid)).collect();
-        let perms = Perms(Perms::ALL.0 & !rng.choose(&DENIED));
+        let perms = Perms(Perms::ALL.0 & !rng.choose(&REVOKED_PERMS));
         nodes.iter().for_each(|(path, _)| self.set_acl(path, perms));
         (!nodes.is_empty()).then_some(Restriction::Acl(nodes))
     }
@@ -203,25 +205,25 @@ impl Simulation {
     fn set_acl(&mut self, path: &str, perms: Perms) {
         {
             let mut net = self.net.borrow_mut();
-            net.note(|| format!("{path} allows {perms}"));
+            net.trace_line(|| format!("{path} allows {perms}"));
             // Tells the run's checks whether clients may read the node from now on.
-            net.wire.oracle.set_hidden(path, !perms.contains(Perms::READ));
+            net.checker.oracle.set_hidden(path, !perms.contains(Perms::READ));
         }
         let acl = Some(vec![Acl::new(perms, "world", "anyone")]);
-        self.write(OpCode::SetAcl, &SetAclRequest { path: text(path), acl, version: -1 });
+        self.write_as_operator(OpCode::SetAcl, &SetAclRequest { path: text(path), acl, version: -1 });
     }
 
-    fn write(&mut self, op: OpCode, request: &impl Jute) {
+    fn write_as_operator(&mut self, op: OpCode, request: &impl Jute) {
         self.ensemble.write_as_operator(op, request, self.now());
     }
 
     fn choose_path(&self, rng: &mut Rng) -> Option<String> {
-        let paths = self.tree("/");
+        let paths = self.subtree_paths("/");
         paths.get(rng.below(paths.len())).cloned()
     }
 
     /// Returns the paths of a tree, without the servers' own nodes.
-    fn tree(&self, root: &str) -> Vec<String> {
+    fn subtree_paths(&self, root: &str) -> Vec<String> {
         let is_below = |path: &str, root: &str| path::ancestors(path).any(|above| above == root);
         let paths = self.ensemble.paths().into_iter();
         paths.filter(|path| is_below(path, root) && !is_below(path, "/zookeeper")).collect()

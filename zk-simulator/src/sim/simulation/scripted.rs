@@ -16,7 +16,7 @@ use super::Simulation;
 pub use crate::sim::net::{Capacity, Traffic};
 use crate::sim::{
     Application, Config, Fault, Faults, Process, Rng, Violation, Workload,
-    executor::NewJobs,
+    executor::SpawnQueue,
     net::{Clock, Close, Direction, Net, OPERATOR, SimIo},
 };
 
@@ -45,7 +45,7 @@ pub fn run<T: 'static>(seed: u64, script: impl AsyncFnOnce(Controls, Client) -> 
     let peak_ephemeral_bytes = Rc::new(Cell::new(0));
     let controls = Controls {
         net: simulation.net.clone(),
-        jobs: simulation.executor.new_jobs(),
+        spawn_queue: simulation.executor.spawn_queue(),
         rng: simulation.rng.fork().into(),
         next_process: OPERATOR.into(),
         peak_ephemeral_bytes: peak_ephemeral_bytes.clone(),
@@ -58,7 +58,7 @@ pub fn run<T: 'static>(seed: u64, script: impl AsyncFnOnce(Controls, Client) -> 
         let operator = controls.connect().await.expect("no fault has happened");
         slot.set(Some(script(controls, operator).await));
     };
-    simulation.executor.new_jobs().borrow_mut().push((OPERATOR, Box::pin(main)));
+    simulation.executor.spawn_queue().borrow_mut().push((OPERATOR, Box::pin(main)));
     while simulation.now() < Instant::ORIGIN + TIME_LIMIT {
         simulation.run_until(simulation.now() + STEP)?;
         peak_ephemeral_bytes.set(simulation.ensemble.peak_ephemeral_bytes());
@@ -72,7 +72,7 @@ pub fn run<T: 'static>(seed: u64, script: impl AsyncFnOnce(Controls, Client) -> 
 /// A script's handle to its simulation.
 pub struct Controls {
     net: Rc<RefCell<Net>>,
-    jobs: NewJobs,
+    spawn_queue: SpawnQueue,
     rng: RefCell<Rng>,
     next_process: Cell<u32>,
     /// Copied from the server after each [`STEP`].
@@ -99,15 +99,15 @@ impl Controls {
         self.next_process.set(process + 1);
         let (client, mut driver) = configure(Builder::new(SERVERS)?).build(self.rng.borrow_mut().seed());
         let io = self.io(process);
-        io.lend_clock(&mut driver);
-        self.jobs.borrow_mut().push((process, Box::pin(async move { _ = drive(driver, io).await })));
+        io.install_clock(&mut driver);
+        self.spawn_queue.borrow_mut().push((process, Box::pin(async move { _ = drive(driver, io).await })));
         client.connected().await?;
         Ok(client)
     }
 
     /// Runs a future beside the script.
     pub fn spawn(&self, future: impl Future<Output = ()> + 'static) {
-        self.jobs.borrow_mut().push((OPERATOR, Box::pin(future)));
+        self.spawn_queue.borrow_mut().push((OPERATOR, Box::pin(future)));
     }
 
     /// Returns the simulated time.
@@ -117,7 +117,7 @@ impl Controls {
 
     /// Waits for some time.
     pub async fn sleep(&self, time: Duration) {
-        self.io(OPERATOR).until(self.now() + time).await;
+        self.io(OPERATOR).sleep_until(self.now() + time).await;
     }
 
     /// Sets the round trip of new connections.
@@ -153,25 +153,23 @@ impl Controls {
 
     /// Imitates a pause of the server: it reads nothing from its connections for some time.
     pub fn pause(&self, time: Duration) {
-        self.for_each_connection(|net, id| net.stall(id, Direction::Up, net.now + time));
+        self.for_each_connection(|net, id| net.stall(id, Direction::ToServer, net.now + time));
     }
 
     /// Imitates a host that dies without closing its connections: they lose all bytes from now on.
     /// New connections work, as if they reached another server.
     pub fn silence(&self) {
         self.for_each_connection(|net, id| {
-            if let Some(connection) = net.connections.get_mut(&id) {
-                connection.up.lose();
-                connection.down.lose();
-            }
+            net.black_hole(id, Direction::ToServer);
+            net.black_hole(id, Direction::ToClient);
         });
     }
 
     /// Applies `fault` to each open connection except the operator's.
     fn for_each_connection(&self, fault: impl Fn(&mut Net, u32)) {
         let net = &mut *self.net.borrow_mut();
-        let operator_connections = net.live(Some(OPERATOR));
-        let all_connections = net.live(None);
+        let operator_connections = net.established_connections_of(OPERATOR);
+        let all_connections = net.established_connections();
         for id in all_connections {
             if !operator_connections.contains(&id) {
                 fault(net, id);

@@ -1,8 +1,5 @@
-//! Moves bytes between the network and the ensemble. *Up* is the direction from a client to its
-//! server, and *down* is the reverse.
-//!
-//! The network knows a connection by its `id`, and the ensemble by its `Endpoint`. The *oracle* is
-//! the history of committed transactions, against which the run is checked.
+//! Moves bytes between the network and the ensemble, and passes committed transactions to the
+//! checks. The network knows a connection by its `id`, and the ensemble by its [`Endpoint`].
 
 use super::Simulation;
 use crate::sim::{
@@ -14,10 +11,10 @@ use crate::sim::{
 
 impl Simulation {
     /// Completes a dial that has reached its server.
-    pub(super) fn dialled(&mut self, id: u32) {
-        let Some((process, server)) = self.net.borrow_mut().dialled(id) else { return };
+    pub(super) fn complete_dial(&mut self, id: u32) {
+        let Some((process, server)) = self.net.borrow_mut().dial_arrived(id) else { return };
         // During a server stall, a simulated load balancer may redirect the dial.
-        let server = self.balance(process, server);
+        let server = self.redirect_dial(process, server);
         let now = self.net.borrow().now;
         // Each process has its own IP address, made from its number.
         let [high, low] = u16::try_from(process).unwrap_or_default().to_be_bytes();
@@ -35,20 +32,19 @@ impl Simulation {
         let now = net.now;
         let Some(connection) = net.connections.get_mut(&id) else { return };
         let Some(endpoint) = connection.endpoint else {
-            connection.up.arrived.clear();
+            connection.to_server.arrived.clear();
             return;
         };
-        let has_input = !connection.up.arrived.is_empty();
-        // Appends the new bytes to those that the server has not consumed yet.
-        let mut input = std::mem::take(&mut connection.input);
-        input.unsplit(std::mem::take(&mut connection.up.arrived));
-        let is_closed_by_client = connection.up.closed.is_some();
+        let has_input = !connection.to_server.arrived.is_empty();
+        let mut input = std::mem::take(&mut connection.unconsumed_input);
+        input.unsplit(std::mem::take(&mut connection.to_server.arrived));
+        let is_closed_by_client = connection.to_server.closed.is_some();
         let should_cut = connection.cuts_after_request && has_input;
         drop(net);
         self.ensemble.handle_input(endpoint, &mut input, now);
         let mut net = self.net.borrow_mut();
         if let Some(connection) = net.connections.get_mut(&id) {
-            connection.input = input;
+            connection.unconsumed_input = input;
         }
         if is_closed_by_client {
             self.ensemble.handle_disconnected(endpoint);
@@ -56,7 +52,7 @@ impl Simulation {
         } else if should_cut {
             // An injected fault: the server has the request, but its reply is lost.
             net.record_fault(Fault::CutBehindRequest);
-            net.note(|| format!("C{id} is cut behind what has arrived"));
+            net.trace_line(|| format!("C{id} is cut behind what has arrived"));
             net.cut(id, Close::Reset);
         }
     }
@@ -64,7 +60,7 @@ impl Simulation {
     /// Moves output of the ensemble into the network, checks the servers' load, and records
     /// committed transactions in the oracle. Returns the first violation that any check has found.
     pub(super) fn deliver_output(&mut self) -> Result<(), Violation> {
-        self.net.borrow_mut().serves_since = self.ensemble.serves_since();
+        self.net.borrow_mut().available_since = self.ensemble.available_since();
         while let Some(endpoint) = self.ensemble.poll_ready() {
             self.serve(endpoint);
         }
@@ -80,22 +76,14 @@ impl Simulation {
                 self.check_ended_session(transaction.session)?;
             }
         }
-        match self.net.borrow_mut().violation.take() {
-            Some(violation) => Err(violation),
-            None => Ok(()),
-        }
+        self.net.borrow_mut().take_violation()
     }
 
     fn record_transaction(&self, transaction: &Transaction) -> Result<(), Violation> {
         let mut net = self.net.borrow_mut();
-        // Add the transaction to the run's digest, a hash of its events. Each event is four
-        // numbers, the first of which is its kind (1 and 2 are a client's writes and reads). The 0
-        // is padding.
-        const TRANSACTION_TAG: u64 = 3;
-        let zxid = u64::try_from(transaction.zxid.0).unwrap_or_default();
-        net.trace.mix([TRANSACTION_TAG, zxid, transaction.effects.len() as u64, 0]);
-        net.note(|| format!("{} by {}: {:?}", transaction.zxid, transaction.session, transaction.effects));
-        net.wire.oracle.commit(transaction)
+        net.trace.hash_transaction(transaction.zxid, transaction.effects.len());
+        net.trace_line(|| format!("{} by {}: {:?}", transaction.zxid, transaction.session, transaction.effects));
+        net.checker.oracle.commit(transaction)
     }
 
     /// Sends a server's output on a connection, offers it pending input, and closes the connection
@@ -106,17 +94,17 @@ impl Simulation {
         };
         loop {
             while let Some(bytes) = self.ensemble.poll_transmit(endpoint) {
-                self.net.borrow_mut().send_down(id, bytes);
+                self.net.borrow_mut().send_to_client(id, bytes);
             }
             let mut net = self.net.borrow_mut();
             let now = net.now;
             let Some(connection) = net.connections.get_mut(&id) else { return };
-            if connection.input.is_empty() || !self.ensemble.wants_input(endpoint) {
+            if connection.unconsumed_input.is_empty() || !self.ensemble.wants_input(endpoint) {
                 break;
             }
-            let before = connection.input.len();
-            self.ensemble.handle_input(endpoint, &mut connection.input, now);
-            if connection.input.len() == before {
+            let before = connection.unconsumed_input.len();
+            self.ensemble.handle_input(endpoint, &mut connection.unconsumed_input, now);
+            if connection.unconsumed_input.len() == before {
                 break;
             }
         }

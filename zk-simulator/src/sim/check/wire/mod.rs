@@ -2,13 +2,11 @@
 //! reads.
 //!
 //! It decodes the protocol by its records alone. `requests` checks requests against what the client
-//! has read before. `replies` checks replies against the requests, and against what the ensemble
-//! has committed. Begin with [`Wire::sent`] and [`Wire::read`].
-//!
-//! A *process* is one simulated client. A *replay* is the `setWatches` request with which a client
-//! restores its watches after reconnecting. It names a zxid, and the server sends the events that
-//! the client has missed since then.
+//! has read before. `replies` checks replies against the requests, and `consistency` against what
+//! the ensemble has committed. Begin with [`WireChecker::check_written`] and
+//! [`WireChecker::check_read`].
 
+mod consistency;
 mod refusals;
 mod replies;
 mod requests;
@@ -32,18 +30,12 @@ use crate::sim::{
     report::{Coverage, Trace, Violation},
 };
 
-/// The maximum frame size.
 const MAX_FRAME_BYTES: usize = 64 << 20;
 
-/// The trace hashes all traffic, so that runs can be compared. These tags mark the direction.
-const WRITE_TAG: u64 = 1;
-const READ_TAG: u64 = 2;
-
-/// The reserved xids.
-const NOTIFICATION: i32 = -1;
-const PING: i32 = -2;
-const AUTH: i32 = -4;
-const SET_WATCHES: i32 = -8;
+const NOTIFICATION_XID: i32 = -1;
+const PING_XID: i32 = -2;
+const AUTH_XID: i32 = -4;
+const SET_WATCHES_XID: i32 = -8;
 
 /// A request whose reply the client has not read yet.
 #[derive(Clone, Debug)]
@@ -71,9 +63,9 @@ enum Stage {
     OutOfOrder,
 }
 
-/// One connection.
+/// The checker's state for one connection.
 #[derive(Debug, Default)]
-struct Link {
+struct ConnectionChecker {
     id: u32,
     process: u32,
     stage: Stage,
@@ -84,10 +76,8 @@ struct Link {
     in_flight: VecDeque<InFlight>,
     /// The positive xids in `in_flight`, to detect a duplicate without scanning thousands of them.
     open_xids: BTreeSet<i32>,
-    /// The number of unanswered pings.
-    pings: usize,
-    /// The number of unanswered auth packets.
-    auths: usize,
+    unanswered_pings: usize,
+    unanswered_auths: usize,
     /// When the connect request was written.
     connect_requested_at: Instant,
     /// The session timeout that it asks for.
@@ -97,15 +87,14 @@ struct Link {
     /// The negotiated session timeout.
     timeout: Duration,
     /// The credentials that the client must present before any request.
-    due_credentials: BTreeSet<Bytes>,
+    required_credentials: BTreeSet<Bytes>,
     /// The credentials that the client has presented.
     credentials: BTreeSet<Bytes>,
     /// Whether the client has written a request of the application.
-    has_sent_request: bool,
-    /// The last seen zxid of the connect request.
-    seen_at_connect: Zxid,
-    /// The lowest zxid that a replay on this connection may name.
-    earliest_replay: Zxid,
+    has_sent_application_request: bool,
+    connect_request_zxid: Zxid,
+    /// The lowest zxid from which `setWatches` may restore watches on this connection.
+    min_set_watches_zxid: Zxid,
     /// The last transaction that the process has seen on read-only servers.
     read_only_zxid: Zxid,
     /// Whether the server is read-only.
@@ -114,21 +103,27 @@ struct Link {
     has_dropped_reply: bool,
 }
 
-impl Display for Link {
+impl Display for ConnectionChecker {
     fn fmt(&self, f: &mut Formatter<'_>) -> fmt::Result {
         write!(f, "P{} C{}", self.process, self.id)
     }
 }
 
-impl Link {
+impl ConnectionChecker {
     fn violation(&self, what: impl Display) -> Violation {
         Violation::new("wire", format!("client P{}, connection C{}: {what}", self.process, self.id))
     }
 
     /// Returns how long the client may keep this connection without reading anything.
     fn allowed_silence(&self) -> Duration {
-        let awaits_auth_reply = self.auths > 0;
+        let awaits_auth_reply = self.unanswered_auths > 0;
         if awaits_auth_reply { self.requested_timeout.max(Duration::from_secs(5)) } else { self.timeout * 2 / 3 }
+    }
+
+    fn is_busy(&self, now: Instant) -> bool {
+        // The client may yet react to a read at this very instant, by setting a watch.
+        let has_just_read = self.read_at == now;
+        !self.in_flight.is_empty() || self.unanswered_auths > 0 || !self.partial_request.is_empty() || has_just_read
     }
 
     /// Enters `Stage::FourLetterWord` if the client's first bytes are such a word.
@@ -137,7 +132,7 @@ impl Link {
             if self.partial_request.starts_with(word.as_bytes()) {
                 self.stage = Stage::FourLetterWord;
                 recorder.coverage.count("word", word);
-                recorder.note(|| format!("{self} > {word}"));
+                recorder.trace_line(|| format!("{self} > {word}"));
             }
         }
     }
@@ -149,31 +144,31 @@ impl Link {
 
 /// All connections, and what is known about each session and process.
 #[derive(Debug, Default)]
-pub(crate) struct Wire {
-    links: BTreeMap<u32, Link>,
+pub(crate) struct WireChecker {
+    connections: BTreeMap<u32, ConnectionChecker>,
     /// The committed history.
     pub(crate) oracle: Oracle,
     /// The heartbeats that have reached servers.
     pub(crate) heartbeats: Heartbeats,
-    history: History,
+    clients: ClientRecords,
 }
 
 /// What is known about each session and process across connections.
 #[derive(Debug, Default)]
-struct History {
+struct ClientRecords {
     /// The last transaction that a session's clients have seen in replies.
-    reported: BTreeMap<SessionId, Zxid>,
+    last_reply_zxid: BTreeMap<SessionId, Zxid>,
     /// The credentials that each process has ever presented.
     credentials: BTreeMap<u32, BTreeSet<Bytes>>,
     /// The last transaction that each process has seen on read-only servers.
     read_only_zxid: BTreeMap<u32, Zxid>,
     /// The sessions that a client has asked to close.
     closing: BTreeSet<SessionId>,
-    /// If a connection may have ended during its replay, the next one may repeat that replay with
-    /// the same zxid. This keeps the old connection's `earliest_replay`, by process.
-    unfinished_replay: BTreeMap<u32, Zxid>,
-    /// The processes whose replay was throttled on their latest connection.
-    deferred: BTreeSet<u32>,
+    /// For each process whose last connection may have ended before its watches were restored: the
+    /// lowest zxid from which it may restore them on the next one.
+    interrupted_set_watches: BTreeMap<u32, Zxid>,
+    /// The processes whose `setWatches` was throttled on their latest connection.
+    throttled_set_watches: BTreeSet<u32>,
     refusal_log: RefusalLog,
 }
 
@@ -185,50 +180,106 @@ pub(crate) struct Recorder<'a> {
 }
 
 impl Recorder<'_> {
-    /// Adds a line to the trace.
-    fn note(&mut self, line: impl FnOnce() -> String) {
-        self.trace.note(self.now, line);
+    fn trace_line(&mut self, line: impl FnOnce() -> String) {
+        self.trace.add_line(self.now, line);
     }
 }
 
-impl History {
-    /// Returns the last transaction that a session's clients have seen in replies.
-    fn last_reported(&self, session: SessionId) -> Zxid {
-        self.reported.get(&session).copied().unwrap_or_default()
+impl ClientRecords {
+    fn last_reply_zxid_of(&self, session: SessionId) -> Zxid {
+        self.last_reply_zxid.get(&session).copied().unwrap_or_default()
     }
 }
 
-impl Wire {
+impl WireChecker {
+    /// Checks bytes that a client writes.
+    pub(crate) fn check_written(&mut self, id: u32, bytes: &[u8], mut recorder: Recorder<'_>) -> Result<(), Violation> {
+        let Self { connections, clients, .. } = self;
+        let Some(connection) = connections.get_mut(&id) else { return Ok(()) };
+        connection.partial_request.extend_from_slice(bytes);
+        recorder.trace.hash_write(id, bytes, recorder.now);
+        if matches!(connection.stage, Stage::New) {
+            connection.detect_four_letter_word(&mut recorder);
+        }
+        if matches!(connection.stage, Stage::FourLetterWord) {
+            return Ok(());
+        }
+        while let Some(frame) = split_frame(&mut connection.partial_request, MAX_FRAME_BYTES)
+            .map_err(|error| connection.violation(error))?
+        {
+            connection.check_request(frame, clients, &mut recorder)?;
+            if connection.has_sent_application_request
+                && !connection.required_credentials.is_subset(&connection.credentials)
+            {
+                return Err(connection.violation("writes a request before all of its credentials"));
+            }
+            if !connection.credentials.is_empty() {
+                clients
+                    .credentials
+                    .entry(connection.process)
+                    .or_default()
+                    .extend(connection.credentials.iter().cloned());
+            }
+        }
+        Ok(())
+    }
+
+    /// Checks bytes that a client reads.
+    pub(crate) fn check_read(&mut self, id: u32, bytes: &[u8], mut recorder: Recorder<'_>) -> Result<(), Violation> {
+        let Self { connections, oracle, heartbeats, clients } = self;
+        let Some(connection) = connections.get_mut(&id) else { return Ok(()) };
+        recorder.trace.hash_read(id, bytes.len(), recorder.now);
+        if matches!(connection.stage, Stage::FourLetterWord) {
+            return Ok(());
+        }
+        connection.partial_reply.extend_from_slice(bytes);
+        connection.read_at = recorder.now;
+        while let Some(frame) =
+            split_frame(&mut connection.partial_reply, MAX_FRAME_BYTES).map_err(|error| connection.violation(error))?
+        {
+            let was_open = matches!(connection.stage, Stage::Open(_));
+            connection.check_reply(frame, oracle, clients, &mut recorder)?;
+            let Stage::Open(session) = &connection.stage else { continue };
+            if !was_open {
+                heartbeats.connected(*session, connection.timeout, connection.connect_requested_at);
+            }
+            if connection.is_read_only {
+                clients.read_only_zxid.insert(connection.process, clients.last_reply_zxid_of(*session));
+            }
+        }
+        Ok(())
+    }
+
     /// Records that a process has opened a connection.
     pub(crate) fn open(&mut self, id: u32, process: u32) {
-        let read_only_zxid = self.history.read_only_zxid.get(&process).copied().unwrap_or_default();
-        let due_credentials = self.history.credentials.get(&process).cloned().unwrap_or_default();
-        self.links.insert(id, Link { id, process, read_only_zxid, due_credentials, ..Link::default() });
+        let read_only_zxid = self.clients.read_only_zxid.get(&process).copied().unwrap_or_default();
+        let required_credentials = self.clients.credentials.get(&process).cloned().unwrap_or_default();
+        self.connections.insert(
+            id,
+            ConnectionChecker { id, process, read_only_zxid, required_credentials, ..ConnectionChecker::default() },
+        );
     }
 
     /// Records that a client has closed a connection, or has seen that it is lost.
     pub(crate) fn close(&mut self, id: u32, now: Instant) {
-        let Some(link) = self.links.remove(&id) else { return };
-        if let Stage::Connecting(session) = link.stage {
-            self.history.refusal_log.handle_unanswered_handshake(session, now);
+        let Some(connection) = self.connections.remove(&id) else { return };
+        if let Stage::Connecting(session) = connection.stage {
+            self.clients.refusal_log.handle_unanswered_handshake(session, now);
         }
-        if let Stage::Open(_) | Stage::OutOfOrder = link.stage {
-            // The replay is certainly complete only if the connection was idle. A read at this very
-            // instant counts as activity, because the client may react to it by setting a watch.
-            let is_busy =
-                !link.in_flight.is_empty() || link.auths > 0 || !link.partial_request.is_empty() || link.read_at == now;
-            if is_busy || self.history.deferred.contains(&link.process) {
-                self.history.unfinished_replay.insert(link.process, link.earliest_replay);
+        if let Stage::Open(_) | Stage::OutOfOrder = connection.stage {
+            // The watches are certainly restored only if the connection was idle.
+            if connection.is_busy(now) || self.clients.throttled_set_watches.contains(&connection.process) {
+                self.clients.interrupted_set_watches.insert(connection.process, connection.min_set_watches_zxid);
             } else {
-                self.history.unfinished_replay.remove(&link.process);
+                self.clients.interrupted_set_watches.remove(&connection.process);
             }
         }
     }
 
     /// Records that a reply was dropped in transit.
     pub(crate) fn drop_reply(&mut self, id: u32) {
-        if let Some(link) = self.links.get_mut(&id) {
-            link.has_dropped_reply = true;
+        if let Some(connection) = self.connections.get_mut(&id) {
+            connection.has_dropped_reply = true;
         }
     }
 
@@ -240,93 +291,45 @@ impl Wire {
         now: Instant,
         was_paused: impl Fn(u32, Instant) -> bool,
     ) -> Result<(), Violation> {
-        let is_late = |link: &Link| {
+        let is_overdue = |connection: &ConnectionChecker| {
             // Allows for a client clock that is 10 % slow, plus a margin.
-            let limit = link.allowed_silence() * 11 / 10 + Duration::from_millis(100);
-            let is_open = matches!(link.stage, Stage::Open(_));
-            is_open && now.saturating_since(link.read_at) > limit && !was_paused(link.process, link.read_at)
+            let limit = connection.allowed_silence() * 11 / 10 + Duration::from_millis(100);
+            let is_open = matches!(connection.stage, Stage::Open(_));
+            is_open
+                && now.saturating_since(connection.read_at) > limit
+                && !was_paused(connection.process, connection.read_at)
         };
-        match self.links.iter().find(|(_, link)| is_late(link)) {
+        match self.connections.iter().find(|(_, connection)| is_overdue(connection)) {
             None => Ok(()),
-            Some((id, link)) => Err(Violation::new(
+            Some((id, connection)) => Err(Violation::new(
                 "silence",
-                format!("client P{} has heard nothing on C{id} since {:?}, and keeps it", link.process, link.read_at),
+                format!(
+                    "client P{} has heard nothing on C{id} since {:?}, and keeps it",
+                    connection.process, connection.read_at
+                ),
             )),
         }
     }
 
     /// Returns what servers have refused.
     pub(crate) fn refusal_log(&self) -> &RefusalLog {
-        &self.history.refusal_log
+        &self.clients.refusal_log
     }
 
     /// Returns whether a client has asked to close a session.
     pub(crate) fn is_closing(&self, session: SessionId) -> bool {
-        self.history.closing.contains(&session)
+        self.clients.closing.contains(&session)
     }
 
-    /// Returns whether a server has throttled the replay on the latest connection of a process.
-    pub(crate) fn has_deferred_watches(&self, process: u32) -> bool {
-        self.history.deferred.contains(&process)
+    /// Returns whether a server has throttled `setWatches` on the latest connection of a process.
+    pub(crate) fn was_set_watches_throttled(&self, process: u32) -> bool {
+        self.clients.throttled_set_watches.contains(&process)
     }
 
     /// Records that bytes have reached a server.
     pub(crate) fn record_heartbeat(&mut self, id: u32, server: usize, now: Instant) {
-        if let Some(Link { stage: Stage::Open(session), .. }) = self.links.get(&id) {
+        if let Some(ConnectionChecker { stage: Stage::Open(session), .. }) = self.connections.get(&id) {
             self.heartbeats.record_heartbeat(*session, server, now);
         }
-    }
-
-    /// Checks bytes that a client writes.
-    pub(crate) fn sent(&mut self, id: u32, bytes: &[u8], mut recorder: Recorder<'_>) -> Result<(), Violation> {
-        let Self { links, history, .. } = self;
-        let Some(link) = links.get_mut(&id) else { return Ok(()) };
-        link.partial_request.extend_from_slice(bytes);
-        recorder.trace.mix([WRITE_TAG, u64::from(id), bytes.len() as u64, recorder.now.as_nanos()]);
-        recorder.trace.mix_bytes(bytes);
-        if matches!(link.stage, Stage::New) {
-            link.detect_four_letter_word(&mut recorder);
-        }
-        if matches!(link.stage, Stage::FourLetterWord) {
-            return Ok(());
-        }
-        while let Some(frame) =
-            split_frame(&mut link.partial_request, MAX_FRAME_BYTES).map_err(|error| link.violation(error))?
-        {
-            link.check_request(frame, history, &mut recorder)?;
-            if link.has_sent_request && !link.due_credentials.is_subset(&link.credentials) {
-                return Err(link.violation("writes a request before all of its credentials"));
-            }
-            if !link.credentials.is_empty() {
-                history.credentials.entry(link.process).or_default().extend(link.credentials.iter().cloned());
-            }
-        }
-        Ok(())
-    }
-
-    /// Checks bytes that a client reads.
-    pub(crate) fn read(&mut self, id: u32, bytes: &[u8], mut recorder: Recorder<'_>) -> Result<(), Violation> {
-        let Self { links, oracle, heartbeats, history } = self;
-        let Some(link) = links.get_mut(&id) else { return Ok(()) };
-        recorder.trace.mix([READ_TAG, u64::from(id), bytes.len() as u64, recorder.now.as_nanos()]);
-        if matches!(link.stage, Stage::FourLetterWord) {
-            return Ok(());
-        }
-        link.partial_reply.extend_from_slice(bytes);
-        link.read_at = recorder.now;
-        while let Some(frame) =
-            split_frame(&mut link.partial_reply, MAX_FRAME_BYTES).map_err(|error| link.violation(error))?
-        {
-            let was_open = matches!(link.stage, Stage::Open(_));
-            link.check_reply(frame, oracle, history, &mut recorder)?;
-            let Stage::Open(session) = &link.stage else { continue };
-            if !was_open {
-                heartbeats.connected(*session, link.timeout, link.connect_requested_at);
-            }
-            if link.is_read_only {
-                history.read_only_zxid.insert(link.process, history.last_reported(*session));
-            }
-        }
-        Ok(())
     }
 }

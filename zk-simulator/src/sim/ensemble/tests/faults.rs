@@ -3,10 +3,6 @@
 //! The ensemble has three servers, and sessions time out after 10 s. A server that is cut off drops
 //! its clients after the sync limit of 2.5 s. A new node contains `"data"`. A connect response with
 //! a timeout of 0 means that the session has expired.
-//!
-//! `harness.data` reads a node through a client's server, which may be behind. `harness.committed`
-//! returns the ensemble's committed data. `connect_with` returns a connection and its connect
-//! response, if any. `LAG`, 100 ms, is the longest normal latency between servers.
 
 use std::time::Duration;
 
@@ -15,7 +11,7 @@ use zk_proto::{
     record::{ConnectRequest, GetDataRequest, WhoAmIResponse},
 };
 
-use super::{Harness, LAG, set};
+use super::{Harness, MAX_SERVER_LATENCY, set};
 use crate::{
     server::{
         ReadOnly,
@@ -25,7 +21,7 @@ use crate::{
 };
 
 /// Long enough for an election, and for all servers to join.
-const SETTLED: Duration = Duration::from_secs(1);
+const ELECTION_AND_JOIN: Duration = Duration::from_secs(1);
 
 #[test]
 fn a_server_that_lags_shows_old_data_until_a_sync() {
@@ -41,12 +37,12 @@ fn a_server_that_lags_shows_old_data_until_a_sync() {
 
     harness.set(writer, "/a", "new");
 
-    assert_eq!(harness.committed("/a").as_deref(), Some("new"));
-    assert_eq!(harness.data(writer, "/a").as_deref(), Some("new"));
-    assert_eq!(harness.data(reader, "/a").as_deref(), Some("old"));
-    harness.ensemble.set_lag(follower, LAG);
+    assert_eq!(harness.committed_data("/a").as_deref(), Some("new"));
+    assert_eq!(harness.read_data(writer, "/a").as_deref(), Some("new"));
+    assert_eq!(harness.read_data(reader, "/a").as_deref(), Some("old"));
+    harness.ensemble.set_lag(follower, MAX_SERVER_LATENCY);
     assert_eq!(harness.sync(reader), ErrorCode::Ok);
-    assert_eq!(harness.data(reader, "/a").as_deref(), Some("new"));
+    assert_eq!(harness.read_data(reader, "/a").as_deref(), Some("new"));
 }
 
 #[test]
@@ -62,18 +58,18 @@ fn a_failing_leader_loses_writes_in_transit_but_no_committed_ones() {
     harness.send(late, OpCode::Create, &create("/lost", CreateMode::Persistent));
     // Long enough for only the fast follower's write to reach the leader.
     harness.advance(Duration::from_millis(100));
-    assert!(harness.committed("/committed").is_some());
+    assert!(harness.committed_data("/committed").is_some());
 
     harness.ensemble.change_leader(harness.now);
 
     assert_eq!(harness.frames(early), vec![], "neither is answered");
     assert_eq!(harness.frames(late), vec![], "neither is answered");
     assert!(harness.is_dropped(early) && harness.is_dropped(late));
-    harness.ensemble.set_lag(slow, LAG);
-    harness.advance(SETTLED);
+    harness.ensemble.set_lag(slow, MAX_SERVER_LATENCY);
+    harness.advance(ELECTION_AND_JOIN);
     for server in 0..3 {
         let client = harness.connect(server);
-        let found = [harness.data(client, "/committed").is_some(), harness.data(client, "/lost").is_some()];
+        let found = [harness.read_data(client, "/committed").is_some(), harness.read_data(client, "/lost").is_some()];
         assert_eq!(found, [true, false], "server {server}");
     }
 }
@@ -92,7 +88,7 @@ fn another_server_becomes_leader_and_begins_an_epoch() {
         let (client, answer) = harness.connect_with(server, &connect_request());
         assert!(answer.is_none() && harness.is_dropped(client), "server {server} serves during the election");
     }
-    harness.advance(SETTLED);
+    harness.advance(ELECTION_AND_JOIN);
 
     assert_ne!(harness.ensemble.leader(), Some(old));
     // The epoch is the upper half of a zxid.
@@ -115,7 +111,7 @@ fn a_new_leader_gives_sessions_their_full_timeout() {
     harness.ensemble.change_leader(harness.now);
     harness.advance(Duration::from_secs(9));
 
-    assert!(harness.committed("/e").is_some());
+    assert!(harness.committed_data("/e").is_some());
     assert!(harness.resume_session(follower, &session.unwrap()).1.is_some_and(|answer| answer.timeout_ms > 0));
 }
 
@@ -149,9 +145,9 @@ fn without_a_majority_no_client_is_served_and_no_session_expires() {
     harness.advance(Duration::from_secs(100));
     assert_eq!(harness.ensemble.leader(), None);
     harness.ensemble.restart(followers[1], harness.now);
-    harness.advance(SETTLED);
+    harness.advance(ELECTION_AND_JOIN);
     let (client, _) = harness.resume_session(followers[1], &session.unwrap());
-    assert!(harness.data(client, "/e").is_some());
+    assert!(harness.read_data(client, "/e").is_some());
 }
 
 #[test]
@@ -167,18 +163,18 @@ fn a_server_that_is_cut_off_serves_reads_until_it_gives_up() {
     harness.ensemble.isolate(follower, harness.now);
     harness.set(writer, "/a", "new");
     harness.advance(Duration::from_millis(2000));
-    assert_eq!(harness.data(client, "/a").as_deref(), Some("data"));
+    assert_eq!(harness.read_data(client, "/a").as_deref(), Some("data"));
     harness.call(client, OpCode::Ping, &NO_BODY);
     harness.send(client, OpCode::SetData, &set("/a", "lost"));
     harness.advance(Duration::from_millis(500));
 
     assert!(harness.is_dropped(client) && harness.frames(client).is_empty());
-    assert!(harness.connect_with(follower, &connect_request()).1.is_none());
+    assert!(harness.connect_response(follower, &connect_request()).is_none());
     harness.ensemble.rejoin(follower, harness.now);
-    harness.advance(SETTLED);
+    harness.advance(ELECTION_AND_JOIN);
     let client = harness.connect(follower);
-    assert_eq!(harness.data(client, "/a").as_deref(), Some("new"));
-    assert_eq!(harness.committed("/a").as_deref(), Some("new"));
+    assert_eq!(harness.read_data(client, "/a").as_deref(), Some("new"));
+    assert_eq!(harness.committed_data("/a").as_deref(), Some("new"));
 }
 
 #[test]
@@ -189,13 +185,13 @@ fn a_server_that_is_cut_off_for_a_moment_keeps_its_clients() {
     harness.ensemble.isolate(follower, harness.now);
     harness.send(client, OpCode::Create, &create("/a", CreateMode::Persistent));
     harness.advance(Duration::from_secs(2));
-    assert_eq!(harness.committed("/a"), None);
+    assert_eq!(harness.committed_data("/a"), None);
 
     harness.ensemble.rejoin(follower, harness.now);
-    harness.advance(LAG * 2);
+    harness.advance(MAX_SERVER_LATENCY * 2);
 
     assert_eq!(harness.frames(client).pop().map(|frame| frame.header.err), Some(ErrorCode::Ok));
-    assert!(harness.committed("/a").is_some());
+    assert!(harness.committed_data("/a").is_some());
 }
 
 #[test]
@@ -228,17 +224,17 @@ fn a_leader_that_is_cut_off_decides_nothing_and_is_replaced() {
     // 1 ms short of the sync limit.
     harness.advance(Duration::from_millis(2499));
     assert!(!harness.is_dropped(client) && !harness.is_dropped(other));
-    harness.advance(SETTLED);
+    harness.advance(ELECTION_AND_JOIN);
 
     assert!(harness.is_dropped(client) && harness.is_dropped(other));
-    assert_eq!(harness.committed("/a"), None);
-    assert_eq!(harness.committed("/b"), None);
+    assert_eq!(harness.committed_data("/a"), None);
+    assert_eq!(harness.committed_data("/b"), None);
     assert!(harness.followers().contains(&old));
     // `connect` asserts success. The majority serves, and the old leader only after it rejoins.
     harness.connect(follower);
-    assert!(harness.connect_with(old, &connect_request()).1.is_none());
+    assert!(harness.connect_response(old, &connect_request()).is_none());
     harness.ensemble.rejoin(old, harness.now);
-    harness.advance(SETTLED);
+    harness.advance(ELECTION_AND_JOIN);
     harness.connect(old);
 }
 
@@ -257,7 +253,7 @@ fn a_leader_that_rejoins_in_time_stays_leader() {
     assert_eq!(harness.ensemble.leader(), Some(leader));
     // No new epoch has begun.
     assert_eq!(harness.ensemble.zxid().0 >> 32, 0);
-    assert!(harness.committed("/a").is_some() && !harness.is_dropped(client));
+    assert!(harness.committed_data("/a").is_some() && !harness.is_dropped(client));
 }
 
 #[test]
@@ -268,29 +264,29 @@ fn a_server_that_is_cut_off_may_serve_read_only_clients() {
     let follower = harness.followers()[0];
     let (writer, global) = harness.connect_with(leader, &connect_request());
     harness.create(writer, "/a", CreateMode::Persistent);
-    harness.advance(LAG);
+    harness.advance(MAX_SERVER_LATENCY);
     harness.ensemble.isolate(follower, harness.now);
     harness.advance(Duration::from_secs(3));
 
-    assert!(harness.connect_with(follower, &connect_request()).1.is_none(), "a client that may write is refused");
+    assert!(harness.connect_response(follower, &connect_request()).is_none(), "a client that may write is refused");
     let reading = ConnectRequest { read_only: Some(true), ..connect_request() };
     let (reader, answer) = harness.connect_with(follower, &reading);
     let session = answer.unwrap();
     assert_eq!(session.read_only, Some(true));
-    assert!(harness.data(reader, "/a").is_some());
+    assert!(harness.read_data(reader, "/a").is_some());
     assert_eq!(harness.set(reader, "/a", "x"), ErrorCode::NotReadOnly);
     // The server can resume its own local session, but not one of the ensemble.
     let again = ConnectRequest { session_id: session.session_id, passwd: session.passwd.clone(), ..reading.clone() };
-    assert!(harness.connect_with(follower, &again).1.is_some_and(|answer| answer.timeout_ms > 0));
+    assert!(harness.connect_response(follower, &again).is_some_and(|answer| answer.timeout_ms > 0));
     let global = global.unwrap();
     let moved = ConnectRequest { session_id: global.session_id, passwd: global.passwd, ..reading };
-    assert!(harness.connect_with(follower, &moved).1.is_none(), "a global session is disconnected");
+    assert!(harness.connect_response(follower, &moved).is_none(), "a global session is disconnected");
 
     harness.ensemble.rejoin(follower, harness.now);
     assert!(harness.is_dropped(reader));
-    harness.advance(SETTLED);
+    harness.advance(ELECTION_AND_JOIN);
     assert_eq!(
-        harness.connect_with(follower, &again).1.map(|answer| answer.timeout_ms),
+        harness.connect_response(follower, &again).map(|answer| answer.timeout_ms),
         Some(0),
         "no other server knows a local session"
     );
@@ -310,7 +306,7 @@ fn a_local_session_expires_at_its_own_server() {
 
     assert!(harness.is_dropped(reader));
     let again = ConnectRequest { session_id: session.session_id, passwd: session.passwd, ..reading };
-    assert_eq!(harness.connect_with(follower, &again).1.map(|answer| answer.timeout_ms), Some(0));
+    assert_eq!(harness.connect_response(follower, &again).map(|answer| answer.timeout_ms), Some(0));
 }
 
 #[test]
@@ -335,7 +331,7 @@ fn four_letter_words_show_whether_a_server_has_a_leader() {
         let answer = harness.ensemble.poll_transmit(client).unwrap();
         assert_eq!(&answer[..], expected.as_bytes(), "{word}");
         assert!(harness.is_dropped(client), "{word}");
-        harness.advance(SETTLED);
+        harness.advance(ELECTION_AND_JOIN);
     }
 }
 

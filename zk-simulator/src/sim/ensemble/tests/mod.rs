@@ -24,7 +24,7 @@ use crate::{
 };
 
 /// The longest latency between servers in these tests.
-const LAG: Duration = Duration::from_millis(100);
+const MAX_SERVER_LATENCY: Duration = Duration::from_millis(100);
 
 /// How long to wait for a reply. It is less than the sync limit, after which an isolated server
 /// drops its clients.
@@ -43,7 +43,7 @@ impl Harness {
     }
 
     fn with(change: impl FnOnce(&mut EnsembleOptions)) -> Self {
-        let mut options = EnsembleOptions { lag: LAG, ..EnsembleOptions::default() };
+        let mut options = EnsembleOptions { lag: MAX_SERVER_LATENCY, ..EnsembleOptions::default() };
         change(&mut options);
         Self { ensemble: Ensemble::new(options, 1), now: Instant::ORIGIN, last_xid: 0 }
     }
@@ -96,6 +96,11 @@ impl Harness {
                 return (endpoint, None);
             }
         }
+    }
+
+    fn connect_response(&mut self, server: usize, request: &ConnectRequest) -> Option<ConnectResponse> {
+        let (_, response) = self.connect_with(server, request);
+        response
     }
 
     /// Resumes the session of an earlier connect response.
@@ -175,7 +180,7 @@ impl Harness {
     }
 
     /// Returns a node's data as a server reads it.
-    fn data(&mut self, endpoint: Endpoint, path: &str) -> Option<String> {
+    fn read_data(&mut self, endpoint: Endpoint, path: &str) -> Option<String> {
         let reply = self.call(endpoint, OpCode::GetData, &GetDataRequest { path: text(path), watch: false });
         (reply.header.err == ErrorCode::Ok).then(|| {
             let data = reply.decode::<GetDataResponse>().data.unwrap_or_default();
@@ -188,7 +193,7 @@ impl Harness {
     }
 
     /// Returns a node's committed data.
-    fn committed(&self, path: &str) -> Option<String> {
+    fn committed_data(&self, path: &str) -> Option<String> {
         let node = self.ensemble.node(path)?;
         Some(String::from_utf8(node.data.unwrap_or_default().to_vec()).unwrap())
     }

@@ -8,7 +8,7 @@ use zk_proto::{
     wire::Secret,
 };
 
-use super::{Harness, LAG};
+use super::{Harness, MAX_SERVER_LATENCY};
 use crate::server::testing::{NO_BODY, connect_request, create};
 
 #[test]
@@ -33,15 +33,15 @@ fn a_server_drops_the_writes_and_connection_of_a_session_that_has_moved() {
     let other = harness.followers()[1];
     let (old, session) = harness.connect_with(one, &connect_request());
     let (new, _) = harness.resume_session(other, &session.unwrap());
-    assert!(harness.data(old, "/zookeeper").is_some(), "reads still work");
+    assert!(harness.read_data(old, "/zookeeper").is_some(), "reads still work");
     let before = harness.ensemble.zxid();
 
     harness.send(old, OpCode::Create, &create("/a", CreateMode::Persistent));
-    harness.advance(LAG * 2);
+    harness.advance(MAX_SERVER_LATENCY * 2);
 
     assert_eq!(harness.frames(old), []);
     assert!(harness.is_dropped(old) && !harness.is_dropped(new));
-    assert_eq!(harness.committed("/a"), None);
+    assert_eq!(harness.committed_data("/a"), None);
     // The refused write still takes a zxid.
     assert_eq!(harness.ensemble.zxid(), Zxid(before.0 + 1));
     assert_eq!(harness.create(new, "/a", CreateMode::Persistent), ErrorCode::Ok);
@@ -62,7 +62,7 @@ fn writes_in_transit_are_refused_when_the_session_moves() {
     let (new, _) = harness.resume_session(other, &session.unwrap());
     harness.advance(Duration::from_secs(2));
 
-    assert_eq!(harness.committed("/a"), None);
+    assert_eq!(harness.committed_data("/a"), None);
     assert!(!harness.is_dropped(new));
 }
 
@@ -78,12 +78,12 @@ fn an_expired_session_ends_on_all_servers() {
     let witness = harness.connect(one);
 
     assert!(harness.ensemble.expire(session.session_id));
-    assert_eq!(harness.committed("/e"), None);
-    assert!(harness.data(witness, "/e").is_some(), "not everywhere at once");
-    harness.advance(LAG);
+    assert_eq!(harness.committed_data("/e"), None);
+    assert!(harness.read_data(witness, "/e").is_some(), "not everywhere at once");
+    harness.advance(MAX_SERVER_LATENCY);
 
     assert!(harness.is_dropped(old) && harness.is_dropped(new) && !harness.is_dropped(witness));
-    assert_eq!(harness.data(witness, "/e"), None);
+    assert_eq!(harness.read_data(witness, "/e"), None);
     for server in 0..harness.ensemble.len() {
         let (_, answer) = harness.resume_session(server, &session);
         // Session id 0 means that the server refuses the session.
@@ -106,7 +106,7 @@ fn the_leader_learns_of_a_heartbeat_half_a_tick_late() {
         harness.call(client, OpCode::Ping, &NO_BODY);
         assert_eq!(harness.ensemble.expiry(session) > before, is_known_at_once, "server {server}");
         // Half a tick until the follower reports, and the report's way to the leader.
-        harness.advance(Duration::from_millis(250) + LAG);
+        harness.advance(Duration::from_millis(250) + MAX_SERVER_LATENCY);
 
         assert!(harness.ensemble.expiry(session) > before, "server {server}");
     }

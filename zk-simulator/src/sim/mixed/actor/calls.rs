@@ -1,8 +1,6 @@
 //! Makes calls in all the ways in which an application may, and checks their outcomes.
 //!
-//! The *oracle* knows what the ensemble has committed. The *ledger* records the clients' pending
-//! calls and their writes. `process.expect` ends the run if a check reports a violation. `what`
-//! describes a call in traces and messages.
+//! The argument `what` describes a call in traces and messages.
 
 use std::future::{Future, IntoFuture};
 use std::time::Duration;
@@ -16,7 +14,7 @@ use zk_proto::{
 };
 
 use super::Actor;
-use crate::sim::{Rng, Violation, futures::cancel_on, mixed::ledger::WriteOutcome, names, report::ensure};
+use crate::sim::{NodeState, Rng, Violation, futures::cancel_on, mixed::ledger::WriteOutcome, names, report::ensure};
 
 /// What the application does with a call.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -39,7 +37,7 @@ pub(super) struct CallMode {
     pub(super) style: Style,
     pub(super) timeout: Option<Duration>,
     /// Whether the call is restricted to the current session.
-    pub(super) is_pinned: bool,
+    pub(super) is_pinned_to_session: bool,
 }
 
 impl CallMode {
@@ -52,7 +50,7 @@ impl CallMode {
             _ => Style::Await,
         };
         let timeout = rng.once_in(4).then(|| rng.millis(1, 3_000));
-        Self { style, timeout, is_pinned: rng.once_in(8) }
+        Self { style, timeout, is_pinned_to_session: rng.once_in(8) }
     }
 }
 
@@ -74,7 +72,7 @@ async fn make_call<R: Request, T>(client: &Client, call: Call<'_, R, T>, mode: C
         None => call,
     };
     let call = match client.session() {
-        Some(session) if mode.is_pinned => call.in_session(session),
+        Some(session) if mode.is_pinned_to_session => call.in_session(session),
         Some(_) | None => call,
     };
     match mode.style {
@@ -100,9 +98,43 @@ pub(super) struct KnownBeforeCall {
     pub(super) zxid: Zxid,
 }
 
+impl KnownBeforeCall {
+    /// Rules out no state as too old.
+    pub(super) const NOTHING: Self = Self { session: None, zxid: Zxid(0) };
+}
+
+/// What a reply shows of a node.
+#[derive(Clone, Copy)]
+pub(super) enum Observed<'a> {
+    Missing,
+    Stat(&'a Stat),
+    Data(&'a [u8], &'a Stat),
+}
+
+impl<'a> Observed<'a> {
+    pub(super) fn from_exists(stat: Option<&'a Stat>) -> Self {
+        stat.map_or(Self::Missing, Self::Stat)
+    }
+
+    fn stat(self) -> Option<&'a Stat> {
+        match self {
+            Self::Missing => None,
+            Self::Stat(stat) | Self::Data(_, stat) => Some(stat),
+        }
+    }
+
+    fn agrees_with(self, node: Option<&NodeState>) -> bool {
+        let Some(node) = node else { return matches!(self, Self::Missing) };
+        match self {
+            Self::Missing => false,
+            Self::Stat(stat) => node.is_shown_by(stat),
+            Self::Data(data, stat) => node.is_shown_by(stat) && node.data.as_deref().unwrap_or_default() == data,
+        }
+    }
+}
+
 impl Actor {
-    /// Draws how to make a call.
-    pub(super) fn mode(&self) -> CallMode {
+    pub(super) fn draw_call_mode(&self) -> CallMode {
         self.process.rng(CallMode::random)
     }
 
@@ -116,16 +148,16 @@ impl Actor {
     /// Awaits a future, and lists it in the ledger meanwhile, so that a call that hangs is
     /// reported.
     pub(super) async fn track_pending<T>(&self, what: &str, future: impl Future<Output = T>) -> T {
-        let number = self.shared.borrow_mut().ledger.begin(self.process.number(), what, self.process.now());
+        let number = self.shared.borrow_mut().ledger.begin_call(self.process.number(), what, self.process.now());
         let output = future.await;
-        self.shared.borrow_mut().ledger.end(number);
+        self.shared.borrow_mut().ledger.end_call(number);
         output
     }
 
     /// Makes a call in a random way. Returns its result, if it has succeeded and the application
     /// has waited for it.
-    pub(super) async fn call_ok<R: Request, T>(&self, what: &str, call: Call<'_, R, T>) -> Option<T> {
-        match self.call(what, call, self.mode()).await {
+    pub(super) async fn call_in_random_mode<R: Request, T>(&self, what: &str, call: Call<'_, R, T>) -> Option<T> {
+        match self.call(what, call, self.draw_call_mode()).await {
             CallOutcome::Returned(result) => result.ok(),
             CallOutcome::Cancelled | CallOutcome::Ignored => None,
         }
@@ -146,14 +178,14 @@ impl Actor {
     }
 
     /// Makes a write with a payload that identifies it in the committed history.
-    pub(super) async fn write<R: Request, T>(
+    pub(super) async fn checked_write<R: Request, T>(
         &self,
         what: String,
         payload: &Bytes,
         call: Call<'_, R, T>,
         mode: CallMode,
     ) -> Option<T> {
-        self.shared.borrow_mut().ledger.write(self.process.number(), payload, &what);
+        self.record_write(payload, &what);
         self.process.note(|| format!("{what}, {:?}", mode.style));
         let (outcome, result) = match self.call(&what, call, mode).await {
             CallOutcome::Returned(result) => (WriteOutcome::of(&result), result.ok()),
@@ -171,6 +203,10 @@ impl Actor {
         result
     }
 
+    pub(super) fn record_write(&self, payload: &Bytes, what: &str) {
+        self.shared.borrow_mut().ledger.begin_write(self.process.number(), payload, what);
+    }
+
     /// Checks the outcome of a write against the committed history.
     pub(super) fn record_outcome(&self, payload: &Bytes, outcome: WriteOutcome) {
         let checked =
@@ -183,28 +219,16 @@ impl Actor {
     }
 
     /// Checks that a reply shows a state that the node really had, and none older than what the
-    /// client knew `before`. `stat` is `None` if the reply says that the node is missing. `data` is
-    /// `None` if the reply has no data to compare.
-    pub(super) fn check_reply_state(
-        &self,
-        path: &str,
-        stat: Option<&Stat>,
-        data: Option<&[u8]>,
-        before: &KnownBeforeCall,
-    ) {
+    /// client knew `before`.
+    pub(super) fn check_against_history(&self, path: &str, observed: Observed<'_>, before: &KnownBeforeCall) {
+        let stat = observed.stat();
         let path = self.server_path(path);
         // Reads are monotonic only within a session. After a change of session, any state is valid.
         let is_same_session = before.session.is_some() && before.session == self.client.session();
         let from = if is_same_session { before.zxid } else { Zxid(0) };
         let checked = self.process.oracle(|oracle| {
             let states = oracle.states(&path, from, oracle.last());
-            let was_committed = states.iter().any(|state| match (state, stat) {
-                (None, None) => true,
-                (Some(state), Some(stat)) => {
-                    state.is_shown_by(stat) && data.is_none_or(|data| state.data.as_deref().unwrap_or_default() == data)
-                }
-                (None, Some(_)) | (Some(_), None) => false,
-            });
+            let was_committed = states.iter().any(|state| observed.agrees_with(*state));
             ensure(was_committed, "reads", || format!("{path} is shown as {stat:?}, since {from} it was {states:?}"))
         });
         self.process.expect(checked);
@@ -216,14 +240,14 @@ impl Actor {
     /// Checks that watches have fired before a reply shows the change.
     fn check_watches_fired_first(&self, server_path: &str, stat: &Stat) {
         // That does not hold if the server has throttled the request that restores the watches.
-        if self.process.has_deferred_watches() {
+        if self.process.was_set_watches_throttled() {
             return;
         }
         // Collect the events delivered so far, then check the remaining watches against `stat`.
         let mut watch_set = self.watch_set.borrow_mut();
         let events_checked = watch_set.poll_events(&self.process, self.client.session());
         self.process.expect(events_checked);
-        let checked = self.process.oracle(|oracle| watch_set.check_reply_state(server_path, stat, oracle));
+        let checked = self.process.oracle(|oracle| watch_set.check_fired_before_read(server_path, stat, oracle));
         self.process.expect(checked);
     }
 }

@@ -121,8 +121,8 @@ impl Actor {
 
     /// Returns data that identifies a write: a unique 8-byte number, and padding that is mostly
     /// short.
-    fn payload(&self) -> Bytes {
-        let number = self.shared.borrow_mut().ledger.number();
+    fn unique_payload(&self) -> Bytes {
+        let number = self.shared.borrow_mut().ledger.next_number();
         let padding = self
             .process
             .rng(|rng| if rng.once_in(10) { rng.between(100, 9_000) } else { rng.between(0, 20) + rng.rare_size() });

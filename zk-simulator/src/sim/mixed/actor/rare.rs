@@ -1,8 +1,4 @@
 //! The less common calls of the mixed workload, and calls on a node that an ACL protects.
-//!
-//! An `Actor` is a simulated client that makes random calls. `self.mode()` draws how to make one,
-//! for example awaited or dropped. `self.write` also checks the call's outcome against the
-//! *oracle*, the record of everything that the ensemble has committed.
 
 use bytes::Bytes;
 use zk_proto::{
@@ -15,7 +11,7 @@ use zk_proto::{
 
 use super::Actor;
 use super::calls::{CallMode, CallOutcome};
-use crate::sim::mixed::unusual::Unknown;
+use crate::sim::mixed::doubles::UnsupportedRequest;
 
 /// A node that only some clients may read. No client watches it.
 const SECRET: &str = "/secret";
@@ -28,7 +24,7 @@ impl Actor {
             // The client cannot reach the node.
             return;
         }
-        let mode = self.mode();
+        let mode = self.draw_call_mode();
         let client = &self.client;
         let creator_only = [Acl::new(Perms::ALL, "auth", "")];
         match self.process.below(6) {
@@ -47,17 +43,10 @@ impl Actor {
     /// Makes one of the rare calls. Most results are discarded: `call` itself checks that each call
     /// ends in time.
     pub(super) async fn rare_call(&self, path: &str) {
-        let mode = self.mode();
+        let mode = self.draw_call_mode();
         let client = &self.client;
         match self.process.below(16) {
-            0 => {
-                let before = client.session();
-                if let CallOutcome::Returned(Ok(paths)) =
-                    self.call("get ephemerals", client.get_ephemerals("/"), mode).await
-                {
-                    self.check_ephemerals(before, &paths);
-                }
-            }
+            0 => self.get_ephemerals(mode).await,
             1 => _ = self.call("count all", client.get_all_children_number(path), mode).await,
             2 => _ = self.call("who am I", client.who_am_i(), mode).await,
             3 => _ = self.call("get config", client.get_config(), mode).await,
@@ -69,9 +58,9 @@ impl Actor {
             // 6 and 7 use the older operations, whose replies have no `Stat`.
             6 => _ = self.call("list plainly", client.request(GetChildren::new(path)), mode).await,
             7 => {
-                let payload = self.payload();
+                let payload = self.unique_payload();
                 let create = Create(Create2::new(path, payload.clone()));
-                _ = self.write(format!("create {path} plainly"), &payload, client.request(create), mode).await;
+                _ = self.checked_write(format!("create {path} plainly"), &payload, client.request(create), mode).await;
             }
             // 8 to 10 are invalid: a relative path, conflicting modes, and 2 MiB of data.
             8 => _ = self.call("something invalid", client.get_data("no/path"), mode).await,
@@ -86,19 +75,28 @@ impl Actor {
                     self.count_error(&error);
                 }
             }
-            12 => {
-                // Flips a bit to get an id that is not that of the current session.
-                let other_session = client.session().map(|session| SessionId(session.0 ^ 1)).unwrap_or_default();
-                let payload = self.payload();
-                let call = client.set_data(path, payload.clone()).in_session(other_session);
-                // A pinned call would replace `other_session` with the current session.
-                let mode = CallMode { is_pinned: false, ..mode };
-                _ = self.write(format!("set {path} in another session"), &payload, call, mode).await;
-            }
-            // An operation code that no server supports.
-            13 => _ = self.call("the unknown", client.request(Unknown), mode).await,
+            12 => self.set_data_in_other_session(path, mode).await,
+            13 => _ = self.call("the unknown", client.request(UnsupportedRequest), mode).await,
             14 => _ = self.call("get ACL", client.get_acl(path), mode).await,
             _ => _ = self.call("sync", client.sync(path), mode).await,
+        }
+    }
+
+    async fn set_data_in_other_session(&self, path: &str, mode: CallMode) {
+        // Flips a bit to get an id that is not that of the current session.
+        let other_session = self.client.session().map(|session| SessionId(session.0 ^ 1)).unwrap_or_default();
+        let payload = self.unique_payload();
+        let call = self.client.set_data(path, payload.clone()).in_session(other_session);
+        // A pinned call would replace `other_session` with the current session.
+        let mode = CallMode { is_pinned_to_session: false, ..mode };
+        _ = self.checked_write(format!("set {path} in another session"), &payload, call, mode).await;
+    }
+
+    async fn get_ephemerals(&self, mode: CallMode) {
+        let session = self.client.session();
+        let call = self.client.get_ephemerals("/");
+        if let CallOutcome::Returned(Ok(paths)) = self.call("get ephemerals", call, mode).await {
+            self.check_ephemerals(session, &paths);
         }
     }
 

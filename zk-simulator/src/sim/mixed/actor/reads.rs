@@ -1,12 +1,7 @@
 //! Reads, which are checked against the committed history, and watches, which the process keeps in
 //! its [`WatchSet`](crate::sim::mixed::watch_set::WatchSet).
 //!
-//! `check_reply_state(path, stat, data, before)` checks that the node really had that state, no
-//! earlier than `before`. A `stat` of `None` means that the node is missing.
-//!
-//! `before` has the session and the last zxid that the client knew before the call. `call` and
-//! `call_ok` make a request in a random way, which may cancel it or ignore its result. The `oracle`
-//! is the committed history.
+//! Most calls are made in a random way, which may cancel them or ignore their result.
 
 use zk_proto::{
     client::{Error, Watcher},
@@ -16,7 +11,7 @@ use zk_proto::{
 
 use super::{
     Actor,
-    calls::{CallOutcome, KnownBeforeCall},
+    calls::{CallOutcome, KnownBeforeCall, Observed},
 };
 use crate::sim::mixed::{stream::Stream, watch_set::KnownState};
 
@@ -28,10 +23,12 @@ impl Actor {
         let before = self.known_before_call();
         let call = self.client.get_data(path);
         let call = if self.process.once_in(3) { call.resend() } else { call };
-        match self.call(&format!("get {path}"), call, self.mode()).await {
-            CallOutcome::Returned(Ok((data, stat))) => self.check_reply_state(path, Some(&stat), Some(&data), &before),
+        match self.call(&format!("get {path}"), call, self.draw_call_mode()).await {
+            CallOutcome::Returned(Ok((data, stat))) => {
+                self.check_against_history(path, Observed::Data(&data, &stat), &before)
+            }
             CallOutcome::Returned(Err(Error::Server(ErrorCode::NoNode))) => {
-                self.check_reply_state(path, None, None, &before)
+                self.check_against_history(path, Observed::Missing, &before)
             }
             CallOutcome::Returned(Err(_)) | CallOutcome::Cancelled | CallOutcome::Ignored => {}
         }
@@ -41,17 +38,17 @@ impl Actor {
         let before = self.known_before_call();
         let call = self.client.exists(path);
         let call = if self.process.once_in(3) { call.resend() } else { call };
-        if let Some(stat) = self.call_ok(&format!("exists {path}"), call).await {
-            self.check_reply_state(path, stat.as_ref(), None, &before);
+        if let Some(stat) = self.call_in_random_mode(&format!("exists {path}"), call).await {
+            self.check_against_history(path, Observed::from_exists(stat.as_ref()), &before);
         }
     }
 
     pub(super) async fn get_children(&self, path: &str) {
         let before = self.known_before_call();
         if let Some((children, stat)) =
-            self.call_ok(&format!("list {path}"), self.client.get_children(path).resend()).await
+            self.call_in_random_mode(&format!("list {path}"), self.client.get_children(path).resend()).await
         {
-            self.check_reply_state(path, Some(&stat), None, &before);
+            self.check_against_history(path, Observed::Stat(&stat), &before);
             if usize::try_from(stat.num_children) != Ok(children.len()) {
                 self.process.fail("reads", format!("{path} is shown with {} children and {stat:?}", children.len()));
             }
@@ -63,9 +60,9 @@ impl Actor {
     pub(super) async fn multi_read(&self, path: &str) {
         let before = self.known_before_call();
         let other = self.random_path();
-        let scope = self.process.scope(&[&self.server_path(path)]);
+        let scope = self.process.call_scope(&[&self.server_path(path)]);
         let call = self.client.multi_read().get_data(path).get_children(&other).get_data("/none");
-        let Some(results) = self.call_ok(&format!("multi read {path}"), call).await else { return };
+        let Some(results) = self.call_in_random_mode(&format!("multi read {path}"), call).await else { return };
         let [first, _, ReadResult::Error(_)] = &results[..] else {
             self.process.fail("reads", format!("a multi read gives {results:?}"));
             return;
@@ -73,12 +70,12 @@ impl Actor {
         match first {
             ReadResult::Data(node) => {
                 let data = node.data.clone().unwrap_or_default();
-                self.check_reply_state(path, Some(&node.stat), Some(&data), &before);
+                self.check_against_history(path, Observed::Data(&data, &node.stat), &before);
             }
             // An injected fault, such as an ACL change, explains the error.
-            ReadResult::Error(code) if self.process.is_refusal_in(&scope, &Error::Server(*code)) => {}
+            ReadResult::Error(code) if self.process.is_injected_refusal(&scope, &Error::Server(*code)) => {}
             // Any other error must mean that the node is missing.
-            ReadResult::Error(_) => self.check_reply_state(path, None, None, &before),
+            ReadResult::Error(_) => self.check_against_history(path, Observed::Missing, &before),
             ReadResult::Children(_) => self.process.fail("reads", "children for data"),
             _ => {}
         }
@@ -93,7 +90,11 @@ impl Actor {
         match self.track_pending("sync and read", async { (sync.await, read.await) }).await {
             (Ok(()), Ok(stat)) if session.is_some() && session == self.client.session() => {
                 self.process.count("read behind a sync");
-                self.check_reply_state(path, stat.as_ref(), None, &KnownBeforeCall { session, zxid: committed });
+                self.check_against_history(
+                    path,
+                    Observed::from_exists(stat.as_ref()),
+                    &KnownBeforeCall { session, zxid: committed },
+                );
             }
             (sync, read) => {
                 sync.err().into_iter().chain(read.err()).for_each(|error| self.count_error(&error));
@@ -128,29 +129,29 @@ impl Actor {
 
     async fn watch_data(&self, path: &str, before: &KnownBeforeCall) {
         let call = self.client.get_data(path).watch();
-        if let Some((data, stat, watcher)) = self.call_ok(&format!("watch data of {path}"), call).await {
+        if let Some((data, stat, watcher)) = self.call_in_random_mode(&format!("watch data of {path}"), call).await {
             self.track_watch(path, watcher, KnownState::Data(stat.mzxid), before);
-            self.check_reply_state(path, Some(&stat), Some(&data), before);
+            self.check_against_history(path, Observed::Data(&data, &stat), before);
         }
     }
 
     async fn watch_existence(&self, path: &str, before: &KnownBeforeCall) {
         let call = self.client.exists(path).watch();
-        if let Some((stat, watcher)) = self.call_ok(&format!("watch {path}"), call).await {
+        if let Some((stat, watcher)) = self.call_in_random_mode(&format!("watch {path}"), call).await {
             let known = match &stat {
                 Some(stat) => KnownState::Data(stat.mzxid),
                 None => KnownState::Missing(self.client.last_zxid()),
             };
             self.track_watch(path, watcher, known, before);
-            self.check_reply_state(path, stat.as_ref(), None, before);
+            self.check_against_history(path, Observed::from_exists(stat.as_ref()), before);
         }
     }
 
     async fn watch_children(&self, path: &str, before: &KnownBeforeCall) {
         let call = self.client.get_children(path).watch();
-        if let Some((_, stat, watcher)) = self.call_ok(&format!("watch children of {path}"), call).await {
+        if let Some((_, stat, watcher)) = self.call_in_random_mode(&format!("watch children of {path}"), call).await {
             self.track_watch(path, watcher, KnownState::Children(stat.czxid, stat.pzxid), before);
-            self.check_reply_state(path, Some(&stat), None, before);
+            self.check_against_history(path, Observed::Stat(&stat), before);
         }
     }
 
@@ -165,7 +166,7 @@ impl Actor {
         let mode = if is_recursive { AddWatchMode::PersistentRecursive } else { AddWatchMode::Persistent };
         let before = self.known_before_call();
         let call = self.client.add_watch(path, mode);
-        if let Some(watcher) = self.call_ok(&format!("add watch on {path}"), call).await {
+        if let Some(watcher) = self.call_in_random_mode(&format!("add watch on {path}"), call).await {
             let server_path = self.server_path(path);
             // The `Stream` expects events for the changes after this zxid.
             let known_up_to = self.client.last_zxid();

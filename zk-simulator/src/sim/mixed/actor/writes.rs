@@ -2,9 +2,6 @@
 //!
 //! Each created or set value is unique, so that the checks can find it in the committed history.
 //! The shared ledger records each such value, and what the client was told about its write.
-//!
-//! `self.process` draws random numbers (`below`, `once_in`), and reports failed checks.
-//! `self.mode()` draws how to make a call; it is unrelated to a node's create mode.
 
 use std::time::Duration;
 
@@ -17,14 +14,17 @@ use zk_proto::{
     request::{Create2, Op, OpResult, Version},
 };
 
-use super::{Actor, calls::KnownBeforeCall};
+use super::{
+    Actor,
+    calls::{KnownBeforeCall, Observed},
+};
 use crate::sim::futures::now_or_never;
-use crate::sim::mixed::{ledger::WriteOutcome, unusual::Unknown};
+use crate::sim::mixed::{doubles::UnsupportedRequest, ledger::WriteOutcome};
 
 impl Actor {
     /// Creates `path` or one of three children of it, in a random mode.
     pub(super) async fn create(&self, path: &str) {
-        let payload = self.payload();
+        let payload = self.unique_payload();
         let kind = self.process.below(10);
         let number = self.process.below(3);
         let child = if path == "/" { format!("/n{number}") } else { format!("{path}/n{number}") };
@@ -38,21 +38,14 @@ impl Actor {
             8 => (&child[..], client.create(&child, payload.clone()).ttl(Duration::from_millis(700))),
             _ => (&child[..], client.create(&child, payload.clone()).ephemeral()),
         };
-        let mode = self.mode();
-        if let Some((created, stat)) = self.write(format!("create {path}"), &payload, call, mode).await {
-            // The reply must show a state that the node has had. The last argument normally rules
-            // out states older than the client had seen. These values rule out none.
-            self.check_reply_state(
-                &created,
-                Some(&stat),
-                Some(&payload),
-                &KnownBeforeCall { session: None, zxid: Zxid(0) },
-            );
+        let mode = self.draw_call_mode();
+        if let Some((created, stat)) = self.checked_write(format!("create {path}"), &payload, call, mode).await {
+            self.check_against_history(&created, Observed::Data(&payload, &stat), &KnownBeforeCall::NOTHING);
         }
     }
 
     pub(super) async fn set_data(&self, path: &str) {
-        let payload = self.payload();
+        let payload = self.unique_payload();
         let version = self.process.rng(|rng| rng.once_in(3).then(|| rng.below(4)));
         let call = self.client.set_data(path, payload.clone());
         let (what, call) = match version.and_then(|version| i32::try_from(version).ok()) {
@@ -60,42 +53,45 @@ impl Actor {
             None => (format!("set {path}"), call),
         };
         let before = self.known_before_call();
-        if let Some(stat) = self.write(what, &payload, call, self.mode()).await {
-            self.check_reply_state(path, Some(&stat), Some(&payload), &before);
+        if let Some(stat) = self.checked_write(what, &payload, call, self.draw_call_mode()).await {
+            self.check_against_history(path, Observed::Data(&payload, &stat), &before);
         }
     }
 
     pub(super) async fn delete(&self, path: &str) {
         let version = self.process.rng(|rng| if rng.once_in(3) { Version::from(1) } else { Version::Any });
         let call = self.client.delete(path).version(version);
-        self.call(&format!("delete {path}"), call, self.mode()).await;
+        self.call(&format!("delete {path}"), call, self.draw_call_mode()).await;
     }
 
     /// Commits one of five transactions on `path` and a child of it.
     pub(super) async fn multi(&self, path: &str) {
-        let payload = self.payload();
-        let second_payload = self.payload();
+        let payload = self.unique_payload();
+        let second_payload = self.unique_payload();
         let child = if path == "/" { "/m".to_owned() } else { format!("{path}/m") };
         let kind = self.process.below(5);
         let version = self.process.below(3);
         let version = i32::try_from(version).unwrap_or_default();
+        let record_second_write = || self.record_write(&second_payload, "a part of a multi");
         let multi = self.client.multi();
         let call = match kind {
             0 => multi.check(path, version).set_data(path, payload.clone(), None),
-            1 => multi.create(&child, payload.clone()).set_data(&child, second_payload.clone(), 0).delete(&child, None),
-            2 => multi
-                .set_data(path, payload.clone(), None)
-                .create_with(Create2::new(&child, second_payload.clone()).mode(CreateMode::EphemeralSequential)),
+            1 => {
+                record_second_write();
+                multi.create(&child, payload.clone()).set_data(&child, second_payload.clone(), 0).delete(&child, None)
+            }
+            2 => {
+                record_second_write();
+                let create = Create2::new(&child, second_payload.clone()).mode(CreateMode::EphemeralSequential);
+                multi.set_data(path, payload.clone(), None).create_with(create)
+            }
             3 => multi.set_data(path, payload.clone(), None).delete(&child, None),
             _ => multi
                 .op(Op::Create(Create2::new(&child, payload.clone()).mode(CreateMode::Container)))
                 .check(path, None),
         };
-        // `self.write` records only `payload` in the ledger. Kinds 1 and 2 write a second value.
-        if kind == 1 || kind == 2 {
-            self.shared.borrow_mut().ledger.write(self.process.number(), &second_payload, "a part of a multi");
-        }
-        let results = self.write(format!("multi {kind} on {path}"), &payload, call, self.mode()).await;
+        let results =
+            self.checked_write(format!("multi {kind} on {path}"), &payload, call, self.draw_call_mode()).await;
         if let Some(results) = results {
             // Setting data increments the version, so no such result can have version 0.
             let has_version_zero =
@@ -112,12 +108,12 @@ impl Actor {
         let mut sent: Vec<(Bytes, ResponseFuture<Stat>)> = Vec::new();
         for _ in 0..count {
             let path = self.random_path();
-            let payload = self.payload();
-            self.shared.borrow_mut().ledger.write(self.process.number(), &payload, "set in a pipeline");
+            let payload = self.unique_payload();
+            self.record_write(&payload, "set in a pipeline");
             sent.push((payload.clone(), self.client.set_data(&path, payload).send()));
         }
         // Sometimes appends an unsupported operation, on which the server closes the connection.
-        let unknown = self.process.once_in(12).then(|| self.client.request(Unknown).send());
+        let unknown = self.process.once_in(12).then(|| self.client.request(UnsupportedRequest).send());
         self.check_reply_order(sent).await;
         if let Some(unknown) = unknown {
             if let Err(error) = unknown.await {

@@ -14,9 +14,9 @@ use zk_proto::{
 /// An operation that no server supports. The server answers at once, ahead of other replies, and
 /// closes the connection.
 #[derive(Clone, Copy, Debug)]
-pub(super) struct Unknown;
+pub(super) struct UnsupportedRequest;
 
-impl Request for Unknown {
+impl Request for UnsupportedRequest {
     type Reply = ();
 
     fn op(&self) -> OpCode {

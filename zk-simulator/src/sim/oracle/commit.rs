@@ -1,281 +1,18 @@
-//! The committed history of the ensemble, as a tree with all past states.
-//!
-//! It is built from the committed transactions by the rules of the protocol, independently of the
-//! server's code, so that a bug in either shows as a difference. Every node keeps all its past
-//! states, so a check can ask for the state at any transaction.
-//!
-//! The oracle also records the effects of two faults, for which checks must allow:
-//!
-//! * A node is *hidden* while its ACL lets no client read it. Servers *withhold* its watch events.
-//! * A write is *late* if a stalled server held it back, so that it was committed after later
-//!   requests of its session.
+//! Applies committed transactions to the [`Oracle`], and rejects those that contradict its history.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use zk_proto::{Instant, SessionId, Zxid, path, record::Stat, session::WatchedEventKind};
+use zk_proto::{Instant, SessionId, Zxid, path, session::WatchedEventKind};
 
-use super::{
+use super::{Change, Deed, Life, NodeState, Oracle};
+use crate::sim::{
     ensemble::{Effect, Transaction},
     report::Violation,
 };
 
-/// The state of a node between two transactions that changed it.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct NodeState {
-    /// Its data. Null and empty data differ.
-    pub data: Option<Bytes>,
-    /// The transaction that created it.
-    pub czxid: Zxid,
-    /// The transaction that last set its data.
-    pub mzxid: Zxid,
-    /// The transaction that last created or deleted a child.
-    pub pzxid: Zxid,
-    /// How often its data was set.
-    pub version: i32,
-    /// How often children were created or deleted.
-    pub cversion: i32,
-    /// How often its access control list was set.
-    pub aversion: i32,
-    /// The session that owns it if it is ephemeral; otherwise zero.
-    pub owner: SessionId,
-    /// How many children it has.
-    pub children: i32,
-}
-
-impl NodeState {
-    /// Returns whether `stat` describes this state.
-    pub fn is_shown_by(&self, stat: &Stat) -> bool {
-        let data_length = self.data.as_ref().map_or(0, Bytes::len);
-        (self.czxid, self.mzxid, self.pzxid) == (stat.czxid, stat.mzxid, stat.pzxid)
-            && (self.version, self.cversion, self.aversion) == (stat.version, stat.cversion, stat.aversion)
-            && (self.owner, self.children) == (stat.ephemeral_owner, stat.num_children)
-            && i32::try_from(data_length) == Ok(stat.data_length)
-    }
-}
-
-/// The life of a session, as committed.
-#[derive(Clone, Debug)]
-pub struct Life {
-    /// The transaction that created it.
-    pub began: Zxid,
-    /// The first timeout that it was granted.
-    pub timeout_ms: i32,
-    /// The transaction that ended it, and the time of its commit.
-    pub ended: Option<(Zxid, Instant)>,
-    /// Its ephemeral nodes.
-    pub ephemerals: BTreeSet<Arc<str>>,
-}
-
-/// A change that triggers watches.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Change {
-    /// The transaction.
-    pub zxid: Zxid,
-    /// The path of the node.
-    pub path: Arc<str>,
-    /// The kind of change.
-    pub kind: WatchedEventKind,
-}
-
-/// What a transaction did.
-#[derive(Clone, Debug)]
-pub struct Deed {
-    /// The session that requested it, or that it ends; zero for transactions of the servers
-    /// themselves.
-    pub session: SessionId,
-    /// Whether it had an effect.
-    pub is_effective: bool,
-    /// The nodes that it created, deleted or set.
-    pub paths: BTreeSet<Arc<str>>,
-}
-
-/// Everything that was committed in a run: the source of truth for all checks.
-#[derive(Debug, Default)]
-pub struct Oracle {
-    /// The transactions of late writes.
-    late: BTreeSet<Zxid>,
-    /// The session whose writes a stalled server holds back.
-    pub(crate) stalled: Option<SessionId>,
-    /// Each node's states, with the transaction that caused them. `None` marks a deletion.
-    nodes: BTreeMap<Arc<str>, Vec<(Zxid, Option<NodeState>)>>,
-    children: BTreeMap<Arc<str>, BTreeSet<Arc<str>>>,
-    sessions: BTreeMap<SessionId, Life>,
-    changes: Vec<Change>,
-    /// What each transaction did.
-    deeds: BTreeMap<Zxid, Deed>,
-    /// The transactions that wrote each non-empty value.
-    payloads: BTreeMap<Bytes, Vec<Zxid>>,
-    /// The nodes that no client may read.
-    hidden: BTreeSet<Arc<str>>,
-    /// For each formerly hidden node, the last transaction at which it was hidden.
-    hidden_until: BTreeMap<Arc<str>, Zxid>,
-    /// The transactions that changed a hidden node or its list of children, with that node.
-    withheld: Vec<(Zxid, Arc<str>)>,
-    last: Zxid,
-    tells_zxid: bool,
-}
-
 impl Oracle {
-    /// Creates an empty history. `tells_zxid` says whether the servers' watch events carry the zxid
-    /// of the change.
-    pub(crate) fn new(tells_zxid: bool) -> Self {
-        Self { tells_zxid, ..Self::default() }
-    }
-
-    /// Returns whether watch events carry the zxid of the change. Those of 3.9 do, except for
-    /// changes that happened while the client was disconnected.
-    pub fn tells_zxid(&self) -> bool {
-        self.tells_zxid
-    }
-
-    /// Adds a node that existed from the beginning.
-    pub(crate) fn add_initial_node(&mut self, at: &str, data: Option<Bytes>, stat: &Stat) {
-        let state = NodeState {
-            data,
-            czxid: stat.czxid,
-            mzxid: stat.mzxid,
-            pzxid: stat.pzxid,
-            version: stat.version,
-            cversion: stat.cversion,
-            aversion: stat.aversion,
-            owner: stat.ephemeral_owner,
-            children: stat.num_children,
-        };
-        let at: Arc<str> = at.into();
-        if let Some(parent) = path::parent(&at) {
-            self.children.entry(parent.into()).or_default().insert(at.clone());
-        }
-        self.nodes.insert(at, vec![(Zxid(0), Some(state))]);
-    }
-
-    /// Returns the last transaction.
-    pub fn last(&self) -> Zxid {
-        self.last
-    }
-
-    /// Returns the current state of a node, or `None` if it does not exist.
-    pub fn node(&self, path: &str) -> Option<&NodeState> {
-        self.nodes.get(path)?.last()?.1.as_ref()
-    }
-
-    /// Returns the state of a node after a transaction.
-    pub fn node_at(&self, path: &str, zxid: Zxid) -> Option<&NodeState> {
-        let states = self.nodes.get(path)?;
-        let after = states.partition_point(|(since, _)| *since <= zxid);
-        states[..after].last()?.1.as_ref()
-    }
-
-    /// Returns the data of a node, which is empty if it is null or the node does not exist.
-    pub(crate) fn data(&self, path: &str) -> &[u8] {
-        self.data_at(path, self.last)
-    }
-
-    /// As [`data`](Self::data), after a transaction.
-    pub(crate) fn data_at(&self, path: &str, zxid: Zxid) -> &[u8] {
-        self.node_at(path, zxid).and_then(|node| node.data.as_deref()).unwrap_or_default()
-    }
-
-    /// Returns all states that a node had from one transaction to another. `None` stands for
-    /// absence.
-    pub fn states(&self, path: &str, from: Zxid, to: Zxid) -> Vec<Option<&NodeState>> {
-        let Some(states) = self.nodes.get(path) else { return vec![None] };
-        let first_later = states.partition_point(|(since, _)| *since <= from);
-        let later = states[first_later..].iter().take_while(|(since, _)| *since <= to);
-        let mut found = vec![self.node_at(path, from)];
-        found.extend(later.map(|(_, state)| state.as_ref()));
-        found
-    }
-
-    /// Returns the paths of all nodes.
-    pub fn paths(&self) -> impl Iterator<Item = &str> {
-        let exists = |(_, states): &(&Arc<str>, &Vec<(Zxid, Option<NodeState>)>)| {
-            states.last().is_some_and(|(_, state)| state.is_some())
-        };
-        self.nodes.iter().filter(exists).map(|(path, _)| path.as_ref())
-    }
-
-    /// Returns the paths of a node's children.
-    pub fn children(&self, path: &str) -> impl Iterator<Item = &str> {
-        self.children.get(path).into_iter().flatten().map(AsRef::as_ref)
-    }
-
-    /// Returns a session.
-    pub fn session(&self, session: SessionId) -> Option<&Life> {
-        self.sessions.get(&session)
-    }
-
-    /// Returns whether a session has begun and not ended.
-    pub(crate) fn is_alive(&self, session: SessionId) -> bool {
-        self.session(session).is_some_and(|life| life.ended.is_none())
-    }
-
-    /// Returns all sessions.
-    pub fn sessions(&self) -> impl Iterator<Item = (SessionId, &Life)> {
-        self.sessions.iter().map(|(id, life)| (*id, life))
-    }
-
-    /// Returns the changes after a transaction, in order.
-    pub fn changes_since(&self, zxid: Zxid) -> &[Change] {
-        &self.changes[self.changes.partition_point(|change| change.zxid <= zxid)..]
-    }
-
-    /// Returns what a transaction did, if one has this zxid.
-    pub fn deed(&self, zxid: Zxid) -> Option<&Deed> {
-        self.deeds.get(&zxid)
-    }
-
-    /// Returns whether a stalled server has delivered a transaction late.
-    pub(crate) fn is_late(&self, zxid: Zxid) -> bool {
-        self.late.contains(&zxid)
-    }
-
-    /// Returns the transactions that wrote this data into a node.
-    pub fn writes_of(&self, data: &[u8]) -> &[Zxid] {
-        self.payloads.get(data).map_or(&[], Vec::as_slice)
-    }
-
-    /// Records whether clients may read a node from now on.
-    pub(crate) fn set_hidden(&mut self, path: &str, is_hidden: bool) {
-        if is_hidden {
-            self.hidden.insert(path.into());
-        } else if let Some(path) = self.hidden.take(path) {
-            self.hidden_until.insert(path, self.last);
-        }
-    }
-
-    /// Returns whether the node was hidden at transaction `zxid`, or at any time since.
-    pub(crate) fn was_hidden_since(&self, path: &str, zxid: Zxid) -> bool {
-        self.hidden.contains(path) || self.hidden_until.get(path).is_some_and(|until| *until >= zxid)
-    }
-
-    /// Returns the path of each watch event that servers have withheld after `zxid`.
-    pub(crate) fn withheld_since(&self, zxid: Zxid) -> impl Iterator<Item = &str> {
-        self.withheld.iter().rev().take_while(move |(at, _)| *at > zxid).map(|(_, path)| &**path)
-    }
-
-    /// Records a change, and the watch events for it that servers withhold from clients.
-    fn note_change(&mut self, zxid: Zxid, path: &Arc<str>, kind: WatchedEventKind) {
-        // A creation or deletion also triggers the child watches of the parent.
-        if kind != WatchedEventKind::NodeDataChanged {
-            if let Some(parent) = path::parent(path) {
-                self.withhold_if_hidden(zxid, parent);
-            }
-        }
-        self.withhold_if_hidden(zxid, path);
-        if kind == WatchedEventKind::NodeDeleted {
-            self.set_hidden(path, false);
-        }
-        self.changes.push(Change { zxid, path: path.clone(), kind });
-    }
-
-    fn withhold_if_hidden(&mut self, zxid: Zxid, path: &str) {
-        if let Some(path) = self.hidden.get(path) {
-            self.withheld.push((zxid, path.clone()));
-        }
-    }
-
     /// Applies a transaction.
     ///
     /// # Errors
@@ -290,7 +27,7 @@ impl Oracle {
         }
         self.last = zxid;
         if *is_late {
-            self.late.insert(zxid);
+            self.late_writes.insert(zxid);
         }
         for effect in effects {
             match effect {
@@ -303,7 +40,7 @@ impl Oracle {
             }
         }
         let paths = effects.iter().filter_map(changed_path).cloned().collect();
-        self.deeds.insert(zxid, Deed { session, is_effective: !effects.is_empty(), paths });
+        self.transactions.insert(zxid, Deed { session, is_effective: !effects.is_empty(), paths });
         self.check_ephemerals_deleted(zxid, session)
     }
 
@@ -373,7 +110,7 @@ impl Oracle {
             children: 0,
         };
         self.push_state(zxid, path, Some(state));
-        self.note_change(zxid, path, WatchedEventKind::NodeCreated);
+        self.record_change(zxid, path, WatchedEventKind::NodeCreated);
         Ok(())
     }
 
@@ -395,7 +132,7 @@ impl Oracle {
             life.ephemerals.remove(path);
         }
         self.push_state(zxid, path, None);
-        self.note_change(zxid, path, WatchedEventKind::NodeDeleted);
+        self.record_change(zxid, path, WatchedEventKind::NodeDeleted);
         Ok(())
     }
 
@@ -409,7 +146,7 @@ impl Oracle {
         state.data = data;
         state.mzxid = zxid;
         self.push_state(zxid, path, Some(state));
-        self.note_change(zxid, path, WatchedEventKind::NodeDataChanged);
+        self.record_change(zxid, path, WatchedEventKind::NodeDataChanged);
         Ok(())
     }
 
@@ -423,9 +160,31 @@ impl Oracle {
         Ok(())
     }
 
+    /// Records a change, and the watch events for it that servers withhold from clients.
+    fn record_change(&mut self, zxid: Zxid, path: &Arc<str>, kind: WatchedEventKind) {
+        // A creation or deletion also triggers the child watches of the parent.
+        if kind != WatchedEventKind::NodeDataChanged {
+            if let Some(parent) = path::parent(path) {
+                self.withhold_if_hidden(zxid, parent);
+            }
+        }
+        self.withhold_if_hidden(zxid, path);
+        if kind == WatchedEventKind::NodeDeleted {
+            self.set_hidden(path, false);
+        }
+        self.changes.push(Change { zxid, path: path.clone(), kind });
+    }
+
+    /// Servers send no watch event for a node whose ACL lets no client read it.
+    fn withhold_if_hidden(&mut self, zxid: Zxid, path: &str) {
+        if let Some(path) = self.hidden.get(path) {
+            self.withheld_events.push((zxid, path.clone()));
+        }
+    }
+
     fn index_payload(&mut self, zxid: Zxid, data: Option<&Bytes>) {
         if let Some(data) = data.filter(|data| !data.is_empty()) {
-            self.payloads.entry(data.clone()).or_default().push(zxid);
+            self.writes_by_payload.entry(data.clone()).or_default().push(zxid);
         }
     }
 
@@ -459,6 +218,8 @@ fn violation(zxid: Zxid, what: String) -> Violation {
 
 #[cfg(test)]
 mod tests {
+    use zk_proto::record::Stat;
+
     use super::*;
 
     const SESSION: SessionId = SessionId(7);

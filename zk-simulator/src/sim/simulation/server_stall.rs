@@ -6,7 +6,8 @@
 //! 4. The stall ends. The old handshake moves the session back, so the leader accepts the write.
 
 use super::Simulation;
-use crate::sim::net::{Recovery, SimEvent};
+use crate::sim::ensemble::ReleaseOrder;
+use crate::sim::net::{FaultStep, SimEvent};
 use crate::sim::workload::LateWrites;
 
 /// With [`LateWrites::Frequent`], stalls replace most other faults in one of this many runs.
@@ -21,76 +22,77 @@ const LONGEST_STALL_MS: u64 = 11_000;
 
 /// The stall in progress. There is at most one at a time.
 #[derive(Clone, Copy, Debug)]
-pub(super) struct LateHandshake {
+pub(super) struct ServerStall {
     process: u32,
     server: usize,
-    /// Whether the client has given up on a handshake that the server holds back.
-    is_abandoned: bool,
+    is_handshake_abandoned: bool,
 }
 
 impl Simulation {
     /// Draws whether a stall takes the place of the next fault.
     pub(super) fn draw_extra_stall(&mut self) -> bool {
-        self.common.late_writes.get() == LateWrites::Frequent
+        self.run_state.late_writes.get() == LateWrites::Frequent
             && self.seed % STALLING_RUN_ONCE_IN == 0
             && self.ensemble.len() > 1
             && !self.rng.once_in(OTHER_FAULT_ONCE_IN)
     }
 
     /// Stalls the server of a connection. Returns whether that was possible.
-    pub(super) fn begin_late_handshake(&mut self, id: u32) -> bool {
-        if self.late_handshake.is_some()
+    pub(super) fn try_begin_server_stall(&mut self, id: u32) -> bool {
+        if self.server_stall.is_some()
             || self.ensemble.len() < 2
-            || self.common.late_writes.get() == LateWrites::Never
+            || self.run_state.late_writes.get() == LateWrites::Never
         {
             return false;
         }
-        let place = self.net.borrow().connections.get(&id).map(|connection| (connection.process, connection.endpoint));
-        let Some((process, Some(endpoint))) = place else { return false };
+        let (process, endpoint) = match self.net.borrow().connections.get(&id) {
+            Some(connection) => (connection.process, connection.endpoint),
+            None => return false,
+        };
+        let Some(endpoint) = endpoint else { return false };
         let Some(session) = self.inspect(process).and_then(|inspection| inspection.session) else { return false };
         self.ensemble.stall(endpoint.server, session);
-        self.late_handshake = Some(LateHandshake { process, server: endpoint.server, is_abandoned: false });
+        self.server_stall = Some(ServerStall { process, server: endpoint.server, is_handshake_abandoned: false });
         let cut_after = self.rng.millis(500, 3_000);
         let stall_duration = self.rng.millis(5_000, LONGEST_STALL_MS);
-        self.schedule(cut_after, SimEvent::Recovery(Recovery::CutOff(id)));
-        self.schedule(stall_duration, SimEvent::Recovery(Recovery::LateHandshake));
+        self.schedule(cut_after, SimEvent::FaultStep(FaultStep::ResetConnection(id)));
+        self.schedule(stall_duration, SimEvent::FaultStep(FaultStep::EndServerStall));
         let until = self.now() + stall_duration;
         let mut net = self.net.borrow_mut();
-        // Tell the checks about the stall, so that they do not expect the client to reach a server
-        // before it ends.
-        net.wire.oracle.stalled = Some(session);
-        net.obstruct(process, until);
-        net.note(|| format!("S{} stalls with the next write of P{process}", endpoint.server));
+        net.checker.oracle.stalled_session = Some(session);
+        net.record_unreachable(process, until);
+        net.trace_line(|| format!("S{} stalls with the next write of P{process}", endpoint.server));
         true
     }
 
     /// Acts as the load balancer: returns the server that a dial of `dialled` actually reaches.
-    pub(super) fn balance(&mut self, process: u32, dialled: usize) -> usize {
-        let Some(late) = &mut self.late_handshake else { return dialled };
-        if late.process != process {
+    pub(super) fn redirect_dial(&mut self, process: u32, dialled: usize) -> usize {
+        let Some(stall) = &mut self.server_stall else { return dialled };
+        if stall.process != process {
             return dialled;
         }
-        if !self.ensemble.holds_write(late.server) {
+        if !self.ensemble.holds_write(stall.server) {
             // The client has sent no write during the stall, so end it. If it continued, it could
             // catch a write after a successful reconnect, and recipes guarantee nothing in that
             // case.
-            self.end_late_handshake();
+            self.end_server_stall();
             return dialled;
         }
-        let abandoned_endpoint = self.net.borrow().abandoned.get(&process).copied();
+        let abandoned_endpoint = self.net.borrow().last_abandoned.get(&process).copied();
         if abandoned_endpoint.is_some_and(|endpoint| self.ensemble.holds_handshake(endpoint)) {
-            late.is_abandoned = true;
+            stall.is_handshake_abandoned = true;
         }
-        if late.is_abandoned { dialled } else { late.server }
+        if stall.is_handshake_abandoned { dialled } else { stall.server }
     }
 
-    pub(super) fn end_late_handshake(&mut self) {
-        let Some(LateHandshake { server, is_abandoned, .. }) = self.late_handshake.take() else { return };
-        self.net.borrow_mut().wire.oracle.stalled = None;
-        if is_abandoned && self.ensemble.holds_write(server) {
+    pub(super) fn end_server_stall(&mut self) {
+        let Some(ServerStall { server, is_handshake_abandoned, .. }) = self.server_stall.take() else { return };
+        self.net.borrow_mut().checker.oracle.stalled_session = None;
+        if is_handshake_abandoned && self.ensemble.holds_write(server) {
             self.net.borrow_mut().coverage.count("fault", "late-handshake");
         }
-        self.net.borrow_mut().note(|| format!("S{server} ends its stall"));
-        self.ensemble.end_stall(server, is_abandoned, self.now());
+        self.net.borrow_mut().trace_line(|| format!("S{server} ends its stall"));
+        let order = if is_handshake_abandoned { ReleaseOrder::HandshakesFirst } else { ReleaseOrder::AsReceived };
+        self.ensemble.end_stall(server, order, self.now());
     }
 }

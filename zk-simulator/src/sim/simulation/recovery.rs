@@ -1,0 +1,87 @@
+//! Ends injected faults: each at its scheduled time, and all that are left when the run's fault
+//! phase is over. In traces, `P1` is a process and `S1` a server.
+
+use std::time::Duration;
+
+use super::Simulation;
+use crate::sim::net::{Close, Direction, FaultStep};
+
+impl Simulation {
+    /// Ends a fault, or begins its next stage.
+    pub(super) fn apply_fault_step(&mut self, step: FaultStep) {
+        let now = self.now();
+        match step {
+            FaultStep::RestartServer(server) => {
+                if self.crashed.remove(&server) {
+                    self.net.borrow_mut().trace_line(|| format!("S{server} starts again"));
+                    self.ensemble.restart(server, now);
+                    self.record_if_rejoined(server);
+                }
+            }
+            FaultStep::EndIsolation(server) => {
+                if self.isolated.remove(&server) {
+                    self.net.borrow_mut().trace_line(|| format!("S{server} is back with the others"));
+                    self.ensemble.rejoin(server, now);
+                    self.record_if_rejoined(server);
+                }
+            }
+            FaultStep::EndLag(server) => {
+                self.ensemble.set_lag(server, Duration::from_millis(2));
+                self.net.borrow_mut().record_unreachable_for_all();
+            }
+            FaultStep::ResumeProcess(process) => {
+                self.net.borrow_mut().trace_line(|| format!("P{process} goes on"));
+                self.resume(process);
+            }
+            FaultStep::BlackHoleToServer(id) => {
+                if !self.have_faults_ended {
+                    self.net.borrow_mut().black_hole(id, Direction::ToServer);
+                }
+            }
+            FaultStep::ResetConnection(id) => self.net.borrow_mut().cut(id, Close::Reset),
+            FaultStep::EndServerStall => self.end_server_stall(),
+            FaultStep::RestoreNetwork => self.net.borrow_mut().restore_network(),
+        }
+    }
+
+    fn record_if_rejoined(&mut self, server: usize) {
+        if !self.crashed.contains(&server) && !self.isolated.contains(&server) {
+            self.net.borrow_mut().checker.heartbeats.record_server_rejoined(server);
+        }
+    }
+
+    pub(super) fn end_all_faults(&mut self) {
+        self.net.borrow_mut().trace_line(|| "everything heals".to_owned());
+        self.have_faults_ended = true;
+        self.end_server_stall();
+        self.net.borrow_mut().restore_network();
+        self.net.borrow_mut().conditions.restore();
+        self.net.borrow_mut().record_unreachable_for_all();
+        self.net.borrow_mut().reset_latencies();
+        for server in 0..self.ensemble.len() {
+            for step in [FaultStep::RestartServer(server), FaultStep::EndIsolation(server), FaultStep::EndLag(server)] {
+                self.apply_fault_step(step);
+            }
+        }
+        for process in self.paused() {
+            self.apply_fault_step(FaultStep::ResumeProcess(process));
+        }
+        self.reset_lossy_connections();
+    }
+
+    /// Resets the connections that lose data, because a client cannot tell them from slow ones.
+    fn reset_lossy_connections(&mut self) {
+        let mut net = self.net.borrow_mut();
+        let ids: Vec<u32> = net.connections.keys().copied().collect();
+        for id in ids {
+            let is_broken = net.connections.get(&id).is_some_and(|connection| {
+                connection.to_server.is_black_hole()
+                    || connection.to_client.is_black_hole()
+                    || connection.drops_next_reply
+            });
+            if is_broken {
+                net.cut(id, Close::Reset);
+            }
+        }
+    }
+}
