@@ -155,7 +155,7 @@ impl<T, W: Clone> Session<T, W> {
             Phase::Sasl { .. } => self.handle_sasl_reply(Decoder::new(frame)),
             Phase::Auth { .. } => self.handle_auth_reply(Decoder::new(frame)),
             Phase::Ready(_) => match Decoder::take_front(&mut frame) {
-                Ok(header) => self.take_reply(&header, frame),
+                Ok(header) => self.handle_server_message(&header, frame),
                 Err(error) => Err(error.into()),
             },
             // The server has sent something before the connect request.
@@ -179,7 +179,7 @@ impl<T, W: Clone> Session<T, W> {
         let too_long = || Violation::from(FrameError::TooLong { len, limit });
         let oldest = ready.in_flight.front().ok_or_else(too_long)?;
         let is_internal = matches!(oldest.owner, Owner::Session(_));
-        if is_internal || !(ReplyHeader::MIN_BYTES..=oversize::LONGEST_BYTES).contains(&len) {
+        if is_internal || !(ReplyHeader::MIN_BYTES..=oversize::MAX_PLAUSIBLE_BYTES).contains(&len) {
             return Err(too_long());
         }
         // The reply header follows the 4-byte length field.
@@ -190,20 +190,20 @@ impl<T, W: Clone> Session<T, W> {
         }
 
         // The number of requests that this reply answers: 1, unless it is a bundle's.
-        let reads = usize::from(oldest.bundled);
+        let reads = usize::from(oldest.requests_in_frame);
         let op = oldest.op;
-        let promise = oldest.promise;
+        let promised_size = oldest.promised_size;
         // The reads of a bundle are sent again one by one if nothing is in flight behind them.
         let is_resent = reads > 1 && ready.in_flight.len() == reads;
-        // If the header has an error, the body is irrelevant, and `take_reply` reports that error.
+        // If the header has an error, the body is irrelevant, and `handle_server_message` reports that error.
         if header.err == ErrorCode::Ok && !is_resent {
             let abandoned: Vec<_> = ready.in_flight.iter_mut().take(reads).map(Entry::abandon).collect();
             abandoned.into_iter().for_each(|request| self.report_too_large(request, len));
         }
-        // `promise` is the caller's upper bound on the size of one result. Check it against the
+        // `promised_size` is the caller's upper bound on the size of one result. Check it against the
         // average size, since at least one result is that large.
-        self.check_promise(op, promise, len.saturating_sub(ReplyHeader::MIN_BYTES) / reads);
-        self.take_reply(&header, Bytes::new())?;
+        self.check_promised_size(op, promised_size, len.saturating_sub(ReplyHeader::MIN_BYTES) / reads);
+        self.handle_server_message(&header, Bytes::new())?;
         if let Phase::Ready(ready) = &mut self.phase {
             ready.window.add_reply_bytes(len);
         }
@@ -249,7 +249,7 @@ impl<T> Ready<T> {
         match self.in_flight.front() {
             // Bytes 4 to 7 of a frame are its xid.
             Some(oldest) if oldest.starts_bundle() && input.get(4..8) == Some(&oldest.xid.to_be_bytes()) => {
-                limit.saturating_mul(oldest.bundled.into()).min(oversize::LONGEST_BYTES).max(limit)
+                limit.saturating_mul(oldest.requests_in_frame.into()).min(oversize::MAX_PLAUSIBLE_BYTES).max(limit)
             }
             _ => limit,
         }

@@ -29,7 +29,7 @@ fn split_off_chroot(text: &str) -> Result<(&str, &str), ConnectStringError> {
     // Some editors write a byte-order mark at the beginning of files.
     let text = text.trim().trim_start_matches('\u{feff}').trim_start();
     let (servers, chroot) = text.split_at(end_of_servers(text));
-    if servers.split_off_chroot(',').all(|entry| entry.trim().is_empty()) {
+    if servers.split(',').all(|entry| entry.trim().is_empty()) {
         return Err(ConnectStringError::new(text, ConnectStringErrorReason::NoServer));
     }
     if has_servers_after_chroot(chroot) {
@@ -43,7 +43,7 @@ fn split_off_chroot(text: &str) -> Result<(&str, &str), ConnectStringError> {
 /// A comma alone does not show that, because node names may contain commas. The piece after it must
 /// be empty (`/app,`), have a port (`/app,h2:2181`), or repeat the chroot (`/app,h2/app`).
 fn has_servers_after_chroot(chroot: &str) -> bool {
-    let mut pieces = chroot.split_off_chroot(',');
+    let mut pieces = chroot.split(',');
     let first = pieces.next().unwrap_or_default();
     pieces.any(|piece| piece.trim().is_empty() || piece.contains(':') || piece.trim_end().ends_with(first))
 }
@@ -70,7 +70,7 @@ pub(super) fn split_without_chroot(text: &str) -> Result<&str, ConnectStringErro
 }
 
 pub(super) fn parse_servers(text: &str) -> Result<Servers, ConnectStringError> {
-    let entries = text.split_off_chroot(',').filter(|entry| !entry.trim().is_empty());
+    let entries = text.split(',').filter(|entry| !entry.trim().is_empty());
     Servers::new(entries.map(parse_server).collect::<Result<Vec<_>, _>>()?)
 }
 

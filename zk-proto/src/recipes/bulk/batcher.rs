@@ -98,7 +98,7 @@ impl WriteBatcher {
     /// the client's [`request_timeout`](crate::client::Builder::request_timeout),
     /// [`Error::TimedOut`]: the write may still be applied.
     pub async fn write(&self, op: Op<'_>) -> Result<OpResult, Error> {
-        self.client.limit_call(self.write_without_timeout(op)).await
+        self.client.with_request_timeout(self.write_without_timeout(op)).await
     }
 
     async fn write_without_timeout(&self, op: Op<'_>) -> Result<OpResult, Error> {

@@ -61,7 +61,7 @@ impl Stream for CacheEvents {
 
     fn poll_next(self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Option<CacheEvent>> {
         let Self { shared, reader, wait } = self.get_mut();
-        shared.poll_find_or_end(wait, cx, |state| state.next_event(*reader))
+        shared.poll_wait_for_or_end(wait, cx, |state| state.next_event(*reader))
     }
 }
 

@@ -9,7 +9,7 @@ use std::sync::Arc;
 use super::shared::Shared;
 use crate::{
     client::{Background, Error},
-    recipes::support::recheck::{Checker, check_in_turn, pause},
+    recipes::support::recheck::{Checker, rate_limited_check, wait_between_checks},
     record::Stat,
 };
 
@@ -27,11 +27,11 @@ pub(super) fn check_next_node(client: &Background, shared: &Shared, last: Option
         let path = match last.and_then(|last| shared.with(|state| state.mirror.path_after(&last))) {
             Some(path) => path,
             None => {
-                pause(&client).await;
+                wait_between_checks(&client).await;
                 shared.with(|state| state.mirror.scope.root.clone())
             }
         };
-        let reply = check_in_turn(&client, &path, Checker::Cache).await;
+        let reply = rate_limited_check(&client, &path, Checker::Cache).await;
         (path, reply)
     })
 }

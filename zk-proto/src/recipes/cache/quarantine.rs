@@ -14,7 +14,7 @@ use super::mirror::{
 use crate::{
     Instant,
     client::{Client, Error},
-    recipes::support::retry::pause::{Backoff, jittered},
+    recipes::support::retry::backoff::{Backoff, jittered},
 };
 
 /// The reads that have caused disconnects, by path.
@@ -70,10 +70,10 @@ impl Quarantine {
         let read_kind = pending.read_kind;
         let (mut backoff, min_size) = match self.0.remove(&pending.path) {
             Some(earlier) if earlier.read_kind == read_kind => (earlier.backoff, earlier.min_size),
-            _ => (Backoff::COSTLY, None),
+            _ => (Backoff::DISCONNECTING_READ, None),
         };
         let now = client.driver_time();
-        let delay = backoff.count(now);
+        let delay = backoff.next_delay(now);
         let until = now + jittered(client, delay);
         self.0
             .insert(pending.path.clone(), SuspendedRead { read_kind, error: error.clone(), backoff, until, min_size });

@@ -12,9 +12,9 @@ use crate::{
     client::Error,
     code::ErrorCode,
     recipes::support::{
-        cleanup::{child, with_any_number},
+        cleanup::{child, with_dummy_sequence},
         futures::join,
-        orphans::tagged_name,
+        orphans::new_node_guid,
         protected::{self, OwnNode},
         session::retry_in_session,
     },
@@ -82,13 +82,13 @@ impl ContenderQueue {
     fn new_node_prefix(&self, session: SessionId) -> String {
         match &self.custom_prefix {
             Some(prefix) => prefix.to_string(),
-            None => (self.naming.prefix)(tagged_name(&self.client, session, &self.path)),
+            None => (self.naming.prefix)(new_node_guid(&self.client, session, &self.path)),
         }
     }
 
     /// Returns whether nodes with this prefix block each other. Those of readers do not.
     fn is_exclusive(&self, prefix: &str) -> bool {
-        (self.naming.is_blocking)(&with_any_number(prefix))
+        (self.naming.is_blocking)(&with_dummy_sequence(prefix))
     }
 
     /// Pipelines the create and a list, so that an uncontended lock takes one round trip. The list

@@ -59,7 +59,7 @@ use crate::{
         futures::{join, now_or_never},
         protected::OwnNode,
         recheck::CheckedWatcher,
-        session::{ErrorClass, recover_in_session},
+        session::{ErrorClass, wait_if_retryable_in_session},
     },
     record::Stat,
     session::{State, WatchedEventKind},
@@ -220,7 +220,7 @@ impl ContenderQueue {
                         return Ok(());
                     }
                 }
-                Err(error) => recover_in_session(&self.client, error).await?,
+                Err(error) => wait_if_retryable_in_session(&self.client, error).await?,
             }
             watched = self.watch(session, name).await;
         }
@@ -231,7 +231,7 @@ impl ContenderQueue {
         match self.watch(session, name).await {
             Ok(None) => Ok(()),
             Ok(Some(mut watcher)) => watcher.changed().await.map(drop).map_err(|_| Error::SessionChanged),
-            Err(error) => recover_in_session(&self.client, error).await,
+            Err(error) => wait_if_retryable_in_session(&self.client, error).await,
         }
     }
 

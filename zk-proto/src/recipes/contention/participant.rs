@@ -60,7 +60,7 @@ impl ContenderQueue {
     /// Reads the nodes of all contenders, in queue order. Omits contenders that leave during the
     /// call (CURATOR-358). Returns an empty list if the queue's path is missing (CURATOR-436).
     pub(crate) async fn participants(&self) -> Result<Vec<Participant>, Error> {
-        self.client.limit_call(self.participants_unlimited()).await
+        self.client.with_request_timeout(self.participants_unlimited()).await
     }
 
     /// As `participants`, without the client's request timeout.

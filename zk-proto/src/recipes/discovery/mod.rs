@@ -201,7 +201,7 @@ impl Discovery {
     ///
     /// The server's errors. A missing base path is not an error: there are no services then.
     pub async fn services(&self) -> Result<Vec<String>, Error> {
-        match self.client.limit_call(self.client.get_children(&self.base).resend().retry_throttled()).await {
+        match self.client.with_request_timeout(self.client.get_children(&self.base).resend().retry_throttled()).await {
             Ok((names, _)) => Ok(names.iter().map(str::to_string).collect()),
             Err(Error::Server(crate::code::ErrorCode::NoNode)) => Ok(Vec::new()),
             Err(error) => Err(error),

@@ -15,10 +15,10 @@ use crate::{
     recipes::support::{
         cleanup::child,
         futures::{BoxFuture, first, join},
-        orphans::tagged_name,
+        orphans::new_node_guid,
         protected::{self, NodeSpec, OwnNode},
         recheck::CheckedWatcher,
-        session::{ErrorClass, recover_in_session, retry_in_session, session},
+        session::{ErrorClass, retry_in_session, wait_for_session, wait_if_retryable_in_session},
     },
     request::{Children, Create2},
 };
@@ -64,7 +64,7 @@ impl DoubleBarrier {
             let mut restarts_left = MAX_RESTARTS;
             let mut deadline = Deadline { timer, has_passed: false };
             while !deadline.has_passed {
-                let session = session(&self.client).await?;
+                let session = wait_for_session(&self.client).await?;
                 match self.enter_once(session, &mut deadline).await {
                     Ok(Attempt::Inside(own, round)) => {
                         let name = own.name().to_string();
@@ -107,7 +107,7 @@ impl DoubleBarrier {
                 }
                 Ok(Step::ReadAgain) => {}
                 Err(error) if is_race(&error) => {}
-                Err(error) => recover_in_session(&self.client, error).await?,
+                Err(error) => wait_if_retryable_in_session(&self.client, error).await?,
             }
         }
     }
@@ -135,7 +135,7 @@ impl DoubleBarrier {
     }
 
     async fn create_member_node(&self, session: SessionId) -> Result<OwnNode, Error> {
-        let name = (self.member_name)(tagged_name(&self.client, session, &self.path));
+        let name = (self.member_name)(new_node_guid(&self.client, session, &self.path));
         let spec = NodeSpec {
             parent: &self.path,
             is_nested: false,

@@ -16,7 +16,7 @@ use crate::{
         futures::{first, join},
         protected::OwnNode,
         recheck::CheckedWatcher,
-        session::{ErrorClass, recover},
+        session::{ErrorClass, wait_if_retryable},
     },
     record::Stat,
     request::Children,
@@ -78,7 +78,7 @@ impl DoubleBarrierGuard {
         // Keep the node until a lost create can no longer arrive. While the node exists, that
         // create fails. Later, it would add a node that counts as a member of the next round.
         if let Some(create) = self.own.as_ref().and_then(OwnNode::late_create) {
-            create.wait(&self.barrier.client).await;
+            create.wait_out_stall(&self.barrier.client).await;
         }
         loop {
             let client = &self.barrier.client;
@@ -89,7 +89,7 @@ impl DoubleBarrierGuard {
                 (Ok(list_reply), Ok(exists_reply)) => (list_reply, exists_reply),
                 (Err(Error::Server(ErrorCode::NoNode)), _) => return self.delete_own().await,
                 (Err(error), _) | (_, Err(error)) => {
-                    recover(client, error).await?;
+                    wait_if_retryable(client, error).await?;
                     continue;
                 }
             };
@@ -106,7 +106,7 @@ impl DoubleBarrierGuard {
                     }
                     self.wait_for_member(&member_path, ready_stat, ready_watcher).await?;
                 }
-                Err(error) => recover(&self.barrier.client, error).await?,
+                Err(error) => wait_if_retryable(&self.barrier.client, error).await?,
             }
         }
     }
@@ -149,7 +149,7 @@ impl DoubleBarrierGuard {
         let mut member_node = match client.get_data(path).watch().resend().await {
             Ok((_, stat, watcher)) => CheckedWatcher::of_data(client, path, Some(stat), watcher),
             Err(Error::Server(ErrorCode::NoNode)) => return Ok(()),
-            Err(error) => return recover(client, error).await,
+            Err(error) => return wait_if_retryable(client, error).await,
         };
         let mut ready_node = CheckedWatcher::of_data(client, &self.barrier.ready_path, ready_stat, ready_watcher);
         first! {

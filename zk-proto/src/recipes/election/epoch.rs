@@ -15,7 +15,7 @@ use crate::{
         lock::FencingToken,
         support::{
             parents::ensure_ancestors,
-            session::{behind_sync, recover_in_session},
+            session::{sync_then_read, wait_if_retryable_in_session},
         },
     },
     request::{Create2, MultiFailure},
@@ -93,7 +93,7 @@ impl Candidate {
     /// * [`EpochError::Foreign`] or [`EpochError::Exhausted`] if the node's data cannot be
     ///   incremented.
     pub async fn epoch(&self, term: &Term, path: &str) -> Result<u64, EpochError> {
-        self.latch().contenders.client.limit_call(self.epoch_unlimited(term, path)).await
+        self.latch().contenders.client.with_request_timeout(self.epoch_unlimited(term, path)).await
     }
 
     /// As `epoch`, without the client's request timeout.
@@ -103,7 +103,7 @@ impl Candidate {
         loop {
             let read = client.get_data(path).in_session(session).resend();
             // The stored epoch and the node's version, or `None` if the node is missing.
-            let stored = match behind_sync(client.sync(path).in_session(session), read).await {
+            let stored = match sync_then_read(client.sync(path).in_session(session), read).await {
                 Ok((data, stat)) => {
                     let record =
                         EpochRecord::parse(&data).ok_or_else(|| EpochError::Foreign { path: path.to_string() })?;
@@ -114,7 +114,7 @@ impl Candidate {
                 }
                 Err(Error::Server(ErrorCode::NoNode)) => None,
                 Err(error) => {
-                    recover_in_session(client, error).await?;
+                    wait_if_retryable_in_session(client, error).await?;
                     continue;
                 }
             };
@@ -136,7 +136,7 @@ impl Candidate {
                     }
                 }
                 // If the reply was lost, the next read shows whether this write was applied.
-                Err(error) => recover_in_session(client, error).await?,
+                Err(error) => wait_if_retryable_in_session(client, error).await?,
             }
         }
     }

@@ -9,10 +9,10 @@ use crate::{
         support::{
             cleanup::child,
             futures::first,
-            observable::{Publisher, Status, Subscription, publish},
+            observable::{Publisher, Status, Subscription, status_channel},
             recheck::CheckedWatcher,
-            retry::pause::{Backoff, after_throttling},
-            session::{ErrorClass, reconnected, session, wait_for_close},
+            retry::backoff::{Backoff, throttling_backoff},
+            session::{ErrorClass, reconnected, wait_for_close, wait_for_session},
         },
     },
     request::Children,
@@ -157,7 +157,7 @@ impl LeaderObserver {
 
     /// Starts watching the leader in the background, until the [`Observation`] is dropped.
     pub fn observe(&self) -> Observation {
-        let (publisher, view) = publish(&self.0.client, Observed::Unknown);
+        let (publisher, view) = status_channel(&self.0.client, Observed::Unknown);
         self.0.client.spawn(|client| watch(client, self.0.clone(), publisher));
         Observation { view, _client: self.0.client.clone() }
     }
@@ -177,7 +177,7 @@ impl Observation {
     /// Waits until the state differs from `known`, and returns the new state. The future may be
     /// dropped at any moment.
     pub async fn changed(&self, known: &Observed) -> Observed {
-        self.view.find(|observed| (observed != known).then(|| observed.clone())).await
+        self.view.wait_for(|observed| (observed != known).then(|| observed.clone())).await
     }
 }
 
@@ -203,7 +203,7 @@ async fn watch(client: Background, contenders: ContenderQueue, publisher: Publis
     // Use the background client, which unlike the queue's own does not keep the session open.
     let contenders = ContenderQueue { client: Client::clone(&client), ..contenders };
     first! {
-        () = publisher.unwanted() => {},
+        () = publisher.unsubscribed() => {},
         () = wait_for_close(&client) => {},
         () = publish_states(&contenders, &publisher) => {},
     }
@@ -212,8 +212,8 @@ async fn watch(client: Background, contenders: ContenderQueue, publisher: Publis
 /// Reads and publishes the state again after each event, until the client has ended.
 async fn publish_states(contenders: &ContenderQueue, publisher: &Publisher<Observed>) {
     let mut backoff = Backoff::TASK;
-    while session(&contenders.client).await.is_ok() {
-        let mut connections = contenders.client.connections();
+    while wait_for_session(&contenders.client).await.is_ok() {
+        let mut connections = contenders.client.connection_count();
         let error = match read_state(contenders).await {
             // The election changed during the read.
             Ok(None) => {
@@ -237,7 +237,7 @@ async fn publish_states(contenders: &ContenderQueue, publisher: &Publisher<Obser
         match ErrorClass::of(&error) {
             // The connection or session was lost. Read again once the client has reconnected.
             ErrorClass::InDoubt | ErrorClass::SessionOver => {}
-            ErrorClass::Throttled => _ = after_throttling(&contenders.client).await,
+            ErrorClass::Throttled => _ = throttling_backoff(&contenders.client).await,
             ErrorClass::Definite => {
                 publisher.publish(Observed::Refused(error));
                 if backoff.wait(&contenders.client).await.is_err() {

@@ -32,8 +32,8 @@ impl GroupLayout {
     pub(super) fn name_format(self) -> NameFormat {
         match self {
             Self::Curator => |id, _| id.to_string(),
-            Self::KazooParty => |_, guid| format!("{}{PARTY}", guid.plain()),
-            Self::KazooShallowParty => |id, guid| format!("{}-{id}", guid.plain()),
+            Self::KazooParty => |_, guid| format!("{}{PARTY}", guid.to_hex()),
+            Self::KazooShallowParty => |id, guid| format!("{}-{id}", guid.to_hex()),
         }
     }
 

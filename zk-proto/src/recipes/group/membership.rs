@@ -5,7 +5,7 @@ use crate::{
     client::Error,
     recipes::{
         kept::{Kept, KeptObserver, KeptState, Presence},
-        support::guid::LateName,
+        support::guid::ProvisionalName,
     },
 };
 
@@ -16,14 +16,14 @@ use crate::{
 pub struct Membership {
     id: String,
     /// The name of the member's node.
-    name: LateName,
+    name: ProvisionalName,
     layout: GroupLayout,
     /// The member's node, which a background task creates and restores.
     kept: Kept,
 }
 
 impl Membership {
-    pub(super) fn new(id: &str, name: LateName, layout: GroupLayout, kept: Kept) -> Self {
+    pub(super) fn new(id: &str, name: ProvisionalName, layout: GroupLayout, kept: Kept) -> Self {
         Self { id: id.to_string(), name, layout, kept }
     }
 
@@ -40,7 +40,7 @@ impl Membership {
     /// [seed](crate::client::Builder::random_seed).
     pub fn name(&self) -> &str {
         let client = self.kept.client();
-        self.name.fix(client, client.session())
+        self.name.finalize(client, client.session())
     }
 
     /// Returns the current state: [`Blocked`](KeptState::Blocked) when another process is a member

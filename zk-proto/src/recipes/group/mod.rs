@@ -20,7 +20,7 @@ use crate::{
     client::{Client, Error},
     code::ErrorCode,
     path,
-    recipes::support::{cleanup::child, guid::LateName},
+    recipes::support::{cleanup::child, guid::ProvisionalName},
     record::Acl,
 };
 
@@ -107,7 +107,7 @@ struct OwnMembers(Mutex<Vec<OwnMember>>);
 struct OwnMember {
     id: String,
     /// The name of the member's node. It can be provisional until the client has a session.
-    name: LateName,
+    name: ProvisionalName,
     /// Reads the state and data of the member's node.
     observer: KeptObserver,
 }
@@ -123,7 +123,7 @@ impl OwnMembers {
     /// Starts keeping `node`, and records the membership. Returns `None` if a membership already
     /// has this name. The server cannot detect that duplicate: both memberships share a session, so
     /// each would take the node for its own.
-    fn add(&self, id: &str, name: &LateName, node: KeptNode) -> Option<Kept> {
+    fn add(&self, id: &str, name: &ProvisionalName, node: KeptNode) -> Option<Kept> {
         // One lock covers the check and the insertion, because two threads may join at the same
         // time.
         let mut all = self.lock_active();
@@ -181,7 +181,7 @@ impl Group {
     ///
     #[doc = burst_docs!(holds_node)]
     pub fn join(&self, id: &str, payload: impl AsRef<[u8]>) -> Result<Membership, Error> {
-        let name = LateName::new(&self.client, id, self.layout.name_format());
+        let name = ProvisionalName::new(&self.client, id, self.layout.name_format());
         path::validate_name(name.as_str())?;
         let path = child(&self.path, name.as_str());
         let mut spec = KeptNode::new(&self.client, &path)?.in_container().data(self.layout.data(id, payload.as_ref()));

@@ -11,7 +11,7 @@ use core::{fmt, pin::Pin};
 
 use super::CreateWithParents;
 use crate::{
-    client::{Call, CallError, Error, Subject},
+    client::{Call, CallError, Error, ErrorContext},
     record::Stat,
     request::{Create2, Delete, InvalidRequest, SetData},
 };
@@ -120,7 +120,7 @@ impl<'a, T: Send + 'a> IdempotentCall<'a, T> {
     /// Adds the operation and the path to an error, as [`Call::detailed`] does.
     pub fn detailed(self) -> impl Future<Output = Result<T, CallError>> + use<'a, T> {
         let RetriedCall { client, op, path, .. } = self.call;
-        Subject::of_node(op, path, client.root()).explain(client, self)
+        ErrorContext::of_node(op, path, client.root()).attach_to(client, self)
     }
 }
 

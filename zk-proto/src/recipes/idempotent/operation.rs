@@ -119,8 +119,10 @@ impl<R: Request + Clone, T> Call<'_, R, T> {
     /// session, and carries the number of disconnects that this write may have caused.
     fn attempt(&self, resend: Option<ResendOptions>) -> Self {
         match resend {
-            None => self.again(),
-            Some(ResendOptions { session, disconnects }) => self.again().in_session(session).after_losses(disconnects),
+            None => self.clone_for_retry(),
+            Some(ResendOptions { session, disconnects }) => {
+                self.clone_for_retry().in_session(session).with_lost_attempts(disconnects)
+            }
         }
     }
 }

@@ -16,8 +16,8 @@ use super::{
 use crate::{
     client::{Client, Error},
     recipes::support::{
-        observable::{Observable, Subscription, publish},
-        retry::demand::delay_error,
+        observable::{Observable, Subscription, status_channel},
+        retry::trigger::delay_error,
     },
     session::{End, Sent},
 };
@@ -47,7 +47,7 @@ impl KeptObserver {
 
     /// Waits until the state differs from `known`.
     pub(in crate::recipes) async fn changed(&self, known: &KeptState) {
-        self.0.find(|status| (status.state != *known).then_some(())).await;
+        self.0.wait_for(|status| (status.state != *known).then_some(())).await;
     }
 
     /// Returns the data that the node should have.
@@ -64,7 +64,7 @@ impl KeptObserver {
 
 impl Kept {
     pub(super) fn new(client: Client, spec: KeptSpec, data: Bytes) -> Self {
-        let (publisher, status) = publish(&client, SharedStatus::new(data));
+        let (publisher, status) = status_channel(&client, SharedStatus::new(data));
         let spec = Arc::new(spec);
         client.for_recipe().spawn(|client| reconciler::keep(client, spec.clone(), publisher));
         Self { status, spec, client }
@@ -94,7 +94,7 @@ impl Kept {
 
     /// Waits until the state differs from `known`, and returns the new state. Cancel safe.
     pub async fn changed(&self, known: &KeptState) -> KeptState {
-        self.status.find(|status| (status.state != *known).then(|| status.state.clone())).await
+        self.status.wait_for(|status| (status.state != *known).then(|| status.state.clone())).await
     }
 
     /// Waits until the node exists with the latest data. Cancel safe.
@@ -123,7 +123,7 @@ impl Kept {
         if let failed @ KeptState::Failed(_) = self.state() {
             delay_error(&self.client, self.changed(&failed)).await;
         }
-        self.status.find(outcome).await
+        self.status.wait_for(outcome).await
     }
 
     /// Returns the data that the node should have: what the caller set last, or what the client
@@ -173,7 +173,7 @@ impl Kept {
             Some(result) => Some(result.clone()),
             None => (status.state == KeptState::Ended).then_some(Err(Error::Ended { end: End::Closed, sent })),
         };
-        self.client.limit_call(self.status.find(outcome)).await
+        self.client.with_request_timeout(self.status.wait_for(outcome)).await
     }
 
     /// Stops keeping the node, and leaves it as it is. The server deletes an ephemeral node when

@@ -25,8 +25,8 @@ use crate::{
     recipes::{
         contention::Number,
         support::{
-            cleanup::Removable, leftover::Leftover, lost_write::LateWriteTracker, registry::Registry,
-            search::search_for,
+            cleanup::Removable, lost_write::LateWriteTracker, node_to_delete::NodeToDelete, registry::Registry,
+            search::find_own_ephemeral,
         },
     },
 };
@@ -94,8 +94,8 @@ impl StepContext {
         result
     }
 
-    /// Starts a [sweep](LateWriteTracker::sweep) for each lost create, which deletes its node if it
-    /// appears.
+    /// Starts a [sweep](LateWriteTracker::remove_if_created_late) for each lost create, which
+    /// deletes its node if it appears.
     pub(super) fn sweep_late_creates(&self, naming: Naming) {
         let lost = match naming {
             // This sweep skips the path of the kept node. Once that node and its parent are
@@ -106,7 +106,7 @@ impl StepContext {
         };
         for LostCreate { tracker, data } in lost {
             let node = LateNode { path: self.path.clone(), naming: naming.clone(), data };
-            tracker.sweep(&self.client, self.session, &node);
+            tracker.remove_if_created_late(&self.client, self.session, &node);
         }
     }
 }
@@ -156,12 +156,14 @@ impl LateNode {
         let prefix = path::name(&self.path);
         let mut skipped = Vec::from_iter(except.map(str::to_owned));
         loop {
-            // `search_for` passes in the part of each name that follows `prefix`.
+            // `find_own_ephemeral` passes in the part of each name that follows `prefix`.
             let needs_check = |number: &str| {
                 let path = [&self.path, number].concat();
                 Number::parse(number).is_some() && !skipped.contains(&path) && !is_kept(client, &path)
             };
-            let Some(path) = search_for(client, session, parent, prefix, &needs_check).await? else { return Ok(()) };
+            let Some(path) = find_own_ephemeral(client, session, parent, prefix, &needs_check).await? else {
+                return Ok(());
+            };
             self.remove_if_late(client, session, &path).await?;
             skipped.push(path);
         }
@@ -182,7 +184,7 @@ impl LateNode {
         if !matches_create || is_wanted {
             return Ok(());
         }
-        Leftover::Node { path: path.to_owned() }.try_remove(client, session).await
+        NodeToDelete::AtPath { path: path.to_owned() }.try_remove(client, session).await
     }
 }
 

@@ -24,7 +24,7 @@ use crate::{
     client::{Client, Error},
     code::CreateMode,
     path,
-    recipes::support::{cleanup::child, guid::LateName},
+    recipes::support::{cleanup::child, guid::ProvisionalName},
     record::Acl,
 };
 
@@ -122,7 +122,7 @@ struct KeptSpec {
     is_protected: bool,
     /// A name with a unique id, which depends on the session. It replaces the provisional last
     /// segment of `path` when the first session begins.
-    pending_name: Option<LateName>,
+    pending_name: Option<ProvisionalName>,
     mode: KeptMode,
     acl: Option<Arc<[Acl]>>,
     on_foreign: OnForeign,
@@ -287,7 +287,7 @@ impl KeptNode {
     }
 
     /// Replaces the last segment of the path with `name` when the first session begins.
-    pub(super) fn named(mut self, name: &LateName) -> Self {
+    pub(super) fn named(mut self, name: &ProvisionalName) -> Self {
         self.spec.pending_name = Some(name.clone());
         self
     }
@@ -297,10 +297,12 @@ impl KeptNode {
     #[doc = burst_docs!(holds_node)]
     pub fn keep(self) -> Kept {
         let Self { client, mut spec, data } = self;
-        // The UUID depends on the session, so a `LateName` is provisional until there is one.
+        // The UUID depends on the session, so a `ProvisionalName` is provisional until there is
+        // one.
         if spec.is_protected {
-            let name =
-                LateName::new(&client, path::name(&spec.path), |name, guid| format!("_c_{}-{name}", guid.dashed()));
+            let name = ProvisionalName::new(&client, path::name(&spec.path), |name, guid| {
+                format!("_c_{}-{name}", guid.dashed())
+            });
             spec.rename(name.as_str());
             spec.pending_name = Some(name);
         }

@@ -17,8 +17,8 @@ use crate::{
         support::{
             cleanup::{self, Removable, child},
             lost_write::LateWriteTracker,
-            orphans::note_place,
-            session::{exists_behind_sync, retry_in_any_session, session},
+            orphans::record_created_nodes,
+            session::{exists_after_sync_once, retry_in_any_session, wait_for_session},
         },
     },
     request::Version,
@@ -52,14 +52,14 @@ impl StepContext {
         let lost_creates = &self.spec.lost_creates;
         let tracker = lost_creates.oldest_tracker().unwrap_or_else(|| LateWriteTracker::begin(client));
         let remove = || async {
-            let context = Self { session: session(client).await?, ..self.clone() };
+            let context = Self { session: wait_for_session(client).await?, ..self.clone() };
             context.try_to_remove(tracker).await
         };
         retry_in_any_session(client, remove).await?;
 
         // If the node was already missing, a lost create can still bring it back. Wait until that
         // is no longer possible, and delete the node if it has such a create's data.
-        let may_have_reappeared = lost_creates.oldest_tracker().is_some() && tracker.wait(client).await;
+        let may_have_reappeared = lost_creates.oldest_tracker().is_some() && tracker.wait_out_stall(client).await;
         if !may_have_reappeared {
             return Ok(());
         }
@@ -77,7 +77,7 @@ impl StepContext {
         // This sees the effect of earlier requests: they are either ahead of the `sync`, or went
         // over a connection that the session has left.
         let find = || async {
-            let stat = exists_behind_sync(&self.client, self.session, &self.path).await?;
+            let stat = exists_after_sync_once(&self.client, self.session, &self.path).await?;
             Ok(stat.filter(|stat| stat.ephemeral_owner == owner))
         };
         loop {
@@ -119,7 +119,7 @@ impl Drop for NodeToRemove {
     fn drop(&mut self) {
         let StepContext { client, session, path, .. } = &self.context;
         if self.is_path_known {
-            note_place(client, *session, Place::Node, path, Zxid(0)..=self.kept_until);
+            record_created_nodes(client, *session, Place::Node, path, Zxid(0)..=self.kept_until);
         }
     }
 }

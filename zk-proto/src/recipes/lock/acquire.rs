@@ -15,7 +15,7 @@ use crate::{
         contention::{Acquired, ContenderQueue, HolderLimit, NamingRules},
         support::{
             futures::{BoxFuture, first},
-            observable::publish,
+            observable::status_channel,
             protected::OwnNode,
             report::Report,
         },
@@ -100,7 +100,7 @@ impl LockGuard {
         // node, which shows whether the lock is still held.
         let watch = watch.filter(|_| !may_have_expired);
 
-        let (publisher, shared) = publish(
+        let (publisher, shared) = status_channel(
             own.client(),
             SharedState {
                 status,

@@ -34,8 +34,8 @@ impl LockLayout {
     pub(crate) fn naming(self) -> NamingRules {
         let prefix: fn(Guid) -> String = match self {
             Self::Curator => |guid| format!("_c_{}-lock-", guid.dashed()),
-            Self::Kazoo => |guid| format!("{}__lock__", guid.plain()),
-            Self::GoZookeeper => |guid| format!("_c_{}-lock-", guid.plain()),
+            Self::Kazoo => |guid| format!("{}__lock__", guid.to_hex()),
+            Self::GoZookeeper => |guid| format!("_c_{}-lock-", guid.to_hex()),
         };
         NamingRules { prefix, parse: parse_contender, is_blocking: always_blocking }
     }

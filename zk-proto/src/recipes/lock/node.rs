@@ -10,12 +10,12 @@ use crate::{
         support::{
             cleanup::{self, Removable, child},
             futures::join,
-            leftover::{Leftover, wait_until_deletable},
             lost_write::LateWriteTracker,
+            node_to_delete::{NodeToDelete, wait_until_deletable},
             protected::OwnNode,
             recheck::CheckedWatcher,
-            search::search_for,
-            session::exists_behind_sync,
+            search::find_own_ephemeral,
+            session::exists_after_sync_once,
         },
     },
     record::Stat,
@@ -57,8 +57,8 @@ impl GuardedNode {
             session: own.session(),
             path: own.path().to_string(),
             created: own.created(),
-            // No `with_remedy`: that helper tracks a single call, but this tracker covers all
-            // writes that the program sends during the guard's life.
+            // No `with_late_write_tracker`: that helper tracks a single call, but this tracker
+            // covers all writes that the program sends during the guard's life.
             late_writes: own.has_reusable_name().then(|| LateWriteTracker::begin(own.client())),
         }
     }
@@ -79,8 +79,15 @@ impl GuardedNode {
 
     /// Reads the node, and sets a watch on it.
     pub(super) async fn read(&self, client: &Background) -> Result<NodeState, Error> {
-        // `for_holder` lets the read overtake the client's send queue.
-        let error = match client.for_holder().get_data(&self.path).watch().in_session(self.session).resend().await {
+        // `with_lock_holder_priority` lets the read overtake the client's send queue.
+        let error = match client
+            .with_lock_holder_priority()
+            .get_data(&self.path)
+            .watch()
+            .in_session(self.session)
+            .resend()
+            .await
+        {
             Ok((data, stat, watcher)) if self.matches(&stat) => {
                 // Also polls the node's `Stat`, in case an ACL makes the server withhold the event.
                 let watcher = CheckedWatcher::of_data(client, &self.path, Some(stat), watcher);
@@ -92,7 +99,7 @@ impl GuardedNode {
         };
         // Fall back to listing the session's ephemeral nodes, which needs no permission or watch.
         let is_exact_name = |suffix: &str| suffix.is_empty();
-        match search_for(client, self.session, self.parent(), path::name(&self.path), &is_exact_name).await? {
+        match find_own_ephemeral(client, self.session, self.parent(), path::name(&self.path), &is_exact_name).await? {
             None => Ok(NodeState::Removed),
             Some(_) if self.has_unique_name() => Ok(NodeState::Unwatched),
             // The list has only paths, so it cannot tell this node from a later one at its path.
@@ -111,7 +118,7 @@ impl GuardedNode {
         client: &Background,
         limit: HolderLimit,
     ) -> Result<NodeState, Error> {
-        let holder = client.for_holder();
+        let holder = client.with_lock_holder_priority();
         let list = holder.get_children(self.parent()).in_session(self.session).resend();
         let (state, list) = join(self.read(client), list.into_future()).await;
         let state = state?;
@@ -134,7 +141,7 @@ impl GuardedNode {
             return Ok(state);
         }
         // If the delete fails, the client retries it in the background.
-        _ = cleanup::remove(client, self.session, Leftover::Node { path: self.path.clone() }).await;
+        _ = cleanup::remove(client, self.session, NodeToDelete::AtPath { path: self.path.clone() }).await;
         Ok(NodeState::Removed)
     }
 }
@@ -148,11 +155,11 @@ impl Removable for GuardedNode {
     async fn try_remove(&mut self, client: &Client, session: SessionId) -> Result<(), Error> {
         let is_own = match self.late_writes {
             Some(tracker) => wait_until_deletable(client, session, &self.path, self.created, tracker).await?,
-            None => exists_behind_sync(client, session, &self.path).await?.is_some_and(|stat| self.matches(&stat)),
+            None => exists_after_sync_once(client, session, &self.path).await?.is_some_and(|stat| self.matches(&stat)),
         };
         if !is_own {
             return Ok(());
         }
-        Leftover::Node { path: self.path() }.try_remove(client, session).await
+        NodeToDelete::AtPath { path: self.path() }.try_remove(client, session).await
     }
 }

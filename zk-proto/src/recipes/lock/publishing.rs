@@ -185,7 +185,7 @@ impl StatusPublisher {
         }
         self.must_log_loss = false;
         // The guard is gone, or this client has begun to delete the node.
-        let is_released = !self.shared.is_wanted() || self.shared.get().deleter.is_some();
+        let is_released = !self.shared.has_subscriber() || self.shared.get().deleter.is_some();
         if !is_released && !self.client.was_closed() {
             Report::LockLost(loss).emit(&self.client, &self.node.path);
             warn_of_late_work(&self.client, &self.shared, &self.node.path);

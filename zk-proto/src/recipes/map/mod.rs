@@ -19,8 +19,8 @@ use crate::{
     code::ErrorCode,
     recipes::support::{
         cleanup::child,
-        observable::{Subscription, publish},
-        retry::{RetryPolicy, demand::Demand},
+        observable::{Subscription, status_channel},
+        retry::{RetryPolicy, trigger::RetryTrigger},
         revision::Revision,
         session::client_ended_error,
     },
@@ -113,7 +113,7 @@ pub struct SharedMap<C: ValueCodec> {
     /// Receives the latest view from the background task, like the receiver of a watch channel.
     handle: Arc<Subscription<Published<C::Value>>>,
     /// Lets `ready` ask the cache to retry a read that the server has denied.
-    retry_trigger: Arc<Demand>,
+    retry_trigger: Arc<RetryTrigger>,
 }
 
 impl<C: ValueCodec> Clone for SharedMap<C> {
@@ -141,7 +141,7 @@ impl<C: ValueCodec> SharedMap<C> {
         let cache = TreeCache::new(client, root)?;
         let retry_trigger = cache.retry_trigger().clone();
         let codec = Arc::new(codec);
-        let (publisher, handle) = publish(client, Published::default());
+        let (publisher, handle) = status_channel(client, Published::default());
         client.spawn(|client| task::run(client, cache, codec.clone(), publisher));
         Ok(Self {
             client: client.for_recipe(),
@@ -201,13 +201,14 @@ impl<C: ValueCodec> SharedMap<C> {
     pub async fn ready(&self) -> Result<SharedMapView<C::Value>, Error> {
         // Waits until the closure returns `Some`: all entries were read, or reading the root has
         // failed.
-        let found = self.retry_trigger.result(&self.client, &self.handle, |Published { observed, is_initialized }| {
-            if *is_initialized {
-                Some(Ok(observed.clone()))
-            } else {
-                observed.errors().get(&*self.root).cloned().map(Err)
-            }
-        });
+        let found =
+            self.retry_trigger.wait_for_result(&self.client, &self.handle, |Published { observed, is_initialized }| {
+                if *is_initialized {
+                    Some(Ok(observed.clone()))
+                } else {
+                    observed.errors().get(&*self.root).cloned().map(Err)
+                }
+            });
         found.await
     }
 
@@ -221,7 +222,7 @@ impl<C: ValueCodec> SharedMap<C> {
     pub async fn changed(&self, known: &SharedMapView<C::Value>) -> Result<SharedMapView<C::Value>, Error> {
         let found = self
             .handle
-            .find_or_end(|Published { observed, .. }| (!observed.is_same_as(known)).then(|| observed.clone()));
+            .wait_for_or_end(|Published { observed, .. }| (!observed.is_same_as(known)).then(|| observed.clone()));
         found.await.ok_or_else(|| client_ended_error(&self.client))
     }
 

@@ -64,7 +64,7 @@ pub(super) async fn run<C: ValueCodec>(
         });
         first! {
             // The last handle was dropped.
-            () = published.unwanted() => return,
+            () = published.unsubscribed() => return,
             newer = cache.changed(&view) => match newer {
                 Ok(newer) => before = Some(std::mem::replace(&mut view, newer)),
                 // The client has ended.

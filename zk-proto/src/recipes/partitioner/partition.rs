@@ -86,7 +86,7 @@ impl Partition {
         let Self { acquired: PartitionLock { guard, release_signal }, client, .. } = self;
         let released = match guard.status() {
             LockStatus::Held | LockStatus::InDoubt { .. } => first! {
-                released = client.limit_call(guard.release()) => released,
+                released = client.with_request_timeout(guard.release()) => released,
                 // No server has confirmed the session for so long that it may have expired. The
                 // partition then counts as lost.
                 _ = client.sleep_until_lapse() => Ok(()),

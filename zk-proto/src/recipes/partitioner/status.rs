@@ -13,7 +13,7 @@ use crate::{
     client::{Client, Error},
     recipes::{
         lock::{LockGuard, LockStatus},
-        support::observable::{Observable, Publisher, Status, publish},
+        support::observable::{Observable, Publisher, Status, status_channel},
     },
 };
 
@@ -55,7 +55,7 @@ pub(super) struct PartitionLock {
 
 impl SharedStatus {
     pub(super) fn new(client: &Client) -> (Publisher<Published>, Self) {
-        let (publisher, published) = publish(client, Published::new());
+        let (publisher, published) = status_channel(client, Published::new());
         (publisher, Self { published: Observable::clone(&published), offered: Arc::default() })
     }
 
@@ -85,7 +85,7 @@ impl SharedStatus {
             }
             published.end.map(Err)
         };
-        self.published.find(outcome).await
+        self.published.wait_for(outcome).await
     }
 
     /// Waits until the member should have the partition. `Err` when it no longer wants any.
@@ -94,7 +94,7 @@ impl SharedStatus {
             None => published.is_assigned(partition).then_some(Ok(())),
             Some(end) => Some(Err(end)),
         };
-        self.published.find(outcome).await
+        self.published.wait_for(outcome).await
     }
 
     /// Waits until the member should no longer have the partition. Returns `None` if it was
@@ -104,11 +104,11 @@ impl SharedStatus {
             let is_assigned = published.end.is_none() && published.is_assigned(partition);
             if is_assigned { None } else { Some(published.end) }
         };
-        self.published.find(outcome).await
+        self.published.wait_for(outcome).await
     }
 
     pub(super) async fn ended(&self) -> EndReason {
-        self.published.find(|published| published.end).await
+        self.published.wait_for(|published| published.end).await
     }
 
     /// Makes an acquired partition available to [`take`](Self::take).
@@ -149,7 +149,7 @@ impl SharedStatus {
                 return Err(end);
             }
             let is_new = |published: &Published| published.offer_count != before.offer_count || published.end.is_some();
-            self.published.find(|published| is_new(published).then_some(())).await;
+            self.published.wait_for(|published| is_new(published).then_some(())).await;
         }
     }
 

@@ -19,8 +19,8 @@ use crate::{
         kept::{KeptObserver, KeptState},
         support::{
             futures::first,
-            observable::{Publisher, promise},
-            retry::pause::Backoff,
+            observable::{Publisher, standalone_channel},
+            retry::backoff::Backoff,
             session::wait_for_close,
         },
     },
@@ -131,9 +131,10 @@ async fn acquire_repeatedly(client: &Client, lock: &Lock, partition: &Arc<str>, 
             }
         };
         backoff.reset();
-        // Hand the partition and its lock to the caller. `promise` acts as a oneshot channel:
-        // releasing the partition drops `release_signal`, which completes `released.ended()`.
-        let (release_signal, released) = promise(());
+        // Hand the partition and its lock to the caller. `standalone_channel` acts as a oneshot
+        // channel: releasing the partition drops `release_signal`, which completes
+        // `released.ended()`.
+        let (release_signal, released) = standalone_channel(());
         status.offer(partition.clone(), PartitionLock { guard, release_signal });
         // A lost lock does not end this wait: the caller may still be working on the partition.
         first! {

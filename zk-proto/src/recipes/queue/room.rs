@@ -46,7 +46,7 @@ impl Store {
         };
         // The request timeout applies only to this first check. The item has not been sent yet, so
         // a timeout is reported as not applied.
-        match self.client.limit_call(check_room).await {
+        match self.client.with_request_timeout(check_room).await {
             Ok(false) if when_full == WhenFull::Wait => {}
             Err(Error::TimedOut { .. }) => return Err(TIMED_OUT_UNAPPLIED),
             result => return result,

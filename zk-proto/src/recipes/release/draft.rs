@@ -27,13 +27,13 @@ use crate::{
     recipes::{
         delete::delete_recursive,
         support::{
-            cleanup::{Removable, clean_up},
-            leftover::Leftover,
+            cleanup::{Removable, remove_in_background},
             lost_write::write_once,
+            node_to_delete::NodeToDelete,
             parents::{ensure_container, with_parents},
             protected::OwnNode,
             retry::attempts::{RetryLoop, WriteAttempt},
-            session::{ErrorClass, exists_now, is_refusal},
+            session::{ErrorClass, exists_after_sync, is_refusal},
             write_budget::WriteBudget,
         },
         update::evidence::PriorState,
@@ -56,7 +56,7 @@ pub(super) struct Draft<'a> {
 impl<'a> Draft<'a> {
     pub(super) fn new(store: &'a Store, session: SessionId, name: &str) -> Self {
         let path = store.paths.marker(name);
-        let marker = OwnNode::before_create(&store.client, session, path.clone(), Leftover::Node { path });
+        let marker = OwnNode::before_create(&store.client, session, path.clone(), NodeToDelete::AtPath { path });
         Self { store, name: name.into(), path: store.paths.release(name), marker }
     }
 
@@ -66,7 +66,7 @@ impl<'a> Draft<'a> {
         retries: &RetryLoop<'_>,
         batches: &[Vec<SettingNode<'_>>],
     ) -> Result<WriteAttempt, Error> {
-        match retries.in_time(self.create_nodes(batches)).await {
+        match retries.within_deadline(self.create_nodes(batches)).await {
             Ok(Some(())) => Ok(WriteAttempt::Applied(())),
             Ok(None) => Ok(WriteAttempt::TimedOut),
             Err(error) => self.handle_write_error(retries, error).await,
@@ -103,7 +103,7 @@ impl<'a> Draft<'a> {
     /// Deletes the draft in the background if a write was refused or is too large.
     fn discard_if_refused(&self, error: &Error) {
         if is_refusal(error) || matches!(error, Error::TooLarge { .. }) {
-            clean_up(&self.store.client, self.marker.session(), RefusedDraft(self.path.clone()));
+            remove_in_background(&self.store.client, self.marker.session(), RefusedDraft(self.path.clone()));
         }
     }
 
@@ -151,11 +151,11 @@ impl<'a> Draft<'a> {
             let multi = ops.iter().cloned().fold(client.multi(), |multi, op| multi.op(op));
             multi.in_session(session).await.map(|_| Some(()))
         };
-        let find = || async { Ok(exists_now(client, session, created_path).await?.map(|_| ())) };
+        let find = || async { Ok(exists_after_sync(client, session, created_path).await?.map(|_| ())) };
         write_once(client, write, find).await?;
         // Charge this one transaction to the budget that limits the average size of transactions.
         let transactions = 1;
-        WriteBudget::new(client).settle(&ops, transactions);
+        WriteBudget::new(client).send_padding_transactions(&ops, transactions);
         Ok(())
     }
 }
@@ -171,7 +171,7 @@ impl Removable for RefusedDraft {
     }
 
     async fn try_remove(&mut self, client: &Client, session: SessionId) -> Result<(), Error> {
-        if exists_now(client, session, &self.0).await?.is_some() {
+        if exists_after_sync(client, session, &self.0).await?.is_some() {
             delete_recursive(client, &self.0).await?;
         }
         Ok(())

@@ -17,7 +17,7 @@ use crate::{
     recipes::{
         cache::{NodeCache, NodeView},
         support::{
-            futures::first, observable::Publisher, report::Report, retry::pause::Backoff, revision::Revision,
+            futures::first, observable::Publisher, report::Report, retry::backoff::Backoff, revision::Revision,
             session::retry_in_any_session,
         },
         value::{CodecError, Published},
@@ -88,7 +88,7 @@ impl<C: ReleaseCodec> Follower<C> {
     /// Runs until all handles are dropped or the client has ended.
     pub(super) async fn run(self) {
         first! {
-            () = self.publisher.unwanted() => {},
+            () = self.publisher.unsubscribed() => {},
             _ = self.watch_pointer() => {},
         }
     }
@@ -105,7 +105,7 @@ impl<C: ReleaseCodec> Follower<C> {
             self.publish(&pointer_view, &newest, outcome);
             if retry_timer.is_some() {
                 // Wake the callers of `ready` that wait for the result of this read.
-                self.cache.demand().note_failure();
+                self.cache.retry_trigger().report_failed_read();
             }
             let changed_during_read =
                 newest.revision() != pointer_view.revision() || newest.is_stale != pointer_view.is_stale;
@@ -121,7 +121,7 @@ impl<C: ReleaseCodec> Follower<C> {
             newer = changed => newer,
             waited = retry_timer => waited.map(|()| known.clone()),
             // A caller of `ready` asks for a retry, or the client has new credentials.
-            () = self.cache.demand().next_attempt(&self.client) => Ok(known.clone()),
+            () = self.cache.retry_trigger().triggered(&self.client) => Ok(known.clone()),
         }
     }
 

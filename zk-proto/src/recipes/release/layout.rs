@@ -56,7 +56,7 @@ impl Paths {
 /// Returns a name for a new release, numbered one above the highest of the existing `names`.
 pub(super) fn next_name(names: &[String], guid: Guid) -> String {
     let last = names.iter().filter_map(|name| number(name)).max().unwrap_or_default();
-    format!("{:010}-{}", last.saturating_add(1), guid.plain())
+    format!("{:010}-{}", last.saturating_add(1), guid.to_hex())
 }
 
 /// Returns the number of a release, or `None` if the name is not that of a release.
@@ -69,7 +69,7 @@ pub(super) fn number(name: &str) -> Option<u64> {
 
 /// Returns the data of a pointer to a release. No other client writes the same data.
 pub(super) fn pointer(name: &str, guid: Guid) -> Bytes {
-    format!("{name} {}", guid.plain()).into()
+    format!("{name} {}", guid.to_hex()).into()
 }
 
 pub(super) fn parse_pointer(pointer: &[u8]) -> Result<&str, CodecError> {

@@ -114,7 +114,7 @@ impl Store {
                     self.switch(&retries, &switch, &[bump_version]).await?
                 }
             };
-            if let Some(outcome) = retries.conclude(attempt).await? {
+            if let Some(outcome) = retries.outcome_or_retry(attempt).await? {
                 return Ok(outcome);
             }
         }
@@ -158,7 +158,7 @@ impl Store {
         switch: &Switch<'_>,
         ops: &[Op<'_>],
     ) -> Result<WriteAttempt, Error> {
-        let Some(guid) = retries.in_time(Guid::in_any_session(&self.client)).await? else {
+        let Some(guid) = retries.within_deadline(Guid::in_any_session(&self.client)).await? else {
             return Ok(WriteAttempt::TimedOut);
         };
         // The `guid` makes the pointer's data unique, so that it identifies this write.
@@ -204,7 +204,7 @@ impl Store {
         if let (Transmission::First, Some(session)) = (transmission, switch.session) {
             multi = multi.in_session(session);
         }
-        if let Some(limit) = retries.limit() {
+        if let Some(limit) = retries.time_left() {
             multi = multi.timeout(limit);
         }
         let error = match multi.await {

@@ -21,8 +21,8 @@ use crate::{
         support::{
             futures::first,
             parents::ensure_container,
-            retry::{attempts::RetryLoop, pause::Backoff},
-            session::{behind_sync, is_refusal, recover, wait_for_close},
+            retry::{attempts::RetryLoop, backoff::Backoff},
+            session::{is_refusal, sync_then_read, wait_for_close, wait_if_retryable},
         },
         update::Found,
     },
@@ -69,12 +69,13 @@ impl Store {
         let mut deleted = 0;
         loop {
             // Pruning is idempotent, so it simply starts over after a connection loss.
-            match retries.in_time(self.prune_once(&mut deleted)).await {
+            match retries.within_deadline(self.prune_once(&mut deleted)).await {
                 Ok(Some(())) => return Ok(deleted),
                 // The deadline of the retry policy has passed.
                 Ok(None) => return Err(Error::TimedOut { sent: Sent::Perhaps }),
-                // Wait for a reconnect or a throttling back-off. `recover` returns other errors.
-                Err(error) => _ = retries.in_time(recover(&self.client, error)).await?,
+                // Wait for a reconnect or a throttling back-off. `wait_if_retryable` returns other
+                // errors.
+                Err(error) => _ = retries.within_deadline(wait_if_retryable(&self.client, error)).await?,
             }
         }
     }
@@ -137,7 +138,8 @@ impl Store {
         if result == TxnResult::MarkerOverQuota {
             // This very draft may fill the quota. A writer creates its marker only once, together
             // with the draft, so a read can also prove that the writer is gone.
-            let is_writer_alive = behind_sync(self.client.sync(&marker), self.client.exists(&marker)).await?.is_some();
+            let is_writer_alive =
+                sync_then_read(self.client.sync(&marker), self.client.exists(&marker)).await?.is_some();
             if is_writer_alive {
                 return Ok(false);
             }

@@ -22,7 +22,7 @@ use crate::{
         support::{
             guid::Guid,
             retry::attempts::{RetryLoop, WriteAttempt},
-            session::session,
+            session::wait_for_session,
             write_budget::WriteBudget,
         },
         update::{Outcome, evidence::PriorState},
@@ -75,7 +75,7 @@ impl Store {
                     attempt
                 }
             };
-            if let Some(outcome) = retries.conclude(attempt).await? {
+            if let Some(outcome) = retries.outcome_or_retry(attempt).await? {
                 return Ok(outcome.map(|()| name));
             }
         }
@@ -84,7 +84,7 @@ impl Store {
     /// Returns the name for a new release, or `None` when the time is up.
     async fn next_name(&self, retries: &RetryLoop<'_>) -> Result<Option<String>, Error> {
         let Some(names) = retries.retry_step(|| self.names()).await? else { return Ok(None) };
-        let guid = retries.in_time(Guid::in_any_session(&self.client)).await?;
+        let guid = retries.within_deadline(Guid::in_any_session(&self.client)).await?;
         Ok(guid.map(|guid| layout::next_name(&names, guid)))
     }
 
@@ -105,7 +105,7 @@ impl Store {
         manifest: &Bytes,
         batches: &[Vec<SettingNode<'_>>],
     ) -> Result<(WriteAttempt, Option<Draft<'_>>), Error> {
-        let Some(session) = retries.in_time(session(&self.client)).await? else {
+        let Some(session) = retries.within_deadline(wait_for_session(&self.client)).await? else {
             return Ok((WriteAttempt::TimedOut, None));
         };
         let draft = Draft::new(self, session, name);
@@ -136,7 +136,7 @@ impl Store {
             // Charge this one transaction to the budget that limits the average size of
             // transactions.
             let transactions = 1;
-            WriteBudget::new(&self.client).settle(&ops, transactions);
+            WriteBudget::new(&self.client).send_padding_transactions(&ops, transactions);
         }
         Ok(attempt)
     }

@@ -36,7 +36,7 @@ impl RwLockLayout {
     pub(super) fn readers(self) -> NamingRules {
         let prefix: fn(Guid) -> String = match self {
             Self::Curator => |guid| format!("_c_{}-__READ__", guid.dashed()),
-            Self::Kazoo => |guid| format!("{}__rlock__", guid.plain()),
+            Self::Kazoo => |guid| format!("{}__rlock__", guid.to_hex()),
         };
         NamingRules { prefix, parse: parse_contender, is_blocking: is_writer }
     }
@@ -45,7 +45,7 @@ impl RwLockLayout {
     pub(super) fn writers(self) -> NamingRules {
         let prefix: fn(Guid) -> String = match self {
             Self::Curator => |guid| format!("_c_{}-__WRIT__", guid.dashed()),
-            Self::Kazoo => |guid| format!("{}__lock__", guid.plain()),
+            Self::Kazoo => |guid| format!("{}__lock__", guid.to_hex()),
         };
         NamingRules { prefix, parse: parse_contender, is_blocking: always_blocking }
     }

@@ -16,7 +16,7 @@ use super::{
 };
 use crate::{
     client::{Client, Error},
-    recipes::support::session::in_time,
+    recipes::support::session::timeout_or_none,
     record::Acl,
 };
 
@@ -178,8 +178,9 @@ impl RwLock {
     ///
     #[doc = burst_docs!(contends)]
     pub async fn read_timeout(&self, limit: Duration) -> Result<Option<LockGuard>, Error> {
-        // Boxed, because the future of `in_time` is three times the size of the one that it wraps.
-        in_time(&self.contenders.client, limit, Box::pin(self.read())).await
+        // Boxed, because the future of `timeout_or_none` is three times the size of the one that it
+        // wraps.
+        timeout_or_none(&self.contenders.client, limit, Box::pin(self.read())).await
     }
 
     /// Waits until the lock is acquired for writing, and returns the guard.
@@ -222,7 +223,7 @@ impl RwLock {
     #[doc = burst_docs!(contends)]
     pub async fn write_timeout(&self, limit: Duration) -> Result<Option<WriteGuard>, Error> {
         // Boxed, as in `read_timeout`.
-        in_time(&self.contenders.client, limit, Box::pin(self.write())).await
+        timeout_or_none(&self.contenders.client, limit, Box::pin(self.write())).await
     }
 
     /// Returns the node names of the holders and the waiters, sorted by sequence number. That is

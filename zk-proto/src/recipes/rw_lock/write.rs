@@ -8,7 +8,7 @@ use crate::{
     recipes::{
         contention::ContenderQueue,
         lock::LockGuard,
-        support::{cleanup::child, orphans::tagged_name, session::recover_in_session},
+        support::{cleanup::child, orphans::new_node_guid, session::wait_if_retryable_in_session},
     },
     request::Create2,
 };
@@ -47,7 +47,7 @@ impl WriteGuard {
     /// * Any other error that the server returns.
     pub async fn downgrade(self) -> Result<LockGuard, Error> {
         let client = self.readers.client.clone();
-        client.limit_call(self.downgrade_unlimited()).await
+        client.with_request_timeout(self.downgrade_unlimited()).await
     }
 
     /// Like `downgrade`, but without the client's request timeout.
@@ -58,9 +58,9 @@ impl WriteGuard {
         let write_node = guard.into_own();
         // Name the reader's node: a reader's prefix with a unique id, then the writer's sequence
         // number. The create is not sequential, so the node keeps the writer's place in the queue.
-        let prefix = (readers.naming.prefix)(tagged_name(&readers.client, write_node.session(), &readers.path));
+        let prefix = (readers.naming.prefix)(new_node_guid(&readers.client, write_node.session(), &readers.path));
         let number = number.expect("it stands in line, so it has a number");
-        let read_node = write_node.replaced_by(child(&readers.path, &format!("{prefix}{}", number.for_successor())));
+        let read_node = write_node.replacement_at(child(&readers.path, &format!("{prefix}{}", number.for_successor())));
         loop {
             let mut create = Create2::new(read_node.path(), &*readers.data);
             create.mode = CreateMode::Ephemeral;
@@ -74,7 +74,7 @@ impl WriteGuard {
             }
             // Retry after a disconnect or throttling, and return any other error. If the reply was
             // lost, the next attempt reveals whether this attempt was applied.
-            recover_in_session(&readers.client, error).await?;
+            wait_if_retryable_in_session(&readers.client, error).await?;
         }
         // The transaction has deleted the writer's node.
         write_node.forget();

@@ -33,9 +33,9 @@ use crate::{
         support::{
             cleanup::wait_for_removals,
             futures::{join, join_all},
-            orphans::tagged_name,
+            orphans::new_node_guid,
             protected::{self, NodeSpec, OwnNode},
-            session::{ErrorClass, recover_in_session, session},
+            session::{ErrorClass, wait_for_session, wait_if_retryable_in_session},
         },
     },
 };
@@ -71,7 +71,7 @@ impl Semaphore {
         let mut restarts_left = MAX_RESTARTS;
         let mut last_session = None;
         loop {
-            let session = session(&self.lock_queue.client).await?;
+            let session = wait_for_session(&self.lock_queue.client).await?;
             if last_session != Some(session) {
                 last_session = Some(session);
                 restarts_left = MAX_RESTARTS;
@@ -168,7 +168,7 @@ impl Semaphore {
                 Err(error) => return Err(error),
                 Ok(_) => return Ok(false),
             };
-            recover_in_session(client, error).await?;
+            wait_if_retryable_in_session(client, error).await?;
         }
     }
 
@@ -269,7 +269,7 @@ impl Semaphore {
     /// returned `OwnNode` deletes the node in the background.
     async fn create_lease(&self, session: SessionId) -> Result<OwnNode, Error> {
         let (prefix, mode) =
-            self.layout.lease_name_and_mode(tagged_name(&self.lock_queue.client, session, &self.leases_path));
+            self.layout.lease_name_and_mode(new_node_guid(&self.lock_queue.client, session, &self.leases_path));
         let data = &*self.data;
         let acl = self.lock_queue.acl.as_deref();
         let is_nested = self.lock_queue.is_nested;

@@ -81,7 +81,7 @@ impl SemaphoreLayout {
     pub(super) fn lease_name_and_mode(self, guid: Guid) -> (String, CreateMode) {
         match self {
             Self::Curator => (format!("_c_{}-lease-", guid.dashed()), CreateMode::EphemeralSequential),
-            Self::Kazoo => (guid.plain(), CreateMode::Ephemeral),
+            Self::Kazoo => (guid.to_hex(), CreateMode::Ephemeral),
         }
     }
 }

@@ -13,7 +13,7 @@ use crate::{
             futures::{first, join},
             protected::OwnNode,
             recheck::CheckedWatcher,
-            session::recover_in_session,
+            session::wait_if_retryable_in_session,
         },
     },
     request::Children,
@@ -82,7 +82,9 @@ impl Semaphore {
     pub(super) async fn snapshot(&self, session: SessionId) -> Result<Snapshot, SemaphoreError> {
         loop {
             match self.snapshot_once(session).await {
-                Err(SemaphoreError::Client(error)) => recover_in_session(&self.lock_queue.client, error).await?,
+                Err(SemaphoreError::Client(error)) => {
+                    wait_if_retryable_in_session(&self.lock_queue.client, error).await?
+                }
                 result => return result,
             }
         }
@@ -108,7 +110,9 @@ impl Semaphore {
     ) -> Result<Option<(Snapshot, Watchers)>, SemaphoreError> {
         loop {
             match self.watch_once(lock_node.session(), lock_node).await {
-                Err(SemaphoreError::Client(error)) => recover_in_session(&self.lock_queue.client, error).await?,
+                Err(SemaphoreError::Client(error)) => {
+                    wait_if_retryable_in_session(&self.lock_queue.client, error).await?
+                }
                 result => return result,
             }
         }

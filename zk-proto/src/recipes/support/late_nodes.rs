@@ -102,7 +102,7 @@ impl Removable for DuplicateNode {
     async fn try_remove(&mut self, client: &Client, session: SessionId) -> Result<(), Error> {
         let is_duplicate = |number: &str| self.own_name.strip_prefix(&self.prefix) != Some(number);
         match find_own_ephemeral(client, session, &self.parent, &self.prefix, &is_duplicate).await? {
-            Some(path) => NodeToDelete::ByPath { path }.try_remove(client, session).await,
+            Some(path) => NodeToDelete::AtPath { path }.try_remove(client, session).await,
             None => Ok(()),
         }
     }

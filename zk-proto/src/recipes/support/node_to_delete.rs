@@ -30,7 +30,7 @@ use crate::{
 #[derive(Clone, Debug)]
 pub(crate) enum NodeToDelete {
     /// Recognized by its path, which is unique. For example, the node of a held lock.
-    ByPath { path: String },
+    AtPath { path: String },
     /// Recognized by `prefix`, the unique beginning of its name. The create has not been answered,
     /// so the client searches for the node. For example, that of a cancelled acquire.
     ByUniquePrefix { parent: String, prefix: String },
@@ -62,7 +62,7 @@ impl NodeToDelete {
     /// Returns the name or data by which the client recognizes the node.
     pub(super) fn name(&self) -> &str {
         match self {
-            Self::ByPath { path } | Self::ByZxid { path, .. } => crate::path::name(path),
+            Self::AtPath { path } | Self::ByZxid { path, .. } => crate::path::name(path),
             Self::ByUniquePrefix { prefix, .. } | Self::ByCommonPrefix { prefix, .. } => prefix,
             Self::ByToken { token, .. } => token,
         }
@@ -73,7 +73,7 @@ impl NodeToDelete {
     /// `ByZxid`, for the retries.
     async fn prepare_delete(&mut self, client: &Client, session: SessionId) -> Result<Option<String>, Error> {
         match self {
-            Self::ByPath { path } => Ok(Some(path.clone())),
+            Self::AtPath { path } => Ok(Some(path.clone())),
             Self::ByUniquePrefix { parent, prefix } => find_by_prefix(client, session, parent, prefix).await,
             Self::ByZxid { path, reservation, late_writes } => {
                 let is_there = wait_until_deletable(client, session, path, reservation.created(), *late_writes).await?;
@@ -108,7 +108,7 @@ impl NodeToDelete {
 impl Removable for NodeToDelete {
     fn path(&self) -> String {
         match self {
-            Self::ByPath { path } | Self::ByZxid { path, .. } | Self::ByToken { path, .. } => path.clone(),
+            Self::AtPath { path } | Self::ByZxid { path, .. } | Self::ByToken { path, .. } => path.clone(),
             Self::ByUniquePrefix { parent, prefix } | Self::ByCommonPrefix { parent, prefix } => child(parent, prefix),
         }
     }

@@ -69,7 +69,7 @@ impl CheckedWatcher {
     }
 
     fn new(client: &Client, path: &str, seen: WatchedState, watcher: Watcher, checker: Checker) -> Self {
-        let checks = poll_for_change(client.clone(), Text::from(path), seen, client.connections(), checker);
+        let checks = poll_for_change(client.clone(), Text::from(path), seen, client.connection_count(), checker);
         Self { watcher, checks: Some(Box::pin(checks)) }
     }
 
@@ -192,7 +192,7 @@ pub(crate) async fn rate_limited_check(client: &Client, path: &str, checker: Che
         // queue, and all be sent at once.
         if matches!(client.state(), State::Connected { .. }) {
             #[cfg(feature = "test-hooks")]
-            client.note_check(path);
+            client.report_recheck_to_test_cluster(path);
             let stat = client.exists(path).send();
             return stat.await;
         }

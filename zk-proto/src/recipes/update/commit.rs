@@ -107,7 +107,7 @@ impl Commit {
     async fn send(&self, retries: &RetryLoop<'_>, ops: &[Op<'_>], checks: usize) -> Result<WriteAttempt, Error> {
         let only_checks = ops.len() == checks;
         let mut multi = self.client.multi().write_kind(WriteKind::AtMostOnce).ops(ops.iter().cloned());
-        if let Some(limit) = retries.limit() {
+        if let Some(limit) = retries.time_left() {
             multi = multi.timeout(limit);
         }
         let error = match multi.await {

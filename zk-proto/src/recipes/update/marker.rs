@@ -10,12 +10,12 @@ use crate::{
     path,
     recipes::support::{
         cleanup::child,
-        leftover::Leftover,
         lost_write::{LateWriteTracker, Verdict},
-        orphans::tagged_name,
+        node_to_delete::NodeToDelete,
+        orphans::new_node_guid,
         parents::{ensure_container, with_parents},
         protected::OwnNode,
-        session::{exists_now, retry_in_session},
+        session::{exists_after_sync, retry_in_session},
     },
     record::Acl,
     request::{Create2, Op},
@@ -25,11 +25,11 @@ use crate::{
 pub(super) fn new_guard(client: &Client, session: SessionId, target: &str) -> OwnNode {
     let parent = parent(target);
     // A unique name of 32 hexadecimal digits.
-    let name = tagged_name(client, session, &parent).plain();
+    let name = new_node_guid(client, session, &parent).to_hex();
     let path = child(&parent, &name);
     // The node does not exist yet. When dropped, this guard searches `parent` for the name, and
     // deletes the node if the transaction has created it.
-    OwnNode::before_create(client, session, path, Leftover::MaybeCreated { parent, prefix: name })
+    OwnNode::before_create(client, session, path, NodeToDelete::ByUniquePrefix { parent, prefix: name })
 }
 
 /// Returns the operation that creates a marker.
@@ -58,7 +58,7 @@ pub(super) async fn block_late_write(
     let create = || client.create(path, b"void").mode(CreateMode::Ephemeral).optional_acl(acl).in_session(session);
     match retry_in_session(client, || with_parents(ensure, create)).await {
         Ok(_) => {}
-        Err(Error::Server(ErrorCode::NodeExists)) => match exists_now(client, session, path).await? {
+        Err(Error::Server(ErrorCode::NodeExists)) => match exists_after_sync(client, session, path).await? {
             // An earlier attempt of this function has created the marker.
             Some(stat) if stat.data_length > 0 => {}
             Some(_) => return Ok(Verdict::Applied(())),
@@ -68,7 +68,7 @@ pub(super) async fn block_late_write(
         Err(error) => return Err(error),
     }
     // Keep the marker until the lost transaction can no longer arrive.
-    marker.delete_when_settled(tracker);
+    marker.delete_after_longest_stall(tracker);
     Ok(Verdict::NotApplied)
 }
 

@@ -5,7 +5,7 @@ use crate::{
     SessionId, Zxid,
     client::{Client, Error},
     path,
-    recipes::support::session::{latest, session},
+    recipes::support::session::{sync_if_possible_then_read, wait_for_session},
     record::Stat,
 };
 
@@ -15,10 +15,11 @@ use crate::{
 /// Reads all nodes twice. A node that shows the same zxid both times has not changed in
 /// between, so at the moment between the two passes, all nodes were in the expected state.
 pub(super) async fn is_unchanged(client: &Client, nodes: &[(&str, Option<Stat>)]) -> Result<bool, Error> {
-    let session = session(client).await?;
-    // Read after a `sync`, in case the server lags. `latest` also accepts a read-only server, which
-    // cannot sync.
-    let first_pass = latest(client.sync("/").in_session(session), read_all(client, session, nodes)).await?;
+    let session = wait_for_session(client).await?;
+    // Read after a `sync`, in case the server lags. `sync_if_possible_then_read` also accepts a
+    // read-only server, which cannot sync.
+    let first_pass =
+        sync_if_possible_then_read(client.sync("/").in_session(session), read_all(client, session, nodes)).await?;
     if first_pass.is_none() {
         return Ok(false);
     }

@@ -15,7 +15,7 @@ use crate::{
             futures::first,
             observable::{Observable, Publisher, Status},
             report::Report,
-            retry::demand::Demand,
+            retry::trigger::RetryTrigger,
             session::client_ended_error,
         },
     },
@@ -54,9 +54,9 @@ impl<T> Observable<Published<T>> {
     pub(in crate::recipes) async fn ready(
         &self,
         client: &Client,
-        retry_trigger: &Demand,
+        retry_trigger: &RetryTrigger,
     ) -> Result<SharedView<T>, Error> {
-        let found = retry_trigger.result(client, self, |published| match &published.read_error {
+        let found = retry_trigger.wait_for_result(client, self, |published| match &published.read_error {
             _ if published.is_initialized => Some(Ok(published.observed.clone())),
             Some(error @ (Error::Server(ErrorCode::NoAuth) | Error::ReplyTooLarge { .. })) => Some(Err(error.clone())),
             Some(_) | None => None,
@@ -70,7 +70,7 @@ impl<T> Observable<Published<T>> {
         client: &Client,
         predicate: impl Fn(&Published<T>) -> bool,
     ) -> Result<SharedView<T>, Error> {
-        let found = self.find_or_end(|published| predicate(published).then(|| published.observed.clone()));
+        let found = self.wait_for_or_end(|published| predicate(published).then(|| published.observed.clone()));
         found.await.ok_or_else(|| client_ended_error(client))
     }
 }
@@ -89,7 +89,7 @@ pub(super) async fn follow<C: ValueCodec>(
         publish(&view, &*codec, &published, || Report::ValueRejected.emit(&client, cache.path()));
         first! {
             // The last handle was dropped.
-            () = published.unwanted() => return,
+            () = published.unsubscribed() => return,
             newer = cache.changed(&view) => match newer {
                 Ok(newer) => view = newer,
                 // The client has ended.

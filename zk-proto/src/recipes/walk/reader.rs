@@ -16,7 +16,7 @@ use crate::{
     Zxid,
     client::{Call, Client, Error, ResponseFuture, Sleep, WindowShare},
     code::ErrorCode,
-    recipes::support::{retry::pause::after_throttling, session::ErrorClass},
+    recipes::support::{retry::backoff::throttling_backoff, session::ErrorClass},
     record::{Acl, Stat},
     request::{Children, GetChildren, GetData, NodeData, Request},
 };
@@ -245,9 +245,9 @@ impl Reader {
         let pending = match part {
             Part::Data => ReplyFuture::Data(self.send_with_timeout(self.client.request(GetData::new(path)))),
             Part::Acl => ReplyFuture::Acl(self.send_with_timeout(self.client.get_acl(path))),
-            Part::Children { expected_count } => ReplyFuture::Children(
-                self.send_with_timeout(self.client.request(GetChildren::new(path)).expecting_names(expected_count)),
-            ),
+            Part::Children { expected_count } => ReplyFuture::Children(self.send_with_timeout(
+                self.client.request(GetChildren::new(path)).batchable_if_few_children(expected_count),
+            )),
             Part::ChildrenAndStat => {
                 ReplyFuture::ChildrenAndStat(self.send_with_timeout(self.client.get_children(path)))
             }
@@ -277,7 +277,7 @@ impl Reader {
                 return Ok(count);
             }
             // Start a back-off, and loop again to poll it, so that it wakes the task.
-            self.backoff = Some(after_throttling(&self.client));
+            self.backoff = Some(throttling_backoff(&self.client));
         }
     }
 

@@ -15,7 +15,7 @@ use crate::{
         liveness::{Contact, Lapse},
         loss::LostLink,
         requests::{
-            capabilities::UnsupportedOps,
+            capabilities::OpSet,
             entry::{Entry, Owner, RequestId, WriteKind},
             resend_limits,
         },
@@ -240,8 +240,8 @@ impl<T, W: Clone> Session<T, W> {
 
 /// Returns whether to resend a request that was in flight on a lost link. `refused_ops` are those
 /// that the server has refused as unknown; a suspected lack of support is not enough.
-fn should_resend<T>(entry: &Entry<T>, refused_ops: UnsupportedOps, server_has_replied: bool) -> bool {
-    let is_wanted = matches!(entry.owner, Owner::Caller { .. }) && !entry.overtakes;
+fn should_resend<T>(entry: &Entry<T>, refused_ops: OpSet, server_has_replied: bool) -> bool {
+    let is_wanted = matches!(entry.owner, Owner::Caller { .. }) && !entry.is_prioritized;
     if !is_wanted || entry.lost_repeatedly_error(server_has_replied).is_some() {
         return false;
     }
@@ -251,7 +251,7 @@ fn should_resend<T>(entry: &Entry<T>, refused_ops: UnsupportedOps, server_has_re
     // If the server has refused an operation and closed the connection, two more kinds of request
     // are safe to resend: those with that operation, which it cannot have applied, and those that
     // only set a watch.
-    let closed_after_refusal = refused_ops != UnsupportedOps::NOTHING;
+    let closed_after_refusal = refused_ops != OpSet::EMPTY;
     let is_harmless = refused_ops.contains(entry.op) || entry.watch().is_some();
     closed_after_refusal && is_harmless && entry.keeps_frame()
 }

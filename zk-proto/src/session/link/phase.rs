@@ -16,15 +16,15 @@ use crate::{
         error::End,
         liveness::ProofRule,
         requests::{
-            capabilities::{Capabilities, UnsupportedOps},
+            capabilities::{Capabilities, OpSet},
             entry::{Entry, RequestId},
             gate::Gate,
             oversize::Skipping,
             window::Window,
         },
         watches::{
+            removal::ThrottledRemovals,
             replay::{Replay, Throttled},
-            upkeep::ThrottledRemovals,
         },
     },
     wire::BufferPool,
@@ -157,9 +157,9 @@ pub(in crate::session) struct Ready<T> {
     /// Memory for large replies.
     pub(in crate::session) buffer_pool: BufferPool,
     /// The operations that the server does not support, or seems not to support.
-    pub(in crate::session) unsupported: UnsupportedOps,
+    pub(in crate::session) unsupported: OpSet,
     /// The operations that the server has refused as unknown on this link.
-    pub(in crate::session) refused_ops: UnsupportedOps,
+    pub(in crate::session) refused_ops: OpSet,
     /// Decides which requests may be in flight together.
     pub(in crate::session) gate: Gate,
     /// Whether reads may be *bundled*: combined into one `multiRead`.
@@ -201,10 +201,10 @@ impl<T> Ready<T> {
             skipping: None,
             buffer_pool: BufferPool::default(),
             unsupported: learnt.unsupported,
-            refused_ops: UnsupportedOps::NOTHING,
+            refused_ops: OpSet::EMPTY,
             // `unproven` operations may be unsupported, which only trying them shows. ClickHouse
             // Keeper lists its features instead.
-            gate: Gate::new(if outcome.is_keeper_like { UnsupportedOps::NOTHING } else { learnt.unproven }),
+            gate: Gate::new(if outcome.is_keeper_like { OpSet::EMPTY } else { learnt.unproven }),
             bundles_reads: true,
             pause_until_drained: false,
             send_state: if outcome.is_keeper_like { SendState::FeatureQueryDue } else { SendState::Running },
@@ -225,9 +225,9 @@ impl<T> Ready<T> {
 
     /// Notes that the server has said that it does not support an operation.
     pub(in crate::session) fn note_unsupported(&mut self, op: OpCode) {
-        self.refused_ops = self.refused_ops.and(UnsupportedOps::with(op));
-        self.unsupported = self.unsupported.and(self.refused_ops);
-        self.gate.disprove(self.unsupported);
+        self.refused_ops = self.refused_ops.union(OpSet::same_release_or_later(op));
+        self.unsupported = self.unsupported.union(self.refused_ops);
+        self.gate.mark_unsupported(self.unsupported);
     }
 
     /// Returns whether what is in flight must be answered before anything else is sent.
@@ -238,9 +238,9 @@ impl<T> Ready<T> {
     /// Returns the position of a caller's request in flight.
     pub(in crate::session) fn position(&self, request: RequestId) -> Option<usize> {
         let index = self.in_flight.partition_point(|entry| entry.id < request);
-        // A request that was sent ahead of older ones (`overtakes`) repeats the id of the entry
+        // A request that was sent ahead of older ones (`is_prioritized`) repeats the id of the entry
         // before it, to keep the queue sorted. It is not the caller's request.
-        self.in_flight.get(index).is_some_and(|entry| entry.id == request && !entry.overtakes).then_some(index)
+        self.in_flight.get(index).is_some_and(|entry| entry.id == request && !entry.is_prioritized).then_some(index)
     }
 
     /// Returns whether a bundle is in flight. If so, it may have caused the disconnect, so this

@@ -12,8 +12,7 @@
 //! 2. The `multiRead` waits until all of these are answered, because it
 //!    [must be sent alone](Entry::must_be_sent_alone).
 //! 3. [`Session::handle_node_size`] adds up the sizes. If the sum reaches [`FATAL_REPLY_BYTES`],
-//! the
-//!    `multiRead` fails with `LostRepeatedly`. Otherwise the session resends it.
+//!    the `multiRead` fails with `LostRepeatedly`. Otherwise the session resends it.
 
 use alloc::vec::Vec;
 

@@ -177,7 +177,7 @@ impl<T, W: Clone> Session<T, W> {
             Owner::Caller { .. } | Owner::Orphan { .. } => None,
         });
         let to_resend = ready.replay.iter().flat_map(|replay| &replay.to_resend);
-        let throttled = ready.throttled.iter().flat_map(|throttled| &throttled.frames).chain(to_resend);
+        let throttled = ready.throttled_replay.iter().flat_map(|throttled| &throttled.frames).chain(to_resend);
         let oldest_built = unanswered.chain(throttled.map(|frame| frame.internal)).filter_map(since).min();
 
         let has_unbuilt_frames = ready.replay.as_ref().is_some_and(|replay| replay.scans_registry());
@@ -201,7 +201,8 @@ impl<T, W: Clone> Session<T, W> {
     pub(in crate::session) fn handle_throttled_replay(&mut self, entry: &Entry<T>) {
         let (Phase::Ready(ready), &Owner::Session(internal)) = (&mut self.phase, &entry.owner) else { return };
         let until = self.now + THROTTLE_BACKOFF;
-        let throttled = ready.throttled.get_or_insert_with(|| Box::new(Throttled { until, frames: VecDeque::new() }));
+        let throttled =
+            ready.throttled_replay.get_or_insert_with(|| Box::new(Throttled { until, frames: VecDeque::new() }));
         if matches!(internal, Internal::SetWatches { .. }) && !throttled.has_replay_frame() {
             // This is the first throttled frame of the replay. Make `next_resync` start over.
             let first_slot = 0;
@@ -217,7 +218,7 @@ impl<T, W: Clone> Session<T, W> {
     /// Resumes sending when the back-off is over, starting with the throttled frames.
     pub(in crate::session) fn retry_replay_if_due(&mut self) {
         let Phase::Ready(ready) = &mut self.phase else { return };
-        if let Some(throttled) = ready.throttled.take_if(|throttled| throttled.until <= self.now) {
+        if let Some(throttled) = ready.throttled_replay.take_if(|throttled| throttled.until <= self.now) {
             ready.replay.get_or_insert_default().add_throttled(*throttled);
             ready.send_state = SendState::Running;
         }

@@ -57,7 +57,7 @@ pub(super) enum Input {
 impl Engine {
     /// Waits for the next input. Returns `None` when the task should end.
     pub(super) fn poll_input(&mut self, cx: &mut Context<'_>) -> Poll<Option<Input>> {
-        if self.shared.poll_unwanted(cx).is_ready() {
+        if self.shared.poll_unsubscribed(cx).is_ready() {
             // The cache's last handle was dropped.
             return Poll::Ready(None);
         }

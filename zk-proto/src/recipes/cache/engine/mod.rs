@@ -66,7 +66,7 @@ use crate::{
     client::{Background, Sleep, States, WatchEnd, WindowShare},
     recipes::support::{
         observable::Publisher,
-        retry::{demand::Demand, pause::Backoff},
+        retry::{backoff::Backoff, trigger::RetryTrigger},
     },
     session::State,
 };
@@ -81,7 +81,7 @@ use watching::{FallbackReason, Watch};
 const REMOVAL_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// Keeps the cache up to date until all its handles are dropped or the client has ended.
-pub(super) async fn run(client: Background, shared: Publisher<CacheState>, retry_trigger: Arc<Demand>) {
+pub(super) async fn run(client: Background, shared: Publisher<CacheState>, retry_trigger: Arc<RetryTrigger>) {
     let root = shared.with(|state| state.mirror.scope.root.clone());
     let watch = match shared.with(|state| state.mirror.watch_mode()) {
         WatchMode::Recursive => Watch::Recursive { watcher: None, add_watch_reply: None },
@@ -158,7 +158,7 @@ struct Engine {
     retry_timer: Option<Sleep>,
     /// Receives requests to retry before the back-off is over, after a read has failed with
     /// `NoAuth`. They come from callers of the cache's `synced`, and from `Client::add_auth`.
-    retry_trigger: Arc<Demand>,
+    retry_trigger: Arc<RetryTrigger>,
     /// Completes at the next such request. Set when a read fails with `NoAuth`.
     early_retry: Option<Pin<Box<dyn Future<Output = ()> + Send>>>,
     /// The pause after the server has throttled a read. The engine sends no reads while it is set.
@@ -210,7 +210,7 @@ impl Engine {
             Input::WatchAdded(Ok(watcher)) => {
                 // With a size limit, a burst of events could overflow the watcher's queue and force
                 // a new resync. `take_events` keeps the queue short.
-                watcher.lift_limit();
+                watcher.remove_event_limit();
                 self.watch = Watch::Recursive { watcher: Some(watcher), add_watch_reply: None };
                 self.start_resync();
             }

@@ -22,7 +22,7 @@ use crate::{
                 reads::{Answer, ReadKind},
             },
         },
-        support::retry::pause::after_throttling,
+        support::retry::backoff::throttling_backoff,
     },
 };
 
@@ -67,7 +67,7 @@ impl Engine {
                     let path: &str = &reply.pending.path;
                     if *path == *self.root {
                         // Callers of `synced` may be waiting for the result of this read.
-                        self.retry_trigger.note_failure();
+                        self.retry_trigger.report_failed_read();
                     }
                     self.listen_for_early_retry();
                 }
@@ -81,7 +81,7 @@ impl Engine {
         self.early_retry.get_or_insert_with(|| {
             let client = self.client.clone();
             let retry_trigger = self.retry_trigger.clone();
-            Box::pin(async move { retry_trigger.next_attempt(&client).await })
+            Box::pin(async move { retry_trigger.triggered(&client).await })
         });
     }
 
@@ -117,7 +117,7 @@ impl Engine {
         // A complete mirror has no throttled read left to send, so it needs no pause.
         let needs_pause = summary.is_throttled && !is_complete;
         if needs_pause && self.throttle_pause.is_none() {
-            self.throttle_pause = Some(after_throttling(&self.client));
+            self.throttle_pause = Some(throttling_backoff(&self.client));
         }
         // Even a complete mirror can have errors: the server may refuse nodes below the root.
         let has_errors = self.shared.with(|state| !state.mirror.errors().is_empty());

@@ -16,7 +16,7 @@ use super::{
     pending_reads::{Expected, PendingRead, SentRead},
     reads::{Answer, ReadKind},
 };
-use crate::{client::Error, path, recipes::support::retry::demand::DENIED, record::Stat, request::Children};
+use crate::{client::Error, path, recipes::support::retry::trigger::NO_AUTH, record::Stat, request::Children};
 
 impl Mirror {
     /// Applies the result of a read, and then either forgets the read or queues it again.
@@ -233,7 +233,7 @@ impl Mirror {
         // On a new `NoAuth`, check the root too: the client may have lost its permission
         // for the whole tree, which sends no event. Skip this if the read is part of a
         // resync, because the resync has just read the root.
-        let is_newly_denied = error == DENIED && before.is_none();
+        let is_newly_denied = error == NO_AUTH && before.is_none();
         if is_newly_denied && !sent.blocks_resync && self.root_error().is_none() {
             self.queue_read(&self.scope.root.clone(), ReadKind::Node);
         }

@@ -11,8 +11,8 @@ use crate::{
     client::{Client, Error},
     path,
     recipes::support::{
-        observable::{Status, Subscription, publish},
-        retry::demand::Demand,
+        observable::{Status, Subscription, status_channel},
+        retry::trigger::RetryTrigger,
         revision::Revision,
         session::client_ended_error,
     },
@@ -86,7 +86,7 @@ pub struct NodeCache(Arc<Handle>);
 struct Handle {
     published: Subscription<NodeView>,
     /// Lets callers ask the task to retry a denied read before its back-off is over.
-    retry_trigger: Arc<Demand>,
+    retry_trigger: Arc<RetryTrigger>,
     client: Client,
     path: String,
 }
@@ -187,8 +187,8 @@ impl NodeCache {
     pub fn new(client: &Client, path: &str) -> Result<Self, Error> {
         path::validate(path)?;
         let view = NodeView { node: NodeState::Unknown, is_stale: true, trouble: None };
-        let (publisher, published) = publish(client, view);
-        let retry_trigger = Demand::new(client);
+        let (publisher, published) = status_channel(client, view);
+        let retry_trigger = RetryTrigger::new(client);
         client.for_recipe().spawn(|client| task::run(client, path.to_string(), publisher, retry_trigger.clone()));
         Ok(Self(Arc::new(Handle { published, retry_trigger, client: client.for_recipe(), path: path.to_string() })))
     }
@@ -198,7 +198,7 @@ impl NodeCache {
         &self.0.path
     }
 
-    pub(in crate::recipes) fn retry_trigger(&self) -> &Arc<Demand> {
+    pub(in crate::recipes) fn retry_trigger(&self) -> &Arc<RetryTrigger> {
         &self.0.retry_trigger
     }
 
@@ -216,7 +216,7 @@ impl NodeCache {
     ///
     /// Fails if the client has ended, because the view can no longer change.
     pub async fn changed(&self, known: &NodeView) -> Result<NodeView, Error> {
-        let changed = self.0.published.find_or_end(|view| (!view.is_same_as(known)).then(|| view.clone()));
+        let changed = self.0.published.wait_for_or_end(|view| (!view.is_same_as(known)).then(|| view.clone()));
         changed.await.ok_or_else(|| client_ended_error(&self.0.client))
     }
 

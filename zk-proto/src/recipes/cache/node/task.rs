@@ -19,8 +19,8 @@ use crate::{
             observable::Publisher,
             recheck::CheckedWatcher,
             retry::{
-                demand::{DENIED, Demand},
-                pause::Backoff,
+                backoff::Backoff,
+                trigger::{NO_AUTH, RetryTrigger},
             },
             revision::Revision,
         },
@@ -66,7 +66,7 @@ const SUSPICIOUS_LOST_READS: u32 = 6;
 
 struct Task {
     /// Lets callers ask for an early retry, and learn of its failure.
-    retry_trigger: Arc<Demand>,
+    retry_trigger: Arc<RetryTrigger>,
     publisher: Publisher<NodeView>,
     path: String,
     client: Background,
@@ -77,7 +77,12 @@ struct Task {
 }
 
 /// Reads the node whenever it changes, until all handles were dropped or the client has ended.
-pub(super) async fn run(client: Background, path: String, publisher: Publisher<NodeView>, retry_trigger: Arc<Demand>) {
+pub(super) async fn run(
+    client: Background,
+    path: String,
+    publisher: Publisher<NodeView>,
+    retry_trigger: Arc<RetryTrigger>,
+) {
     let mut task =
         Task { retry_trigger, publisher, path, client, is_connected: false, backoff: Backoff::TREE, lost_reads: 0 };
     // The first state is the current one. If the client is connected, that starts the first read.
@@ -86,11 +91,11 @@ pub(super) async fn run(client: Background, path: String, publisher: Publisher<N
     loop {
         // After `NoAuth`, a caller or new credentials can trigger a retry during the back-off.
         let is_reading = matches!(waiting, Waiting::Reply(_));
-        let is_denied = !is_reading && task.publisher.with(|view| view.trouble == Some(DENIED));
+        let is_denied = !is_reading && task.publisher.with(|view| view.trouble == Some(NO_AUTH));
         let early_retry = async {
             if task.is_connected && is_denied {
                 // Boxed, because few caches ever need it.
-                Box::pin(task.retry_trigger.next_attempt(&task.client)).await;
+                Box::pin(task.retry_trigger.triggered(&task.client)).await;
             } else {
                 pending::<()>().await;
             }
@@ -183,7 +188,7 @@ impl Task {
             view.is_stale = true;
             view.trouble = Some(error);
         });
-        self.retry_trigger.note_failure();
+        self.retry_trigger.report_failed_read();
     }
 
     /// Changes the view, and wakes waiting callers if the view differs afterwards.
@@ -206,7 +211,7 @@ async fn next_input(publisher: &Publisher<NodeView>, states: &mut States, waitin
         }
     };
     first! {
-        () = publisher.unwanted() => Input::End,
+        () = publisher.unsubscribed() => Input::End,
         state = states.next_while_open() => state.map_or(Input::End, Input::State),
         input = node => input,
     }

@@ -29,7 +29,7 @@ impl Reconciler {
             Some(session) => session,
             None if is_ephemeral => return Ok(()),
             // A persistent node may exist from an earlier run of the program.
-            None => session::session(&self.client).await?,
+            None => session::wait_for_session(&self.client).await?,
         };
         self.remove_in(session).await
     }

@@ -9,7 +9,7 @@ use crate::{
     recipes::{
         kept::OnMissingParent,
         support::{
-            retry::pause::after_throttling,
+            retry::backoff::throttling_backoff,
             session::{ErrorClass, is_refusal},
         },
     },
@@ -42,7 +42,7 @@ impl Reconciler {
                 if step == StepKind::Check {
                     self.publish(KeptState::Pending);
                 }
-                self.back_off(Phase::BackingOff(after_throttling(&self.client)));
+                self.back_off(Phase::BackingOff(throttling_backoff(&self.client)));
             }
             ErrorClass::Definite => self.handle_definite_error(error, step, freshness),
         }
@@ -106,7 +106,7 @@ impl Reconciler {
         // create whose reply was lost: the other client's node could be deleted, the old create
         // could succeed, and this task would have to keep the resulting node.
         match self.spec.lost_creates.oldest_tracker() {
-            Some(create) => create.drop_safeguard_unless_suspect(&self.client, &mut self.watcher),
+            Some(create) => create.drop_safeguard_if_unneeded(&self.client, &mut self.watcher),
             None => self.watcher = None,
         }
     }

@@ -13,7 +13,7 @@ use crate::{
             OnChange,
             action::{Action, KnownData, LocalView, next_action},
         },
-        support::retry::pause::jittered,
+        support::retry::backoff::jittered,
     },
     record::Stat,
 };
@@ -178,7 +178,7 @@ impl Reconciler {
             self.has_backed_off = false;
             return step(self);
         }
-        match self.backoff.count(self.client.driver_time()) {
+        match self.backoff.next_delay(self.client.driver_time()) {
             delay if delay <= SKIPPED_DELAY => step(self),
             delay => self.back_off(Phase::BackingOff(self.client.sleep(jittered(&self.client, delay)))),
         }

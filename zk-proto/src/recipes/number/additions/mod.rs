@@ -19,7 +19,7 @@ use super::{AtomicNumber, Counted, NumberError};
 use crate::{
     client::Error,
     recipes::{
-        support::observable::{Publisher, Status, promise},
+        support::observable::{Publisher, Status, standalone_channel},
         update::{Outcome, Reason},
     },
 };
@@ -83,11 +83,11 @@ impl AdditionQueues {
 /// Adds `delta` together with the client's other additions.
 pub(super) async fn add(number: &AtomicNumber, delta: i64) -> Reply {
     // Works like a one-shot channel: the writer sends through `publisher`, and `find` receives.
-    let (publisher, reply) = promise(None);
+    let (publisher, reply) = standalone_channel(None);
     let Some(queued) = QueueGuard::enqueue(number, Addition { delta, reply: publisher }) else {
         return Reply::NotBatched;
     };
-    let mut reply = pin!(reply.find(Clone::clone));
+    let mut reply = pin!(reply.wait_for(Clone::clone));
     let Some(limit) = number.update.time_limit() else { return reply.await };
     let error = match number.update.client().timeout(limit, reply.as_mut()).await {
         Ok(reply) => return reply,

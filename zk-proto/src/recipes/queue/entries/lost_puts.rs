@@ -14,9 +14,9 @@ use crate::{
     recipes::support::{
         futures::first,
         lost_write::LateWriteTracker,
-        observable::{Status, Subscription, publish},
+        observable::{Status, Subscription, status_channel},
         registry::Registry,
-        session::{behind_sync, retry_in_any_session},
+        session::{retry_in_any_session, sync_then_read},
     },
     request::Children,
 };
@@ -51,7 +51,7 @@ impl Store {
         // Other puts can find the request for as long as any put waits for it.
         let _registered = Registry::add(&self.client, &self.path, list.clone());
         // Waits for the list. `None` if the task ends without one.
-        let names = list.children.find_or_end(|result| result.0.clone()).await;
+        let names = list.children.wait_for_or_end(|result| result.0.clone()).await;
         names.is_some_and(|names| names.iter().any(|name| name.starts_with(prefix)))
     }
 
@@ -59,7 +59,7 @@ impl Store {
     fn list_since_last_disconnect(&self) -> SharedList {
         let session = self.client.session();
         // The tracker serves only to detect a disconnect. Nothing is written here, so it does not
-        // come from `with_remedy`, the usual helper for writes.
+        // come from `with_late_write_tracker`, the usual helper for writes.
         let disconnect_mark = LateWriteTracker::begin(&self.client);
         Registry::<SharedList>::at(&self.client, &self.path)
             .find(|list| list.session == session && list.disconnect_mark == disconnect_mark)
@@ -69,15 +69,15 @@ impl Store {
     /// Lists the entries after a `sync`, in a background task. If one of the puts made the request
     /// itself, the others would hang whenever its caller stopped polling it.
     fn spawn_list(&self) -> Subscription<ListResult> {
-        // The two ends of a watch channel. `unwanted` completes when the subscription is dropped,
-        // and `first!` is a biased `select!`.
-        let (publisher, subscription) = publish(&self.client, ListResult(None));
+        // The two ends of a watch channel. `unsubscribed` completes when the subscription is
+        // dropped, and `first!` is a biased `select!`.
+        let (publisher, subscription) = status_channel(&self.client, ListResult(None));
         let path = self.path.clone();
         self.client.spawn(|client| async move {
             let listed = first! {
-                () = publisher.unwanted() => return,
+                () = publisher.unsubscribed() => return,
                 listed = retry_in_any_session(&client, || {
-                    behind_sync(client.sync(&path), client.get_children(&path))
+                    sync_then_read(client.sync(&path), client.get_children(&path))
                 }) => listed,
             };
             if let Ok((children, _)) = listed {

@@ -170,7 +170,7 @@ impl Entry<'_> {
     /// number from `reference`. `reference` may be the number of any entry of the queue, but must
     /// be the same for all entries that are compared.
     pub(crate) fn sort_key(&self, reference: Option<Number>) -> (i64, i32) {
-        (self.rank(), reference.map_or(0, |reference| self.number.behind(reference)))
+        (self.rank(), reference.map_or(0, |reference| self.number.offset_from(reference)))
     }
 
     fn rank(&self) -> i64 {

@@ -23,12 +23,12 @@ use crate::{
     code::{CreateMode, ErrorCode},
     path,
     recipes::support::{
-        cleanup::{Removable, child, clean_up, create_removable},
-        late_nodes::RemoveThenSweep,
-        leftover::Leftover,
+        cleanup::{Removable, child, create_removable, remove_in_background},
+        late_nodes::RemoveWithLateCopy,
         lost_write::LateWriteTracker,
+        node_to_delete::NodeToDelete,
         parents::ensure_path_as,
-        session::{exists_behind_sync, exists_now},
+        session::{exists_after_sync, exists_after_sync_once},
     },
     record::Acl,
     request::{Create2, Op},
@@ -76,9 +76,9 @@ pub(crate) struct Receipt {
 impl Receipt {
     /// Prepares a receipt. Sends nothing.
     pub(crate) fn new(client: &Client, session: SessionId, parent: &str, guid: &str, on_drop: OnDrop) -> Self {
-        // The usual helper, `with_remedy`, provides the tracker only after the reply. The receipt's
-        // `Drop` needs it even if the caller's future is dropped while the transaction is in
-        // flight.
+        // The usual helper, `with_late_write_tracker`, provides the tracker only after the reply.
+        // The receipt's `Drop` needs it even if the caller's future is dropped while the
+        // transaction is in flight.
         let tracker = LateWriteTracker::begin(client);
         Self { client: client.clone(), session, path: child(parent, guid), tracker, on_drop }
     }
@@ -114,7 +114,8 @@ impl Receipt {
         S: Future<Output = Result<(), Error>>,
         P: Future<Output = Result<bool, Error>>,
     {
-        let receipt_exists = || async { Ok(exists_now(&self.client, self.session, &self.path).await?.is_some()) };
+        let receipt_exists =
+            || async { Ok(exists_after_sync(&self.client, self.session, &self.path).await?.is_some()) };
         Box::pin(self.tracker.resend_with_receipt(&self.client, receipt_exists, resend, prepare_resend)).await
     }
 }
@@ -128,14 +129,18 @@ impl Drop for Receipt {
             OnDrop::Delete => {
                 // While the receipt exists, a late copy of the transaction fails with `NodeExists`.
                 // So delete it only when no stalled server can deliver such a copy any more.
-                let receipt = Leftover::Node { path: std::mem::take(&mut self.path) };
-                self.tracker.remove_when_settled(client, session, RemoveThenSweep::new(receipt, self.tracker));
+                let receipt = NodeToDelete::AtPath { path: std::mem::take(&mut self.path) };
+                self.tracker.remove_after_longest_stall(
+                    client,
+                    session,
+                    RemoveWithLateCopy::new(receipt, self.tracker),
+                );
             }
             OnDrop::PutBack(entry) => {
                 // Recreate the entry in the background. If a stalled server may still deliver the
                 // transaction, keep checking for the receipt afterwards.
                 let put_back = PutBack { receipt: std::mem::take(&mut self.path), entry };
-                clean_up(client, session, RemoveThenSweep::new(put_back, self.tracker));
+                remove_in_background(client, session, RemoveWithLateCopy::new(put_back, self.tracker));
             }
         }
     }
@@ -167,7 +172,7 @@ async fn put_back(client: &Client, session: SessionId, receipt: &str, entry: &De
     let queue = path::parent(&entry.path).unwrap_or("/");
     let temporary_child = format!("{}-placeholder", entry.path);
     let mut acl: Option<Vec<_>> = entry.acl.as_ref().map(|acl| acl.iter().map(replace_masked_digest).collect());
-    while exists_behind_sync(client, session, receipt).await?.is_some() {
+    while exists_after_sync_once(client, session, receipt).await?.is_some() {
         let (path, mode, skipped) = match name {
             Name::Original => (&entry.path, CreateMode::Persistent, 0),
             Name::Sequential { skipped } => (&entry.fallback_prefix, CreateMode::PersistentSequential, skipped),

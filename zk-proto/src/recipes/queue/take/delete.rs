@@ -14,7 +14,7 @@ use crate::{
     code::ErrorCode,
     recipes::{
         queue::entries::{item::Item, store::Store},
-        support::lost_write::{LateWriteTracker, Verdict, with_remedy},
+        support::lost_write::{LateWriteTracker, Verdict, with_late_write_tracker},
     },
 };
 
@@ -37,9 +37,9 @@ impl Store {
     /// Deletes an entry with a plain `delete`.
     pub(super) async fn delete_without_receipt(&self, session: SessionId, item: &Item) -> Result<DeleteOutcome, Error> {
         let send = || self.client.delete(item.path()).version(item.version()).in_session(session);
-        // `with_remedy` runs `send`, and passes its result to the closure. The tracker knows
-        // whether a stalled server may still deliver a lost delete.
-        with_remedy(&self.client, send, |tracker, result| async move {
+        // `with_late_write_tracker` runs `send`, and passes its result to the closure. The tracker
+        // knows whether a stalled server may still deliver a lost delete.
+        with_late_write_tracker(&self.client, send, |tracker, result| async move {
             let Err(error) = result else { return Ok(DeleteOutcome::Done) };
             match error.code() {
                 Some(ErrorCode::NoNode) => return Ok(DeleteOutcome::Gone),

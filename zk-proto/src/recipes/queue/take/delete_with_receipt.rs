@@ -31,8 +31,8 @@ use crate::{
         },
         support::{
             guid::Guid,
-            lost_write::{LateWriteTracker, with_remedy},
-            session::{is_refusal, recover_in_session},
+            lost_write::{LateWriteTracker, with_late_write_tracker},
+            session::{is_refusal, wait_if_retryable_in_session},
         },
     },
     record::Acl,
@@ -82,7 +82,7 @@ impl Store {
         };
         let resolve =
             |tracker, (receipt, result)| self.handle_transaction_result(tracker, receipt, result, item, receipts_path);
-        with_remedy(&self.client, send, resolve).await
+        with_late_write_tracker(&self.client, send, resolve).await
     }
 
     /// Decides what the transaction has done, and tells the receipt what is left to clean up.
@@ -173,7 +173,7 @@ impl Store {
             Some((DELETE_ENTRY, ErrorCode::NoNode | ErrorCode::BadVersion)) => return Ok(false),
             Some((CREATE_RECEIPT, ErrorCode::NoNode)) => self.ensure_path(receipts_path).await?,
             // Accepts a lost connection, backs off after throttling, and returns other errors.
-            _ => recover_in_session(&self.client, error).await?,
+            _ => wait_if_retryable_in_session(&self.client, error).await?,
         }
         Ok(true)
     }

@@ -21,7 +21,7 @@ use crate::{
         queue::entries::{item::Item, store::Store},
         support::{
             futures::{first, join},
-            retry::pause::after_throttling,
+            retry::backoff::throttling_backoff,
         },
     },
     record::Acl,
@@ -76,7 +76,7 @@ impl Store {
                 DeleteOutcome::Done => return Ok(TakeOutcome::Taken(item)),
                 DeleteOutcome::Gone => return Ok(TakeOutcome::Gone),
                 DeleteOutcome::Retry => {}
-                DeleteOutcome::Throttled => match wait_limit.timeout(after_throttling(&self.client)).await? {
+                DeleteOutcome::Throttled => match wait_limit.timeout(throttling_backoff(&self.client)).await? {
                     Some(backed_off) => backed_off?,
                     None => return Ok(TakeOutcome::TimedOut),
                 },

@@ -18,11 +18,11 @@ use crate::{
         support::{
             cleanup::child,
             futures::join,
-            leftover::Leftover,
-            orphans::tagged_name,
+            node_to_delete::NodeToDelete,
+            orphans::new_node_guid,
             parents::{ensure_path_as, with_parents},
             protected::OwnNode,
-            search::search_shared,
+            search::find_by_token,
             session::{retry_in_session, retry_throttled},
         },
     },
@@ -99,7 +99,7 @@ pub(super) struct ClaimTarget<'a> {
 
 impl<'a> ClaimTarget<'a> {
     pub(super) fn new(store: &'a Store, session: SessionId, claims_path: &'a str, name: &str) -> Self {
-        let token = tagged_name(&store.client, session, claims_path).plain();
+        let token = new_node_guid(&store.client, session, claims_path).to_hex();
         Self {
             store,
             session,
@@ -129,7 +129,7 @@ impl<'a> ClaimTarget<'a> {
         // whether the claim exists with this session and token.
         let create_parent = || ensure_path_as(client, self.claims_path, store.acl(), store.name_format.parent_mode());
         let create = || with_parents(create_parent, || self.try_create());
-        let find = || async { Ok(search_shared(client, session, claim_path, token).await?.map(Created::found)) };
+        let find = || async { Ok(find_by_token(client, session, claim_path, token).await?.map(Created::found)) };
         match guard.create(create, find).await? {
             Created::Yes { czxid, item } => self.finish_won_claim(guard, czxid, item).await,
             Created::No(reason) => {
@@ -145,7 +145,7 @@ impl<'a> ClaimTarget<'a> {
     pub(super) fn guard(&self) -> OwnNode {
         // The node at this path may be another worker's claim, so the guard deletes it only if its
         // data is this token.
-        let leftover = Leftover::ByToken { path: self.claim_path.clone(), token: self.token.clone() };
+        let leftover = NodeToDelete::ByToken { path: self.claim_path.clone(), token: self.token.clone() };
         OwnNode::before_create(&self.store.client, self.session, self.claim_path.clone(), leftover)
     }
 
@@ -205,7 +205,7 @@ impl<'a> ClaimTarget<'a> {
         czxid: Zxid,
         item: Option<Item>,
     ) -> Result<ClaimOutcome, Error> {
-        guard.was_created(czxid);
+        guard.identify_by_czxid(czxid);
         let item = match (item, &self.strategy) {
             (Some(item), _) => Some(item),
             (None, Strategy::ReadFirstAndCount(item)) => Some(Item::clone(item).with_next_version()),
@@ -236,7 +236,7 @@ impl<'a> ClaimTarget<'a> {
         let czxid = match zxid_of(results).or(read_back.czxid) {
             Some(czxid) => Some(czxid),
             None => {
-                retry_throttled(client, || search_shared(client, self.session, &self.claim_path, &self.token)).await?
+                retry_throttled(client, || find_by_token(client, self.session, &self.claim_path, &self.token)).await?
             }
         };
         match czxid {

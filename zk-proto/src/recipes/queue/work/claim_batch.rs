@@ -43,7 +43,7 @@ use super::claim::{ClaimOutcome, ClaimTarget, why_unclaimable};
 use crate::{
     client::Error,
     code::CreateMode,
-    recipes::support::{cleanup::child, futures::join_all, leftover::Leftover, protected::OwnNode},
+    recipes::support::{cleanup::child, futures::join_all, node_to_delete::NodeToDelete, protected::OwnNode},
     request::{Create2, OpResult},
 };
 
@@ -121,7 +121,7 @@ pub(super) async fn claim_first_free(targets: &[ClaimTarget<'_>]) -> Result<Clai
     let marker_path = child(claims_path, &format!("marker-{token}"));
     // Create the guards before sending, so that the marker and the claims are deleted even if this
     // future is dropped. `forget` disarms a guard whose node was not created.
-    let marker_leftover = Leftover::Node { path: marker_path.clone() };
+    let marker_leftover = NodeToDelete::AtPath { path: marker_path.clone() };
     let marker_guard = OwnNode::before_create(&store.client, *session, marker_path.clone(), marker_leftover);
     let claim_guards: Vec<_> = targets.iter().map(ClaimTarget::guard).collect();
 

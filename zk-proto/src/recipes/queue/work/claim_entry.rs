@@ -60,7 +60,7 @@ impl WorkQueue {
         match claimed {
             ClaimOutcome::Won(claim_node, item) => {
                 // Hold the claim like a lock, for as long as its node exists.
-                let guard = LockGuard::without_number(claim_node, None);
+                let guard = LockGuard::for_node(claim_node, None);
                 let offers = self.worker.offers.clone();
                 Some(Delivery::new(self.store.clone(), *item, guard, self.counts_claims(), offers))
             }

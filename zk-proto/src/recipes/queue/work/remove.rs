@@ -16,7 +16,7 @@ use crate::{
 impl WorkQueue {
     /// Deletes the items with this id that no worker has claimed, and returns how many there were.
     pub(crate) async fn remove(&self, id: &str) -> Result<usize, Error> {
-        self.store.client.limit_call(self.remove_without_timeout(id)).await
+        self.store.client.with_request_timeout(self.remove_without_timeout(id)).await
     }
 
     /// Claims and acks each item, so that it never deletes an item that a worker holds.

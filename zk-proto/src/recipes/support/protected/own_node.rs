@@ -32,7 +32,7 @@ pub(crate) struct OwnNode {
     ownership: Option<Box<Ownership>>,
     path: String,
     created: Zxid,
-    /// The client's [connection count](Client::connections) before the node was created.
+    /// The client's [connection count](Client::connection_count) before the node was created.
     connections: u64,
 }
 
@@ -43,10 +43,10 @@ impl OwnNode {
         // A node that is recognized by its data is a work queue's claim. Tell the search for
         // orphans to read the data of the nodes below this parent.
         if let (NodeToDelete::ByToken { .. }, Some(parent)) = (&to_delete, path::parent(&path)) {
-            orphans::record_created_nodes(client, session, Place::Claims, parent, Zxid(0)..=client.last_zxid());
+            orphans::record_created_nodes(client, session, Place::ClaimsBelow, parent, Zxid(0)..=client.last_zxid());
         }
         let ownership = orphans::register_owner(client, &to_delete.path(), to_delete.name());
-        let connections = client.connections();
+        let connections = client.connection_count();
         // The guard stores the tracker, so that it outlives a cancelled call.
         let tracker = LateWriteTracker::begin(client);
         let late_create = Some(Box::new((tracker, to_delete.clone())));
@@ -66,7 +66,7 @@ impl OwnNode {
     /// node's creation zxid.
     pub(crate) fn replacement_at(&self, path: String) -> Self {
         let mut successor =
-            Self::before_create(&self.client, self.session, path.clone(), NodeToDelete::ByPath { path });
+            Self::before_create(&self.client, self.session, path.clone(), NodeToDelete::AtPath { path });
         successor.created = self.created;
         successor.connections = self.connections;
         successor
@@ -178,8 +178,8 @@ impl OwnNode {
         self.created
     }
 
-    /// Returns the client's [connection count](Client::connections) before the node was created.
-    pub(crate) fn connections(&self) -> u64 {
+    /// Returns the client's [connection count](Client::connection_count) before the node was created.
+    pub(crate) fn connection_count(&self) -> u64 {
         self.connections
     }
 
@@ -264,7 +264,7 @@ impl OwnNode {
     }
 
     pub(super) fn set_unique_path(&mut self, path: String, created: Zxid) {
-        self.to_delete = Some(NodeToDelete::ByPath { path: path.clone() });
+        self.to_delete = Some(NodeToDelete::AtPath { path: path.clone() });
         self.path = path;
         self.created = created;
     }
@@ -276,7 +276,7 @@ impl OwnNode {
         orphans::record_created_nodes(
             &self.client,
             self.session,
-            Place::Numbered,
+            Place::SequentialPrefix,
             path_prefix,
             self.created..=self.created,
         );

@@ -63,7 +63,7 @@ impl Backoff {
 pub(crate) fn throttling_delay(client: &Client) -> Duration {
     let now = client.driver_time();
     // The client stores only the `last` field of the shared back-off.
-    let delay = client.with_overload(|last| {
+    let delay = client.with_throttle_backoff(|last| {
         let mut backoff = Backoff { last: *last, ..Backoff::THROTTLED };
         // Even with jitter, no retry is sent in the first half of a delay. A request that is
         // throttled in that time belongs to the same failure, so the delay does not double.

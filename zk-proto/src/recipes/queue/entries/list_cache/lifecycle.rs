@@ -33,7 +33,7 @@ use crate::{
         support::{
             futures::{BoxFuture, first, join},
             recheck::next_check,
-            session::{ErrorClass, is_refusal, recover_in_session, wait_for_close},
+            session::{ErrorClass, is_refusal, wait_for_close, wait_if_retryable_in_session},
         },
     },
 };
@@ -114,7 +114,7 @@ impl Store {
                     return Ok(None);
                 }
                 // Retries after a connection loss or throttling, and returns any other error.
-                (Err(error), _) | (_, Err(error)) => recover_in_session(&self.client, error).await?,
+                (Err(error), _) | (_, Err(error)) => wait_if_retryable_in_session(&self.client, error).await?,
             }
         }
     }

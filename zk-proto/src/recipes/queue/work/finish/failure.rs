@@ -11,7 +11,7 @@ use super::{
 use crate::{
     client::Error,
     code::ErrorCode,
-    recipes::support::session::{ErrorClass, is_refusal, recover_in_session},
+    recipes::support::session::{ErrorClass, is_refusal, wait_if_retryable_in_session},
 };
 
 impl ClaimedItem<'_> {
@@ -22,7 +22,7 @@ impl ClaimedItem<'_> {
                 return Ok(NextStep::Return(Settled::ClaimLost));
             }
             // Backs off if the server has throttled the request, and returns other errors.
-            return recover_in_session(&self.store.client, error).await.map(|()| NextStep::Resend);
+            return wait_if_retryable_in_session(&self.store.client, error).await.map(|()| NextStep::Resend);
         };
         match (failure.index, failure.error, disposition) {
             (CHECK_CLAIM, ErrorCode::NoNode, _) => Ok(NextStep::Return(Settled::ClaimLost)),

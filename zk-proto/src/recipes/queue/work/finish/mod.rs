@@ -24,8 +24,8 @@ use crate::{
         queue::entries::{item::Item, store::Store},
         support::{
             futures::BoxFuture,
-            lost_write::with_remedy,
-            session::{ErrorClass, exists_now, is_refusal},
+            lost_write::with_late_write_tracker,
+            session::{ErrorClass, exists_after_sync, is_refusal},
         },
     },
 };
@@ -107,7 +107,7 @@ impl ClaimedItem<'_> {
         // The tracker knows whether a stalled server may still deliver a lost transaction.
         let send = move || self.send_with_retries(disposition);
         let confirm = move |tracker, outcome| self.account_for_late_write(tracker, outcome);
-        Box::pin(with_remedy(&self.store.client, send, confirm))
+        Box::pin(with_late_write_tracker(&self.store.client, send, confirm))
     }
 
     /// Sends the transaction until it has a result.
@@ -156,7 +156,7 @@ impl ClaimedItem<'_> {
     /// Reads the claim's node after a `sync`, in the claim's session. Retries after lost
     /// connections.
     async fn read_claim(&self) -> ClaimState {
-        match exists_now(&self.store.client, self.claim.session(), self.claim.path()).await {
+        match exists_after_sync(&self.store.client, self.claim.session(), self.claim.path()).await {
             // The node may be another worker's claim on the same item.
             Ok(Some(stat)) if self.claim.is_own_node(&stat) => ClaimState::Held,
             Ok(_) => ClaimState::Missing,

@@ -114,12 +114,12 @@ impl ClaimedItem<'_> {
         // `claim` is a lock guard. It is *presumed lost* once no server has answered for so long
         // that the session may have expired.
         //
-        // `fenced` starts a transaction with a check of the claim's node. For a lost guard, that
+        // `fenced_multi` starts a transaction with a check of the claim's node. For a lost guard, that
         // check always fails, because another worker's claim would have the same path.
         //
-        // Call `fenced` before `status`. In the other order, the guard could be presumed lost
+        // Call `fenced_multi` before `status`. In the other order, the guard could be presumed lost
         // between the two calls, and the check would fail for a claim that has survived.
-        let fenced = claim.fenced();
+        let fenced = claim.fenced_multi();
         if claim.status() != LockStatus::Lost(Loss::Presumed) {
             return Ok(Some(fenced));
         }
