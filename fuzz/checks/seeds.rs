@@ -99,7 +99,7 @@ fn add_wire_seeds(add: AddSeed<'_>) {
 
 /// Adds seeds for the parsers of four-letter word responses, paths, SASL tokens and other text.
 fn add_text_seeds(add: AddSeed<'_>) {
-    for (index, answer) in ADMIN.iter().enumerate() {
+    for (index, answer) in FOUR_LETTER_WORD_ANSWERS.iter().enumerate() {
         let (word, text) = answer.split_once(' ').expect("a word and its answer");
         let choice = Word::ALL.iter().position(|known| known.as_str() == word).expect("a word");
         add("admin", &format!("{index:02}-{word}"), [&[index_byte(choice)], text.as_bytes()].concat());
@@ -107,7 +107,7 @@ fn add_text_seeds(add: AddSeed<'_>) {
     for (index, text) in PATHS.iter().enumerate() {
         add("path_and_chroot", &format!("{index:02}"), text.as_bytes().to_vec());
     }
-    for (index, tokens) in TOKENS.iter().enumerate() {
+    for (index, tokens) in SASL_TOKENS.iter().enumerate() {
         add(
             "sasl",
             &format!("{index:02}"),
@@ -139,7 +139,7 @@ fn add_document_seeds(add: AddSeed<'_>) {
 
 /// Adds transaction logs and snapshots.
 fn add_storage_seeds(add: AddSeed<'_>) {
-    for (index, (name, len)) in STORAGE.into_iter().enumerate() {
+    for (index, (name, len)) in STORAGE_FILES.into_iter().enumerate() {
         let path = format!("{}/../zk-proto/tests/data/storage/{name}", env!("CARGO_MANIFEST_DIR"));
         add("storage", &format!("{index:02}"), fs::read(path).expect("the file is committed")[..len].to_vec());
     }
@@ -180,7 +180,7 @@ fn add_random_seeds(add: AddSeed<'_>) {
 }
 
 /// Files of real servers, and how many of their bytes to take. The third ends within a record.
-const STORAGE: [(&str, usize); 5] = [
+const STORAGE_FILES: [(&str, usize); 5] = [
     ("3.4.13/log.1", 1284),
     ("3.9.3/log.1", 2456),
     ("3.9.3/log.1", 1000),
@@ -251,7 +251,7 @@ const TEXTS: &[&str] = &[
 ];
 
 /// Four-letter words and answers to them.
-const ADMIN: &[&str] = &[
+const FOUR_LETTER_WORD_ANSWERS: &[&str] = &[
     "ruok imok",
     "isro rw",
     "srvr Zookeeper version: 3.8.0-5a02a05eddb59aee6ac762f7ea82e92a68eb9c0f, built on 2022-02-25 08:49 UTC\nLatency \
@@ -335,7 +335,7 @@ XDWciVCJRJS529sCuRiEtpqhGCe9/AjEhw==
 ];
 
 /// Tokens that a server sends during a DIGEST-MD5 exchange.
-const TOKENS: &[&[&str]] = &[
+const SASL_TOKENS: &[&[&str]] = &[
     &[
         "realm=\"zk-sasl-md5\",nonce=\"q0/gl8C2aFpXVQ4d\",charset=utf-8,algorithm=md5-sess",
         "rspauth=b8ee3d2dd1c0a94b07f0b0f3dc3b7a0e",
@@ -363,8 +363,8 @@ fn decode_seeds(records: &[&str]) -> Vec<(String, Vec<u8>)> {
         // The records take turns at three lengths: null, invalid, and far too large.
         let (kind, length) = [("null", -1), ("negative", -2), ("claim", i32::MAX)][index % 3];
         // The first field that looks like a short length.
-        let place = longest.windows(4).position(|field| field[..3] == [0; 3] && field[3] > 0).unwrap_or(0);
-        let data = [&choice, &longest[..place], &i32::to_be_bytes(length), &longest[place + 4..]].concat();
+        let offset = longest.windows(4).position(|field| field[..3] == [0; 3] && field[3] > 0).unwrap_or(0);
+        let data = [&choice, &longest[..offset], &i32::to_be_bytes(length), &longest[offset + 4..]].concat();
         seeds.push((format!("{name}-{kind}"), data));
         if name.starts_with("Sync") {
             seeds.push((format!("{name}-cesu-8"), [&choice, &b"\0\0\0\x08/\xED\xA0\xBD\xED\xB8\x80!"[..]].concat()));
@@ -374,11 +374,17 @@ fn decode_seeds(records: &[&str]) -> Vec<(String, Vec<u8>)> {
     seeds
 }
 
-/// Makes seeds that consist of a frame size limit and a series of reads. A bare byte of 0x80 or
-/// more stands for a read of filler: 1 KiB for 0x80, 32 KiB for 0x9F, 128 KiB for 0xFF.
+/// Makes seeds that consist of a frame size limit and a series of reads.
 fn frame_seeds() -> Vec<(&'static str, Vec<u8>)> {
+    // Each of these bytes stands for one read of that much filler.
+    const FILLER_1_KIB: u8 = 0x80;
+    const FILLER_32_KIB: u8 = 0x9F;
+    const FILLER_128_KIB: u8 = 0xFF;
+    const KIB: u32 = 1024;
+
     let limit = |bytes: u32| bytes.to_be_bytes().to_vec();
     let read = |bytes: &[u8]| [&[index_byte(bytes.len())], bytes].concat();
+    let announce = |frame_len: u32| read(&frame_len.to_be_bytes());
     let captured = frames().into_iter().take(12).flat_map(|frame| {
         let len = u32::try_from(frame.body.len()).expect("a short frame").to_be_bytes();
         [&len[..], &frame.body].concat()
@@ -391,19 +397,22 @@ fn frame_seeds() -> Vec<(&'static str, Vec<u8>)> {
         ("empty-frames", [limit(0), read(&[0; 13])].concat()),
         ("negative", [limit(100), read(&[0, 0, 0, 1, 9, 0xFF, 0xFF, 0xFF, 0xFF, 0])].concat()),
         ("above-limit", [limit(100), read(&[0, 0, 0, 101, 9])].concat()),
-        // Announces almost 512 KiB, but sends only 2 KiB.
-        ("claim", [limit(1 << 19), read(&[0, 7, 0xFF, 0xFF]), vec![0x80, 0x80]].concat()),
-        ("giant", [limit(10 << 16), read(&[0, 10, 0, 0]), vec![0xFF; 5]].concat()),
-        ("giant-then-small", [limit(1 << 19), read(&[0, 8, 0, 0]), vec![0xFF; 4], read(&[0, 0, 0, 1, 7])].concat()),
+        ("claim", [limit(512 * KIB), announce(512 * KIB - 1), vec![FILLER_1_KIB; 2]].concat()),
+        ("giant", [limit(640 * KIB), announce(640 * KIB), vec![FILLER_128_KIB; 5]].concat()),
+        (
+            "giant-then-small",
+            [limit(512 * KIB), announce(512 * KIB), vec![FILLER_128_KIB; 4], read(&[0, 0, 0, 1, 7])].concat(),
+        ),
         // Sends enough of a large frame for the reader to reserve memory for all of it.
-        ("earned", [limit(1 << 19), read(&[0, 8, 0, 0]), vec![0x9F; 3], read(b"x")].concat()),
+        ("earned", [limit(512 * KIB), announce(512 * KIB), vec![FILLER_32_KIB; 3], read(b"x")].concat()),
     ]
 }
 
 /// Makes seeds from captured requests, split or invalid frames, and a four-letter word.
-///
-/// The first byte selects the server version.
 fn server_seeds() -> Vec<(String, Vec<u8>)> {
+    // The first byte selects the server version.
+    const V3_8: u8 = 0;
+    const V3_9: u8 = 1;
     // A control byte says how to send the payload that follows it.
     const FRAMED: u8 = 0;
     const RAW: u8 = 0x80;
@@ -420,16 +429,16 @@ fn server_seeds() -> Vec<(String, Vec<u8>)> {
         seeds.push((format!("captured-{index}"), [vec![index_byte(index)], pieces].concat()));
     }
     let in_halves = [
-        &[1][..],
+        &[V3_9][..],
         &length_prefixed(&[RAW_WITHOUT_HANDSHAKE], &[0, 0, 0, 9]),
         ADVANCE_TIME,
         &length_prefixed(&[RAW_WITHOUT_HANDSHAKE], &[7; 9]),
     ]
     .concat();
     seeds.push(("in-halves".into(), in_halves));
-    seeds.push(("negative".into(), [&[0][..], &length_prefixed(&[RAW], &[0xFF; 4])].concat()));
-    seeds.push(("word".into(), [&[1][..], &length_prefixed(&[RAW_WITHOUT_HANDSHAKE], b"mntr")].concat()));
-    seeds.push(("hang-up".into(), [&[1][..], &length_prefixed(&[FRAMED], &[0; 8]), DISCONNECT].concat()));
+    seeds.push(("negative".into(), [&[V3_8][..], &length_prefixed(&[RAW], &[0xFF; 4])].concat()));
+    seeds.push(("word".into(), [&[V3_9][..], &length_prefixed(&[RAW_WITHOUT_HANDSHAKE], b"mntr")].concat()));
+    seeds.push(("hang-up".into(), [&[V3_9][..], &length_prefixed(&[FRAMED], &[0; 8]), DISCONNECT].concat()));
     seeds
 }
 
@@ -446,9 +455,7 @@ fn tls_seeds() -> Vec<(&'static str, Vec<u8>)> {
     const FLIP_BIT: u8 = 0x8A;
     const FLIP_OTHER_BIT: u8 = 0x93;
 
-    // A framed connect response: length, protocol version, timeout, session id and password.
-    let handshake =
-        [&[0, 0, 0, 37, 0, 0, 0, 0, 0, 0, 0x13, 0x88, 0, 0, 0, 0, 1, 0, 0, 0, 0, 0, 0, 16][..], &[7; 17]].concat();
+    let handshake = connect_response_frame();
     let send_handshake = [&length_prefixed(&[], &handshake)[..], &[DELIVER_ALL]].concat();
     // A TLS record with the fatal alert `handshake_failure`.
     let alert = length_prefixed(&[], &[21, 3, 3, 0, 2, 2, 40]);
@@ -475,6 +482,17 @@ fn tls_seeds() -> Vec<(&'static str, Vec<u8>)> {
         ("handshake", [&[SENDS_RAW][..], &length_prefixed(&[], &[22, 3, 3, 0, 4, 2, 0, 0, 0])].concat()),
         ("claim", [&[SENDS_RAW][..], &length_prefixed(&[], &[22, 3, 3, 0xFF, 0xFF])].concat()),
     ]
+}
+
+fn connect_response_frame() -> Vec<u8> {
+    let mut frame = Vec::new();
+    frame.extend(37_i32.to_be_bytes()); // frame length
+    frame.extend(0_i32.to_be_bytes()); // protocol version
+    frame.extend(5000_i32.to_be_bytes()); // session timeout in ms
+    frame.extend(0x0100_0000_i64.to_be_bytes()); // session id
+    frame.extend(16_i32.to_be_bytes()); // password length
+    frame.extend([7_u8; 17]); // password and `readOnly`
+    frame
 }
 
 /// Returns `tag`, a length byte, and `bytes`.

@@ -95,7 +95,7 @@ struct Service {
     driver: MioDriver,
     /// The future that watches `/greeting` and copies its data to `greeting`. `None` once it has
     /// ended.
-    following: Option<Pin<Box<dyn Future<Output = ()> + Send>>>,
+    updater: Option<Pin<Box<dyn Future<Output = ()> + Send>>>,
     greeting: Greeting,
     listener: TcpListener,
     /// Indexed by token, counted from `FIRST_VISITOR`. `None` for a closed connection.
@@ -117,17 +117,16 @@ impl Service {
         poll.registry().register(&mut listener, LISTENER, Interest::READABLE)?;
 
         let greeting = Greeting::default();
-        let following: Pin<Box<dyn Future<Output = ()> + Send>> = Box::pin({
+        let updater: Pin<Box<dyn Future<Output = ()> + Send>> = Box::pin({
             let client = client.clone();
             let greeting = greeting.clone();
             async move {
-                if let Err(error) = follow(client, greeting).await {
+                if let Err(error) = update_greeting(client, greeting).await {
                     println!("followed  until {error}");
                 }
             }
         });
-        let service =
-            Self { poll, waker, driver, following: Some(following), greeting, listener, visitors: Vec::new() };
+        let service = Self { poll, waker, driver, updater: Some(updater), greeting, listener, visitors: Vec::new() };
         Ok((service, address, client))
     }
 
@@ -137,8 +136,10 @@ impl Service {
         loop {
             // Polls the future first, so that the `turn` call below sends its requests.
             let mut cx = Context::from_waker(&self.waker);
-            if self.following.as_mut().is_some_and(|following| following.as_mut().poll(&mut cx).is_ready()) {
-                self.following = None;
+            if let Some(updater) = &mut self.updater {
+                if updater.as_mut().poll(&mut cx).is_ready() {
+                    self.updater = None;
+                }
             }
             if let Some(end) = self.driver.turn() {
                 return Ok(end);
@@ -148,10 +149,11 @@ impl Service {
                 Ok(()) | Err(_) => {}
             }
             for event in &events {
+                let is_client_socket = self.driver.handle(event);
+                if is_client_socket {
+                    continue;
+                }
                 match event.token() {
-                    // `handle` consumes the events of the client's sockets, and returns true for
-                    // them.
-                    _ if self.driver.handle(event) => {}
                     WAKER => {}
                     LISTENER => self.accept()?,
                     Token(token) => serve(&mut self.visitors[token - FIRST_VISITOR], &self.greeting),
@@ -197,16 +199,16 @@ fn serve(visitor: &mut Option<TcpStream>, greeting: &Greeting) {
 }
 
 /// Updates the greeting from the node, until the node is deleted.
-async fn follow(client: Client, greeting: Greeting) -> Result<(), zk_blocking::Error> {
-    let (found, mut appeared) = client.exists("/greeting").watch().resend().await?;
+async fn update_greeting(client: Client, greeting: Greeting) -> Result<(), zk_blocking::Error> {
+    let (found, mut watcher) = client.exists("/greeting").watch().resend().await?;
     if found.is_none() {
-        _ = appeared.changed().await;
+        _ = watcher.changed().await;
     }
     loop {
-        let (data, _, mut changed) = client.get_data("/greeting").watch().resend().await?;
+        let (data, _, mut watcher) = client.get_data("/greeting").watch().resend().await?;
         *greeting.lock().expect("no thread panics while it holds the lock") =
             String::from_utf8_lossy(&data).into_owned();
-        if changed.changed().await.is_err() {
+        if watcher.changed().await.is_err() {
             return Ok(());
         }
     }

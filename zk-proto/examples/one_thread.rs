@@ -76,11 +76,10 @@ pub(crate) fn drive<T, W: Clone>(
             handle(event, &mut session)?;
         }
         match dialer.turn(&mut pump, &mut session, now()) {
-            Next::Wait { timeout, write, .. } => {
-                // This thread cannot wait for reading and writing at the same time. So while a
-                // write is blocked (`write`), it retries every 10 ms.
-                let longest = if write { Duration::from_millis(10) } else { Duration::MAX };
-                wait(pump.streams().next(), timeout.unwrap_or(longest).min(longest))?;
+            Next::Wait { timeout, write: is_write_blocked, .. } => {
+                // This thread cannot wait for reading and writing at the same time, so it retries.
+                let max_wait = if is_write_blocked { Duration::from_millis(10) } else { Duration::MAX };
+                wait(pump.streams().next(), timeout.unwrap_or(max_wait).min(max_wait))?;
             }
             Next::End(end) => return Ok(end),
             _ => {}

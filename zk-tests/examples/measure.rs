@@ -26,14 +26,13 @@ use zk_proto::{
     wire::{Decoder, Encoder, Jute, Text, split_frame},
 };
 use zk_testing::TestServer;
+use zk_tokio::Client;
 
 const SESSIONS: usize = 10_000;
 const NODES: usize = 1_000_000;
-/// The number of children of each parent.
-const SIBLINGS: usize = 1000;
+const NODES_PER_PARENT: usize = 1000;
 const DATA: [u8; 10] = *b"0123456789";
-/// The number of requests in one write.
-const PIPELINE: usize = 1000;
+const REQUESTS_PER_WRITE: usize = 1000;
 const READS: usize = 5_000_000;
 const FRAME_LIMIT: usize = 1 << 20;
 const KIB: u64 = 1024;
@@ -48,7 +47,7 @@ fn main() -> Outcome<()> {
         Some("own-thread") => {
             let server = ServerProcess::start()?;
             let runtime = tokio::runtime::Builder::new_multi_thread().worker_threads(2).enable_all().build()?;
-            runtime.block_on(measure_own_thread(&server.address))
+            runtime.block_on(compare_driver_modes(&server.address))
         }
         Some("serve") => serve(),
         Some(_) => Err("usage: measure [own-thread]".into()),
@@ -65,7 +64,7 @@ fn measure_server(server: &ServerProcess) -> Outcome<()> {
     let sessions = (0..SESSIONS).map(|_| RawClient::connect(&server.address)).collect::<Outcome<Vec<_>>>()?;
     print_cost(&format!("{SESSIONS} idle sessions"), start.elapsed(), memory_bytes(process)? - before, SESSIONS);
 
-    let parents = (0..NODES / SIBLINGS).map(|parent| format!("/n/{parent:04}"));
+    let parents = (0..NODES / NODES_PER_PARENT).map(|parent| format!("/n/{parent:04}"));
     client.create(parents)?;
     let before = memory_bytes(process)?;
     let start = Instant::now();
@@ -92,56 +91,89 @@ fn measure_server(server: &ServerProcess) -> Outcome<()> {
     Ok(())
 }
 
-/// Compares a client whose driver is a tokio task with one whose driver has a dedicated thread.
-/// Their rounds alternate, so that changes in the machine's load affect both.
-async fn measure_own_thread(server: &str) -> Outcome<()> {
-    const IDLE_CLIENTS: usize = 200;
-    const ROUNDS: usize = 9;
-    const READS_PER_ROUND: u32 = 20_000;
-    let connect = async |has_own_thread: bool| {
-        let builder = zk_tokio::builder(server)?;
-        if has_own_thread { builder.dedicated_thread().connect().await } else { builder.connect().await }
-    };
-    let names = ["as a task", "in its own thread"];
-    let clients = [connect(false).await?, connect(true).await?];
+/// Where a tokio client's driver runs.
+#[derive(Clone, Copy)]
+enum DriverMode {
+    Task,
+    DedicatedThread,
+}
 
+impl DriverMode {
+    fn label(self) -> &'static str {
+        match self {
+            Self::Task => "as a task",
+            Self::DedicatedThread => "in its own thread",
+        }
+    }
+
+    async fn connect(self, server: &str) -> Outcome<Client> {
+        let builder = zk_tokio::builder(server)?;
+        match self {
+            Self::Task => Ok(builder.connect().await?),
+            Self::DedicatedThread => Ok(builder.dedicated_thread().connect().await?),
+        }
+    }
+}
+
+async fn compare_driver_modes(server: &str) -> Outcome<()> {
+    const ROUNDS: usize = 9;
+    let task_client = DriverMode::Task.connect(server).await?;
+    let thread_client = DriverMode::DedicatedThread.connect(server).await?;
+    measure_idle_clients(server).await?;
+
+    // The clients alternate, so that changes in the machine's load affect both.
+    let mut task_reads = ReadTimes::default();
+    let mut thread_reads = ReadTimes::default();
+    for _ in 0..ROUNDS {
+        task_reads.measure_round(&task_client).await?;
+        thread_reads.measure_round(&thread_client).await?;
+    }
+    task_reads.print(DriverMode::Task);
+    thread_reads.print(DriverMode::DedicatedThread);
+    Ok(())
+}
+
+async fn measure_idle_clients(server: &str) -> Outcome<()> {
+    const IDLE_CLIENTS: usize = 200;
     // Keep all clients alive, so that none reuses memory that another has freed.
     let mut idle = Vec::new();
-    for (name, has_own_thread) in names.into_iter().zip([false, true]) {
+    for mode in [DriverMode::Task, DriverMode::DedicatedThread] {
         let start = Instant::now();
         let before = memory_bytes(process::id())?;
         for _ in 0..IDLE_CLIENTS {
-            idle.push(connect(has_own_thread).await?);
+            idle.push(mode.connect(server).await?);
         }
-        print_cost(
-            &format!("{IDLE_CLIENTS} idle clients, each {name}"),
-            start.elapsed(),
-            memory_bytes(process::id())? - before,
-            IDLE_CLIENTS,
-        );
-    }
-    drop(idle);
-
-    // For each of the two clients: the latency of every read, and the total CPU time.
-    let mut figures = [(Vec::new(), Duration::ZERO), (Vec::new(), Duration::ZERO)];
-    for _ in 0..ROUNDS {
-        for (client, (latencies, cpu)) in clients.iter().zip(&mut figures) {
-            let before = processor_time(process::id())?;
-            for _ in 0..READS_PER_ROUND {
-                let start = Instant::now();
-                client.exists("/").await?;
-                latencies.push(start.elapsed());
-            }
-            *cpu += processor_time(process::id())? - before;
-        }
-    }
-    for (name, (mut latencies, cpu)) in names.into_iter().zip(figures) {
-        latencies.sort_unstable();
-        let median = latencies[latencies.len() / 2];
-        let cpu = cpu.div_f64(latencies.len() as f64);
-        println!("a read of a client {name}: {median:.2?} in the median, {cpu:.2?} of processor time");
+        let what = format!("{IDLE_CLIENTS} idle clients, each {}", mode.label());
+        print_cost(&what, start.elapsed(), memory_bytes(process::id())? - before, IDLE_CLIENTS);
     }
     Ok(())
+}
+
+#[derive(Default)]
+struct ReadTimes {
+    latencies: Vec<Duration>,
+    total_cpu: Duration,
+}
+
+impl ReadTimes {
+    async fn measure_round(&mut self, client: &Client) -> Outcome<()> {
+        const READS_PER_ROUND: u32 = 20_000;
+        let before = processor_time(process::id())?;
+        for _ in 0..READS_PER_ROUND {
+            let start = Instant::now();
+            client.exists("/").await?;
+            self.latencies.push(start.elapsed());
+        }
+        self.total_cpu += processor_time(process::id())? - before;
+        Ok(())
+    }
+
+    fn print(mut self, mode: DriverMode) {
+        self.latencies.sort_unstable();
+        let median = self.latencies[self.latencies.len() / 2];
+        let cpu = self.total_cpu.div_f64(self.latencies.len() as f64);
+        println!("a read of a client {}: {median:.2?} in the median, {cpu:.2?} of processor time", mode.label());
+    }
 }
 
 fn print_cost(what: &str, time: Duration, bytes: u64, count: usize) {
@@ -151,7 +183,7 @@ fn print_cost(what: &str, time: Duration, bytes: u64, count: usize) {
 
 /// Returns the path of a node. Consecutive numbers have different parents.
 fn path(number: usize) -> String {
-    let parents = NODES / SIBLINGS;
+    let parents = NODES / NODES_PER_PARENT;
     format!("/n/{:04}/{:04}", number % parents, number / parents)
 }
 
@@ -229,7 +261,7 @@ impl RawClient {
         let mut client = Self { stream, input: BytesMut::new() };
         let mut output = BytesMut::new();
         let request = ConnectRequest { timeout_ms: TIMEOUT_MS, read_only: Some(false), ..ConnectRequest::default() };
-        frame(&mut output, |out| out.put(&request));
+        put_frame(&mut output, |out| out.put(&request));
         client.stream.write_all(&output)?;
         client.receive()?;
         Ok(client)
@@ -248,23 +280,22 @@ impl RawClient {
     fn read(&mut self, count: usize) -> Outcome<()> {
         // The paths are built beforehand, so that only the server is measured. The prime stride of
         // 997 spreads the reads over the tree.
-        let paths: Vec<_> = (0..PIPELINE).map(|number| Text::from(path(number * 997 % NODES))).collect();
+        let paths: Vec<_> = (0..REQUESTS_PER_WRITE).map(|number| Text::from(path(number * 997 % NODES))).collect();
         let requests = paths.iter().cycle().take(count);
         let request = |path: &Text| GetDataRequest { path: Some(path.clone()), watch: false };
         self.pipeline(OpCode::GetData, requests.map(request))
     }
 
-    /// Sends requests in batches of `PIPELINE`. Writes each batch before it reads the replies to
-    /// the previous one.
+    /// Sends requests in batches, each before reading the replies to the previous one.
     fn pipeline(&mut self, op: OpCode, requests: impl Iterator<Item = impl Jute>) -> Outcome<()> {
         let mut requests = requests.peekable();
         let mut unanswered = 0;
         while requests.peek().is_some() {
             let mut output = BytesMut::new();
             let mut count = 0;
-            for request in requests.by_ref().take(PIPELINE) {
+            for request in requests.by_ref().take(REQUESTS_PER_WRITE) {
                 count += 1;
-                frame(&mut output, |out| {
+                put_frame(&mut output, |out| {
                     out.put(&RequestHeader { xid: 1, op });
                     out.put(&request);
                 });
@@ -300,8 +331,7 @@ impl RawClient {
     }
 }
 
-/// Appends a frame.
-fn frame(output: &mut BytesMut, write: impl FnOnce(&mut Encoder<'_>)) {
+fn put_frame(output: &mut BytesMut, write: impl FnOnce(&mut Encoder<'_>)) {
     let start = output.len();
     output.extend_from_slice(&[0; 4]);
     write(&mut Encoder::new(output));

@@ -19,22 +19,23 @@ use zk_testing::{
     ensemble::{Proxy, read_frame},
 };
 
+/// The proxy that clients connect to. It relays to a second proxy, which counts the frames.
+///
+/// Unlike the second, it keeps its port reserved while it refuses connections, so that a client
+/// never finds another server there.
+static FRONT: OnceLock<Proxy> = OnceLock::new();
+
 fn main() -> Result<(), Box<dyn Error>> {
     let args: Vec<String> = env::args().collect();
     let [_, frames, kind] = &args[..] else { return Err("usage: outage FRAMES silent|down|absent".into()) };
-    // The frames that remain, shared by all connections.
-    let frames = Mutex::new(0..frames.parse::<u32>()?);
+    let frames_left = Mutex::new(frames.parse::<u32>()?);
     let is_silent = kind == "silent";
-    // Clients connect to `FRONT`, which relays to `counting`, which relays to the server. `FRONT`
-    // does the refusing, because `Proxy::start` keeps a closed port reserved and
-    // `Proxy::start_with` does not. So a client never finds another server on that port.
-    static FRONT: OnceLock<Proxy> = OnceLock::new();
     let server = TestServer::start()?;
-    let counting = Proxy::start_with(server.address(), move |mut client, server| {
-        let mut from = client.try_clone()?;
-        let mut to = server.try_clone()?;
-        thread::spawn(move || io::copy(&mut from, &mut to));
-        while frames.lock().unwrap().next().is_some() {
+    let counting_proxy = Proxy::start_with(server.address(), move |mut client, server| {
+        let mut from_client = client.try_clone()?;
+        let mut to_server = server.try_clone()?;
+        thread::spawn(move || io::copy(&mut from_client, &mut to_server));
+        while try_decrement(&frames_left) {
             client.write_all(&read_frame(server)?)?;
         }
         if is_silent {
@@ -43,7 +44,7 @@ fn main() -> Result<(), Box<dyn Error>> {
         FRONT.get().expect("the client came through it").refuse();
         Ok(())
     })?;
-    let front = FRONT.get_or_init(|| Proxy::start(counting.address()).expect("a port is free"));
+    let front = FRONT.get_or_init(|| Proxy::start(counting_proxy.address()).expect("a port is free"));
     if kind == "absent" {
         front.refuse();
     }
@@ -51,4 +52,14 @@ fn main() -> Result<(), Box<dyn Error>> {
     loop {
         thread::park();
     }
+}
+
+/// Returns false if the counter is already zero.
+fn try_decrement(counter: &Mutex<u32>) -> bool {
+    let mut count = counter.lock().unwrap();
+    if *count == 0 {
+        return false;
+    }
+    *count -= 1;
+    true
 }

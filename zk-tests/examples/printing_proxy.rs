@@ -34,17 +34,7 @@ fn main() -> Result<(), Box<dyn Error>> {
     let mut addresses = env::args().skip(1);
     if let (Some(listen_address), Some(server)) = (addresses.next(), addresses.next()) {
         let listener = TcpListener::bind(listen_address)?;
-        thread::spawn(move || {
-            for client in listener.incoming().flatten() {
-                let server = server.clone();
-                let printer = printer.clone();
-                thread::spawn(move || {
-                    if let Err(error) = pass_on(&client, &server, &printer) {
-                        eprintln!("{server}: {error}");
-                    }
-                });
-            }
-        });
+        thread::spawn(move || accept_clients(&listener, &server, &printer));
     } else {
         run_demo(printer)?;
     }
@@ -54,6 +44,19 @@ fn main() -> Result<(), Box<dyn Error>> {
 
 // The program's part.
 
+/// Proxies each client in a thread of its own.
+fn accept_clients(listener: &TcpListener, server: &str, printer: &Sender<String>) {
+    for client in listener.incoming().flatten() {
+        let server = server.to_owned();
+        let printer = printer.clone();
+        thread::spawn(move || {
+            if let Err(error) = proxy_connection(&client, &server, &printer) {
+                eprintln!("{server}: {error}");
+            }
+        });
+    }
+}
+
 /// Creates and reads a node through a proxy, and fails to delete a missing one.
 fn run_demo(printer: Sender<String>) -> Result<(), Box<dyn Error>> {
     let server = TestServer::start()?;
@@ -61,7 +64,7 @@ fn run_demo(printer: Sender<String>) -> Result<(), Box<dyn Error>> {
     let servers = listener.local_addr()?.to_string();
     let proxy = thread::spawn({
         let server = server.connect_string();
-        move || pass_on(&listener.accept()?.0, &server, &printer)
+        move || proxy_connection(&listener.accept()?.0, &server, &printer)
     });
     let client = zk_blocking::connect(&servers)?;
     client.create("/proxy", b"hello").ephemeral().wait()?;
@@ -74,69 +77,69 @@ fn run_demo(printer: Sender<String>) -> Result<(), Box<dyn Error>> {
 
 // The loop's part.
 
-const MAX_FRAME_BYTES: usize = 1 << 26;
+const MAX_FRAME_BYTES: usize = 64 * 1024 * 1024;
 
-/// The requests that wait for a reply, by their xids.
+/// The xid and operation of each unanswered request. A reply does not name its operation.
 type Pending = Mutex<Vec<(i32, OpCode)>>;
 type Description = Result<String, DecodeError>;
 
 /// Connects a client to the server, and prints their traffic until one side disconnects.
-pub(crate) fn pass_on(client: &TcpStream, server: &str, printer: &Sender<String>) -> io::Result<()> {
+pub(crate) fn proxy_connection(client: &TcpStream, server: &str, printer: &Sender<String>) -> io::Result<()> {
     let server = TcpStream::connect(server)?;
     let pending = Pending::default();
+    let print = |line: Description| _ = printer.send(line.unwrap_or_else(|error| error.to_string()));
     thread::scope(|scope| {
-        scope.spawn(|| relay(client, &server, printer, "ConnectRequest", |frame| request(frame, &pending)));
-        relay(&server, client, printer, "ConnectResponse", |frame| reply(frame, &pending));
+        scope.spawn(|| relay(client, &server, |index, frame| print(describe_request(index, frame, &pending))));
+        relay(&server, client, |index, frame| print(describe_reply(index, frame, &pending)));
     });
     Ok(())
 }
 
-/// Forwards and prints one direction. Its first frame is the record that `handshake` names.
-fn relay(
-    mut from: &TcpStream,
-    mut to: &TcpStream,
-    printer: &Sender<String>,
-    handshake: &str,
-    describe: impl Fn(&mut Decoder) -> Description,
-) {
-    let mut input = BytesMut::new();
+/// Forwards one direction unchanged, and calls `on_frame` with each frame's index and contents.
+///
+/// It does so before forwarding, so that a request is in [`Pending`] when its reply arrives.
+fn relay(mut from: &TcpStream, mut to: &TcpStream, on_frame: impl Fn(u64, &mut Decoder)) {
     let mut buffer = [0; 16 * 1024];
-    let mut handshake = Some(handshake);
+    let mut unparsed = BytesMut::new();
+    let mut frame_index = 0;
     while let Ok(count @ 1..) = from.read(&mut buffer) {
-        input.extend_from_slice(&buffer[..count]);
-        // Printed before it is passed on, so that no reply overtakes its request.
-        while let Some(frame) = split_frame(&mut input, MAX_FRAME_BYTES).unwrap_or_default() {
-            let mut frame = Decoder::new(frame);
-            let text = if handshake.is_some() { record(handshake.take(), &mut frame) } else { describe(&mut frame) };
-            _ = printer.send(text.unwrap_or_else(|error| error.to_string()));
+        unparsed.extend_from_slice(&buffer[..count]);
+        while let Ok(Some(frame)) = split_frame(&mut unparsed, MAX_FRAME_BYTES) {
+            on_frame(frame_index, &mut Decoder::new(frame));
+            frame_index += 1;
         }
-        // Bytes that are not frames, such as a four-letter word, are forwarded but never leave
-        // `input`. Cap it at the largest frame plus its length field.
-        input.truncate(MAX_FRAME_BYTES + 4);
-        // If this fails, the other direction ends, and this one with it.
+        // Bound the memory for traffic that has no valid frames. 4 bytes are the length prefix.
+        unparsed.truncate(MAX_FRAME_BYTES + 4);
+        // If `to` is broken, the opposite `relay` fails to read it, and shuts down `from`.
         _ = to.write_all(&buffer[..count]);
     }
     _ = to.shutdown(Shutdown::Both);
 }
 
-/// Describes a request, and remembers its operation for the reply.
-fn request(frame: &mut Decoder, pending: &Pending) -> Description {
+/// Describes a client's frame, and remembers its operation. The first frame is the handshake.
+fn describe_request(frame_index: u64, frame: &mut Decoder, pending: &Pending) -> Description {
+    if frame_index == 0 {
+        return describe_body(Some("ConnectRequest"), frame);
+    }
     let RequestHeader { xid, op } = frame.get()?;
     pending.lock().unwrap().push((xid, op));
-    Ok(format!("{xid} {op} {}", record(op.request_record(), frame)?))
+    Ok(format!("{xid} {op} {}", describe_body(op.request_record(), frame)?))
 }
 
-/// Describes a reply. A frame that matches no request is a watch event.
-fn reply(frame: &mut Decoder, pending: &Pending) -> Description {
+/// Describes a server's frame. After the handshake, one that matches no request is a watch event.
+fn describe_reply(frame_index: u64, frame: &mut Decoder, pending: &Pending) -> Description {
+    if frame_index == 0 {
+        return describe_body(Some("ConnectResponse"), frame);
+    }
     let ReplyHeader { xid, err, .. } = frame.get()?;
     let mut pending = pending.lock().unwrap();
-    let index = pending.iter().position(|(sent, _)| *sent == xid);
-    let op = index.map_or(OpCode::Notification, |index| pending.remove(index).1);
-    // Only a successful reply has a body.
-    Ok(format!("{xid} {op}: {err} {}", record(op.response_record().filter(|_| err == ErrorCode::Ok), frame)?))
+    let position = pending.iter().position(|(request_xid, _)| *request_xid == xid);
+    let op = if let Some(position) = position { pending.remove(position).1 } else { OpCode::Notification };
+    let record_name = if err == ErrorCode::Ok { op.response_record() } else { None };
+    Ok(format!("{xid} {op}: {err} {}", describe_body(record_name, frame)?))
 }
 
-/// Describes the record after the header, if the operation has one.
-fn record(name: Option<&str>, frame: &mut Decoder) -> Description {
-    name.and_then(record_type).map_or(Ok(String::new()), |record| record.describe(frame))
+/// Decodes the rest of the frame as the Jute record of this name. `None` means there is no body.
+fn describe_body(record_name: Option<&str>, frame: &mut Decoder) -> Description {
+    if let Some(record) = record_name.and_then(record_type) { record.describe(frame) } else { Ok(String::new()) }
 }

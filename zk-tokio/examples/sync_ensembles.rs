@@ -43,13 +43,10 @@ pub(crate) async fn sync(source: &Client, target: &Client, root: &str) -> Result
             continue;
         }
         for change in changes {
-            match change.await.map_err(|error| (error.code(), error)) {
-                // The cache was outdated, and will show the current state.
-                Ok(_) | Err((Some(ErrorCode::NodeExists | ErrorCode::NoNode | ErrorCode::NotEmpty), _)) => {}
-                // The next comparison finds what was not applied.
-                Err((Some(ErrorCode::ThrottledOp), _) | (_, zk_tokio::Error::Lost | zk_tokio::Error::Ended { .. })) => {
+            if let Err(error) = change.await {
+                if !is_recoverable(&error) {
+                    return Err(error);
                 }
-                Err((_, error)) => return Err(error),
             }
         }
         // Wait until the cache shows the batch. That needs a timeout, because all writes may have
@@ -60,22 +57,28 @@ pub(crate) async fn sync(source: &Client, target: &Client, root: &str) -> Result
     }
 }
 
+/// Returns whether the next comparison repairs this failed write.
+fn is_recoverable(error: &zk_tokio::Error) -> bool {
+    let was_cache_outdated =
+        matches!(error.code(), Some(ErrorCode::NodeExists | ErrorCode::NoNode | ErrorCode::NotEmpty));
+    let was_interrupted = matches!(error, zk_tokio::Error::Lost | zk_tokio::Error::Ended { .. });
+    was_cache_outdated || was_interrupted || error.code() == Some(ErrorCode::ThrottledOp)
+}
+
 /// Returns the operations that make `present` equal to `wanted`: parents are created before their
 /// children, and deleted after them. Ephemeral nodes belong to sessions of the source, and are left
 /// out.
 fn differences<'a>(wanted: &'a CacheView, present: &'a CacheView) -> impl Iterator<Item = Op<'static>> + 'a {
-    let written =
-        wanted.iter().filter(|(_, node)| node.stat.ephemeral_owner == SessionId(0)).filter_map(|(path, node)| {
-            match present.get(path) {
-                None => Some(Op::create(path, &*node.data)),
-                Some(copy) if copy.data != node.data => Some(Op::set_data(path, &*node.data, None)),
-                Some(_) => None,
-            }
-        });
+    let persistent = wanted.iter().filter(|(_, node)| node.stat.ephemeral_owner == SessionId(0));
+    let writes = persistent.filter_map(|(path, node)| match present.get(path) {
+        None => Some(Op::create(path, &*node.data)),
+        Some(copy) if copy.data != node.data => Some(Op::set_data(path, &*node.data, None)),
+        Some(_) => None,
+    });
     let mut surplus: Vec<&str> =
         present.iter().map(|(path, _)| path).filter(|path| wanted.get(path).is_none()).collect();
     surplus.reverse();
-    written.chain(surplus.into_iter().map(|path| Op::delete(path, None)))
+    writes.chain(surplus.into_iter().map(|path| Op::delete(path, None)))
 }
 
 #[tokio::main(flavor = "current_thread")]

@@ -39,7 +39,7 @@ fn run(data: &[u8], step: fn(&mut SessionAndServer)) {
     while pair.rng.left() > 0 {
         step(&mut pair);
     }
-    pair.settle();
+    pair.run_until_idle();
     pair.assert_nothing_was_missed();
     pair.close();
 }
@@ -53,7 +53,7 @@ struct SessionAndServer {
     ledger: Ledger,
     now: Instant,
     /// Numbers the requests. The session returns a request's tag with its reply and watch events.
-    next_tag: u32,
+    last_tag: u32,
 }
 
 /// The session's connection, with the bytes in transit.
@@ -91,7 +91,7 @@ impl SessionAndServer {
             link: None,
             ledger: Ledger::new(is_server_honest),
             now: Instant::ORIGIN,
-            next_tag: 0,
+            last_tag: 0,
         }
     }
 
@@ -100,16 +100,16 @@ impl SessionAndServer {
         match self.rng.below(16) {
             0..5 => self.submit_random(),
             5 => self.unwatch_random(),
-            6 => self.drain_session(),
+            6 => self.send_session_output(),
             7 => self.deliver_to_server(),
             8 | 9 => self.deliver_to_client(),
-            10 => self.drain_events(),
+            10 => self.check_events(),
             11 | 12 => self.run_once(),
             13 => self.advance_randomly(),
             14 => self.write_as_other_client(),
             _ => self.inject_fault(),
         }
-        self.sync_link();
+        self.update_connection();
     }
 
     fn step_on_one_path(&mut self) {
@@ -119,60 +119,71 @@ impl SessionAndServer {
             0 => self.submit_watched(&GetData::new(path), Some(Read::Data)),
             1 => self.submit_watched(&Exists::new(path), Some(Read::Exists)),
             2 | 3 => self.submit_watched(&GetChildren2::new(path), Some(Read::Children)),
-            4 | 5 => self.submit_watched(&AddWatch { path, mode: AddWatchMode::Persistent }, None),
-            6 | 7 => self.submit_watched(&AddWatch { path, mode: AddWatchMode::PersistentRecursive }, None),
-            8 | 9 => self.submit(&GetData::new(path), Some((Read::Data, path))),
-            10 | 11 => self.submit(&Create2::new(path, path.as_bytes()), None),
-            12 => self.submit(&Create2::new(child, child.as_bytes()), None),
-            13 => self.submit(&Delete { path: child, version: Version::Any }, None),
+            4 | 5 => self.add_watch(path, AddWatchMode::Persistent),
+            6 | 7 => self.add_watch(path, AddWatchMode::PersistentRecursive),
+            8 | 9 => self.submit_read(&GetData::new(path), Read::Data, path),
+            10 | 11 => self.submit(&Create2::new(path, path.as_bytes())),
+            12 => self.submit(&Create2::new(child, child.as_bytes())),
+            13 => self.submit(&Delete { path: child, version: Version::Any }),
             14 => self.write_as_other_client_to(path),
             15 | 16 => self.write_as_other_client_to(child),
             17..20 => self.unwatch_random(),
-            20 => self.withdraw(),
-            21 => self.drain_session(),
+            20 => self.withdraw_random(),
+            21 => self.send_session_output(),
             22 => self.deliver_to_server(),
             23 => self.deliver_to_client(),
             24 => {
-                self.break_link();
+                self.disconnect();
                 self.advance(Duration::from_secs(1));
             }
             _ => {
                 self.run_once();
-                self.drain_events();
+                self.check_events();
             }
         }
-        self.sync_link();
+        self.update_connection();
     }
 
     fn submit_random(&mut self) {
         let path = self.rng.choose(&PATHS);
         match self.rng.below(12) {
-            0 => self.submit(&Create2::new(path, path.as_bytes()), None),
-            1 => self.submit(&Create2::new(path, path.as_bytes()).mode(CreateMode::Ephemeral), None),
-            2 => self.submit(&Delete { path, version: Version::Any }, None),
-            3 => self.submit(&SetData { path, data: path.as_bytes().into(), version: Version::Any }, None),
-            4 => self.submit(&GetData::new(path), Some((Read::Data, path))),
-            5 => self.submit(&Exists::new(path), Some((Read::Exists, path))),
-            6 => self.submit(&Sync::new(path), None),
+            0 => self.submit(&Create2::new(path, path.as_bytes())),
+            1 => self.submit(&Create2::new(path, path.as_bytes()).mode(CreateMode::Ephemeral)),
+            2 => self.submit(&Delete { path, version: Version::Any }),
+            3 => self.submit(&SetData { path, data: path.as_bytes().into(), version: Version::Any }),
+            4 => self.submit_read(&GetData::new(path), Read::Data, path),
+            5 => self.submit_read(&Exists::new(path), Read::Exists, path),
+            6 => self.submit(&Sync::new(path)),
             7 => self.submit_watched(&GetData::new(path), Some(Read::Data)),
             8 => self.submit_watched(&Exists::new(path), Some(Read::Exists)),
             9 => self.submit_watched(&GetChildren2::new(path), Some(Read::Children)),
-            10 => self.submit_watched(&AddWatch { path, mode: AddWatchMode::Persistent }, None),
-            _ => self.submit_watched(&AddWatch { path, mode: AddWatchMode::PersistentRecursive }, None),
+            10 => self.add_watch(path, AddWatchMode::Persistent),
+            _ => self.add_watch(path, AddWatchMode::PersistentRecursive),
         }
     }
 
-    /// Submits a request. For a read, `read` tells the ledger its kind and path.
-    fn submit<R: Request>(&mut self, request: &R, read: Option<(Read, &str)>) {
+    fn submit<R: Request>(&mut self, request: &R) {
         let tag = self.new_tag();
-        let read = read.map(|(read, path)| (read, path.to_owned()));
+        if let Ok(id) = self.session.submit_small(request, usize::MAX, tag, SubmitOptions::default()) {
+            self.ledger.on_submit(tag, PendingRequest { id: Some(id), read: None, watch: None });
+        }
+    }
+
+    /// Submits a read, whose result the ledger compares with the watch events for `path`.
+    fn submit_read<R: Request>(&mut self, request: &R, kind: Read, path: &str) {
+        let tag = self.new_tag();
+        let read = Some((kind, path.to_owned()));
         // About half of the reads are resent after a disconnect. Those also declare their node
         // small, which lets the session batch them.
-        let options = SubmitOptions { resend: read.is_some() && tag % 2 == 0, ..SubmitOptions::default() };
+        let options = SubmitOptions { resend: tag % 2 == 0, ..SubmitOptions::default() };
         let max_node_bytes = if options.resend { 100 } else { usize::MAX };
         if let Ok(id) = self.session.submit_small(request, max_node_bytes, tag, options) {
             self.ledger.on_submit(tag, PendingRequest { id: Some(id), read, watch: None });
         }
+    }
+
+    fn add_watch(&mut self, path: &str, mode: AddWatchMode) {
+        self.submit_watched(&AddWatch { path, mode }, None);
     }
 
     fn submit_watched<R: Watched>(&mut self, request: &R, read: Option<Read>) {
@@ -186,8 +197,8 @@ impl SessionAndServer {
     }
 
     fn new_tag(&mut self) -> u32 {
-        self.next_tag += 1;
-        self.next_tag
+        self.last_tag += 1;
+        self.last_tag
     }
 
     fn unwatch_random(&mut self) {
@@ -203,7 +214,7 @@ impl SessionAndServer {
     }
 
     /// Cancels a random pending request, which succeeds only if it has not been sent.
-    fn withdraw(&mut self) {
+    fn withdraw_random(&mut self) {
         let requests: Vec<_> = self.ledger.pending.values().filter_map(|open| open.id).collect();
         if requests.is_empty() {
             return;
@@ -214,7 +225,7 @@ impl SessionAndServer {
     }
 
     /// Opens the connection that the session wants, and closes any other.
-    fn sync_link(&mut self) {
+    fn update_connection(&mut self) {
         let wanted = match self.session.wants() {
             Wants::Link { id, .. } => Some(id),
             Wants::Offline | Wants::Nothing(_) => None,
@@ -234,7 +245,7 @@ impl SessionAndServer {
     }
 
     /// Puts the session's output in transit, without delivering it.
-    fn drain_session(&mut self) {
+    fn send_session_output(&mut self) {
         let Some(link) = &mut self.link else { return };
         while let Some(transmit) = self.session.poll_transmit(link.id, self.now) {
             link.to_server.put(transmit);
@@ -247,7 +258,7 @@ impl SessionAndServer {
         let piece = link.to_server.split_to(max_bytes.min(link.to_server.len()));
         link.server_input.unsplit(piece);
         self.server.handle_input(link.connection, &mut link.server_input, self.now);
-        self.drain_server();
+        self.send_server_output();
     }
 
     fn deliver_to_client(&mut self) {
@@ -259,7 +270,7 @@ impl SessionAndServer {
     }
 
     /// Puts the server's output in transit, and closes the connections that the server has ended.
-    fn drain_server(&mut self) {
+    fn send_server_output(&mut self) {
         while let Some(id) = self.server.poll_ready() {
             while let Some(bytes) = self.server.poll_transmit(id) {
                 if let Some(link) = self.link.as_mut().filter(|link| link.connection == id) {
@@ -273,17 +284,17 @@ impl SessionAndServer {
         // The session notices a close only after it has received all that the server sent before.
         let is_gone = |link: &Link| !self.server.connections().contains(&link.connection);
         if self.link.as_ref().is_some_and(|link| is_gone(link) && link.to_client.is_empty()) {
-            self.break_link();
+            self.disconnect();
         }
     }
 
-    fn break_link(&mut self) {
+    fn disconnect(&mut self) {
         let Some(link) = self.link.take() else { return };
         self.server.handle_disconnected(link.connection);
         self.session.handle_disconnected(link.id, self.now);
     }
 
-    fn drain_events(&mut self) {
+    fn check_events(&mut self) {
         while let Some(event) = self.session.poll_event() {
             if let Event::Reply { tag, result: Ok(reply) } = &event {
                 if let Some((Read::Data, path)) = &self.ledger.pending[tag].read {
@@ -304,26 +315,26 @@ impl SessionAndServer {
     fn advance(&mut self, time: Duration) {
         self.now = self.now + time;
         self.server.handle_timeout(self.now);
-        self.drain_server();
+        self.send_server_output();
         self.session.handle_timeout(self.now);
     }
 
     /// Runs one iteration of a correct event loop, without faults.
     fn run_once(&mut self) {
-        self.sync_link();
-        self.drain_session();
+        self.update_connection();
+        self.send_session_output();
         if let Some(link) = &mut self.link {
             let sent = link.to_server.split();
             link.server_input.unsplit(sent);
             self.server.handle_input(link.connection, &mut link.server_input, self.now);
         }
-        self.drain_server();
+        self.send_server_output();
         if let Some(link) = &mut self.link {
             let outgoing = link.to_client.split();
             link.client_input.unsplit(outgoing);
             self.session.handle_input(link.id, &mut link.client_input, self.now);
         }
-        self.drain_server();
+        self.send_server_output();
         self.advance(Duration::from_millis(20));
     }
 
@@ -358,13 +369,13 @@ impl SessionAndServer {
         let connection = self.server.connect(([127, 0, 0, 2], 50_000).into(), self.now);
         self.server.handle_input(connection, &mut input, self.now);
         assert!(!input.has_remaining(), "the server left input unread");
-        self.drain_server();
+        self.send_server_output();
         self.server.handle_disconnected(connection);
     }
 
     fn inject_fault(&mut self) {
         match self.rng.below(7) {
-            0..3 => self.break_link(),
+            0..3 => self.disconnect(),
             3 => self.server.cut_all(),
             4 => self.server.restart(self.now),
             5 => {
@@ -373,22 +384,22 @@ impl SessionAndServer {
                 }
             }
             _ => {
-                self.drain_events();
+                self.check_events();
                 self.session.renew();
             }
         }
-        self.drain_server();
+        self.send_server_output();
     }
 
     /// Runs without faults until every request has its reply.
-    fn settle(&mut self) {
+    fn run_until_idle(&mut self) {
         for _ in 0..5_000 {
             self.run_once();
-            self.drain_events();
+            self.check_events();
             if let Wants::Nothing(_) = self.session.wants() {
                 // The session has ended. `renew` starts a new one in the same `Session`.
                 assert!(self.session.renew(), "an expired session is renewed");
-                self.drain_events();
+                self.check_events();
             }
             // The ledger does not know the requests that the session sends by itself, such as the
             // removal of a watch, so the session's queues must be empty too.
@@ -409,11 +420,11 @@ impl SessionAndServer {
     fn assert_nothing_was_missed(&mut self) {
         // The ledger compares the results of these reads with what the watches have reported.
         for path in PATHS {
-            self.submit(&Exists::new(path), Some((Read::Exists, path)));
-            self.submit(&GetChildren2::new(path), Some((Read::Children, path)));
-            self.submit(&GetData::new(path), Some((Read::Data, path)));
+            self.submit_read(&Exists::new(path), Read::Exists, path);
+            self.submit_read(&GetChildren2::new(path), Read::Children, path);
+            self.submit_read(&GetData::new(path), Read::Data, path);
         }
-        self.settle();
+        self.run_until_idle();
         let id = self.session.id().expect("there is a session");
         let on_server = self.server.watches().into_iter().filter(|watch| watch.session == id).map(|watch| watch.path);
         let on_server: BTreeSet<_> = on_server.collect();
@@ -426,7 +437,7 @@ impl SessionAndServer {
         self.session.close();
         for _ in 0..500 {
             self.run_once();
-            self.drain_events();
+            self.check_events();
             if let Wants::Nothing(_) = self.session.wants() {
                 break;
             }

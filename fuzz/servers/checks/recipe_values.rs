@@ -2,8 +2,6 @@
 //!
 //! The first input byte selects the recipe. The rest supplies the value.
 
-use std::fmt::Debug;
-
 use arbitrary::{Arbitrary, Unstructured};
 use bytes::Bytes;
 use zk_proto::{
@@ -44,25 +42,21 @@ pub fn check(data: &[u8]) {
     let _ = pair.block_on(choice, write_and_read(&client, choice, &parts));
 }
 
-/// Panics if the second argument is false, and then prints the first: the value that was read.
-type AssertRead<'a> = &'a dyn Fn(&dyn Debug, bool);
-
 /// Runs the check that `choice` selects. A check ends early if its write was not confirmed.
 async fn write_and_read(client: &Client, choice: u8, parts: &Parts) -> Result<(), Error> {
-    let assert_read = |read: &dyn Debug, is_same: bool| assert!(is_same, "{choice}: {read:?} of {parts:?}");
     match choice % 8 {
-        0 => check_shared_value(client, parts, &assert_read).await,
-        1 => check_queue(client, parts, &assert_read).await,
-        2 => check_priority_queue(client, parts, &assert_read).await,
-        3 => check_id_queue(client, parts, &assert_read).await,
-        4 => check_atomic_number(client, parts, &assert_read).await,
-        5 => check_group(client, parts, &assert_read).await,
-        6 => check_discovery(client, parts, &assert_read).await,
-        _ => check_releases_and_map(client, parts, &assert_read).await,
+        0 => check_shared_value(client, choice, parts).await,
+        1 => check_queue(client, choice, parts).await,
+        2 => check_priority_queue(client, choice, parts).await,
+        3 => check_id_queue(client, choice, parts).await,
+        4 => check_atomic_number(client, choice, parts).await,
+        5 => check_group(client, choice, parts).await,
+        6 => check_discovery(client, choice, parts).await,
+        _ => check_releases_and_map(client, choice, parts).await,
     }
 }
 
-async fn check_shared_value(client: &Client, parts: &Parts, assert_read: AssertRead<'_>) -> Result<(), Error> {
+async fn check_shared_value(client: &Client, choice: u8, parts: &Parts) -> Result<(), Error> {
     let Parts { text, .. } = parts;
     let value = SharedValue::new(client, "/r", Utf8)?;
     let Outcome::Applied(_) = value.set(text).await? else { return Ok(()) };
@@ -70,21 +64,24 @@ async fn check_shared_value(client: &Client, parts: &Parts, assert_read: AssertR
     while seen.value().is_none() {
         seen = value.changed(&seen).await?;
     }
-    assert_read(&seen, seen.value() == Some(text));
+    assert!(seen.value() == Some(text), "{choice}: {seen:?} of {parts:?}");
     Ok(())
 }
 
-async fn check_queue(client: &Client, parts: &Parts, assert_read: AssertRead<'_>) -> Result<(), Error> {
+async fn check_queue(client: &Client, choice: u8, parts: &Parts) -> Result<(), Error> {
     let Parts { data, layout, .. } = parts;
     let layouts = [QueueLayout::Native, QueueLayout::Simple, QueueLayout::Kazoo, QueueLayout::Curator];
     let queue = Queue::new(client, "/r")?.layout(layouts[usize::from(layout % 4)]);
     let Put::Done = queue.put(data).await? else { return Ok(()) };
     let taken = queue.try_take().await?.map(|taken| taken.into_item());
-    assert_read(&taken, taken.as_ref().is_some_and(|item| item.data() == *data && item.parts().len() == 1));
+    assert!(
+        taken.as_ref().is_some_and(|item| item.data() == *data && item.parts().len() == 1),
+        "{choice}: {taken:?} of {parts:?}"
+    );
     Ok(())
 }
 
-async fn check_priority_queue(client: &Client, parts: &Parts, assert_read: AssertRead<'_>) -> Result<(), Error> {
+async fn check_priority_queue(client: &Client, choice: u8, parts: &Parts) -> Result<(), Error> {
     let Parts { data, number, layout, .. } = parts;
     let (layout, range) = match layout % 3 {
         0 => (PriorityLayout::Native, i32::MIN..=i32::MAX),
@@ -101,40 +98,40 @@ async fn check_priority_queue(client: &Client, parts: &Parts, assert_read: Asser
     let expected = first.min(second).clamp(*range.start(), *range.end());
     let taken = queue.try_take().await?.map(|taken| taken.into_item());
     let is_expected = |item: &zk_proto::recipes::Item| item.data() == *data && item.priority() == Some(expected);
-    assert_read(&taken, taken.as_ref().is_some_and(is_expected));
+    assert!(taken.as_ref().is_some_and(is_expected), "{choice}: {taken:?} of {parts:?}");
     Ok(())
 }
 
-async fn check_id_queue(client: &Client, parts: &Parts, assert_read: AssertRead<'_>) -> Result<(), Error> {
+async fn check_id_queue(client: &Client, choice: u8, parts: &Parts) -> Result<(), Error> {
     let Parts { text, data, .. } = parts;
     let queue = IdQueue::new(client, "/r")?;
     let Put::Done = queue.put(text, data).await? else { return Ok(()) };
     let removed = queue.remove(text).await?;
-    assert_read(&removed, removed == 1);
+    assert!(removed == 1, "{choice}: {removed:?} of {parts:?}");
     Ok(())
 }
 
-async fn check_atomic_number(client: &Client, parts: &Parts, assert_read: AssertRead<'_>) -> Result<(), Error> {
+async fn check_atomic_number(client: &Client, choice: u8, parts: &Parts) -> Result<(), Error> {
     let Parts { number, layout, .. } = parts;
     let layouts = [NumberLayout::CuratorLong, NumberLayout::CuratorInt, NumberLayout::Decimal];
     let counter = AtomicNumber::new(client, "/r")?.layout(layouts[usize::from(layout % 3)]);
     let Outcome::Applied(()) = counter.set(*number).await? else { return Ok(()) };
     let read = counter.get().await?;
-    assert_read(&read, read == *number);
+    assert!(read == *number, "{choice}: {read:?} of {parts:?}");
     Ok(())
 }
 
-async fn check_group(client: &Client, parts: &Parts, assert_read: AssertRead<'_>) -> Result<(), Error> {
+async fn check_group(client: &Client, choice: u8, parts: &Parts) -> Result<(), Error> {
     let Parts { text, data, .. } = parts;
     let group = Group::new(client, "/r")?.layout(GroupLayout::Curator);
     let membership = group.join(text, data)?;
     membership.joined().await?;
     let view = group.members()?.synced().await?;
-    assert_read(&view, view.by_id(text).any(|member| member.payload == *data));
+    assert!(view.by_id(text).any(|member| member.payload == *data), "{choice}: {view:?} of {parts:?}");
     Ok(())
 }
 
-async fn check_discovery(client: &Client, parts: &Parts, assert_read: AssertRead<'_>) -> Result<(), Error> {
+async fn check_discovery(client: &Client, choice: u8, parts: &Parts) -> Result<(), Error> {
     let Parts { text, other, number, port, .. } = parts;
     let mut instance = ServiceInstance::new("svc", text).address(other).registered_at_ms(*number);
     instance.port = *port;
@@ -143,17 +140,17 @@ async fn check_discovery(client: &Client, parts: &Parts, assert_read: AssertRead
     let registration = discovery.register(&instance)?;
     registration.registered().await?;
     let view = discovery.directory("svc")?.synced().await?;
-    assert_read(&view, view.iter().any(|found| found.instance == instance));
+    assert!(view.iter().any(|found| found.instance == instance), "{choice}: {view:?} of {parts:?}");
     Ok(())
 }
 
-async fn check_releases_and_map(client: &Client, parts: &Parts, assert_read: AssertRead<'_>) -> Result<(), Error> {
+async fn check_releases_and_map(client: &Client, choice: u8, parts: &Parts) -> Result<(), Error> {
     let Parts { text, other, data, .. } = parts;
     let settings = Settings::from([(text.clone(), Bytes::from(data.clone())), (other.clone(), Bytes::new())]);
     let releases = ConfigReleases::new(client, "/r", RawSettings)?;
     let Outcome::Applied(_) = releases.publish(&settings).await? else { return Ok(()) };
     let seen = releases.follow()?.ready().await?;
-    assert_read(&seen, seen.value() == Some(&settings));
+    assert!(seen.value() == Some(&settings), "{choice}: {seen:?} of {parts:?}");
 
     let map = SharedMap::new(client, "/map", Utf8)?;
     let Outcome::Applied(_) = map.set(text, other).await? else { return Ok(()) };
@@ -163,6 +160,6 @@ async fn check_releases_and_map(client: &Client, parts: &Parts, assert_read: Ass
     while seen.get(text).is_none() && expected.is_some() {
         seen = map.changed(&seen).await?;
     }
-    assert_read(&seen, seen.get(text) == expected);
+    assert!(seen.get(text) == expected, "{choice}: {seen:?} of {parts:?}");
     Ok(())
 }

@@ -97,6 +97,14 @@ const DATA: &[&[u8]] = &[
 /// A call that takes this much virtual time counts as hanging. All timeouts below are shorter.
 const TIME_LIMIT: Duration = Duration::from_secs(600);
 
+/// How long a call waits for a lock or a barrier. Also the duration of a lease.
+const SHORT_TIMEOUT: Duration = Duration::from_secs(1);
+
+const RECIPE_COUNT: u8 = 28;
+const MAX_FOREIGN_NODES: usize = 30;
+
+type CallResult = core::result::Result<(), Box<dyn std::error::Error>>;
+
 /// Checks one input.
 pub fn check(data: &[u8]) {
     let Some((&choice, nodes)) = data.split_first() else { return };
@@ -116,76 +124,88 @@ async fn call_with_timeout(client: &Client, choice: u8) {
     let _ = client.timeout(limit, call_recipe(client, choice)).await;
 }
 
-/// Calls those methods of a recipe that read nodes.
-async fn call_recipe(client: &Client, choice: u8) -> core::result::Result<(), Box<dyn std::error::Error>> {
-    let clock = || SystemTime::UNIX_EPOCH + Duration::from_secs(1_800_000_000);
-    let timeout = Duration::from_secs(1);
-    // Besides the recipe, `choice` selects its policy or layout (the node format, such as Curator's
-    // or kazoo's).
-    let use_alternative = choice >= 0x80;
-    let one_of_three = usize::from(choice % 3);
-    let one_of_four = usize::from(choice / 64);
-    match choice % 28 {
-        // Locks, elections and barriers.
+/// Calls those methods of a recipe that read nodes. `choice` selects the recipe, and also its
+/// layout: the node format, such as Curator's or kazoo's.
+async fn call_recipe(client: &Client, choice: u8) -> CallResult {
+    match choice % RECIPE_COUNT {
+        0..5 => call_coordination_recipe(client, choice).await,
+        5..10 => call_queue(client, choice).await,
+        10..17 => call_shared_data_recipe(client, choice).await,
+        _ => call_other_recipe(client, choice).await,
+    }
+}
+
+async fn call_coordination_recipe(client: &Client, choice: u8) -> CallResult {
+    match choice % RECIPE_COUNT {
         0 => {
-            let layout = if use_alternative { LockLayout::Kazoo } else { LockLayout::Curator };
+            let layout = one_of_two(choice, [LockLayout::Curator, LockLayout::Kazoo]);
             let lock = Lock::new(client, "/r")?.layout(layout);
             lock.contenders().await?;
-            if let Some(guard) = lock.acquire_timeout(timeout).await? {
+            if let Some(guard) = lock.acquire_timeout(SHORT_TIMEOUT).await? {
                 guard.release().await?;
             }
         }
         1 => {
-            let layout = if use_alternative { RwLockLayout::Kazoo } else { RwLockLayout::Curator };
+            let layout = one_of_two(choice, [RwLockLayout::Curator, RwLockLayout::Kazoo]);
             let lock = RwLock::new(client, "/r")?.layout(layout);
             lock.contenders().await?;
-            if let Some(guard) = lock.read_timeout(timeout).await? {
+            if let Some(guard) = lock.read_timeout(SHORT_TIMEOUT).await? {
                 guard.release().await?;
             }
             drop(lock.try_write().await?);
         }
         2 => {
-            let layout = if use_alternative { SemaphoreLayout::Kazoo } else { SemaphoreLayout::Curator };
+            let layout = one_of_two(choice, [SemaphoreLayout::Curator, SemaphoreLayout::Kazoo]);
             drop(Semaphore::new(client, "/r", 2)?.layout(layout).try_acquire().await?);
         }
         3 => {
-            let layout = if use_alternative { ElectionLayout::Kazoo } else { ElectionLayout::Curator };
+            let layout = one_of_two(choice, [ElectionLayout::Curator, ElectionLayout::Kazoo]);
             let observer = LeaderObserver::new(client, "/r")?.layout(layout);
             observer.participants().await?;
             LeaderLatch::new(client, "/r")?.layout(layout).participants().await?;
         }
-        4 => {
-            let layout = if use_alternative { DoubleBarrierLayout::Kazoo } else { DoubleBarrierLayout::Curator };
-            drop(DoubleBarrier::new(client, "/r", 2)?.layout(layout).enter_timeout(timeout).await?);
+        _ => {
+            let layout = one_of_two(choice, [DoubleBarrierLayout::Curator, DoubleBarrierLayout::Kazoo]);
+            drop(DoubleBarrier::new(client, "/r", 2)?.layout(layout).enter_timeout(SHORT_TIMEOUT).await?);
         }
-        // Queues.
+    }
+    Ok(())
+}
+
+async fn call_queue(client: &Client, choice: u8) -> CallResult {
+    match choice % RECIPE_COUNT {
         5 => {
             let layouts = [QueueLayout::Native, QueueLayout::Simple, QueueLayout::Kazoo, QueueLayout::Curator];
-            let queue = Queue::new(client, "/r")?.layout(layouts[one_of_four]);
+            let queue = Queue::new(client, "/r")?.layout(one_of_four(choice, layouts));
             queue.peek().await?;
             drop(queue.try_take().await?);
         }
         6 => {
             let layouts = [PriorityLayout::Native, PriorityLayout::Curator, PriorityLayout::Kazoo];
-            let queue = PriorityQueue::new(client, "/r")?.layout(layouts[one_of_three]);
+            let queue = PriorityQueue::new(client, "/r")?.layout(one_of_three(choice, layouts));
             queue.len().await?;
             drop(queue.try_take().await?);
         }
-        7 => drop(DelayQueue::new(client, "/r", clock)?.try_take().await?),
+        7 => drop(DelayQueue::new(client, "/r", fixed_clock)?.try_take().await?),
         8 => {
             let layouts = [WorkLayout::Native, WorkLayout::Kazoo, WorkLayout::Curator, WorkLayout::CuratorPriority];
-            let queue = WorkQueue::new(client, "/r")?.layout(layouts[one_of_four]);
+            let queue = WorkQueue::new(client, "/r")?.layout(one_of_four(choice, layouts));
             drop(queue.try_take().await?);
         }
-        9 => {
+        _ => {
             let queue = IdQueue::new(client, "/r")?;
             queue.remove("my_id").await?;
             drop(queue.try_take().await?);
         }
-        // Membership and shared data.
+    }
+    Ok(())
+}
+
+async fn call_shared_data_recipe(client: &Client, choice: u8) -> CallResult {
+    match choice % RECIPE_COUNT {
         10 => {
             let layouts = [GroupLayout::Curator, GroupLayout::KazooParty, GroupLayout::KazooShallowParty];
-            Group::new(client, "/r")?.layout(layouts[one_of_three]).members()?.synced().await?;
+            Group::new(client, "/r")?.layout(one_of_three(choice, layouts)).members()?.synced().await?;
         }
         11 => drop(SharedValue::new(client, "/r", Count)?.ready().await?),
         12 => drop(SharedMap::new(client, "/r", Utf8)?.ready().await?),
@@ -196,7 +216,7 @@ async fn call_recipe(client: &Client, choice: u8) -> core::result::Result<(), Bo
         }
         14 => {
             let layouts = [NumberLayout::CuratorLong, NumberLayout::CuratorInt, NumberLayout::Decimal];
-            let number = AtomicNumber::new(client, "/r")?.layout(layouts[one_of_three]);
+            let number = AtomicNumber::new(client, "/r")?.layout(one_of_three(choice, layouts));
             number.get().await?;
             _ = number.add(i64::MAX).await?;
             IdAllocator::new(number, NonZeroU32::MIN).take().await?;
@@ -206,8 +226,13 @@ async fn call_recipe(client: &Client, choice: u8) -> core::result::Result<(), Bo
             discovery.services().await?;
             discovery.directory("svc")?.synced().await?;
         }
-        16 => drop(TimeLease::new(client, "/r", "me", clock)?.try_obtain(timeout).await?),
-        // Caches, tree operations and the remaining recipes.
+        _ => drop(TimeLease::new(client, "/r", "me", fixed_clock)?.try_obtain(SHORT_TIMEOUT).await?),
+    }
+    Ok(())
+}
+
+async fn call_other_recipe(client: &Client, choice: u8) -> CallResult {
+    match choice % RECIPE_COUNT {
         17 => drop(ChildrenCache::new(client, "/r")?.synced().await?),
         18 => drop(TreeCache::new(client, "/")?.synced().await?),
         19 => {
@@ -219,7 +244,7 @@ async fn call_recipe(client: &Client, choice: u8) -> core::result::Result<(), Bo
         20 => drop(Barrier::new(client, "/r")?.remove().await?),
         21 => drop(NodeCache::new(client, "/r")?.when(|view| view.is_initialized().then_some(())).await?),
         22 => {
-            let policy = if use_alternative { OnForeign::Steal } else { OnForeign::Wait };
+            let policy = one_of_two(choice, [OnForeign::Wait, OnForeign::Steal]);
             KeptNode::new(client, "/r/a")?.on_foreign(policy).keep().established().await?;
         }
         23 => drop(MultiLock::new(client, ["/r", "/r/locks"])?.try_acquire().await?),
@@ -234,6 +259,22 @@ async fn call_recipe(client: &Client, choice: u8) -> core::result::Result<(), Bo
         _ => drop(delete_recursive(client, "/r").await?),
     }
     Ok(())
+}
+
+fn one_of_two<T: Copy>(choice: u8, options: [T; 2]) -> T {
+    options[usize::from(choice / 128)]
+}
+
+fn one_of_three<T: Copy>(choice: u8, options: [T; 3]) -> T {
+    options[usize::from(choice % 3)]
+}
+
+fn one_of_four<T: Copy>(choice: u8, options: [T; 4]) -> T {
+    options[usize::from(choice / 64)]
+}
+
+fn fixed_clock() -> SystemTime {
+    SystemTime::UNIX_EPOCH + Duration::from_secs(1_800_000_000)
 }
 
 /// A client that is connected to an in-memory server, in virtual time.
@@ -267,9 +308,10 @@ impl ClientAndServer {
             put_frame(&mut input, Some(OpCode::Create), &CreateRequest { path, data, acl, mode });
         };
         create("/r", NodeData::arbitrary(u)?.0, CreateMode::Persistent);
-        let mut nodes_left = 30;
-        while !u.is_empty() && nodes_left > 0 {
-            nodes_left -= 1;
+        for _ in 0..MAX_FOREIGN_NODES {
+            if u.is_empty() {
+                break;
+            }
             let parent = *u.choose(PARENTS)?;
             // Creates `parent` and its ancestors from the top down, skipping `/`.
             let above: Vec<&str> = path::ancestors(parent).collect();
@@ -301,7 +343,7 @@ impl ClientAndServer {
     }
 
     /// Opens the connection that the driver wants, and closes any other.
-    fn sync_link(&mut self) {
+    fn update_connection(&mut self) {
         let wanted = match self.driver.wants() {
             Wants::Link { id, .. } => Some(id),
             Wants::Offline | Wants::Nothing(_) => None,
@@ -319,7 +361,7 @@ impl ClientAndServer {
 
     /// Runs one iteration of the event loop. Advances time if there was nothing to do.
     fn run_once(&mut self, cx: &mut Context<'_>) {
-        self.sync_link();
+        self.update_connection();
         let has_moved_bytes = self.exchange_bytes();
         let has_more_work = self.driver.poll_work(cx, self.now).is_ready();
         if !has_moved_bytes && !has_more_work {

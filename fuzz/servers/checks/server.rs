@@ -21,7 +21,7 @@ use zk_proto::{
 use zk_testing::server::{ConnectionId, Options, Server, Version};
 
 /// A bound on one connection's queued output: twice the server's `output_limit_bytes`.
-const OUTPUT_BYTES: usize = 2 << 20;
+const MAX_OUTPUT_BYTES: usize = 2 << 20;
 
 /// With this bit in the control byte, a new connection sends no connect request.
 const SKIP_HANDSHAKE: u8 = 4;
@@ -33,11 +33,15 @@ pub fn check(data: &[u8]) {
     while let Some((&[control, len], after)) = rest.split_first_chunk::<2>() {
         let (payload, after) = after.split_at(usize::from(len).min(after.len()));
         rest = after;
-        match (payload.is_empty(), control & 0x80) {
-            (true, 0) => connections.disconnect(control),
-            (true, _) => connections.advance(Duration::from_millis(u64::from(control & 0x7F) * 100)),
-            (false, 0) => connections.send(control, &framed(payload)),
-            (false, _) => connections.send(control, payload),
+        let is_high_bit_set = control & 0x80 != 0;
+        if payload.is_empty() && is_high_bit_set {
+            connections.advance(Duration::from_millis(u64::from(control & 0x7F) * 100));
+        } else if payload.is_empty() {
+            connections.disconnect(control);
+        } else if is_high_bit_set {
+            connections.send(control, payload);
+        } else {
+            connections.send(control, &length_prefixed(payload));
         }
     }
     connections.assert_serves_new_client();
@@ -123,7 +127,7 @@ impl Connections {
                     answer.extend_from_slice(&bytes);
                 }
             }
-            assert!(sent <= OUTPUT_BYTES, "{sent} bytes were queued");
+            assert!(sent <= MAX_OUTPUT_BYTES, "{sent} bytes were queued");
             if self.server.wants_close(id) {
                 self.server.handle_disconnected(id);
             }
@@ -135,7 +139,7 @@ impl Connections {
         let (id, mut input) = self.connect();
         input.extend_from_slice(&connect_request());
         let read = GetDataRequest { path: Some(Text::from("/")), watch: false };
-        input.extend_from_slice(&frame(|out| {
+        input.extend_from_slice(&encode_frame(|out| {
             out.put(&RequestHeader { xid: 1, op: OpCode::GetData });
             out.put(&read);
         }));
@@ -150,16 +154,16 @@ impl Connections {
 }
 
 fn connect_request() -> Bytes {
-    frame(|out| out.put(&ConnectRequest { timeout_ms: 10_000, read_only: Some(false), ..Default::default() }))
+    encode_frame(|out| out.put(&ConnectRequest { timeout_ms: 10_000, read_only: Some(false), ..Default::default() }))
 }
 
-fn frame(body: impl FnOnce(&mut Encoder<'_>)) -> Bytes {
+fn encode_frame(body: impl FnOnce(&mut Encoder<'_>)) -> Bytes {
     let mut out = BytesMut::new();
     body(&mut Encoder::new(&mut out));
-    framed(&out)
+    length_prefixed(&out)
 }
 
-fn framed(body: &[u8]) -> Bytes {
+fn length_prefixed(body: &[u8]) -> Bytes {
     let len = u32::try_from(body.len()).expect("a small frame");
     [&len.to_be_bytes()[..], body].concat().into()
 }

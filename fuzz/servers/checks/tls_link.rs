@@ -40,7 +40,7 @@ pub fn check(data: &[u8]) {
     let has_certificate = first % 2 == 0;
     let mut pair = TlsPair::new(has_certificate);
     while let Some((&op, after)) = rest.split_first() {
-        pair.sync_link();
+        pair.update_connection();
         if op < 0x80 {
             let (piece, after) = after.split_at(usize::from(op).min(after.len()));
             rest = after;
@@ -62,12 +62,11 @@ pub fn check(data: &[u8]) {
 
 /// A session behind TLS, and the server's end of its connection.
 struct TlsPair {
-    /// The client: a sans-IO session inside its TLS layer.
-    machine: Secured<Session<u32>>,
+    /// A sans-IO session inside its TLS layer.
+    client: Secured<Session<u32>>,
     /// Whether the server has a certificate and speaks TLS.
     has_certificate: bool,
-    /// The open connection, and the server's TLS state if it has a certificate.
-    link: Option<(LinkId, Option<ServerConnection>)>,
+    link: Option<Link>,
     /// Bytes in transit.
     to_client: BytesMut,
     /// Delivered to the client, and not yet consumed.
@@ -76,13 +75,20 @@ struct TlsPair {
     has_ever_connected: bool,
 }
 
+/// The open connection.
+struct Link {
+    id: LinkId,
+    /// `None` if the server has no certificate.
+    server_tls: Option<ServerConnection>,
+}
+
 impl TlsPair {
     fn new(has_certificate: bool) -> Self {
         let (authority, _) = &*CERTIFICATES;
         let tls = Tls::builder().roots(authority.pem()).build().expect("the options fit");
         let config = Config::from("tls://localhost".parse::<ConnectString>().expect("a server"));
         Self {
-            machine: Secured::new(Session::new(config, [7; 32]), Some(tls)),
+            client: Secured::new(Session::new(config, [7; 32]), Some(tls)),
             has_certificate,
             link: None,
             to_client: BytesMut::new(),
@@ -93,14 +99,14 @@ impl TlsPair {
     }
 
     /// Opens the connection that the client wants, and drops any other.
-    fn sync_link(&mut self) {
-        let open_link = self.link.as_ref().map(|(id, _)| *id);
-        match self.machine.wants() {
+    fn update_connection(&mut self) {
+        let open_link = self.link.as_ref().map(|link| link.id);
+        match self.client.wants() {
             Wants::Link { id, .. } if open_link != Some(id) => {
                 self.to_client = BytesMut::new();
                 self.input = BytesMut::new();
-                self.link = Some((id, self.has_certificate.then(server_connection)));
-                self.machine.handle_connected(id, self.now);
+                self.link = Some(Link { id, server_tls: self.has_certificate.then(server_connection) });
+                self.client.handle_connected(id, self.now);
                 self.deliver_to_server();
             }
             Wants::Link { .. } => {}
@@ -110,14 +116,11 @@ impl TlsPair {
 
     /// Sends bytes from the server, over TLS if it has a certificate.
     fn server_send(&mut self, bytes: &[u8]) {
-        match &mut self.link {
-            Some((_, Some(tls))) => {
-                // rustls buffers this until the handshake completes, and rejects it after a
-                // failure.
-                _ = tls.writer().write_all(bytes);
-            }
-            Some((_, None)) => self.to_client.extend_from_slice(bytes),
-            None => {}
+        let Some(link) = &mut self.link else { return };
+        match &mut link.server_tls {
+            // rustls buffers this until the handshake completes, and rejects it after a failure.
+            Some(tls) => _ = tls.writer().write_all(bytes),
+            None => self.to_client.extend_from_slice(bytes),
         }
         self.deliver_to_server();
     }
@@ -132,27 +135,26 @@ impl TlsPair {
 
     /// Delivers up to `max_bytes` to the client, and its response to the server.
     fn deliver_to_client(&mut self, max_bytes: usize) {
-        let Some((id, _)) = &self.link else { return };
-        let id = *id;
+        let Some(link) = &self.link else { return };
         let piece = self.to_client.split_to(max_bytes.min(self.to_client.len()));
         self.input.unsplit(piece);
-        self.machine.handle_input(id, &mut self.input, self.now);
+        self.client.handle_input(link.id, &mut self.input, self.now);
         self.deliver_to_server();
     }
 
     /// Delivers the client's output to the server, and queues the server's response.
     fn deliver_to_server(&mut self) {
-        let Some((id, tls)) = &mut self.link else { return };
+        let Some(Link { id, server_tls }) = &mut self.link else { return };
         let mut sent = 0;
-        while let Some(mut transmit) = self.machine.poll_transmit(*id, self.now) {
+        while let Some(mut transmit) = self.client.poll_transmit(*id, self.now) {
             let bytes = transmit.copy_to_bytes(transmit.remaining());
             sent += bytes.len();
             assert!(sent <= MAX_OUTPUT_BYTES, "{sent} bytes at a time");
-            if let Some(tls) = tls {
+            if let Some(tls) = server_tls {
                 receive_and_discard(tls, &bytes);
             }
         }
-        if let Some(tls) = tls {
+        if let Some(tls) = server_tls {
             let mut out = Vec::new();
             while tls.wants_write() {
                 tls.write_tls(&mut out).expect("writing to a Vec succeeds");
@@ -162,20 +164,20 @@ impl TlsPair {
     }
 
     fn disconnect(&mut self) {
-        if let Some((id, _)) = self.link.take() {
-            self.machine.handle_disconnected(id, self.now);
+        if let Some(link) = self.link.take() {
+            self.client.handle_disconnected(link.id, self.now);
         }
     }
 
     fn advance(&mut self, time: Duration) {
         self.now = self.now + time;
-        self.machine.handle_timeout(self.now);
-        let due = self.machine.poll_timeout();
+        self.client.handle_timeout(self.now);
+        let due = self.client.poll_timeout();
         assert!(due.is_none_or(|due| due > self.now), "due at {due:?} although it is {:?}", self.now);
     }
 
     fn check_events(&mut self) {
-        while let Some(event) = self.machine.get_mut().poll_event() {
+        while let Some(event) = self.client.get_mut().poll_event() {
             self.has_ever_connected |= matches!(event, Event::State(State::Connected { .. }));
         }
         assert!(!self.has_ever_connected || self.has_certificate, "a server without a certificate was accepted");

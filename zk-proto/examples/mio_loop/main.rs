@@ -95,9 +95,8 @@ pub(crate) fn serve(client: Client, driver: Driver, listener: TcpListener) -> Re
     let mut cx = Context::from_waker(&waker);
 
     let greeting = RefCell::new(Bytes::new());
-    // The future that keeps `greeting` equal to the node's data. The loop polls it by hand.
-    let mut following = pin!(follow(client, &greeting));
-    let mut is_following = true;
+    let mut updater = pin!(update_greeting(client, &greeting));
+    let mut is_updating = true;
     loop {
         for event in &events {
             match event.token() {
@@ -110,10 +109,10 @@ pub(crate) fn serve(client: Client, driver: Driver, listener: TcpListener) -> Re
         }
 
         // Polls the future first, so that the `turn` call below sends its new requests.
-        if is_following {
-            if let task::Poll::Ready(outcome) = following.as_mut().poll(&mut cx) {
+        if is_updating {
+            if let task::Poll::Ready(outcome) = updater.as_mut().poll(&mut cx) {
                 outcome?;
-                is_following = false;
+                is_updating = false;
             }
         }
         let is_busy = greeter.serve(&greeting.borrow());
@@ -131,7 +130,7 @@ pub(crate) fn serve(client: Client, driver: Driver, listener: TcpListener) -> Re
 
 /// Updates the greeting from the node until the client is closed, even when connections are lost
 /// and sessions expire.
-async fn follow(client: Client, greeting: &RefCell<Bytes>) -> Result<(), ClientError> {
+async fn update_greeting(client: Client, greeting: &RefCell<Bytes>) -> Result<(), ClientError> {
     loop {
         match client.get_data("/greeting").watch().resend().await {
             Ok((data, _, mut watcher)) => {

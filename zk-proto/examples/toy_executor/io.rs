@@ -43,16 +43,16 @@ impl ToyIo {
     }
 
     /// Tries an operation. If it would block, wakes the task when the socket is ready.
-    fn attempt<T>(
+    fn poll_io<T>(
         &self,
         socket: &Rc<TcpStream>,
         readiness: PollFlags,
         cx: &Context<'_>,
-        attempt: impl FnOnce(&TcpStream) -> io::Result<T>,
+        operation: impl FnOnce(&TcpStream) -> io::Result<T>,
     ) -> Poll<io::Result<T>> {
-        match attempt(socket) {
+        match operation(socket) {
             Err(error) if error.kind() == ErrorKind::WouldBlock => {
-                self.executor.await_socket(socket, readiness, cx.waker());
+                self.executor.wake_when_ready(socket, readiness, cx.waker());
                 Poll::Pending
             }
             outcome => Poll::Ready(outcome),
@@ -68,29 +68,21 @@ impl Io for ToyIo {
         Instant::ORIGIN + self.origin.elapsed()
     }
 
-    /// Resolves the name in a thread, because the system's resolver blocks. The thread wakes the
-    /// task when it has finished.
+    /// Resolves the name in a thread, because the system's resolver blocks.
     async fn resolve(&self, host: &str, port: u16) -> io::Result<Vec<SocketAddr>> {
-        let mut lookup = None;
-        poll_fn(|cx| {
-            let found = lookup.get_or_insert_with(|| {
-                let (sender, found) = mpsc::channel();
-                // All wakers of a task are equivalent in this executor, so the thread can keep the
-                // waker of the first poll.
-                let host = host.to_owned();
-                let waker = cx.waker().clone();
-                thread::spawn(move || {
-                    // Sending fails if the `resolve` future was dropped.
-                    _ = sender.send((&*host, port).to_socket_addrs().map(Vec::from_iter));
-                    waker.wake();
-                });
-                found
-            });
-            match found.try_recv() {
-                Ok(addresses) => Poll::Ready(addresses),
-                Err(TryRecvError::Empty) => Poll::Pending,
-                Err(TryRecvError::Disconnected) => Poll::Ready(Err(ErrorKind::BrokenPipe.into())),
-            }
+        // In this executor, a task's waker stays valid across polls.
+        let waker = poll_fn(|cx| Poll::Ready(cx.waker().clone())).await;
+        let host = host.to_owned();
+        let (sender, receiver) = mpsc::channel();
+        thread::spawn(move || {
+            // Sending fails if the `resolve` future was dropped.
+            _ = sender.send((&*host, port).to_socket_addrs().map(Vec::from_iter));
+            waker.wake();
+        });
+        poll_fn(|_| match receiver.try_recv() {
+            Ok(addresses) => Poll::Ready(addresses),
+            Err(TryRecvError::Empty) => Poll::Pending,
+            Err(TryRecvError::Disconnected) => Poll::Ready(Err(ErrorKind::BrokenPipe.into())),
         })
         .await
     }
@@ -102,17 +94,8 @@ impl Io for ToyIo {
         socket.set_nodelay(true)?;
         match connect(&socket, &address) {
             Ok(()) => {}
-            Err(Errno::INPROGRESS) => {
-                // The socket becomes writable when the attempt has succeeded or failed. With
-                // neither a peer address nor a socket error, it is still connecting.
-                poll_fn(|cx| {
-                    self.attempt(&socket, PollFlags::OUT, cx, |socket| match socket.peer_addr() {
-                        Ok(_) => Ok(()),
-                        Err(_) => Err(socket_error(socket)?.err().unwrap_or(Errno::WOULDBLOCK).into()),
-                    })
-                })
-                .await?;
-            }
+            // The socket becomes writable when the attempt has succeeded or failed.
+            Err(Errno::INPROGRESS) => poll_fn(|cx| self.poll_io(&socket, PollFlags::OUT, cx, connect_result)).await?,
             Err(error) => return Err(error.into()),
         }
         Ok(Stream { socket, buffer: vec![0; 16 * 1024] })
@@ -121,7 +104,7 @@ impl Io for ToyIo {
     fn poll_read(&self, stream: &mut Stream, cx: &mut Context<'_>, input: &mut BytesMut) -> Poll<io::Result<usize>> {
         let Stream { socket, buffer } = stream;
         let room = (input.capacity() - input.len()).min(buffer.len());
-        self.attempt(socket, PollFlags::IN, cx, |mut socket| {
+        self.poll_io(socket, PollFlags::IN, cx, |mut socket| {
             let count = socket.read(&mut buffer[..room])?;
             input.extend_from_slice(&buffer[..count]);
             Ok(count)
@@ -129,7 +112,7 @@ impl Io for ToyIo {
     }
 
     fn poll_write(&self, stream: &mut Stream, cx: &mut Context<'_>, chunks: &[IoSlice<'_>]) -> Poll<io::Result<usize>> {
-        self.attempt(&stream.socket, PollFlags::OUT, cx, |mut socket| socket.write_vectored(chunks))
+        self.poll_io(&stream.socket, PollFlags::OUT, cx, |mut socket| socket.write_vectored(chunks))
     }
 
     fn timer(&self) -> Rc<Timer> {
@@ -142,5 +125,16 @@ impl Io for ToyIo {
         }
         timer.set(self.origin + deadline.saturating_since(Instant::ORIGIN), cx.waker());
         Poll::Pending
+    }
+}
+
+/// Fails with `WouldBlock` while the socket is still connecting.
+fn connect_result(socket: &TcpStream) -> io::Result<()> {
+    if socket.peer_addr().is_ok() {
+        return Ok(());
+    }
+    match socket_error(socket)? {
+        Ok(()) => Err(Errno::WOULDBLOCK.into()),
+        Err(error) => Err(error.into()),
     }
 }

@@ -1,6 +1,8 @@
 //! The command-line flags of the `simulate` example.
+//!
+//! The help text calls the simulated run of one seed a "world".
 
-use std::ops::Range;
+use std::ops::{Range, RangeInclusive};
 use std::str::FromStr;
 use std::time::Duration;
 
@@ -32,115 +34,69 @@ pub(crate) struct Args {
     pub(crate) workload: String,
     /// The settings of each run.
     pub(crate) config: Config,
-    /// Whether the runs use the default clients, servers and faults. `--trace` does not affect
-    /// this.
-    pub(crate) is_default: bool,
-    /// Whether to print the digest of each run instead of the coverage.
+    /// Whether no flag has set the clients, servers or faults. Only such runs must cover all cases.
+    pub(crate) has_default_config: bool,
+    /// Whether to print a hash of each run instead of the coverage.
     pub(crate) prints_digests: bool,
 }
 
 impl Args {
-    /// Parses flags. Returns `None` if help is asked for.
-    ///
-    /// # Errors
-    ///
-    /// With a message that names the wrong flag.
-    pub(crate) fn parse(args: impl Iterator<Item = String>) -> Result<Option<Self>, String> {
-        let workload = "mixed".to_owned();
-        let config = Config::default();
-        let mut parsed = Self { seeds: 0..10_000, workload, config, is_default: true, prints_digests: false };
-        let mut args = args;
-        while let Some(flag) = args.next() {
-            if flag == "--help" || flag == "-h" {
-                return Ok(None);
+    /// Parses a command line. Returns `None` for `--help`. An error names the wrong flag.
+    pub(crate) fn parse(mut words: impl Iterator<Item = String>) -> Result<Option<Self>, String> {
+        let mut args = Self {
+            seeds: 0..10_000,
+            workload: "mixed".to_owned(),
+            config: Config::default(),
+            has_default_config: true,
+            prints_digests: false,
+        };
+        while let Some(flag) = words.next() {
+            match flag.as_str() {
+                "--help" | "-h" => return Ok(None),
+                "--trace" => args.config.trace = true,
+                "--digests" => args.prints_digests = true,
+                _ => args.set_value(&flag, words.next().as_deref())?,
             }
-            if flag == "--trace" {
-                parsed.config.trace = true;
-                continue;
-            }
-            if flag == "--digests" {
-                parsed.prints_digests = true;
-                continue;
-            }
-            let known =
-                ["--seeds", "--seed", "--workload", "--clients", "--servers", "--trouble", "--faults", "--without"];
-            if !known.contains(&flag.as_str()) {
-                return Err(format!("there is no flag {flag}"));
-            }
-            let value = args.next().ok_or_else(|| format!("{flag} wants a value"))?;
-            parsed.set(&flag, &value).map_err(|what| format!("{flag} {value}: {what}"))?;
         }
-        Ok(Some(parsed))
+        Ok(Some(args))
     }
 
     /// Applies a flag that takes a value.
-    fn set(&mut self, flag: &str, value: &str) -> Result<(), String> {
-        let config = &mut self.config;
-        self.is_default &= matches!(flag, "--seeds" | "--seed" | "--workload");
+    fn set_value(&mut self, flag: &str, value: Option<&str>) -> Result<(), String> {
         match flag {
-            "--seed" => {
-                let seed: u64 = number(value)?;
-                self.seeds = seed..seed.checked_add(1).ok_or("the greatest number of all is not a seed")?;
-            }
-            "--seeds" => {
-                let (first, end) = value.split_once("..").ok_or("a range is written FIRST..END")?;
-                self.seeds = number(first)?..number(end)?;
-                if self.seeds.is_empty() {
-                    return Err("there is no seed in this range".to_owned());
-                }
-            }
-            "--workload" => {
-                sim::workload(value).ok_or("there is no such workload")?;
-                value.clone_into(&mut self.workload);
-            }
-            "--clients" => config.clients = range(value)?,
-            "--servers" => config.servers = range(value)?,
-            "--trouble" => {
-                let seconds: f64 = number(value)?;
-                config.trouble = Duration::try_from_secs_f64(seconds).map_err(|error| error.to_string())?;
-            }
-            "--faults" => config.fault_limit = Some(number(value)?),
-            _ => {
-                // The remaining flag is `--without`. Each name is either a `Fault` or a `Refusal`,
-                // a kind of fault in which servers refuse requests.
-                for name in value.split(',') {
-                    config.faults = match (Fault::named(name), Refusal::named(name)) {
-                        (Some(fault), _) => config.faults.without(fault),
-                        (None, Some(refusal)) => config.faults.without_refusal(refusal),
-                        (None, None) => return Err(format!("there is no fault {name}")),
-                    };
-                }
-            }
+            "--seed" => self.seeds = parse_value(flag, value, parse_seed)?,
+            "--seeds" => self.seeds = parse_value(flag, value, parse_seed_range)?,
+            "--workload" => self.workload = parse_value(flag, value, parse_workload)?,
+            _ => self.set_config_value(flag, value)?,
+        }
+        Ok(())
+    }
+
+    /// Applies a flag that sets the clients, servers or faults.
+    fn set_config_value(&mut self, flag: &str, value: Option<&str>) -> Result<(), String> {
+        self.has_default_config = false;
+        let config = &mut self.config;
+        match flag {
+            "--clients" => config.clients = parse_value(flag, value, parse_count_range)?,
+            "--servers" => config.servers = parse_value(flag, value, parse_count_range)?,
+            "--trouble" => config.trouble = parse_value(flag, value, parse_seconds)?,
+            "--faults" => config.fault_limit = Some(parse_value(flag, value, parse_number)?),
+            "--without" => config.faults = parse_value(flag, value, |names| disable_faults(config.faults, names))?,
+            _ => return Err(format!("there is no flag {flag}")),
         }
         Ok(())
     }
 }
 
-fn number<T: FromStr>(text: &str) -> Result<T, String> {
-    text.parse().map_err(|_| format!("{text:?} is not such a number"))
-}
-
-/// Parses `N` or `N..=M` as a non-empty range of positive counts.
-fn range(text: &str) -> Result<std::ops::RangeInclusive<usize>, String> {
-    let (min, max) = text.split_once("..=").unwrap_or((text, text));
-    let min = number(min)?;
-    let max = number(max)?;
-    if min == 0 || min > max {
-        return Err("there must be one at least".to_owned());
-    }
-    Ok(min..=max)
-}
-
-/// Returns the flags for everything in a configuration that is not the default.
-pub(crate) fn flags(config: &Config) -> String {
+/// Returns the flags that reproduce `config`, each after a space. Omits default settings.
+pub(crate) fn flags_for(config: &Config) -> String {
     let default = Config::default();
     let mut flags = String::new();
-    for (name, actual, default_range) in
-        [("clients", &config.clients, &default.clients), ("servers", &config.servers, &default.servers)]
-    {
-        if actual != default_range {
-            flags += &format!(" --{name} {}..={}", actual.start(), actual.end());
-        }
+    if config.clients != default.clients {
+        flags += &format!(" --clients {}..={}", config.clients.start(), config.clients.end());
+    }
+    if config.servers != default.servers {
+        flags += &format!(" --servers {}..={}", config.servers.start(), config.servers.end());
     }
     if config.trouble != default.trouble {
         flags += &format!(" --trouble {}", config.trouble.as_secs_f64());
@@ -148,13 +104,77 @@ pub(crate) fn flags(config: &Config) -> String {
     if let Some(limit) = config.fault_limit {
         flags += &format!(" --faults {limit}");
     }
-    // `--without` lists the disabled faults, and then the disabled refusals.
-    let faults = Faults::ALL.iter().filter(|fault| !config.faults.contains(*fault)).map(Fault::name);
-    // Starts from `Faults::ALL` and removes each enabled refusal, which leaves the disabled ones.
-    let refusals = config.faults.refusals().fold(Faults::ALL, Faults::without_refusal).refusals();
-    let without: Vec<&str> = faults.chain(refusals.map(Refusal::name)).collect();
-    if !without.is_empty() {
-        flags += &format!(" --without {}", without.join(","));
+    let disabled = disabled_fault_names(config.faults);
+    if !disabled.is_empty() {
+        flags += &format!(" --without {}", disabled.join(","));
     }
     flags
+}
+
+/// Removes faults by their comma-separated names. The simulator has two enums for them: `Refusal`
+/// for those in which servers refuse requests, such as throttling, and `Fault` for the rest.
+fn disable_faults(mut enabled: Faults, names: &str) -> Result<Faults, String> {
+    for name in names.split(',') {
+        if let Some(fault) = Fault::named(name) {
+            enabled = enabled.without(fault);
+        } else if let Some(refusal) = Refusal::named(name) {
+            enabled = enabled.without_refusal(refusal);
+        } else {
+            return Err(format!("there is no fault {name}"));
+        }
+    }
+    Ok(enabled)
+}
+
+fn disabled_fault_names(enabled: Faults) -> Vec<&'static str> {
+    let enabled_refusals: Vec<Refusal> = enabled.refusals().collect();
+    let faults = Faults::ALL.iter().filter(|fault| !enabled.contains(*fault));
+    let refusals = Faults::ALL.refusals().filter(|refusal| !enabled_refusals.contains(refusal));
+    faults.map(Fault::name).chain(refusals.map(Refusal::name)).collect()
+}
+
+/// Calls `parse` on a flag's value, and names the flag in any error.
+fn parse_value<T>(flag: &str, value: Option<&str>, parse: impl Fn(&str) -> Result<T, String>) -> Result<T, String> {
+    let value = value.ok_or_else(|| format!("{flag} wants a value"))?;
+    parse(value).map_err(|reason| format!("{flag} {value}: {reason}"))
+}
+
+/// Parses `N` as the range `N..N + 1`, which rules out `u64::MAX`.
+fn parse_seed(text: &str) -> Result<Range<u64>, String> {
+    let seed: u64 = parse_number(text)?;
+    let end = seed.checked_add(1).ok_or("the greatest number of all is not a seed")?;
+    Ok(seed..end)
+}
+
+fn parse_seed_range(text: &str) -> Result<Range<u64>, String> {
+    let (first, end) = text.split_once("..").ok_or("a range is written FIRST..END")?;
+    let seeds: Range<u64> = parse_number(first)?..parse_number(end)?;
+    if seeds.is_empty() {
+        return Err("there is no seed in this range".to_owned());
+    }
+    Ok(seeds)
+}
+
+fn parse_workload(name: &str) -> Result<String, String> {
+    sim::workload(name).ok_or("there is no such workload")?;
+    Ok(name.to_owned())
+}
+
+fn parse_seconds(text: &str) -> Result<Duration, String> {
+    Duration::try_from_secs_f64(parse_number(text)?).map_err(|error| error.to_string())
+}
+
+fn parse_number<T: FromStr>(text: &str) -> Result<T, String> {
+    text.parse().map_err(|_| format!("{text:?} is not such a number"))
+}
+
+/// Parses `N` or `N..=M` as a non-empty range of positive counts.
+fn parse_count_range(text: &str) -> Result<RangeInclusive<usize>, String> {
+    let (min, max) = text.split_once("..=").unwrap_or((text, text));
+    let min = parse_number(min)?;
+    let max = parse_number(max)?;
+    if min == 0 || min > max {
+        return Err("there must be one at least".to_owned());
+    }
+    Ok(min..=max)
 }

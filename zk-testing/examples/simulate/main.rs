@@ -73,7 +73,7 @@ fn simulate(args: &Args) -> ExitCode {
         return ExitCode::FAILURE;
     }
     totals.print(elapsed);
-    let needs_full_coverage = args.is_default && totals.runs >= FULL_COVERAGE_SEEDS;
+    let needs_full_coverage = args.has_default_config && totals.runs >= FULL_COVERAGE_SEEDS;
     check_coverage(&totals.coverage, workload, needs_full_coverage)
 }
 
@@ -195,6 +195,6 @@ fn shrink_and_print(failure: &Failure, config: &Config, workload: &'static dyn W
         "    cargo run --release -p zk-testing --example simulate -- --workload {} --seed {} --trace{}",
         workload.name(),
         failure.seed,
-        args::flags(&smaller)
+        args::flags_for(&smaller)
     );
 }

@@ -42,7 +42,7 @@ pub fn drive<T, W: Clone>(
     let mut links = Links::default();
     let mut input = BytesMut::new();
     let mut buffer = [0; 512];
-    let mut open = None;
+    let mut open_link = None;
     loop {
         while let Some(event) = session.poll_event() {
             handle(event, session);
@@ -53,7 +53,7 @@ pub fn drive<T, W: Clone>(
             Action::Close(_) => target.close(),
             Action::Dial { link, server, timeout } => match target.open(&server, timeout) {
                 Ok(()) => {
-                    open = Some(link);
+                    open_link = Some(link);
                     input.clear();
                     session.handle_connected(link, target.now());
                 }
@@ -71,7 +71,7 @@ pub fn drive<T, W: Clone>(
                 }
                 links.written(link);
             }
-            Action::Wait { timeout, .. } => match (open, target.read(&mut buffer, timeout)) {
+            Action::Wait { timeout, .. } => match (open_link, target.read(&mut buffer, timeout)) {
                 (Some(link), Ok(count)) => {
                     input.extend_from_slice(&buffer[..count]);
                     session.handle_input(link, &mut input, target.now());

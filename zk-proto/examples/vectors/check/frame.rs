@@ -11,8 +11,8 @@ use zk_proto::record::{RecordType, Value, record_type};
 
 use super::{
     bytes::{check_encoding, decode, only_frame},
-    json::{Json, buffer, compare, excerpt, to_json, to_value},
-    required,
+    json::{Json, compare, excerpt, hex_bytes, to_json, to_value},
+    read_field,
 };
 
 /// Returns all errors of a vector.
@@ -42,17 +42,14 @@ struct DecodedVector<'a> {
     values: Vec<Value>,
     /// Where `fields` describes each record, such as `header` or `body[1]`.
     json_paths: Vec<String>,
-    /// The bytes after the last record.
     trailing_bytes: Bytes,
 }
 
 impl<'a> DecodedVector<'a> {
     fn new(vector: &'a Map<String, Json>) -> Result<Self, String> {
-        // The third argument describes the expected type, for the error message. `buffer` decodes
-        // hex.
-        let bytes = required(vector, "hex", "hex digits", buffer)?;
-        let names = required(vector, "record", "a string", Json::as_str)?;
-        let fields = required(vector, "fields", "an object", Json::as_object)?;
+        let bytes = read_field(vector, "hex", "hex digits", hex_bytes)?;
+        let names = read_field(vector, "record", "a string", Json::as_str)?;
+        let fields = read_field(vector, "fields", "an object", Json::as_object)?;
         let types = record_types(names)?;
         let frame = only_frame(&bytes)?;
         let (values, trailing_bytes) = decode(&frame, &types)?;
@@ -65,12 +62,12 @@ impl<'a> DecodedVector<'a> {
         let mut failures = Vec::new();
         compare_length(self.fields, self.frame.len(), &mut failures);
         for (json_path, value) in self.json_paths.iter().zip(&self.values) {
-            match find(self.fields, json_path) {
+            match field_at(self.fields, json_path) {
                 Some(expected) => compare(json_path, expected, value, &mut failures),
                 None => failures.push(format!("{json_path}: expected nothing, found {}", excerpt(&to_json(value)))),
             }
         }
-        compare_leftovers(self.fields, &self.json_paths, &self.trailing_bytes, &mut failures);
+        check_extra_data(self.fields, &self.json_paths, &self.trailing_bytes, &mut failures);
         for (record, value) in self.types.iter().zip(&self.values) {
             failures.extend(handshake_mismatch(record, value));
         }
@@ -93,7 +90,7 @@ impl<'a> DecodedVector<'a> {
     fn expected_values(&self) -> Option<Vec<Value>> {
         let mut expected = Vec::new();
         for (json_path, decoded) in self.json_paths.iter().zip(&self.values) {
-            let json = find(self.fields, json_path)?;
+            let json = field_at(self.fields, json_path)?;
             expected.push(to_value(json, decoded)?);
         }
         Some(expected)
@@ -147,8 +144,7 @@ fn json_paths(records: &[&RecordType], fields: &Map<String, Json>) -> Vec<String
     }
 }
 
-/// Returns the fields at a JSON path of the vector.
-fn find<'a>(fields: &'a Map<String, Json>, json_path: &str) -> Option<&'a Json> {
+fn field_at<'a>(fields: &'a Map<String, Json>, json_path: &str) -> Option<&'a Json> {
     let Some((key, index)) = json_path.split_once('[') else { return fields.get(json_path) };
     let index: usize = index.strip_suffix(']')?.parse().ok()?;
     fields.get(key)?.get(index)
@@ -164,7 +160,7 @@ fn compare_length(fields: &Map<String, Json>, len: usize, failures: &mut Vec<Str
 
 /// Checks that the records account for all bytes and all keys. A vector can also describe the bytes
 /// after the last record, as hex in a separate key.
-fn compare_leftovers(fields: &Map<String, Json>, json_paths: &[String], rest: &[u8], failures: &mut Vec<String>) {
+fn check_extra_data(fields: &Map<String, Json>, json_paths: &[String], rest: &[u8], failures: &mut Vec<String>) {
     let is_known = |key: &str| {
         let starts_with_key = |json_path: &String| json_path.split('[').next() == Some(key);
         key == "len" || json_paths.iter().any(starts_with_key)
@@ -175,7 +171,7 @@ fn compare_leftovers(fields: &Map<String, Json>, json_paths: &[String], rest: &[
         if value.is_null() && (key == "header" || key == "body") {
             continue;
         }
-        if !rest.is_empty() && buffer(value).is_some_and(|bytes| bytes == rest) {
+        if !rest.is_empty() && hex_bytes(value).is_some_and(|bytes| bytes == rest) {
             is_rest_expected = true;
         } else {
             failures.push(format!("{key}: expected {}, found nothing", excerpt(value)));

@@ -26,7 +26,7 @@ fn replace_lone_surrogates(text: &str) -> String {
     while let Some(at) = rest.find('\\') {
         let (before, escape) = rest.split_at(at);
         replaced.push_str(before);
-        let taken = match (surrogate(escape), escape.get(6..).and_then(surrogate)) {
+        let len = match (surrogate(escape), escape.get(6..).and_then(surrogate)) {
             // A high and a low surrogate form a complete pair: two escapes of six characters each.
             (Some(0xD800..0xDC00), Some(0xDC00..)) => 12,
             (Some(_), _) => {
@@ -38,8 +38,8 @@ fn replace_lone_surrogates(text: &str) -> String {
             // second backslash, or, in malformed JSON, take several bytes.
             (None, _) => escape.chars().take(2).map(char::len_utf8).sum(),
         };
-        replaced.push_str(&escape[..taken]);
-        rest = &escape[taken..];
+        replaced.push_str(&escape[..len]);
+        rest = &escape[len..];
     }
     replaced + rest
 }
@@ -57,7 +57,7 @@ pub(super) fn compare(path: &str, expected: &Json, found: &Value, failures: &mut
         (Json::Null, Value::Null) => true,
         (Json::Bool(expected), Value::Boolean(found)) => expected == found,
         (Json::Number(expected), Value::Number(found)) => expected.as_i64() == Some(*found),
-        (Json::String(expected), Value::Text(found)) => reads_as(found, expected),
+        (Json::String(expected), Value::Text(found)) => decodes_to(found, expected),
         (Json::String(expected), Value::Buffer(found)) => unhex(expected).as_ref() == Some(found),
         (Json::Array(expected), Value::Vector(found)) => {
             for (index, (expected, found)) in expected.iter().zip(found).enumerate() {
@@ -91,12 +91,13 @@ pub(super) fn compare(path: &str, expected: &Json, found: &Value, failures: &mut
 ///
 /// UTF-8 has only one decoding. For other bytes, decoders differ: some accept surrogate pairs, and
 /// some replace a malformed run by one U+FFFD, others by several.
-fn reads_as(wire: &Text, text: &str) -> bool {
+fn decodes_to(wire: &Text, text: &str) -> bool {
     if wire == text {
         return true;
     }
     let lossy = String::from_utf8_lossy(wire.as_wire());
-    is_malformed(wire) && [wire.as_str(), &lossy].into_iter().any(|reading| merge_runs(reading) == merge_runs(text))
+    let expected = dedup_replacements(text);
+    is_malformed(wire) && (dedup_replacements(wire.as_str()) == expected || dedup_replacements(&lossy) == expected)
 }
 
 fn is_malformed(wire: &Text) -> bool {
@@ -104,7 +105,7 @@ fn is_malformed(wire: &Text) -> bool {
 }
 
 /// Replaces several U+FFFD in a row by one.
-fn merge_runs(text: &str) -> String {
+fn dedup_replacements(text: &str) -> String {
     let mut characters: Vec<char> = text.chars().collect();
     characters.dedup_by(|next, previous| next == previous && *next == char::REPLACEMENT_CHARACTER);
     characters.into_iter().collect()
@@ -125,9 +126,11 @@ pub(super) fn to_value(json: &Json, template: &Value) -> Option<Value> {
             items.iter().zip(templates).map(|(item, template)| to_value(item, template)).collect::<Option<_>>()?,
         ),
         (Json::Object(object), Value::Record(fields)) => {
-            let field =
-                |&(name, ref template): &(&'static str, Value)| Some((name, to_value(object.get(name)?, template)?));
-            Value::Record(fields.iter().map(field).collect::<Option<_>>()?)
+            let mut record = Vec::new();
+            for (name, template) in fields {
+                record.push((*name, to_value(object.get(*name)?, template)?));
+            }
+            Value::Record(record)
         }
         _ => return None,
     })
@@ -156,7 +159,6 @@ pub(super) fn excerpt(json: &Json) -> String {
     }
 }
 
-/// Parses a string of hex digits.
-pub(super) fn buffer(json: &Json) -> Option<Bytes> {
+pub(super) fn hex_bytes(json: &Json) -> Option<Bytes> {
     json.as_str().and_then(unhex)
 }

@@ -121,7 +121,7 @@ fn find_files(path: &Path, files: &mut Vec<PathBuf>) -> Result<(), (PathBuf, io:
 
 /// Returns the value of `key`, converted by `read`. Fails if it is missing or has another type.
 /// `kind` names the expected type in the message.
-fn required<'a, T>(
+fn read_field<'a, T>(
     vector: &'a serde_json::Map<String, Json>,
     key: &str,
     kind: &str,

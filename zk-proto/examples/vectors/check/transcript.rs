@@ -5,7 +5,7 @@
 //! the handshake, the header of a request contains its operation, and a reply is decoded by the
 //! operation of its request.
 //!
-//! A transcript may contain a malformed request. It passes only if the server *confirms* that with
+//! A transcript may contain a malformed request. It passes only if the server answers it with
 //! `MarshallingError`.
 
 use bytes::Bytes;
@@ -19,8 +19,8 @@ use zk_proto::{
 use super::{
     bytes::{check_encoding, decode, hex, only_frame},
     frame,
-    json::{Json, buffer},
-    required,
+    json::{Json, hex_bytes},
+    read_field,
 };
 
 /// The size of a reply header. A server that refuses a client sends only a reply header instead of
@@ -32,8 +32,7 @@ const PING_XID: i32 = -2;
 
 /// Returns all errors of a transcript.
 pub(super) fn check(transcript: &Map<String, Json>) -> Vec<String> {
-    // `required` reads a JSON field. "a list" names the expected type for its error message.
-    let entries = match required(transcript, "frames", "a list", Json::as_array) {
+    let entries = match read_field(transcript, "frames", "a list", Json::as_array) {
         Ok(entries) => entries,
         Err(failure) => return vec![failure],
     };
@@ -47,7 +46,7 @@ pub(super) fn check(transcript: &Map<String, Json>) -> Vec<String> {
             Err(failure) => failures.push(format!("frames[{index}]: {failure}")),
         }
     }
-    failures.extend(connection.into_unconfirmed_errors());
+    failures.extend(connection.into_decode_errors());
     if !has_frames && failures.is_empty() {
         failures.push("frames: none".to_owned());
     }
@@ -63,13 +62,13 @@ enum EntryKind {
 
 fn check_entry(entry: &Json, connection: &mut Connection) -> Result<EntryKind, String> {
     let entry = entry.as_object().ok_or("expected an object")?;
-    let direction = required(entry, "direction", "a string", Json::as_str)?;
+    let direction = read_field(entry, "direction", "a string", Json::as_str)?;
     if entry.contains_key("hex") {
         check_frame(entry, direction, connection)?;
         Ok(EntryKind::Frame)
     } else if direction.ends_with("_closes") {
         let closed = std::mem::take(connection);
-        fail_if_any(&closed.into_unconfirmed_errors())?;
+        fail_if_any(&closed.into_decode_errors())?;
         Ok(EntryKind::Close)
     } else {
         Err(format!("hex: missing in a frame {direction}"))
@@ -77,7 +76,7 @@ fn check_entry(entry: &Json, connection: &mut Connection) -> Result<EntryKind, S
 }
 
 fn check_frame(entry: &Map<String, Json>, direction: &str, connection: &mut Connection) -> Result<(), String> {
-    let bytes = required(entry, "hex", "hex digits", buffer)?;
+    let bytes = read_field(entry, "hex", "hex digits", hex_bytes)?;
     let frame = only_frame(&bytes)?;
     // An entry that names its records is also a single-frame test vector.
     if entry.contains_key("record") {
@@ -169,9 +168,8 @@ impl Connection {
         }
     }
 
-    /// Ends the connection. Returns the decode errors of unanswered requests: a malformed request
-    /// passes only if the server's reply confirms that it is malformed.
-    fn into_unconfirmed_errors(self) -> Vec<String> {
+    /// Returns the decode errors of the requests that the server never answered.
+    fn into_decode_errors(self) -> Vec<String> {
         self.in_flight.into_iter().filter_map(|request| request.decode_error).collect()
     }
 }
