@@ -53,9 +53,7 @@ impl Runtime for Connector {
     }
 
     fn start(&self, driver: Driver) {
-        // Spawns the client's background thread. `by_name` makes it pass unresolved host names to
-        // the caller's function.
-        ClientThread::start(driver, |driver, io| Box::pin(drive(driver, io.by_name(self.0.clone()))));
+        ClientThread::start(driver, |driver, io| Box::pin(drive(driver, io.with_connector(self.0.clone()))));
     }
 
     fn start_in_own_thread(&self, driver: Driver) {

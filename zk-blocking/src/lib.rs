@@ -73,6 +73,7 @@ mod io;
 #[cfg(test)]
 mod io_fault_tests;
 mod mio_driver;
+mod role;
 mod socket;
 mod threads;
 mod wait;

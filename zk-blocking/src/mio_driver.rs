@@ -1,10 +1,6 @@
 //! Drives a client on the program's own mio loop.
-//!
-//! The thread-local `Role` records whether a thread is inside a driver, where a blocking `wait`
-//! would deadlock.
 
 use std::{
-    cell::Cell,
     fmt,
     future::Future,
     io,
@@ -21,7 +17,10 @@ use zk_proto::{
     session::End,
 };
 
-use crate::io::{MioIo, Reactor};
+use crate::{
+    io::{MioIo, Reactor},
+    role::ThreadRole,
+};
 
 /// Drives a client on a mio poll that the program also uses for other things, without a background
 /// thread.
@@ -67,13 +66,13 @@ pub struct MioDriver {
     /// The sockets' readiness and the next deadline, shared with the `driving` future.
     reactor: Arc<Reactor>,
     /// `None` once the future has completed or panicked.
-    driving: Option<Driving>,
+    driving: Option<DriverFuture>,
     waker: Waker,
     end: Option<End>,
 }
 
 /// The future that drives a client.
-pub(crate) type Driving = Pin<Box<dyn Future<Output = End> + Send>>;
+pub(crate) type DriverFuture = Pin<Box<dyn Future<Output = End> + Send>>;
 
 impl MioDriver {
     /// Creates a driver that registers its sockets with these `tokens`. The program must not use
@@ -86,16 +85,16 @@ impl MioDriver {
     ///
     /// When the registry cannot be cloned, because there are no file descriptors left.
     pub fn new(driver: Driver, registry: &Registry, tokens: Range<usize>, waker: Waker) -> io::Result<Self> {
-        Self::driven_by(driver, registry, tokens, waker, |driver, io| Box::pin(drive(driver, io)))
+        Self::with_future(driver, registry, tokens, waker, |driver, io| Box::pin(drive(driver, io)))
     }
 
     /// As [`new`](Self::new), but `drive` creates the future, and may wrap the `Io`.
-    pub(crate) fn driven_by(
+    pub(crate) fn with_future(
         mut driver: Driver,
         registry: &Registry,
         tokens: Range<usize>,
         waker: Waker,
-        drive: impl FnOnce(Driver, MioIo) -> Driving,
+        drive: impl FnOnce(Driver, MioIo) -> DriverFuture,
     ) -> io::Result<Self> {
         let reactor = Arc::new(Reactor::new(registry.try_clone()?, tokens));
         // The driver has no clock of its own. Give it one that counts from `origin`.
@@ -127,7 +126,7 @@ impl MioDriver {
         // ends the clients. Later turns then find neither a future nor an `end`, and report
         // `Closed`.
         let Some(mut driving) = self.driving.take() else { return self.end.or(Some(End::Closed)) };
-        let _role = Role::Drives.begin();
+        let _role = ThreadRole::InDriver.enter();
         match driving.as_mut().poll(&mut Context::from_waker(&self.waker)) {
             Poll::Ready(end) => self.end = Some(end),
             Poll::Pending => self.driving = Some(driving),
@@ -145,37 +144,6 @@ impl MioDriver {
 impl fmt::Debug for MioDriver {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("MioDriver").field("end", &self.end).finish_non_exhaustive()
-    }
-}
-
-thread_local! {
-    static ROLE: Cell<Role> = const { Cell::new(Role::Other) };
-}
-
-/// What a thread does at the moment.
-#[derive(Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Role {
-    /// The thread polls a future inside `Wait::wait`.
-    Waits,
-    /// The thread is inside `MioDriver::turn`. Waiting for a reply there would deadlock.
-    Drives,
-    Other,
-}
-
-impl Role {
-    pub(crate) fn current() -> Self {
-        ROLE.get()
-    }
-
-    /// Gives the current thread this role until the returned guard is dropped.
-    pub(crate) fn begin(self) -> impl Drop {
-        struct Restore(Role);
-        impl Drop for Restore {
-            fn drop(&mut self) {
-                ROLE.set(self.0);
-            }
-        }
-        Restore(ROLE.replace(self))
     }
 }
 

@@ -17,7 +17,7 @@ use mio::net::TcpStream;
 use rustix::{buffer::spare_capacity, net::RecvFlags};
 
 /// Reads of up to this size zero their buffer first. On Unix, larger ones use uninitialized memory.
-pub(crate) const READ_BYTES: usize = 64 * 1024;
+pub(crate) const SMALL_READ_BYTES: usize = 64 * 1024;
 
 /// The most bytes that [`Socket::read_ahead`] takes. Small, because they cost an extra copy.
 const AHEAD_BYTES: usize = 4096;
@@ -53,9 +53,9 @@ pub(crate) enum ReadAhead {
     /// Nothing was read.
     Nothing,
     /// All bytes that had arrived were read.
-    All,
+    Drained,
     /// The driver must read again: more bytes may wait, or the stream has ended or failed.
-    Part,
+    NotDrained,
 }
 
 impl Socket {
@@ -80,8 +80,8 @@ impl Socket {
         self.stream.set_nodelay(true)
     }
 
-    /// Waits a short time for bytes, and keeps them for [`take_ahead`](Self::take_ahead). This is
-    /// one system call where a poll and a read are two, but no waker can interrupt it.
+    /// Waits a short time for bytes, and keeps them for [`take_buffered`](Self::take_buffered). This
+    /// is one system call where a poll and a read are two, but no waker can interrupt it.
     pub(crate) fn read_ahead(&self) -> ReadAhead {
         let ahead = &mut *self.ahead();
         let has_untaken_result = !ahead.bytes.is_empty() || ahead.error.is_some();
@@ -91,18 +91,18 @@ impl Socket {
         ahead.bytes.reserve_exact(AHEAD_BYTES);
         match receive_blocking(&self.stream, &mut ahead.bytes) {
             // The end of the stream, or a full buffer.
-            Ok(count) if count == 0 || count >= AHEAD_BYTES => ReadAhead::Part,
-            Ok(_) => ReadAhead::All,
+            Ok(count) if count == 0 || count >= AHEAD_BYTES => ReadAhead::NotDrained,
+            Ok(_) => ReadAhead::Drained,
             Err(error) if matches!(error.kind(), ErrorKind::WouldBlock | ErrorKind::Interrupted) => ReadAhead::Nothing,
             Err(error) => {
                 ahead.error = Some(error);
-                ReadAhead::Part
+                ReadAhead::NotDrained
             }
         }
     }
 
     /// Moves what was read ahead to `input`, as far as that has room. `None` if there is nothing.
-    pub(crate) fn take_ahead(&self, input: &mut BytesMut) -> Option<io::Result<usize>> {
+    pub(crate) fn take_buffered(&self, input: &mut BytesMut) -> Option<io::Result<usize>> {
         let ahead = &mut *self.ahead();
         if ahead.bytes.is_empty() {
             return ahead.error.take().map(Err);
@@ -118,7 +118,7 @@ impl Socket {
         // A large frame is read without zeroing its memory, which safe code can only do through a
         // vector. The conversions copy nothing, unless other slices of the memory exist.
         #[cfg(unix)]
-        if room > READ_BYTES {
+        if room > SMALL_READ_BYTES {
             let mut memory = Vec::from(std::mem::take(input));
             memory.reserve(room);
             let read = rustix::net::recv(&self.stream, spare_capacity(&mut memory), RecvFlags::DONTWAIT);

@@ -1,5 +1,5 @@
-//! Blocks a thread on a future. Meanwhile, the thread may drive the client itself, which
-//! [`crate::client_thread`] calls *leading*.
+//! Blocks a thread on a future. Meanwhile, the thread may drive the client itself, in place of
+//! the background thread.
 
 use std::{
     fmt,
@@ -21,7 +21,7 @@ use zk_proto::{
 
 use crate::{
     client_thread::{ClientThread, take_woken_client},
-    mio_driver::Role,
+    role::ThreadRole,
 };
 
 /// Blocks the current thread until a future completes: a call of a [`Client`](crate::Client), or
@@ -152,21 +152,21 @@ struct Parker {
     thread: Thread,
     is_notified: AtomicBool,
     /// The client that the thread drives meanwhile.
-    led_client: Mutex<Option<Arc<ClientThread>>>,
+    driven_client: Mutex<Option<Arc<ClientThread>>>,
 }
 
 impl Parker {
-    fn led_client(&self) -> MutexGuard<'_, Option<Arc<ClientThread>>> {
-        self.led_client.lock().unwrap_or_else(PoisonError::into_inner)
+    fn driven_client(&self) -> MutexGuard<'_, Option<Arc<ClientThread>>> {
+        self.driven_client.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     /// Drives a client until this thread is notified or the time is up, or until it should leave
     /// that to another thread.
-    fn lead(&self, client_thread: Arc<ClientThread>, deadline: Option<Instant>) {
-        *self.led_client() = Some(client_thread.clone());
+    fn drive_client(&self, client_thread: Arc<ClientThread>, deadline: Option<Instant>) {
+        *self.driven_client() = Some(client_thread.clone());
         let has_timed_out = || deadline.is_some_and(|deadline| deadline <= Instant::now());
-        client_thread.lead_until(|| self.is_notified.load(SeqCst) || has_timed_out(), deadline);
-        *self.led_client() = None;
+        client_thread.drive_until(|| self.is_notified.load(SeqCst) || has_timed_out(), deadline);
+        *self.driven_client() = None;
     }
 
     /// Sleeps until this thread is notified.
@@ -188,7 +188,7 @@ impl Wake for Parker {
             return;
         }
         // A thread that drives a client waits for its sockets, where `unpark` would not reach it.
-        match &*self.led_client() {
+        match &*self.driven_client() {
             Some(client_thread) => client_thread.interrupt(),
             None => self.thread.unpark(),
         }
@@ -196,7 +196,7 @@ impl Wake for Parker {
 }
 
 fn block_on<F: Future>(future: F, deadline: Option<Instant>) -> Result<F::Output, Elapsed> {
-    let is_driving = Role::current() == Role::Drives;
+    let is_driving = ThreadRole::current() == ThreadRole::InDriver;
     assert!(!is_driving, "a thread cannot wait for a client while it drives one: it would wait for itself");
     // A request that is queued inside `wait` does not wake its client's background thread, because
     // the waiting thread means to send it. If this call is nested in such a `wait`, our future may
@@ -207,7 +207,7 @@ fn block_on<F: Future>(future: F, deadline: Option<Instant>) -> Result<F::Output
     let parker = Arc::new(Parker {
         thread: thread::current(),
         is_notified: AtomicBool::new(false),
-        led_client: Mutex::new(None),
+        driven_client: Mutex::new(None),
     });
     let waker = Waker::from(parker.clone());
     let mut future = pin!(future);
@@ -215,7 +215,7 @@ fn block_on<F: Future>(future: F, deadline: Option<Instant>) -> Result<F::Output
         let has_timed_out = deadline.is_some_and(|deadline| deadline <= Instant::now());
         parker.is_notified.store(false, SeqCst);
         let polled = {
-            let _role = Role::Waits.begin();
+            let _role = ThreadRole::InWait.enter();
             future.as_mut().poll(&mut Context::from_waker(&waker))
         };
         // If the future has queued a request, this is its client. To get the request sent, this
@@ -228,7 +228,7 @@ fn block_on<F: Future>(future: F, deadline: Option<Instant>) -> Result<F::Output
             return Ok(output);
         }
         if let Some(client_thread) = woken {
-            parker.lead(client_thread, deadline);
+            parker.drive_client(client_thread, deadline);
         }
         // `park` does not check the deadline if the thread is already notified. Without this check,
         // a future that keeps waking itself would never time out.

@@ -10,8 +10,8 @@ use std::{
 use super::{
     kerberos::Kdc,
     launch::{
+        config::{Member, Role, ServerConfig},
         java::Java,
-        plan::{Member, Plan, Role},
         ports::free_port,
     },
     peers::Peers,
@@ -212,7 +212,7 @@ impl Builder {
     pub fn start(&self) -> io::Result<Server> {
         let java = Java::find()?;
         on_free_ports(|| {
-            let server = Server::new(&java, Plan::new(self, Role::Standalone { client_port: free_port()? })?)?;
+            let server = Server::new(&java, ServerConfig::new(self, Role::Standalone { client_port: free_port()? })?)?;
             // `Server::new` only writes the files, so this is the first start.
             server.start_again()?;
             Ok(server)
@@ -236,8 +236,11 @@ impl Builder {
             let members = (1..=size).map(Member::new).collect::<io::Result<Vec<_>>>()?;
             let peers = self.are_peers_proxied.then(|| Peers::start(&members)).transpose()?;
             let servers = (0..size)
-                .map(|own| {
-                    Server::new(&java, Plan::new(self, Role::Member { own, members: members.clone(), is_before_3_5 })?)
+                .map(|own_index| {
+                    Server::new(
+                        &java,
+                        ServerConfig::new(self, Role::Member { own_index, members: members.clone(), is_before_3_5 })?,
+                    )
                 })
                 .collect::<io::Result<Vec<_>>>()?;
             Ensemble::launch(servers, peers)

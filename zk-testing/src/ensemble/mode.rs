@@ -21,7 +21,7 @@ pub enum Mode {
 
 /// The answer of a server that was asked for its mode.
 #[derive(Debug)]
-pub(super) enum Answer {
+pub(super) enum ModeReply {
     /// The server did not answer, or its answer was invalid.
     Nothing(io::Error),
     NotServing,
@@ -40,7 +40,7 @@ impl fmt::Display for Mode {
     }
 }
 
-impl Answer {
+impl ModeReply {
     /// Parses the answer to `srvr`.
     pub(super) fn parse(text: &str) -> Self {
         let Some(word) = text.lines().find_map(|line| line.strip_prefix("Mode: ")) else {
@@ -74,16 +74,16 @@ mod tests {
     fn the_mode_is_read_from_the_answer_to_srvr() {
         let text = |mode: &str| format!("Zookeeper version: 3.8.0\nZxid: 0x0\nMode: {mode}\nNode count: 5\n");
         let parses_as =
-            |text: &str, wanted: Mode| matches!(Answer::parse(text), Answer::Serving(mode) if mode == wanted);
+            |text: &str, wanted: Mode| matches!(ModeReply::parse(text), ModeReply::Serving(mode) if mode == wanted);
 
         assert!(parses_as(&text("standalone"), Mode::Standalone));
         assert!(parses_as(&text("leader"), Mode::Leader));
         assert!(parses_as(&text("follower"), Mode::Follower));
         assert!(parses_as(&text("observer"), Mode::Observer));
         assert!(parses_as(&text("read-only"), Mode::ReadOnly));
-        assert!(matches!(Answer::parse(&text("upside-down")), Answer::Nothing(_)));
-        assert!(matches!(Answer::parse(""), Answer::Nothing(_)));
+        assert!(matches!(ModeReply::parse(&text("upside-down")), ModeReply::Nothing(_)));
+        assert!(matches!(ModeReply::parse(""), ModeReply::Nothing(_)));
         let idle = "This ZooKeeper instance is not currently serving requests\n";
-        assert!(matches!(Answer::parse(idle), Answer::NotServing));
+        assert!(matches!(ModeReply::parse(idle), ModeReply::NotServing));
     }
 }

@@ -13,7 +13,7 @@ use std::{
 };
 
 use super::{
-    launch::{plan::Member, ports::loopback},
+    launch::{config::Member, ports::loopback},
     proxy::{Direction, Proxy},
 };
 

@@ -5,7 +5,7 @@ use std::thread;
 use std::time::{Duration, Instant};
 
 use super::builder::Builder;
-use super::mode::{Answer, Mode};
+use super::mode::{Mode, ModeReply};
 use super::peers::Peers;
 use super::server::{START_TIMEOUT, Server};
 
@@ -49,7 +49,7 @@ impl Ensemble {
             Ok(_) => Ok(ensemble),
             // If any member's log shows that its port was taken, make the error `AddrInUse`, so
             // that the builder retries on other ports.
-            Err(error) => Err(ensemble.servers.iter().fold(error, |error, server| server.start_error(error))),
+            Err(error) => Err(ensemble.servers.iter().fold(error, |error, server| server.detect_port_conflict(error))),
         }
     }
 
@@ -150,20 +150,20 @@ impl Ensemble {
     /// Returns the mode of each member, or none for those that do not serve.
     fn modes(&self) -> Vec<Option<Mode>> {
         let mode = |server: &Server| match server.query_mode(PROBE_TIMEOUT) {
-            Answer::Serving(mode) => Some(mode),
-            Answer::NotServing | Answer::Nothing(_) => None,
+            ModeReply::Serving(mode) => Some(mode),
+            ModeReply::NotServing | ModeReply::Nothing(_) => None,
         };
         // A paused server would not answer in time.
         self.servers.iter().map(|server| if server.is_running() { mode(server) } else { None }).collect()
     }
 
     fn no_quorum(&self, modes: &[Option<Mode>], time_limit: Duration) -> io::Error {
-        // `Server::error` puts "ZooKeeper server <address>" in front of this.
+        // `error_with_log` puts "ZooKeeper server <address>" in front of this.
         let what = format!("and the others had no quorum in {time_limit:?}, their modes being {modes:?}");
         // The error quotes one log. The most useful is that of a member that does not serve.
         let silent = modes.iter().zip(&self.servers).find(|(mode, server)| mode.is_none() && server.is_running());
         let server = silent.map_or(&self.servers[0], |(_, server)| server);
-        server.error(io::ErrorKind::TimedOut, &what)
+        server.error_with_log(io::ErrorKind::TimedOut, &what)
     }
 }
 

@@ -11,8 +11,8 @@ use std::{
 
 use super::{
     builder::Builder,
-    launch::{files::Files, java::Java, plan::Plan, ports::loopback, process::Process},
-    mode::{Answer, Mode},
+    launch::{config::ServerConfig, files::Files, java::Java, ports::loopback, process::Process},
+    mode::{Mode, ModeReply},
     wire,
 };
 
@@ -35,8 +35,7 @@ const PROBE_INTERVAL: Duration = Duration::from_millis(10);
 /// the end of the log is printed.
 pub struct Server {
     java: Java,
-    /// The ports and settings, which determine the server's files and command line.
-    plan: Plan,
+    config: ServerConfig,
     run: Mutex<Option<Run>>,
     files: Files,
 }
@@ -59,10 +58,10 @@ impl Server {
     }
 
     /// Creates the server's files, but does not start it.
-    pub(super) fn new(java: &Java, plan: Plan) -> io::Result<Self> {
+    pub(super) fn new(java: &Java, config: ServerConfig) -> io::Result<Self> {
         let files = Files::new()?;
-        files.write(&plan)?;
-        Ok(Self { java: java.clone(), plan, run: Mutex::new(None), files })
+        files.write(&config)?;
+        Ok(Self { java: java.clone(), config, run: Mutex::new(None), files })
     }
 
     /// Returns the address for clients.
@@ -77,12 +76,12 @@ impl Server {
 
     /// Returns the port for clients.
     pub fn port(&self) -> u16 {
-        self.plan.client_port()
+        self.config.client_port()
     }
 
     /// Returns the address for TLS clients, if the server has one.
     pub fn secure_address(&self) -> Option<SocketAddr> {
-        self.plan.secure_port().map(loopback)
+        self.config.secure_port().map(loopback)
     }
 
     /// Returns the server's `dataDir`, which is deleted with this value. Its transaction logs and
@@ -144,14 +143,14 @@ impl Server {
     /// its log. Then the server is stopped.
     pub fn start_again(&self) -> io::Result<()> {
         self.launch()?;
-        let is_up = |answer: &Answer| match answer {
-            Answer::Nothing(_) => false,
+        let is_up = |answer: &ModeReply| match answer {
+            ModeReply::Nothing(_) => false,
             // A member cannot serve before there is a quorum, so any answer is enough.
-            Answer::NotServing => !self.plan.is_standalone(),
-            Answer::Serving(_) => true,
+            ModeReply::NotServing => !self.config.is_standalone(),
+            ModeReply::Serving(_) => true,
         };
         self.wait_until(START_TIMEOUT, "come up", is_up).map_err(|error| {
-            let error = self.start_error(error);
+            let error = self.detect_port_conflict(error);
             *self.current_run() = None;
             error
         })
@@ -164,10 +163,10 @@ impl Server {
     /// Fails when the server is running.
     pub fn wipe(&self) -> io::Result<()> {
         if self.current_run().is_some() {
-            return Err(self.error(io::ErrorKind::Other, "is running and needs its data"));
+            return Err(self.error_with_log(io::ErrorKind::Other, "is running and needs its data"));
         }
         self.files.remove_data()?;
-        self.files.write(&self.plan)
+        self.files.write(&self.config)
     }
 
     /// Waits until the server serves clients, even if it is read-only.
@@ -176,7 +175,7 @@ impl Server {
     ///
     /// Fails when it does not in time, or when it ends. The error contains the end of its log.
     pub fn wait_ready(&self, time_limit: Duration) -> io::Result<()> {
-        self.wait_until(time_limit, "serve", |answer| matches!(answer, Answer::Serving(_)))
+        self.wait_until(time_limit, "serve", |answer| matches!(answer, ModeReply::Serving(_)))
     }
 
     /// Waits until the server serves clients in this mode.
@@ -186,8 +185,8 @@ impl Server {
     /// Fails when it does not in time, or when it ends. The error contains the end of its log.
     pub fn wait_mode(&self, wanted: Mode, time_limit: Duration) -> io::Result<()> {
         self.wait_until(time_limit, &format!("serve as {wanted}"), |answer| match answer {
-            Answer::Serving(mode) => *mode == wanted,
-            Answer::Nothing(_) | Answer::NotServing => false,
+            ModeReply::Serving(mode) => *mode == wanted,
+            ModeReply::Nothing(_) | ModeReply::NotServing => false,
         })
     }
 
@@ -199,9 +198,9 @@ impl Server {
     /// Fails when the server does not answer.
     pub fn mode(&self) -> io::Result<Option<Mode>> {
         match self.query_mode(ANSWER_TIMEOUT) {
-            Answer::Nothing(error) => Err(error),
-            Answer::NotServing => Ok(None),
-            Answer::Serving(mode) => Ok(Some(mode)),
+            ModeReply::Nothing(error) => Err(error),
+            ModeReply::NotServing => Ok(None),
+            ModeReply::Serving(mode) => Ok(Some(mode)),
         }
     }
 
@@ -231,19 +230,19 @@ impl Server {
             None => false,
         };
         if is_alive {
-            return Err(self.error(io::ErrorKind::Other, "is running already"));
+            return Err(self.error_with_log(io::ErrorKind::Other, "is running already"));
         }
         let (log, log_start) = self.files.open_log()?;
-        let system_properties = self.plan.system_properties(&self.files.jaas(), &self.files.hosts());
+        let system_properties = self.config.system_properties(&self.files.jaas(), &self.files.hosts());
         let command = self.java.command(&system_properties, &self.files.configuration());
-        let process = Process::start(&command, self.plan.env(), self.files.directory(), &log)?;
+        let process = Process::start(&command, self.config.env(), self.files.directory(), &log)?;
         *run = Some(Run { process, log_start });
         Ok(())
     }
 
     /// Returns whether this is a member of an ensemble of ZooKeeper 3.4 or older.
     pub(super) fn is_before_3_5(&self) -> bool {
-        self.plan.is_before_3_5()
+        self.config.is_before_3_5()
     }
 
     /// Returns whether the server was started, and neither stopped nor paused since.
@@ -255,17 +254,17 @@ impl Server {
     pub(super) fn check_running(&self) -> io::Result<()> {
         let status = match self.current_run().as_mut() {
             Some(run) => run.process.exit_status()?,
-            None => return Err(self.error(io::ErrorKind::NotConnected, "is not running")),
+            None => return Err(self.error_with_log(io::ErrorKind::NotConnected, "is not running")),
         };
         match status {
-            Some(status) => Err(self.error(io::ErrorKind::Other, &format!("ended with {status}"))),
+            Some(status) => Err(self.error_with_log(io::ErrorKind::Other, &format!("ended with {status}"))),
             None => Ok(()),
         }
     }
 
     /// Returns the error of a failed start. Its kind is `AddrInUse` if the log shows that a port
     /// was taken.
-    pub(super) fn start_error(&self, error: io::Error) -> io::Error {
+    pub(super) fn detect_port_conflict(&self, error: io::Error) -> io::Error {
         let log_start = self.current_run().as_ref().map_or(0, |run| run.log_start);
         let log = self.files.log_since(log_start).unwrap_or_default();
         if log.contains("Address already in use") { io::Error::new(io::ErrorKind::AddrInUse, error) } else { error }
@@ -273,21 +272,21 @@ impl Server {
 
     /// Asks for the mode with `srvr`. `time_limit` applies separately to connecting, writing and
     /// reading.
-    pub(super) fn query_mode(&self, time_limit: Duration) -> Answer {
+    pub(super) fn query_mode(&self, time_limit: Duration) -> ModeReply {
         let answer = match wire::four_letter(self.address(), "srvr", time_limit) {
-            Ok(text) => Answer::parse(&text),
-            Err(error) => Answer::Nothing(error),
+            Ok(text) => ModeReply::parse(&text),
+            Err(error) => ModeReply::Nothing(error),
         };
         // The TLS port opens later than the plain one. Until then, the server counts as not
         // serving.
         match (answer, self.secure_address()) {
-            (Answer::Serving(_), Some(secure)) if TcpStream::connect(secure).is_err() => Answer::NotServing,
+            (ModeReply::Serving(_), Some(secure)) if TcpStream::connect(secure).is_err() => ModeReply::NotServing,
             (answer, _) => answer,
         }
     }
 
     /// Returns an error of this server with the end of its log.
-    pub(super) fn error(&self, kind: io::ErrorKind, what: &str) -> io::Error {
+    pub(super) fn error_with_log(&self, kind: io::ErrorKind, what: &str) -> io::Error {
         io::Error::new(
             kind,
             format!("ZooKeeper server {} {what}; its log ends with:\n{}", self.address(), self.files.log_tail()),
@@ -295,7 +294,7 @@ impl Server {
     }
 
     /// Polls the mode until `is_met` accepts it. `what` completes the error message "did not …".
-    fn wait_until(&self, time_limit: Duration, what: &str, is_met: impl Fn(&Answer) -> bool) -> io::Result<()> {
+    fn wait_until(&self, time_limit: Duration, what: &str, is_met: impl Fn(&ModeReply) -> bool) -> io::Result<()> {
         let deadline = Instant::now() + time_limit;
         let mut probe_timeout = INITIAL_PROBE_TIMEOUT;
         loop {
@@ -306,7 +305,7 @@ impl Server {
             }
             if Instant::now() >= deadline {
                 let what = format!("did not {what} in {time_limit:?}, the last answer being {answer:?}");
-                return Err(self.error(io::ErrorKind::TimedOut, &what));
+                return Err(self.error_with_log(io::ErrorKind::TimedOut, &what));
             }
             if answer.is_timeout() {
                 probe_timeout = (probe_timeout * 2).min(MAX_PROBE_TIMEOUT);
@@ -318,14 +317,14 @@ impl Server {
     fn with_process(&self, act: impl FnOnce(&mut Process) -> io::Result<()>) -> io::Result<()> {
         match self.current_run().as_mut() {
             Some(run) => act(&mut run.process),
-            None => Err(self.error(io::ErrorKind::NotConnected, "is not running")),
+            None => Err(self.error_with_log(io::ErrorKind::NotConnected, "is not running")),
         }
     }
 
     fn end(&self, act: impl FnOnce(Process) -> io::Result<()>) -> io::Result<()> {
         match self.current_run().take() {
             Some(run) => act(run.process),
-            None => Err(self.error(io::ErrorKind::NotConnected, "is not running")),
+            None => Err(self.error_with_log(io::ErrorKind::NotConnected, "is not running")),
         }
     }
 
@@ -358,7 +357,7 @@ mod tests {
     use std::net::TcpListener;
 
     use super::*;
-    use crate::ensemble::{launch::plan::Role, skip};
+    use crate::ensemble::{launch::config::Role, skip};
 
     #[test]
     fn only_a_taken_port_fails_with_addr_in_use() {
@@ -368,8 +367,8 @@ mod tests {
         let taken = TcpListener::bind(loopback(0)).unwrap();
         let client_port = taken.local_addr().unwrap().port();
         let start = |builder: &Builder| {
-            let plan = Plan::new(builder, Role::Standalone { client_port }).unwrap();
-            let server = Server::new(&Java::find().unwrap(), plan).unwrap();
+            let config = ServerConfig::new(builder, Role::Standalone { client_port }).unwrap();
+            let server = Server::new(&Java::find().unwrap(), config).unwrap();
             let error = server.start_again().unwrap_err();
             assert_eq!(server.process_id(), None);
             error

@@ -2,6 +2,7 @@
 
 use std::io::{self, Read, Write};
 use std::net::{SocketAddr, TcpStream};
+use std::ops::Range;
 use std::time::Duration;
 
 use bytes::BytesMut;
@@ -13,6 +14,12 @@ use zk_proto::{
 
 const NO_NODE: i32 = -101;
 const NODE_EXISTS: i32 = -110;
+
+/// A reply header consists of xid, zxid and error code.
+const REPLY_HEADER_BYTES: usize = 16;
+const ERROR_FIELD: Range<usize> = 12..16;
+/// The negotiated timeout in a connect response.
+const TIMEOUT_FIELD: Range<usize> = 4..8;
 
 /// Larger than any reply to the requests below.
 const FRAME_LIMIT: usize = 1 << 16;
@@ -43,12 +50,12 @@ impl Session {
             request.buffer(Some(&[0; 16])); // with no password yet
             request.boolean(false); // not on a read-only server
         })?;
-        match response.get(4..8) {
-            // Bytes 4 to 8 are the negotiated timeout, which is zero in a refusal. A read-only
-            // server refuses with a bare reply header of 16 bytes instead.
-            Some(timeout) if response.len() > 16 && timeout != [0; 4] => Ok(Self { stream, last_xid: 0 }),
-            _ => Err(io::Error::new(io::ErrorKind::ConnectionRefused, format!("{address} refused a session"))),
+        // A server refuses with a timeout of zero, or with a bare reply header if it is read-only.
+        let is_refused = response.len() <= REPLY_HEADER_BYTES || response[TIMEOUT_FIELD] == [0; 4];
+        if is_refused {
+            return Err(io::Error::new(io::ErrorKind::ConnectionRefused, format!("{address} refused a session")));
         }
+        Ok(Self { stream, last_xid: 0 })
     }
 
     /// Creates an empty persistent node that is open to all clients, unless it exists.
@@ -88,8 +95,7 @@ impl Session {
             request.put(&RequestHeader { xid: self.last_xid, op });
             body(request);
         })?;
-        // The header consists of xid, zxid and error code.
-        match reply.get(12..16) {
+        match reply.get(ERROR_FIELD) {
             Some(code) => Ok(i32::from_be_bytes(code.try_into().expect("the range is four bytes long"))),
             None => Err(io::Error::new(io::ErrorKind::InvalidData, "a reply without a header")),
         }

@@ -8,7 +8,7 @@ use std::{
 };
 
 #[cfg(feature = "tls")]
-use super::secure::Authorities;
+use super::tls::ClientAuth;
 use super::{TestServer, snapshot};
 use crate::server::{Options, Order, ReadOnly, Server, Version};
 
@@ -36,7 +36,7 @@ pub struct Builder {
     seed: u64,
     snapshot: Option<PathBuf>,
     #[cfg(feature = "tls")]
-    tls: Option<(crate::Identity, Option<Authorities>)>,
+    tls: Option<(crate::Identity, Option<ClientAuth>)>,
 }
 
 impl Builder {
@@ -162,7 +162,7 @@ impl Builder {
     /// client's id in the ACL scheme `x509`.
     #[cfg(feature = "tls")]
     pub fn mutual_tls(self, identity: &crate::Identity, clients: &str) -> Self {
-        self.verified_tls(identity, Authorities { pem: clients.to_owned(), is_required: true })
+        self.verified_tls(identity, ClientAuth { pem: clients.to_owned(), is_required: true })
     }
 
     /// Serves only TLS, and asks its clients for a certificate without requiring one, as with
@@ -170,11 +170,11 @@ impl Builder {
     /// [`mutual_tls`](Self::mutual_tls). The server refuses one of another authority.
     #[cfg(feature = "tls")]
     pub fn tls_with_certificates(self, identity: &crate::Identity, clients: &str) -> Self {
-        self.verified_tls(identity, Authorities { pem: clients.to_owned(), is_required: false })
+        self.verified_tls(identity, ClientAuth { pem: clients.to_owned(), is_required: false })
     }
 
     #[cfg(feature = "tls")]
-    fn verified_tls(mut self, identity: &crate::Identity, clients: Authorities) -> Self {
+    fn verified_tls(mut self, identity: &crate::Identity, clients: ClientAuth) -> Self {
         self.options.certificates = true;
         self.tls = Some((identity.clone(), Some(clients)));
         self
@@ -200,11 +200,11 @@ impl Builder {
         let server = self.server()?;
         #[cfg(feature = "tls")]
         if let Some((identity, clients)) = self.tls {
-            let secure = super::secure::TlsAcceptor::new(&identity, clients.as_ref())?;
+            let acceptor = super::tls::TlsAcceptor::new(&identity, clients.as_ref())?;
             let server = TestServer::serve(server, started, self.address)?;
             // Enabling TLS after the start is safe: the caller does not have the server yet, so no
             // client knows of it.
-            server.with_state(|state| state.secure = Some(secure));
+            server.with_state(|state| state.tls = Some(acceptor));
             return Ok(server);
         }
         TestServer::serve(server, started, self.address)

@@ -50,7 +50,7 @@ pub(super) struct EventLoop {
     is_listener_ready: bool,
     scratch: Vec<u8>,
     #[cfg(feature = "tls")]
-    pub(super) secure: Option<super::secure::TlsAcceptor>,
+    pub(super) tls: Option<super::tls::TlsAcceptor>,
 }
 
 impl EventLoop {
@@ -80,7 +80,7 @@ impl EventLoop {
             is_listener_ready: true,
             scratch: vec![0; SCRATCH_BYTES],
             #[cfg(feature = "tls")]
-            secure: None,
+            tls: None,
         })
     }
 
@@ -210,7 +210,7 @@ impl EventLoop {
         #[cfg_attr(not(feature = "tls"), expect(unused_mut, reason = "TLS changes it"))]
         let mut socket = Socket::new(id, stream);
         #[cfg(feature = "tls")]
-        if let Some(tls) = self.secure.as_ref().and_then(|secure| secure.accept().ok()) {
+        if let Some(tls) = self.tls.as_ref().and_then(|acceptor| acceptor.accept().ok()) {
             socket.enable_tls(tls);
         }
         self.sockets[index] = Some(socket);

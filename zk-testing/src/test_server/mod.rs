@@ -38,10 +38,10 @@
 mod builder;
 mod event_loop;
 pub(crate) mod hooks;
-#[cfg(feature = "tls")]
-mod secure;
 mod snapshot;
 mod socket;
+#[cfg(feature = "tls")]
+mod tls;
 
 use std::{
     fmt, io,

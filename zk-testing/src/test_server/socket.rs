@@ -21,7 +21,7 @@ pub(super) struct Socket {
     pub(super) input: BytesMut,
     stream: TcpStream,
     #[cfg(feature = "tls")]
-    secure: Option<super::secure::TlsConnection>,
+    tls: Option<super::tls::TlsConnection>,
     /// Bytes to send, each with the time at which it is due. `delay_replies` moves that time into
     /// the future.
     outgoing: VecDeque<(Instant, Bytes)>,
@@ -42,7 +42,7 @@ impl Socket {
             input: BytesMut::new(),
             stream,
             #[cfg(feature = "tls")]
-            secure: None,
+            tls: None,
             outgoing: VecDeque::new(),
             outgoing_bytes: 0,
             is_readable: true,
@@ -52,19 +52,19 @@ impl Socket {
 
     /// Uses TLS from the first byte on.
     #[cfg(feature = "tls")]
-    pub(super) fn enable_tls(&mut self, tls: super::secure::TlsConnection) {
-        self.secure = Some(tls);
+    pub(super) fn enable_tls(&mut self, tls: super::tls::TlsConnection) {
+        self.tls = Some(tls);
     }
 
     /// Returns the subject of the client's certificate, once.
     #[cfg(feature = "tls")]
     pub(super) fn take_subject(&mut self) -> Option<String> {
-        self.secure.as_mut().and_then(|tls| tls.take_subject())
+        self.tls.as_mut().and_then(|tls| tls.take_subject())
     }
 
     fn handle_received(&mut self, bytes: &[u8]) -> Result<(), Disconnected> {
         #[cfg(feature = "tls")]
-        if let Some(tls) = &mut self.secure {
+        if let Some(tls) = &mut self.tls {
             let decrypted = tls.decrypt(bytes, &mut self.input);
             // Sends the TLS alert with the reason, if there is one.
             self.flush_tls()?;
@@ -77,7 +77,7 @@ impl Socket {
     /// Writes encrypted bytes. Returns whether all of them were written.
     #[cfg(feature = "tls")]
     fn flush_tls(&mut self) -> Result<bool, Disconnected> {
-        let Some(tls) = &mut self.secure else { return Ok(true) };
+        let Some(tls) = &mut self.tls else { return Ok(true) };
         while tls.wants_write() {
             match tls.write(&mut self.stream) {
                 Ok(0) => return Err(Disconnected),
@@ -99,7 +99,7 @@ impl Socket {
     fn write_tls(&mut self, now: Instant) -> Result<bool, Disconnected> {
         let mut made_progress = false;
         while self.flush_tls()? && self.next_due().is_some_and(|due| due <= now) {
-            let (Some(tls), Some((_, bytes))) = (&mut self.secure, self.outgoing.pop_front()) else { break };
+            let (Some(tls), Some((_, bytes))) = (&mut self.tls, self.outgoing.pop_front()) else { break };
             tls.encrypt(&bytes)?;
             self.outgoing_bytes -= bytes.len();
             made_progress = true;
@@ -134,7 +134,7 @@ impl Socket {
 
     pub(super) fn is_flushed(&self) -> bool {
         #[cfg(feature = "tls")]
-        if self.secure.as_ref().is_some_and(|tls| tls.wants_write()) {
+        if self.tls.as_ref().is_some_and(|tls| tls.wants_write()) {
             return false;
         }
         self.outgoing.is_empty()
@@ -153,7 +153,7 @@ impl Socket {
     /// Writes bytes that are due, while the socket has room. Returns whether any bytes were sent.
     pub(super) fn write(&mut self, now: Instant) -> Result<bool, Disconnected> {
         #[cfg(feature = "tls")]
-        if self.secure.is_some() {
+        if self.tls.is_some() {
             return self.write_tls(now);
         }
         let mut made_progress = false;

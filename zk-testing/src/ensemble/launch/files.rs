@@ -7,7 +7,7 @@ use std::io::{self, Read, Seek, SeekFrom};
 use std::path::{Path, PathBuf};
 use std::{env, process};
 
-use super::plan::Plan;
+use super::config::ServerConfig;
 
 /// The number of lines of the log that an error quotes.
 const TAIL_LINES: usize = 40;
@@ -64,17 +64,17 @@ impl Files {
 
     /// Writes the files that the server reads at its start. A running server may overwrite some of
     /// them.
-    pub(crate) fn write(&self, plan: &Plan) -> io::Result<()> {
+    pub(crate) fn write(&self, config: &ServerConfig) -> io::Result<()> {
         let data = self.data();
         fs::create_dir_all(&data)?;
-        fs::write(self.configuration(), plan.configuration(&data))?;
-        if let Some(id) = plan.my_id() {
+        fs::write(self.configuration(), config.zoo_cfg(&data))?;
+        if let Some(id) = config.my_id() {
             fs::write(data.join("myid"), id)?;
         }
-        if let Some(jaas) = plan.jaas() {
+        if let Some(jaas) = config.jaas() {
             fs::write(self.jaas(), jaas)?;
         }
-        if let Some(hosts) = plan.hosts() {
+        if let Some(hosts) = config.hosts() {
             fs::write(self.hosts(), hosts)?;
         }
         Ok(())

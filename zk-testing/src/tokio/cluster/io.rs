@@ -21,24 +21,43 @@ use zk_proto::{
     client::{self, Driver, Io},
 };
 
-use super::{link::Peer, state::Shared};
+use super::{
+    link::Peer,
+    state::{Clock, Heartbeats, Shared},
+};
 use crate::server::ConnectionId;
 
 /// When `Fault::Paused` ends, a simulated process's drivers resume this much later than its other
 /// tasks. So those tasks first act on what they knew before the pause.
-const WAKE_DELAY: Duration = Duration::from_millis(1);
+const DRIVER_RESUME_DELAY: Duration = Duration::from_millis(1);
 
-/// Drives a client, except while a fault has paused it. `peer` is the cluster's record of the
-/// client.
+/// Drives a client, except while a fault has paused it.
 ///
 /// An idle client skips its heartbeats while its driver sleeps, so that virtual time passes
 /// quickly. `poll_timer` starts the skipping, and every poll of the driver stops it.
 pub(super) async fn drive(mut driver: Driver, shared: Arc<Shared>, peer: Arc<Peer>) {
+    let caller_clock = install_clock(&mut driver, shared.clock);
+    let io = ClusterIo { shared: shared.clone(), peer: peer.clone(), caller_clock };
+    let driving = pin!(client::drive(driver, io));
+    let mut running = pin!(peer.lifecycle.run_unless_halted(driving, DRIVER_RESUME_DELAY));
+    let ended = poll_fn(|cx| {
+        shared.lock().resume_heartbeats(peer.number);
+        running.as_mut().poll(cx)
+    });
+    let has_process_ended = ended.await.is_none();
+    if has_process_ended {
+        shared.lock().disconnect_client(peer.number);
+        // Dropping the driver would fail the calls of tasks that have outlived their process.
+        pending::<()>().await;
+    }
+}
+
+/// Makes the driver use the cluster's clock. Returns a function that reads it from any thread.
+fn install_clock(driver: &mut Driver, clock: Clock) -> Arc<dyn Fn() -> Instant + Send + Sync> {
     // An origin converts the driver's time to a clock's. The driver stores one per clock type: here
     // tokio's `Instant` and that of `std`.
-    driver.set_origin(shared.clock.origin());
-    driver.set_origin(shared.clock.origin().into_std());
-    let clock = shared.clock;
+    driver.set_origin(clock.origin());
+    driver.set_origin(clock.origin().into_std());
     let runtime = Handle::current();
     let caller_clock = move || {
         // Tokio's clock panics in the destructor of a thread-local, which aborts the process.
@@ -49,20 +68,7 @@ pub(super) async fn drive(mut driver: Driver, shared: Arc<Shared>, peer: Arc<Pee
         clock.now()
     };
     driver.set_clock(caller_clock.clone());
-    let io = ClusterIo { shared: shared.clone(), peer: peer.clone(), caller_clock: Arc::new(caller_clock) };
-    let driving = pin!(client::drive(driver, io));
-    // `lifecycle.run` stops polling the driver while its simulated process is paused.
-    let mut running = pin!(peer.lifecycle.run(driving, WAKE_DELAY));
-    let ended = poll_fn(|cx| {
-        shared.lock().resume_heartbeats(peer.number);
-        running.as_mut().poll(cx)
-    });
-    // `None` means that the client's simulated process has crashed or exited.
-    if ended.await.is_none() {
-        shared.lock().kill(peer.number);
-        // Dropping the driver would fail the calls of tasks that have outlived their process.
-        pending::<()>().await;
-    }
+    Arc::new(caller_clock)
 }
 
 struct ClusterIo {
@@ -115,7 +121,7 @@ impl Io for ClusterIo {
 
     fn poll_read(&self, stream: &mut Stream, cx: &mut Context<'_>, input: &mut BytesMut) -> Poll<io::Result<usize>> {
         // A write earlier in this poll may have triggered a pause or a crash. Yield, so that
-        // `Lifecycle::run` stops the driver before it reads the reply.
+        // the driver is halted before it reads the reply.
         if self.peer.lifecycle.is_halted() {
             cx.waker().wake_by_ref();
             return Poll::Pending;
@@ -132,14 +138,11 @@ impl Io for ClusterIo {
     }
 
     fn poll_timer(&self, timer: &mut Self::Timer, cx: &mut Context<'_>, deadline: Instant) -> Poll<()> {
-        let skipped = self.shared.lock().skip_heartbeats(&self.peer, &self.caller_clock);
-        let deadline = match skipped {
-            // The client must send its heartbeats.
-            None => deadline,
-            // The client skips its heartbeats, so only its other deadlines count.
-            Some(Some(other_deadline)) => other_deadline,
-            // The client skips its heartbeats, and has no other deadline.
-            Some(None) => return Poll::Pending,
+        let heartbeats = self.shared.lock().try_skip_heartbeats(&self.peer, &self.caller_clock);
+        let deadline = match heartbeats {
+            Heartbeats::Required => deadline,
+            Heartbeats::SkippedUntil(other_deadline) => other_deadline,
+            Heartbeats::SkippedIndefinitely => return Poll::Pending,
         };
         ready!(self.shared.clock.poll_until(timer.as_mut(), cx, deadline));
         self.shared.lock().resume_heartbeats(self.peer.number);

@@ -18,16 +18,16 @@ use zk_proto::{Instant, SessionId, Zxid, client::Idling};
 
 use super::process::Lifecycle;
 
-/// How many back-to-back writes of a client are answered without a delay.
-const INSTANT_WRITES: u32 = 100;
+/// How many writes in a row are answered without a delay.
+const MAX_UNDELAYED_WRITES: u32 = 100;
 
-/// The delay of replies after more than [`INSTANT_WRITES`] writes in a row.
+/// The delay of replies after more than [`MAX_UNDELAYED_WRITES`] writes in a row.
 const BUSY_DELAY: Duration = Duration::from_millis(1);
 
 /// The longer delay of replies to a polling client: one that has repeated the same few requests
-/// more than [`INSTANT_WRITES`] times. It keeps the number of requests low while the client waits
-/// for a fault to end. It applies only under `explore`, the fault-injecting test runner, because
-/// nothing else counts `repeated_requests`.
+/// more than [`MAX_UNDELAYED_WRITES`] times. It keeps the number of requests low while the client
+/// waits for a fault to end. It applies only under `explore`, the fault-injecting test runner,
+/// because nothing else counts `repeated_requests`.
 const POLLING_DELAY: Duration = Duration::from_millis(50);
 
 /// Writes count as "in a row" if each follows the previous reply within this time.
@@ -42,7 +42,7 @@ pub(super) struct Peer {
     /// The client's number, counted from 1 in the order of creation.
     pub(super) number: usize,
     /// Whether the client is exempt from injected faults.
-    pub(super) is_reliable: bool,
+    pub(super) is_fault_exempt: bool,
     /// Controls the client's periodic work, such as heartbeats.
     pub(super) idling: Idling,
     /// Whether the client is paused or has crashed.
@@ -63,7 +63,7 @@ pub(super) struct FaultState {
     pub(super) last_seen_zxid: Zxid,
     pub(super) outage: Option<Outage>,
     /// A session that the client cannot resume, although it exists (`Fault::Leftover`).
-    pub(super) leftover: Option<SessionId>,
+    pub(super) unresumable_session: Option<SessionId>,
 }
 
 /// A time in which a client gets no new connection.
@@ -120,12 +120,12 @@ impl Link {
         if bytes.is_empty() {
             return None;
         }
-        let delay = if self.writes_in_a_row > INSTANT_WRITES { delay.max(BUSY_DELAY) } else { delay };
-        let due = self.slow_until.max(now + delay.max(self.polling_delay()));
+        let delay = delay.max(self.busy_delay()).max(self.polling_delay());
+        let due = self.slow_until.max(now + delay);
         self.outgoing.push_back((due, bytes));
         self.last_received = due;
         if due == now {
-            self.wake();
+            self.wake_reader();
         }
         (due > now).then_some(due)
     }
@@ -135,8 +135,12 @@ impl Link {
         self.slow_until = self.last_received + silence;
     }
 
+    fn busy_delay(&self) -> Duration {
+        if self.writes_in_a_row > MAX_UNDELAYED_WRITES { BUSY_DELAY } else { Duration::ZERO }
+    }
+
     fn polling_delay(&self) -> Duration {
-        let is_polling = self.repeated_requests > INSTANT_WRITES && self.writes_in_a_row > INSTANT_WRITES;
+        let is_polling = self.repeated_requests > MAX_UNDELAYED_WRITES && self.writes_in_a_row > MAX_UNDELAYED_WRITES;
         if is_polling { POLLING_DELAY } else { Duration::ZERO }
     }
 
@@ -177,7 +181,7 @@ impl Link {
     }
 
     /// Wakes the client's driver, if it waits in `read`.
-    pub(super) fn wake(&mut self) {
+    pub(super) fn wake_reader(&mut self) {
         if let Some(reader) = self.reader.take() {
             reader.wake();
         }

@@ -49,7 +49,7 @@ pub struct Cluster {
     shared: Arc<Shared>,
     runtime: Handle,
     /// Whether the clients of this handle are exempt from the faults of `explore`.
-    is_reliable: bool,
+    is_fault_exempt: bool,
     /// The process to which the clients and tasks of this handle belong.
     process: Option<Arc<process::Lifecycle>>,
 }
@@ -104,7 +104,7 @@ impl Cluster {
             // Faults that imitate a lagging follower need the recent transactions.
             server.keep_history();
         }
-        Self { shared: Shared::start(server, recording), runtime, is_reliable: false, process: None }
+        Self { shared: Shared::start(server, recording), runtime, is_fault_exempt: false, process: None }
     }
 
     /// Connects a client with default options, as `zk_tokio::connect` does.
@@ -144,7 +144,7 @@ impl Cluster {
     /// prepare a test and to check its result: `cluster.reliable().connect()`.
     #[must_use]
     pub fn reliable(&self) -> Self {
-        Self { is_reliable: true, ..self.clone() }
+        Self { is_fault_exempt: true, ..self.clone() }
     }
 
     /// Runs `action` on the server, and then sends the effects to the connections.
@@ -190,8 +190,13 @@ impl Runtime for Cluster {
         // `idling` returns the hooks with which the cluster skips an idle client's heartbeats.
         let number = self.shared.lock().add_client(driver.idling(), lifecycle.name.clone());
         let fault_state = Mutex::default();
-        let peer =
-            link::Peer { number, is_reliable: self.is_reliable, idling: driver.idling(), lifecycle, fault_state };
+        let peer = link::Peer {
+            number,
+            is_fault_exempt: self.is_fault_exempt,
+            idling: driver.idling(),
+            lifecycle,
+            fault_state,
+        };
         self.runtime.spawn(io::drive(driver, self.shared.clone(), Arc::new(peer)));
     }
 }

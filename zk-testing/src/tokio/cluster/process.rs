@@ -54,7 +54,9 @@ impl Cluster {
                 let lifecycle = Arc::new(Lifecycle { name: Some(name.clone()), ..Lifecycle::default() });
                 let _exit = ExitGuard(&lifecycle);
                 let running = async { program(Self { process: Some(lifecycle.clone()), ..cluster.clone() }).await };
-                if let Some(output) = PROCESS.scope(lifecycle.clone(), lifecycle.run(running, Duration::ZERO)).await {
+                if let Some(output) =
+                    PROCESS.scope(lifecycle.clone(), lifecycle.run_unless_halted(running, Duration::ZERO)).await
+                {
                     return output;
                 }
                 // The process has crashed.
@@ -73,7 +75,7 @@ impl Cluster {
         let Some(lifecycle) = self.lifecycle() else { return self.runtime.spawn(task) };
         self.runtime.spawn(PROCESS.scope(lifecycle.clone(), async move {
             // If the process ends first, there is no output, so the `JoinHandle` never resolves.
-            let Some(output) = lifecycle.run(task, Duration::ZERO).await else { return pending().await };
+            let Some(output) = lifecycle.run_unless_halted(task, Duration::ZERO).await else { return pending().await };
             output
         }))
     }
@@ -121,10 +123,10 @@ impl Lifecycle {
         state.has_ended || state.paused_until.is_some_and(|end| Instant::now() < end)
     }
 
-    /// Polls the future of a task, except in a pause and for `delay` after it. Returns `None` when
-    /// the process ends first. Only client drivers pass a nonzero `delay`, so that after a pause
-    /// the program's tasks run first, and act on what they knew before it.
-    pub(super) async fn run<F: Future>(&self, future: F, delay: Duration) -> Option<F::Output> {
+    /// Polls the future of a task, except in a pause and for `resume_delay` after it. Returns
+    /// `None` when the process ends first. Only client drivers pass a nonzero `resume_delay`, so
+    /// that after a pause the program's tasks run first, and act on what they knew before it.
+    pub(super) async fn run_unless_halted<F: Future>(&self, future: F, resume_delay: Duration) -> Option<F::Output> {
         let mut future = pin!(future);
         let mut pause = pin!(sleep_until(Instant::now()));
         let mut is_registered = false;
@@ -137,7 +139,7 @@ impl Lifecycle {
                 is_registered = true;
                 state.tasks.push(cx.waker().clone());
             }
-            let end = state.paused_until.map(|end| end + delay);
+            let end = state.paused_until.map(|end| end + resume_delay);
             drop(state);
             if let Some(end) = end.filter(|end| Instant::now() < *end) {
                 pause.as_mut().reset(end);

@@ -2,9 +2,6 @@
 //!
 //! This file chooses the runs. [`run`] performs one and compares it with an earlier one,
 //! [`watchdog`] detects a run that is stuck, and [`report`] formats failures.
-//!
-//! A `Plan` lists the faults to inject in one run. A `Baseline` is a run that has passed, with the
-//! faults that can be added to it. A *step* is one line of a run's report.
 
 mod report;
 mod run;
@@ -27,7 +24,7 @@ use self::{
 };
 use super::{
     Cluster,
-    recording::{Fault, Injection, Plan, Recording, STEP_LIMIT, count, panics},
+    recording::{Fault, FaultPlan, Injection, Recording, STEP_LIMIT, count, panics},
 };
 use crate::sim::Rng;
 
@@ -36,10 +33,10 @@ const HOUR: Duration = Duration::from_secs(3600);
 /// The time limit of the first run, which lets a test sleep for a day.
 const FIRST_TIME_LIMIT: Duration = Duration::from_secs(25 * 3600);
 
-/// The maximum number of *moments* in the first run: points, such as requests, at which a fault can
-/// be injected. Exploring more would take days. For later runs, the limit grows by twice the number
-/// of steps that the first run has recorded.
-const MOMENT_LIMIT: usize = 8_000;
+/// The maximum number of points, such as requests, at which a fault can be injected in the first
+/// run. Exploring more would take days. For later runs, the limit grows by twice the number of
+/// steps that the first run has recorded.
+const FAULT_POINT_LIMIT: usize = 8_000;
 
 /// How much CPU time a run may use without sending a request.
 const STALL_LIMIT: Duration = Duration::from_secs(30);
@@ -144,7 +141,7 @@ pub struct Explorer {
     without: Vec<Fault>,
     time_limit: Option<Duration>,
     allows_differences: bool,
-    only: Option<Plan>,
+    only: Option<FaultPlan>,
 }
 
 impl Default for Explorer {
@@ -307,7 +304,7 @@ impl Explorer {
                 Box::pin(async move { running.await.failure().map_or(Ok(()), Err) })
             },
             watchdog: Watchdog::start(if self.time_limit.is_some() { LONG_STALL_LIMIT } else { STALL_LIMIT }),
-            moment_limit: if self.time_limit.is_some() { STEP_LIMIT } else { MOMENT_LIMIT },
+            fault_point_limit: if self.time_limit.is_some() { STEP_LIMIT } else { FAULT_POINT_LIMIT },
             time_limit: self.time_limit.unwrap_or(FIRST_TIME_LIMIT),
             total: 1,
             summary: Summary::default(),
@@ -329,8 +326,8 @@ fn warn_if_nested_result<T>() {
 }
 
 #[track_caller]
-fn parse(name: &str) -> Plan {
-    let Some(plan) = Plan::parse(name) else {
+fn parse(name: &str) -> FaultPlan {
+    let Some(plan) = FaultPlan::parse(name) else {
         panic!(
             "{name:?} is not the name of a run: {RUN_VARIABLE} and `only` take names like c1r3-lost, \
              c1r3-cut,c2e1-expired or none; the faults are {}",
@@ -354,7 +351,7 @@ struct Exploration<'a, 'f> {
     options: &'a Explorer,
     test: &'a mut Test<'a, 'f>,
     watchdog: Watchdog,
-    moment_limit: usize,
+    fault_point_limit: usize,
     time_limit: Duration,
     /// The number of runs planned so far. Pairs are added when all single faults have run.
     total: usize,
@@ -362,13 +359,13 @@ struct Exploration<'a, 'f> {
 }
 
 impl Exploration<'_, '_> {
-    fn run_only(&mut self, plan: Plan) -> Result<(), Failure> {
+    fn run_only(&mut self, plan: FaultPlan) -> Result<(), Failure> {
         let run = self.perform(plan, Panics::Print);
         let report = Report { run: &run, number: 1, total: 1, shows_all_steps: true };
         if let Some(cause) = &run.cause {
             return Err(report.failed(cause, None));
         }
-        if let Some(missed) = run.missed() {
+        if let Some(missed) = run.unreached_fault() {
             return Err(report.missed(missed));
         }
         println!("passed: {}\n{}", report.faults(), report.steps().join("\n"));
@@ -376,10 +373,10 @@ impl Exploration<'_, '_> {
     }
 
     fn run_all(&mut self) -> Result<(), Failure> {
-        let first = self.check(Plan::default(), None)?;
+        let first = self.run_and_check(FaultPlan::default(), None)?;
         self.time_limit = self.options.time_limit.unwrap_or(first.elapsed * 2 + HOUR);
-        self.moment_limit += first.steps.len() * 2;
-        if !first.has_targets() {
+        self.fault_point_limit += first.steps.len() * 2;
+        if !first.has_fault_targets() {
             return Err(Failure::without_faults());
         }
         if let Some(name) = &first.clientless_process {
@@ -391,74 +388,78 @@ impl Exploration<'_, '_> {
         }
         // The run without faults is repeated at the end, to check that the test is repeatable. With
         // a budget of two runs, the second is better spent on a fault.
-        let repeats = match self.options.budget {
-            Some(budget) => budget > 2,
-            None => true,
-        };
-        self.total += usize::from(repeats);
-        let singles = self.run_with_one_more_fault(std::slice::from_ref(&fault_free), self.options.has_pairs)?;
-        // Runs the pairs. `singles` is empty unless pairs are enabled.
-        let keep_baselines = false;
-        self.run_with_one_more_fault(&singles, keep_baselines)?;
-        if repeats {
-            self.check(Plan::default(), Some(&fault_free))?;
+        let repeats_first_run = self.options.budget.is_none_or(|budget| budget > 2);
+        self.total += usize::from(repeats_first_run);
+        let single_fault_runs = self.run_single_faults(&fault_free)?;
+        for (baseline, injection) in self.sample_next_faults(&single_fault_runs) {
+            self.run_and_check(baseline.plan.with_fault(injection), Some(baseline))?;
+        }
+        if repeats_first_run {
+            self.run_and_check(FaultPlan::default(), Some(&fault_free))?;
         }
         Ok(())
     }
 
-    /// Reruns each baseline with one additional, later fault at a time, as far as the budget
-    /// allows. With `keep_baselines`, returns the new runs as baselines.
-    fn run_with_one_more_fault(
-        &mut self,
-        baselines: &[Baseline],
-        keep_baselines: bool,
-    ) -> Result<Vec<Baseline>, Failure> {
+    /// Runs the test with one fault at a time. If pairs are enabled, returns the runs to which a
+    /// second fault can be added.
+    fn run_single_faults(&mut self, fault_free: &Baseline) -> Result<Vec<Baseline>, Failure> {
+        let mut baselines = Vec::new();
+        for (baseline, injection) in self.sample_next_faults(std::slice::from_ref(fault_free)) {
+            let run = self.run_and_check(baseline.plan.with_fault(injection), Some(baseline))?;
+            if self.options.has_pairs && run.unreached_fault().is_none() {
+                baselines.push(self.baseline(run));
+            }
+        }
+        Ok(baselines)
+    }
+
+    /// Chooses faults to add to runs that have passed, and charges a run for each to the budget.
+    fn sample_next_faults<'b>(&mut self, baselines: &'b [Baseline]) -> Vec<(&'b Baseline, Injection)> {
         let mut candidates: usize = baselines.iter().map(|baseline| baseline.next_faults.len()).sum();
         let mut wanted = self.options.budget.map_or(candidates, |budget| candidates.min(budget - self.total));
         self.total += wanted;
         self.summary.skipped += candidates - wanted;
         let mut rng = Rng::new(0);
-        let mut next_baselines = Vec::new();
+        let mut sample = Vec::new();
         for baseline in baselines {
             for injection in &baseline.next_faults {
                 // Selection sampling: each candidate has the same chance, and the order stays.
                 let is_drawn = rng.below(candidates) < wanted;
                 candidates -= 1;
-                if !is_drawn {
-                    continue;
-                }
-                wanted -= 1;
-                let run = self.check(baseline.plan.and(*injection), Some(baseline))?;
-                if keep_baselines && run.missed().is_none() {
-                    next_baselines.push(self.baseline(run));
+                if is_drawn {
+                    wanted -= 1;
+                    sample.push((baseline, *injection));
                 }
             }
         }
-        Ok(next_baselines)
+        sample
     }
 
     fn baseline(&self, run: Run) -> Baseline {
         Baseline::new(run, |injection: &Injection| !self.options.without.contains(&injection.fault))
     }
 
-    /// Makes a run, and returns it if it has passed.
-    fn check(&mut self, plan: Plan, baseline: Option<&Baseline>) -> Result<Run, Failure> {
+    /// Makes a run and compares it with `baseline`. Returns the run if it has passed.
+    fn run_and_check(&mut self, plan: FaultPlan, baseline: Option<&Baseline>) -> Result<Run, Failure> {
         let run = self.perform(plan, Panics::OnlyRecord);
         let difference = baseline.and_then(|baseline| baseline.difference(&run));
         let report = Report { run: &run, number: self.summary.runs, total: self.total, shows_all_steps: false };
-        match (&run.cause, &difference) {
-            (Some(cause), _) => return Err(report.failed(cause, difference.as_ref())),
-            (None, Some(_)) if self.options.allows_differences => self.summary.differing += 1,
-            (None, Some(difference)) => return Err(report.differs(difference)),
-            (None, None) => {}
+        if let Some(cause) = &run.cause {
+            return Err(report.failed(cause, difference.as_ref()));
+        }
+        if let Some(difference) = &difference {
+            if !self.options.allows_differences {
+                return Err(report.differs(difference));
+            }
+            self.summary.differing += 1;
         }
         Ok(run)
     }
 
-    fn perform(&mut self, plan: Plan, panics: Panics) -> Run {
+    fn perform(&mut self, plan: FaultPlan, panics: Panics) -> Run {
         let prints_panics = panics == Panics::Print;
         let has_outages = !self.options.without.contains(&Fault::Outage);
-        let recording = Recording::new(plan, has_outages, self.moment_limit, prints_panics);
+        let recording = Recording::new(plan, has_outages, self.fault_point_limit, prints_panics);
         self.watchdog.watch(&recording);
         self.summary.runs += 1;
         Run::perform(self.test, &recording, self.time_limit)

@@ -1,14 +1,15 @@
 //! Formats the report of a failed run of `explore`: its faults, the steps around them, the cause,
 //! and how to repeat it.
 //!
-//! `explore` runs a test many times. Each run has a *plan*, the list of faults to inject. A *step*
-//! is one line of the report, such as a request or a watch event. A *moment* identifies a step at
-//! which a fault can be injected, such as "request 3 of client 1".
+//! `explore` runs a test many times, with different faults. A step is one line of the report, such
+//! as a request or a watch event.
 
 use std::{error::Error, fmt, thread, time::Duration};
 
 use super::run::{Difference, Run};
-use crate::tokio::recording::{Cause, Fault, Injection, LastingFault, Moment, MomentKind, Step, count};
+use crate::tokio::recording::{
+    FailureCause, Fault, FaultPoint, Injection, LastingFault, PointKind, Step, Variant, count,
+};
 
 /// The variable that names the only run to make.
 pub(super) const RUN_VARIABLE: &str = "ZK_EXPLORE";
@@ -93,23 +94,16 @@ pub(super) struct Report<'a> {
     pub(super) run: &'a Run,
     pub(super) number: usize,
     pub(super) total: usize,
-    /// Whether to show all steps.
     pub(super) shows_all_steps: bool,
 }
 
 impl Report<'_> {
     /// Reports a failed run. `difference` is where it deviated from an earlier run, if it did.
-    pub(super) fn failed(&self, cause: &Cause, difference: Option<&Difference>) -> Failure {
-        let mut lines = vec![match self.run.missed() {
-            None => format!("failed in run {} of {}: {}", self.number, self.total, self.faults()),
-            Some(missed) => {
-                format!(
-                    "failed in run {} of {}, before its fault at {}",
-                    self.number,
-                    self.total,
-                    self.describe_moment(missed.moment)
-                )
-            }
+    pub(super) fn failed(&self, cause: &FailureCause, difference: Option<&Difference>) -> Failure {
+        let heading = format!("failed in run {} of {}", self.number, self.total);
+        let mut lines = vec![match self.run.unreached_fault() {
+            None => format!("{heading}: {}", self.faults()),
+            Some(missed) => format!("{heading}, before its fault at {}", self.describe_point(missed.point)),
         }];
         lines.extend(self.steps());
         lines.extend(explain(cause).lines().map(|line| format!("  {line}")));
@@ -119,46 +113,43 @@ impl Report<'_> {
     }
 
     /// Returns hints about mistakes in the test itself that may explain the failure.
-    fn hints(&self, cause: &Cause, difference: Option<&Difference>) -> Vec<String> {
-        let injections = &self.run.plan.0;
+    fn hints(&self, cause: &FailureCause, difference: Option<&Difference>) -> Vec<String> {
+        let injections = &self.run.plan.injections;
         let mut lines = Vec::new();
-        // The test may have checked its result before the client had recovered from a fault. That
-        // does not explain a run that loops or is stuck.
-        let lasting_fault =
-            if matches!(cause, Cause::StepLimit(_) | Cause::Stalled(_)) { None } else { self.run.unhealed };
+        // The test may have checked its result before the client had recovered from a fault.
+        let loops_or_is_stuck = matches!(cause, FailureCause::StepLimit(_) | FailureCause::Stalled(_));
+        let lasting_fault = if loops_or_is_stuck { None } else { self.run.unrecovered_fault };
         if let Some(difference) = difference {
             lines.push("the run also differs from an earlier one before its fault, so it may not repeat:".to_owned());
             lines.extend(describe_difference(difference));
-        } else if self.run.processes.is_empty() {
+        } else if self.run.client_processes.is_empty() {
             lines.push(format!("no client has connected to the cluster\n{HOW_TO_CONNECT}"));
         } else if let Some(lasting) = lasting_fault {
             lines.push(advise_waiting(lasting, self.run.elapsed));
-        } else if matches!(cause, Cause::Error(_)) && !injections.is_empty() {
+        } else if matches!(cause, FailureCause::Error(_)) && !injections.is_empty() {
             lines.push(
                 "a client that only prepares or checks the test needs no faults: cluster.reliable().connect()"
                     .to_owned(),
             );
         }
-        // A task of `tokio::spawn` keeps running while its simulated process is paused or has
-        // crashed. This hint is left out if a lasting fault may explain the failure and no spawned
-        // task has panicked.
-        let halts_process = |injection: &Injection| {
-            matches!(injection.fault, Fault::Paused | Fault::Crashed)
-                && self.process_name(injection.moment.client).is_some()
-        };
-        let suspects_task = lasting_fault.is_none() || matches!(cause, Cause::Panic { is_in_task: true, .. });
-        if suspects_task && injections.iter().any(halts_process) {
+        let has_task_panicked = matches!(cause, FailureCause::Panic { is_in_task: true, .. });
+        let suspects_spawned_task = has_task_panicked || lasting_fault.is_none();
+        if suspects_spawned_task && injections.iter().any(|injection| self.halts_process(injection)) {
             lines.push("tasks of tokio::spawn do not stop with a process; those of process.spawn do".to_owned());
         }
         lines
+    }
+
+    fn halts_process(&self, injection: &Injection) -> bool {
+        matches!(injection.fault, Fault::Paused | Fault::Crashed) && self.process_name(injection.point.client).is_some()
     }
 
     /// Reports a run that has not ended.
     pub(super) fn stalled(&self, real: Duration, consequence: &str) -> Failure {
         let mut lines = vec![format!("explore: the run {} seems stuck: {}", self.run.plan.name(), self.faults())];
         lines.extend(self.steps());
-        lines.extend(self.run.cause.iter().filter(|cause| !matches!(cause, Cause::Stalled(_))).map(explain));
-        lines.extend([explain(&Cause::Stalled(real)), consequence.to_owned(), self.rerun_hint()]);
+        lines.extend(self.run.cause.iter().filter(|cause| !matches!(cause, FailureCause::Stalled(_))).map(explain));
+        lines.extend([explain(&FailureCause::Stalled(real)), consequence.to_owned(), self.rerun_hint()]);
         self.failure(&lines)
     }
 
@@ -171,7 +162,8 @@ impl Report<'_> {
 
     /// Reports a run that differed from an earlier one before its fault.
     pub(super) fn differs(&self, difference: &Difference) -> Failure {
-        let earlier = if self.run.plan.0.len() > 1 { "the run with its first fault alone" } else { "the first run" };
+        let earlier =
+            if self.run.plan.injections.len() > 1 { "the run with its first fault alone" } else { "the first run" };
         let mut lines = vec![format!(
             "run {} of {} differs from {earlier}, so the test is not repeatable",
             self.number, self.total
@@ -191,8 +183,8 @@ impl Report<'_> {
     /// Reports a run that never reached the point of its planned fault.
     pub(super) fn missed(&self, missed: Injection) -> Failure {
         let name = self.run.plan.name();
-        let moment = missed.moment;
-        let mut lines = vec![format!("the run {name} did not meet its fault: this test has no {moment} that it fits")];
+        let point = missed.point;
+        let mut lines = vec![format!("the run {name} did not meet its fault: this test has no {point} that it fits")];
         lines.extend(self.steps());
         lines.push(format!("a name fits one version of one test: explore it again, without {RUN_VARIABLE} or `only`"));
         self.failure(&lines)
@@ -201,22 +193,22 @@ impl Report<'_> {
     /// Describes the run's planned faults.
     pub(super) fn faults(&self) -> String {
         let faults =
-            self.run.plan.0.iter().map(|injection| injection.describe(&self.describe_moment(injection.moment)));
+            self.run.plan.injections.iter().map(|injection| injection.describe(&self.describe_point(injection.point)));
         faults.reduce(|earlier, fault| format!("{earlier}; then {fault}")).unwrap_or("without any fault".to_owned())
     }
 
-    fn describe_moment(&self, moment: Moment) -> String {
-        format!("{moment}{}", self.process_suffix(moment.client))
+    fn describe_point(&self, point: FaultPoint) -> String {
+        format!("{point}{}", self.process_suffix(point.client))
     }
 
     /// Returns the name of a client's simulated process. Clients are numbered from 1.
     fn process_name(&self, client: usize) -> Option<&str> {
-        self.run.processes.get(client.checked_sub(1)?)?.as_deref()
+        self.run.client_processes.get(client.checked_sub(1)?)?.as_deref()
     }
 
     /// Returns ` (name)` for a client in a simulated process, and otherwise an empty string.
     fn process_suffix(&self, client: usize) -> String {
-        self.process_name(client).map(|name| format!(" ({})", readable(name))).unwrap_or_default()
+        self.process_name(client).map(|name| format!(" ({})", shorten_and_escape(name))).unwrap_or_default()
     }
 
     fn failure(&self, lines: &[String]) -> Failure {
@@ -226,7 +218,7 @@ impl Report<'_> {
     /// Returns a line for each step that is near a fault or the end.
     pub(super) fn steps(&self) -> Vec<String> {
         // Idle periods and first connects appear only if they have a fault.
-        let is_routine = |step: &Step| matches!(step.kind(), Some(MomentKind::Idle | MomentKind::Start));
+        let is_routine = |step: &Step| matches!(step.kind(), Some(PointKind::Idle | PointKind::FirstConnect));
         let steps: Vec<&Step> =
             self.run.steps.iter().filter(|step| step.fault.is_some() || !is_routine(step)).collect();
         let mut shown: Vec<_> = steps.iter().copied().enumerate().collect();
@@ -240,8 +232,8 @@ impl Report<'_> {
 
     /// Formats steps in aligned columns, and marks the gaps between their indexes.
     fn format_steps(&self, shown: &[(usize, &Step)]) -> Vec<String> {
-        let widths = shown.iter().map(|(_, step)| readable(&step.what.text).chars().count());
-        let what_width = widths.filter(|width| *width <= COLUMN_LIMIT).max().unwrap_or(0);
+        let widths = shown.iter().map(|(_, step)| shorten_and_escape(&step.description.text).chars().count());
+        let description_width = widths.filter(|width| *width <= COLUMN_LIMIT).max().unwrap_or(0);
         let time_width = shown.last().map_or(0, |(_, step)| seconds(step.at).len());
         let client = |step: &Step| format!("client {}{}", step.client, self.process_suffix(step.client));
         let client_width = shown.iter().map(|(_, step)| client(step).chars().count()).max().unwrap_or(0);
@@ -255,9 +247,11 @@ impl Report<'_> {
             let mark = if step.fault.is_some() { '>' } else { ' ' };
             let time = seconds(step.at);
             let client = client(step);
-            let what = readable(&step.what.text);
-            let outcome = readable(&outcome(step));
-            let line = format!("{mark} {time:>time_width$} s  {client:client_width$}  {what:what_width$}   {outcome}");
+            let description = shorten_and_escape(&step.description.text);
+            let outcome = shorten_and_escape(&outcome(step));
+            let line = format!(
+                "{mark} {time:>time_width$} s  {client:client_width$}  {description:description_width$}   {outcome}"
+            );
             lines.push(line.trim_end().to_owned());
         }
         lines
@@ -291,7 +285,7 @@ fn outcome(step: &Step) -> String {
     let Some(injection) = step.fault else { return step.outcome.clone() };
     let effect = match injection.fault {
         Fault::Lost | Fault::Throttled => return step.outcome.clone(),
-        Fault::Slow if injection.is_after => "the reply is delayed",
+        Fault::Slow if injection.variant == Variant::AfterRequest => "the reply is delayed",
         Fault::Slow => return "delayed".to_owned(),
         Fault::Cut => "connection cut",
         Fault::Expired => "cut off until the session has expired",
@@ -303,16 +297,16 @@ fn outcome(step: &Step) -> String {
         Fault::Crashed => "the process crashes",
         Fault::Outage => "all clients are cut off for two session timeouts",
     };
-    match injection.moment.kind {
-        MomentKind::Request if injection.passes_request() => format!("{}; {effect}", step.outcome),
-        MomentKind::Request => format!("not applied, {effect}"),
-        MomentKind::Event if injection.fault != Fault::Paused => format!("not delivered, {effect}"),
-        MomentKind::Event | MomentKind::Idle | MomentKind::Start => effect.to_owned(),
+    match injection.point.kind {
+        PointKind::Request if injection.forwards_request() => format!("{}; {effect}", step.outcome),
+        PointKind::Request => format!("not applied, {effect}"),
+        PointKind::Event if injection.fault != Fault::Paused => format!("not delivered, {effect}"),
+        PointKind::Event | PointKind::Idle | PointKind::FirstConnect => effect.to_owned(),
     }
 }
 
 /// Shortens the ids that recipes put into names, and escapes what a terminal would interpret.
-fn readable(text: &str) -> String {
+fn shorten_and_escape(text: &str) -> String {
     let mut parts = text.split(ID_PREFIX);
     let mut short = parts.next().unwrap_or_default().to_owned();
     for part in parts {
@@ -328,17 +322,17 @@ fn readable(text: &str) -> String {
 }
 
 fn describe_difference(difference: &Difference) -> [String; 3] {
-    let text = |key: &Option<String>| key.as_deref().map_or_else(|| "there was none".to_owned(), readable);
+    let text = |key: &Option<String>| key.as_deref().map_or_else(|| "there was none".to_owned(), shorten_and_escape);
     [
-        format!("  {}", difference.moment),
+        format!("  {}", difference.point),
         format!("    before: {}", text(&difference.before)),
         format!("    now:    {}", text(&difference.now)),
     ]
 }
 
-fn explain(cause: &Cause) -> String {
+fn explain(cause: &FailureCause) -> String {
     match cause {
-        Cause::Panic { message, location, is_in_task } => {
+        FailureCause::Panic { message, location, is_in_task } => {
             let message = compact_assert_eq(message).unwrap_or_else(|| message.clone());
             let actor = match is_in_task {
                 true => "a spawned task panicked: ",
@@ -347,18 +341,18 @@ fn explain(cause: &Cause) -> String {
             };
             format!("{actor}{message}{}", location.as_ref().map(|at| format!("\nat {at}")).unwrap_or_default())
         }
-        Cause::Error(error) => format!("the test returned an error: {error}"),
-        Cause::TimeLimit(limit) => format!(
+        FailureCause::Error(error) => format!("the test returned an error: {error}"),
+        FailureCause::TimeLimit(limit) => format!(
             "the test did not end within {} s of virtual time: it waits for something that does not happen,\n\
              or needs a longer Explorer::time_limit\n\
              virtual time does not wait for a thread, real IO or std::time::Instant",
             limit.as_secs_f64()
         ),
-        Cause::StepLimit(limit) => format!(
+        FailureCause::StepLimit(limit) => format!(
             "the test did not end within {limit} requests and events: a loop may retry or poll for ever, or until\n\
              a deadline by std::time::Instant (use tokio::time); Explorer::time_limit allows longer tests"
         ),
-        Cause::Stalled(real) => {
+        FailureCause::Stalled(real) => {
             format!("the test did not end, and sent nothing in {} s of real time\n{STALL_CAUSES}", real.as_secs())
         }
     }

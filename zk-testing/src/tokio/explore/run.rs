@@ -1,9 +1,9 @@
 //! One run of a test under `explore`, in a runtime of its own, and its comparison with an earlier
 //! run.
 //!
-//! A [`Moment`] is a point at which a fault can be injected, such as request 3 of client 1.
-//! `explore` takes a run that has passed, the [`Baseline`], and repeats it with a fault at one of
-//! its moments. That works only if both runs send the same requests up to that moment.
+//! `explore` takes a run that has passed, the [`Baseline`], and repeats it with a fault at some
+//! point, such as request 3 of client 1. That works only if both runs send the same requests up to
+//! that point.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -20,7 +20,7 @@ use tokio::{runtime, time::sleep};
 use crate::tokio::recording::panics;
 use crate::tokio::{
     Cluster,
-    recording::{Cause, Injection, LastingFault, Moment, MomentKind, Plan, Recording, Step},
+    recording::{FailureCause, FaultPlan, FaultPoint, Injection, LastingFault, PointKind, Recording, Step},
 };
 
 /// The user's test, type-erased.
@@ -28,18 +28,18 @@ pub(super) type Test<'a, 'f> = dyn FnMut(Cluster) -> Pin<Box<dyn Future<Output =
 
 /// A run that has ended.
 pub(super) struct Run {
-    /// The faults that the run was to inject, each with its moment.
-    pub(super) plan: Plan,
-    /// What happened, in order: requests, events, idle periods, and notes such as a reconnect.
+    /// The faults that the run was to inject, each with its fault point.
+    pub(super) plan: FaultPlan,
+    /// What happened, in order: requests, events, idle periods, and handshakes.
     pub(super) steps: Vec<Step>,
     /// The name of each client's simulated process, or `None` for a client outside one.
-    pub(super) processes: Vec<Option<String>>,
+    pub(super) client_processes: Vec<Option<String>>,
     /// A simulated process that started no client, so that no fault can reach it.
     pub(super) clientless_process: Option<String>,
     /// Why the run failed, or `None` if it passed.
-    pub(super) cause: Option<Cause>,
-    /// A fault that had not healed when the run ended.
-    pub(super) unhealed: Option<LastingFault>,
+    pub(super) cause: Option<FailureCause>,
+    /// A fault from which its client may not have recovered when the run ended.
+    pub(super) unrecovered_fault: Option<LastingFault>,
     /// How much virtual time it took.
     pub(super) elapsed: Duration,
 }
@@ -59,7 +59,11 @@ impl Run {
         let elapsed = ended.unwrap_or_else(|payload| {
             // The panic hook has usually recorded this panic already, but `resume_unwind` bypasses
             // it.
-            recording.fail(Cause::Panic { message: panics::message(&*payload), location: None, is_in_task: false });
+            recording.fail(FailureCause::Panic {
+                message: panics::message(&*payload),
+                location: None,
+                is_in_task: false,
+            });
             let _clock = runtime.enter();
             recording.elapsed()
         });
@@ -73,26 +77,26 @@ impl Run {
         Self {
             plan: recording.plan().clone(),
             steps,
-            processes: recording.processes(),
+            client_processes: recording.processes(),
             clientless_process: recording.clientless_process(),
             cause: recording.cause().cloned(),
-            unhealed: recording.lasting_fault().filter(|lasting| elapsed < lasting.recovered),
+            unrecovered_fault: recording.lasting_fault().filter(|lasting| elapsed < lasting.recovered),
             elapsed,
         }
     }
 
     /// Returns whether a client that is subject to faults has done more than close its session.
-    pub(super) fn has_targets(&self) -> bool {
+    pub(super) fn has_fault_targets(&self) -> bool {
         self.steps.iter().any(|step| match step.kind() {
-            None | Some(MomentKind::Start) => false,
-            Some(_) => !step.situation.is_reliable && !step.situation.is_closing,
+            None | Some(PointKind::FirstConnect) => false,
+            Some(_) => !step.context.is_fault_exempt && !step.context.is_closing,
         })
     }
 
-    /// Returns a planned fault whose moment the run never reached.
-    pub(super) fn missed(&self) -> Option<Injection> {
+    /// Returns a planned fault whose point the run never reached.
+    pub(super) fn unreached_fault(&self) -> Option<Injection> {
         let was_injected = |injection: Injection| self.steps.iter().any(|step| step.fault == Some(injection));
-        self.plan.0.iter().copied().find(|injection| !was_injected(*injection))
+        self.plan.injections.iter().copied().find(|injection| !was_injected(*injection))
     }
 
     /// Returns how many steps lead up to the last fault, including its own.
@@ -117,8 +121,8 @@ async fn supervise(test: &mut Test<'_, '_>, recording: &Recording, time_limit: D
         let is_timed_out = limit.as_mut().poll(cx).is_ready();
         match test.as_mut().poll(cx) {
             Poll::Ready(Ok(())) => {}
-            Poll::Ready(Err(error)) => recording.fail(Cause::Error(error)),
-            Poll::Pending if is_timed_out => recording.fail(Cause::TimeLimit(time_limit)),
+            Poll::Ready(Err(error)) => recording.fail(FailureCause::Error(error)),
+            Poll::Pending if is_timed_out => recording.fail(FailureCause::TimeLimit(time_limit)),
             Poll::Pending => return Poll::Pending,
         }
         Poll::Ready(())
@@ -129,18 +133,18 @@ async fn supervise(test: &mut Test<'_, '_>, recording: &Recording, time_limit: D
 
 /// A run that has passed. Runs with one more fault must repeat it up to that fault.
 pub(super) struct Baseline {
-    pub(super) plan: Plan,
+    pub(super) plan: FaultPlan,
     /// The faults that can be injected after the last fault of `plan`, in the order of their
-    /// moments.
+    /// fault points.
     pub(super) next_faults: Vec<Injection>,
-    /// The operation and path at each moment, by which runs are compared.
-    keys: BTreeMap<Moment, String>,
+    /// The operation and path at each fault point, by which runs are compared.
+    keys: BTreeMap<FaultPoint, String>,
 }
 
-/// The first moment at which a run differs from its baseline.
+/// The first fault point at which a run differs from its baseline.
 pub(super) struct Difference {
-    pub(super) moment: Moment,
-    /// The baseline's operation and path, or `None` if it did not reach the moment.
+    pub(super) point: FaultPoint,
+    /// The baseline's operation and path, or `None` if it did not reach the fault point.
     pub(super) before: Option<String>,
     /// The same for the new run.
     pub(super) now: Option<String>,
@@ -148,18 +152,17 @@ pub(super) struct Difference {
 
 impl Baseline {
     pub(super) fn new(run: Run, is_wanted: impl Fn(&Injection) -> bool) -> Self {
-        let later =
-            run.steps[run.steps_to_last_fault()..].iter().filter_map(|step| Some((step.moment?, step.situation)));
-        let candidates = later.flat_map(|(moment, situation)| Injection::all(moment, situation));
+        let later = run.steps[run.steps_to_last_fault()..].iter().filter_map(|step| Some((step.point?, step.context)));
+        let candidates = later.flat_map(|(point, context)| Injection::all(point, context));
         let next_faults = candidates.filter(is_wanted).collect();
-        let keys = run.steps.into_iter().filter_map(|step| Some((step.moment?, step.what.key))).collect();
+        let keys = run.steps.into_iter().filter_map(|step| Some((step.point?, step.description.key))).collect();
         Self { plan: run.plan, next_faults, keys }
     }
 
     /// Returns where `run` first deviates from this baseline. Each client is compared on its own,
     /// so clients may interleave differently.
     pub(super) fn difference(&self, run: &Run) -> Option<Difference> {
-        let missed = run.missed();
+        let missed = run.unreached_fault();
         let has_additional_fault = missed.is_none() && run.plan != self.plan;
         if has_additional_fault {
             // The run may differ after that fault.
@@ -169,26 +172,26 @@ impl Baseline {
             return Some(difference);
         }
         // All steps of the run match. It still differs if it ended too early.
-        let missed_moment = missed.map(|injection| injection.moment);
-        let moment = self.first_unreached(&run.steps).or(missed_moment)?;
-        Some(Difference { moment, before: self.keys.get(&moment).cloned(), now: None })
+        let missed_point = missed.map(|injection| injection.point);
+        let point = self.first_unreached(&run.steps).or(missed_point)?;
+        Some(Difference { point, before: self.keys.get(&point).cloned(), now: None })
     }
 
     /// Finds the first of `steps` whose operation or path differs from the baseline's.
     fn first_mismatch(&self, steps: &[Step]) -> Option<Difference> {
         for step in steps {
-            let Some(moment) = step.moment else { continue };
-            let before = self.keys.get(&moment);
-            if before != Some(&step.what.key) {
-                return Some(Difference { moment, before: before.cloned(), now: Some(step.what.key.clone()) });
+            let Some(point) = step.point else { continue };
+            let before = self.keys.get(&point);
+            if before != Some(&step.description.key) {
+                return Some(Difference { point, before: before.cloned(), now: Some(step.description.key.clone()) });
             }
         }
         None
     }
 
-    /// Returns the first moment of the baseline that is not among `steps`.
-    fn first_unreached(&self, steps: &[Step]) -> Option<Moment> {
-        let reached: BTreeSet<Moment> = steps.iter().filter_map(|step| step.moment).collect();
-        self.keys.keys().copied().find(|moment| !reached.contains(moment))
+    /// Returns the first fault point of the baseline that is not among `steps`.
+    fn first_unreached(&self, steps: &[Step]) -> Option<FaultPoint> {
+        let reached: BTreeSet<FaultPoint> = steps.iter().filter_map(|step| step.point).collect();
+        self.keys.keys().copied().find(|point| !reached.contains(point))
     }
 }

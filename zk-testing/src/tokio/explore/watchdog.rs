@@ -22,7 +22,7 @@ use std::{
 };
 
 use super::{report::Report, run::Run};
-use crate::tokio::recording::{Cause, Recording};
+use crate::tokio::recording::{FailureCause, Recording};
 
 /// How often the watchdog checks the run. It measures real time by counting these intervals, so
 /// that time stopped in a debugger does not count.
@@ -132,7 +132,7 @@ impl StallDetector {
             print_report(recording, real_time, "it cannot be stopped, so the process exits");
             process::exit(FAILURE_EXIT_CODE);
         } else if has_reached(self.cpu_limit) {
-            recording.fail(Cause::Stalled(real_time));
+            recording.fail(FailureCause::Stalled(real_time));
         } else if real_time >= self.warning_delay && !self.stall.has_warned {
             print_report(recording, real_time, "it goes on, since it may only be slow");
             self.stall.has_warned = true;

@@ -1,4 +1,4 @@
-//! The faults that `explore` injects, the points at which it injects them ([`Moment`]), and the
+//! The faults that `explore` injects, the points at which it injects them ([`FaultPoint`]), and the
 //! names of runs, such as `c1r3-lost`.
 //!
 //! `explore` runs a test many times, with different faults. In the run `c1r3-lost`, client 1 loses
@@ -95,24 +95,23 @@ impl Fault {
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub(crate) enum MomentKind {
+pub(crate) enum PointKind {
     Request,
     Event,
     /// The first heartbeat after a request.
     Idle,
-    /// The first connect request.
-    Start,
+    FirstConnect,
 }
 
-impl MomentKind {
-    pub(super) const ALL: [Self; 4] = [Self::Request, Self::Event, Self::Idle, Self::Start];
+impl PointKind {
+    pub(super) const ALL: [Self; 4] = [Self::Request, Self::Event, Self::Idle, Self::FirstConnect];
 
     fn letter(self) -> char {
         match self {
             Self::Request => 'r',
             Self::Event => 'e',
             Self::Idle => 'i',
-            Self::Start => 's',
+            Self::FirstConnect => 's',
         }
     }
 }
@@ -120,80 +119,93 @@ impl MomentKind {
 /// A point at which a fault can be injected, such as request 3 of client 1. Each client counts each
 /// kind from 1.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub(crate) struct Moment {
+pub(crate) struct FaultPoint {
     pub(crate) client: usize,
-    pub(crate) kind: MomentKind,
+    pub(crate) kind: PointKind,
     pub(crate) number: usize,
 }
 
-impl fmt::Display for Moment {
+impl fmt::Display for FaultPoint {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let kind = match self.kind {
-            MomentKind::Request => "request",
-            MomentKind::Event => "watch event",
-            MomentKind::Idle => "idle period",
-            MomentKind::Start => "session",
+            PointKind::Request => "request",
+            PointKind::Event => "watch event",
+            PointKind::Idle => "idle period",
+            PointKind::FirstConnect => "session",
         };
         write!(f, "{kind} {} of client {}", self.number, self.client)
     }
 }
 
-/// The facts that decide which faults can be injected at a moment.
+/// The facts that decide which faults can be injected at a fault point.
 #[derive(Clone, Copy, Default)]
-pub(crate) struct Situation {
+pub(crate) struct FaultContext {
     /// Whether the client is exempt from faults (`Cluster::reliable`).
-    pub(crate) is_reliable: bool,
+    pub(crate) is_fault_exempt: bool,
     /// Whether the client belongs to a simulated process (`Cluster::process`).
     pub(crate) is_in_process: bool,
     /// Whether the request is `closeSession`.
     pub(crate) is_closing: bool,
     pub(crate) is_write: bool,
     /// Whether the request repeats a recent one, and is not a write.
-    pub(crate) is_poll: bool,
+    pub(crate) is_repeated_read: bool,
     /// For a read, how many recent changes the client has not seen: 0, 1, or 2 for several.
     pub(crate) unseen_changes: usize,
     pub(crate) has_ephemerals: bool,
 }
 
-/// A fault at a moment.
+/// A fault, and where to inject it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Injection {
-    pub(crate) moment: Moment,
+    pub(crate) point: FaultPoint,
     pub(crate) fault: Fault,
-    /// Selects the fault's second variant, which begins after the request was applied instead of
-    /// before. The second variant of [`Fault::Lagging`] hides only the newest change instead of all
-    /// unseen ones.
-    pub(crate) is_after: bool,
+    pub(crate) variant: Variant,
 }
 
-/// The end of the name of an injection that [comes after](Injection::is_after) its request.
-const AFTER: &str = "-after";
+/// Some faults are injected in two ways, in separate runs.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Variant {
+    Basic,
+    /// The fault begins after the request was applied, instead of before.
+    AfterRequest,
+    /// [`Fault::Lagging`] hides only the newest change, instead of all unseen ones.
+    OneChangeBehind,
+}
+
+impl Variant {
+    fn second_of(fault: Fault) -> Self {
+        if fault == Fault::Lagging { Self::OneChangeBehind } else { Self::AfterRequest }
+    }
+}
+
+const SECOND_VARIANT_SUFFIX: &str = "-after";
 
 impl Injection {
-    /// Returns all faults that can be injected at a moment.
-    pub(crate) fn all(moment: Moment, situation: Situation) -> impl Iterator<Item = Self> {
-        let variants = move |fault| [false, true].map(|is_after| Self { moment, fault, is_after });
-        Fault::ALL.into_iter().flat_map(variants).filter(move |injection| injection.is_applicable(situation))
+    /// Returns all faults that can be injected at a fault point.
+    pub(crate) fn all(point: FaultPoint, context: FaultContext) -> impl Iterator<Item = Self> {
+        let variants =
+            move |fault| [Variant::Basic, Variant::second_of(fault)].map(|variant| Self { point, fault, variant });
+        Fault::ALL.into_iter().flat_map(variants).filter(move |injection| injection.is_applicable(context))
     }
 
-    /// Returns whether this fault can be injected in this situation.
-    pub(super) fn is_applicable(self, situation: Situation) -> bool {
-        let is_request = self.moment.kind == MomentKind::Request;
-        if situation.is_reliable {
+    /// Returns whether this fault can be injected in this context.
+    pub(super) fn is_applicable(self, context: FaultContext) -> bool {
+        let is_request = self.point.kind == PointKind::Request;
+        if context.is_fault_exempt {
             return false;
         }
-        if self.moment.kind == MomentKind::Start {
-            return self.fault == Fault::Outage && !self.is_after;
+        if self.point.kind == PointKind::FirstConnect {
+            return self.fault == Fault::Outage && self.variant == Variant::Basic;
         }
-        if situation.is_closing {
-            return self.fault == Fault::Cut && !self.is_after;
+        if context.is_closing {
+            return self.fault == Fault::Cut && self.variant == Variant::Basic;
         }
-        if self.is_after {
+        if self.variant != Variant::Basic {
             return match self.fault {
                 Fault::Slow => is_request,
-                Fault::Isolated => situation.is_write,
-                Fault::Lagging => situation.unseen_changes >= 2,
-                Fault::Crashed => situation.is_in_process && situation.is_write,
+                Fault::Isolated => context.is_write,
+                Fault::Lagging => context.unseen_changes >= 2,
+                Fault::Crashed => context.is_in_process && context.is_write,
                 // The other faults have no second variant.
                 _ => false,
             };
@@ -201,84 +213,93 @@ impl Injection {
         match self.fault {
             Fault::Cut | Fault::Expired | Fault::Isolated | Fault::Outage => true,
             Fault::Lost | Fault::Throttled => is_request,
-            Fault::Paused => is_request || situation.is_in_process,
-            Fault::Slow => self.moment.kind != MomentKind::Idle,
-            Fault::LateCommit => situation.is_write,
-            Fault::Lagging => situation.unseen_changes >= 1,
-            Fault::Leftover => situation.has_ephemerals,
-            Fault::Crashed => situation.is_in_process,
+            Fault::Paused => is_request || context.is_in_process,
+            Fault::Slow => self.point.kind != PointKind::Idle,
+            Fault::LateCommit => context.is_write,
+            Fault::Lagging => context.unseen_changes >= 1,
+            Fault::Leftover => context.has_ephemerals,
+            Fault::Crashed => context.is_in_process,
         }
     }
 
     /// Returns whether the request still reaches the server, without a delay, despite this fault.
-    pub(crate) fn passes_request(self) -> bool {
+    pub(crate) fn forwards_request(self) -> bool {
         use Fault::{Lagging, LateCommit, Lost, Paused, Throttled};
-        self.is_after || matches!(self.fault, Lost | Paused | Throttled | LateCommit | Lagging)
+        self.variant == Variant::AfterRequest || matches!(self.fault, Lost | Paused | Throttled | LateCommit | Lagging)
     }
 
     /// Returns a name such as `c1r3-lost`: client 1, request 3, `Fault::Lost`.
     fn name(self) -> String {
-        let Moment { client, kind, number } = self.moment;
-        format!("c{client}{}{number}-{}{}", kind.letter(), self.fault.name(), if self.is_after { AFTER } else { "" })
+        let FaultPoint { client, kind, number } = self.point;
+        let suffix = if self.variant == Variant::Basic { "" } else { SECOND_VARIANT_SUFFIX };
+        format!("c{client}{}{number}-{}{suffix}", kind.letter(), self.fault.name())
     }
 
     fn parse(name: &str) -> Option<Self> {
-        let (moment, rest) = name.trim().strip_prefix('c')?.split_once('-')?;
-        let fault = Fault::ALL.into_iter().find(|known| known.name() == rest.strip_suffix(AFTER).unwrap_or(rest))?;
-        let kind = MomentKind::ALL.into_iter().find(|kind| moment.contains(kind.letter()))?;
-        let (client, number) = moment.split_once(kind.letter())?;
-        let moment = Moment { client: client.parse().ok()?, kind, number: number.parse().ok()? };
-        Some(Self { moment, fault, is_after: rest.ends_with(AFTER) })
+        let (point, rest) = name.trim().strip_prefix('c')?.split_once('-')?;
+        let fault_name = rest.strip_suffix(SECOND_VARIANT_SUFFIX).unwrap_or(rest);
+        let fault = Fault::ALL.into_iter().find(|known| known.name() == fault_name)?;
+        let variant = if rest.ends_with(SECOND_VARIANT_SUFFIX) { Variant::second_of(fault) } else { Variant::Basic };
+        let kind = PointKind::ALL.into_iter().find(|kind| point.contains(kind.letter()))?;
+        let (client, number) = point.split_once(kind.letter())?;
+        let point = FaultPoint { client: client.parse().ok()?, kind, number: number.parse().ok()? };
+        Some(Self { point, fault, variant })
     }
 
-    /// Describes the fault for a report. `moment` is the description of its moment.
-    pub(crate) fn describe(self, moment: &str) -> String {
-        let when = match self.moment.kind {
-            MomentKind::Idle => "in",
-            MomentKind::Request if self.passes_request() => "after",
-            MomentKind::Request | MomentKind::Event | MomentKind::Start => "before",
+    /// Describes the fault for a report. `point` is the description of its fault point.
+    pub(crate) fn describe(self, point: &str) -> String {
+        let when = match self.point.kind {
+            PointKind::Idle => "in",
+            PointKind::Request if self.forwards_request() => "after",
+            PointKind::Request | PointKind::Event | PointKind::FirstConnect => "before",
         };
         match self.fault {
-            Fault::Cut => format!("the connection was cut {when} {moment}"),
-            Fault::Lost => format!("the reply to {moment} was lost"),
-            Fault::Expired => format!("the session expired {when} {moment}"),
-            Fault::Paused => format!("a pause {when} {moment} outlasted the session"),
-            Fault::Throttled => format!("{moment} was throttled"),
-            Fault::Isolated => format!("the client was isolated {when} {moment}"),
-            Fault::Slow if self.is_after => format!("the reply to {moment} was slow"),
-            Fault::Slow => format!("{moment} was slow"),
-            Fault::LateCommit => format!("the reply to {moment} was lost, and the next server applied it late"),
-            Fault::Lagging if self.is_after => format!("{moment} went to a server that was one change behind"),
-            Fault::Lagging => format!("{moment} went to a server that was behind"),
-            Fault::Leftover => format!("the session expired {when} {moment}, and its nodes outlived it"),
-            Fault::Crashed => format!("the process crashed {when} {moment}"),
-            Fault::Outage => format!("the ensemble went away {when} {moment}"),
+            Fault::Cut => format!("the connection was cut {when} {point}"),
+            Fault::Lost => format!("the reply to {point} was lost"),
+            Fault::Expired => format!("the session expired {when} {point}"),
+            Fault::Paused => format!("a pause {when} {point} outlasted the session"),
+            Fault::Throttled => format!("{point} was throttled"),
+            Fault::Isolated => format!("the client was isolated {when} {point}"),
+            Fault::Slow if self.variant == Variant::AfterRequest => format!("the reply to {point} was slow"),
+            Fault::Slow => format!("{point} was slow"),
+            Fault::LateCommit => format!("the reply to {point} was lost, and the next server applied it late"),
+            Fault::Lagging if self.variant == Variant::OneChangeBehind => {
+                format!("{point} went to a server that was one change behind")
+            }
+            Fault::Lagging => format!("{point} went to a server that was behind"),
+            Fault::Leftover => format!("the session expired {when} {point}, and its nodes outlived it"),
+            Fault::Crashed => format!("the process crashed {when} {point}"),
+            Fault::Outage => format!("the ensemble went away {when} {point}"),
         }
     }
 }
 
 /// The faults of one run.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub(crate) struct Plan(pub(crate) Vec<Injection>);
+pub(crate) struct FaultPlan {
+    pub(crate) injections: Vec<Injection>,
+}
 
-impl Plan {
+impl FaultPlan {
     /// Returns the name by which a user repeats the run.
     pub(crate) fn name(&self) -> String {
-        if self.0.is_empty() {
+        if self.injections.is_empty() {
             return "none".to_owned();
         }
-        self.0.iter().map(|injection| injection.name()).collect::<Vec<_>>().join(",")
+        self.injections.iter().map(|injection| injection.name()).collect::<Vec<_>>().join(",")
     }
 
     pub(crate) fn parse(name: &str) -> Option<Self> {
         match name.trim().trim_end_matches(',').to_ascii_lowercase().as_str() {
             "none" => Some(Self::default()),
-            names => names.split(',').map(Injection::parse).collect::<Option<_>>().map(Self),
+            names => {
+                names.split(',').map(Injection::parse).collect::<Option<_>>().map(|injections| Self { injections })
+            }
         }
     }
 
     /// Returns this plan with one more fault.
-    pub(crate) fn and(&self, injection: Injection) -> Self {
-        Self(self.0.iter().copied().chain([injection]).collect())
+    pub(crate) fn with_fault(&self, injection: Injection) -> Self {
+        Self { injections: self.injections.iter().copied().chain([injection]).collect() }
     }
 }

@@ -2,9 +2,6 @@
 //!
 //! `explore` runs a test many times, each time with different faults. The run's in-memory servers
 //! report each frame here, and get back the fault to inject, if any.
-//!
-//! Each recorded [`Step`] is either a [`Moment`], at which a fault can be injected, or a *note*,
-//! which only appears in reports. The run's [`Plan`] lists the moments that get a fault.
 
 mod describe;
 mod fault;
@@ -25,7 +22,7 @@ use zk_proto::{code::OpCode, wire::Decoder};
 
 pub(super) use describe::{Description, count};
 pub use fault::Fault;
-pub(super) use fault::{Injection, Moment, MomentKind, Plan, Situation};
+pub(super) use fault::{FaultContext, FaultPlan, FaultPoint, Injection, PointKind, Variant};
 
 /// The maximum number of steps of any run.
 pub(super) const STEP_LIMIT: usize = 100_000;
@@ -36,7 +33,7 @@ thread_local! {
 
 /// Why a run failed.
 #[derive(Clone)]
-pub(super) enum Cause {
+pub(super) enum FailureCause {
     Panic {
         message: String,
         location: Option<String>,
@@ -49,25 +46,25 @@ pub(super) enum Cause {
     Stalled(Duration),
 }
 
-/// A request, an event, an idle period, or a note such as a reconnect.
+/// One line of a run's report: a request, a watch event, an idle period or a handshake.
 #[derive(Clone)]
 pub(super) struct Step {
     /// The virtual time since the start of the run.
     pub(super) at: Duration,
     pub(super) client: usize,
-    /// `None` for a note.
-    pub(super) moment: Option<Moment>,
+    /// `None` if no fault can be injected here, as at a reconnect.
+    pub(super) point: Option<FaultPoint>,
     /// The facts that decide which faults can be injected here.
-    pub(super) situation: Situation,
+    pub(super) context: FaultContext,
     /// The fault that was injected here.
     pub(super) fault: Option<Injection>,
-    pub(super) what: Description,
+    pub(super) description: Description,
     pub(super) outcome: String,
 }
 
 impl Step {
-    pub(super) fn kind(&self) -> Option<MomentKind> {
-        self.moment.map(|moment| moment.kind)
+    pub(super) fn kind(&self) -> Option<PointKind> {
+        self.point.map(|point| point.kind)
     }
 }
 
@@ -83,18 +80,24 @@ pub(super) struct LastingFault {
 #[derive(Clone, Copy)]
 pub(super) struct StepId(usize);
 
+/// A new step, and the fault to inject there.
+pub(super) struct Recorded {
+    pub(super) step: StepId,
+    pub(super) fault: Option<Injection>,
+}
+
 pub(super) struct Recording {
-    plan: Plan,
-    /// Whether each client's first connect request is recorded as a moment. Only `Fault::Outage`
-    /// can be injected there.
-    records_starts: bool,
-    /// The maximum number of moments. A loop that retries for ever reaches this long before the
-    /// time limit.
-    moment_limit: usize,
+    plan: FaultPlan,
+    /// Whether each client's first connect request is recorded as a fault point. Only
+    /// `Fault::Outage` can be injected there.
+    records_first_connects: bool,
+    /// The maximum number of fault points. A loop that retries for ever reaches this long before
+    /// the time limit.
+    fault_point_limit: usize,
     /// Whether panics are printed as usual, with their backtraces.
     pub(super) prints_panics: bool,
     /// Outside the mutex, because the panic hook sets it.
-    cause: OnceLock<Cause>,
+    cause: OnceLock<FailureCause>,
     failed: Notify,
     step_count: AtomicU64,
     origin: OnceLock<Instant>,
@@ -105,10 +108,10 @@ pub(super) struct Recording {
 struct Log {
     clients: Vec<ClientLog>,
     steps: Vec<Step>,
-    /// The number of moments that count toward `Recording::moment_limit`.
-    counted_moments: usize,
+    /// The number of fault points that count toward `Recording::fault_point_limit`.
+    counted_points: usize,
     /// The time by which clients have certainly recovered from all faults so far.
-    healed_at: Duration,
+    recovery_deadline: Duration,
     lasting: Vec<LastingFault>,
     /// The names of the simulated processes (`Cluster::process`).
     processes: Vec<String>,
@@ -124,31 +127,32 @@ impl Log {
 #[derive(Default)]
 struct ClientLog {
     process: Option<String>,
-    /// The moments so far, by their kind.
-    moments: [usize; MomentKind::ALL.len()],
+    /// The fault points so far, by their kind.
+    point_counts: [usize; PointKind::ALL.len()],
     has_connected: bool,
     /// The time of the last request. It is cleared when a later heartbeat begins an idle period.
     last_request: Option<Duration>,
 }
 
 impl ClientLog {
-    fn has_started(&self) -> bool {
-        self.moments[MomentKind::Start as usize] > 0
+    fn has_recorded_first_connect(&self) -> bool {
+        self.point_counts[PointKind::FirstConnect as usize] > 0
     }
 
-    /// Counts a moment, and returns its number among those of its kind, from 1.
-    fn count_moment(&mut self, kind: MomentKind) -> usize {
-        self.moments[kind as usize] += 1;
-        self.moments[kind as usize]
+    /// Counts a fault point, and returns its number among those of its kind, from 1.
+    fn count_point(&mut self, kind: PointKind) -> usize {
+        self.point_counts[kind as usize] += 1;
+        self.point_counts[kind as usize]
     }
 }
 
 impl Recording {
-    pub(super) fn new(plan: Plan, has_outages: bool, moment_limit: usize, prints_panics: bool) -> Arc<Self> {
+    pub(super) fn new(plan: FaultPlan, has_outages: bool, fault_point_limit: usize, prints_panics: bool) -> Arc<Self> {
         Arc::new(Self {
-            records_starts: has_outages || plan.0.iter().any(|injection| injection.fault == Fault::Outage),
+            records_first_connects: has_outages
+                || plan.injections.iter().any(|injection| injection.fault == Fault::Outage),
             plan,
-            moment_limit,
+            fault_point_limit,
             prints_panics,
             cause: OnceLock::new(),
             failed: Notify::new(),
@@ -167,7 +171,7 @@ impl Recording {
         CURRENT.set(recording);
     }
 
-    pub(super) fn plan(&self) -> &Plan {
+    pub(super) fn plan(&self) -> &FaultPlan {
         &self.plan
     }
 
@@ -177,7 +181,7 @@ impl Recording {
     }
 
     /// Records the first failure. Later steps are not recorded.
-    pub(super) fn fail(&self, cause: Cause) {
+    pub(super) fn fail(&self, cause: FailureCause) {
         if self.cause.set(cause).is_ok() {
             self.failed.notify_one();
         }
@@ -187,7 +191,7 @@ impl Recording {
         self.failed.notified().await;
     }
 
-    pub(super) fn cause(&self) -> Option<&Cause> {
+    pub(super) fn cause(&self) -> Option<&FailureCause> {
         self.cause.get()
     }
 
@@ -204,11 +208,11 @@ impl Recording {
         self.log().steps.clone()
     }
 
-    /// Notes a fault that begins now, and from which clients recover within `time`. If an earlier
-    /// fault has not healed yet, the two times add up.
-    pub(super) fn heals_within(&self, time: Duration) {
+    /// Accounts for a fault that begins now, and from which clients recover within `time`. If an
+    /// earlier fault has not healed yet, the two times add up.
+    pub(super) fn extend_recovery_deadline(&self, time: Duration) {
         let mut log = self.log();
-        log.healed_at = log.healed_at.max(self.elapsed()) + time;
+        log.recovery_deadline = log.recovery_deadline.max(self.elapsed()) + time;
     }
 
     /// Records a fault that begins now, and how long its client needs after it.
@@ -247,49 +251,48 @@ impl Recording {
 
     /// Records a client's first connect request, and returns the fault to inject there. Ignores
     /// later ones.
-    pub(super) fn start(&self, client: usize, situation: Situation) -> Option<Injection> {
+    pub(super) fn record_first_connect(&self, client: usize, context: FaultContext) -> Option<Injection> {
         let mut log = self.log();
-        if !self.records_starts || log.client_mut(client).has_started() {
+        if !self.records_first_connects || log.client_mut(client).has_recorded_first_connect() {
             return None;
         }
-        let (_, fault) = self.add_moment(&mut log, client, MomentKind::Start, situation, Description::of("connect"))?;
-        fault
+        self.add_fault_point(&mut log, client, PointKind::FirstConnect, context, Description::of("connect"))?.fault
     }
 
-    /// Adds a note for the server's answer to a reconnect. For a client in a simulated process,
-    /// also notes the first connect.
-    pub(super) fn handshake(&self, client: usize, outcome: &str) {
+    /// Records the server's answer to a reconnect. For a client in a simulated process,
+    /// also records the first connect.
+    pub(super) fn record_handshake(&self, client: usize, outcome: &str) {
         let mut log = self.log();
         let client_log = log.client_mut(client);
         let is_reconnect = client_log.has_connected;
         client_log.has_connected = true;
         if is_reconnect || client_log.process.is_some() {
-            self.add_note(&mut log, client, if is_reconnect { "reconnect" } else { "connect" }, outcome);
+            self.add_report_only_step(&mut log, client, if is_reconnect { "reconnect" } else { "connect" }, outcome);
         }
     }
 
     /// Records that a request delayed by `Fault::Slow` has reached the server. Returns the step to
     /// which its reply belongs.
-    pub(super) fn arrival(&self, sent: StepId) -> Option<StepId> {
+    pub(super) fn record_arrival(&self, sent: StepId) -> Option<StepId> {
         let mut log = self.log();
-        let (client, what) = log.steps.get(sent.0).map(|step| (step.client, step.what.text.clone()))?;
-        self.add_note(&mut log, client, &what, "")
+        let (client, description) = log.steps.get(sent.0).map(|step| (step.client, step.description.text.clone()))?;
+        self.add_report_only_step(&mut log, client, &description, "")
     }
 
-    /// Records a frame of a client. Returns its step and its fault, if it is a moment.
-    pub(super) fn request(
+    /// Records a request, unless no fault can be injected there or the run has failed.
+    pub(super) fn record_request(
         &self,
         client: usize,
-        situation: Situation,
+        context: FaultContext,
         op: OpCode,
         body: Decoder,
-    ) -> Option<(StepId, Option<Injection>)> {
+    ) -> Option<Recorded> {
         // Reinstalls the panic hook that records failures. The program under test may have replaced
         // it, for example while setting up logging.
         panics::install_hook();
         let mut log = self.log();
         let last_request = &mut log.client_mut(client).last_request;
-        let (kind, what) = match op {
+        let (kind, description) = match op {
             OpCode::Auth | OpCode::Sasl => return None,
             OpCode::Ping => {
                 // Only the first heartbeat that is later than a request begins an idle period.
@@ -298,77 +301,80 @@ impl Recording {
                     return None;
                 }
                 *last_request = None;
-                (MomentKind::Idle, Description::of("idle"))
+                (PointKind::Idle, Description::of("idle"))
             }
             _ => {
                 *last_request = Some(self.elapsed());
-                (MomentKind::Request, describe::request(op, body))
+                (PointKind::Request, describe::request(op, body))
             }
         };
-        self.add_moment(&mut log, client, kind, situation, what)
+        self.add_fault_point(&mut log, client, kind, context, description)
     }
 
-    /// Returns whether the next heartbeat of a client is a moment.
-    pub(super) fn awaits_heartbeat(&self, client: usize) -> bool {
+    /// Returns whether the next heartbeat of a client is a fault point.
+    pub(super) fn wants_next_heartbeat(&self, client: usize) -> bool {
         self.log().client_mut(client).last_request.is_some()
     }
 
     /// Records a watch event. Returns its fault.
-    pub(super) fn event(&self, client: usize, situation: Situation, frame: Decoder) -> Option<Injection> {
-        let (_, fault) =
-            self.add_moment(&mut self.log(), client, MomentKind::Event, situation, describe::event(frame))?;
-        fault
+    pub(super) fn record_event(&self, client: usize, context: FaultContext, frame: Decoder) -> Option<Injection> {
+        self.add_fault_point(&mut self.log(), client, PointKind::Event, context, describe::event(frame))?.fault
     }
 
-    pub(super) fn reply(&self, step: StepId, op: OpCode, frame: Decoder, is_lost: bool) {
+    pub(super) fn record_reply(&self, step: StepId, op: OpCode, frame: Decoder, is_lost: bool) {
         if let Some(step) = self.log().steps.get_mut(step.0) {
             step.outcome = describe::reply(op, frame, is_lost);
         }
     }
 
-    fn add_note(&self, log: &mut Log, client: usize, what: &str, outcome: &str) -> Option<StepId> {
-        let what = Description::of(what);
+    fn add_report_only_step(&self, log: &mut Log, client: usize, description: &str, outcome: &str) -> Option<StepId> {
+        let description = Description::of(description);
         let outcome = outcome.to_owned();
-        let situation = Situation::default();
-        self.push(log, Step { at: self.elapsed(), client, moment: None, situation, fault: None, what, outcome })
+        let context = FaultContext::default();
+        self.push(log, Step { at: self.elapsed(), client, point: None, context, fault: None, description, outcome })
     }
 
-    /// Records a moment. Returns its step and its planned fault, or `None` if the run has failed.
-    fn add_moment(
+    /// Returns `None` if the run has failed.
+    fn add_fault_point(
         &self,
         log: &mut Log,
         client: usize,
-        kind: MomentKind,
-        situation: Situation,
-        what: Description,
-    ) -> Option<(StepId, Option<Injection>)> {
-        // Two cases do not count toward `moment_limit`: a client that polls while a fault lasts,
-        // and a fault-exempt client that sets up the test in the run without faults.
-        let is_waiting = situation.is_poll && self.elapsed() < log.healed_at;
-        let is_preparing = situation.is_reliable && self.plan.0.is_empty();
-        if !is_waiting && !is_preparing {
-            log.counted_moments += 1;
+        kind: PointKind,
+        context: FaultContext,
+        description: Description,
+    ) -> Option<Recorded> {
+        let is_waiting_for_recovery = context.is_repeated_read && self.elapsed() < log.recovery_deadline;
+        let is_test_setup = context.is_fault_exempt && self.plan.injections.is_empty();
+        if !is_waiting_for_recovery && !is_test_setup {
+            log.counted_points += 1;
         }
-        let number = log.client_mut(client).count_moment(kind);
-        let moment = Moment { client, kind, number };
-        let fault = self.planned_fault(moment, situation);
-        let step =
-            Step { at: self.elapsed(), client, moment: Some(moment), situation, fault, what, outcome: String::new() };
-        Some((self.push(log, step)?, fault))
+        let number = log.client_mut(client).count_point(kind);
+        let point = FaultPoint { client, kind, number };
+        let fault = self.planned_fault(point, context);
+        let step = Step {
+            at: self.elapsed(),
+            client,
+            point: Some(point),
+            context,
+            fault,
+            description,
+            outcome: String::new(),
+        };
+        Some(Recorded { step: self.push(log, step)?, fault })
     }
 
-    fn planned_fault(&self, moment: Moment, situation: Situation) -> Option<Injection> {
-        let injections = &self.plan.0;
-        injections.iter().copied().find(|planned| planned.moment == moment && planned.is_applicable(situation))
+    fn planned_fault(&self, point: FaultPoint, context: FaultContext) -> Option<Injection> {
+        let injections = &self.plan.injections;
+        injections.iter().copied().find(|planned| planned.point == point && planned.is_applicable(context))
     }
 
     /// Appends a step, unless the run has failed or now exceeds a limit.
     fn push(&self, log: &mut Log, step: Step) -> Option<StepId> {
         self.step_count.fetch_add(1, Ordering::Relaxed);
         if log.steps.len() == STEP_LIMIT {
-            self.fail(Cause::StepLimit(STEP_LIMIT));
-        } else if log.counted_moments > self.moment_limit {
-            self.fail(Cause::StepLimit(self.moment_limit));
+            self.fail(FailureCause::StepLimit(STEP_LIMIT));
+        } else if log.counted_points > self.fault_point_limit {
+            self.fail(FailureCause::StepLimit(self.fault_point_limit));
         }
         if self.cause().is_some() {
             return None;

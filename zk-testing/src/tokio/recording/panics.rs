@@ -10,7 +10,7 @@ use std::{
     sync::{Arc, Mutex, PoisonError, Weak},
 };
 
-use super::{Cause, Recording};
+use super::{FailureCause, Recording};
 
 /// Tells whether our hook is still installed. The hook's closure owns the only strong reference,
 /// which is dropped when other code replaces the hook.
@@ -34,7 +34,7 @@ pub(in crate::tokio) fn install_hook() {
         // Always print a second panic: the report contains only the first failure, and a second
         // panic may abort the process.
         let prints = recording.prints_panics || recording.cause().is_some();
-        recording.fail(Cause::Panic {
+        recording.fail(FailureCause::Panic {
             message: message(info.payload()),
             location: info.location().map(ToString::to_string),
             is_in_task: tokio::task::try_id().is_some(),
@@ -53,7 +53,7 @@ pub(in crate::tokio) async fn reporting_panics<F: Future>(task: F) -> F::Output 
     poll_fn(|cx| {
         panic::catch_unwind(AssertUnwindSafe(|| task.as_mut().poll(cx))).unwrap_or_else(|payload| {
             if let Some(recording) = Recording::current() {
-                recording.fail(Cause::Panic { message: message(&*payload), location: None, is_in_task: true });
+                recording.fail(FailureCause::Panic { message: message(&*payload), location: None, is_in_task: true });
             }
             panic::resume_unwind(payload)
         })

@@ -19,7 +19,7 @@ use crate::Identity;
 
 /// The authorities that issue certificates for clients.
 #[derive(Clone, Debug)]
-pub(super) struct Authorities {
+pub(super) struct ClientAuth {
     pub(super) pem: String,
     /// Whether the server refuses clients without a certificate.
     pub(super) is_required: bool,
@@ -36,7 +36,7 @@ impl TlsAcceptor {
     /// # Errors
     ///
     /// When a certificate or key is invalid.
-    pub(super) fn new(identity: &Identity, clients: Option<&Authorities>) -> io::Result<Self> {
+    pub(super) fn new(identity: &Identity, clients: Option<&ClientAuth>) -> io::Result<Self> {
         #[allow(deprecated, reason = "nothing here needs post-quantum algorithms")]
         let provider = Arc::new(ring::default_provider());
         let config = ServerConfig::builder_with_provider(provider.clone())
@@ -44,7 +44,7 @@ impl TlsAcceptor {
             .map_err(io::Error::other)?;
         let config = match clients {
             None => config.with_no_client_auth(),
-            Some(Authorities { pem, is_required }) => {
+            Some(ClientAuth { pem, is_required }) => {
                 let mut roots = RootCertStore::empty();
                 for root in CertificateDer::pem_slice_iter(pem.as_bytes()) {
                     roots.add(root.map_err(io::Error::other)?).map_err(io::Error::other)?;

@@ -4,28 +4,28 @@
 //! The server has no task of its own for requests. A client's write runs it, and leaves the replies
 //! and events in the connections' [`Link`]s.
 //!
-//! Idle clients *skip* their heartbeats, so that virtual time passes quickly: the client sleeps,
-//! and the server keeps its session alive. When heartbeats *resume*, both sides update their
-//! counters and timers as if the skipped ones had been sent.
-//!
 //! Under `explore`, which reruns a test with injected faults, each connection also has a [`Tap`]
-//! that injects them. *Reliable* clients are exempt from those faults.
+//! that injects them.
+
+mod heartbeats;
+mod shared;
 
 use std::{
     collections::{BTreeMap, BTreeSet},
-    future::poll_fn,
     io::{self, IoSlice},
     net::Ipv4Addr,
-    pin::{Pin, pin},
-    sync::{Arc, Mutex, MutexGuard, PoisonError},
-    task::{Context, Poll, Waker, ready},
+    sync::Arc,
+    task::{Context, Poll, Waker},
     time::Duration,
 };
 
 use bytes::BytesMut;
-use tokio::time::{Sleep, sleep};
 use zk_proto::{Instant, client::Idling};
 
+pub(super) use self::{
+    heartbeats::Heartbeats,
+    shared::{Clock, Shared},
+};
 use super::{
     link::{Link, Peer},
     tap::Tap,
@@ -37,59 +37,6 @@ use crate::{
 
 /// The port of every client, for the server's statistics.
 const CLIENT_PORT: u16 = 50_000;
-
-/// tokio's clock, from the start of a cluster.
-#[derive(Clone, Copy)]
-pub(super) struct Clock(tokio::time::Instant);
-
-impl Clock {
-    pub(super) fn origin(self) -> tokio::time::Instant {
-        self.0
-    }
-
-    pub(super) fn now(self) -> Instant {
-        Instant::ORIGIN + self.0.elapsed()
-    }
-
-    pub(super) fn poll_until(self, mut timer: Pin<&mut Sleep>, cx: &mut Context<'_>, deadline: Instant) -> Poll<()> {
-        let deadline = self.0 + Duration::from_nanos(deadline.as_nanos());
-        if timer.deadline() != deadline {
-            timer.as_mut().reset(deadline);
-        }
-        timer.poll(cx)
-    }
-}
-
-pub(super) struct Shared {
-    pub(super) clock: Clock,
-    state: Mutex<ClusterState>,
-}
-
-impl Shared {
-    /// Starts the server's clock, and the task for its timeouts.
-    pub(super) fn start(server: Server, recording: Option<Arc<Recording>>) -> Arc<Self> {
-        let clock = Clock(tokio::time::Instant::now());
-        let shared = Arc::new(Self { clock, state: Mutex::new(ClusterState::new(server, clock, recording)) });
-        let weak = Arc::downgrade(&shared);
-        let timer = sleep(Duration::ZERO);
-        tokio::spawn(async move {
-            let mut timer = pin!(timer);
-            poll_fn(|cx| {
-                while let Some(shared) = weak.upgrade() {
-                    let Some(deadline) = shared.lock().handle_timer(cx.waker()) else { return Poll::Pending };
-                    ready!(clock.poll_until(timer.as_mut(), cx, deadline));
-                }
-                Poll::Ready(())
-            })
-            .await;
-        });
-        shared
-    }
-
-    pub(super) fn lock(&self) -> MutexGuard<'_, ClusterState> {
-        self.state.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-}
 
 pub(super) struct ClusterState {
     pub(super) server: Server,
@@ -110,10 +57,9 @@ pub(super) struct ClusterState {
     /// When the timer task wakes by itself.
     timer_deadline: Option<Instant>,
     recording: Option<Arc<Recording>>,
-    /// Clients whose *rechecks* are suspended. A recheck is a recipe's periodic read that detects
-    /// watch events which the server withheld because of an ACL. `flush` enables them once the
-    /// server may withhold events.
-    without_rechecks: Vec<Idling>,
+    /// Recipes periodically recheck their nodes, in case the server has withheld a watch event
+    /// because of an ACL. These clients do not, until the server may withhold events.
+    suspended_rechecks: Vec<Idling>,
     client_count: usize,
     last_seed: u64,
 }
@@ -125,21 +71,38 @@ struct Client {
     is_skipping_heartbeats: bool,
 }
 
-impl Client {
-    fn resume_heartbeats(&mut self, server: &mut Server, link: Option<&mut Link>, now: Instant) {
-        self.is_skipping_heartbeats = false;
-        let (skipped_count, last_sent) = self.peer.idling.resume_heartbeats(now).unwrap_or((0, now));
-        server.resume_heartbeats(self.connection, skipped_count, last_sent);
-        if let Some(link) = link {
-            link.last_received = link.last_received.max(last_sent);
-        }
-    }
-}
-
 struct Connection {
     link: Link,
     /// Records frames and injects faults. Only present under `explore`.
     tap: Option<Tap>,
+}
+
+impl Connection {
+    /// Passes input to the server, through the tap if there is one. Returns whether any was taken.
+    fn forward_input(&mut self, id: ConnectionId, server: &mut Server, now: Instant) -> bool {
+        if self.link.is_closed_by_server {
+            self.link.input.clear();
+            return false;
+        }
+        if let Some(tap) = &mut self.tap {
+            return tap.handle_input(server, &mut self.link, now);
+        }
+        let len_before = self.link.input.len();
+        server.handle_input(id, &mut self.link.input, now);
+        self.link.input.len() < len_before
+    }
+
+    /// Returns when the server gets a request that `Fault::Slow` holds back.
+    fn slow_request_due(&self) -> Option<Instant> {
+        if self.link.is_closed_by_server {
+            return None;
+        }
+        self.tap.as_ref()?.slow_request_due()
+    }
+
+    fn is_cut_by_fault(&self) -> bool {
+        self.tap.as_ref().is_some_and(|tap| tap.is_cut)
+    }
 }
 
 impl ClusterState {
@@ -157,7 +120,7 @@ impl ClusterState {
             timer_task: None,
             timer_deadline: None,
             recording,
-            without_rechecks: Vec::new(),
+            suspended_rechecks: Vec::new(),
             client_count: 0,
             last_seed: 0,
         }
@@ -175,22 +138,21 @@ impl ClusterState {
     /// Registers a client, and returns its number. Under `explore`, the recording assigns the
     /// number, so that it is unique among all clusters of the test.
     pub(super) fn add_client(&mut self, idling: Idling, process: Option<String>) -> usize {
-        // `idling` controls the client's periodic requests. Suspend its rechecks for now.
         idling.hold_rechecks(true);
-        self.without_rechecks.push(idling);
+        self.suspended_rechecks.push(idling);
         self.client_count += 1;
         self.recording.as_ref().map_or(self.client_count, |recording| recording.add_client(process))
     }
 
     /// Closes the connection of a client whose process has ended.
-    pub(super) fn kill(&mut self, client: usize) {
+    pub(super) fn disconnect_client(&mut self, client: usize) {
         if let Some(id) = self.clients.get(&client).map(|client| client.connection) {
             self.handle_client_close(client, id);
         }
     }
 
     pub(super) fn accept(&mut self, peer: &Arc<Peer>) -> io::Result<ConnectionId> {
-        if self.is_refusing || (!peer.is_reliable && self.now() < self.outage_until) {
+        if self.is_refusing || (!peer.is_fault_exempt && self.now() < self.outage_until) {
             return Err(io::ErrorKind::ConnectionRefused.into());
         }
         let now = self.now();
@@ -231,52 +193,6 @@ impl ClusterState {
         }
     }
 
-    /// Lets an idle client skip its heartbeats, if the server would answer them at once.
-    ///
-    /// Returns `None` if the client must send them. Otherwise returns `Some` of the deadline until
-    /// which the client may sleep; `Some(None)` means indefinitely.
-    pub(super) fn skip_heartbeats(
-        &mut self,
-        peer: &Peer,
-        clock: &Arc<dyn Fn() -> Instant + Send + Sync>,
-    ) -> Option<Option<Instant>> {
-        let client = self.clients.get_mut(&peer.number)?;
-        let is_healthy = !self.is_paused && !peer.lifecycle.is_halted() && self.delay.is_zero();
-        // `explore` injects faults at the first heartbeat after a request, so that one must be
-        // sent.
-        let must_record_heartbeat =
-            self.recording.as_ref().is_some_and(|recording| recording.awaits_heartbeat(peer.number));
-        if !is_healthy || must_record_heartbeat || !self.connections.get(&client.connection)?.link.is_idle() {
-            return None;
-        }
-        let deadline = peer.idling.skip_heartbeats(clock)?;
-        if !self.server.skip_heartbeats(client.connection) {
-            peer.idling.resume_heartbeats(self.clock.now());
-            return None;
-        }
-        client.is_skipping_heartbeats = true;
-        Some(deadline)
-    }
-
-    /// Stops skipping a client's heartbeats, and accounts for the skipped ones in client and
-    /// server.
-    pub(super) fn resume_heartbeats(&mut self, client: usize) {
-        let Some(client) = self.clients.get_mut(&client).filter(|client| client.is_skipping_heartbeats) else { return };
-        let link = self.connections.get_mut(&client.connection).map(|connection| &mut connection.link);
-        client.resume_heartbeats(&mut self.server, link, self.clock.now());
-    }
-
-    /// Makes all clients send their heartbeats, because the server may stop answering them.
-    pub(super) fn resume_all_heartbeats(&mut self, now: Instant) {
-        for client in self.clients.values_mut().filter(|client| client.is_skipping_heartbeats) {
-            let mut link = self.connections.get_mut(&client.connection).map(|connection| &mut connection.link);
-            if let Some(link) = &mut link {
-                link.wake();
-            }
-            client.resume_heartbeats(&mut self.server, link, now);
-        }
-    }
-
     /// Resumes after a pause. Before it reads anything, expires sessions that were silent for too
     /// long.
     pub(super) fn resume(&mut self) {
@@ -308,7 +224,7 @@ impl ClusterState {
             self.transmit(id, now);
         }
         if self.server.may_withhold_events() {
-            self.without_rechecks.drain(..).for_each(|client| client.hold_rechecks(false));
+            self.suspended_rechecks.drain(..).for_each(|client| client.hold_rechecks(false));
         }
         let Some(deadline) = self.deadline() else { return };
         let wakes_in_time = self.timer_deadline.is_some_and(|timer_deadline| timer_deadline <= deadline);
@@ -328,7 +244,7 @@ impl ClusterState {
             }
             self.delayed.pop_first();
             if let Some(connection) = self.connections.get_mut(&id) {
-                connection.link.wake();
+                connection.link.wake_reader();
             }
             self.serve(id, now);
         }
@@ -354,27 +270,15 @@ impl ClusterState {
     /// Passes a connection's input to the server.
     fn serve(&mut self, id: ConnectionId, now: Instant) {
         while !self.is_paused {
-            let Some(Connection { link, tap }) = self.connections.get_mut(&id) else { return };
-            let may_have_more = if link.is_closed_by_server {
-                link.input.clear();
-                false
-            } else if let Some(tap) = tap.as_mut() {
-                tap.handle_input(&mut self.server, link, now)
-            } else {
-                let len_before = link.input.len();
-                self.server.handle_input(id, &mut link.input, now);
-                link.input.len() < len_before
-            };
-            let is_done = link.input.is_empty() || !may_have_more;
-            // Schedule a request that `Fault::Slow` holds back, unless the connection has closed.
-            if !link.is_closed_by_server {
-                if let Some(due) = tap.as_ref().and_then(Tap::slow_request_due) {
-                    self.delayed.insert((due, id));
-                }
+            let Some(connection) = self.connections.get_mut(&id) else { return };
+            let made_progress = connection.forward_input(id, &mut self.server, now);
+            let is_done = connection.link.input.is_empty() || !made_progress;
+            if let Some(due) = connection.slow_request_due() {
+                self.delayed.insert((due, id));
             }
             // If a fault dropped the request, the server has no output, and `flush` would skip this
             // connection. `transmit` must still close it.
-            if tap.as_ref().is_some_and(|tap| tap.is_severed) {
+            if connection.is_cut_by_fault() {
                 self.transmit(id, now);
             }
             self.flush(now);
@@ -384,11 +288,8 @@ impl ClusterState {
         }
     }
 
-    /// Moves the server's output for a connection to its link. Closes the connection if the server
-    /// wants that, or a fault has severed it.
+    /// Moves the server's output for a connection to its link, and closes it if it has ended.
     fn transmit(&mut self, id: ConnectionId, now: Instant) {
-        // The tap may inject a fault at a watch event for an idle client. Resume its heartbeats
-        // first, because a session cannot expire while they are skipped.
         self.resume_heartbeats_if_tapped(id, now);
         let Some(Connection { link, tap }) = self.connections.get_mut(&id) else { return };
         if link.is_closed_by_server {
@@ -404,37 +305,33 @@ impl ClusterState {
                 self.delayed.insert((due, id));
             }
         }
-        let is_severed_by_fault = tap.as_ref().is_some_and(|tap| tap.is_severed);
-        if !is_severed_by_fault {
+        self.close_if_wanted(id, now);
+    }
+
+    /// Closes a connection if a fault has cut it, or the server wants that.
+    fn close_if_wanted(&mut self, id: ConnectionId, now: Instant) {
+        let Some(connection) = self.connections.get_mut(&id) else { return };
+        if !connection.is_cut_by_fault() {
             if !self.server.wants_close(id) {
                 return;
             }
             if self.server.wants_drop(id) {
-                link.discard_delayed(now);
+                connection.link.discard_delayed(now);
             }
         }
         // `Fault::Outage` begins on this connection, and then disconnects the other clients.
-        let outage_until = tap.as_mut().and_then(|tap| tap.outage_until.take());
+        let outage_until = connection.tap.as_mut().and_then(|tap| tap.outage_until.take());
         self.close(id);
         if let Some(until) = outage_until {
             self.begin_outage(until, now);
         }
     }
 
-    fn resume_heartbeats_if_tapped(&mut self, id: ConnectionId, now: Instant) {
-        let Some(Connection { link, tap: Some(tap) }) = self.connections.get_mut(&id) else { return };
-        let Some(client) = self.clients.get_mut(&tap.peer.number) else { return };
-        if client.is_skipping_heartbeats {
-            link.wake();
-            client.resume_heartbeats(&mut self.server, Some(link), now);
-        }
-    }
-
-    /// Disconnects all clients but the reliable ones.
+    /// Disconnects all clients but those that are exempt from faults.
     fn begin_outage(&mut self, until: Instant, now: Instant) {
         self.outage_until = until;
         self.resume_all_heartbeats(now);
-        for client in self.clients.values().filter(|client| !client.peer.is_reliable) {
+        for client in self.clients.values().filter(|client| !client.peer.is_fault_exempt) {
             self.server.cut(client.connection);
         }
     }
@@ -447,7 +344,7 @@ impl ClusterState {
         if link.is_closed_by_client {
             self.connections.remove(&id);
         } else {
-            link.wake();
+            link.wake_reader();
         }
     }
 }

@@ -13,13 +13,13 @@ use crate::ensemble::{builder::Builder, peers::proxy_address};
 
 /// The settings that determine a server's files and command line.
 #[derive(Clone, Debug)]
-pub(crate) struct Plan {
+pub(crate) struct ServerConfig {
     settings: Builder,
     role: Role,
     secure_port: Option<u16>,
 }
 
-impl Plan {
+impl ServerConfig {
     pub(crate) fn new(settings: &Builder, role: Role) -> io::Result<Self> {
         let mut settings = settings.clone();
         let mut secure_port = None;
@@ -35,7 +35,7 @@ impl Plan {
     pub(crate) fn client_port(&self) -> u16 {
         match &self.role {
             Role::Standalone { client_port } => *client_port,
-            Role::Member { own, members, .. } => members[*own].client_port,
+            Role::Member { own_index, members, .. } => members[*own_index].client_port,
         }
     }
 
@@ -65,20 +65,20 @@ impl Plan {
     pub(crate) fn my_id(&self) -> Option<String> {
         match &self.role {
             Role::Standalone { .. } => None,
-            Role::Member { own, members, .. } => Some(members[*own].id.to_string()),
+            Role::Member { own_index, members, .. } => Some(members[*own_index].id.to_string()),
         }
     }
 
     /// Returns this server's hosts file, if the traffic between members is proxied. It maps the
     /// server's own name to the loopback address, and each other member's name to a proxy.
     pub(crate) fn hosts(&self) -> Option<String> {
-        let Role::Member { own, members, .. } = &self.role else { return None };
+        let Role::Member { own_index, members, .. } = &self.role else { return None };
         if !self.settings.are_peers_proxied {
             return None;
         }
         let mut text = String::new();
         for (index, member) in members.iter().enumerate() {
-            let address = if index == *own { loopback(0).ip() } else { proxy_address(*own, index) };
+            let address = if index == *own_index { loopback(0).ip() } else { proxy_address(*own_index, index) };
             writeln!(text, "{address} {}", member.name()).expect("a string takes any text");
         }
         text.push_str("127.0.0.1 localhost\n");
@@ -96,8 +96,7 @@ impl Plan {
         properties
     }
 
-    /// Returns the content of `zoo.cfg`.
-    pub(crate) fn configuration(&self, data: &Path) -> String {
+    pub(crate) fn zoo_cfg(&self, data: &Path) -> String {
         let mut properties = self.settings.properties.clone();
         let mut set = |key: &str, value: String| properties.insert(key.to_owned(), value);
         set("dataDir", data.display().to_string());
@@ -112,8 +111,8 @@ impl Plan {
                 set("clientPort", client_port.to_string());
                 set("clientPortAddress", loopback(*client_port).ip().to_string());
             }
-            Role::Member { own, members, is_before_3_5: true } => {
-                let client = loopback(members[*own].client_port);
+            Role::Member { own_index, members, is_before_3_5: true } => {
+                let client = loopback(members[*own_index].client_port);
                 set("clientPort", client.port().to_string());
                 set("clientPortAddress", client.ip().to_string());
                 for member @ Member { id, quorum_port, election_port, .. } in members {
@@ -149,7 +148,7 @@ pub(crate) enum Role {
     },
     Member {
         /// This server's index in `members`.
-        own: usize,
+        own_index: usize,
         members: Vec<Member>,
         /// Whether this is ZooKeeper 3.4 or older, whose `server.N` lines have no client address.
         is_before_3_5: bool,
@@ -170,7 +169,7 @@ impl Member {
         Ok(Self { id, client_port: free_port()?, quorum_port: free_port()?, election_port: free_port()? })
     }
 
-    /// Returns the member's host name, which `Plan::hosts` maps to an address.
+    /// Returns the member's host name, which `ServerConfig::hosts` maps to an address.
     fn name(&self) -> String {
         format!("member-{}", self.id)
     }

@@ -1,0 +1,345 @@
+//! The driver's [`Io`] on mio: sockets, the system's resolver, and a timer that the loop waits for.
+//!
+//! The loop polls the driver with [`MioDriver::turn`](crate::MioDriver::turn) after every mio
+//! event, so the `poll_*` methods register no wakers.
+
+use std::{
+    future::poll_fn,
+    io::{self, ErrorKind, IoSlice},
+    net::SocketAddr,
+    ops::Range,
+    sync::{Arc, Mutex, MutexGuard, PoisonError},
+    task::{Context, Poll},
+    time::{Duration, SystemTime},
+};
+
+use bytes::BytesMut;
+use mio::{Interest, Registry, Token, event::Event, net::TcpStream};
+#[cfg(target_os = "linux")]
+use rustix::net::{AddressFamily, SocketFlags, SocketType, netlink, socket_with};
+#[cfg(target_os = "linux")]
+use zk_proto::{Delivery, client::ask_inet_diag};
+use zk_proto::{Instant, client::Io};
+
+use crate::{
+    connector::Connect,
+    socket::{ReadAhead, SMALL_READ_BYTES, Socket},
+    threads::{in_thread, resolve},
+};
+
+/// If more time than this has passed since the last turn, sockets are read without an event: the
+/// process may have been stopped, and the driver must see what the server has sent meanwhile before
+/// it concludes that the server is silent.
+const LONG_PAUSE: Duration = Duration::from_millis(10);
+
+/// Whether the socket is empty after a read that did not fill the buffer. On other systems, the
+/// poll only reports new bytes after a read that returned none.
+const SHORT_READ_DRAINS_SOCKET: bool = cfg!(unix);
+
+/// What a driver shares with the loop that polls for it: events go in, and a deadline comes out.
+///
+/// After any event, the loop turns the driver, which checks all its sockets. There is usually one,
+/// so all have the same token, and an event counts for all.
+#[derive(Debug)]
+pub(crate) struct Reactor {
+    registry: Registry,
+    tokens: Range<usize>,
+    pub(crate) origin: std::time::Instant,
+    state: Mutex<State>,
+}
+
+#[derive(Debug, Default)]
+struct State {
+    /// Increases whenever the sockets may have become readable: at a mio event, after a long pause,
+    /// and when `read_ahead` leaves input behind.
+    generation: u64,
+    /// The value of `generation` when mio last reported a closed or failed stream. mio reports that
+    /// only once, perhaps in the same event as the last bytes.
+    close_generation: u64,
+    /// The time at which the driver's turn began.
+    now: Instant,
+    /// When the driver has to be turned next.
+    deadline: Option<Instant>,
+    /// The sockets of all connections, also of those that are still being opened.
+    sockets: Vec<Arc<Socket>>,
+    /// Whether the last write found no room, so that the driver waits for an event.
+    is_write_blocked: bool,
+}
+
+impl Reactor {
+    pub(crate) fn new(registry: Registry, tokens: Range<usize>) -> Self {
+        Self { registry, tokens, origin: std::time::Instant::now(), state: Mutex::default() }
+    }
+
+    fn state(&self) -> MutexGuard<'_, State> {
+        self.state.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    fn now(&self) -> Instant {
+        Instant::ORIGIN + self.origin.elapsed()
+    }
+
+    /// Begins a turn of the driver at this time.
+    fn begin_turn(&self, now: Instant) {
+        let mut state = self.state();
+        if state.now + LONG_PAUSE <= now {
+            state.generation += 1;
+        }
+        state.now = now;
+    }
+
+    /// Handles an event. Returns whether it belongs to this reactor.
+    pub(crate) fn handle(&self, event: &Event) -> bool {
+        let is_own = self.tokens.contains(&event.token().0);
+        if is_own {
+            let mut state = self.state();
+            state.generation += 1;
+            if event.is_read_closed() || event.is_error() {
+                state.close_generation = state.generation;
+            }
+        }
+        is_own
+    }
+
+    /// Blocks briefly in a socket read, which saves the system call of a poll. Returns whether it
+    /// got bytes, an error or the end of the stream for the driver's next turn.
+    ///
+    /// Does nothing unless there is exactly one socket and no write is blocked.
+    pub(crate) fn read_ahead(&self) -> bool {
+        let mut state = self.state();
+        let read = match &state.sockets[..] {
+            [socket] if !state.is_write_blocked => socket.read_ahead(),
+            _ => ReadAhead::Nothing,
+        };
+        if read == ReadAhead::NotDrained {
+            // The socket has more bytes or has ended, so the driver must read it again.
+            state.generation += 1;
+        }
+        read != ReadAhead::Nothing
+    }
+
+    /// Returns the time until the driver has to be turned.
+    pub(crate) fn timeout(&self) -> Option<Duration> {
+        let deadline = self.state().deadline?;
+        Some(deadline.saturating_since(self.now()))
+    }
+
+    /// Clears the deadline, because the driver sets a new one when it is polled.
+    pub(crate) fn clear_deadline(&self) {
+        self.state().deadline = None;
+    }
+}
+
+/// A connection. Dropping it closes it.
+#[derive(Debug)]
+pub(crate) struct Connection {
+    reactor: Arc<Reactor>,
+    socket: Arc<Socket>,
+    /// [`State::generation`] when the socket was last found empty. It is not read again in that
+    /// generation.
+    drained_generation: u64,
+    /// Whether the last read filled a large buffer. If that completed a frame, the session has made
+    /// room for another one of this size.
+    has_filled_buffer: bool,
+}
+
+impl Connection {
+    /// Returns how many bytes to read. A large frame gets all spare capacity, which `Socket::read`
+    /// can fill on Unix without zeroing it.
+    fn read_size(&self, input: &BytesMut) -> usize {
+        let is_inside_large_frame = input.len() >= SMALL_READ_BYTES;
+        let follows_large_frame = input.is_empty() && self.has_filled_buffer;
+        let is_large = cfg!(unix) && (is_inside_large_frame || follows_large_frame);
+        let spare = input.capacity() - input.len();
+        if is_large { spare } else { spare.min(SMALL_READ_BYTES) }
+    }
+}
+
+impl Drop for Connection {
+    fn drop(&mut self) {
+        self.reactor.state().sockets.retain(|socket| !Arc::ptr_eq(socket, &self.socket));
+        if let Some(socket) = Arc::get_mut(&mut self.socket) {
+            // If this fails, the poll may report events of a socket that is closed.
+            _ = self.reactor.registry.deregister(&mut socket.stream);
+        }
+    }
+}
+
+/// The [`Io`] of a reactor. With `BY_NAME`, it passes unresolved host names to the user's `connect`
+/// function, instead of resolving them and connecting itself.
+pub(crate) struct MioIo<const BY_NAME: bool = false> {
+    reactor: Arc<Reactor>,
+    connect: Option<Arc<Connect>>,
+    /// The DNS server to ask for SRV records, instead of the system's.
+    #[cfg(feature = "dns-srv")]
+    pub(crate) name_server: Option<SocketAddr>,
+}
+
+impl<const BY_NAME: bool> MioIo<BY_NAME> {
+    pub(crate) fn new(reactor: Arc<Reactor>, connect: Option<Arc<Connect>>) -> Self {
+        Self {
+            reactor,
+            connect,
+            #[cfg(feature = "dns-srv")]
+            name_server: None,
+        }
+    }
+
+    /// Opens connections by name, with this function.
+    pub(crate) fn with_connector(self, connect: Arc<Connect>) -> MioIo<true> {
+        MioIo::new(self.reactor, Some(connect))
+    }
+
+    /// Registers a connection, and waits until it is open, as the docs of [`TcpStream::connect`]
+    /// prescribe.
+    async fn open(&self, mut stream: TcpStream) -> io::Result<Connection> {
+        let Reactor { registry, tokens, .. } = &*self.reactor;
+        let token = tokens.clone().next().ok_or_else(|| io::Error::other("there is no token for the socket"))?;
+        let drained_generation = self.reactor.state().generation;
+        registry.register(&mut stream, Token(token), Interest::READABLE | Interest::WRITABLE)?;
+        let socket = Arc::new(Socket::new(stream));
+        self.reactor.state().sockets.push(socket.clone());
+        let connection =
+            Connection { reactor: self.reactor.clone(), socket, drained_generation, has_filled_buffer: false };
+        poll_fn(|_| {
+            // The socket is checked only after the first event since its registration.
+            if self.reactor.state().generation == drained_generation {
+                return Poll::Pending;
+            }
+            if let Some(error) = connection.socket.stream.take_error()? {
+                return Poll::Ready(Err(error));
+            }
+            match connection.socket.stream.peer_addr() {
+                Err(error) if error.kind() == ErrorKind::NotConnected => Poll::Pending,
+                result => Poll::Ready(result),
+            }
+        })
+        .await?;
+        connection.socket.configure()?;
+        Ok(connection)
+    }
+}
+
+impl<const BY_NAME: bool> Io for MioIo<BY_NAME> {
+    type Stream = Connection;
+    type Timer = ();
+
+    /// Callers run in their own threads.
+    const SHARES_EXECUTOR: bool = false;
+    /// The deprecated name of `SHARES_EXECUTOR`.
+    const HAS_NEIGHBOURS: bool = Self::SHARES_EXECUTOR;
+    const CONNECTS_BY_NAME: bool = BY_NAME;
+
+    fn now(&self) -> Instant {
+        let now = self.reactor.now();
+        // The driver reads the clock when its turn begins, so the reactor records that time here.
+        self.reactor.begin_turn(now);
+        now
+    }
+
+    fn wall_clock(&self) -> Option<Duration> {
+        SystemTime::now().duration_since(SystemTime::UNIX_EPOCH).ok()
+    }
+
+    /// Asks the kernel, over netlink, how many sent bytes the peer has not acknowledged.
+    #[cfg(target_os = "linux")]
+    fn delivery(&self, connection: &Connection) -> Option<Delivery> {
+        let stream = &connection.socket.stream;
+        let local = stream.local_addr().ok()?;
+        let peer = stream.peer_addr().ok()?;
+        let flags = SocketFlags::CLOEXEC | SocketFlags::NONBLOCK;
+        let netlink = socket_with(AddressFamily::NETLINK, SocketType::DGRAM, flags, Some(netlink::SOCK_DIAG)).ok()?;
+        ask_inet_diag(std::fs::File::from(netlink), local, peer).ok()
+    }
+
+    async fn resolve(&self, host: &str, port: u16) -> io::Result<Vec<SocketAddr>> {
+        resolve(host, port).await
+    }
+
+    #[cfg(feature = "dns-srv")]
+    async fn resolve_service(&self, name: &str) -> io::Result<Vec<zk_proto::Server>> {
+        let name = name.to_owned();
+        let name_server = self.name_server;
+        in_thread(move || zk_dns::look_up(&name, name_server)).await
+    }
+
+    async fn connect(&self, address: SocketAddr) -> io::Result<Connection> {
+        self.open(TcpStream::connect(address)?).await
+    }
+
+    async fn connect_by_name(&self, host: &str, port: u16) -> io::Result<Connection> {
+        let connect = self.connect.clone().ok_or(ErrorKind::Unsupported)?;
+        let host = host.to_owned();
+        let stream = in_thread(move || connect(&host, port)).await?;
+        stream.set_nonblocking(true)?;
+        self.open(TcpStream::from_std(stream)).await
+    }
+
+    fn poll_read(
+        &self,
+        connection: &mut Connection,
+        _: &mut Context<'_>,
+        input: &mut BytesMut,
+    ) -> Poll<io::Result<usize>> {
+        if let Some(read) = connection.socket.take_buffered(input) {
+            return Poll::Ready(read);
+        }
+        let State { generation, close_generation, .. } = *self.reactor.state();
+        // Nothing has happened since the socket was last found empty.
+        if connection.drained_generation == generation {
+            return Poll::Pending;
+        }
+
+        let room = connection.read_size(input);
+        let polled = pending_if_would_block(connection.socket.read(input, room));
+        if polled.is_ready() {
+            connection.has_filled_buffer = input.len() > SMALL_READ_BYTES && input.len() == input.capacity();
+        }
+
+        let is_drained = match polled {
+            Poll::Ready(Ok(count)) => {
+                // No event follows a close event, so reading must continue to the stream's end.
+                let may_be_closed = close_generation > connection.drained_generation;
+                SHORT_READ_DRAINS_SOCKET && count < room && !may_be_closed
+            }
+            Poll::Ready(Err(_)) => false,
+            Poll::Pending => true,
+        };
+        if is_drained {
+            connection.drained_generation = generation;
+        }
+        polled
+    }
+
+    fn poll_write(
+        &self,
+        connection: &mut Connection,
+        _: &mut Context<'_>,
+        chunks: &[IoSlice<'_>],
+    ) -> Poll<io::Result<usize>> {
+        let polled = pending_if_would_block(connection.socket.write(chunks));
+        self.reactor.state().is_write_blocked = polled.is_pending();
+        polled
+    }
+
+    fn timer(&self) {}
+
+    fn poll_timer(&self, (): &mut (), _: &mut Context<'_>, deadline: Instant) -> Poll<()> {
+        let mut state = self.reactor.state();
+        if deadline <= state.now {
+            return Poll::Ready(());
+        }
+        state.deadline = Some(state.deadline.map_or(deadline, |other| other.min(deadline)));
+        Poll::Pending
+    }
+}
+
+fn pending_if_would_block(result: io::Result<usize>) -> Poll<io::Result<usize>> {
+    match result {
+        Err(error) if error.kind() == ErrorKind::WouldBlock => Poll::Pending,
+        result => Poll::Ready(result),
+    }
+}
+
+#[cfg(test)]
+mod tests;

@@ -1,0 +1,91 @@
+//! Lets the idle clients of a `Cluster` skip their heartbeats, so that virtual time passes quickly.
+//!
+//! The client sleeps, and the server keeps its session alive. When heartbeats resume, both sides
+//! update their counters and timers as if the skipped ones had been sent.
+
+use std::sync::Arc;
+
+use zk_proto::Instant;
+
+use super::{Client, ClusterState, Connection};
+use crate::{
+    server::{ConnectionId, Server},
+    tokio::cluster::link::{Link, Peer},
+};
+
+/// Whether a client must send its heartbeats.
+pub(in crate::tokio::cluster) enum Heartbeats {
+    Required,
+    /// The client may sleep until this deadline, which is not for a heartbeat.
+    SkippedUntil(Instant),
+    SkippedIndefinitely,
+}
+
+impl ClusterState {
+    /// Lets an idle client skip its heartbeats, if the server would answer them at once.
+    pub(in crate::tokio::cluster) fn try_skip_heartbeats(
+        &mut self,
+        peer: &Peer,
+        clock: &Arc<dyn Fn() -> Instant + Send + Sync>,
+    ) -> Heartbeats {
+        let Some(client) = self.clients.get_mut(&peer.number) else { return Heartbeats::Required };
+        let is_healthy = !self.is_paused && !peer.lifecycle.is_halted() && self.delay.is_zero();
+        // `explore` injects faults at the first heartbeat after a request.
+        let is_fault_point =
+            self.recording.as_ref().is_some_and(|recording| recording.wants_next_heartbeat(peer.number));
+        let is_idle = self.connections.get(&client.connection).is_some_and(|connection| connection.link.is_idle());
+        if !is_healthy || is_fault_point || !is_idle {
+            return Heartbeats::Required;
+        }
+
+        // The client and the server may each refuse.
+        let Some(other_deadline) = peer.idling.skip_heartbeats(clock) else { return Heartbeats::Required };
+        if !self.server.skip_heartbeats(client.connection) {
+            peer.idling.resume_heartbeats(self.clock.now());
+            return Heartbeats::Required;
+        }
+        client.is_skipping_heartbeats = true;
+        other_deadline.map_or(Heartbeats::SkippedIndefinitely, Heartbeats::SkippedUntil)
+    }
+
+    /// Stops skipping a client's heartbeats, and accounts for the skipped ones in client and
+    /// server.
+    pub(in crate::tokio::cluster) fn resume_heartbeats(&mut self, client: usize) {
+        let Some(client) = self.clients.get_mut(&client).filter(|client| client.is_skipping_heartbeats) else { return };
+        let link = self.connections.get_mut(&client.connection).map(|connection| &mut connection.link);
+        client.resume_heartbeats(&mut self.server, link, self.clock.now());
+    }
+
+    /// Makes all clients send their heartbeats, because the server may stop answering them.
+    pub(in crate::tokio::cluster) fn resume_all_heartbeats(&mut self, now: Instant) {
+        for client in self.clients.values_mut().filter(|client| client.is_skipping_heartbeats) {
+            let mut link = self.connections.get_mut(&client.connection).map(|connection| &mut connection.link);
+            if let Some(link) = &mut link {
+                link.wake_reader();
+            }
+            client.resume_heartbeats(&mut self.server, link, now);
+        }
+    }
+
+    /// Resumes a connection's heartbeats if its tap may inject a fault, as at a watch event for an
+    /// idle client. A session cannot expire while its heartbeats are skipped.
+    pub(super) fn resume_heartbeats_if_tapped(&mut self, id: ConnectionId, now: Instant) {
+        let Some(Connection { link, tap: Some(tap) }) = self.connections.get_mut(&id) else { return };
+        let Some(client) = self.clients.get_mut(&tap.peer.number) else { return };
+        if client.is_skipping_heartbeats {
+            link.wake_reader();
+            client.resume_heartbeats(&mut self.server, Some(link), now);
+        }
+    }
+}
+
+impl Client {
+    fn resume_heartbeats(&mut self, server: &mut Server, link: Option<&mut Link>, now: Instant) {
+        self.is_skipping_heartbeats = false;
+        let (skipped_count, last_sent) = self.peer.idling.resume_heartbeats(now).unwrap_or((0, now));
+        server.resume_heartbeats(self.connection, skipped_count, last_sent);
+        if let Some(link) = link {
+            link.last_received = link.last_received.max(last_sent);
+        }
+    }
+}

@@ -1,0 +1,145 @@
+//! Applies an injected fault to an in-memory connection, its client and the server.
+//!
+//! [`Fault`] documents what each fault imitates. Most faults set `is_cut`. The connection's [`Tap`]
+//! then drops the server's frames, and the cluster closes the connection.
+
+use std::time::Duration;
+
+use bytes::BytesMut;
+use zk_proto::{Instant, SessionId};
+
+use super::{GrantedSession, Tap};
+use crate::{
+    server::Server,
+    tokio::{
+        cluster::link::{Link, Outage},
+        recording::{Fault, Injection, Variant},
+    },
+};
+
+/// How many session timeouts a client is isolated.
+const ISOLATION_IN_TIMEOUTS: u32 = 4;
+
+/// The length of a pause or an outage, in session timeouts. Two are enough to expire the session:
+/// expiry is at most a tick late, and a tick is at most half a timeout.
+const PAUSE_IN_TIMEOUTS: u32 = 2;
+
+/// Within how many session timeouts a client has recovered from any fault.
+const RECOVERY_IN_TIMEOUTS: u32 = 6;
+
+/// The fraction of the session timeout for which a slow server is silent. Clients disconnect at two
+/// thirds.
+const SLOW_FRACTION: f64 = 0.6;
+
+impl Tap {
+    /// Applies a fault, and then holds back, forwards or drops the request in `frame`.
+    pub(super) fn inject_at_request(
+        &mut self,
+        injection: Injection,
+        mut frame: BytesMut,
+        server: &mut Server,
+        link: &mut Link,
+        now: Instant,
+    ) {
+        let zxid_before = server.zxid();
+        self.inject(injection, server, link, now);
+        let delays_request = injection.fault == Fault::Slow && injection.variant == Variant::Basic;
+        if delays_request {
+            self.slow_request = Some((link.slow_until, frame));
+        } else if injection.forwards_request() {
+            server.handle_input(self.id, &mut frame, now);
+        }
+        if let (Fault::LateCommit, Some(session)) = (injection.fault, self.granted) {
+            // Hides the write that was just applied from its own session.
+            server.fall_behind(session.id, zxid_before);
+        }
+    }
+
+    pub(super) fn inject(&mut self, injection: Injection, server: &mut Server, link: &mut Link, now: Instant) {
+        let fault = injection.fault;
+        if fault == Fault::Outage {
+            return self.begin_outage(server, now);
+        }
+        // `Fault::Outage` is the only fault that can be injected before a session is granted.
+        let Some(GrantedSession { id: session, timeout }) = self.granted else {
+            return self.begin_outage(server, now);
+        };
+        let tick = server.options().tick_time;
+        let expired_at = now + timeout + tick;
+        let silence = now.saturating_since(link.last_received);
+        self.recording.extend_recovery_deadline(timeout * RECOVERY_IN_TIMEOUTS);
+        self.record_duration(fault, timeout, tick, silence);
+
+        match fault {
+            Fault::Paused => self.peer.lifecycle.pause(timeout * PAUSE_IN_TIMEOUTS),
+            Fault::Throttled => {
+                if let Some(request) = self.pending {
+                    server.throttle_request(request.op);
+                }
+            }
+            Fault::Slow => link.slow_down(timeout.mul_f64(SLOW_FRACTION)),
+            Fault::Lagging => self.hide_unseen_changes(injection.variant, session, server),
+            Fault::Cut | Fault::Lost | Fault::LateCommit | Fault::Outage => self.is_cut = true,
+            Fault::Expired => self.cut_off_client(Outage { until: expired_at, is_silent: false }),
+            Fault::Isolated => {
+                self.cut_off_client(Outage { until: now + timeout * ISOLATION_IN_TIMEOUTS, is_silent: true });
+                link.is_silent = true;
+            }
+            Fault::Leftover => {
+                self.cut_off_client(Outage { until: expired_at, is_silent: false });
+                self.peer.fault_state().unresumable_session = Some(session);
+                // Keeps the old session alive through the client's reconnect back-off. The tap
+                // renews it once more when the client gets a new session.
+                server.renew_session(session, expired_at + timeout);
+            }
+            Fault::Crashed => {
+                self.peer.lifecycle.end();
+                self.is_cut = true;
+            }
+        }
+    }
+
+    /// Cuts the connection, and keeps the client from reconnecting during `outage`.
+    fn cut_off_client(&mut self, outage: Outage) {
+        self.peer.fault_state().outage = Some(outage);
+        self.is_cut = true;
+    }
+
+    fn hide_unseen_changes(&self, variant: Variant, session: SessionId, server: &mut Server) {
+        let last_seen = self.peer.fault_state().last_seen_zxid;
+        // `news` lists the changes since a zxid, newest first.
+        let second_newest = server.news(last_seen).nth(1).unwrap_or(last_seen);
+        let visible_zxid = if variant == Variant::OneChangeBehind { second_newest } else { last_seen };
+        server.fall_behind(session, visible_zxid);
+    }
+
+    /// Begins `Fault::Outage`, which lasts long enough to expire the session with the longest
+    /// timeout.
+    fn begin_outage(&mut self, server: &Server, now: Instant) {
+        let requested = self.granted.is_none().then_some(self.requested_timeout_ms);
+        let longest = server.sessions().iter().map(|session| session.timeout_ms).chain(requested).max();
+        let timeout = Duration::from_millis(longest.and_then(|millis| u64::try_from(millis).ok()).unwrap_or(0));
+        self.recording.extend_recovery_deadline(timeout * RECOVERY_IN_TIMEOUTS);
+        self.record_duration(Fault::Outage, timeout, server.options().tick_time, Duration::ZERO);
+        self.outage_until = Some(now + timeout * PAUSE_IN_TIMEOUTS);
+        self.is_cut = true;
+    }
+
+    /// Records how long a fault lasts, and how long the client then needs to recover, for the
+    /// advice in failure reports. `silence` is how long the client has received nothing.
+    fn record_duration(&self, fault: Fault, timeout: Duration, tick: Duration, silence: Duration) {
+        let (duration, recovery) = match fault {
+            Fault::Slow => (timeout.mul_f64(SLOW_FRACTION).saturating_sub(silence), Duration::ZERO),
+            // The former session of a crashed process keeps its nodes.
+            Fault::Crashed => (timeout + tick, Duration::ZERO),
+            Fault::Expired => (timeout + tick, timeout),
+            Fault::Paused | Fault::Outage => (timeout * PAUSE_IN_TIMEOUTS, timeout),
+            // The client is cut off for one expiry period, and its old nodes stay for another.
+            Fault::Leftover => ((timeout + tick) * 2, timeout),
+            Fault::Isolated => (timeout * ISOLATION_IN_TIMEOUTS, timeout),
+            // These end at once, or as soon as the client syncs.
+            Fault::Cut | Fault::Lost | Fault::Throttled | Fault::LateCommit | Fault::Lagging => return,
+        };
+        self.recording.add_lasting_fault(fault, duration, recovery);
+    }
+}

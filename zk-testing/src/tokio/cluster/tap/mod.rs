@@ -1,0 +1,288 @@
+//! Records the frames of a connection under `explore`, which reruns a test with injected faults.
+//!
+//! A [`Tap`] sits between a client's [`Link`] and the server. It reports each frame to the run's
+//! [`Recording`], which returns the fault that is planned for that frame, if any. [`inject`]
+//! applies that fault.
+
+mod inject;
+
+use std::{collections::VecDeque, sync::Arc, time::Duration};
+
+use bytes::{Buf, Bytes, BytesMut};
+use zk_proto::{
+    Instant, SessionId,
+    code::OpCode,
+    record::{ConnectRequest, ConnectResponse, RequestHeader},
+    wire::Decoder,
+};
+
+use super::link::{Link, Peer};
+use crate::{
+    server::{ConnectionId, Server},
+    tokio::recording::{FaultContext, Injection, Recording, StepId},
+};
+
+/// The length field of a frame.
+const LENGTH_BYTES: usize = 4;
+
+/// Where the password begins in the frame of a connect request: after the protocol version (4
+/// bytes), zxid (8), timeout (4), session id (8) and the password's length (4).
+const PASSWORD_OFFSET: usize = LENGTH_BYTES + 28;
+
+const EVENT_XID: i32 = -1;
+
+/// How many requests are remembered to detect a polling loop.
+const RECENT_REQUESTS: usize = 8;
+
+/// A request that the server has not answered yet.
+#[derive(Clone, Copy)]
+struct PendingRequest {
+    xid: i32,
+    op: OpCode,
+    /// The request's entry in the recording.
+    step: StepId,
+}
+
+#[derive(Clone, Copy)]
+struct GrantedSession {
+    id: SessionId,
+    timeout: Duration,
+}
+
+pub(super) struct Tap {
+    recording: Arc<Recording>,
+    pub(super) peer: Arc<Peer>,
+    id: ConnectionId,
+    /// The session that the client has asked for, once it has.
+    requested_session: Option<SessionId>,
+    requested_timeout_ms: i32,
+    /// `None` until the server has answered the connect request.
+    granted: Option<GrantedSession>,
+    /// The request whose reply comes next. The server answers each before it gets another.
+    pending: Option<PendingRequest>,
+    /// A request that `Fault::Slow` holds back, and when the server gets it.
+    slow_request: Option<(Instant, BytesMut)>,
+    /// The last requests, without their xids.
+    recent_requests: VecDeque<Bytes>,
+    /// The beginning of the server's next frame.
+    output: BytesMut,
+    /// Whether a fault has ended the connection, so that the server's frames are lost.
+    pub(super) is_cut: bool,
+    /// When a newly injected `Fault::Outage` ends. The cluster takes this value, and disconnects
+    /// the other clients.
+    pub(super) outage_until: Option<Instant>,
+}
+
+impl Tap {
+    pub(super) fn new(recording: Arc<Recording>, peer: Arc<Peer>, id: ConnectionId) -> Self {
+        // Makes the client track its recipes' periodic `exists` requests, for `detect_periodic`.
+        peer.idling.note_checks();
+        Self {
+            recording,
+            peer,
+            id,
+            requested_session: None,
+            requested_timeout_ms: 0,
+            granted: None,
+            pending: None,
+            slow_request: None,
+            recent_requests: VecDeque::new(),
+            output: BytesMut::new(),
+            is_cut: false,
+            outage_until: None,
+        }
+    }
+
+    /// Returns when a slow request arrives. Later ones wait behind it.
+    pub(super) fn slow_request_due(&self) -> Option<Instant> {
+        self.slow_request.as_ref().map(|(due, _)| *due)
+    }
+
+    /// Passes the next frame of the client to the server, unless a fault prevents that. Returns
+    /// whether there was one.
+    pub(super) fn handle_input(&mut self, server: &mut Server, link: &mut Link, now: Instant) -> bool {
+        if self.slow_request.is_some() {
+            return self.release_slow_request(server, now);
+        }
+        let Some(mut frame) = take_frame(&mut link.input) else { return false };
+        let request = Bytes::copy_from_slice(&frame[LENGTH_BYTES..]);
+        let is_repeated = self.remember_request(&request);
+        let body = Decoder::new(request);
+        let fault = match self.granted {
+            None => self.handle_connect_request(server, &mut frame, body),
+            Some(_) => self.record_request(server, body, is_repeated),
+        };
+        let zxid_before = server.zxid();
+        match fault {
+            Some(injection) => self.inject_at_request(injection, frame, server, link, now),
+            None => server.handle_input(self.id, &mut frame, now),
+        }
+        // `news` lists the changes to nodes since a zxid.
+        let has_changed_nodes = server.news(zxid_before).next().is_some();
+        let is_polling = is_repeated && !has_changed_nodes;
+        link.repeated_requests = if is_polling { link.repeated_requests.saturating_add(1) } else { 0 };
+        true
+    }
+
+    /// Passes the held-back request to the server if it is due. Returns whether it was.
+    fn release_slow_request(&mut self, server: &mut Server, now: Instant) -> bool {
+        let Some((_, mut frame)) = self.slow_request.take_if(|(due, _)| *due <= now) else { return false };
+        if let Some(request) = self.pending {
+            let arrival_step = self.recording.record_arrival(request.step);
+            self.pending = arrival_step.map(|step| PendingRequest { step, ..request });
+        }
+        server.handle_input(self.id, &mut frame, now);
+        true
+    }
+
+    /// Passes bytes of the server to the client, unless a fault prevents that. Returns when they
+    /// arrive, if that is not now.
+    pub(super) fn handle_output(
+        &mut self,
+        bytes: &[u8],
+        server: &mut Server,
+        link: &mut Link,
+        delay: Duration,
+        now: Instant,
+    ) -> Option<Instant> {
+        self.output.extend_from_slice(bytes);
+        let mut forwarded = BytesMut::new();
+        let mut last_arrival = None;
+        while let Some(frame) = take_frame(&mut self.output) {
+            let frame = frame.freeze();
+            if let Some(injection) = self.record_output(server, frame.slice(LENGTH_BYTES..), now) {
+                // The fault must not affect the frames before this one.
+                last_arrival = last_arrival.max(link.send(forwarded.split().freeze(), delay, now));
+                self.inject(injection, server, link, now);
+            }
+            if !self.is_cut {
+                forwarded.extend_from_slice(&frame);
+            }
+        }
+        last_arrival.max(link.send(forwarded.freeze(), delay, now))
+    }
+
+    /// Collects the facts about the client that decide which faults can be injected.
+    fn client_context(&self, server: &Server) -> FaultContext {
+        FaultContext {
+            is_fault_exempt: self.peer.is_fault_exempt,
+            is_in_process: self.peer.lifecycle.name.is_some(),
+            has_ephemerals: self.granted.is_some_and(|session| server.has_ephemerals(session.id)),
+            ..FaultContext::default()
+        }
+    }
+
+    /// As `client_context`, with the facts about a request.
+    fn request_context(&self, server: &Server, op: OpCode, is_repeated: bool) -> FaultContext {
+        let is_write = op.is_write();
+        let is_read = !is_write && !matches!(op, OpCode::Ping | OpCode::Sync);
+        let last_seen = self.peer.fault_state().last_seen_zxid;
+        FaultContext {
+            is_closing: op == OpCode::CloseSession,
+            is_write,
+            is_repeated_read: is_repeated && !is_write,
+            // `Fault::Lagging` only distinguishes none, one and several.
+            unseen_changes: if is_read { server.news(last_seen).take(2).count() } else { 0 },
+            ..self.client_context(server)
+        }
+    }
+
+    /// Remembers a request. Returns whether it repeats a recent one, apart from its xid.
+    fn remember_request(&mut self, request: &Bytes) -> bool {
+        let request = request.slice(size_of::<i32>().min(request.len())..);
+        let is_repeated = self.recent_requests.contains(&request);
+        self.recent_requests.push_front(request);
+        self.recent_requests.truncate(RECENT_REQUESTS);
+        is_repeated
+    }
+
+    /// Records a connect request, and returns the fault to inject there.
+    fn handle_connect_request(
+        &mut self,
+        server: &Server,
+        frame: &mut BytesMut,
+        mut body: Decoder,
+    ) -> Option<Injection> {
+        let request = body.get::<ConnectRequest>().ok()?;
+        self.requested_session = Some(request.session_id);
+        self.requested_timeout_ms = request.timeout_ms;
+        if self.requested_session == self.peer.fault_state().unresumable_session {
+            // `Fault::Leftover`: corrupt the password. The server then tells the client that
+            // the session has expired, but keeps the session and its nodes.
+            *frame.get_mut(PASSWORD_OFFSET)? ^= 1;
+        }
+        self.recording.record_first_connect(self.peer.number, self.client_context(server))
+    }
+
+    /// Records a request, and returns the fault to inject there.
+    fn record_request(&mut self, server: &Server, mut body: Decoder, is_repeated: bool) -> Option<Injection> {
+        let RequestHeader { xid, op } = body.get().ok()?;
+        let op = if self.detect_periodic(xid, op, body.clone()) { OpCode::Ping } else { op };
+        let context = self.request_context(server, op, is_repeated);
+        self.pending = None;
+        let recorded = self.recording.record_request(self.peer.number, context, op, body)?;
+        if op != OpCode::Ping {
+            self.pending = Some(PendingRequest { xid, op, step: recorded.step });
+        }
+        recorded.fault
+    }
+
+    /// Returns whether the library sends this request on a timer: a lock holder's `sync`, or a
+    /// recipe's periodic `exists`. Call it only once for each request.
+    ///
+    /// Such requests are recorded as heartbeats. They continue until the test ends, so a fault at
+    /// the last one would leave the test no time to recover.
+    fn detect_periodic(&self, xid: i32, op: OpCode, mut body: Decoder) -> bool {
+        match op {
+            OpCode::Sync => self.peer.idling.is_holders_sync(xid),
+            OpCode::Exists => body.required_text().is_ok_and(|path| self.peer.idling.take_check(&path)),
+            _ => false,
+        }
+    }
+
+    /// Records a frame of the server, and returns the fault to inject there.
+    fn record_output(&mut self, server: &mut Server, frame: Bytes, now: Instant) -> Option<Injection> {
+        if self.granted.is_none() {
+            self.record_handshake(server, frame, now);
+            return None;
+        }
+        let xid = (&frame[..]).try_get_i32().ok()?;
+        if !self.is_cut {
+            self.peer.fault_state().last_seen_zxid = server.zxid();
+        }
+        if xid == EVENT_XID && !self.is_cut {
+            return self.recording.record_event(self.peer.number, self.client_context(server), Decoder::new(frame));
+        }
+        let PendingRequest { op, step, .. } = self.pending.take_if(|request| request.xid == xid)?;
+        self.recording.record_reply(step, op, Decoder::new(frame), self.is_cut);
+        None
+    }
+
+    fn record_handshake(&mut self, server: &mut Server, frame: Bytes, now: Instant) {
+        let Ok(response) = Decoder::new(frame).get::<ConnectResponse>() else { return };
+        let timeout = Duration::from_millis(u64::try_from(response.timeout_ms).unwrap_or(0));
+        self.granted = Some(GrantedSession { id: response.session_id, timeout });
+        let outcome = match response.session_id {
+            SessionId(0) => "the session has expired",
+            session if Some(session) == self.requested_session => "the session continues",
+            _ => {
+                let mut fault_state = self.peer.fault_state();
+                // Creating a session is a transaction, so the client cannot see an older state
+                // afterwards.
+                fault_state.last_seen_zxid = server.zxid();
+                if let Some(former) = fault_state.unresumable_session.take() {
+                    server.renew_session(former, now);
+                }
+                "a new session"
+            }
+        };
+        self.recording.record_handshake(self.peer.number, outcome);
+    }
+}
+
+/// Removes the first frame with its length field, if it is complete.
+fn take_frame(bytes: &mut BytesMut) -> Option<BytesMut> {
+    let body_length = u32::from_be_bytes(*bytes.first_chunk()?);
+    let length = LENGTH_BYTES.saturating_add(usize::try_from(body_length).ok()?);
+    (bytes.len() >= length).then(|| bytes.split_to(length))
+}
