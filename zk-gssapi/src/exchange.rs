@@ -39,7 +39,7 @@ pub(crate) struct Exchange {
 impl Exchange {
     pub(crate) fn new(login: Arc<Login>) -> Self {
         let helper = login.helper.clone();
-        let state = ExchangeState { stage: Stage::Beginning, credentials: None, login, rounds: 0 };
+        let state = ExchangeState { stage: Stage::Initial, credentials: None, login, rounds: 0 };
         Self { state: Arc::new(Mutex::new(state)), helper, token: None }
     }
 }
@@ -63,8 +63,11 @@ impl Mechanism for Exchange {
         // A running step holds the lock. Its token has not been sent yet, so the server cannot have
         // refused it.
         let Ok(state) = self.state.try_lock() else { return false };
-        // Forget the refused ticket. A retry helps only if the next login fetches a newer one.
-        state.credentials.as_ref().is_some_and(|refused| state.login.discard(refused))
+        let Some(refused) = &state.credentials else { return false };
+        state.login.discard(refused);
+        // A retry helps only if it fetches a newer ticket. It does not if the ticket stays in the
+        // user's cache, or if this login has just fetched it.
+        refused.memory_cache.is_some() && !refused.is_cache_new
     }
 }
 
@@ -78,12 +81,10 @@ struct ExchangeState {
 }
 
 enum Stage {
-    /// Nothing was sent yet.
-    Beginning,
-    /// Both sides authenticate each other.
-    Context(ClientCtx),
+    Initial,
+    Authenticating(ClientCtx),
     /// Both sides are authenticated. The server's offer of security layers follows.
-    Offer(ClientCtx),
+    AwaitingOffer(ClientCtx),
     /// The exchange has succeeded or failed.
     Done,
 }
@@ -93,17 +94,15 @@ impl ExchangeState {
     fn step(&mut self, token: Option<&[u8]>) -> Step {
         self.rounds += 1;
         let stage = std::mem::replace(&mut self.stage, Stage::Done);
-        let is_first_step = matches!((&stage, token), (Stage::Beginning, None));
+        let is_first_step = matches!((&stage, token), (Stage::Initial, None));
         let outcome = match (stage, token) {
-            (Stage::Beginning, None) => self.begin(),
-            (Stage::Context(_), Some(_)) if self.rounds > MAX_ROUNDS => {
+            (Stage::Initial, None) => self.begin(),
+            (Stage::Authenticating(_), Some(_)) if self.rounds > MAX_ROUNDS => {
                 Err(Failure::Other("too many rounds: the server does not finish the exchange"))
             }
-            (Stage::Context(context), Some(token)) => advance(context, token),
-            (Stage::Offer(context), Some(token)) => finish(context, token),
-            (Stage::Beginning, Some(_)) | (Stage::Context(_) | Stage::Offer(_), None) | (Stage::Done, _) => {
-                Err(Failure::Other("unexpected token from the server"))
-            }
+            (Stage::Authenticating(context), Some(token)) => continue_authentication(context, token),
+            (Stage::AwaitingOffer(context), Some(token)) => answer_offer(context, token),
+            _ => Err(Failure::Other("unexpected token from the server")),
         };
         match outcome {
             Ok((step, stage)) => {
@@ -112,17 +111,31 @@ impl ExchangeState {
                 self.stage = stage;
                 step
             }
-            Err(failure) => {
-                // The first step obtains the ticket, so `diagnose` decides whether its failure is
-                // temporary. A later step is worth a retry only if the ticket expired meanwhile.
-                let has_just_expired = failure.is_context_expiry();
-                let (failure, should_retry) =
-                    if is_first_step { self.login.tickets.diagnose(failure) } else { (failure, has_just_expired) };
-                let failure = SaslFailure(escaped(&format!("GSSAPI: {failure}{}", LoginDetails(&self.login))));
-                // After `Abort`, the client reconnects and tries again. `Fail` is final.
-                if should_retry { Step::Abort(failure) } else { Step::Fail(failure) }
+            Err(failure) if is_first_step => {
+                // The first step gets the ticket.
+                let tickets = &self.login.tickets;
+                let cause = tickets.cause_behind_expiry(&failure).unwrap_or(failure);
+                if tickets.should_retry(&cause) {
+                    self.retry_on_new_connection(&cause)
+                } else {
+                    self.end_session(&cause)
+                }
             }
+            Err(failure) if failure.is_context_expiry() => self.retry_on_new_connection(&failure),
+            Err(failure) => self.end_session(&failure),
         }
+    }
+
+    fn retry_on_new_connection(&self, failure: &Failure) -> Step {
+        Step::Abort(self.describe(failure))
+    }
+
+    fn end_session(&self, failure: &Failure) -> Step {
+        Step::Fail(self.describe(failure))
+    }
+
+    fn describe(&self, failure: &Failure) -> SaslFailure {
+        SaslFailure(escaped(&format!("GSSAPI: {failure}{}", LoginDetails(&self.login))))
     }
 
     fn begin(&mut self) -> Result<(Step, Stage), Failure> {
@@ -132,7 +145,7 @@ impl ExchangeState {
     }
 }
 
-fn advance(mut context: ClientCtx, token: &[u8]) -> Result<(Step, Stage), Failure> {
+fn continue_authentication(mut context: ClientCtx, token: &[u8]) -> Result<(Step, Stage), Failure> {
     let answer = context.step(Some(token), None).map_err(Failure::from_context_error)?;
     after_context_step(context, answer)
 }
@@ -151,7 +164,7 @@ fn after_context_step(context: ClientCtx, answer: Option<Buf>) -> Result<(Step, 
     let answer = answer.map(|answer| Bytes::copy_from_slice(&answer));
     if !is_established {
         return match answer {
-            Some(answer) => Ok((Step::Send(answer), Stage::Context(context))),
+            Some(answer) => Ok((Step::Send(answer), Stage::Authenticating(context))),
             None => Err(Failure::Other("the library returned no token, but has not finished")),
         };
     }
@@ -160,12 +173,12 @@ fn after_context_step(context: ClientCtx, answer: Option<Buf>) -> Result<(Step, 
         return Err(Failure::Other("the server did not prove its identity"));
     }
     // The client has to answer in any case. An empty token lets the server continue.
-    Ok((Step::Send(answer.unwrap_or_default()), Stage::Offer(context)))
+    Ok((Step::Send(answer.unwrap_or_default()), Stage::AwaitingOffer(context)))
 }
 
 /// Answers the server's offer of security layers. `unwrap` and `wrap` are GSSAPI's calls to verify
 /// and to sign a message.
-fn finish(mut context: ClientCtx, token: &[u8]) -> Result<(Step, Stage), Failure> {
+fn answer_offer(mut context: ClientCtx, token: &[u8]) -> Result<(Step, Stage), Failure> {
     let offer = context.unwrap(token).map_err(|error| Failure::Library("the offer of security layers", error))?;
     let choice = choose_layer(&offer).map_err(Failure::Other)?;
     let encrypt = false;

@@ -39,17 +39,17 @@ impl Failure {
     }
 
     /// Returns whether no KDC is available.
-    pub(crate) fn is_outage(&self) -> bool {
+    pub(crate) fn is_kdc_outage(&self) -> bool {
         matches!(self, Self::Library(_, error) if OUTAGE.contains(&(error.minor as i32)))
     }
 
     /// Returns whether the KDC has refused the client's principal or key.
-    pub(crate) fn is_refusal(&self) -> bool {
+    pub(crate) fn is_kdc_refusal(&self) -> bool {
         matches!(self, Self::Library(_, error) if REFUSED.contains(&(error.minor as i32)))
     }
 
     /// Returns whether the client's tickets have expired.
-    pub(crate) fn is_expiry(&self) -> bool {
+    pub(crate) fn is_ticket_expiry(&self) -> bool {
         let Self::Library(_, error) = self else { return false };
         error.major.bits() == MajorFlags::GSS_S_CREDENTIALS_EXPIRED.bits() || error.minor as i32 == EXPIRED
     }

@@ -33,14 +33,14 @@ use crate::{
 
 /// The name of a server's principal.
 #[derive(Clone, PartialEq, Eq, Hash)]
-pub(crate) enum Target {
+pub(crate) enum ServerPrincipal {
     /// `service@host`. The library finds the canonical host and its realm.
     HostBased(String),
     /// A whole principal, which is used unchanged.
     Principal(String),
 }
 
-impl Target {
+impl ServerPrincipal {
     pub(crate) fn as_str(&self) -> &str {
         let (Self::HostBased(name) | Self::Principal(name)) = self;
         name
@@ -58,11 +58,11 @@ impl Target {
 
 /// The logins from one source of tickets, by server principal.
 #[derive(Default)]
-pub(crate) struct Logins(Mutex<HashMap<Target, Arc<Login>>>);
+pub(crate) struct Logins(Mutex<HashMap<ServerPrincipal, Arc<Login>>>);
 
 impl Logins {
     /// Returns the login for a server, and forgets unused logins without valid tickets.
-    pub(crate) fn get(&self, target: Target, tickets: &Tickets) -> Arc<Login> {
+    pub(crate) fn get_or_create(&self, target: ServerPrincipal, tickets: &Tickets) -> Arc<Login> {
         let mut logins = lock(&self.0);
         logins.retain(|_, login| {
             let is_in_use = Arc::strong_count(login) > 1;
@@ -83,7 +83,7 @@ impl fmt::Debug for Logins {
 
 /// What all exchanges between one client principal and one server principal share.
 pub(crate) struct Login {
-    pub(crate) target: Target,
+    pub(crate) target: ServerPrincipal,
     /// The client's principal, and its keytab or ticket cache.
     pub(crate) tickets: Tickets,
     /// The thread that runs the library's blocking calls.
@@ -97,7 +97,7 @@ struct CachedCredentials {
     credentials: Credentials,
     expires_at: SystemTime,
     /// A login starts a refresh if the remaining lifetime is below this.
-    refresh_below: Duration,
+    refresh_threshold: Duration,
 }
 
 impl CachedCredentials {
@@ -132,7 +132,7 @@ impl Login {
                     self.refresh_if_due();
                     return Ok(step);
                 }
-                Err(failure) if failure.is_outage() => return Err(failure),
+                Err(failure) if failure.is_kdc_outage() => return Err(failure),
                 // For example, the cache was emptied, or now belongs to another principal.
                 Err(_) => *lock(&self.cached) = None,
             }
@@ -140,21 +140,18 @@ impl Login {
         self.acquire_and_begin()
     }
 
-    /// Forgets credentials whose ticket the server has refused. Returns whether a retry can help.
-    /// It can if an earlier login cached the ticket, which may be outdated by now. It cannot if
-    /// this login has just fetched the ticket (`is_new`).
-    pub(crate) fn discard(&self, refused: &Credentials) -> bool {
+    /// Forgets credentials whose ticket the server has refused. Never changes the user's cache.
+    pub(crate) fn discard(&self, refused: &Credentials) {
         *lock(&self.cached) = None;
-        // This crate discards only its own in-memory cache, never the user's.
-        let Some(cache) = &refused.own_cache else { return false };
-        self.tickets.discard(cache);
-        !refused.is_new
+        if let Some(cache) = &refused.memory_cache {
+            self.tickets.discard_cache(cache);
+        }
     }
 
     fn valid_credentials(&self) -> Option<Credentials> {
         let cached = lock(&self.cached);
         let valid = cached.as_ref().filter(|cached| !cached.remaining().is_zero())?;
-        Some(Credentials { is_new: false, ..valid.credentials.clone() })
+        Some(Credentials { is_cache_new: false, ..valid.credentials.clone() })
     }
 
     /// Starts a security context with a new handle, and keeps the handle for later logins.
@@ -167,7 +164,7 @@ impl Login {
         *lock(&self.cached) = SystemTime::now().checked_add(lifetime).map(|expires_at| CachedCredentials {
             credentials: step.credentials.clone(),
             expires_at,
-            refresh_below: lifetime / 2,
+            refresh_threshold: lifetime / 2,
         });
         Ok(step)
     }
@@ -176,10 +173,10 @@ impl Login {
     fn refresh_if_due(self: &Arc<Self>) {
         let mut cached = lock(&self.cached);
         let Some(cached) = cached.as_mut() else { return };
-        if cached.remaining() >= cached.refresh_below {
+        if cached.remaining() >= cached.refresh_threshold {
             return;
         }
-        cached.refresh_below = cached.remaining() / 2;
+        cached.refresh_threshold = cached.remaining() / 2;
         let login = self.clone();
         // After a failure, the old tickets stay. The first login after their expiry reports the
         // cause.

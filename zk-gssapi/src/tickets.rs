@@ -12,16 +12,12 @@
 
 use std::{
     env,
-    ffi::{CStr, CString, OsStr, OsString},
-    fmt,
-    fs::{self, File},
-    hash::{BuildHasher, RandomState},
+    ffi::{CStr, OsString},
+    fs::File,
     io::Read,
-    os::unix::ffi::OsStrExt,
-    path::Path,
     sync::{
-        Arc, Mutex, OnceLock,
-        atomic::{AtomicBool, AtomicU64, Ordering},
+        Arc, Mutex,
+        atomic::{AtomicBool, Ordering},
     },
 };
 
@@ -31,7 +27,12 @@ use libgssapi::{
     oid::{GSS_MECH_KRB5, GSS_NT_KRB5_PRINCIPAL, OidSet},
 };
 
-use crate::{failure::Failure, ffi::CredentialStore, helper::lock};
+use crate::{
+    failure::Failure,
+    ffi::CredentialStore,
+    helper::lock,
+    store::{MemoryCache, StoreName},
+};
 
 /// The minor status code `KRB5_FCC_NOFILE`. The library reports an empty cache with this code,
 /// also when the cause is that the keytab cannot fill it.
@@ -44,8 +45,7 @@ pub(crate) struct Tickets {
     pub(crate) keytab: Option<StoreName>,
     pub(crate) cache: Option<StoreName>,
     /// The cache for a keytab without a named cache. It belongs to one keytab and one principal.
-    /// Clones share the outer `Arc`. `discard` replaces the inner one, while existing `Credentials`
-    /// keep the old cache alive.
+    /// Clones share the mutex. Existing `Credentials` keep a discarded cache alive.
     pub(crate) memory: Arc<Mutex<Arc<MemoryCache>>>,
     /// Held while the library may fill a cache, so that two threads do not overwrite each other's
     /// tickets.
@@ -60,46 +60,18 @@ pub(crate) struct Credentials {
     /// Comes first, so that it is dropped before its cache.
     pub(crate) handle: Cred,
     /// The in-memory cache behind `handle`. `None` for a named or default cache.
-    pub(crate) own_cache: Option<Arc<MemoryCache>>,
+    pub(crate) memory_cache: Option<Arc<MemoryCache>>,
     /// Whether that cache was created for this login, so that it has no old ticket.
-    pub(crate) is_new: bool,
+    pub(crate) is_cache_new: bool,
 }
 
 impl Credentials {
     fn from_users_cache(handle: Cred) -> Self {
-        Self { handle, own_cache: None, is_new: false }
+        Self { handle, memory_cache: None, is_cache_new: false }
     }
 }
 
 impl Tickets {
-    /// Returns the cause of a failure to get a ticket, and whether to try again.
-    ///
-    /// A KDC outage is always retried. A refused principal or key never is, because that could lock
-    /// the account. Other failures are retried only if an earlier login has worked: then new
-    /// tickets may still arrive, whereas a first failure means a wrong setup.
-    pub(crate) fn diagnose(&self, mut failure: Failure) -> (Failure, bool) {
-        if let Some(cause) = self.cause_behind_expiry(&failure) {
-            failure = cause;
-        }
-        let should_retry = failure.is_outage() || (self.has_worked.load(Ordering::Relaxed) && !failure.is_refusal());
-        (failure, should_retry)
-    }
-
-    /// Returns the outage or refusal that `failure` hides, if it is an expiry.
-    ///
-    /// If the library fails to replace expired tickets from a keytab, it only reports the expiry.
-    /// With an empty cache, it reports the real cause, so this retries with one.
-    fn cause_behind_expiry(&self, failure: &Failure) -> Option<Failure> {
-        let store = CredentialStore::get()?;
-        if !failure.is_expiry() {
-            return None;
-        }
-        let with_empty_cache = Self { cache: None, memory: Arc::default(), ..self.clone() };
-        let keytab = self.keytab.as_ref().and_then(|name| CString::new(name.0.as_bytes()).ok());
-        let cause = with_empty_cache.acquire_from(store, keytab.as_deref(), None).err()?;
-        if cause.is_outage() || cause.is_refusal() { Some(cause) } else { None }
-    }
-
     /// Returns whether the library can refresh the tickets itself.
     pub(crate) fn has_keytab(&self) -> bool {
         self.keytab.is_some() || CredentialStore::get().is_some_and(CredentialStore::has_default_keytab)
@@ -110,14 +82,27 @@ impl Tickets {
         if self.keytab.is_none() && self.cache.is_none() {
             return self.acquire_default();
         }
-        let keytab = self.keytab.as_ref().map(|name| name.to_c("the keytab's name contains NUL")).transpose()?;
-        let cache = self.cache.as_ref().map(|name| name.to_c("the ticket cache's name contains NUL")).transpose()?;
+        let keytab = self
+            .keytab
+            .as_ref()
+            .map(|name| name.to_c_string().ok_or(Failure::Other("the keytab's name contains NUL")))
+            .transpose()?;
+        let cache = self
+            .cache
+            .as_ref()
+            .map(|name| name.to_c_string().ok_or(Failure::Other("the ticket cache's name contains NUL")))
+            .transpose()?;
         let outcome = match CredentialStore::get() {
-            Some(store) => self.acquire_from(store, keytab.as_deref(), cache.as_deref()),
+            Some(store) => match &cache {
+                Some(cache) => {
+                    self.acquire_in_cache(store, keytab.as_deref(), cache).map(Credentials::from_users_cache)
+                }
+                None => self.acquire_in_memory(store, keytab.as_deref()),
+            },
             // This library cannot open a keytab or cache by name, so its defaults must be the same.
             None => self.check_variables(|name| env::var_os(name)).and_then(|()| self.acquire_default()),
         };
-        outcome.map_err(|failure| self.explain(failure))
+        outcome.map_err(|failure| self.with_keytab_name(failure))
     }
 
     fn acquire_default(&self) -> Result<Credentials, Failure> {
@@ -129,41 +114,33 @@ impl Tickets {
             .map_err(|error| Failure::Library("no tickets", error))
     }
 
-    /// Acquires tickets in `cache`, or in the in-memory cache if that is `None`.
-    fn acquire_from(
-        &self,
-        store: &CredentialStore,
-        keytab: Option<&CStr>,
-        cache: Option<&CStr>,
-    ) -> Result<Credentials, Failure> {
-        let acquire = |cache: &CStr| {
-            let outcome = store.acquire(self.principal.as_deref(), keytab, cache);
-            outcome.map_err(|error| Failure::Library("no tickets", error))
+    fn acquire_in_cache(&self, store: &CredentialStore, keytab: Option<&CStr>, cache: &CStr) -> Result<Cred, Failure> {
+        store.acquire(self.principal.as_deref(), keytab, cache).map_err(|error| Failure::Library("no tickets", error))
+    }
+
+    fn acquire_in_memory(&self, store: &CredentialStore, keytab: Option<&CStr>) -> Result<Credentials, Failure> {
+        let acquire = |cache: Arc<MemoryCache>| -> Result<Credentials, Failure> {
+            let is_cache_new = cache.is_unused();
+            let handle = self.acquire_in_cache(store, keytab, cache.name())?;
+            Ok(Credentials { handle, memory_cache: Some(cache), is_cache_new })
         };
-        if let Some(cache) = cache {
-            return acquire(cache).map(Credentials::from_users_cache);
-        }
-        let acquire_own = |cache: Arc<MemoryCache>| {
-            let is_new = cache.is_unused();
-            Ok(Credentials { handle: acquire(cache.name())?, own_cache: Some(cache), is_new })
-        };
-        let cache = self.own_cache();
-        let credentials = acquire_own(cache.clone())?;
+        let cache = self.memory_cache();
+        let credentials = acquire(cache.clone())?;
         if credentials.handle.lifetime().is_ok_and(|lifetime| !lifetime.is_zero()) {
             return Ok(credentials);
         }
         // The tickets have expired. After a failed refresh, the library may wait 30 s before it
         // tries again, but not if the cache is empty. So start over with an empty cache.
-        self.discard(&cache);
-        acquire_own(self.own_cache())
+        self.discard_cache(&cache);
+        acquire(self.memory_cache())
     }
 
-    fn own_cache(&self) -> Arc<MemoryCache> {
+    fn memory_cache(&self) -> Arc<MemoryCache> {
         lock(&self.memory).clone()
     }
 
     /// Gives new handles an empty cache instead of this one. Existing handles keep their tickets.
-    pub(crate) fn discard(&self, cache: &Arc<MemoryCache>) {
+    pub(crate) fn discard_cache(&self, cache: &Arc<MemoryCache>) {
         let mut current = lock(&self.memory);
         if Arc::ptr_eq(&current, cache) {
             *current = Arc::default();
@@ -185,8 +162,36 @@ impl Tickets {
         if missing.is_empty() { Ok(()) } else { Err(Failure::MissingVariables(missing)) }
     }
 
+    /// Returns whether to try again after a failure to get a ticket.
+    pub(crate) fn should_retry(&self, failure: &Failure) -> bool {
+        if failure.is_kdc_outage() {
+            return true;
+        }
+        // Retrying a refused principal or key could lock the account.
+        if failure.is_kdc_refusal() {
+            return false;
+        }
+        // If a login has worked, new tickets may still arrive. Otherwise the setup is wrong.
+        self.has_worked.load(Ordering::Relaxed)
+    }
+
+    /// Returns the outage or refusal that `failure` hides, if it is an expiry.
+    ///
+    /// If the library fails to replace expired tickets from a keytab, it only reports the expiry.
+    /// With an empty cache, it reports the real cause, so this retries with one.
+    pub(crate) fn cause_behind_expiry(&self, failure: &Failure) -> Option<Failure> {
+        let store = CredentialStore::get()?;
+        if !failure.is_ticket_expiry() {
+            return None;
+        }
+        let with_empty_cache = Self { cache: None, memory: Arc::default(), ..self.clone() };
+        let keytab = self.keytab.as_ref().and_then(StoreName::to_c_string);
+        let cause = with_empty_cache.acquire_in_memory(store, keytab.as_deref()).err()?;
+        if cause.is_kdc_outage() || cause.is_kdc_refusal() { Some(cause) } else { None }
+    }
+
     /// Adds the keytab's name if it caused the failure. The library's message omits it.
-    fn explain(&self, failure: Failure) -> Failure {
+    fn with_keytab_name(&self, failure: Failure) -> Failure {
         let Failure::Library(_, error) = &failure else { return failure };
         let Some(path) = self.keytab.as_ref().and_then(StoreName::path) else { return failure };
         // Read one byte, because opening also succeeds for a directory.
@@ -194,71 +199,6 @@ impl Tickets {
             Err(error) => Failure::UnreadableKeytab(path.into(), error),
             Ok(_) if error.minor as i32 == NO_CACHE => Failure::NoKey(path.into()),
             Ok(_) => failure,
-        }
-    }
-}
-
-/// The name of a keytab or a ticket cache, with its type: `FILE:/etc/app.keytab`, `KCM:1000`.
-#[derive(Clone, Debug)]
-pub(crate) struct StoreName(OsString);
-
-impl StoreName {
-    /// Prefixes a plain path with `FILE:`. Otherwise the library would take a colon in the path for
-    /// the end of a type. A name that starts with letters and a colon already has a type.
-    pub(crate) fn new(name: &OsStr) -> Self {
-        let has_type = name.as_bytes().iter().find(|byte| !byte.is_ascii_alphabetic()) == Some(&b':');
-        let mut full = OsString::from(if has_type { "" } else { "FILE:" });
-        full.push(name);
-        Self(full)
-    }
-
-    fn path(&self) -> Option<&Path> {
-        self.0.as_bytes().strip_prefix(b"FILE:").map(|path| Path::new(OsStr::from_bytes(path)))
-    }
-
-    fn is_same(&self, other: &Self) -> bool {
-        let file = |name: &Self| fs::canonicalize(name.path()?).ok();
-        self.0 == other.0 || file(self).is_some_and(|path| Some(path) == file(other))
-    }
-
-    fn to_c(&self, nul_message: &'static str) -> Result<CString, Failure> {
-        CString::new(self.0.as_bytes()).map_err(|_| Failure::Other(nul_message))
-    }
-}
-
-impl fmt::Display for StoreName {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(&self.0.to_string_lossy())
-    }
-}
-
-/// A ticket cache in the memory of the process. It gets its name when it is first used.
-#[derive(Debug, Default)]
-pub(crate) struct MemoryCache(OnceLock<CString>);
-
-impl MemoryCache {
-    fn is_unused(&self) -> bool {
-        self.0.get().is_none()
-    }
-
-    fn name(&self) -> &CStr {
-        static COUNT: AtomicU64 = AtomicU64::new(0);
-        self.0.get_or_init(|| {
-            // The random part keeps names unique if the process links a second version of this
-            // crate, which has its own `COUNT`.
-            let random = RandomState::new().hash_one(());
-            let name = format!("MEMORY:zk-gssapi-{}-{random:x}", COUNT.fetch_add(1, Ordering::Relaxed));
-            CString::new(name).expect("the name has no NUL")
-        })
-    }
-}
-
-/// Destroys the cache. Otherwise the library would keep the tickets until the process ends.
-impl Drop for MemoryCache {
-    fn drop(&mut self) {
-        let Some(name) = self.0.get() else { return };
-        if let Some(store) = CredentialStore::get() {
-            store.destroy(name);
         }
     }
 }

@@ -56,8 +56,7 @@ pub enum Sasl {
 impl Sasl {
     pub(crate) fn parse(text: &str) -> Result<Self, &'static str> {
         const EXPECTED: &str = "expected digest-md5:USER:PASSWORD or kerberos";
-        // Drop the final line breaks that `echo` and editors add.
-        let text = value::secret(text);
+        let text = value::trim_line_breaks(text);
         if text.contains(['\r', '\n']) {
             return Err(SEVERAL_LINES);
         }

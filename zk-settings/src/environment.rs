@@ -98,7 +98,7 @@ impl Variables<'_> {
     fn raw(&self, name: &str) -> Option<OsString> {
         let raw = self.0(name)?;
         let trimmed = match raw.to_str() {
-            Some(text) => OsString::from(value::secret(text)),
+            Some(text) => OsString::from(value::trim_line_breaks(text)),
             None => raw,
         };
         if trimmed.is_empty() { None } else { Some(trimmed) }

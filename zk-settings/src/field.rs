@@ -83,8 +83,7 @@ impl<'de, T: Deserialize<'de>> Visitor<'de> for FieldVisitor<T> {
     }
 }
 
-/// Reads a single value, and parses it.
-fn one<'de, D: Deserializer<'de>, T, E: fmt::Display>(
+fn parse_scalar<'de, D: Deserializer<'de>, T, E: fmt::Display>(
     deserializer: D,
     parse: impl FnOnce(&str) -> Result<T, E>,
 ) -> Result<Option<T>, D::Error> {
@@ -96,7 +95,7 @@ fn one<'de, D: Deserializer<'de>, T, E: fmt::Display>(
 }
 
 /// Reads a string or a list of strings.
-fn many<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Option<Vec<String>>, D::Error> {
+fn string_list<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Option<Vec<String>>, D::Error> {
     let text = |found| match found {
         FieldValue::Text(text) => Ok(text),
         _ => Err(D::Error::custom("expected a string or a list of strings")),
@@ -109,11 +108,11 @@ fn many<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Option<Vec<String>
 }
 
 /// Reads `["a", "b"]` or `"a,b"`, and passes `a,b` to `parse`.
-fn joined<'de, D: Deserializer<'de>, T, E: fmt::Display>(
+fn parse_joined<'de, D: Deserializer<'de>, T, E: fmt::Display>(
     deserializer: D,
     parse: impl FnOnce(&str) -> Result<T, E>,
 ) -> Result<Option<T>, D::Error> {
-    many(deserializer)?.map(|items| parse(&items.join(","))).transpose().map_err(D::Error::custom)
+    string_list(deserializer)?.map(|items| parse(&items.join(","))).transpose().map_err(D::Error::custom)
 }
 
 pub(crate) fn table<'de, D: Deserializer<'de>, T: Deserialize<'de> + Default>(deserializer: D) -> Result<T, D::Error> {
@@ -125,7 +124,7 @@ pub(crate) fn table<'de, D: Deserializer<'de>, T: Deserialize<'de> + Default>(de
 }
 
 pub(crate) fn text<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Option<String>, D::Error> {
-    one(deserializer, |text| if text.is_empty() { Err("the value is empty") } else { Ok(text.to_owned()) })
+    parse_scalar(deserializer, |text| if text.is_empty() { Err("the value is empty") } else { Ok(text.to_owned()) })
 }
 
 pub(crate) fn path<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Option<PathBuf>, D::Error> {
@@ -133,40 +132,40 @@ pub(crate) fn path<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Option<
 }
 
 pub(crate) fn duration<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Option<Duration>, D::Error> {
-    one(deserializer, value::duration)
+    parse_scalar(deserializer, value::duration)
 }
 
 pub(crate) fn size<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Option<usize>, D::Error> {
-    one(deserializer, value::size)
+    parse_scalar(deserializer, value::size)
 }
 
 pub(crate) fn count<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Option<usize>, D::Error> {
-    one(deserializer, value::count)
+    parse_scalar(deserializer, value::count)
 }
 
 pub(crate) fn boolean<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Option<bool>, D::Error> {
-    one(deserializer, value::boolean)
+    parse_scalar(deserializer, value::boolean)
 }
 
 pub(crate) fn sasl<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Option<Sasl>, D::Error> {
-    one(deserializer, Sasl::parse)
+    parse_scalar(deserializer, Sasl::parse)
 }
 
 pub(crate) fn servers<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Option<ConnectString>, D::Error> {
-    joined(deserializer, str::parse)
+    parse_joined(deserializer, str::parse)
 }
 
 pub(crate) fn acl<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Option<Vec<Acl>>, D::Error> {
-    joined(deserializer, Acl::parse_list)
+    parse_joined(deserializer, Acl::parse_list)
 }
 
 pub(crate) fn names<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Option<Vec<String>>, D::Error> {
-    Ok(many(deserializer)?.map(|items| value::list(&items.join(","))))
+    Ok(string_list(deserializer)?.map(|items| value::list(&items.join(","))))
 }
 
 pub(crate) fn auth<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Vec<AuthInfo>, D::Error> {
     let parse = |text: String| parse_auth(text.as_bytes()).map_err(|error| D::Error::custom(error.reason()));
-    many(deserializer)?.into_iter().flatten().map(parse).collect()
+    string_list(deserializer)?.into_iter().flatten().map(parse).collect()
 }
 
 /// Reads `"secret"`, without its final line breaks, or `{ file = "path" }`.
@@ -180,7 +179,7 @@ pub(crate) fn password<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Opt
 
     match FieldValue::deserialize(deserializer) {
         Ok(FieldValue::Null) => Ok(None),
-        Ok(FieldValue::Text(text)) => Ok(Some(Password::Text(value::secret(&text).into()))),
+        Ok(FieldValue::Text(text)) => Ok(Some(Password::Text(value::trim_line_breaks(&text).into()))),
         Ok(FieldValue::Table(InFile { file: Some(path) })) => Ok(Some(Password::File(path))),
         // Numbers are refused too: the parser may have changed the spelling of 0123 or 1e3.
         _ => Err(D::Error::custom("expected a password in quotes, or a table with the key `file` alone")),

@@ -45,16 +45,23 @@ pub(crate) fn decode(name: &str, bytes: &[u8], default_encoding: DefaultEncoding
     if bytes.len() > MAX_FILE_BYTES {
         return Err(SettingsError::new(name, format_args!("it is larger than the limit of {MAX_FILE_BYTES} bytes")));
     }
-    let text = match (Utf16::detect(bytes), bytes, default_encoding) {
-        (Some(encoding), ..) => encoding.decode(bytes),
-        // The three bytes are the byte-order mark of UTF-8.
-        (None, [0xef, 0xbb, 0xbf, text @ ..], _) | (None, text, DefaultEncoding::Utf8) => {
-            Some(String::from_utf8_lossy(text).into_owned())
-        }
-        (None, text, DefaultEncoding::Latin1) => Some(text.iter().copied().map(char::from).collect()),
+    let text = match Utf16::detect(bytes) {
+        Some(encoding) => encoding.decode(bytes),
+        None => Some(decode_8_bit(bytes, default_encoding)),
     };
     match text {
         Some(text) if !text.contains('\0') => Ok(text.replace("\r\n", "\n").replace('\r', "\n")),
         _ => Err(SettingsError::new(name, "it is not a text in UTF-8, UTF-16 or ISO 8859-1")),
+    }
+}
+
+fn decode_8_bit(bytes: &[u8], default_encoding: DefaultEncoding) -> String {
+    const UTF8_BYTE_ORDER_MARK: &[u8] = &[0xef, 0xbb, 0xbf];
+    if let Some(text) = bytes.strip_prefix(UTF8_BYTE_ORDER_MARK) {
+        return String::from_utf8_lossy(text).into_owned();
+    }
+    match default_encoding {
+        DefaultEncoding::Utf8 => String::from_utf8_lossy(bytes).into_owned(),
+        DefaultEncoding::Latin1 => bytes.iter().copied().map(char::from).collect(),
     }
 }

@@ -36,6 +36,7 @@
 //! `zk-proto/docs/features.md` in the repository.
 #![cfg_attr(docsrs, feature(doc_cfg))]
 
+mod acl;
 mod credentials;
 mod environment;
 mod error;
@@ -51,12 +52,12 @@ mod toml_file;
 mod unknown_variables;
 mod value;
 
+#[doc(hidden)]
+pub use acl::{is_secret_of_kafka, lacks_hash};
 pub use credentials::{Password, Sasl, parse_auth};
 pub use error::SettingsError;
 pub use file::MAX_FILE_BYTES;
 pub use kerberos::{KerberosLogin, KerberosSettings};
 pub use limits::LimitSettings;
 pub use settings::Settings;
-#[doc(hidden)]
-pub use settings::{is_secret_of_kafka, lacks_hash};
 pub use tls::TlsSettings;

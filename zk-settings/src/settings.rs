@@ -12,7 +12,12 @@ use serde::Deserialize;
 use zk_proto::{AuthInfo, ConnectString, Security, client::Builder, record::Acl};
 
 use crate::{
-    credentials::Sasl, error::SettingsError, field, file, java, kerberos::KerberosSettings, limits::LimitSettings,
+    acl::{is_secret_of_kafka, lacks_hash},
+    credentials::Sasl,
+    error::SettingsError,
+    field, file, java,
+    kerberos::KerberosSettings,
+    limits::LimitSettings,
     tls::TlsSettings,
 };
 
@@ -110,7 +115,7 @@ pub struct Settings {
     /// Whether one layer turns TLS on, while the servers come from a lower layer that marks them
     /// all `tcp://`. TLS would then apply to no server, so `builder` fails.
     #[serde(skip)]
-    pub(crate) is_tls_over_plain: bool,
+    pub(crate) has_tls_conflict: bool,
     /// Whether `default_acl` comes from `zookeeper.set.acl`.
     #[serde(skip)]
     pub(crate) is_kafka_acl: bool,
@@ -137,18 +142,11 @@ impl Settings {
     /// come from `lower` and are all marked `tcp://`, [`builder`](Self::builder) fails.
     #[must_use]
     pub fn or(self, mut lower: Self) -> Self {
-        if self.sasl.is_some() || self.jaas.is_some() {
-            lower.jaas = None;
-        }
-        if self.jaas.is_some() || self.jaas_section.is_some() {
-            lower.sasl = None;
-        }
-        if self.jaas.is_some() || self.setting_that_needs_login().is_some() {
-            lower.jaas_enabled = None;
-        }
-        let is_tls_unused = lower.is_tls_over_plain || (self.tls.is_enabled() && lower.has_only_plain_servers());
+        self.unset_sasl_conflicts_in(&mut lower);
+        let lower_servers_conflict =
+            lower.has_tls_conflict || (self.tls.is_enabled() && lower.has_only_plain_servers());
         Self {
-            is_tls_over_plain: self.is_tls_over_plain || (self.servers.is_none() && is_tls_unused),
+            has_tls_conflict: self.has_tls_conflict || (self.servers.is_none() && lower_servers_conflict),
             servers: self.servers.or(lower.servers),
             session_timeout: self.session_timeout.or(lower.session_timeout),
             connect_timeout: self.connect_timeout.or(lower.connect_timeout),
@@ -171,6 +169,18 @@ impl Settings {
             limits: self.limits.or(lower.limits),
             tls: self.tls.or(lower.tls),
             warnings: [self.warnings, lower.warnings].concat(),
+        }
+    }
+
+    fn unset_sasl_conflicts_in(&self, lower: &mut Self) {
+        if self.sasl.is_some() || self.jaas.is_some() {
+            lower.jaas = None;
+        }
+        if self.jaas.is_some() || self.jaas_section.is_some() {
+            lower.sasl = None;
+        }
+        if self.jaas.is_some() || self.setting_that_needs_login().is_some() {
+            lower.jaas_enabled = None;
         }
     }
 
@@ -215,7 +225,7 @@ impl Settings {
     ///
     /// When a file is unusable, or the settings for SASL contradict each other or lack a login.
     pub fn resolve(mut self) -> Result<Self, SettingsError> {
-        let is_tls_decided = self.tls.decision().is_some();
+        let is_tls_decided = self.tls.enabled_or_implied().is_some();
         self = self.over_client_config(is_tls_decided)?;
         if self.default_acl.iter().flatten().any(lacks_hash) {
             let reason = "an entry of the scheme digest needs USER:HASH, not a password: \"zk digest\" prints that id";
@@ -285,54 +295,18 @@ impl Settings {
         for warning in &settings.warnings {
             tracing::warn!(target: "zk::settings", "{warning}");
         }
-        if settings.is_tls_over_plain && settings.tls.is_enabled() && settings.has_only_plain_servers() {
+        if settings.has_tls_conflict && settings.tls.is_enabled() && settings.has_only_plain_servers() {
             let reason = "it applies to no server, because servers, ZK_SERVERS or zookeeper.connect of a lower \
                           layer marks all as tcp://: delete that, or set the servers in the layer that turns TLS on";
             return Err(SettingsError::new("TLS", reason));
         }
-        let has_acl_of_kafka = settings.has_acl_of_kafka();
-        let servers = settings.servers.ok_or_else(|| {
+        let servers = settings.servers.clone().ok_or_else(|| {
             SettingsError::new("servers", "none are set: set ZK_SERVERS, or `servers` in the file of settings")
         })?;
         let mut builder = Builder::from_config(servers.into()).limits(settings.limits.build());
-        if let Some(duration) = settings.session_timeout {
-            builder = builder.session_timeout(duration);
-        }
-        if let Some(duration) = settings.connect_timeout {
-            builder = builder.connect_timeout(duration);
-        }
-        if let Some(duration) = settings.request_timeout {
-            builder = builder.request_timeout(duration);
-        }
-        if let Some(duration) = settings.close_timeout {
-            builder = builder.close_timeout(duration);
-        }
-        if let Some(duration) = settings.give_up_after {
-            builder = builder.give_up_after(duration);
-        }
-        if let Some(duration) = settings.late_write_wait {
-            builder = builder.late_write_wait(duration);
-        }
-        for auth in settings.auth {
-            builder = builder.auth(auth);
-        }
-        if settings.fail_fast == Some(true) {
-            builder = builder.fail_fast();
-        }
-        if settings.read_only == Some(true) {
-            builder = builder.read_only();
-        }
-        if settings.container_ancestors == Some(true) {
-            builder = builder.container_ancestors();
-        }
-        if let Some(acl) = &settings.default_acl {
-            builder = builder.default_acl(acl);
-        }
-        if has_acl_of_kafka {
-            builder = builder.default_acl_by_path(|path| is_secret_of_kafka(path).then(Acl::creator_all));
-        }
+        builder = settings.apply_client_options(builder);
         #[cfg(feature = "tls")]
-        if let Some(tls) = settings.tls.build_within(settings.connect_timeout)? {
+        if let Some(tls) = settings.tls.build_with_pipe_timeout(settings.connect_timeout)? {
             builder = builder.tls(tls);
         }
         #[cfg(not(feature = "tls"))]
@@ -344,6 +318,46 @@ impl Settings {
             builder = builder.sasl(sasl.factory(&settings.kerberos)?);
         }
         Ok(builder)
+    }
+
+    fn apply_client_options(&self, mut builder: Builder) -> Builder {
+        if let Some(duration) = self.session_timeout {
+            builder = builder.session_timeout(duration);
+        }
+        if let Some(duration) = self.connect_timeout {
+            builder = builder.connect_timeout(duration);
+        }
+        if let Some(duration) = self.request_timeout {
+            builder = builder.request_timeout(duration);
+        }
+        if let Some(duration) = self.close_timeout {
+            builder = builder.close_timeout(duration);
+        }
+        if let Some(duration) = self.give_up_after {
+            builder = builder.give_up_after(duration);
+        }
+        if let Some(duration) = self.late_write_wait {
+            builder = builder.late_write_wait(duration);
+        }
+        for auth in &self.auth {
+            builder = builder.auth(auth.clone());
+        }
+        if self.fail_fast == Some(true) {
+            builder = builder.fail_fast();
+        }
+        if self.read_only == Some(true) {
+            builder = builder.read_only();
+        }
+        if self.container_ancestors == Some(true) {
+            builder = builder.container_ancestors();
+        }
+        if let Some(acl) = &self.default_acl {
+            builder = builder.default_acl(acl);
+        }
+        if self.has_acl_of_kafka() {
+            builder = builder.default_acl_by_path(|path| is_secret_of_kafka(path).then(Acl::creator_all));
+        }
+        builder
     }
 }
 
@@ -373,26 +387,4 @@ impl fmt::Debug for Settings {
             .field("tls", &self.tls)
             .finish_non_exhaustive()
     }
-}
-
-/// Returns whether a `digest` ACL entry has something other than a Base64 hash after `USER:`, such
-/// as a password. Servers accept such an entry, and show it to clients that read the ACL.
-pub fn lacks_hash(entry: &Acl) -> bool {
-    /// The unpadded Base64 lengths of MD5, SHA-1, SHA-2 and SHA-3 hashes. A server's `digestAlg`
-    /// selects one of them.
-    const LENGTHS: [usize; 6] = [22, 27, 38, 43, 64, 86];
-    let hash = entry.id.id.as_deref().and_then(|id| id.split_once(':')).map_or("", |(_, hash)| hash);
-    let digits = hash.trim_end_matches('=');
-    let is_base64 = digits.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"+/".contains(&byte));
-    let has_size = LENGTHS.contains(&digits.len()) && hash.len() == digits.len().next_multiple_of(4);
-    // Hex digits are valid Base64 too, so a hex string could pass both checks above.
-    let is_hex = hash.bytes().all(|byte| byte.is_ascii_hexdigit());
-    entry.id.scheme.as_deref() == Some("digest") && (!is_base64 || !has_size || is_hex)
-}
-
-/// Returns whether Kafka lets only the creator read a node (`ZkData.sensitivePath`). Kafka's chroot
-/// need not be this client's, so any prefix counts.
-pub fn is_secret_of_kafka(path: &str) -> bool {
-    const ROOTS: [&str; 3] = ["/config/users", "/config/brokers", "/delegation_token/tokens"];
-    zk_proto::path::ancestors(path).any(|node| ROOTS.iter().any(|root| node.ends_with(root)))
 }

@@ -31,7 +31,7 @@ const SECURITY_WORDS: [&str; 14] = [
 const NEGATIONS: [&str; 4] = ["_DISABLE", "_NO_", "_SKIP", "_WITHOUT"];
 
 /// Words that name no feature, such as all but `TLS` in `ZK_CLIENT_USE_TLS`.
-const FILLERS: [&str; 5] = ["ZK", "CLIENT", "ENABLE", "ENABLED", "USE"];
+const NEUTRAL_WORDS: [&str; 5] = ["ZK", "CLIENT", "ENABLE", "ENABLED", "USE"];
 
 impl Settings {
     /// Fails if an unknown variable looks like a security setting. Only warns if the variable seems
@@ -69,7 +69,7 @@ impl Settings {
             "TLS" | "SSL" | "SECURE" => self.tls.is_enabled(),
             "SASL" => has_login,
             "AUTH" => has_login || !self.auth.is_empty(),
-            _ => FILLERS.contains(&word),
+            _ => NEUTRAL_WORDS.contains(&word),
         };
         has_value(name, &["true", "1", "yes", "on"]) && name.split('_').all(is_on)
     }
@@ -117,13 +117,18 @@ fn is_security_setting(name: &str, present: &[String]) -> bool {
         return false;
     }
     let is_off = has_value(name, &["false", "0", "no", "off", "none"]) && !has_any(&NEGATIONS);
-    // Kubernetes and Docker set these for a service `zk-tls`: `ZK_TLS_SERVICE_HOST`,
-    // `ZK_TLS_PORT_2281_TCP_ADDR` and the like.
-    let is_container_variable =
-        name.ends_with("_SERVICE_HOST") || name.split('_').any(|word| matches!(word, "PORT" | "ENV"));
-    // A script may build `ZK_SASL` from parts such as `ZK_SASL_PASSWORD`, so the parts are harmless
-    // if the whole is set. A name such as `ZK_SASL_FILE` does not count as a part.
-    let is_part_of = |whole: &String| matches!(whole.as_str(), "ZK_AUTH" | "ZK_SASL") && name.starts_with(whole);
-    let is_part = present.iter().any(is_part_of) && !name.ends_with("_FILE");
-    !is_off && !is_container_variable && !is_part
+    !is_off && !is_container_variable(name) && !is_part_of_credentials(name, present)
+}
+
+/// Kubernetes and Docker set these for a service `zk-tls`: `ZK_TLS_SERVICE_HOST`,
+/// `ZK_TLS_PORT_2281_TCP_ADDR` and the like.
+fn is_container_variable(name: &str) -> bool {
+    name.ends_with("_SERVICE_HOST") || name.split('_').any(|word| matches!(word, "PORT" | "ENV"))
+}
+
+/// A script may build `ZK_SASL` from parts such as `ZK_SASL_PASSWORD`, so the parts are harmless if
+/// `ZK_SASL` is set too. `ZK_SASL_FILE` is not a part.
+fn is_part_of_credentials(name: &str, present: &[String]) -> bool {
+    let mut credentials = present.iter().filter(|variable| matches!(variable.as_str(), "ZK_AUTH" | "ZK_SASL"));
+    !name.ends_with("_FILE") && credentials.any(|variable| name.starts_with(variable.as_str()))
 }

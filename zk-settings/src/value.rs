@@ -54,7 +54,7 @@ pub(crate) fn boolean(text: &str) -> Result<bool, &'static str> {
 
 /// Drops the final line breaks of a secret, which `echo` and editors add. As part of a password,
 /// they would authenticate the client as a different identity.
-pub(crate) fn secret(text: &str) -> &str {
+pub(crate) fn trim_line_breaks(text: &str) -> &str {
     text.trim_end_matches(['\r', '\n'])
 }
 

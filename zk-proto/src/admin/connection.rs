@@ -32,7 +32,7 @@ impl Connection {
 
     /// Returns the session, if there is one.
     pub fn session(&self) -> Option<SessionId> {
-        self.get("sid").and_then(hexadecimal).map(SessionId)
+        self.get("sid").and_then(parse_hex).map(SessionId)
     }
 }
 
@@ -41,7 +41,6 @@ pub(super) fn parse_all(text: &str) -> Option<Vec<Connection>> {
     text.lines().filter(|line| !line.is_empty()).map(parse).collect()
 }
 
-/// Parses a line.
 pub(super) fn parse(line: &str) -> Option<Connection> {
     let (peer, rest) = line.strip_prefix(' ')?.split_once('(')?;
     let peer = match peer.strip_prefix('/') {
@@ -59,7 +58,7 @@ pub(super) fn parse(line: &str) -> Option<Connection> {
 }
 
 /// Parses `0x…` as 64 bits, with the highest bit as the sign.
-pub(super) fn hexadecimal(text: &str) -> Option<i64> {
+pub(super) fn parse_hex(text: &str) -> Option<i64> {
     let digits = text.strip_prefix("0x").filter(|digits| !digits.starts_with('+'))?;
     u64::from_str_radix(digits, 16).ok().map(|bits| i64::from_ne_bytes(bits.to_ne_bytes()))
 }
@@ -95,10 +94,10 @@ mod tests {
 
     #[test]
     fn session_ids_with_the_highest_bit_are_negative() {
-        assert_eq!(hexadecimal("0xffffffffffffffff"), Some(-1));
-        assert_eq!(hexadecimal("0x0"), Some(0));
+        assert_eq!(parse_hex("0xffffffffffffffff"), Some(-1));
+        assert_eq!(parse_hex("0x0"), Some(0));
         for bad in ["0x", "12", "0x10000000000000000", "0x+1", "0xg"] {
-            assert_eq!(hexadecimal(bad), None, "{bad}");
+            assert_eq!(parse_hex(bad), None, "{bad}");
         }
     }
 }

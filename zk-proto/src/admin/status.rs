@@ -6,7 +6,7 @@ use alloc::{
 };
 use core::fmt;
 
-use super::connection::{self, Connection, hexadecimal};
+use super::connection::{self, Connection, parse_hex};
 use crate::ids::Zxid;
 
 const VERSION_PREFIXES: [&str; 2] = ["Zookeeper version: ", "ClickHouse Keeper version: "];
@@ -113,7 +113,7 @@ fn zxid(value: &str) -> Option<Zxid> {
     if value == "0x" {
         return Some(Zxid(0));
     }
-    hexadecimal(value).or_else(|| value.parse().ok()).map(Zxid)
+    parse_hex(value).or_else(|| value.parse().ok()).map(Zxid)
 }
 
 impl Latency {

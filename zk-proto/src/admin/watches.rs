@@ -7,7 +7,7 @@ use alloc::{
     vec::Vec,
 };
 
-use super::connection::hexadecimal;
+use super::connection::parse_hex;
 use crate::ids::SessionId;
 
 /// The answer to `wchs`. It counts only one-shot data watches.
@@ -38,13 +38,13 @@ impl WatchSummary {
 /// Parses sessions with their paths, as in `wchc`. Returns `None` when the lines have another form.
 pub(super) fn paths_by_session<'a>(lines: impl Iterator<Item = &'a str>) -> Option<Vec<(SessionId, Vec<String>)>> {
     let groups = groups(lines)?;
-    groups.into_iter().map(|(session, paths)| Some((self::session(session)?, strings(paths)))).collect()
+    groups.into_iter().map(|(session, paths)| Some((session_id(session)?, strings(paths)))).collect()
 }
 
 /// Parses paths with their sessions, as in `wchp`.
 pub(super) fn sessions_by_path(text: &str) -> Option<Vec<(String, Vec<SessionId>)>> {
     let groups = groups(text.lines())?.into_iter().map(|(path, sessions)| {
-        let sessions = sessions.into_iter().map(session).collect::<Option<_>>()?;
+        let sessions = sessions.into_iter().map(session_id).collect::<Option<_>>()?;
         path.starts_with('/').then(|| (path.to_string(), sessions))
     });
     groups.collect()
@@ -71,8 +71,8 @@ fn groups<'a>(lines: impl Iterator<Item = &'a str>) -> Option<Vec<(&'a str, Vec<
     Some(groups)
 }
 
-fn session(text: &str) -> Option<SessionId> {
-    hexadecimal(text.trim_end_matches(':')).map(SessionId)
+fn session_id(text: &str) -> Option<SessionId> {
+    parse_hex(text.trim_end_matches(':')).map(SessionId)
 }
 
 fn strings(texts: Vec<&str>) -> Vec<String> {

@@ -6,10 +6,7 @@ use alloc::vec::Vec;
 
 use bytes::BytesMut;
 
-use super::{
-    records::{StatPersisted, TxnDigest},
-    tree::{Node, Tree},
-};
+use super::{Node, StatPersisted, Tree, TxnDigest};
 use crate::wire::{Encoder, Jute};
 
 /// The version of the algorithm. All releases since 3.6 write it.
@@ -28,7 +25,7 @@ impl Tree {
     ///
     /// Returns `None` for another version of the algorithm, and when not all nodes are known.
     pub fn digest(&self, version: i32) -> Option<i64> {
-        (version == VERSION && self.has_all_nodes()).then(|| sum(self.hashed_nodes()))
+        (version == VERSION && self.has_all_nodes()).then(|| crc_sum(self.hashed_nodes()))
     }
 
     /// Returns whether the tree has the digest of a log or snapshot of the same transaction.
@@ -46,9 +43,9 @@ impl Tree {
         // Only non-ASCII paths depend on the charset. Subtract their CRCs from the sum, and add
         // them back as hashed in each candidate charset.
         let not_ascii: Vec<_> = self.hashed_nodes().filter(|(path, _)| !path.is_ascii()).collect();
-        let ascii_sum = in_utf8.wrapping_sub(sum(not_ascii.iter().copied()));
+        let ascii_sum = in_utf8.wrapping_sub(crc_sum(not_ascii.iter().copied()));
         let matches = |encode: Encode<'_>| {
-            let rest = sum(not_ascii.iter().map(|(path, node)| (encode(path), *node)));
+            let rest = crc_sum(not_ascii.iter().map(|(path, node)| (encode(path), *node)));
             ascii_sum.wrapping_add(rest) == expected.tree_digest
         };
         let matches_builtin =
@@ -69,7 +66,7 @@ fn encode_single_byte(path: &str, last: u8) -> Vec<u8> {
     path.chars().map(|character| u8::try_from(character).ok().filter(|byte| *byte <= last).unwrap_or(b'?')).collect()
 }
 
-fn sum<'a>(nodes: impl Iterator<Item = (impl AsRef<[u8]>, &'a Node)>) -> i64 {
+fn crc_sum<'a>(nodes: impl Iterator<Item = (impl AsRef<[u8]>, &'a Node)>) -> i64 {
     nodes.fold(0, |sum, (path, node)| sum.wrapping_add(i64::from(node_crc(path.as_ref(), node))))
 }
 

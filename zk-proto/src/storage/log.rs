@@ -64,8 +64,12 @@ impl LogDecoder {
     /// When this is not a log, or the beginning of the next record cannot be found. `input` then
     /// stays as it is.
     pub fn decode(&mut self, input: &mut BytesMut) -> Result<Option<LogItem>, StorageError> {
-        if self.state == State::Header && !self.take_header(input)? {
-            return Ok(None);
+        if self.state == State::Header {
+            if !take_header(input, MAGIC, "transaction log")? {
+                return Ok(None);
+            }
+            self.offset += FileHeader::MIN_BYTES as u64;
+            self.state = State::Records;
         }
         if self.state == State::Records {
             if let Some(item) = self.take_record(input)? {
@@ -93,30 +97,21 @@ impl LogDecoder {
         Err(self.error(StorageErrorKind::Truncated { inside }))
     }
 
-    fn take_header(&mut self, input: &mut BytesMut) -> Result<bool, StorageError> {
-        if !take_header(input, MAGIC, "transaction log")? {
-            return Ok(false);
-        }
-        self.offset += FileHeader::MIN_BYTES as u64;
-        self.state = State::Records;
-        Ok(true)
-    }
-
     fn take_record(&mut self, input: &mut BytesMut) -> Result<Option<LogItem>, StorageError> {
-        let Some(prefix) = input.first_chunk::<PREFIX_BYTES>() else { return Ok(None) };
-        let [checksum @ .., l0, l1, l2, l3] = *prefix;
-        let checksum = i64::from_be_bytes(checksum);
-        let claimed_len = i32::from_be_bytes([l0, l1, l2, l3]);
+        let Some(mut prefix) = input.get(..PREFIX_BYTES) else { return Ok(None) };
+        let checksum = prefix.get_i64();
+        let claimed_len = prefix.get_i32();
+        let start = self.offset;
+        let damaged = |kind| Ok(Some(LogItem::Damaged(StorageError { offset: start, kind })));
         if claimed_len == 0 {
             self.state = State::Padding;
             if checksum == 0 {
                 return Ok(None);
             }
             // Only the prefix of this record was written.
-            let offset = self.offset;
             input.advance(PREFIX_BYTES);
             self.offset += PREFIX_BYTES as u64;
-            return Ok(Some(LogItem::Damaged(StorageError { offset, kind: StorageErrorKind::EndMark })));
+            return damaged(StorageErrorKind::EndMark);
         }
         let len = usize::try_from(claimed_len).ok().filter(|len| *len <= LIMIT_BYTES);
         let len = len.ok_or_else(|| self.error(StorageErrorKind::Length { of: "record", length: claimed_len }))?;
@@ -125,8 +120,6 @@ impl LogDecoder {
         if input.len() < total {
             return Ok(None);
         }
-        let start = self.offset;
-        let damaged = |kind| Ok(Some(LogItem::Damaged(StorageError { offset: start, kind })));
         let mut bytes = input.split_to(total).freeze();
         self.offset += total as u64;
         bytes.advance(PREFIX_BYTES);

@@ -50,6 +50,7 @@
 
 mod digest;
 mod log;
+mod node;
 mod records;
 mod snapshot;
 mod tree;
@@ -60,9 +61,10 @@ use alloc::string::String;
 use crate::wire::DecodeError;
 
 pub use log::{LogDecoder, LogItem};
+pub use node::{Node, Owner};
 pub use records::*;
 pub use snapshot::{AclList, SnapshotDecoder, SnapshotEnd, SnapshotItem, ZxidDigest};
-pub use tree::{Before, Change, ChangeKind, Node, Owner, Scope, Tree};
+pub use tree::{Before, Change, ChangeKind, Scope, Tree};
 pub use txn::{LogRecord, SubTxn, Txn};
 
 /// The maximum length of a record, path or node's data. Servers accept requests of 1 MiB, unless

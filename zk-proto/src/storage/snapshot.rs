@@ -15,7 +15,6 @@ use super::{
     records::{FileHeader, StatPersisted},
 };
 use crate::{
-    acl::Perms,
     ids::{SessionId, Zxid},
     record::{Acl, Id},
     wire::{DecodeError, Decoder, Jute, Text},
@@ -51,8 +50,7 @@ pub struct SnapshotDecoder {
     offset: u64,
     checksum: Adler32,
     state: State,
-    /// The ACL table, by key.
-    lists: BTreeMap<i64, AclList>,
+    acls: BTreeMap<i64, AclList>,
 }
 
 #[derive(Debug)]
@@ -129,7 +127,6 @@ impl Default for SnapshotDecoder {
     }
 }
 
-/// The result of a step.
 enum Step {
     NeedMoreInput,
     Continue,
@@ -139,7 +136,7 @@ enum Step {
 impl SnapshotDecoder {
     /// Creates a decoder, which starts at the first byte of a file.
     pub fn new() -> Self {
-        Self { offset: 0, checksum: Adler32::new(), state: State::Header, lists: BTreeMap::new() }
+        Self { offset: 0, checksum: Adler32::new(), state: State::Header, acls: BTreeMap::new() }
     }
 
     /// Returns the number of decoded bytes.
@@ -179,11 +176,14 @@ impl SnapshotDecoder {
         if !matches!(self.state, State::Trailer) || rest.len() < SEAL_BYTES {
             return Err(self.error(StorageErrorKind::Truncated { inside }));
         }
-        // The seal of the tree comes first.
-        let mut rest = self.take_sealed(rest, 0).ok_or_else(|| self.error(StorageErrorKind::Checksum))?;
+        let after_tree = self.take_sealed(rest, 0).ok_or_else(|| self.error(StorageErrorKind::Checksum))?;
+        self.read_trailer(after_tree)
+    }
+
+    /// The parts after the tree have no type tags. A valid seal after 8 bytes identifies the zxid.
+    /// Anything else must be the digest.
+    fn read_trailer(&mut self, mut rest: &[u8]) -> Result<SnapshotEnd, StorageError> {
         let mut end = SnapshotEnd::default();
-        // The appended parts have no type tags. A valid seal after 8 bytes identifies the zxid.
-        // Anything else must be the digest.
         while !rest.is_empty() {
             if let Some(after) = self.take_sealed(rest, Zxid::MIN_BYTES) {
                 end.last_zxid = Decoder::new(Bytes::copy_from_slice(rest)).get().ok();
@@ -236,7 +236,7 @@ impl SnapshotDecoder {
                 self.state = State::AclEntries { acls_left, key, left, entries: Vec::new() };
             }
             State::AclEntries { acls_left, key, left: 0, entries } => {
-                self.lists.insert(*key, entries.as_slice().into());
+                self.acls.insert(*key, entries.as_slice().into());
                 self.state = State::Acls { left: *acls_left };
             }
             State::AclEntries { .. } => return self.decode_acl_entry(input),
@@ -249,7 +249,7 @@ impl SnapshotDecoder {
         Ok(Step::Continue)
     }
 
-    /// Decodes an entry of an access control list: permissions, scheme and id.
+    /// Decodes an entry of an ACL: permissions, scheme and id.
     fn decode_acl_entry(&mut self, input: &mut BytesMut) -> Result<Step, StorageError> {
         let scheme_at = PERMS_BYTES;
         let Some(scheme_len) = self.length_at(input, scheme_at, "scheme")? else { return Ok(Step::NeedMoreInput) };
@@ -262,7 +262,7 @@ impl SnapshotDecoder {
         let entry: Acl = self.take(input, total).get().map_err(|error| self.error(error.into()))?;
         if let State::AclEntries { left, entries, .. } = &mut self.state {
             *left -= 1;
-            entries.push(detached(&entry));
+            entries.push(copy_acl(&entry));
         }
         Ok(Step::Continue)
     }
@@ -292,17 +292,15 @@ impl SnapshotDecoder {
         let data = node.buffer()?;
         let key = node.long()?;
         let stat = node.get()?;
-        let acl = if key == OPEN_ACL_KEY { Some(self.open_acl()) } else { self.lists.get(&key).cloned() };
+        let acl = if key == OPEN_ACL_KEY { Some(self.open_acl()) } else { self.acls.get(&key).cloned() };
         Ok(SnapshotItem::Node { path, data, acl, stat })
     }
 
-    /// Returns the open access control list, which nearly every node has. It has no entry in the
-    /// file.
+    /// Returns the open ACL, which has no entry in the file.
     fn open_acl(&mut self) -> AclList {
-        self.lists.entry(OPEN_ACL_KEY).or_insert_with(|| Acl::open().into()).clone()
+        self.acls.entry(OPEN_ACL_KEY).or_insert_with(|| Acl::open().into()).clone()
     }
 
-    /// Decodes a count.
     fn take_count(&mut self, input: &mut BytesMut, of: &'static str) -> Result<Option<i32>, StorageError> {
         let Some(count) = int_at(input, 0) else { return Ok(None) };
         if count < 0 {
@@ -381,8 +379,7 @@ fn read_digest(rest: &[u8]) -> Option<(ZxidDigest, usize)> {
 }
 
 /// Returns a copy that does not keep the read buffer alive.
-pub(super) fn detached(acl: &Acl) -> Acl {
+pub(super) fn copy_acl(acl: &Acl) -> Acl {
     let Id { scheme, id } = &acl.id;
-    let perms: Perms = acl.perms;
-    Acl { perms, id: Id { scheme: scheme.as_ref().map(Text::detach), id: id.as_ref().map(Text::detach) } }
+    Acl { perms: acl.perms, id: Id { scheme: scheme.as_ref().map(Text::detach), id: id.as_ref().map(Text::detach) } }
 }

@@ -15,15 +15,15 @@ use bytes::Bytes;
 
 use super::{
     StorageErrorKind,
-    records::{SetDataTxn, StatPersisted},
-    snapshot::{AclList, SnapshotItem, detached},
+    node::{Node, Owner},
+    records::{CreateContainerTxn, CreateTtlTxn, CreateTxn, SetDataTxn, StatPersisted},
+    snapshot::{AclList, SnapshotItem, copy_acl},
     txn::{LogRecord, Txn},
 };
 use crate::{
     code::OpCode,
     ids::{SessionId, Zxid},
-    record::{Acl, Stat},
-    wire::Text,
+    record::Acl,
 };
 
 /// The nodes of a server, or a part of them, as its files describe them.
@@ -32,14 +32,13 @@ use crate::{
 #[derive(Clone, Debug)]
 pub struct Tree {
     scope: Scope,
-    /// Whether all nodes of the scope are known, so that a missing one does not exist.
     is_whole: bool,
     nodes: BTreeMap<Arc<str>, Node>,
     ephemerals: BTreeMap<SessionId, BTreeSet<Arc<str>>>,
     /// The open sessions, with their timeouts in milliseconds.
     sessions: BTreeMap<SessionId, i32>,
     /// The ACL of the last node. Most nodes have the same ACL as the one before.
-    last_list: Option<AclList>,
+    last_acl: Option<AclList>,
 }
 
 /// Which nodes a [`Tree`] contains.
@@ -53,35 +52,6 @@ pub enum Scope {
     Node(String),
     /// The node with this path, and all nodes below it.
     Below(String),
-}
-
-/// A node.
-#[derive(Clone, Debug, PartialEq, Eq)]
-#[non_exhaustive]
-pub struct Node {
-    /// Its data.
-    pub data: Option<Bytes>,
-    /// The access control list. `None` when no file so far contains it.
-    pub acl: Option<AclList>,
-    /// The metadata. If no file so far contains the node's creation, only the fields about its data
-    /// are known, and the others are zero.
-    pub stat: StatPersisted,
-    /// The number of children in this tree.
-    pub children: u32,
-}
-
-/// The meaning of a node's stored `ephemeralOwner`: when servers delete the node automatically.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-#[non_exhaustive]
-pub enum Owner {
-    /// Never.
-    None,
-    /// When this session ends.
-    Session(SessionId),
-    /// When its last child is gone.
-    Container,
-    /// After so many milliseconds without changes and children.
-    Ttl(i64),
 }
 
 /// A change of a node by a transaction.
@@ -137,64 +107,6 @@ impl Scope {
     }
 }
 
-impl Owner {
-    /// Decodes the number that servers store: a session id, or a special value.
-    ///
-    /// A time to live has a marker byte, two zero bytes, and 40 bits of milliseconds. In a session
-    /// id, those two bytes are part of a timestamp.
-    pub fn from_stored(owner: i64) -> Self {
-        const CONTAINER: i64 = i64::MIN;
-        const TTL_BITS: i64 = (1 << 40) - 1;
-        match (owner, owner.to_be_bytes()) {
-            (0, _) => Self::None,
-            (CONTAINER, _) => Self::Container,
-            // The marker is 0xFF, or 0x80 in ZooKeeper 3.5.3.
-            (_, [0xFF | 0x80, 0, 0, ..]) => Self::Ttl(owner & TTL_BITS),
-            _ => Self::Session(SessionId(owner)),
-        }
-    }
-
-    fn to_stored(self) -> i64 {
-        match self {
-            Self::None => 0,
-            Self::Session(session) => session.0,
-            Self::Container => i64::MIN,
-            Self::Ttl(ms) => i64::from_be_bytes([0xFF, 0, 0, 0, 0, 0, 0, 0]) | ms,
-        }
-    }
-}
-
-impl Node {
-    /// Returns why servers delete the node by themselves, if they do.
-    pub fn owner(&self) -> Owner {
-        Owner::from_stored(self.stat.ephemeral_owner)
-    }
-
-    /// Returns the `Stat` that clients get.
-    pub fn client_stat(&self) -> Stat {
-        let stat = &self.stat;
-        let num_children = i32::try_from(self.children).unwrap_or(i32::MAX);
-        Stat {
-            czxid: stat.czxid,
-            mzxid: stat.mzxid,
-            ctime: stat.ctime,
-            mtime: stat.mtime,
-            version: stat.version,
-            // The stored value counts only creates, but clients see creates plus deletes. The
-            // number of deletes is creates minus children.
-            cversion: stat.cversion.wrapping_mul(2).wrapping_sub(num_children),
-            aversion: stat.aversion,
-            ephemeral_owner: match self.owner() {
-                Owner::Session(session) => session,
-                Owner::None | Owner::Container | Owner::Ttl(_) => SessionId(0),
-            },
-            data_length: i32::try_from(self.data.as_ref().map_or(0, Bytes::len)).unwrap_or(i32::MAX),
-            num_children,
-            pzxid: stat.pzxid,
-        }
-    }
-}
-
 impl Tree {
     /// Creates a tree without any knowledge: a missing node may exist.
     pub fn unknown(scope: Scope) -> Self {
@@ -204,7 +116,7 @@ impl Tree {
             nodes: BTreeMap::new(),
             ephemerals: BTreeMap::new(),
             sessions: BTreeMap::new(),
-            last_list: None,
+            last_acl: None,
         }
     }
 
@@ -223,10 +135,10 @@ impl Tree {
             children: 0,
         };
         for path in ["/", "/zookeeper", "/zookeeper/quota"] {
-            tree.attach(path.into(), node(Acl::open().into(), 0));
+            tree.insert(path.into(), node(Acl::open().into(), 0));
         }
         // Servers give this node the ACL version -1.
-        tree.attach("/zookeeper/config".into(), node(Acl::read_only().into(), -1));
+        tree.insert("/zookeeper/config".into(), node(Acl::read_only().into(), -1));
         tree
     }
 
@@ -248,7 +160,7 @@ impl Tree {
                 }
                 if self.scope.contains(&path) {
                     let data = data.map(|data| Bytes::copy_from_slice(&data));
-                    self.attach(path.as_str().into(), Node { data, acl, stat, children: 0 });
+                    self.insert(path.as_str().into(), Node { data, acl, stat, children: 0 });
                 }
             }
         }
@@ -275,7 +187,6 @@ impl Tree {
         self.is_whole
     }
 
-    /// Returns whether the tree contains all nodes of the server.
     pub(super) fn has_all_nodes(&self) -> bool {
         self.is_whole && self.scope == Scope::All
     }
@@ -298,21 +209,13 @@ impl Tree {
 
     fn apply_txn(&mut self, record: &LogRecord, op: OpCode, txn: &Txn, changes: &mut Vec<Change>) {
         let session = record.header.client_id;
-        let mut create = |path: &Option<Text>, data: &Option<Bytes>, acl: &Option<Vec<Acl>>, owner, cversion| {
-            let Some(path) = path else { return };
-            let creation = Creation { data: data.as_ref(), acl: acl.as_deref(), owner, parent_cversion: cversion };
-            changes.extend(self.create(record, path, &creation));
-        };
         match txn {
-            Txn::Create(txn) => {
-                let owner = if txn.ephemeral { Owner::Session(session) } else { Owner::None };
-                create(&txn.path, &txn.data, &txn.acl, owner, txn.parent_cversion);
-            }
-            Txn::CreateTtl(txn) => {
-                create(&txn.path, &txn.data, &txn.acl, Owner::Ttl(txn.ttl_ms), txn.parent_cversion);
-            }
-            Txn::CreateContainer(txn) => {
-                create(&txn.path, &txn.data, &txn.acl, Owner::Container, txn.parent_cversion);
+            Txn::Create(CreateTxn { path, data, acl, parent_cversion, .. })
+            | Txn::CreateTtl(CreateTtlTxn { path, data, acl, parent_cversion, .. })
+            | Txn::CreateContainer(CreateContainerTxn { path, data, acl, parent_cversion, .. }) => {
+                let Some(path) = path else { return };
+                let owner = new_node_owner(txn, session);
+                changes.extend(self.create(record, path, data.as_deref(), acl.as_deref(), owner, *parent_cversion));
             }
             Txn::Delete(txn) => {
                 let path = txn.path.as_deref().unwrap_or_default();
@@ -345,12 +248,20 @@ impl Tree {
         self.sessions.remove(&session);
     }
 
-    fn create(&mut self, record: &LogRecord, path: &str, creation: &Creation<'_>) -> Option<Change> {
+    fn create(
+        &mut self,
+        record: &LogRecord,
+        path: &str,
+        data: Option<&[u8]>,
+        acl: Option<&[Acl]>,
+        owner: Owner,
+        parent_cversion: i32,
+    ) -> Option<Change> {
         let zxid = record.header.zxid;
         let exists = self.nodes.contains_key(path);
         let parent = parent(path)?;
         match self.nodes.get_mut(parent) {
-            Some(parent) => parent.note_child_created(zxid, creation.parent_cversion, exists),
+            Some(parent) => parent.handle_child_created(zxid, parent_cversion, exists),
             // The parent is known not to exist.
             None if self.is_whole && self.scope.contains(parent) => return None,
             None => {}
@@ -358,7 +269,7 @@ impl Tree {
         if !self.scope.contains(path) {
             return None;
         }
-        let acl = creation.acl.map(|acl| self.intern_acl(acl));
+        let acl = acl.map(|acl| self.intern_acl(acl));
         if let Some(node) = self.nodes.get_mut(path) {
             // The snapshot already contains the node, so its data and `Stat` are kept.
             node.acl = acl;
@@ -369,11 +280,11 @@ impl Tree {
                 pzxid: zxid,
                 ctime: record.header.time,
                 mtime: record.header.time,
-                ephemeral_owner: creation.owner.to_stored(),
+                ephemeral_owner: owner.to_stored(),
                 ..StatPersisted::default()
             };
-            let data = creation.data.map(|data| Bytes::copy_from_slice(data));
-            self.attach(path.into(), Node { data, acl, stat, children: 0 });
+            let data = data.map(Bytes::copy_from_slice);
+            self.insert(path.into(), Node { data, acl, stat, children: 0 });
         }
         self.change(path, ChangeKind::Created, Before::Nothing)
     }
@@ -382,9 +293,9 @@ impl Tree {
         if let Some(parent) = parent(path).and_then(|parent| self.nodes.get_mut(parent)) {
             parent.stat.pzxid = parent.stat.pzxid.max(zxid);
         }
-        let node = self.detach(path);
+        let node = self.remove(path);
         if node.as_ref().is_some_and(|node| node.children > 0) {
-            self.detach_descendants(path);
+            self.remove_descendants(path);
         }
         if !self.scope.contains(path) {
             return None;
@@ -400,7 +311,7 @@ impl Tree {
     fn set_data(&mut self, record: &LogRecord, op: OpCode, txn: &SetDataTxn) -> Option<Change> {
         let zxid = record.header.zxid;
         let path = txn.path.as_deref()?;
-        let node = self.node_to_change(path)?;
+        let node = self.node_or_placeholder(path)?;
         // The stored node is the state before this transaction only if the transaction is its very
         // next change.
         let directly_follows = match op {
@@ -408,7 +319,8 @@ impl Tree {
             OpCode::Reconfig => node.stat.mzxid < zxid,
             _ => node.stat.mzxid <= zxid && node.stat.version.wrapping_add(1) == txn.version,
         };
-        let before = if directly_follows && node.is_known() { Before::Node(node.clone()) } else { Before::Unknown };
+        let before =
+            if directly_follows && !node.is_placeholder() { Before::Node(node.clone()) } else { Before::Unknown };
         node.data = txn.data.as_ref().map(|data| Bytes::copy_from_slice(data));
         node.stat.version = txn.version;
         node.stat.mzxid = zxid;
@@ -417,7 +329,7 @@ impl Tree {
     }
 
     fn set_acl(&mut self, path: &str, acl: Option<AclList>, version: i32) -> Option<Change> {
-        let node = self.node_to_change(path)?;
+        let node = self.node_or_placeholder(path)?;
         let directly_follows = node.stat.aversion.wrapping_add(1) == version && node.acl.is_some();
         let before = if directly_follows { Before::Node(node.clone()) } else { Before::Unknown };
         node.acl = acl;
@@ -425,13 +337,13 @@ impl Tree {
         self.change(path, ChangeKind::AclSet, before)
     }
 
-    /// Returns a node to change. If the tree is incomplete and lacks the node, adds a blank one.
-    fn node_to_change(&mut self, path: &str) -> Option<&mut Node> {
+    /// Adds a placeholder only if the tree is incomplete, so that the node may exist.
+    fn node_or_placeholder(&mut self, path: &str) -> Option<&mut Node> {
         if !self.scope.contains(path) {
             return None;
         }
         if !self.is_whole && !self.nodes.contains_key(path) {
-            self.attach(path.into(), Node { data: None, acl: None, stat: StatPersisted::default(), children: 0 });
+            self.insert(path.into(), Node { data: None, acl: None, stat: StatPersisted::default(), children: 0 });
         }
         self.nodes.get_mut(path)
     }
@@ -441,7 +353,7 @@ impl Tree {
         Some(Change { path: path.clone(), kind, before, after: Some(node.clone()) })
     }
 
-    fn attach(&mut self, path: Arc<str>, node: Node) {
+    fn insert(&mut self, path: Arc<str>, node: Node) {
         if let Some(parent) = parent(&path).and_then(|parent| self.nodes.get_mut(parent)) {
             parent.children += 1;
         }
@@ -451,7 +363,7 @@ impl Tree {
         self.nodes.insert(path, node);
     }
 
-    fn detach(&mut self, path: &str) -> Option<Node> {
+    fn remove(&mut self, path: &str) -> Option<Node> {
         let node = self.nodes.remove(path)?;
         if let Some(parent) = parent(path).and_then(|parent| self.nodes.get_mut(parent)) {
             parent.children = parent.children.saturating_sub(1);
@@ -470,56 +382,35 @@ impl Tree {
     /// Removes the nodes below a deleted one. For example, `/a` was deleted, then `/a` and `/a/b`
     /// were created, and the snapshot caught both. Replaying the delete removes `/a/b` too, and
     /// later transactions create it again.
-    fn detach_descendants(&mut self, path: &str) {
+    fn remove_descendants(&mut self, path: &str) {
         let prefix: Arc<str> = format!("{path}/").into();
         let following = self.nodes.range(prefix.clone()..).map(|(path, _)| path);
         let below: Vec<_> = following.take_while(|path| path.starts_with(&*prefix)).cloned().collect();
         for path in below {
-            self.detach(&path);
+            self.remove(&path);
         }
     }
 
     /// Returns a copy of the ACL, shared with the previous node if that has the same one.
     fn intern_acl(&mut self, acl: &[Acl]) -> AclList {
-        match &self.last_list {
+        match &self.last_acl {
             Some(last) if **last == *acl => last.clone(),
             _ => {
-                let acl: AclList = acl.iter().map(detached).collect();
-                self.last_list = Some(acl.clone());
+                let acl: AclList = acl.iter().map(copy_acl).collect();
+                self.last_acl = Some(acl.clone());
                 acl
             }
         }
     }
 }
 
-impl Node {
-    /// Raises `cversion`, but never lowers it: the snapshot may already contain this create.
-    fn note_child_created(&mut self, zxid: Zxid, logged_cversion: i32, is_child_in_tree: bool) {
-        // Logs from before 3.4 do not have the parent's `cversion`.
-        const NOT_LOGGED: i32 = -1;
-        let cversion = match logged_cversion {
-            NOT_LOGGED if is_child_in_tree => self.stat.cversion,
-            NOT_LOGGED => self.stat.cversion.wrapping_add(1),
-            cversion => cversion,
-        };
-        if cversion > self.stat.cversion {
-            self.stat.cversion = cversion;
-            self.stat.pzxid = zxid;
-        }
+fn new_node_owner(create: &Txn, session: SessionId) -> Owner {
+    match create {
+        Txn::Create(txn) if txn.ephemeral => Owner::Session(session),
+        Txn::CreateTtl(txn) => Owner::Ttl(txn.ttl_ms),
+        Txn::CreateContainer(_) => Owner::Container,
+        _ => Owner::None,
     }
-
-    /// Returns false for a blank node that `node_to_change` has just added.
-    fn is_known(&self) -> bool {
-        self.stat != StatPersisted::default() || self.data.is_some()
-    }
-}
-
-/// The fields of a create, besides the path.
-struct Creation<'a> {
-    data: Option<&'a Bytes>,
-    acl: Option<&'a [Acl]>,
-    owner: Owner,
-    parent_cversion: i32,
 }
 
 /// Returns the path of the parent. `None` for the root and for an invalid path.

@@ -13,10 +13,9 @@ pub(super) const SET: u8 = 0x31;
 /// The tag `[0]` around another value.
 pub(super) const EXPLICIT_0: u8 = 0xA0;
 
-/// Stands for an object identifier that cannot be read.
-pub(super) const UNKNOWN_ID: &str = "?";
+pub(super) const UNREADABLE_OID: &str = "?";
 
-/// The values that were not read yet.
+/// A cursor over the unread values.
 #[derive(Clone, Copy)]
 pub(super) struct Der<'a>(pub(super) &'a [u8]);
 
@@ -29,42 +28,40 @@ impl<'a> Der<'a> {
     }
 
     /// Reads the next value, whatever its tag, and returns its contents.
-    pub(super) fn any(&mut self) -> Result<&'a [u8], Malformed> {
+    pub(super) fn read_any(&mut self) -> Result<&'a [u8], Malformed> {
         let mut reader = SliceReader::new(self.0).map_err(|_| Malformed)?;
         let value: AnyRef<'a> = reader.decode().map_err(|_| Malformed)?;
         self.0 = reader.read_slice(reader.remaining_len()).map_err(|_| Malformed)?;
         Ok(value.value())
     }
 
-    /// Reads the next value if it has this tag.
-    pub(super) fn optional(&mut self, tag: u8) -> Result<Option<&'a [u8]>, Malformed> {
-        if self.0.first() == Some(&tag) { self.any().map(Some) } else { Ok(None) }
+    pub(super) fn read_if(&mut self, tag: u8) -> Result<Option<&'a [u8]>, Malformed> {
+        if self.0.first() == Some(&tag) { self.read_any().map(Some) } else { Ok(None) }
     }
 
     /// Reads the next value, which must have this tag.
-    pub(super) fn value(&mut self, tag: u8) -> Result<&'a [u8], Malformed> {
-        self.optional(tag)?.ok_or(Malformed)
+    pub(super) fn read(&mut self, tag: u8) -> Result<&'a [u8], Malformed> {
+        self.read_if(tag)?.ok_or(Malformed)
     }
 
     /// Reads a constructed value, such as a `SEQUENCE`, and returns a reader of its contents.
-    pub(super) fn nested(&mut self, tag: u8) -> Result<Self, Malformed> {
-        self.value(tag).map(Self)
+    pub(super) fn enter(&mut self, tag: u8) -> Result<Self, Malformed> {
+        self.read(tag).map(Self)
     }
 
-    /// Reads the next value, and returns it with its tag and length.
-    pub(super) fn encoded(&mut self) -> Result<&'a [u8], Malformed> {
+    pub(super) fn read_with_header(&mut self) -> Result<&'a [u8], Malformed> {
         let start = self.0;
-        self.any()?;
+        self.read_any()?;
         Ok(&start[..start.len() - self.0.len()])
     }
 
     /// Reads a time, and returns `YYYYMMDDHHMMSSZ`, which sorts by time (RFC 5280, 4.1.2.5).
     pub(super) fn time(&mut self) -> Result<Vec<u8>, Malformed> {
         // A `UTCTime` has a two-digit year, from 1950 to 2049. A `GeneralizedTime` has four digits.
-        match self.optional(UTC_TIME)? {
+        match self.read_if(UTC_TIME)? {
             Some(short @ [b'5'..=b'9', ..]) => Ok([b"19", short].concat()),
             Some(short) => Ok([b"20", short].concat()),
-            None => self.any().map(Vec::from),
+            None => self.read_any().map(Vec::from),
         }
     }
 
@@ -72,10 +69,10 @@ impl<'a> Der<'a> {
     /// empty if there is no such field.
     pub(super) fn extensions(mut self, tag: u8) -> Result<Self, Malformed> {
         while !self.is_empty() {
-            if let Some(field) = self.optional(tag)? {
-                return Self(field).nested(SEQUENCE);
+            if let Some(field) = self.read_if(tag)? {
+                return Self(field).enter(SEQUENCE);
             }
-            self.any()?;
+            self.read_any()?;
         }
         Ok(self)
     }
@@ -85,8 +82,8 @@ impl<'a> Der<'a> {
         while !self.is_empty() {
             let (id, mut fields) = self.sequence_with_oid()?;
             if id == wanted {
-                let _is_critical = fields.optional(BOOLEAN)?;
-                return fields.nested(OCTET_STRING).map(Some);
+                let _is_critical = fields.read_if(BOOLEAN)?;
+                return fields.enter(OCTET_STRING).map(Some);
             }
         }
         Ok(None)
@@ -95,10 +92,10 @@ impl<'a> Der<'a> {
     /// Reads a sequence that begins with an object identifier. Returns the identifier with dots,
     /// and the rest of the sequence.
     pub(super) fn sequence_with_oid(&mut self) -> Result<(String, Self), Malformed> {
-        let mut fields = self.nested(SEQUENCE)?;
+        let mut fields = self.enter(SEQUENCE)?;
         // The `der` crate cannot represent every private OID. No caller looks for such an OID.
         let id =
-            ObjectIdentifier::from_bytes(fields.value(OID)?).map_or_else(|_| UNKNOWN_ID.into(), |id| id.to_string());
+            ObjectIdentifier::from_bytes(fields.read(OID)?).map_or_else(|_| UNREADABLE_OID.into(), |id| id.to_string());
         Ok((id, fields))
     }
 }

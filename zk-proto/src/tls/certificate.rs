@@ -1,7 +1,4 @@
 //! The fields of an X.509 certificate (RFC 5280) that rustls does not expose.
-//!
-//! `Der` is a cursor, and each read consumes one element: `value` and `any` return its contents,
-//! `nested` a cursor over them, and `encoded` the element with its tag and length.
 #![cfg_attr(not(feature = "tls-stores"), allow(dead_code, reason = "only stores look for issuers"))]
 
 use rustls::{CertificateError, Error, crypto::CryptoProvider};
@@ -36,17 +33,17 @@ pub(super) struct Certificate<'a> {
 
 impl<'a> Certificate<'a> {
     pub(super) fn parse(der: &'a [u8]) -> Result<Self, Malformed> {
-        let mut fields = Der(der).nested(SEQUENCE)?.nested(SEQUENCE)?;
-        let is_version_1 = fields.optional(EXPLICIT_0)?.is_none();
-        let serial_number = fields.value(INTEGER)?;
-        let _algorithm = fields.value(SEQUENCE)?;
-        let issuer = fields.value(SEQUENCE)?;
-        let validity = fields.nested(SEQUENCE)?;
-        let subject = fields.value(SEQUENCE)?;
-        let key_info = fields.encoded()?;
-        let mut key = Der(key_info).nested(SEQUENCE)?;
-        let _key_algorithm = key.value(SEQUENCE)?;
-        let public_key = key.value(BIT_STRING)?;
+        let mut fields = Der(der).enter(SEQUENCE)?.enter(SEQUENCE)?;
+        let is_version_1 = fields.read_if(EXPLICIT_0)?.is_none();
+        let serial_number = fields.read(INTEGER)?;
+        let _algorithm = fields.read(SEQUENCE)?;
+        let issuer = fields.read(SEQUENCE)?;
+        let validity = fields.enter(SEQUENCE)?;
+        let subject = fields.read(SEQUENCE)?;
+        let key_info = fields.read_with_header()?;
+        let mut key = Der(key_info).enter(SEQUENCE)?;
+        let _key_algorithm = key.read(SEQUENCE)?;
+        let public_key = key.read(BIT_STRING)?;
         let extensions = fields.extensions(EXTENSIONS)?;
         Ok(Self {
             serial_number,
@@ -64,7 +61,7 @@ impl<'a> Certificate<'a> {
     /// Returns the end of the validity, as `YYYYMMDDHHMMSSZ`.
     pub(super) fn not_after(&self) -> Result<Vec<u8>, Malformed> {
         let mut times = self.validity;
-        let _not_before = times.any()?;
+        let _not_before = times.read_any()?;
         times.time()
     }
 
@@ -72,7 +69,7 @@ impl<'a> Certificate<'a> {
     /// extensions.
     pub(super) fn is_authority(&self) -> Result<bool, Malformed> {
         let Some(mut extension) = self.extensions.extension(BASIC_CONSTRAINTS)? else { return Ok(self.is_version_1) };
-        Ok(extension.nested(SEQUENCE)?.optional(BOOLEAN)?.is_some_and(|is_ca| is_ca != [0]))
+        Ok(extension.enter(SEQUENCE)?.read_if(BOOLEAN)?.is_some_and(|is_ca| is_ca != [0]))
     }
 
     /// Returns whether the key of `issuer` has signed this, by any algorithm of the provider.
@@ -81,17 +78,14 @@ impl<'a> Certificate<'a> {
     }
 
     /// Returns whether this key has signed a certificate or a revocation list.
-    pub(super) fn has_signed<'b>(&self, der: &'b [u8], provider: &CryptoProvider) -> bool {
-        let parts = |mut der: Der<'b>| {
-            let mut parts = der.nested(SEQUENCE)?;
-            Ok::<_, Malformed>((parts.encoded()?, parts.value(SEQUENCE)?, parts.value(BIT_STRING)?))
-        };
+    pub(super) fn has_signed(&self, der: &[u8], provider: &CryptoProvider) -> bool {
+        let Ok(Signed { body, algorithm_id, signature }) = Signed::parse(der) else { return false };
         // A bit string begins with its number of unused bits.
-        let Ok((signed, algorithm_id, [0, signature @ ..])) = parts(Der(der)) else { return false };
+        let [0, signature @ ..] = signature else { return false };
         let [0, key @ ..] = self.public_key else { return false };
         let mut algorithms = provider.signature_verification_algorithms.all.iter();
         algorithms.any(|algorithm| {
-            *algorithm.signature_alg_id() == *algorithm_id && algorithm.verify_signature(key, signed, signature).is_ok()
+            *algorithm.signature_alg_id() == *algorithm_id && algorithm.verify_signature(key, body, signature).is_ok()
         })
     }
 
@@ -100,11 +94,11 @@ impl<'a> Certificate<'a> {
         let mut parts = Der(self.subject);
         let mut name = None;
         while !parts.is_empty() {
-            let mut attributes = parts.nested(SET)?;
+            let mut attributes = parts.enter(SET)?;
             while !attributes.is_empty() {
                 let (id, mut value) = attributes.sequence_with_oid()?;
                 if id == COMMON_NAME {
-                    name = Some(value.any()?);
+                    name = Some(value.read_any()?);
                 }
             }
         }
@@ -114,12 +108,12 @@ impl<'a> Certificate<'a> {
     /// Returns whether a DNS name or an IP address is among the subject alternative names.
     pub(super) fn has_alternative_host(&self) -> Result<bool, Malformed> {
         let Some(mut extension) = self.extensions.extension(SUBJECT_ALT_NAME)? else { return Ok(false) };
-        let mut names = extension.nested(SEQUENCE)?;
+        let mut names = extension.enter(SEQUENCE)?;
         while let Some(&tag) = names.0.first() {
             if matches!(tag, DNS_NAME | IP_ADDRESS) {
                 return Ok(true);
             }
-            names.any()?;
+            names.read_any()?;
         }
         Ok(false)
     }
@@ -127,6 +121,24 @@ impl<'a> Certificate<'a> {
     /// Returns whether this authority may certify only certain names.
     pub(super) fn has_name_constraints(&self) -> Result<bool, Malformed> {
         Ok(self.extensions.extension(NAME_CONSTRAINTS)?.is_some())
+    }
+}
+
+/// The outer structure of a certificate or revocation list.
+struct Signed<'a> {
+    body: &'a [u8],
+    algorithm_id: &'a [u8],
+    signature: &'a [u8],
+}
+
+impl<'a> Signed<'a> {
+    fn parse(der: &'a [u8]) -> Result<Self, Malformed> {
+        let mut fields = Der(der).enter(SEQUENCE)?;
+        Ok(Self {
+            body: fields.read_with_header()?,
+            algorithm_id: fields.read(SEQUENCE)?,
+            signature: fields.read(BIT_STRING)?,
+        })
     }
 }
 

@@ -12,11 +12,10 @@ use rustls::{
     unbuffered::{ConnectionState, EncodeError, EncodeTlsData, EncryptError, InsufficientSizeError},
 };
 
-use super::{Tls, TlsError, error::Explained};
+use super::{Tls, TlsError, error::WithAdvice};
 use crate::{Server, Transmit};
 
-/// The size of a record's header.
-const HEADER_BYTES: usize = 5;
+const RECORD_HEADER_BYTES: usize = 5;
 
 /// The most that TLS adds to a record, with any cipher and including the header.
 const MAX_RECORD_OVERHEAD: usize = 128;
@@ -38,17 +37,16 @@ pub(super) struct Channel {
     /// handshake message that spans several.
     incoming: BytesMut,
     /// Decrypted bytes that the machine has not read yet.
-    pub(super) plain: BytesMut,
+    pub(super) plaintext: BytesMut,
     /// Messages of TLS itself: the handshake, and replies to key updates.
-    outgoing: BytesMut,
+    tls_messages: BytesMut,
     /// The machine's output that is not encrypted yet.
-    unencrypted: Transmit,
+    queued: Transmit,
     /// The memory of the last encrypted piece. It is used again once the transport has released it.
     encrypt_buffer: Bytes,
     is_established: bool,
 }
 
-/// Why a connection cannot continue.
 #[derive(Debug, thiserror::Error)]
 pub(super) enum ChannelError {
     #[error("TLS: {0}")]
@@ -57,7 +55,7 @@ pub(super) enum ChannelError {
     NotTls(rustls::Error),
     #[error("TLS: {}", crate::session::ANSWER_IS_HTTP)]
     Http,
-    #[error("TLS: {}", Explained(.0))]
+    #[error("TLS: {}", WithAdvice(.0))]
     Rustls(rustls::Error),
     #[error("TLS: the server has closed the connection")]
     Closed,
@@ -65,11 +63,8 @@ pub(super) enum ChannelError {
     Exhausted,
 }
 
-/// Why rustls could not write into a buffer.
 enum WriteError {
-    /// A retry with a larger buffer can succeed.
     BufferTooSmall(InsufficientSizeError),
-    /// No retry can succeed.
     Fatal,
 }
 
@@ -80,9 +75,9 @@ impl Channel {
         let mut channel = Self {
             connection,
             incoming: BytesMut::new(),
-            plain: BytesMut::new(),
-            outgoing: BytesMut::new(),
-            unencrypted: Transmit::default(),
+            plaintext: BytesMut::new(),
+            tls_messages: BytesMut::new(),
+            queued: Transmit::default(),
             encrypt_buffer: Bytes::new(),
             is_established: false,
         };
@@ -95,9 +90,9 @@ impl Channel {
         self.is_established
     }
 
-    /// Empties `input`, and appends the plaintext of all complete records to `self.plain`.
+    /// Empties `input`, and appends the plaintext of all complete records to `self.plaintext`.
     ///
-    /// Calls `consume` whenever `self.plain` is full, so that the machine can remove complete
+    /// Calls `consume` whenever `self.plaintext` is full, so that the machine can remove complete
     /// frames from it, or reserve room for an incomplete one.
     pub(super) fn decrypt(
         &mut self,
@@ -115,21 +110,26 @@ impl Channel {
             input.advance(bytes_to_copy);
             self.process_or_queue_alert(consume)?;
         }
-        let mut result = Ok(());
-        if !input.is_empty() {
-            // The common case: `incoming` is empty. Swap `input` in to decrypt it without a copy,
-            // and swap back so that the caller keeps its buffer. Only the unconsumed rest is
-            // copied, which is usually part of one record.
-            mem::swap(&mut self.incoming, input);
-            result = self.process_or_queue_alert(consume);
-            mem::swap(&mut self.incoming, input);
-            self.incoming.extend_from_slice(input);
-            input.clear();
-        }
+        let result = if input.is_empty() { Ok(()) } else { self.decrypt_in_place(input, consume) };
         if self.incoming.is_empty() {
             // An idle connection keeps no buffer.
             self.incoming = BytesMut::new();
         }
+        result
+    }
+
+    /// Decrypts in the caller's buffer, by swapping it with the empty `incoming`. Copies only the
+    /// unconsumed rest, usually part of one record.
+    fn decrypt_in_place(
+        &mut self,
+        input: &mut BytesMut,
+        consume: &mut dyn FnMut(&mut BytesMut),
+    ) -> Result<(), ChannelError> {
+        mem::swap(&mut self.incoming, input);
+        let result = self.process_or_queue_alert(consume);
+        mem::swap(&mut self.incoming, input);
+        self.incoming.extend_from_slice(input);
+        input.clear();
         result
     }
 
@@ -141,7 +141,7 @@ impl Channel {
             if let Ok(ConnectionState::EncodeTlsData(alert)) =
                 self.connection.process_tls_records(&mut self.incoming).state
             {
-                _ = encode(alert, &mut self.outgoing);
+                _ = encode_tls_message(alert, &mut self.tls_messages);
             }
         }
         result
@@ -150,7 +150,7 @@ impl Channel {
     /// Drives rustls until it needs more ciphertext.
     fn process_records(&mut self, consume: &mut dyn FnMut(&mut BytesMut)) -> Result<(), ChannelError> {
         loop {
-            let Self { connection, incoming, plain, outgoing, is_established, .. } = self;
+            let Self { connection, incoming, plaintext, tls_messages, is_established, .. } = self;
             let ciphertext_bytes = incoming.len();
             let status = connection.process_tls_records(incoming);
             let mut discard = status.discard;
@@ -162,17 +162,17 @@ impl Channel {
                 Ok(ConnectionState::ReadTraffic(mut traffic)) => {
                     while let Some(record) = traffic.next_record() {
                         let record = record.map_err(ChannelError::Rustls)?;
-                        append(plain, record.payload, ciphertext_bytes, consume);
+                        append(plaintext, record.payload, ciphertext_bytes, consume);
                         discard += record.discard;
                     }
                     false
                 }
                 Ok(ConnectionState::EncodeTlsData(data)) => {
-                    encode(data, outgoing)?;
+                    encode_tls_message(data, tls_messages)?;
                     false
                 }
                 Ok(ConnectionState::TransmitTlsData(data)) => {
-                    // The data is in `outgoing`, which is sent before anything else. So rustls may
+                    // `tls_messages` has the data, and is sent first. So rustls may
                     // treat it as transmitted.
                     data.done();
                     false
@@ -195,25 +195,23 @@ impl Channel {
         }
     }
 
-    /// Returns the messages of TLS itself.
     pub(super) fn poll_tls_messages(&mut self) -> Option<Transmit> {
-        if self.outgoing.is_empty() { None } else { Some(self.outgoing.split().freeze().into()) }
+        if self.tls_messages.is_empty() { None } else { Some(self.tls_messages.split().freeze().into()) }
     }
 
     /// Takes output of the machine. All earlier output must have been encrypted.
     pub(super) fn queue(&mut self, transmit: Transmit) {
-        self.unencrypted = transmit;
+        self.queued = transmit;
     }
 
-    /// Returns whether there is more to [`encrypt`](Self::encrypt).
-    pub(super) fn has_unencrypted(&self) -> bool {
-        self.unencrypted.has_remaining()
+    pub(super) fn has_queued(&self) -> bool {
+        self.queued.has_remaining()
     }
 
     /// Encrypts as much of the machine's output as one write should take.
     pub(super) fn encrypt(&mut self) -> Result<Transmit, ChannelError> {
-        let Self { connection, incoming, unencrypted, .. } = self;
-        let mut left = unencrypted.remaining().min(ENCRYPT_BATCH_BYTES);
+        let Self { connection, incoming, queued, .. } = self;
+        let mut left = queued.remaining().min(ENCRYPT_BATCH_BYTES);
         // Reuse the previous buffer if the transport has dropped it. That saves zeroing a new one.
         let mut out = mem::take(&mut self.encrypt_buffer).try_into_mut().unwrap_or_default();
         // Each chunk of the `Transmit` can end in a partial record. Allow for three chunks: a large
@@ -224,7 +222,7 @@ impl Channel {
         }
         let mut written = 0;
         while left > 0 {
-            let chunk = &unencrypted.chunk()[..left.min(unencrypted.chunk().len())];
+            let chunk = &queued.chunk()[..left.min(queued.chunk().len())];
             match connection.process_tls_records(incoming).state.map_err(ChannelError::Rustls)? {
                 ConnectionState::WriteTraffic(mut traffic) => {
                     written = write_growing(&mut out, written, |room| match traffic.encrypt(chunk, room) {
@@ -234,12 +232,12 @@ impl Channel {
                     })?;
                 }
                 state => {
-                    let what = format!("cannot write in state {state:?}, {} bytes are left", unencrypted.remaining());
+                    let what = format!("cannot write in state {state:?}, {} bytes are left", queued.remaining());
                     return Err(ChannelError::Rustls(rustls::Error::General(what)));
                 }
             }
             let count = chunk.len();
-            unencrypted.advance(count);
+            queued.advance(count);
             left -= count;
         }
         self.encrypt_buffer = out.freeze();
@@ -252,33 +250,39 @@ impl Channel {
     }
 }
 
-/// Appends the plaintext of one record to `plain`. `ciphertext_bytes` is the amount of pending
-/// ciphertext, and so an upper bound for the capacity that is worth reserving.
+/// Appends one decrypted record. Reserves no more than the pending `ciphertext_bytes` can yield.
 ///
-/// A TLS record may hold the end of a large ZooKeeper frame and the start of the next one. Growing
-/// `plain` for it would copy the large frame. So this fills `plain`, lets `consume` remove the
-/// complete frames, and only then appends the rest.
-fn append(plain: &mut BytesMut, mut payload: &[u8], ciphertext_bytes: usize, consume: &mut dyn FnMut(&mut BytesMut)) {
-    let room = plain.capacity() - plain.len();
-    if room < payload.len() && !plain.is_empty() {
-        plain.extend_from_slice(&payload[..room]);
+/// A record may hold the end of a large ZooKeeper frame and the start of the next one. Growing the
+/// buffer would copy the large frame. So this fills it, lets `consume` remove the complete frames,
+/// and only then appends the rest.
+fn append(
+    plaintext: &mut BytesMut,
+    mut payload: &[u8],
+    ciphertext_bytes: usize,
+    consume: &mut dyn FnMut(&mut BytesMut),
+) {
+    let room = plaintext.capacity() - plaintext.len();
+    if room < payload.len() && !plaintext.is_empty() {
+        plaintext.extend_from_slice(&payload[..room]);
         payload = &payload[room..];
-        consume(plain);
+        consume(plaintext);
     }
-    if plain.is_empty() {
-        plain.reserve(ciphertext_bytes.min(PLAINTEXT_BUFFER_BYTES));
+    if plaintext.is_empty() {
+        plaintext.reserve(ciphertext_bytes.min(PLAINTEXT_BUFFER_BYTES));
     }
-    plain.extend_from_slice(payload);
+    plaintext.extend_from_slice(payload);
 }
 
-/// Encodes a message of TLS itself.
-fn encode(mut data: EncodeTlsData<'_, ClientConnectionData>, outgoing: &mut BytesMut) -> Result<(), ChannelError> {
-    let end = write_growing(outgoing, outgoing.len(), |room| match data.encode(room) {
+fn encode_tls_message(
+    mut data: EncodeTlsData<'_, ClientConnectionData>,
+    tls_messages: &mut BytesMut,
+) -> Result<(), ChannelError> {
+    let end = write_growing(tls_messages, tls_messages.len(), |room| match data.encode(room) {
         Err(EncodeError::InsufficientSize(size)) => Err(WriteError::BufferTooSmall(size)),
         Err(EncodeError::AlreadyEncoded) => Err(WriteError::Fatal),
         Ok(written) => Ok(written),
     })?;
-    outgoing.truncate(end);
+    tls_messages.truncate(end);
     Ok(())
 }
 
@@ -303,9 +307,9 @@ fn write_growing(
 /// Returns how many bytes of the first record are missing. `None` if it is complete.
 fn missing_bytes(incoming: &[u8]) -> Option<usize> {
     // The last two bytes of the header are the length of the body.
-    let record = match incoming.get(HEADER_BYTES - 2..HEADER_BYTES) {
-        None => HEADER_BYTES,
-        Some(length) => HEADER_BYTES + usize::from(u16::from_be_bytes([length[0], length[1]])),
+    let record = match incoming.get(RECORD_HEADER_BYTES - 2..RECORD_HEADER_BYTES) {
+        None => RECORD_HEADER_BYTES,
+        Some(length) => RECORD_HEADER_BYTES + usize::from(u16::from_be_bytes([length[0], length[1]])),
     };
     record.checked_sub(incoming.len()).filter(|missing_bytes| *missing_bytes > 0)
 }

@@ -67,10 +67,9 @@ pub enum TlsError {
     Other(Box<dyn core::error::Error + Send + Sync>),
 }
 
-/// Prints an error of a handshake, with advice if there is any.
-pub(super) struct Explained<'a>(pub(super) &'a rustls::Error);
+pub(super) struct WithAdvice<'a>(pub(super) &'a rustls::Error);
 
-impl fmt::Display for Explained<'_> {
+impl fmt::Display for WithAdvice<'_> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "{}", self.0)?;
         match advice(self.0) {
@@ -80,7 +79,6 @@ impl fmt::Display for Explained<'_> {
     }
 }
 
-/// Returns advice about an error.
 fn advice(error: &rustls::Error) -> Option<&'static str> {
     match error {
         rustls::Error::InvalidCertificate(error) => match error {

@@ -16,7 +16,7 @@ use super::{
 };
 
 /// Why no private key could be paired with a certificate.
-pub(super) enum Mismatch {
+pub(super) enum PairError {
     /// A key is damaged or unsupported.
     Key(String),
     /// A certificate is damaged, or none matches a key.
@@ -28,20 +28,20 @@ pub(super) enum Mismatch {
 ///
 /// This compares the keys itself, because rustls refuses certificates of version 1, which Java's
 /// servers accept.
-pub(super) fn pair(
+pub(super) fn pair_with_key(
     mut chain: Vec<CertificateDer<'static>>,
     keys: Vec<PrivateKeyDer<'static>>,
     provider: &CryptoProvider,
-) -> Result<CertifiedKey, Mismatch> {
+) -> Result<CertifiedKey, PairError> {
     let parsed: Vec<_> = chain.iter().map(|der| Certificate::parse(der).ok()).collect();
     let mut key_error = None;
     for stored in &keys {
         let Some(signer) = load_key(stored, &chain, provider) else {
             // `load_key` completes an EC key that lacks its public key from the certificates. If
             // none of them fits, the error below blames the certificates, not the key.
-            let only_lacks_public_key = BareEcKey::new(stored).is_some() && pem::uncommon_key_type(stored).is_none();
+            let only_lacks_public_key = PartialEcKey::new(stored).is_some() && pem::uncommon_key_type(stored).is_none();
             if !only_lacks_public_key {
-                key_error.get_or_insert_with(|| unsupported(stored));
+                key_error.get_or_insert_with(|| describe_bad_key(stored));
             }
             continue;
         };
@@ -51,16 +51,16 @@ pub(super) fn pair(
         }
     }
     if let Some(reason) = key_error {
-        return Err(Mismatch::Key(reason));
+        return Err(PairError::Key(reason));
     }
     if let Some(index) = parsed.iter().position(Option::is_none) {
-        return Err(Mismatch::Certificates(format!("certificate number {} is damaged", index + 1)));
+        return Err(PairError::Certificates(format!("certificate number {} is damaged", index + 1)));
     }
-    Err(Mismatch::Certificates("the private key matches none of the certificates".into()))
+    Err(PairError::Certificates("the private key matches none of the certificates".into()))
 }
 
-/// Loads a private key. If the provider refuses a `BareEcKey`, retries with the public key of each
-/// certificate added.
+/// Loads a private key. If the provider refuses a `PartialEcKey`, retries with the public key of
+/// each certificate added.
 fn load_key(
     key: &PrivateKeyDer<'_>,
     chain: &[CertificateDer<'_>],
@@ -70,8 +70,8 @@ fn load_key(
     if let Some(signer) = load(key.clone_key()) {
         return Some(signer);
     }
-    let bare = BareEcKey::new(key)?;
-    chain.iter().filter_map(|certificate| bare.complete(certificate)).find_map(load)
+    let partial = PartialEcKey::new(key)?;
+    chain.iter().filter_map(|certificate| partial.with_public_key_of(certificate)).find_map(load)
 }
 
 /// Returns the index of the certificate with the signer's public key. Damaged ones are `None`.
@@ -84,7 +84,7 @@ fn find_certificate(certificates: &[Option<Certificate<'_>>], signer: &dyn Signi
     certificates.iter().position(|parsed| matches!(parsed, Some(certificate) if public_key == certificate.key_info))
 }
 
-fn unsupported(key: &PrivateKeyDer<'_>) -> String {
+fn describe_bad_key(key: &PrivateKeyDer<'_>) -> String {
     let what = match pem::uncommon_key_type(key) {
         Some(kind) => format!("private keys of the type {kind} are not supported"),
         None => "the private key is damaged, or its type is not supported".to_owned(),
@@ -96,35 +96,34 @@ const EC_PUBLIC_KEY: &str = "1.2.840.10045.2.1";
 
 /// The fields of an `ECPrivateKey` without a public key. That is optional (RFC 5915): Java leaves
 /// it out, and `ring` requires it.
-struct BareEcKey<'a>(&'a [u8]);
+struct PartialEcKey<'a>(&'a [u8]);
 
-impl<'a> BareEcKey<'a> {
+impl<'a> PartialEcKey<'a> {
     /// Returns `None` for any other key.
     fn new(key: &'a PrivateKeyDer<'_>) -> Option<Self> {
         let mut sec1 = match key {
             PrivateKeyDer::Sec1(key) => Der(key.secret_sec1_der()),
             PrivateKeyDer::Pkcs8(key) => {
-                let mut fields = Der(key.secret_pkcs8_der()).nested(SEQUENCE).ok()?;
-                let _version = fields.value(INTEGER).ok()?;
+                let mut fields = Der(key.secret_pkcs8_der()).enter(SEQUENCE).ok()?;
+                let _version = fields.read(INTEGER).ok()?;
                 let (algorithm, _) = fields.sequence_with_oid().ok()?;
                 if algorithm != EC_PUBLIC_KEY {
                     return None;
                 }
-                fields.nested(OCTET_STRING).ok()?
+                fields.enter(OCTET_STRING).ok()?
             }
             _ => return None,
         };
-        let fields = sec1.value(SEQUENCE).ok()?;
+        let fields = sec1.read(SEQUENCE).ok()?;
         let mut rest = Der(fields);
-        let _version = rest.value(INTEGER).ok()?;
-        let _secret = rest.value(OCTET_STRING).ok()?;
-        let _curve = rest.optional(EXPLICIT_0).ok()?;
+        let _version = rest.read(INTEGER).ok()?;
+        let _secret = rest.read(OCTET_STRING).ok()?;
+        let _curve = rest.read_if(EXPLICIT_0).ok()?;
         rest.is_empty().then_some(Self(fields))
     }
 
-    /// Adds the public key of a certificate. The provider checks that the two belong together when
-    /// it loads the result.
-    fn complete(&self, certificate: &[u8]) -> Option<PrivateKeyDer<'static>> {
+    /// The provider checks that the two keys belong together when it loads the result.
+    fn with_public_key_of(&self, certificate: &[u8]) -> Option<PrivateKeyDer<'static>> {
         let bits = encode(Tag::BitString, Certificate::parse(certificate).ok()?.public_key)?;
         let public_key = encode(Tag::ContextSpecific { constructed: true, number: TagNumber::N1 }, &bits)?;
         Some(PrivateKeyDer::Sec1(encode(Tag::Sequence, &[self.0, &public_key].concat())?.into()))

@@ -34,8 +34,7 @@ pub(super) struct LoadedFiles {
     pub(super) contents: BTreeMap<PathBuf, Vec<u8>>,
     /// The pipes and devices among the files, which give their contents only once.
     pipes: BTreeSet<PathBuf>,
-    /// How long to wait for each of those. `None` for reloads, which run in the client's event loop
-    /// and must not block.
+    /// How long to wait for a pipe. `None` for reloads, which must not block the event loop.
     timeout: Option<Duration>,
     /// The base of relative paths. The program may change its working directory before a reload.
     folder: PathBuf,
@@ -51,7 +50,7 @@ impl Input {
         }
     }
 
-    /// Returns the contents. A file must have been added to `files`.
+    /// Returns the contents. A file must have been loaded into `files`.
     pub(super) fn contents<'a>(&'a self, files: &'a LoadedFiles) -> &'a [u8] {
         match self {
             Self::File(path) => files.contents.get(path).map_or(&[], Vec::as_slice),
@@ -60,7 +59,7 @@ impl Input {
     }
 
     /// Reads all PEM objects of a kind, at least one.
-    pub(super) fn pem<T: PemObject>(&self, files: &LoadedFiles, kind: Kind) -> Result<Vec<T>, TlsError> {
+    pub(super) fn parse_pem<T: PemObject>(&self, files: &LoadedFiles, kind: Kind) -> Result<Vec<T>, TlsError> {
         pem::read(self.contents(files), kind).map_err(|reason| self.bad_pem(&reason))
     }
 
@@ -89,7 +88,7 @@ impl LoadedFiles {
     }
 
     /// Reads an input of at most `limit` bytes, if it is a file that was not read yet.
-    pub(super) fn add(&mut self, input: &Input, limit: usize) -> Result<(), TlsError> {
+    pub(super) fn load(&mut self, input: &Input, limit: usize) -> Result<(), TlsError> {
         let Input::File(path) = input else { return Ok(()) };
         if self.contents.contains_key(path) {
             return Ok(());
@@ -108,11 +107,11 @@ impl LoadedFiles {
     fn read(&mut self, path: &Path, limit: usize) -> io::Result<Vec<u8>> {
         let full_path = self.folder.join(path);
         if system::is_regular(&full_path)? {
-            return read(&full_path, limit, Duration::ZERO);
+            return read_limited(&full_path, limit, Duration::ZERO);
         }
         let timeout = self.timeout.ok_or_else(|| io::Error::other("it is no longer a regular file"))?;
         self.pipes.insert(path.into());
-        let contents = read(path, limit, timeout)?;
+        let contents = read_limited(path, limit, timeout)?;
         // An empty pipe would look like an empty password. Only `/dev/null` may mean that.
         if contents.is_empty() && path != Path::new("/dev/null") {
             return Err(io::Error::other(
@@ -123,7 +122,7 @@ impl LoadedFiles {
     }
 }
 
-fn read(path: &Path, limit: usize, timeout: Duration) -> io::Result<Vec<u8>> {
+fn read_limited(path: &Path, limit: usize, timeout: Duration) -> io::Result<Vec<u8>> {
     let contents = system::read_file(path, limit, timeout)?;
     if contents.len() > limit {
         return Err(io::Error::new(ErrorKind::FileTooLarge, format!("it is larger than the limit of {limit} bytes")));
@@ -143,5 +142,5 @@ fn without_password(path: &Path) -> PathBuf {
 
 /// Returns whether a supposed file name is really PEM text, or a key or key store in Base64.
 fn is_file_contents(path: &Path) -> bool {
-    pem::is_text(path.as_os_str().as_encoded_bytes())
+    pem::looks_like_contents(path.as_os_str().as_encoded_bytes())
 }

@@ -18,7 +18,7 @@ use super::{
     certificate::{Certificate, bad_encoding},
     common_name::CommonNames,
     default_provider,
-    identity::{self, Mismatch},
+    identity::{self, PairError},
     input::{Input, LoadedFiles, MAX_FILE_BYTES},
     pem::{self, Kind},
     reload::Reloading,
@@ -49,8 +49,8 @@ const PIPE_TIMEOUT: Duration = Duration::from_secs(10);
 #[must_use = "a builder does nothing until `build`"]
 pub struct TlsBuilder {
     provider: Option<Arc<CryptoProvider>>,
-    roots: Vec<Roots>,
-    identity: Option<Credentials>,
+    roots: Vec<RootSource>,
+    identity: Option<IdentitySource>,
     #[cfg(feature = "tls-stores")]
     key_password: Option<Password>,
     crls: Vec<Input>,
@@ -60,17 +60,15 @@ pub struct TlsBuilder {
     pipe_timeout: Option<Duration>,
 }
 
-/// Where trusted certificates come from.
 #[derive(Clone, Debug)]
-enum Roots {
+enum RootSource {
     Pem(Input),
     #[cfg(feature = "tls-stores")]
     Store(KeyStore),
 }
 
-/// Where the client's certificate and key come from.
 #[derive(Clone, Debug)]
-enum Credentials {
+enum IdentitySource {
     Pem {
         certificates: Input,
         key: Input,
@@ -87,13 +85,13 @@ impl TlsBuilder {
     /// certificate is trusted only if the server presents exactly that certificate. Revocation
     /// lists in the file are used as if given to [`revocations_file`](Self::revocations_file).
     pub fn roots_file(mut self, path: impl Into<PathBuf>) -> Self {
-        self.roots.push(Roots::Pem(Input::File(path.into())));
+        self.roots.push(RootSource::Pem(Input::File(path.into())));
         self
     }
 
     /// Trusts the authorities in a text, as [`roots_file`](Self::roots_file) does.
     pub fn roots(mut self, pem: impl AsRef<[u8]>) -> Self {
-        self.roots.push(Roots::Pem(Input::Given("roots", pem.as_ref().into())));
+        self.roots.push(RootSource::Pem(Input::Given("roots", pem.as_ref().into())));
         self
     }
 
@@ -103,7 +101,7 @@ impl TlsBuilder {
     /// keys or their issuers. In a store without keys, and in PEM, all certificates are trusted.
     #[cfg(feature = "tls-stores")]
     pub fn roots_store(mut self, store: KeyStore) -> Self {
-        self.roots.push(Roots::Store(store));
+        self.roots.push(RootSource::Store(store));
         self
     }
 
@@ -118,7 +116,7 @@ impl TlsBuilder {
     /// followed by the intermediate ones.
     pub fn identity_files(mut self, certificates: impl Into<PathBuf>, key: impl Into<PathBuf>) -> Self {
         self.identity =
-            Some(Credentials::Pem { certificates: Input::File(certificates.into()), key: Input::File(key.into()) });
+            Some(IdentitySource::Pem { certificates: Input::File(certificates.into()), key: Input::File(key.into()) });
         self
     }
 
@@ -126,7 +124,7 @@ impl TlsBuilder {
     /// followed by the intermediate ones.
     pub fn identity(mut self, certificates: impl AsRef<[u8]>, key: impl AsRef<[u8]>) -> Self {
         let certificates = Input::Given("certificates", certificates.as_ref().into());
-        self.identity = Some(Credentials::Pem { certificates, key: Input::Given("key", key.as_ref().into()) });
+        self.identity = Some(IdentitySource::Pem { certificates, key: Input::Given("key", key.as_ref().into()) });
         self
     }
 
@@ -134,7 +132,7 @@ impl TlsBuilder {
     /// one.
     #[cfg(feature = "tls-stores")]
     pub fn identity_store(mut self, store: KeyStore) -> Self {
-        self.identity = Some(Credentials::Store(store));
+        self.identity = Some(IdentitySource::Store(store));
         self
     }
 
@@ -223,72 +221,72 @@ impl TlsBuilder {
     /// When a file cannot be read, a text or a store is invalid, a password is wrong, or options
     /// contradict each other.
     pub fn build(self) -> Result<Tls, TlsError> {
-        let files = self.read(LoadedFiles::new(self.pipe_timeout.unwrap_or(PIPE_TIMEOUT)))?;
+        let files = self.read_files(LoadedFiles::new(self.pipe_timeout.unwrap_or(PIPE_TIMEOUT)))?;
         let source = Reloading::new(self, files)?;
         let reload_failures = source.failures();
         Ok(Tls { reload_failures, ..Tls::from_source(source) })
     }
 
     /// Adds all files that the options name to `files`.
-    pub(super) fn read(&self, mut files: LoadedFiles) -> Result<LoadedFiles, TlsError> {
+    pub(super) fn read_files(&self, mut files: LoadedFiles) -> Result<LoadedFiles, TlsError> {
         for roots in &self.roots {
             match roots {
-                Roots::Pem(input) => files.add(input, MAX_FILE_BYTES)?,
+                RootSource::Pem(input) => files.load(input, MAX_FILE_BYTES)?,
                 #[cfg(feature = "tls-stores")]
-                Roots::Store(store) => store.add_to(&mut files)?,
+                RootSource::Store(store) => store.load_into(&mut files)?,
             }
         }
         match &self.identity {
-            Some(Credentials::Pem { certificates, key }) => {
-                files.add(certificates, MAX_FILE_BYTES)?;
-                files.add(key, MAX_FILE_BYTES)?;
+            Some(IdentitySource::Pem { certificates, key }) => {
+                files.load(certificates, MAX_FILE_BYTES)?;
+                files.load(key, MAX_FILE_BYTES)?;
             }
             #[cfg(feature = "tls-stores")]
-            Some(Credentials::Store(store)) => store.add_to(&mut files)?,
+            Some(IdentitySource::Store(store)) => store.load_into(&mut files)?,
             None => {}
         }
         #[cfg(feature = "tls-stores")]
         if let (Some(password), Some(_)) = (&self.key_password, &self.identity) {
             password
-                .add_to(&mut files)
+                .load_into(&mut files)
                 .map_err(|reason| TlsError::BadPem { place: "the private key".into(), reason })?;
         }
         for list in &self.crls {
-            files.add(list, revocation::MAX_FILE_BYTES)?;
+            files.load(list, revocation::MAX_FILE_BYTES)?;
         }
         Ok(files)
     }
 
-    /// Builds a configuration from the files that [`read`](Self::read) has returned.
-    pub(super) fn config(&self, files: &LoadedFiles) -> Result<ClientConfig, TlsError> {
+    pub(super) fn build_config(&self, files: &LoadedFiles) -> Result<ClientConfig, TlsError> {
         let provider = match &self.provider {
             Some(provider) => provider.clone(),
             None => default_provider()?,
         };
-        let verifier = self.verifier(files, &provider)?;
+        let verifier = self.build_verifier(files, &provider)?;
         let config = ClientConfig::builder_with_provider(provider).with_safe_default_protocol_versions()?;
         let config = config.dangerous().with_custom_certificate_verifier(verifier);
-        let Some(credentials) = &self.identity else { return Ok(config.with_no_client_auth()) };
-        let identity = self.load_identity(credentials, files, config.crypto_provider())?;
+        let Some(source) = &self.identity else { return Ok(config.with_no_client_auth()) };
+        let identity = self.load_identity(source, files, config.crypto_provider())?;
         Ok(config.with_client_cert_resolver(Arc::new(SingleCertAndKey::from(identity))))
     }
 
     fn load_identity(
         &self,
-        credentials: &Credentials,
+        source: &IdentitySource,
         files: &LoadedFiles,
         provider: &CryptoProvider,
     ) -> Result<CertifiedKey, TlsError> {
-        match credentials {
-            Credentials::Pem { certificates, key } => {
-                let chain = certificates.pem(files, Kind::Certificate)?;
-                identity::pair(chain, self.pem_keys(key, files)?, provider).map_err(|mismatch| match mismatch {
-                    Mismatch::Key(reason) => key.bad_pem(&reason),
-                    Mismatch::Certificates(reason) => certificates.bad_pem(&reason),
+        match source {
+            IdentitySource::Pem { certificates, key } => {
+                let chain = certificates.parse_pem(files, Kind::Certificate)?;
+                let keys = self.pem_keys(key, files)?;
+                identity::pair_with_key(chain, keys, provider).map_err(|error| match error {
+                    PairError::Key(reason) => key.bad_pem(&reason),
+                    PairError::Certificates(reason) => certificates.bad_pem(&reason),
                 })
             }
             #[cfg(feature = "tls-stores")]
-            Credentials::Store(store) => store.identity(files, self.key_password_in(files).as_deref(), provider),
+            IdentitySource::Store(store) => store.identity(files, self.key_password_in(files).as_deref(), provider),
         }
     }
 
@@ -302,11 +300,10 @@ impl TlsBuilder {
         if let Some(password) = self.key_password_in(files) {
             return store::pem_keys(key, files, &password);
         }
-        key.pem(files, Kind::PrivateKey)
+        key.parse_pem(files, Kind::PrivateKey)
     }
 
-    /// Builds the verifier of server certificates from the roots and revocation lists.
-    fn verifier(
+    fn build_verifier(
         &self,
         files: &LoadedFiles,
         provider: &Arc<CryptoProvider>,
@@ -317,7 +314,7 @@ impl TlsBuilder {
         let mut store = RootCertStore::empty();
         let mut authorities = Vec::new();
         // The certificates that a server may present directly, whoever issued them.
-        let mut trusted = Vec::new();
+        let mut pinned = Vec::new();
         for roots in &self.roots {
             for root in roots.certificates(files)? {
                 let is_authority = Certificate::parse(&root).and_then(|root| root.is_authority());
@@ -326,13 +323,13 @@ impl TlsBuilder {
                     store.add(root.clone()).map_err(|error| roots.invalid(&error))?;
                     authorities.push(root.clone());
                 }
-                trusted.push(root);
+                pinned.push(root);
             }
         }
         let lists = self.load_revocation_lists(files)?;
         if !lists.is_empty() {
-            // Checking revocation needs a certificate's issuer, so none can be trusted directly.
-            trusted.clear();
+            // Checking revocation needs a certificate's issuer, so none can be pinned.
+            pinned.clear();
         }
         let mut verifier = Verifier {
             provider: provider.clone(),
@@ -340,11 +337,11 @@ impl TlsBuilder {
             authorities: Arc::new(store),
             revocations: Revocations::new(lists, authorities),
             webpki: None,
-            trusted,
+            pinned,
             accepts_any_name: self.accepts_any_name,
         };
         if !verifier.authorities.is_empty() {
-            let webpki = verifier.webpki_with_crls(&verifier.revocations.lists);
+            let webpki = verifier.webpki_with_crls(&verifier.revocations.crls);
             verifier.webpki = Some(webpki.map_err(|error| TlsError::Other(error.into()))?);
         }
         Ok(Arc::new(verifier))
@@ -355,11 +352,11 @@ impl TlsBuilder {
         files: &LoadedFiles,
     ) -> Result<Vec<CertificateRevocationListDer<'static>>, TlsError> {
         // A file of roots may be a bundle that also contains revocation lists.
-        let bundles = self.roots.iter().map(Roots::input);
+        let bundles = self.roots.iter().map(RootSource::input);
         let bundles = bundles.filter(|input| pem::contains(input.contents(files), Kind::RevocationList));
         let mut lists = Vec::new();
         for list in self.crls.iter().chain(bundles) {
-            lists.extend(list.pem::<CertificateRevocationListDer<'static>>(files, Kind::RevocationList)?);
+            lists.extend(list.parse_pem::<CertificateRevocationListDer<'static>>(files, Kind::RevocationList)?);
         }
         Ok(lists)
     }
@@ -387,7 +384,7 @@ impl TlsBuilder {
     }
 }
 
-impl Roots {
+impl RootSource {
     fn input(&self) -> &Input {
         match self {
             Self::Pem(input) => input,
@@ -398,7 +395,7 @@ impl Roots {
 
     fn certificates(&self, files: &LoadedFiles) -> Result<Vec<CertificateDer<'static>>, TlsError> {
         match self {
-            Self::Pem(input) => input.pem(files, Kind::Certificate),
+            Self::Pem(input) => input.parse_pem(files, Kind::Certificate),
             #[cfg(feature = "tls-stores")]
             Self::Store(store) => store.roots(files),
         }

@@ -17,11 +17,9 @@ const BEGIN: &[u8] = b"-----BEGIN";
 const END: &[u8] = b"-----END";
 const DASHES: &[u8] = b"-----";
 
-/// The Base64 of a PEM text begins with this.
-pub(super) const ENCODED_BEGIN: &[u8] = b"LS0tLS1CRUdJTi";
+pub(super) const BASE64_PEM_PREFIX: &[u8] = b"LS0tLS1CRUdJTi";
 
-/// The Base64 of a JKS key store begins with this.
-pub(super) const ENCODED_JKS: &[u8] = b"/u3+7Q";
+pub(super) const BASE64_JKS_PREFIX: &[u8] = b"/u3+7Q";
 
 const ENCRYPTED: &str = if cfg!(feature = "tls-stores") {
     "the private key is encrypted, and no password was given"
@@ -42,9 +40,8 @@ pub(super) enum Kind {
 
 /// A known label of a `BEGIN` marker.
 struct Label {
-    /// The label in the text, without white space.
+    /// Without white space.
     compact: &'static str,
-    /// The standard spelling of the label.
     canonical: &'static str,
     /// Names the object in messages.
     description: &'static str,
@@ -90,7 +87,6 @@ const LABELS: [Label; 13] = [
 struct Object<'a> {
     /// The canonical label. `None` if it is not one of [`LABELS`].
     label: Option<&'static str>,
-    /// What the label means.
     description: &'static str,
     /// The text between the markers.
     body: &'a [u8],
@@ -103,9 +99,9 @@ struct Object<'a> {
 /// Returns a message, which the caller prefixes with the name of the input.
 pub(super) fn read<T: PemObject>(text: &[u8], kind: Kind) -> Result<Vec<T>, String> {
     let text = utf16_to_ascii(text);
-    let objects = split(&text)?;
+    let objects = parse_objects(&text)?;
     let mut found = Vec::new();
-    for object in objects.iter().filter(|object| object.label.is_some_and(|label| kind.matches_label(label))) {
+    for object in objects.iter().filter(|object| object.is(kind)) {
         if object.is_encrypted_key() {
             return Err(ENCRYPTED.into());
         }
@@ -117,23 +113,20 @@ pub(super) fn read<T: PemObject>(text: &[u8], kind: Kind) -> Result<Vec<T>, Stri
     if found.is_empty() { Err(describe_missing(kind, &text, &objects)) } else { Ok(found) }
 }
 
-/// Returns whether a text has an object of a kind.
 pub(super) fn contains(text: &[u8], kind: Kind) -> bool {
-    let is_wanted = |object: &Object<'_>| object.label.is_some_and(|label| kind.matches_label(label));
-    split(&utf16_to_ascii(text)).is_ok_and(|objects| objects.iter().any(is_wanted))
+    parse_objects(&utf16_to_ascii(text)).is_ok_and(|objects| objects.iter().any(|object| object.is(kind)))
 }
 
 /// Returns the label of each encrypted private key, and its body without white space.
 #[cfg(feature = "tls-stores")]
 pub(super) fn encrypted_keys(text: &[u8]) -> Result<Vec<(&'static str, Vec<u8>)>, String> {
     let text = utf16_to_ascii(text);
-    let keys = split(&text)?.into_iter().filter(Object::is_encrypted_key);
+    let keys = parse_objects(&text)?.into_iter().filter(Object::is_encrypted_key);
     Ok(keys.map(|key| (key.label.unwrap_or_default(), key.compact_body())).collect())
 }
 
-/// Returns whether a text has the marker that begins an object.
 #[cfg(feature = "tls-stores")]
-pub(super) fn has_marker(text: &[u8]) -> bool {
+pub(super) fn has_begin_marker(text: &[u8]) -> bool {
     find(&utf16_to_ascii(text), BEGIN).is_some()
 }
 
@@ -168,13 +161,13 @@ fn describe_missing(kind: Kind, text: &[u8], objects: &[Object<'_>]) -> String {
 
 /// Returns whether the user gave a file's contents in place of its `name`: PEM, a part of PEM, or
 /// Base64 of PEM or of a key store.
-pub(super) fn is_text(name: &[u8]) -> bool {
+pub(super) fn looks_like_contents(name: &[u8]) -> bool {
     let name = &*utf16_to_ascii(name);
     let is_base64 = |byte: &u8| byte.is_ascii_alphanumeric() || b"+/=\\ \r\n\t".contains(byte);
     // Keys and certificates are DER sequences. Their first byte, 0x30, makes the Base64 begin with
     // "MA" to "MP". Even the shortest key has 64 Base64 characters.
     let is_sequence = matches!(name, [b'M', b'A'..=b'P', ..]);
-    let is_encoded = is_sequence || name.starts_with(ENCODED_BEGIN) || name.starts_with(ENCODED_JKS);
+    let is_encoded = is_sequence || name.starts_with(BASE64_PEM_PREFIX) || name.starts_with(BASE64_JKS_PREFIX);
     find(name, DASHES).is_some() || (is_encoded && name.len() >= 64 && name.iter().all(is_base64))
 }
 
@@ -194,7 +187,7 @@ fn describe_non_pem(kind: Kind, text: &[u8]) -> &'static str {
             "it is binary instead of PEM: convert it by `openssl x509 -inform DER` for a certificate or \
             `openssl pkey -inform DER` for a key, or give PKCS #12 as a key store (`KeyStore`, feature `tls-stores`)"
         }
-        text if text.starts_with(ENCODED_BEGIN) => {
+        text if text.starts_with(BASE64_PEM_PREFIX) => {
             "it is Base64 of a PEM text, as in a secret of Kubernetes: decode it by `base64 -d`"
         }
         _ => "it is not PEM: it has no line like -----BEGIN CERTIFICATE-----",
@@ -212,6 +205,10 @@ impl Kind {
 }
 
 impl Object<'_> {
+    fn is(&self, kind: Kind) -> bool {
+        self.label.is_some_and(|label| kind.matches_label(label))
+    }
+
     fn is_encrypted_key(&self) -> bool {
         match self.label {
             Some("ENCRYPTED PRIVATE KEY") => true,
@@ -246,8 +243,7 @@ fn utf16_to_ascii(text: &[u8]) -> Cow<'_, [u8]> {
     Cow::Owned(units.map(|unit| u8::try_from(unit).ok().filter(u8::is_ascii).unwrap_or(u8::MAX)).collect())
 }
 
-/// Finds the objects in a text.
-fn split(mut text: &[u8]) -> Result<Vec<Object<'_>>, String> {
+fn parse_objects(mut text: &[u8]) -> Result<Vec<Object<'_>>, String> {
     let mut objects = Vec::new();
     while let Some((_comment, after_begin)) = split_once(text, BEGIN) {
         let Some((object, rest)) = parse_object(after_begin) else {

@@ -12,7 +12,7 @@ use super::{Source, TlsBuilder, TlsError, input::LoadedFiles};
 
 /// A configuration made from files that may change.
 pub(super) struct Reloading {
-    options: TlsBuilder,
+    builder: TlsBuilder,
     /// The contents of pipes and devices, which are read only once.
     pipes: LoadedFiles,
     /// Locked during a reload, so that only one of the clients that share it does the work.
@@ -24,18 +24,23 @@ struct State {
     /// The last usable configuration.
     config: Arc<ClientConfig>,
     /// The hash of the files that `config` was built from.
-    built_from: u64,
+    config_hash: u64,
     /// The hash of what the latest `reload` has read: the files, or the error message. It differs
-    /// from `built_from` while the files are unusable.
-    seen: u64,
+    /// from `config_hash` while the files are unusable.
+    last_read_hash: u64,
+}
+
+enum Reload {
+    Unchanged,
+    Updated,
 }
 
 impl Reloading {
-    pub(super) fn new(options: TlsBuilder, files: LoadedFiles) -> Result<Self, TlsError> {
-        let config = Arc::new(options.config(&files)?);
-        let built_from = hash(&files.contents);
-        let state = Mutex::new(State { config, built_from, seen: built_from });
-        Ok(Self { options, pipes: files.for_reloads(), state, failures: Arc::default() })
+    pub(super) fn new(builder: TlsBuilder, files: LoadedFiles) -> Result<Self, TlsError> {
+        let config = Arc::new(builder.build_config(&files)?);
+        let config_hash = hash(&files.contents);
+        let state = Mutex::new(State { config, config_hash, last_read_hash: config_hash });
+        Ok(Self { builder, pipes: files.for_reloads(), state, failures: Arc::default() })
     }
 
     /// Returns the counter of failed reloads.
@@ -43,45 +48,27 @@ impl Reloading {
         self.failures.clone()
     }
 
-    /// Reads the files, and rebuilds `state.config` if needed. Returns `None` if they have not
-    /// changed since the last call. A new configuration has no tickets for resuming TLS sessions.
+    /// Reads the files, and rebuilds `state.config` if they have changed. A new configuration has
+    /// no tickets for resuming TLS sessions.
     ///
     /// Unusable files are not retried until they change: deriving a key from a password is slow,
     /// and this runs in the client's event loop.
-    fn reload(&self, state: &mut State) -> Option<Result<(), TlsError>> {
-        let files = self.options.read(self.pipes.clone());
-        let seen = match &files {
+    fn reload(&self, state: &mut State) -> Result<Reload, TlsError> {
+        let files = self.builder.read_files(self.pipes.clone());
+        let files_hash = match &files {
             Ok(files) => hash(&files.contents),
             Err(error) => hash(&error.to_string()),
         };
-        if seen == state.seen {
-            return None;
+        if files_hash == state.last_read_hash {
+            return Ok(Reload::Unchanged);
         }
-        state.seen = seen;
-        if seen == state.built_from {
-            // A bad change was reverted, so the current configuration matches the files again.
-            return Some(Ok(()));
+        state.last_read_hash = files_hash;
+        // The hashes are equal if a bad change was reverted.
+        if files_hash != state.config_hash {
+            state.config = Arc::new(self.builder.build_config(&files?)?);
+            state.config_hash = files_hash;
         }
-        let config = match files.and_then(|files| self.options.config(&files)) {
-            Ok(config) => config,
-            Err(error) => return Some(Err(error)),
-        };
-        state.config = Arc::new(config);
-        state.built_from = seen;
-        Some(Ok(()))
-    }
-
-    fn report(&self, outcome: &Result<(), TlsError>) {
-        if outcome.is_err() {
-            self.failures.fetch_add(1, Ordering::Relaxed);
-        }
-        #[cfg(feature = "tracing")]
-        match outcome {
-            Ok(()) => tracing::info!(target: "zk::tls", "reloaded the TLS files"),
-            Err(error) => {
-                tracing::warn!(target: "zk::tls", %error, "could not reload the TLS files; the previous ones stay in use");
-            }
-        }
+        Ok(Reload::Updated)
     }
 }
 
@@ -92,8 +79,16 @@ impl Source for Reloading {
         let config = state.config.clone();
         // A `tracing` subscriber is the caller's code, and may open a connection itself.
         drop(state);
-        if let Some(outcome) = outcome {
-            self.report(&outcome);
+        if outcome.is_err() {
+            self.failures.fetch_add(1, Ordering::Relaxed);
+        }
+        #[cfg(feature = "tracing")]
+        match &outcome {
+            Ok(Reload::Unchanged) => {}
+            Ok(Reload::Updated) => tracing::info!(target: "zk::tls", "reloaded the TLS files"),
+            Err(error) => {
+                tracing::warn!(target: "zk::tls", %error, "could not reload the TLS files; the previous ones stay in use");
+            }
         }
         Ok(config)
     }

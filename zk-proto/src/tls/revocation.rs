@@ -31,19 +31,19 @@ const ISSUING_DISTRIBUTION_POINT: &str = "2.5.29.28";
 #[derive(Debug)]
 pub(super) struct Revocations {
     /// The newest first.
-    pub(super) lists: Vec<CertificateRevocationListDer<'static>>,
+    pub(super) crls: Vec<CertificateRevocationListDer<'static>>,
     roots: Vec<CertificateDer<'static>>,
 }
 
 impl Revocations {
     pub(super) fn new(
-        mut lists: Vec<CertificateRevocationListDer<'static>>,
+        mut crls: Vec<CertificateRevocationListDer<'static>>,
         roots: Vec<CertificateDer<'static>>,
     ) -> Self {
         // Sort newest first. Of two equally new CRLs, the longer comes first, as it revokes more. A
         // malformed CRL sorts last, and webpki refuses it later.
-        lists.sort_by_cached_key(|der| Reverse((Crl::parse(der).ok().map(|list| list.issued), der.len())));
-        Self { lists, roots }
+        crls.sort_by_cached_key(|der| Reverse((Crl::parse(der).ok().map(|crl| crl.issued), der.len())));
+        Self { crls, roots }
     }
 
     /// Fails if an effective CRL revokes a certificate of the chain. Otherwise returns the chain's
@@ -54,7 +54,7 @@ impl Revocations {
         intermediates: &[CertificateDer<'_>],
         provider: &CryptoProvider,
     ) -> Result<Vec<&CertificateRevocationListDer<'static>>, Error> {
-        if self.lists.is_empty() {
+        if self.crls.is_empty() {
             return Ok(Vec::new());
         }
         if intermediates.len() > MAX_INTERMEDIATES {
@@ -64,41 +64,36 @@ impl Revocations {
         }
         let chain = parse_all(iter::once(end_entity).chain(intermediates))?;
         let roots = parse_all(&self.roots)?;
-        let mut effective_lists = Vec::new();
-        // A group is a CA's name and key, and a scope. `self.lists` is sorted newest first, so the
-        // first CRL of each group is the effective one.
-        let mut checked_groups = BTreeSet::new();
+        let mut effective_crls = Vec::new();
+        // CRLs are sorted newest first, so only the first for each CA key and scope counts.
+        let mut checked_scopes = BTreeSet::new();
         // Any root or intermediate may be an issuer. `chain[0]` is the server's own certificate.
         for authority in roots.iter().chain(&chain[1..]) {
-            let is_issued = |candidate: &&Certificate<'_>| {
-                candidate.issuer == authority.subject && candidate.is_signed_by(authority, provider)
-            };
-            let serial_numbers: Vec<_> =
-                chain.iter().filter(is_issued).map(|candidate| candidate.serial_number).collect();
+            let serial_numbers = serials_issued_by(authority, &chain, provider);
             if serial_numbers.is_empty() {
                 continue;
             }
-            for der in &self.lists {
-                let list = Crl::parse(der).map_err(bad_encoding)?;
-                let group = (authority.subject, authority.public_key, list.scope);
-                if list.issuer != authority.subject || checked_groups.contains(&group) {
+            for der in &self.crls {
+                let crl = Crl::parse(der).map_err(bad_encoding)?;
+                let ca_scope = (authority.subject, authority.public_key, crl.scope);
+                if crl.issuer != authority.subject || checked_scopes.contains(&ca_scope) {
                     continue;
                 }
-                if !list.has_supported_algorithm(provider) {
+                if !crl.has_supported_algorithm(provider) {
                     return Err(Error::General("a revocation list has an unsupported signature algorithm".into()));
                 }
                 // A CRL need not identify its signing key, so verify the signature to find out.
                 if !authority.has_signed(der, provider) {
                     continue;
                 }
-                if list.revokes_any(&serial_numbers).map_err(bad_encoding)? {
+                if crl.revokes_any(&serial_numbers).map_err(bad_encoding)? {
                     return Err(CertificateError::Revoked.into());
                 }
-                checked_groups.insert(group);
-                effective_lists.push(der);
+                checked_scopes.insert(ca_scope);
+                effective_crls.push(der);
             }
         }
-        Ok(effective_lists)
+        Ok(effective_crls)
     }
 }
 
@@ -124,17 +119,17 @@ struct Crl<'a> {
 impl<'a> Crl<'a> {
     fn parse(der: &'a [u8]) -> Result<Self, Malformed> {
         // Enters the `CertificateList` and its `TBSCertList`. Each call below consumes one field.
-        let mut fields = Der(der).nested(SEQUENCE)?.nested(SEQUENCE)?;
-        let _version = fields.optional(INTEGER)?;
-        let algorithm = fields.value(SEQUENCE)?;
-        let issuer = fields.value(SEQUENCE)?;
+        let mut fields = Der(der).enter(SEQUENCE)?.enter(SEQUENCE)?;
+        let _version = fields.read_if(INTEGER)?;
+        let algorithm = fields.read(SEQUENCE)?;
+        let issuer = fields.read(SEQUENCE)?;
         let this_update = fields.time()?;
         // Optional in RFC 5280's syntax, but webpki requires it.
         let _next_update = fields.time()?;
-        let entries = Der(fields.optional(SEQUENCE)?.unwrap_or_default());
+        let entries = Der(fields.read_if(SEQUENCE)?.unwrap_or_default());
         let extensions = fields.extensions(EXPLICIT_0)?;
         let number: &[u8] = match extensions.extension(CRL_NUMBER)? {
-            Some(mut extension) => extension.value(INTEGER)?,
+            Some(mut extension) => extension.read(INTEGER)?,
             None => &[],
         };
         let scope = extensions.extension(ISSUING_DISTRIBUTION_POINT)?.map(|scope| scope.0);
@@ -150,12 +145,24 @@ impl<'a> Crl<'a> {
     fn revokes_any(&self, serial_numbers: &[&[u8]]) -> Result<bool, Malformed> {
         let mut entries = self.entries;
         while !entries.is_empty() {
-            if serial_numbers.contains(&entries.nested(SEQUENCE)?.value(INTEGER)?) {
+            if serial_numbers.contains(&entries.enter(SEQUENCE)?.read(INTEGER)?) {
                 return Ok(true);
             }
         }
         Ok(false)
     }
+}
+
+fn serials_issued_by<'a>(
+    authority: &Certificate<'_>,
+    chain: &[Certificate<'a>],
+    provider: &CryptoProvider,
+) -> Vec<&'a [u8]> {
+    chain
+        .iter()
+        .filter(|cert| cert.issuer == authority.subject && cert.is_signed_by(authority, provider))
+        .map(|cert| cert.serial_number)
+        .collect()
 }
 
 fn parse_all<'a>(all: impl IntoIterator<Item = &'a CertificateDer<'a>>) -> Result<Vec<Certificate<'a>>, Error> {

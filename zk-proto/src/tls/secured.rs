@@ -41,18 +41,17 @@ pub struct Secured<M> {
     machine: M,
     // Boxed, because a process may have a thousand idle sessions without TLS.
     tls: Option<Box<Tls>>,
-    link: Option<Box<Layer>>,
-    probe: Option<Box<Layer>>,
+    link: Option<Box<TlsLink>>,
+    probe: Option<Box<TlsLink>>,
     last_failure: Option<Box<str>>,
 }
 
-/// The TLS state of one link.
-struct Layer {
+struct TlsLink {
     link: LinkId,
     /// The rustls connection, with its buffers.
     channel: Channel,
     /// Why the link cannot continue. Reported once TLS's last messages were sent.
-    broken: Option<ChannelError>,
+    error: Option<ChannelError>,
 }
 
 impl<M: Machine> Secured<M> {
@@ -83,48 +82,46 @@ impl<M: Machine> Secured<M> {
         self.machine
     }
 
-    /// Starts TLS on a link that was opened. Returns `None` if the link uses plain text.
-    fn open(&self, server: &Server) -> Result<Option<Channel>, Failure> {
+    /// Returns `None` if the link uses plain text.
+    fn start_tls(&self, server: &Server) -> Result<Option<Channel>, StartError> {
         match (server.security, &self.tls) {
             (Security::Plain, _) | (Security::AsConfigured, None) => Ok(None),
-            (Security::Tls, None) => Err(Failure::NotConfigured),
+            (Security::Tls, None) => Err(StartError::NotConfigured),
             (Security::Tls | Security::AsConfigured, Some(tls)) => Ok(Some(Channel::new(tls, server)?)),
         }
     }
 
-    /// Returns the TLS state of a link, if it has any, and the machine.
-    fn layer_and_machine(&mut self, link: LinkId) -> (Option<&mut Layer>, &mut M) {
+    fn tls_and_machine(&mut self, link: LinkId) -> (Option<&mut TlsLink>, &mut M) {
         let Self { machine, link: main, probe, .. } = self;
-        let layer = [main, probe].into_iter().filter_map(Option::as_deref_mut).find(|layer| layer.link == link);
-        (layer, machine)
+        let tls = [main, probe].into_iter().filter_map(Option::as_deref_mut).find(|tls| tls.link == link);
+        (tls, machine)
     }
 
-    fn layers(&self) -> impl Iterator<Item = &Layer> {
+    fn tls_links(&self) -> impl Iterator<Item = &TlsLink> {
         [&self.link, &self.probe].into_iter().filter_map(Option::as_deref)
     }
 
-    /// Takes the TLS error of the first link that has one.
     fn take_any_error(&mut self) -> Option<(LinkId, ChannelError)> {
-        let mut layers = [&mut self.link, &mut self.probe].into_iter().flatten();
-        layers.find_map(|layer| Some((layer.link, layer.broken.take()?)))
+        let mut tls_links = [&mut self.link, &mut self.probe].into_iter().flatten();
+        tls_links.find_map(|tls| Some((tls.link, tls.error.take()?)))
     }
 
     /// Takes the TLS error of a link. A server closes the connection right after a TLS alert, so
     /// callers report this error instead of the less informative disconnect.
     fn take_error(&mut self, link: LinkId) -> Option<ChannelError> {
-        let (layer, _) = self.layer_and_machine(link);
-        layer?.broken.take()
+        let (tls, _) = self.tls_and_machine(link);
+        tls?.error.take()
     }
 
-    fn remove_layer(&mut self, link: LinkId) {
-        for layer in [&mut self.link, &mut self.probe] {
-            layer.take_if(|layer| layer.link == link);
+    fn remove_tls(&mut self, link: LinkId) {
+        for tls in [&mut self.link, &mut self.probe] {
+            tls.take_if(|tls| tls.link == link);
         }
     }
 
     /// Ends a link on which TLS has failed.
     fn fail_link(&mut self, link: LinkId, failure: &dyn fmt::Display, now: Instant) {
-        self.remove_layer(link);
+        self.remove_tls(link);
         let failure = self.last_failure.insert(failure.to_string().into());
         self.machine.handle_failure(link, failure, now);
     }
@@ -133,9 +130,8 @@ impl<M: Machine> Secured<M> {
 /// Why there is no connection to a server marked `tls://`.
 pub(crate) const NOT_CONFIGURED: &str = "TLS: the server requires TLS, but the client is not configured for it";
 
-/// Why a link was not secured.
 #[derive(Debug, thiserror::Error)]
-enum Failure {
+enum StartError {
     #[error("{NOT_CONFIGURED}")]
     NotConfigured,
     #[error(transparent)]
@@ -151,10 +147,10 @@ impl<M: Machine> Machine for Secured<M> {
             _ => return self.machine.handle_connected(link, now),
         };
         let is_probe = self.machine.wants_probe().is_some_and(|(id, _)| id == link);
-        match self.open(&server) {
+        match self.start_tls(&server) {
             Ok(Some(channel)) => {
-                let layer = if is_probe { &mut self.probe } else { &mut self.link };
-                *layer = Some(Box::new(Layer { link, channel, broken: None }));
+                let tls = if is_probe { &mut self.probe } else { &mut self.link };
+                *tls = Some(Box::new(TlsLink { link, channel, error: None }));
                 self.machine.handle_stage(link, Stage::Tls, now);
             }
             Ok(None) => self.machine.handle_connected(link, now),
@@ -163,15 +159,15 @@ impl<M: Machine> Machine for Secured<M> {
     }
 
     fn handle_input(&mut self, link: LinkId, input: &mut BytesMut, now: Instant) {
-        let (Some(Layer { channel, broken, .. }), machine) = self.layer_and_machine(link) else {
+        let (Some(TlsLink { channel, error, .. }), machine) = self.tls_and_machine(link) else {
             return self.machine.handle_input(link, input, now);
         };
         let was_established = channel.is_established();
-        if broken.is_some() || (was_established && !machine.wants_input()) {
+        if error.is_some() || (was_established && !machine.wants_input()) {
             return;
         }
         // The machine must get `handle_connected` before any input. So plaintext that arrives with
-        // the end of the handshake stays in `channel.plain`, and is delivered below.
+        // the end of the handshake stays in `channel.plaintext`, and is delivered below.
         let mut consume = |plain: &mut BytesMut| {
             if was_established {
                 machine.handle_input(link, plain, now);
@@ -179,29 +175,29 @@ impl<M: Machine> Machine for Secured<M> {
         };
         // If an HTTP server answered the handshake, report that instead of the TLS error.
         let peer_speaks_http = !was_established && is_http(input);
-        if let Err(error) = channel.decrypt(input, &mut consume) {
-            *broken = Some(if peer_speaks_http { ChannelError::Http } else { error });
+        if let Err(cause) = channel.decrypt(input, &mut consume) {
+            *error = Some(if peer_speaks_http { ChannelError::Http } else { cause });
         }
         if channel.is_established() {
             if !was_established {
                 machine.handle_connected(link, now);
             }
             // Even if `decrypt` has failed, the plaintext before the failure is valid.
-            machine.handle_input(link, &mut channel.plain, now);
-            if channel.plain.is_empty() && channel.plain.capacity() < LARGE_BYTES {
+            machine.handle_input(link, &mut channel.plaintext, now);
+            if channel.plaintext.is_empty() && channel.plaintext.capacity() < LARGE_BYTES {
                 // Free a small buffer so that an idle link keeps none, at the cost of an allocation
                 // per read. A large buffer was reserved by the session for a large frame, and the
                 // session releases it.
-                channel.plain = BytesMut::new();
+                channel.plaintext = BytesMut::new();
             }
         }
     }
 
     fn handle_disconnected(&mut self, link: LinkId, now: Instant) {
-        if let Some(broken) = self.take_error(link) {
-            return self.fail_link(link, &broken, now);
+        if let Some(error) = self.take_error(link) {
+            return self.fail_link(link, &error, now);
         }
-        self.remove_layer(link);
+        self.remove_tls(link);
         self.machine.handle_disconnected(link, now);
     }
 
@@ -218,8 +214,8 @@ impl<M: Machine> Machine for Secured<M> {
     }
 
     fn handle_timeout(&mut self, now: Instant) {
-        while let Some((link, broken)) = self.take_any_error() {
-            self.fail_link(link, &broken, now);
+        while let Some((link, error)) = self.take_any_error() {
+            self.fail_link(link, &error, now);
         }
         self.machine.handle_timeout(now);
     }
@@ -246,7 +242,7 @@ impl<M: Machine> Machine for Secured<M> {
 
     fn poll_timeout(&self) -> Option<Instant> {
         // A deadline in the past triggers `handle_timeout` at once, which reports the failed link.
-        if self.layers().any(|layer| layer.broken.is_some()) {
+        if self.tls_links().any(|tls| tls.error.is_some()) {
             Some(Instant::ORIGIN)
         } else {
             self.machine.poll_timeout()
@@ -254,17 +250,17 @@ impl<M: Machine> Machine for Secured<M> {
     }
 
     fn poll_transmit(&mut self, link: LinkId, now: Instant) -> Option<Transmit> {
-        let (Some(Layer { channel, broken, .. }), machine) = self.layer_and_machine(link) else {
+        let (Some(TlsLink { channel, error, .. }), machine) = self.tls_and_machine(link) else {
             return self.machine.poll_transmit(link, now);
         };
         if let Some(messages) = channel.poll_tls_messages() {
             return Some(messages);
         }
-        if broken.is_some() || !channel.is_established() {
+        if error.is_some() || !channel.is_established() {
             return None;
         }
         // Take more plaintext from the machine only when the previous batch is fully encrypted.
-        if !channel.has_unencrypted() {
+        if !channel.has_queued() {
             let Some(transmit) = machine.poll_transmit(link, now) else {
                 channel.release_encrypt_buffer();
                 return None;
@@ -273,24 +269,24 @@ impl<M: Machine> Machine for Secured<M> {
         }
         match channel.encrypt() {
             Ok(ciphertext) => Some(ciphertext),
-            Err(error) => {
-                *broken = Some(error);
+            Err(cause) => {
+                *error = Some(cause);
                 None
             }
         }
     }
 
     fn handle_failure(&mut self, link: LinkId, reason: &dyn fmt::Display, now: Instant) {
-        if let Some(broken) = self.take_error(link) {
-            return self.fail_link(link, &broken, now);
+        if let Some(error) = self.take_error(link) {
+            return self.fail_link(link, &error, now);
         }
-        let (layer, _) = self.layer_and_machine(link);
-        if layer.is_some_and(|layer| !layer.channel.is_established()) {
+        let (tls, _) = self.tls_and_machine(link);
+        if tls.is_some_and(|tls| !tls.channel.is_established()) {
             // Servers often close the connection during the handshake if they do not support TLS,
             // or do not trust the client.
             return self.fail_link(link, &format_args!("{reason}, during the TLS handshake"), now);
         }
-        self.remove_layer(link);
+        self.remove_tls(link);
         self.machine.handle_failure(link, reason, now);
     }
 
@@ -315,8 +311,8 @@ impl<M: Machine> Machine for Secured<M> {
     }
 }
 
-impl fmt::Debug for Layer {
+impl fmt::Debug for TlsLink {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("Layer").field("link", &self.link).field("broken", &self.broken).finish_non_exhaustive()
+        f.debug_struct("Layer").field("link", &self.link).field("broken", &self.error).finish_non_exhaustive()
     }
 }

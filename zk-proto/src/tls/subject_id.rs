@@ -3,7 +3,7 @@
 use rustls::pki_types::CertificateDer;
 
 use super::{
-    asn1::{Der, Malformed, SET, UNKNOWN_ID},
+    asn1::{Der, Malformed, SET, UNREADABLE_OID},
     certificate::Certificate,
     pem::{self, Kind},
 };
@@ -35,7 +35,7 @@ pub fn subject_id(file: &[u8]) -> Result<String, String> {
 fn format_subject(mut subject: Der<'_>) -> Result<String, Malformed> {
     let mut parts = Vec::new();
     while !subject.is_empty() {
-        let mut part = subject.nested(SET)?;
+        let mut part = subject.enter(SET)?;
         let mut attributes = Vec::new();
         while !part.is_empty() {
             let (oid, value) = part.sequence_with_oid()?;
@@ -50,8 +50,7 @@ fn format_subject(mut subject: Der<'_>) -> Result<String, Malformed> {
 /// Formats an attribute as `name=text`. If its type has no name or its value is not text, the value
 /// is written as `#` and its DER in hexadecimal.
 fn attribute(oid: &str, mut value: Der<'_>) -> Result<String, Malformed> {
-    // The parser returns this placeholder for an OID that it cannot read.
-    if oid == UNKNOWN_ID {
+    if oid == UNREADABLE_OID {
         return Err(Malformed);
     }
     let name = NAMED.iter().find(|(_, known)| *known == oid).map(|(name, _)| *name);
@@ -59,8 +58,8 @@ fn attribute(oid: &str, mut value: Der<'_>) -> Result<String, Malformed> {
     let has_name = name.is_some();
     let name = name.unwrap_or(oid);
     if has_name && is_text {
-        return Ok(format!("{name}={}", escape(&String::from_utf8_lossy(value.any()?))));
+        return Ok(format!("{name}={}", escape(&String::from_utf8_lossy(value.read_any()?))));
     }
-    let digits: Vec<_> = value.encoded()?.iter().map(|byte| format!("{byte:02x}")).collect();
+    let digits: Vec<_> = value.read_with_header()?.iter().map(|byte| format!("{byte:02x}")).collect();
     Ok(format!("{name}=#{}", digits.concat()))
 }

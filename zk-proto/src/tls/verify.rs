@@ -26,15 +26,13 @@ pub(super) struct Verifier {
     /// The standard verifier, with all CAs and revocation lists (CRLs). `None` without authorities.
     pub(super) webpki: Option<Arc<WebPkiServerVerifier>>,
     /// Pinned end-entity certificates, which are accepted regardless of their issuer.
-    pub(super) trusted: Vec<CertificateDer<'static>>,
-    /// Whether to accept any name.
+    pub(super) pinned: Vec<CertificateDer<'static>>,
     pub(super) accepts_any_name: bool,
     /// If set, a certificate without a subject alternative name is matched by its common name.
     pub(super) common_names: Option<CommonNames>,
 }
 
 impl Verifier {
-    /// Builds a webpki verifier with these CRLs.
     pub(super) fn webpki_with_crls<'a>(
         &self,
         lists: impl IntoIterator<Item = &'a CertificateRevocationListDer<'static>>,
@@ -43,8 +41,7 @@ impl Verifier {
         builder.with_crls(lists.into_iter().cloned()).build()
     }
 
-    /// Verifies a certificate that needs an issuer.
-    fn verify_issued(
+    fn verify_chain(
         &self,
         end_entity: &CertificateDer<'_>,
         intermediates: &[CertificateDer<'_>],
@@ -55,15 +52,15 @@ impl Verifier {
         let chain_crls = self.revocations.check(end_entity, intermediates, &self.provider)?;
         let verify =
             |webpki: &WebPkiServerVerifier| webpki.verify_server_cert(end_entity, intermediates, name, &[], now);
-        let uses_only_some_crls = !chain_crls.is_empty() && chain_crls.len() < self.revocations.lists.len();
-        match verify(webpki) {
-            // webpki may have picked the CRL of another key with the same issuer name. Retry with
-            // only this chain's CRLs, unless there are none: that would disable the check.
-            Err(_) if uses_only_some_crls => {
-                verify(&*self.webpki_with_crls(chain_crls).map_err(|error| Error::General(error.to_string()))?)
-            }
-            outcome => outcome,
+        let uses_only_some_crls = !chain_crls.is_empty() && chain_crls.len() < self.revocations.crls.len();
+        let outcome = verify(webpki);
+        if outcome.is_ok() || !uses_only_some_crls {
+            return outcome;
         }
+        // webpki may have picked the CRL of another key with the same issuer name. Retry with only
+        // this chain's CRLs. There must be some: an empty list would disable the check.
+        let for_chain = self.webpki_with_crls(chain_crls).map_err(|error| Error::General(error.to_string()))?;
+        verify(&for_chain)
     }
 }
 
@@ -76,10 +73,10 @@ impl ServerCertVerifier for Verifier {
         _ocsp_response: &[u8],
         now: UnixTime,
     ) -> Result<ServerCertVerified, Error> {
-        let verified = if self.trusted.contains(end_entity) {
-            verify_trusted(end_entity, server_name, now)
+        let verified = if self.pinned.contains(end_entity) {
+            verify_pinned(end_entity, server_name, now)
         } else {
-            self.verify_issued(end_entity, intermediates, server_name, now)
+            self.verify_chain(end_entity, intermediates, server_name, now)
         };
         // The name is checked last, so everything else is valid if the error is about the name.
         let name_error = match verified {
@@ -122,7 +119,7 @@ fn is_name_mismatch(error: &Error) -> bool {
 }
 
 /// Verifies the dates and the name of a certificate that needs no issuer.
-fn verify_trusted(der: &CertificateDer<'_>, name: &ServerName<'_>, now: UnixTime) -> Result<ServerCertVerified, Error> {
+fn verify_pinned(der: &CertificateDer<'_>, name: &ServerName<'_>, now: UnixTime) -> Result<ServerCertVerified, Error> {
     let certificate = ParsedCertificate::try_from(der)?;
     // Verify against no roots, and see how far webpki gets. It checks the dates, then that this is
     // no CA, then the purpose, then the issuer. So both errors below imply valid dates.

@@ -23,12 +23,12 @@ pub(super) struct Module {
 
 /// Parses a text whose lines end with LF, and returns the modules of each section.
 pub(super) fn parse(name: &str, text: &str) -> Result<BTreeMap<String, Vec<Module>>, SettingsError> {
-    let mut parser = Parser { name, tokens: Tokens { rest: text.chars().peekable(), line: 1 }, next: Token::End };
+    let mut parser = Parser { name, tokens: Tokens { rest: text.chars().peekable(), line: 1 }, lookahead: Token::End };
     parser.advance();
     let mut sections = BTreeMap::new();
-    while parser.next != Token::End {
+    while parser.lookahead != Token::End {
         let line = parser.tokens.line;
-        let section = parser.text("the name of a section")?;
+        let section = parser.expect_text("the name of a section")?;
         let modules = parser.modules()?;
         let is_duplicate = sections.insert(section, modules).is_some();
         if is_duplicate {
@@ -42,54 +42,54 @@ struct Parser<'a> {
     /// The file name, for errors.
     name: &'a str,
     tokens: Tokens<'a>,
-    next: Token,
+    lookahead: Token,
 }
 
 impl Parser<'_> {
     fn modules(&mut self) -> Result<Vec<Module>, SettingsError> {
-        self.symbol('{', "{ after the name of a section")?;
+        self.expect_symbol('{', "{ after the name of a section")?;
         let mut modules = Vec::new();
-        while self.next != Token::Symbol('}') {
+        while self.lookahead != Token::Symbol('}') {
             modules.push(self.module()?);
         }
         self.advance();
-        self.symbol(';', "; after the } of a section")?;
+        self.expect_symbol(';', "; after the } of a section")?;
         Ok(modules)
     }
 
     fn module(&mut self) -> Result<Module, SettingsError> {
         const FLAGS: [&str; 4] = ["required", "requisite", "sufficient", "optional"];
         let line = self.tokens.line;
-        let class = self.text("the class of a login module, or }")?;
-        if !matches!(&self.next, Token::Text(flag) if FLAGS.contains(&flag.to_ascii_lowercase().as_str())) {
+        let class = self.expect_text("the class of a login module, or }")?;
+        if !matches!(&self.lookahead, Token::Text(flag) if FLAGS.contains(&flag.to_ascii_lowercase().as_str())) {
             return Err(self.expected("required, requisite, sufficient or optional"));
         }
         self.advance();
         let mut options = BTreeMap::new();
-        while self.next != Token::Symbol(';') {
-            let key = self.text("an option, or ; after the last one")?;
-            self.symbol('=', "= after the name of an option")?;
-            options.insert(key, self.text("a value in double quotes")?);
+        while self.lookahead != Token::Symbol(';') {
+            let key = self.expect_text("an option, or ; after the last one")?;
+            self.expect_symbol('=', "= after the name of an option")?;
+            options.insert(key, self.expect_text("a value in double quotes")?);
         }
         self.advance();
         Ok(Module { line, class, options })
     }
 
     fn advance(&mut self) {
-        self.next = self.tokens.next();
+        self.lookahead = self.tokens.next();
     }
 
     /// Consumes a word or a quoted string. `what` describes it in the error if it is missing.
-    fn text(&mut self, what: &str) -> Result<String, SettingsError> {
-        let Token::Text(text) = &mut self.next else { return Err(self.expected(what)) };
+    fn expect_text(&mut self, what: &str) -> Result<String, SettingsError> {
+        let Token::Text(text) = &mut self.lookahead else { return Err(self.expected(what)) };
         let text = mem::take(text);
         self.advance();
         Ok(text)
     }
 
     /// Consumes `symbol`. `what` describes it in the error if it is missing.
-    fn symbol(&mut self, symbol: char, what: &str) -> Result<(), SettingsError> {
-        if self.next != Token::Symbol(symbol) {
+    fn expect_symbol(&mut self, symbol: char, what: &str) -> Result<(), SettingsError> {
+        if self.lookahead != Token::Symbol(symbol) {
             return Err(self.expected(what));
         }
         self.advance();
@@ -97,7 +97,7 @@ impl Parser<'_> {
     }
 
     fn expected(&self, what: &str) -> SettingsError {
-        let hint = match self.next {
+        let hint = match self.lookahead {
             Token::End => ", but the file ends",
             Token::Symbol('#') => "; a comment begins with //",
             _ => "",
@@ -123,7 +123,7 @@ struct Tokens<'a> {
 impl Tokens<'_> {
     fn next(&mut self) -> Token {
         loop {
-            match self.take() {
+            match self.next_char() {
                 None => return Token::End,
                 Some('\0'..=' ') => {}
                 Some('/') => self.skip_comment(),
@@ -134,7 +134,7 @@ impl Tokens<'_> {
         }
     }
 
-    fn take(&mut self) -> Option<char> {
+    fn next_char(&mut self) -> Option<char> {
         let character = self.rest.next()?;
         if character == '\n' {
             self.line += 1;
@@ -144,12 +144,12 @@ impl Tokens<'_> {
 
     /// Skips what follows a slash. In Java, a single slash begins a comment too.
     fn skip_comment(&mut self) {
-        let is_line_comment = self.take() != Some('*');
+        let is_line_comment = self.next_char() != Some('*');
         if is_line_comment {
             while self.rest.next_if(|character| *character != '\n').is_some() {}
             return;
         }
-        while let Some(character) = self.take() {
+        while let Some(character) = self.next_char() {
             if character == '*' && self.rest.next_if_eq(&'/').is_some() {
                 return;
             }
@@ -179,7 +179,7 @@ impl Tokens<'_> {
 
     /// Decodes what follows a backslash. Returns `None` at the end of the file.
     fn escape(&mut self) -> Option<char> {
-        Some(match self.take()? {
+        Some(match self.next_char()? {
             'a' => '\x07',
             'b' => '\x08',
             'f' => '\x0c',

@@ -3,6 +3,8 @@
 
 pub(crate) mod client_config;
 mod jaas;
+mod joined;
 mod keys;
 pub(crate) mod login;
 mod properties;
+mod security_keys;

@@ -21,11 +21,10 @@ impl TlsSettings {
     ///
     /// When a file is unusable, settings contradict each other, or one needs a missing feature.
     pub fn build(&self) -> Result<Option<Tls>, SettingsError> {
-        self.build_within(None)
+        self.build_with_pipe_timeout(None)
     }
 
-    /// As [`build`](Self::build). If a file is a pipe, `timeout` limits the wait for its contents.
-    pub(crate) fn build_within(&self, timeout: Option<Duration>) -> Result<Option<Tls>, SettingsError> {
+    pub(crate) fn build_with_pipe_timeout(&self, timeout: Option<Duration>) -> Result<Option<Tls>, SettingsError> {
         if !self.is_enabled() {
             return Ok(None);
         }
@@ -49,7 +48,7 @@ impl TlsSettings {
             builder = builder.dangerous_without_name_check();
         }
         if self.versions.is_some() || self.cipher_suites.is_some() {
-            builder = builder.provider(provider(self.versions.as_deref(), self.cipher_suites.as_deref())?);
+            builder = builder.provider(restricted_provider(self.versions.as_deref(), self.cipher_suites.as_deref())?);
         }
         let tls = builder.build().map_err(tls_error)?;
         match &self.name {
@@ -133,7 +132,10 @@ impl TlsSettings {
 
 /// Returns the default provider with only the allowed suites. That limits the versions too, because
 /// rustls offers no version for which it has no suite.
-fn provider(versions: Option<&[String]>, suites: Option<&[String]>) -> Result<Arc<CryptoProvider>, SettingsError> {
+fn restricted_provider(
+    versions: Option<&[String]>,
+    suites: Option<&[String]>,
+) -> Result<Arc<CryptoProvider>, SettingsError> {
     let mut provider = Arc::unwrap_or_clone(default_provider().map_err(tls_error)?);
     if let Some(allowed) = versions {
         retain_allowed(
@@ -147,7 +149,7 @@ fn provider(versions: Option<&[String]>, suites: Option<&[String]>) -> Result<Ar
         retain_allowed(
             &mut provider.cipher_suites,
             allowed,
-            name_of,
+            iana_name,
             "cipher suites (tls.cipher_suites or zookeeper.ssl.ciphersuites)",
         )?;
     }
@@ -179,6 +181,6 @@ fn version_of(suite: &SupportedCipherSuite) -> String {
 }
 
 /// Returns IANA's name, from which rustls differs for TLS 1.3.
-fn name_of(suite: &SupportedCipherSuite) -> String {
+fn iana_name(suite: &SupportedCipherSuite) -> String {
     format!("{:?}", suite.suite()).replace("TLS13_", "TLS_")
 }

@@ -79,11 +79,11 @@ pub struct TlsSettings {
 impl TlsSettings {
     /// Returns whether these settings turn TLS on.
     pub fn is_enabled(&self) -> bool {
-        self.decision().unwrap_or(false)
+        self.enabled_or_implied().unwrap_or(false)
     }
 
     /// Returns whether these settings turn TLS on or off, or `None` if they do neither.
-    pub(crate) fn decision(&self) -> Option<bool> {
+    pub(crate) fn enabled_or_implied(&self) -> Option<bool> {
         let files = [&self.ca, &self.trust_store, &self.cert, &self.key, &self.key_store, &self.crl];
         let needs_tls = files.iter().any(|file| file.is_some())
             || self.name.is_some()
@@ -98,7 +98,7 @@ impl TlsSettings {
     /// Merges two sources of settings, of which `lower` has the lower precedence. Takes unset
     /// fields from `lower`, except those that conflict with a field of `self`.
     pub(crate) fn or(self, mut lower: Self) -> Self {
-        let enabled = self.decision().or(lower.enabled);
+        let enabled = self.enabled_or_implied().or(lower.enabled);
         self.unset_conflicts_in(&mut lower);
         Self {
             enabled,

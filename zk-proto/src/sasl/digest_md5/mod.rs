@@ -94,6 +94,9 @@ impl Factory for DigestMd5 {
     }
 }
 
+/// Why an exchange failed.
+type Reason = Cow<'static, str>;
+
 /// One login on one connection.
 struct Exchange {
     login: DigestMd5,
@@ -101,9 +104,7 @@ struct Exchange {
     state: State,
 }
 
-/// The progress of an exchange.
 enum State {
-    /// Nothing was sent yet.
     Initial,
     AwaitingChallenge,
     /// Holds the expected value of the server's `rspauth`.
@@ -117,11 +118,9 @@ impl Mechanism for Exchange {
             (State::Initial, None) => Ok((Step::Send(Bytes::new()), State::AwaitingChallenge)),
             (State::AwaitingChallenge, Some(challenge)) => self.respond(&challenge),
             (State::AwaitingProof(expected), Some(proof)) => {
-                verify(&expected, &proof).map(|()| (Step::Done, State::Finished))
+                verify_server_proof(&expected, &proof).map(|()| (Step::Done, State::Finished))
             }
-            (State::Initial, Some(_))
-            | (State::AwaitingChallenge | State::AwaitingProof(_), None)
-            | (State::Finished, _) => Err("a token that is not due".into()),
+            _ => Err("a token that is not due".into()),
         };
         match outcome {
             Ok((step, state)) => {
@@ -135,7 +134,7 @@ impl Mechanism for Exchange {
 
 impl Exchange {
     /// Answers the server's challenge.
-    fn respond(&self, token: &[u8]) -> Result<(Step, State), Cow<'static, str>> {
+    fn respond(&self, token: &[u8]) -> Result<(Step, State), Reason> {
         let challenge = Challenge::parse(token)?;
         let Some(configured_realm) = &self.login.realm else {
             let first_offered = challenge.realms.first().map(Vec::as_slice);
@@ -151,14 +150,14 @@ impl Exchange {
     }
 
     /// Builds the RFC's `digest-response`. `quote` appends one directive as `name="value",`.
-    fn build_response(&self, challenge: &Challenge, realm: Option<&[u8]>) -> Result<(Step, State), Cow<'static, str>> {
+    fn build_response(&self, challenge: &Challenge, realm: Option<&[u8]>) -> Result<(Step, State), Reason> {
         let login = &self.login;
         let cnonce = hex(&self.nonce);
         let uri = format!("{}/{}", login.service, login.host);
         let proof = Proof {
-            user: &encode(&login.user, challenge.is_utf8).ok_or(NOT_LATIN)?,
+            user: &encode(&login.user, challenge.is_utf8).ok_or(NOT_LATIN_1)?,
             realm: &recode_for_hash(realm.unwrap_or_default(), challenge.is_utf8),
-            password: &Zeroizing::new(encode(&login.password, challenge.is_utf8).ok_or(NOT_LATIN)?),
+            password: &Zeroizing::new(encode(&login.password, challenge.is_utf8).ok_or(NOT_LATIN_1)?),
             nonce: &challenge.nonce,
             cnonce: &cnonce,
             nonce_count: NONCE_COUNT,
@@ -184,11 +183,11 @@ impl Exchange {
     }
 }
 
-const NOT_LATIN: &str = "user or password is outside of Latin-1, and the server does not do UTF-8";
+const NOT_LATIN_1: &str = "user or password is outside of Latin-1, and the server does not do UTF-8";
 
 /// Encodes text for the wire: as UTF-8 if the server has offered that, and otherwise as Latin-1.
-fn encode_wire(text: &str, is_utf8: bool) -> Result<Vec<u8>, Cow<'static, str>> {
-    if is_utf8 { Ok(text.into()) } else { encode(text, false).ok_or_else(|| NOT_LATIN.into()) }
+fn encode_wire(text: &str, is_utf8: bool) -> Result<Vec<u8>, Reason> {
+    if is_utf8 { Ok(text.into()) } else { encode(text, false).ok_or_else(|| NOT_LATIN_1.into()) }
 }
 
 /// Converts text from the wire to the encoding that is hashed. RFC 2831 hashes text as Latin-1
@@ -208,7 +207,7 @@ struct Challenge {
 }
 
 impl Challenge {
-    fn parse(token: &[u8]) -> Result<Self, Cow<'static, str>> {
+    fn parse(token: &[u8]) -> Result<Self, Reason> {
         let directives = Directives::parse(token).map_err(|error| format!("the challenge is malformed: {error}"))?;
         let once = |name| match directives.once(name) {
             Ok(value) => Ok(value),
@@ -236,8 +235,7 @@ impl Challenge {
     }
 }
 
-/// Checks the server's proof that it knows the password.
-fn verify(expected: &[u8; 32], token: &[u8]) -> Result<(), Cow<'static, str>> {
+fn verify_server_proof(expected: &[u8; 32], token: &[u8]) -> Result<(), Reason> {
     let directives = Directives::parse(token).map_err(|error| format!("the server's proof is malformed: {error}"))?;
     match directives.once("rspauth") {
         Ok(Some(proof)) if proof.eq_ignore_ascii_case(expected) => Ok(()),

@@ -16,20 +16,23 @@ const MAX_SET: usize = 32;
 /// Decodes the first value, and ignores what follows it.
 pub(super) fn decode<'a, T: Choice<'a> + DecodeValue<'a>>(bytes: &'a [u8]) -> Result<T, Failure> {
     let value = SliceReader::new(bytes)?.decode()?;
-    check(value, 0)?;
+    check_limits(value, 0)?;
     Ok(value.decode_as()?)
 }
 
 /// Checks recursively that each claimed length is present, and enforces `MAX_DEPTH` and `MAX_SET`.
-fn check(value: AnyRef<'_>, depth: usize) -> Result<(), Failure> {
+fn check_limits(value: AnyRef<'_>, depth: usize) -> Result<(), Failure> {
+    if !value.tag().is_constructed() {
+        return Ok(());
+    }
     let mut parts = SliceReader::new(value.value())?;
     let mut count = 0;
-    while value.tag().is_constructed() && !parts.is_finished() {
+    while !parts.is_finished() {
         count += 1;
         if depth == MAX_DEPTH || (value.tag() == Tag::Set && count > MAX_SET) {
             return Err(Failure::Damaged);
         }
-        check(parts.decode()?, depth + 1)?;
+        check_limits(parts.decode()?, depth + 1)?;
     }
     Ok(())
 }

@@ -29,7 +29,7 @@ pub(super) enum Failure {
 
 impl Failure {
     /// Names an unsupported algorithm by its object identifier.
-    pub(super) fn algorithm(id: ObjectIdentifier) -> Self {
+    pub(super) fn unsupported(id: ObjectIdentifier) -> Self {
         Self::Unsupported(match id.to_string().as_str() {
             "1.3.6.1.4.1.11591.4.11" => "scrypt".into(),
             "1.2.840.113549.1.5.14" => "PBMAC1".into(),
@@ -58,7 +58,7 @@ impl Failure {
 impl From<der::Error> for Failure {
     fn from(error: der::Error) -> Self {
         match error.kind() {
-            ErrorKind::OidUnknown { oid } => Self::algorithm(oid),
+            ErrorKind::OidUnknown { oid } => Self::unsupported(oid),
             _ => Self::Damaged,
         }
     }

@@ -38,22 +38,22 @@ pub(super) fn read(store: &[u8], password: Option<&str>) -> Result<Contents, Fai
     let entry_count = rest.try_get_u32()?;
     for index in 0..entry_count {
         let kind = rest.try_get_u32()?;
-        let alias = String::from_utf8_lossy(text(&mut rest)?);
+        let alias = String::from_utf8_lossy(take_string(&mut rest)?);
         let _created = rest.try_get_u64()?;
         match kind {
             PRIVATE_KEY => {
                 // JKS has no key ids, so the entry's index links the key to its certificates.
                 let id = Some(index.to_be_bytes().to_vec());
-                let der = blob(&mut rest)?.to_vec();
+                let der = take_bytes(&mut rest)?.to_vec();
                 let chain_length = rest.try_get_u32()?;
                 for _ in 0..chain_length {
-                    let der = certificate(&mut rest, version)?.into();
+                    let der = take_certificate(&mut rest, version)?.into();
                     contents.certificates.push(StoredCertificate { der, key_id: id.clone(), is_trusted: false });
                 }
                 contents.keys.push(StoredKey { alias: alias.into(), id, der, is_encrypted: true });
             }
             TRUSTED_CERTIFICATE => {
-                let der = certificate(&mut rest, version)?.into();
+                let der = take_certificate(&mut rest, version)?.into();
                 contents.certificates.push(StoredCertificate { der, key_id: None, is_trusted: true });
             }
             _ => return Err(Failure::Damaged),
@@ -86,21 +86,19 @@ fn hash(parts: &[&[u8]]) -> [u8; HASH_BYTES] {
     parts.iter().fold(Sha1::new(), Sha1::chain_update).finalize().into()
 }
 
-fn certificate(rest: &mut &[u8], version: u32) -> Result<Vec<u8>, Failure> {
+fn take_certificate(rest: &mut &[u8], version: u32) -> Result<Vec<u8>, Failure> {
     if version == 2 {
-        let _type = text(rest)?;
+        let _type = take_string(rest)?;
     }
-    Ok(blob(rest)?.to_vec())
+    Ok(take_bytes(rest)?.to_vec())
 }
 
-/// Reads a string with a 16-bit length prefix.
-fn text<'a>(rest: &mut &'a [u8]) -> Result<&'a [u8], Failure> {
+fn take_string<'a>(rest: &mut &'a [u8]) -> Result<&'a [u8], Failure> {
     let len = rest.try_get_u16()?;
     take(rest, len.into())
 }
 
-/// Reads bytes with a 32-bit length prefix.
-fn blob<'a>(rest: &mut &'a [u8]) -> Result<&'a [u8], Failure> {
+fn take_bytes<'a>(rest: &mut &'a [u8]) -> Result<&'a [u8], Failure> {
     let len = rest.try_get_u32()?;
     take(rest, len as usize)
 }

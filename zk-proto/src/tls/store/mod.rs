@@ -4,9 +4,6 @@
 //! [`scheme`] decrypts for all of them. The containers, PBES2 and the key derivation of PKCS #12
 //! come from RustCrypto's `pkcs12`, `cms` and `pkcs5`. The crate `p12-keystore` builds on them too,
 //! but is not used: it does not limit a store's total key derivation iterations.
-//!
-//! Loading has two steps. `add_to` reads each `Input` (a file, or given bytes) into `LoadedFiles`.
-//! `roots` and `identity` then parse those bytes.
 
 mod cipher;
 mod contents;
@@ -29,7 +26,7 @@ use rustls::{
 use self::{cipher::IterationBudget, contents::Contents, failure::Failure};
 use super::{
     TlsError,
-    identity::{self, Mismatch},
+    identity::{self, PairError},
     input::{Input, LoadedFiles, MAX_FILE_BYTES},
     pem::{self, Kind},
 };
@@ -73,6 +70,11 @@ pub struct KeyStore {
     alias: Option<String>,
 }
 
+enum Format {
+    Binary(Contents),
+    Pem,
+}
+
 impl KeyStore {
     /// Reads a store from a file, and again when the file has changed.
     pub fn file(path: impl Into<PathBuf>) -> Self {
@@ -109,18 +111,17 @@ impl KeyStore {
         self
     }
 
-    /// Reads the files of this store.
-    pub(super) fn add_to(&self, files: &mut LoadedFiles) -> Result<(), TlsError> {
-        files.add(&self.input, MAX_FILE_BYTES)?;
+    pub(super) fn load_into(&self, files: &mut LoadedFiles) -> Result<(), TlsError> {
+        files.load(&self.input, MAX_FILE_BYTES)?;
         let Some(password) = &self.password else { return Ok(()) };
-        password.add_to(files).map_err(|reason| self.invalid(&reason))
+        password.load_into(files).map_err(|reason| self.invalid(&reason))
     }
 
     /// Returns the trusted certificates, at least one.
     pub(super) fn roots(&self, files: &LoadedFiles) -> Result<Vec<CertificateDer<'static>>, TlsError> {
         match self.open(files, &mut IterationBudget::default())? {
-            Some(contents) => contents.into_roots().map_err(|failure| failure.into_tls_error(self.input.description())),
-            None => self.input.pem(files, Kind::Certificate),
+            Format::Binary(contents) => contents.into_roots().map_err(|failure| self.error(failure)),
+            Format::Pem => self.input.parse_pem(files, Kind::Certificate),
         }
     }
 
@@ -134,32 +135,37 @@ impl KeyStore {
         let password = self.password_in(files);
         let key_password = key_password.or(password.as_deref());
         let mut budget = IterationBudget::default();
-        let (chain, keys) = match (self.open(files, &mut budget)?, key_password) {
-            (Some(contents), _) => {
-                let key = contents
-                    .key(self.alias.as_deref())
-                    .map_err(|failure| failure.into_tls_error(self.input.description()))?;
+        let (chain, keys) = match self.open(files, &mut budget)? {
+            Format::Binary(contents) => {
+                let key = contents.key(self.alias.as_deref()).map_err(|failure| self.error(failure))?;
                 let secret = key
                     .decrypt(key_password, &mut budget)
                     .map_err(|failure| failure.into_tls_error(describe_key(&self.input)))?;
                 (contents.chain(key, provider), vec![secret])
             }
-            // In the remaining cases, the store is a PEM file.
-            (None, Some(password)) => {
-                (self.input.pem(files, Kind::Certificate)?, pem_keys(&self.input, files, password)?)
+            Format::Pem => {
+                let chain = self.input.parse_pem(files, Kind::Certificate)?;
+                let keys = match key_password {
+                    Some(password) => pem_keys(&self.input, files, password)?,
+                    None => self.input.parse_pem(files, Kind::PrivateKey)?,
+                };
+                (chain, keys)
             }
-            (None, None) => (self.input.pem(files, Kind::Certificate)?, self.input.pem(files, Kind::PrivateKey)?),
         };
-        identity::pair(chain, keys, provider)
-            .map_err(|(Mismatch::Key(reason) | Mismatch::Certificates(reason))| self.invalid(&reason))
+        identity::pair_with_key(chain, keys, provider)
+            .map_err(|(PairError::Key(reason) | PairError::Certificates(reason))| self.invalid(&reason))
+    }
+
+    fn error(&self, failure: Failure) -> TlsError {
+        failure.into_tls_error(self.input.description())
     }
 
     pub(super) fn invalid(&self, reason: &dyn fmt::Display) -> TlsError {
         TlsError::BadStore { place: self.input.description(), reason: reason.to_string() }
     }
 
-    /// Checks the store's integrity and returns its entries. `None` if it is PEM.
-    fn open(&self, files: &LoadedFiles, budget: &mut IterationBudget) -> Result<Option<Contents>, TlsError> {
+    /// Detects the format. Checks the integrity of a JKS or PKCS #12 store, and parses it.
+    fn open(&self, files: &LoadedFiles, budget: &mut IterationBudget) -> Result<Format, TlsError> {
         let password = self.password_in(files);
         let bytes = self.input.contents(files);
         if bytes.len() > MAX_FILE_BYTES {
@@ -168,10 +174,10 @@ impl KeyStore {
         let contents = match bytes {
             _ if bytes.starts_with(jks::MAGIC) => jks::read(bytes, password.as_deref()),
             _ if pkcs12::is_pkcs12(bytes) => pkcs12::read(bytes, password.as_deref(), budget),
-            _ if pem::has_marker(bytes) => return Ok(None),
+            _ if pem::has_begin_marker(bytes) => return Ok(Format::Pem),
             _ => return Err(self.invalid(&describe_unsupported_format(bytes))),
         };
-        contents.map(Some).map_err(|failure| failure.into_tls_error(self.input.description()))
+        contents.map(Format::Binary).map_err(|failure| self.error(failure))
     }
 
     fn password_in(&self, files: &LoadedFiles) -> Option<String> {
@@ -186,7 +192,7 @@ pub(super) fn pem_keys(
     password: &str,
 ) -> Result<Vec<PrivateKeyDer<'static>>, TlsError> {
     let encrypted = pem::encrypted_keys(input.contents(files)).map_err(|reason| input.bad_pem(&reason))?;
-    let plain = input.pem(files, Kind::PrivateKey);
+    let plain = input.parse_pem(files, Kind::PrivateKey);
     if encrypted.is_empty() {
         return plain;
     }
@@ -206,7 +212,6 @@ fn describe_key(input: &Input) -> String {
     format!("the private key in {}", input.description())
 }
 
-/// Describes bytes that are in none of the formats.
 fn describe_unsupported_format(bytes: &[u8]) -> &'static str {
     const REPLACEMENT: &[u8] = "\u{fffd}".as_bytes();
     match bytes.trim_ascii_start() {
@@ -228,14 +233,13 @@ fn describe_unsupported_format(bytes: &[u8]) -> &'static str {
             "it was damaged by a program that took it for text, such as Maven's resource filtering"
         }
         // The Base64 of a PKCS #12 store begins with "MI".
-        text if [b"MI", pem::ENCODED_JKS, pem::ENCODED_BEGIN].iter().any(|start| text.starts_with(start)) => {
+        text if [b"MI", pem::BASE64_JKS_PREFIX, pem::BASE64_PEM_PREFIX].iter().any(|start| text.starts_with(start)) => {
             "it is Base64, as in a secret of Kubernetes: decode it by `base64 -d`"
         }
         _ => "it is neither PKCS #12 nor JKS nor PEM",
     }
 }
 
-/// The size of the largest password file.
 const MAX_PASSWORD_BYTES: usize = 4096;
 
 /// A password or its file. Not even the name of the file is shown: it may be the password, given in
@@ -249,9 +253,9 @@ pub(super) enum Password {
 impl Password {
     /// Reads the file, if there is one. The caller prefixes an error with the name of the store or
     /// key.
-    pub(super) fn add_to(&self, files: &mut LoadedFiles) -> Result<(), String> {
+    pub(super) fn load_into(&self, files: &mut LoadedFiles) -> Result<(), String> {
         let Self::File(file) = self else { return Ok(()) };
-        if let Err(TlsError::Unreadable { error, .. }) = files.add(file, MAX_PASSWORD_BYTES) {
+        if let Err(TlsError::Unreadable { error, .. }) = files.load(file, MAX_PASSWORD_BYTES) {
             return Err(format!("cannot read its password file: {error}"));
         }
         if self.text(files).is_none() {
@@ -260,7 +264,7 @@ impl Password {
         Ok(())
     }
 
-    /// Returns the password. That is never `None` after [`add_to`](Self::add_to) has succeeded.
+    /// Returns the password. That is never `None` after `load_into` has succeeded.
     pub(super) fn text(&self, files: &LoadedFiles) -> Option<String> {
         let bytes = match self {
             Self::Given(password) => return Some(password.clone()),

@@ -71,7 +71,7 @@ fn read_with(store: &[u8], password: &str, budget: &mut IterationBudget) -> Resu
             ENCRYPTED_DATA => decode(&decrypt_safe(&safe.content, password, budget)?)?,
             _ => return Err(Failure::Unsupported("a store that is encrypted with a public key".into())),
         };
-        bags.iter().try_for_each(|bag| read_bag(bag, &mut contents))?;
+        bags.iter().try_for_each(|bag| add_bag(bag, &mut contents))?;
     }
     Ok(contents)
 }
@@ -83,7 +83,7 @@ fn verify_mac(mac: &MacData, data: &[u8], password: &str, budget: &mut Iteration
         "2.16.840.1.101.3.4.2.1" => mac_matches::<sha2::Sha256>,
         "2.16.840.1.101.3.4.2.2" => mac_matches::<sha2::Sha384>,
         "2.16.840.1.101.3.4.2.3" => mac_matches::<sha2::Sha512>,
-        _ => return Err(Failure::algorithm(mac.mac.algorithm.oid)),
+        _ => return Err(Failure::unsupported(mac.mac.algorithm.oid)),
     };
     budget.spend(mac.iterations)?;
     if check_mac(mac, data, &cipher::terminated_utf_16(password)) { Ok(()) } else { Err(Failure::WrongPassword) }
@@ -106,8 +106,7 @@ fn decrypt_safe(safe: &Any, password: &str, budget: &mut IterationBudget) -> Res
     scheme::decrypt(content.content_enc_alg.owned_to_ref(), data.as_bytes(), password, budget)
 }
 
-/// Adds the key or certificate in `bag` to `contents`.
-fn read_bag(bag: &SafeBag, contents: &mut Contents) -> Result<(), Failure> {
+fn add_bag(bag: &SafeBag, contents: &mut Contents) -> Result<(), Failure> {
     let attribute = |id| bag.bag_attributes.as_ref()?.iter().find(|attribute| attribute.oid == id);
     let attribute_bytes = |id| attribute(id)?.values.get(0).map(Any::value);
     let key_id = attribute_bytes(LOCAL_KEY_ID).map(<[u8]>::to_vec);

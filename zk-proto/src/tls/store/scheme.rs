@@ -48,7 +48,7 @@ pub(super) fn decrypt(
         pkcs12::PKCS_12_PBE_WITH_SHAAND3_KEY_TRIPLE_DES_CBC => Cipher::TripleDes,
         pkcs12::PKCS_12_PBE_WITH_SHAAND128_BIT_RC2_CBC => Cipher::Rc2 { key_bytes: 16 },
         pkcs12::PKCS_12_PBEWITH_SHAAND40_BIT_RC2_CBC => Cipher::Rc2 { key_bytes: 5 },
-        other => return Err(Failure::algorithm(other)),
+        other => return Err(Failure::unsupported(other)),
     };
     let Pkcs12PbeParams { salt, iterations } = parameters.decode_as()?;
     budget.spend(iterations)?;
@@ -72,12 +72,12 @@ fn decrypt_pbes2(
 ) -> Result<Vec<u8>, Failure> {
     let [function, cipher]: [AlgorithmIdentifierRef<'_>; 2] = parameters.decode_as()?;
     if function.oid != pbes2::PBKDF2_OID {
-        return Err(Failure::algorithm(function.oid));
+        return Err(Failure::unsupported(function.oid));
     }
     let block_bytes = match cipher.oid {
         pbes2::AES_128_CBC_OID | pbes2::AES_192_CBC_OID | pbes2::AES_256_CBC_OID => 16,
         pbes2::DES_EDE3_CBC_OID => 8,
-        other => return Err(Failure::algorithm(other)),
+        other => return Err(Failure::unsupported(other)),
     };
     // `pkcs5` panics if the IV of triple DES is too short.
     let iv = cipher.parameters.ok_or(Failure::Damaged)?;

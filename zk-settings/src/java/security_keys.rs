@@ -1,0 +1,72 @@
+//! Recognizes the keys of Java security properties, even if they are misspelled.
+
+/// TLS properties that only servers read.
+const SERVER_ONLY: [&str; 4] = [
+    "zookeeper.ssl.authProvider",
+    "zookeeper.ssl.clientAuth",
+    "zookeeper.ssl.clientHostnameVerification",
+    "zookeeper.ssl.handshakeDetectionTimeoutMillis",
+];
+
+/// A key of ZooKeeper with one of these words is a security setting.
+const SECURITY_WORDS: [&str; 13] = [
+    "ssl",
+    "tls",
+    "sasl",
+    "secur",
+    "auth",
+    "acl",
+    "kerberos",
+    "jaas",
+    "keytab",
+    "principal",
+    "realm",
+    "store",
+    "password",
+];
+
+/// Security settings that the JVM reads, and those of `zoo.cfg`, which lack `zookeeper.`.
+const SECURITY_PREFIXES: [&str; 5] =
+    ["javax.net.ssl.", "java.security.", "ssl.keyStore.", "ssl.trustStore.", "client.secure"];
+
+/// A key with up to this many wrong letters still counts as the one that was meant.
+const MAX_TYPOS: u8 = 2;
+
+/// Returns whether a key is, or was meant to be, a security setting of a ZooKeeper client.
+pub(super) fn is_security_setting(key: &str) -> bool {
+    if SERVER_ONLY.contains(&key) || key.starts_with("zookeeper.ssl.quorum.") {
+        return false;
+    }
+    if SECURITY_PREFIXES.iter().any(|prefix| key.trim_start_matches("-D").starts_with(prefix)) {
+        return true;
+    }
+    let key = key.trim_start_matches("-D").to_ascii_lowercase();
+    let resembles = |text: &str, wanted: &str| is_within_edit_distance(text.as_bytes(), wanted.as_bytes(), MAX_TYPOS);
+    if resembles(&key, "zookeeper.client.secure") || resembles(&key, "zookeeper.set.acl") {
+        return true;
+    }
+    let has_security_word = |text: &str| SECURITY_WORDS.iter().any(|word| text.contains(word));
+    if let Some((before, after)) = key.split_once("zookeeper") {
+        // `authorizer.zookeeper.ssl.protocol` configures another client. Anything else before the
+        // word, such as `-D`, a quote or an invisible character, is a mistake.
+        let is_for_another_client = before.ends_with('.');
+        return !is_for_another_client && has_security_word(after);
+    }
+    let Some((first_segment, rest)) = key.split_once('.') else { return false };
+    resembles(first_segment, "zookeeper") && has_security_word(rest)
+}
+
+/// Returns whether at most `edits` one-byte edits turn `text` into `wanted`.
+fn is_within_edit_distance(text: &[u8], wanted: &[u8], edits: u8) -> bool {
+    let common = text.iter().zip(wanted).take_while(|(one, other)| one == other).count();
+    let text = &text[common..];
+    let wanted = &wanted[common..];
+    if text.is_empty() || wanted.is_empty() {
+        return text.len().max(wanted.len()) <= usize::from(edits);
+    }
+    let Some(edits_left) = edits.checked_sub(1) else { return false };
+    // Insert, delete or replace the first byte.
+    is_within_edit_distance(text, &wanted[1..], edits_left)
+        || is_within_edit_distance(&text[1..], wanted, edits_left)
+        || is_within_edit_distance(&text[1..], &wanted[1..], edits_left)
+}
