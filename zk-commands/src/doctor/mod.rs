@@ -6,4 +6,5 @@ pub(crate) mod checks;
 pub(crate) mod membership;
 pub(crate) mod probe;
 pub(crate) mod report;
+mod server_checks;
 mod short_duration;

@@ -48,7 +48,7 @@ pub(crate) struct ServerReport {
     /// address, this includes all of them.
     pub(crate) connections_from_here: Option<usize>,
     /// The server's clock.
-    pub(crate) clock: Option<Clock>,
+    pub(crate) clock: Option<ClockOffset>,
     /// The four-letter words that the server did not answer, and why.
     pub(crate) unanswered: Vec<(Word, String)>,
 }
@@ -70,7 +70,7 @@ pub(crate) struct SessionReport {
     /// `None` if no write was requested.
     pub(crate) write: Option<Measurement>,
     /// The clock of the leader, which sets the times of writes.
-    pub(crate) leader_clock: Option<Clock>,
+    pub(crate) leader_clock: Option<ClockOffset>,
 }
 
 /// The durations of a request, or why it failed.
@@ -91,14 +91,14 @@ pub(crate) struct FailedRequest {
 
 /// The clock of another machine, compared with this machine's.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct Clock {
+pub(crate) struct ClockOffset {
     /// The difference in milliseconds; positive if the other clock is ahead.
     pub(crate) ahead_ms: i64,
     /// The maximum error of the difference.
     pub(crate) error_ms: i64,
 }
 
-impl Clock {
+impl ClockOffset {
     /// Compares the other clock with the times of this machine before and after it was read.
     fn compare(other_ms: i64, before: Duration, after: Duration) -> Self {
         let before = millis(before);
@@ -126,9 +126,15 @@ impl fmt::Display for FailedRequest {
     }
 }
 
-/// Queries and measures a server. Writes only if `writes` is true, and only to a new node.
-pub(crate) fn probe(server: &Server, root: &Chroot, options: &Options, writes: bool) -> Result<ServerReport, Failure> {
+/// Queries and measures a server. Writes, if at all, only to a new node.
+pub(crate) fn probe(
+    server: &Server,
+    root: &Chroot,
+    options: &Options,
+    may_write: bool,
+) -> Result<ServerReport, Failure> {
     let tls = options.tls()?.build()?.filter(|_| server.security != Security::Plain);
+    let timeout = options.timeout();
     let mut report = ServerReport {
         server: server.clone(),
         timings: None,
@@ -142,7 +148,6 @@ pub(crate) fn probe(server: &Server, root: &Chroot, options: &Options, writes: b
         clock: None,
         unanswered: Vec::new(),
     };
-    let timeout = options.timeout();
     let connection = match ServerConnection::open(server, tls.as_ref(), timeout) {
         Ok(connection) => connection,
         Err(error) => {
@@ -153,26 +158,26 @@ pub(crate) fn probe(server: &Server, root: &Chroot, options: &Options, writes: b
     report.timings = Some(connection.timings);
     report.certificate_expiry = connection.certificates().iter().filter_map(expiry_of).min();
     let answer = parse_answer(Word::Srvr, connection.query(Word::Srvr));
-    if let Some(Answer::Status(status)) = report.ok_or_record(Word::Srvr, answer) {
+    if let Some(Answer::Status(status)) = report.answer_or_record_why(Word::Srvr, answer) {
         report.status = Some(status);
     }
 
     // `cons` reports when this session connected, by the server's clock. Local times before and
     // after the connect give the clock offset.
     let before = now();
-    match open(server, options) {
+    match open_session(server, options) {
         Ok((client, connect_time)) => {
             let after = now();
-            let session = measure_session(&client, root, options, writes, connect_time);
+            let session = measure_session(&client, root, options, may_write, connect_time);
             let answer = query(server, Word::Cons, tls.as_ref(), timeout);
-            if let Some(Answer::Connections(connections)) = report.ok_or_record(Word::Cons, answer) {
+            if let Some(Answer::Connections(connections)) = report.answer_or_record_why(Word::Cons, answer) {
                 report.record_own_connection(&connections, &client, before, after);
             }
             report.session = Ok(session);
             // If the session does not close in time, the server lets it expire.
             _ = client.close().wait_timeout(CLOSE_TIMEOUT);
         }
-        Err(error) => report.session = Err(reason(error)),
+        Err(error) => report.session = Err(no_session_reason(error)),
     }
 
     report.configuration = report.query_pairs(Word::Conf, tls.as_ref(), timeout);
@@ -184,15 +189,20 @@ impl ServerReport {
     /// Sends a four-letter word whose answer consists of key-value pairs.
     fn query_pairs(&mut self, word: Word, tls: Option<&Tls>, timeout: Duration) -> Option<Pairs> {
         let answer = query(&self.server, word, tls, timeout);
-        match self.ok_or_record(word, answer)? {
+        match self.answer_or_record_why(word, answer)? {
             Answer::Pairs(pairs) => Some(pairs),
             _ => None,
         }
     }
 
-    /// Returns the answer, or records why there is none.
-    fn ok_or_record(&mut self, word: Word, answer: Result<Answer, String>) -> Option<Answer> {
-        answer.map_err(|why| self.unanswered.push((word, why))).ok()
+    fn answer_or_record_why(&mut self, word: Word, answer: Result<Answer, String>) -> Option<Answer> {
+        match answer {
+            Ok(answer) => Some(answer),
+            Err(why) => {
+                self.unanswered.push((word, why));
+                None
+            }
+        }
     }
 
     /// Sets `connections_from_here` and `clock` from this client's entry in the answer to `cons`.
@@ -211,12 +221,12 @@ impl ServerReport {
         let is_from_here = |connection: &&Connection| address(connection) == address(own);
         self.connections_from_here = Some(connections.iter().filter(is_from_here).count());
         // `est` is the time at which the connection was established, by the server's clock.
-        self.clock = own.number("est").map(|established| Clock::compare(established, before, after));
+        self.clock = own.number("est").map(|established| ClockOffset::compare(established, before, after));
     }
 }
 
 /// Opens a session with only this server, and measures the time.
-pub(super) fn open(server: &Server, options: &Options) -> Result<(Client, Duration), Error> {
+pub(super) fn open_session(server: &Server, options: &Options) -> Result<(Client, Duration), Error> {
     let servers = ConnectString::new(Servers::new([server.clone()])?, Chroot::default());
     // `Doctor::run` has already validated the options, so the error is only a placeholder.
     let builder = session::builder(options, &servers, OnExpiry::End).map_err(|_| Error::Full)?;
@@ -230,7 +240,7 @@ fn measure_session(
     without_chroot: &Client,
     root: &Chroot,
     options: &Options,
-    writes: bool,
+    may_write: bool,
     connect_time: Duration,
 ) -> SessionReport {
     let request_timeout = options.timeout();
@@ -242,7 +252,7 @@ fn measure_session(
     let sync = measure(SYNCS, || without_chroot.sync("/").timeout(request_timeout).wait());
     let mut leader_clock = None;
     let mut write = None;
-    if writes && !is_read_only {
+    if may_write && !is_read_only {
         match ScratchNode::create(without_chroot, root, request_timeout) {
             Ok(node) => {
                 leader_clock = Some(node.leader_clock);
@@ -263,7 +273,7 @@ struct ScratchNode {
     client: Client,
     path: String,
     /// Derived from the node's creation time.
-    leader_clock: Clock,
+    leader_clock: ClockOffset,
 }
 
 impl ScratchNode {
@@ -274,7 +284,7 @@ impl ScratchNode {
         let start = Instant::now();
         let created = client.create("/zk-doctor-", b"").ephemeral().sequential().timeout(timeout).wait();
         let (path, stat) = created.map_err(|error| FailedRequest { error, took: start.elapsed() })?;
-        Ok(Self { client, path, leader_clock: Clock::compare(stat.ctime, before, now()) })
+        Ok(Self { client, path, leader_clock: ClockOffset::compare(stat.ctime, before, now()) })
     }
 
     fn write(&self, timeout: Duration) -> Result<(), Error> {
@@ -310,7 +320,7 @@ fn measure(times: usize, mut request: impl FnMut() -> Result<(), Error>) -> Meas
 }
 
 /// Returns why there is no session. The report already contains the server and the duration.
-fn reason(error: Error) -> String {
+fn no_session_reason(error: Error) -> String {
     match &error {
         Error::Connect(failure) => match &failure.servers[..] {
             [(_, Some(cause))] => cause.clone(),
@@ -352,7 +362,7 @@ mod tests {
     fn a_clock_is_compared_with_the_middle_of_the_round_trip() {
         let second = Duration::from_secs(1);
 
-        let clock = Clock::compare(5_100, second, 2 * second);
+        let clock = ClockOffset::compare(5_100, second, 2 * second);
 
         // The middle is at 1,500 ms. The error is half the round trip, plus 1 ms of resolution.
         assert_eq!(clock.ahead_ms, 3_600);

@@ -7,7 +7,7 @@ use zk_proto::admin::{NoAnswer, Word};
 
 use super::{
     checks::{Finding, Severity},
-    probe::{Clock, Measurement, ServerReport},
+    probe::{ClockOffset, Measurement, ServerReport},
     short_duration::ShortDuration,
 };
 use crate::{failure::Failure, output::Output};
@@ -193,7 +193,7 @@ fn measurement_value(measurement: &Measurement) -> Value {
 }
 
 /// Returns how far another machine's clock is ahead of ours, and the uncertainty of that figure.
-fn clock_value(clock: &Clock) -> Value {
+fn clock_value(clock: &ClockOffset) -> Value {
     json!({ "aheadMs": clock.ahead_ms, "errorMs": clock.error_ms })
 }
 

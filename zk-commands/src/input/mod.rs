@@ -10,6 +10,7 @@ pub(crate) mod file;
 pub(crate) mod gzip;
 pub(crate) mod node_path;
 pub(crate) mod question;
+mod utf8_reader;
 pub(crate) mod version;
 pub(crate) mod words;
 
@@ -22,9 +23,9 @@ use std::{
 };
 
 use flate2::read::MultiGzDecoder;
-use zk_proto::{Limits, Utf16};
+use zk_proto::Limits;
 
-use self::file::Limit;
+use self::{file::Limit, utf8_reader::Utf8Reader};
 use crate::{
     failure::{About, Exit, Failure},
     options::Options,
@@ -39,20 +40,19 @@ pub(crate) fn node_limit(options: &Options) -> Limit {
     Limit::new(options.max_size().unwrap_or(Limits::default().send_frame_bytes), "for a request (--max-size)")
 }
 
-/// Whether `zk shell` reads a script from standard input.
-static IS_SCRIPT: AtomicBool = AtomicBool::new(false);
+static STDIN_HOLDS_SCRIPT: AtomicBool = AtomicBool::new(false);
 
 /// Reserves standard input for the script of `zk shell`. Programs that the script runs find it
 /// empty.
 pub(crate) fn take_script() -> io::Result<impl Read> {
-    IS_SCRIPT.store(true, Ordering::Relaxed);
+    STDIN_HOLDS_SCRIPT.store(true, Ordering::Relaxed);
     platform::take_standard_input()
 }
 
 /// Returns standard input. Fails while `zk shell` reads a script from it, because the script's next
 /// lines would be mistaken for data.
 fn standard_input() -> Result<io::Stdin, Failure> {
-    if IS_SCRIPT.load(Ordering::Relaxed) {
+    if STDIN_HOLDS_SCRIPT.load(Ordering::Relaxed) {
         return Err(Failure::usage("a line of a script cannot read standard input: name a file"));
     }
     Ok(io::stdin())
@@ -69,7 +69,7 @@ impl Source {
     }
 
     /// Opens the source, to read it as UTF-8. Decompresses gzip.
-    pub(crate) fn open(&self) -> Result<Input<Box<dyn Read>>, Failure> {
+    pub(crate) fn open(&self) -> Result<Utf8Reader<Box<dyn Read>>, Failure> {
         match &self.0 {
             Some(path) => self.decode(file::open(path).about(self)?),
             None => self.decode(standard_input()?),
@@ -77,7 +77,7 @@ impl Source {
     }
 
     /// Like [`open`](Self::open), if the caller has opened the source.
-    pub(crate) fn decode(&self, raw: impl Read + 'static) -> Result<Input<Box<dyn Read>>, Failure> {
+    pub(crate) fn decode(&self, raw: impl Read + 'static) -> Result<Utf8Reader<Box<dyn Read>>, Failure> {
         let mut raw = BufReader::new(raw);
         let mut start = Vec::new();
         raw.by_ref().take(2).read_to_end(&mut start).about(self)?;
@@ -85,7 +85,7 @@ impl Source {
         let whole = Cursor::new(start).chain(raw);
         let text: Box<dyn Read> =
             if is_gzip { Box::new(BufReader::new(MultiGzDecoder::new(whole))) } else { Box::new(whole) };
-        Input::new(text).about(self)
+        Utf8Reader::new(text).about(self)
     }
 
     /// Reads the whole text, and returns its lines without their line ends, with their numbers.
@@ -152,142 +152,6 @@ impl fmt::Display for Source {
         match &self.0 {
             Some(path) => write!(f, "{}", path.display()),
             None => f.write_str("standard input"),
-        }
-    }
-}
-
-/// Converts UTF-8 or UTF-16 to UTF-8 without a byte-order mark. Leaves other bytes unchanged.
-pub(crate) struct Input<R> {
-    raw: R,
-    utf_16: Option<Utf16>,
-    /// Converted text, and how many of its bytes were read.
-    decoded: Vec<u8>,
-    read_position: usize,
-    /// The first half of a surrogate pair, whose second half was not read yet.
-    high_surrogate: Option<u16>,
-    /// The first byte of a code unit, whose second byte was not read yet.
-    odd_byte: Option<u8>,
-}
-
-impl<R: Read> Input<R> {
-    /// Reads the first bytes, and detects the encoding.
-    fn new(mut raw: R) -> io::Result<Self> {
-        let mut start = Vec::new();
-        raw.by_ref().take(2).read_to_end(&mut start)?;
-        // Read more only if a longer byte-order mark is possible, because a pipe may block.
-        // The mark of UTF-8 begins with 0xef, and those of UTF-32 with 0 or 0xff.
-        if matches!(start[..], [0 | 0xef | 0xff, _]) {
-            raw.by_ref().take(2).read_to_end(&mut start)?;
-        }
-        let utf_16 = Utf16::detect(&start);
-        let bom_bytes = match start[..] {
-            [0xff, 0xfe, 0, 0] | [0, 0, 0xfe, 0xff] => {
-                return Err(io::Error::other("this is UTF-32: save the file as UTF-8"));
-            }
-            [0xef, 0xbb, 0xbf, ..] => 3,
-            _ => utf_16.map_or(0, |encoding| encoding.mark_bytes),
-        };
-        let mut input =
-            Self { raw, utf_16, decoded: Vec::new(), read_position: 0, high_surrogate: None, odd_byte: None };
-        input.decode(&start[bom_bytes..]);
-        Ok(input)
-    }
-
-    /// Converts `bytes` to UTF-8, and appends them to `decoded`.
-    fn decode(&mut self, bytes: &[u8]) {
-        // `unit_of` joins two bytes in the detected byte order. UTF-8 needs no conversion.
-        let Some(Utf16 { unit: unit_of, .. }) = self.utf_16 else { return self.decoded.extend_from_slice(bytes) };
-        for byte in bytes {
-            let Some(first) = self.odd_byte.take() else {
-                self.odd_byte = Some(*byte);
-                continue;
-            };
-            self.push_code_unit(unit_of([first, *byte]));
-        }
-    }
-
-    /// Appends a UTF-16 code unit to `decoded`. A high surrogate waits for the rest of its pair.
-    fn push_code_unit(&mut self, unit: u16) {
-        let is_high_surrogate = matches!(unit, 0xd800..=0xdbff);
-        if is_high_surrogate && self.high_surrogate.is_none() {
-            self.high_surrogate = Some(unit);
-            return;
-        }
-        let units = self.high_surrogate.take().into_iter().chain([unit]);
-        for character in char::decode_utf16(units) {
-            let character = character.unwrap_or(char::REPLACEMENT_CHARACTER);
-            self.decoded.extend_from_slice(character.encode_utf8(&mut [0; 4]).as_bytes());
-        }
-    }
-}
-
-impl<R: Read> Read for Input<R> {
-    fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
-        while self.read_position == self.decoded.len() {
-            if self.utf_16.is_none() {
-                // No conversion is needed. `decoded` only held the bytes that `new` examined.
-                self.decoded = Vec::new();
-                self.read_position = 0;
-                return self.raw.read(buffer);
-            }
-            self.decoded.clear();
-            self.read_position = 0;
-            let mut raw = [0; 4096];
-            let count = self.raw.read(&mut raw)?;
-            if count == 0 {
-                if self.odd_byte.is_some() || self.high_surrogate.is_some() {
-                    return Err(io::Error::other("the text in UTF-16 ends in the middle of a character"));
-                }
-                return Ok(0);
-            }
-            self.decode(&raw[..count]);
-        }
-        let count = buffer.len().min(self.decoded.len() - self.read_position);
-        buffer[..count].copy_from_slice(&self.decoded[self.read_position..][..count]);
-        self.read_position += count;
-        Ok(count)
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    fn read(bytes: &[u8]) -> Vec<u8> {
-        let mut text = Vec::new();
-        Input::new(bytes).unwrap().read_to_end(&mut text).unwrap();
-        text
-    }
-
-    #[test]
-    fn text_is_the_same_in_every_encoding() {
-        for text in ["", "a", "ab", "größe\r\n😀 and more\n"] {
-            let little: Vec<u8> = text.encode_utf16().flat_map(u16::to_le_bytes).collect();
-            let big: Vec<u8> = text.encode_utf16().flat_map(u16::to_be_bytes).collect();
-            for bytes in [
-                text.as_bytes().to_vec(),
-                [b"\xef\xbb\xbf", text.as_bytes()].concat(),
-                [b"\xff\xfe", &little[..]].concat(),
-                [b"\xfe\xff", &big[..]].concat(),
-                little,
-                big,
-            ] {
-                assert_eq!(read(&bytes), text.as_bytes(), "{bytes:?}");
-            }
-        }
-    }
-
-    #[test]
-    fn utf_32_is_refused() {
-        assert!(Input::new(&b"\xff\xfe\0\0a\0\0\0"[..]).is_err());
-    }
-
-    #[test]
-    fn binary_data_passes_unchanged_and_truncated_utf_16_is_an_error() {
-        assert_eq!(read(b"caf\xe9\xff"), b"caf\xe9\xff");
-        // Cut inside a code unit, and inside a surrogate pair.
-        for cut in [&b"\xff\xfea\0b"[..], b"\xff\xfea\0\x3d\xd8"] {
-            assert!(Input::new(cut).unwrap().read_to_end(&mut Vec::new()).is_err());
         }
     }
 }

@@ -11,13 +11,18 @@ use zk_proto::{Zxid, storage::LogItem};
 use super::file::{Kind, LogError, LogReader, kind};
 use crate::failure::{About, Failure};
 
-/// The logs and snapshots in the command line and its folders.
+#[derive(Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) struct ServerFile {
+    /// A log's first transaction, or the last one that a snapshot certainly contains.
+    pub(super) zxid: Zxid,
+    pub(super) path: PathBuf,
+}
+
+/// The logs and snapshots in the command line and its folders, sorted by zxid.
 #[derive(Debug, Default)]
 pub(crate) struct Files {
-    /// Sorted by their first transactions.
-    pub(super) logs: Vec<(Zxid, PathBuf)>,
-    /// Sorted by the last transactions that they certainly contain.
-    pub(super) snapshots: Vec<(Zxid, PathBuf)>,
+    pub(super) logs: Vec<ServerFile>,
+    pub(super) snapshots: Vec<ServerFile>,
 }
 
 impl Files {
@@ -49,8 +54,8 @@ impl Files {
             }
             for path in entries(&folder)? {
                 match zxid_in_name(&path) {
-                    Some(zxid) if has_prefix(&path, "snapshot") => files.snapshots.push((zxid, path)),
-                    Some(zxid) if has_prefix(&path, "log") => files.logs.push((zxid, path)),
+                    Some(zxid) if has_prefix(&path, "snapshot") => files.snapshots.push(ServerFile { zxid, path }),
+                    Some(zxid) if has_prefix(&path, "log") => files.logs.push(ServerFile { zxid, path }),
                     _ => {}
                 }
             }
@@ -67,7 +72,7 @@ impl Files {
 
     /// Returns the transaction of the newest snapshot.
     pub(super) fn newest_snapshot(&self) -> Option<Zxid> {
-        self.snapshots.last().map(|(zxid, _)| *zxid)
+        self.snapshots.last().map(|snapshot| snapshot.zxid)
     }
 
     /// Returns whether `zxid` can be the next transaction after `before`.
@@ -78,7 +83,7 @@ impl Files {
     /// only marks the start of an epoch.
     pub(super) fn can_follow(&self, before: Zxid, zxid: Zxid) -> bool {
         let is_between =
-            |(snapshot, _): &(Zxid, PathBuf)| before < *snapshot && *snapshot < zxid && zxid_counter(*snapshot) != 0;
+            |snapshot: &ServerFile| before < snapshot.zxid && snapshot.zxid < zxid && zxid_counter(snapshot.zxid) != 0;
         let is_consecutive = zxid.0 == before.0.wrapping_add(1);
         let starts_later_epoch = zxid_counter(zxid) == 1 && epoch(zxid) > epoch(before);
         is_consecutive || (starts_later_epoch && !self.snapshots.iter().any(is_between))
@@ -90,11 +95,11 @@ impl Files {
         for path in entries(&folder)? {
             // A damaged file must not hide the others. It is reported when it is needed.
             match zxid_in_name(&path) {
-                Some(zxid) if has_prefix(&path, "snapshot") => self.snapshots.push((zxid, path)),
+                Some(zxid) if has_prefix(&path, "snapshot") => self.snapshots.push(ServerFile { zxid, path }),
                 Some(zxid) if has_prefix(&path, "log") => {
                     let added = self.add(path.clone());
                     if added.is_err() {
-                        self.logs.push((zxid, path));
+                        self.logs.push(ServerFile { zxid, path });
                     }
                 }
                 _ => {}
@@ -112,7 +117,7 @@ impl Files {
             Kind::Empty => {}
             Kind::Log => {
                 if let Some(first) = first_transaction(&path)? {
-                    self.logs.push((first, path));
+                    self.logs.push(ServerFile { zxid: first, path });
                 }
             }
             Kind::Snapshot => {
@@ -122,7 +127,7 @@ impl Files {
                     let message = "the file must have the name that the server gave it, snapshot.ZXID, which contains its last transaction";
                     return Err(Failure::usage(message).about(path.display()));
                 };
-                self.snapshots.push((zxid, path));
+                self.snapshots.push(ServerFile { zxid, path });
             }
         }
         Ok(())

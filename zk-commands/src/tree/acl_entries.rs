@@ -110,7 +110,7 @@ pub(crate) fn lines(entry: &Acl) -> Vec<String> {
 }
 
 /// Replaces an empty ACL, which ClickHouse Keeper returns for an open node, with the open ACL.
-pub(crate) fn effective(acl: Vec<Acl>) -> Vec<Acl> {
+pub(crate) fn open_if_empty(acl: Vec<Acl>) -> Vec<Acl> {
     if acl.is_empty() { Acl::open() } else { acl }
 }
 
@@ -157,7 +157,7 @@ pub(crate) fn hides_hashes(session: &Session, acl: &[Acl]) -> bool {
 }
 
 /// Returns an ACL in which hidden hashes are replaced by those of the same users in `known`.
-pub(crate) fn unmasked(acl: &[Acl], known: &[Acl]) -> Vec<Acl> {
+pub(crate) fn with_known_hashes(acl: &[Acl], known: &[Acl]) -> Vec<Acl> {
     // A user may have several entries, each with another password.
     let mut unused: Vec<_> = known.iter().collect();
     let mut restored = acl.to_vec();
@@ -208,7 +208,7 @@ mod tests {
             },
         ];
         for Case { acl, known, expected } in cases {
-            assert_eq!(unmasked(&parse_acl(acl), &parse_acl(known)), parse_acl(expected), "{acl} {known}");
+            assert_eq!(with_known_hashes(&parse_acl(acl), &parse_acl(known)), parse_acl(expected), "{acl} {known}");
         }
     }
 

@@ -11,9 +11,9 @@ use crate::{runtime::Wait, session::Session};
 
 /// How many operations a command collects before it applies them. `BulkWrites` combines about as
 /// many in one request.
-pub(crate) const OPERATIONS: usize = 1000;
+pub(crate) const BATCH_OPERATIONS: usize = 1000;
 /// How many bytes of node data a command collects before it applies the operations.
-pub(crate) const BYTES: usize = 512 << 10;
+pub(crate) const BATCH_BYTES: usize = 512 << 10;
 
 /// Applies operations in their order, and returns the result of each.
 pub(crate) fn apply<'a>(session: &Session, ops: impl IntoIterator<Item = Op<'a>>) -> impl Iterator<Item = Written<'a>> {

@@ -6,7 +6,7 @@
 use std::{cmp::Ordering, collections::BTreeMap, iter::Peekable};
 
 use super::{
-    acl_entries::{MASKED_ACL, hides_hashes, unmasked},
+    acl_entries::{MASKED_ACL, hides_hashes, with_known_hashes},
     acls::AclOptions,
     quotas::{Quota, Quotas},
     rebase::{join_path, relative_path},
@@ -73,27 +73,32 @@ pub(crate) fn compare(
     let mut walk =
         ParallelWalk { first: first_nodes.peekable(), second: second_nodes.into_iter().flatten().peekable() };
     while let Some(NodePair { path, first, second }) = walk.next()? {
-        match (first, second) {
-            (Some(first), second) if !first.is_ephemeral() => {
-                // Password hashes that the server has masked cannot be compared.
-                if first.acl.as_deref().is_some_and(|acl| hides_hashes(first_root.session, acl)) {
-                    first_root.report(Exit::NoAuth, MASKED_ACL, &path);
+        let first = match first {
+            Some(first) if !first.is_ephemeral() => first,
+            ephemeral_or_missing => {
+                if let Some(second) = second.filter(|second| !second.is_ephemeral()) {
+                    on_node(Compared::OnlyInSecond { path, second })?;
+                } else if ephemeral_or_missing.is_some() {
+                    on_node(Compared::Ephemeral)?;
                 }
-                match second {
-                    Some(second) if second.is_ephemeral() => {
-                        let what = "the node is ephemeral in the second tree, but not in the first";
-                        second_root.unwrap_or(first_root).report(Exit::Conflict, what, &path);
-                        skip_below(&mut walk.first, &path)?;
-                        on_node(Compared::Occupied)?;
-                    }
-                    Some(second) if !differs(&first, &second) => on_node(Compared::Equal { path, first, second })?,
-                    second => on_node(Compared::MissingOrChanged { path, first, second })?,
-                }
+                continue;
             }
-            (_, Some(second)) if !second.is_ephemeral() => on_node(Compared::OnlyInSecond { path, second })?,
-            (Some(_), _) => on_node(Compared::Ephemeral)?,
-            _ => {}
+        };
+        // Password hashes that the server has masked cannot be compared.
+        if first.acl.as_deref().is_some_and(|acl| hides_hashes(first_root.session, acl)) {
+            first_root.report(Exit::NoAuth, MASKED_ACL, &path);
         }
+        let compared = match second {
+            Some(second) if second.is_ephemeral() => {
+                let message = "the node is ephemeral in the second tree, but not in the first";
+                second_root.unwrap_or(first_root).report(Exit::Conflict, message, &path);
+                skip_below(&mut walk.first, &path)?;
+                Compared::Occupied
+            }
+            Some(second) if !differs(&first, &second) => Compared::Equal { path, first, second },
+            second => Compared::MissingOrChanged { path, first, second },
+        };
+        on_node(compared)?;
     }
     Ok(())
 }
@@ -107,7 +112,7 @@ fn differs(first: &Content, second: &Content) -> bool {
     let (Some(first_acl), Some(second_acl)) = (&first.acl, &second.acl) else { return false };
     // A password hash that is masked in the first ACL counts as equal to that user's hash in the
     // second.
-    unmasked(first_acl, second_acl) != *second_acl
+    with_known_hashes(first_acl, second_acl) != *second_acl
 }
 
 /// A quota of the first tree that the second does not have, or has with other limits.
@@ -147,8 +152,12 @@ fn read_quotas(tree: TreeRoot<'_>) -> Result<Vec<(String, Quota)>, Failure> {
     Ok(quotas.found.into_iter().filter_map(with_relative_path).collect())
 }
 
-/// A node of one tree, with its relative path. `None` when it cannot be read.
-type Node = (String, Option<Content>);
+struct Node {
+    /// Relative to the root of its tree.
+    path: String,
+    /// `None` if the node cannot be read.
+    content: Option<Content>,
+}
 
 /// Reads a tree, in the order of names.
 fn tree_nodes(tree: TreeRoot<'_>, with_acl: bool) -> Result<impl Iterator<Item = Result<Node, Failure>>, Failure> {
@@ -166,7 +175,8 @@ fn tree_nodes(tree: TreeRoot<'_>, with_acl: bool) -> Result<impl Iterator<Item =
                 None
             }
         };
-        Ok((relative_path(&position.path, root).unwrap_or(&position.path).to_string(), content))
+        let path = relative_path(&position.path, root).unwrap_or(&position.path).to_string();
+        Ok(Node { path, content })
     };
     // Reads each node's data, and its ACL if `with_acl` is set, without opening more connections.
     let nodes = AclOptions::ONE_CONNECTION.contents(session, walk, root, with_acl);
@@ -196,21 +206,21 @@ where
         loop {
             let order = match (self.first.peek(), self.second.peek()) {
                 (None, None) => return Ok(None),
-                (Some(Ok((first, _))), Some(Ok((second, _)))) => walk_order(first, second),
+                (Some(Ok(first)), Some(Ok(second))) => walk_order(&first.path, &second.path),
                 // Advance the walk that still has nodes, or whose next item is an error.
                 (_, None) | (Some(Err(_)), _) => Ordering::Less,
                 (None, _) | (_, Some(Err(_))) => Ordering::Greater,
             };
             let first = if order.is_le() { self.first.next().transpose()? } else { None };
             let second = if order.is_ge() { self.second.next().transpose()? } else { None };
-            let Some(path) = first.as_ref().or(second.as_ref()).map(|(path, _)| path.clone()) else { return Ok(None) };
-            let is_unreadable = |node: &Option<Node>| matches!(node, Some((_, None)));
+            let Some(path) = first.as_ref().or(second.as_ref()).map(|node| node.path.clone()) else { return Ok(None) };
+            let is_unreadable = |node: &Option<Node>| matches!(node, Some(Node { content: None, .. }));
             if is_unreadable(&first) || is_unreadable(&second) {
                 skip_below(&mut self.first, &path)?;
                 skip_below(&mut self.second, &path)?;
                 continue;
             }
-            let content = |node: Option<Node>| node.and_then(|(_, content)| content);
+            let content = |node: Option<Node>| node.and_then(|node| node.content);
             return Ok(Some(NodePair { path, first: content(first), second: content(second) }));
         }
     }
@@ -218,7 +228,7 @@ where
 
 fn skip_below(nodes: &mut Peekable<impl Iterator<Item = Result<Node, Failure>>>, path: &str) -> Result<(), Failure> {
     let is_below = |node: &Result<Node, Failure>| match node {
-        Ok((other, _)) => relative_path(other, path).is_some(),
+        Ok(node) => relative_path(&node.path, path).is_some(),
         Err(_) => false,
     };
     while let Some(node) = nodes.next_if(is_below) {

@@ -30,7 +30,8 @@ pub(crate) const DEFAULT_STEPS: u64 = 1_000_000;
 /// For messages: what advancing a counter costs other clients.
 pub(crate) const STEP_COST: &str = "each step sends two events to every recursive watcher of the node";
 /// For messages: the harm of a counter that is too low.
-pub(crate) const COLLIDES: &str = "the counter stays below the number of a child, so sequential creates may fail";
+pub(crate) const COLLISION_WARNING: &str =
+    "the counter stays below the number of a child, so sequential creates may fail";
 
 /// How a copy gets the counters of its source.
 #[derive(Args, Clone, Copy, Debug)]
@@ -62,7 +63,7 @@ impl CounterOptions {
 /// Warns that sequential creates under these nodes may collide with existing children.
 pub(crate) fn warn_of_collisions(mut paths: impl Iterator<Item = impl Display>) {
     if let Some(first) = paths.next() {
-        warn_once(format_args!("{first}: {COLLIDES}{}", and_others(paths.count())));
+        warn_once(format_args!("{first}: {COLLISION_WARNING}{}", and_others(paths.count())));
     }
 }
 
@@ -134,18 +135,17 @@ pub(crate) fn keeper_zxid(session: &Session) -> Result<Option<Zxid>, Failure> {
 /// A counter that is lower in the copy than in the source.
 pub(crate) struct LaggingCounter {
     pub(crate) path: String,
-    /// The counter in the source.
-    pub(crate) wanted: u32,
+    pub(crate) in_source: u32,
     /// The counter that the copy has at least, once all its children exist.
-    pub(crate) reached: u32,
-    /// The highest sequence number in the name of a child. Numbers from `wanted` on do not count.
+    pub(crate) in_copy: u32,
+    /// The highest sequence number in the name of a child. Numbers from `in_source` on are ignored.
     highest_child_number: Option<u32>,
 }
 
 impl LaggingCounter {
     /// Returns whether a sequential create in the copy could get the number of an existing child.
     pub(crate) fn collides(&self) -> bool {
-        self.highest_child_number.is_some_and(|number| number >= self.reached)
+        self.highest_child_number.is_some_and(|number| number >= self.in_copy)
     }
 }
 
@@ -241,10 +241,10 @@ impl LagFinder {
     fn finish_last_parent(&mut self) {
         let Some(parent) = self.pending.pop() else { return };
         let PendingParent { path, source, copy, missing_children, highest_child_number } = parent;
-        let wanted = source.next_number();
-        let reached = copy.map_or(0, Counter::next_number) + missing_children;
-        if reached < wanted {
-            self.found.push(LaggingCounter { path, wanted, reached, highest_child_number });
+        let in_source = source.next_number();
+        let in_copy = copy.map_or(0, Counter::next_number) + missing_children;
+        if in_copy < in_source {
+            self.found.push(LaggingCounter { path, in_source, in_copy, highest_child_number });
         }
     }
 }

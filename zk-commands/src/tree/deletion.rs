@@ -59,18 +59,20 @@ impl<'a> Deletion<'a> {
                 Ok(()) => {}
             }
             if !self.needs_another_round {
-                return match self.undeletable.len() {
-                    0 => Ok(self.deleted.count()),
-                    undeletable => {
-                        let message = format!("{undeletable} nodes could not be deleted");
-                        Err(Failure::new(Exit::NoAuth, message).about(root))
-                    }
-                };
+                return self.deleted_count_if_complete(root);
             }
         }
         let message =
             format!("not empty after {MAX_ROUNDS} rounds: other clients create nodes faster than they can be deleted");
         Err(Failure::new(Exit::Conflict, message).about(root))
+    }
+
+    fn deleted_count_if_complete(&self, root: &str) -> Result<u64, Failure> {
+        if self.undeletable.is_empty() {
+            return Ok(self.deleted.count());
+        }
+        let message = format!("{} nodes could not be deleted", self.undeletable.len());
+        Err(Failure::new(Exit::NoAuth, message).about(root))
     }
 
     /// Walks the tree once, children first, and deletes the nodes in batches.
@@ -89,7 +91,7 @@ impl<'a> Deletion<'a> {
                 continue;
             }
             batch.push(path);
-            if batch.len() == bulk::OPERATIONS {
+            if batch.len() == bulk::BATCH_OPERATIONS {
                 self.delete(&mem::take(&mut batch))?;
             }
         }

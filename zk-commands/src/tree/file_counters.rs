@@ -30,7 +30,7 @@ use std::collections::BTreeMap;
 use zk_proto::path;
 
 use super::{
-    counters::{COLLIDES, STEP_COST, warn_of_collisions},
+    counters::{COLLISION_WARNING, STEP_COST, warn_of_collisions},
     node_counter::{Baseline, Goal, NodeCounter},
     writer::{Obstacle, WritePlan},
 };
@@ -131,7 +131,7 @@ impl FileCounters {
                 format!("counter skipped: the next sequential child gets the number {value} instead of {required}");
             let mut failure = Failure::new(Exit::CounterSkipped, message).about(path);
             if counter.misses(Goal::AboveSequential) {
-                failure = failure.with_note(COLLIDES);
+                failure = failure.with_note(COLLISION_WARNING);
             }
             session.failures.report(failure);
         }

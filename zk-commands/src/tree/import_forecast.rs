@@ -40,18 +40,8 @@ impl<'a> ImportForecast<'a> {
     pub(crate) fn warn(mut self, omitted_counters: Option<LagFinder>) {
         // An import raises a counter in steps of one, and by default takes at most `DEFAULT_STEPS`.
         self.counters.allot_steps(DEFAULT_STEPS);
-        let mut lost = omitted_counters.map(LagFinder::finish).unwrap_or_default();
-        // `lag.wanted` is a counter's value in the source. It is lost if the import stays below
-        // that.
-        lost.retain(|lag| self.counters.final_value(&lag.path) < lag.wanted);
-        if let Some(first) = lost.first() {
-            let are_lost = if lost.len() == 1 { "counter is lost," } else { "counters are lost, such as" };
-            note(format_args!(
-                "zk: {} {are_lost} that of {}: after an import, sequential nodes there repeat their \
-                 numbers (--counters keeps them)",
-                lost.len(),
-                first.path
-            ));
+        if let Some(omitted) = omitted_counters {
+            self.warn_of_lost_counters(omitted);
         }
         let mut skipped = self.counters.skipped();
         if let Some((path, steps)) = skipped.next() {
@@ -63,6 +53,20 @@ impl<'a> ImportForecast<'a> {
         }
         if let [path, others @ ..] = &self.too_large[..] {
             note(format_args!("zk: {path}: an import of this node needs --max-size{}", and_others(others.len())));
+        }
+    }
+
+    fn warn_of_lost_counters(&self, omitted: LagFinder) {
+        let mut lost = omitted.finish();
+        lost.retain(|lag| self.counters.final_value(&lag.path) < lag.in_source);
+        if let Some(first) = lost.first() {
+            let are_lost = if lost.len() == 1 { "counter is lost," } else { "counters are lost, such as" };
+            note(format_args!(
+                "zk: {} {are_lost} that of {}: after an import, sequential nodes there repeat their \
+                 numbers (--counters keeps them)",
+                lost.len(),
+                first.path
+            ));
         }
     }
 }

@@ -7,12 +7,12 @@
 //! | example | kind | why |
 //! |---|---|---|
 //! | `job-0000000042` | `Sequential` | exactly ten digits, which do not look like a time |
-//! | `node10000000042` | `MaybeSequentialLow` | may be `node1` and 42 |
-//! | `node10005000000` | `MaybeSequential` | may be `node1` and 5,000,000; "low" ends at 10,000 |
+//! | `node10000000042` | `CheapGuess` | may be `node1` and 42 |
+//! | `node10005000000` | `CostlyGuess` | may be `node1` and 5,000,000, not below 10,000 |
 //! | `backup-1700012345` | `TimestampOrHash` | looks like a Unix time |
 //!
 //! If the file has the counter, a number below it is `Sequential`. A number at or slightly above
-//! it is `MaybeSequential`, because the child may have been created during the export. A number far
+//! it is `CostlyGuess`, because the child may have been created during the export. A number far
 //! above it is `Unrelated`.
 //!
 //! These kinds give the counter a series of [`Goal`]s. Advancing the counter by one is a *step*: it
@@ -31,16 +31,16 @@ pub(super) enum Goal {
     /// exported value, the same as `AboveSequential`. An import that lacks the steps for this goal
     /// ends with exit code 8, unless `--no-counters` is given.
     Required,
-    /// Above all `MaybeSequentialLow` children. Optional, and cheap.
-    AboveLowGuesses,
-    /// Above all `MaybeSequential` children. Optional, and possibly very expensive.
-    AboveHighGuesses,
+    /// Above all `CheapGuess` children. Optional, and cheap.
+    AboveCheapGuesses,
+    /// Above all `CostlyGuess` children. Optional, and possibly very expensive.
+    AboveCostlyGuesses,
 }
 
 impl Goal {
     /// All goals, the most important first.
     pub(super) const BY_PRIORITY: [Self; 4] =
-        [Self::AboveSequential, Self::Required, Self::AboveLowGuesses, Self::AboveHighGuesses];
+        [Self::AboveSequential, Self::Required, Self::AboveCheapGuesses, Self::AboveCostlyGuesses];
 }
 
 /// What is known about the counter of one node.
@@ -55,10 +55,10 @@ pub(super) struct NodeCounter {
     children: u32,
     /// The highest number of a `Sequential` child plus one, or 0 if there is no such child.
     above_sequential: u32,
-    /// The same for `MaybeSequentialLow`.
-    above_low_guesses: u32,
-    /// The same for `MaybeSequential`.
-    above_high_guesses: u32,
+    /// The same for `CheapGuess`.
+    above_cheap_guesses: u32,
+    /// The same for `CostlyGuess`.
+    above_costly_guesses: u32,
     has_timestamp_or_hash: bool,
 }
 
@@ -86,8 +86,8 @@ impl NodeCounter {
         let next = number + 1;
         match kind {
             NameKind::Sequential => self.above_sequential = self.above_sequential.max(next),
-            NameKind::MaybeSequentialLow => self.above_low_guesses = self.above_low_guesses.max(next),
-            NameKind::MaybeSequential => self.above_high_guesses = self.above_high_guesses.max(next),
+            NameKind::CheapGuess => self.above_cheap_guesses = self.above_cheap_guesses.max(next),
+            NameKind::CostlyGuess => self.above_costly_guesses = self.above_costly_guesses.max(next),
             NameKind::TimestampOrHash => self.has_timestamp_or_hash = true,
             NameKind::Unrelated => {}
         }
@@ -98,8 +98,8 @@ impl NodeCounter {
         match goal {
             Goal::AboveSequential => self.above_sequential,
             Goal::Required => self.exported.unwrap_or(self.above_sequential),
-            Goal::AboveLowGuesses => self.above_low_guesses,
-            Goal::AboveHighGuesses => self.above_high_guesses,
+            Goal::AboveCheapGuesses => self.above_cheap_guesses,
+            Goal::AboveCostlyGuesses => self.above_costly_guesses,
         }
     }
 
@@ -129,7 +129,9 @@ impl NodeCounter {
 
     /// Returns whether a sequential create could get the number of an existing child.
     pub(super) fn may_collide(&self) -> bool {
-        self.misses(Goal::AboveSequential) || self.misses(Goal::AboveLowGuesses) || self.misses(Goal::AboveHighGuesses)
+        self.misses(Goal::AboveSequential)
+            || self.misses(Goal::AboveCheapGuesses)
+            || self.misses(Goal::AboveCostlyGuesses)
     }
 
     /// Returns whether the import deliberately disregards the number of some child. Either the name

@@ -26,7 +26,10 @@ pub(crate) struct PrivateNodes {
 
 impl PrivateNodes {
     /// Reads the ACLs of the existing ancestors of `new_paths`.
-    pub(crate) fn above<'a>(session: &Session, new_paths: impl Iterator<Item = &'a str>) -> Result<Self, Failure> {
+    pub(crate) fn read_ancestors<'a>(
+        session: &Session,
+        new_paths: impl Iterator<Item = &'a str>,
+    ) -> Result<Self, Failure> {
         let ancestors: BTreeSet<_> = new_paths.flat_map(|path| path::ancestors(path).skip(1)).collect();
         let Session { without_chroot: client, request_timeout, .. } = session;
         let mut nodes = Self::default();
@@ -67,6 +70,6 @@ pub(crate) fn acl_overrides(
     if !options.has_acl_of_kafka() {
         return Ok(vec![None; new_paths.len()]);
     }
-    let private = PrivateNodes::above(session, new_paths.iter().map(AsRef::as_ref))?;
+    let private = PrivateNodes::read_ancestors(session, new_paths.iter().map(AsRef::as_ref))?;
     Ok(new_paths.iter().map(|path| private.includes(path.as_ref()).then(Acl::creator_all)).collect())
 }

@@ -25,9 +25,9 @@ pub(super) enum NameKind {
     Sequential,
     /// Possibly a sequence number, and a low one. In `node10000000042`, the prefix may be `node1`.
     /// `node0000000042` is uncertain too: its last twelve characters could end a UUID.
-    MaybeSequentialLow,
+    CheapGuess,
     /// Possibly a sequence number, but not known to be cheap to reach.
-    MaybeSequential,
+    CostlyGuess,
     /// Part of a time or of a hash.
     TimestampOrHash,
     /// Not a sequence number, because it is far above the parent's known counter.
@@ -43,9 +43,9 @@ impl NameKind {
         } else if trailing_digits(name) == SEQUENCE_DIGITS && !ends_like_uuid(name) {
             Self::Sequential
         } else if is_low {
-            Self::MaybeSequentialLow
+            Self::CheapGuess
         } else {
-            Self::MaybeSequential
+            Self::CostlyGuess
         }
     }
 
@@ -55,7 +55,7 @@ impl NameKind {
             Self::Sequential
         } else if number < counter + FEW_STEPS {
             // The child may have been created after the export read the parent's counter.
-            Self::MaybeSequential
+            Self::CostlyGuess
         } else {
             Self::Unrelated
         }

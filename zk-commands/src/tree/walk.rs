@@ -17,7 +17,7 @@ use zk_proto::{
 };
 
 use super::{
-    acl_entries::{effective, hides_hashes},
+    acl_entries::{hides_hashes, open_if_empty},
     small_nodes,
     writer::Node,
 };
@@ -60,7 +60,6 @@ pub(crate) fn walked_nodes<N>(mut walk: TreeWalk<N>, path: &str) -> impl Iterato
             Ok(None) => return None,
             Err(interrupted) => return Some(Err(interrupted)),
         };
-        // `ReadError` words the error for a read, and `about` adds the path to the message.
         match walked.map_err(ReadError).about(&root) {
             Ok(WalkedNode { path, depth, is_last, node, .. }) => {
                 let node = node.map_err(ReadError).about(&path);
@@ -137,8 +136,7 @@ impl ContentRequest {
         if !has_same_acl(&stat, &node.stat) {
             return Err(Error::Server(ErrorCode::BadVersion));
         }
-        // `effective` turns ClickHouse Keeper's empty ACL into the open ACL.
-        Ok(Content { node, acl: Some(effective(acl)) })
+        Ok(Content { node, acl: Some(open_if_empty(acl)) })
     }
 }
 

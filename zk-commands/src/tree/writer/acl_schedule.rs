@@ -15,10 +15,6 @@
 //!
 //! As a result, an interruption is safe at any point. The command's credentials can still finish
 //! every node, and no other client has access that neither ACL gives it.
-//!
-//! The input is a [`WritePlan`]. It has a `NodeWrite` for each node to create or overwrite, with
-//! the node's current state in `old` (`None` for a new node), and its final ACL in `acl` (`None`
-//! if the plan sets none).
 
 use std::{collections::BTreeSet, rc::Rc, slice};
 
@@ -26,7 +22,7 @@ use zk_proto::{acl::Perms, record::Acl};
 
 use super::{
     acl_updates::{AclUpdate, SetAcl},
-    check::Parents,
+    check::ChangesByParent,
     failure_at,
     grants::Grants,
     plan::WritePlan,
@@ -58,25 +54,23 @@ impl WritePlan<'_> {
     /// * `denied` has the existing nodes whose current ACLs forbid a write of the plan.
     pub(super) fn schedule_acls(
         &mut self,
-        parents: &Parents,
+        parents: &ChangesByParent,
         denied: &BTreeSet<String>,
     ) -> Result<AclSchedule, Failure> {
-        // Each update has an existing node's old ACL, and `set_final`, the `setACL` request for its
-        // final one. `grants` tells what each ACL allows this command to do.
         let (updates, grants) = self.checked_acl_updates(parents, denied)?;
 
         let mut schedule = AclSchedule::default();
         self.schedule_new_nodes(&mut schedule, &grants, parents)?;
         for update in updates {
             // `WRITE` to replace the node's data, `CREATE` and `DELETE` for its children.
-            let needed = self.needed_perms(&update.set_final.path, parents);
-            let is_denied = denied.contains(&*update.set_final.path);
+            let needed = self.needed_perms(&update.final_request.path, parents);
+            let is_denied = denied.contains(&*update.final_request.path);
             match update.timing(&grants, needed, is_denied) {
-                Timing::Before => schedule.before.push(update.set_final),
-                Timing::After => schedule.after.push(update.set_final),
+                Timing::Before => schedule.before.push(update.final_request),
+                Timing::After => schedule.after.push(update.final_request),
                 Timing::AfterInterim(interim) => {
-                    let interim = add_temporary_entry(self.session, &grants, &update.set_final.path, &interim)?;
-                    schedule.push_with_interim(interim, update.set_final);
+                    let interim = add_temporary_entry(self.session, &grants, &update.final_request.path, &interim)?;
+                    schedule.push_with_interim(interim, update.final_request);
                 }
             }
         }
@@ -91,9 +85,9 @@ impl WritePlan<'_> {
         &mut self,
         schedule: &mut AclSchedule,
         grants: &Grants,
-        parents: &Parents,
+        parents: &ChangesByParent,
     ) -> Result<(), Failure> {
-        for write in self.writes.iter_mut().filter(|write| write.old.is_none()) {
+        for write in self.writes.iter_mut().filter(|write| write.is_create()) {
             let Some(final_acl) = write.acl.clone() else { continue };
             let Some(writes_below) = parents.get(&*write.path) else { continue };
             if !grants.allows(&final_acl, writes_below.needed_perms()) {
@@ -135,7 +129,7 @@ impl AclUpdate {
     /// whether the old ACL lacks one of them.
     fn timing(&self, grants: &Grants, needed: Perms, is_denied: bool) -> Timing {
         let old_acl = &*self.old_acl;
-        let final_acl = &*self.set_final.acl;
+        let final_acl = &*self.final_request.acl;
         match self.safe_acl(needed) {
             // The old ACL is safe and allows the writes, so it can stay until the end.
             SafeAcl::Both | SafeAcl::OnlyOld if !is_denied => Timing::After,
@@ -157,9 +151,8 @@ impl AclUpdate {
         if !replaces_data {
             return SafeAcl::Both;
         }
-        // `reveals_more(a, b)` tells whether a client can get the data under `a` but not `b`.
-        let old_acl_leaks_new_data = reveals_more(&self.old_acl, &self.set_final.acl);
-        let final_acl_leaks_old_data = reveals_more(&self.set_final.acl, &self.old_acl);
+        let old_acl_leaks_new_data = reveals_more(&self.old_acl, &self.final_request.acl);
+        let final_acl_leaks_old_data = reveals_more(&self.final_request.acl, &self.old_acl);
         match (old_acl_leaks_new_data, final_acl_leaks_old_data) {
             (false, false) => SafeAcl::Both,
             (false, true) => SafeAcl::OnlyOld,
@@ -171,11 +164,11 @@ impl AclUpdate {
 
 impl AclSchedule {
     /// Schedules two requests for an existing node: `interim` first, and the final ACL at the end.
-    fn push_with_interim(&mut self, interim: Rc<[Acl]>, set_final: SetAcl) {
-        let version = set_final.version;
-        self.before.push(SetAcl { path: set_final.path.clone(), acl: interim, version });
+    fn push_with_interim(&mut self, interim: Rc<[Acl]>, final_request: SetAcl) {
+        let version = final_request.version;
+        self.before.push(SetAcl { path: final_request.path.clone(), acl: interim, version });
         // Setting the interim ACL raises the ACL version by one.
-        self.after.push(SetAcl { version: version.wrapping_add(1), ..set_final });
+        self.after.push(SetAcl { version: version.wrapping_add(1), ..final_request });
         self.temporary_entries += 1;
     }
 }

@@ -4,14 +4,10 @@
 //!
 //! * The plan has another ACL for it, as when `zk import --overwrite` restores a backup.
 //! * The node is *denied*: its current ACL forbids a write of the plan. It may then need a
-//!   temporary entry for the command, even if it ends with the ACL that it has now.
+//!   temporary ACL entry that grants the command the missing permission while it writes.
 //!
 //! All checks run before the first write, so a command that fails one of them changes nothing.
 //! [`acl_schedule`](super::acl_schedule) then decides when each update is sent.
-//!
-//! The *plan* (`WritePlan`) lists all writes and deletions of the command. A *temporary entry* is
-//! an ACL entry that grants the command a missing permission while it writes. The *final ACL* is
-//! the one that the node must have afterwards.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -21,14 +17,15 @@ use std::{
 use zk_proto::{acl::Perms, client::Error, code::ErrorCode, record::Acl};
 
 use super::{
-    check::Parents, failure_at, grants::Grants, opened_nodes::OpenedNodes, plan::WritePlan, trial::wrong_version,
+    check::ChangesByParent, failure_at, grants::Grants, opened_nodes::OpenedNodes, plan::WritePlan,
+    trial::wrong_version,
 };
 use crate::{
     failure::{Failure, ReadError},
     note::note,
     session::Session,
     tree::{
-        acl_entries::{effective, grants_anyone, has_masked_users, unmasked},
+        acl_entries::{grants_anyone, has_masked_users, open_if_empty, with_known_hashes},
         rebase::relative_path,
         window::pipelined,
     },
@@ -46,7 +43,7 @@ pub(super) struct SetAcl {
 pub(super) struct AclUpdate {
     pub(super) old_acl: Vec<Acl>,
     /// The request that sets the final ACL.
-    pub(super) set_final: SetAcl,
+    pub(super) final_request: SetAcl,
 }
 
 impl WritePlan<'_> {
@@ -55,7 +52,7 @@ impl WritePlan<'_> {
     /// `parents` tells for each node whether the plan creates or deletes children of it.
     pub(super) fn checked_acl_updates(
         &self,
-        parents: &Parents,
+        parents: &ChangesByParent,
         denied: &BTreeSet<String>,
     ) -> Result<(Vec<AclUpdate>, Grants), Failure> {
         let mut updates = self.planned_acl_updates(denied);
@@ -73,10 +70,10 @@ impl WritePlan<'_> {
     fn planned_acl_updates(&self, denied: &BTreeSet<String>) -> Vec<AclUpdate> {
         let mut updates = Vec::new();
         for write in &self.writes {
-            let (Some(old), Some(acl)) = (&write.old, &write.acl) else { continue };
+            let (Some(old), Some(acl)) = (&write.existing, &write.acl) else { continue };
             if **acl != *old.acl || denied.contains(&*write.path) {
-                let set_final = SetAcl { path: write.path.clone(), acl: acl.clone(), version: old.stat.aversion };
-                updates.push(AclUpdate { old_acl: old.acl.clone(), set_final });
+                let final_request = SetAcl { path: write.path.clone(), acl: acl.clone(), version: old.stat.aversion };
+                updates.push(AclUpdate { old_acl: old.acl.clone(), final_request });
             }
         }
         updates
@@ -95,10 +92,9 @@ impl WritePlan<'_> {
         let mut updates = Vec::new();
         for (path, read) in pipelined(paths, |path| client.get_acl(path).resend().timeout(*request_timeout).send()) {
             let (acl, stat) = read.map_err(|error| failure_at(self.session, path, ReadError(error)))?;
-            // ClickHouse Keeper returns an empty ACL for an open node. This makes it the open ACL.
-            let acl = effective(acl);
-            let set_final = SetAcl { path: path.as_str().into(), acl: acl.clone().into(), version: stat.aversion };
-            updates.push(AclUpdate { old_acl: acl, set_final });
+            let acl = open_if_empty(acl);
+            let final_request = SetAcl { path: path.as_str().into(), acl: acl.clone().into(), version: stat.aversion };
+            updates.push(AclUpdate { old_acl: acl, final_request });
         }
         Ok(updates)
     }
@@ -127,9 +123,9 @@ impl WritePlan<'_> {
     /// Fails if the server would refuse a final ACL, or drop one of its entries. Returns the
     /// [`Grants`], which tell what each final or old ACL allows the command to do.
     fn check_final_acls(&self, updates: &[AclUpdate]) -> Result<Grants, Failure> {
-        let new_nodes = self.writes.iter().filter(|write| write.old.is_none());
+        let new_nodes = self.writes.iter().filter(|write| write.is_create());
         let of_new_nodes = new_nodes.filter_map(|write| Some((&*write.path, write.acl.as_deref()?)));
-        let of_existing_nodes = updates.iter().map(|update| (&*update.set_final.path, &*update.set_final.acl));
+        let of_existing_nodes = updates.iter().map(|update| (&*update.final_request.path, &*update.final_request.acl));
         let mut final_acls: Vec<(&str, &[Acl])> = of_new_nodes.chain(of_existing_nodes).collect();
         // Neighbouring nodes mostly have the same ACL, which needs only one check.
         final_acls.dedup_by_key(|(_, acl)| *acl);
@@ -147,14 +143,13 @@ impl WritePlan<'_> {
     /// If the final ACL does not give the command `ADMIN`, the server hides its password hashes. A
     /// second run then sees `digest:bob:x:r` where it wants `digest:bob:HASH:r`, and may not set
     /// the ACL again. Such a node counts as finished if the plan has no other write for it.
-    fn skip_finished_nodes(&self, updates: &mut Vec<AclUpdate>, grants: &Grants, parents: &Parents) {
-        let seems_finished = |AclUpdate { old_acl, set_final }: &AclUpdate| {
-            // `unmasked` fills in the hidden hashes from the final ACL.
+    fn skip_finished_nodes(&self, updates: &mut Vec<AclUpdate>, grants: &Grants, parents: &ChangesByParent) {
+        let seems_finished = |AclUpdate { old_acl, final_request }: &AclUpdate| {
             let is_equal_but_for_hashes =
-                has_masked_users(old_acl) && unmasked(old_acl, &set_final.acl) == *set_final.acl;
+                has_masked_users(old_acl) && with_known_hashes(old_acl, &final_request.acl) == *final_request.acl;
             is_equal_but_for_hashes
-                && !grants.allows(&set_final.acl, Perms::ADMIN)
-                && self.needed_perms(&set_final.path, parents) == Perms::NONE
+                && !grants.allows(&final_request.acl, Perms::ADMIN)
+                && self.needed_perms(&final_request.path, parents) == Perms::NONE
         };
         let count_before = updates.len();
         updates.retain(|update| !seems_finished(update));
@@ -179,16 +174,16 @@ impl WritePlan<'_> {
             first_by_acl.entry(entries).or_insert(update);
         }
         let Session { without_chroot: client, request_timeout, .. } = self.session;
-        let send_test = |AclUpdate { old_acl, set_final }: &&AclUpdate| {
-            let version = wrong_version(set_final.version);
-            client.set_acl(&set_final.path, old_acl).version(version).timeout(*request_timeout).send()
+        let send_test = |AclUpdate { old_acl, final_request }: &&AclUpdate| {
+            let version = wrong_version(final_request.version);
+            client.set_acl(&final_request.path, old_acl).version(version).timeout(*request_timeout).send()
         };
         for (update, result) in pipelined(first_by_acl.into_values(), send_test) {
             match result {
                 // `InvalidAcl` rejects the old ACL in the test, so the test is inconclusive. Carry
                 // on: if the permission is missing, the real `setACL` will fail.
                 Ok(_) | Err(Error::Server(ErrorCode::BadVersion | ErrorCode::InvalidAcl)) => {}
-                Err(error) => return Err(failure_at(self.session, &update.set_final.path, ReadError(error))),
+                Err(error) => return Err(failure_at(self.session, &update.final_request.path, ReadError(error))),
             }
         }
         Ok(())
@@ -198,10 +193,10 @@ impl WritePlan<'_> {
     fn note_opened_nodes(&self, updates: &[AclUpdate]) {
         let chroot = self.session.client.root();
         let mut opened = OpenedNodes::default();
-        for AclUpdate { old_acl, set_final: SetAcl { path, acl, .. } } in updates {
+        for AclUpdate { old_acl, final_request: SetAcl { path, acl, .. } } in updates {
             opened.add_if_opened(chroot.to_client(path).unwrap_or(path), old_acl, acl);
         }
-        if let Some(opened) = opened.describe() {
+        if let Some(opened) = opened.into_warning() {
             note(format_args!("zk: {opened}"));
         }
     }

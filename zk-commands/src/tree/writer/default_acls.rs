@@ -13,8 +13,7 @@
 //! 4. The open ACL. Without `--no-acl`, the command warns if the node's parent is protected.
 //!
 //! A node is *private* if Kafka stores secrets at its path, or if its nearest existing ancestor is
-//! not world-readable. The *plan* has a `NodeWrite` for each node to write; its `old` is `None` if
-//! the node is new.
+//! not world-readable.
 
 use std::{
     collections::{BTreeSet, HashMap},
@@ -24,7 +23,7 @@ use std::{
 use zk_proto::{acl::Perms, client::Error, code::ErrorCode, path, record::Acl};
 
 use super::{
-    check::Parents,
+    check::ChangesByParent,
     failure_at,
     plan::{NodeWrite, WritePlan},
 };
@@ -47,7 +46,7 @@ impl WritePlan<'_> {
     /// Fills in the ACLs of new nodes that have none. A node that is left without one is open.
     ///
     /// The keys of `parents` include every node below which the plan creates children.
-    pub(super) fn assign_default_acls(&mut self, parents: &Parents) -> Result<(), Failure> {
+    pub(super) fn assign_default_acls(&mut self, parents: &ChangesByParent) -> Result<(), Failure> {
         if self.has_acl_of_kafka {
             self.protect_private_nodes(parents)?;
         }
@@ -74,18 +73,17 @@ impl WritePlan<'_> {
     }
 
     /// Restricts private new nodes to their creator. Kafka's default ACL lets all clients read.
-    fn protect_private_nodes(&mut self, parents: &Parents) -> Result<(), Failure> {
-        let new_paths = self.writes.iter().filter(|write| write.old.is_none()).map(|write| &*write.path);
+    fn protect_private_nodes(&mut self, parents: &ChangesByParent) -> Result<(), Failure> {
+        let new_paths = self.writes.iter().filter(|write| write.is_create()).map(|write| &*write.path);
         // The topmost new nodes: those whose parents exist already.
         let new_subtrees = new_paths.filter(|path| !path::parent(path).is_some_and(|parent| self.is_new(parent)));
-        // Read the ACLs of their existing ancestors.
-        let mut private = PrivateNodes::above(self.session, new_subtrees)?;
+        let mut private = PrivateNodes::read_ancestors(self.session, new_subtrees)?;
         let creator_only: Rc<[Acl]> = Acl::creator_all().into();
         for write in &mut self.writes {
             match &write.acl {
                 // The ACL that a parent is about to get decides whether its children are private.
                 Some(acl) if parents.contains_key(&*write.path) => private.record_acl(&write.path, acl),
-                None if write.old.is_none() && private.includes(&write.path) => write.acl = Some(creator_only.clone()),
+                None if write.is_create() && private.includes(&write.path) => write.acl = Some(creator_only.clone()),
                 Some(_) | None => {}
             }
         }
@@ -93,7 +91,7 @@ impl WritePlan<'_> {
     }
 
     /// Passes the ACLs of existing parents down to new nodes that have none.
-    fn inherit_acls(&mut self, parents: &Parents) -> Result<(), Failure> {
+    fn inherit_acls(&mut self, parents: &ChangesByParent) -> Result<(), Failure> {
         let mut inheritable = self.read_inheritable_acls()?;
         // Parents come before their children, so one pass reaches all levels.
         for write in self.writes.iter_mut().filter(|write| is_new_without_acl(write)) {
@@ -143,7 +141,7 @@ impl WritePlan<'_> {
 }
 
 fn is_new_without_acl(write: &NodeWrite) -> bool {
-    write.old.is_none() && write.acl.is_none()
+    write.is_create() && write.acl.is_none()
 }
 
 fn warn_of_open_nodes_below(path: &str) {

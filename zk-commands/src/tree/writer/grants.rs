@@ -28,7 +28,7 @@ use zk_proto::{
     request::{Create2, Op},
 };
 
-use super::trial::{self, Refused};
+use super::trial::{self, RefusedOp};
 use crate::{
     failure::{Exit, Failure},
     session::Session,
@@ -54,13 +54,14 @@ enum IdStatus {
 }
 
 impl IdStatus {
-    /// `refused` has the position and the error of the first operation that the server refused.
-    fn from_trial(refused: Refused) -> Self {
+    fn from_trial(refused: Option<RefusedOp>) -> Self {
         match refused {
             // Both operations passed, and only the final version check failed.
             None => Self::MatchesCommand,
-            Some((CREATE_INDEX, ErrorCode::InvalidAcl | ErrorCode::BadArguments)) => Self::Invalid,
-            Some((SET_DATA_INDEX, ErrorCode::NoAuth)) => Self::DoesNotMatch,
+            Some(RefusedOp { index: CREATE_INDEX, error: ErrorCode::InvalidAcl | ErrorCode::BadArguments }) => {
+                Self::Invalid
+            }
+            Some(RefusedOp { index: SET_DATA_INDEX, error: ErrorCode::NoAuth }) => Self::DoesNotMatch,
             Some(_) => Self::Unknown,
         }
     }

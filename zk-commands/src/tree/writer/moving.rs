@@ -21,12 +21,8 @@ use zk_proto::{
 };
 
 use super::{
-    CheckedPlan, SharedCounts, advancing,
-    check::{NODES_PER_TRIAL, request_bytes},
-    failure_at,
-    plan::with_nothing_changed_note,
-    trial,
-    write::CHANGED,
+    CheckedPlan, SharedCounts, counter_steps::CounterGap, failure_at, plan::with_nothing_changed_note,
+    request_size::request_bytes, trial, write::CHANGED_BY_OTHER_CLIENT,
 };
 use crate::{
     failure::{Exit, Failure, ReadError},
@@ -56,7 +52,7 @@ pub(crate) struct Move<'a> {
     is_keeper: bool,
     /// For each parent, how many of its children this move has emptied. Used only on ClickHouse
     /// Keeper, where a child's `setData` raises the parent's `cversion`.
-    emptied: HashMap<&'a str, i32>,
+    emptied_children: HashMap<&'a str, i32>,
 }
 
 impl<'a> Move<'a> {
@@ -64,21 +60,15 @@ impl<'a> Move<'a> {
     /// transactions that change nothing: first one per batch, then one per node of a refused batch.
     pub(crate) fn new(checked: &'a CheckedPlan<'a>) -> Result<Self, Failure> {
         let session = checked.plan.session;
-        let set_empty_data = |(path, _): &SourceNode| Op::set_data(path.as_str(), b"", None).into_owned();
-        let batches = checked.plan.deletions.chunks(NODES_PER_TRIAL);
-        let mut suspects: Vec<&SourceNode> = Vec::new();
-        for (nodes, refused) in trial::run_each(session, batches, |nodes| nodes.iter().map(set_empty_data).collect())? {
-            if refused.is_some() {
-                suspects.extend(nodes);
-            }
-        }
+        let set_empty_data = |(path, _): &SourceNode| vec![Op::set_data(path.as_str(), b"", None).into_owned()];
+        let suspects = trial::items_of_refused_batches(session, &checked.plan.deletions, set_empty_data)?;
         let mut read_only = HashSet::new();
-        for ((path, _), refused) in trial::run_each(session, suspects, |node| vec![set_empty_data(node)])? {
+        for ((path, _), refused) in trial::run_each(session, suspects, |node| set_empty_data(node))? {
             if refused.is_some() {
                 read_only.insert(path.as_str());
             }
         }
-        Ok(Self { checked, read_only, is_keeper: is_keeper(session)?, emptied: HashMap::new() })
+        Ok(Self { checked, read_only, is_keeper: is_keeper(session)?, emptied_children: HashMap::new() })
     }
 
     /// Returns whether one transaction can write and delete all nodes.
@@ -86,10 +76,8 @@ impl<'a> Move<'a> {
         let CheckedPlan { plan, counter_gaps, acls } = self.checked;
         let writes = plan.writes.iter().map(|write| request_bytes(write) + OP_OVERHEAD_BYTES);
         let deletions = plan.deletions.iter().map(deletion_bytes);
-        // A copy's sequence counter is raised to that of its source in *steps*: each creates and
-        // deletes a child. `counter_gaps` has the numbers that each copy must skip.
-        let counter_steps =
-            counter_gaps.iter().map(|(path, numbers)| numbers.len().saturating_mul(advancing::step_bytes(path)));
+        // Creating and deleting children raises each copy's sequence counter to its source's.
+        let counter_steps = counter_gaps.iter().map(CounterGap::log_bytes);
         let bytes = writes.chain(deletions).chain(counter_steps).fold(0, usize::saturating_add);
         let limit = Limits::default().send_frame_bytes.min(plan.max_request_bytes);
         // No transaction can set an ACL.
@@ -99,14 +87,14 @@ impl<'a> Move<'a> {
     /// Writes and deletes all nodes in one transaction.
     pub(crate) fn run_atomically(&mut self, totals: &SharedCounts) -> Result<(), Failure> {
         let CheckedPlan { plan, counter_gaps, .. } = self.checked;
-        let ops = plan.writes.iter().filter_map(|write| self.checked.op(write).transpose());
+        let ops = plan.writes.iter().filter_map(|write| self.checked.data_op(write).transpose());
         let mut ops = ops.collect::<Result<Vec<_>, _>>()?;
-        ops.extend(counter_gaps.iter().flat_map(|(path, numbers)| advancing::steps(path, numbers.clone())));
+        ops.extend(counter_gaps.iter().flat_map(CounterGap::ops));
         // Tell the user that nothing was changed. After a connection error, that is not known.
         let explain = |failure: Failure| {
             if failure.code() == Exit::Connection as u8 { failure } else { with_nothing_changed_note(failure) }
         };
-        self.delete(&plan.deletions, ops).map_err(explain)?;
+        self.commit_deletion(&plan.deletions, ops).map_err(explain)?;
         totals.update(|counts| counts.created += plan.writes.len() as u64);
         Ok(())
     }
@@ -125,20 +113,19 @@ impl<'a> Move<'a> {
         let largest = plan.deletions.iter().map(deletion_bytes).max().unwrap_or(1);
         let batch_bytes = DELETE_BATCH_BYTES.min(plan.max_request_bytes / 2);
         // Each node takes two operations: `setData` and `delete`.
-        let batch_len = (batch_bytes / largest).clamp(1, bulk::OPERATIONS / 2);
+        let batch_len = (batch_bytes / largest).clamp(1, bulk::BATCH_OPERATIONS / 2);
         let mut progress = Progress::with_total("deleting", plan.deletions.len() as u64);
         for nodes in plan.deletions.rchunks(batch_len) {
             interrupt::check()?;
             interrupt::end_if_interrupted();
-            self.delete(nodes, Vec::new())?;
+            self.commit_deletion(nodes, Vec::new())?;
             progress.advance(nodes.len() as u64);
         }
         Ok(())
     }
 
-    /// Runs one transaction that applies `ops`, and then empties and deletes `nodes`. A change that
-    /// only the second check finds (see the module docs) is reported, but the node is gone by then.
-    fn delete(&mut self, nodes: &'a [SourceNode], mut ops: Vec<Op<'a>>) -> Result<(), Failure> {
+    /// Runs one transaction that applies `ops`, and then empties and deletes `nodes`.
+    fn commit_deletion(&mut self, nodes: &'a [SourceNode], mut ops: Vec<Op<'a>>) -> Result<(), Failure> {
         let plan = &self.checked.plan;
         let session @ Session { without_chroot: client, request_timeout, .. } = plan.session;
         let is_writable = |path: &str| !self.read_only.contains(path);
@@ -155,21 +142,34 @@ impl<'a> Move<'a> {
         let results = match client.multi().ops(ops.iter().cloned()).timeout(*request_timeout).wait() {
             Ok(results) => results,
             Err(Error::Multi(failure)) if failure.index < ops.len() => {
-                return Err(self.checked.failure(ops[failure.index].path(), Error::Server(failure.error)));
+                return Err(self.checked.write_failure(ops[failure.index].path(), Error::Server(failure.error)));
             }
             Err(error) => return Err(failure_at(session, nodes.first().map_or("/", |(path, _)| path), error)),
         };
-        for (node, result) in writable.iter().zip(results.iter().skip(first_set_data)) {
-            if matches!(result, OpResult::DataSet(stat) if !self.has_same_acl_and_counter(node, stat)) {
-                session.failures.report(plan.refusal(&node.0, Exit::Conflict, CHANGED_LATE));
-            }
-        }
+        self.report_late_changes(&writable, results.iter().skip(first_set_data));
         if self.is_keeper {
-            for parent in writable.into_iter().filter_map(|(path, _)| path::parent(path)) {
-                *self.emptied.entry(parent).or_default() += 1;
-            }
+            self.count_emptied_children(&writable);
         }
         Ok(())
+    }
+
+    /// Reports the nodes that changed between `check_unchanged` and the transaction, which has
+    /// deleted them anyway.
+    fn report_late_changes<'r>(&self, emptied: &[&SourceNode], set_data_results: impl Iterator<Item = &'r OpResult>) {
+        let plan = &self.checked.plan;
+        for (node, result) in emptied.iter().zip(set_data_results) {
+            let OpResult::DataSet(stat) = result else { continue };
+            if !self.has_same_acl_and_counter(node, stat) {
+                let (path, _) = node;
+                plan.session.failures.report(plan.refusal(path, Exit::Conflict, CHANGED_LATE));
+            }
+        }
+    }
+
+    fn count_emptied_children(&mut self, emptied: &[&'a SourceNode]) {
+        for parent in emptied.iter().copied().filter_map(|(path, _)| path::parent(path)) {
+            *self.emptied_children.entry(parent).or_default() += 1;
+        }
     }
 
     /// Fails unless all these nodes are as they were copied.
@@ -183,7 +183,7 @@ impl<'a> Move<'a> {
             match now {
                 Ok(Some(now)) if now.mzxid == copied.mzxid && self.has_same_acl_and_counter(node, &now) => {}
                 Ok(_) | Err(Error::Server(ErrorCode::NoAuth)) => {
-                    return Err(plan.refusal(path, Exit::Conflict, CHANGED));
+                    return Err(plan.refusal(path, Exit::Conflict, CHANGED_BY_OTHER_CLIENT));
                 }
                 Err(error) => return Err(failure_at(session, path, ReadError(error))),
             }
@@ -196,7 +196,7 @@ impl<'a> Move<'a> {
         // `cversion` is creates plus deletes of children, and `num_children` is creates minus
         // deletes. So their sum is twice the creates, and the move's own deletes do not change it.
         let doubled_counter = |stat: &Stat| stat.cversion.wrapping_add(stat.num_children);
-        let emptied_children = self.emptied.get(path.as_str()).copied().unwrap_or(0);
+        let emptied_children = self.emptied_children.get(path.as_str()).copied().unwrap_or(0);
         let increase = doubled_counter(now).wrapping_sub(doubled_counter(copied));
         // On Keeper, each child that the move has emptied may have added one.
         has_same_acl(copied, now) && (0..=emptied_children).contains(&increase)

@@ -28,7 +28,7 @@ impl OpenedNodes {
 
     /// Returns a message that names the first node and counts the others. `None` if no node is
     /// opened.
-    pub(super) fn describe(self) -> Option<String> {
+    pub(super) fn into_warning(self) -> Option<String> {
         let path = self.first_path?;
         let others = and_others(self.count - 1);
         Some(format!("{path} is protected, but its new list grants more to all clients{others}"))

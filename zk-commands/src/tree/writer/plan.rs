@@ -12,7 +12,7 @@ use zk_proto::{
     code::ErrorCode,
     path,
     record::{Acl, Stat},
-    request::GetData,
+    request::{GetData, NodeData},
 };
 
 use super::{
@@ -27,7 +27,7 @@ use crate::{
     options::Options,
     session::Session,
     tree::{
-        acl_entries::{MASKED_ACL, effective, grants_anyone, has_masked_users, unmasked},
+        acl_entries::{MASKED_ACL, grants_anyone, has_masked_users, open_if_empty, with_known_hashes},
         bulk,
         quotas::{Quota, Quotas},
         reserved::Reserved,
@@ -37,7 +37,7 @@ use crate::{
 };
 
 /// Bounds the memory for the data of pending nodes.
-const MAX_PENDING_BYTES: usize = 8 * bulk::BYTES;
+const MAX_PENDING_BYTES: usize = 8 * bulk::BATCH_BYTES;
 
 const RESERVED: &str = "not written, because the servers own this node and those below it";
 
@@ -55,14 +55,13 @@ pub(crate) struct WritePlan<'a> {
     pub(crate) quotas: Vec<Quota>,
     /// The nodes to create or overwrite, parents first.
     pub(super) writes: Vec<NodeWrite>,
-    /// The index in `writes` for each path.
-    pub(super) positions: HashMap<Rc<str>, usize>,
+    pub(super) write_index_by_path: HashMap<Rc<str>, usize>,
     /// Stores the data of `writes`.
     pub(super) spool: Spool,
     /// The nodes to delete, parents first, each with the `Stat` that the command has read.
     pub(super) deletions: Vec<(String, Stat)>,
     /// The least number that the next sequential child of each node must get.
-    pub(super) counters: Vec<(String, u32)>,
+    pub(super) wanted_counters: Vec<(String, u32)>,
     /// Recognizes the servers' own nodes, such as `/zookeeper`.
     reserved: Reserved,
     /// Whether the user has been told that reserved nodes are skipped.
@@ -79,13 +78,13 @@ pub(super) struct NodeWrite {
     pub(super) data: Data,
     pub(super) acl: Option<Rc<[Acl]>>,
     /// `None` if the node does not exist in the target.
-    pub(super) old: Option<Box<ExistingNode>>,
+    pub(super) existing: Option<Box<ExistingNode>>,
 }
 
 #[derive(Clone, Copy)]
 pub(super) enum Data {
     /// An existing node keeps its data, and a new one is empty.
-    Kept,
+    Unchanged,
     Null,
     /// The place of the new data in `WritePlan::spool`.
     New(Spooled),
@@ -101,18 +100,34 @@ pub(super) struct ExistingNode {
     has_same_data: bool,
 }
 
+impl ExistingNode {
+    fn from_data_reply(wanted: &Node, reply: Result<NodeData, Error>) -> Result<Option<Self>, Error> {
+        match reply {
+            Ok(read) => Ok(Some(Self { stat: read.stat, acl: Vec::new(), has_same_data: read.data == wanted.data })),
+            Err(error) if error.code() == Some(ErrorCode::NoNode) => Ok(None),
+            // The node exists, but its data and `Stat` are unknown.
+            Err(Error::Server(ErrorCode::NoAuth) | Error::ReplyTooLarge { .. }) => Ok(Some(Self::default())),
+            Err(error) => Err(error),
+        }
+    }
+}
+
 impl NodeWrite {
+    pub(super) fn is_create(&self) -> bool {
+        self.existing.is_none()
+    }
+
     pub(super) fn size(&self) -> usize {
         if let Data::New(data) = self.data { data.len } else { 0 }
     }
 
     pub(super) fn shrinks(&self) -> bool {
-        let old_size = self.old.as_ref().and_then(|old| usize::try_from(old.stat.data_length).ok());
+        let old_size = self.existing.as_ref().and_then(|existing| usize::try_from(existing.stat.data_length).ok());
         self.replaces_data() && old_size.is_some_and(|old_size| self.size() < old_size)
     }
 
     pub(super) fn replaces_data(&self) -> bool {
-        self.old.is_some() && !matches!(self.data, Data::Kept)
+        self.existing.is_some() && !matches!(self.data, Data::Unchanged)
     }
 }
 
@@ -134,10 +149,10 @@ impl<'a> WritePlan<'a> {
             reserved: Reserved::in_target(session, root).map_err(|failure| session.add_context(failure))?,
             quotas: Quotas::of_tree(session, root).map_err(|failure| session.add_context(failure))?.found,
             writes: Vec::new(),
-            positions: HashMap::new(),
+            write_index_by_path: HashMap::new(),
             spool: Spool::default(),
             deletions: Vec::new(),
-            counters: Vec::new(),
+            wanted_counters: Vec::new(),
             has_noted_reserved: false,
             pending: Vec::new(),
             pending_bytes: 0,
@@ -167,8 +182,8 @@ impl<'a> WritePlan<'a> {
         let is_root = node.path == self.root;
         self.pending_bytes += node.data.as_ref().map_or(0, |data| data.len());
         self.pending.push(node);
-        if is_root || self.pending.len() >= bulk::OPERATIONS || self.pending_bytes >= MAX_PENDING_BYTES {
-            self.resolve_pending().map_err(with_nothing_changed_note)?;
+        if is_root || self.pending.len() >= bulk::BATCH_OPERATIONS || self.pending_bytes >= MAX_PENDING_BYTES {
+            self.plan_pending_nodes().map_err(with_nothing_changed_note)?;
         }
         Ok(())
     }
@@ -186,16 +201,16 @@ impl<'a> WritePlan<'a> {
         Ok(())
     }
 
-    /// Like [`add`](Self::add), for a caller that has already read the target node. `old` is its
-    /// content, or `None` if it does not exist.
-    pub(crate) fn add_compared(&mut self, node: Node, old: Option<Content>) -> Result<(), Failure> {
+    /// Like [`add`](Self::add), for a caller that has already read the target node. `existing` is
+    /// its content, or `None` if it does not exist.
+    pub(crate) fn add_compared(&mut self, node: Node, existing: Option<Content>) -> Result<(), Failure> {
         let node = self.to_server_node(node)?;
-        let old = old.map(|Content { node: old, acl }| ExistingNode {
-            stat: old.stat,
+        let existing = existing.map(|Content { node: existing, acl }| ExistingNode {
+            stat: existing.stat,
             acl: acl.unwrap_or_default(),
-            has_same_data: old.data == node.data,
+            has_same_data: existing.data == node.data,
         });
-        self.resolve_pending().and_then(|()| self.push(node, old)).map_err(with_nothing_changed_note)
+        self.plan_pending_nodes().and_then(|()| self.plan_write(node, existing)).map_err(with_nothing_changed_note)
     }
 
     /// Plans to delete a node, provided that its data has not changed since `stat` was read. Call
@@ -207,7 +222,7 @@ impl<'a> WritePlan<'a> {
     /// Makes the next sequential child of a node get at least this number.
     pub(crate) fn advance_counter(&mut self, path: &str, number: u32) {
         if !self.is_reserved(path) {
-            self.counters.push((self.session.client.root().to_server(path).into(), number));
+            self.wanted_counters.push((self.session.client.root().to_server(path).into(), number));
         }
     }
 
@@ -220,17 +235,17 @@ impl<'a> WritePlan<'a> {
     }
 
     pub(super) fn write_at(&self, path: &str) -> Option<&NodeWrite> {
-        self.positions.get(path).map(|position| &self.writes[*position])
+        self.write_index_by_path.get(path).map(|position| &self.writes[*position])
     }
 
     pub(super) fn is_new(&self, path: &str) -> bool {
-        self.write_at(path).is_some_and(|write| write.old.is_none())
+        self.write_at(path).is_some_and(NodeWrite::is_create)
     }
 
     /// Returns whether the plan neither creates the node nor has an ACL for it.
     pub(super) fn keeps_existing_acl(&self, path: &str) -> bool {
         match self.write_at(path) {
-            Some(write) => write.old.is_some() && write.acl.is_none(),
+            Some(write) => write.existing.is_some() && write.acl.is_none(),
             None => true,
         }
     }
@@ -245,17 +260,17 @@ impl<'a> WritePlan<'a> {
         if self.is_reserved(&node.path) {
             return Err(with_nothing_changed_note(self.refusal(&path, Exit::Conflict, RESERVED)));
         }
-        let acl = if self.options.no_acl { None } else { node.acl.map(effective) };
+        let acl = if self.options.no_acl { None } else { node.acl.map(open_if_empty) };
         Ok(Node { path, acl, ..node })
     }
 
     /// Reads the target path of each pending node, and turns the nodes into writes.
-    pub(super) fn resolve_pending(&mut self) -> Result<(), Failure> {
+    pub(super) fn plan_pending_nodes(&mut self) -> Result<(), Failure> {
         interrupt::check()?;
         let nodes = mem::take(&mut self.pending);
         self.pending_bytes = 0;
         let existing = self.read_existing(&nodes)?;
-        nodes.into_iter().zip(existing).try_for_each(|(node, old)| self.push(node, old))
+        nodes.into_iter().zip(existing).try_for_each(|(node, existing)| self.plan_write(node, existing))
     }
 
     /// Returns what the target has at the path of each node, or `None` where it has no node.
@@ -271,19 +286,11 @@ impl<'a> WritePlan<'a> {
         let get_data =
             |(_, node): &(_, &Node)| client.request(GetData::new(&node.path)).resend().timeout(*timeout).send();
         for ((index, node), read) in pipelined(nodes.iter().enumerate().filter(|(_, node)| may_exist(node)), get_data) {
-            let is_read = read.is_ok();
-            found[index] = match read {
-                Ok(read) => {
-                    Some(ExistingNode { stat: read.stat, acl: Vec::new(), has_same_data: read.data == node.data })
-                }
-                Err(error) if error.code() == Some(ErrorCode::NoNode) => continue,
-                // The node exists, but its data and `Stat` are unknown.
-                Err(Error::Server(ErrorCode::NoAuth) | Error::ReplyTooLarge { .. }) => Some(ExistingNode::default()),
-                Err(error) => return Err(fail(node, error)),
-            };
-            // `getACL` also returns the `Stat`, which an overwrite needs if `getData` has failed.
-            let lacks_stat = !is_read && !node.keeps_data;
-            if self.options.overwrite && (node.acl.is_some() || lacks_stat) {
+            // An overwrite needs the `Stat`. If `getData` fails, `getACL` has to supply it.
+            let lacks_stat = read.is_err() && !node.keeps_data;
+            found[index] = ExistingNode::from_data_reply(node, read).map_err(|error| fail(node, error))?;
+            let is_overwritten = self.options.overwrite && found[index].is_some();
+            if is_overwritten && (node.acl.is_some() || lacks_stat) {
                 needs_get_acl.push((index, node));
             }
         }
@@ -308,7 +315,7 @@ impl<'a> WritePlan<'a> {
                 // The comparison of the data holds only if the node has not changed between the two
                 // reads.
                 let has_same_data = found.is_some_and(|found| found.has_same_data && found.stat.mzxid == stat.mzxid);
-                Ok(Some(ExistingNode { stat, acl: effective(acl), has_same_data }))
+                Ok(Some(ExistingNode { stat, acl: open_if_empty(acl), has_same_data }))
             }
             Err(Error::Server(ErrorCode::NoNode)) => Ok(None),
             // Only the `Stat` is needed, and before 3.8.4, `exists` needs no permission.
@@ -322,18 +329,18 @@ impl<'a> WritePlan<'a> {
     }
 
     /// Adds the write for a node, unless there is nothing to do. Fails on a conflict.
-    fn push(&mut self, node: Node, old: Option<ExistingNode>) -> Result<(), Failure> {
-        let is_planned = self.positions.contains_key(&*node.path);
-        if old.is_some() || is_planned {
+    fn plan_write(&mut self, node: Node, existing: Option<ExistingNode>) -> Result<(), Failure> {
+        let is_planned = self.write_index_by_path.contains_key(&*node.path);
+        if existing.is_some() || is_planned {
             let changes_nothing = node.keeps_data && node.acl.is_none();
             if changes_nothing {
                 return Ok(());
             }
-            self.check_replaceable(&node.path, old.as_ref())?;
+            self.check_replaceable(&node.path, existing.as_ref())?;
         }
         // A server masks password hashes for readers without `ADMIN`. Fill them in from the
         // target's current ACL, and refuse the node if one is still missing.
-        let acl = node.acl.map(|acl| unmasked(&acl, old.as_ref().map_or(&[], |old| &old.acl)));
+        let acl = node.acl.map(|acl| with_known_hashes(&acl, existing.as_ref().map_or(&[], |existing| &existing.acl)));
         if node.hides_hashes && acl.as_deref().is_some_and(has_masked_users) {
             return Err(self.refusal(
                 &node.path,
@@ -342,26 +349,26 @@ impl<'a> WritePlan<'a> {
             ));
         }
         let acl = acl.map(|acl| self.share_acl(acl));
-        let has_same_data = old.as_ref().is_some_and(|old| old.has_same_data);
+        let has_same_data = existing.as_ref().is_some_and(|existing| existing.has_same_data);
         let data = if node.keeps_data || has_same_data {
-            Data::Kept
+            Data::Unchanged
         } else if let Some(data) = node.data {
             Data::New(self.spool.put(&data)?)
         } else {
             Data::Null
         };
-        self.insert_write(NodeWrite { path: node.path.into(), data, acl, old: old.map(Box::new) });
+        self.insert_write(NodeWrite { path: node.path.into(), data, acl, existing: existing.map(Box::new) });
         Ok(())
     }
 
     /// Fails unless the command may replace a node that exists or is already planned.
-    fn check_replaceable(&self, path: &str, old: Option<&ExistingNode>) -> Result<(), Failure> {
+    fn check_replaceable(&self, path: &str, existing: Option<&ExistingNode>) -> Result<(), Failure> {
         if !self.options.overwrite {
             return Err(self.refusal(path, Exit::Conflict, "node exists (--overwrite replaces it)"));
         }
-        match old {
-            Some(old) if crate::tree::is_ephemeral(&old.stat) => {
-                let owner = old.stat.ephemeral_owner;
+        match existing {
+            Some(existing) if crate::tree::is_ephemeral(&existing.stat) => {
+                let owner = existing.stat.ephemeral_owner;
                 let message = format!("the node is ephemeral, and belongs to session {owner}");
                 Err(self.refusal(path, Exit::Conflict, message))
             }
@@ -378,11 +385,11 @@ impl<'a> WritePlan<'a> {
     }
 
     fn insert_write(&mut self, write: NodeWrite) {
-        match self.positions.get(&*write.path).copied() {
+        match self.write_index_by_path.get(&*write.path).copied() {
             // An import file may list a path twice. The later entry wins.
             Some(earlier) => self.writes[earlier] = write,
             None => {
-                self.positions.insert(write.path.clone(), self.writes.len());
+                self.write_index_by_path.insert(write.path.clone(), self.writes.len());
                 self.writes.push(write);
             }
         }

@@ -99,7 +99,7 @@ impl CheckedPlan<'_> {
             let child = trial::child_of(path);
             vec![trial::create(&child), Op::delete(child, None)]
         })?;
-        let denied = trials.into_iter().find(|(_, refused)| matches!(refused, Some((_, ErrorCode::NoAuth))));
+        let denied = trials.into_iter().find(|(_, refused)| refused.is_some_and(|op| op.error == ErrorCode::NoAuth));
         let Some((path, _)) = denied else { return Ok(None) };
         Ok(Some(self.obstacle_at(path, "credentials with the permissions \"c\" and \"d\" there".into())))
     }

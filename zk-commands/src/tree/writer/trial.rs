@@ -26,10 +26,14 @@ use crate::{
 
 /// How often a harmless write is sent when the connection breaks or the server throttles it.
 pub(super) const ATTEMPTS: usize = 4;
+const ITEMS_PER_BATCH: usize = 250;
 
-/// The index of the first operation that the server would refuse, and why. `None` if it would allow
-/// all of them.
-pub(crate) type Refused = Option<(usize, ErrorCode)>;
+/// The first operation of a trial that the server would refuse.
+#[derive(Clone, Copy)]
+pub(crate) struct RefusedOp {
+    pub(crate) index: usize,
+    pub(crate) error: ErrorCode,
+}
 
 /// Returns the path of a child that exists only during a trial.
 pub(crate) fn child_of(parent: &str) -> String {
@@ -54,14 +58,13 @@ pub(crate) fn run_each<I>(
     session: &Session,
     items: impl IntoIterator<Item = I>,
     ops: impl Fn(&I) -> Vec<Op<'static>>,
-) -> Result<Vec<(I, Refused)>, Failure> {
+) -> Result<Vec<(I, Option<RefusedOp>)>, Failure> {
     let send = |item: &I| -> ResponseFuture<Vec<OpResult>> {
         // `/` cannot have both version 0 and version 1, so one of the two checks fails.
         let multi = session.without_chroot.multi().ops(ops(item)).ops([0, 1].map(|version| Op::check("/", version)));
         multi.timeout(session.request_timeout).send()
     };
     let mut results = Vec::new();
-    // Keeps many trials in flight, and yields each item with its reply.
     for (item, mut result) in pipelined(items, send) {
         interrupt::check()?;
         for _ in 1..ATTEMPTS {
@@ -74,12 +77,25 @@ pub(crate) fn run_each<I>(
             Ok(_) => None,
             // An index beyond `ops` is one of the version checks, so all of `ops` have passed.
             Err(Error::Multi(failure)) if failure.index >= ops.len() => None,
-            Err(Error::Multi(failure)) => Some((failure.index, failure.error)),
+            Err(Error::Multi(failure)) => Some(RefusedOp { index: failure.index, error: failure.error }),
             // The client has rejected the request unsent. Attribute that to the first operation.
-            Err(Error::TooLarge { .. } | Error::Invalid(_)) => Some((0, ErrorCode::BadArguments)),
+            Err(Error::TooLarge { .. } | Error::Invalid(_)) => {
+                Some(RefusedOp { index: 0, error: ErrorCode::BadArguments })
+            }
             Err(error) => return Err(failure_at(session, ops.first().map_or("/", Op::path), ReadError(error))),
         };
         results.push((item, refused));
     }
     Ok(results)
+}
+
+/// Runs one trial for each batch of items, and returns all items of the refused batches. Only these
+/// need a trial of their own.
+pub(super) fn items_of_refused_batches<'i, I>(
+    session: &Session,
+    items: &'i [I],
+    ops: impl Fn(&I) -> Vec<Op<'static>>,
+) -> Result<Vec<&'i I>, Failure> {
+    let trials = run_each(session, items.chunks(ITEMS_PER_BATCH), |batch| batch.iter().flat_map(&ops).collect())?;
+    Ok(trials.into_iter().filter(|(_, refused)| refused.is_some()).flat_map(|(batch, _)| batch).collect())
 }

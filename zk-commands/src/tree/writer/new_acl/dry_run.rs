@@ -16,7 +16,7 @@ use crate::{
     output::{Output, change},
     runtime::Wait,
     tree::{
-        acl_entries::{effective, grants_anyone},
+        acl_entries::{grants_anyone, open_if_empty},
         acl_walk::{NodeAcl, for_each_acl},
         writer::trial::wrong_version,
     },
@@ -30,7 +30,7 @@ impl NewAcl<'_> {
     pub(crate) fn print_root_change(&self, output: &mut Output, version: Option<i32>) -> Result<(), Failure> {
         let (old_acl, stat) = self.send_get_acl(self.root).wait().map_err(ReadError).about(self.root)?;
         // ClickHouse Keeper returns an empty ACL for an open node.
-        let old_acl = effective(old_acl);
+        let old_acl = open_if_empty(old_acl);
         if !self.has_admin(self.root, &old_acl, &stat)? {
             return Err(Error::Server(ErrorCode::NoAuth)).about(self.root);
         }

@@ -13,7 +13,7 @@ use crate::{
     note::note,
     runtime::Wait,
     tree::{
-        acl_entries::{effective, has_scheme},
+        acl_entries::{has_scheme, open_if_empty},
         acl_walk::for_each_acl,
         progress::Progress,
         writer::{opened_nodes::OpenedNodes, plan::with_nothing_changed_note},
@@ -63,10 +63,8 @@ impl NewAcl<'_> {
     fn risk_of_opening_root(&self) -> Result<Option<String>, Failure> {
         let (old_acl, _) = self.send_get_acl(self.root).wait().map_err(ReadError).about(self.root)?;
         let mut opened = OpenedNodes::default();
-        // `effective` turns Keeper's empty ACL into the open one. `describe` returns a message only
-        // if a node would be opened.
-        opened.add_if_opened(self.root, &effective(old_acl), self.acl);
-        Ok(opened.describe())
+        opened.add_if_opened(self.root, &open_if_empty(old_acl), self.acl);
+        Ok(opened.into_warning())
     }
 
     /// Compares the new ACL with that of every node in the tree. Children that the command may not
@@ -87,7 +85,7 @@ impl NewAcl<'_> {
         })?;
         let unchecked = first_with_hidden_children
             .map(|path| format!("the list may open nodes that cannot be checked, as those below {path}"));
-        Ok(match (opened.describe(), unchecked) {
+        Ok(match (opened.into_warning(), unchecked) {
             (Some(opened), Some(unchecked)) => Some(format!("{opened}; {unchecked}")),
             (opened, unchecked) => opened.or(unchecked),
         })

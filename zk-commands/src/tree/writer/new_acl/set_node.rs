@@ -12,7 +12,7 @@ use super::NewAcl;
 use crate::{
     failure::{About, Failure},
     runtime::Wait,
-    tree::{acl_entries::unmasked, writer::trial::ATTEMPTS},
+    tree::{acl_entries::with_known_hashes, writer::trial::ATTEMPTS},
 };
 
 impl NewAcl<'_> {
@@ -62,8 +62,7 @@ impl NewAcl<'_> {
             Ok((shown_acl, stat)) => {
                 let was_set_once = stat.aversion == old_stat.aversion.wrapping_add(1);
                 // Without `ADMIN`, the server hides password hashes, so they cannot be compared.
-                // `unmasked` fills them in from the new ACL.
-                let looks_like_new_acl = unmasked(&shown_acl, self.acl) == self.acl;
+                let looks_like_new_acl = with_known_hashes(&shown_acl, self.acl) == self.acl;
                 if was_set_once && looks_like_new_acl { Ok(stat) } else { Err(Error::Lost) }
             }
             // The node was readable before, and the new ACL explains why it no longer is.

@@ -11,7 +11,7 @@ use std::{collections::HashMap, ops::Range};
 use zk_proto::{client::Error, code::ErrorCode, path, request::Op};
 
 use super::{
-    check::Parents,
+    check::ChangesByParent,
     failure_at,
     plan::{WritePlan, with_nothing_changed_note},
     trial,
@@ -36,23 +36,53 @@ const WINDOW_WEIGHT: usize = 16;
 /// From so many steps on, other clients notice the load, so the command announces it.
 const MANY_STEPS: u64 = 100_000;
 
-/// A node's server path, and the range from its counter's predicted value to the wanted one.
-pub(super) type CounterGap = (String, Range<u32>);
+/// The sequence numbers that a node's counter must skip, at one step each.
+pub(super) struct CounterGap {
+    pub(super) server_path: String,
+    pub(super) numbers: Range<u32>,
+}
+
+impl CounterGap {
+    /// Returns a create and a delete for each number.
+    pub(super) fn ops(&self) -> impl Iterator<Item = Op<'_>> {
+        let children =
+            self.numbers.clone().map(move |number| path::join(&self.server_path, &format!("zk-skip-{number}")));
+        children.flat_map(|child| [trial::create(&child), Op::delete(child, None)])
+    }
+
+    /// Estimates the size of all steps in the servers' log.
+    pub(super) fn log_bytes(&self) -> usize {
+        self.numbers.len().saturating_mul(self.log_bytes_per_step())
+    }
+
+    fn log_bytes_per_step(&self) -> usize {
+        // Both operations contain the path. 128 bytes cover their other fields, with a margin.
+        128 + 2 * self.server_path.len()
+    }
+
+    fn split_into_transactions(&self) -> impl Iterator<Item = Self> {
+        let steps_per_transaction = (TRANSACTION_BYTES / self.log_bytes_per_step()).max(1);
+        self.numbers.clone().step_by(steps_per_transaction).map(move |start| {
+            let end = self.numbers.end.min(start + steps_per_transaction as u32);
+            Self { server_path: self.server_path.clone(), numbers: start..end }
+        })
+    }
+}
 
 impl WritePlan<'_> {
     /// Predicts each node's counter after the plan's creates, but before any steps. Returns `None`
     /// for missing nodes and for the servers' own, such as `/zookeeper`. `paths` are relative to
     /// the chroot.
     pub(crate) fn next_numbers(&mut self, paths: &[&str]) -> Result<Vec<Option<u32>>, Failure> {
-        // Read which planned nodes exist already, and count the creates below each parent.
-        let parents = self.resolve_pending().and_then(|()| self.parents()).map_err(with_nothing_changed_note)?;
-        let on_server =
-            |path: &&str| (!self.is_reserved(path)).then(|| self.session.client.root().to_server(path).into());
-        let server_paths: Vec<Option<String>> = paths.iter().map(on_server).collect();
+        self.plan_pending_nodes().map_err(with_nothing_changed_note)?;
+        let parents = self.changes_by_parent().map_err(with_nothing_changed_note)?;
+        let chroot = self.session.client.root();
+        let server_paths: Vec<String> =
+            paths.iter().filter(|path| !self.is_reserved(path)).map(|path| chroot.to_server(path).into()).collect();
         let predicted = self
-            .predict_counters(server_paths.iter().filter_map(Option::as_deref), &parents)
+            .predict_counters(server_paths.iter().map(String::as_str), &parents)
             .map_err(with_nothing_changed_note)?;
-        Ok(server_paths.iter().map(|path| predicted.get(path.as_deref()?).copied()).collect())
+        Ok(paths.iter().map(|path| predicted.get(&*chroot.to_server(path)).copied()).collect())
     }
 
     /// Like [`next_numbers`](Self::next_numbers), but takes server paths, which include the chroot.
@@ -60,7 +90,7 @@ impl WritePlan<'_> {
     fn predict_counters<'p>(
         &self,
         paths: impl Iterator<Item = &'p str>,
-        parents: &Parents,
+        parents: &ChangesByParent,
     ) -> Result<HashMap<&'p str, u32>, Failure> {
         let planned_creates = |path: &str| parents.get(path).map_or(0, |changes| changes.created);
         let (new, existing): (Vec<_>, Vec<_>) = paths.partition(|path| self.is_new(path));
@@ -87,13 +117,17 @@ impl WritePlan<'_> {
     /// Returns a gap for each counter that is still too low once the plan's nodes exist, and sets
     /// `advances_counter` for its node in `parents`. Fails if all gaps together take more than
     /// `max_steps`; the message names the largest gap.
-    pub(super) fn counter_gaps(&self, parents: &mut Parents, max_steps: u64) -> Result<Vec<CounterGap>, Failure> {
-        let predicted = self.predict_counters(self.counters.iter().map(|(path, _)| path.as_str()), parents)?;
+    pub(super) fn counter_gaps(
+        &self,
+        parents: &mut ChangesByParent,
+        max_steps: u64,
+    ) -> Result<Vec<CounterGap>, Failure> {
+        let predicted = self.predict_counters(self.wanted_counters.iter().map(|(path, _)| path.as_str()), parents)?;
         let mut counter_gaps: Vec<CounterGap> = Vec::new();
-        for (path, wanted) in &self.counters {
+        for (path, wanted) in &self.wanted_counters {
             let Some(&next_number) = predicted.get(path.as_str()) else { continue };
             if next_number < *wanted {
-                counter_gaps.push((path.clone(), next_number..*wanted));
+                counter_gaps.push(CounterGap { server_path: path.clone(), numbers: next_number..*wanted });
                 parents.entry(path.clone()).or_default().advances_counter = true;
             }
         }
@@ -106,48 +140,28 @@ impl WritePlan<'_> {
         if steps <= max_steps {
             return Ok(());
         }
-        let largest_gap = counter_gaps.iter().max_by_key(|(_, numbers)| numbers.len());
-        let Some((path, Range { start, end })) = largest_gap else { return Ok(()) };
+        let largest_gap = counter_gaps.iter().max_by_key(|gap| gap.numbers.len());
+        let Some(gap) = largest_gap else { return Ok(()) };
+        let Range { start, end } = &gap.numbers;
         let message = format!(
             "the next sequential child would get the number {start} instead of {end}, and advancing all \
              counters takes {steps} steps: raise --max-counter-steps from {max_steps} ({STEP_COST}), or \
              add --no-counters if no program creates sequential nodes in the copy"
         );
-        Err(self.refusal(path, Exit::Other, message))
+        Err(self.refusal(&gap.server_path, Exit::Other, message))
     }
 }
 
 fn total_steps(counter_gaps: &[CounterGap]) -> u64 {
-    counter_gaps.iter().map(|(_, numbers)| numbers.len() as u64).sum()
-}
-
-/// Estimates the size of a step in the servers' log. The create and the delete each contain the
-/// path. 128 bytes cover their other fields, with a margin.
-pub(super) fn step_bytes(parent: &str) -> usize {
-    128 + 2 * parent.len()
-}
-
-/// Returns one step, a create and a delete below `parent`, for each of `numbers`.
-pub(super) fn steps(parent: &str, numbers: Range<u32>) -> impl Iterator<Item = Op<'_>> {
-    let children = numbers.map(move |number| path::join(parent, &format!("zk-skip-{number}")));
-    children.flat_map(|child| [trial::create(&child), Op::delete(child, None)])
-}
-
-/// Splits a gap into ranges whose steps fit into one transaction.
-fn split_into_transactions((parent, numbers): &CounterGap) -> impl Iterator<Item = (&String, Range<u32>)> {
-    let steps_per_transaction = (TRANSACTION_BYTES / step_bytes(parent)).max(1);
-    numbers.clone().step_by(steps_per_transaction).map(move |start| {
-        let end = numbers.end.min(start + steps_per_transaction as u32);
-        (parent, start..end)
-    })
+    counter_gaps.iter().map(|gap| gap.numbers.len() as u64).sum()
 }
 
 /// Takes the steps for all gaps, in pipelined transactions.
 pub(super) fn advance_counters(session: &Session, counter_gaps: &[CounterGap]) -> Result<(), Failure> {
-    let transactions = counter_gaps.iter().flat_map(split_into_transactions);
-    let send = |(parent, numbers): &(&String, Range<u32>)| {
-        let multi = session.without_chroot.multi().ops(steps(parent, numbers.clone()));
-        let weighted_bytes = numbers.len() * step_bytes(parent) * WINDOW_WEIGHT;
+    let transactions = counter_gaps.iter().flat_map(CounterGap::split_into_transactions);
+    let send = |gap: &CounterGap| {
+        let multi = session.without_chroot.multi().ops(gap.ops());
+        let weighted_bytes = gap.log_bytes() * WINDOW_WEIGHT;
         (weighted_bytes, multi.timeout(session.request_timeout).send())
     };
     let step_count = total_steps(counter_gaps);
@@ -155,12 +169,13 @@ pub(super) fn advance_counters(session: &Session, counter_gaps: &[CounterGap]) -
         note(format_args!("zk: advancing counters by {step_count} steps (--max-counter-steps); {STEP_COST}"));
     }
     let mut progress = Progress::with_total("advancing counters", step_count);
-    for ((parent, numbers), result) in pipelined_by_size(transactions, send) {
+    for (gap, result) in pipelined_by_size(transactions, send) {
         interrupt::check()?;
         result.map_err(|error| {
-            failure_at(session, parent, error).with_note("its counter stays behind, so sequential numbers may repeat")
+            failure_at(session, &gap.server_path, error)
+                .with_note("its counter stays behind, so sequential numbers may repeat")
         })?;
-        progress.advance(numbers.len() as u64);
+        progress.advance(gap.numbers.len() as u64);
     }
     Ok(())
 }
