@@ -25,7 +25,7 @@ use zk_proto::{
 
 use super::script::{Script, Worker};
 use super::task::ClientEnded;
-use crate::sim::check::exceptions::Scope;
+use crate::sim::check::exceptions::CallScope;
 use crate::sim::futures::cancel_after_polls;
 use crate::sim::{Change, Oracle, Phase, Process, Violation, report::ensure};
 
@@ -209,7 +209,7 @@ struct Campaign {
     on_suspend: OnSuspend,
     candidate: Candidate,
     /// The campaign's path and start, to check whether an injected fault explains an error.
-    scope: Scope,
+    scope: CallScope,
 }
 
 impl Worker<Participants> {
@@ -280,7 +280,7 @@ impl Worker<Participants> {
         let latch = if self.number() % 2 == 0 { latch.fast_handover() } else { latch };
         let on_suspend = self.choose(&POLICIES);
         let latch = latch.on_suspend(on_suspend).data(format!("P{}", self.number()).as_bytes());
-        Campaign { election, on_suspend, candidate: latch.campaign(), scope: self.scope(&[path]) }
+        Campaign { election, on_suspend, candidate: latch.campaign(), scope: self.call_scope(&[path]) }
     }
 
     /// Returns whether a read-only server, a quota or an ACL explains an error.

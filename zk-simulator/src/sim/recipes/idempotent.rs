@@ -76,7 +76,7 @@ impl Worker<IdempotentWrites> {
     /// Makes a call, and checks its result against the committed state.
     async fn write_and_check(&self, path: &str, step: Step) -> Result<Option<Stat>, Error> {
         let _hang_guard = self.detect_hang(format!("for {step:?} of {path}"));
-        let scope = self.scope(&[path]);
+        let scope = self.call_scope(&[path]);
         let data = format!("{:?}", self.now());
         let zxid_at_call = self.last_committed();
         let disconnects = self.client.metrics().links_lost;
@@ -92,16 +92,16 @@ impl Worker<IdempotentWrites> {
             }
             Err(error) if error.is_certainly_not_applied() => {
                 self.check_unchanged(path, zxid_at_call);
-                // `is_refusal_in` accepts an error that the simulation made a server return to this
+                // `is_injected_refusal` accepts an error that the simulation made a server return to this
                 // call. That includes throttling of the first attempt, as for a plain call.
                 // `check_error` would fail the run for throttling, because recipes retry it.
-                if !self.is_refusal_in(&scope, error) {
+                if !self.is_injected_refusal(&scope, error) {
                     self.check_error(&scope, error);
                 }
             }
             // The server has refused the resent write, or the read that would show the outcome.
-            Err(Error::Lost) if self.is_refusal_in(&scope, &Error::Server(ErrorCode::NoAuth)) => {}
-            Err(Error::Lost) if self.is_refusal_in(&scope, &Error::Server(ErrorCode::QuotaExceeded)) => {}
+            Err(Error::Lost) if self.is_injected_refusal(&scope, &Error::Server(ErrorCode::NoAuth)) => {}
+            Err(Error::Lost) if self.is_injected_refusal(&scope, &Error::Server(ErrorCode::QuotaExceeded)) => {}
             Err(error) => self.check_error(&scope, error),
         }
         result

@@ -7,7 +7,7 @@
 //! [`script`](crate::sim::recipes::script) explains the structure and the terms of a workload.
 //!
 //! The `Oracle` holds all committed transactions. A *view* is what a subscriber sees, and its
-//! `set_by` is the zxid of the pointer's last write. A `Scope` records a call's paths and start, to
+//! `set_by` is the zxid of the pointer's last write. A `CallScope` records a call's paths and start, to
 //! check whether an injected fault explains its error.
 
 use std::cell::{Cell, RefCell};
@@ -24,7 +24,7 @@ use zk_proto::{
 use super::script::{Script, Worker};
 use super::task::{ClientEnded, Pause};
 use super::views::was_swap_valid;
-use crate::sim::check::exceptions::Scope;
+use crate::sim::check::exceptions::CallScope;
 use crate::sim::futures::cancel_after_polls;
 use crate::sim::{Change, Oracle, Violation, report::ensure};
 
@@ -147,7 +147,7 @@ impl Publications {
         // again. So the write succeeds when it finally arrives.
         let pointer = oracle.node_at(CURRENT, switched_at);
         let was_recreated = pointer.is_some_and(|node| reported_at < node.czxid && node.czxid < switched_at);
-        let is_allowed = oracle.is_late(switched_at) && was_recreated;
+        let is_allowed = oracle.is_late_write(switched_at) && was_recreated;
         ensure(is_allowed, Self::CHECK, || format!("{version:?} was not published, and is current"))
     }
 }
@@ -192,7 +192,7 @@ impl Worker<Publications> {
         while self.is_active() {
             let followed = self.releases().follow().expect("the path is valid");
             let changed = async |previous: &_| followed.changed(previous).await;
-            let scope = self.scope(&[PATH]);
+            let scope = self.call_scope(&[PATH]);
             let check = |previous: &_, seen: &_| self.expect(self.check_view(&scope, previous, seen));
             self.follow_views(&scope, MAX_VIEWS, || followed.current(), changed, check, is_newest).await;
         }
@@ -202,7 +202,7 @@ impl Worker<Publications> {
     /// Checks a view against the committed history.
     fn check_view(
         &self,
-        scope: &Scope,
+        scope: &CallScope,
         previous: &ReleaseView<Version>,
         seen: &ReleaseView<Version>,
     ) -> Result<(), Violation> {
@@ -227,7 +227,7 @@ impl Worker<Publications> {
                 self.count_if(seen.value().is_some(), "seen rejected, with an older value");
                 return Ok(());
             }
-            let is_injected = is_read_denied(seen) && self.is_refusal_in(scope, &Error::Server(ErrorCode::NoAuth));
+            let is_injected = is_read_denied(seen) && self.is_injected_refusal(scope, &Error::Server(ErrorCode::NoAuth));
             return if is_injected { Ok(()) } else { violation("a good release that was rejected") };
         }
         if is_invalid {
@@ -270,7 +270,7 @@ impl Worker<Publications> {
             9..=13 => self.publish_after(&releases, &followed.current()).await,
             _ => {
                 let version = self.next_version();
-                self.check_outcome(&self.scope(&[PATH]), version, "published", releases.publish(&version).await);
+                self.check_outcome(&self.call_scope(&[PATH]), version, "published", releases.publish(&version).await);
             }
         }
     }
@@ -285,7 +285,7 @@ impl Worker<Publications> {
     /// Publishes, and checks that the expected release was current before.
     async fn publish_after(&self, releases: &ConfigReleases<VersionCodec>, seen: &ReleaseView<Version>) {
         let version = self.next_version();
-        let scope = self.scope(&[PATH]);
+        let scope = self.call_scope(&[PATH]);
         let outcome = releases.publish_after(seen, &version).await;
         self.count_if(matches!(outcome, Ok(Outcome::NotApplied(_))), "not published: it was not as expected");
         if let Ok(Outcome::Applied(name)) = &outcome {
@@ -309,7 +309,7 @@ impl Worker<Publications> {
         if let Err(ClientEnded) = self.sleep_up_to_ms(100).await {
             return;
         }
-        let scope = self.scope(&[PATH]);
+        let scope = self.call_scope(&[PATH]);
         let outcome = match self.once_in(2) {
             true => releases.switch_after(&followed.current(), name).await,
             false => releases.switch_to(name).await,
@@ -335,7 +335,7 @@ impl Worker<Publications> {
     /// Checks that a publication became current if it was applied, and not if it was not.
     fn check_outcome(
         &self,
-        scope: &Scope,
+        scope: &CallScope,
         version: Version,
         counter: &'static str,
         outcome: Result<Outcome<String>, Error>,

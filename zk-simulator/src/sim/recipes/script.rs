@@ -109,9 +109,9 @@ impl<S: Script> Application for ScriptRunner<S> {
     }
 
     fn start(&mut self, process: Process, client: Client) {
-        process.common.late_writes.set(S::LATE_WRITES);
+        process.run_state.late_writes.set(S::LATE_WRITES);
         // Scripts keep the default timeouts, so the simulator can check how soon clients reconnect.
-        process.common.has_default_timing.set(true);
+        process.run_state.has_default_timing.set(true);
         let task = Task { process, client, pending_calls: self.pending_calls.clone(), check_name: S::CHECK };
         S::start(Worker { task, shared: self.script.clone() });
     }

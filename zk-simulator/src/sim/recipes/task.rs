@@ -5,7 +5,7 @@
 //! no call should be pending any more. `Task` dereferences to its simulated `Process`, which
 //! provides random numbers (`below`, `once_in`), counters, and the *oracle*: the committed history.
 //!
-//! The `roots` of a call are the subtrees that it uses. Its [`Scope`] adds the process and the
+//! The `roots` of a call are the subtrees that it uses. Its [`CallScope`] adds the process and the
 //! start time. An injected quota or ACL justifies an error only if it rejected a request in that
 //! scope.
 
@@ -22,7 +22,7 @@ use zk_proto::{
 };
 
 use super::registry::{Entry, Registry};
-use crate::sim::check::exceptions::Scope;
+use crate::sim::check::exceptions::CallScope;
 use crate::sim::futures::{cancel_after_polls, now_or_never};
 use crate::sim::{Oracle, Phase, Process};
 
@@ -167,7 +167,7 @@ impl Task {
         roots: &[&str],
         call: impl Future<Output = Result<T, Error>>,
     ) -> Option<T> {
-        let scope = self.scope(roots);
+        let scope = self.call_scope(roots);
         self.check_result(&scope, call.await)
     }
 
@@ -258,18 +258,18 @@ impl Task {
 
     /// Returns whether an injected quota or ACL explains `error`. Throttling does not count,
     /// because recipes must resend throttled requests.
-    pub(super) fn is_quota_or_acl_error(&self, scope: &Scope, error: &Error) -> bool {
-        self.is_refusal_in(scope, error) && error.code() != Some(ErrorCode::ThrottledOp)
+    pub(super) fn is_quota_or_acl_error(&self, scope: &CallScope, error: &Error) -> bool {
+        self.is_injected_refusal(scope, error) && error.code() != Some(ErrorCode::ThrottledOp)
     }
 
     /// Returns whether a server has refused a resent write while the original may still be applied.
     /// The client cannot know the outcome then.
-    pub(super) fn has_refused_resend(&self, scope: &Scope) -> bool {
-        self.net.borrow().wire.refusal_log().has_refused_resend(scope)
+    pub(super) fn has_refused_resend(&self, scope: &CallScope) -> bool {
+        self.net.borrow().checker.refusal_log().has_refused_resend(scope)
     }
 
     /// Reports a violation, unless the client has ended or a server has refused.
-    pub(super) fn check_error(&self, scope: &Scope, error: &Error) {
+    pub(super) fn check_error(&self, scope: &CallScope, error: &Error) {
         self.note(|| format!("has a call that fails: {error}"));
         let is_expected =
             matches!(error, Error::Ended { .. }) || self.has_client_ended() || self.is_quota_or_acl_error(scope, error);
@@ -277,7 +277,7 @@ impl Task {
     }
 
     /// Returns the output of a call, or checks its error.
-    pub(super) fn check_result<T>(&self, scope: &Scope, result: Result<T, Error>) -> Option<T> {
+    pub(super) fn check_result<T>(&self, scope: &CallScope, result: Result<T, Error>) -> Option<T> {
         result.inspect_err(|error| self.check_error(scope, error)).ok()
     }
 

@@ -9,7 +9,7 @@ use zk_proto::{Zxid, client::Error};
 
 use super::task::{ClientEnded, Task};
 use crate::sim::Oracle;
-use crate::sim::check::exceptions::Scope;
+use crate::sim::check::exceptions::CallScope;
 
 impl Task {
     /// Checks up to `max_changes` changes of a recipe's view. If faults have ended by then, waits
@@ -19,7 +19,7 @@ impl Task {
     /// an error can be matched with a server's refusal.
     pub(super) async fn follow_views<V>(
         &self,
-        scope: &Scope,
+        scope: &CallScope,
         max_changes: usize,
         current: impl Fn() -> V,
         changed: impl AsyncFn(&V) -> Result<V, Error>,
@@ -50,7 +50,7 @@ impl Task {
 
     async fn wait_for_newest_view<V>(
         &self,
-        scope: &Scope,
+        scope: &CallScope,
         current: impl Fn() -> V,
         changed: impl AsyncFn(&V) -> Result<V, Error>,
         is_newest: impl Fn(&V, &Oracle) -> bool,

@@ -215,7 +215,7 @@ impl Worker<BarrierScript> {
         let zxid_before = self.last_committed();
         let session = self.client.session();
         let entering = self.shared.entering.add(self, ROOMS[room].path);
-        let scope = self.scope(&[ROOMS[room].path]);
+        let scope = self.call_scope(&[ROOMS[room].path]);
         let entered = match self.below(6) {
             0 => {
                 let call = self.cancel_within_polls(MAX_POLLS, barrier.enter());

@@ -39,7 +39,7 @@ pub(super) fn check_change(setters: &Registry<Setter>, change: &Change, oracle: 
     let mut setters = setters.all().into_iter().filter(|setter| setter.path == &**path);
     let Some(setter) = setters.find(|setter| setter.task.client.session() == session) else { return Ok(()) };
     // An abandoned `set` excuses only one late write.
-    let is_late_write = oracle.is_late(*zxid) && setter.stalled_set_session.take() == session;
+    let is_late_write = oracle.is_late_write(*zxid) && setter.stalled_set_session.take() == session;
     ensure(setter.has_unresolved_set.get() || is_late_write, BarrierScript::CHECK, || {
         format!("{path} comes back in {zxid}, after client P{} has finished setting it", setter.task.number())
     })
@@ -98,7 +98,7 @@ impl Worker<BarrierScript> {
     /// Records whether a stalled server may have the create of a `set` that was abandoned.
     fn record_abandoned_set(&self, setter: &Setter) {
         let session = self.client.session();
-        if self.oracle(|oracle| oracle.stalled) == session {
+        if self.oracle(|oracle| oracle.stalled_session) == session {
             setter.stalled_set_session.set(session);
         }
     }
@@ -130,7 +130,7 @@ impl Worker<BarrierScript> {
             let barrier = self.barrier(path);
             let zxid_before = self.last_committed();
             let hang_guard = self.detect_hang(format!("to pass {path}"));
-            let scope = self.scope(&[path]);
+            let scope = self.call_scope(&[path]);
             let passed = cancel_after_polls(barrier.wait(), self.draw_poll_limit(CANCEL_WAIT)).await;
             drop(hang_guard);
             let Some(passed) = passed else {

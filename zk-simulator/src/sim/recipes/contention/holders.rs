@@ -86,8 +86,8 @@ fn check_status(entry: &Entry<Monitored>) -> Result<(), Violation> {
         return Err(entry.violation("guard", format!("has a guard that is {status:?} after its loss")));
     }
     // A client that was given no clock learns the time only when its driver runs.
-    let Some(clock) = entry.task.lent_clock else { return Ok(()) };
-    let now = clock.read(entry.task.now());
+    let Some(clock) = entry.task.driver_clock else { return Ok(()) };
+    let now = clock.local_time(entry.task.now());
     match entry.task.client.valid_until() {
         Some(until) if now < until => Ok(()),
         until => Err(entry.violation("guard", format!("is {status:?} at {now:?}, but valid until {until:?}"))),
@@ -141,10 +141,10 @@ impl Worker<Holding> {
     fn check_loss_was_unavoidable(&self, guard: &LockGuard, session_timeout: Duration) {
         // The holder confirms its session with a `sync`. A throttled one proves no quorum, so the
         // loss is justified even though the server was reachable.
-        if !self.net.borrow().wire.refusal_log().has_throttled(guard.session(), self.now() - session_timeout) {
+        if !self.net.borrow().checker.refusal_log().has_throttled(guard.session(), self.now() - session_timeout) {
             // For how long this process has been able to reach a server with a quorum.
-            let served_for = self.net.borrow().served_for(self.number());
-            self.expect(check_presumed_loss(served_for, session_timeout));
+            let quorum_reachable_for = self.net.borrow().quorum_reachable_for(self.number());
+            self.expect(check_presumed_loss(quorum_reachable_for, session_timeout));
         }
     }
 

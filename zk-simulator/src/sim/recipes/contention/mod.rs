@@ -86,7 +86,7 @@ impl Task {
         call: impl Future<Output = Result<Option<G>, E>>,
     ) -> Option<G> {
         let _hang_guard = self.detect_hang(format!("to acquire {}", roots.join(", ")));
-        let scope = self.scope(roots);
+        let scope = self.call_scope(roots);
         let (failure_counter, max_polls) = match attempt {
             Attempt::Try => ("tried in vain", NO_POLL_LIMIT),
             Attempt::Timeout(_) | Attempt::Wait => ("not had in time", NO_POLL_LIMIT),

@@ -193,7 +193,7 @@ impl Worker<Holders> {
             // An operator deletes the writer's node first.
             _ = self.client.delete(&writer).await;
         }
-        let scope = self.scope(&[&writer]);
+        let scope = self.call_scope(&[&writer]);
         let max_polls = self.draw_poll_limit(CancelOdds { once_in: 4, max_polls: 4 });
         match cancel_after_polls(write.downgrade(), max_polls).await {
             None => self.count("gave up going on as reader"),

@@ -129,7 +129,7 @@ fn raced_with_replacement(deleter: SessionId, node: &NodeState, change: &Change,
 fn are_late_duplicates(paths: &[&str], oracle: &Oracle) -> bool {
     let nodes = paths.iter().filter_map(|path| oracle.node(path));
     let owners: BTreeSet<SessionId> = nodes.clone().map(|node| node.owner).collect();
-    owners.len() == 1 && nodes.filter(|node| !oracle.is_late(node.czxid)).count() <= 1
+    owners.len() == 1 && nodes.filter(|node| !oracle.is_late_write(node.czxid)).count() <= 1
 }
 
 /// Returns the path of a node that exists.

@@ -63,7 +63,7 @@ impl Audit {
         while let Some(Some(state)) = now_or_never(self.states.next()) {
             if let State::Connected { session, .. } = state {
                 self.sessions.insert(session);
-                was_on_stalled_server |= task.oracle(|oracle| oracle.stalled == Some(session));
+                was_on_stalled_server |= task.oracle(|oracle| oracle.stalled_session == Some(session));
             }
         }
         was_on_stalled_server

@@ -27,7 +27,7 @@ use zk_proto::{
 
 use super::script::{Script, Worker, check_none_left};
 use super::task::{CancelOdds, ClientEnded};
-use crate::sim::check::exceptions::Scope;
+use crate::sim::check::exceptions::CallScope;
 use crate::sim::futures::cancel_after_polls;
 use crate::sim::workload::LateWrites;
 use crate::sim::{Oracle, Rng, Violation, report::ensure};
@@ -192,7 +192,7 @@ impl Worker<NumberScript> {
         AtomicNumber::new(&self.client, path).expect("the path is valid")
     }
 
-    fn check_number_error(&self, scope: &Scope, error: &NumberError) {
+    fn check_number_error(&self, scope: &CallScope, error: &NumberError) {
         match error {
             NumberError::Client(error) => self.check_error(scope, error),
             error => self.report_violation(error.to_string()),
@@ -215,7 +215,7 @@ impl Worker<NumberScript> {
         let declines = self.once_in(20);
 
         let session = self.client.session();
-        let scope = self.scope(&[path]);
+        let scope = self.call_scope(&[path]);
         record.borrow_mut().maybe_applied += delta;
         let adding = number.update(|before| if declines { None } else { before.checked_add(delta) });
         let outcome = cancel_after_polls(adding, self.draw_poll_limit(CANCEL_CALL)).await;
@@ -239,7 +239,7 @@ impl Worker<NumberScript> {
 
     /// An exactly-once change may be `Unknown` only if its policy gave up, a server refused the
     /// resend, or the session or client ended.
-    fn check_unknown_is_allowed(&self, path: &str, retry: RetryPolicy, scope: &Scope, session: Option<SessionId>) {
+    fn check_unknown_is_allowed(&self, path: &str, retry: RetryPolicy, scope: &CallScope, session: Option<SessionId>) {
         // A policy that still retries after an endless time never gives up.
         let may_give_up = retry.pause(1, Duration::MAX, 0).is_none();
         let was_refused = self.has_refused_resend(scope);
@@ -279,7 +279,7 @@ impl Worker<NumberScript> {
         let record = &self.shared.numbers[CONCURRENT_INDEX];
         let limit = if self.once_in(5) { self.millis(0, 30) } else { Duration::from_secs(3_600) };
         record.borrow_mut().maybe_applied += delta;
-        let scope = self.scope(&[NUMBERS[CONCURRENT_INDEX].path]);
+        let scope = self.call_scope(&[NUMBERS[CONCURRENT_INDEX].path]);
         let outcome = self.client.timeout(limit, number.add(delta)).await.ok();
         let reported = Reported::of(outcome.as_ref(), |error| self.check_number_error(&scope, error));
         record.borrow_mut().record_outcome(delta, reported);
@@ -297,7 +297,7 @@ impl Worker<NumberScript> {
     }
 
     async fn take_id(&self, ids: &mut IdAllocator) {
-        let scope = self.scope(&[IDS]);
+        let scope = self.call_scope(&[IDS]);
         match cancel_after_polls(ids.take(), self.draw_poll_limit(CANCEL_CALL)).await {
             Some(Ok(id)) => {
                 self.count("id taken");
@@ -326,7 +326,7 @@ impl Worker<NumberScript> {
             }
             Ok(())
         });
-        let scope = self.scope(&[from, to, ABSENT]);
+        let scope = self.call_scope(&[from, to, ABSENT]);
         let outcome = cancel_after_polls(transferring, self.draw_poll_limit(CANCEL_TRANSFER)).await;
 
         let reported = Reported::of(outcome.as_ref(), |error| match error {
@@ -365,7 +365,7 @@ impl Worker<NumberScript> {
             is_deletion = change == Change::Delete;
             change
         });
-        let scope = self.scope(&[LOG]);
+        let scope = self.call_scope(&[LOG]);
         let outcome = cancel_after_polls(changing, self.draw_poll_limit(CANCEL_CALL)).await;
 
         let reported = Reported::of(outcome.as_ref(), |error| self.check_error(&scope, error));

@@ -173,7 +173,7 @@ impl Task {
         put: impl Future<Output = Result<Put, Error>>,
         polls: usize,
     ) -> Option<Result<Put, Error>> {
-        let scope = self.scope(roots);
+        let scope = self.call_scope(roots);
         let outcome = until_phase(self, Phase::Leaving, cancel_after_polls(put, polls)).await.flatten();
         match &outcome {
             Some(Ok(Put::Done)) => self.count("put"),

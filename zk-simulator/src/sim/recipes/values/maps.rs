@@ -10,7 +10,7 @@ use zk_proto::{
 };
 
 use super::{Decimal, INVALID_DATA, Seen, has_value};
-use crate::sim::check::exceptions::Scope;
+use crate::sim::check::exceptions::CallScope;
 use crate::sim::recipes::script::{Script, Worker};
 use crate::sim::recipes::task::Pause;
 use crate::sim::{NodeState, Oracle};
@@ -76,7 +76,7 @@ impl Worker<Maps> {
             let map = SharedMap::new(&self.client, MAP, Decimal).expect("the path is valid");
             let check = |previous: &_, seen: &_| self.check_view(previous, seen);
             self.follow_views(
-                &self.scope(&[MAP]),
+                &self.call_scope(&[MAP]),
                 MAX_CHANGES,
                 || map.current(),
                 async |previous| map.changed(previous).await,
@@ -112,7 +112,7 @@ impl Worker<Maps> {
             let new = self.below(5) as u64;
             let path = format!("{MAP}/{key}");
             let _hang_guard = self.detect_hang(format!("to write {key}"));
-            let scope = self.scope(&[&path]);
+            let scope = self.call_scope(&[&path]);
             match self.below(12) {
                 0 | 1 => self.change_as_operator(&path, &Decimal.write(&new)).await,
                 2 => _ = self.count_outcome(&scope, "seeded", map.set_if_missing(key, &new).await),
@@ -132,7 +132,7 @@ impl Worker<Maps> {
         self.repeat_then_idle(Pause { max_ms: 800 }, write).await;
     }
 
-    async fn compare_and_set(&self, scope: &Scope, map: &SharedMap<Decimal>, key: &str, new: u64) {
+    async fn compare_and_set(&self, scope: &CallScope, map: &SharedMap<Decimal>, key: &str, new: u64) {
         let seen = map.current();
         // Gives other clients a chance to write.
         _ = self.sleep_up_to_ms(300).await;

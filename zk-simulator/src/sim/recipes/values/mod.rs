@@ -13,7 +13,7 @@ use zk_proto::{
 };
 
 use super::task::Task;
-use crate::sim::check::exceptions::Scope;
+use crate::sim::check::exceptions::CallScope;
 use crate::sim::{NodeState, Oracle};
 
 pub use maps::Maps;
@@ -97,7 +97,7 @@ impl Task {
     }
 
     /// Counts the outcome of a write, as `counter` if it was applied. Returns its output then.
-    fn count_outcome<T>(&self, scope: &Scope, counter: &'static str, outcome: Result<Outcome<T>, Error>) -> Option<T> {
+    fn count_outcome<T>(&self, scope: &CallScope, counter: &'static str, outcome: Result<Outcome<T>, Error>) -> Option<T> {
         match self.check_result(scope, outcome)? {
             Outcome::Applied(output) => {
                 self.count(counter);
@@ -110,7 +110,7 @@ impl Task {
     }
 
     /// Counts the outcome of a conditional write. Returns its transaction, if that is known.
-    fn count_compare_and_set(&self, scope: &Scope, outcome: Result<Outcome<Option<Stat>>, Error>) -> Option<Zxid> {
+    fn count_compare_and_set(&self, scope: &CallScope, outcome: Result<Outcome<Option<Stat>>, Error>) -> Option<Zxid> {
         self.count_if(matches!(outcome, Ok(Outcome::NotApplied(_))), "not set: it was not as expected");
         let stat_if_known = self.count_outcome(scope, "set as expected", outcome)?;
         stat_if_known.map(|stat| stat.mzxid)

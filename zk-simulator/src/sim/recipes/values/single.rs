@@ -67,7 +67,7 @@ impl Worker<Values> {
         while self.is_active() {
             let value = SharedValue::new(&self.client, path, Decimal).expect("the path is valid");
             self.follow_views(
-                &self.scope(&[path]),
+                &self.call_scope(&[path]),
                 MAX_CHANGES,
                 || value.current(),
                 async |previous| value.changed(previous).await,
@@ -86,7 +86,7 @@ impl Worker<Values> {
             let seen = value.current();
             let new = self.below(5) as u64;
             let _hang_guard = self.detect_hang(format!("to write {path}"));
-            let scope = self.scope(&[path]);
+            let scope = self.call_scope(&[path]);
             match self.below(10) {
                 0 => _ = self.count_if(self.client.set_data(path, INVALID_DATA).await.is_ok(), "spoilt"),
                 1 => self.delete_as_operator(path, "deleted").await,

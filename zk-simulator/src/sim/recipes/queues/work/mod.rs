@@ -278,7 +278,7 @@ impl Worker<WorkScript> {
                 Attempt::Cancel(_) | Attempt::Wait => queue.take().await.map(Some),
             })
         };
-        let scope = self.scope(&[paths.queue]);
+        let scope = self.call_scope(&[paths.queue]);
         match self.shared.clients.take(self, paths.queue, attempt, call, || {}).await {
             Ok(Some(delivery)) => {
                 if is_ordered && session == Some(delivery.session()) {
@@ -362,7 +362,7 @@ impl Worker<WorkScript> {
         let id = delivery.item().id();
         let claim = delivery.claim().to_owned();
         let session = delivery.session();
-        let scope = self.scope(&[paths.queue]);
+        let scope = self.call_scope(&[paths.queue]);
         match delivery.ack().await {
             Ok(Settled::Done) => self.check_acked(entry, id),
             Ok(Settled::Unknown) if self.has_refused_resend(&scope) => self.count("acked perhaps"),
