@@ -27,7 +27,7 @@ impl Server {
     pub fn skip_heartbeats(&mut self, connection: ConnectionId) -> bool {
         let connection = self.connections.slot(connection).and_then(|slot| self.connections.get(slot));
         let Some(session) = connection.and_then(|connection| connection.session()) else { return false };
-        if self.faults.awaits_heartbeat() || self.read_only.is_some() {
+        if self.faults.awaits_heartbeat() || self.is_read_only() {
             return false;
         }
         self.sessions.stop_timer(session);

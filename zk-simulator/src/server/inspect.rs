@@ -10,10 +10,7 @@ use zk_proto::{
     record::{Acl, Stat},
 };
 
-use super::{
-    ConnectionId, Peaks, ReadOnly, Server, WatchMode, from_ms,
-    watches::{List, Watch},
-};
+use super::{ConnectionId, Peaks, ReadOnly, Server, WatchMode, from_ms, watches::Watch};
 
 /// A snapshot of a node.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -85,7 +82,7 @@ impl Server {
     /// Returns a node and its descendants, parents first and children by name. Returns nothing if
     /// the node does not exist.
     pub fn dump(&self, path: &str) -> Vec<NodeInfo> {
-        self.tree.below(path).filter_map(|(path, _)| self.node(path)).collect()
+        self.tree.subtree(path).filter_map(|(path, _)| self.node(path)).collect()
     }
 
     /// Returns how many nodes there are, the root included.
@@ -97,10 +94,6 @@ impl Server {
     pub fn watches(&self) -> Vec<WatchInfo> {
         let watches = self.watches.all().into_iter().filter_map(|Watch { connection: slot, path, list, mode }| {
             let session = self.connections.get(slot)?.session()?;
-            let list = match list {
-                List::Data => WatchList::Data,
-                List::Children => WatchList::Children,
-            };
             Some(WatchInfo { session, path: path.as_ref().to_owned(), list, mode })
         });
         let mut watches: Vec<_> = watches.collect();
@@ -178,15 +171,15 @@ impl Server {
     /// Restarts the server with all its data: connections are dropped, sessions stay and get their
     /// full timeout from now on, and the ids of new sessions are derived from the restart time.
     pub fn restart(&mut self, now: Instant) {
-        self.advance(now);
+        self.advance_clock(now);
         self.cut_all();
         let now_ms = self.now_ms();
-        self.sessions.resume(now_ms);
-        if self.read_only.is_some() {
+        self.sessions.restart_global_sessions(now_ms);
+        if self.is_read_only() {
             // Sessions do not expire while the server is cut off from its ensemble.
-            self.sessions.suspend();
+            self.sessions.stop_all_timers();
         }
-        self.sessions.count_from(self.options.server_id, self.wall_ms());
+        self.sessions.seed_ids(self.options.server_id, self.wall_ms());
     }
 
     /// Begins a new epoch, as an ensemble does with each new leader: the upper half of the zxid
@@ -209,7 +202,7 @@ impl Server {
     /// see follows from it.
     pub fn set_sequence(&mut self, path: &str, next: i32) -> bool {
         let Some(node) = self.tree.get_mut(path) else { return false };
-        node.cversion = next;
+        node.sequence_counter = next;
         true
     }
 }

@@ -6,15 +6,15 @@ use bytes::Bytes;
 use zk_proto::wire::Text;
 
 /// Decodes a string as the server does: invalid UTF-8, surrogates included, becomes U+FFFD.
-pub(super) fn read(text: &Text) -> Cow<'_, str> {
+pub(super) fn decode_string(text: &Text) -> Cow<'_, str> {
     match std::str::from_utf8(text.as_wire()) {
         Ok(text) => Cow::Borrowed(text),
-        Err(_) => Cow::Owned(read_lossy(text.as_wire())),
+        Err(_) => Cow::Owned(decode_lossy(text.as_wire())),
     }
 }
 
 /// Decodes bytes as the server does.
-pub(super) fn read_lossy(mut raw: &[u8]) -> String {
+pub(super) fn decode_lossy(mut raw: &[u8]) -> String {
     let mut text = String::with_capacity(raw.len());
     loop {
         match std::str::from_utf8(raw) {
@@ -41,7 +41,7 @@ pub(super) fn read_lossy(mut raw: &[u8]) -> String {
 
 /// Encodes a string as the server does: characters above U+FFFF become two surrogates of three
 /// bytes each.
-pub(super) fn write(text: &str) -> Text {
+pub(super) fn encode_string(text: &str) -> Text {
     if text.chars().all(|character| character <= '\u{FFFF}') {
         return Text::from(text);
     }

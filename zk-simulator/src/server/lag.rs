@@ -1,7 +1,6 @@
 //! Lets a standalone server imitate what a session can see in an ensemble: stale reads from a
-//! lagging follower, and a session timeout that restarts after an election. The fault injection of
-//! `zk_testing::tokio::explore` uses these hooks, and two queries (`news`, `has_ephemerals`) to
-//! choose its faults. None of this is public API.
+//! lagging follower, and a session timeout that restarts after an election. These hooks are for
+//! `zk_testing::tokio::explore`, and are not public API.
 //!
 //! The main server acts as the leader, and records its transactions in a [`History`]. A follower is
 //! a second `Server` that has replayed only the older ones. It holds one session's watches and
@@ -14,8 +13,8 @@ use bytes::Bytes;
 use zk_proto::{Instant, SessionId, Zxid, code::OpCode};
 
 use super::{
-    Server, Slot, Tree, Watches,
-    requests::is_write,
+    ConnectionSlot, Server, Tree, Watches,
+    requests::is_write_or_sync,
     watches::Watch,
     writes::txn::{Action, Txn},
 };
@@ -39,8 +38,7 @@ pub(super) struct History {
 
 struct Follower {
     server: Server,
-    /// How many transactions of the history it has applied.
-    applied: usize,
+    applied_txn_count: usize,
     catches_up_at: Instant,
 }
 
@@ -49,13 +47,13 @@ impl History {
         self.txns.push((now, txn.clone()));
     }
 
-    pub(super) fn forget_connection(&mut self, slot: Slot) {
+    pub(super) fn forget_connection(&mut self, slot: ConnectionSlot) {
         self.followers.values_mut().for_each(|follower| follower.server.watches.forget_connection(slot));
     }
 
     /// Returns how many transactions a follower must have applied: those up to `seen`, which its
     /// client has seen, and those older than [`LAG`].
-    fn min_applied(&self, seen: Zxid, now: Instant) -> usize {
+    fn required_txn_count(&self, seen: Zxid, now: Instant) -> usize {
         self.txns.partition_point(|(at, txn)| txn.zxid <= seen || *at + LAG < now)
     }
 }
@@ -73,13 +71,13 @@ impl Server {
     /// newest first. They are newer than `seen`, the client's last zxid, and no older than `LAG`.
     pub fn news(&self, seen: Zxid) -> impl Iterator<Item = Zxid> {
         let recent: &[(Instant, Txn)] = match &self.history {
-            Some(history) => &history.txns[history.min_applied(seen, self.now)..],
+            Some(history) => &history.txns[history.required_txn_count(seen, self.now)..],
             None => &[],
         };
         let changes = recent.iter().rev().filter(|(_, txn)| match &txn.action {
             Action::Change(_) | Action::Multi(_) => true,
-            Action::End { ephemerals } => !ephemerals.is_empty(),
-            Action::Begin { .. } | Action::Failure(_) | Action::FailedMulti { .. } => false,
+            Action::CloseSession { ephemerals } => !ephemerals.is_empty(),
+            Action::CreateSession { .. } | Action::Failure(_) | Action::FailedMulti { .. } => false,
         });
         changes.map(|(_, txn)| txn.zxid)
     }
@@ -94,12 +92,12 @@ impl Server {
         let mut server = Self::new(self.options.clone(), 0);
         server.tree = history.tree.clone();
         server.zxid = history.zxid;
-        let applied = history.min_applied(seen, self.now);
-        server.apply_all(&history.txns[..applied]);
+        let applied_txn_count = history.required_txn_count(seen, self.now);
+        server.apply_all(&history.txns[..applied_txn_count]);
         if let Some(slot) = self.sessions.get(session).and_then(|session| session.connection) {
             move_watches(slot, &mut self.watches, &mut server.watches);
         }
-        history.followers.insert(session, Follower { server, applied, catches_up_at: self.now + LAG });
+        history.followers.insert(session, Follower { server, applied_txn_count, catches_up_at: self.now + LAG });
     }
 
     /// Restarts the timeout of a session at `from`, as a new leader does.
@@ -119,9 +117,9 @@ impl Server {
 impl Server {
     /// Lets the session's follower answer a request. Returns false if there is no follower, or if
     /// the request ends the lag. The caller must then answer the request itself.
-    pub(super) fn serve_on_follower(
+    pub(super) fn try_serve_on_lagging_follower(
         &mut self,
-        slot: Slot,
+        slot: ConnectionSlot,
         session: SessionId,
         xid: i32,
         op: OpCode,
@@ -130,8 +128,7 @@ impl Server {
         let Some(follower) = self.history.as_mut().and_then(|history| history.followers.get_mut(&session)) else {
             return false;
         };
-        // `is_write` includes `sync`.
-        if is_write(op) || op == OpCode::CloseSession {
+        if is_write_or_sync(op) || op == OpCode::CloseSession {
             self.end_lag(session);
             return false;
         }
@@ -150,11 +147,11 @@ impl Server {
     /// Lets a session's follower catch up, and moves the session back to this server.
     pub(super) fn end_lag(&mut self, session: SessionId) {
         let Some(history) = &mut self.history else { return };
-        let Some(Follower { mut server, applied, .. }) = history.followers.remove(&session) else { return };
+        let Some(Follower { mut server, applied_txn_count, .. }) = history.followers.remove(&session) else { return };
         let Some(slot) = self.sessions.get(session).and_then(|session| session.connection) else { return };
         // Lends the connections to the follower, so that it sends the missed watch events.
         mem::swap(&mut self.connections, &mut server.connections);
-        server.apply_all(&history.txns[applied..]);
+        server.apply_all(&history.txns[applied_txn_count..]);
         mem::swap(&mut self.connections, &mut server.connections);
         move_watches(slot, &mut server.watches, &mut self.watches);
     }
@@ -168,7 +165,7 @@ impl Server {
 }
 
 /// Moves all watches of the connection in `slot`.
-fn move_watches(slot: Slot, from: &mut Watches, to: &mut Watches) {
+fn move_watches(slot: ConnectionSlot, from: &mut Watches, to: &mut Watches) {
     for Watch { path, list, mode, .. } in from.all().into_iter().filter(|watch| watch.connection == slot) {
         to.add(list, &path, slot, mode);
     }

@@ -1,10 +1,7 @@
-//! The leader's side of a simulated ensemble. A follower forwards a [`Proposal`], and the leader
-//! answers with a transaction or a [`Verdict`]. `replica.rs` has the follower's side.
+//! The leader's side of a simulated ensemble. The leader answers each [`ForwardedRequest`] with a
+//! transaction or a [`LeaderReply`]. `replica.rs` has the follower's side.
 //!
-//! The `propose_*` methods only build the next transaction. `confirm` then applies it.
-//!
-//! `advance` updates the server's clock, and `touch` restarts a session's timeout. Unlike in Zab, a
-//! *proposal* here is the forwarded request, not the leader's broadcast.
+//! The `propose_*` methods only build the next transaction. `commit_as_leader` then applies it.
 
 use std::sync::Arc;
 
@@ -22,7 +19,7 @@ use super::{
 
 /// A request that only the leader can decide.
 #[derive(Debug)]
-pub(crate) struct Proposal {
+pub(crate) struct ForwardedRequest {
     /// The connection that waits for the answer.
     pub(crate) connection: ConnectionId,
     pub(crate) session: SessionId,
@@ -32,16 +29,13 @@ pub(crate) struct Proposal {
 /// The kind of request.
 #[derive(Debug)]
 pub(crate) enum Request {
-    /// Create a session.
-    Begin {
+    CreateSession {
         timeout_ms: i32,
     },
-    /// Resume a session.
-    Resume {
+    ResumeSession {
         timeout_ms: i32,
     },
-    /// Close a session.
-    End,
+    CloseSession,
     /// Catch up with the leader.
     Sync,
     Write(Write),
@@ -57,42 +51,39 @@ pub(crate) struct Write {
 
 /// An answer without a transaction.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Verdict {
-    /// The session lives and can be resumed.
-    Alive,
-    /// The session does not exist.
-    Unknown,
+pub(crate) enum LeaderReply {
+    SessionAlive,
+    SessionUnknown,
     /// The follower has all transactions that were committed before the request.
     Synced,
     /// The request is refused without a transaction.
     Refused(ErrorCode),
 }
 
-/// # Deciding
 impl Server {
     /// Resumes a session with its full timeout. Returns whether it lives.
     pub(crate) fn resume_session(&mut self, id: SessionId, timeout_ms: i32, now: Instant) -> bool {
-        self.advance(now);
+        self.advance_clock(now);
         let Some(session) = self.sessions.get_mut(id) else { return false };
         session.timeout_ms = timeout_ms;
-        self.touch(id, timeout_ms);
+        self.extend_session(id, timeout_ms);
         true
     }
 
     /// Extends a session that a follower has reported as active.
     pub(crate) fn touch_session(&mut self, id: SessionId, timeout_ms: i32, now: Instant) {
-        self.advance(now);
-        self.touch(id, timeout_ms);
+        self.advance_clock(now);
+        self.extend_session(id, timeout_ms);
     }
 
-    pub(crate) fn propose_begin(&mut self, session: SessionId, timeout_ms: i32, now: Instant) -> Txn {
-        self.advance(now);
-        self.decide_begin(session, timeout_ms)
+    pub(crate) fn propose_create_session(&mut self, session: SessionId, timeout_ms: i32, now: Instant) -> Txn {
+        self.advance_clock(now);
+        self.create_session_txn(session, timeout_ms)
     }
 
-    pub(crate) fn propose_end(&mut self, session: SessionId, now: Instant) -> Option<Txn> {
-        self.advance(now);
-        self.decide_end(session)
+    pub(crate) fn propose_close_session(&mut self, session: SessionId, now: Instant) -> Option<Txn> {
+        self.advance_clock(now);
+        self.close_session_txn(session)
     }
 
     /// Returns the transaction of a write. `has_moved` says that the session has since been resumed
@@ -108,43 +99,43 @@ impl Server {
         has_moved: bool,
         now: Instant,
     ) -> Result<Txn, ErrorCode> {
-        self.advance(now);
+        self.advance_clock(now);
         if self.sessions.get(session).is_none() {
-            return Ok(self.txn(session, Action::Failure(ErrorCode::SessionExpired)));
+            return Ok(self.next_txn(session, Action::Failure(ErrorCode::SessionExpired)));
         }
         if has_moved {
-            return Ok(self.txn(session, Action::Failure(ErrorCode::SessionMoved)));
+            return Ok(self.next_txn(session, Action::Failure(ErrorCode::SessionMoved)));
         }
         let Write { identities, op, body } = write;
-        self.decide(session, &identities, op, body)
+        self.txn_for_write(session, &identities, op, body)
     }
 
     /// Returns the transaction that ends an expired session.
     pub(crate) fn propose_expiry(&mut self, now: Instant) -> Option<Txn> {
-        self.advance(now);
-        let session = self.sessions.overdue(self.now_ms())?;
-        self.decide_end(session)
+        self.advance_clock(now);
+        let session = self.sessions.first_expired(self.now_ms())?;
+        self.close_session_txn(session)
     }
 
     /// Runs the periodic check for expired containers and TTL nodes, if it is due. Returns the
     /// nodes to delete.
-    pub(crate) fn overdue_nodes(&mut self, now: Instant) -> Vec<Arc<str>> {
-        self.advance(now);
+    pub(crate) fn nodes_to_reap(&mut self, now: Instant) -> Vec<Arc<str>> {
+        self.advance_clock(now);
         self.take_overdue_nodes()
     }
 
-    /// Returns the transaction that deletes one of the `overdue_nodes`.
+    /// Returns the transaction that deletes one of the `nodes_to_reap`.
     pub(crate) fn propose_reaping(&mut self, path: &Arc<str>) -> Txn {
-        self.decide_reaping(path)
+        self.reaping_txn(path)
     }
 
     /// Applies a transaction that was just decided here.
-    pub(crate) fn confirm(&mut self, txn: &Txn) {
+    pub(crate) fn commit_as_leader(&mut self, txn: &Txn) {
         let session = txn.session;
         // There is no client to answer here.
         _ = self.apply_txn(txn.clone());
-        if let Action::Begin { timeout_ms } = txn.action {
-            self.touch(session, timeout_ms);
+        if let Action::CreateSession { timeout_ms } = txn.action {
+            self.extend_session(session, timeout_ms);
         }
     }
 

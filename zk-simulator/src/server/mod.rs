@@ -91,7 +91,7 @@ use zk_proto::{Instant, SessionId, Zxid};
 
 pub use connections::ConnectionId;
 pub use inspect::{NodeInfo, SessionInfo, WatchInfo, WatchList};
-pub(crate) use leader::{Proposal, Request, Verdict};
+pub(crate) use leader::{ForwardedRequest, LeaderReply, Request};
 pub use options::{Options, Order, ReadOnly, Version};
 pub use peaks::Peaks;
 pub(crate) use replica::ServerRole;
@@ -99,7 +99,7 @@ pub use requests::Users;
 pub use watches::WatchMode;
 pub(crate) use writes::txn::{Effect, Txn};
 
-use connections::{Connections, Phase, Slot, identities::Identity};
+use connections::{ConnectionSlot, Connections, Phase, identities::Identity};
 use options::millis;
 use replica::Replica;
 use requests::RequestFaults;
@@ -122,14 +122,12 @@ pub struct Server {
     zxid: Zxid,
     read_only: Option<ReadOnly>,
     now: Instant,
-    /// When to check next for containers and TTL nodes that are due for deletion ("overdue").
+    /// When to look next for empty containers and expired TTL nodes.
     next_reaping: Instant,
-    /// The last transaction before the last check for overdue nodes.
-    checked_zxid: Zxid,
+    zxid_at_last_reaping: Zxid,
     shuffle: Shuffle,
     statistics: Statistics,
-    /// The number of SASL exchanges so far.
-    nonces: u64,
+    sasl_exchange_count: u64,
     faults: RequestFaults,
     /// The state of a server that is part of an ensemble.
     replica: Option<Box<Replica>>,
@@ -149,17 +147,17 @@ impl Server {
             read_only: options.read_only,
             now: Instant::ORIGIN,
             next_reaping: Instant::ORIGIN + options.container_check_interval,
-            checked_zxid: Zxid(-1),
+            zxid_at_last_reaping: Zxid(-1),
             shuffle: Shuffle::new(options.order, seed),
             statistics: Statistics::default(),
-            nonces: 0,
+            sasl_exchange_count: 0,
             faults: RequestFaults::default(),
             replica: None,
             history: None,
             options,
         };
         // As in ZooKeeper, session ids derive from the server's id and its start time.
-        server.sessions.count_from(server.options.server_id, server.wall_ms());
+        server.sessions.seed_ids(server.options.server_id, server.wall_ms());
         server
     }
 
@@ -175,8 +173,8 @@ impl Server {
 
     /// Accepts a connection.
     pub fn connect(&mut self, peer: SocketAddr, now: Instant) -> ConnectionId {
-        self.advance(now);
-        let is_full = self.is_full_for(peer.ip());
+        self.advance_clock(now);
+        let is_full = self.is_at_connection_limit(peer.ip());
         let id = self.connections.add(peer, self.wall_ms());
         if let Some(slot) = self.connections.slot(id) {
             if is_full { self.drop_connection(slot) } else { self.await_first_message(slot) }
@@ -200,7 +198,7 @@ impl Server {
     /// Handles bytes of a connection. Removes whole frames from the front of `input`, as long as
     /// there is room for their replies. The rest stays.
     pub fn handle_input(&mut self, connection: ConnectionId, input: &mut BytesMut, now: Instant) {
-        self.advance(now);
+        self.advance_clock(now);
         if let Some(slot) = self.connections.slot(connection) {
             self.take_input(slot, input);
         }
@@ -209,7 +207,7 @@ impl Server {
     /// Forgets a closed connection. Its session stays until its timeout.
     pub fn handle_disconnected(&mut self, connection: ConnectionId) {
         if let Some(slot) = self.connections.slot(connection) {
-            self.detach(slot);
+            self.detach_session_and_watches(slot);
             self.connections.remove(slot);
         }
     }
@@ -217,20 +215,19 @@ impl Server {
     /// Does what is due: expires sessions, deletes containers and TTL nodes, and drops connections
     /// that make no progress.
     pub fn handle_timeout(&mut self, now: Instant) {
-        self.advance(now);
+        self.advance_clock(now);
         // Simulated followers whose lag is over catch up.
         while let Some((_, session)) = self.next_end_of_lag().filter(|(due, _)| *due <= self.now) {
             self.end_lag(session);
         }
-        while let Some(session) = self.sessions.overdue(self.now_ms()) {
+        while let Some(session) = self.sessions.first_expired(self.now_ms()) {
             self.expire(session);
         }
         while let Some(slot) = self.connections.take_overdue(self.now) {
             self.drop_connection(slot);
         }
         for path in self.take_overdue_nodes() {
-            // Delete the empty container or expired TTL node.
-            let txn = self.decide_reaping(&path);
+            let txn = self.reaping_txn(&path);
             // The node exists, because nothing else has run since.
             _ = self.apply_txn(txn);
         }
@@ -292,8 +289,16 @@ impl Server {
     }
 
     /// Advances the time, which never goes back.
-    fn advance(&mut self, now: Instant) {
+    fn advance_clock(&mut self, now: Instant) {
         self.now = self.now.max(now);
+    }
+
+    fn is_in_ensemble(&self) -> bool {
+        self.replica.is_some()
+    }
+
+    fn is_read_only(&self) -> bool {
+        self.read_only.is_some()
     }
 
     fn now_ms(&self) -> u64 {
@@ -305,20 +310,19 @@ impl Server {
         i64::try_from(millis(self.options.wall_clock).saturating_add(self.now_ms())).unwrap_or(i64::MAX)
     }
 
-    /// Returns whether an address has the most connections that it may have.
-    fn is_full_for(&self, address: IpAddr) -> bool {
+    fn is_at_connection_limit(&self, address: IpAddr) -> bool {
         let limit = self.options.max_connections_per_address;
         limit > 0 && self.connections.iter().filter(|(_, other)| other.peer.ip() == address).count() >= limit
     }
 
     /// Closes a connection once its queued output is sent.
-    fn close_connection(&mut self, slot: Slot) {
+    fn close_connection(&mut self, slot: ConnectionSlot) {
         self.end_connection(slot, Phase::Closing);
         self.connections.set_deadline(slot, Some(self.now + LINGER));
     }
 
     /// Closes a connection at once, without its queued output.
-    fn drop_connection(&mut self, slot: Slot) {
+    fn drop_connection(&mut self, slot: ConnectionSlot) {
         self.end_connection(slot, Phase::Closed);
         self.connections.set_deadline(slot, None);
         if let Some(connection) = self.connections.get_mut(slot) {
@@ -326,17 +330,16 @@ impl Server {
         }
     }
 
-    fn end_connection(&mut self, slot: Slot, phase: Phase) {
-        self.detach(slot);
+    fn end_connection(&mut self, slot: ConnectionSlot, phase: Phase) {
+        self.detach_session_and_watches(slot);
         if let Some(connection) = self.connections.get_mut(slot) {
             connection.phase = phase;
-            connection.waiting.clear();
+            connection.unanswered.clear();
         }
         self.connections.mark_ready(slot);
     }
 
-    /// Removes session and watches from a connection.
-    fn detach(&mut self, slot: Slot) {
+    fn detach_session_and_watches(&mut self, slot: ConnectionSlot) {
         self.watches.forget_connection(slot);
         if let Some(history) = &mut self.history {
             history.forget_connection(slot);
@@ -351,7 +354,7 @@ impl Server {
     /// Ends a session, and deletes its ephemeral nodes in one transaction. The caller closes its
     /// connection.
     fn end_session(&mut self, id: SessionId) {
-        match self.decide_end(id) {
+        match self.close_session_txn(id) {
             // This cannot fail: nodes that are missing are skipped.
             Some(txn) => _ = self.apply_txn(txn),
             // A local session needs no transaction.
@@ -361,9 +364,12 @@ impl Server {
 
     /// Restarts a session's timeout. In an ensemble, the leader expires sessions, so a member only
     /// notes the session for its next report to the leader.
-    fn touch(&mut self, session: SessionId, timeout_ms: i32) {
+    fn extend_session(&mut self, session: SessionId, timeout_ms: i32) {
+        let is_writable = !self.is_read_only();
         match &mut self.replica {
-            Some(replica) if self.read_only.is_none() => _ = replica.touched.insert(session, timeout_ms),
+            Some(replica) if is_writable => {
+                replica.active_sessions.insert(session, timeout_ms);
+            }
             Some(_) | None => {
                 let now_ms = self.now_ms();
                 self.sessions.touch(session, timeout_ms, now_ms);

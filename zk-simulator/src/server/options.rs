@@ -224,7 +224,7 @@ impl Options {
 
     /// Returns the timeout for a client that asks for `wanted_ms`: raised to the minimum, then
     /// lowered to the maximum.
-    pub(super) fn negotiate(&self, wanted_ms: i32) -> i32 {
+    pub(super) fn negotiate_timeout(&self, wanted_ms: i32) -> i32 {
         wanted_ms.max(self.min_timeout_ms()).min(self.max_timeout_ms())
     }
 
@@ -257,7 +257,7 @@ mod tests {
         let table = [(i32::MIN, 4000), (-1, 4000), (0, 4000), (3999, 4000), (4001, 4001), (40_001, 40_000)];
 
         for (wanted, granted) in table {
-            assert_eq!(options.negotiate(wanted), granted, "{wanted}");
+            assert_eq!(options.negotiate_timeout(wanted), granted, "{wanted}");
         }
     }
 
@@ -265,6 +265,6 @@ mod tests {
     fn no_setting_grants_a_timeout_of_zero() {
         let options = Options { max_session_timeout: Some(Duration::ZERO), ..Options::default() };
 
-        assert_eq!(options.negotiate(5000), 1);
+        assert_eq!(options.negotiate_timeout(5000), 1);
     }
 }

@@ -6,10 +6,6 @@
 //! of requests. Only authentication is answered at once, as on real servers.
 //!
 //! Without a leader, the server refuses all clients or is read-only: see [`ServerRole`].
-//!
-//! A `Slot` identifies a client's connection within this server. A `Proposal` is a request to the
-//! leader (unlike in Zab). The leader answers it with a transaction to `commit`, or with a
-//! `Verdict` if there is nothing to commit.
 
 use std::{collections::BTreeMap, mem};
 
@@ -21,9 +17,9 @@ use zk_proto::{
 
 use super::{
     ConnectionId, Options, ReadOnly, Server,
-    connections::{Phase, Slot},
-    leader::{Proposal, Request, Verdict, Write},
-    requests::is_write,
+    connections::{ConnectionSlot, Phase},
+    leader::{ForwardedRequest, LeaderReply, Request, Write},
+    requests::is_write_or_sync,
     writes::txn::{Action, Txn},
 };
 
@@ -31,30 +27,40 @@ use super::{
 #[derive(Default)]
 pub(super) struct Replica {
     /// Requests that were not sent to the leader yet.
-    proposals: Vec<Proposal>,
+    requests_to_forward: Vec<ForwardedRequest>,
     /// Sessions that were active here since the last report to the leader, with their timeouts.
-    pub(super) touched: BTreeMap<SessionId, i32>,
-    /// Whether the server refuses all clients.
+    pub(super) active_sessions: BTreeMap<SessionId, i32>,
     refuses_clients: bool,
     /// While the server is read-only: the id from which it numbers its local sessions.
-    first_local: Option<SessionId>,
+    first_local_session: Option<SessionId>,
 }
 
-/// A request that is not answered yet.
-pub(super) enum Waiting {
+pub(super) enum UnansweredRequest {
     /// It was forwarded to the leader.
-    Forwarded(Received),
+    Forwarded(ClientRequest),
     /// This server answers it, once the earlier ones are answered.
-    Queued(Received),
+    Queued(ClientRequest),
 }
 
-/// A received request.
-pub(super) struct Received {
+pub(super) struct ClientRequest {
     xid: i32,
     op: OpCode,
     body: Bytes,
     /// Whether the server answers it with `ThrottledOp`, in order, instead of forwarding it.
     is_throttled: bool,
+}
+
+/// What an answer of the leader belongs to.
+enum AwaitingLeader {
+    Handshake(Handshake),
+    Request(ClientRequest),
+}
+
+/// A connect request that waits for the leader to create or confirm its session.
+struct Handshake {
+    id: SessionId,
+    timeout_ms: i32,
+    read_only: Option<bool>,
 }
 
 /// The role of a server in its ensemble.
@@ -80,18 +86,18 @@ impl Server {
     /// Joins or leaves the ensemble. All connections are dropped, and pending requests to the
     /// leader are forgotten.
     pub(crate) fn set_role(&mut self, role: ServerRole, now: Instant) {
-        self.advance(now);
+        self.advance_clock(now);
         self.cut_all();
         self.sessions.forget_local();
-        self.sessions.count_from(self.options.server_id, self.wall_ms());
-        let (refuses_clients, read_only) = match role {
-            ServerRole::Member => (false, None),
-            ServerRole::NotServing => (true, None),
-            ServerRole::ReadOnly(read_only) => (false, Some(read_only)),
+        self.sessions.seed_ids(self.options.server_id, self.wall_ms());
+        let read_only = match role {
+            ServerRole::Member | ServerRole::NotServing => None,
+            ServerRole::ReadOnly(read_only) => Some(read_only),
         };
         self.read_only = read_only;
-        let first_local = if read_only.is_some() { Some(self.sessions.peek_id()) } else { None };
-        self.replica = Some(Box::new(Replica { refuses_clients, first_local, ..Replica::default() }));
+        let refuses_clients = role == ServerRole::NotServing;
+        let first_local_session = if read_only.is_some() { Some(self.sessions.peek_id()) } else { None };
+        self.replica = Some(Box::new(Replica { refuses_clients, first_local_session, ..Replica::default() }));
     }
 
     /// Returns the role of the server. A single server counts as a member.
@@ -104,36 +110,35 @@ impl Server {
     }
 
     /// Takes the requests to the leader, in order.
-    pub(crate) fn take_proposals(&mut self) -> Vec<Proposal> {
-        self.replica.as_mut().map(|replica| mem::take(&mut replica.proposals)).unwrap_or_default()
+    pub(crate) fn take_requests_to_forward(&mut self) -> Vec<ForwardedRequest> {
+        self.replica.as_mut().map(|replica| mem::take(&mut replica.requests_to_forward)).unwrap_or_default()
     }
 
-    /// Returns whether `take_touched` would return any session.
-    pub(crate) fn has_touched(&self) -> bool {
-        self.replica.as_ref().is_some_and(|replica| !replica.touched.is_empty())
+    pub(crate) fn has_active_sessions(&self) -> bool {
+        self.replica.as_ref().is_some_and(|replica| !replica.active_sessions.is_empty())
     }
 
     /// Takes the sessions that were active since the last call, with their timeouts.
-    pub(crate) fn take_touched(&mut self) -> BTreeMap<SessionId, i32> {
-        self.replica.as_mut().map(|replica| mem::take(&mut replica.touched)).unwrap_or_default()
+    pub(crate) fn take_active_sessions(&mut self) -> BTreeMap<SessionId, i32> {
+        self.replica.as_mut().map(|replica| mem::take(&mut replica.active_sessions)).unwrap_or_default()
     }
 
     /// Applies the next transaction, and answers the connection that requested it.
     pub(crate) fn commit(&mut self, txn: &Txn, requester: Option<ConnectionId>, now: Instant) {
-        self.advance(now);
+        self.advance_clock(now);
         let requester = requester.and_then(|connection| self.connections.slot(connection));
         // A session that ends loses its connection, unless that waits for the reply to its close.
-        if let Action::End { .. } = txn.action {
+        if let Action::CloseSession { .. } = txn.action {
             self.drop_connection_except(txn.session, requester);
         }
         let outcome = self.apply_txn(txn.clone());
         let Some(slot) = requester else { return };
-        match self.take_pending(slot) {
-            Some(Pending::Handshake(handshake)) => self.finish_handshake(slot, handshake),
-            Some(Pending::Request(_)) if matches!(txn.action, Action::Failure(ErrorCode::SessionMoved)) => {
+        match self.take_awaiting_leader(slot) {
+            Some(AwaitingLeader::Handshake(handshake)) => self.finish_handshake(slot, handshake),
+            Some(AwaitingLeader::Request(_)) if matches!(txn.action, Action::Failure(ErrorCode::SessionMoved)) => {
                 self.close_connection(slot);
             }
-            Some(Pending::Request(request)) => {
+            Some(AwaitingLeader::Request(request)) => {
                 self.answer_write(slot, request.xid, request.op, outcome);
                 self.serve_queued(slot);
             }
@@ -142,39 +147,29 @@ impl Server {
     }
 
     /// Handles an answer of the leader without a transaction.
-    pub(crate) fn handle_verdict(&mut self, connection: ConnectionId, verdict: Verdict, now: Instant) {
-        self.advance(now);
+    pub(crate) fn handle_leader_reply(&mut self, connection: ConnectionId, reply: LeaderReply, now: Instant) {
+        self.advance_clock(now);
         let Some(slot) = self.connections.slot(connection) else { return };
-        match (self.take_pending(slot), verdict) {
-            (Some(Pending::Handshake(handshake)), Verdict::Alive) => self.finish_handshake(slot, handshake),
-            (Some(Pending::Handshake(handshake)), Verdict::Unknown | Verdict::Synced | Verdict::Refused(_)) => {
-                self.refuse_session(slot, handshake.read_only);
+        match self.take_awaiting_leader(slot) {
+            Some(AwaitingLeader::Handshake(handshake)) => {
+                if reply == LeaderReply::SessionAlive {
+                    self.finish_handshake(slot, handshake);
+                } else {
+                    self.refuse_session(slot, handshake.read_only);
+                }
             }
-            // For example a sync. It needs no transaction, so this server writes the reply.
-            (Some(Pending::Request(request)), Verdict::Alive | Verdict::Unknown | Verdict::Synced) => {
-                self.serve_locally(slot, request);
+            Some(AwaitingLeader::Request(request)) => {
+                if let LeaderReply::Refused(error) = reply {
+                    self.answer_write(slot, request.xid, request.op, Err(error));
+                } else {
+                    // A sync needs no transaction, so this server writes the reply.
+                    self.serve_locally(slot, request);
+                }
                 self.serve_queued(slot);
             }
-            (Some(Pending::Request(request)), Verdict::Refused(error)) => {
-                self.answer_write(slot, request.xid, request.op, Err(error));
-                self.serve_queued(slot);
-            }
-            (None, _) => {}
+            None => {}
         }
     }
-}
-
-/// The pending request of a connection to the leader.
-enum Pending {
-    Handshake(Handshake),
-    Request(Received),
-}
-
-/// A connect request that waits for the leader to create or confirm its session.
-struct Handshake {
-    id: SessionId,
-    timeout_ms: i32,
-    read_only: Option<bool>,
 }
 
 /// # For the rest of the server
@@ -183,22 +178,22 @@ impl Server {
         self.replica.as_ref().is_some_and(|replica| replica.refuses_clients)
     }
 
-    pub(super) fn has_proposals(&self) -> bool {
-        self.replica.as_ref().is_some_and(|replica| !replica.proposals.is_empty())
+    pub(super) fn has_requests_to_forward(&self) -> bool {
+        self.replica.as_ref().is_some_and(|replica| !replica.requests_to_forward.is_empty())
     }
 
     /// Returns whether `id` may be a local session that this server has created. Only then can a
     /// read-only server report an unknown session as expired: for others, it would need the leader.
     pub(super) fn may_be_local(&self, id: SessionId) -> bool {
         let Some(replica) = &self.replica else { return true };
-        let Some(first_id) = replica.first_local else { return false };
+        let Some(first_id) = replica.first_local_session else { return false };
         let next_id = self.sessions.peek_id();
         (first_id..next_id).contains(&id)
     }
 
     /// Closes a new connection because there is no leader. If `input` begins with a four-letter
     /// word, sends the answer of a server that is not serving first.
-    pub(super) fn reject_without_leader(&mut self, slot: Slot, input: &mut BytesMut) {
+    pub(super) fn reject_without_leader(&mut self, slot: ConnectionSlot, input: &mut BytesMut) {
         let text = match &input[..4] {
             b"ruok" => "imok",
             b"isro" => "null",
@@ -217,7 +212,7 @@ impl Server {
     /// Asks the leader for a session.
     pub(super) fn request_session(
         &mut self,
-        slot: Slot,
+        slot: ConnectionSlot,
         session: SessionId,
         timeout_ms: i32,
         read_only: Option<bool>,
@@ -226,51 +221,58 @@ impl Server {
         if let Some(connection) = self.connections.get_mut(slot) {
             connection.phase = Phase::AwaitingLeader { session, timeout_ms, read_only };
         }
-        self.propose(slot, session, request);
+        self.forward_to_leader(slot, session, request);
     }
 
     /// Forwards a request to the leader, or answers it once the earlier ones are answered.
-    pub(super) fn serve_in_order(&mut self, slot: Slot, session: SessionId, xid: i32, op: OpCode, body: Bytes) {
-        let received = Received { xid, op, body, is_throttled: self.faults.draw_throttling(op, self.now) };
+    pub(super) fn forward_or_serve_in_order(
+        &mut self,
+        slot: ConnectionSlot,
+        session: SessionId,
+        xid: i32,
+        op: OpCode,
+        body: Bytes,
+    ) {
+        let received = ClientRequest { xid, op, body, is_throttled: self.faults.draw_throttling(op, self.now) };
         let is_forwarded =
-            !received.is_throttled && self.read_only.is_none() && (is_write(op) || op == OpCode::CloseSession);
+            !received.is_throttled && !self.is_read_only() && (is_write_or_sync(op) || op == OpCode::CloseSession);
         let Some(connection) = self.connections.get_mut(slot) else { return };
         if !is_forwarded {
-            if connection.waiting.is_empty() {
+            if connection.unanswered.is_empty() {
                 self.serve_locally(slot, received);
             } else {
-                connection.waiting.push_back(Waiting::Queued(received));
+                connection.unanswered.push_back(UnansweredRequest::Queued(received));
             }
             return;
         }
         let request = match op {
-            OpCode::CloseSession => Request::End,
+            OpCode::CloseSession => Request::CloseSession,
             OpCode::Sync => Request::Sync,
             _ => Request::Write(Write { identities: connection.identities.clone(), op, body: received.body.clone() }),
         };
-        connection.waiting.push_back(Waiting::Forwarded(received));
-        self.propose(slot, session, request);
+        connection.unanswered.push_back(UnansweredRequest::Forwarded(received));
+        self.forward_to_leader(slot, session, request);
     }
 
-    fn propose(&mut self, slot: Slot, session: SessionId, request: Request) {
+    fn forward_to_leader(&mut self, slot: ConnectionSlot, session: SessionId, request: Request) {
         let Some(connection) = self.connections.get(slot).map(|connection| connection.id) else { return };
         if let Some(replica) = &mut self.replica {
-            replica.proposals.push(Proposal { connection, session, request });
+            replica.requests_to_forward.push(ForwardedRequest { connection, session, request });
         }
     }
 
     /// Takes the request that the leader's next answer belongs to: the connection's handshake, or
     /// its oldest request if that was forwarded.
-    fn take_pending(&mut self, slot: Slot) -> Option<Pending> {
+    fn take_awaiting_leader(&mut self, slot: ConnectionSlot) -> Option<AwaitingLeader> {
         let connection = self.connections.get_mut(slot)?;
         match connection.phase {
             Phase::AwaitingLeader { session: id, timeout_ms, read_only } => {
-                Some(Pending::Handshake(Handshake { id, timeout_ms, read_only }))
+                Some(AwaitingLeader::Handshake(Handshake { id, timeout_ms, read_only }))
             }
-            Phase::Open { .. } => match connection.waiting.pop_front() {
-                Some(Waiting::Forwarded(request)) => Some(Pending::Request(request)),
-                Some(waiting @ Waiting::Queued(_)) => {
-                    connection.waiting.push_front(waiting);
+            Phase::Open { .. } => match connection.unanswered.pop_front() {
+                Some(UnansweredRequest::Forwarded(request)) => Some(AwaitingLeader::Request(request)),
+                Some(waiting @ UnansweredRequest::Queued(_)) => {
+                    connection.unanswered.push_front(waiting);
                     None
                 }
                 None => None,
@@ -280,15 +282,15 @@ impl Server {
     }
 
     /// Binds a connection to its session, which may be new to this server.
-    fn finish_handshake(&mut self, slot: Slot, handshake: Handshake) {
+    fn finish_handshake(&mut self, slot: ConnectionSlot, handshake: Handshake) {
         let Handshake { id, timeout_ms, read_only } = handshake;
         self.sessions.add(id, timeout_ms);
         self.drop_connection_except(id, Some(slot));
-        self.bind(slot, id, read_only, timeout_ms);
+        self.accept_session(slot, id, read_only, timeout_ms);
     }
 
     /// Drops the connection of the session `id`, unless it is the `spared` one.
-    fn drop_connection_except(&mut self, id: SessionId, spared: Option<Slot>) {
+    fn drop_connection_except(&mut self, id: SessionId, spared: Option<ConnectionSlot>) {
         let Some(bound) = self.sessions.get(id).and_then(|session| session.connection) else { return };
         if Some(bound) != spared {
             self.drop_connection(bound);
@@ -296,12 +298,12 @@ impl Server {
     }
 
     /// Answers the requests that have waited, up to the next one that needs the leader.
-    fn serve_queued(&mut self, slot: Slot) {
+    fn serve_queued(&mut self, slot: ConnectionSlot) {
         while let Some(connection) = self.connections.get_mut(slot) {
-            match connection.waiting.pop_front() {
-                Some(Waiting::Queued(request)) => self.serve_locally(slot, request),
-                Some(waiting @ Waiting::Forwarded(_)) => {
-                    connection.waiting.push_front(waiting);
+            match connection.unanswered.pop_front() {
+                Some(UnansweredRequest::Queued(request)) => self.serve_locally(slot, request),
+                Some(waiting @ UnansweredRequest::Forwarded(_)) => {
+                    connection.unanswered.push_front(waiting);
                     break;
                 }
                 None => break,
@@ -312,7 +314,7 @@ impl Server {
     }
 
     /// Answers one request on this server, now that all earlier ones are answered.
-    fn serve_locally(&mut self, slot: Slot, request: Received) {
+    fn serve_locally(&mut self, slot: ConnectionSlot, request: ClientRequest) {
         let Some(session) = self.connections.get(slot).and_then(|connection| connection.session()) else { return };
         if request.is_throttled {
             return self.refuse(slot, request.xid, request.op, self.zxid, ErrorCode::ThrottledOp);

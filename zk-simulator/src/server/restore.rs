@@ -45,7 +45,7 @@ impl Tree {
     /// Restores a node with its `Stat`. Its parent must exist.
     fn restore(&mut self, path: Arc<str>, node: &storage::Node) {
         // A node without an ACL in the files was accessible to all clients.
-        let acl = self.intern(node.acl.clone().unwrap_or_default());
+        let acl = self.intern_acl(node.acl.clone().unwrap_or_default());
         let owner = match node.owner() {
             storage::Owner::Session(session) => Owner::Session(session),
             storage::Owner::Container => Owner::Container,
@@ -57,14 +57,14 @@ impl Tree {
             mzxid: stat.mzxid,
             pzxid: stat.pzxid,
             // Only ClickHouse Keeper counts writes to a node's children.
-            child_sets: 0,
+            child_data_changes: 0,
             mtime: stat.mtime,
             version: stat.version,
-            cversion: stat.cversion,
+            sequence_counter: stat.cversion,
             aversion: stat.aversion,
             ..Node::new(node.data.as_deref().map(Into::into), acl, owner, stat.czxid, stat.ctime)
         };
-        self.put(path, restored);
+        self.insert_restored(path, restored);
     }
 }
 

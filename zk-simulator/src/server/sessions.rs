@@ -11,11 +11,11 @@ use std::{
 
 use zk_proto::SessionId;
 
-use super::{connections::Slot, tree::FixedMap};
+use super::{connections::ConnectionSlot, tree::DeterministicMap};
 
 pub(super) struct Session {
     pub(super) timeout_ms: i32,
-    pub(super) connection: Option<Slot>,
+    pub(super) connection: Option<ConnectionSlot>,
     /// Whether this is a local session, created while the server was read-only.
     pub(super) is_local: bool,
     pub(super) ephemerals: BTreeSet<Arc<str>>,
@@ -48,20 +48,20 @@ impl Session {
 pub(super) struct Sessions {
     tick_ms: u64,
     next_id: u64,
-    by_id: FixedMap<SessionId, Session>,
+    by_id: DeterministicMap<SessionId, Session>,
     /// The sessions that expire at each tick.
     ticks: BTreeMap<u64, BTreeSet<SessionId>>,
 }
 
 impl Sessions {
     pub(super) fn new(tick_ms: u64) -> Self {
-        Self { tick_ms, next_id: 1, by_id: FixedMap::default(), ticks: BTreeMap::new() }
+        Self { tick_ms, next_id: 1, by_id: DeterministicMap::default(), ticks: BTreeMap::new() }
     }
 
     /// Restarts the numbering of sessions as a real server does at startup, but never lowers it.
     /// From the top, an id has 8 bits of `server_id`, the low 40 bits of `time_ms`, and a 16-bit
     /// counter.
-    pub(super) fn count_from(&mut self, server_id: u8, time_ms: i64) {
+    pub(super) fn seed_ids(&mut self, server_id: u8, time_ms: i64) {
         let time_bits = ((time_ms as u64) << 24) >> 8;
         let first = (u64::from(server_id) << 56) | time_bits;
         self.next_id = self.next_id.max(first);
@@ -127,18 +127,18 @@ impl Sessions {
             return;
         }
         let before = std::mem::replace(&mut session.expires_ms, expires_ms);
-        self.leave_tick(before, id);
+        self.unschedule_expiry(before, id);
         self.ticks.entry(expires_ms).or_default().insert(id);
     }
 
     pub(super) fn remove(&mut self, id: SessionId) -> Option<Session> {
         let session = self.by_id.remove(&id)?;
-        self.leave_tick(session.expires_ms, id);
+        self.unschedule_expiry(session.expires_ms, id);
         Some(session)
     }
 
     /// Removes a session from the set of those that expire at `expires_ms`.
-    fn leave_tick(&mut self, expires_ms: u64, id: SessionId) {
+    fn unschedule_expiry(&mut self, expires_ms: u64, id: SessionId) {
         if let Some(ids) = self.ticks.get_mut(&expires_ms) {
             ids.remove(&id);
             if ids.is_empty() {
@@ -152,7 +152,7 @@ impl Sessions {
     }
 
     /// Returns a session that has expired. It stays until the caller removes it.
-    pub(super) fn overdue(&self, now_ms: u64) -> Option<SessionId> {
+    pub(super) fn first_expired(&self, now_ms: u64) -> Option<SessionId> {
         let (expires_ms, ids) = self.ticks.first_key_value()?;
         if *expires_ms <= now_ms { ids.first().copied() } else { None }
     }
@@ -161,23 +161,22 @@ impl Sessions {
     pub(super) fn stop_timer(&mut self, id: SessionId) {
         let Some(session) = self.by_id.get_mut(&id) else { return };
         let before = std::mem::take(&mut session.expires_ms);
-        self.leave_tick(before, id);
+        self.unschedule_expiry(before, id);
     }
 
-    /// Stops the timer of all sessions.
-    pub(super) fn suspend(&mut self) {
+    pub(super) fn stop_all_timers(&mut self) {
         self.ticks.clear();
         self.by_id.values_mut().for_each(|session| session.expires_ms = 0);
     }
 
     /// Forgets the local sessions, and stops the timers of the others.
     pub(super) fn forget_local(&mut self) {
-        self.suspend();
+        self.stop_all_timers();
         self.by_id.retain(|_, session| !session.is_local);
     }
 
     /// Forgets the local sessions, and gives all others their full timeout from now on.
-    pub(super) fn resume(&mut self, now_ms: u64) {
+    pub(super) fn restart_global_sessions(&mut self, now_ms: u64) {
         self.forget_local();
         for id in self.ids() {
             let timeout_ms = self.by_id.get(&id).map_or(0, |session| session.timeout_ms);
@@ -204,7 +203,7 @@ mod tests {
     #[test]
     fn ids_start_with_the_server_id_and_increase() {
         let mut sessions = Sessions::new(100);
-        sessions.count_from(1, 0x0123_4567_89AB_CDEF);
+        sessions.seed_ids(1, 0x0123_4567_89AB_CDEF);
 
         let ids = [sessions.take_id(), sessions.take_id()];
 
@@ -214,9 +213,9 @@ mod tests {
     #[test]
     fn ids_never_count_backwards() {
         let mut sessions = Sessions::new(100);
-        sessions.count_from(1, 1);
+        sessions.seed_ids(1, 1);
         let first = sessions.take_id();
-        sessions.count_from(1, 1);
+        sessions.seed_ids(1, 1);
 
         assert!(sessions.take_id() > first);
     }

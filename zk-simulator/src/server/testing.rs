@@ -141,7 +141,7 @@ impl Harness {
 
     /// Sends a create for each node in one write, with xids from 1. Returns the xids that are
     /// answered.
-    pub(super) fn create_at_once(&mut self, connection: ConnectionId, nodes: &[(OpCode, &str)]) -> Vec<i32> {
+    pub(super) fn pipeline_creates(&mut self, connection: ConnectionId, nodes: &[(OpCode, &str)]) -> Vec<i32> {
         let mut bytes = BytesMut::new();
         for (xid, (op, path)) in (1..).zip(nodes) {
             bytes.unsplit(frame(|out| {

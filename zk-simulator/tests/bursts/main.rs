@@ -32,10 +32,17 @@ fn main() -> ExitCode {
 /// Checks the rows on all processors, and prints each failure. Returns how many rows have failed.
 fn check_all(rows: &[Row], is_large: bool) -> usize {
     let rows = Mutex::new(rows.iter());
-    let fails = |row: &&Row| {
-        row.check(is_large).inspect_err(|error| eprintln!("FAILED {}, {:?}: {error}", row.name, row.paths)).is_err()
+    let next_row = || rows.lock().unwrap().next();
+    let work = || {
+        let mut failed: usize = 0;
+        for row in iter::from_fn(next_row) {
+            if let Err(error) = row.check(is_large) {
+                eprintln!("FAILED {}, {:?}: {error}", row.name, row.paths);
+                failed += 1;
+            }
+        }
+        failed
     };
-    let work = || iter::from_fn(|| rows.lock().unwrap().next()).filter(fails).count();
     thread::scope(|scope| {
         let processors = thread::available_parallelism().map_or(1, NonZero::get);
         let threads = Vec::from_iter((0..processors).map(|_| scope.spawn(work)));

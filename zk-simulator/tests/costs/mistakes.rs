@@ -1,7 +1,7 @@
 //! Checks that the cost table catches each injected bug ("mistake") of
 //! `zk-tests/mistakes/costs.diff`: with the bug enabled, some row must exceed its stored costs.
 
-use zk_proto::mistakes::{MISTAKES, set};
+use zk_proto::mistakes::{self, MISTAKES};
 
 use crate::{
     conditions::{CONDITIONS, Condition},
@@ -12,25 +12,36 @@ use crate::{
 
 /// Returns a message for each injected bug that causes no regression against the stored table.
 pub(crate) fn missed(stored: &Table) -> Vec<String> {
-    // Enables `mistake` (`None` disables all), measures one row at the normal scale of 1.0, and
-    // describes its first regression, if any.
-    let regression = |program: Program, condition: Condition, mistake| {
-        set(mistake);
-        let row = (Key { program: program.name.into(), condition }, measure(program, condition, 1.0).costs);
-        Table { rows: [row].into() }.regressions(stored).into_iter().next()
-    };
-    let (_, mistakes) = MISTAKES.iter().find(|(file, _)| *file == "costs").expect("costs.diff has bugs");
+    let (_, bugs) = MISTAKES.iter().find(|(file, _)| *file == "costs").expect("costs.diff has bugs");
     let mut missed = Vec::new();
-    for mistake in *mistakes {
-        let mut pairs = PROGRAMS.iter().flat_map(|program| CONDITIONS.map(|condition| (*program, condition)));
-        // A row that also fails without the bug proves nothing.
-        let found = pairs.find_map(|(program, condition)| {
-            regression(program, condition, Some(mistake)).filter(|_| regression(program, condition, None).is_none())
-        });
-        match found {
-            Some(found) => println!("{mistake:?}: {found}"),
-            None => missed.push(format!("{mistake:?}: NOT CAUGHT")),
+    for bug in *bugs {
+        match regression_caused_by(bug, stored) {
+            Some(regression) => println!("{bug:?}: {regression}"),
+            None => missed.push(format!("{bug:?}: NOT CAUGHT")),
         }
     }
     missed
+}
+
+fn regression_caused_by(bug: &'static str, stored: &Table) -> Option<String> {
+    for &program in PROGRAMS {
+        for condition in CONDITIONS {
+            mistakes::set(Some(bug));
+            let Some(regression) = first_regression(program, condition, stored) else { continue };
+            // A row that also fails without the bug proves nothing.
+            mistakes::set(None);
+            if first_regression(program, condition, stored).is_none() {
+                return Some(regression);
+            }
+        }
+    }
+    None
+}
+
+/// Measures one row, and describes the first cost that exceeds the stored one by too much.
+fn first_regression(program: Program, condition: Condition, stored: &Table) -> Option<String> {
+    let scale = 1.0;
+    let key = Key { program: program.name.into(), condition };
+    let costs = measure(program, condition, scale).costs;
+    Table { rows: [(key, costs)].into() }.regressions(stored).into_iter().next()
 }

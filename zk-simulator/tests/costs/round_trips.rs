@@ -49,15 +49,15 @@ pub(crate) fn differences() -> Fallible<Vec<String>> {
 }
 
 fn measure() -> Fallible<Vec<String>> {
-    let rows = scripted::run(0, async |controls, operator| {
+    let rows = scripted::run(0, async |controls, unmetered_client| {
         controls.set_round_trip(ROUND_TRIP);
-        let meter = Meter { controls, operator, rows: RefCell::default() };
-        let client = meter.after_idling("connect", meter.controls.connect()).await?;
+        let meter = Meter { controls, unmetered_client, rows: RefCell::default() };
+        let client = meter.measure_after_idling("connect", meter.controls.connect()).await?;
         locks(&meter, &client).await?;
         missing_parents(&meter, &client).await?;
         trees(&meter, &client).await?;
         service_parts(&meter, &client).await?;
-        meter.after_idling("close", async { client.close().await }).await;
+        meter.measure_after_idling("close", async { client.close().await }).await;
         service_lifecycle(&meter).await?;
         Ok(meter.rows.take())
     });
@@ -68,19 +68,19 @@ fn measure() -> Fallible<Vec<String>> {
 struct Meter {
     controls: Controls,
     /// Prepares nodes. Its requests take no time.
-    operator: Client,
+    unmetered_client: Client,
     rows: RefCell<Vec<String>>,
 }
 
 impl Meter {
     /// Measures `call` after `IDLE_TIME`, so that it gains nothing from earlier requests.
-    async fn after_idling<T>(&self, name: &str, call: impl IntoFuture<Output = T>) -> T {
+    async fn measure_after_idling<T>(&self, name: &str, call: impl IntoFuture<Output = T>) -> T {
         self.controls.sleep(IDLE_TIME).await;
-        self.at_once(name, call).await
+        self.measure_now(name, call).await
     }
 
     /// Measures `call` now, and adds the row `name` with its duration in round trips.
-    async fn at_once<T>(&self, name: &str, call: impl IntoFuture<Output = T>) -> T {
+    async fn measure_now<T>(&self, name: &str, call: impl IntoFuture<Output = T>) -> T {
         let start = self.controls.now();
         let output = call.await;
         let round_trips = self.controls.now().saturating_since(start).div_duration_f64(ROUND_TRIP);
@@ -100,24 +100,26 @@ impl Meter {
 }
 
 async fn locks(meter: &Meter, client: &Client) -> Fallible {
-    ensure_path(&meter.operator, "/locks/existing", None).await?;
+    ensure_path(&meter.unmetered_client, "/locks/existing", None).await?;
     let acquire = async |path: &str| -> Fallible<_> { Ok(Lock::new(client, path)?.acquire().await?) };
-    _ = meter.after_idling("Lock: the client's first new path", acquire("/locks/first")).await?;
-    let guard = meter.after_idling("Lock: existing path", acquire("/locks/existing")).await?;
-    meter.at_once("Lock: release", guard.release()).await?;
+    _ = meter.measure_after_idling("Lock: the client's first new path", acquire("/locks/first")).await?;
+    let guard = meter.measure_after_idling("Lock: existing path", acquire("/locks/existing")).await?;
+    meter.measure_now("Lock: release", guard.release()).await?;
     for missing in 0..=4 {
         let path = format!("/lock-{missing}{}", "/child".repeat(missing));
-        _ = meter.after_idling(&format!("Lock: new path, missing ancestors: {missing}"), acquire(&path)).await?;
+        _ = meter
+            .measure_after_idling(&format!("Lock: new path, missing ancestors: {missing}"), acquire(&path))
+            .await?;
     }
-    _ = meter.after_idling("Lock: try on a new path", Lock::new(client, "/locks/try")?.try_acquire()).await?;
-    _ = meter.after_idling("RwLock: read on a new path", RwLock::new(client, "/locks/rw")?.read()).await?;
+    _ = meter.measure_after_idling("Lock: try on a new path", Lock::new(client, "/locks/try")?.try_acquire()).await?;
+    _ = meter.measure_after_idling("RwLock: read on a new path", RwLock::new(client, "/locks/rw")?.read()).await?;
     let both = MultiLock::new(client, ["/locks/a", "/locks/b"])?;
-    _ = meter.after_idling("MultiLock: two new paths", both.acquire()).await?;
-    _ = meter.after_idling("Semaphore: new path", Semaphore::new(client, "/locks/pool", 3)?.acquire()).await?;
+    _ = meter.measure_after_idling("MultiLock: two new paths", both.acquire()).await?;
+    _ = meter.measure_after_idling("Semaphore: new path", Semaphore::new(client, "/locks/pool", 3)?.acquire()).await?;
     for (name, path) in [("LeaderLatch: new path", "/locks/leader"), ("LeaderLatch: existing path", "/locks/existing")]
     {
         let latch = LeaderLatch::new(client, path)?;
-        _ = meter.after_idling(name, async { latch.campaign().gained().await }).await?;
+        _ = meter.measure_after_idling(name, async { latch.campaign().gained().await }).await?;
     }
     Ok(())
 }
@@ -125,13 +127,17 @@ async fn locks(meter: &Meter, client: &Client) -> Fallible {
 async fn missing_parents(meter: &Meter, client: &Client) -> Fallible {
     for missing in 0..=4 {
         let path = format!("/create-{missing}{}", "/child".repeat(missing));
-        meter.after_idling(&format!("create: missing parents: {missing}"), client.create(&path, b"").parents()).await?;
+        meter
+            .measure_after_idling(&format!("create: missing parents: {missing}"), client.create(&path, b"").parents())
+            .await?;
     }
     for missing in 0..=4 {
         let existing = format!("/ensure-{missing}");
-        meter.operator.create(&existing, b"").await?;
+        meter.unmetered_client.create(&existing, b"").await?;
         let path = existing + &"/child".repeat(missing);
-        meter.after_idling(&format!("ensure_path: missing nodes: {missing}"), ensure_path(client, &path, None)).await?;
+        meter
+            .measure_after_idling(&format!("ensure_path: missing nodes: {missing}"), ensure_path(client, &path, None))
+            .await?;
     }
     Ok(())
 }
@@ -140,14 +146,14 @@ async fn trees(meter: &Meter, client: &Client) -> Fallible {
     let wide = Vec::from_iter((0..1_000).map(|number| format!("/wide/{number}")));
     let narrow = Vec::from_iter((0..10).map(|number| format!("/narrow/{number}")));
     for path in wide.iter().chain(&narrow).map(String::as_str).chain(["/leaf", "/deep/a/b/c"]) {
-        ensure_path(&meter.operator, path, None).await?;
+        ensure_path(&meter.unmetered_client, path, None).await?;
     }
 
     let read_all = async |client: &Client| try_join_all(wide.iter().map(|path| client.get_data(path).send())).await;
-    meter.after_idling("1,000 reads: pipelined", read_all(client)).await?;
-    meter.after_idling("1,000 reads: with_small_nodes", read_all(&client.with_small_nodes(1_024))).await?;
+    meter.measure_after_idling("1,000 reads: pipelined", read_all(client)).await?;
+    meter.measure_after_idling("1,000 reads: with_small_nodes", read_all(&client.with_small_nodes(1_024))).await?;
     let multi_read = wide.iter().fold(client.multi_read(), |reads, path| reads.get_data(path));
-    meter.after_idling("1,000 reads: multi_read", multi_read).await?;
+    meter.measure_after_idling("1,000 reads: multi_read", multi_read).await?;
 
     for (shape, path) in [
         ("no node", "/absent"),
@@ -156,7 +162,7 @@ async fn trees(meter: &Meter, client: &Client) -> Fallible {
         ("4 levels", "/deep"),
         ("1,000 children", "/wide"),
     ] {
-        meter.after_idling(&format!("delete_recursive: {shape}"), delete_recursive(client, path)).await?;
+        meter.measure_after_idling(&format!("delete_recursive: {shape}"), delete_recursive(client, path)).await?;
     }
     Ok(())
 }
@@ -165,38 +171,42 @@ async fn trees(meter: &Meter, client: &Client) -> Fallible {
 /// `service_lifecycle` uses afterwards.
 async fn service_parts(meter: &Meter, client: &Client) -> Fallible {
     for path in ["/app/services/web", "/app/services/db", "/app/config", "/app/leader"] {
-        ensure_path(&meter.operator, path, None).await?;
+        ensure_path(&meter.unmetered_client, path, None).await?;
     }
     for id in ["1", "2", "3"] {
-        meter.operator.create(&format!("/app/services/db/{id}"), ServiceInstance::new("db", id).to_json()).await?;
+        meter
+            .unmetered_client
+            .create(&format!("/app/services/db/{id}"), ServiceInstance::new("db", id).to_json())
+            .await?;
     }
     let discovery = Discovery::new(client, "/app/services")?;
 
     let registration = discovery.register(&ServiceInstance::new("web", "0"))?;
-    meter.at_once("Discovery: register", registration.registered()).await?;
-    meter.after_idling("Discovery: unregister", registration.unregister()).await?;
-    meter.at_once("Discovery: directory of 3", discovery.directory("db")?.synced()).await?;
-    meter.at_once("SharedValue: ready", SharedValue::new(client, "/app/config", Utf8)?.ready()).await?;
+    meter.measure_now("Discovery: register", registration.registered()).await?;
+    meter.measure_after_idling("Discovery: unregister", registration.unregister()).await?;
+    meter.measure_now("Discovery: directory of 3", discovery.directory("db")?.synced()).await?;
+    meter.measure_now("SharedValue: ready", SharedValue::new(client, "/app/config", Utf8)?.ready()).await?;
     for (name, path) in [("KeptNode: existing parent", "/app/kept"), ("KeptNode: new parent", "/app/new/kept")] {
         let node = KeptNode::new(client, path)?;
-        meter.after_idling(name, async { node.keep().established().await }).await?;
+        meter.measure_after_idling(name, async { node.keep().established().await }).await?;
     }
     Ok(())
 }
 
 /// Measures how a [`Service`] starts, recovers from a disconnect and from an expiry, and closes.
 async fn service_lifecycle(meter: &Meter) -> Fallible {
-    meter.after_idling("connect with credentials", meter.connect_with_credentials()).await?;
+    meter.measure_after_idling("connect with credentials", meter.connect_with_credentials()).await?;
 
-    let service = meter.after_idling("service: connect and start, no nodes", Service::start(meter, "/empty")).await?;
+    let service =
+        meter.measure_after_idling("service: connect and start, no nodes", Service::start(meter, "/empty")).await?;
     let client = service.client.clone();
     let drop_and_close = async {
         drop(service);
         client.close().await
     };
-    meter.after_idling("service: drop the recipes and close", drop_and_close).await;
+    meter.measure_after_idling("service: drop the recipes and close", drop_and_close).await;
 
-    let service = meter.after_idling("service: connect and start", Service::start(meter, "/app")).await?;
+    let service = meter.measure_after_idling("service: connect and start", Service::start(meter, "/app")).await?;
     let client = &service.client;
     let guard = Lock::new(client, "/locks/existing")?.acquire().await?;
     meter.controls.sleep(IDLE_TIME).await;
@@ -205,8 +215,9 @@ async fn service_lifecycle(meter: &Meter) -> Fallible {
     // from the end of the handshake.
     join(meter.controls.restart(ROUND_TRIP), meter.wait_until(|| guard.status() != LockStatus::Held)).await;
     client.connected().await?;
-    let ready = meter.at_once("service: ready after a reconnect", service.ready(meter));
-    let held = meter.at_once("Lock: held after a reconnect", meter.wait_until(|| guard.status() == LockStatus::Held));
+    let ready = meter.measure_now("service: ready after a reconnect", service.ready(meter));
+    let held =
+        meter.measure_now("Lock: held after a reconnect", meter.wait_until(|| guard.status() == LockStatus::Held));
     join(ready, held).await.0?;
 
     // A long outage makes the session expire.
@@ -214,8 +225,8 @@ async fn service_lifecycle(meter: &Meter) -> Fallible {
     meter.controls.restart(Duration::from_secs(60)).await;
     meter.wait_until(|| client.session().is_some_and(|session| Some(session) != old_session)).await;
     client.connected().await?;
-    meter.at_once("service: ready after an expiry", service.ready(meter)).await?;
-    meter.after_idling("service: close", async { client.close().await }).await;
+    meter.measure_now("service: ready after an expiry", service.ready(meter)).await?;
+    meter.measure_after_idling("service: close", async { client.close().await }).await;
     Ok(())
 }
 

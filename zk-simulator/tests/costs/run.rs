@@ -23,7 +23,7 @@ use crate::{conditions::Condition, programs::Program, table::Costs};
 
 /// The limit on reply bytes that a server buffers for one connection; more is harm. This is twice
 /// what the client's flow control aims at.
-const HELD_BYTES_LIMIT: usize = 16 << 20;
+const MAX_BUFFERED_REPLY_BYTES: usize = 16 << 20;
 
 /// The row of a run that violated an invariant of the simulator: only the `harm` column is set.
 const ONLY_HARM: Costs = [1, 0, 0, 0, 0, 0, 0, 0, 0];
@@ -35,9 +35,13 @@ const START_ALIGNMENT_MS: usize = 6_000;
 /// The result of a program, or of a part of it. An error that ends a program counts as harm.
 pub(crate) type Fallible<T = ()> = Result<T, Box<dyn Error>>;
 
-pub(crate) fn ensure(holds: bool, harm: &str) -> Fallible {
-    if holds { Ok(()) } else { Err(harm.into()) }
+pub(crate) fn ensure(condition: bool, harm: &str) -> Fallible {
+    if condition { Ok(()) } else { Err(harm.into()) }
 }
+
+/// The size of a node's data.
+#[derive(Clone, Copy)]
+pub(crate) struct NodeBytes(pub(crate) usize);
 
 pub(crate) struct Measured {
     pub(crate) costs: Costs,
@@ -49,12 +53,12 @@ pub(crate) struct Measured {
 pub(crate) fn measure(program: Program, condition: Condition, scale: f64) -> Measured {
     // Each scale has its own fixed seed.
     let seed = (scale * 1_000.0) as u64;
-    let measured = scripted::run(seed, async move |controls, operator| {
+    let measured = scripted::run(seed, async move |controls, unmetered_client| {
         controls.set_round_trip(condition.round_trip(scale));
         // The setup runs with ample capacity, whatever the condition.
         controls.set_capacity(Condition::Near.capacity(scale));
         let run = Run {
-            operator,
+            unmetered_client,
             controls: controls.into(),
             condition,
             scale,
@@ -69,7 +73,7 @@ pub(crate) fn measure(program: Program, condition: Condition, scale: f64) -> Mea
 /// Gives a program its clients and its clock, and records its costs.
 pub(crate) struct Run {
     /// Prepares nodes and checks results. No condition affects it, and its requests cost nothing.
-    pub(crate) operator: Client,
+    pub(crate) unmetered_client: Client,
     controls: Rc<Controls>,
     condition: Condition,
     scale: f64,
@@ -92,33 +96,37 @@ impl Run {
         (count as f64 * self.scale) as usize
     }
 
-    pub(crate) async fn client(&self) -> Fallible<Client> {
+    pub(crate) async fn connect_client(&self) -> Fallible<Client> {
         let client = self.controls.connect().await?;
         self.clients.borrow_mut().push(client.clone());
         Ok(client)
     }
 
     /// Connects a [scaled](Self::scaled) number of clients.
-    pub(crate) async fn clients(&self, count: usize) -> Fallible<Vec<Client>> {
-        try_join_all((0..self.scaled(count)).map(|_| self.client())).await
+    pub(crate) async fn connect_clients(&self, count: usize) -> Fallible<Vec<Client>> {
+        try_join_all((0..self.scaled(count)).map(|_| self.connect_client())).await
     }
 
     /// Creates `/tree` with children of this size. Returns their paths.
-    pub(crate) async fn create_tree(&self, children: usize, bytes: usize) -> Fallible<Vec<String>> {
-        let data = Bytes::from(vec![0; bytes]);
+    pub(crate) async fn create_tree(&self, children: usize, size: NodeBytes) -> Fallible<Vec<String>> {
+        let data = Bytes::from(vec![0; size.0]);
         let paths = Vec::from_iter((0..children).map(|number| format!("/tree/{number}")));
-        self.operator.create("/tree", b"").await?;
+        self.unmetered_client.create("/tree", b"").await?;
         for path in &paths {
-            self.operator.create(path, data.clone()).await?;
+            self.unmetered_client.create(path, data.clone()).await?;
         }
         Ok(paths)
+    }
+
+    pub(crate) async fn create_empty_tree(&self) -> Fallible {
+        self.create_tree(0, NodeBytes(0)).await.map(drop)
     }
 
     /// Ends the setup: from now on the condition applies, and costs count.
     ///
     /// Some conditions include a fault, such as a server restart. It happens after `fault_millis`,
     /// which a program chooses to be in the middle of its work.
-    pub(crate) async fn begin_with_fault_after_ms(&self, fault_millis: usize) {
+    pub(crate) async fn start_measuring_with_fault_at_ms(&self, fault_millis: usize) {
         // Lets the clients become idle.
         self.sleep_ms(2_000).await;
         self.sleep_ms(START_ALIGNMENT_MS - self.millis() % START_ALIGNMENT_MS).await;
@@ -147,60 +155,62 @@ impl Run {
         self.controls.sleep(Duration::from_millis(millis as u64)).await;
     }
 
-    /// Polls `holds` until it returns true.
-    pub(crate) async fn until(&self, holds: impl Fn() -> bool) {
-        while !holds() {
+    pub(crate) async fn wait_until(&self, condition: impl Fn() -> bool) {
+        while !condition() {
             self.sleep_ms(10).await;
         }
     }
 
     /// Records a wait that ends now. The table reports the longest wait of the run.
-    pub(crate) fn note_wait(&self, since: Instant) {
+    pub(crate) fn record_wait_since(&self, since: Instant) {
         self.tally.longest_wait.set(self.tally.longest_wait.get().max(self.now().saturating_since(since)));
     }
 
-    /// Counts a call as failed unless it has succeeded.
-    pub(crate) fn note_call(&self, has_succeeded: bool) {
+    pub(crate) fn record_call_outcome(&self, has_succeeded: bool) {
         if !has_succeeded {
-            self.tally.failed_calls.set(self.tally.failed_calls.get() + 1);
+            self.record_failed_call();
         }
     }
 
+    pub(crate) fn record_failed_call(&self) {
+        self.tally.failed_calls.set(self.tally.failed_calls.get() + 1);
+    }
+
     /// Counts the writes that the program wanted, and that the server has not applied.
-    pub(crate) fn note_writes(&self, wanted: usize, applied: usize) {
+    pub(crate) fn record_missing_writes(&self, wanted: usize, applied: usize) {
         self.tally.missing_writes.set(self.tally.missing_writes.get() + wanted.saturating_sub(applied));
     }
 
     /// Returns how often the data of a node was set.
-    pub(crate) async fn version(&self, path: &str) -> Fallible<usize> {
-        Ok(self.operator.get_data(path).await?.1.version.try_into()?)
+    pub(crate) async fn data_write_count(&self, path: &str) -> Fallible<usize> {
+        Ok(self.unmetered_client.get_data(path).await?.1.version.try_into()?)
     }
 
     /// Returns 0 for a missing node, because the server deletes an empty container.
     pub(crate) async fn child_count(&self, path: &str) -> Fallible<usize> {
-        Ok(self.operator.exists(path).await?.map_or(0, |stat| stat.num_children).try_into()?)
+        Ok(self.unmetered_client.exists(path).await?.map_or(0, |stat| stat.num_children).try_into()?)
     }
 
     /// Counts the time that a future takes as a wait.
-    pub(crate) async fn timed<T>(&self, future: impl IntoFuture<Output = T>) -> T {
+    pub(crate) async fn measure_wait<T>(&self, future: impl IntoFuture<Output = T>) -> T {
         let began = self.now();
         let output = future.await;
-        self.note_wait(began);
+        self.record_wait_since(began);
         output
     }
 
     /// Times a call. If it fails, counts the failure as a cost, and lets the program continue.
-    pub(crate) async fn call<T, E>(&self, call: impl IntoFuture<Output = Result<T, E>>) {
-        self.note_call(self.timed(call).await.is_ok());
+    pub(crate) async fn measure_call<T, E>(&self, call: impl IntoFuture<Output = Result<T, E>>) {
+        self.record_call_outcome(self.measure_wait(call).await.is_ok());
     }
 
     /// Runs `work` for all items at once, and counts the time until the last has ended as a wait.
-    pub(crate) async fn each<I: IntoIterator, T>(
+    pub(crate) async fn measure_concurrently<I: IntoIterator, T>(
         &self,
         items: I,
         work: impl AsyncFn(I::Item) -> Fallible<T>,
     ) -> Fallible<Vec<T>> {
-        self.timed(try_join_all(items.into_iter().map(|item| work(item)))).await
+        self.measure_wait(try_join_all(items.into_iter().map(|item| work(item)))).await
     }
 
     fn events(&self) -> usize {
@@ -209,7 +219,8 @@ impl Run {
 
     fn finish(&self, result: Fallible) -> Measured {
         let traffic = self.controls.take_traffic();
-        let result = result.and(ensure(traffic.held_bytes <= HELD_BYTES_LIMIT, "replies pile up in the server"));
+        let result =
+            result.and(ensure(traffic.held_bytes <= MAX_BUFFERED_REPLY_BYTES, "replies pile up in the server"));
         // In the order of `table::COLUMNS`.
         let costs = [
             usize::from(result.is_err()),

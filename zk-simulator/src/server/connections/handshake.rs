@@ -2,7 +2,7 @@
 //! resumes a session.
 //!
 //! `read_only_flag` is the optional flag of the connect request. If the client omits it (`None`),
-//! the response omits it too. `self.read_only` is the server's own mode: `None` if it is writable.
+//! the response omits it too.
 
 use std::time::Duration;
 
@@ -14,12 +14,12 @@ use zk_proto::{
     wire::{Decoder, Secret, split_frame},
 };
 
-use super::{Phase, Slot, words};
+use super::{ConnectionSlot, Phase, words};
 use crate::server::{
     Server, from_ms, java,
     leader::Request,
     options::{ReadOnly, Version},
-    requests::answer::header,
+    requests::answer::encode_header,
 };
 
 /// How long a connection may stay without a session. Its deadline is then rounded up to the next
@@ -31,18 +31,18 @@ const PASSWORD_BYTES: usize = 16;
 
 impl Server {
     /// Sets the deadline by which a new connection must have sent its first message.
-    pub(crate) fn await_first_message(&mut self, slot: Slot) {
+    pub(crate) fn await_first_message(&mut self, slot: ConnectionSlot) {
         let due_ms = ((self.now_ms() + FIRST_MESSAGE_MS) / FIRST_MESSAGE_MS + 1) * FIRST_MESSAGE_MS;
         self.connections.set_deadline(slot, Some(from_ms(due_ms)));
     }
 
     /// Handles the first message, if it is complete.
-    pub(crate) fn handle_first_message(&mut self, slot: Slot, input: &mut BytesMut) {
+    pub(crate) fn handle_first_message(&mut self, slot: ConnectionSlot, input: &mut BytesMut) {
         let Some(first) = input.first_chunk::<4>() else { return };
         if self.refuses_clients() {
             return self.reject_without_leader(slot, input);
         }
-        if let Some(word) = words::known(*first) {
+        if let Some(word) = words::parse(*first) {
             input.clear();
             self.answer_word(slot, word);
             return;
@@ -54,7 +54,7 @@ impl Server {
         }
     }
 
-    fn handle_connect_request(&mut self, slot: Slot, frame: Bytes) {
+    fn handle_connect_request(&mut self, slot: ConnectionSlot, frame: Bytes) {
         self.statistics.received += 1;
         let Ok(request) = Decoder::new(frame).get::<ConnectRequest>() else {
             return self.close_connection(slot);
@@ -64,13 +64,13 @@ impl Server {
         }
         if self.options.version == Version::V3_4 && request.passwd.0.is_none() {
             // ZooKeeper 3.4 fails internally on a null password, and never answers.
-            return self.stop_serving(slot, self.options.negotiate(request.timeout_ms));
+            return self.stop_serving(slot, self.options.negotiate_timeout(request.timeout_ms));
         }
-        let client_accepts_mode = self.read_only.is_none() || request.read_only == Some(true);
+        let client_accepts_mode = !self.is_read_only() || request.read_only == Some(true);
         if !client_accepts_mode || request.last_zxid_seen > self.zxid {
             return self.close_connection(slot);
         }
-        let timeout_ms = self.options.negotiate(request.timeout_ms);
+        let timeout_ms = self.options.negotiate_timeout(request.timeout_ms);
         match request.session_id {
             SessionId(0) => self.start_session(slot, request.read_only, timeout_ms),
             _ => self.handle_resume_request(slot, &request, timeout_ms),
@@ -78,15 +78,15 @@ impl Server {
     }
 
     /// Creates a new session even if the client asks to resume one, as ClickHouse Keeper does.
-    fn start_keeper_session(&mut self, slot: Slot, request: &ConnectRequest) {
+    fn start_keeper_session(&mut self, slot: ConnectionSlot, request: &ConnectRequest) {
         if request.passwd.as_bytes().len() != PASSWORD_BYTES {
             return self.close_connection(slot);
         }
-        self.start_session(slot, None, self.options.negotiate(request.timeout_ms));
+        self.start_session(slot, None, self.options.negotiate_timeout(request.timeout_ms));
     }
 
-    /// Creates a session. A member of an ensemble (`self.replica`) first has to ask its leader.
-    fn start_session(&mut self, slot: Slot, read_only_flag: Option<bool>, timeout_ms: i32) {
+    /// Creates a session. A member of an ensemble first has to ask its leader.
+    fn start_session(&mut self, slot: ConnectionSlot, read_only_flag: Option<bool>, timeout_ms: i32) {
         let is_local = match self.read_only {
             None => false,
             Some(ReadOnly::LocalSessions) => true,
@@ -95,17 +95,17 @@ impl Server {
         let session = self.sessions.take_id();
         if is_local {
             self.sessions.add_local(session, timeout_ms);
-        } else if self.replica.is_some() {
-            let request = Request::Begin { timeout_ms };
+        } else if self.is_in_ensemble() {
+            let request = Request::CreateSession { timeout_ms };
             return self.request_session(slot, session, timeout_ms, read_only_flag, request);
         } else {
             // Creating a session cannot fail.
-            _ = self.apply_txn(self.decide_begin(session, timeout_ms));
+            _ = self.apply_txn(self.create_session_txn(session, timeout_ms));
         }
-        self.bind(slot, session, read_only_flag, timeout_ms);
+        self.accept_session(slot, session, read_only_flag, timeout_ms);
     }
 
-    fn handle_resume_request(&mut self, slot: Slot, request: &ConnectRequest, timeout_ms: i32) {
+    fn handle_resume_request(&mut self, slot: ConnectionSlot, request: &ConnectRequest, timeout_ms: i32) {
         let id = request.session_id;
         let session = self.sessions.get(id);
         let is_known = session.is_some();
@@ -115,7 +115,7 @@ impl Server {
             None => self.may_be_local(id),
         };
         // A read-only server has no leader to ask, so it can resume only its local sessions.
-        if self.read_only.is_some() && !may_be_local {
+        if self.is_read_only() && !may_be_local {
             return self.close_connection(slot);
         }
         // Real servers close the session's other connection first, even if the password turns out
@@ -125,27 +125,39 @@ impl Server {
         }
         // As in the Java server, the password is derived from the session id.
         let is_password_right = request.passwd.as_bytes() == java::password(id.0);
-        let must_ask_leader = self.replica.is_some() && self.read_only.is_none();
+        let must_ask_leader = self.is_in_ensemble() && !self.is_read_only();
         if is_password_right && must_ask_leader {
-            return self.request_session(slot, id, timeout_ms, request.read_only, Request::Resume { timeout_ms });
+            return self.request_session(
+                slot,
+                id,
+                timeout_ms,
+                request.read_only,
+                Request::ResumeSession { timeout_ms },
+            );
         }
         if !is_known || !is_password_right {
             return self.refuse_session(slot, request.read_only);
         }
-        self.bind(slot, id, request.read_only, timeout_ms);
+        self.accept_session(slot, id, request.read_only, timeout_ms);
     }
 
     /// Tells the client that its session has expired, by a zero timeout and id, and disconnects.
-    pub(crate) fn refuse_session(&mut self, slot: Slot, read_only_flag: Option<bool>) {
+    pub(crate) fn refuse_session(&mut self, slot: ConnectionSlot, read_only_flag: Option<bool>) {
         self.send_connect_response(slot, read_only_flag, 0, SessionId(0));
         self.close_connection(slot);
     }
 
     /// Binds a connection to a session that has no other connection here.
-    pub(crate) fn bind(&mut self, slot: Slot, id: SessionId, read_only_flag: Option<bool>, timeout_ms: i32) {
+    pub(crate) fn accept_session(
+        &mut self,
+        slot: ConnectionSlot,
+        id: SessionId,
+        read_only_flag: Option<bool>,
+        timeout_ms: i32,
+    ) {
         // In an ensemble, the leader has already touched the session.
-        if self.replica.is_none() || self.read_only.is_some() {
-            self.touch(id, timeout_ms);
+        if !self.is_in_ensemble() || self.is_read_only() {
+            self.extend_session(id, timeout_ms);
         }
         if let Some(session) = self.sessions.get_mut(id) {
             session.connection = Some(slot);
@@ -158,7 +170,13 @@ impl Server {
         self.send_connect_response(slot, read_only_flag, timeout_ms, id);
     }
 
-    fn send_connect_response(&mut self, slot: Slot, read_only_flag: Option<bool>, timeout_ms: i32, id: SessionId) {
+    fn send_connect_response(
+        &mut self,
+        slot: ConnectionSlot,
+        read_only_flag: Option<bool>,
+        timeout_ms: i32,
+        id: SessionId,
+    ) {
         let passwd = if id == SessionId(0) || self.options.version.is_keeper() {
             [0; PASSWORD_BYTES]
         } else {
@@ -169,7 +187,7 @@ impl Server {
             timeout_ms,
             session_id: id,
             passwd: Secret::from(passwd.to_vec()),
-            read_only: read_only_flag.map(|_| self.read_only.is_some()),
+            read_only: read_only_flag.map(|_| self.is_read_only()),
         };
         self.statistics.sent += 1;
         self.connections.send(slot, self.options.output_limit_bytes, |out| out.put(&response));
@@ -177,16 +195,16 @@ impl Server {
 
     /// Refuses a session, and keeps the connection open and silent until the session would have
     /// expired.
-    fn refuse_as_read_only(&mut self, slot: Slot, timeout_ms: i32) {
+    fn refuse_as_read_only(&mut self, slot: ConnectionSlot, timeout_ms: i32) {
         self.stop_serving(slot, timeout_ms);
         let zxid = self.zxid;
         self.statistics.sent += 1;
         self.connections
-            .send(slot, self.options.output_limit_bytes, |out| header(out, 0, zxid, ErrorCode::NotReadOnly));
+            .send(slot, self.options.output_limit_bytes, |out| encode_header(out, 0, zxid, ErrorCode::NotReadOnly));
     }
 
     /// Ignores all further input of a connection, and drops it after `timeout_ms`.
-    fn stop_serving(&mut self, slot: Slot, timeout_ms: i32) {
+    fn stop_serving(&mut self, slot: ConnectionSlot, timeout_ms: i32) {
         if let Some(connection) = self.connections.get_mut(slot) {
             connection.phase = Phase::Ignored;
         }

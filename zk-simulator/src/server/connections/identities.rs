@@ -1,6 +1,4 @@
 //! The identities of connections: authentication schemes, and how ACL entries match identities.
-//!
-//! The `java` helpers encode, decode and split strings exactly as the Java server does.
 
 use base64::{Engine, engine::general_purpose::STANDARD};
 use sha1::{Digest, Sha1};
@@ -39,7 +37,7 @@ impl Identity {
             "super" => "",
             _ => &self.id,
         };
-        ClientInfo { auth_scheme: Some(self.scheme.into()), user: Some(java::write(user)) }
+        ClientInfo { auth_scheme: Some(self.scheme.into()), user: Some(java::encode_string(user)) }
     }
 }
 
@@ -74,7 +72,7 @@ pub(crate) fn authenticate(
 
 /// Returns the id for `user:password`: `user:base64(sha1("user:password"))`.
 pub(crate) fn digest(secret: &[u8]) -> String {
-    let secret = java::read_lossy(secret);
+    let secret = java::decode_lossy(secret);
     let user = secret.split(':').next().unwrap_or_default();
     format!("{user}:{}", STANDARD.encode(Sha1::digest(secret.as_bytes())))
 }

@@ -16,7 +16,7 @@ use std::{
 use bytes::{BufMut, Bytes, BytesMut};
 use zk_proto::{Instant, SessionId, Zxid, code::OpCode, wire::Encoder};
 
-use super::{replica::Waiting, requests::sasl::Exchange};
+use super::{replica::UnansweredRequest, requests::sasl::SaslExchange};
 use identities::Identity;
 
 /// The most bytes that `poll_transmit` returns at once.
@@ -26,13 +26,13 @@ const TRANSMIT_BYTES: usize = 256 * 1024;
 const MAX_RESERVE_BYTES: usize = 64 * 1024;
 
 /// The most requests of a connection that may wait for the leader. Further ones stay unread.
-const WAITING_LIMIT: usize = 1000;
+const MAX_UNANSWERED: usize = 1000;
 
 /// The id of a connection. Ids are never reused, and calls with the id of a closed connection are
 /// ignored.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct ConnectionId {
-    slot: Slot,
+    slot: ConnectionSlot,
     generation: u32,
 }
 
@@ -44,12 +44,18 @@ impl ConnectionId {
 }
 
 /// The index of a connection in the table, which is reused after it is closed.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
-pub(crate) struct Slot(pub(super) u32);
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
+pub(crate) struct ConnectionSlot(pub(super) u32);
 
-impl Slot {
+impl ConnectionSlot {
     fn index(self) -> usize {
         usize::try_from(self.0).unwrap_or(usize::MAX)
+    }
+}
+
+impl std::fmt::Debug for ConnectionSlot {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.debug_tuple("Slot").field(&self.0).finish()
     }
 }
 
@@ -75,14 +81,14 @@ pub(super) struct Connection {
     pub(super) peer: SocketAddr,
     pub(super) phase: Phase,
     pub(super) identities: Vec<Identity>,
-    pub(super) sasl: Exchange,
+    pub(super) sasl: SaslExchange,
     /// Whether it has sent an unknown operation: the server carries out one more request, and then
     /// closes it.
     pub(super) has_sent_unknown_op: bool,
     pub(super) out: BytesMut,
     /// Received requests that are not answered yet, because the first one waits for the leader.
-    pub(super) waiting: VecDeque<Waiting>,
-    pub(super) record: Record,
+    pub(super) unanswered: VecDeque<UnansweredRequest>,
+    pub(super) stats: ConnectionStats,
     /// When the server drops it for lack of progress.
     deadline: Option<Instant>,
     /// Whether it is queued in `Connections::ready`.
@@ -93,16 +99,15 @@ pub(super) struct Connection {
 
 /// The statistics of a connection for four-letter words.
 #[derive(Clone, Copy, Debug, Default)]
-pub(super) struct Record {
+pub(super) struct ConnectionStats {
     pub(super) established_ms: i64,
     pub(super) received: u64,
     pub(super) sent: u64,
-    pub(super) last: Option<Served>,
+    pub(super) last: Option<AnsweredRequest>,
 }
 
-/// A request that was answered.
 #[derive(Clone, Copy, Debug)]
-pub(super) struct Served {
+pub(super) struct AnsweredRequest {
     pub(super) op: OpCode,
     pub(super) xid: i32,
     pub(super) zxid: Zxid,
@@ -120,7 +125,7 @@ impl Connection {
     /// Returns whether the server may read another request. It pauses once `pause_bytes` of output
     /// are unsent, or too many requests wait for the leader.
     pub(super) fn has_room(&self, pause_bytes: usize) -> bool {
-        self.out.len() < pause_bytes && self.waiting.len() < WAITING_LIMIT
+        self.out.len() < pause_bytes && self.unanswered.len() < MAX_UNANSWERED
     }
 
     /// Allocates a new output buffer, about as large as the one that `poll_transmit` took.
@@ -135,9 +140,9 @@ impl Connection {
 #[derive(Default)]
 pub(super) struct Connections {
     entries: Vec<SlotEntry>,
-    free: Vec<Slot>,
-    ready: VecDeque<Slot>,
-    deadlines: BTreeSet<(Instant, Slot)>,
+    free: Vec<ConnectionSlot>,
+    ready: VecDeque<ConnectionSlot>,
+    deadlines: BTreeSet<(Instant, ConnectionSlot)>,
     /// The size of the largest frame that was queued, without its length field.
     pub(super) largest_frame: usize,
 }
@@ -152,7 +157,9 @@ impl Connections {
     pub(super) fn add(&mut self, peer: SocketAddr, established_ms: i64) -> ConnectionId {
         let slot = self.free.pop().unwrap_or_else(|| {
             self.entries.push(SlotEntry::default());
-            Slot(u32::try_from(self.entries.len() - 1).expect("there are fewer than 2^32 connections at a time"))
+            ConnectionSlot(
+                u32::try_from(self.entries.len() - 1).expect("there are fewer than 2^32 connections at a time"),
+            )
         });
         let entry = &mut self.entries[slot.index()];
         let id = ConnectionId { slot, generation: entry.generation };
@@ -161,11 +168,11 @@ impl Connections {
             peer,
             phase: Phase::New,
             identities: vec![Identity::of_address(peer.ip())],
-            sasl: Exchange::default(),
+            sasl: SaslExchange::default(),
             has_sent_unknown_op: false,
             out: BytesMut::new(),
-            waiting: VecDeque::new(),
-            record: Record { established_ms, ..Record::default() },
+            unanswered: VecDeque::new(),
+            stats: ConnectionStats { established_ms, ..ConnectionStats::default() },
             deadline: None,
             is_ready: false,
             last_transmit: 0,
@@ -173,7 +180,7 @@ impl Connections {
         id
     }
 
-    pub(super) fn remove(&mut self, slot: Slot) {
+    pub(super) fn remove(&mut self, slot: ConnectionSlot) {
         self.set_deadline(slot, None);
         if let Some(entry) = self.entries.get_mut(slot.index()) {
             if entry.connection.take().is_some() {
@@ -184,24 +191,24 @@ impl Connections {
     }
 
     /// Returns the slot of a connection that still exists.
-    pub(super) fn slot(&self, id: ConnectionId) -> Option<Slot> {
+    pub(super) fn slot(&self, id: ConnectionId) -> Option<ConnectionSlot> {
         self.get(id.slot).filter(|connection| connection.id == id).map(|_| id.slot)
     }
 
-    pub(super) fn get(&self, slot: Slot) -> Option<&Connection> {
+    pub(super) fn get(&self, slot: ConnectionSlot) -> Option<&Connection> {
         self.entries.get(slot.index())?.connection.as_deref()
     }
 
-    pub(super) fn get_mut(&mut self, slot: Slot) -> Option<&mut Connection> {
+    pub(super) fn get_mut(&mut self, slot: ConnectionSlot) -> Option<&mut Connection> {
         self.entries.get_mut(slot.index())?.connection.as_deref_mut()
     }
 
-    pub(super) fn iter(&self) -> impl Iterator<Item = (Slot, &Connection)> {
+    pub(super) fn iter(&self) -> impl Iterator<Item = (ConnectionSlot, &Connection)> {
         let connections = self.entries.iter().filter_map(|entry| entry.connection.as_deref());
         connections.map(|connection| (connection.id.slot, connection))
     }
 
-    pub(super) fn slots(&self) -> Vec<Slot> {
+    pub(super) fn slots(&self) -> Vec<ConnectionSlot> {
         self.iter().map(|(slot, _)| slot).collect()
     }
 
@@ -211,14 +218,14 @@ impl Connections {
 
     /// Queues a frame for a connection, unless it is being closed. Drops the connection if more
     /// than `limit` bytes wait.
-    pub(super) fn send(&mut self, slot: Slot, limit: usize, write: impl FnOnce(&mut Encoder<'_>)) {
+    pub(super) fn send(&mut self, slot: ConnectionSlot, limit: usize, write: impl FnOnce(&mut Encoder<'_>)) {
         let Some(connection) = self.get_mut(slot) else { return };
         match connection.phase {
             Phase::New | Phase::AwaitingLeader { .. } | Phase::Open { .. } | Phase::Ignored => {}
             Phase::Closing | Phase::Closed => return,
         }
         connection.reserve_output();
-        connection.record.sent += 1;
+        connection.stats.sent += 1;
         let start = connection.out.len();
         // A placeholder for the 4-byte length, which is known only after `write`.
         connection.out.put_i32(0);
@@ -235,7 +242,7 @@ impl Connections {
     }
 
     /// Records that a connection has output or is to be closed.
-    pub(super) fn mark_ready(&mut self, slot: Slot) {
+    pub(super) fn mark_ready(&mut self, slot: ConnectionSlot) {
         if let Some(connection) = self.get_mut(slot) {
             if !connection.is_ready {
                 connection.is_ready = true;
@@ -256,7 +263,7 @@ impl Connections {
     }
 
     /// Takes the next output of a connection, a bounded amount.
-    pub(super) fn poll_transmit(&mut self, slot: Slot) -> Option<Bytes> {
+    pub(super) fn poll_transmit(&mut self, slot: ConnectionSlot) -> Option<Bytes> {
         let connection = self.get_mut(slot).filter(|connection| !connection.out.is_empty())?;
         if connection.out.len() > TRANSMIT_BYTES {
             return Some(connection.out.split_to(TRANSMIT_BYTES).freeze());
@@ -265,7 +272,7 @@ impl Connections {
         Some(std::mem::take(&mut connection.out).freeze())
     }
 
-    pub(super) fn set_deadline(&mut self, slot: Slot, deadline: Option<Instant>) {
+    pub(super) fn set_deadline(&mut self, slot: ConnectionSlot, deadline: Option<Instant>) {
         let Some(connection) = self.get_mut(slot) else { return };
         if connection.deadline == deadline {
             return;
@@ -284,7 +291,7 @@ impl Connections {
     }
 
     /// Returns a connection with a deadline that has passed, and clears the deadline.
-    pub(super) fn take_overdue(&mut self, now: Instant) -> Option<Slot> {
+    pub(super) fn take_overdue(&mut self, now: Instant) -> Option<ConnectionSlot> {
         let (deadline, slot) = *self.deadlines.first()?;
         if deadline > now {
             return None;

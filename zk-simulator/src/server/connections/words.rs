@@ -5,7 +5,7 @@ use std::fmt::Write;
 
 use zk_proto::SessionId;
 
-use super::{Connection, Slot};
+use super::{Connection, ConnectionSlot};
 use crate::server::{Server, Version, java};
 
 /// The words that real servers know. Any other value is a length.
@@ -15,13 +15,13 @@ const KNOWN: [&str; 18] = [
 ];
 
 /// Returns the four-letter word in the first four bytes, if they are one.
-pub(crate) fn known(first: [u8; 4]) -> Option<&'static str> {
+pub(crate) fn parse(first: [u8; 4]) -> Option<&'static str> {
     KNOWN.into_iter().find(|word| word.as_bytes() == first)
 }
 
 impl Server {
     /// Sends the answer to a word, and closes the connection.
-    pub(crate) fn answer_word(&mut self, slot: Slot, word: &'static str) {
+    pub(crate) fn answer_word(&mut self, slot: ConnectionSlot, word: &'static str) {
         let answer = if self.options.answers_word(word) { self.execute_word(slot, word) } else { None };
         let text = answer.unwrap_or_else(|| format!("{word} is not executed because it is not in the whitelist.\n"));
         if let Some(connection) = self.connections.get_mut(slot) {
@@ -31,21 +31,21 @@ impl Server {
     }
 
     /// Executes a word and returns its answer, or `None` if this server does not implement it.
-    fn execute_word(&mut self, requester: Slot, word: &str) -> Option<String> {
+    fn execute_word(&mut self, requester: ConnectionSlot, word: &str) -> Option<String> {
         let mut text = String::new();
         match word {
             "ruok" => text.push_str("imok"),
-            "isro" => text.push_str(if self.read_only.is_some() { "ro" } else { "rw" }),
-            "srvr" => self.status(&mut text, None).ok()?,
-            "stat" => self.status(&mut text, Some(requester)).ok()?,
-            "cons" => self.connections_text(&mut text, requester).ok()?,
-            "conf" => self.configuration(&mut text).ok()?,
-            "envi" => self.environment(&mut text).ok()?,
-            "mntr" => self.monitor(&mut text).ok()?,
-            "dump" => self.dump_text(&mut text).ok()?,
-            "wchs" => self.watch_summary(&mut text).ok()?,
-            "wchc" => self.watches_by_connection(&mut text).ok()?,
-            "wchp" => self.watches_by_path(&mut text).ok()?,
+            "isro" => text.push_str(if self.is_read_only() { "ro" } else { "rw" }),
+            "srvr" => self.write_status(&mut text, None).ok()?,
+            "stat" => self.write_status(&mut text, Some(requester)).ok()?,
+            "cons" => self.write_connections(&mut text, requester).ok()?,
+            "conf" => self.write_configuration(&mut text).ok()?,
+            "envi" => self.write_environment(&mut text).ok()?,
+            "mntr" => self.write_metrics(&mut text).ok()?,
+            "dump" => self.write_dump(&mut text).ok()?,
+            "wchs" => self.write_watch_summary(&mut text).ok()?,
+            "wchc" => self.write_watches_by_connection(&mut text).ok()?,
+            "wchp" => self.write_watches_by_path(&mut text).ok()?,
             "dirs" => text.push_str("datadir_size: 0\nlogdir_size: 0\n"),
             // ZooKeeper's default trace mask.
             "gtmk" => text.push_str("306"),
@@ -66,8 +66,8 @@ impl Server {
     fn reset_connection_statistics(&mut self) {
         for slot in self.connections.slots() {
             if let Some(connection) = self.connections.get_mut(slot) {
-                let established_ms = connection.record.established_ms;
-                connection.record = super::Record { established_ms, ..Default::default() };
+                let established_ms = connection.stats.established_ms;
+                connection.stats = super::ConnectionStats { established_ms, ..Default::default() };
             }
         }
     }
@@ -84,15 +84,15 @@ impl Server {
     }
 
     fn mode_text(&self) -> &'static str {
-        if self.read_only.is_some() { "read-only" } else { "standalone" }
+        if self.is_read_only() { "read-only" } else { "standalone" }
     }
 
     /// Writes the answer to `srvr`. With a `requester`, writes the answer to `stat`, which also
     /// lists all connections.
-    fn status(&self, text: &mut String, requester: Option<Slot>) -> std::fmt::Result {
+    fn write_status(&self, text: &mut String, requester: Option<ConnectionSlot>) -> std::fmt::Result {
         let product = if self.options.version.is_keeper() { "ClickHouse Keeper" } else { "Zookeeper" };
         writeln!(text, "{product} version: {}", self.version_text())?;
-        if self.read_only.is_some() {
+        if self.is_read_only() {
             writeln!(text, "READ-ONLY mode; serving only read-only clients")?;
         }
         if let Some(requester) = requester {
@@ -118,17 +118,17 @@ impl Server {
         self.tree.len() + 1
     }
 
-    /// Writes the answer to `cons`. A connection's `record` holds its statistics.
-    fn connections_text(&self, text: &mut String, requester: Slot) -> std::fmt::Result {
+    /// Writes the answer to `cons`.
+    fn write_connections(&self, text: &mut String, requester: ConnectionSlot) -> std::fmt::Result {
         for (slot, connection) in self.connections.iter() {
             text.push_str(&connection_line_start(connection, slot == requester));
             if let Some((id, session)) = connection.session().and_then(|id| Some((id, self.sessions.get(id)?))) {
-                let record = connection.record;
-                let name = record.last.map_or("NA", |last| short_name(last.op));
-                let established = record.established_ms;
+                let stats = connection.stats;
+                let name = stats.last.map_or("NA", |last| short_name(last.op));
+                let established = stats.established_ms;
                 let timeout = session.timeout_ms;
                 write!(text, ",sid={id},lop={name},est={established},to={timeout}")?;
-                if let Some(last) = record.last {
+                if let Some(last) = stats.last {
                     if last.xid >= 0 {
                         write!(text, ",lcxid=0x{:x}", last.xid)?;
                     }
@@ -142,7 +142,7 @@ impl Server {
         Ok(())
     }
 
-    fn configuration(&self, text: &mut String) -> std::fmt::Result {
+    fn write_configuration(&self, text: &mut String) -> std::fmt::Result {
         writeln!(text, "clientPort={}\nsecureClientPort=-1", self.options.client_port)?;
         writeln!(text, "dataDir=(memory)\ndataDirSize=0\ndataLogDir=(memory)\ndataLogSize=0")?;
         writeln!(text, "tickTime={}", self.options.tick_ms())?;
@@ -152,12 +152,12 @@ impl Server {
         writeln!(text, "clientPortListenBacklog=-1\nserverId=0")
     }
 
-    fn environment(&self, text: &mut String) -> std::fmt::Result {
+    fn write_environment(&self, text: &mut String) -> std::fmt::Result {
         writeln!(text, "Environment:\nzookeeper.version={}", self.version_text())?;
         writeln!(text, "host.name=localhost\nos.name={}\nos.arch={}", std::env::consts::OS, std::env::consts::ARCH)
     }
 
-    fn monitor(&self, text: &mut String) -> std::fmt::Result {
+    fn write_metrics(&self, text: &mut String) -> std::fmt::Result {
         let statistics = &self.statistics;
         writeln!(text, "zk_version\t{}\nzk_server_state\t{}", self.version_text(), self.mode_text())?;
         let locals = self.sessions.ids().into_iter().filter_map(|id| self.sessions.get(id));
@@ -180,7 +180,7 @@ impl Server {
         writeln!(text, "zk_packets_received\t{}\nzk_packets_sent\t{}", statistics.received, statistics.sent)
     }
 
-    fn dump_text(&self, text: &mut String) -> std::fmt::Result {
+    fn write_dump(&self, text: &mut String) -> std::fmt::Result {
         self.write_session_sets(text)?;
         self.write_ephemeral_owners(text)?;
         self.write_connection_sets(text)
@@ -222,14 +222,14 @@ impl Server {
         })
     }
 
-    fn watch_summary(&self, text: &mut String) -> std::fmt::Result {
+    fn write_watch_summary(&self, text: &mut String) -> std::fmt::Result {
         let by_connection = self.watches.data_by_connection();
         let total: usize = by_connection.values().map(|paths| paths.len()).sum();
         let paths = self.watches.data_by_path().len();
         writeln!(text, "{} connections watching {paths} paths\nTotal watches:{total}", by_connection.len())
     }
 
-    fn watches_by_connection(&self, text: &mut String) -> std::fmt::Result {
+    fn write_watches_by_connection(&self, text: &mut String) -> std::fmt::Result {
         for (slot, paths) in self.watches.data_by_connection() {
             writeln!(text, "{}", self.session_of(slot))?;
             paths.iter().try_for_each(|path| writeln!(text, "\t{path}"))?;
@@ -237,7 +237,7 @@ impl Server {
         writeln!(text)
     }
 
-    fn watches_by_path(&self, text: &mut String) -> std::fmt::Result {
+    fn write_watches_by_path(&self, text: &mut String) -> std::fmt::Result {
         for (path, slots) in self.watches.data_by_path() {
             writeln!(text, "{path}")?;
             slots.iter().try_for_each(|slot| writeln!(text, "\t{}", self.session_of(*slot)))?;
@@ -245,7 +245,7 @@ impl Server {
         writeln!(text)
     }
 
-    fn session_of(&self, slot: Slot) -> SessionId {
+    fn session_of(&self, slot: ConnectionSlot) -> SessionId {
         self.connections.get(slot).and_then(Connection::session).unwrap_or_default()
     }
 }
@@ -257,10 +257,10 @@ fn signed(ms: u64) -> i64 {
 /// Returns the start of a connection's line in `stat` and `cons`. The caller closes the
 /// parenthesis.
 fn connection_line_start(connection: &Connection, is_requester: bool) -> String {
-    let record = connection.record;
+    let stats = connection.stats;
     // Java NIO's interest set: 1 is `OP_READ`. The server reads no more from the requester.
     let interest = if is_requester { 0 } else { 1 };
-    format!(" /{}[{interest}](queued=0,recved={},sent={}", connection.peer, record.received, record.sent)
+    format!(" /{}[{interest}](queued=0,recved={},sent={}", connection.peer, stats.received, stats.sent)
 }
 
 /// Returns the real servers' short name of an operation.

@@ -12,8 +12,8 @@ use zk_proto::{
 use crate::server::{java, tree::node::Node};
 
 /// The body of a reply, which borrows from the tree where it can.
-pub(crate) enum Answer<'a> {
-    Nothing,
+pub(crate) enum ReplyBody<'a> {
+    Empty,
     Stat(Stat),
     Data(&'a Node),
     /// As `Data`, with null written as empty data.
@@ -32,10 +32,10 @@ pub(crate) enum Answer<'a> {
     /// `multiRead`.
     BareError(ErrorCode),
     /// The results of a multi, and its end.
-    Multi(Vec<(OpCode, Answer<'a>)>),
+    Multi(Vec<(OpCode, ReplyBody<'a>)>),
 }
 
-impl Answer<'_> {
+impl ReplyBody<'_> {
     /// Roughly estimates the encoded length of one `multiRead` result, so that the server can give
     /// up on a huge reply. The estimate is at least a tenth of the real length.
     pub(crate) fn estimated_len(&self) -> usize {
@@ -49,7 +49,7 @@ impl Answer<'_> {
 
     pub(crate) fn encode(&self, out: &mut Encoder<'_>) {
         match self {
-            Self::Nothing | Self::BareError(_) => {}
+            Self::Empty | Self::BareError(_) => {}
             Self::Stat(stat) => out.put(stat),
             Self::Data(node) => {
                 out.buffer(node.data.as_deref());
@@ -80,7 +80,7 @@ impl Answer<'_> {
                 out.length(identities.len());
                 identities.iter().for_each(|identity| out.put(identity));
             }
-            Self::Echo(path) => out.put(&path.as_ref().map(|path| java::write(&java::read(path)))),
+            Self::Echo(path) => out.put(&path.as_ref().map(|path| java::encode_string(&java::decode_string(path)))),
             Self::Created(path, stat) => {
                 out.text(path);
                 if let Some(stat) = stat {
@@ -106,6 +106,6 @@ impl Answer<'_> {
 }
 
 /// Writes the header of a reply.
-pub(crate) fn header(out: &mut Encoder<'_>, xid: i32, zxid: Zxid, err: ErrorCode) {
+pub(crate) fn encode_header(out: &mut Encoder<'_>, xid: i32, zxid: Zxid, err: ErrorCode) {
     out.put(&ReplyHeader { xid, zxid, err });
 }

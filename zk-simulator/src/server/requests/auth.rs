@@ -6,17 +6,17 @@ use zk_proto::{
     record::AuthPacket,
 };
 
-use super::answer::Answer;
+use super::answer::ReplyBody;
 use super::{NO_ZXID, decode};
 use crate::server::{
     Server,
-    connections::{Slot, identities::authenticate},
+    connections::{ConnectionSlot, identities::authenticate},
 };
 
 impl Server {
     /// Adds the identities that an auth packet proves to the connection in `slot`, or replies with
     /// `AuthFailed`.
-    pub(super) fn serve_auth(&mut self, slot: Slot, xid: i32, body: Bytes) {
+    pub(super) fn serve_auth(&mut self, slot: ConnectionSlot, xid: i32, body: Bytes) {
         let Ok(packet) = decode::<AuthPacket>(body) else { return self.close_connection(slot) };
         let Some(connection) = self.connections.get_mut(slot) else { return };
         // ClickHouse Keeper supports only `digest`, and keeps the connection open after a refusal.
@@ -31,10 +31,10 @@ impl Server {
                         connection.identities.push(identity);
                     }
                 }
-                self.reply(slot, xid, OpCode::Auth, NO_ZXID, ErrorCode::Ok, &Answer::Nothing);
+                self.reply(slot, xid, OpCode::Auth, NO_ZXID, ErrorCode::Ok, &ReplyBody::Empty);
             }
             _ => {
-                self.reply(slot, xid, OpCode::Auth, NO_ZXID, ErrorCode::AuthFailed, &Answer::Nothing);
+                self.reply(slot, xid, OpCode::Auth, NO_ZXID, ErrorCode::AuthFailed, &ReplyBody::Empty);
                 if !is_keeper {
                     self.close_connection(slot);
                 }
@@ -44,7 +44,7 @@ impl Server {
 
     /// Returns whether a connection has authenticated by one of the schemes that the server
     /// requires.
-    pub(super) fn is_authenticated(&self, slot: Slot) -> bool {
+    pub(super) fn is_authenticated(&self, slot: ConnectionSlot) -> bool {
         let required = &self.options.required_auth;
         if required.is_empty() {
             return true;

@@ -9,61 +9,74 @@ use zk_proto::{
 };
 
 use super::{
-    answer::Answer,
-    reads::{Read, Reader},
+    answer::ReplyBody,
+    reads::{ReadOutcome, Reader},
 };
-use super::{decode, faults::ReplyFault, is_write, replies::Reply};
-use crate::server::{Server, WatchMode, connections::Slot};
+use super::{decode, faults::ReplyFault, is_write_or_sync, replies::Reply};
+use crate::server::{Server, WatchMode, connections::ConnectionSlot};
 
 const PING_XID: i32 = -2;
 
 impl Server {
-    /// Carries out a request, and answers it. `slot` is the index of the client's connection.
-    pub(crate) fn dispatch(&mut self, slot: Slot, session: SessionId, xid: i32, op: OpCode, body: Bytes) {
+    /// Carries out a request, and answers it.
+    pub(crate) fn dispatch(&mut self, slot: ConnectionSlot, session: SessionId, xid: i32, op: OpCode, body: Bytes) {
         if self.faults.take_throttling(op) {
             return self.refuse(slot, xid, op, self.zxid, ErrorCode::ThrottledOp);
         }
-        // A test may have moved the session to a lagging follower: see `lag.rs`.
-        if self.serve_on_follower(slot, session, xid, op, &body) {
+        if self.try_serve_on_lagging_follower(slot, session, xid, op, &body) {
             return;
         }
-        let outcome = match op {
-            OpCode::Ping => {
-                return self.reply(slot, PING_XID, op, self.zxid, ErrorCode::Ok, &Answer::Nothing);
-            }
+        match op {
+            OpCode::Ping => self.reply(slot, PING_XID, op, self.zxid, ErrorCode::Ok, &ReplyBody::Empty),
             OpCode::CloseSession => {
                 self.end_session(session);
-                return self.answer_write(slot, xid, op, Ok(Answer::Nothing));
+                self.answer_write(slot, xid, op, Ok(ReplyBody::Empty));
             }
-            OpCode::SetWatches => decode(body).and_then(|request| self.set_watches(slot, &to_set_watches2(request))),
-            OpCode::SetWatches2 => decode(body).and_then(|request: SetWatches2| self.set_watches(slot, &request)),
-            OpCode::AddWatch => {
-                let outcome = decode(body).and_then(|request: AddWatchRequest| self.add_watch(slot, &request));
-                // The body of a successful reply is an error record with the code `Ok`.
-                return self.reply_outcome(slot, xid, op, outcome.map(|()| Answer::Error(ErrorCode::Ok)));
+            OpCode::SetWatches
+            | OpCode::SetWatches2
+            | OpCode::AddWatch
+            | OpCode::CheckWatches
+            | OpCode::RemoveWatches => {
+                let outcome = self.execute_watch_request(slot, op, body);
+                self.reply_outcome(slot, xid, op, outcome);
             }
-            OpCode::CheckWatches | OpCode::RemoveWatches => decode(body).and_then(|request: CheckWatchesRequest| {
-                self.check_or_remove_watch(slot, &request, op == OpCode::RemoveWatches)
-            }),
-            // `is_write` includes `sync`, which has no transaction and is answered like a read.
-            _ if is_write(op) && op != OpCode::Sync => {
-                return self.serve_write_locally(slot, session, xid, op, body);
-            }
-            _ => return self.serve_read(slot, session, xid, op, body),
-        };
-        self.reply_outcome(slot, xid, op, outcome.map(|()| Answer::Nothing));
+            // A sync has no transaction, and is answered like a read.
+            OpCode::Sync => self.serve_read(slot, session, xid, op, body),
+            _ if is_write_or_sync(op) => self.serve_write_locally(slot, session, xid, op, body),
+            _ => self.serve_read(slot, session, xid, op, body),
+        }
     }
 
-    /// Turns a write into a transaction (`decide`), applies it and answers, without asking a
-    /// leader.
-    fn serve_write_locally(&mut self, slot: Slot, session: SessionId, xid: i32, op: OpCode, body: Bytes) {
+    fn execute_watch_request(
+        &mut self,
+        slot: ConnectionSlot,
+        op: OpCode,
+        body: Bytes,
+    ) -> Result<ReplyBody<'static>, ErrorCode> {
+        match op {
+            OpCode::SetWatches => self.set_watches(slot, &to_set_watches2(decode(body)?))?,
+            OpCode::SetWatches2 => self.set_watches(slot, &decode::<SetWatches2>(body)?)?,
+            OpCode::CheckWatches => self.check_watches(slot, &decode::<CheckWatchesRequest>(body)?)?,
+            OpCode::RemoveWatches => self.remove_watches(slot, &decode::<CheckWatchesRequest>(body)?)?,
+            OpCode::AddWatch => {
+                self.add_watch(slot, &decode::<AddWatchRequest>(body)?)?;
+                // The body of a successful reply is an error record with the code `Ok`.
+                return Ok(ReplyBody::Error(ErrorCode::Ok));
+            }
+            _ => return Err(ErrorCode::Unimplemented),
+        }
+        Ok(ReplyBody::Empty)
+    }
+
+    /// Applies and answers a write without asking a leader.
+    fn serve_write_locally(&mut self, slot: ConnectionSlot, session: SessionId, xid: i32, op: OpCode, body: Bytes) {
         let identities = self.connections.get(slot).map(|connection| connection.identities.clone());
-        let txn = self.decide(session, &identities.unwrap_or_default(), op, body);
+        let txn = self.txn_for_write(session, &identities.unwrap_or_default(), op, body);
         let outcome = txn.and_then(|txn| self.apply_txn(txn));
         self.answer_write(slot, xid, op, outcome);
     }
 
-    fn serve_read(&mut self, slot: Slot, session: SessionId, xid: i32, op: OpCode, body: Bytes) {
+    fn serve_read(&mut self, slot: ConnectionSlot, session: SessionId, xid: i32, op: OpCode, body: Bytes) {
         let Some(connection) = self.connections.get(slot) else { return };
         let mut reader = Reader {
             tree: &self.tree,
@@ -72,7 +85,7 @@ impl Server {
             identities: &connection.identities,
             shuffle: &mut self.shuffle,
         };
-        let Some(Read { err, answer, watch }) = reader.read(op, body) else { return };
+        let Some(ReadOutcome { err, answer, watch }) = reader.read(op, body) else { return };
         if let Some((list, path)) = watch {
             self.watches.add(list, &path, slot, WatchMode::OneShot);
         }

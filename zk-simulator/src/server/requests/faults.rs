@@ -148,16 +148,14 @@ mod tests {
         harness.server.cut_after(OpCode::SetData);
         harness.server.cut_after(OpCode::Create2);
 
-        // `create_at_once` pipelines the creates, and returns the xids of the replies. There are
-        // none, because the `Create2` fault hits the first create. The `SetData` fault hits
-        // nothing.
-        assert!(harness.create_at_once(connection, &nodes).is_empty());
+        // The `Create2` fault hits the first create, so no request is answered.
+        assert!(harness.pipeline_creates(connection, &nodes).is_empty());
 
         assert!(harness.wants_close(connection));
         assert!(harness.server.node("/a").is_some() && harness.server.node("/b").is_none());
         // The fault is used up: on a new connection, both requests (xids 1 and 2) are answered.
         let connection = harness.connect();
-        assert_eq!(harness.create_at_once(connection, &nodes[1..]), [1, 2], "once for each call");
+        assert_eq!(harness.pipeline_creates(connection, &nodes[1..]), [1, 2], "once for each call");
     }
 
     #[test]

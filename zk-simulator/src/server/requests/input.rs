@@ -1,7 +1,5 @@
 //! Splits a connection's input into requests, and refuses those that are unauthenticated,
 //! unsupported, or writes to a read-only server.
-//!
-//! A `Slot` identifies a connection.
 
 use bytes::{Buf, Bytes, BytesMut};
 use zk_proto::{
@@ -10,10 +8,10 @@ use zk_proto::{
     wire::split_frame,
 };
 
-use super::{NO_ZXID, is_write};
+use super::{NO_ZXID, is_write_or_sync};
 use crate::server::{
     Server,
-    connections::{Phase, Slot},
+    connections::{ConnectionSlot, Phase},
     options::Version,
 };
 
@@ -25,7 +23,7 @@ const UNKNOWN_ZXID: Zxid = Zxid(-1);
 
 impl Server {
     /// Handles the input of a connection, as far as there is room for replies.
-    pub(crate) fn take_input(&mut self, slot: Slot, input: &mut BytesMut) {
+    pub(crate) fn take_input(&mut self, slot: ConnectionSlot, input: &mut BytesMut) {
         while let Some(connection) = self.connections.get(slot) {
             match connection.phase {
                 Phase::New => {
@@ -37,20 +35,18 @@ impl Server {
                 }
                 Phase::AwaitingLeader { .. } => return,
                 Phase::Open { session, timeout_ms } => {
-                    // In an ensemble, input also pauses until the requests for the leader
-                    // (proposals) have been collected.
-                    if !connection.has_room(self.options.output_pause_bytes) || self.has_proposals() {
+                    // In an ensemble, input also pauses until the last write has been forwarded.
+                    if !connection.has_room(self.options.output_pause_bytes) || self.has_requests_to_forward() {
                         return;
                     }
-                    // After an unknown operation, at most one more request is carried out.
-                    let is_last = connection.has_sent_unknown_op;
+                    if connection.has_sent_unknown_op {
+                        self.serve_one_more_and_close(slot, session, timeout_ms, input);
+                        continue;
+                    }
                     match split_frame(input, self.options.jute_max_buffer) {
-                        Ok(None) if is_last => self.close_connection(slot),
                         Ok(None) => return,
-                        Ok(Some(frame)) if frame.len() < HEADER_BYTES => self.close_connection(slot),
-                        Ok(Some(frame)) if is_last => self.serve_last(slot, session, timeout_ms, frame),
-                        Ok(Some(frame)) => self.serve(slot, session, timeout_ms, frame),
-                        Err(_) => self.close_connection(slot),
+                        Ok(Some(frame)) if frame.len() >= HEADER_BYTES => self.serve(slot, session, timeout_ms, frame),
+                        Ok(Some(_)) | Err(_) => self.close_connection(slot),
                     }
                 }
                 Phase::Ignored | Phase::Closing | Phase::Closed => return input.clear(),
@@ -59,27 +55,28 @@ impl Server {
     }
 
     /// Reads a request's header, and refuses the request or passes it on.
-    fn serve(&mut self, slot: Slot, session: SessionId, timeout_ms: i32, mut body: Bytes) {
+    fn serve(&mut self, slot: ConnectionSlot, session: SessionId, timeout_ms: i32, mut body: Bytes) {
         let xid = body.get_i32();
         let op = OpCode::from(body.get_i32());
         self.statistics.count(op);
         if let Some(connection) = self.connections.get_mut(slot) {
-            connection.record.received += 1;
+            connection.stats.received += 1;
         }
-        match op {
-            OpCode::Auth => return self.serve_auth(slot, xid, body),
-            OpCode::Sasl if !self.options.version.is_keeper() => return self.serve_sasl(slot, xid, body),
-            _ if !self.is_authenticated(slot) => {
-                self.refuse(slot, xid, op, NO_ZXID, ErrorCode::SessionClosedRequireSaslAuth);
-                return self.close_connection(slot);
-            }
-            _ => {}
+        if op == OpCode::Auth {
+            return self.serve_auth(slot, xid, body);
+        }
+        if op == OpCode::Sasl && !self.options.version.is_keeper() {
+            return self.serve_sasl(slot, xid, body);
+        }
+        if !self.is_authenticated(slot) {
+            self.refuse(slot, xid, op, NO_ZXID, ErrorCode::SessionClosedRequireSaslAuth);
+            return self.close_connection(slot);
         }
         // A follower of ClickHouse Keeper answers reads without reporting the session to the
         // leader.
-        let is_keeper_read = self.options.version == Version::Keeper26 && op != OpCode::Ping && !is_write(op);
+        let is_keeper_read = self.options.version == Version::Keeper26 && op != OpCode::Ping && !is_write_or_sync(op);
         if !is_keeper_read {
-            self.touch(session, timeout_ms);
+            self.extend_session(session, timeout_ms);
         }
         if !self.options.supports(op) {
             if self.options.version.is_keeper() {
@@ -87,15 +84,18 @@ impl Server {
             }
             return self.refuse_unknown(slot, xid, op);
         }
-        if self.read_only.is_some() && is_write(op) {
+        if self.is_read_only() && is_write_or_sync(op) {
             return self.refuse(slot, xid, op, self.zxid, ErrorCode::NotReadOnly);
         }
-        let is_in_ensemble = self.replica.is_some();
-        if is_in_ensemble {
-            // Forwards the request to the leader, or answers it after the earlier ones.
-            return self.serve_in_order(slot, session, xid, op, body);
+        if self.is_in_ensemble() {
+            self.forward_or_serve_in_order(slot, session, xid, op, body);
+        } else {
+            self.serve_standalone(slot, session, xid, op, body);
         }
-        // A test can have the session expire just before or just after this operation.
+    }
+
+    /// Carries out a request. An injected fault may expire the session just before or after it.
+    fn serve_standalone(&mut self, slot: ConnectionSlot, session: SessionId, xid: i32, op: OpCode, body: Bytes) {
         if self.faults.take_expiry_before(op) {
             return self.expire_after_replies(slot, session);
         }
@@ -106,14 +106,14 @@ impl Server {
     }
 
     /// Expires a session now, and closes its connection once the queued replies are sent.
-    fn expire_after_replies(&mut self, slot: Slot, session: SessionId) {
+    fn expire_after_replies(&mut self, slot: ConnectionSlot, session: SessionId) {
         self.close_connection(slot);
         self.expire(session);
     }
 
     /// Refuses an unknown operation as real servers do: they answer while they decode it, ahead of
     /// pending replies, which are lost. Then they close the connection.
-    fn refuse_unknown(&mut self, slot: Slot, xid: i32, op: OpCode) {
+    fn refuse_unknown(&mut self, slot: ConnectionSlot, xid: i32, op: OpCode) {
         if let Some(connection) = self.connections.get_mut(slot) {
             if !connection.has_sent_unknown_op {
                 connection.out.clear();
@@ -126,7 +126,17 @@ impl Server {
     /// Carries out the request that was sent right after an unknown operation, and closes the
     /// connection without answering it. Real servers do the same; since 3.6, they even carry out
     /// several more requests.
-    fn serve_last(&mut self, slot: Slot, session: SessionId, timeout_ms: i32, frame: Bytes) {
+    fn serve_one_more_and_close(
+        &mut self,
+        slot: ConnectionSlot,
+        session: SessionId,
+        timeout_ms: i32,
+        input: &mut BytesMut,
+    ) {
+        let frame = match split_frame(input, self.options.jute_max_buffer) {
+            Ok(Some(frame)) if frame.len() >= HEADER_BYTES => frame,
+            _ => return self.close_connection(slot),
+        };
         // The operation code comes after the 4-byte xid.
         let op = OpCode::from((&frame[4..]).get_i32());
         let output_len_before = self.connections.get(slot).map_or(0, |connection| connection.out.len());
@@ -189,7 +199,7 @@ mod tests {
         ];
 
         // Only xid 2 is answered: the `create2`, which 3.4 does not support.
-        assert_eq!(harness.create_at_once(connection, &nodes), [2]);
+        assert_eq!(harness.pipeline_creates(connection, &nodes), [2]);
 
         assert!(harness.wants_close(connection));
         let exists = ["/before", "/unknown", "/behind", "/late"].map(|path| harness.server.node(path).is_some());

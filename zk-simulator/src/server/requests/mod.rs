@@ -27,7 +27,7 @@ use zk_proto::{
 };
 
 pub(super) use faults::RequestFaults;
-pub(super) use operations::is_write;
+pub(super) use operations::is_write_or_sync;
 pub use sasl::Users;
 
 /// The zxid of replies that the server sends while it still decodes a request, such as those to

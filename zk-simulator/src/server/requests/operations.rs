@@ -17,10 +17,10 @@ impl Options {
             | OpCode::Reconfig
             | OpCode::CheckWatches
             | OpCode::RemoveWatches => version >= Version::V3_5,
-            OpCode::GetEphemerals | OpCode::GetAllChildrenNumber | OpCode::WhoAmI if version.is_keeper() => false,
-            OpCode::MultiRead | OpCode::GetEphemerals | OpCode::GetAllChildrenNumber | OpCode::WhoAmI => {
-                version >= Version::V3_8
+            OpCode::GetEphemerals | OpCode::GetAllChildrenNumber | OpCode::WhoAmI => {
+                version >= Version::V3_8 && !version.is_keeper()
             }
+            OpCode::MultiRead => version >= Version::V3_8,
             // Outside of a multi.
             OpCode::Check => version < Version::V3_9 || version.is_keeper(),
             OpCode::AddWatch | OpCode::SetWatches2 => self.persistent_watches && version >= Version::V3_8,
@@ -34,8 +34,7 @@ impl Options {
     }
 }
 
-/// Returns whether the operation needs the leader. That includes `sync`.
-pub(crate) fn is_write(op: OpCode) -> bool {
+pub(crate) fn is_write_or_sync(op: OpCode) -> bool {
     matches!(
         op,
         OpCode::Create
@@ -94,21 +93,35 @@ mod tests {
         ];
         for version in [Version::Keeper, Version::V3_4, Version::V3_5, Version::V3_8, Version::V3_9] {
             for (since, ops) in introduced {
-                for op in ops {
-                    let mut harness = Harness::with(|options| options.version = version);
-                    let connection = harness.connect();
-                    let answers = harness.exchange(connection, *op, &NO_BODY);
-                    // On an unsupported operation, ZooKeeper replies `Unimplemented` and
-                    // disconnects. Keeper disconnects without a reply.
-                    let says_unknown = answers.iter().any(|reply| reply.header.err == ErrorCode::Unimplemented);
-                    assert_eq!(says_unknown, version > Version::Keeper && version < since, "{op} on {version:?}");
-                    if version < since {
-                        assert!(harness.wants_close(connection), "{op} on {version:?}");
-                        assert_eq!(answers.is_empty(), version == Version::Keeper, "{op} on {version:?}");
+                for &op in ops {
+                    if version >= since {
+                        assert_supported(version, op);
+                    } else {
+                        assert_unsupported(version, op);
                     }
                 }
             }
         }
+    }
+
+    fn assert_supported(version: Version, op: OpCode) {
+        let mut harness = Harness::with(|options| options.version = version);
+        let connection = harness.connect();
+        let replies = harness.exchange(connection, op, &NO_BODY);
+        assert!(replies.iter().all(|reply| reply.header.err != ErrorCode::Unimplemented), "{op} on {version:?}");
+    }
+
+    /// ZooKeeper replies `Unimplemented` and disconnects. Keeper disconnects without a reply.
+    fn assert_unsupported(version: Version, op: OpCode) {
+        let mut harness = Harness::with(|options| options.version = version);
+        let connection = harness.connect();
+        let replies = harness.exchange(connection, op, &NO_BODY);
+        if version == Version::Keeper {
+            assert!(replies.is_empty(), "{op} on {version:?}");
+        } else {
+            assert!(replies.iter().any(|reply| reply.header.err == ErrorCode::Unimplemented), "{op} on {version:?}");
+        }
+        assert!(harness.wants_close(connection), "{op} on {version:?}");
     }
 
     #[test]

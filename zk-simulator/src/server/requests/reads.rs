@@ -16,8 +16,9 @@ use zk_proto::{
     wire::Text,
 };
 
-use super::{answer::Answer, decode};
+use super::{answer::ReplyBody, decode};
 use crate::server::{
+    WatchList,
     connections::identities::Identity,
     java,
     options::{Options, Version},
@@ -25,10 +26,9 @@ use crate::server::{
     shuffle::Shuffle,
     tree::{
         Tree,
-        acls::{allows, masked},
+        acls::{allows, without_digest_hash},
         node::Node,
     },
-    watches::List,
     writes::multi::is_sub_operation,
 };
 
@@ -42,38 +42,39 @@ pub(crate) struct Reader<'a, 'b> {
     pub(crate) shuffle: &'b mut Shuffle,
 }
 
-/// The outcome of a read.
-pub(crate) struct Read<'a> {
+pub(crate) struct ReadOutcome<'a> {
     pub(crate) err: ErrorCode,
-    pub(crate) answer: Answer<'a>,
+    pub(crate) answer: ReplyBody<'a>,
     /// The watch to set, whether the read succeeded or not.
-    pub(crate) watch: Option<(List, String)>,
+    pub(crate) watch: Option<(WatchList, String)>,
 }
 
-impl<'a> From<Result<Answer<'a>, ErrorCode>> for Read<'a> {
-    fn from(result: Result<Answer<'a>, ErrorCode>) -> Self {
+impl<'a> From<Result<ReplyBody<'a>, ErrorCode>> for ReadOutcome<'a> {
+    fn from(result: Result<ReplyBody<'a>, ErrorCode>) -> Self {
         match result {
             Ok(answer) => Self { err: ErrorCode::Ok, answer, watch: None },
-            Err(err) => Self { err, answer: Answer::Nothing, watch: None },
+            Err(err) => Self { err, answer: ReplyBody::Empty, watch: None },
         }
     }
 }
 
 impl<'a> Reader<'a, '_> {
     /// Carries out a read, or returns `None` if the operation is not a read.
-    pub(crate) fn read(&mut self, op: OpCode, body: Bytes) -> Option<Read<'a>> {
+    pub(crate) fn read(&mut self, op: OpCode, body: Bytes) -> Option<ReadOutcome<'a>> {
         let read = match op {
             OpCode::GetData | OpCode::Exists | OpCode::GetChildren | OpCode::GetChildren2 => {
                 self.read_with_watch_flag(op, body)
             }
-            OpCode::GetAcl => decode(body).and_then(|request: GetAclRequest| self.acl(&request)).into(),
+            OpCode::GetAcl => decode(body).and_then(|request: GetAclRequest| self.get_acl(&request)).into(),
             OpCode::GetAllChildrenNumber => {
                 decode(body).and_then(|request: GetAllChildrenNumberRequest| self.descendants(&request)).into()
             }
-            OpCode::GetEphemerals => decode(body).map(|request: GetEphemeralsRequest| self.ephemerals(&request)).into(),
-            OpCode::Sync => decode(body).map(|request: SyncRequest| Answer::Echo(request.path)).into(),
-            OpCode::WhoAmI => Ok(Answer::Identities(self.identities.iter().map(Identity::info).collect())).into(),
-            OpCode::MultiRead => self.multi(body),
+            OpCode::GetEphemerals => {
+                decode(body).map(|request: GetEphemeralsRequest| self.get_ephemerals(&request)).into()
+            }
+            OpCode::Sync => decode(body).map(|request: SyncRequest| ReplyBody::Echo(request.path)).into(),
+            OpCode::WhoAmI => Ok(ReplyBody::Identities(self.identities.iter().map(Identity::info).collect())).into(),
+            OpCode::MultiRead => self.multi_read(body),
             _ => return None,
         };
         Some(read)
@@ -81,7 +82,7 @@ impl<'a> Reader<'a, '_> {
 
     /// Carries out a read that can set a watch. All four have the same fields, a path and a watch
     /// flag, so each is decoded as a `GetDataRequest`.
-    fn read_with_watch_flag(&mut self, op: OpCode, body: Bytes) -> Read<'a> {
+    fn read_with_watch_flag(&mut self, op: OpCode, body: Bytes) -> ReadOutcome<'a> {
         let request = match decode(body) {
             Ok(request) => request,
             Err(error) => return Err(error).into(),
@@ -89,85 +90,82 @@ impl<'a> Reader<'a, '_> {
         let GetDataRequest { path: Some(path), watch } = request else {
             return Err(ErrorCode::MarshallingError).into();
         };
-        let path = java::read(&path);
+        let path = java::decode_string(&path);
         let (list, result) = match op {
-            OpCode::Exists => (List::Data, self.exists(&path)),
-            OpCode::GetData => (List::Data, self.data(&path)),
-            _ => (List::Children, self.children(&path, op == OpCode::GetChildren2)),
+            OpCode::Exists => (WatchList::Data, self.exists(&path)),
+            OpCode::GetData => (WatchList::Data, self.get_data(&path)),
+            _ => (WatchList::Children, self.get_children(&path, op == OpCode::GetChildren2)),
         };
         let may_set_watch = match result {
             Ok(_) => true,
             Err(error) => op == OpCode::Exists && error == ErrorCode::NoNode,
         };
-        let mut read = Read::from(result);
+        let mut read = ReadOutcome::from(result);
         read.watch = (watch && may_set_watch).then(|| (list, path.into_owned()));
         read
     }
 
     /// Returns a node if the client has at least one of the `wanted` permissions on it.
-    fn node(&self, path: &str, wanted: Perms) -> Result<&'a Node, ErrorCode> {
+    fn permitted_node(&self, path: &str, wanted: Perms) -> Result<&'a Node, ErrorCode> {
         let node = self.tree.get(path).ok_or(ErrorCode::NoNode)?;
         if allows(&node.acl, wanted, self.identities) { Ok(node) } else { Err(ErrorCode::NoAuth) }
     }
 
-    fn exists(&self, path: &str) -> Result<Answer<'a>, ErrorCode> {
+    fn exists(&self, path: &str) -> Result<ReplyBody<'a>, ErrorCode> {
         if path.contains('\0') {
             return Err(ErrorCode::BadArguments);
         }
-        // Of these versions, only 3.9 checks the ACL for `exists`. `Keeper` is ClickHouse Keeper.
+        // Only 3.9 checks the ACL for `exists`.
         let node = match self.options.version {
             Version::Keeper | Version::V3_4 | Version::V3_5 | Version::V3_8 | Version::Keeper26 => {
                 self.tree.get(path).ok_or(ErrorCode::NoNode)?
             }
-            Version::V3_9 => self.node(path, Perms::READ)?,
+            Version::V3_9 => self.permitted_node(path, Perms::READ)?,
         };
-        Ok(Answer::Stat(node.stat()))
+        Ok(ReplyBody::Stat(node.stat()))
     }
 
-    fn data(&self, path: &str) -> Result<Answer<'a>, ErrorCode> {
-        self.node(path, Perms::READ).map(if self.options.version.is_keeper() {
-            Answer::NeverNullData
-        } else {
-            Answer::Data
-        })
+    fn get_data(&self, path: &str) -> Result<ReplyBody<'a>, ErrorCode> {
+        let node = self.permitted_node(path, Perms::READ)?;
+        Ok(if self.options.version.is_keeper() { ReplyBody::NeverNullData(node) } else { ReplyBody::Data(node) })
     }
 
-    fn children(&mut self, path: &str, with_stat: bool) -> Result<Answer<'a>, ErrorCode> {
-        let node = self.node(path, Perms::READ)?;
+    fn get_children(&mut self, path: &str, with_stat: bool) -> Result<ReplyBody<'a>, ErrorCode> {
+        let node = self.permitted_node(path, Perms::READ)?;
         // Children are stored by full path, so cut off the parent's path and the slash.
         let prefix = path.trim_end_matches('/').len() + 1;
         let mut names: Vec<_> = node.children.paths().map(|child| &child[prefix..]).collect();
         self.shuffle.apply(&mut names);
-        Ok(Answer::Children(names, with_stat.then(|| node.stat())))
+        Ok(ReplyBody::Children(names, with_stat.then(|| node.stat())))
     }
 
-    fn acl(&self, request: &GetAclRequest) -> Result<Answer<'a>, ErrorCode> {
-        let node = self.node(&required_path(request.path.as_ref())?, Perms::READ | Perms::ADMIN)?;
+    fn get_acl(&self, request: &GetAclRequest) -> Result<ReplyBody<'a>, ErrorCode> {
+        let node = self.permitted_node(&required_path(request.path.as_ref())?, Perms::READ | Perms::ADMIN)?;
         // ZooKeeper hides the password hashes of `digest` entries from clients without `ADMIN`.
         let shows_hashes = self.options.version.is_keeper() || allows(&node.acl, Perms::ADMIN, self.identities);
-        let list = if shows_hashes { node.acl.to_vec() } else { node.acl.iter().map(masked).collect() };
-        Ok(Answer::Acl(list, node.stat()))
+        let list = if shows_hashes { node.acl.to_vec() } else { node.acl.iter().map(without_digest_hash).collect() };
+        Ok(ReplyBody::Acl(list, node.stat()))
     }
 
-    fn descendants(&self, request: &GetAllChildrenNumberRequest) -> Result<Answer<'a>, ErrorCode> {
+    fn descendants(&self, request: &GetAllChildrenNumberRequest) -> Result<ReplyBody<'a>, ErrorCode> {
         let path = required_path(request.path.as_ref())?;
-        self.node(&path, Perms::READ)?;
-        Ok(Answer::Count(i32::try_from(self.tree.descendants(&path)).unwrap_or(i32::MAX)))
+        self.permitted_node(&path, Perms::READ)?;
+        Ok(ReplyBody::Count(i32::try_from(self.tree.descendants(&path)).unwrap_or(i32::MAX)))
     }
 
-    fn ephemerals(&mut self, request: &GetEphemeralsRequest) -> Answer<'a> {
-        let prefix = request.prefix_path.as_ref().map(java::read).unwrap_or_default();
+    fn get_ephemerals(&mut self, request: &GetEphemeralsRequest) -> ReplyBody<'a> {
+        let prefix = request.prefix_path.as_ref().map(java::decode_string).unwrap_or_default();
         // Java's `trim` removes spaces and control characters: everything up to U+0020.
         let matches_every_path = matches!(prefix.trim_matches(|character| character <= ' '), "" | "/");
         let own = self.session.into_iter().flat_map(|session| &session.ephemerals);
         let mut paths: Vec<_> = own.filter(|path| matches_every_path || path.starts_with(&*prefix)).cloned().collect();
         self.shuffle.apply(&mut paths);
-        Answer::Paths(paths)
+        ReplyBody::Paths(paths)
     }
 
     /// Carries out a `multiRead`, in which each read succeeds or fails on its own. A null path
     /// stops it with an error, but the answer still has the earlier results.
-    fn multi(&mut self, body: Bytes) -> Read<'a> {
+    fn multi_read(&mut self, body: Bytes) -> ReadOutcome<'a> {
         let request: MultiRequest = match decode(body) {
             Ok(request) => request,
             Err(error) => return Err(error).into(),
@@ -188,7 +186,7 @@ impl<'a> Reader<'a, '_> {
                     break;
                 }
             };
-            let (result_op, answer) = self.multi_entry(op, &java::read(path));
+            let (result_op, answer) = self.multi_read_entry(op, &java::decode_string(path));
             estimated_len += answer.estimated_len();
             results.push((result_op, answer));
             if estimated_len > self.options.output_limit_bytes {
@@ -198,17 +196,17 @@ impl<'a> Reader<'a, '_> {
                 break;
             }
         }
-        Read { err, answer: Answer::Multi(results), watch: None }
+        ReadOutcome { err, answer: ReplyBody::Multi(results), watch: None }
     }
 
     /// Carries out one read of a `multiRead`. Returns the opcode and the body of its result.
-    fn multi_entry(&mut self, op: OpCode, path: &str) -> (OpCode, Answer<'a>) {
+    fn multi_read_entry(&mut self, op: OpCode, path: &str) -> (OpCode, ReplyBody<'a>) {
         let with_stat = false;
-        let result = if op == OpCode::GetData { self.data(path) } else { self.children(path, with_stat) };
+        let result = if op == OpCode::GetData { self.get_data(path) } else { self.get_children(path, with_stat) };
         match result {
             Ok(answer) => (op, answer),
-            Err(error) if self.options.version.is_keeper() => (op, Answer::BareError(error)),
-            Err(error) => (OpCode::Error, Answer::Error(error)),
+            Err(error) if self.options.version.is_keeper() => (op, ReplyBody::BareError(error)),
+            Err(error) => (OpCode::Error, ReplyBody::Error(error)),
         }
     }
 }
@@ -222,5 +220,5 @@ fn is_well_formed(request: &MultiRequest) -> bool {
 }
 
 fn required_path(path: Option<&Text>) -> Result<Cow<'_, str>, ErrorCode> {
-    path.map(java::read).ok_or(ErrorCode::MarshallingError)
+    path.map(java::decode_string).ok_or(ErrorCode::MarshallingError)
 }

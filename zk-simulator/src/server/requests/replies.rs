@@ -1,19 +1,16 @@
 //! Queues replies on their connections, unless an injected fault or a quirk of the imitated version
 //! suppresses them.
-//!
-//! A `Slot` is the index of a connection. `is_keeper` says that the server imitates ClickHouse
-//! Keeper instead of a ZooKeeper release.
 
 use zk_proto::{
     Zxid,
     code::{ErrorCode, OpCode},
 };
 
-use super::answer::{Answer, header};
+use super::answer::{ReplyBody, encode_header};
 use super::faults::ReplyFault;
 use crate::server::{
     Connections, Server,
-    connections::{Served, Slot},
+    connections::{AnsweredRequest, ConnectionSlot},
 };
 
 /// The header fields and the body of a reply.
@@ -22,25 +19,31 @@ pub(super) struct Reply<'a> {
     pub(super) op: OpCode,
     pub(super) zxid: Zxid,
     pub(super) err: ErrorCode,
-    pub(super) answer: &'a Answer<'a>,
+    pub(super) answer: &'a ReplyBody<'a>,
 }
 
 impl Reply<'_> {
     /// Queues the reply. If more than `limit` bytes are then unsent, the connection is dropped.
-    pub(super) fn send(self, slot: Slot, time_ms: u64, limit: usize, connections: &mut Connections) {
+    pub(super) fn send(self, slot: ConnectionSlot, time_ms: u64, limit: usize, connections: &mut Connections) {
         connections.send(slot, limit, |out| {
-            header(out, self.xid, self.zxid, self.err);
+            encode_header(out, self.xid, self.zxid, self.err);
             self.answer.encode(out);
         });
         if let Some(connection) = connections.get_mut(slot) {
-            connection.record.last = Some(Served { op: self.op, xid: self.xid, zxid: self.zxid, time_ms });
+            connection.stats.last = Some(AnsweredRequest { op: self.op, xid: self.xid, zxid: self.zxid, time_ms });
         }
     }
 }
 
 impl Server {
     /// Answers a write after its transaction.
-    pub(crate) fn answer_write(&mut self, slot: Slot, xid: i32, op: OpCode, outcome: Result<Answer<'_>, ErrorCode>) {
+    pub(crate) fn answer_write(
+        &mut self,
+        slot: ConnectionSlot,
+        xid: i32,
+        op: OpCode,
+        outcome: Result<ReplyBody<'_>, ErrorCode>,
+    ) {
         match op {
             // 3.8 and older never answer a successful check.
             OpCode::Check if outcome.is_ok() && !self.options.version.is_keeper() => {}
@@ -54,16 +57,30 @@ impl Server {
         }
     }
 
-    pub(super) fn reply_outcome(&mut self, slot: Slot, xid: i32, op: OpCode, outcome: Result<Answer<'_>, ErrorCode>) {
+    pub(super) fn reply_outcome(
+        &mut self,
+        slot: ConnectionSlot,
+        xid: i32,
+        op: OpCode,
+        outcome: Result<ReplyBody<'_>, ErrorCode>,
+    ) {
         match outcome {
             Ok(answer) => self.reply(slot, xid, op, self.zxid, ErrorCode::Ok, &answer),
-            Err(err) => self.reply(slot, xid, op, self.zxid, err, &Answer::Nothing),
+            Err(err) => self.reply(slot, xid, op, self.zxid, err, &ReplyBody::Empty),
         }
     }
 
     /// Sends a reply, unless a test has asked to drop it or to close the connection instead. Keeper
     /// also closes the connection in place of answering a malformed request.
-    pub(super) fn reply(&mut self, slot: Slot, xid: i32, op: OpCode, zxid: Zxid, err: ErrorCode, answer: &Answer<'_>) {
+    pub(super) fn reply(
+        &mut self,
+        slot: ConnectionSlot,
+        xid: i32,
+        op: OpCode,
+        zxid: Zxid,
+        err: ErrorCode,
+        answer: &ReplyBody<'_>,
+    ) {
         if self.options.version.is_keeper() && err == ErrorCode::MarshallingError {
             return self.close_connection(slot);
         }
@@ -75,11 +92,11 @@ impl Server {
     }
 
     /// Answers a request that is not carried out.
-    pub(crate) fn refuse(&mut self, slot: Slot, xid: i32, op: OpCode, zxid: Zxid, err: ErrorCode) {
-        self.send_reply(slot, Reply { xid, op, zxid, err, answer: &Answer::Nothing });
+    pub(crate) fn refuse(&mut self, slot: ConnectionSlot, xid: i32, op: OpCode, zxid: Zxid, err: ErrorCode) {
+        self.send_reply(slot, Reply { xid, op, zxid, err, answer: &ReplyBody::Empty });
     }
 
-    fn send_reply(&mut self, slot: Slot, reply: Reply<'_>) {
+    fn send_reply(&mut self, slot: ConnectionSlot, reply: Reply<'_>) {
         reply.send(slot, self.now_ms(), self.options.output_limit_bytes, &mut self.connections);
         self.statistics.sent += 1;
     }

@@ -11,10 +11,10 @@ use zk_proto::{
     wire::Secret,
 };
 
-use super::{NO_ZXID, answer::header, decode};
+use super::{NO_ZXID, answer::encode_header, decode};
 use crate::server::{
     Server,
-    connections::{Slot, identities::Identity},
+    connections::{ConnectionSlot, identities::Identity},
     options::Version,
 };
 
@@ -46,7 +46,7 @@ impl fmt::Debug for Users {
 
 /// The state of a connection's SASL exchange.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub(crate) enum Exchange {
+pub(crate) enum SaslExchange {
     #[default]
     NotBegun,
     /// The server has sent this nonce.
@@ -56,7 +56,7 @@ pub(crate) enum Exchange {
 }
 
 impl Server {
-    pub(crate) fn serve_sasl(&mut self, slot: Slot, xid: i32, body: Bytes) {
+    pub(crate) fn serve_sasl(&mut self, slot: ConnectionSlot, xid: i32, body: Bytes) {
         let Ok(GetSaslRequest { token: Secret(Some(token)) }) = decode(body) else {
             return self.close_connection(slot);
         };
@@ -77,34 +77,34 @@ impl Server {
     }
 
     /// Returns the answer to a client's token, or `None` if the server refuses it.
-    fn evaluate(&mut self, slot: Slot, token: &[u8]) -> Option<Vec<u8>> {
-        let exchange = std::mem::replace(&mut self.connections.get_mut(slot)?.sasl, Exchange::Over);
+    fn evaluate(&mut self, slot: ConnectionSlot, token: &[u8]) -> Option<Vec<u8>> {
+        let exchange = std::mem::replace(&mut self.connections.get_mut(slot)?.sasl, SaslExchange::Over);
         match exchange {
-            Exchange::NotBegun if token.is_empty() => {
-                self.nonces += 1;
+            SaslExchange::NotBegun if token.is_empty() => {
+                self.sasl_exchange_count += 1;
                 // A real server's nonce is unpredictable. For tests, a unique one is enough.
-                let nonce = format!("{:016x}{:016x}", self.now.as_nanos(), self.nonces);
+                let nonce = format!("{:016x}{:016x}", self.now.as_nanos(), self.sasl_exchange_count);
                 let mut challenge = Vec::new();
                 quote(&mut challenge, "realm", REALM.as_bytes());
                 quote(&mut challenge, "nonce", nonce.as_bytes());
                 challenge.extend_from_slice(b"charset=utf-8,algorithm=md5-sess");
-                self.connections.get_mut(slot)?.sasl = Exchange::Challenged(nonce);
+                self.connections.get_mut(slot)?.sasl = SaslExchange::Challenged(nonce);
                 Some(challenge)
             }
-            Exchange::Challenged(nonce) => {
+            SaslExchange::Challenged(nonce) => {
                 let (user, rspauth) = self.options.sasl_users.verify(token, &nonce)?;
                 let identity = Identity { scheme: "sasl", id: user };
                 self.connections.get_mut(slot)?.identities.push(identity);
                 Some([&b"rspauth="[..], &rspauth].concat())
             }
-            Exchange::NotBegun | Exchange::Over => None,
+            SaslExchange::NotBegun | SaslExchange::Over => None,
         }
     }
 
-    fn send_token(&mut self, slot: Slot, xid: i32, error: ErrorCode, token: Option<Vec<u8>>) {
+    fn send_token(&mut self, slot: ConnectionSlot, xid: i32, error: ErrorCode, token: Option<Vec<u8>>) {
         self.statistics.sent += 1;
         self.connections.send(slot, self.options.output_limit_bytes, |out| {
-            header(out, xid, NO_ZXID, error);
+            encode_header(out, xid, NO_ZXID, error);
             out.put(&SetSaslResponse { token: Secret(token.map(Bytes::from)) });
         });
     }

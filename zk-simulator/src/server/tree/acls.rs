@@ -1,6 +1,4 @@
 //! Access control lists: validation, the stored form, and permission checks.
-//!
-//! `java::read` and `java::write` convert strings as the Java server does, including invalid UTF-8.
 
 use zk_proto::{
     acl::Perms,
@@ -35,15 +33,19 @@ pub(crate) fn allows(list: &[Acl], wanted: Perms, identities: &[Identity]) -> bo
 ///
 /// `InvalidAcl` for lists that real servers refuse, `MarshallingError` for null ids, which make
 /// real servers fail.
-pub(crate) fn checked(list: Option<&[Acl]>, identities: &[Identity], options: &Options) -> Result<Vec<Acl>, ErrorCode> {
+pub(crate) fn to_stored(
+    list: Option<&[Acl]>,
+    identities: &[Identity],
+    options: &Options,
+) -> Result<Vec<Acl>, ErrorCode> {
     if options.version.is_keeper() {
-        return checked_by_keeper(list.unwrap_or_default(), identities, options.version);
+        return to_stored_by_keeper(list.unwrap_or_default(), identities, options.version);
     }
     let mut stored = Vec::new();
     for acl in without_duplicates(list.unwrap_or_default())? {
         let scheme = acl.id.scheme.as_ref().ok_or(ErrorCode::InvalidAcl)?;
-        let scheme = java::read(scheme);
-        let id = || acl.id.id.as_ref().map(java::read).ok_or(ErrorCode::MarshallingError);
+        let scheme = java::decode_string(scheme);
+        let id = || acl.id.id.as_ref().map(java::decode_string).ok_or(ErrorCode::MarshallingError);
         match &*scheme {
             "world" if id()? == "anyone" => stored.push(Acl::new(acl.perms, "world", "anyone")),
             "auth" => {
@@ -72,9 +74,9 @@ pub(crate) fn checked(list: Option<&[Acl]>, identities: &[Identity], options: &O
     if stored.is_empty() { Err(ErrorCode::InvalidAcl) } else { Ok(stored) }
 }
 
-/// As [`checked`], for ClickHouse Keeper (`fixupACL`). It drops the entries that it cannot use, and
-/// refuses a list only if none was usable. An open list is stored as an empty one.
-fn checked_by_keeper(list: &[Acl], identities: &[Identity], version: Version) -> Result<Vec<Acl>, ErrorCode> {
+/// As [`to_stored`], for ClickHouse Keeper (`fixupACL`). It drops the entries that it cannot use,
+/// and refuses a list only if none was usable. An open list is stored as an empty one.
+fn to_stored_by_keeper(list: &[Acl], identities: &[Identity], version: Version) -> Result<Vec<Acl>, ErrorCode> {
     let mut stored = Vec::new();
     for acl in list {
         match scheme_and_id(&acl.id) {
@@ -104,17 +106,22 @@ fn expand_auth(perms: Perms, identities: &[Identity]) -> Vec<Acl> {
 
 /// Returns the entries without duplicates, in order.
 fn without_duplicates(list: &[Acl]) -> Result<Vec<&Acl>, ErrorCode> {
-    let mut kept: Vec<&Acl> = Vec::with_capacity(list.len());
+    let mut unique: Vec<&Acl> = Vec::with_capacity(list.len());
     for acl in list {
-        let mut is_duplicate = false;
-        for other in &kept {
-            is_duplicate = is_duplicate || equals(acl, other)?;
-        }
-        if !is_duplicate {
-            kept.push(acl);
+        if !contains(&unique, acl)? {
+            unique.push(acl);
         }
     }
-    Ok(kept)
+    Ok(unique)
+}
+
+fn contains(list: &[&Acl], acl: &Acl) -> Result<bool, ErrorCode> {
+    for other in list {
+        if equals(acl, other)? {
+            return Ok(true);
+        }
+    }
+    Ok(false)
 }
 
 /// Returns whether two entries are equal. Like real servers, compares field by field until one
@@ -125,7 +132,7 @@ fn equals(acl: &Acl, other: &Acl) -> Result<bool, ErrorCode> {
     }
     for (field, other) in [(&acl.id.scheme, &other.id.scheme), (&acl.id.id, &other.id.id)] {
         let field = field.as_ref().ok_or(ErrorCode::MarshallingError)?;
-        if other.as_ref().map(java::read) != Some(java::read(field)) {
+        if other.as_ref().map(java::decode_string) != Some(java::decode_string(field)) {
             return Ok(false);
         }
     }
@@ -133,7 +140,7 @@ fn equals(acl: &Acl, other: &Acl) -> Result<bool, ErrorCode> {
 }
 
 /// Returns an entry as clients without the ADMIN permission see it: digests lack their hash.
-pub(crate) fn masked(acl: &Acl) -> Acl {
+pub(crate) fn without_digest_hash(acl: &Acl) -> Acl {
     match scheme_and_id(&acl.id) {
         ("digest", id) => entry(acl.perms, "digest", &format!("{}:x", id.split(':').next().unwrap_or_default())),
         _ => acl.clone(),
@@ -141,7 +148,7 @@ pub(crate) fn masked(acl: &Acl) -> Acl {
 }
 
 fn entry(perms: Perms, scheme: &str, id: &str) -> Acl {
-    Acl { perms, id: Id { scheme: Some(Text::from(scheme)), id: Some(java::write(id)) } }
+    Acl { perms, id: Id { scheme: Some(Text::from(scheme)), id: Some(java::encode_string(id)) } }
 }
 
 /// Returns the scheme and the id, with null as the empty string.
@@ -182,7 +189,7 @@ mod tests {
         let parse = |text: &str| text.split_whitespace().map(|entry| entry.parse().unwrap()).collect::<Vec<Acl>>();
         for Case { given, old, current } in cases {
             let stored = [Version::Keeper, Version::Keeper26].map(|version| {
-                checked_by_keeper(&parse(given), &[Identity::of_address([127, 0, 0, 1].into())], version).ok()
+                to_stored_by_keeper(&parse(given), &[Identity::of_address([127, 0, 0, 1].into())], version).ok()
             });
             assert_eq!(stored, [old.map(parse), current.map(parse)], "{given}");
         }

@@ -30,7 +30,7 @@ use node::{AclList, Node, Owner};
 use quota::Quotas;
 
 /// A hash map without random state, so that the same calls give the same output.
-pub(super) type FixedMap<K, V> = HashMap<K, V, BuildHasherDefault<DefaultHasher>>;
+pub(super) type DeterministicMap<K, V> = HashMap<K, V, BuildHasherDefault<DefaultHasher>>;
 
 pub(super) const CONFIG_PATH: &str = "/zookeeper/config";
 pub(super) const QUOTA_PATH: &str = "/zookeeper/quota";
@@ -40,7 +40,7 @@ const KEEPER_API_PATH: &str = "/keeper/api_version";
 const KEEPER_FLAGS_PATH: &str = "/keeper/feature_flags";
 
 /// Returns whether this is one of the nodes that always exist.
-pub(super) fn is_special(path: &str, version: Version) -> bool {
+pub(super) fn is_system_node(path: &str, version: Version) -> bool {
     match path {
         "/" => true,
         SYSTEM_PATH | QUOTA_PATH => !version.is_keeper(),
@@ -59,9 +59,9 @@ pub(super) fn parent(path: &str) -> Option<&str> {
 
 #[derive(Clone)]
 pub(super) struct Tree {
-    nodes: FixedMap<Arc<str>, Box<Node>>,
+    nodes: DeterministicMap<Arc<str>, Box<Node>>,
     /// The access control lists in use, by their encoding.
-    interned_acls: FixedMap<Bytes, AclList>,
+    interned_acls: DeterministicMap<Bytes, AclList>,
     /// Whether there ever was an ACL that does not let every client read.
     pub(super) has_denied_reads: bool,
     pub(super) quotas: Quotas,
@@ -94,8 +94,8 @@ impl Tree {
     /// Creates a tree with the root and the system nodes of `version`.
     pub(super) fn new(version: Version) -> Self {
         let mut tree = Self {
-            nodes: FixedMap::default(),
-            interned_acls: FixedMap::default(),
+            nodes: DeterministicMap::default(),
+            interned_acls: DeterministicMap::default(),
             has_denied_reads: false,
             quotas: Quotas::default(),
             containers: BTreeSet::new(),
@@ -103,10 +103,15 @@ impl Tree {
             ephemerals: 0,
             is_keeper: version.is_keeper(),
         };
-        let open = tree.intern(if version.is_keeper() { Vec::new() } else { Acl::open() }.into());
-        let read_only = tree.intern(Acl::read_only().into());
+        tree.add_system_nodes(version);
+        tree
+    }
+
+    fn add_system_nodes(&mut self, version: Version) {
+        let open = self.intern_acl(if version.is_keeper() { Vec::new() } else { Acl::open() }.into());
+        let read_only = self.intern_acl(Acl::read_only().into());
         let empty = |acl: &AclList| Node::new(Some(Box::default()), acl.clone(), Owner::None, Zxid(0), 0);
-        tree.nodes.insert("/".into(), Box::new(empty(&open)));
+        self.nodes.insert("/".into(), Box::new(empty(&open)));
         let system_nodes = [
             (SYSTEM_PATH, &open),
             (QUOTA_PATH, &open),
@@ -115,20 +120,19 @@ impl Tree {
             (KEEPER_API_PATH, &open),
             (KEEPER_FLAGS_PATH, &open),
         ];
-        for (path, acl) in system_nodes.into_iter().filter(|(path, _)| is_special(path, version)) {
-            tree.attach(path.into(), empty(acl));
+        for (path, acl) in system_nodes.into_iter().filter(|(path, _)| is_system_node(path, version)) {
+            self.attach(path.into(), empty(acl));
         }
-        if let Some(api) = tree.get_mut(KEEPER_API_PATH) {
+        if let Some(api) = self.get_mut(KEEPER_API_PATH) {
             api.data = Some(Box::from(*b"0"));
         }
-        if let Some(flags) = tree.get_mut(KEEPER_FLAGS_PATH) {
+        if let Some(flags) = self.get_mut(KEEPER_FLAGS_PATH) {
             // One bit per feature, highest bit first. The 14 up to `CREATE_CONTAINER` are on.
             flags.data = Some(Box::from([0b1111_1111, 0b1111_1100]));
         }
-        if let Some(config) = tree.get_mut(CONFIG_PATH) {
+        if let Some(config) = self.get_mut(CONFIG_PATH) {
             config.aversion = -1;
         }
-        tree
     }
 
     /// Returns the number of nodes, the root included.
@@ -150,7 +154,7 @@ impl Tree {
     }
 
     /// Returns the shared copy of an ACL.
-    pub(super) fn intern(&mut self, list: AclList) -> AclList {
+    pub(super) fn intern_acl(&mut self, list: AclList) -> AclList {
         // `&[]` stands for a client without any identity.
         self.has_denied_reads |= !acls::allows(&list, Perms::READ, &[]);
         let mut encoded = BytesMut::new();
@@ -175,24 +179,26 @@ impl Tree {
         }
         let parent = self.get_mut(parent(&path)?)?;
         let parent_acl = parent.acl.clone();
-        // `Node::cversion` is the sequence counter, which counts only creates. The `cversion` in a
-        // `Stat` is derived from it.
-        if parent_cversion > parent.cversion {
-            parent.cversion = parent_cversion;
+        if parent_cversion > parent.sequence_counter {
+            parent.sequence_counter = parent_cversion;
             parent.pzxid = zxid;
         }
         let len = data.as_ref().map_or(0, Bytes::len);
         let node = Node::new(data.map(|data| (&data[..]).into()), acl, owner, zxid, time);
         let stat = node.stat();
         self.attach(path.clone(), node);
+        self.index_by_owner(&path, owner);
+        self.update_quota_on_create(&path, len);
+        Some((stat, parent_acl))
+    }
+
+    fn index_by_owner(&mut self, path: &Arc<str>, owner: Owner) {
         match owner {
             Owner::None => {}
             Owner::Session(_) => self.ephemerals += 1,
             Owner::Container => _ = self.containers.insert(path.clone()),
             Owner::Ttl(_) => _ = self.with_ttl.insert(path.clone()),
         }
-        self.quota_created(&path, len);
-        Some((stat, parent_acl))
     }
 
     /// Adds a node to its parent, without changing the parent's counters.
@@ -205,13 +211,8 @@ impl Tree {
 
     /// Inserts a node from a snapshot. Unlike `create`, updates neither the parent's counters nor
     /// quotas. Replaces an existing node but keeps its children.
-    pub(super) fn put(&mut self, path: Arc<str>, mut node: Node) {
-        match node.owner {
-            Owner::None => {}
-            Owner::Session(_) => self.ephemerals += 1,
-            Owner::Container => _ = self.containers.insert(path.clone()),
-            Owner::Ttl(_) => _ = self.with_ttl.insert(path.clone()),
-        }
+    pub(super) fn insert_restored(&mut self, path: Arc<str>, mut node: Node) {
+        self.index_by_owner(&path, node.owner);
         if let Some(before) = self.get_mut(&path) {
             std::mem::swap(&mut before.children, &mut node.children);
             *before = node;
@@ -237,7 +238,7 @@ impl Tree {
             Owner::Container => _ = self.containers.remove(path),
             Owner::Ttl(_) => _ = self.with_ttl.remove(path),
         }
-        self.quota_deleted(path, node.data_len());
+        self.update_quota_on_delete(path, node.data_len());
         Some(Deleted { acl: node.acl, parent_acl, owner: node.owner })
     }
 
@@ -259,11 +260,11 @@ impl Tree {
         let stat = node.stat();
         let acl = node.acl.clone();
         let after = node.data_len();
-        self.quota_changed(path, before, after);
+        self.update_quota_on_set_data(path, before, after);
         // Keeper counts a change of a child's data in the parent's `cversion`.
         if self.is_keeper && path != "/" {
             if let Some(parent) = parent(path).and_then(|path| self.get_mut(path)) {
-                parent.child_sets = parent.child_sets.wrapping_add(1);
+                parent.child_data_changes = parent.child_data_changes.wrapping_add(1);
             }
         }
         Some((stat, acl))
@@ -283,12 +284,12 @@ impl Tree {
             // Real servers count the paths that begin with this path and a slash. For the empty
             // path these include `/`.
             "" => self.nodes.len(),
-            path => self.below(path).count() - 1,
+            path => self.subtree(path).count() - 1,
         }
     }
 
     /// Returns a node and its descendants, parents first.
-    pub(super) fn below<'a>(&'a self, path: &str) -> impl Iterator<Item = (&'a str, &'a Node)> {
+    pub(super) fn subtree<'a>(&'a self, path: &str) -> impl Iterator<Item = (&'a str, &'a Node)> {
         let mut stack: Vec<_> = self.nodes.get_key_value(key(path)).into_iter().collect();
         std::iter::from_fn(move || {
             let (path, node) = stack.pop()?;
@@ -346,25 +347,25 @@ mod tests {
         // Clients see the create, the set and the delete. The sequence counter has only the create.
         assert_eq!(node.stat().cversion, 3);
         assert_eq!(node.pzxid, Zxid(6));
-        assert_eq!(node.cversion, 1);
+        assert_eq!(node.sequence_counter, 1);
     }
 
     #[test]
     fn equal_acls_are_shared_and_unused_ones_removed() {
         let mut tree = Tree::new(Version::V3_9);
-        let one = tree.intern(Acl::creator_all().into());
-        assert!(Arc::ptr_eq(&one, &tree.intern(Acl::creator_all().into())));
+        let one = tree.intern_acl(Acl::creator_all().into());
+        assert!(Arc::ptr_eq(&one, &tree.intern_acl(Acl::creator_all().into())));
         drop(one);
 
         for number in 0..1000 {
-            tree.intern([Acl::new(Perms::READ, "digest", &format!("user:{number}"))].into());
+            tree.intern_acl([Acl::new(Perms::READ, "digest", &format!("user:{number}"))].into());
         }
 
         assert!(tree.interned_acls.len() < 100, "{} ACLs are kept", tree.interned_acls.len());
     }
 
     fn create(tree: &mut Tree, path: &str, parent_cversion: i32, zxid: i64) {
-        let acl = tree.intern(Acl::open().into());
+        let acl = tree.intern_acl(Acl::open().into());
         let creation = Creation { path: path.into(), data: None, acl, owner: Owner::None, parent_cversion };
         assert!(tree.create(creation, Zxid(zxid), 0).is_some());
     }

@@ -43,11 +43,10 @@ pub(crate) struct Node {
     pub(crate) ctime: i64,
     pub(crate) mtime: i64,
     pub(crate) version: i32,
-    /// The sequence counter: how many children were ever created. Differs from the `cversion` that
-    /// clients see.
-    pub(crate) cversion: i32,
-    /// How often the data of children was set, which only ClickHouse Keeper counts.
-    pub(crate) child_sets: i32,
+    /// How many children were ever created.
+    pub(crate) sequence_counter: i32,
+    /// Only ClickHouse Keeper counts these.
+    pub(crate) child_data_changes: i32,
     pub(crate) aversion: i32,
     pub(crate) children: Children,
 }
@@ -65,8 +64,8 @@ impl Node {
             ctime: time,
             mtime: time,
             version: 0,
-            cversion: 0,
-            child_sets: 0,
+            sequence_counter: 0,
+            child_data_changes: 0,
             aversion: 0,
             children: Children::default(),
         }
@@ -80,15 +79,15 @@ impl Node {
     /// sessions appear as owners.
     pub(crate) fn stat(&self) -> Stat {
         let num_children = i32::try_from(self.children.len()).unwrap_or(i32::MAX);
+        let children_created = self.sequence_counter;
+        let children_deleted = children_created.wrapping_sub(num_children);
         Stat {
             czxid: self.czxid,
             mzxid: self.mzxid,
             ctime: self.ctime,
             mtime: self.mtime,
             version: self.version,
-            // Clients see creations plus deletions. If 5 children were created and 3 remain, 2 were
-            // deleted, so they see 7 = 2 * 5 - 3.
-            cversion: self.cversion.wrapping_mul(2).wrapping_sub(num_children).wrapping_add(self.child_sets),
+            cversion: children_created.wrapping_add(children_deleted).wrapping_add(self.child_data_changes),
             aversion: self.aversion,
             ephemeral_owner: match self.owner {
                 Owner::Session(session) => session,

@@ -4,8 +4,6 @@
 //! `…/zookeeper_stats`, to which the server writes the usage. These writes fire no watch and leave
 //! the `Stat` unchanged. Real servers only log violations of soft limits, so only the hard limits
 //! matter here.
-//!
-//! In this file, `covered` is that `<path>`: the root of the subtree that a quota covers.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -78,8 +76,9 @@ impl Tree {
     /// Returns whether adding `bytes` of data and `count` nodes at `path` would exceed a hard
     /// limit.
     pub(crate) fn exceeds_quota(&self, path: &str, bytes: i64, count: i64) -> bool {
-        let Some(covered) = self.quotas.covering(path) else { return false };
-        let values = |node| self.get(&quota_node(covered, node)).map(|node| QuotaValues::parse(node.data.as_deref()));
+        let Some(subtree_root) = self.quotas.covering(path) else { return false };
+        let values =
+            |node| self.get(&quota_node_path(subtree_root, node)).map(|node| QuotaValues::parse(node.data.as_deref()));
         let (Some(limits), Some(usage)) = (values(LIMITS_NODE), values(STATS_NODE)) else { return false };
         let exceeds =
             |limit: i64, usage: i64, delta: i64| delta != 0 && limit > -1 && usage.saturating_add(delta) > limit;
@@ -89,11 +88,11 @@ impl Tree {
 
     /// Accounts for a new node with `len` bytes of data. A new limits node starts its quota, and a
     /// new stats node gets the current usage.
-    pub(crate) fn quota_created(&mut self, path: &str, len: usize) {
-        if let Some((covered, node)) = quota_of(path) {
+    pub(crate) fn update_quota_on_create(&mut self, path: &str, len: usize) {
+        if let Some((subtree_root, node)) = split_quota_path(path) {
             match node {
-                LIMITS_NODE if !covered.is_empty() => _ = self.quotas.0.insert(covered.to_owned()),
-                STATS_NODE => self.recount(covered),
+                LIMITS_NODE if !subtree_root.is_empty() => _ = self.quotas.0.insert(subtree_root.to_owned()),
+                STATS_NODE => self.recount(subtree_root),
                 _ => {}
             }
         }
@@ -101,33 +100,33 @@ impl Tree {
     }
 
     /// Accounts for a deleted node. Deleting a limits node ends its quota.
-    pub(crate) fn quota_deleted(&mut self, path: &str, len: usize) {
-        if let Some((covered, LIMITS_NODE)) = quota_of(path) {
-            self.quotas.0.remove(covered);
+    pub(crate) fn update_quota_on_delete(&mut self, path: &str, len: usize) {
+        if let Some((subtree_root, LIMITS_NODE)) = split_quota_path(path) {
+            self.quotas.0.remove(subtree_root);
         }
         self.add_usage(path, -signed(len), -1);
     }
 
     /// Accounts for a change in the length of a node's data.
-    pub(crate) fn quota_changed(&mut self, path: &str, before: usize, after: usize) {
+    pub(crate) fn update_quota_on_set_data(&mut self, path: &str, before: usize, after: usize) {
         self.add_usage(path, signed(after) - signed(before), 0);
     }
 
     /// Finds the quotas of a restored tree, and counts the nodes and bytes that they cover.
     pub(crate) fn restore_quotas(&mut self) {
-        let limited = self.below(QUOTA_PATH).filter_map(|(path, _)| match quota_of(path)? {
-            (covered, LIMITS_NODE) if !covered.is_empty() => Some(covered.to_owned()),
+        let limited = self.subtree(QUOTA_PATH).filter_map(|(path, _)| match split_quota_path(path)? {
+            (subtree_root, LIMITS_NODE) if !subtree_root.is_empty() => Some(subtree_root.to_owned()),
             _ => None,
         });
         self.quotas = Quotas(limited.collect());
-        for covered in self.quotas.0.clone() {
-            self.recount(&covered);
+        for subtree_root in self.quotas.0.clone() {
+            self.recount(&subtree_root);
         }
     }
 
     fn add_usage(&mut self, path: &str, bytes: i64, count: i64) {
-        let Some(covered) = self.quotas.covering(path) else { return };
-        let Some(node) = self.get_mut(&quota_node(covered, STATS_NODE)) else { return };
+        let Some(subtree_root) = self.quotas.covering(path) else { return };
+        let Some(node) = self.get_mut(&quota_node_path(subtree_root, STATS_NODE)) else { return };
         let mut values = QuotaValues::parse(node.data.as_deref());
         values.add(COUNT, count);
         values.add(BYTES, bytes);
@@ -135,17 +134,17 @@ impl Tree {
     }
 
     /// Counts the nodes and bytes of a subtree, and writes them to its stats node.
-    fn recount(&mut self, covered: &str) {
+    fn recount(&mut self, subtree_root: &str) {
         let mut count = 0;
         let mut bytes = 0;
-        if self.get(covered).is_some() && !covered.is_empty() {
-            for (_, node) in self.below(covered) {
+        if self.get(subtree_root).is_some() && !subtree_root.is_empty() {
+            for (_, node) in self.subtree(subtree_root) {
                 count += 1;
                 bytes += signed(node.data_len());
             }
         }
         let values = QuotaValues([(COUNT.to_owned(), count), (BYTES.to_owned(), bytes)].into());
-        if let Some(node) = self.get_mut(&quota_node(covered, STATS_NODE)) {
+        if let Some(node) = self.get_mut(&quota_node_path(subtree_root, STATS_NODE)) {
             node.data = Some(values.to_data());
         }
     }
@@ -153,12 +152,12 @@ impl Tree {
 
 /// Splits `/zookeeper/quota/a/zookeeper_stats` into `/a` and `zookeeper_stats`. The first part is
 /// empty for a direct child of `/zookeeper/quota`, which belongs to no quota.
-fn quota_of(path: &str) -> Option<(&str, &str)> {
+fn split_quota_path(path: &str) -> Option<(&str, &str)> {
     path.strip_prefix(QUOTA_PATH)?.rsplit_once('/')
 }
 
-fn quota_node(covered: &str, node: &str) -> String {
-    format!("{QUOTA_PATH}{covered}/{node}")
+fn quota_node_path(subtree_root: &str, node: &str) -> String {
+    format!("{QUOTA_PATH}{subtree_root}/{node}")
 }
 
 fn signed(len: usize) -> i64 {

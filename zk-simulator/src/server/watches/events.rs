@@ -4,9 +4,6 @@
 //! last ACL decides. A one-shot watch is used up even if its event is withheld. Events that a
 //! reconnecting client has missed have no zxid, and their ACL is checked only with the option
 //! `withhold_replayed_events`.
-//!
-//! A `Slot` identifies a connection, and a `List` selects the data watches or the child watches.
-//! `java::read` and `java::write` convert strings as a Java server does.
 
 use std::collections::BTreeSet;
 
@@ -18,13 +15,13 @@ use zk_proto::{
     wire::Text,
 };
 
-use super::{List, WatchMode};
+use super::WatchMode;
 use crate::server::{
-    Server,
-    connections::Slot,
+    Server, WatchList,
+    connections::ConnectionSlot,
     java,
     options::Version,
-    requests::answer::header,
+    requests::answer::encode_header,
     tree::{acls::allows, node::AclList},
 };
 
@@ -35,7 +32,7 @@ const NO_ZXID: Zxid = Zxid(-1);
 
 impl Server {
     /// Sends an event to all connections that watch a path.
-    pub(crate) fn fire(&mut self, list: List, path: &str, event: EventType, acl: &AclList, zxid: Zxid) {
+    pub(crate) fn fire(&mut self, list: WatchList, path: &str, event: EventType, acl: &AclList, zxid: Zxid) {
         if self.options.version == Version::Keeper26 {
             // ClickHouse Keeper 26 sends one event per matching watch, with the watched path.
             for (watched, slot) in self.watches.fire_per_mode(list, path, event) {
@@ -51,18 +48,25 @@ impl Server {
     /// has both, ZooKeeper sends it one event, and ClickHouse Keeper one per watch.
     pub(crate) fn fire_deleted(&mut self, path: &str, acl: &AclList, zxid: Zxid) {
         if self.options.version == Version::Keeper26 {
-            self.fire(List::Data, path, EventType::NodeDeleted, acl, zxid);
-            return self.fire(List::Children, path, EventType::NodeDeleted, acl, zxid);
+            self.fire(WatchList::Data, path, EventType::NodeDeleted, acl, zxid);
+            return self.fire(WatchList::Children, path, EventType::NodeDeleted, acl, zxid);
         }
-        let mut watchers = self.watches.fire(List::Data, path, EventType::NodeDeleted);
+        let mut watchers = self.watches.fire(WatchList::Data, path, EventType::NodeDeleted);
         if self.options.version.is_keeper() {
             self.notify_watchers(core::mem::take(&mut watchers), path, EventType::NodeDeleted, acl, zxid);
         }
-        watchers.extend(self.watches.fire(List::Children, path, EventType::NodeDeleted));
+        watchers.extend(self.watches.fire(WatchList::Children, path, EventType::NodeDeleted));
         self.notify_watchers(watchers, path, EventType::NodeDeleted, acl, zxid);
     }
 
-    fn notify_watchers(&mut self, watchers: BTreeSet<Slot>, path: &str, event: EventType, acl: &AclList, zxid: Zxid) {
+    fn notify_watchers(
+        &mut self,
+        watchers: BTreeSet<ConnectionSlot>,
+        path: &str,
+        event: EventType,
+        acl: &AclList,
+        zxid: Zxid,
+    ) {
         let zxid = if self.options.version < Version::V3_9 { NO_ZXID } else { zxid };
         let checks_acl = self.options.version >= Version::V3_8;
         for slot in watchers {
@@ -73,14 +77,14 @@ impl Server {
         }
     }
 
-    fn may_read(&self, slot: Slot, acl: &AclList) -> bool {
+    fn may_read(&self, slot: ConnectionSlot, acl: &AclList) -> bool {
         self.connections.get(slot).is_some_and(|connection| allows(acl, Perms::READ, &connection.identities))
     }
 
-    fn send_event(&mut self, slot: Slot, path: &Text, event: EventType, zxid: Zxid) {
+    fn send_event(&mut self, slot: ConnectionSlot, path: &Text, event: EventType, zxid: Zxid) {
         self.statistics.sent += 1;
         self.connections.send(slot, self.options.output_limit_bytes, |out| {
-            header(out, EVENT_XID, zxid, ErrorCode::Ok);
+            encode_header(out, EVENT_XID, zxid, ErrorCode::Ok);
             out.put(&event);
             out.put(&KeeperState::SyncConnected);
             out.put(&Some(path.clone()));
@@ -93,68 +97,68 @@ impl Server {
     ///
     /// At the first null list or null path of a one-shot watch, and for persistent watches with
     /// `optimized_watches`. The watches before the error stay set.
-    pub(crate) fn set_watches(&mut self, slot: Slot, request: &SetWatches2) -> Result<(), ErrorCode> {
+    pub(crate) fn set_watches(&mut self, slot: ConnectionSlot, request: &SetWatches2) -> Result<(), ErrorCode> {
         self.restore_one_shot_watches(slot, request)?;
         self.restore_persistent_watches(slot, request)
     }
 
-    fn restore_one_shot_watches(&mut self, slot: Slot, request: &SetWatches2) -> Result<(), ErrorCode> {
+    fn restore_one_shot_watches(&mut self, slot: ConnectionSlot, request: &SetWatches2) -> Result<(), ErrorCode> {
         let since = request.relative_zxid;
-        for path in paths(&request.data_watches)? {
-            let path = java::read(path?);
+        for path in non_null(&request.data_watches)? {
+            let path = java::decode_string(non_null(path)?);
             match self.tree.get(&path).map(|node| node.mzxid) {
                 None => self.send_missed_event(slot, &path, EventType::NodeDeleted),
                 Some(mzxid) if mzxid > since => self.send_missed_event(slot, &path, EventType::NodeDataChanged),
-                Some(_) => self.watches.add(List::Data, &path, slot, WatchMode::OneShot),
+                Some(_) => self.watches.add(WatchList::Data, &path, slot, WatchMode::OneShot),
             }
         }
-        for path in paths(&request.exist_watches)? {
-            let path = java::read(path?);
+        for path in non_null(&request.exist_watches)? {
+            let path = java::decode_string(non_null(path)?);
             match self.tree.get(&path) {
                 Some(_) => self.send_missed_event(slot, &path, EventType::NodeCreated),
-                None => self.watches.add(List::Data, &path, slot, WatchMode::OneShot),
+                None => self.watches.add(WatchList::Data, &path, slot, WatchMode::OneShot),
             }
         }
-        for path in paths(&request.child_watches)? {
-            let path = java::read(path?);
+        for path in non_null(&request.child_watches)? {
+            let path = java::decode_string(non_null(path)?);
             match self.tree.get(&path).map(|node| node.pzxid) {
                 None => self.send_missed_event(slot, &path, EventType::NodeDeleted),
                 Some(pzxid) if pzxid > since => self.send_missed_event(slot, &path, EventType::NodeChildrenChanged),
-                Some(_) => self.watches.add(List::Children, &path, slot, WatchMode::OneShot),
+                Some(_) => self.watches.add(WatchList::Children, &path, slot, WatchMode::OneShot),
             }
         }
         Ok(())
     }
 
-    fn restore_persistent_watches(&mut self, slot: Slot, request: &SetWatches2) -> Result<(), ErrorCode> {
+    fn restore_persistent_watches(&mut self, slot: ConnectionSlot, request: &SetWatches2) -> Result<(), ErrorCode> {
         if self.options.optimized_watches {
             // ZooKeeper's `WatchManagerOptimized` does not support persistent watches.
             for list in [&request.persistent_watches, &request.persistent_recursive_watches] {
-                if paths(list)?.next().is_some() {
+                if !non_null(list)?.is_empty() {
                     return Err(ErrorCode::MarshallingError);
                 }
             }
         }
         // `flatten` skips null paths, which real servers accept here as paths of missing nodes.
-        for path in paths(&request.persistent_watches)?.flatten() {
-            self.watches.add_persistent(&java::read(path), slot, WatchMode::Persistent);
+        for path in non_null(&request.persistent_watches)?.iter().flatten() {
+            self.watches.add_persistent(&java::decode_string(path), slot, WatchMode::Persistent);
         }
-        for path in paths(&request.persistent_recursive_watches)?.flatten() {
-            self.watches.add_persistent(&java::read(path), slot, WatchMode::PersistentRecursive);
+        for path in non_null(&request.persistent_recursive_watches)?.iter().flatten() {
+            self.watches.add_persistent(&java::decode_string(path), slot, WatchMode::PersistentRecursive);
         }
         Ok(())
     }
 
-    fn send_missed_event(&mut self, slot: Slot, path: &str, event: EventType) {
+    fn send_missed_event(&mut self, slot: ConnectionSlot, path: &str, event: EventType) {
         if self.options.withhold_replayed_events
             && self.tree.get(path).is_some_and(|node| !self.may_read(slot, &node.acl))
         {
             return;
         }
-        self.send_event(slot, &java::write(path), event, NO_ZXID);
+        self.send_event(slot, &java::encode_string(path), event, NO_ZXID);
     }
 
-    pub(crate) fn add_watch(&mut self, slot: Slot, request: &AddWatchRequest) -> Result<(), ErrorCode> {
+    pub(crate) fn add_watch(&mut self, slot: ConnectionSlot, request: &AddWatchRequest) -> Result<(), ErrorCode> {
         let mode = match request.mode {
             AddWatchMode::Persistent => WatchMode::Persistent,
             AddWatchMode::PersistentRecursive => WatchMode::PersistentRecursive,
@@ -165,49 +169,50 @@ impl Server {
         }
         // Real servers treat null as the path of a missing node.
         if let Some(path) = &request.path {
-            self.watches.add_persistent(&java::read(path), slot, mode);
+            self.watches.add_persistent(&java::decode_string(path), slot, mode);
         }
         Ok(())
     }
 
-    /// Handles `checkWatches` and `removeWatches`, which have the same records.
-    pub(crate) fn check_or_remove_watch(
+    pub(crate) fn check_watches(&self, slot: ConnectionSlot, request: &CheckWatchesRequest) -> Result<(), ErrorCode> {
+        let kind = request.watcher_type;
+        self.validate_watcher_type(kind)?;
+        // Before 3.9, the server fails internally on a null path and on some malformed ones.
+        let is_before_3_9 = self.options.version < Version::V3_9;
+        let Some(path) = &request.path else {
+            return Err(if is_before_3_9 { ErrorCode::MarshallingError } else { ErrorCode::NoWatcher });
+        };
+        let path = java::decode_string(path);
+        if is_before_3_9 && self.watches.check_fails_before_3_9(&path, kind) {
+            return Err(ErrorCode::MarshallingError);
+        }
+        if self.watches.contains(&path, slot, kind) { Ok(()) } else { Err(ErrorCode::NoWatcher) }
+    }
+
+    /// Handles `removeWatches`, which has the same record as `checkWatches`.
+    pub(crate) fn remove_watches(
         &mut self,
-        slot: Slot,
+        slot: ConnectionSlot,
         request: &CheckWatchesRequest,
-        should_remove: bool,
     ) -> Result<(), ErrorCode> {
         let kind = request.watcher_type;
-        let is_known = match kind {
+        self.validate_watcher_type(kind)?;
+        let path = request.path.as_ref().ok_or(ErrorCode::NoWatcher)?;
+        if self.watches.remove(&java::decode_string(path), slot, kind) { Ok(()) } else { Err(ErrorCode::NoWatcher) }
+    }
+
+    fn validate_watcher_type(&self, kind: WatcherType) -> Result<(), ErrorCode> {
+        let is_supported = match kind {
             WatcherType::Children | WatcherType::Data | WatcherType::Any => true,
             WatcherType::Persistent | WatcherType::PersistentRecursive => self.options.version >= Version::V3_9,
             _ => false,
         };
-        if !is_known {
-            return Err(ErrorCode::MarshallingError);
-        }
-        // Before 3.9, `checkWatches` fails internally on a null path and on some malformed ones.
-        let is_check_before_3_9 = self.options.version < Version::V3_9 && !should_remove;
-        let Some(path) = &request.path else {
-            return Err(if is_check_before_3_9 { ErrorCode::MarshallingError } else { ErrorCode::NoWatcher });
-        };
-        let path = java::read(path);
-        if is_check_before_3_9 && self.watches.fails_on(&path, kind) {
-            return Err(ErrorCode::MarshallingError);
-        }
-        let is_found = match should_remove {
-            true => self.watches.remove(&path, slot, kind),
-            false => self.watches.contains(&path, slot, kind),
-        };
-        if is_found { Ok(()) } else { Err(ErrorCode::NoWatcher) }
+        if is_supported { Ok(()) } else { Err(ErrorCode::MarshallingError) }
     }
 }
 
-/// Iterates over a path list of `setWatches`. Fails if the list is null, and yields an error for
-/// each null path.
-fn paths(list: &Option<Vec<Option<Text>>>) -> Result<impl Iterator<Item = Result<&Text, ErrorCode>>, ErrorCode> {
-    let list = list.as_ref().ok_or(ErrorCode::MarshallingError)?;
-    Ok(list.iter().map(|path| path.as_ref().ok_or(ErrorCode::MarshallingError)))
+fn non_null<T>(field: &Option<T>) -> Result<&T, ErrorCode> {
+    field.as_ref().ok_or(ErrorCode::MarshallingError)
 }
 
 #[cfg(test)]

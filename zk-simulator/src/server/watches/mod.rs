@@ -1,19 +1,17 @@
 //! The watches of all connections.
 //!
-//! As on real servers, there are two tables, also called lists. The data table has data, existence
-//! and recursive watches; the child table has child watches. A non-recursive persistent watch is in
-//! both. An entry maps a path and a connection to a set of [`WatchMode`]s. Versions differ:
+//! As on real servers, there are two tables. The data table has data, existence and recursive
+//! watches; the child table has child watches. A non-recursive persistent watch is in both. An
+//! entry maps a path and a connection to a set of [`WatchMode`]s. Versions differ:
 //!
 //! * 3.9 sends a connection one event per table, however many modes match.
 //! * 3.8 keeps only the mode that was set last, and puts recursive watches into both tables.
 //! * ClickHouse Keeper sends one event per matching mode.
 //!
-//! This module is the tables. `events` sends the events of changes, and handles requests that set
-//! or remove watches.
-//!
-//! A `Slot` identifies a connection. A `FixedMap` is a `HashMap` with a deterministic hasher.
+//! `events` sends the events of changes, and handles requests that set or remove watches.
 
 mod events;
+mod table;
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -22,11 +20,8 @@ use std::{
 
 use zk_proto::code::{EventType, WatcherType};
 
-use super::{
-    connections::Slot,
-    options::Version,
-    tree::{FixedMap, parent},
-};
+use super::{WatchList, connections::ConnectionSlot, options::Version};
+use table::{Modes, Table};
 
 /// The mode of a watch.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -43,163 +38,11 @@ impl WatchMode {
     const ALL: [Self; 3] = [Self::OneShot, Self::Persistent, Self::PersistentRecursive];
 }
 
-/// A set of modes.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-struct Modes(u8);
-
-impl Modes {
-    const EMPTY: Self = Self(0);
-
-    fn of(mode: WatchMode) -> Self {
-        Self(1 << mode as u8)
-    }
-
-    fn contains(self, mode: WatchMode) -> bool {
-        self.0 & Self::of(mode).0 != 0
-    }
-
-    fn with(self, mode: WatchMode) -> Self {
-        Self(self.0 | Self::of(mode).0)
-    }
-
-    fn without(self, mode: WatchMode) -> Self {
-        Self(self.0 & !Self::of(mode).0)
-    }
-}
-
-/// One of the two tables.
-#[derive(Debug, Default)]
-struct Table {
-    by_path: FixedMap<Arc<str>, BTreeMap<Slot, Modes>>,
-    by_connection: FixedMap<Slot, BTreeSet<Arc<str>>>,
-    recursive_count: usize,
-}
-
-impl Table {
-    fn modes(&self, path: &str, connection: Slot) -> Modes {
-        self.by_path.get(path).and_then(|watchers| watchers.get(&connection)).copied().unwrap_or_default()
-    }
-
-    /// Returns the connections that watch `path` in this mode.
-    fn watchers(&self, path: &str, mode: WatchMode) -> impl Iterator<Item = Slot> {
-        let entries = self.by_path.get(path).into_iter().flatten();
-        entries.filter(move |(_, modes)| modes.contains(mode)).map(|(connection, _)| *connection)
-    }
-
-    /// Replaces the modes of an entry. An empty set removes the entry.
-    fn set_modes(&mut self, path: &str, connection: Slot, modes: Modes) {
-        let before = self.modes(path, connection);
-        self.recursive_count += usize::from(modes.contains(WatchMode::PersistentRecursive));
-        self.recursive_count -= usize::from(before.contains(WatchMode::PersistentRecursive));
-        if modes == Modes::EMPTY {
-            self.forget(path, connection);
-            return;
-        }
-        if before == Modes::EMPTY {
-            // A new entry shares the path's allocation with other watchers, if there are any.
-            let path: Arc<str> = self.by_path.get_key_value(path).map_or_else(|| path.into(), |(path, _)| path.clone());
-            self.by_connection.entry(connection).or_default().insert(path.clone());
-            self.by_path.entry(path).or_default().insert(connection, modes);
-        } else if let Some(watchers) = self.by_path.get_mut(path) {
-            watchers.insert(connection, modes);
-        }
-    }
-
-    fn forget(&mut self, path: &str, connection: Slot) {
-        if let Some(watchers) = self.by_path.get_mut(path) {
-            watchers.remove(&connection);
-            if watchers.is_empty() {
-                self.by_path.remove(path);
-            }
-        }
-        if let Some(paths) = self.by_connection.get_mut(&connection) {
-            paths.remove(path);
-            if paths.is_empty() {
-                self.by_connection.remove(&connection);
-            }
-        }
-    }
-
-    fn forget_connection(&mut self, connection: Slot) {
-        for path in self.by_connection.get(&connection).cloned().unwrap_or_default() {
-            self.set_modes(&path, connection, Modes::EMPTY);
-        }
-    }
-
-    /// As [`fire`](Self::fire), but returns each mode separately, with the watched path: recursive
-    /// watches first, from the bottom up.
-    fn fire_per_mode(&mut self, path: &str, event: EventType) -> Vec<(String, Slot)> {
-        let mut matching = Vec::new();
-        if event != EventType::NodeChildrenChanged {
-            for watched in std::iter::successors(Some(path), |path| parent_path(path)) {
-                matching.push((watched, WatchMode::PersistentRecursive));
-            }
-        }
-        matching.push((path, WatchMode::OneShot));
-        matching.push((path, WatchMode::Persistent));
-
-        let mut reported = Vec::new();
-        for (watched, mode) in matching {
-            reported.extend(self.watchers(watched, mode).map(|connection| (watched.to_owned(), connection)));
-        }
-        // The one-shot watches are now used up.
-        let watchers: Vec<Slot> = self.by_path.get(path).into_iter().flatten().map(|(slot, _)| *slot).collect();
-        for connection in watchers {
-            self.set_modes(path, connection, self.modes(path, connection).without(WatchMode::OneShot));
-        }
-        reported
-    }
-
-    /// Returns the connections that get an event for `path`, and removes the one-shot watches that
-    /// fire.
-    fn fire(&mut self, path: &str, event: EventType) -> BTreeSet<Slot> {
-        let mut reported = BTreeSet::new();
-        let mut used_up = Vec::new();
-        for (connection, modes) in self.by_path.get(path).into_iter().flatten() {
-            // A recursive watch never reports `NodeChildrenChanged`, although 3.8 keeps it in the
-            // child table.
-            let is_suppressed =
-                *modes == Modes::of(WatchMode::PersistentRecursive) && event == EventType::NodeChildrenChanged;
-            if !is_suppressed {
-                reported.insert(*connection);
-            }
-            if modes.contains(WatchMode::OneShot) {
-                used_up.push((*connection, modes.without(WatchMode::OneShot)));
-            }
-        }
-        for (connection, modes) in used_up {
-            self.set_modes(path, connection, modes);
-        }
-        if self.recursive_count > 0 && event != EventType::NodeChildrenChanged {
-            for ancestor in std::iter::successors(parent_path(path), |path| parent_path(path)) {
-                reported.extend(self.watchers(ancestor, WatchMode::PersistentRecursive));
-            }
-        }
-        reported
-    }
-}
-
-/// Returns the parent's path: `/` for `/a`, and `None` for the root.
-fn parent_path(path: &str) -> Option<&str> {
-    match parent(path)? {
-        "" if path.len() > 1 => Some("/"),
-        "" => None,
-        parent => Some(parent),
-    }
-}
-
-/// Names one of the two tables.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum List {
-    Data,
-    Children,
-}
-
 /// One watch of one connection.
 pub(super) struct Watch {
-    pub(super) connection: Slot,
+    pub(super) connection: ConnectionSlot,
     pub(super) path: Arc<str>,
-    pub(super) list: List,
+    pub(super) list: WatchList,
     pub(super) mode: WatchMode,
 }
 
@@ -214,38 +57,38 @@ impl Watches {
         Self { version, data: Table::default(), children: Table::default() }
     }
 
-    fn table(&mut self, list: List) -> &mut Table {
+    fn table(&mut self, list: WatchList) -> &mut Table {
         match list {
-            List::Data => &mut self.data,
-            List::Children => &mut self.children,
+            WatchList::Data => &mut self.data,
+            WatchList::Children => &mut self.children,
         }
     }
 
-    /// Sets a watch in one of the lists.
-    pub(super) fn add(&mut self, list: List, path: &str, connection: Slot, mode: WatchMode) {
+    /// Sets a watch in one of the tables.
+    pub(super) fn add(&mut self, list: WatchList, path: &str, connection: ConnectionSlot, mode: WatchMode) {
         let replaces_modes = self.version < Version::V3_9;
         let table = self.table(list);
         let modes = if replaces_modes { Modes::EMPTY } else { table.modes(path, connection) };
         table.set_modes(path, connection, modes.with(mode));
     }
 
-    /// Sets a persistent watch in the lists that it belongs to.
-    pub(super) fn add_persistent(&mut self, path: &str, connection: Slot, mode: WatchMode) {
-        self.add(List::Data, path, connection, mode);
+    /// Sets a persistent watch in the tables that it belongs to.
+    pub(super) fn add_persistent(&mut self, path: &str, connection: ConnectionSlot, mode: WatchMode) {
+        self.add(WatchList::Data, path, connection, mode);
         if mode == WatchMode::Persistent || self.version < Version::V3_9 {
-            self.add(List::Children, path, connection, mode);
+            self.add(WatchList::Children, path, connection, mode);
         }
     }
 
     /// Returns whether a connection has such a watch.
-    pub(super) fn contains(&self, path: &str, connection: Slot, kind: WatcherType) -> bool {
+    pub(super) fn contains(&self, path: &str, connection: ConnectionSlot, kind: WatcherType) -> bool {
         if self.version < Version::V3_9 {
             // 3.8 finds the watches of any connection, but none on the empty path.
-            let any = |table: &Table| !path.is_empty() && table.by_path.contains_key(path);
+            let is_watched_in = |table: &Table| !path.is_empty() && table.by_path.contains_key(path);
             return match kind {
-                WatcherType::Children => any(&self.children),
-                WatcherType::Data => any(&self.data),
-                _ => any(&self.children) || any(&self.data),
+                WatcherType::Children => is_watched_in(&self.children),
+                WatcherType::Data => is_watched_in(&self.data),
+                _ => is_watched_in(&self.children) || is_watched_in(&self.data),
             };
         }
         let has = |table: &Table, mode| table.modes(path, connection).contains(mode);
@@ -261,7 +104,7 @@ impl Watches {
     /// Returns whether `checkWatches` fails internally in 3.8, which assumes that every non-empty
     /// path has a slash. So `a` always fails. `a/b` fails if the server searches its ancestors for
     /// recursive watches, and so reaches `a`.
-    pub(super) fn fails_on(&self, path: &str, kind: WatcherType) -> bool {
+    pub(super) fn check_fails_before_3_9(&self, path: &str, kind: WatcherType) -> bool {
         if path.is_empty() {
             return false;
         }
@@ -280,18 +123,18 @@ impl Watches {
     }
 
     /// Removes watches of a connection. Returns whether it had any.
-    pub(super) fn remove(&mut self, path: &str, connection: Slot, kind: WatcherType) -> bool {
+    pub(super) fn remove(&mut self, path: &str, connection: ConnectionSlot, kind: WatcherType) -> bool {
         let modes: &[WatchMode] = match kind {
-            // In 3.9, these types remove only one-shot watches. In 3.8, they reach the last arm.
-            WatcherType::Children | WatcherType::Data if self.version >= Version::V3_9 => &[WatchMode::OneShot],
+            WatcherType::Children | WatcherType::Data if self.version < Version::V3_9 => &WatchMode::ALL,
+            WatcherType::Children | WatcherType::Data => &[WatchMode::OneShot],
             WatcherType::Persistent => &[WatchMode::Persistent],
             WatcherType::PersistentRecursive => &[WatchMode::PersistentRecursive],
             _ => &WatchMode::ALL,
         };
-        let lists: &[List] = match kind {
-            WatcherType::Children => &[List::Children],
-            WatcherType::Data | WatcherType::PersistentRecursive => &[List::Data],
-            _ => &[List::Children, List::Data],
+        let lists: &[WatchList] = match kind {
+            WatcherType::Children => &[WatchList::Children],
+            WatcherType::Data | WatcherType::PersistentRecursive => &[WatchList::Data],
+            _ => &[WatchList::Children, WatchList::Data],
         };
         let mut is_removed = false;
         for list in lists {
@@ -307,39 +150,44 @@ impl Watches {
     }
 
     /// Returns the connections that get an event, and removes the one-shot watches that fire.
-    pub(super) fn fire(&mut self, list: List, path: &str, event: EventType) -> BTreeSet<Slot> {
+    pub(super) fn fire(&mut self, list: WatchList, path: &str, event: EventType) -> BTreeSet<ConnectionSlot> {
         self.table(list).fire(path, event)
     }
 
     /// Returns the connections to which ClickHouse Keeper sends an event, with the path in each.
-    pub(super) fn fire_per_mode(&mut self, list: List, path: &str, event: EventType) -> Vec<(String, Slot)> {
+    pub(super) fn fire_per_mode(
+        &mut self,
+        list: WatchList,
+        path: &str,
+        event: EventType,
+    ) -> Vec<(String, ConnectionSlot)> {
         self.table(list).fire_per_mode(path, event)
     }
 
-    pub(super) fn forget_connection(&mut self, connection: Slot) {
+    pub(super) fn forget_connection(&mut self, connection: ConnectionSlot) {
         self.data.forget_connection(connection);
         self.children.forget_connection(connection);
     }
 
-    /// Returns the number of entries in both lists.
+    /// Returns the number of entries in both tables.
     pub(super) fn len(&self) -> usize {
         [&self.data, &self.children].iter().flat_map(|table| table.by_connection.values()).map(BTreeSet::len).sum()
     }
 
-    /// Returns the paths in the data list by connection, for the four-letter words.
-    pub(super) fn data_by_connection(&self) -> BTreeMap<Slot, &BTreeSet<Arc<str>>> {
+    /// Returns the paths in the data table by connection, for the four-letter words.
+    pub(super) fn data_by_connection(&self) -> BTreeMap<ConnectionSlot, &BTreeSet<Arc<str>>> {
         self.data.by_connection.iter().map(|(connection, paths)| (*connection, paths)).collect()
     }
 
-    /// Returns the connections in the data list by path.
-    pub(super) fn data_by_path(&self) -> BTreeMap<&str, Vec<Slot>> {
+    /// Returns the connections in the data table by path.
+    pub(super) fn data_by_path(&self) -> BTreeMap<&str, Vec<ConnectionSlot>> {
         self.data.by_path.iter().map(|(path, watchers)| (&**path, watchers.keys().copied().collect())).collect()
     }
 
     /// Returns all watches.
     pub(super) fn all(&self) -> Vec<Watch> {
         let mut all = Vec::new();
-        for (list, table) in [(List::Data, &self.data), (List::Children, &self.children)] {
+        for (list, table) in [(WatchList::Data, &self.data), (WatchList::Children, &self.children)] {
             for (path, watchers) in &table.by_path {
                 for (connection, modes) in watchers {
                     let modes = WatchMode::ALL.into_iter().filter(|mode| modes.contains(*mode));
@@ -356,17 +204,17 @@ mod tests {
     use super::*;
     use EventType::{NodeChildrenChanged, NodeDataChanged};
 
-    const ME: Slot = Slot(0);
-    const OTHER: Slot = Slot(1);
+    const ME: ConnectionSlot = ConnectionSlot(0);
+    const OTHER: ConnectionSlot = ConnectionSlot(1);
 
     #[test]
     fn keeper_sends_an_event_for_each_mode_with_the_watched_path() {
         let mut watches = Watches::new(Version::Keeper26);
         watches.add_persistent("/a", ME, WatchMode::PersistentRecursive);
         watches.add_persistent("/a/b", ME, WatchMode::Persistent);
-        watches.add(List::Data, "/a/b", ME, WatchMode::OneShot);
+        watches.add(WatchList::Data, "/a/b", ME, WatchMode::OneShot);
         let mut fire = |event| -> Vec<String> {
-            watches.fire_per_mode(List::Data, "/a/b", event).into_iter().map(|(path, _)| path).collect()
+            watches.fire_per_mode(WatchList::Data, "/a/b", event).into_iter().map(|(path, _)| path).collect()
         };
 
         assert_eq!(fire(NodeDataChanged), ["/a", "/a/b", "/a/b"]);
@@ -378,14 +226,15 @@ mod tests {
         for (version, expected) in [(Version::V3_8, 1), (Version::V3_9, 3)] {
             let mut watches = Watches::new(version);
             watches.add_persistent("/a", ME, WatchMode::Persistent);
-            watches.add(List::Data, "/a", ME, WatchMode::OneShot);
+            watches.add(WatchList::Data, "/a", ME, WatchMode::OneShot);
 
             // Of three changes, a one-shot watch reports one and a persistent watch all.
-            let reported = (0..3).filter(|_| watches.fire(List::Data, "/a", NodeDataChanged).contains(&ME)).count();
+            let reported =
+                (0..3).filter(|_| watches.fire(WatchList::Data, "/a", NodeDataChanged).contains(&ME)).count();
 
             assert_eq!(reported, expected, "{version:?}");
             // The one-shot data watch has not affected the entry in the child table.
-            assert_eq!(watches.fire(List::Children, "/a", NodeChildrenChanged), [ME].into(), "{version:?}");
+            assert_eq!(watches.fire(WatchList::Children, "/a", NodeChildrenChanged), [ME].into(), "{version:?}");
         }
     }
 
@@ -419,7 +268,9 @@ mod tests {
     #[test]
     fn the_search_of_3_8_fails_on_a_path_without_a_slash() {
         let mut watches = Watches::new(Version::V3_8);
-        let fails = |watches: &Watches| ["a", "a/b", "/a", ""].map(|path| watches.fails_on(path, WatcherType::Any));
+        let fails = |watches: &Watches| {
+            ["a", "a/b", "/a", ""].map(|path| watches.check_fails_before_3_9(path, WatcherType::Any))
+        };
         assert_eq!(fails(&watches), [true, false, false, false]);
 
         // Any recursive watch makes the server search the ancestors of `a/b`.
@@ -434,7 +285,7 @@ mod tests {
     fn the_search_of_3_8_finds_watches_of_all_connections_except_on_the_empty_path() {
         let mut watches = Watches::new(Version::V3_8);
         for path in ["/a", ""] {
-            watches.add(List::Data, path, OTHER, WatchMode::OneShot);
+            watches.add(WatchList::Data, path, OTHER, WatchMode::OneShot);
         }
 
         assert!(watches.contains("/a", ME, WatcherType::Data));

@@ -14,8 +14,8 @@ use zk_proto::{
 };
 
 use super::{
-    multi::{self, Refusal},
-    prepare::{Change, Create, Kind, Operation, Preparation},
+    multi::{self, MalformedMulti},
+    prepare::{Change, Create, CreateKind, Operation, WriteValidator},
     txn::{Action, Txn},
 };
 use crate::server::{Server, connections::identities::Identity, options::Version};
@@ -27,7 +27,7 @@ impl Server {
     ///
     /// When the request is malformed, and the imitated version refuses it without using a zxid.
     /// Every other failure is an `Ok` transaction that records the error.
-    pub(crate) fn decide(
+    pub(crate) fn txn_for_write(
         &self,
         session: SessionId,
         identities: &[Identity],
@@ -40,30 +40,30 @@ impl Server {
             OpCode::CreateSession => Action::Failure(ErrorCode::MarshallingError),
             _ => self.decide_one(session, identities, op, body)?,
         };
-        Ok(self.txn(session, action))
+        Ok(self.next_txn(session, action))
     }
 
     /// Returns the transaction that creates a session.
-    pub(crate) fn decide_begin(&self, session: SessionId, timeout_ms: i32) -> Txn {
-        self.txn(session, Action::Begin { timeout_ms })
+    pub(crate) fn create_session_txn(&self, session: SessionId, timeout_ms: i32) -> Txn {
+        self.next_txn(session, Action::CreateSession { timeout_ms })
     }
 
     /// Returns the transaction that ends a session and deletes its ephemeral nodes. Returns `None`
     /// for an unknown session, and for a local one, which needs no transaction.
-    pub(crate) fn decide_end(&mut self, session: SessionId) -> Option<Txn> {
+    pub(crate) fn close_session_txn(&mut self, session: SessionId) -> Option<Txn> {
         let found = self.sessions.get(session).filter(|session| !session.is_local)?;
         let mut ephemerals: Vec<_> = found.ephemerals.iter().cloned().collect();
         self.shuffle.apply(&mut ephemerals);
-        Some(self.txn(session, Action::End { ephemerals }))
+        Some(self.next_txn(session, Action::CloseSession { ephemerals }))
     }
 
     /// Returns the transaction that deletes an expired container or TTL node. It has no session.
-    pub(crate) fn decide_reaping(&self, path: &Arc<str>) -> Txn {
-        self.txn(SessionId(0), Action::Change(Change::Delete { path: path.as_ref().to_owned() }))
+    pub(crate) fn reaping_txn(&self, path: &Arc<str>) -> Txn {
+        self.next_txn(SessionId(0), Action::Change(Change::Delete { path: path.as_ref().to_owned() }))
     }
 
     /// Wraps an action in a transaction with the next zxid.
-    pub(crate) fn txn(&self, session: SessionId, action: Action) -> Txn {
+    pub(crate) fn next_txn(&self, session: SessionId, action: Action) -> Txn {
         Txn { zxid: Zxid(self.zxid.0.wrapping_add(1)), wall_ms: self.wall_ms(), session, action }
     }
 
@@ -80,24 +80,24 @@ impl Server {
             return if takes_zxid { Ok(MALFORMED) } else { Err(ErrorCode::MarshallingError) };
         };
         // Checks permissions and versions against the tree, like `PrepRequestProcessor`.
-        let prepared = Preparation::new(&self.tree, &self.options, session, identities).prepare(&operation);
+        let prepared = WriteValidator::new(&self.tree, &self.options, session, identities).prepare(&operation);
         Ok(prepared.map_or_else(Action::Failure, Action::Change))
     }
 
     fn decide_multi(&self, session: SessionId, identities: &[Identity], body: Bytes) -> Result<Action, ErrorCode> {
-        let request = Decoder::new(body).get::<MultiRequest>().map_err(|_| Refusal::WithZxid);
-        let operations = match request.and_then(|request| multi::operations(request, &self.options)) {
+        let request = Decoder::new(body).get::<MultiRequest>().map_err(|_| MalformedMulti::TakesZxid);
+        let operations = match request.and_then(|request| multi::parse_operations(request, &self.options)) {
             Ok(operations) => operations,
-            Err(Refusal::WithZxid) => return Ok(MALFORMED),
-            Err(Refusal::WithoutZxid) => return Err(ErrorCode::MarshallingError),
+            Err(MalformedMulti::TakesZxid) => return Ok(MALFORMED),
+            Err(MalformedMulti::TakesNoZxid) => return Err(ErrorCode::MarshallingError),
         };
-        let mut preparation = Preparation::new(&self.tree, &self.options, session, identities);
+        let mut validator = WriteValidator::new(&self.tree, &self.options, session, identities);
         let mut changes = Vec::with_capacity(operations.len());
         for operation in &operations {
-            match preparation.prepare(operation) {
+            match validator.prepare(operation) {
                 Ok(change) => {
                     // Lets the later operations see this change, which is not in the tree yet.
-                    preparation.record_pending(&change);
+                    validator.record_pending(&change);
                     changes.push(change);
                 }
                 Err(ErrorCode::MarshallingError) => return Ok(MALFORMED),
@@ -116,7 +116,7 @@ fn decode(op: OpCode, body: Bytes) -> Result<Operation, DecodeError> {
     Ok(match op {
         OpCode::CreateTtl => {
             let CreateTtlRequest { path, data, acl, mode, ttl } = body.get()?;
-            Operation::Create(Create { kind: Kind::Ttl, path, data, acl, mode, ttl })
+            Operation::Create(Create { kind: CreateKind::Ttl, path, data, acl, mode, ttl })
         }
         OpCode::Delete => Operation::Delete(body.get()?),
         OpCode::SetData => Operation::SetData(body.get()?),
@@ -127,9 +127,9 @@ fn decode(op: OpCode, body: Bytes) -> Result<Operation, DecodeError> {
         _ => {
             let CreateRequest { path, data, acl, mode } = body.get()?;
             let kind = match op {
-                OpCode::Create2 => Kind::WithStat,
-                OpCode::CreateContainer => Kind::Container,
-                _ => Kind::Plain,
+                OpCode::Create2 => CreateKind::WithStat,
+                OpCode::CreateContainer => CreateKind::Container,
+                _ => CreateKind::Plain,
             };
             Operation::Create(Create { kind, path, data, acl, mode, ttl: -1 })
         }

@@ -17,17 +17,16 @@ use zk_proto::{
 };
 
 use super::{
-    Server,
-    requests::answer::Answer,
+    Server, WatchList,
+    requests::answer::ReplyBody,
     tree::{Creation, node::Owner, parent},
-    watches::List,
 };
-use prepare::{Change, Kind};
+use prepare::{Change, CreateKind};
 use txn::{Action, Txn};
 
 impl Server {
     /// Applies the next transaction. Returns the answer.
-    pub(super) fn apply_txn(&mut self, txn: Txn) -> Result<Answer<'static>, ErrorCode> {
+    pub(super) fn apply_txn(&mut self, txn: Txn) -> Result<ReplyBody<'static>, ErrorCode> {
         self.statistics.largest_transaction = self.statistics.largest_transaction.max(txn.logged_bytes());
         if let Some(history) = &mut self.history {
             history.push(&txn, self.now);
@@ -35,17 +34,17 @@ impl Server {
         let Txn { zxid, wall_ms, session, action } = txn;
         self.zxid = zxid;
         match action {
-            Action::Begin { timeout_ms } => {
+            Action::CreateSession { timeout_ms } => {
                 self.sessions.add(session, timeout_ms);
-                Ok(Answer::Nothing)
+                Ok(ReplyBody::Empty)
             }
-            Action::End { ephemerals } => {
+            Action::CloseSession { ephemerals } => {
                 self.sessions.remove(session);
                 for path in ephemerals {
                     // This cannot fail: the transaction lists only nodes that exist.
                     _ = self.delete(&path, zxid);
                 }
-                Ok(Answer::Nothing)
+                Ok(ReplyBody::Empty)
             }
             Action::Change(change) => self.apply(change, zxid, wall_ms),
             Action::Multi(changes) => {
@@ -53,19 +52,19 @@ impl Server {
                     let op = multi::result_type(&change, self.options.version);
                     self.apply(change, zxid, wall_ms).map(|answer| (op, answer))
                 });
-                results.collect::<Result<_, _>>().map(Answer::Multi)
+                results.collect::<Result<_, _>>().map(ReplyBody::Multi)
             }
             Action::Failure(error) => Err(error),
-            Action::FailedMulti { len, at, error } => Ok(multi::failed(len, at, error)),
+            Action::FailedMulti { len, at, error } => Ok(multi::failure_results(len, at, error)),
         }
     }
 
     /// Applies a change that has passed all checks. It fails only if this server has a bug.
-    fn apply(&mut self, change: Change, zxid: Zxid, time: i64) -> Result<Answer<'static>, ErrorCode> {
+    fn apply(&mut self, change: Change, zxid: Zxid, time: i64) -> Result<ReplyBody<'static>, ErrorCode> {
         let answer = match change {
             Change::Create { kind, path, data, acl, owner, parent_cversion } => {
                 let path: std::sync::Arc<str> = path.into();
-                let acl = self.tree.intern(acl);
+                let acl = self.tree.intern_acl(acl);
                 let creation = Creation { path: path.clone(), data, acl: acl.clone(), owner, parent_cversion };
                 let created = self.tree.create(creation, zxid, time);
                 let (stat, parent_acl) = created.ok_or(ErrorCode::DataInconsistency)?;
@@ -76,26 +75,26 @@ impl Server {
                         *peak = session.ephemeral_bytes.max(*peak);
                     }
                 }
-                self.fire(List::Data, &path, EventType::NodeCreated, &acl, zxid);
-                self.fire(List::Children, parent_of(&path), EventType::NodeChildrenChanged, &parent_acl, zxid);
+                self.fire(WatchList::Data, &path, EventType::NodeCreated, &acl, zxid);
+                self.fire(WatchList::Children, parent_of(&path), EventType::NodeChildrenChanged, &parent_acl, zxid);
                 // The reply to the original `create` opcode has no `Stat`.
-                Answer::Created(path, (kind != Kind::Plain).then_some(stat))
+                ReplyBody::Created(path, (kind != CreateKind::Plain).then_some(stat))
             }
             Change::Delete { path } => {
                 self.delete(&path, zxid).ok_or(ErrorCode::DataInconsistency)?;
-                Answer::Nothing
+                ReplyBody::Empty
             }
             Change::SetData { path, data, version } => {
                 let changed = self.tree.set_data(&path, data, version, zxid, time);
                 let (stat, acl) = changed.ok_or(ErrorCode::DataInconsistency)?;
-                self.fire(List::Data, &path, EventType::NodeDataChanged, &acl, zxid);
-                Answer::Stat(stat)
+                self.fire(WatchList::Data, &path, EventType::NodeDataChanged, &acl, zxid);
+                ReplyBody::Stat(stat)
             }
             Change::SetAcl { path, acl, version } => {
-                let acl = self.tree.intern(acl);
-                Answer::Stat(self.tree.set_acl(&path, acl, version).ok_or(ErrorCode::DataInconsistency)?)
+                let acl = self.tree.intern_acl(acl);
+                ReplyBody::Stat(self.tree.set_acl(&path, acl, version).ok_or(ErrorCode::DataInconsistency)?)
             }
-            Change::Check => Answer::Nothing,
+            Change::Check => ReplyBody::Empty,
         };
         Ok(answer)
     }
@@ -109,7 +108,7 @@ impl Server {
             }
         }
         self.fire_deleted(path, &deleted.acl, zxid);
-        self.fire(List::Children, parent_of(path), EventType::NodeChildrenChanged, &deleted.parent_acl, zxid);
+        self.fire(WatchList::Children, parent_of(path), EventType::NodeChildrenChanged, &deleted.parent_acl, zxid);
         Some(())
     }
 }

@@ -9,19 +9,19 @@ use zk_proto::{
     record::{CreateRequest, CreateTtlRequest, MultiEntry, MultiOp, MultiRequest},
 };
 
-use super::prepare::{Change, Create, Kind, Operation};
+use super::prepare::{Change, Create, CreateKind, Operation};
 use crate::server::{
     options::{Options, Version},
-    requests::answer::Answer,
+    requests::answer::ReplyBody,
 };
 
 const NO_TTL: i64 = -1;
 
-/// A multi that is refused as malformed. The variants say whether it still consumes a zxid.
+/// A multi that is refused as a whole.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Refusal {
-    WithZxid,
-    WithoutZxid,
+pub(crate) enum MalformedMulti {
+    TakesZxid,
+    TakesNoZxid,
 }
 
 /// Returns whether a multi or multiRead can contain this operation.
@@ -42,45 +42,43 @@ fn is_read(op: &MultiOp) -> bool {
 /// # Errors
 ///
 /// When a multi cannot contain one of them.
-pub(crate) fn operations(request: MultiRequest, options: &Options) -> Result<Vec<Operation>, Refusal> {
+pub(crate) fn parse_operations(request: MultiRequest, options: &Options) -> Result<Vec<Operation>, MalformedMulti> {
     if request.entries.first().is_some_and(|entry| is_read(&entry.body)) {
         // A read always makes the multi fail. But after leading reads, a real server still decodes
         // the first write, and an error in that write takes precedence.
         if let Some(first_write) = request.entries.into_iter().find(|entry| !is_read(&entry.body)) {
-            operation(first_write, options)?;
+            parse_operation(first_write, options)?;
         }
-        return Err(Refusal::WithZxid);
+        return Err(MalformedMulti::TakesZxid);
     }
     let mut operations = Vec::with_capacity(request.entries.len());
     for entry in request.entries {
-        operations.push(operation(entry, options)?);
+        operations.push(parse_operation(entry, options)?);
     }
     // Real servers check all paths before they begin, and fail on null.
-    if operations.iter().any(Operation::has_null_path) { Err(Refusal::WithZxid) } else { Ok(operations) }
+    if operations.iter().any(Operation::has_null_path) { Err(MalformedMulti::TakesZxid) } else { Ok(operations) }
 }
 
 /// Converts one entry of a multi, which must be a write.
-fn operation(entry: MultiEntry<MultiOp>, options: &Options) -> Result<Operation, Refusal> {
+fn parse_operation(entry: MultiEntry<MultiOp>, options: &Options) -> Result<Operation, MalformedMulti> {
     let op = entry.header.op;
     let needs_3_5 = matches!(op, OpCode::Create2 | OpCode::CreateContainer | OpCode::CreateTtl);
     if needs_3_5 && options.version < Version::V3_5 {
-        return Err(Refusal::WithZxid);
+        return Err(MalformedMulti::TakesZxid);
     }
+    // 3.5 and 3.8 notice a missing TTL only when they check the operation against the tree.
+    let defers_ttl_check = (Version::V3_5..Version::V3_9).contains(&options.version);
     Ok(match entry.body {
-        // The mode needs a TTL, but this record has none. 3.5 and 3.8 notice that only later, when
-        // they check the operation against the tree.
-        MultiOp::Create(request)
-            if request.mode.has_ttl() && (Version::V3_5..Version::V3_9).contains(&options.version) =>
-        {
-            Operation::WithoutTtl(request.path)
+        MultiOp::Create(request) if request.mode.has_ttl() && defers_ttl_check => {
+            Operation::CreateWithMissingTtl(request.path)
         }
-        MultiOp::Create(request) => Operation::Create(create(op, request, options.version)?),
+        MultiOp::Create(request) => Operation::Create(parse_create(op, request, options.version)?),
         MultiOp::CreateTtl(request) => {
             // If the mode takes no TTL, the request's TTL is ignored.
             let (kind, ttl) = match request.mode {
-                mode if mode.has_ttl() => (Kind::Ttl, request.ttl),
-                CreateMode::Container => (Kind::Container, NO_TTL),
-                _ => (Kind::Plain, NO_TTL),
+                mode if mode.has_ttl() => (CreateKind::Ttl, request.ttl),
+                CreateMode::Container => (CreateKind::Container, NO_TTL),
+                _ => (CreateKind::Plain, NO_TTL),
             };
             let CreateTtlRequest { path, data, acl, mode, .. } = request;
             Operation::Create(Create { kind, path, data, acl, mode, ttl })
@@ -88,27 +86,35 @@ fn operation(entry: MultiEntry<MultiOp>, options: &Options) -> Result<Operation,
         MultiOp::Delete(request) => Operation::Delete(request),
         MultiOp::SetData(request) => Operation::SetData(request),
         MultiOp::Check(request) => Operation::Check(request),
-        _ => return Err(Refusal::WithZxid),
+        _ => return Err(MalformedMulti::TakesZxid),
     })
 }
 
 /// Returns the meaning of a create, create2 or createContainer.
-fn create(op: OpCode, request: CreateRequest, version: Version) -> Result<Create, Refusal> {
+fn parse_create(op: OpCode, request: CreateRequest, version: Version) -> Result<Create, MalformedMulti> {
     let CreateRequest { path, data, acl, mode } = request;
     let kind = match version {
         Version::Keeper | Version::V3_4 | Version::V3_5 | Version::V3_8 => match mode {
-            CreateMode::Container => Kind::Container,
-            _ => Kind::Plain,
+            CreateMode::Container => CreateKind::Container,
+            _ => CreateKind::Plain,
         },
-        // The arms are in the order of the real server's checks.
-        Version::V3_9 | Version::Keeper26 => match (mode, op) {
-            (CreateMode::Unknown(_), _) => return Err(Refusal::WithZxid),
-            _ if acl.is_none() => return Err(Refusal::WithoutZxid),
-            _ if mode.has_ttl() => return Err(Refusal::WithZxid),
-            (CreateMode::Container, _) | (_, OpCode::CreateContainer) => Kind::Container,
-            (_, OpCode::Create2) => Kind::WithStat,
-            _ => Kind::Plain,
-        },
+        Version::V3_9 | Version::Keeper26 => {
+            // The checks are in the order of the real server.
+            if matches!(mode, CreateMode::Unknown(_)) {
+                return Err(MalformedMulti::TakesZxid);
+            }
+            if acl.is_none() {
+                return Err(MalformedMulti::TakesNoZxid);
+            }
+            if mode.has_ttl() {
+                return Err(MalformedMulti::TakesZxid);
+            }
+            match (mode, op) {
+                (CreateMode::Container, _) | (_, OpCode::CreateContainer) => CreateKind::Container,
+                (_, OpCode::Create2) => CreateKind::WithStat,
+                _ => CreateKind::Plain,
+            }
+        }
     };
     Ok(Create { kind, path, data, acl, mode, ttl: NO_TTL })
 }
@@ -116,10 +122,10 @@ fn create(op: OpCode, request: CreateRequest, version: Version) -> Result<Create
 /// Returns the type of a change's result, which follows from the change and not from the request.
 pub(crate) fn result_type(change: &Change, version: Version) -> OpCode {
     match change {
-        Change::Create { kind: Kind::Container, .. } if version == Version::Keeper26 => OpCode::CreateContainer,
-        Change::Create { kind: Kind::Ttl, .. } if version == Version::Keeper26 => OpCode::CreateTtl,
-        Change::Create { kind: Kind::Plain, .. } => OpCode::Create,
-        Change::Create { kind: Kind::WithStat | Kind::Container | Kind::Ttl, .. } => OpCode::Create2,
+        Change::Create { kind: CreateKind::Container, .. } if version == Version::Keeper26 => OpCode::CreateContainer,
+        Change::Create { kind: CreateKind::Ttl, .. } if version == Version::Keeper26 => OpCode::CreateTtl,
+        Change::Create { kind: CreateKind::Plain, .. } => OpCode::Create,
+        Change::Create { kind: CreateKind::WithStat | CreateKind::Container | CreateKind::Ttl, .. } => OpCode::Create2,
         Change::Delete { .. } => OpCode::Delete,
         Change::SetData { .. } => OpCode::SetData,
         Change::SetAcl { .. } => OpCode::SetAcl,
@@ -129,13 +135,13 @@ pub(crate) fn result_type(change: &Change, version: Version) -> OpCode {
 
 /// Returns the results of a multi of `len` operations that failed at index `at`. Nothing was
 /// applied, so every result is an error record. Those before `at` have the code `Ok`.
-pub(crate) fn failed(len: usize, at: usize, error: ErrorCode) -> Answer<'static> {
+pub(crate) fn failure_results(len: usize, at: usize, error: ErrorCode) -> ReplyBody<'static> {
     let result = |position: usize| match position.cmp(&at) {
         std::cmp::Ordering::Less => ErrorCode::Ok,
         std::cmp::Ordering::Equal => error,
         std::cmp::Ordering::Greater => ErrorCode::RuntimeInconsistency,
     };
-    Answer::Multi((0..len).map(|position| (OpCode::Error, Answer::Error(result(position)))).collect())
+    ReplyBody::Multi((0..len).map(|position| (OpCode::Error, ReplyBody::Error(result(position)))).collect())
 }
 
 #[cfg(test)]
@@ -149,18 +155,22 @@ mod tests {
     fn version_3_9_checks_the_mode_before_the_acl_and_the_ttl_after_it() {
         let outcome = |mode: CreateMode, acl: Option<Vec<Acl>>| {
             let request = CreateRequest { path: text("/a"), data: None, acl, mode };
-            create(OpCode::Create, request, Version::V3_9).map(|create| create.kind).err()
+            parse_create(OpCode::Create, request, Version::V3_9).map(|create| create.kind).err()
         };
         struct Case {
             mode: CreateMode,
             acl: Option<Vec<Acl>>,
-            expected: Option<Refusal>,
+            expected: Option<MalformedMulti>,
         }
         let cases = [
-            Case { mode: CreateMode::Unknown(7), acl: None, expected: Some(Refusal::WithZxid) },
-            Case { mode: CreateMode::PersistentWithTtl, acl: None, expected: Some(Refusal::WithoutZxid) },
-            Case { mode: CreateMode::Container, acl: None, expected: Some(Refusal::WithoutZxid) },
-            Case { mode: CreateMode::PersistentWithTtl, acl: Some(Acl::open()), expected: Some(Refusal::WithZxid) },
+            Case { mode: CreateMode::Unknown(7), acl: None, expected: Some(MalformedMulti::TakesZxid) },
+            Case { mode: CreateMode::PersistentWithTtl, acl: None, expected: Some(MalformedMulti::TakesNoZxid) },
+            Case { mode: CreateMode::Container, acl: None, expected: Some(MalformedMulti::TakesNoZxid) },
+            Case {
+                mode: CreateMode::PersistentWithTtl,
+                acl: Some(Acl::open()),
+                expected: Some(MalformedMulti::TakesZxid),
+            },
             Case { mode: CreateMode::Container, acl: Some(Acl::open()), expected: None },
         ];
         for Case { mode, acl, expected } in cases {
@@ -176,18 +186,18 @@ mod tests {
             let request = CreateRequest { path: text("/a"), data: None, acl, mode: CreateMode::Persistent };
             entry(OpCode::Create, MultiOp::Create(request))
         };
-        // Each multi is refused. `WithoutZxid` shows that the null ACL was noticed first, and
-        // `WithZxid` that the read was.
+        // Each multi is refused. `TakesNoZxid` shows that the null ACL was noticed first, and
+        // `TakesZxid` that the read was.
         let table = [
-            (vec![read()], Refusal::WithZxid),
-            (vec![read(), write(Some(Acl::open()))], Refusal::WithZxid),
-            (vec![read(), write(None)], Refusal::WithoutZxid),
-            (vec![write(Some(Acl::open())), read(), write(None)], Refusal::WithZxid),
+            (vec![read()], MalformedMulti::TakesZxid),
+            (vec![read(), write(Some(Acl::open()))], MalformedMulti::TakesZxid),
+            (vec![read(), write(None)], MalformedMulti::TakesNoZxid),
+            (vec![write(Some(Acl::open())), read(), write(None)], MalformedMulti::TakesZxid),
         ];
 
         for (entries, expected) in table {
             let request = MultiRequest { entries, ..MultiRequest::default() };
-            assert_eq!(operations(request.clone(), &Options::default()).err(), Some(expected), "{request:?}");
+            assert_eq!(parse_operations(request.clone(), &Options::default()).err(), Some(expected), "{request:?}");
         }
     }
 

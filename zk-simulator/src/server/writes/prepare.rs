@@ -3,9 +3,6 @@
 //! Preparing changes nothing. The operations of a multi are checked one after the other, against
 //! the tree with the changes of the earlier ones. They are applied only if all pass. Only quotas
 //! are checked against the unchanged tree.
-//!
-//! This simulated server can imitate several ZooKeeper releases, and ClickHouse Keeper
-//! (`is_keeper`, `Version::Keeper26`).
 
 use std::{borrow::Cow, collections::BTreeMap};
 
@@ -24,7 +21,7 @@ use crate::server::{
     java,
     options::{Options, Version},
     tree::{
-        Tree, acls, is_special,
+        Tree, acls, is_system_node,
         node::{AclList, MAX_TTL_MS, Owner},
         parent,
     },
@@ -40,7 +37,7 @@ pub(crate) enum Operation {
     Reconfig,
     /// A create in a multi whose mode needs a TTL, but whose record has none. 3.8 refuses it only
     /// after the earlier operations have passed their checks.
-    WithoutTtl(Option<Text>),
+    CreateWithMissingTtl(Option<Text>),
 }
 
 impl Operation {
@@ -51,7 +48,7 @@ impl Operation {
             Self::SetData(request) => &request.path,
             Self::SetAcl(request) => &request.path,
             Self::Check(request) => &request.path,
-            Self::WithoutTtl(path) => path,
+            Self::CreateWithMissingTtl(path) => path,
             Self::Reconfig => return false,
         };
         path.is_none()
@@ -60,7 +57,7 @@ impl Operation {
 
 /// A node to create, by any of the four operations for that.
 pub(crate) struct Create {
-    pub(crate) kind: Kind,
+    pub(crate) kind: CreateKind,
     pub(crate) path: Option<Text>,
     pub(crate) data: Option<Bytes>,
     pub(crate) acl: Option<Vec<Acl>>,
@@ -71,7 +68,7 @@ pub(crate) struct Create {
 
 /// The kind of create, which decides how the mode is read and what the reply contains.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Kind {
+pub(crate) enum CreateKind {
     Plain,
     WithStat,
     Container,
@@ -81,18 +78,18 @@ pub(crate) enum Kind {
 /// A change that is certain to succeed.
 #[derive(Clone, Debug)]
 pub(crate) enum Change {
-    Create { kind: Kind, path: String, data: Option<Bytes>, acl: AclList, owner: Owner, parent_cversion: i32 },
+    Create { kind: CreateKind, path: String, data: Option<Bytes>, acl: AclList, owner: Owner, parent_cversion: i32 },
     Delete { path: String },
     SetData { path: String, data: Option<Bytes>, version: i32 },
     SetAcl { path: String, acl: AclList, version: i32 },
     Check,
 }
 
-/// The facts about a node that checks need.
+/// The state of a node that checks need.
 #[derive(Clone)]
-struct NodeFacts {
+struct NodeState {
     version: i32,
-    cversion: i32,
+    sequence_counter: i32,
     aversion: i32,
     owner: Owner,
     children: usize,
@@ -101,16 +98,16 @@ struct NodeFacts {
 }
 
 /// Checks one write, or the operations of one multi, on behalf of a session.
-pub(crate) struct Preparation<'a> {
+pub(crate) struct WriteValidator<'a> {
     tree: &'a Tree,
     options: &'a Options,
     session: SessionId,
     identities: &'a [Identity],
     /// The nodes as earlier operations of the multi leave them. `None` marks a deleted node.
-    pending: BTreeMap<String, Option<NodeFacts>>,
+    pending: BTreeMap<String, Option<NodeState>>,
 }
 
-impl<'a> Preparation<'a> {
+impl<'a> WriteValidator<'a> {
     pub(crate) fn new(tree: &'a Tree, options: &'a Options, session: SessionId, identities: &'a [Identity]) -> Self {
         Self { tree, options, session, identities, pending: BTreeMap::new() }
     }
@@ -127,7 +124,7 @@ impl<'a> Preparation<'a> {
             Operation::SetData(request) => self.set_data(request),
             Operation::SetAcl(request) => self.set_acl(request),
             Operation::Check(request) => self.check(request),
-            Operation::WithoutTtl(_) => Err(ErrorCode::MarshallingError),
+            Operation::CreateWithMissingTtl(_) => Err(ErrorCode::MarshallingError),
             Operation::Reconfig if self.options.reconfig_enabled => Err(ErrorCode::Unimplemented),
             Operation::Reconfig => Err(ErrorCode::ReconfigDisabled),
         }
@@ -139,18 +136,18 @@ impl<'a> Preparation<'a> {
             Change::Create { path, data, acl, owner, parent_cversion, .. } => {
                 self.update_pending_parent(path, |parent| {
                     parent.children += 1;
-                    parent.cversion = *parent_cversion;
+                    parent.sequence_counter = *parent_cversion;
                 });
-                let facts = NodeFacts {
+                let node = NodeState {
                     version: 0,
-                    cversion: 0,
+                    sequence_counter: 0,
                     aversion: 0,
                     owner: *owner,
                     children: 0,
                     data_len: data.as_ref().map_or(0, Bytes::len),
                     acl: acl.clone(),
                 };
-                self.pending.insert(path.clone(), Some(facts));
+                self.pending.insert(path.clone(), Some(node));
             }
             Change::Delete { path } => {
                 self.update_pending_parent(path, |parent| parent.children = parent.children.saturating_sub(1));
@@ -172,28 +169,28 @@ impl<'a> Preparation<'a> {
         }
     }
 
-    fn update_pending_parent(&mut self, path: &str, change: impl FnOnce(&mut NodeFacts)) {
+    fn update_pending_parent(&mut self, path: &str, change: impl FnOnce(&mut NodeState)) {
         let parent = parent(path).unwrap_or_default();
         self.update_pending(if parent.is_empty() { "/" } else { parent }, change);
     }
 
-    fn update_pending(&mut self, path: &str, change: impl FnOnce(&mut NodeFacts)) {
-        if let Ok(mut facts) = self.facts(path) {
-            change(&mut facts);
-            self.pending.insert(path.to_owned(), Some(facts));
+    fn update_pending(&mut self, path: &str, change: impl FnOnce(&mut NodeState)) {
+        if let Ok(mut node) = self.lookup(path) {
+            change(&mut node);
+            self.pending.insert(path.to_owned(), Some(node));
         }
     }
 
     /// Looks up a node as it will be after the pending changes.
-    fn facts(&self, path: &str) -> Result<NodeFacts, ErrorCode> {
+    fn lookup(&self, path: &str) -> Result<NodeState, ErrorCode> {
         let path = if path.is_empty() { "/" } else { path };
         if let Some(pending) = self.pending.get(path) {
             return pending.clone().ok_or(ErrorCode::NoNode);
         }
         let node = self.tree.get(path).ok_or(ErrorCode::NoNode)?;
-        Ok(NodeFacts {
+        Ok(NodeState {
             version: node.version,
-            cversion: node.cversion,
+            sequence_counter: node.sequence_counter,
             aversion: node.aversion,
             owner: node.owner,
             children: node.children.len(),
@@ -202,8 +199,8 @@ impl<'a> Preparation<'a> {
         })
     }
 
-    fn check_permission(&self, facts: &NodeFacts, wanted: Perms) -> Result<(), ErrorCode> {
-        if acls::allows(&facts.acl, wanted, self.identities) { Ok(()) } else { Err(ErrorCode::NoAuth) }
+    fn check_permission(&self, node: &NodeState, wanted: Perms) -> Result<(), ErrorCode> {
+        if acls::allows(&node.acl, wanted, self.identities) { Ok(()) } else { Err(ErrorCode::NoAuth) }
     }
 
     /// Fails at once on an invalid ACL, as ZooKeeper does. ClickHouse Keeper runs its other checks
@@ -222,15 +219,15 @@ impl<'a> Preparation<'a> {
             return Err(ErrorCode::BadArguments);
         }
         let parent = parent(&path).ok_or(ErrorCode::BadArguments)?;
-        let acl = acls::checked(create.acl.as_deref(), self.identities, self.options);
+        let acl = acls::to_stored(create.acl.as_deref(), self.identities, self.options);
         self.refuse_invalid_acl_early(&acl)?;
-        let parent_node = self.facts(parent)?;
+        let parent_node = self.lookup(parent)?;
         self.check_permission(&parent_node, Perms::CREATE)?;
         if create.mode.is_sequential() {
-            path = format!("{path}{:010}", parent_node.cversion);
+            path = format!("{path}{:010}", parent_node.sequence_counter);
         }
         validate(&path)?;
-        if self.facts(&path).is_ok() {
+        if self.lookup(&path).is_ok() {
             return Err(ErrorCode::NodeExists);
         }
         if self.options.version == Version::Keeper26 && matches!(parent_node.owner, Owner::Ttl(_)) {
@@ -242,12 +239,12 @@ impl<'a> Preparation<'a> {
         let len = create.data.as_ref().map_or(0, Bytes::len);
         self.check_quota(&path, signed(len), 1)?;
         let owner = match create.kind {
-            Kind::Container => Owner::Container,
-            Kind::Ttl => Owner::Ttl(create.ttl),
-            Kind::Plain | Kind::WithStat if create.mode.is_ephemeral() => Owner::Session(self.session),
-            Kind::Plain | Kind::WithStat => Owner::None,
+            CreateKind::Container => Owner::Container,
+            CreateKind::Ttl => Owner::Ttl(create.ttl),
+            CreateKind::Plain | CreateKind::WithStat if create.mode.is_ephemeral() => Owner::Session(self.session),
+            CreateKind::Plain | CreateKind::WithStat => Owner::None,
         };
-        let parent_cversion = parent_node.cversion.wrapping_add(1);
+        let parent_cversion = parent_node.sequence_counter.wrapping_add(1);
         Ok(Change::Create {
             kind: create.kind,
             path,
@@ -271,22 +268,22 @@ impl<'a> Preparation<'a> {
             return Err(ErrorCode::Unimplemented);
         }
         let is_valid = match create.kind {
-            Kind::Ttl => create.mode.has_ttl() && (1..=MAX_TTL_MS).contains(&create.ttl),
-            Kind::Plain | Kind::WithStat | Kind::Container => !create.mode.has_ttl(),
+            CreateKind::Ttl => create.mode.has_ttl() && (1..=MAX_TTL_MS).contains(&create.ttl),
+            CreateKind::Plain | CreateKind::WithStat | CreateKind::Container => !create.mode.has_ttl(),
         };
         if is_valid { Ok(()) } else { Err(ErrorCode::BadArguments) }
     }
 
     fn delete(&self, request: &DeleteRequest) -> Result<Change, ErrorCode> {
         let path = non_null_path(request.path.as_ref())?;
-        // Special nodes, such as `/zookeeper`, always exist.
-        if path.contains('\0') || is_special(&path, self.options.version) {
+        // System nodes, such as `/zookeeper`, always exist.
+        if path.contains('\0') || is_system_node(&path, self.options.version) {
             return Err(ErrorCode::BadArguments);
         }
         let parent = parent(&path).ok_or(ErrorCode::BadArguments)?;
-        let parent_node = self.facts(parent)?;
+        let parent_node = self.lookup(parent)?;
         self.check_permission(&parent_node, Perms::DELETE)?;
-        let node = self.facts(&path)?;
+        let node = self.lookup(&path)?;
         next_version(node.version, request.version)?;
         if node.children > 0 {
             return Err(ErrorCode::NotEmpty);
@@ -296,7 +293,7 @@ impl<'a> Preparation<'a> {
 
     fn set_data(&self, request: &SetDataRequest) -> Result<Change, ErrorCode> {
         let path = valid_path(request.path.as_ref())?;
-        let node = self.facts(&path)?;
+        let node = self.lookup(&path)?;
         self.check_permission(&node, Perms::WRITE)?;
         let len = request.data.as_ref().map_or(0, Bytes::len);
         self.check_quota(&path, signed(len) - signed(node.data_len), 0)?;
@@ -306,9 +303,9 @@ impl<'a> Preparation<'a> {
 
     fn set_acl(&self, request: &SetAclRequest) -> Result<Change, ErrorCode> {
         let path = valid_path(request.path.as_ref())?;
-        let acl = acls::checked(request.acl.as_deref(), self.identities, self.options);
+        let acl = acls::to_stored(request.acl.as_deref(), self.identities, self.options);
         self.refuse_invalid_acl_early(&acl)?;
-        let node = self.facts(&path)?;
+        let node = self.lookup(&path)?;
         self.check_permission(&node, Perms::ADMIN)?;
         let version = next_version(node.aversion, request.version)?;
         Ok(Change::SetAcl { path: path.into_owned(), acl: acl?.into(), version })
@@ -316,7 +313,7 @@ impl<'a> Preparation<'a> {
 
     fn check(&self, request: &CheckVersionRequest) -> Result<Change, ErrorCode> {
         let path = valid_path(request.path.as_ref())?;
-        let node = self.facts(&path)?;
+        let node = self.lookup(&path)?;
         self.check_permission(&node, Perms::READ)?;
         next_version(node.version, request.version).map(|_| Change::Check)
     }
@@ -329,12 +326,12 @@ impl<'a> Preparation<'a> {
 
 /// Decodes a path without validating it. Null makes real servers fail internally.
 fn non_null_path(path: Option<&Text>) -> Result<Cow<'_, str>, ErrorCode> {
-    path.map(java::read).ok_or(ErrorCode::MarshallingError)
+    path.map(java::decode_string).ok_or(ErrorCode::MarshallingError)
 }
 
 /// Decodes and validates a path. Null counts as an invalid path.
 fn valid_path(path: Option<&Text>) -> Result<Cow<'_, str>, ErrorCode> {
-    let path = path.map(java::read).ok_or(ErrorCode::BadArguments)?;
+    let path = path.map(java::decode_string).ok_or(ErrorCode::BadArguments)?;
     validate(&path).map(|()| path)
 }
 

@@ -15,14 +15,13 @@ impl Server {
     /// Returns when the next check for overdue nodes is due, if there are containers or TTL nodes.
     pub(crate) fn reaping_due(&self) -> Option<Instant> {
         let has_no_candidates = self.tree.containers.is_empty() && self.tree.with_ttl.is_empty();
-        let is_in_ensemble = self.replica.is_some();
-        if has_no_candidates || is_in_ensemble { None } else { Some(self.next_reaping) }
+        if has_no_candidates || self.is_in_ensemble() { None } else { Some(self.next_reaping) }
     }
 
     /// Returns whether a node may have become overdue since the last check: by a transaction, or
     /// by its age.
     pub(crate) fn may_have_overdue_nodes(&self) -> bool {
-        self.checked_zxid != self.zxid
+        self.zxid_at_last_reaping != self.zxid
             || !self.tree.with_ttl.is_empty()
             || self.options.container_max_never_used.is_some()
     }
@@ -35,10 +34,10 @@ impl Server {
         }
         self.next_reaping = self.now + self.options.container_check_interval.max(Duration::from_millis(1));
         // A server without a quorum deletes nothing, and in an ensemble the leader decides.
-        if self.read_only.is_some() || self.replica.is_some() {
+        if self.is_read_only() || self.is_in_ensemble() {
             return Vec::new();
         }
-        self.checked_zxid = self.zxid;
+        self.zxid_at_last_reaping = self.zxid;
         let now = self.wall_ms();
         let never_used_limit =
             self.options.container_max_never_used.map(|limit| i64::try_from(millis(limit)).unwrap_or(i64::MAX));
@@ -55,8 +54,7 @@ fn is_overdue(node: &Node, now: i64, never_used_limit: Option<i64>) -> bool {
     let unchanged_ms = now.saturating_sub(node.mtime);
     let has_expired = match node.owner {
         Owner::None | Owner::Session(_) => false,
-        // `cversion` counts the children ever created.
-        Owner::Container => node.cversion > 0 || never_used_limit.is_some_and(|limit| unchanged_ms > limit),
+        Owner::Container => node.sequence_counter > 0 || never_used_limit.is_some_and(|limit| unchanged_ms > limit),
         Owner::Ttl(ttl) => unchanged_ms > ttl,
     };
     has_expired && node.children.is_empty()

@@ -15,7 +15,6 @@ const INT_BYTES: usize = 4;
 /// A transaction.
 #[derive(Clone, Debug)]
 pub(crate) struct Txn {
-    /// Its zxid.
     pub(crate) zxid: Zxid,
     /// The wall clock of the server that decided it, which becomes `ctime` and `mtime`.
     pub(crate) wall_ms: i64,
@@ -28,12 +27,11 @@ pub(crate) struct Txn {
 /// The action of a transaction.
 #[derive(Clone, Debug)]
 pub(crate) enum Action {
-    /// Creates the session.
-    Begin {
+    CreateSession {
         timeout_ms: i32,
     },
     /// Ends the session, and deletes its nodes in this order.
-    End {
+    CloseSession {
         ephemerals: Vec<Arc<str>>,
     },
     Change(Change),
@@ -75,10 +73,10 @@ impl Txn {
         const OPERATION_BYTES: usize = 8;
         let body = match &self.action {
             // Only a timeout, or an error code.
-            Action::Begin { .. } | Action::Failure(_) => INT_BYTES,
+            Action::CreateSession { .. } | Action::Failure(_) => INT_BYTES,
             Action::Change(change) => change_bytes(change),
             // The rest are lists, which begin with their length.
-            Action::End { ephemerals } => {
+            Action::CloseSession { ephemerals } => {
                 INT_BYTES + ephemerals.iter().map(|path| INT_BYTES + path.len()).sum::<usize>()
             }
             Action::Multi(changes) => {
@@ -92,8 +90,8 @@ impl Txn {
     /// Returns its effects on sessions and nodes, in order. A refused write has none.
     pub(crate) fn effects(&self) -> Vec<Effect> {
         match &self.action {
-            Action::Begin { timeout_ms } => vec![Effect::Began { timeout_ms: *timeout_ms }],
-            Action::End { ephemerals } => {
+            Action::CreateSession { timeout_ms } => vec![Effect::Began { timeout_ms: *timeout_ms }],
+            Action::CloseSession { ephemerals } => {
                 let deleted = ephemerals.iter().map(|path| Effect::Deleted { path: path.clone() });
                 std::iter::once(Effect::Ended).chain(deleted).collect()
             }

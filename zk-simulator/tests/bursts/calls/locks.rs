@@ -1,14 +1,8 @@
 //! The burst table's rows for locks, semaphores, leases and barriers.
 //!
-//! `recipe` sets up a recipe. Each `call` names a method that is started many times at once, and
-//! how its cost is [`Expected`] to grow with the number of calls. A guard that a call returns is
-//! dropped at once.
-//!
-//! `LINEAR` and `SUPERLINEAR` describe calls on one shared path. `TRIES` is `LINEAR`, and
-//! `CONTENDS` is `SUPERLINEAR`, with a second measurement: each call gets its own path, and holds
-//! one ephemeral node there.
-//!
-//! `target.client` is the measured client. `target.operator` prepares nodes, and is not counted.
+//! Each `burst` starts one call many times at once. It states how the cost must grow with the
+//! number of calls, if they use one `Shared` path or `Separate` ones. Its closure gets the result
+//! of the `setup` before it, and a string that is unique per call. Guards are dropped at once.
 
 use zk_proto::recipes::locks::*;
 
@@ -23,7 +17,8 @@ pub(super) fn add(table: &mut Table) {
         Ok(Semaphore::new(&target.client, &target.path, LEASES)?.layout(SemaphoreLayout::Kazoo))
     });
     semaphore(table, "Semaphore(node)", async |target| {
-        let (maximum, _) = target.operator.create(&format!("{}-max", target.path), &LEASES.to_be_bytes()).await?;
+        let (maximum, _) =
+            target.unmetered_client.create(&format!("{}-max", target.path), &LEASES.to_be_bytes()).await?;
         Ok(Semaphore::new(&target.client, &target.path, Maximum::Node(maximum.into()))?)
     });
     time_leases(table);
@@ -38,40 +33,48 @@ struct HeldLock {
 
 fn locks(table: &mut Table) {
     table
-        .recipe("Lock", async |target| Ok(Lock::new(&target.client, &target.path)?))
-        .call("acquire+release", CONTENDS, async |lock, _| lock.acquire().await?.release().await)
-        .call("acquire_timeout", SUPERLINEAR, async |lock, _| lock.acquire_timeout(HOUR).await)
-        .call("try_acquire", TRIES, async |lock, _| lock.try_acquire().await);
+        .setup("Lock", async |target| Ok(Lock::new(&target.client, &target.path)?))
+        .burst("acquire+release", &[Shared(Superlinear), Separate(NodePerCall)], async |lock, _| {
+            lock.acquire().await?.release().await
+        })
+        .burst("acquire_timeout", &[Shared(Superlinear)], async |lock, _| lock.acquire_timeout(HOUR).await)
+        .burst("try_acquire", &[Shared(Linear), Separate(NodePerCall)], async |lock, _| lock.try_acquire().await);
     table
-        .recipe("Lock(prefix)", async |target| Ok(Lock::new(&target.client, &target.path)?.node_prefix("lock_")?))
-        .call("acquire", SUPERLINEAR, async |lock, _| lock.acquire().await)
-        .call("try_acquire", LINEAR, async |lock, _| lock.try_acquire().await);
+        .setup("Lock(prefix)", async |target| Ok(Lock::new(&target.client, &target.path)?.node_prefix("lock_")?))
+        .burst("acquire", &[Shared(Superlinear)], async |lock, _| lock.acquire().await)
+        .burst("try_acquire", &[Shared(Linear)], async |lock, _| lock.try_acquire().await);
     table
-        .recipe("Lock(held)", async |target| {
+        .setup("Lock(held)", async |target| {
             let lock = Lock::new(&target.client, &target.path)?;
             Ok(HeldLock { guard: lock.acquire().await?, lock, target })
         })
-        .call("contenders", LINEAR, async |held, _| held.lock.contenders().await)
-        .call("participants", LINEAR, async |held, _| held.lock.participants().await)
-        .call("transaction", LINEAR, async |held, _| held.guard.transaction().set_data("/", b"", None).await)
-        .call("revoke", LINEAR, async |held, _| revoke(&held.target.client, held.guard.path()).await);
+        .burst("contenders", &[Shared(Linear)], async |held, _| held.lock.contenders().await)
+        .burst("participants", &[Shared(Linear)], async |held, _| held.lock.participants().await)
+        .burst("transaction", &[Shared(Linear)], async |held, _| {
+            held.guard.transaction().set_data("/", b"", None).await
+        })
+        .burst("revoke", &[Shared(Linear)], async |held, _| revoke(&held.target.client, held.guard.path()).await);
     table
-        .recipe("RwLock", async |target| Ok(RwLock::new(&target.client, &target.path)?))
-        .call("read", CONTENDS, async |lock, _| lock.read().await)
-        .call("read_timeout", SUPERLINEAR, async |lock, _| lock.read_timeout(HOUR).await)
-        .call("try_read", SUPERLINEAR, async |lock, _| lock.try_read().await)
-        .call("write+release", SUPERLINEAR, async |lock, _| lock.write().await?.release().await)
-        .call("write+downgrade", CONTENDS, async |lock, _| lock.write().await?.downgrade().await)
-        .call("write_timeout", SUPERLINEAR, async |lock, _| lock.write_timeout(HOUR).await)
-        .call("try_write", LINEAR, async |lock, _| lock.try_write().await)
-        .call("contenders", LINEAR, async |lock, _| lock.contenders().await);
+        .setup("RwLock", async |target| Ok(RwLock::new(&target.client, &target.path)?))
+        .burst("read", &[Shared(Superlinear), Separate(NodePerCall)], async |lock, _| lock.read().await)
+        .burst("read_timeout", &[Shared(Superlinear)], async |lock, _| lock.read_timeout(HOUR).await)
+        .burst("try_read", &[Shared(Superlinear)], async |lock, _| lock.try_read().await)
+        .burst("write+release", &[Shared(Superlinear)], async |lock, _| lock.write().await?.release().await)
+        .burst("write+downgrade", &[Shared(Superlinear), Separate(NodePerCall)], async |lock, _| {
+            lock.write().await?.downgrade().await
+        })
+        .burst("write_timeout", &[Shared(Superlinear)], async |lock, _| lock.write_timeout(HOUR).await)
+        .burst("try_write", &[Shared(Linear)], async |lock, _| lock.try_write().await)
+        .burst("contenders", &[Shared(Linear)], async |lock, _| lock.contenders().await);
     table
-        .recipe("MultiLock", async |target| {
+        .setup("MultiLock", async |target| {
             Ok(MultiLock::new(&target.client, [format!("{}-b", target.path), target.path])?)
         })
-        .call("acquire+release", CONTENDS, async |locks, _| locks.acquire().await?.release().await)
-        .call("acquire_timeout", SUPERLINEAR, async |locks, _| locks.acquire_timeout(HOUR).await)
-        .call("try_acquire", LINEAR, async |locks, _| locks.try_acquire().await);
+        .burst("acquire+release", &[Shared(Superlinear), Separate(NodePerCall)], async |locks, _| {
+            locks.acquire().await?.release().await
+        })
+        .burst("acquire_timeout", &[Shared(Superlinear)], async |locks, _| locks.acquire_timeout(HOUR).await)
+        .burst("try_acquire", &[Shared(Linear)], async |locks, _| locks.try_acquire().await);
 }
 
 fn semaphore(
@@ -80,57 +83,63 @@ fn semaphore(
     open: impl AsyncFn(Target) -> Fallible<Semaphore> + Copy + Send + Sync + 'static,
 ) {
     table
-        .recipe(name, open)
-        .call("acquire+release", SUPERLINEAR, async |pool, _| Fallible::Ok(pool.acquire().await?.release().await?))
-        .call("acquire_timeout", SUPERLINEAR, async |pool, _| pool.acquire_timeout(HOUR).await)
-        .call("acquire_many", SUPERLINEAR, async |pool, _| pool.acquire_many(2).await)
-        .call("acquire_many_timeout", SUPERLINEAR, async |pool, _| pool.acquire_many_timeout(2, HOUR).await)
-        .call("try_acquire", TRIES, async |pool, _| pool.try_acquire().await)
-        .call("try_acquire_many", LINEAR, async |pool, _| pool.try_acquire_many(2).await)
-        .call("leases", LINEAR, async |pool, _| pool.leases().await);
+        .setup(name, open)
+        .burst("acquire+release", &[Shared(Superlinear)], async |pool, _| {
+            Fallible::Ok(pool.acquire().await?.release().await?)
+        })
+        .burst("acquire_timeout", &[Shared(Superlinear)], async |pool, _| pool.acquire_timeout(HOUR).await)
+        .burst("acquire_many", &[Shared(Superlinear)], async |pool, _| pool.acquire_many(2).await)
+        .burst("acquire_many_timeout", &[Shared(Superlinear)], async |pool, _| pool.acquire_many_timeout(2, HOUR).await)
+        .burst("try_acquire", &[Shared(Linear), Separate(NodePerCall)], async |pool, _| pool.try_acquire().await)
+        .burst("try_acquire_many", &[Shared(Linear)], async |pool, _| pool.try_acquire_many(2).await)
+        .burst("leases", &[Shared(Linear)], async |pool, _| pool.leases().await);
 }
 
 fn time_leases(table: &mut Table) {
     table
-        .recipe("TimeLease", async |target| Ok(TimeLease::new(&target.client, &target.path, "host", wall_clock)?))
-        .call("try_obtain", CONTENDS, async |lease, _| lease.try_obtain(HOUR).await);
+        .setup("TimeLease", async |target| Ok(TimeLease::new(&target.client, &target.path, "host", wall_clock)?))
+        .burst("try_obtain", &[Shared(Superlinear), Separate(NodePerCall)], async |lease, _| {
+            lease.try_obtain(HOUR).await
+        });
     table
-        .recipe("TimeLease(held)", async |target| {
+        .setup("TimeLease(held)", async |target| {
             let lease = TimeLease::new(&target.client, &target.path, "host", wall_clock)?;
             _ = lease.try_obtain(HOUR).await?;
             Ok(lease)
         })
-        .call("give_up", SUPERLINEAR, async |lease, _| lease.give_up().await);
+        .burst("give_up", &[Shared(Superlinear)], async |lease, _| lease.give_up().await);
     table
-        .recipe("MultiTimeLease", async |target| {
+        .setup("MultiTimeLease", async |target| {
             Ok(MultiTimeLease::new(&target.client, &target.path, 2, "host", wall_clock)?)
         })
-        .call("try_obtain", SUPERLINEAR, async |leases, _| leases.try_obtain(HOUR).await);
+        .burst("try_obtain", &[Shared(Superlinear)], async |leases, _| leases.try_obtain(HOUR).await);
 }
 
 fn barriers(table: &mut Table) {
-    table.recipe("Barrier", async |target| Ok(Barrier::new(&target.client, &target.path)?)).call(
+    table.setup("Barrier", async |target| Ok(Barrier::new(&target.client, &target.path)?)).burst(
         "set",
-        LINEAR,
+        &[Shared(Linear)],
         async |barrier, _| barrier.set().await,
     );
     table
-        .recipe("Barrier(ephemeral)", async |target| Ok(Barrier::new(&target.client, &target.path)?.ephemeral()))
-        .call("set", TRIES, async |barrier, _| barrier.set().await);
+        .setup("Barrier(ephemeral)", async |target| Ok(Barrier::new(&target.client, &target.path)?.ephemeral()))
+        .burst("set", &[Shared(Linear), Separate(NodePerCall)], async |barrier, _| barrier.set().await);
     table
-        .recipe("Barrier(set)", async |target| {
-            Barrier::new(&target.operator, &target.path)?.set().await?;
+        .setup("Barrier(set)", async |target| {
+            Barrier::new(&target.unmetered_client, &target.path)?.set().await?;
             Ok(Barrier::new(&target.client, &target.path)?)
         })
-        .call("wait+is_set+remove", LINEAR, async |barrier, _| {
+        .burst("wait+is_set+remove", &[Shared(Linear)], async |barrier, _| {
             // `is_set` takes a round trip, so all calls have begun to wait before the removal.
             let remove = async { Ok(barrier.is_set().await? && barrier.remove().await?) };
             futures_util::future::try_join(barrier.wait(), remove).await
         });
     table
-        .recipe("DoubleBarrier", async |target| Ok(DoubleBarrier::new(&target.client, &target.path, target.calls)?))
-        .call("enter+leave", CONTENDS, async |barrier, _| barrier.enter().await?.leave().await)
-        .call("enter_timeout+leave", SUPERLINEAR, async |barrier, _| {
+        .setup("DoubleBarrier", async |target| Ok(DoubleBarrier::new(&target.client, &target.path, target.calls)?))
+        .burst("enter+leave", &[Shared(Superlinear), Separate(NodePerCall)], async |barrier, _| {
+            barrier.enter().await?.leave().await
+        })
+        .burst("enter_timeout+leave", &[Shared(Superlinear)], async |barrier, _| {
             Fallible::Ok(barrier.enter_timeout(HOUR).await?.ok_or("timed out")?.leave().await?)
         });
 }

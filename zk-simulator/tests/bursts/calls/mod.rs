@@ -13,33 +13,24 @@ use std::{
     time::{Duration, SystemTime},
 };
 
+use self::Expected::{Separate, Shared};
 use crate::{
-    burst::{
-        Call, Fallible,
-        Paths::{self, Separate, Shared},
-        Setup, Target,
-    },
+    burst::{Call, Fallible, Paths, Setup, Target},
     row::{
         Growth::{self, Linear, NodePerCall, Superlinear},
         Row,
     },
 };
 
-/// The expected growth of a call, on one shared path or on separate paths. Each pair becomes a row.
-type Expected = &'static [(Paths, Growth)];
-
-/// Linear on a shared path. Separate paths are not measured.
-const LINEAR: Expected = &[(Shared, Linear)];
-const ALWAYS_LINEAR: Expected = &[(Shared, Linear), (Separate, Linear)];
-const SUPERLINEAR: Expected = &[(Shared, Superlinear)];
-/// Calls on one path conflict, and are retried.
-const CONFLICTS: Expected = &[(Shared, Superlinear), (Separate, Linear)];
-/// Each call creates a node, and lists those of the others on its path.
-const CONTENDS: Expected = &[(Shared, Superlinear), (Separate, NodePerCall)];
-/// Only a call that can succeed creates a node: few on a shared path, all on separate paths.
-const TRIES: Expected = &[(Shared, Linear), (Separate, NodePerCall)];
-/// Each call holds an ephemeral node, but does not read those of other calls.
-const HOLDS_NODE: Expected = &[(Shared, NodePerCall)];
+/// The paths of a burst, and how its cost must grow.
+#[derive(Clone, Copy)]
+enum Expected {
+    /// All calls use one path. The cost is superlinear if they conflict and retry, or if each lists
+    /// the nodes of the others.
+    Shared(Growth),
+    /// Each call has a path of its own.
+    Separate(Growth),
+}
 
 /// A time limit that no call reaches.
 const HOUR: Duration = Duration::from_secs(3_600);
@@ -57,7 +48,7 @@ struct Table(Vec<Row>);
 
 impl Table {
     /// Begins the rows of a recipe. `open` runs before the burst, and its cost is not counted.
-    fn recipe<R, O: AsyncFn(Target) -> Fallible<R>>(&mut self, name: &'static str, open: O) -> Recipe<'_, O> {
+    fn setup<R, O: AsyncFn(Target) -> Fallible<R>>(&mut self, name: &'static str, open: O) -> Recipe<'_, O> {
         Recipe { table: self, name, open }
     }
 }
@@ -69,13 +60,13 @@ struct Recipe<'a, O> {
 }
 
 impl<O: Copy + Send + Sync + 'static> Recipe<'_, O> {
-    /// Adds one row for each pair in `expected`. The closure `call` makes one call of the burst: it
+    /// Adds one row for each item in `expected`. The closure `call` makes one call of the burst: it
     /// gets the recipe that `open` has returned, and a string that is unique to this call. Its
     /// result is dropped at once.
-    fn call<R: 'static, T, E: Into<Box<dyn Error>>>(
+    fn burst<R: 'static, T, E: Into<Box<dyn Error>>>(
         self,
         name: &str,
-        expected: Expected,
+        expected: &[Expected],
         call: impl AsyncFn(&R, String) -> Result<T, E> + Copy + Send + Sync + 'static,
     ) -> Self
     where
@@ -90,7 +81,11 @@ impl<O: Copy + Send + Sync + 'static> Recipe<'_, O> {
             })
         };
         let setup: Setup = Arc::new(move |target| Box::pin(async move { Ok(bind(Rc::new(open(target).await?))) }));
-        for &(paths, growth) in expected {
+        for &expectation in expected {
+            let (paths, growth) = match expectation {
+                Shared(growth) => (Paths::Shared, growth),
+                Separate(growth) => (Paths::Separate, growth),
+            };
             self.table.0.push(Row { name: format!("{}::{name}", self.name), paths, growth, setup: setup.clone() });
         }
         self
@@ -101,8 +96,7 @@ fn wall_clock() -> SystemTime {
     SystemTime::UNIX_EPOCH + HOUR
 }
 
-/// Creates the target's node with one child.
-async fn with_tree(target: Target) -> Fallible<Target> {
-    target.operator.multi().create(&target.path, b"").create(&format!("{}/child", target.path), b"").await?;
+async fn create_node_with_child(target: Target) -> Fallible<Target> {
+    target.unmetered_client.multi().create(&target.path, b"").create(&format!("{}/child", target.path), b"").await?;
     Ok(target)
 }

@@ -1,10 +1,8 @@
 //! The burst table's rows for queues.
 //!
-//! `recipe` sets up a queue. Each `call` names a method that is started many times at once, and how
-//! its cost is [`Expected`] to grow with the number of calls. `LINEAR` and `SUPERLINEAR` describe
-//! calls on one shared queue. The others also measure separate queues: `ALWAYS_LINEAR` is linear in
-//! both cases, while `CONFLICTS` and `CONTENDS` are superlinear on the shared one. `target.calls`
-//! is the size of the burst. `target.operator` is a second client, whose requests are not counted.
+//! Each `burst` starts one call many times at once. It states how the cost must grow with the
+//! number of calls, if they use one `Shared` path or `Separate` ones. Its closure gets the result
+//! of the `setup` before it, and a string that is unique per call.
 
 use zk_proto::recipes::queue::*;
 
@@ -34,97 +32,107 @@ async fn fill(items: usize, put: impl AsyncFn() -> Result<Put, zk_proto::client:
     futures_util::future::try_join_all((0..items).map(|_| put())).await?.into_iter().try_for_each(require_done)
 }
 
-async fn queue(target: &Target, items: usize) -> Fallible<Queue> {
-    let producer = Queue::new(&target.operator, &target.path)?;
+async fn queue_with_items(target: &Target, items: usize) -> Fallible<Queue> {
+    let producer = Queue::new(&target.unmetered_client, &target.path)?;
     fill(items, async || producer.put(ITEM).await).await?;
     Ok(Queue::new(&target.client, &target.path)?)
 }
 
-async fn work_queue(target: &Target, items: usize) -> Fallible<WorkQueue> {
-    let producer = WorkQueue::new(&target.operator, &target.path)?;
+async fn work_queue_with_items(target: &Target, items: usize) -> Fallible<WorkQueue> {
+    let producer = WorkQueue::new(&target.unmetered_client, &target.path)?;
     fill(items, async || producer.put(ITEM).await).await?;
     Ok(WorkQueue::new(&target.client, &target.path)?)
 }
 
-async fn id_queue(target: &Target, items: usize) -> Fallible<IdQueue> {
-    let producer = IdQueue::new(&target.operator, &target.path)?;
+async fn id_queue_with_items(target: &Target, items: usize) -> Fallible<IdQueue> {
+    let producer = IdQueue::new(&target.unmetered_client, &target.path)?;
     fill(items, async || producer.put("id", ITEM).await).await?;
     Ok(IdQueue::new(&target.client, &target.path)?)
 }
 
 fn puts(table: &mut Table) {
     let put = async |queue: &Queue, _| require_done(queue.put(ITEM).await?);
-    table.recipe("Queue", async |target| queue(&target, 0).await).call("put", LINEAR, put);
-    table.recipe("Queue(exact)", async |target| Ok(queue(&target, 0).await?.exact())).call("put", ALWAYS_LINEAR, put);
-    table
-        .recipe("Queue(limit)", async |target| Ok(queue(&target, 0).await?.limit(target.calls, WhenFull::Wait)))
-        .call("put", LINEAR, put);
-    table.recipe("PriorityQueue", async |target| Ok(PriorityQueue::new(&target.client, &target.path)?)).call(
+    table.setup("Queue", async |target| queue_with_items(&target, 0).await).burst("put", &[Shared(Linear)], put);
+    table.setup("Queue(exact)", async |target| Ok(queue_with_items(&target, 0).await?.exact())).burst(
         "put",
-        LINEAR,
+        &[Shared(Linear), Separate(Linear)],
+        put,
+    );
+    table
+        .setup("Queue(limit)", async |target| {
+            Ok(queue_with_items(&target, 0).await?.limit(target.calls, WhenFull::Wait))
+        })
+        .burst("put", &[Shared(Linear)], put);
+    table.setup("PriorityQueue", async |target| Ok(PriorityQueue::new(&target.client, &target.path)?)).burst(
+        "put",
+        &[Shared(Linear)],
         async |queue, _| require_done(queue.put(1, ITEM).await?),
     );
-    table.recipe("DelayQueue", async |target| Ok(DelayQueue::new(&target.client, &target.path, wall_clock)?)).call(
+    table.setup("DelayQueue", async |target| Ok(DelayQueue::new(&target.client, &target.path, wall_clock)?)).burst(
         "put",
-        LINEAR,
+        &[Shared(Linear)],
         async |queue, _| require_done(queue.put(wall_clock(), ITEM).await?),
     );
     table
-        .recipe("WorkQueue", async |target| work_queue(&target, 0).await)
-        .call("put", LINEAR, async |queue, _| require_done(queue.put(ITEM).await?))
-        .call("put_with_priority", LINEAR, async |queue, _| require_done(queue.put_with_priority(1, ITEM).await?));
-    table.recipe("WorkQueue(exact)", async |target| Ok(work_queue(&target, 0).await?.exact())).call(
+        .setup("WorkQueue", async |target| work_queue_with_items(&target, 0).await)
+        .burst("put", &[Shared(Linear)], async |queue, _| require_done(queue.put(ITEM).await?))
+        .burst("put_with_priority", &[Shared(Linear)], async |queue, _| {
+            require_done(queue.put_with_priority(1, ITEM).await?)
+        });
+    table.setup("WorkQueue(exact)", async |target| Ok(work_queue_with_items(&target, 0).await?.exact())).burst(
         "put_all",
-        LINEAR,
+        &[Shared(Linear)],
         async |queue, _| require_done(queue.put_all(&[ITEM, ITEM]).await?),
     );
-    table
-        .recipe("IdQueue", async |target| id_queue(&target, 0).await)
-        .call("put", LINEAR, async |queue, id| require_done(queue.put(&id, ITEM).await?));
+    table.setup("IdQueue", async |target| id_queue_with_items(&target, 0).await).burst(
+        "put",
+        &[Shared(Linear)],
+        async |queue, id| require_done(queue.put(&id, ITEM).await?),
+    );
 }
 
 fn takes(table: &mut Table) {
     table
-        .recipe("Queue", async |target| queue(&target, target.calls).await)
-        .call("take", CONFLICTS, async |queue, _| queue.take().await)
-        .call("take_timeout", SUPERLINEAR, async |queue, _| queue.take_timeout(HOUR).await)
-        .call("try_take", SUPERLINEAR, async |queue, _| queue.try_take().await);
-    table.recipe("Queue(in_turn)", async |target| Ok(queue(&target, target.calls).await?.in_turn())).call(
+        .setup("Queue", async |target| queue_with_items(&target, target.calls).await)
+        .burst("take", &[Shared(Superlinear), Separate(Linear)], async |queue, _| queue.take().await)
+        .burst("take_timeout", &[Shared(Superlinear)], async |queue, _| queue.take_timeout(HOUR).await)
+        .burst("try_take", &[Shared(Superlinear)], async |queue, _| queue.try_take().await);
+    table.setup("Queue(in_turn)", async |target| Ok(queue_with_items(&target, target.calls).await?.in_turn())).burst(
         "take",
-        SUPERLINEAR,
+        &[Shared(Superlinear)],
         async |queue, _| queue.take().await,
     );
-    table.recipe("Queue(exact)", async |target| Ok(queue(&target, target.calls).await?.exact())).call(
+    table.setup("Queue(exact)", async |target| Ok(queue_with_items(&target, target.calls).await?.exact())).burst(
         "take",
-        CONFLICTS,
+        &[Shared(Superlinear), Separate(Linear)],
         async |queue, _| queue.take().await,
     );
     table
-        .recipe("Queue(exact,kept)", async |target| {
-            let queue = queue(&target, target.calls + BACKLOG).await?.exact();
+        .setup("Queue(exact,kept)", async |target| {
+            let queue = queue_with_items(&target, target.calls + BACKLOG).await?.exact();
             // Make the parent of the `exact` takes' receipt nodes persistent. As a container, the
             // server might delete it in only one of the two bursts whose costs are compared.
-            target.operator.create(&format!("{}-receipts", target.path), b"").await?;
+            target.unmetered_client.create(&format!("{}-receipts", target.path), b"").await?;
             // Warm up: a consumer keeps the child list from its second take on.
             _ = queue.take().await?;
             _ = queue.take().await?;
             Ok(queue)
         })
-        .call("take", LINEAR, async |queue, _| queue.take().await);
+        .burst("take", &[Shared(Linear)], async |queue, _| queue.take().await);
     table
-        .recipe("PriorityQueue", async |target| {
+        .setup("PriorityQueue", async |target| {
             let queue = PriorityQueue::new(&target.client, &target.path)?;
             fill(target.calls, async || queue.put(1, ITEM).await).await?;
             Ok(queue)
         })
-        .call("take", SUPERLINEAR, async |queue, _| queue.take().await);
+        .burst("take", &[Shared(Superlinear)], async |queue, _| queue.take().await);
     table
-        .recipe("DelayQueue", async |target| {
+        .setup("DelayQueue", async |target| {
             let queue = DelayQueue::new(&target.client, &target.path, wall_clock)?;
             fill(target.calls, async || queue.put(wall_clock(), ITEM).await).await?;
             Ok(queue)
         })
-        .call("take", SUPERLINEAR, async |queue, _| queue.take().await);
+        .burst("take", &[Shared(Superlinear)], async |queue, _| queue.take().await);
 }
 
 async fn ack(delivery: Option<Delivery>) -> Fallible {
@@ -136,24 +144,30 @@ async fn ack(delivery: Option<Delivery>) -> Fallible {
 
 fn claims(table: &mut Table) {
     table
-        .recipe("WorkQueue", async |target| work_queue(&target, target.calls).await)
-        .call("take+ack", CONTENDS, async |queue, _| queue.take().await?.ack().await)
-        .call("take+nack", CONTENDS, async |queue, _| queue.take().await?.nack().await)
-        .call("take+requeue_at_tail", CONTENDS, async |queue, _| queue.take().await?.requeue_at_tail().await)
-        .call("take_timeout+ack", SUPERLINEAR, async |queue, _| ack(queue.take_timeout(HOUR).await?).await)
-        .call("try_take+ack", SUPERLINEAR, async |queue, _| ack(queue.try_take().await?).await);
+        .setup("WorkQueue", async |target| work_queue_with_items(&target, target.calls).await)
+        .burst("take+ack", &[Shared(Superlinear), Separate(NodePerCall)], async |queue, _| {
+            queue.take().await?.ack().await
+        })
+        .burst("take+nack", &[Shared(Superlinear), Separate(NodePerCall)], async |queue, _| {
+            queue.take().await?.nack().await
+        })
+        .burst("take+requeue_at_tail", &[Shared(Superlinear), Separate(NodePerCall)], async |queue, _| {
+            queue.take().await?.requeue_at_tail().await
+        })
+        .burst("take_timeout+ack", &[Shared(Superlinear)], async |queue, _| ack(queue.take_timeout(HOUR).await?).await)
+        .burst("try_take+ack", &[Shared(Superlinear)], async |queue, _| ack(queue.try_take().await?).await);
     table
-        .recipe("IdQueue", async |target| id_queue(&target, target.calls).await)
-        .call("take+ack", SUPERLINEAR, async |queue, _| queue.take().await?.ack().await)
-        .call("take_timeout+ack", SUPERLINEAR, async |queue, _| ack(queue.take_timeout(HOUR).await?).await)
-        .call("try_take+ack", SUPERLINEAR, async |queue, _| ack(queue.try_take().await?).await)
-        .call("remove", CONTENDS, async |queue, _| queue.remove("id").await);
+        .setup("IdQueue", async |target| id_queue_with_items(&target, target.calls).await)
+        .burst("take+ack", &[Shared(Superlinear)], async |queue, _| queue.take().await?.ack().await)
+        .burst("take_timeout+ack", &[Shared(Superlinear)], async |queue, _| ack(queue.take_timeout(HOUR).await?).await)
+        .burst("try_take+ack", &[Shared(Superlinear)], async |queue, _| ack(queue.try_take().await?).await)
+        .burst("remove", &[Shared(Superlinear), Separate(NodePerCall)], async |queue, _| queue.remove("id").await);
 }
 
 fn reads(table: &mut Table) {
     table
-        .recipe("Queue", async |target| queue(&target, FEW).await)
-        .call("peek", LINEAR, async |queue, _| queue.peek().await)
-        .call("len", LINEAR, async |queue, _| queue.len().await)
-        .call("is_empty", LINEAR, async |queue, _| queue.is_empty().await);
+        .setup("Queue", async |target| queue_with_items(&target, FEW).await)
+        .burst("peek", &[Shared(Linear)], async |queue, _| queue.peek().await)
+        .burst("len", &[Shared(Linear)], async |queue, _| queue.len().await)
+        .burst("is_empty", &[Shared(Linear)], async |queue, _| queue.is_empty().await);
 }

@@ -1,12 +1,6 @@
 //! Programs for the cost table in which one client makes plain reads and writes.
 //!
-//! `begin_with_fault_after_ms` ends a program's setup and starts the measurement. Its argument is
-//! chosen so that the run's fault, such as a server restart, hits the middle of the work.
-//! `run.operator` is a client that no fault affects, and whose requests are not counted.
-//!
-//! `run.scaled(n)` is `n`, or more if the test runs with `--scale`. `run.call` times a call, and
-//! counts its failure as a cost. `run.note_writes(wanted, applied)` counts missing writes; a node's
-//! version is the number of applied ones.
+//! Each program times the run's fault, such as a server restart, to hit the middle of its work.
 
 use std::time::Duration;
 
@@ -16,7 +10,7 @@ use zk_proto::{
     recipes::{Lock, LockStatus},
 };
 
-use crate::run::{Fallible, Run, ensure};
+use crate::run::{Fallible, NodeBytes, Run, ensure};
 
 const TIMEOUT: Duration = Duration::from_secs(5);
 
@@ -26,37 +20,37 @@ pub(super) async fn steady_reads(run: &Run, client: &Client) -> Fallible {
 
 pub(super) async fn steady_writes(run: &Run, client: &Client) -> Fallible {
     let calls = steady(run, || client.set_data("/node", b"x").timeout(TIMEOUT).send()).await?;
-    run.note_writes(calls, run.version("/node").await?);
+    run.record_missing_writes(calls, run.data_write_count("/node").await?);
     Ok(())
 }
 
 /// Makes 300 calls a second for 15 s (9 calls every 30 ms), without waiting for earlier ones.
 /// Returns the number of calls.
 async fn steady<T>(run: &Run, send: impl Fn() -> ResponseFuture<T>) -> Fallible<usize> {
-    run.operator.create("/node", vec![0; 1_000]).await?;
-    run.begin_with_fault_after_ms(5_005).await;
+    run.unmetered_client.create("/node", vec![0; 1_000]).await?;
+    run.start_measuring_with_fault_at_ms(5_005).await;
     let tick = async |number: usize| {
         run.sleep_ms(number * 30).await;
-        join_all((0..run.scaled(9)).map(|_| run.call(send()))).await
+        join_all((0..run.scaled(9)).map(|_| run.measure_call(send()))).await
     };
     let calls_by_tick = join_all((0..500).map(tick)).await;
     Ok(calls_by_tick.iter().map(Vec::len).sum())
 }
 
 pub(super) async fn read_burst(run: &Run, client: &Client) -> Fallible {
-    run.operator.create("/node", vec![0; 1_000]).await?;
-    run.begin_with_fault_after_ms(2).await;
-    join_all((0..run.scaled(1_000)).map(|_| run.call(client.get_data("/node").send()))).await;
+    run.unmetered_client.create("/node", vec![0; 1_000]).await?;
+    run.start_measuring_with_fault_at_ms(2).await;
+    join_all((0..run.scaled(1_000)).map(|_| run.measure_call(client.get_data("/node").send()))).await;
     Ok(())
 }
 
 /// Reads a large index, and then 30 nodes of 100 bytes at once.
 pub(super) async fn large_then_small(run: &Run, client: &Client) -> Fallible {
-    run.operator.create("/index", vec![0; 900_000]).await?;
-    let paths = run.create_tree(run.scaled(30), 100).await?;
-    run.begin_with_fault_after_ms(2).await;
+    run.unmetered_client.create("/index", vec![0; 900_000]).await?;
+    let paths = run.create_tree(run.scaled(30), NodeBytes(100)).await?;
+    run.start_measuring_with_fault_at_ms(2).await;
     client.get_data("/index").await?;
-    join_all(paths.iter().map(|path| run.call(client.get_data(path).send()))).await;
+    join_all(paths.iter().map(|path| run.measure_call(client.get_data(path).send()))).await;
     Ok(())
 }
 
@@ -66,14 +60,14 @@ pub(super) async fn large_then_small(run: &Run, client: &Client) -> Fallible {
 /// large replies then delay the heartbeat, and the lock may be lost. `docs/guarantees.md` states
 /// this limitation, so a lost lock counts as a failed call and does not fail the test.
 pub(super) async fn small_then_large(run: &Run, client: &Client) -> Fallible {
-    run.operator.create("/large", vec![0; 135_000]).await?;
-    let paths = run.create_tree(100, 100).await?;
+    run.unmetered_client.create("/large", vec![0; 135_000]).await?;
+    let paths = run.create_tree(100, NodeBytes(100)).await?;
     let guard = Lock::new(client, "/held")?.acquire().await?;
-    run.begin_with_fault_after_ms(2).await;
-    join_all(paths.iter().map(|path| run.call(client.get_data(path).send()))).await;
-    join_all((0..120).map(|_| run.call(client.get_data("/large").send()))).await;
+    run.start_measuring_with_fault_at_ms(2).await;
+    join_all(paths.iter().map(|path| run.measure_call(client.get_data(path).send()))).await;
+    join_all((0..120).map(|_| run.measure_call(client.get_data("/large").send()))).await;
     let has_kept_lock = !matches!(guard.status(), LockStatus::Lost(_));
-    run.note_call(has_kept_lock);
+    run.record_call_outcome(has_kept_lock);
     Ok(())
 }
 
@@ -88,19 +82,19 @@ pub(super) async fn large_write_burst(run: &Run, client: &Client) -> Fallible {
 /// Pipelines `count` writes to `/node`, and then one to `/marker`, which tells readers that the
 /// others are complete. Retries the writes that fail.
 async fn write_burst(run: &Run, client: &Client, count: usize, data: &[u8]) -> Fallible {
-    run.operator.multi().create("/node", b"").create("/marker", b"").await?;
+    run.unmetered_client.multi().create("/node", b"").create("/marker", b"").await?;
     let paths = [vec!["/node"; count], vec!["/marker"]].concat();
     let write = |path| client.set_data(path, data).send();
-    run.begin_with_fault_after_ms(2).await;
+    run.start_measuring_with_fault_at_ms(2).await;
     let began = run.now();
 
     let results = join_all(paths.iter().copied().map(write)).await;
-    let is_marker_early = run.version("/marker").await? > 0 && run.version("/node").await? < count;
+    let is_marker_early = run.data_write_count("/marker").await? > 0 && run.data_write_count("/node").await? < count;
 
     let failed = paths.iter().zip(results).filter(|(_, result)| result.is_err());
-    join_all(failed.map(|(path, _)| run.call(write(path)))).await;
-    run.note_wait(began);
-    run.note_writes(count, run.version("/node").await?);
+    join_all(failed.map(|(path, _)| run.measure_call(write(path)))).await;
+    run.record_wait_since(began);
+    run.record_missing_writes(count, run.data_write_count("/node").await?);
     ensure(!is_marker_early, "the marker is written, and writes before it are missing")
 }
 
@@ -108,18 +102,18 @@ async fn write_burst(run: &Run, client: &Client, count: usize, data: &[u8]) -> F
 /// for the session's ephemeral node to disappear.
 pub(super) async fn close(run: &Run, client: &Client) -> Fallible {
     client.create("/member", vec![0; 10_000]).ephemeral().await?;
-    run.begin_with_fault_after_ms(2).await;
+    run.start_measuring_with_fault_at_ms(2).await;
     let began = run.now();
     let _reads = Vec::from_iter((0..run.scaled(3_000)).map(|_| client.get_data("/member").send()));
     let _last_write = client.create("/checkpoint", b"").send();
 
     let successor = async {
-        while run.operator.exists("/member").await?.is_some() {
+        while run.unmetered_client.exists("/member").await?.is_some() {
             run.sleep_ms(20).await;
         }
         ensure(run.now() < began + Duration::from_secs(8), "the session was left to expire")
     };
-    let (_closed, takeover) = join(client.close(), run.timed(successor)).await;
+    let (_closed, takeover) = join(client.close(), run.measure_wait(successor)).await;
     takeover?;
-    ensure(run.operator.exists("/checkpoint").await?.is_some(), "the last write was dropped")
+    ensure(run.unmetered_client.exists("/checkpoint").await?.is_some(), "the last write was dropped")
 }

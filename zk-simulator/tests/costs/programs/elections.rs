@@ -1,14 +1,8 @@
 //! Programs for the cost table that elect and observe leaders.
-//!
-//! `run.operator` is a client that no fault affects, and whose requests are not counted.
-//! `contend` runs a closure on several concurrent clients, several times ("turns") on each.
-//!
-//! The cost table records what each program costs under faults. That includes its longest wait,
-//! which `run.timed` and `run.each` measure, and its failed calls, which `run.note_call` counts.
 
 use zk_proto::recipes::{LeadOutcome, LeaderLatch, LeaderObserver, Leadership};
 
-use super::locks::contend;
+use super::locks::repeat_on_contenders;
 use crate::run::{Fallible, Run, ensure, with_background};
 
 /// The time from the start of the measurement to the run's fault, such as a server restart. It is
@@ -17,7 +11,7 @@ const MID_WORK_MS: usize = 102;
 
 /// Each client wins the election, leads briefly, and leaves.
 pub(super) async fn latch(run: &Run) -> Fallible {
-    contend(run, async |client, _| {
+    repeat_on_contenders(run, async |client, _| {
         let candidate = LeaderLatch::new(client, "/election")?.campaign();
         candidate.gained().await?;
         run.sleep_ms(10).await;
@@ -29,12 +23,12 @@ pub(super) async fn latch(run: &Run) -> Fallible {
 /// Five candidates lead in turn. Measures how long twenty observers take to see each change.
 pub(super) async fn observers(run: &Run) -> Fallible {
     let mut observations = Vec::new();
-    for client in run.clients(20).await? {
+    for client in run.connect_clients(20).await? {
         observations.push(LeaderObserver::new(&client, "/election")?.observe());
     }
-    let latch = LeaderLatch::new(&run.operator, "/election")?;
+    let latch = LeaderLatch::new(&run.unmetered_client, "/election")?;
     let mut candidates = Vec::from_iter((0..5).map(|_| latch.campaign()));
-    run.begin_with_fault_after_ms(MID_WORK_MS).await;
+    run.start_measuring_with_fault_at_ms(MID_WORK_MS).await;
     while !candidates.is_empty() {
         let former_leader = observations[0].leader();
         // Drops the leader, which is the only candidate with a term.
@@ -49,7 +43,7 @@ pub(super) async fn observers(run: &Run) -> Fallible {
                 if has_successor { leader.is_some() } else { leader.is_none() }
             })
         };
-        run.timed(run.until(all_see_the_change)).await;
+        run.measure_wait(run.wait_until(all_see_the_change)).await;
         run.sleep_ms(50).await;
     }
     Ok(())
@@ -57,7 +51,7 @@ pub(super) async fn observers(run: &Run) -> Fallible {
 
 /// Each leader runs one job: it obtains the epoch number of its term, and publishes it as its data.
 pub(super) async fn jobs(run: &Run) -> Fallible {
-    contend(run, async |client, _| {
+    repeat_on_contenders(run, async |client, _| {
         let candidate = LeaderLatch::new(client, "/election")?.campaign();
         let job = async |term| -> Fallible {
             let epoch = candidate.epoch(&term, "/epoch").await?;
@@ -66,10 +60,7 @@ pub(super) async fn jobs(run: &Run) -> Fallible {
         };
         match candidate.lead(job).await? {
             LeadOutcome::Done(result) => result?,
-            LeadOutcome::Lost(_) => {
-                let has_succeeded = false;
-                run.note_call(has_succeeded);
-            }
+            LeadOutcome::Lost(_) => run.record_failed_call(),
         }
         Ok(())
     })
@@ -78,9 +69,9 @@ pub(super) async fn jobs(run: &Run) -> Fallible {
 
 /// Five candidates each win and relinquish the leadership four times, while an observer watches.
 pub(super) async fn terms(run: &Run) -> Fallible {
-    let observer = LeaderObserver::new(&run.client().await?, "/election")?;
-    let clients = run.clients(5).await?;
-    run.begin_with_fault_after_ms(MID_WORK_MS).await;
+    let observer = LeaderObserver::new(&run.connect_client().await?, "/election")?;
+    let clients = run.connect_clients(5).await?;
+    run.start_measuring_with_fault_at_ms(MID_WORK_MS).await;
     let observe_changes = async {
         let observation = observer.observe();
         let mut last_seen = observation.now();
@@ -104,5 +95,5 @@ pub(super) async fn terms(run: &Run) -> Fallible {
         }
         Ok(())
     };
-    with_background(observe_changes, async { run.each(&clients, take_terms).await.map(drop) }).await
+    with_background(observe_changes, async { run.measure_concurrently(&clients, take_terms).await.map(drop) }).await
 }

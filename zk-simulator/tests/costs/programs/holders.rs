@@ -2,11 +2,6 @@
 //! tasks, or that revoke them.
 //!
 //! An unsuccessful `try_acquire` counts as a failed call only if the lock was free.
-//!
-//! `contend` runs a closure on several concurrent clients, several times ("turns") on each.
-//!
-//! A `Run` gives a program its clients and clock, and records its costs. `run.each` runs a closure
-//! concurrently for each item, and `run.note_call(false)` counts a failed call.
 
 use std::{cell::Cell, pin::pin, time::Duration};
 
@@ -16,7 +11,7 @@ use zk_proto::{
     recipes::{Lock, LockStatus, MultiLock, RwLock, Semaphore, revoke},
 };
 
-use super::locks::{contend, work};
+use super::locks::{repeat_on_contenders, work_and_check_guard};
 use crate::run::{Fallible, Run, ensure};
 
 /// Long enough for all other contenders to finish, even if the server's disk is slow.
@@ -42,8 +37,8 @@ pub(super) async fn work_under_guard(run: &Run, lost: impl Future, changed: impl
 pub(super) async fn tasks_share_a_lock(run: &Run, client: &Client) -> Fallible {
     let lock = Lock::new(client, "/lock")?;
     let is_held = Cell::new(false);
-    run.begin_with_fault_after_ms(FAULT_DELAY_MS).await;
-    let take_turns = async |task: usize| {
+    run.start_measuring_with_fault_at_ms(FAULT_DELAY_MS).await;
+    let repeat = async |task: usize| {
         for _ in 0..4 {
             let tried = if task % 2 == 0 { lock.try_acquire().await? } else { None };
             let guard = match tried {
@@ -57,31 +52,31 @@ pub(super) async fn tasks_share_a_lock(run: &Run, client: &Client) -> Fallible {
         }
         Ok(())
     };
-    run.each(0..run.scaled(10), take_turns).await.map(drop)
+    run.measure_concurrently(0..run.scaled(10), repeat).await.map(drop)
 }
 
 /// Calls `try_acquire` on an uncontended lock, each time right after dropping the previous guard.
 pub(super) async fn try_after_drop(run: &Run, client: &Client) -> Fallible {
     let lock = Lock::new(client, "/lock")?;
-    run.begin_with_fault_after_ms(FAULT_DELAY_MS).await;
+    run.start_measuring_with_fault_at_ms(FAULT_DELAY_MS).await;
     for _ in 0..20 {
-        let guard = run.timed(lock.try_acquire()).await?;
-        run.note_call(guard.is_some());
+        let guard = run.measure_wait(lock.try_acquire()).await?;
+        run.record_call_outcome(guard.is_some());
     }
     Ok(())
 }
 
 /// An administrator revokes the lock from one holder after another, until every client has held it.
 pub(super) async fn revocation(run: &Run) -> Fallible {
-    let clients = run.clients(5).await?;
-    let administrator = run.client().await?;
+    let clients = run.connect_clients(5).await?;
+    let administrator = run.connect_client().await?;
     let lock = Lock::new(&administrator, "/lock")?;
     let remaining = Cell::new(clients.len());
-    run.begin_with_fault_after_ms(FAULT_DELAY_MS).await;
+    run.start_measuring_with_fault_at_ms(FAULT_DELAY_MS).await;
     let hold = async |client| {
         let guard = Lock::new(client, "/lock")?.acquire().await?;
         guard.revoked().await;
-        work(run, || guard.status()).await?;
+        work_and_check_guard(run, || guard.status()).await?;
         guard.release().await?;
         remaining.set(remaining.get() - 1);
         Ok(())
@@ -99,13 +94,13 @@ pub(super) async fn revocation(run: &Run) -> Fallible {
         }
         Ok(())
     };
-    try_join(run.each(&clients, hold), ask_holders).await.map(drop)
+    try_join(run.measure_concurrently(&clients, hold), ask_holders).await.map(drop)
 }
 
 /// Each client waits only if its `try_*` call fails. Every fourth client takes the write lock, and
 /// downgrades it to a read lock.
 pub(super) async fn rw_lock_tries(run: &Run) -> Fallible {
-    contend(run, async |client, number| {
+    repeat_on_contenders(run, async |client, number| {
         let lock = RwLock::new(client, "/lock")?;
         let reader = if number % 4 == 0 {
             let writer = match lock.try_write().await? {
@@ -120,14 +115,14 @@ pub(super) async fn rw_lock_tries(run: &Run) -> Fallible {
             }
         };
         ensure(!lock.contenders().await?.is_empty(), "the reader is not listed")?;
-        work(run, || reader.status()).await
+        work_and_check_guard(run, || reader.status()).await
     })
     .await
 }
 
 /// Client `n` needs locks `n` and `n + 1`. It waits for them only if `try_acquire` fails.
 pub(super) async fn multi_lock_tries(run: &Run) -> Fallible {
-    contend(run, async |client, number| {
+    repeat_on_contenders(run, async |client, number| {
         let locks = MultiLock::new(client, [number, number + 1].map(|lock| format!("/locks/{lock}")))?;
         let guards = match locks.try_acquire().await? {
             Some(guards) => guards,
@@ -141,18 +136,19 @@ pub(super) async fn multi_lock_tries(run: &Run) -> Fallible {
 
 /// Twenty clients try at once for one of a hundred free leases.
 pub(super) async fn simultaneous_tries(run: &Run) -> Fallible {
-    let clients = run.clients(20).await?;
-    run.begin_with_fault_after_ms(SHORT_FAULT_DELAY_MS).await;
-    let leases =
-        run.each(&clients, async |client| Ok(Semaphore::new(client, "/semaphore", 100)?.try_acquire().await?));
-    leases.await?.iter().for_each(|lease| run.note_call(lease.is_some()));
+    let clients = run.connect_clients(20).await?;
+    run.start_measuring_with_fault_at_ms(SHORT_FAULT_DELAY_MS).await;
+    let leases = run.measure_concurrently(&clients, async |client| {
+        Ok(Semaphore::new(client, "/semaphore", 100)?.try_acquire().await?)
+    });
+    leases.await?.iter().for_each(|lease| run.record_call_outcome(lease.is_some()));
     Ok(())
 }
 
 /// Clients take one or two of four leases. A client's index selects the acquire method that it
 /// uses.
 pub(super) async fn several_leases(run: &Run) -> Fallible {
-    contend(run, async |client, number| {
+    repeat_on_contenders(run, async |client, number| {
         let semaphore = Semaphore::new(client, "/semaphore", 4)?;
         let leases = match number % 3 {
             0 => semaphore.acquire_timeout(ACQUIRE_TIMEOUT).await?.map(|lease| vec![lease]),

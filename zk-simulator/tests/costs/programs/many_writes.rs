@@ -1,11 +1,5 @@
 //! Programs for the cost table in which one client makes 800 independent calls that each create a
 //! node, and does not retry them.
-//!
-//! `begin_with_fault_after_ms` ends a program's setup and starts the measurement. Its argument is
-//! chosen so that the run's fault, such as a server restart, hits the middle of the work.
-//! `run.operator` is a client that no fault affects, and whose requests are not counted.
-//! `create_tree(0, 0)` creates an empty `/tree`. `note_writes(wanted, applied)` records how many
-//! writes are missing on the server.
 
 use futures_util::future::try_join_all;
 use zk_proto::recipes::{Change, Put, WorkQueue, update};
@@ -40,48 +34,48 @@ async fn make_calls(
         Pace::Burst => (0, first_write_millis),
         Pace::Steady => (10, 1_007),
     };
-    run.begin_with_fault_after_ms(fault_millis).await;
+    run.start_measuring_with_fault_at_ms(fault_millis).await;
     let timed_call = async |number| {
         run.sleep_ms(number * interval_millis).await;
-        run.timed(call(number)).await.map(|has_succeeded| run.note_call(has_succeeded))
+        run.measure_wait(call(number)).await.map(|has_succeeded| run.record_call_outcome(has_succeeded))
     };
     Ok(try_join_all((0..run.scaled(CALLS)).map(timed_call)).await?.len())
 }
 
 pub(super) async fn puts(run: &Run, pace: Pace) -> Fallible {
-    let queue = WorkQueue::new(&run.client().await?, "/queue")?;
+    let queue = WorkQueue::new(&run.connect_client().await?, "/queue")?;
     // This extra item creates the queue's parent nodes. It is subtracted from the count below.
     _ = queue.put(b"first").await?;
     let calls = make_calls(run, pace, FIRST_WRITE_MILLIS, async |_| Ok(queue.put(b"job").await? == Put::Done)).await?;
-    run.note_writes(calls, WorkQueue::new(&run.operator, "/queue")?.len().await? - 1);
+    run.record_missing_writes(calls, WorkQueue::new(&run.unmetered_client, "/queue")?.len().await? - 1);
     Ok(())
 }
 
 pub(super) async fn updates(run: &Run, pace: Pace) -> Fallible {
-    run.create_tree(0, 0).await?;
-    let client = run.client().await?;
+    run.create_empty_tree().await?;
+    let client = run.connect_client().await?;
     let create =
         async |number| Ok(update(&client, &format!("/tree/{number}"), |_| Change::set("x")).await?.applied().is_some());
     let calls = make_calls(run, pace, FIRST_UPDATE_MILLIS, create).await?;
-    run.note_writes(calls, run.child_count("/tree").await?);
+    run.record_missing_writes(calls, run.child_count("/tree").await?);
     Ok(())
 }
 
 pub(super) async fn idempotent_creates(run: &Run, pace: Pace) -> Fallible {
-    run.create_tree(0, 0).await?;
-    let client = run.client().await?;
+    run.create_empty_tree().await?;
+    let client = run.connect_client().await?;
     let create = async |number| Ok(client.create(&format!("/tree/{number}"), b"x").idempotent().await.is_ok());
     let calls = make_calls(run, pace, FIRST_WRITE_MILLIS, create).await?;
-    run.note_writes(calls, run.child_count("/tree").await?);
+    run.record_missing_writes(calls, run.child_count("/tree").await?);
     Ok(())
 }
 
 pub(super) async fn protected_creates(run: &Run, pace: Pace) -> Fallible {
-    run.create_tree(0, 0).await?;
-    let client = run.client().await?;
+    run.create_empty_tree().await?;
+    let client = run.connect_client().await?;
     let create = async |_| Ok(client.create("/tree/n-", b"x").ephemeral().sequential().protected().await.is_ok());
     let calls = make_calls(run, pace, FIRST_WRITE_MILLIS, create).await?;
     let nodes = run.child_count("/tree").await?;
-    run.note_writes(calls, nodes);
+    run.record_missing_writes(calls, nodes);
     ensure(nodes <= calls, "a call has created two nodes")
 }

@@ -1,12 +1,7 @@
 //! Programs for the cost table that use groups, service discovery, barriers and partitions. In
 //! most, all members start at once.
 //!
-//! `begin_with_fault_after_ms` ends a program's setup and starts the measurement. Its argument is
-//! chosen so that the run's fault, such as a server restart, hits the middle of the work.
-//! `run.operator` is a client that no fault affects, and whose requests are not counted.
-//!
-//! `run.scaled` multiplies a count by the `--scale` option. `run.timed` records how long a future
-//! takes. `with_background(a, b)` runs `a` until `b` ends.
+//! Each program times the run's fault, such as a server restart, to hit the middle of its work.
 
 use std::cell::Cell;
 
@@ -26,9 +21,12 @@ const MEMBERS: usize = 20;
 /// Runs `start` concurrently for all members, each with its own client and name. Keeps the returned
 /// handles alive until every `start` has finished.
 async fn start_fleet<T>(run: &Run, start: impl AsyncFn(&Client, &str) -> Fallible<T>) -> Fallible {
-    let clients = run.clients(MEMBERS).await?;
-    run.begin_with_fault_after_ms(22).await;
-    run.each(clients.iter().enumerate(), async |(number, client)| start(client, &format!("m{number}")).await).await?;
+    let clients = run.connect_clients(MEMBERS).await?;
+    run.start_measuring_with_fault_at_ms(22).await;
+    run.measure_concurrently(clients.iter().enumerate(), async |(number, client)| {
+        start(client, &format!("m{number}")).await
+    })
+    .await?;
     Ok(())
 }
 
@@ -38,7 +36,7 @@ pub(super) async fn group(run: &Run) -> Fallible {
         let group = Group::new(client, "/group")?;
         let membership = group.join(name, [0; 500])?;
         let members = group.members()?;
-        run.until(|| members.snapshot().len() == run.scaled(MEMBERS)).await;
+        run.wait_until(|| members.snapshot().len() == run.scaled(MEMBERS)).await;
         Ok((membership, members))
     })
     .await
@@ -50,7 +48,7 @@ pub(super) async fn discovery(run: &Run) -> Fallible {
         let discovery = Discovery::new(client, "/services")?;
         let registration = discovery.register(&ServiceInstance::new("db", name).address(name))?;
         let directory = discovery.directory("db")?;
-        run.until(|| directory.snapshot().len() == run.scaled(MEMBERS)).await;
+        run.wait_until(|| directory.snapshot().len() == run.scaled(MEMBERS)).await;
         Ok((registration, directory))
     })
     .await
@@ -62,20 +60,20 @@ pub(super) async fn rolling_deploy(run: &Run) -> Fallible {
     let register = |client: &Client, number: usize| {
         Discovery::new(client, "/services")?.register(&ServiceInstance::new("db", &format!("db-{number}")))
     };
-    let clients = run.clients(10).await?;
+    let clients = run.connect_clients(10).await?;
     // The initial instance gets a number that none of its replacements uses.
-    let mut current = register(&run.client().await?, clients.len())?;
+    let mut current = register(&run.connect_client().await?, clients.len())?;
     current.registered().await?;
-    let consumer = Discovery::new(&run.client().await?, "/services")?;
+    let consumer = Discovery::new(&run.connect_client().await?, "/services")?;
     let directory = consumer.directory("db")?;
     let provider = directory.provider(Strategy::RoundRobin);
     let mut view = provider.synced().await?;
-    run.begin_with_fault_after_ms(450).await;
+    run.start_measuring_with_fault_at_ms(450).await;
 
     let follow = async {
         while let Ok(next) = directory.changed(&view).await {
             view = next;
-            run.note_call(provider.pick().is_some());
+            run.record_call_outcome(provider.pick().is_some());
         }
         Ok(())
     };
@@ -92,7 +90,7 @@ pub(super) async fn rolling_deploy(run: &Run) -> Fallible {
         ensure(consumer.services().await? == ["db"], "the service is not listed")?;
         ensure(!directory.synced().await?.is_empty(), "the directory is empty")
     };
-    with_background(follow, run.timed(deploy)).await
+    with_background(follow, run.measure_wait(deploy)).await
 }
 
 pub(super) async fn kept_node(run: &Run) -> Fallible {
@@ -104,17 +102,17 @@ pub(super) async fn kept_node(run: &Run) -> Fallible {
     .await
 }
 
-/// The operator removes the barrier after 100 ms.
+/// The unmetered client removes the barrier after 100 ms.
 pub(super) async fn barrier(run: &Run) -> Fallible {
-    let barrier = Barrier::new(&run.operator, "/barrier")?;
+    let barrier = Barrier::new(&run.unmetered_client, "/barrier")?;
     barrier.set().await?;
-    let clients = run.clients(MEMBERS).await?;
-    run.begin_with_fault_after_ms(22).await;
+    let clients = run.connect_clients(MEMBERS).await?;
+    run.start_measuring_with_fault_at_ms(22).await;
     let open = async {
         run.sleep_ms(100).await;
         Ok(barrier.remove().await?)
     };
-    let wait = run.each(&clients, async |client| Ok(Barrier::new(client, "/barrier")?.wait().await?));
+    let wait = run.measure_concurrently(&clients, async |client| Ok(Barrier::new(client, "/barrier")?.wait().await?));
     try_join(open, wait).await.map(drop)
 }
 
@@ -130,7 +128,7 @@ pub(super) async fn double_barrier(run: &Run) -> Fallible {
 /// Five members share 30 partitions. Measures the time until each partition has a holder.
 pub(super) async fn partitioner(run: &Run) -> Fallible {
     let partitions = Vec::from_iter((0..30).map(|number| format!("p{number}")));
-    let clients = run.clients(5).await?;
+    let clients = run.connect_clients(5).await?;
     let held = Cell::new(0);
     let hold = async |share: &Share| -> Fallible {
         loop {
@@ -145,9 +143,9 @@ pub(super) async fn partitioner(run: &Run) -> Fallible {
         // Each `hold` serves one partition at a time, and a member may be assigned all of them.
         try_join_all(partitions.iter().map(|_| hold(&share))).await
     };
-    run.begin_with_fault_after_ms(22).await;
+    run.start_measuring_with_fault_at_ms(22).await;
     with_background(try_join_all(clients.iter().enumerate().map(member)), async {
-        run.timed(run.until(|| held.get() == partitions.len())).await;
+        run.measure_wait(run.wait_until(|| held.get() == partitions.len())).await;
         Ok(())
     })
     .await

@@ -2,9 +2,7 @@
 //! with a stored table. An item contains the time of its put, so that the consumer can measure how
 //! long it has waited.
 //!
-//! `begin_with_fault_after_ms` ends a program's setup and starts the measurement. Its argument is
-//! chosen so that the run's fault, such as a server restart, hits the middle of the work.
-//! `run.operator` is a client that no fault affects, and whose requests are not counted.
+//! Each program times the run's fault, such as a server restart, to hit the middle of its work.
 
 use std::{
     cell::{Cell, RefCell},
@@ -43,17 +41,17 @@ pub(super) const LARGE_POOL_BATCHES: Load = Load { workers: 100, puts: 2, ..BATC
 pub(super) const BACKLOG: Load =
     Load { workers: 10, puts: 1, items_per_put: 150, millis_between_puts: 0, millis_per_item: 20 };
 
-fn new_item(run: &Run) -> [u8; 8] {
+fn timestamped_item(run: &Run) -> [u8; 8] {
     run.now().as_nanos().to_be_bytes()
 }
 
-fn note_taken(run: &Run, item: &Item, taken: &Cell<usize>) -> Fallible {
-    run.note_wait(Instant::from_nanos(u64::from_be_bytes(item.data()[..].try_into()?)));
+fn record_taken(run: &Run, item: &Item, taken: &Cell<usize>) -> Fallible {
+    run.record_wait_since(Instant::from_nanos(u64::from_be_bytes(item.data()[..].try_into()?)));
     taken.set(taken.get() + 1);
     Ok(())
 }
 
-/// A work queue that the operator fills.
+/// A work queue that the unmetered client fills.
 struct Jobs<'a> {
     run: &'a Run,
     queue: WorkQueue,
@@ -63,14 +61,17 @@ struct Jobs<'a> {
 impl<'a> Jobs<'a> {
     /// Passes one item through the queue, so that its nodes exist.
     async fn new(run: &'a Run) -> Fallible<Self> {
-        let jobs = Self { run, queue: WorkQueue::new(&run.operator, PATH)?, taken: Cell::new(0) };
+        let jobs = Self { run, queue: WorkQueue::new(&run.unmetered_client, PATH)?, taken: Cell::new(0) };
         jobs.put(1).await?;
         _ = jobs.queue.take().await?.ack().await?;
         Ok(jobs)
     }
 
     async fn put(&self, count: usize) -> Fallible {
-        ensure(self.queue.put_all(&vec![&new_item(self.run)[..]; count]).await? == Put::Done, "a put has failed")
+        ensure(
+            self.queue.put_all(&vec![&timestamped_item(self.run)[..]; count]).await? == Put::Done,
+            "a put has failed",
+        )
     }
 
     /// Runs one worker, which takes and acknowledges items for ever.
@@ -78,22 +79,22 @@ impl<'a> Jobs<'a> {
         let queue = WorkQueue::new(client, PATH)?;
         loop {
             let delivery = queue.take().await?;
-            note_taken(self.run, delivery.item(), &self.taken)?;
+            record_taken(self.run, delivery.item(), &self.taken)?;
             self.run.sleep_ms(millis_per_item).await;
-            self.run.note_call(delivery.ack().await.is_ok());
+            self.run.record_call_outcome(delivery.ack().await.is_ok());
         }
     }
 
     /// Starts the workers, puts the items, and returns when `wanted` items have been taken.
     async fn serve(&self, load: Load, wanted: usize) -> Fallible {
-        let clients = self.run.clients(load.workers).await?;
+        let clients = self.run.connect_clients(load.workers).await?;
         with_background(try_join_all(clients.iter().map(|client| self.work(client, load.millis_per_item))), async {
-            self.run.begin_with_fault_after_ms(52).await;
+            self.run.start_measuring_with_fault_at_ms(52).await;
             for _ in 0..load.puts {
                 self.put(load.items_per_put).await?;
                 self.run.sleep_ms(load.millis_between_puts).await;
             }
-            self.run.until(|| self.taken.get() >= wanted).await;
+            self.run.wait_until(|| self.taken.get() >= wanted).await;
             Ok(())
         })
         .await
@@ -130,17 +131,17 @@ pub(super) async fn failing_worker(run: &Run) -> Fallible {
             }
             if broken_worker.get() == Some(number) {
                 run.sleep_ms(20).await;
-                run.call(delivery.nack()).await;
+                run.measure_call(delivery.nack()).await;
             } else {
-                note_taken(run, delivery.item(), &jobs.taken)?;
+                record_taken(run, delivery.item(), &jobs.taken)?;
                 run.sleep_ms(100).await;
-                run.note_call(delivery.ack().await.is_ok());
+                run.record_call_outcome(delivery.ack().await.is_ok());
             }
         }
     };
-    let all_workers = try_join_all(run.clients(3).await?.into_iter().enumerate().map(worker));
+    let all_workers = try_join_all(run.connect_clients(3).await?.into_iter().enumerate().map(worker));
     with_background(all_workers, async {
-        run.begin_with_fault_after_ms(6_052).await;
+        run.start_measuring_with_fault_at_ms(6_052).await;
         for _ in 0..ITEMS {
             jobs.put(1).await?;
             run.sleep_ms(800).await;
@@ -163,9 +164,9 @@ pub(super) async fn requeue(run: &Run) -> Fallible {
         ensure(put == Put::Done, "a put has failed")?;
     }
     let seen = RefCell::new(BTreeSet::new());
-    let clients = run.clients(4).await?;
-    run.begin_with_fault_after_ms(102).await;
-    run.each(&clients, async |client| {
+    let clients = run.connect_clients(4).await?;
+    run.start_measuring_with_fault_at_ms(102).await;
+    run.measure_concurrently(&clients, async |client| {
         let queue = WorkQueue::new(client, PATH)?;
         while !queue.is_empty().await? {
             let Some(delivery) = queue.try_take().await? else {
@@ -176,7 +177,7 @@ pub(super) async fn requeue(run: &Run) -> Fallible {
             // Works for 10 ms, and fails if the claim on the item is lost meanwhile.
             delivery.run(work_under_guard(run, delivery.lost(), delivery.changed(LockStatus::Held))).await??;
             let settled = if is_new { delivery.requeue_at_tail().await? } else { delivery.ack().await? };
-            run.note_call(settled == Settled::Done);
+            run.record_call_outcome(settled == Settled::Done);
         }
         Ok(())
     })
@@ -205,9 +206,9 @@ async fn wait_on_empty_queue<T>(
             take(&queue).await?;
         }
     };
-    let all_workers = try_join_all(run.clients(workers).await?.into_iter().map(worker));
+    let all_workers = try_join_all(run.connect_clients(workers).await?.into_iter().map(worker));
     with_background(all_workers, async {
-        run.begin_with_fault_after_ms(52).await;
+        run.start_measuring_with_fault_at_ms(52).await;
         run.sleep_ms(20_000).await;
         Ok(())
     })
@@ -220,17 +221,17 @@ pub(super) async fn deploy(run: &Run) -> Fallible {
     let killed = Cell::new(0);
     let worker = async |(number, client): (usize, Client)| {
         let kill = async {
-            run.until(|| killed.get() > number).await;
+            run.wait_until(|| killed.get() > number).await;
             // Imitates a crash: the client stops without closing its session.
             _ = client.detach();
             Ok(())
         };
         with_background(jobs.work(&client, 20), kill).await?;
-        jobs.work(&run.client().await?, 20).await
+        jobs.work(&run.connect_client().await?, 20).await
     };
-    let all_workers = try_join_all(run.clients(10).await?.into_iter().enumerate().map(worker));
+    let all_workers = try_join_all(run.connect_clients(10).await?.into_iter().enumerate().map(worker));
     with_background(all_workers, async {
-        run.begin_with_fault_after_ms(52).await;
+        run.start_measuring_with_fault_at_ms(52).await;
         for round in 1..=10 {
             for _ in 0..12 {
                 jobs.put(1).await?;
@@ -301,25 +302,25 @@ async fn pass_items<Q>(
     let consumer = async |client| -> Fallible {
         let queue = open(&client)?;
         loop {
-            note_taken(run, &take(&queue).await?, &taken)?;
+            record_taken(run, &take(&queue).await?, &taken)?;
         }
     };
-    let producer = open(&run.client().await?)?;
-    let all_consumers = try_join_all(run.clients(10).await?.into_iter().map(consumer));
+    let producer = open(&run.connect_client().await?)?;
+    let all_consumers = try_join_all(run.connect_clients(10).await?.into_iter().map(consumer));
     with_background(all_consumers, async {
-        run.begin_with_fault_after_ms(302).await;
+        run.start_measuring_with_fault_at_ms(302).await;
         let mut puts = 0;
         let mut stored = 0;
         while stored < 30 {
-            let is_stored = put(&producer, &new_item(run)).await? == Put::Done;
-            run.note_call(is_stored);
+            let is_stored = put(&producer, &timestamped_item(run)).await? == Put::Done;
+            run.record_call_outcome(is_stored);
             puts += 1;
             stored += usize::from(is_stored);
             run.sleep_ms(100).await;
         }
-        run.until(|| taken.get() >= stored).await;
+        run.wait_until(|| taken.get() >= stored).await;
         // The item of each applied put was either taken or is still in the queue.
-        run.note_writes(puts, taken.get() + run.child_count(PATH).await?);
+        run.record_missing_writes(puts, taken.get() + run.child_count(PATH).await?);
         Ok(())
     })
     .await

@@ -1,12 +1,7 @@
 //! Simulated programs that use caches and shared configuration. Their costs, such as requests and
 //! waiting time, are compared with a stored table.
 //!
-//! `begin_with_fault_after_ms` ends a program's setup and starts the measurement. Its argument is
-//! chosen so that the run's fault, such as a server restart, hits the middle of the work.
-//! `run.operator` is a client that no fault affects, and whose requests are not counted.
-//!
-//! `run.create_tree(n, bytes)` creates `n` nodes of that size: `/tree/0`, `/tree/1` and so on.
-//! `run.scaled` multiplies a count by the run's load factor, and `run.timed` measures a wait.
+//! Each program times the run's fault, such as a server restart, to hit the middle of its work.
 
 use std::time::Duration;
 
@@ -20,21 +15,21 @@ use zk_proto::{
     },
 };
 
-use crate::run::{Fallible, Run, ensure};
+use crate::run::{Fallible, NodeBytes, Run, ensure};
 
 pub(super) async fn large_cache(run: &Run, client: &Client) -> Fallible {
-    load_cache(run, client, run.scaled(400), 60_000).await
+    load_cache(run, client, run.scaled(400), NodeBytes(60_000)).await
 }
 
 /// Declares that nodes have at most 100 bytes, which lets the client batch its reads.
 pub(super) async fn small_cache(run: &Run, client: &Client) -> Fallible {
-    load_cache(run, &client.with_small_nodes(100), run.scaled(2_000), 100).await
+    load_cache(run, &client.with_small_nodes(100), run.scaled(2_000), NodeBytes(100)).await
 }
 
-async fn load_cache(run: &Run, client: &Client, children: usize, bytes: usize) -> Fallible {
-    run.create_tree(children, bytes).await?;
-    run.begin_with_fault_after_ms(40).await;
-    let view = run.timed(TreeCache::new(client, "/tree")?.synced()).await?;
+async fn load_cache(run: &Run, client: &Client, children: usize, size: NodeBytes) -> Fallible {
+    run.create_tree(children, size).await?;
+    run.start_measuring_with_fault_at_ms(40).await;
+    let view = run.measure_wait(TreeCache::new(client, "/tree")?.synced()).await?;
     // The cache also contains `/tree` itself.
     ensure(view.len() == children + 1, "the cache lacks nodes")
 }
@@ -42,24 +37,24 @@ async fn load_cache(run: &Run, client: &Client, children: usize, bytes: usize) -
 /// All cached nodes grow from 1 kB to 100 kB. After a server restart, the cache first gets small
 /// replies, the `Stat`s, and must then read the large data of each changed node.
 pub(super) async fn changed_cache(run: &Run, client: &Client) -> Fallible {
-    let paths = run.create_tree(run.scaled(200), 1_000).await?;
+    let paths = run.create_tree(run.scaled(200), NodeBytes(1_000)).await?;
     let cache = TreeCache::new(client, "/tree")?;
     cache.synced().await?;
-    run.begin_with_fault_after_ms(2).await;
+    run.start_measuring_with_fault_at_ms(2).await;
     let data = Bytes::from(vec![1; 100_000]);
     for path in &paths {
-        run.operator.set_data(path, data.clone()).await?;
+        run.unmetered_client.set_data(path, data.clone()).await?;
     }
     let is_new = |path: &String| cache.get(path).is_some_and(|node| node.stat.version == 1);
-    run.timed(run.until(|| paths.iter().rev().all(is_new))).await;
+    run.measure_wait(run.wait_until(|| paths.iter().rev().all(is_new))).await;
     Ok(())
 }
 
 pub(super) async fn large_release(run: &Run, client: &Client) -> Fallible {
     let published = settings(run.scaled(200), vec![0; 60_000].into());
-    _ = ConfigReleases::new(&run.operator, "/config", RawSettings)?.publish(&published).await?;
-    run.begin_with_fault_after_ms(40).await;
-    let view = run.timed(ConfigReleases::new(client, "/config", RawSettings)?.follow()?.ready()).await?;
+    _ = ConfigReleases::new(&run.unmetered_client, "/config", RawSettings)?.publish(&published).await?;
+    run.start_measuring_with_fault_at_ms(40).await;
+    let view = run.measure_wait(ConfigReleases::new(client, "/config", RawSettings)?.follow()?.ready()).await?;
     ensure(view.value() == Some(&published), "the release differs from the published one")
 }
 
@@ -68,11 +63,11 @@ fn settings(count: usize, value: Bytes) -> Settings {
 }
 
 pub(super) async fn node_cache(run: &Run) -> Fallible {
-    run.operator.create("/node", b"").await?;
+    run.unmetered_client.create("/node", b"").await?;
     follow_changes(
         run,
         |client| NodeCache::new(client, "/node"),
-        async |text| run.operator.set_data("/node", text.as_bytes()).await,
+        async |text| run.unmetered_client.set_data("/node", text.as_bytes()).await,
         |cache, text| cache.current().data().is_some_and(|data| data == text),
     )
     .await
@@ -80,15 +75,15 @@ pub(super) async fn node_cache(run: &Run) -> Fallible {
 
 pub(super) async fn shared_value(run: &Run) -> Fallible {
     let open = |client: &Client| SharedValue::new(client, "/value", Utf8);
-    let writer = open(&run.client().await?)?;
+    let writer = open(&run.connect_client().await?)?;
     follow_changes(run, open, async |text| writer.set(text).await, |value, text| value.current().value() == Some(text))
         .await
 }
 
 pub(super) async fn shared_map(run: &Run) -> Fallible {
-    run.create_tree(50, 100).await?;
+    run.create_tree(50, NodeBytes(100)).await?;
     let open = |client: &Client| SharedMap::new(client, "/tree", Utf8);
-    let writer = open(&run.client().await?)?;
+    let writer = open(&run.connect_client().await?)?;
     follow_changes(
         run,
         open,
@@ -100,7 +95,7 @@ pub(super) async fn shared_map(run: &Run) -> Fallible {
 
 pub(super) async fn releases(run: &Run) -> Fallible {
     let open = |client: &Client| ConfigReleases::new(client, "/config", RawSettings);
-    let writer = open(&run.client().await?)?;
+    let writer = open(&run.connect_client().await?)?;
     follow_changes(
         run,
         |client| open(client)?.follow(),
@@ -110,15 +105,15 @@ pub(super) async fn releases(run: &Run) -> Fallible {
     .await
 }
 
-/// While the operator adds 20 nodes, one client waits for the last of them in five ways at once.
+/// While the unmetered client adds 20 nodes, one client waits for the last one in five ways.
 /// Each `by_*` future below uses a different cache API.
 pub(super) async fn cache_waits(run: &Run, client: &Client) -> Fallible {
     const LAST: &str = "/tree/19";
-    run.create_tree(0, 0).await?;
+    run.create_empty_tree().await?;
     let tree = TreeCache::new(client, "/tree")?;
     let children = ChildrenCache::new(client, "/tree")?;
     let node = NodeCache::new(client, LAST)?;
-    run.begin_with_fault_after_ms(450).await;
+    run.start_measuring_with_fault_at_ms(450).await;
 
     let by_tree = async {
         let mut view = tree.synced().await?;
@@ -154,11 +149,13 @@ pub(super) async fn cache_waits(run: &Run, client: &Client) -> Fallible {
     let add_nodes = async {
         for number in 0..20 {
             run.sleep_ms(50).await;
-            run.operator.create(&format!("/tree/{number}"), vec![0; 100]).await?;
+            run.unmetered_client.create(&format!("/tree/{number}"), vec![0; 100]).await?;
         }
         Ok(())
     };
-    run.timed(try_join(add_nodes, try_join5(by_tree, by_children, by_events, by_view, by_condition))).await.map(drop)
+    run.measure_wait(try_join(add_nodes, try_join5(by_tree, by_children, by_events, by_view, by_condition)))
+        .await
+        .map(drop)
 }
 
 /// Writes five texts in turn, and measures how long each takes to reach ten clients.
@@ -170,14 +167,14 @@ async fn follow_changes<V, T>(
     write: impl AsyncFn(&String) -> Result<T, Error>,
     shows: impl Fn(&V, &String) -> bool,
 ) -> Fallible {
-    let views = run.clients(10).await?.iter().map(subscribe).collect::<Result<Vec<_>, _>>()?;
-    run.begin_with_fault_after_ms(450).await;
+    let views = run.connect_clients(10).await?.iter().map(subscribe).collect::<Result<Vec<_>, _>>()?;
+    run.start_measuring_with_fault_at_ms(450).await;
     for version in 0..5 {
         let text = format!("version {version}");
         let began = run.now();
         write(&text).await?;
-        run.until(|| views.iter().all(|view| shows(view, &text))).await;
-        run.note_wait(began);
+        run.wait_until(|| views.iter().all(|view| shows(view, &text))).await;
+        run.record_wait_since(began);
         run.sleep_ms(500).await;
     }
     Ok(())
