@@ -77,7 +77,7 @@ impl Ensemble {
         let mut body = BytesMut::new();
         Encoder::new(&mut body).put(request);
         // Validate the write as the leader would. No connection waits for a reply, hence `None`.
-        if let Ok(txn) = self.committed.decide(SessionId(0), &[], op, body.freeze()) {
+        if let Ok(txn) = self.committed.txn_for_write(SessionId(0), &[], op, body.freeze()) {
             self.commit(txn, None);
             self.deliver_due_messages();
         }

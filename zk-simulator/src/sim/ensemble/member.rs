@@ -12,7 +12,7 @@ use super::{
     stall::Stall,
 };
 use crate::{
-    server::{ConnectionId, Proposal, Server, ServerRole, Verdict},
+    server::{ConnectionId, ForwardedRequest, LeaderReply, Server, ServerRole},
     sim::Rng,
 };
 
@@ -55,9 +55,9 @@ pub(super) enum State {
 }
 
 pub(super) enum ToLeader {
-    Proposal(Proposal),
+    ForwardedRequest(ForwardedRequest),
     /// A request that a stalled server has held back while its session moved to another server.
-    Late(Proposal),
+    Late(ForwardedRequest),
     /// The sessions that were active on this server, with their timeouts in milliseconds.
     ActiveSessions(BTreeMap<SessionId, i32>),
 }
@@ -65,8 +65,8 @@ pub(super) enum ToLeader {
 pub(super) enum FromLeader {
     /// The log is committed up to this position.
     Committed(Position),
-    /// The answer to a proposal that produced no transaction.
-    Verdict(ConnectionId, Verdict),
+    /// The answer to a request that produced no transaction.
+    LeaderReply(ConnectionId, LeaderReply),
 }
 
 /// A channel from one server to another. Messages arrive in order, after a delay.

@@ -1,7 +1,7 @@
 //! Replication: from a request at one server to a transaction on all of them.
 //!
-//! A server forwards a request as a `Proposal`. The leader answers with a transaction, which goes
-//! to all servers, or with a `Verdict` for the sender alone. Servers also report their active
+//! A server forwards a request as a `ForwardedRequest`. The leader answers with a transaction, which goes
+//! to all servers, or with a `LeaderReply` for the sender alone. Servers also report their active
 //! sessions every half tick. The leader itself starts the transactions that expire sessions,
 //! containers and TTL nodes.
 //!
@@ -16,7 +16,7 @@ use super::{
     Effect, Endpoint, Ensemble,
     member::{FromLeader, ToLeader},
 };
-use crate::server::{Proposal, Request, Txn, Verdict};
+use crate::server::{ForwardedRequest, LeaderReply, Request, Txn};
 
 /// A committed transaction.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -80,17 +80,17 @@ impl Ensemble {
         let is_leader = self.leader() == Some(from);
         let half_tick = (self.options.server.tick_time / 2).max(Duration::from_millis(1));
         let Some(member) = self.members.get_mut(from) else { return };
-        for proposal in member.replica.take_proposals() {
-            // An injected stall may hold the proposal back: see `stall.rs`.
+        for forwarded in member.replica.take_requests_to_forward() {
+            // An injected stall may hold the request back: see `stall.rs`.
             let passed = match &mut member.stall {
-                Some(stall) => stall.pass_or_hold(proposal),
-                None => Some(proposal),
+                Some(stall) => stall.pass_or_hold(forwarded),
+                None => Some(forwarded),
             };
-            let Some(proposal) = passed else { continue };
+            let Some(forwarded) = passed else { continue };
             let delay = if is_leader { Duration::ZERO } else { member.delay(&mut self.rng) };
-            member.to_leader.send(self.now + delay, ToLeader::Proposal(proposal));
+            member.to_leader.send(self.now + delay, ToLeader::ForwardedRequest(forwarded));
         }
-        if member.report_due.is_none() && member.replica.has_touched() {
+        if member.report_due.is_none() && member.replica.has_active_sessions() {
             let due = if is_leader { self.now } else { next_multiple(self.now, half_tick) };
             member.report_due = Some(due);
         }
@@ -109,7 +109,7 @@ impl Ensemble {
             }
             member.report_due = None;
             let delay = if leader == Some(member.index) { Duration::ZERO } else { member.delay(&mut self.rng) };
-            member.to_leader.send(self.now + delay, ToLeader::ActiveSessions(member.replica.take_touched()));
+            member.to_leader.send(self.now + delay, ToLeader::ActiveSessions(member.replica.take_active_sessions()));
         }
     }
 
@@ -145,10 +145,10 @@ impl Ensemble {
     fn deliver_to_leader(&mut self, from: usize) {
         let Some(message) = self.members[from].to_leader.take(self.now) else { return };
         match message {
-            ToLeader::Proposal(proposal) => self.handle_proposal(from, proposal),
-            ToLeader::Late(proposal) => {
+            ToLeader::ForwardedRequest(forwarded) => self.handle_forwarded_request(from, forwarded),
+            ToLeader::Late(forwarded) => {
                 let first_new = self.history.len();
-                self.handle_proposal(from, proposal);
+                self.handle_forwarded_request(from, forwarded);
                 for transaction in &mut self.history[first_new..] {
                     transaction.is_late = true;
                 }
@@ -165,37 +165,37 @@ impl Ensemble {
         let member = &mut self.members[to];
         match member.from_leader.take(self.now) {
             Some(FromLeader::Committed(until)) => member.apply(&self.log, until, self.now),
-            Some(FromLeader::Verdict(connection, verdict)) => {
-                member.replica.handle_verdict(connection, verdict, self.now);
+            Some(FromLeader::LeaderReply(connection, leader_reply)) => {
+                member.replica.handle_leader_reply(connection, leader_reply, self.now);
             }
             None => {}
         }
         self.forward_to_leader(to);
     }
 
-    /// Handles a proposal at the leader: commits a transaction, or sends a [`Verdict`] back.
-    fn handle_proposal(&mut self, from: usize, proposal: Proposal) {
-        let Proposal { connection, session, request } = proposal;
+    /// Handles a request at the leader: commits a transaction, or sends a [`LeaderReply`] back.
+    fn handle_forwarded_request(&mut self, from: usize, forwarded: ForwardedRequest) {
+        let ForwardedRequest { connection, session, request } = forwarded;
         let requester = Endpoint { server: from, connection };
-        let verdict = match request {
-            Request::Begin { timeout_ms } => {
+        let leader_reply = match request {
+            Request::CreateSession { timeout_ms } => {
                 self.session_owners.insert(session, from);
-                let txn = self.committed.propose_begin(session, timeout_ms, self.now);
+                let txn = self.committed.propose_create_session(session, timeout_ms, self.now);
                 return self.commit(txn, Some(requester));
             }
-            Request::Resume { timeout_ms } => {
+            Request::ResumeSession { timeout_ms } => {
                 if self.committed.resume_session(session, timeout_ms, self.now) {
                     self.session_owners.insert(session, from);
-                    Verdict::Alive
+                    LeaderReply::SessionAlive
                 } else {
-                    Verdict::Unknown
+                    LeaderReply::SessionUnknown
                 }
             }
-            Request::End => match self.committed.propose_end(session, self.now) {
+            Request::CloseSession => match self.committed.propose_close_session(session, self.now) {
                 Some(txn) => return self.commit(txn, Some(requester)),
-                None => Verdict::Refused(ErrorCode::SessionExpired),
+                None => LeaderReply::Refused(ErrorCode::SessionExpired),
             },
-            Request::Sync => Verdict::Synced,
+            Request::Sync => LeaderReply::Synced,
             Request::Write(write) => {
                 if self.committed.has_session(session) {
                     // A new leader takes the first server that forwards a write as the owner.
@@ -207,16 +207,16 @@ impl Ensemble {
                 }
                 match self.committed.propose_write(session, write, has_moved, self.now) {
                     Ok(txn) => return self.commit(txn, Some(requester)),
-                    Err(error) => Verdict::Refused(error),
+                    Err(error) => LeaderReply::Refused(error),
                 }
             }
         };
-        self.send_to_member(from, FromLeader::Verdict(connection, verdict));
+        self.send_to_member(from, FromLeader::LeaderReply(connection, leader_reply));
     }
 
     /// Commits a transaction, and sends it to all servers.
     pub(super) fn commit(&mut self, txn: Txn, requester: Option<Endpoint>) {
-        self.committed.confirm(&txn);
+        self.committed.commit_as_leader(&txn);
         let effects = txn.effects();
         if effects.contains(&Effect::Ended) {
             self.session_owners.remove(&txn.session);
@@ -251,7 +251,7 @@ impl Ensemble {
         if !self.can_commit() {
             return;
         }
-        for path in self.committed.overdue_nodes(self.now) {
+        for path in self.committed.nodes_to_reap(self.now) {
             let txn = self.committed.propose_reaping(&path);
             self.commit(txn, None);
         }
@@ -263,7 +263,7 @@ impl Ensemble {
         if !self.can_commit() {
             return false;
         }
-        let Some(txn) = self.committed.propose_end(session, self.now) else { return false };
+        let Some(txn) = self.committed.propose_close_session(session, self.now) else { return false };
         self.commit(txn, None);
         self.deliver_due_messages();
         true

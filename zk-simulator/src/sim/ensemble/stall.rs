@@ -5,12 +5,12 @@
 //! the session has moved on, the handshake makes that follower its owner again. The leader then
 //! accepts the old write instead of refusing it with `SessionMoved`.
 //!
-//! A message is a `Proposal`: a request that a server forwards for the leader to decide.
+//! A message is a `ForwardedRequest`: a request that a server forwards for the leader to decide.
 
 use zk_proto::{Instant, SessionId};
 
 use super::{Endpoint, Ensemble, member::ToLeader};
-use crate::server::{Proposal, Request};
+use crate::server::{ForwardedRequest, Request};
 
 /// The order in which held messages reach the leader.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -23,23 +23,23 @@ pub(crate) enum ReleaseOrder {
 /// The messages of a session that a server holds back, from its next write on.
 pub(super) struct Stall {
     session: SessionId,
-    held: Vec<Proposal>,
+    held: Vec<ForwardedRequest>,
 }
 
 impl Stall {
     /// Returns a message unless it is held back.
-    pub(super) fn pass_or_hold(&mut self, proposal: Proposal) -> Option<Proposal> {
-        let has_begun = !self.held.is_empty() || matches!(proposal.request, Request::Write(_));
-        if proposal.session != self.session || !has_begun {
-            return Some(proposal);
+    pub(super) fn pass_or_hold(&mut self, forwarded: ForwardedRequest) -> Option<ForwardedRequest> {
+        let has_begun = !self.held.is_empty() || matches!(forwarded.request, Request::Write(_));
+        if forwarded.session != self.session || !has_begun {
+            return Some(forwarded);
         }
-        self.held.push(proposal);
+        self.held.push(forwarded);
         None
     }
 }
 
-fn is_handshake(proposal: &Proposal) -> bool {
-    matches!(proposal.request, Request::Resume { .. })
+fn is_handshake(forwarded: &ForwardedRequest) -> bool {
+    matches!(forwarded.request, Request::ResumeSession { .. })
 }
 
 impl Ensemble {
@@ -56,7 +56,7 @@ impl Ensemble {
     /// Returns whether the handshake of a connection is held back.
     pub(crate) fn holds_handshake(&self, at: Endpoint) -> bool {
         let mut held = self.members[at.server].stall.iter().flat_map(|stall| &stall.held);
-        held.any(|proposal| proposal.connection == at.connection && is_handshake(proposal))
+        held.any(|forwarded| forwarded.connection == at.connection && is_handshake(forwarded))
     }
 
     /// Sends what a server has held back.
@@ -65,12 +65,12 @@ impl Ensemble {
         let member = &mut self.members[server];
         let Some(Stall { mut held, .. }) = member.stall.take() else { return };
         if order == ReleaseOrder::HandshakesFirst {
-            held.sort_by_key(|proposal| if is_handshake(proposal) { 0 } else { 1 });
+            held.sort_by_key(|forwarded| if is_handshake(forwarded) { 0 } else { 1 });
         }
-        for proposal in held {
+        for forwarded in held {
             let message = match order {
-                ReleaseOrder::AsReceived => ToLeader::Proposal(proposal),
-                ReleaseOrder::HandshakesFirst => ToLeader::Late(proposal),
+                ReleaseOrder::AsReceived => ToLeader::ForwardedRequest(forwarded),
+                ReleaseOrder::HandshakesFirst => ToLeader::Late(forwarded),
             };
             member.to_leader.send(now, message);
         }

@@ -227,7 +227,8 @@ impl Worker<Publications> {
                 self.count_if(seen.value().is_some(), "seen rejected, with an older value");
                 return Ok(());
             }
-            let is_injected = is_read_denied(seen) && self.is_injected_refusal(scope, &Error::Server(ErrorCode::NoAuth));
+            let is_injected =
+                is_read_denied(seen) && self.is_injected_refusal(scope, &Error::Server(ErrorCode::NoAuth));
             return if is_injected { Ok(()) } else { violation("a good release that was rejected") };
         }
         if is_invalid {

@@ -97,7 +97,12 @@ impl Task {
     }
 
     /// Counts the outcome of a write, as `counter` if it was applied. Returns its output then.
-    fn count_outcome<T>(&self, scope: &CallScope, counter: &'static str, outcome: Result<Outcome<T>, Error>) -> Option<T> {
+    fn count_outcome<T>(
+        &self,
+        scope: &CallScope,
+        counter: &'static str,
+        outcome: Result<Outcome<T>, Error>,
+    ) -> Option<T> {
         match self.check_result(scope, outcome)? {
             Outcome::Applied(output) => {
                 self.count(counter);
