@@ -45,9 +45,9 @@ pub(crate) struct Details {
     /// For commands with two trees: which one failed, such as "source".
     side: Option<&'static str>,
     /// Whether it comes from the loss of a connection or a session.
-    is_caused_by_loss: bool,
+    needs_loss_cause: bool,
     /// Whether [`Failure::explain_loss`] has appended the cause of the loss.
-    is_explained: bool,
+    has_loss_cause: bool,
 }
 
 /// The exit codes, as `zk --help` lists them.
@@ -83,8 +83,8 @@ impl Failure {
             message: message.to_string(),
             server: None,
             side: None,
-            is_caused_by_loss: false,
-            is_explained: false,
+            needs_loss_cause: false,
+            has_loss_cause: false,
         }))
     }
 
@@ -119,7 +119,7 @@ impl Failure {
     /// Marks a failure that was caused by a lost connection or session.
     fn caused_by_loss(mut self) -> Self {
         if let Self::Details(details) = &mut self {
-            details.is_caused_by_loss = true;
+            details.needs_loss_cause = true;
         }
         self
     }
@@ -132,13 +132,13 @@ impl Failure {
         // Some commands use two clients. If `server` is set, the failure has already been
         // attributed to one of them, and this client's outage may be unrelated.
         let is_timeout_in_outage = is_outage && details.exit == Exit::Connection && details.server.is_none();
-        let needs_cause = details.is_caused_by_loss || is_timeout_in_outage;
-        details.is_caused_by_loss = false;
-        if !needs_cause || details.is_explained {
+        let needs_cause = details.needs_loss_cause || is_timeout_in_outage;
+        details.needs_loss_cause = false;
+        if !needs_cause || details.has_loss_cause {
             return self;
         }
         if let Some(cause) = client.last_loss() {
-            details.is_explained = true;
+            details.has_loss_cause = true;
             details.message = format!("{} ({cause})", details.message);
         }
         self
@@ -176,7 +176,7 @@ impl Failure {
     }
 
     /// Ignores a closed output, for a command that has more to do than to print.
-    pub(crate) fn unless_closed_pipe(self) -> Result<(), Self> {
+    pub(crate) fn ignore_closed_pipe(self) -> Result<(), Self> {
         if matches!(self, Self::ClosedPipe) { Ok(()) } else { Err(self) }
     }
 
@@ -198,7 +198,7 @@ impl Failure {
             Self::Silent(code) => return ExitCode::from(code),
             Self::Details(details) => details,
         };
-        let Details { exit, subject, message, server, side, is_caused_by_loss: _, is_explained: _ } = *details;
+        let Details { exit, subject, message, server, side, needs_loss_cause: _, has_loss_cause: _ } = *details;
         let code = exit as u8;
         let line = SCRIPT_LINE.with_borrow(Clone::clone);
         let position = line.as_ref().map(|(script, number)| format!("{script}, line {number}"));
@@ -276,12 +276,15 @@ impl From<io::Error> for Failure {
     }
 }
 
-/// Combines the result of printing with a failure that the command has `found`, such as a
+/// Combines the result of printing with the command's own failure, such as a
 /// difference between two trees. A closed pipe does not hide that failure; other output errors take
 /// priority.
-pub(crate) fn result_after_printing(printed: Result<(), Failure>, found: Option<Failure>) -> Result<(), Failure> {
-    match (printed, found) {
-        (Ok(()) | Err(Failure::ClosedPipe), Some(found)) => Err(found),
+pub(crate) fn result_after_printing(
+    printed: Result<(), Failure>,
+    command_failure: Option<Failure>,
+) -> Result<(), Failure> {
+    match (printed, command_failure) {
+        (Ok(()) | Err(Failure::ClosedPipe), Some(command_failure)) => Err(command_failure),
         (printed, _) => printed,
     }
 }

@@ -29,14 +29,18 @@ use crate::{
 /// The exit code that shells show for a process that was ended by Ctrl-C.
 const INTERRUPTED_EXIT_CODE: u8 = 130;
 
-static STATE: Mutex<State> =
-    Mutex::new(State { is_process_ending: false, is_shell: false, is_command_interrupted: false, waker: None });
+static STATE: Mutex<State> = Mutex::new(State {
+    is_process_ending: false,
+    ctrl_c_ends_only_command: false,
+    is_command_interrupted: false,
+    waker: None,
+});
 
 struct State {
     /// A signal is about to end the process.
     is_process_ending: bool,
-    /// This is the shell, so Ctrl-C only ends the current command.
-    is_shell: bool,
+    /// Set in `zk shell`, except while it waits for a script's next line.
+    ctrl_c_ends_only_command: bool,
     /// The user has pressed Ctrl-C in the shell since the current command began.
     is_command_interrupted: bool,
     /// Wakes the thread that waits in [`wait`].
@@ -48,11 +52,11 @@ fn state() -> MutexGuard<'static, State> {
 }
 
 /// Closes the session if a signal arrives while the guard exists, and then lets the signal end the
-/// process. `json` is the value of `--json`, for the tasks of `before_exit`.
-pub(crate) fn close_on_signal(client: &Client, json: bool) -> Result<BeforeExit, Failure> {
+/// process. `json` is the value of `--json`, for the tasks of `on_fatal_signal`.
+pub(crate) fn close_on_signal(client: &Client, json: bool) -> Result<ExitTaskGuard, Failure> {
     static HAS_HANDLER: AtomicBool = AtomicBool::new(false);
     let client = client.clone();
-    let guard = before_exit(move |_| _ = client.close().wait_timeout(CLOSE_TIMEOUT));
+    let guard = on_fatal_signal(move |_| _ = client.close().wait_timeout(CLOSE_TIMEOUT));
     let had_handler = HAS_HANDLER.swap(true, Ordering::Relaxed);
     if !had_handler {
         platform::on_interrupt(move |interrupt: Interrupt| handle_interrupt(interrupt, json))?;
@@ -61,9 +65,9 @@ pub(crate) fn close_on_signal(client: &Client, json: bool) -> Result<BeforeExit,
 }
 
 fn handle_interrupt(interrupt: Interrupt, json: bool) {
-    let ends_only_command = interrupt.is_ctrl_c() && state().is_shell;
+    let ends_only_command = interrupt.is_ctrl_c() && state().ctrl_c_ends_only_command;
     // If a child process takes the signal, `zk` keeps running until that child ends.
-    if child::forward(interrupt, !ends_only_command) {
+    if child::try_forward(interrupt, !ends_only_command) {
         return;
     }
     if ends_only_command {
@@ -91,17 +95,17 @@ fn interrupt_command() {
 
 /// Runs `task` if a signal ends the process while the returned guard exists. Tasks run in reverse
 /// order of registration. The task's `bool` argument is the value of `--json`.
-pub(crate) fn before_exit(task: impl FnOnce(bool) + Send + 'static) -> BeforeExit {
+pub(crate) fn on_fatal_signal(task: impl FnOnce(bool) + Send + 'static) -> ExitTaskGuard {
     let mut tasks = tasks();
     let number = tasks.last_key_value().map_or(0, |(last, _)| last + 1);
     tasks.insert(number, Box::new(task));
-    BeforeExit(number)
+    ExitTaskGuard(number)
 }
 
-/// Unregisters a task of [`before_exit`] when it is dropped.
-pub(crate) struct BeforeExit(usize);
+/// Unregisters a task of [`on_fatal_signal`] when it is dropped.
+pub(crate) struct ExitTaskGuard(usize);
 
-impl Drop for BeforeExit {
+impl Drop for ExitTaskGuard {
     fn drop(&mut self) {
         tasks().remove(&self.0);
     }
@@ -115,7 +119,7 @@ fn tasks() -> MutexGuard<'static, Tasks> {
 }
 
 /// If a signal is about to end the process, blocks this thread until the handler has ended it.
-pub(crate) fn end_if_interrupted() {
+pub(crate) fn park_if_process_is_ending() {
     while state().is_process_ending {
         thread::park();
     }
@@ -125,23 +129,23 @@ pub(crate) fn end_if_interrupted() {
 pub(crate) fn begin_shell_command() {
     child::set_forwarded(None);
     let mut state = state();
-    state.is_shell = true;
+    state.ctrl_c_ends_only_command = true;
     state.is_command_interrupted = false;
 }
 
 /// Calls `wait`, which blocks until a script's next line arrives. No command runs meanwhile, so
 /// Ctrl-C ends the whole shell.
 pub(crate) fn between_commands<T>(wait: impl FnOnce() -> T) -> T {
-    state().is_shell = false;
+    state().ctrl_c_ends_only_command = false;
     let waited = wait();
-    end_if_interrupted();
-    state().is_shell = true;
+    park_if_process_is_ending();
+    state().ctrl_c_ends_only_command = true;
     waited
 }
 
 /// Fails if a signal was forwarded to a child process. The child's exit code does not show that,
 /// because it may have handled the signal and exited with 0.
-pub(crate) fn check_forwarded() -> Result<(), Failure> {
+pub(crate) fn fail_if_signal_was_forwarded() -> Result<(), Failure> {
     match child::last_forwarded_signal() {
         Some(signal) => Err(Failure::Silent(signal.exit_code())),
         None => Ok(()),

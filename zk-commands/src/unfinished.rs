@@ -14,14 +14,14 @@ use crate::{
 
 /// A count of finished nodes that the signal-handling thread can read.
 #[derive(Clone, Default)]
-pub(crate) struct Done(Arc<AtomicU64>);
+pub(crate) struct CompletedCount(Arc<AtomicU64>);
 
-impl Done {
+impl CompletedCount {
     /// Counts a node. Blocks forever if a signal is ending the process, because the count may have
     /// been printed already.
     pub(crate) fn add_one(&self) {
         self.0.fetch_add(1, Ordering::Relaxed);
-        interrupt::end_if_interrupted();
+        interrupt::park_if_process_is_ending();
     }
 
     pub(crate) fn count(&self) -> u64 {
@@ -29,21 +29,21 @@ impl Done {
     }
 }
 
-/// Like [`report`], for work that counts its nodes in a [`Done`].
-pub(crate) fn count<T>(
+/// Like [`report_on_early_end`], for work that counts its nodes in a [`CompletedCount`].
+pub(crate) fn count_and_report<T>(
     describe: impl Fn(u64) -> String + Clone + Send + 'static,
-    work: impl FnOnce(&Done) -> Result<T, Failure>,
+    work: impl FnOnce(&CompletedCount) -> Result<T, Failure>,
 ) -> Result<T, Failure> {
-    let done = Done::default();
+    let done = CompletedCount::default();
     let shared = done.clone();
-    report(move || shared.count(), describe, || work(&done))
+    report_on_early_end(move || shared.count(), describe, || work(&done))
 }
 
 /// Runs `work`, and reports `describe(done())` if it fails or is interrupted.
 ///
 /// An error before the first node is done needs no report. A connection error always gets one,
 /// because a write may have been applied although its reply was lost.
-pub(crate) fn report<T>(
+pub(crate) fn report_on_early_end<T>(
     done: impl Fn() -> u64 + Clone + Send + 'static,
     describe: impl Fn(u64) -> String + Clone + Send + 'static,
     work: impl FnOnce() -> Result<T, Failure>,
@@ -51,9 +51,10 @@ pub(crate) fn report<T>(
     let count = done.clone();
     let progress_message = move || describe(count());
     let signal_message = progress_message.clone();
-    let _signal_guard = interrupt::before_exit(move |_| note(format_args!("zk: interrupted: {}", signal_message())));
+    let _signal_guard =
+        interrupt::on_fatal_signal(move |_| note(format_args!("zk: interrupted: {}", signal_message())));
     let outcome = work();
-    interrupt::end_if_interrupted();
+    interrupt::park_if_process_is_ending();
     outcome.map_err(|failure| match failure {
         Failure::Details(_) if done() > 0 || failure.code() == Exit::Connection as u8 => {
             failure.with_note(progress_message())
@@ -70,6 +71,6 @@ pub(crate) fn report<T>(
 /// Runs `work`, which sends one `multi`. On a signal, tells the user that the `multi` is atomic.
 pub(crate) fn transaction<T>(work: impl FnOnce() -> T) -> T {
     let _signal_guard =
-        interrupt::before_exit(|_| note("zk: interrupted: the transaction is applied as a whole or not at all"));
+        interrupt::on_fatal_signal(|_| note("zk: interrupted: the transaction is applied as a whole or not at all"));
     work()
 }

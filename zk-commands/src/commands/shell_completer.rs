@@ -32,7 +32,7 @@ impl Completer for ShellCompleter {
         found.retain(|word| word.starts_with(prefix));
         // Offer zkCli's commands only as a last resort, so that `ge` still becomes `get`.
         if found.is_empty() && start == 0 {
-            found.extend(zkcli::exclusive_names().filter(|name| name.starts_with(prefix)).map(String::from));
+            found.extend(zkcli::zkcli_only_names().filter(|name| name.starts_with(prefix)).map(String::from));
         }
         if let [word] = &mut found[..] {
             *word = final_insertion(word);
@@ -102,7 +102,7 @@ fn final_insertion(word: &str) -> String {
 }
 
 fn is_shell_only_command(word: &str) -> bool {
-    SHELL_COMMANDS.contains(&word) || zkcli::exclusive_names().any(|name| name == word)
+    SHELL_COMMANDS.contains(&word) || zkcli::zkcli_only_names().any(|name| name == word)
 }
 
 fn subcommand_names(command: &Command) -> impl Iterator<Item = String> + use<'_> {

@@ -30,20 +30,20 @@ enum LastLine {
     /// The current command has printed data without a line end.
     Open,
     /// An earlier command of `zk shell` has printed data without a line end.
-    LeftOpen,
+    LeftOpenByEarlierCommand,
 }
 
 /// Makes the next output begin on its own line. `zk shell` calls this after each command.
 pub(crate) fn end_command() {
     if LAST_LINE.get() == LastLine::Open {
-        LAST_LINE.set(LastLine::LeftOpen);
+        LAST_LINE.set(LastLine::LeftOpenByEarlierCommand);
     }
 }
 
 /// Ends the line that an earlier command has left open. Must precede all output.
 pub(crate) fn end_open_line() -> io::Result<()> {
     match LAST_LINE.replace(LastLine::Ended) {
-        LastLine::LeftOpen => io::stdout().write_all(b"\n"),
+        LastLine::LeftOpenByEarlierCommand => io::stdout().write_all(b"\n"),
         LastLine::Ended | LastLine::Open => Ok(()),
     }
 }
@@ -62,7 +62,7 @@ impl Output {
     }
 
     /// Prints a result as a line of JSON or text.
-    pub(crate) fn result(
+    pub(crate) fn print_json_or_text(
         &mut self,
         json: impl FnOnce() -> Value,
         text: impl FnOnce() -> String,
@@ -71,7 +71,7 @@ impl Output {
     }
 
     /// Prints a result only if the output is JSON.
-    pub(crate) fn result_in_json(&mut self, json: impl FnOnce() -> Value) -> Result<(), Failure> {
+    pub(crate) fn print_if_json(&mut self, json: impl FnOnce() -> Value) -> Result<(), Failure> {
         if self.json { self.value(&json()) } else { Ok(()) }
     }
 

@@ -65,17 +65,17 @@ impl Descendants {
 
     /// Returns whether the command or any descendant is running. Refreshes `known`.
     pub(crate) fn are_running(&mut self, command: Target) -> bool {
-        match self.search() {
+        match self.find_running() {
             Some(running) => !running.is_empty(),
             None => command.own_group().is_some_and(|group| test_kill_process_group(group).is_ok()),
         }
     }
 
     /// Sends a signal to the descendants that [`Target::send`] does not reach.
-    pub(crate) fn send_to_others(&mut self, command: Target, signal: StopSignal) {
+    pub(crate) fn send_outside_group(&mut self, command: Target, signal: StopSignal) {
         let group = command.own_group().map(Pid::as_raw_pid);
         let is_other = |process: &Process| process.id != command.id().as_raw_pid() && Some(process.group) != group;
-        for process in self.search().unwrap_or_default().into_iter().filter(is_other) {
+        for process in self.find_running().unwrap_or_default().into_iter().filter(is_other) {
             process.send(signal);
         }
     }
@@ -92,7 +92,7 @@ impl Descendants {
     /// Kills all descendants. Call this only after [`are_running`](Self::are_running) has returned
     /// true: the id of an empty process group may be reused.
     pub(crate) fn kill(&mut self, command: Target) {
-        match (self.search(), command.own_group()) {
+        match (self.find_running(), command.own_group()) {
             (Some(running), _) => running.iter().for_each(|process| process.send(StopSignal::Kill)),
             (None, Some(group)) => _ = kill_process_group(group, StopSignal::Kill.signal()),
             (None, None) => {}
@@ -101,7 +101,7 @@ impl Descendants {
 
     /// Returns the command and its descendants as far as they are running, and stores them in
     /// `known`. Returns `None` on a system without `/proc`.
-    fn search(&mut self) -> Option<Vec<Process>> {
+    fn find_running(&mut self) -> Option<Vec<Process>> {
         let all = processes();
         let own = *all.iter().find(|process| process.id == own_id())?;
         self.known.append(&mut KNOWN_BEFORE_SIGNAL.lock().unwrap_or_else(PoisonError::into_inner));
@@ -124,7 +124,7 @@ impl Drop for Descendants {
 }
 
 /// Notes the descendants of a process before it gets a signal. Returns those in its process group.
-pub(super) fn before_signal(root: Pid) -> Vec<Pid> {
+pub(super) fn record_before_signal(root: Pid) -> Vec<Pid> {
     let tree = with_descendants(processes(), |process| process.id == root.as_raw_pid());
     KNOWN_BEFORE_SIGNAL.lock().unwrap_or_else(PoisonError::into_inner).extend(tree.iter().map(Process::identity));
     let Some((root, below)) = tree.split_first() else { return Vec::new() };

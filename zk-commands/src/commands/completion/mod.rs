@@ -154,11 +154,11 @@ impl Complete {
             return Ok(());
         }
         let Some(line_options) = self.options_in_line(&last, syntax) else { return Ok(()) };
-        let mut options = line_options.with_defaults_of(options)?;
+        let mut options = line_options.inherit_from(options)?;
         options.timeout = Some(options.timeout().min(TIMEOUT));
         // Never send credentials in plain text: an alias, a variable assignment or a word after the
         // cursor may enable TLS, and none of these is visible here.
-        options.drop_plain_auth()?;
+        options.drop_auth_unless_tls()?;
         session::run(&options, |session| {
             let found = candidates(&session.client, session.request_timeout, &last.text)?;
             found

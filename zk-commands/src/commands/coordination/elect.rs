@@ -12,7 +12,7 @@ use zk_proto::{
 
 use super::lock::{RUN_DETAILS, RUN_HELP, in_session};
 use crate::{
-    child::{self, Ending, HeldNode, Run},
+    child::{self, CommandOutcome, GuardedCommand, HeldNode},
     failure::{About, Exit, Failure},
     input::node_path::NodePath,
     interrupt,
@@ -53,7 +53,7 @@ pub(crate) struct Elect {
     id: Option<String>,
 
     #[command(flatten)]
-    run: Run,
+    guarded_command: GuardedCommand,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
@@ -88,41 +88,44 @@ impl Elect {
         in_session(options, |session| {
             // Report lost leadership earlier, so that the command has its `--grace` period to stop
             // before the session can expire.
-            self.run.add_grace_to_validity_margin(&session.client, &self.path);
+            self.guarded_command.add_grace_to_validity_margin(&session.client, &self.path);
             let latch = LeaderLatch::new(&session.client, &self.path).about(&self.path)?;
             let id = self.id.as_deref().unwrap_or_default();
             let candidacy = latch.layout(layout).on_suspend(on_suspend).data(id.as_bytes()).campaign();
             loop {
-                let ending = self.run_one_term(options, &session.client, &candidacy)?;
-                if !self.should_campaign_again(&ending) {
+                let outcome = self.run_one_term(options, &session.client, &candidacy)?;
+                if !self.should_campaign_again(&outcome) {
                     // A `Failure` passes on any exit code of the command, including 0.
-                    return Err(ending.into_failure(&self.path));
+                    return Err(outcome.into_exit(&self.path));
                 }
             }
         })
     }
 
     /// Waits to be elected, runs the command, and steps down so that the next candidate leads.
-    fn run_one_term(&self, options: &Options, client: &Client, candidacy: &Candidate) -> Result<Ending, Failure> {
+    fn run_one_term(
+        &self,
+        options: &Options,
+        client: &Client,
+        candidacy: &Candidate,
+    ) -> Result<CommandOutcome, Failure> {
         let term = self.wait_for_term(candidacy)?;
-        // The command gets these values as environment variables. `Ending` says whether it exited
-        // by itself, or `term_ended` completed first.
         let held_node = HeldNode { path: &self.path, node: term.path(), token: term.fencing_token() };
         let term_ended = announce_term_and_wait_for_end(client, &self.path, candidacy, &term);
-        let ending = self.run.run(options, client, &held_node, term_ended)?;
+        let outcome = self.guarded_command.run_until_lost(options, client, &held_node, term_ended)?;
 
-        let is_still_lost = matches!(ending, Ending::Lost(_)) && !candidacy.is_leading();
+        let is_still_lost = matches!(outcome, CommandOutcome::Lost(_)) && !candidacy.is_leading();
         if is_still_lost {
             // Do not step down: a term that a disconnect has only interrupted resumes on reconnect.
-            return Ok(ending);
+            return Ok(outcome);
         }
         candidacy.relinquish(&term);
-        Ok(ending)
+        Ok(outcome)
     }
 
-    fn should_campaign_again(&self, ending: &Ending) -> bool {
+    fn should_campaign_again(&self, outcome: &CommandOutcome) -> bool {
         let was_interrupted = child::last_forwarded_signal().is_some();
-        self.again && !was_interrupted && matches!(ending, Ending::Exited(0) | Ending::Lost(_))
+        self.again && !was_interrupted && matches!(outcome, CommandOutcome::Exited(0) | CommandOutcome::Lost(_))
     }
 
     fn wait_for_term(&self, candidacy: &Candidate) -> Result<Term, Failure> {

@@ -56,7 +56,7 @@ impl Wait {
                 },
             };
             let stat = outcome.map_err(|error| Failure::from(ReadError(error)).about(&self.path))?;
-            session.output.result_in_json(|| json!({ "path": &*self.path, "stat": stat.as_ref().map(json::stat) }))
+            session.output.print_if_json(|| json!({ "path": &*self.path, "stat": stat.as_ref().map(json::stat) }))
         })
     }
 

@@ -36,7 +36,7 @@ impl Digest {
             .ok_or_else(|| Failure::usage("expected USER:PASSWORD"))?;
         let id = digest_id(user, password);
         let mut output = Output::new(options);
-        output.result(|| json!({ "id": id }), || id.clone())?;
+        output.print_json_or_text(|| json!({ "id": id }), || id.clone())?;
         output.flush()
     }
 }

@@ -69,7 +69,7 @@ impl Edit {
                 Ok(stat) => stat,
                 Err(error) => return Err(self.write_failure(error, &draft.keep())),
             };
-            session.output.result_in_json(|| json!({ "path": &*self.path, "stat": json::stat(&stat) }))
+            session.output.print_if_json(|| json!({ "path": &*self.path, "stat": json::stat(&stat) }))
         })
     }
 

@@ -22,7 +22,7 @@ thread_local! {
 
 /// Fails if the shell has created an ephemeral node in a session that has expired since. The client
 /// then starts another session, in which a script would continue without its node.
-pub(crate) fn check_shell_session(session: &Session) -> Result<(), Failure> {
+pub(crate) fn fail_if_shell_ephemerals_expired(session: &Session) -> Result<(), Failure> {
     let Some((path, owner)) = SHELL_NODE.with_borrow(Clone::clone) else { return Ok(()) };
     // This process may have been stopped for longer than the session timeout, so ask the server.
     // `in_session` makes the `sync` fail if `owner` is no longer the client's session.
@@ -42,9 +42,14 @@ fn node_deleted_failure(session: &Session, path: &str, end: End) -> Failure {
 
 /// Keeps the session open until Ctrl-C, and prints its state changes. With `ends_with_input`, the
 /// end of standard input closes it too. Returns at once in `zk shell`, which owns the session.
-pub(crate) fn hold(session: &mut Session, path: &str, owner: SessionId, ends_with_input: bool) -> Result<(), Failure> {
+pub(crate) fn keep_session_open(
+    session: &mut Session,
+    path: &str,
+    owner: SessionId,
+    ends_with_input: bool,
+) -> Result<(), Failure> {
     // Keep the node even if the reader of standard output has gone.
-    session.output.flush().or_else(Failure::unless_closed_pipe)?;
+    session.output.flush().or_else(Failure::ignore_closed_pipe)?;
     if session::is_shared() {
         if SHELL_NODE.with_borrow(Option::is_none) {
             SHELL_NODE.set(Some((path.into(), owner)));

@@ -8,4 +8,5 @@ pub(crate) mod hold;
 pub(crate) mod multi;
 pub(crate) mod read;
 pub(crate) mod remove;
+pub(crate) mod set;
 pub(crate) mod x509;

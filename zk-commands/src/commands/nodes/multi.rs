@@ -110,8 +110,8 @@ impl Multi {
             for (result, (number, operation)) in results.iter().zip(&lines) {
                 let as_json = || result_json(*number, operation, result);
                 match result {
-                    OpResult::Created { path, .. } => session.output.result(as_json, || path.clone())?,
-                    _ => session.output.result_in_json(as_json)?,
+                    OpResult::Created { path, .. } => session.output.print_json_or_text(as_json, || path.clone())?,
+                    _ => session.output.print_if_json(as_json)?,
                 }
             }
             Ok(())

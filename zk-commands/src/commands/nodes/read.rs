@@ -91,7 +91,7 @@ impl Sync {
     pub(crate) fn run(self, options: &Options) -> Result<(), Failure> {
         session::run(options, |session| {
             session.read(session.client.sync(&self.path)).about(&self.path)?;
-            session.output.result_in_json(|| json!({ "path": &*self.path }))
+            session.output.print_if_json(|| json!({ "path": &*self.path }))
         })
     }
 }

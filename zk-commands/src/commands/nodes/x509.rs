@@ -46,7 +46,7 @@ impl X509 {
         let contents = FILE_LIMIT.read(source.open()?).about(&source)?;
         let id = subject_id(&contents).map_err(|why| Failure::new(Exit::Other, why).about(&source))?;
         let mut output = Output::new(options);
-        output.result(|| json!({ "id": id }), || id.clone())?;
+        output.print_json_or_text(|| json!({ "id": id }), || id.clone())?;
         output.flush()
     }
 }

@@ -98,7 +98,7 @@ impl Log {
         let outcome = replay.run(|record, changes| {
             if is_first {
                 is_first = false;
-                self.note_late_start(record, since);
+                self.warn_if_logs_begin_after(record, since);
             }
             self.print_if_selected(&mut printer, record, &changes, since)
         });
@@ -108,11 +108,12 @@ impl Log {
             // `missing_end` is the failure to report if the newest transactions are missing.
             replayed.missing_end.map_or(Ok(()), Err)
         });
+        let has_printed = printer.lines_printed > 0;
         if let Some(path) = &self.path {
-            if self.server_log.is_empty() && !options.json && printer.lines_printed > 0 {
+            if self.server_log.is_empty() && !options.json && has_printed {
                 note("zk: transaction logs contain no addresses; --server-log FILE reads them from a server's own log");
             }
-            if outcome.is_ok() && printer.lines_printed == 0 {
+            if outcome.is_ok() && !has_printed {
                 return Err(
                     Failure::new(Exit::NoNode, "no transaction in these files has changed this node").about(path)
                 );
@@ -138,7 +139,7 @@ impl Log {
         since: Option<Moment>,
     ) -> Result<(), Failure> {
         let is_other_session = self.session.is_some_and(|session| session != record.header.client_id);
-        if is_other_session || !is_since(record, since) {
+        if is_other_session || !is_at_or_after(record, since) {
             return Ok(());
         }
         if self.path.is_none() {
@@ -148,7 +149,7 @@ impl Log {
     }
 
     /// Prints a note if the logs begin after `since`, as when the server has purged older ones.
-    fn note_late_start(&self, first: &LogRecord, since: Option<Moment>) {
+    fn warn_if_logs_begin_after(&self, first: &LogRecord, since: Option<Moment>) {
         let zxid = first.header.zxid;
         let time = first.header.time;
         // Nothing was purged if the logs begin with the first zxid ever: 1 on a standalone server,
@@ -161,7 +162,7 @@ impl Log {
     }
 }
 
-fn is_since(record: &LogRecord, since: Option<Moment>) -> bool {
+fn is_at_or_after(record: &LogRecord, since: Option<Moment>) -> bool {
     match since {
         None => true,
         Some(Moment::Zxid(first)) => record.header.zxid >= first,
@@ -258,7 +259,7 @@ impl Printer<'_> {
             self.addresses.of(header.client_id).iter().map(|address| format!("@{address}")).collect();
         let line =
             || format!("{} {} {}{addresses} {text}", self.zone.format(header.time), header.zxid, header.client_id);
-        self.output.result(|| object.into(), line)
+        self.output.print_json_or_text(|| object.into(), line)
     }
 }
 

@@ -48,7 +48,9 @@ impl WhoAmI {
             credentials.iter().try_for_each(|credential| {
                 let scheme = credential.auth_scheme.as_deref().unwrap_or_default();
                 let user = credential.user.as_deref().unwrap_or_default();
-                session.output.result(|| json!({ "scheme": scheme, "user": user }), || format!("{scheme}: {user}"))
+                session
+                    .output
+                    .print_json_or_text(|| json!({ "scheme": scheme, "user": user }), || format!("{scheme}: {user}"))
             })
         })
     }

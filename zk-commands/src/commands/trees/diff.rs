@@ -8,8 +8,7 @@ use crate::{
     input::node_path::NodePath,
     options::Options,
     output::{Output, change},
-    runtime::{CLOSE_TIMEOUT, Wait},
-    session::{self, Session},
+    session::with_two_sessions,
     tree::{
         compare::{Compared, QuotaDifference, TreeRoot, compare, compare_quotas},
         counters::LagFinder,
@@ -89,50 +88,17 @@ impl Diff {
             let is_behind_existing_child = lag.collides();
             if !self.no_counters && (is_other_ensemble || is_behind_existing_child) {
                 *differs = true;
-                change::print_other(output, &lag.path, "counter", lag.wanted.into(), lag.reached.into())?;
+                change::print_property(output, &lag.path, "counter", lag.wanted.into(), lag.reached.into())?;
             }
         }
         if is_other_ensemble && !self.no_quotas {
             for QuotaDifference { path, first, second } in compare_quotas(first, second)? {
                 *differs = true;
-                change::print_other(output, &path, "quota", limits(Some(&first)), limits(second.as_ref()))?;
+                change::print_property(output, &path, "quota", limits(Some(&first)), limits(second.as_ref()))?;
             }
         }
         output.flush()
     }
-}
-
-/// Runs `work` with a session for each of two trees. Both are the same session, unless `other`
-/// names the second tree's servers. Error messages label the trees with the two side names.
-pub(crate) fn with_two_sessions(
-    options: &Options,
-    other: Option<&str>,
-    [first_side, second_side]: [&'static str; 2],
-    work: impl FnOnce(&mut Output, &Session, &Session) -> Result<(), Failure>,
-) -> Result<(), Failure> {
-    let mut is_connected = false;
-    let outcome = session::run(options, |session| {
-        is_connected = true;
-        // Each tree gets its own handle, so that `work` can read while it prints to
-        // `session.output`.
-        let first = session.with_own_output(options).on_side(first_side);
-        let second = match other {
-            Some(servers) => session.connect_to(options, servers).map_err(|failure| failure.on_side(second_side))?,
-            None => session.with_own_output(options),
-        };
-        let second = second.on_side(second_side);
-        let outcome = work(&mut session.output, &first, &second);
-        if other.is_some() {
-            // If closing takes too long, the session expires on the server.
-            _ = second.client.close().wait_timeout(CLOSE_TIMEOUT);
-        }
-        outcome
-    });
-    // With two ensembles, a failure to connect to the first one needs its label too.
-    if other.is_some() && !is_connected {
-        return outcome.map_err(|failure| failure.on_side(first_side));
-    }
-    outcome
 }
 
 /// Returns the path of a node that differs, with its state in each tree.

@@ -27,7 +27,7 @@ use crate::{
         reserved::Reserved,
         walk::{Position, skip_unreadable, walk_tree},
     },
-    unfinished::{self, Done},
+    unfinished::{self, CompletedCount},
 };
 
 /// Copy a tree to a directory, with a file or directory for each node
@@ -73,19 +73,19 @@ impl Download {
             let message = "the directory is not empty (--overwrite replaces its files)";
             return Err(Failure::new(Exit::Conflict, message).about(self.directory.display()));
         }
-        // The message if an error or a signal ends the download early.
-        let describe = |written| format!("{written} nodes were written, and the directory lacks the others");
-        session::run(options, |session| unfinished::count(describe, |written| self.copy(session, options, written)))
+        let describe_early_end = |written| format!("{written} nodes were written, and the directory lacks the others");
+        session::run(options, |session| {
+            unfinished::count_and_report(describe_early_end, |written| self.copy(session, options, written))
+        })
     }
 
     /// Walks the tree depth-first, writes each node, and counts it in `written`.
-    fn copy(&self, session: &mut Session, options: &Options, written: &Done) -> Result<(), Failure> {
+    fn copy(&self, session: &mut Session, options: &Options, written: &CompletedCount) -> Result<(), Failure> {
         let mut progress = Progress::of_walk("downloading", session, &self.path);
         let walk = walk_tree(&session.client, session, &self.path)?;
         // Skip the servers' own nodes, such as `/zookeeper`.
         let walk = walk.filter(Reserved::in_tree(session, &self.path)?.filter());
-        // The walk borrows a second handle of the session, so that `session.output` stays writable.
-        let reader = session.with_own_output(options);
+        let reader = session.clone_for_reading(options);
         let with_acl = true;
         let mut nodes = skip_unreadable(self.acls.contents(&reader, walk, &self.path, with_acl), session).peekable();
         // The nodes above the current one, with their directories.
@@ -132,7 +132,7 @@ impl Download {
         }
         drop(progress);
         print_notes(ephemeral, protected);
-        session.output.result_in_json(|| json!({ "path": &*self.path, "written": written.count() }))
+        session.output.print_if_json(|| json!({ "path": &*self.path, "written": written.count() }))
     }
 
     fn write_root(&self, contents: Contents<'_>) -> Result<(), Failure> {

@@ -42,7 +42,7 @@ impl Ephemerals {
                 {
                     let owner = stat.ephemeral_owner.to_string();
                     let value = || json!({ "path": path, "session": owner });
-                    session.output.result(value, || format!("{owner} {path}"))?;
+                    session.output.print_json_or_text(value, || format!("{owner} {path}"))?;
                 }
             }
             Ok(())

@@ -141,7 +141,9 @@ impl Find {
                     let path = &position.path;
                     let stat = &found.stat;
                     let value = || json!({ "path": path, "stat": json::stat(stat) });
-                    session.output.result(value, || if self.long { long(path, stat) } else { path.clone() })?;
+                    session
+                        .output
+                        .print_json_or_text(value, || if self.long { long(path, stat) } else { path.clone() })?;
                 }
             }
             Ok(())

@@ -1,8 +1,4 @@
 //! Lists nodes: `ls` and `tree`.
-//!
-//! `output.result(json, text)` prints one line, from the first closure with `--json` and from the
-//! second without. `failures.report` prints an error and sets the exit code, but lets the listing
-//! continue.
 
 use clap::Args;
 use serde_json::json;
@@ -57,7 +53,7 @@ impl Ls {
                 Err(failure) if depth == 0 => return Err(failure),
                 Err(failure) => {
                     // The node is unreadable, but its path is known from the parent's child list.
-                    session.output.result(|| json!({ "path": path }), || path.clone())?;
+                    session.output.print_json_or_text(|| json!({ "path": path }), || path.clone())?;
                     session.failures.report(failure);
                 }
             }
@@ -71,7 +67,7 @@ impl Ls {
         let paths = children.to_sorted().into_iter().map(|name| format!("{base}/{name}"));
         if !self.long {
             for path in paths {
-                session.output.result(|| json!({ "path": path }), || name(&path).to_string())?;
+                session.output.print_json_or_text(|| json!({ "path": path }), || name(&path).to_string())?;
             }
             return Ok(());
         }
@@ -112,7 +108,7 @@ impl Ls {
         let value = || {
             if self.long { json!({ "path": path, "stat": json::stat(stat) }) } else { json!({ "path": path }) }
         };
-        output.result(value, || if self.long { long(label, stat) } else { label.to_string() })
+        output.print_json_or_text(value, || if self.long { long(label, stat) } else { label.to_string() })
     }
 }
 
@@ -160,7 +156,7 @@ impl Tree {
                 let line = if depth == 0 { path.clone() } else { draw(&branches[1..], is_last, name(&path)) };
                 branches.push(!is_last);
                 let value = || json!({ "path": path, "depth": depth, "children": children });
-                session.output.result(value, || line)?;
+                session.output.print_json_or_text(value, || line)?;
                 if let Some(failure) = failure {
                     session.failures.report(failure);
                 }

@@ -51,10 +51,7 @@ impl Quota {
     pub(crate) fn run(self, options: &Options) -> Result<(), Failure> {
         path::validate(&self.path).map_err(|error| Failure::usage(error).about(&self.path))?;
         session::run(options, |session| {
-            // `quota` reads and writes the tree's nodes below `/zookeeper/quota`. It needs the path
-            // with the chroot, and borrows a second handle to the session, so that `session` can
-            // print.
-            let reader = session.with_own_output(options);
+            let reader = session.clone_for_reading(options);
             let quota = QuotaNodes::new(&reader, &session.client.root().to_server(&self.path)).about(&self.path)?;
             // `StatsTrack` is ZooKeeper's quota record. Here `UNLIMITED` marks an omitted option.
             let wanted = StatsTrack {

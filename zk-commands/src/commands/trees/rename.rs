@@ -77,29 +77,35 @@ impl Mv {
             // another check of the planned writes fails.
             plan.check_deletions()?;
             let checked = plan.check(self.counters.max_counter_steps)?;
-            let mut moving = Move::new(&checked)?;
+            let mut tree_move = Move::new(&checked)?;
             let totals = SharedCounts::default();
-            let is_atomic = moving.fits_one_transaction();
+            let is_atomic = tree_move.fits_one_transaction();
             if is_atomic {
-                unfinished::transaction(|| moving.run_atomically(&totals))?;
+                unfinished::transaction(|| tree_move.run_atomically(&totals))?;
             } else {
-                self.with_advice(&totals, || moving.copy_then_delete(&totals, || refuse_differences(source, target)))?;
+                self.advise_if_unfinished(&totals, || {
+                    tree_move.copy_then_delete(&totals, || refuse_differences(source, target))
+                })?;
             }
             let moved = totals.counts().created;
-            session.output.result_in_json(|| json!({ "path": &**to, "moved": moved, "atomic": is_atomic }))
+            session.output.print_if_json(|| json!({ "path": &**to, "moved": moved, "atomic": is_atomic }))
         })
     }
 
     /// Runs `work`. If an error or a signal stops it after the first write, tells the user how to
     /// finish the move.
-    fn with_advice(&self, totals: &SharedCounts, work: impl FnOnce() -> Result<(), Failure>) -> Result<(), Failure> {
+    fn advise_if_unfinished(
+        &self,
+        totals: &SharedCounts,
+        work: impl FnOnce() -> Result<(), Failure>,
+    ) -> Result<(), Failure> {
         let Self { source, target, .. } = self;
         let advice = format!(
             "the move is unfinished, and some nodes may exist only in {target}: to finish it, run \
              \"zk cp -r --overwrite {source} {target}\", then \"zk rm -r {source}\""
         );
         let totals = totals.clone();
-        unfinished::report(move || totals.counts().created, move |_| advice.clone(), work)
+        unfinished::report_on_early_end(move || totals.counts().created, move |_| advice.clone(), work)
     }
 
     /// Reads the source tree, and plans the copy and the deletion of each node.

@@ -80,7 +80,7 @@ impl Du {
                 let TreeSize { bytes, nodes } = totals.add_node(depth, data_bytes);
                 if depth <= self.depth {
                     let as_json = || json!({ "path": path, "bytes": bytes, "nodes": nodes });
-                    session.output.result(as_json, || format!("{bytes:>10} {nodes:>7} {path}"))?;
+                    session.output.print_json_or_text(as_json, || format!("{bytes:>10} {nodes:>7} {path}"))?;
                 }
             }
             Ok(())

@@ -3,11 +3,9 @@
 //! Commands that write nodes are translated to `zk` commands, so that the same checks apply:
 //! `delete -v 3 /a` becomes `rm --version=3 -- /a`. Those without an equivalent run directly on the
 //! session. Some need both: `ls -w` sets its watch directly, and lists with `zk ls`.
-//!
-//! A `Line` is one parsed zkCli command. `text(n)` returns its positional argument `n`, and
-//! `value("v")` the value of its option `-v`.
 
 mod syntax;
+mod translate;
 mod watches;
 
 use std::ffi::OsString;
@@ -17,7 +15,7 @@ use serde_json::{Map, json};
 use zk_proto::{AuthInfo, code::AddWatchMode, record::Stat, request::GetData};
 
 pub(crate) use syntax::replacement;
-pub(super) use syntax::{Line, exclusive_names, help};
+pub(super) use syntax::{Line, help, zkcli_only_names};
 use watches::WatchKind;
 pub(super) use watches::Watches;
 
@@ -27,24 +25,23 @@ use crate::{
     input::node_path::NodePath,
     options::Options,
     output::{Output, json},
-    platform,
     runtime::{CLOSE_TIMEOUT, Wait},
     session::{self, Session},
     tree::read_permission::ReadPermission,
 };
 
 /// The words of a command of `zk`.
-type Words = Vec<OsString>;
+type ZkCommand = Vec<OsString>;
 
 impl Line {
     /// Runs the part of the line that has no `zk` equivalent, such as setting a watch. Returns the
     /// `zk` commands that do the rest.
-    pub(crate) fn run(&self, options: &Options, watches: &mut Watches) -> Result<Vec<Words>, Failure> {
+    pub(crate) fn run(&self, options: &Options, watches: &mut Watches) -> Result<Vec<ZkCommand>, Failure> {
         session::run(options, |session| self.run_directly(session, watches))?;
         let mut commands = Vec::from_iter(self.translate()?);
         // In zkCli, `ls2` and the option `-s` of these commands also print the stat.
         if self.name == "ls2" || (self.has_option("s") && matches!(self.name, "ls" | "set" | "getAcl" | "setAcl")) {
-            commands.push(self.command("stat", &[], []));
+            commands.push(self.zk_command("stat", &[], []));
         }
         Ok(commands)
     }
@@ -58,78 +55,13 @@ impl Line {
         }
     }
 
-    /// Returns the equivalent `zk` command, if there is one.
-    fn translate(&self) -> Result<Option<Words>, Failure> {
-        // zkCli's old syntax has a positional version: `set PATH DATA 3`, `delete PATH 3`.
-        let version_at = |index: usize| self.arguments.get(index).map(|_| format!("--version={}", self.text(index)));
-        Ok(Some(match self.name {
-            "create" => {
-                // The arguments are PATH [DATA] [ACL].
-                let options = [("s", "-s"), ("e", "-e"), ("c", "-c"), ("t", "--ttl=")];
-                let acl = self.arguments.get(2).map(|_| without_empty_entries(&self.text(2))).transpose()?;
-                let mut words = self.command("create", &options, acl.map(|acl| format!("--acl={acl}")));
-                words.extend(self.arguments.get(1).cloned());
-                words
-            }
-            "set" => {
-                let mut words = self.command("set", &[("v", "--version=")], version_at(2));
-                words.push(if self.has_option("b") {
-                    decode_base64(&self.text(1))?
-                } else {
-                    self.arguments[1].clone()
-                });
-                words
-            }
-            "setAcl" => {
-                let mut words = self.command("acl set", &[("v", "--version="), ("R", "-R"), ("r", "-R")], []);
-                words.push(without_empty_entries(&self.text(1))?.into());
-                words
-            }
-            "delete" => self.command("rm", &[("v", "--version=")], version_at(1)),
-            "deleteall" | "rmr" => self.command("rm -r", &[], []),
-            "getAcl" => self.command("acl get", &[], []),
-            "ls" | "ls2" => self.command("ls", &[("R", "-R"), ("r", "-R")], []),
-            "stat" => self.command("stat", &[], []),
-            "listquota" => self.command("quota", &[], []),
-            "delquota" if !self.has_limit() => self.command("quota --delete", &[], []),
-            "setquota" if !self.has_limit() => return Err(Failure::usage("no limit: add -n, -b, -N or -B")),
-            "setquota" => {
-                let limits = [("n", "--nodes="), ("b", "--bytes="), ("N", "--hard-nodes="), ("B", "--hard-bytes=")];
-                self.command("quota", &limits, [])
-            }
-            "reconfig" => {
-                let options = [("v", "--from="), ("add", "--join="), ("remove", "--leave="), ("members", "--members=")];
-                self.command("reconfig", &options, [])
-            }
-            "version" => vec!["--version".into()],
-            _ => return Ok(None),
-        }))
-    }
-
-    /// Builds the `zk` command `name` for this line's path. `options` maps zkCli's option names to
-    /// `zk`'s, as in `("v", "--version=")`.
-    fn command(&self, name: &str, options: &[(&str, &str)], extra_options: impl IntoIterator<Item = String>) -> Words {
-        let mut words: Words = name.split(' ').map(OsString::from).collect();
-        for (zkcli_option, zk_option) in options {
-            if let Some(value) = self.value(zkcli_option) {
-                words.push(format!("{zk_option}{value}").into());
-            }
-        }
-        words.extend(extra_options.into_iter().map(OsString::from));
-        if let Some(path) = self.arguments.first() {
-            words.push("--".into());
-            words.push(path.clone());
-        }
-        words
-    }
-
     /// Returns whether a quota limit is named: soft (`-n` nodes, `-b` bytes) or hard (`-N`, `-B`).
-    fn has_limit(&self) -> bool {
+    fn has_quota_limit(&self) -> bool {
         ["n", "b", "N", "B"].iter().any(|option| self.has_option(option))
     }
 
     fn run_directly(&self, session: &mut Session, watches: &mut Watches) -> Result<(), Failure> {
-        let path = NodePath::new(&self.text(0));
+        let path = NodePath::new(&self.argument_text(0));
         let client = session.client.clone();
         match self.name {
             "get" => self.get(session, watches, &path)?,
@@ -150,22 +82,26 @@ impl Line {
             "removewatches" => {
                 watches.remove(&path, self.selected_watch_kind())?;
             }
-            "printwatches" => watches.are_silent = self.text(0) != "on",
+            "printwatches" => watches.are_silent = self.argument_text(0) != "on",
             "addauth" => {
                 let secret = self.arguments.get(1).map_or(&[][..], |secret| secret.as_encoded_bytes());
-                session::add_shared_auth(session, AuthInfo::new(&self.text(0), secret))?;
+                session::add_shared_auth(session, AuthInfo::new(&self.argument_text(0), secret))?;
             }
             "getEphemerals" => {
                 let prefix = if self.arguments.is_empty() { "/" } else { &path };
                 let mut paths = session.read(client.get_ephemerals(prefix)).about(prefix)?;
                 paths.sort();
-                paths.iter().try_for_each(|path| session.output.result(|| json!({ "path": path }), || path.clone()))?;
+                paths.iter().try_for_each(|path| {
+                    session.output.print_json_or_text(|| json!({ "path": path }), || path.clone())
+                })?;
             }
             "getAllChildrenNumber" => {
                 let count = session.read(client.get_all_children_number(&path)).about(&path)?;
-                session.output.result(|| json!({ "path": &*path, "descendants": count }), || count.to_string())?;
+                session
+                    .output
+                    .print_json_or_text(|| json!({ "path": &*path, "descendants": count }), || count.to_string())?;
             }
-            "delquota" if self.has_limit() => {
+            "delquota" if self.has_quota_limit() => {
                 let selected = quota::LimitSelection {
                     nodes: self.has_option("n"),
                     bytes: self.has_option("b"),
@@ -197,7 +133,7 @@ impl Line {
 
     /// Adds a persistent watch, and checks that the session may read what it covers.
     fn add_watch(&self, session: &mut Session, watches: &mut Watches, path: &NodePath) -> Result<(), Failure> {
-        let (mode, kind) = match self.value("m").map(str::to_uppercase).as_deref() {
+        let (mode, kind) = match self.option_value("m").map(str::to_uppercase).as_deref() {
             Some("PERSISTENT") => (AddWatchMode::Persistent, WatchKind::Persistent),
             None | Some("PERSISTENT_RECURSIVE") => (AddWatchMode::PersistentRecursive, WatchKind::Recursive),
             Some(_) => return Err(Failure::usage("the mode is PERSISTENT or PERSISTENT_RECURSIVE")),
@@ -257,15 +193,4 @@ impl Line {
         }
         if self.has_option("s") { print_stat(output, stat) } else { Ok(()) }
     }
-}
-
-/// Drops the empty entries of an access control list, which zkCli's scripts may have.
-fn without_empty_entries(text: &str) -> Result<String, Failure> {
-    let parts: Vec<_> = text.split(',').filter(|part| !part.trim().is_empty()).collect();
-    if parts.is_empty() { Err(Failure::usage("the access control list is empty")) } else { Ok(parts.join(",")) }
-}
-
-fn decode_base64(base64: &str) -> Result<OsString, Failure> {
-    let data = BASE64_STANDARD.decode(base64).map_err(|_| Failure::usage("the data is not Base64"))?;
-    platform::os_string(data).map_err(Failure::usage)
 }

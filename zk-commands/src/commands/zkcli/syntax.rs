@@ -68,14 +68,14 @@ const SHARED: &[Syntax] = &[
 ];
 
 /// Returns the names of the commands that only zkCli has.
-pub(crate) fn exclusive_names() -> impl Iterator<Item = &'static str> {
+pub(crate) fn zkcli_only_names() -> impl Iterator<Item = &'static str> {
     ZKCLI_ONLY.iter().map(|syntax| syntax.name)
 }
 
 /// Returns the `zk` command to suggest for a command that only zkCli has.
 pub(crate) fn replacement(name: &str) -> Option<&'static str> {
     let name =
-        exclusive_names().chain(["connect", "history", "redo", "quit"]).find(|own| own.eq_ignore_ascii_case(name))?;
+        zkcli_only_names().chain(["connect", "history", "redo", "quit"]).find(|own| own.eq_ignore_ascii_case(name))?;
     Some(match name {
         "addauth" => "zk --auth SCHEME:SECRET",
         "addWatch" => "zk watch",
@@ -133,28 +133,28 @@ impl Line {
 
     /// Returns whether the `zk` command of the same name would reject the line.
     fn is_invalid_for_zk(&self) -> bool {
-        let is_absolute = || self.text(0).starts_with('/');
+        let is_absolute = || self.argument_text(0).starts_with('/');
         match self.name {
             // `zk create` has neither `-t` nor an ACL as its third argument.
             "create" => self.has_option("t") || self.arguments.len() == 3,
             // In `zk`, `-s` takes the servers: `ls -s host:2181` is valid, but `ls -s /app` is not.
             "ls" => self.has_option("w") || (self.has_option("s") && is_absolute()),
             // Before 3.5, the version came after the data.
-            "set" if self.arguments.len() == 3 => is_absolute() && self.text(2).parse::<i32>().is_ok(),
+            "set" if self.arguments.len() == 3 => is_absolute() && self.argument_text(2).parse::<i32>().is_ok(),
             _ => !self.options.is_empty(),
         }
     }
 
     pub(super) fn has_option(&self, option: &str) -> bool {
-        self.value(option).is_some()
+        self.option_value(option).is_some()
     }
 
-    pub(super) fn value(&self, option: &str) -> Option<&str> {
+    pub(super) fn option_value(&self, option: &str) -> Option<&str> {
         self.options.iter().find(|(name, _)| *name == option).map(|(_, value)| value.as_str())
     }
 
     /// Returns an argument as text, which is empty if there is none.
-    pub(super) fn text(&self, index: usize) -> String {
+    pub(super) fn argument_text(&self, index: usize) -> String {
         self.arguments.get(index).map(|word| word.to_string_lossy().into_owned()).unwrap_or_default()
     }
 }

@@ -3,15 +3,10 @@
 //!
 //! In a comparison, the *first* tree is the source, and the *second* is the target. Besides nodes,
 //! the pass copies quotas and [sequence counters](crate::tree::counters).
-//!
-//! `self.mirror` holds the command's options. With `--follow`, it keeps copying changes after this
-//! pass.
 
 use std::io::{self, IsTerminal};
 
-use zk_proto::record::Acl;
-
-use super::MirroredTrees;
+use super::{MirroredTrees, quotas::apply_new_limits};
 use crate::{
     commands::trees::diff::{difference, limits},
     failure::{About, Exit, Failure, result_after_printing},
@@ -19,11 +14,9 @@ use crate::{
     note::{note, warn_once},
     output::{Output, change},
     tree::{
-        acl_entries::{MASKED_ACL, effective, hides_hashes},
         compare::{Compared, QuotaDifference, TreeRoot, compare, compare_quotas},
         counters::{LagFinder, LaggingCounter},
         progress::Progress,
-        quotas::QuotaNodes,
         rebase::join_path,
         writer::{CheckedPlan, UNCHANGED, WritePlan},
     },
@@ -38,9 +31,8 @@ struct Comparison {
     /// The number of ephemeral source nodes, which are not copied.
     ephemerals: u64,
     /// The number of source nodes whose target path is taken by an ephemeral node.
-    occupied: usize,
-    /// Whether a node or its ACL could not be read.
-    is_incomplete: bool,
+    blocked_by_ephemerals: usize,
+    has_unreadable_nodes: bool,
     /// The sequence counters that are lower in the target than in the source.
     counter_lags: Vec<LaggingCounter>,
     quotas: Vec<QuotaDifference>,
@@ -56,10 +48,10 @@ impl MirroredTrees<'_> {
             None => Ok(()),
         })?;
         for LaggingCounter { path, wanted, reached, .. } in &comparison.counter_lags {
-            change::print_other(output, path, "counter", (*reached).into(), (*wanted).into())?;
+            change::print_property(output, path, "counter", (*reached).into(), (*wanted).into())?;
         }
-        for QuotaDifference { path, first, second } in &comparison.quotas {
-            change::print_other(output, path, "quota", limits(second.as_ref()), limits(Some(first)))?;
+        for QuotaDifference { path, first: source, second: target } in &comparison.quotas {
+            change::print_property(output, path, "quota", limits(target.as_ref()), limits(Some(source)))?;
         }
         result_after_printing(output.flush(), self.check(plan, &comparison).err())
     }
@@ -75,7 +67,7 @@ impl MirroredTrees<'_> {
         let (changed, missing): (Vec<_>, Vec<_>) = comparison.quotas.iter().partition(|quota| quota.second.is_some());
         changed.into_iter().try_for_each(|quota| self.copy_quota(quota))?;
         checked.write(&self.totals)?;
-        if self.mirror.follow {
+        if self.args.follow {
             // `--follow` keeps advancing counters, so it never creates the missing quotas.
             self.note_follow_limitations(missing.len());
             return Ok(());
@@ -87,7 +79,7 @@ impl MirroredTrees<'_> {
     }
 
     fn note_follow_limitations(&self, missing_quotas: usize) {
-        if self.mirror.counters.no_counters {
+        if self.args.counters.no_counters {
             warn_once("counters may fall behind the numbers of new children, until a run without --no-counters");
         }
         if missing_quotas > 0 && !self.has_noted_quotas.get() {
@@ -108,7 +100,7 @@ impl MirroredTrees<'_> {
             return Err(self.source.session.add_context(failure.about(self.source.path)));
         }
         let target_exists = stat(self.target)?.is_some();
-        let with_acls = !self.mirror.no_acl;
+        let with_acls = !self.args.no_acl;
         compare(self.source, target_exists.then_some(self.target), with_acls, on_node)
     }
 
@@ -121,7 +113,7 @@ impl MirroredTrees<'_> {
         let mut plan = self.new_plan()?;
         let mut comparison = Comparison::default();
         plan.add_parents();
-        if !self.mirror.no_quotas {
+        if !self.args.no_quotas {
             comparison.quotas = compare_quotas(self.source, self.target)?;
         }
         apply_new_limits(&mut plan, &comparison.quotas);
@@ -135,22 +127,23 @@ impl MirroredTrees<'_> {
             match compared {
                 Compared::Equal { .. } => comparison.target_nodes += 1,
                 Compared::Ephemeral => comparison.ephemerals += 1,
-                Compared::Occupied => comparison.occupied += 1,
-                Compared::OnlyInSecond { path, second } => {
+                Compared::Occupied => comparison.blocked_by_ephemerals += 1,
+                Compared::OnlyInSecond { path, second: target } => {
                     comparison.target_nodes += 1;
                     comparison.deletions += 1;
-                    plan.delete(&in_target(&path), second.node.stat);
+                    plan.delete(&in_target(&path), target.node.stat);
                 }
-                Compared::MissingOrChanged { path, first, second } => {
-                    comparison.target_nodes += usize::from(second.is_some());
-                    plan.add_compared(first.into_copy(self.source.session, in_target(&path)), second)?;
+                Compared::MissingOrChanged { path, first: source, second: target } => {
+                    comparison.target_nodes += usize::from(target.is_some());
+                    plan.add_compared(source.into_copy(self.source.session, in_target(&path)), target)?;
                 }
             }
             Ok(())
         })?;
-        // Each occupied path was reported as a failure. Any other new failure is a failed read.
-        comparison.is_incomplete = self.source.session.failures.count() > earlier_failures + comparison.occupied;
-        comparison.counter_lags = self.mirror.counters.lags_to_advance(lag_finder, self.target.path);
+        // Each blocked path was reported as a failure. Any other new failure is a failed read.
+        comparison.has_unreadable_nodes =
+            self.source.session.failures.count() > earlier_failures + comparison.blocked_by_ephemerals;
+        comparison.counter_lags = self.args.counters.lags_to_advance(lag_finder, self.target.path);
         comparison.counter_lags.iter().for_each(|lag| plan.advance_counter(&in_target(&lag.path), lag.wanted));
         Ok((plan, comparison))
     }
@@ -159,14 +152,14 @@ impl MirroredTrees<'_> {
     fn check<'p>(&self, plan: WritePlan<'p>, comparison: &Comparison) -> Result<CheckedPlan<'p>, Failure> {
         // A node that seems deleted from the source may have moved below an unreadable node, so
         // deleting its copy could lose data.
-        if comparison.is_incomplete {
+        if comparison.has_unreadable_nodes {
             self.source.session.failures.refuse_incomplete()?;
         }
         self.check_delete_limit(&plan, comparison)?;
         // Ephemeral nodes in the target can block a write or a deletion. `--follow` tolerates them,
         // because they may disappear before the final run without `--follow`.
-        if !self.mirror.follow {
-            if comparison.occupied > 0 {
+        if !self.args.follow {
+            if comparison.blocked_by_ephemerals > 0 {
                 return Err(self.refusal("ephemeral nodes are in the way"));
             }
             plan.check_deletions()?;
@@ -174,7 +167,7 @@ impl MirroredTrees<'_> {
         for quota in &comparison.quotas {
             self.check_quota(quota).map_err(|failure| failure.with_note(UNCHANGED))?;
         }
-        let checked = plan.check(self.mirror.counters.max_counter_steps)?;
+        let checked = plan.check(self.args.counters.max_counter_steps)?;
         self.confirm_deletions(comparison)?;
         Ok(checked)
     }
@@ -189,22 +182,6 @@ impl MirroredTrees<'_> {
         Err(self.refusal(&message))
     }
 
-    /// Checks that a quota can be copied, if this run will copy it.
-    fn check_quota(&self, quota: &QuotaDifference) -> Result<(), Failure> {
-        let exists_in_target = quota.second.is_some();
-        if !exists_in_target && self.mirror.follow {
-            return Ok(());
-        }
-        self.with_quota(quota, |nodes| {
-            nodes.check_writable(exists_in_target)?;
-            if !exists_in_target {
-                // A new quota also needs the source quota's ACL.
-                self.quota_acl(&quota.first.server_path)?;
-            }
-            Ok(())
-        })
-    }
-
     fn refusal(&self, why: &str) -> Failure {
         let failure = Failure::new(Exit::Conflict, why).with_note(UNCHANGED);
         self.target.session.add_context(failure.about(self.target.path))
@@ -213,7 +190,7 @@ impl MirroredTrees<'_> {
     /// Asks at a terminal before most of the target is deleted, as when the trees are swapped.
     fn confirm_deletions(&self, comparison: &Comparison) -> Result<(), Failure> {
         let deletes_majority = comparison.deletions * 2 > comparison.nodes_below_target_root();
-        if !deletes_majority || self.mirror.max_deletes.is_some() {
+        if !deletes_majority || self.args.max_deletes.is_some() {
             return Ok(());
         }
         let [source, target] = [self.source, self.target].map(|TreeRoot { session, path }| {
@@ -227,60 +204,14 @@ impl MirroredTrees<'_> {
         // target is `/`.
         let should_ask = io::stderr().is_terminal() || self.target.path == "/";
         let answer = if should_ask { self.prompt.confirm(&facts, Answer::No)? } else { None };
+        // `None` means that no question was asked.
         match answer {
-            // `None` means that no question was asked.
             None if replaces_ensemble => {
                 let why = "an empty variable may have left this path (--max-deletes allows the deletions)";
                 Err(Failure::usage(facts).with_note(why).with_note(UNCHANGED).about("/"))
             }
             Some(Answer::No) => Err(self.refusal("the deletions were not confirmed")),
             Some(Answer::Yes) | None => Ok(()),
-        }
-    }
-
-    fn copy_quota(&self, quota: &QuotaDifference) -> Result<(), Failure> {
-        self.with_quota(quota, |nodes| match &quota.second {
-            Some(old) => nodes.update(quota.first.limits, old.version),
-            None => nodes.create(quota.first.limits, self.quota_acl(&quota.first.server_path)?.as_deref()),
-        })
-    }
-
-    /// Calls `work` with the nodes of a quota in the target.
-    fn with_quota(
-        &self,
-        quota: &QuotaDifference,
-        work: impl FnOnce(QuotaNodes<'_>) -> Result<(), Failure>,
-    ) -> Result<(), Failure> {
-        let session = self.target.session;
-        let path = join_path(self.target.path, &quota.path);
-        QuotaNodes::new(session, &session.client.root().to_server(&path)).and_then(work).map_err(|failure| {
-            let note = format!("the quota of {} was not copied (--no-quotas leaves it out)", quota.first.server_path);
-            session.add_context(failure.about(&path).with_note(note))
-        })
-    }
-
-    /// Returns the ACL that protects a quota of the source, if ACLs are copied.
-    fn quota_acl(&self, server_path: &str) -> Result<Option<Vec<Acl>>, Failure> {
-        let session = self.source.session;
-        if self.mirror.no_acl {
-            return Ok(None);
-        }
-        match QuotaNodes::new(session, server_path).and_then(|nodes| nodes.acl()) {
-            Ok(acl) if hides_hashes(session, &acl) => Err(session.add_context(Failure::new(Exit::NoAuth, MASKED_ACL))),
-            Ok(acl) => Ok(Some(effective(acl))),
-            Err(failure) => Err(session.add_context(failure)),
-        }
-    }
-}
-
-/// Gives the plan the new limits of changed quotas, because those are copied before its writes.
-fn apply_new_limits(plan: &mut WritePlan<'_>, differences: &[QuotaDifference]) {
-    for quota in &mut plan.quotas {
-        for QuotaDifference { first: source, second: target, .. } in differences {
-            if target.as_ref().is_some_and(|target| target.server_path == quota.server_path) {
-                quota.limits = source.limits;
-                break;
-            }
         }
     }
 }

@@ -1,24 +1,14 @@
 //! Runs a command while a lock or a leadership is held.
 //!
-//! `zk` forwards termination signals to the command and its children. At a terminal, the
-//! command stays in the process group of `zk`, so that it can read from the terminal, and Ctrl-C
-//! and Ctrl-Z reach both. Otherwise it gets its own group.
-//!
 //! When `zk` ends the command, it also ends the command's [`Descendants`], before it releases the
 //! lock.
-//!
-//! `zk` never signals a process after reaping it, because its id may have been reused.
 //!
 //! A *loss* always means that of the lock or leadership, not of a connection.
 
 use std::{
     ffi::OsString,
-    future::{Future, poll_fn},
-    io,
     pin::{Pin, pin},
-    process::{Child, Command, ExitStatus},
-    sync::{Arc, Mutex, MutexGuard, PoisonError, mpsc},
-    task::{Poll, Waker},
+    process::{Command, ExitStatus},
     thread,
     time::{Duration, Instant},
 };
@@ -26,11 +16,12 @@ use std::{
 use clap::{Args, ValueEnum};
 use zk_proto::{client::Client, recipes::FencingToken, session::State};
 
+use super::{RunningCommand, last_forwarded_signal, signal_command, start};
 use crate::{
-    failure::{About, Exit, Failure},
+    failure::{Exit, Failure},
     note::{self, note},
     options::Options,
-    platform::{self, Descendants, Interrupt, StopSignal, Target},
+    platform::{self, Descendants, StopSignal},
     runtime::Wait,
     text,
 };
@@ -47,7 +38,7 @@ const LOSS_REPORT_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// The command to run, and what to do with it when the lock or leadership is lost.
 #[derive(Args, Debug)]
-pub(crate) struct Run {
+pub(crate) struct GuardedCommand {
     /// What to do with the command when the lock, or the leadership, is lost
     #[arg(long, value_name = "WHAT", default_value = "kill")]
     on_loss: OnLoss,
@@ -84,16 +75,16 @@ pub(crate) struct HeldNode<'a> {
 }
 
 /// How a command under a lock or leadership has ended.
-pub(crate) enum Ending {
+pub(crate) enum CommandOutcome {
     /// With this exit code.
     Exited(u8),
     /// The lock or leadership was lost, for this reason.
     Lost(String),
 }
 
-impl Ending {
+impl CommandOutcome {
     /// Returns how `zk` ends: with the command's exit code, or with the one for a loss.
-    pub(crate) fn into_failure(self, path: &str) -> Failure {
+    pub(crate) fn into_exit(self, path: &str) -> Failure {
         match self {
             Self::Exited(code) => Failure::Silent(code),
             Self::Lost(reason) => Failure::new(Exit::Lost, reason).about(path),
@@ -101,15 +92,15 @@ impl Ending {
     }
 }
 
-impl Run {
+impl GuardedCommand {
     /// Runs the command until it ends, or until `lost` returns the reason for a loss.
-    pub(crate) fn run(
+    pub(crate) fn run_until_lost(
         &self,
         options: &Options,
         client: &Client,
         held_node: &HeldNode<'_>,
         lost: impl Future<Output = String>,
-    ) -> Result<Ending, Failure> {
+    ) -> Result<CommandOutcome, Failure> {
         let command = self.build_command(options, held_node)?;
         // A full pipe on standard error must not delay the signals to the command.
         // So messages are printed in the background while this guard lives.
@@ -120,18 +111,18 @@ impl Run {
 
         let mut lost = pin!(lost);
         // `None` if the command has exited while the lock was still held.
-        let loss = running.exited_or(lost.as_mut()).wait().or_else(|| late_loss(client, lost));
+        let loss = running.exited_or(lost.as_mut()).wait().or_else(|| unreported_loss(client, lost));
         if let Some(reason) = loss {
             if self.is_ended_by_loss() {
                 note(format_args!("zk: {path}: {reason}; telling the command to end"));
                 self.stop_command(&running, &mut descendants, path);
-                return Ok(Ending::Lost(reason));
+                return Ok(CommandOutcome::Lost(reason));
             }
             note(format_args!("zk: {path}: {reason}; the command continues"));
         }
         let status = running.exit_status()?;
         self.clean_up_after_exit(status, &running, &mut descendants, path);
-        Ok(Ending::Exited(platform::exit_code(status)))
+        Ok(CommandOutcome::Exited(platform::exit_code(status)))
     }
 
     fn build_command(&self, options: &Options, held_node: &HeldNode<'_>) -> Result<Command, Failure> {
@@ -146,10 +137,10 @@ impl Run {
     }
 
     /// Stops the command and its descendants, and waits for them.
-    fn stop_command(&self, running: &Running, descendants: &mut Descendants, path: &str) {
+    fn stop_command(&self, running: &RunningCommand, descendants: &mut Descendants, path: &str) {
         // Signals the descendants that a signal to the command would not reach. They come first,
         // because its exit would hide which processes are its children.
-        descendants.send_to_others(running.target, self.signal);
+        descendants.send_outside_group(running.target, self.signal);
         let was_running = signal_command(self.signal);
         if !was_running {
             // Its process group may still have members.
@@ -161,11 +152,17 @@ impl Run {
 
     /// Stops the descendants of a command that was interrupted or killed. After a normal exit, they
     /// only cause a warning.
-    fn clean_up_after_exit(&self, status: ExitStatus, running: &Running, descendants: &mut Descendants, path: &str) {
+    fn clean_up_after_exit(
+        &self,
+        status: ExitStatus,
+        running: &RunningCommand,
+        descendants: &mut Descendants,
+        path: &str,
+    ) {
         let was_interrupted = last_forwarded_signal().is_some();
         let was_killed = status.code().is_none();
         if was_interrupted || was_killed {
-            descendants.send_to_others(running.target, self.signal);
+            descendants.send_outside_group(running.target, self.signal);
             // A forwarded signal has already been sent to the command's process group.
             if !was_interrupted {
                 descendants.send_to_group(running.target, self.signal);
@@ -177,7 +174,7 @@ impl Run {
     }
 
     /// Waits until the command and its descendants have ended, and kills them after `--grace`.
-    fn kill_after_grace(&self, running: &Running, descendants: &mut Descendants, path: &str) {
+    fn kill_after_grace(&self, running: &RunningCommand, descendants: &mut Descendants, path: &str) {
         let start = Instant::now();
         let has_exited = running.exited().wait_timeout(self.grace).is_ok();
         while has_exited && start.elapsed() < self.grace && descendants.are_running(running.target) {
@@ -232,194 +229,8 @@ impl Run {
 
 /// Returns a loss that happened before the command exited, but has not been reported yet. When this
 /// process resumes after a suspension, it may see the exit before the client's timer has fired.
-fn late_loss(client: &Client, lost: Pin<&mut impl Future<Output = String>>) -> Option<String> {
+fn unreported_loss(client: &Client, lost: Pin<&mut impl Future<Output = String>>) -> Option<String> {
     let valid_until = client.valid_until().and_then(|time| client.to_clock::<Instant>(time));
     let is_valid = valid_until.is_some_and(|time| time > Instant::now());
     lost.wait_timeout(if is_valid { Duration::ZERO } else { LOSS_REPORT_TIMEOUT }).ok()
-}
-
-/// Runs a command until it ends. Forwards signals such as Ctrl-C to it.
-pub(crate) fn run(command: Command) -> Result<ExitStatus, Failure> {
-    start(command)?.exit_status()
-}
-
-fn start(command: Command) -> Result<Running, Failure> {
-    let program = command.get_program().to_os_string();
-    Running::start(command).map_err(|error| {
-        let exit =
-            if error.kind() == io::ErrorKind::NotFound { Exit::CommandNotFound } else { Exit::CommandNotExecutable };
-        Failure::new(exit, error).about(program.to_string_lossy())
-    })
-}
-
-/// The command that runs at present. There is at most one.
-static CURRENT_COMMAND: Mutex<CommandSlot> = Mutex::new(CommandSlot::Free);
-
-/// The last signal that was forwarded to a command.
-static FORWARDED: Mutex<Option<Interrupt>> = Mutex::new(None);
-
-#[derive(Clone, Copy, Debug)]
-enum CommandSlot {
-    Free,
-    Running(Target),
-    /// The command has ended, but its descendants may still run. A signal must not release the lock
-    /// yet.
-    Exited,
-    /// A signal is about to end this process, so no command may be started.
-    Interrupted,
-}
-
-fn slot() -> MutexGuard<'static, CommandSlot> {
-    CURRENT_COMMAND.lock().unwrap_or_else(PoisonError::into_inner)
-}
-
-/// Sends a signal to the command. Returns false if the command has ended.
-fn signal_command(signal: StopSignal) -> bool {
-    let slot = slot();
-    let CommandSlot::Running(target) = *slot else { return false };
-    target.send(signal);
-    true
-}
-
-/// Returns the last signal that was forwarded to a command. If there is one, the caller must not
-/// start more work, even if the command succeeded.
-pub(crate) fn last_forwarded_signal() -> Option<Interrupt> {
-    *FORWARDED.lock().unwrap_or_else(PoisonError::into_inner)
-}
-
-/// Sets what [`last_forwarded_signal`] returns.
-pub(crate) fn set_forwarded(interrupt: Option<Interrupt>) {
-    *FORWARDED.lock().unwrap_or_else(PoisonError::into_inner) = interrupt;
-}
-
-/// Forwards a signal of this process to the command. Returns false if no command runs. If the
-/// signal ends this process, no command can be started afterwards.
-pub(crate) fn forward(interrupt: Interrupt, ends_process: bool) -> bool {
-    let mut slot = slot();
-    match *slot {
-        // The command does not get this signal, so it keeps running. `zk` exits without closing the
-        // session, because closing it would pass the lock on at once.
-        CommandSlot::Running(_) | CommandSlot::Exited if !interrupt.is_forwarded() => {
-            interrupt.end_process();
-            true
-        }
-        CommandSlot::Running(target) => {
-            set_forwarded(Some(interrupt));
-            target.forward(interrupt);
-            true
-        }
-        CommandSlot::Exited => {
-            set_forwarded(Some(interrupt));
-            true
-        }
-        CommandSlot::Free | CommandSlot::Interrupted => {
-            if ends_process {
-                *slot = CommandSlot::Interrupted;
-            }
-            false
-        }
-    }
-}
-
-/// A running command.
-struct Running {
-    /// Where signals go: the command's process, or its process group if it has its own.
-    target: Target,
-    exit_state: Arc<Mutex<ExitState>>,
-}
-
-/// How the command has ended, once it has.
-#[derive(Default)]
-struct ExitState {
-    exited: Option<Result<ExitStatus, io::ErrorKind>>,
-    waker: Option<Waker>,
-}
-
-impl Running {
-    fn start(mut command: Command) -> io::Result<Self> {
-        let has_own_group = platform::set_process_group(&mut command);
-        let exit_state = Arc::<Mutex<ExitState>>::default();
-        let (sender, receiver) = mpsc::sync_channel::<Child>(1);
-        let for_thread = exit_state.clone();
-        // Started before the command, which must not run without a thread that waits for it.
-        thread::Builder::new().name("command".into()).spawn(move || {
-            if let Ok(child) = receiver.recv() {
-                wait_until_exited(child, &for_thread);
-            }
-        })?;
-        let mut slot = slot();
-        // Blocks until the signal ends this process.
-        while let CommandSlot::Interrupted = *slot {
-            drop(slot);
-            thread::park();
-            slot = self::slot();
-        }
-        let child = command.spawn()?;
-        let target = Target::new(&child, has_own_group);
-        *slot = CommandSlot::Running(target);
-        drop(slot);
-        sender.send(child).map_err(|_| io::Error::other("the thread that waits for the command has ended"))?;
-        Ok(Self { target, exit_state })
-    }
-
-    fn exit_state(&self) -> MutexGuard<'_, ExitState> {
-        self.exit_state.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
-    /// Waits until the command has ended.
-    async fn exited(&self) {
-        poll_fn(|cx| {
-            let mut exit_state = self.exit_state();
-            if exit_state.exited.is_some() {
-                return Poll::Ready(());
-            }
-            exit_state.waker = Some(cx.waker().clone());
-            Poll::Pending
-        })
-        .await;
-    }
-
-    /// Waits until the command has ended, or `other` has completed. Returns the output of `other`
-    /// in the second case, also if both have happened.
-    async fn exited_or<T>(&self, other: impl Future<Output = T>) -> Option<T> {
-        let mut exited = pin!(self.exited());
-        let mut other = pin!(other);
-        poll_fn(|cx| match other.as_mut().poll(cx) {
-            Poll::Ready(output) => Poll::Ready(Some(output)),
-            Poll::Pending => exited.as_mut().poll(cx).map(|()| None),
-        })
-        .await
-    }
-
-    /// Waits until the command has ended, and returns its exit status.
-    fn exit_status(&self) -> Result<ExitStatus, Failure> {
-        self.exited().wait();
-        let status = self.exit_state().exited.unwrap_or(Err(io::ErrorKind::Other));
-        status.map_err(io::Error::from).about("the command")
-    }
-}
-
-impl Drop for Running {
-    fn drop(&mut self) {
-        *slot() = CommandSlot::Free;
-    }
-}
-
-/// Waits until a process has ended, and publishes its exit status.
-fn wait_until_exited(mut child: Child, exit_state: &Mutex<ExitState>) {
-    platform::wait_until_exited(&mut child);
-    // `child.wait()` reaps the process, after which its id may be reused. Holding the slot's mutex
-    // keeps other threads from signalling that id.
-    let mut slot = slot();
-    let status = child.wait();
-    *slot = CommandSlot::Exited;
-    drop(slot);
-    let waker = {
-        let mut exit_state = exit_state.lock().unwrap_or_else(PoisonError::into_inner);
-        exit_state.exited = Some(status.map_err(|error| error.kind()));
-        exit_state.waker.take()
-    };
-    if let Some(waker) = waker {
-        waker.wake();
-    }
 }

@@ -3,12 +3,10 @@
 //!
 //! In the shell, all commands share one session, and an interrupt only ends the command.
 
-use std::{
-    cell::{Cell, RefCell},
-    pin::pin,
-    rc::Rc,
-    time::Duration,
-};
+mod failures;
+mod pair;
+
+use std::{cell::RefCell, pin::pin, time::Duration};
 
 use zk_proto::{
     AuthInfo, Chroot, ConnectString, Security, Server,
@@ -17,6 +15,7 @@ use zk_proto::{
     request::Request,
 };
 
+pub(crate) use self::{failures::NonFatalFailures, pair::with_two_sessions};
 use crate::{
     failure::{Exit, Failure, ReadError},
     interrupt,
@@ -33,6 +32,60 @@ const CONNECT_MESSAGE_DELAY: Duration = Duration::from_millis(800);
 thread_local! {
     /// The session that all commands of the shell share, without the chroot, and its settings.
     static SHELL_SESSION: RefCell<Option<(Client, Builder)>> = const { RefCell::new(None) };
+}
+
+/// Runs a command in a session.
+pub(crate) fn run(options: &Options, work: impl FnOnce(&mut Session) -> Result<(), Failure>) -> Result<(), Failure> {
+    run_with(options, OnExpiry::default(), work)
+}
+
+/// Runs a command in a session, with a policy for its expiry.
+pub(crate) fn run_with(
+    options: &Options,
+    on_expiry: OnExpiry,
+    work: impl FnOnce(&mut Session) -> Result<(), Failure>,
+) -> Result<(), Failure> {
+    let servers = parse(&options.servers())?;
+    let shell_session = if options.needs_own_session() { None } else { SHELL_SESSION.with_borrow(Clone::clone) };
+    if let Some((shared, builder)) = shell_session {
+        let (_, outcome) = run_connected(options, shared, builder, &servers.root, work);
+        return outcome;
+    }
+    let (without_chroot, builder) = connect(options, &servers, on_expiry)?;
+    let _signal_guard = interrupt::close_on_signal(&without_chroot, options.json)?;
+    let (client, outcome) = run_connected(options, without_chroot, builder, &servers.root, work);
+    // If closing takes too long, the session expires on the server.
+    _ = client.close().wait_timeout(CLOSE_TIMEOUT);
+    interrupt::park_if_process_is_ending();
+    outcome
+}
+
+/// Runs a command in an open session, and returns the session, without the chroot, and the result.
+fn run_connected(
+    options: &Options,
+    without_chroot: Client,
+    builder: Builder,
+    chroot: &Chroot,
+    work: impl FnOnce(&mut Session) -> Result<(), Failure>,
+) -> (Client, Result<(), Failure>) {
+    let without_chroot = small_nodes::configure(without_chroot, options);
+    let client = match without_chroot.chroot(chroot.as_str()) {
+        Ok(client) => client,
+        Err(error) => return (without_chroot, Err(error.into())),
+    };
+    let failures = NonFatalFailures::new(client.clone(), options.json);
+    let mut session = Session {
+        client,
+        without_chroot,
+        request_timeout: options.timeout(),
+        output: Output::new(options),
+        failures,
+        builder,
+    };
+    let outcome = work(&mut session).and_then(|()| session.output.flush());
+    small_nodes::warn_if_exceeded(options);
+    let outcome = session.failures.command_result(outcome).map_err(|failure| session.failures.add_context(failure));
+    (session.without_chroot, outcome)
 }
 
 /// The session of a command, with its output.
@@ -56,18 +109,14 @@ impl Session {
 
     /// Returns the same session with a separate output, so that a command can read trees while it
     /// prints results.
-    pub(crate) fn with_own_output(&self, options: &Options) -> Self {
-        let Self { client, without_chroot, request_timeout, output: _, failures, builder } = self;
-        let client = client.clone();
-        let without_chroot = without_chroot.clone();
-        let failures = failures.clone();
+    pub(crate) fn clone_for_reading(&self, options: &Options) -> Self {
         Self {
-            client,
-            without_chroot,
-            request_timeout: *request_timeout,
+            client: self.client.clone(),
+            without_chroot: self.without_chroot.clone(),
+            request_timeout: self.request_timeout,
             output: Output::new(options),
-            failures,
-            builder: builder.clone(),
+            failures: self.failures.clone(),
+            builder: self.builder.clone(),
         }
     }
 
@@ -80,7 +129,7 @@ impl Session {
 
     /// Adds this session's server and side to a failure.
     pub(crate) fn add_context(&self, failure: Failure) -> Failure {
-        self.failures.with_server(failure)
+        self.failures.add_context(failure)
     }
 
     /// Begins to open another session with the same servers, credentials and chroot.
@@ -96,7 +145,7 @@ impl Session {
         // Enables batched reads if `--small-nodes` is set.
         let without_chroot = small_nodes::configure(without_chroot, options);
         let client = without_chroot.chroot(servers.root.as_str())?;
-        let failures = NonFatalFailures { client: client.clone(), ..self.failures.clone() };
+        let failures = self.failures.for_client(client.clone());
         Ok(Self {
             client,
             without_chroot,
@@ -106,133 +155,6 @@ impl Session {
             builder,
         })
     }
-}
-
-/// Failures that do not end the command. They are printed at once, and determine the exit code at
-/// the end.
-#[derive(Clone)]
-pub(crate) struct NonFatalFailures {
-    client: Client,
-    side: Option<&'static str>,
-    json: bool,
-    /// The exit code of the first reported failure, or 0.
-    code: Rc<Cell<u8>>,
-    count: Rc<Cell<usize>>,
-}
-
-impl NonFatalFailures {
-    fn new(client: Client, json: bool) -> Self {
-        Self { client, side: None, json, code: Rc::default(), count: Rc::default() }
-    }
-
-    /// Prints a failure, and remembers its exit code for the end of the command.
-    pub(crate) fn report(&self, failure: Failure) {
-        if self.code.get() == 0 {
-            self.code.set(failure.code());
-        }
-        self.count.set(self.count.get() + 1);
-        self.print(failure);
-    }
-
-    /// Returns how many failures were reported.
-    pub(crate) fn count(&self) -> usize {
-        self.count.get()
-    }
-
-    /// Returns the error that stops a command before its first write, because it could not read all
-    /// nodes.
-    pub(crate) fn refuse_incomplete(&self) -> Result<(), Failure> {
-        let exit = if self.code.get() == Exit::NoAuth as u8 { Exit::NoAuth } else { Exit::Other };
-        Err(Failure::new(exit, "not all nodes and lists can be read; nothing was changed"))
-    }
-
-    /// Prints a failure that does not affect the exit code, because the work is repeated.
-    pub(crate) fn print(&self, failure: Failure) {
-        self.with_server(failure).print(self.json);
-    }
-
-    /// Adds the server to a failure, and why the connection or session was lost.
-    fn with_server(&self, failure: Failure) -> Failure {
-        let failure = failure.explain_loss(&self.client);
-        let chroot = self.client.root().as_str();
-        let failure = match (self.client.server(), self.side) {
-            (Some(server), _) => failure.at_server(format_args!("{server}{chroot}")),
-            // Not connected, so name all of this side's servers. If the field stayed empty,
-            // `run_in` would fill in its own server, which may belong to the other side.
-            (None, Some(_)) => failure.at_server(format_args!("{}{chroot}", self.client.servers())),
-            (None, None) => failure,
-        };
-        match self.side {
-            Some(side) => failure.on_side(side),
-            None => failure,
-        }
-    }
-
-    /// Returns the result of the command: its own failure, or else the first one that did not end
-    /// it.
-    pub(crate) fn command_result(&self, result: Result<(), Failure>) -> Result<(), Failure> {
-        match (result, self.code.get()) {
-            (Ok(()), 0) => Ok(()),
-            // `report` has printed the messages, so only the exit code is left. A closed stdout, as
-            // with `zk … | head`, is no failure of its own.
-            (Ok(()) | Err(Failure::ClosedPipe), code @ 1..) => Err(Failure::Silent(code)),
-            (Err(failure), _) => Err(failure),
-        }
-    }
-}
-
-/// Runs a command in a session.
-pub(crate) fn run(options: &Options, work: impl FnOnce(&mut Session) -> Result<(), Failure>) -> Result<(), Failure> {
-    run_with(options, OnExpiry::default(), work)
-}
-
-/// Runs a command in a session, with a policy for its expiry.
-pub(crate) fn run_with(
-    options: &Options,
-    on_expiry: OnExpiry,
-    work: impl FnOnce(&mut Session) -> Result<(), Failure>,
-) -> Result<(), Failure> {
-    let servers = parse(&options.servers())?;
-    let shell_session = if options.needs_own_session() { None } else { SHELL_SESSION.with_borrow(Clone::clone) };
-    if let Some((shared, builder)) = shell_session {
-        let (_, outcome) = run_in(options, shared, builder, &servers.root, work);
-        return outcome;
-    }
-    let (without_chroot, builder) = connect(options, &servers, on_expiry)?;
-    let _signal_guard = interrupt::close_on_signal(&without_chroot, options.json)?;
-    let (client, outcome) = run_in(options, without_chroot, builder, &servers.root, work);
-    // If closing takes too long, the session expires on the server.
-    _ = client.close().wait_timeout(CLOSE_TIMEOUT);
-    interrupt::end_if_interrupted();
-    outcome
-}
-
-/// Runs a command in an open session, and returns the session, without the chroot, and the result.
-fn run_in(
-    options: &Options,
-    without_chroot: Client,
-    builder: Builder,
-    chroot: &Chroot,
-    work: impl FnOnce(&mut Session) -> Result<(), Failure>,
-) -> (Client, Result<(), Failure>) {
-    let without_chroot = small_nodes::configure(without_chroot, options);
-    let client = match without_chroot.chroot(chroot.as_str()) {
-        Ok(client) => client,
-        Err(error) => return (without_chroot, Err(error.into())),
-    };
-    let failures = NonFatalFailures::new(client.clone(), options.json);
-    let mut session = Session {
-        client,
-        without_chroot,
-        request_timeout: options.timeout(),
-        output: Output::new(options),
-        failures,
-        builder,
-    };
-    let outcome = work(&mut session).and_then(|()| session.output.flush());
-    small_nodes::warn_if_exceeded(options);
-    let outcome = session.failures.command_result(outcome).map_err(|failure| session.failures.with_server(failure));
-    (session.without_chroot, outcome)
 }
 
 /// Returns why the last connection or session was lost, in parentheses, to append to a message.
@@ -254,7 +176,7 @@ pub(crate) fn print_why_lost(client: &Client, path: &str) {
 }
 
 /// Shares a session with all commands of this thread while `work` runs.
-pub(crate) fn share<T>(session: &Session, work: impl FnOnce() -> T) -> T {
+pub(crate) fn share_with_shell_commands<T>(session: &Session, work: impl FnOnce() -> T) -> T {
     SHELL_SESSION.set(Some((session.without_chroot.clone(), session.builder.clone())));
     let outcome = work();
     SHELL_SESSION.set(None);

@@ -1,0 +1,212 @@
+//! Runs a command of the user as a child process, and forwards signals to it.
+//!
+//! `zk` forwards termination signals to the command and its children. At a terminal, the
+//! command stays in the process group of `zk`, so that it can read from the terminal, and Ctrl-C
+//! and Ctrl-Z reach both. Otherwise it gets its own group.
+//!
+//! `zk` never signals a process after reaping it, because its id may have been reused.
+
+mod guarded;
+
+use std::{
+    future::poll_fn,
+    io,
+    pin::pin,
+    process::{Child, Command, ExitStatus},
+    sync::{Arc, Mutex, MutexGuard, PoisonError, mpsc},
+    task::{Poll, Waker},
+    thread,
+};
+
+pub(crate) use self::guarded::{CommandOutcome, GuardedCommand, HeldNode};
+use crate::{
+    failure::{About, Exit, Failure},
+    platform::{self, Interrupt, StopSignal, Target},
+    runtime::Wait,
+};
+
+/// Runs a command until it ends. Forwards signals such as Ctrl-C to it.
+pub(crate) fn run(command: Command) -> Result<ExitStatus, Failure> {
+    start(command)?.exit_status()
+}
+
+fn start(command: Command) -> Result<RunningCommand, Failure> {
+    let program = command.get_program().to_os_string();
+    RunningCommand::start(command).map_err(|error| {
+        let exit =
+            if error.kind() == io::ErrorKind::NotFound { Exit::CommandNotFound } else { Exit::CommandNotExecutable };
+        Failure::new(exit, error).about(program.to_string_lossy())
+    })
+}
+
+/// The command that runs at present. There is at most one.
+static CURRENT_COMMAND: Mutex<CommandSlot> = Mutex::new(CommandSlot::Free);
+
+/// The last signal that was forwarded to a command.
+static FORWARDED: Mutex<Option<Interrupt>> = Mutex::new(None);
+
+#[derive(Clone, Copy, Debug)]
+enum CommandSlot {
+    Free,
+    Running(Target),
+    /// The command has ended, but its descendants may still run. A signal must not release the lock
+    /// yet.
+    Exited,
+    /// A signal is about to end this process, so no command may be started.
+    Interrupted,
+}
+
+fn lock_slot() -> MutexGuard<'static, CommandSlot> {
+    CURRENT_COMMAND.lock().unwrap_or_else(PoisonError::into_inner)
+}
+
+/// Sends a signal to the command. Returns false if the command has ended.
+fn signal_command(signal: StopSignal) -> bool {
+    let slot = lock_slot();
+    let CommandSlot::Running(target) = *slot else { return false };
+    target.send(signal);
+    true
+}
+
+/// Returns the last signal that was forwarded to a command. If there is one, the caller must not
+/// start more work, even if the command succeeded.
+pub(crate) fn last_forwarded_signal() -> Option<Interrupt> {
+    *FORWARDED.lock().unwrap_or_else(PoisonError::into_inner)
+}
+
+/// Sets what [`last_forwarded_signal`] returns.
+pub(crate) fn set_forwarded(interrupt: Option<Interrupt>) {
+    *FORWARDED.lock().unwrap_or_else(PoisonError::into_inner) = interrupt;
+}
+
+/// Forwards a signal of this process to the command. Returns false if no command runs. If the
+/// signal ends this process, no command can be started afterwards.
+pub(crate) fn try_forward(interrupt: Interrupt, ends_process: bool) -> bool {
+    let mut slot = lock_slot();
+    match *slot {
+        // The command does not get this signal, so it keeps running. `zk` exits without closing the
+        // session, because closing it would pass the lock on at once.
+        CommandSlot::Running(_) | CommandSlot::Exited if !interrupt.is_forwarded() => {
+            interrupt.end_process();
+            true
+        }
+        CommandSlot::Running(target) => {
+            set_forwarded(Some(interrupt));
+            target.forward(interrupt);
+            true
+        }
+        CommandSlot::Exited => {
+            set_forwarded(Some(interrupt));
+            true
+        }
+        CommandSlot::Free | CommandSlot::Interrupted => {
+            if ends_process {
+                *slot = CommandSlot::Interrupted;
+            }
+            false
+        }
+    }
+}
+
+/// A running command.
+struct RunningCommand {
+    /// Where signals go: the command's process, or its process group if it has its own.
+    target: Target,
+    exit_state: Arc<Mutex<ExitState>>,
+}
+
+/// How the command has ended, once it has.
+#[derive(Default)]
+struct ExitState {
+    status: Option<Result<ExitStatus, io::ErrorKind>>,
+    waker: Option<Waker>,
+}
+
+impl RunningCommand {
+    fn start(mut command: Command) -> io::Result<Self> {
+        let has_own_group = platform::set_process_group(&mut command);
+        let exit_state = Arc::<Mutex<ExitState>>::default();
+        let (sender, receiver) = mpsc::sync_channel::<Child>(1);
+        let for_thread = exit_state.clone();
+        // Started before the command, which must not run without a thread that waits for it.
+        thread::Builder::new().name("command".into()).spawn(move || {
+            if let Ok(child) = receiver.recv() {
+                reap_on_exit(child, &for_thread);
+            }
+        })?;
+        let mut slot = lock_slot();
+        // Blocks until the signal ends this process.
+        while let CommandSlot::Interrupted = *slot {
+            drop(slot);
+            thread::park();
+            slot = lock_slot();
+        }
+        let child = command.spawn()?;
+        let target = Target::new(&child, has_own_group);
+        *slot = CommandSlot::Running(target);
+        drop(slot);
+        sender.send(child).map_err(|_| io::Error::other("the thread that waits for the command has ended"))?;
+        Ok(Self { target, exit_state })
+    }
+
+    fn exit_state(&self) -> MutexGuard<'_, ExitState> {
+        self.exit_state.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// Waits until the command has ended.
+    async fn exited(&self) {
+        poll_fn(|cx| {
+            let mut exit_state = self.exit_state();
+            if exit_state.status.is_some() {
+                return Poll::Ready(());
+            }
+            exit_state.waker = Some(cx.waker().clone());
+            Poll::Pending
+        })
+        .await;
+    }
+
+    /// Waits until the command has ended, or `other` has completed. Returns the output of `other`
+    /// in the second case, also if both have happened.
+    async fn exited_or<T>(&self, other: impl Future<Output = T>) -> Option<T> {
+        let mut exited = pin!(self.exited());
+        let mut other = pin!(other);
+        poll_fn(|cx| match other.as_mut().poll(cx) {
+            Poll::Ready(output) => Poll::Ready(Some(output)),
+            Poll::Pending => exited.as_mut().poll(cx).map(|()| None),
+        })
+        .await
+    }
+
+    /// Waits until the command has ended, and returns its exit status.
+    fn exit_status(&self) -> Result<ExitStatus, Failure> {
+        self.exited().wait();
+        let status = self.exit_state().status.unwrap_or(Err(io::ErrorKind::Other));
+        status.map_err(io::Error::from).about("the command")
+    }
+}
+
+impl Drop for RunningCommand {
+    fn drop(&mut self) {
+        *lock_slot() = CommandSlot::Free;
+    }
+}
+
+/// Waits until a process has ended, and publishes its exit status.
+fn reap_on_exit(mut child: Child, exit_state: &Mutex<ExitState>) {
+    platform::wait_until_exited(&mut child);
+    // `child.wait()` reaps the process, after which its id may be reused. Holding the slot's mutex
+    // keeps other threads from signalling that id.
+    let mut slot = lock_slot();
+    let status = child.wait();
+    *slot = CommandSlot::Exited;
+    drop(slot);
+    let waker = {
+        let mut exit_state = exit_state.lock().unwrap_or_else(PoisonError::into_inner);
+        exit_state.status = Some(status.map_err(|error| error.kind()));
+        exit_state.waker.take()
+    };
+    if let Some(waker) = waker {
+        waker.wake();
+    }
+}

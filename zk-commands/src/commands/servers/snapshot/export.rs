@@ -1,0 +1,152 @@
+//! Prints a tree from a server's files in the format of `zk import`: `snapshot --export`.
+
+use zk_proto::storage::{Node, Owner, Tree};
+
+use super::Snapshot;
+use crate::{
+    failure::{Exit, Failure, result_after_printing},
+    note::note,
+    output::Output,
+    tree::{
+        counters::{Counter, LagFinder},
+        export_file,
+        import_forecast::ImportForecast,
+        quotas::limits_path,
+        rebase::relative_path,
+        unexported::Unexported,
+    },
+};
+
+impl Snapshot {
+    /// Runs `--export`: prints the nodes as a JSON array, then warns about what an import of that
+    /// array would lose or reject.
+    pub(super) fn export(&self, output: &mut Output, tree: &Tree) -> Result<(), Failure> {
+        if tree.get(&self.below).is_none() {
+            return Err(Failure::new(Exit::NoNode, "the node did not exist").about(&self.below));
+        }
+        let mut report = ExportReport::new(&self.below);
+        self.print_export(output, tree, &mut report)?;
+        // Flush first, or with `2>&1` a warning could land inside a JSON line.
+        let flushed = output.flush();
+        let failure = report.missing_acl_failure();
+        self.print_export_warnings(report);
+        result_after_printing(flushed, failure)
+    }
+
+    /// Prints the JSON array, and records each exported or skipped node in `report`.
+    fn print_export<'a>(
+        &self,
+        output: &mut Output,
+        tree: &'a Tree,
+        report: &mut ExportReport<'a>,
+    ) -> Result<(), Failure> {
+        let is_reserved = |path: &str| path == "/zookeeper" || path.starts_with("/zookeeper/");
+        let skips_reserved = !is_reserved(&self.below);
+        let with_acl = !self.no_acl;
+        let mut separator = "[\n";
+        for (path, node) in self.nodes(tree) {
+            if skips_reserved && is_reserved(path) {
+                continue;
+            }
+            let is_export_root = **path == *self.below;
+            match node.owner() {
+                Owner::Session(_) if !is_export_root => {
+                    report.ephemerals += 1;
+                    continue;
+                }
+                Owner::Container | Owner::Ttl(_) => report.containers_and_ttls += 1,
+                _ => {}
+            }
+            if with_acl && node.acl.is_none() {
+                report.without_acl.push(path);
+                continue;
+            }
+            let acl = if with_acl { node.acl.as_deref() } else { None };
+            // The number that the node's next sequential child would get.
+            let counter = self.counters.then(|| Counter::new(&node.client_stat(), None).next_number());
+            report.import_problems.add(path, node.data.as_deref(), acl, counter);
+            report.add_exported(tree, path, node);
+
+            let exported_path = relative_path(path, &self.below).unwrap_or(path);
+            let entry = export_file::node(exported_path, node.data.as_deref(), acl, counter);
+            output.json(format_args!("{separator}{entry}"))?;
+            separator = ",\n";
+        }
+        output.json("\n]\n")
+    }
+
+    /// Prints what an import would lose or reject. Each warning must be listed in
+    /// `tree/stray_notes.rs`, so that `zk import` recognizes it in a file written with `2>&1`.
+    fn print_export_warnings(&self, report: ExportReport<'_>) {
+        let ExportReport { ephemerals, containers_and_ttls, .. } = report;
+        if ephemerals > 0 {
+            note(format_args!("zk: {ephemerals} ephemeral nodes were left out"));
+        }
+        let omitted_counters = if self.counters { None } else { Some(find_lagging_counters(report.exported)) };
+        report.import_problems.warn(omitted_counters);
+        if !self.no_acl || self.counters {
+            report.versions_and_quotas.warn();
+        }
+        if containers_and_ttls > 0 {
+            note(format_args!(
+                "zk: {containers_and_ttls} containers and nodes with a TTL will be imported as persistent nodes"
+            ));
+        }
+    }
+}
+
+/// What `--export` collects for its warnings.
+struct ExportReport<'a> {
+    exported: Vec<(&'a str, &'a Node)>,
+    /// The number of ephemeral nodes that were skipped.
+    ephemerals: usize,
+    containers_and_ttls: usize,
+    /// The nodes that were skipped because the snapshot lacks their ACL.
+    without_acl: Vec<&'a str>,
+    /// Simulates an import, to predict problems such as oversized nodes and skipped counters.
+    import_problems: ImportForecast<'a>,
+    /// State that the export format cannot express.
+    versions_and_quotas: Unexported,
+}
+
+impl<'a> ExportReport<'a> {
+    fn new(root: &'a str) -> Self {
+        Self {
+            exported: Vec::new(),
+            ephemerals: 0,
+            containers_and_ttls: 0,
+            without_acl: Vec::new(),
+            import_problems: ImportForecast::new(root),
+            versions_and_quotas: Unexported::default(),
+        }
+    }
+
+    fn add_exported(&mut self, tree: &Tree, path: &'a str, node: &'a Node) {
+        self.exported.push((path, node));
+        self.versions_and_quotas.add_node(path, &node.client_stat());
+        let has_quota = tree.get(&limits_path(path)).is_some();
+        if has_quota {
+            self.versions_and_quotas.add_quota(path);
+        }
+    }
+
+    fn missing_acl_failure(&self) -> Option<Failure> {
+        let first = self.without_acl.first()?;
+        let count = self.without_acl.len();
+        let message = format!("{count} nodes were left out, because the file lacks their access control lists");
+        Some(Failure::new(Exit::Other, message).about(first))
+    }
+}
+
+/// Finds the sequence counters that would be too low after an import of these nodes.
+fn find_lagging_counters(mut nodes: Vec<(&str, &Node)>) -> LagFinder {
+    // `LagFinder` needs the nodes in depth-first order.
+    nodes.sort_by(|(one, _), (other, _)| one.split('/').cmp(other.split('/')));
+    // The `None` arguments say that the source is not ClickHouse Keeper, and that no copy exists
+    // yet.
+    let mut finder = LagFinder::of_source(None);
+    for (path, node) in nodes {
+        finder.visit(path, &node.client_stat(), None);
+    }
+    finder
+}

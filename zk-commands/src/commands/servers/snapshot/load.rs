@@ -1,0 +1,144 @@
+//! Loads a tree from a server's snapshots and logs, and verifies its digest.
+
+use std::path::{Path, PathBuf};
+
+use serde_json::{Map, Value};
+use zk_proto::{
+    Zxid,
+    storage::{Owner, Scope, Tree, TxnDigest},
+};
+
+use crate::{
+    failure::{Exit, Failure},
+    note::note,
+    options::Options,
+    output::Output,
+    server_files::{
+        Files, Moment, NO_LOGS, Replay, WRONG_DIGEST, is_snapshot, last_possible_zxid, matches_digest, read_snapshot,
+    },
+};
+
+/// How a tree's digest compares with the server's. Not all servers write a digest.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum DigestCheck {
+    Matches,
+    Differs,
+    NotChecked,
+}
+
+/// A tree, with its last transaction.
+pub(super) struct LoadedTree {
+    pub(super) tree: Tree,
+    /// The last transaction that the tree contains.
+    pub(super) last: Zxid,
+    pub(super) digest: DigestCheck,
+    /// Set if the files lack the server's newest transactions. The command prints the older tree,
+    /// and then returns this failure.
+    pub(super) incomplete_log_failure: Option<Failure>,
+}
+
+impl LoadedTree {
+    /// Loads the tree as of `at`, or else the latest one, by replaying the logs over a snapshot.
+    pub(super) fn read(
+        options: &Options,
+        paths: &[PathBuf],
+        at: Option<Moment>,
+        ignores_digest: bool,
+    ) -> Result<Self, Failure> {
+        if let ([path], None) = (paths, at) {
+            if is_snapshot(path)? {
+                return Self::of_single_snapshot(path);
+            }
+        }
+        let files = Files::find(paths)?;
+        if let (false, Some(at @ Moment::Time(_))) = (files.has_logs(), at) {
+            return Err(Failure::new(Exit::Other, NO_LOGS).about(at));
+        }
+        let replayed = Replay::from_newest_snapshot(options, &files, at)?.run(|_, _| Ok(()))?;
+        let last = replayed.last;
+        match replayed.missing_end {
+            Some(failure) if at.is_some() => return Err(failure),
+            // The caller returns this failure after it has printed the tree.
+            Some(_) => {}
+            None => check_moment_reached(&files, at, last)?,
+        }
+        let digest = match matches_digest(&replayed.tree, replayed.digest) {
+            Some(true) => DigestCheck::Matches,
+            Some(false) => DigestCheck::Differs,
+            None => DigestCheck::NotChecked,
+        };
+        // Only a matching digest proves that no log is missing. Without one, warn about epochs that
+        // have no transactions.
+        if digest != DigestCheck::Matches {
+            replayed.print_possible_gaps();
+        }
+        if digest == DigestCheck::Differs {
+            if !ignores_digest {
+                return Err(Failure::new(Exit::Other, WRONG_DIGEST)
+                    .with_note("--ignore-digest reads it anyway")
+                    .about(last));
+            }
+            note(format_args!("zk: {last}: {WRONG_DIGEST}"));
+        }
+        Ok(Self { tree: replayed.tree, last, digest, incomplete_log_failure: replayed.missing_end })
+    }
+
+    fn of_single_snapshot(path: &Path) -> Result<Self, Failure> {
+        let (tree, end) = read_snapshot(path, Scope::All)?;
+        let last = last_possible_zxid(&tree, &end);
+        let digest = end.digest.map(|end| TxnDigest { version: end.version, tree_digest: end.digest });
+        // Snapshots are fuzzy, so a mismatch does not prove damage: it counts as "not checked".
+        let is_verified = matches_digest(&tree, digest) == Some(true);
+        if digest.is_some() && !is_verified {
+            let what =
+                "the server wrote this file while it processed requests, so it may contain only some of their changes";
+            note(format_args!("zk: {}: {what}; pass the whole folder to add the rest", path.display()));
+        }
+        let digest = if is_verified { DigestCheck::Matches } else { DigestCheck::NotChecked };
+        Ok(Self { tree, last, digest, incomplete_log_failure: None })
+    }
+
+    /// Prints the summary, with the time of the last transaction if that is given.
+    pub(super) fn print_summary(&self, output: &mut Output, time: Option<String>) -> Result<(), Failure> {
+        let ephemeral = self.tree.nodes().filter(|(_, node)| matches!(node.owner(), Owner::Session(_))).count();
+        let bytes: usize = self.tree.nodes().filter_map(|(_, node)| node.data.as_ref()).map(|data| data.len()).sum();
+        let digest = match self.digest {
+            DigestCheck::Matches => "matches",
+            DigestCheck::Differs => "differs",
+            DigestCheck::NotChecked => "not checked",
+        };
+        let mut summary = vec![("zxid", Value::from(self.last.to_string()))];
+        summary.extend(time.map(|time| ("time", time.into())));
+        summary.extend([
+            ("nodes", self.tree.nodes().count().into()),
+            ("ephemerals", ephemeral.into()),
+            ("bytes", bytes.into()),
+            ("sessions", self.tree.sessions().count().into()),
+            ("digest", digest.into()),
+        ]);
+        if output.is_json() {
+            let object: Map<_, _> = summary.into_iter().map(|(name, value)| (name.to_string(), value)).collect();
+            return output.value(&object.into());
+        }
+        summary.iter().try_for_each(|(name, value)| {
+            output.line(format_args!("{name} {}", value.as_str().map_or_else(|| value.to_string(), str::to_owned)))
+        })
+    }
+}
+
+/// Fails or warns if a replay that ended at `last` may not have reached the requested moment.
+fn check_moment_reached(files: &Files, at: Option<Moment>, last: Zxid) -> Result<(), Failure> {
+    if matches!(at, Some(Moment::Zxid(zxid)) if zxid == last) {
+        return Ok(());
+    }
+    if !files.has_logs() {
+        // Without logs, `at` is out of reach, and the snapshot at zxid 0 is just an empty tree.
+        if at.is_some() || last == Zxid(0) {
+            return Err(Failure::new(Exit::Other, NO_LOGS));
+        }
+        note(format_args!("zk: this is the tree of the snapshot {last}; {NO_LOGS}"));
+    } else if let Some(Moment::Zxid(at)) = at {
+        note(format_args!("zk: {at} is not in these files; this is the tree after {last}"));
+    }
+    Ok(())
+}

@@ -1,0 +1,223 @@
+//! Reads a tree from the snapshots and logs of a server: `snapshot`.
+
+mod export;
+mod load;
+
+use std::{collections::BTreeMap, path::PathBuf, slice};
+
+use clap::Args;
+use serde_json::{Value, json};
+use zk_proto::{
+    path,
+    storage::{Node, Tree},
+};
+
+use self::load::{DigestCheck, LoadedTree};
+use crate::{
+    failure::{Exit, Failure, result_after_printing},
+    input::node_path::NodePath,
+    options::Options,
+    output::{
+        Output,
+        change::{self, State},
+        json,
+    },
+    server_files::{Moment, WHEN_HELP, When, Zone, backup, unpack},
+    tree::rebase::relative_path,
+};
+
+const AFTER_HELP: &str = "\
+A server writes a snapshot while it processes requests, so a single file may contain only some of \
+the changes of that time. A message says so. With the whole folder, the logs are applied too: the \
+result is the tree after the last transaction, or at the moment of --at.
+
+  zk snapshot /var/lib/zookeeper                          print a summary
+  zk snapshot /var/lib/zookeeper --list --below /config   list nodes
+  zk snapshot /var/lib/zookeeper --get /config/db         print a node's data
+  zk snapshot snapshot.1f --export > tree.json            for \"zk import\"
+  zk snapshot /var/lib/zookeeper --at 2026-11-22T10:00 --export
+  zk snapshot --check backup/data backup/logs             check a backup
+  zk snapshot --diff snapshot.1f snapshot.2a              + new, - gone, ~ other
+
+Compressed snapshots (gzip, snappy) are decompressed automatically.
+
+These files contain all data, without regard to access control lists. Protect them accordingly.";
+
+/// Print the tree of a server, or its changes, from snapshots and logs
+///
+/// This needs no running server: the files may be copies, or belong to a server that is down.
+#[derive(Args, Debug)]
+#[command(after_help = format!("{AFTER_HELP}\n\n{WHEN_HELP}"))]
+pub(crate) struct Snapshot {
+    /// A snapshot, or the folders of a server: its dataDir and dataLogDir. With --diff: the old and
+    /// the new one
+    #[arg(value_name = "FILE", required = true, value_hint = clap::ValueHint::AnyPath)]
+    files: Vec<PathBuf>,
+
+    #[command(flatten)]
+    mode: Selection,
+
+    /// Only this node and all nodes below it. With --export, this is the exported node
+    #[arg(long, value_name = "PATH", default_value = "/")]
+    below: NodePath,
+
+    /// The tree at this moment: after a transaction or at a time, such as 0x1f, 1h or
+    /// 2026-11-22T10:00
+    #[arg(long, value_name = "WHEN")]
+    at: Option<When>,
+
+    #[command(flatten)]
+    zone: Zone,
+
+    /// Print the tree even if its digest differs from the server's, so that nodes may be wrong
+    #[arg(long)]
+    ignore_digest: bool,
+
+    /// With --export: leave out the access control lists, so that an import into a new tree
+    /// creates open nodes, unless a default list is configured
+    #[arg(long, requires = "export")]
+    no_acl: bool,
+
+    /// With --export: include the counters of sequential nodes
+    #[arg(long, requires = "export")]
+    counters: bool,
+}
+
+#[derive(Args, Debug)]
+#[group(multiple = false)]
+struct Selection {
+    /// Print the nodes, one per line
+    #[arg(long)]
+    list: bool,
+
+    /// Print the data of a node
+    #[arg(long, value_name = "PATH")]
+    get: Option<NodePath>,
+
+    /// Print the nodes in the format of "zk import", with their access control lists. Leaves out
+    /// ephemeral nodes and /zookeeper
+    #[arg(long)]
+    export: bool,
+
+    /// Print the differences between two snapshots or folders
+    #[arg(long)]
+    diff: bool,
+
+    /// Print the file itself, decompressed, for ZooKeeper's own tools
+    #[arg(long)]
+    unpack: bool,
+
+    /// Exit with 1 unless a server would start from these folders and they look complete. Prints
+    /// the last transaction and its time: compare that with the time of the backup, because no
+    /// check can see a missing last log
+    #[arg(long, conflicts_with_all = ["at", "below", "ignore_digest"])]
+    check: bool,
+}
+
+impl Snapshot {
+    pub(crate) fn run(self, options: &Options) -> Result<(), Failure> {
+        path::validate(&self.below).map_err(|error| Failure::usage(error).about(&self.below))?;
+        let at = self.zone.moment("--at", self.at.as_ref())?;
+        let mut output = Output::new(options);
+        if self.mode.check {
+            return self.check(options, &mut output);
+        }
+        if self.mode.diff {
+            return self.diff(options, &mut output, at);
+        }
+        if self.mode.unpack {
+            let [file] = self.files.as_slice() else {
+                return Err(Failure::usage("--unpack takes one file"));
+            };
+            unpack(file, |piece| output.data(piece))?;
+            return output.flush();
+        }
+        let loaded = LoadedTree::read(options, &self.files, at, self.ignore_digest)?;
+        let printed = if self.mode.export {
+            self.export(&mut output, &loaded.tree)
+        } else if let Some(path) = &self.mode.get {
+            let Some(node) = loaded.tree.get(path) else {
+                let missing = || Failure::new(Exit::NoNode, "the node did not exist").about(path);
+                return Err(loaded.incomplete_log_failure.unwrap_or_else(missing));
+            };
+            print_node(&mut output, path, node)
+        } else if self.mode.list {
+            self.list(&mut output, &loaded.tree)
+        } else {
+            loaded.print_summary(&mut output, None)
+        };
+        result_after_printing(printed.and_then(|()| output.flush()), loaded.incomplete_log_failure)
+    }
+
+    fn list(&self, output: &mut Output, tree: &Tree) -> Result<(), Failure> {
+        self.nodes(tree).try_for_each(|(path, node)| {
+            let value = || json!({ "path": &**path, "stat": json::stat(&node.client_stat()) });
+            output.print_json_or_text(value, || path.to_string())
+        })
+    }
+
+    /// Runs `--diff`: loads two trees and prints the nodes that differ.
+    fn diff(&self, options: &Options, output: &mut Output, at: Option<Moment>) -> Result<(), Failure> {
+        let [old, new] = self.files.as_slice() else {
+            return Err(Failure::usage("--diff takes two snapshots, or two folders"));
+        };
+        let load = |path: &PathBuf| {
+            LoadedTree::read(options, slice::from_ref(path), at, self.ignore_digest)
+                .map_err(|failure| failure.with_note(format_args!("in {}", path.display())))
+        };
+        let old = load(old)?;
+        let new = load(new)?;
+        let printed = self.print_differences(output, &old.tree, &new.tree).and_then(|()| output.flush());
+        result_after_printing(printed, old.incomplete_log_failure.or(new.incomplete_log_failure))
+    }
+
+    /// Runs `--check`: verifies a backup and prints its summary.
+    fn check(&self, options: &Options, output: &mut Output) -> Result<(), Failure> {
+        let backup::Backup { tree, last, has_digest } = backup::check(options, &self.files)?;
+        let digest = if has_digest { DigestCheck::Matches } else { DigestCheck::NotChecked };
+        let loaded = LoadedTree { tree, last: last.zxid, digest, incomplete_log_failure: None };
+        loaded.print_summary(output, Some(self.zone.format(last.time_ms)))?;
+        output.flush()
+    }
+
+    /// Returns the selected nodes, parents first.
+    fn nodes<'a>(&self, tree: &'a Tree) -> impl Iterator<Item = (&'a std::sync::Arc<str>, &'a Node)> {
+        tree.nodes().filter(|(path, _)| relative_path(path, &self.below).is_some())
+    }
+
+    fn print_differences(&self, output: &mut Output, old: &Tree, new: &Tree) -> Result<(), Failure> {
+        let old: BTreeMap<_, _> = self.nodes(old).collect();
+        let new: BTreeMap<_, _> = self.nodes(new).collect();
+        let paths = old.keys().chain(new.keys().filter(|path| !old.contains_key(*path)));
+        let mut paths: Vec<_> = paths.copied().collect();
+        paths.sort();
+        for path in paths {
+            let old = old.get(path).copied();
+            let new = new.get(path).copied();
+            let is_unchanged = match (old, new) {
+                (Some(old), Some(new)) => old.data == new.data && old.acl == new.acl,
+                _ => false,
+            };
+            if !is_unchanged {
+                change::print(output, path, old.map(state), new.map(state))?;
+            }
+        }
+        Ok(())
+    }
+}
+
+/// Returns the parts of a node that are compared.
+fn state(node: &Node) -> State<'_> {
+    // A missing ACL is printed as an empty one.
+    State { data: node.data.as_deref(), acl: Some(node.acl.as_deref().unwrap_or_default()) }
+}
+
+fn print_node(output: &mut Output, path: &str, node: &Node) -> Result<(), Failure> {
+    if !output.is_json() {
+        return output.data(node.data.as_deref().unwrap_or_default());
+    }
+    let Value::Object(mut object) = state(node).value() else { return Ok(()) };
+    object.insert("path".into(), path.into());
+    object.insert("stat".into(), json::stat(&node.client_stat()));
+    output.value(&object.into())
+}

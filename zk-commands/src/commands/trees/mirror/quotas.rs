@@ -1,0 +1,81 @@
+//! Copies quotas for `zk mirror`.
+//!
+//! In a [`QuotaDifference`], `first` is the source's quota, and `second` is the target's, if any.
+
+use zk_proto::record::Acl;
+
+use super::MirroredTrees;
+use crate::{
+    failure::{Exit, Failure},
+    tree::{
+        acl_entries::{MASKED_ACL, effective, hides_hashes},
+        compare::QuotaDifference,
+        quotas::QuotaNodes,
+        rebase::join_path,
+        writer::WritePlan,
+    },
+};
+
+impl MirroredTrees<'_> {
+    /// Checks that a quota can be copied, if this run will copy it.
+    pub(super) fn check_quota(&self, quota: &QuotaDifference) -> Result<(), Failure> {
+        let exists_in_target = quota.second.is_some();
+        if !exists_in_target && self.args.follow {
+            return Ok(());
+        }
+        self.with_target_quota_nodes(quota, |nodes| {
+            nodes.check_writable(exists_in_target)?;
+            if !exists_in_target {
+                // A new quota also needs the source quota's ACL.
+                self.source_quota_acl(&quota.first.server_path)?;
+            }
+            Ok(())
+        })
+    }
+
+    pub(super) fn copy_quota(&self, quota: &QuotaDifference) -> Result<(), Failure> {
+        self.with_target_quota_nodes(quota, |nodes| match &quota.second {
+            Some(old) => nodes.update(quota.first.limits, old.version),
+            None => nodes.create(quota.first.limits, self.source_quota_acl(&quota.first.server_path)?.as_deref()),
+        })
+    }
+
+    /// Calls `work` with the nodes of a quota in the target.
+    fn with_target_quota_nodes(
+        &self,
+        quota: &QuotaDifference,
+        work: impl FnOnce(QuotaNodes<'_>) -> Result<(), Failure>,
+    ) -> Result<(), Failure> {
+        let session = self.target.session;
+        let path = join_path(self.target.path, &quota.path);
+        QuotaNodes::new(session, &session.client.root().to_server(&path)).and_then(work).map_err(|failure| {
+            let note = format!("the quota of {} was not copied (--no-quotas leaves it out)", quota.first.server_path);
+            session.add_context(failure.about(&path).with_note(note))
+        })
+    }
+
+    /// Returns the ACL that protects a quota of the source, if ACLs are copied.
+    fn source_quota_acl(&self, server_path: &str) -> Result<Option<Vec<Acl>>, Failure> {
+        let session = self.source.session;
+        if self.args.no_acl {
+            return Ok(None);
+        }
+        match QuotaNodes::new(session, server_path).and_then(|nodes| nodes.acl()) {
+            Ok(acl) if hides_hashes(session, &acl) => Err(session.add_context(Failure::new(Exit::NoAuth, MASKED_ACL))),
+            Ok(acl) => Ok(Some(effective(acl))),
+            Err(failure) => Err(session.add_context(failure)),
+        }
+    }
+}
+
+/// Gives the plan the new limits of changed quotas, because those are copied before its writes.
+pub(super) fn apply_new_limits(plan: &mut WritePlan<'_>, differences: &[QuotaDifference]) {
+    for quota in &mut plan.quotas {
+        for QuotaDifference { first: source, second: target, .. } in differences {
+            if target.as_ref().is_some_and(|target| target.server_path == quota.server_path) {
+                quota.limits = source.limits;
+                break;
+            }
+        }
+    }
+}

@@ -1,0 +1,86 @@
+//! Reports failures after which a command continues, such as an unreadable node in a tree.
+
+use std::{cell::Cell, rc::Rc};
+
+use zk_proto::client::Client;
+
+use crate::failure::{Exit, Failure};
+
+/// Failures that do not end the command. They are printed at once, and determine the exit code at
+/// the end.
+#[derive(Clone)]
+pub(crate) struct NonFatalFailures {
+    client: Client,
+    /// In a command with two trees: the label of this one, such as "source".
+    pub(super) side: Option<&'static str>,
+    json: bool,
+    /// 0 until a failure is reported.
+    first_exit_code: Rc<Cell<u8>>,
+    count: Rc<Cell<usize>>,
+}
+
+impl NonFatalFailures {
+    pub(super) fn new(client: Client, json: bool) -> Self {
+        Self { client, side: None, json, first_exit_code: Rc::default(), count: Rc::default() }
+    }
+
+    /// Returns a clone that shares the count and exit code, but names the server of `client`.
+    pub(super) fn for_client(&self, client: Client) -> Self {
+        Self { client, ..self.clone() }
+    }
+
+    /// Prints a failure, and remembers its exit code for the end of the command.
+    pub(crate) fn report(&self, failure: Failure) {
+        if self.first_exit_code.get() == 0 {
+            self.first_exit_code.set(failure.code());
+        }
+        self.count.set(self.count.get() + 1);
+        self.print(failure);
+    }
+
+    /// Returns how many failures were reported.
+    pub(crate) fn count(&self) -> usize {
+        self.count.get()
+    }
+
+    /// Returns the error that stops a command before its first write, because it could not read all
+    /// nodes.
+    pub(crate) fn refuse_incomplete(&self) -> Result<(), Failure> {
+        let exit = if self.first_exit_code.get() == Exit::NoAuth as u8 { Exit::NoAuth } else { Exit::Other };
+        Err(Failure::new(exit, "not all nodes and lists can be read; nothing was changed"))
+    }
+
+    /// Prints a failure that does not affect the exit code, because the work is repeated.
+    pub(crate) fn print(&self, failure: Failure) {
+        self.add_context(failure).print(self.json);
+    }
+
+    /// Adds the server to a failure, and why the connection or session was lost.
+    pub(super) fn add_context(&self, failure: Failure) -> Failure {
+        let failure = failure.explain_loss(&self.client);
+        let chroot = self.client.root().as_str();
+        let failure = match (self.client.server(), self.side) {
+            (Some(server), _) => failure.at_server(format_args!("{server}{chroot}")),
+            // Not connected, so name all of this side's servers. If the field stayed empty,
+            // `session::run` would fill in its own server, which may belong to the other side.
+            (None, Some(_)) => failure.at_server(format_args!("{}{chroot}", self.client.servers())),
+            (None, None) => failure,
+        };
+        match self.side {
+            Some(side) => failure.on_side(side),
+            None => failure,
+        }
+    }
+
+    /// Returns the result of the command: its own failure, or else the first one that did not end
+    /// it.
+    pub(crate) fn command_result(&self, result: Result<(), Failure>) -> Result<(), Failure> {
+        match (result, self.first_exit_code.get()) {
+            (Ok(()), 0) => Ok(()),
+            // `report` has printed the messages, so only the exit code is left. A closed stdout, as
+            // with `zk … | head`, is no failure of its own.
+            (Ok(()) | Err(Failure::ClosedPipe), code @ 1..) => Err(Failure::Silent(code)),
+            (Err(failure), _) => Err(failure),
+        }
+    }
+}
