@@ -1,8 +1,7 @@
 //! [`TestContext`], through which a conformance scenario gets clients, servers and proxies.
 //!
-//! An *adapter* runs the client on one runtime, such as tokio. A `Setting` selects the server (real
-//! or in-memory) and how bytes reach it. Some adapters do their IO through the `Io` trait; their
-//! `start_bent` starts a client with a fault injected into that IO.
+//! The context hides which runtime drives the clients (the [`Adapter`]), and which kind of server
+//! they reach (the [`Setting`]).
 
 use std::{
     fmt,
@@ -25,15 +24,15 @@ use super::{
     Line, Spawned,
     adapter::{Adapter, AdapterWithIo},
     faults::faulty_io::IoFault,
-    group::Running,
-    in_time,
+    group::ScenarioFuture,
     servers::{
+        four_letter_words,
         own_server::{OwnServer, Settings},
         secure::{Clients, SecureServer},
-        words,
     },
-    setting::{Kind, Setting},
+    setting::{ServerKind, Setting},
     waiting::{await_or_panic, wait_until},
+    with_timeout,
 };
 use crate::{
     Authority, Identity, TestServer,
@@ -48,79 +47,35 @@ const SCENARIO_TIMEOUT: Duration = Duration::from_secs(150);
 /// that all scenarios share.
 #[derive(Clone)]
 pub struct TestContext {
-    kind: Kind,
+    kind: ServerKind,
     /// How the scenario's proxies split the bytes that they forward.
     pieces: Pieces,
     adapter: Arc<dyn Adapter>,
-    /// Starts a client's driver.
-    start: Arc<dyn Fn(Driver) + Send + Sync>,
-    /// Starts a driver on a faulty `Io`, if the adapter has an `Io`.
-    start_with_fault: Option<Arc<dyn Fn(Driver, IoFault) + Send + Sync>>,
+    start_driver: Arc<dyn Fn(Driver) + Send + Sync>,
+    /// `None` unless the adapter is an [`AdapterWithIo`].
+    start_driver_with_fault: Option<Arc<dyn Fn(Driver, IoFault) + Send + Sync>>,
     /// The proxy through which clients reach the shared server, if `pieces` requires splitting.
-    proxy: Option<Arc<Proxy>>,
+    splitting_proxy: Option<Arc<Proxy>>,
     chroot: String,
-}
-
-/// Runs a scenario to its end.
-///
-/// # Panics
-///
-/// If the setting needs an [`AdapterWithIo`]. Use [`run_through_io`] then.
-pub(super) fn run<A: Adapter>(adapter: A, setting: Setting, scenario: fn(TestContext) -> Running) {
-    let needs_io = matches!(setting, Setting::MemoryByIo | Setting::MemoryByIoOfSingleBytes);
-    assert!(!needs_io, "this needs an adapter with an Io");
-    let context = TestContext::new(Arc::new(adapter), setting);
-    context.run_scenario(scenario);
-}
-
-/// Runs a scenario for an adapter with an `Io` to its end.
-pub(super) fn run_through_io<A: AdapterWithIo>(adapter: A, setting: Setting, scenario: fn(TestContext) -> Running) {
-    let adapter = Arc::new(adapter);
-    let mut context = TestContext::new(adapter.clone(), setting);
-    if setting == Setting::MemoryByIoOfSingleBytes {
-        let adapter = adapter.clone();
-        context.start = Arc::new(move |driver| adapter.start_bent(driver, IoFault::SingleBytes));
-    }
-    context.start_with_fault = Some(Arc::new(move |driver, fault| adapter.start_bent(driver, fault)));
-    context.run_scenario(scenario);
-}
-
-/// Runs a function that has servers of its own and uses none of the context's.
-pub(super) fn run_without_shared_server(adapter: impl Adapter, scenario: impl AsyncFnOnce(TestContext)) {
-    let context = TestContext::new(Arc::new(adapter), Setting::Memory);
-    let adapter = context.adapter.clone();
-    adapter.block_on(Box::pin(await_or_panic(SCENARIO_TIMEOUT, scenario(context), Location::caller())));
-}
-
-/// The runtime of the scenario's adapter.
-#[derive(Clone)]
-pub struct AdapterRuntime(TestContext);
-
-impl Runtime for AdapterRuntime {
-    fn seed(&self) -> [u8; 32] {
-        self.0.adapter.runtime().seed()
-    }
-
-    fn start(&self, driver: Driver) {
-        (self.0.start)(driver);
-    }
-}
-
-impl fmt::Debug for AdapterRuntime {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("AdapterRuntime").finish_non_exhaustive()
-    }
 }
 
 impl TestContext {
     fn new<A: Adapter>(adapter: Arc<A>, setting: Setting) -> Self {
-        let start = {
+        let start_driver = {
             let adapter = adapter.clone();
             Arc::new(move |driver| adapter.runtime().start(driver))
         };
         let kind = setting.kind();
         let pieces = setting.pieces();
-        Self { kind, pieces, adapter, start, start_with_fault: None, proxy: None, chroot: String::new() }
+        Self {
+            kind,
+            pieces,
+            adapter,
+            start_driver,
+            start_driver_with_fault: None,
+            splitting_proxy: None,
+            chroot: String::new(),
+        }
     }
 
     fn run_scenario(self, scenario: impl AsyncFnOnce(Self)) {
@@ -135,13 +90,13 @@ impl TestContext {
         let chroot = format!("/scenario-{}", CHROOTS.fetch_add(1, Ordering::Relaxed));
         let client = self.connect(&self.address().to_string()).await;
         client.create(&chroot, b"").await.unwrap();
-        in_time(client.close()).await;
+        with_timeout(client.close()).await;
         drop(client);
         // Otherwise a scenario that counts tasks might count the one of this client.
         wait_until(|| self.tasks() == 0).await;
         self.chroot = chroot;
         if self.pieces != Pieces::AsTheyCome {
-            self.proxy = Some(Arc::new(self.proxy()));
+            self.splitting_proxy = Some(Arc::new(self.proxy()));
         }
         self
     }
@@ -149,8 +104,8 @@ impl TestContext {
     /// Returns the address of the shared server.
     pub fn address(&self) -> SocketAddr {
         match self.kind {
-            Kind::Memory(version) => shared_memory_server(version).address(),
-            Kind::Real => ensemble::shared().address(),
+            ServerKind::Memory(version) => shared_memory_server(version).address(),
+            ServerKind::Real => ensemble::shared().address(),
         }
     }
 
@@ -161,7 +116,7 @@ impl TestContext {
 
     /// Returns a connect string of the shared server with the scenario's chroot.
     pub fn servers(&self) -> String {
-        match &self.proxy {
+        match &self.splitting_proxy {
             Some(proxy) => self.below(&proxy.connect_string()),
             None => self.below(&self.address().to_string()),
         }
@@ -191,7 +146,7 @@ impl TestContext {
 
     /// Connects the builder's client, and waits for its session.
     pub async fn connect_by(&self, builder: Builder<AdapterRuntime>) -> Client {
-        let client = in_time(builder.connect()).await.unwrap();
+        let client = with_timeout(builder.connect()).await.unwrap();
         self.detect_capabilities(&client).await;
         client
     }
@@ -202,13 +157,13 @@ impl TestContext {
     async fn detect_capabilities(&self, client: &Client) {
         // `create` sends `create2`, which 3.4 lacks. 3.5 lacks `getEphemerals`.
         let probe = match self.kind {
-            Kind::Memory(Version::V3_4) => in_time(client.create("/", b"")).await.map(|_| ()),
-            Kind::Memory(Version::V3_5) => in_time(client.get_ephemerals("/")).await.map(|_| ()),
-            Kind::Memory(_) | Kind::Real => return,
+            ServerKind::Memory(Version::V3_4) => with_timeout(client.create("/", b"")).await.map(|_| ()),
+            ServerKind::Memory(Version::V3_5) => with_timeout(client.get_ephemerals("/")).await.map(|_| ()),
+            ServerKind::Memory(_) | ServerKind::Real => return,
         };
         assert!(probe.is_err(), "the operation is unsupported, or the node exists");
         // Waits until the client has reconnected.
-        in_time(client.exists("/").resend()).await.unwrap();
+        with_timeout(client.exists("/").resend()).await.unwrap();
     }
 
     /// Connects a client with the scenario's chroot.
@@ -222,7 +177,7 @@ impl TestContext {
     ///
     /// When the setting has no [`AdapterWithIo`].
     pub fn resolving_to(&self, name: &str, addresses: impl Into<Arc<[SocketAddr]>>) -> Client {
-        let start = self.start_with_fault.as_ref().expect("this scenario is for adapters with an Io");
+        let start = self.start_driver_with_fault.as_ref().expect("this scenario is for adapters with an Io");
         let (client, driver) = self.builder(name).build(self.adapter.runtime().seed());
         start(driver, IoFault::Addresses(addresses.into()));
         client
@@ -245,7 +200,7 @@ impl TestContext {
         Line::new(self.clone())
     }
 
-    pub(super) fn kind(&self) -> Kind {
+    pub(super) fn kind(&self) -> ServerKind {
         self.kind
     }
 
@@ -298,7 +253,63 @@ impl TestContext {
 
     /// Returns the paths on which the shared server has data watches for a session, sorted.
     pub fn watched_paths(&self, session: SessionId) -> Vec<String> {
-        words::watched_paths(self.address(), session)
+        four_letter_words::watched_paths(self.address(), session)
+    }
+}
+
+/// Runs a scenario to its end.
+///
+/// # Panics
+///
+/// If the setting needs an [`AdapterWithIo`]. Use [`run_through_io`] then.
+pub(super) fn run<A: Adapter>(adapter: A, setting: Setting, scenario: fn(TestContext) -> ScenarioFuture) {
+    let needs_io = matches!(setting, Setting::MemoryByIo | Setting::MemoryByIoOfSingleBytes);
+    assert!(!needs_io, "this needs an adapter with an Io");
+    let context = TestContext::new(Arc::new(adapter), setting);
+    context.run_scenario(scenario);
+}
+
+/// Runs a scenario for an adapter with an `Io` to its end.
+pub(super) fn run_through_io<A: AdapterWithIo>(
+    adapter: A,
+    setting: Setting,
+    scenario: fn(TestContext) -> ScenarioFuture,
+) {
+    let adapter = Arc::new(adapter);
+    let mut context = TestContext::new(adapter.clone(), setting);
+    // `start_bent` starts a driver with a fault injected into the adapter's `Io`.
+    if setting == Setting::MemoryByIoOfSingleBytes {
+        let adapter = adapter.clone();
+        context.start_driver = Arc::new(move |driver| adapter.start_bent(driver, IoFault::SingleBytes));
+    }
+    context.start_driver_with_fault = Some(Arc::new(move |driver, fault| adapter.start_bent(driver, fault)));
+    context.run_scenario(scenario);
+}
+
+/// Runs a function that has servers of its own and uses none of the context's.
+pub(super) fn run_without_shared_server(adapter: impl Adapter, scenario: impl AsyncFnOnce(TestContext)) {
+    let context = TestContext::new(Arc::new(adapter), Setting::Memory);
+    let adapter = context.adapter.clone();
+    adapter.block_on(Box::pin(await_or_panic(SCENARIO_TIMEOUT, scenario(context), Location::caller())));
+}
+
+/// The runtime of the scenario's adapter.
+#[derive(Clone)]
+pub struct AdapterRuntime(TestContext);
+
+impl Runtime for AdapterRuntime {
+    fn seed(&self) -> [u8; 32] {
+        self.0.adapter.runtime().seed()
+    }
+
+    fn start(&self, driver: Driver) {
+        (self.0.start_driver)(driver);
+    }
+}
+
+impl fmt::Debug for AdapterRuntime {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("AdapterRuntime").finish_non_exhaustive()
     }
 }
 

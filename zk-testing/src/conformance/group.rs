@@ -1,7 +1,4 @@
 //! The types and the macro behind the scenario table in `table.rs`.
-//!
-//! A *scenario* is one conformance test. An *adapter* runs the sans-IO core on a runtime such as
-//! tokio. A `Need` is a requirement of a scenario, such as a server with persistent watches.
 
 use std::{future::Future, pin::Pin};
 
@@ -12,20 +9,19 @@ use super::{Need, TestContext};
 pub(super) enum Layer {
     /// The decisions of the core: requests, replies, watches, authentication.
     Core,
-    /// The adapter: sockets, timers, threads and wake-ups.
-    Link,
+    /// The code that runs the core on a runtime such as tokio: sockets, timers and wake-ups.
+    Adapter,
     /// The recipes, which use the client and do no IO.
     Recipe,
 }
 
-/// The future of a running scenario.
-pub(super) type Running = Pin<Box<dyn Future<Output = ()>>>;
+pub(super) type ScenarioFuture = Pin<Box<dyn Future<Output = ()>>>;
 
-/// A line of the table.
+/// One conformance test.
 pub(super) struct Scenario {
     pub(super) name: &'static str,
     pub(super) needs: &'static [Need],
-    pub(super) run: fn(TestContext) -> Running,
+    pub(super) run: fn(TestContext) -> ScenarioFuture,
 }
 
 /// Scenarios on one subject. They are functions of the module of that name.

@@ -124,59 +124,59 @@ macro_rules! conformance_if_for {
     (Memory [Throttling $($rest:ident)*] $body:tt) => {};
     (Memory [Resolver $($rest:ident)*] $body:tt) => {};
 
-    (Real [ServerInMemory $($rest:ident)*] $body:tt) => {};
+    (Real [InMemoryServer $($rest:ident)*] $body:tt) => {};
     (Real [Resolver $($rest:ident)*] $body:tt) => {};
 
     (Memory38 [Recipe $($rest:ident)*] $body:tt) => {};
-    (Memory38 [DefaultSetting $($rest:ident)*] $body:tt) => {};
+    (Memory38 [DefaultServerAndTransport $($rest:ident)*] $body:tt) => {};
     (Memory38 [Ensemble $($rest:ident)*] $body:tt) => {};
     (Memory38 [Throttling $($rest:ident)*] $body:tt) => {};
-    (Memory38 [ServerInMemory $($rest:ident)*] $body:tt) => {};
+    (Memory38 [InMemoryServer $($rest:ident)*] $body:tt) => {};
     (Memory38 [Resolver $($rest:ident)*] $body:tt) => {};
 
     (MemoryBySingleBytes [Recipe $($rest:ident)*] $body:tt) => {};
     (MemoryBySingleBytes [FastConnection $($rest:ident)*] $body:tt) => {};
-    (MemoryBySingleBytes [DefaultSetting $($rest:ident)*] $body:tt) => {};
+    (MemoryBySingleBytes [DefaultServerAndTransport $($rest:ident)*] $body:tt) => {};
     (MemoryBySingleBytes [Ensemble $($rest:ident)*] $body:tt) => {};
     (MemoryBySingleBytes [Throttling $($rest:ident)*] $body:tt) => {};
-    (MemoryBySingleBytes [ServerInMemory $($rest:ident)*] $body:tt) => {};
+    (MemoryBySingleBytes [InMemoryServer $($rest:ident)*] $body:tt) => {};
     (MemoryBySingleBytes [Resolver $($rest:ident)*] $body:tt) => {};
 
-    (Memory35 [DefaultSetting $($rest:ident)*] $body:tt) => {};
+    (Memory35 [DefaultServerAndTransport $($rest:ident)*] $body:tt) => {};
     (Memory35 [Ensemble $($rest:ident)*] $body:tt) => {};
     (Memory35 [Throttling $($rest:ident)*] $body:tt) => {};
-    (Memory35 [ServerInMemory $($rest:ident)*] $body:tt) => {};
+    (Memory35 [InMemoryServer $($rest:ident)*] $body:tt) => {};
     (Memory35 [Resolver $($rest:ident)*] $body:tt) => {};
     (Memory35 [PersistentWatches $($rest:ident)*] $body:tt) => {};
-    (Memory35 [LaterReads $($rest:ident)*] $body:tt) => {};
+    (Memory35 [ReadOpsSince36 $($rest:ident)*] $body:tt) => {};
 
-    (Memory34 [DefaultSetting $($rest:ident)*] $body:tt) => {};
+    (Memory34 [DefaultServerAndTransport $($rest:ident)*] $body:tt) => {};
     (Memory34 [Ensemble $($rest:ident)*] $body:tt) => {};
     (Memory34 [Throttling $($rest:ident)*] $body:tt) => {};
-    (Memory34 [ServerInMemory $($rest:ident)*] $body:tt) => {};
+    (Memory34 [InMemoryServer $($rest:ident)*] $body:tt) => {};
     (Memory34 [Resolver $($rest:ident)*] $body:tt) => {};
     (Memory34 [PersistentWatches $($rest:ident)*] $body:tt) => {};
-    (Memory34 [LaterReads $($rest:ident)*] $body:tt) => {};
+    (Memory34 [ReadOpsSince36 $($rest:ident)*] $body:tt) => {};
     (Memory34 [ContainersAndTtls $($rest:ident)*] $body:tt) => {};
     (Memory34 [WatchRemoval $($rest:ident)*] $body:tt) => {};
-    (Memory34 [StatOfCreate $($rest:ident)*] $body:tt) => {};
+    (Memory34 [StatInCreateReply $($rest:ident)*] $body:tt) => {};
     (Memory34 [ConfigurationNode $($rest:ident)*] $body:tt) => {};
-    (Memory34 [KnownOperations $($rest:ident)*] $body:tt) => {};
+    (Memory34 [NoDisconnectOnUnsupportedOp $($rest:ident)*] $body:tt) => {};
 
-    (MemoryKeeper [DefaultSetting $($rest:ident)*] $body:tt) => {};
+    (MemoryKeeper [DefaultServerAndTransport $($rest:ident)*] $body:tt) => {};
     (MemoryKeeper [Ensemble $($rest:ident)*] $body:tt) => {};
     (MemoryKeeper [Throttling $($rest:ident)*] $body:tt) => {};
-    (MemoryKeeper [ServerInMemory $($rest:ident)*] $body:tt) => {};
+    (MemoryKeeper [InMemoryServer $($rest:ident)*] $body:tt) => {};
     (MemoryKeeper [Resolver $($rest:ident)*] $body:tt) => {};
     (MemoryKeeper [PersistentWatches $($rest:ident)*] $body:tt) => {};
-    (MemoryKeeper [LaterReads $($rest:ident)*] $body:tt) => {};
+    (MemoryKeeper [ReadOpsSince36 $($rest:ident)*] $body:tt) => {};
     (MemoryKeeper [ContainersAndTtls $($rest:ident)*] $body:tt) => {};
     (MemoryKeeper [WatchRemoval $($rest:ident)*] $body:tt) => {};
-    (MemoryKeeper [StatOfCreate $($rest:ident)*] $body:tt) => {};
+    (MemoryKeeper [StatInCreateReply $($rest:ident)*] $body:tt) => {};
     (MemoryKeeper [ConfigurationNode $($rest:ident)*] $body:tt) => {};
-    (MemoryKeeper [LastingSessions $($rest:ident)*] $body:tt) => {};
+    (MemoryKeeper [ResumableSessions $($rest:ident)*] $body:tt) => {};
     (MemoryKeeper [NullData $($rest:ident)*] $body:tt) => {};
-    (MemoryKeeper [ListsAsGiven $($rest:ident)*] $body:tt) => {};
+    (MemoryKeeper [UnmodifiedAcls $($rest:ident)*] $body:tt) => {};
 
     // Settings that run the same scenarios as another one.
     (MemoryInRandomPieces $needs:tt $body:tt) => { $crate::conformance_if_for! { Memory38 $needs $body } };

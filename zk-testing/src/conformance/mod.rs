@@ -64,17 +64,17 @@ mod waiting;
 /// Faults that scenarios inject into the adapter's IO or into a connection, mostly with the proxy
 /// in `line`.
 mod faults {
+    pub(super) mod endpoints;
     pub(super) mod faulty_io;
-    pub(super) mod hostile;
     pub(super) mod line;
     pub(super) mod lost_replies;
 }
 
 /// Servers that a scenario starts for itself, and the four-letter words that inspect a server.
 mod servers {
+    pub(super) mod four_letter_words;
     pub(super) mod own_server;
     pub(super) mod secure;
-    pub(super) mod words;
 }
 
 pub use adapter::{Adapter, AdapterWithIo};
@@ -102,6 +102,6 @@ pub use crate::renamed::{Bend, Bent, Ground};
 
 use need::Need;
 use waiting::{
-    EVENT_TIMEOUT, child_names, error_code, follow_until, in_time, is_connected, is_suspended, next_event, poll_once,
-    received_events, wait_for_resume, wait_for_state, wait_until,
+    EVENT_TIMEOUT, child_names, error_code, events_so_far, is_connected, is_suspended, next_event, poll_once,
+    wait_for_resume, wait_for_snapshot, wait_for_state, wait_until, with_timeout,
 };

@@ -1,9 +1,7 @@
-//! The requirements that a conformance scenario can have, and which settings meet them. A `Setting`
-//! is a kind of server together with the way in which clients reach it. The plain ones are `Memory`
-//! (an in-memory server) and `Real`. Others add a scripted resolver (`ByIo`), or split the byte
-//! stream (`SingleBytes`, `RandomPieces`). Versions such as 3.6 are ZooKeeper releases.
+//! The requirements that a conformance scenario can have, and which [`Setting`]s meet them. A
+//! setting is a kind of server, and a way to reach it. Versions such as 3.6 are ZooKeeper releases.
 
-use super::{Setting, setting::Kind};
+use super::{Setting, setting::ServerKind};
 use crate::{ensemble, server::Version};
 
 /// A requirement of a scenario.
@@ -13,24 +11,24 @@ pub(super) enum Need {
     PersistentWatches,
     /// `multiRead`, `getEphemerals`, `getAllChildrenNumber` or `whoAmI`, which came with 3.6 and
     /// 3.7.
-    LaterReads,
+    ReadOpsSince36,
     /// Containers and nodes with a TTL, which came with 3.5.
     ContainersAndTtls,
     /// `removeWatches`, which came with 3.5.
     WatchRemoval,
     /// A `Stat` in the reply to a create, which came with 3.5. Without it the time of creation is
     /// unknown.
-    StatOfCreate,
+    StatInCreateReply,
     /// The node `/zookeeper/config`, which came with 3.5.
     ConfigurationNode,
     /// TLS, which came with 3.5.
     Tls,
     /// The number of sessions among the server's metrics, which came with 3.6.
-    SessionCount,
+    SessionCountMetric,
     /// A server that refuses clients without authentication, which came with 3.6 and 3.7.
     RequiredAuthentication,
     /// A read-only server that refuses to resume a session created by the quorum, as since 3.7.
-    RefusedSessions,
+    ReadOnlyRefusesQuorumSessions,
     /// Quotas that the server enforces, which came with 3.7.
     EnforcedQuotas,
     /// A real server that throttles requests under load, which came with 3.7.
@@ -38,44 +36,44 @@ pub(super) enum Need {
     /// A server that supports every operation that the client sends. An unsupported one causes a
     /// disconnect, and the outcome of other requests in flight is unknown. Scenarios that count
     /// replies, or have several requests in flight, would fail on such a disconnect.
-    KnownOperations,
+    NoDisconnectOnUnsupportedOp,
     /// Sessions that outlive their connections, which those of ClickHouse Keeper do not.
-    LastingSessions,
+    ResumableSessions,
     /// Null data, which ClickHouse Keeper returns as empty.
     NullData,
     /// Access control lists that are stored as given. ClickHouse Keeper drops entries.
-    ListsAsGiven,
+    UnmodifiedAcls,
     /// Several servers that elect a leader.
     Ensemble,
     /// An in-memory server, which injects faults on request.
-    ServerInMemory,
+    InMemoryServer,
     /// A resolver that gives the answers that the scenario sets.
     Resolver,
     /// The setting `Memory` or `Real`. This marks scenarios that are not worth repeating in other
     /// settings: they take seconds, or configure their own servers, and would test nothing new.
-    DefaultSetting,
+    DefaultServerAndTransport,
     /// A connection that is fast enough for large amounts of data.
     FastConnection,
     /// Many seconds of processor time. The scenario runs only with a filter or
     /// `--include-ignored`.
-    MuchProcessorTime,
+    OptInForCpuTime,
     /// Dedicated servers. Starting a real one takes seconds of processor time, so on real servers
     /// the scenario runs only with a filter or `--include-ignored`. TLS, SASL, restarts and
     /// failovers each have one scenario without this mark, so that they are always tested.
-    SlowIfReal,
+    OptInOnRealServers,
     /// Signals, `/proc`, or a listener that drops connection attempts when its queue is full.
     Linux,
 }
 
 impl Need {
-    /// Returns whether scenarios with this requirement belong to a setting. If not, they are not
-    /// listed there.
-    pub(super) fn is_for(self, setting: Setting) -> bool {
+    /// Returns whether `setting` has tests for the scenarios with this requirement. A listed test
+    /// is still ignored if there is an [`unsupported_reason`](Self::unsupported_reason).
+    pub(super) fn is_listed_in(self, setting: Setting) -> bool {
         match self {
             Self::Ensemble | Self::Throttling => setting == Setting::Real,
-            Self::ServerInMemory => setting == Setting::Memory,
+            Self::InMemoryServer => setting == Setting::Memory,
             Self::Resolver => setting == Setting::MemoryByIo,
-            Self::DefaultSetting => matches!(setting, Setting::Memory | Setting::Real),
+            Self::DefaultServerAndTransport => matches!(setting, Setting::Memory | Setting::Real),
             Self::FastConnection => !matches!(
                 setting,
                 Setting::MemoryBySingleBytes | Setting::MemoryByIoOfSingleBytes | Setting::RealInRandomPieces
@@ -89,42 +87,44 @@ impl Need {
     pub(super) fn unsupported_reason(self, setting: Setting) -> Option<&'static str> {
         // For ClickHouse Keeper, `minor_version` is the ZooKeeper 3.x whose operations it supports.
         let (is_keeper, minor_version) = match setting.kind() {
-            Kind::Memory(Version::Keeper) => (true, 4),
-            Kind::Memory(Version::V3_4) => (false, 4),
-            Kind::Memory(Version::V3_5) => (false, 5),
-            Kind::Memory(Version::V3_8) => (false, 8),
-            Kind::Memory(Version::V3_9) => (false, 9),
-            Kind::Memory(Version::Keeper26) => (true, 9),
-            Kind::Memory(other) => panic!("add the release that {other:?} stands for to this list"),
-            Kind::Real => (false, real_minor_version()),
+            ServerKind::Memory(Version::Keeper) => (true, 4),
+            ServerKind::Memory(Version::V3_4) => (false, 4),
+            ServerKind::Memory(Version::V3_5) => (false, 5),
+            ServerKind::Memory(Version::V3_8) => (false, 8),
+            ServerKind::Memory(Version::V3_9) => (false, 9),
+            ServerKind::Memory(Version::Keeper26) => (true, 9),
+            ServerKind::Memory(other) => panic!("add the release that {other:?} stands for to this list"),
+            ServerKind::Real => (false, real_minor_version()),
         };
         let (is_unsupported, reason) = match self {
             Self::PersistentWatches => (minor_version < 6, "persistent watches came with 3.6"),
-            Self::LaterReads => (minor_version < 7, "multiRead, getEphemerals and whoAmI came with 3.6 and 3.7"),
+            Self::ReadOpsSince36 => (minor_version < 7, "multiRead, getEphemerals and whoAmI came with 3.6 and 3.7"),
             Self::ContainersAndTtls => (minor_version < 5, "containers and nodes with a TTL came with 3.5"),
             Self::WatchRemoval => (minor_version < 5, "removing watches came with 3.5"),
-            Self::StatOfCreate => (minor_version < 5, "the Stat of a create came with 3.5"),
+            Self::StatInCreateReply => (minor_version < 5, "the Stat of a create came with 3.5"),
             Self::ConfigurationNode => (minor_version < 5, "the node of the configuration came with 3.5"),
             Self::Tls => (minor_version < 5, "TLS came with 3.5"),
-            Self::SessionCount => (minor_version < 6, "the number of sessions is told since 3.6"),
+            Self::SessionCountMetric => (minor_version < 6, "the number of sessions is told since 3.6"),
             Self::RequiredAuthentication => (minor_version < 7, "required authentication came with 3.6 and 3.7"),
-            Self::RefusedSessions => (minor_version < 7, "read-only servers refuse sessions of the quorum since 3.7"),
+            Self::ReadOnlyRefusesQuorumSessions => {
+                (minor_version < 7, "read-only servers refuse sessions of the quorum since 3.7")
+            }
             Self::EnforcedQuotas => (minor_version < 7, "quotas are enforced since 3.7"),
             Self::Throttling => (minor_version < 7, "requests are throttled since 3.7"),
-            Self::KnownOperations => {
+            Self::NoDisconnectOnUnsupportedOp => {
                 (minor_version < 5 && !is_keeper, "finding out what the server does not know costs the connection")
             }
-            Self::LastingSessions => (is_keeper, "a session of ClickHouse Keeper ends with its connection"),
+            Self::ResumableSessions => (is_keeper, "a session of ClickHouse Keeper ends with its connection"),
             Self::NullData => (is_keeper, "ClickHouse Keeper returns null data as empty"),
-            Self::ListsAsGiven => (is_keeper, "ClickHouse Keeper drops entries of access control lists"),
+            Self::UnmodifiedAcls => (is_keeper, "ClickHouse Keeper drops entries of access control lists"),
             Self::Linux => (cfg!(not(target_os = "linux")), "the scenario needs Linux"),
             Self::Ensemble
-            | Self::ServerInMemory
+            | Self::InMemoryServer
             | Self::Resolver
-            | Self::DefaultSetting
+            | Self::DefaultServerAndTransport
             | Self::FastConnection
-            | Self::MuchProcessorTime
-            | Self::SlowIfReal => return None,
+            | Self::OptInForCpuTime
+            | Self::OptInOnRealServers => return None,
         };
         is_unsupported.then_some(reason)
     }

@@ -17,11 +17,12 @@ use std::{
 #[cfg(unix)]
 use rustix::process::{Pid, Signal, kill_process};
 use zk_proto::{
+    client::Client,
     code::AddWatchMode::PersistentRecursive,
     session::{End, State},
 };
 
-use super::{Adapter, TestContext, context, in_time, is_suspended, pause, wait_for_state, within};
+use super::{Adapter, TestContext, context, is_suspended, pause, wait_for_state, with_timeout, within};
 
 /// Its value is `<task> <connect string> <session timeout in ms>`. Only the task `hold` uses the
 /// timeout.
@@ -128,53 +129,54 @@ pub(super) fn is_child_process() -> bool {
 #[doc(hidden)]
 pub fn main(adapter: impl Adapter) {
     let Ok(task) = env::var(TASK_VARIABLE) else { return };
-    let [what, servers, timeout_ms] = task.split(' ').collect::<Vec<_>>()[..] else { panic!("no such task: {task}") };
+    let [name, servers, timeout_ms] = task.split(' ').collect::<Vec<_>>()[..] else { panic!("no such task: {task}") };
     let timeout = Duration::from_millis(timeout_ms.parse().unwrap());
     // The parent never writes to stdin, so this read returns only when the pipe closes.
     thread::spawn(|| {
         _ = io::stdin().read(&mut [0]);
         std::process::exit(0);
     });
-    context::run_without_shared_server(adapter, async |context| match what {
-        "hold" => hold_session(&context, servers, timeout).await,
+    context::run_without_shared_server(adapter, async |context| match name {
+        "hold" => hold_a_session(&context, servers, timeout).await,
         "come-and-go" => create_and_drop_clients(&context, servers).await,
         _ => panic!("no such task: {task}"),
     });
 }
 
 /// The child's side of `Process::hold_a_session`. Prints each state of the client.
-async fn hold_session(context: &TestContext, servers: &str, timeout: Duration) {
-    let client = in_time(context.builder(servers).session_timeout(timeout).connect()).await.unwrap();
+async fn hold_a_session(context: &TestContext, servers: &str, timeout: Duration) {
+    let client = with_timeout(context.builder(servers).session_timeout(timeout).connect()).await.unwrap();
     client.create("/own", b"").ephemeral().await.unwrap();
-    let (_, mut watched) = client.exists("/watched").watch().await.unwrap();
-    let (_, mut asked) = client.exists("/ask").watch().await.unwrap();
-    let asking = client.clone();
-    let print_states = async {
-        let mut states = client.states();
-        // Ends the line that the test harness has begun.
-        println!();
-        while let Some(state) = states.next().await {
-            match state {
-                State::Connecting => println!("connecting"),
-                State::Connected { session, .. } => println!("connected {session}"),
-                State::Suspended { .. } => println!("suspended"),
-                State::PresumedLost => println!("presumed lost"),
-                State::Ended(End::Expired) => println!("ended expired"),
-                State::Ended(end) => println!("ended {end:?}"),
-            }
-        }
-    };
+    let (_, mut watcher) = client.exists("/watched").watch().await.unwrap();
+    let (_, mut session_query) = client.exists("/ask").watch().await.unwrap();
+    let queried_client = client.clone();
     context.spawn(async move {
-        if let Ok(event) = watched.changed().await {
+        if let Ok(event) = watcher.changed().await {
             println!("event {:?}", event.kind);
         }
     });
     context.spawn(async move {
-        if asked.changed().await.is_ok() {
-            println!("session {}", asking.session().unwrap_or_default());
+        if session_query.changed().await.is_ok() {
+            println!("session {}", queried_client.session().unwrap_or_default());
         }
     });
-    print_states.await;
+    print_states(&client).await;
+}
+
+async fn print_states(client: &Client) {
+    let mut states = client.states();
+    // Ends the line that the test harness has begun.
+    println!();
+    while let Some(state) = states.next().await {
+        match state {
+            State::Connecting => println!("connecting"),
+            State::Connected { session, .. } => println!("connected {session}"),
+            State::Suspended { .. } => println!("suspended"),
+            State::PresumedLost => println!("presumed lost"),
+            State::Ended(End::Expired) => println!("ended expired"),
+            State::Ended(end) => println!("ended {end:?}"),
+        }
+    }
 }
 
 /// The resources that clients use in their process.
@@ -206,37 +208,21 @@ async fn create_and_drop_clients(context: &TestContext, servers: &str) {
     // Ends the line that the test harness has begun.
     println!();
     // A runtime may have sockets of its own, as tokio has for signals.
-    let own_sockets = ResourceCounts::now(context).sockets;
+    let runtime_sockets = ResourceCounts::now(context).sockets;
     // The first client creates the permanent resources: the threads of the runtime and the timer
     // thread.
     let first = context.connect(servers).await;
     pause(Duration::from_millis(1)).await;
-    in_time(first.close()).await;
+    with_timeout(first.close()).await;
     drop(first);
-    wait_for_resources(context, |counts| counts.sockets == own_sockets && counts.tasks == 0).await;
+    wait_for_resources(context, |counts| counts.sockets == runtime_sockets && counts.tasks == 0).await;
     let before = ResourceCounts::now(context);
     println!("before: {before:?}");
 
     for round in 0..20 {
-        // Drops clients that are idle, disconnected, connecting, closing, or have requests,
-        // watchers or recipes.
-        let idle = context.connect(servers).await;
-        assert!(ResourceCounts::now(context).sockets > before.sockets, "a connected client has a socket");
-        // This client will be dropped while disconnected, so its session has to expire.
-        let lost = in_time(context.builder(servers).session_timeout(SHORT_TIMEOUT).connect()).await.unwrap();
-        let mut states = lost.states();
-        // Nothing listens on port 1, so the client stays disconnected.
-        lost.set_servers("127.0.0.1:1".parse().unwrap());
-        wait_for_state(&mut states, is_suspended).await;
-        let connecting = context.builder(servers).connect_lazy();
-        let pending: Vec<_> = (0..10).map(|_| idle.exists("/").watch().send()).collect();
-        let watcher = idle.add_watch("/", PersistentRecursive).await.unwrap();
-        idle.spawn(|client| async move { while client.exists("/").await.is_ok() {} });
-        let closing = context.connect(servers).await;
-        let close = closing.close();
-        // Cancels a `connect`, at a later stage in each round.
-        _ = within(Duration::from_micros(100 * round), context.builder(servers).connect()).await;
-        drop((idle, lost, connecting, pending, watcher, closing, close));
+        // Cancels `connect` at a later stage in each round.
+        let cancel_connect_after = Duration::from_micros(100 * round);
+        drop_clients_in_every_state(context, servers, before, cancel_connect_after).await;
     }
 
     // Fewer threads than `before` are fine: if the adapter has a thread for each client, `before`
@@ -246,6 +232,34 @@ async fn create_and_drop_clients(context: &TestContext, servers: &str) {
     })
     .await;
     println!("nothing is left");
+}
+
+/// Drops clients that are connecting, disconnected, closing, or have requests, watchers and tasks.
+async fn drop_clients_in_every_state(
+    context: &TestContext,
+    servers: &str,
+    before: ResourceCounts,
+    cancel_connect_after: Duration,
+) {
+    let connected = context.connect(servers).await;
+    assert!(ResourceCounts::now(context).sockets > before.sockets, "a connected client has a socket");
+
+    // This client will be dropped while disconnected, so its session has to expire.
+    let disconnected = with_timeout(context.builder(servers).session_timeout(SHORT_TIMEOUT).connect()).await.unwrap();
+    let mut states = disconnected.states();
+    // Nothing listens on port 1, so the client stays disconnected.
+    disconnected.set_servers("127.0.0.1:1".parse().unwrap());
+    wait_for_state(&mut states, is_suspended).await;
+
+    let connecting = context.builder(servers).connect_lazy();
+    let pending: Vec<_> = (0..10).map(|_| connected.exists("/").watch().send()).collect();
+    let watcher = connected.add_watch("/", PersistentRecursive).await.unwrap();
+    connected.spawn(|client| async move { while client.exists("/").await.is_ok() {} });
+    let closing = context.connect(servers).await;
+    let close = closing.close();
+    _ = within(cancel_connect_after, context.builder(servers).connect()).await;
+
+    drop((connected, disconnected, connecting, pending, watcher, closing, close));
 }
 
 /// Waits until the resources meet a condition.

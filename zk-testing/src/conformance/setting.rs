@@ -37,9 +37,8 @@ pub enum Setting {
     RealInRandomPieces,
 }
 
-/// The kind of server.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Kind {
+pub(super) enum ServerKind {
     Memory(Version),
     Real,
 }
@@ -65,7 +64,7 @@ impl Setting {
     /// Returns whether this setting runs the scenarios that test `layer`: the protocol core, the
     /// adapter, or the recipes. Recipes do no IO, so they skip the settings that only vary the
     /// transport. They also skip `Memory38`.
-    pub(super) fn is_for(self, layer: Layer) -> bool {
+    pub(super) fn tests_layer(self, layer: Layer) -> bool {
         match self {
             Self::Memory | Self::Memory35 | Self::Memory34 | Self::MemoryKeeper | Self::Real => true,
             Self::Memory38
@@ -77,18 +76,18 @@ impl Setting {
         }
     }
 
-    pub(super) fn kind(self) -> Kind {
+    pub(super) fn kind(self) -> ServerKind {
         match self {
             Self::Memory
             | Self::MemoryBySingleBytes
             | Self::MemoryInRandomPieces
             | Self::MemoryByIo
-            | Self::MemoryByIoOfSingleBytes => Kind::Memory(Version::V3_9),
-            Self::Memory38 => Kind::Memory(Version::V3_8),
-            Self::Memory35 => Kind::Memory(Version::V3_5),
-            Self::Memory34 => Kind::Memory(Version::V3_4),
-            Self::MemoryKeeper => Kind::Memory(Version::Keeper),
-            Self::Real | Self::RealInRandomPieces => Kind::Real,
+            | Self::MemoryByIoOfSingleBytes => ServerKind::Memory(Version::V3_9),
+            Self::Memory38 => ServerKind::Memory(Version::V3_8),
+            Self::Memory35 => ServerKind::Memory(Version::V3_5),
+            Self::Memory34 => ServerKind::Memory(Version::V3_4),
+            Self::MemoryKeeper => ServerKind::Memory(Version::Keeper),
+            Self::Real | Self::RealInRandomPieces => ServerKind::Real,
         }
     }
 

@@ -19,9 +19,9 @@ use libtest_mimic::{Arguments, Completion, Failed, Trial};
 
 use super::{
     Adapter, AdapterWithIo, Need, Setting, TestContext, context,
-    group::{Group, Layer, Running, Scenario},
+    group::{Group, Layer, Scenario, ScenarioFuture},
     process,
-    setting::Kind,
+    setting::ServerKind,
     table::GROUPS,
 };
 
@@ -29,7 +29,7 @@ use super::{
 const SAMPLE_ONE_IN: u64 = 50;
 
 /// How an adapter runs a scenario.
-type Run<A> = fn(A, Setting, fn(TestContext) -> Running);
+type ScenarioRunner<A> = fn(A, Setting, fn(TestContext) -> ScenarioFuture);
 
 /// The suite for one adapter, as a test binary with `harness = false` in its manifest:
 ///
@@ -68,7 +68,7 @@ type Run<A> = fn(A, Setting, fn(TestContext) -> Running);
 /// took.
 pub struct Suite<A> {
     adapter: fn() -> A,
-    settings: Vec<(Setting, Run<A>)>,
+    settings: Vec<(Setting, ScenarioRunner<A>)>,
     is_reference: bool,
 }
 
@@ -101,7 +101,7 @@ impl<A: Adapter> Suite<A> {
         self
     }
 
-    fn with_settings(mut self, settings: impl IntoIterator<Item = Setting>, run: Run<A>) -> Self {
+    fn with_settings(mut self, settings: impl IntoIterator<Item = Setting>, run: ScenarioRunner<A>) -> Self {
         self.settings.extend(settings.into_iter().map(|setting| (setting, run)));
         self
     }
@@ -114,7 +114,7 @@ impl<A: Adapter> Suite<A> {
             return ExitCode::SUCCESS;
         }
         let mut arguments = Arguments::from_args();
-        arguments.test_threads = arguments.test_threads.or_else(threads);
+        arguments.test_threads = arguments.test_threads.or_else(default_thread_count);
         let is_explicit_selection =
             arguments.filter.is_some() || arguments.include_ignored || arguments.ignored || arguments.list;
         let times = ScenarioTimes::default();
@@ -123,7 +123,7 @@ impl<A: Adapter> Suite<A> {
         if skipped > 0 {
             println!(
                 "{skipped} more scenarios run with a filter or --include-ignored; ZK_TEST_ROTATION={} chose the sample\n",
-                rotation()
+                sample_seed()
             );
         }
         times.print();
@@ -138,7 +138,7 @@ impl<A: Adapter> Suite<A> {
         // explicit selection keeps them, so that they fail.
         let skips_real = !is_explicit_selection && crate::ensemble::skip::without_server();
         for (setting, run) in &self.settings {
-            if skips_real && setting.kind() == Kind::Real {
+            if skips_real && setting.kind() == ServerKind::Real {
                 continue;
             }
             for (group, scenario) in scenarios(*setting) {
@@ -155,19 +155,18 @@ impl<A: Adapter> Suite<A> {
     /// Returns whether a scenario runs when no argument selects any.
     fn runs_by_default(&self, setting: Setting, group: &Group, scenario: &Scenario) -> bool {
         let needs = |need| group.needs.contains(&need) || scenario.needs.contains(&need);
-        if needs(Need::MuchProcessorTime) || (needs(Need::SlowIfReal) && setting.kind() == Kind::Real) {
+        if needs(Need::OptInForCpuTime) || (needs(Need::OptInOnRealServers) && setting.kind() == ServerKind::Real) {
             return false;
         }
         let always_runs = match (setting, group.layer) {
-            // `Link` scenarios test sockets, timers and wake-ups; `Core` ones test the protocol.
-            (Setting::Memory, Layer::Link | Layer::Core) => true,
+            (Setting::Memory, Layer::Adapter | Layer::Core) => true,
             (Setting::MemoryByIo | Setting::MemoryByIoOfSingleBytes, _) => true,
             // One adapter is enough for the rest: recipes do no IO, and an adapter reaches real and
             // in-memory servers through the same sockets.
             (Setting::Memory | Setting::Real, _) => self.is_reference,
             _ => false,
         };
-        always_runs || sample_hash(&name(setting, group, scenario), rotation()) % SAMPLE_ONE_IN == 0
+        always_runs || is_in_sample(&test_name(setting, group, scenario))
     }
 }
 
@@ -181,17 +180,18 @@ impl<A: AdapterWithIo> Suite<A> {
 
 /// Returns the scenarios of a setting, including those that its servers do not support.
 fn scenarios(setting: Setting) -> impl Iterator<Item = (&'static Group, &'static Scenario)> {
-    let groups = GROUPS.iter().filter(move |group| setting.is_for(group.layer));
+    let groups = GROUPS.iter().filter(move |group| setting.tests_layer(group.layer));
     let all = groups.flat_map(|group| group.scenarios.iter().map(move |scenario| (group, scenario)));
     all.filter(move |(group, scenario)| {
+        // This setting exists only for the scenarios that control name resolution.
         if setting == Setting::MemoryByIo && !group.needs.contains(&Need::Resolver) {
             return false;
         }
-        group.needs.iter().chain(scenario.needs).all(|need| need.is_for(setting))
+        group.needs.iter().chain(scenario.needs).all(|need| need.is_listed_in(setting))
     })
 }
 
-fn name(setting: Setting, group: &Group, scenario: &Scenario) -> String {
+fn test_name(setting: Setting, group: &Group, scenario: &Scenario) -> String {
     format!("{}::{}::{}", setting.name(), group.name, scenario.name)
 }
 
@@ -204,19 +204,20 @@ fn unsupported_reason(setting: Setting, group: &Group, scenario: &Scenario) -> O
 /// those of the macros.
 #[doc(hidden)]
 pub fn selected(setting: Setting) -> BTreeSet<String> {
-    let run = scenarios(setting).filter(|(group, scenario)| unsupported_reason(setting, group, scenario).is_none());
-    run.map(|(group, scenario)| format!("{}::{}", group.name, scenario.name)).collect()
+    let supported =
+        scenarios(setting).filter(|(group, scenario)| unsupported_reason(setting, group, scenario).is_none());
+    supported.map(|(group, scenario)| format!("{}::{}", group.name, scenario.name)).collect()
 }
 
 fn trial<A: Adapter>(
     adapter: fn() -> A,
-    run: Run<A>,
+    run: ScenarioRunner<A>,
     setting: Setting,
     group: &'static Group,
     scenario: &'static Scenario,
     times: &ScenarioTimes,
 ) -> Trial {
-    let name = name(setting, group, scenario);
+    let name = test_name(setting, group, scenario);
     let times = times.clone();
     Trial::ignorable_test(name.clone(), move || {
         if let Some(reason) = unsupported_reason(setting, group, scenario) {
@@ -252,7 +253,7 @@ pub fn run_through_io<A: AdapterWithIo>(adapter: fn() -> A, setting: Setting, gr
     run_by_name(adapter, context::run_through_io, setting, group, name);
 }
 
-fn run_by_name<A: Adapter>(adapter: fn() -> A, run: Run<A>, setting: Setting, group: &str, name: &str) {
+fn run_by_name<A: Adapter>(adapter: fn() -> A, run: ScenarioRunner<A>, setting: Setting, group: &str, name: &str) {
     let (group, scenario) = scenarios(setting)
         .find(|(its_group, scenario)| its_group.name == group && scenario.name == name)
         .unwrap_or_else(|| panic!("no scenario {group}::{name} is for {setting:?}"));
@@ -265,25 +266,29 @@ fn run_by_name<A: Adapter>(adapter: fn() -> A, run: Run<A>, setting: Setting, gr
 
 /// Returns `RUST_TEST_THREADS`, or else two threads for each processor, because scenarios spend
 /// half of their time waiting.
-fn threads() -> Option<usize> {
+fn default_thread_count() -> Option<usize> {
     let asked = env::var("RUST_TEST_THREADS").ok().and_then(|threads| threads.parse().ok());
     asked.or_else(|| thread::available_parallelism().ok().map(|processors| 2 * processors.get()))
 }
 
+fn is_in_sample(test_name: &str) -> bool {
+    sample_hash(test_name, sample_seed()) % SAMPLE_ONE_IN == 0
+}
+
 /// Returns the number that selects the sample: zero, unless a variable sets it.
-fn rotation() -> u64 {
+fn sample_seed() -> u64 {
     // `ZK_TESTING_DAY` is the variable's former name.
     let number = env::var("ZK_TEST_ROTATION").or_else(|_| env::var("ZK_TESTING_DAY"));
     number.map_or(0, |number| number.parse().expect("ZK_TEST_ROTATION is a number"))
 }
 
-/// Returns the FNV-1a hash of `name` and `rotation`, without its lowest bits, which FNV mixes
+/// Returns the FNV-1a hash of `name` and `seed`, without its lowest bits, which FNV mixes
 /// poorly.
-fn sample_hash(name: &str, rotation: u64) -> u64 {
+fn sample_hash(name: &str, seed: u64) -> u64 {
     const FNV_OFFSET_BASIS: u64 = 0xcbf2_9ce4_8422_2325;
     const FNV_PRIME: u64 = 0x100_0000_01b3;
     let step = |hash: u64, byte: u8| (hash ^ u64::from(byte)).wrapping_mul(FNV_PRIME);
-    name.bytes().chain(rotation.to_le_bytes()).fold(FNV_OFFSET_BASIS, step) >> 7
+    name.bytes().chain(seed.to_le_bytes()).fold(FNV_OFFSET_BASIS, step) >> 7
 }
 
 /// How long scenarios took.

@@ -3,17 +3,6 @@
 //! Each block is a module of [`scenarios`](super::scenarios), followed by the [`Layer`] that it
 //! tests. Each line is a function of that module. `needs` lists the [`Need`]s of a scenario, or of
 //! all scenarios in the block.
-//!
-//! The layers are `Core` (protocol logic), `Link` (the adapter's IO) and `Recipe`. Most needs name
-//! a server feature. The less obvious ones are:
-//!
-//! * `DefaultSetting`: skipped in the extra runs that imitate other servers or split the byte
-//!   stream.
-//! * `SlowIfReal`: on real servers, runs only when it is selected explicitly.
-//! * `LaterReads`: read operations added in 3.6 and 3.7, such as `multiRead`.
-//! * `ListsAsGiven`: the server stores ACLs unchanged.
-//! * `KnownOperations`: the server supports every operation that the client tries.
-//! * `LastingSessions`: sessions survive a reconnect.
 
 use super::{
     Need,
@@ -26,12 +15,12 @@ define_scenarios! {
     create: Core {
         an_ephemeral_node_belongs_to_the_session,
         sequential_nodes_are_numbered_by_their_parent,
-        a_container_is_deleted_after_its_last_child needs [DefaultSetting, ContainersAndTtls],
-        a_node_with_a_ttl_is_deleted_when_it_is_unused needs [DefaultSetting, ContainersAndTtls],
+        a_container_is_deleted_after_its_last_child needs [DefaultServerAndTransport, ContainersAndTtls],
+        a_node_with_a_ttl_is_deleted_when_it_is_unused needs [DefaultServerAndTransport, ContainersAndTtls],
         the_create_operation_of_old_servers_works_too,
         the_server_refuses_nodes_that_do_not_fit_the_tree,
         invalid_arguments_are_refused_by_name_and_not_sent,
-        a_server_without_extended_types_refuses_only_ttls needs [DefaultSetting, ContainersAndTtls, SlowIfReal],
+        a_server_without_extended_types_refuses_only_ttls needs [DefaultServerAndTransport, ContainersAndTtls, OptInOnRealServers],
     }
     nodes: Core {
         data_is_replaced_only_at_the_expected_version,
@@ -39,56 +28,56 @@ define_scenarios! {
         a_node_is_deleted_only_without_children_and_at_the_expected_version,
         version_minus_one_matches_any_version,
         paths_are_checked_for_every_operation,
-        children_are_listed_and_all_descendants_are_counted needs [LaterReads],
-        ephemeral_nodes_are_listed_by_path_prefix needs [LaterReads],
-        access_control_lists_are_read_and_replaced_under_their_own_version needs [ListsAsGiven],
-        the_identities_of_a_connection_are_listed needs [LaterReads],
-        all_fields_of_a_new_node_name_one_transaction needs [StatOfCreate],
+        children_are_listed_and_all_descendants_are_counted needs [ReadOpsSince36],
+        ephemeral_nodes_are_listed_by_path_prefix needs [ReadOpsSince36],
+        access_control_lists_are_read_and_replaced_under_their_own_version needs [UnmodifiedAcls],
+        the_identities_of_a_connection_are_listed needs [ReadOpsSince36],
+        all_fields_of_a_new_node_name_one_transaction needs [StatInCreateReply],
         every_read_returns_the_same_stat,
     }
-    errors: Core needs [DefaultSetting] {
+    errors: Core needs [DefaultServerAndTransport] {
         creating needs [ContainersAndTtls],
         changing_and_deleting needs [ConfigurationNode],
-        reading needs [LaterReads],
-        without_permission needs [LaterReads],
-        one_permission_at_a_time needs [LaterReads],
+        reading needs [ReadOpsSince36],
+        without_permission needs [ReadOpsSince36],
+        one_permission_at_a_time needs [ReadOpsSince36],
         operations_of_a_multi needs [ContainersAndTtls],
         watches_that_are_not_there needs [WatchRemoval],
-        beyond_a_quota needs [EnforcedQuotas, SlowIfReal],
+        beyond_a_quota needs [EnforcedQuotas, OptInOnRealServers],
     }
     multi: Core {
         a_multi_applies_all_its_operations,
         containers_and_nodes_with_ttl_can_be_made_in_a_multi needs [ContainersAndTtls],
         a_failed_multi_names_the_failed_operation_and_applies_none,
-        an_empty_multi_succeeds needs [LaterReads],
-        reads_of_a_multi_read_fail_one_by_one needs [LaterReads],
+        an_empty_multi_succeeds needs [ReadOpsSince36],
+        reads_of_a_multi_read_fail_one_by_one needs [ReadOpsSince36],
         the_events_of_a_multi_come_in_its_order_and_before_its_reply needs [PersistentWatches],
     }
     chroot: Core {
         the_connect_string_sets_the_chroot,
-        clients_of_one_session_can_have_different_chroots needs [LaterReads],
+        clients_of_one_session_can_have_different_chroots needs [ReadOpsSince36],
         a_missing_chroot_can_only_be_created_from_above,
         the_chroot_itself_can_be_watched needs [PersistentWatches],
         sequential_nodes_are_numbered_below_the_chroot,
-        paths_in_a_multi_and_its_results_are_relative_to_the_chroot needs [LaterReads],
+        paths_in_a_multi_and_its_results_are_relative_to_the_chroot needs [ReadOpsSince36],
         the_configuration_is_the_same_node_under_every_chroot needs [ConfigurationNode],
     }
-    load: Link {
+    load: Adapter {
         data_up_to_the_limit_is_written_and_read_and_more_is_refused needs [FastConnection],
-        a_list_of_children_may_be_longer_than_any_request needs [DefaultSetting],
-        requests_are_sent_in_the_order_of_the_calls_awaited_or_not needs [KnownOperations, FastConnection],
+        a_list_of_children_may_be_longer_than_any_request needs [DefaultServerAndTransport],
+        requests_are_sent_in_the_order_of_the_calls_awaited_or_not needs [NoDisconnectOnUnsupportedOp, FastConnection],
         many_tasks_share_a_session_and_each_gets_its_own_replies needs [FastConnection],
         a_full_session_delays_awaited_calls_and_refuses_others needs [FastConnection],
-        a_reply_above_the_limit_fails_its_request_alone needs [KnownOperations, FastConnection],
-        recipes_report_a_list_that_is_too_large needs [DefaultSetting, KnownOperations],
-        requests_are_counted_by_operation_and_outcome needs [DefaultSetting, KnownOperations],
+        a_reply_above_the_limit_fails_its_request_alone needs [NoDisconnectOnUnsupportedOp, FastConnection],
+        recipes_report_a_list_that_is_too_large needs [DefaultServerAndTransport, NoDisconnectOnUnsupportedOp],
+        requests_are_counted_by_operation_and_outcome needs [DefaultServerAndTransport, NoDisconnectOnUnsupportedOp],
     }
     trees: Recipe {
         an_ensured_path_stays_when_it_is_empty needs [ContainersAndTtls],
-        a_path_is_ensured_below_existing_nodes_without_create_permission needs [ListsAsGiven],
-        a_node_is_created_with_its_missing_parents needs [ListsAsGiven],
-        the_parents_of_a_read_only_node_take_other_children needs [ListsAsGiven],
-        parents_admit_their_creator_and_no_stranger needs [DefaultSetting],
+        a_path_is_ensured_below_existing_nodes_without_create_permission needs [UnmodifiedAcls],
+        a_node_is_created_with_its_missing_parents needs [UnmodifiedAcls],
+        the_parents_of_a_read_only_node_take_other_children needs [UnmodifiedAcls],
+        parents_admit_their_creator_and_no_stranger needs [DefaultServerAndTransport],
         a_missing_chroot_is_named_in_the_error_and_can_be_created,
         a_node_is_deleted_with_its_descendants_and_no_other,
         trees_larger_than_one_transaction_are_deleted,
@@ -96,7 +85,7 @@ define_scenarios! {
     watches: Core {
         every_one_shot_watch_fires_once,
         deletion_fires_every_one_shot_watch_of_the_node,
-        the_event_of_another_clients_write_comes_before_a_reply_that_shows_it needs [KnownOperations],
+        the_event_of_another_clients_write_comes_before_a_reply_that_shows_it needs [NoDisconnectOnUnsupportedOp],
         the_watch_of_a_dropped_watcher_is_removed needs [PersistentWatches],
         only_the_kind_of_watch_without_a_watcher_is_removed needs [WatchRemoval],
         watchers_that_come_and_go_leave_the_right_watches needs [PersistentWatches],
@@ -111,116 +100,116 @@ define_scenarios! {
         both_kinds_of_persistent_watches_work_on_one_path_in_either_order,
         one_shot_watches_take_no_event_from_a_persistent_watch,
     }
-    auth: Core needs [DefaultSetting] {
-        credentials_added_later_apply_to_later_requests needs [LaterReads],
-        all_credentials_are_sent_again_after_a_reconnect needs [LaterReads],
+    auth: Core needs [DefaultServerAndTransport] {
+        credentials_added_later_apply_to_later_requests needs [ReadOpsSince36],
+        all_credentials_are_sent_again_after_a_reconnect needs [ReadOpsSince36],
         credentials_added_while_disconnected_are_sent_on_the_next_connection,
-        the_super_user_ignores_access_control_lists needs [SlowIfReal],
+        the_super_user_ignores_access_control_lists needs [OptInOnRealServers],
         refused_credentials_end_the_session,
-        a_server_that_requires_credentials_ends_sessions_without_any needs [RequiredAuthentication, SlowIfReal],
+        a_server_that_requires_credentials_ends_sessions_without_any needs [RequiredAuthentication, OptInOnRealServers],
     }
-    sasl: Core needs [DefaultSetting] {
+    sasl: Core needs [DefaultServerAndTransport] {
         a_client_with_the_right_password_is_authenticated,
-        a_client_with_a_wrong_password_is_refused_with_the_reason needs [SlowIfReal],
-        requests_of_a_refused_client_are_not_sent needs [SlowIfReal],
+        a_client_with_a_wrong_password_is_refused_with_the_reason needs [OptInOnRealServers],
+        requests_of_a_refused_client_are_not_sent needs [OptInOnRealServers],
         a_client_with_sasl_refuses_a_server_without_it,
-        every_connection_is_authenticated_before_credentials_watches_and_requests needs [SlowIfReal],
-        a_server_that_requires_sasl_ends_sessions_without_it needs [RequiredAuthentication, SlowIfReal],
-        a_session_is_resumed_with_sasl needs [SlowIfReal],
+        every_connection_is_authenticated_before_credentials_watches_and_requests needs [OptInOnRealServers],
+        a_server_that_requires_sasl_ends_sessions_without_it needs [RequiredAuthentication, OptInOnRealServers],
+        a_session_is_resumed_with_sasl needs [OptInOnRealServers],
     }
-    tls: Link needs [DefaultSetting, Tls] {
-        server_and_client_authenticate_by_certificates needs [LaterReads],
-        a_client_without_a_certificate_is_anonymous_where_none_is_required needs [SlowIfReal],
-        a_server_with_an_invalid_certificate_is_refused needs [SlowIfReal],
-        a_client_without_a_certificate_is_refused_where_one_is_required needs [SlowIfReal],
-        tls_connections_are_replaced_with_their_watches needs [SlowIfReal],
-        large_data_goes_through_tls_in_pieces_of_any_size needs [SlowIfReal],
-        a_reply_above_the_limit_fails_its_request_alone_behind_tls needs [SlowIfReal],
-        plain_text_and_tls_are_told_apart_by_clear_errors needs [SlowIfReal],
-        a_client_with_tls_uses_plain_text_for_servers_listed_without_it needs [SlowIfReal],
+    tls: Adapter needs [DefaultServerAndTransport, Tls] {
+        server_and_client_authenticate_by_certificates needs [ReadOpsSince36],
+        a_client_without_a_certificate_is_anonymous_where_none_is_required needs [OptInOnRealServers],
+        a_server_with_an_invalid_certificate_is_refused needs [OptInOnRealServers],
+        a_client_without_a_certificate_is_refused_where_one_is_required needs [OptInOnRealServers],
+        tls_connections_are_replaced_with_their_watches needs [OptInOnRealServers],
+        large_data_goes_through_tls_in_pieces_of_any_size needs [OptInOnRealServers],
+        a_reply_above_the_limit_fails_its_request_alone_behind_tls needs [OptInOnRealServers],
+        plain_text_and_tls_are_told_apart_by_clear_errors needs [OptInOnRealServers],
+        a_client_with_tls_uses_plain_text_for_servers_listed_without_it needs [OptInOnRealServers],
         an_endless_tls_handshake_is_given_up,
     }
-    reconnect: Link {
+    reconnect: Adapter {
         watches_are_set_again_and_stay_silent_without_missed_changes needs [PersistentWatches],
         missed_changes_are_reported_after_a_reconnect needs [PersistentWatches],
         a_missed_deletion_fires_all_watches_of_the_node needs [PersistentWatches],
-        requests_made_while_disconnected_are_sent_in_order_after_a_reconnect needs [KnownOperations, LastingSessions],
-        a_request_in_flight_when_the_connection_breaks_is_lost_and_in_doubt needs [LastingSessions],
-        idempotent_writes_succeed_whichever_reply_is_lost needs [KnownOperations, LastingSessions],
-        a_protected_create_makes_one_node_whichever_reply_is_lost needs [KnownOperations, LastingSessions],
-        a_timeout_says_whether_the_request_was_sent needs [LastingSessions],
-        an_idle_session_outlives_its_timeout_many_times needs [DefaultSetting, StatOfCreate],
-        a_session_survives_repeated_cuts needs [LastingSessions],
-        the_next_reply_reveals_a_lost_one_and_the_connection_is_closed needs [ServerInMemory],
-        a_session_continues_under_a_new_leader needs [ServerInMemory],
-        a_client_leaves_a_server_that_is_removed_from_the_list needs [DefaultSetting],
-        a_server_that_stops_reading_costs_the_connection_and_not_the_session needs [DefaultSetting],
+        requests_made_while_disconnected_are_sent_in_order_after_a_reconnect needs [NoDisconnectOnUnsupportedOp, ResumableSessions],
+        a_request_in_flight_when_the_connection_breaks_is_lost_and_in_doubt needs [ResumableSessions],
+        idempotent_writes_succeed_whichever_reply_is_lost needs [NoDisconnectOnUnsupportedOp, ResumableSessions],
+        a_protected_create_makes_one_node_whichever_reply_is_lost needs [NoDisconnectOnUnsupportedOp, ResumableSessions],
+        a_timeout_says_whether_the_request_was_sent needs [ResumableSessions],
+        an_idle_session_outlives_its_timeout_many_times needs [DefaultServerAndTransport, StatInCreateReply],
+        a_session_survives_repeated_cuts needs [ResumableSessions],
+        the_next_reply_reveals_a_lost_one_and_the_connection_is_closed needs [InMemoryServer],
+        a_session_continues_under_a_new_leader needs [InMemoryServer],
+        a_client_leaves_a_server_that_is_removed_from_the_list needs [DefaultServerAndTransport],
+        a_server_that_stops_reading_costs_the_connection_and_not_the_session needs [DefaultServerAndTransport],
     }
-    names: Link needs [Resolver] {
+    names: Adapter needs [Resolver] {
         a_name_works_if_one_of_its_addresses_does,
         clients_spread_over_the_addresses_of_a_name,
         an_unreachable_address_is_skipped_quickly needs [Linux],
         an_address_that_did_not_answer_is_not_tried_first_again,
     }
-    handover: Link needs [DefaultSetting] {
+    handover: Adapter needs [DefaultServerAndTransport] {
         closing_a_session_deletes_its_ephemeral_nodes_at_once needs [PersistentWatches],
         dropping_the_last_handle_closes_the_session needs [PersistentWatches],
-        a_session_is_handed_over_with_its_nodes needs [LaterReads],
+        a_session_is_handed_over_with_its_nodes needs [ReadOpsSince36],
         a_closed_session_cannot_be_resumed,
         secrets_are_not_printed,
     }
-    lifecycle: Link needs [DefaultSetting] {
+    lifecycle: Adapter needs [DefaultServerAndTransport] {
         a_failure_to_connect_names_each_server_and_its_cause,
-        a_lazy_client_takes_requests_before_there_is_a_server needs [SlowIfReal],
+        a_lazy_client_takes_requests_before_there_is_a_server needs [OptInOnRealServers],
         a_request_is_made_from_any_thread_and_runtime,
         servers_that_refuse_or_stay_silent_are_left_for_the_next needs [Linux],
         connecting_to_silent_servers_ends_at_its_timeout needs [Linux],
         a_server_may_be_named_by_its_ipv6_address,
         a_name_is_looked_up,
     }
-    expiry: Link needs [DefaultSetting] {
+    expiry: Adapter needs [DefaultServerAndTransport] {
         a_session_that_is_cut_off_for_too_long_expires_and_a_new_one_begins,
         a_new_session_works_like_the_first needs [PersistentWatches],
         a_client_can_end_with_its_session needs [PersistentWatches],
         a_process_halted_for_longer_than_a_ping_keeps_its_session needs [Linux],
         a_process_halted_for_longer_than_its_session_learns_of_the_end_before_anything_else needs [Linux],
     }
-    dropping: Link needs [DefaultSetting] {
-        a_connected_client_leaves_nothing needs [SessionCount, PersistentWatches, SlowIfReal],
-        a_disconnected_client_leaves_only_its_session_to_expire needs [SessionCount, SlowIfReal],
-        a_client_that_is_dropped_while_it_connects_leaves_nothing needs [SessionCount, SlowIfReal],
+    dropping: Adapter needs [DefaultServerAndTransport] {
+        a_connected_client_leaves_nothing needs [SessionCountMetric, PersistentWatches, OptInOnRealServers],
+        a_disconnected_client_leaves_only_its_session_to_expire needs [SessionCountMetric, OptInOnRealServers],
+        a_client_that_is_dropped_while_it_connects_leaves_nothing needs [SessionCountMetric, OptInOnRealServers],
         a_client_dropped_while_disconnected_stops_connecting,
-        no_thread_and_no_socket_remains_in_the_process needs [PersistentWatches, Linux, SlowIfReal],
+        no_thread_and_no_socket_remains_in_the_process needs [PersistentWatches, Linux, OptInOnRealServers],
     }
-    old_servers: Link {
+    old_servers: Adapter {
         detecting_an_old_server_by_a_create_loses_no_request,
         detecting_an_old_server_by_a_watch_removal_loses_no_request,
-        a_tree_is_followed_though_events_do_not_name_the_node needs [ServerInMemory],
-        containers_and_nodes_with_ttl_are_created_if_the_server_announces_them needs [ServerInMemory],
-        a_missing_node_among_other_reads_is_an_error needs [ServerInMemory],
+        a_tree_is_followed_though_events_do_not_name_the_node needs [InMemoryServer],
+        containers_and_nodes_with_ttl_are_created_if_the_server_announces_them needs [InMemoryServer],
+        a_missing_node_among_other_reads_is_an_error needs [InMemoryServer],
     }
-    outage: Link needs [DefaultSetting] {
-        a_session_with_its_watches_survives_a_restarted_server needs [LaterReads],
-        a_paused_server_is_noticed_and_its_session_continues needs [SlowIfReal],
-        a_hundred_thousand_watches_survive_a_restart needs [MuchProcessorTime, WatchRemoval],
+    outage: Adapter needs [DefaultServerAndTransport] {
+        a_session_with_its_watches_survives_a_restarted_server needs [ReadOpsSince36],
+        a_paused_server_is_noticed_and_its_session_continues needs [OptInOnRealServers],
+        a_hundred_thousand_watches_survive_a_restart needs [OptInForCpuTime, WatchRemoval],
     }
-    failover: Link needs [Ensemble] {
+    failover: Adapter needs [Ensemble] {
         a_session_moves_on_when_its_server_dies_and_again_when_the_leader_dies needs [PersistentWatches],
-        a_paused_follower_is_left_for_another needs [SlowIfReal],
-        sessions_survive_an_ensemble_that_is_down_for_longer_than_the_timeout needs [SlowIfReal],
-        members_without_a_quorum_accept_no_client_and_nothing_is_lost needs [SlowIfReal],
+        a_paused_follower_is_left_for_another needs [OptInOnRealServers],
+        sessions_survive_an_ensemble_that_is_down_for_longer_than_the_timeout needs [OptInOnRealServers],
+        members_without_a_quorum_accept_no_client_and_nothing_is_lost needs [OptInOnRealServers],
     }
-    read_only: Link {
-        readers_are_served_by_a_minority_and_move_when_there_is_a_quorum_again needs [Ensemble, SlowIfReal],
-        a_session_of_the_quorum_is_kept_while_readers_are_served_elsewhere needs [Ensemble, RefusedSessions, SlowIfReal],
-        the_search_for_a_writable_server_finds_it_beside_the_present_one needs [Ensemble, SlowIfReal],
-        a_server_cut_off_from_its_quorum_serves_readers_only needs [ServerInMemory],
+    read_only: Adapter {
+        readers_are_served_by_a_minority_and_move_when_there_is_a_quorum_again needs [Ensemble, OptInOnRealServers],
+        a_session_of_the_quorum_is_kept_while_readers_are_served_elsewhere needs [Ensemble, ReadOnlyRefusesQuorumSessions, OptInOnRealServers],
+        the_search_for_a_writable_server_finds_it_beside_the_present_one needs [Ensemble, OptInOnRealServers],
+        a_server_cut_off_from_its_quorum_serves_readers_only needs [InMemoryServer],
     }
-    reconfig: Link needs [Ensemble, ConfigurationNode, SlowIfReal] {
+    reconfig: Adapter needs [Ensemble, ConfigurationNode, OptInOnRealServers] {
         a_removed_member_disappears_from_the_configuration,
         a_local_session_survives_a_move_and_its_client_follows_the_members,
     }
-    ceiling: Recipe needs [ServerInMemory] {
+    ceiling: Recipe needs [InMemoryServer] {
         a_holder_learns_how_many_numbers_are_left,
         a_lock_without_numbers_goes_by_the_order_of_creation,
         a_writer_without_a_number_downgrades_before_the_waiters,
@@ -238,9 +227,9 @@ define_scenarios! {
     }
     elections: Recipe {
         candidates_lead_in_order_of_arrival,
-        a_lost_connection_ends_a_term_and_keeps_its_node needs [LastingSessions],
+        a_lost_connection_ends_a_term_and_keeps_its_node needs [ResumableSessions],
         a_candidate_can_enter_and_withdraw_before_it_is_connected,
-        a_candidate_without_permission_is_refused_and_enters_when_it_has_it needs [ListsAsGiven],
+        a_candidate_without_permission_is_refused_and_enters_when_it_has_it needs [UnmodifiedAcls],
         work_ends_with_its_term_and_the_term_with_its_work,
         writes_of_a_former_leader_are_refused,
         observers_see_the_leader_and_its_data,
@@ -252,16 +241,16 @@ define_scenarios! {
         a_lock_has_one_holder_at_a_time_in_order_of_arrival,
         trying_a_lock_creates_no_waiter,
         writes_of_a_former_holder_are_refused,
-        a_lock_is_in_doubt_while_disconnected_and_still_held_afterwards needs [LastingSessions],
-        a_lock_is_lost_with_its_session needs [LastingSessions],
+        a_lock_is_in_doubt_while_disconnected_and_still_held_afterwards needs [ResumableSessions],
+        a_lock_is_lost_with_its_session needs [ResumableSessions],
         contenders_can_have_chosen_names_and_list_their_data,
-        contenders_with_the_same_prefix_never_take_each_others_node needs [LastingSessions],
+        contenders_with_the_same_prefix_never_take_each_others_node needs [ResumableSessions],
         a_contender_does_not_mistake_a_later_node_of_the_same_name_for_its_own,
-        nodes_of_a_lock_have_the_given_access_control_list needs [ListsAsGiven],
+        nodes_of_a_lock_have_the_given_access_control_list needs [UnmodifiedAcls],
     }
     multi_locks: Recipe {
         several_locks_are_held_all_or_none,
-        when_one_lock_cannot_be_released_the_others_still_are needs [ListsAsGiven],
+        when_one_lock_cannot_be_released_the_others_still_are needs [UnmodifiedAcls],
         writes_under_several_locks_are_refused_when_one_is_lost,
     }
     rw_locks: Recipe {
@@ -276,7 +265,7 @@ define_scenarios! {
         writes_of_a_holder_are_refused_when_its_lease_was_deleted,
         with_kazoos_layout_all_clients_must_use_the_same_maximum,
         a_raised_maximum_admits_waiters_and_a_lowered_one_binds_newcomers,
-        a_server_that_throttles_is_left_with_no_node_of_a_semaphore needs [Throttling, SlowIfReal],
+        a_server_that_throttles_is_left_with_no_node_of_a_semaphore needs [Throttling, OptInOnRealServers],
     }
     time_leases: Recipe {
         a_lease_is_held_until_it_expires_and_then_taken_over,
@@ -286,7 +275,7 @@ define_scenarios! {
         of_several_leases_each_holder_gets_the_first_that_is_free,
         whichever_reply_is_lost_a_lease_is_obtained,
     }
-    lock_costs: Recipe needs [ServerInMemory] {
+    lock_costs: Recipe needs [InMemoryServer] {
         a_released_lock_wakes_two_of_a_hundred_and_costs_no_more_than_with_a_few,
     }
     groups: Recipe {
@@ -295,10 +284,10 @@ define_scenarios! {
     kept_nodes: Recipe {
         a_kept_node_has_its_data_until_it_is_removed,
         dropping_a_kept_node_before_its_number_is_known_deletes_no_other_node,
-        a_kept_node_is_recreated_in_the_next_session_with_the_same_number needs [LastingSessions],
+        a_kept_node_is_recreated_in_the_next_session_with_the_same_number needs [ResumableSessions],
         a_process_that_resumes_a_session_adopts_its_kept_node needs [PersistentWatches],
         a_node_of_another_session_is_awaited_replaced_or_an_error,
-        a_refused_creation_is_a_failure_until_a_retry_succeeds needs [ListsAsGiven],
+        a_refused_creation_is_a_failure_until_a_retry_succeeds needs [UnmodifiedAcls],
         a_kept_node_does_not_delay_the_end_of_its_client,
         a_kept_node_with_a_ttl_is_refreshed_before_it_expires needs [PersistentWatches],
     }
@@ -306,7 +295,7 @@ define_scenarios! {
         partitions_are_divided_among_all_and_reassigned_as_members_change,
         a_partition_is_reassigned_only_after_its_release,
         a_partition_that_was_not_taken_is_reassigned_without_asking,
-        a_refused_lock_is_reported_and_retried needs [ListsAsGiven],
+        a_refused_lock_is_reported_and_retried needs [UnmodifiedAcls],
     }
     services: Recipe {
         an_instance_has_curators_format_until_it_is_unregistered,
@@ -320,11 +309,11 @@ define_scenarios! {
     }
     tree_walks: Recipe {
         nodes_come_before_their_children_and_by_name,
-        a_walk_can_go_children_first_skip_nodes_and_end_early needs [ListsAsGiven],
-        a_node_that_cannot_be_read_does_not_end_the_walk needs [ListsAsGiven],
+        a_walk_can_go_children_first_skip_nodes_and_end_early needs [UnmodifiedAcls],
+        a_node_that_cannot_be_read_does_not_end_the_walk needs [UnmodifiedAcls],
         a_walk_from_a_missing_node_is_an_error,
-        a_walk_survives_lost_connections_and_sessions needs [ServerInMemory],
-        requests_refused_by_a_busy_server_are_retried needs [ServerInMemory],
+        a_walk_survives_lost_connections_and_sessions needs [InMemoryServer],
+        requests_refused_by_a_busy_server_are_retried needs [InMemoryServer],
     }
     children_caches: Recipe {
         children_are_followed_with_their_data_and_in_their_order,
@@ -343,28 +332,28 @@ define_scenarios! {
     tree_caches: Recipe {
         nodes_are_reported_parents_first_and_deletions_children_first,
         a_cache_contains_only_the_selected_nodes,
-        a_whole_chroot_is_followed_from_its_root needs [KnownOperations],
+        a_whole_chroot_is_followed_from_its_root needs [NoDisconnectOnUnsupportedOp],
         both_kinds_of_caches_match_the_tree_after_any_edits,
         dropped_caches_leave_no_watch needs [WatchRemoval],
-        a_tree_is_followed_on_a_server_without_persistent_watches needs [ServerInMemory],
-        more_nodes_than_16_bits_count_are_read_and_followed needs [ServerInMemory, MuchProcessorTime],
-        a_new_child_among_thousands_costs_one_read needs [ServerInMemory],
+        a_tree_is_followed_on_a_server_without_persistent_watches needs [InMemoryServer],
+        more_nodes_than_16_bits_count_are_read_and_followed needs [InMemoryServer, OptInForCpuTime],
+        a_new_child_among_thousands_costs_one_read needs [InMemoryServer],
     }
     bulk_writes: Recipe {
         many_writes_are_applied_in_order,
         an_operation_that_fails_fails_alone,
-        failures_cost_only_their_own_transaction needs [ServerInMemory],
-        a_time_limit_ends_a_request_and_the_rest_follows needs [ServerInMemory],
-        a_transaction_fits_the_log_with_many_ids_long_ids_or_a_long_chroot needs [ServerInMemory],
-        writes_go_singly_after_a_transaction_has_cost_the_connection needs [ServerInMemory],
-        throttled_writes_are_sent_again_in_their_order needs [ServerInMemory],
-        the_paths_of_ephemeral_nodes_are_counted_as_the_server_will_list_them needs [ServerInMemory],
+        failures_cost_only_their_own_transaction needs [InMemoryServer],
+        a_time_limit_ends_a_request_and_the_rest_follows needs [InMemoryServer],
+        a_transaction_fits_the_log_with_many_ids_long_ids_or_a_long_chroot needs [InMemoryServer],
+        writes_go_singly_after_a_transaction_has_cost_the_connection needs [InMemoryServer],
+        throttled_writes_are_sent_again_in_their_order needs [InMemoryServer],
+        the_paths_of_ephemeral_nodes_are_counted_as_the_server_will_list_them needs [InMemoryServer],
     }
     maps: Recipe {
-        all_clients_see_entries_at_any_depth needs [KnownOperations],
+        all_clients_see_entries_at_any_depth needs [NoDisconnectOnUnsupportedOp],
         an_entry_is_set_only_if_it_is_unchanged_since_it_was_read,
         a_removed_entry_is_gone_and_entries_below_it_stay,
-        an_entry_that_may_not_be_read_is_reported needs [ListsAsGiven],
+        an_entry_that_may_not_be_read_is_reported needs [UnmodifiedAcls],
         a_dropped_map_keeps_no_watch needs [WatchRemoval],
         whichever_reply_is_lost_an_entry_is_set_once,
     }
@@ -374,12 +363,12 @@ define_scenarios! {
         an_addition_that_overflows_changes_nothing,
         a_number_is_set_only_if_it_has_the_expected_value,
         an_addition_counts_once_when_its_reply_is_lost,
-        an_exactly_once_addition_always_knows_its_outcome needs [LastingSessions],
+        an_exactly_once_addition_always_knows_its_outcome needs [ResumableSessions],
         an_update_can_create_change_and_delete_a_node,
         a_failing_update_function_writes_nothing_and_returns_its_error,
         an_update_sees_concurrent_writes_and_ends_with_its_retry_policy,
         an_update_ends_at_its_deadline_without_a_connection,
-        an_update_that_the_server_refuses_was_not_applied needs [ListsAsGiven],
+        an_update_that_the_server_refuses_was_not_applied needs [UnmodifiedAcls],
         each_id_is_given_out_once,
     }
     releases: Recipe {
@@ -390,20 +379,20 @@ define_scenarios! {
         an_incomplete_release_is_not_deleted_while_its_writer_is_connected,
         a_pointer_to_a_missing_release_is_rejected_and_the_last_one_stays,
         a_dropped_follower_keeps_no_watch needs [WatchRemoval],
-        whichever_reply_is_lost_a_release_is_published_once needs [LastingSessions],
+        whichever_reply_is_lost_a_release_is_published_once needs [ResumableSessions],
     }
     queues: Recipe {
         items_are_taken_in_order,
         an_item_with_any_data_is_taken,
-        an_item_read_in_one_session_is_not_taken_in_the_next needs [LastingSessions],
+        an_item_read_in_one_session_is_not_taken_in_the_next needs [ResumableSessions],
         a_full_queue_refuses_items_or_delays_them,
         urgent_items_overtake_and_equal_ones_keep_their_order,
         delayed_items_are_taken_when_due_and_earlier_ones_shorten_the_wait,
         numbers_of_existing_entries_are_skipped,
-        whichever_reply_is_lost_an_item_is_put_once_and_taken_once needs [KnownOperations, LastingSessions],
-        whichever_reply_is_lost_an_unknown_outcome_is_reported_as_unknown needs [KnownOperations],
-        an_item_in_doubt_is_found_by_its_name_or_put_again_on_request needs [KnownOperations],
-        the_access_control_list_applies_to_entries_and_created_parents needs [ListsAsGiven],
+        whichever_reply_is_lost_an_item_is_put_once_and_taken_once needs [NoDisconnectOnUnsupportedOp, ResumableSessions],
+        whichever_reply_is_lost_an_unknown_outcome_is_reported_as_unknown needs [NoDisconnectOnUnsupportedOp],
+        an_item_in_doubt_is_found_by_its_name_or_put_again_on_request needs [NoDisconnectOnUnsupportedOp],
+        the_access_control_list_applies_to_entries_and_created_parents needs [UnmodifiedAcls],
     }
     transactions: Recipe {
         nodes_are_created_set_and_deleted_in_one_transaction,
@@ -423,14 +412,14 @@ define_scenarios! {
     work_queues: Recipe {
         an_item_is_delivered_to_one_worker_and_deleted_when_acknowledged,
         entries_and_claims_have_the_names_of_other_libraries,
-        items_of_a_crashed_worker_are_delivered_to_another needs [LastingSessions],
-        a_claim_is_lost_when_another_client_deletes_it needs [KnownOperations],
+        items_of_a_crashed_worker_are_delivered_to_another needs [ResumableSessions],
+        a_claim_is_lost_when_another_client_deletes_it needs [NoDisconnectOnUnsupportedOp],
         an_item_is_gone_when_another_client_deletes_it,
         an_acknowledgement_does_not_delete_another_item_of_the_same_name,
         a_returned_item_keeps_its_place_or_goes_to_the_end,
         an_item_claimed_too_often_becomes_a_dead_letter,
         an_item_is_removed_by_its_id_unless_it_is_claimed,
         writes_of_a_worker_are_refused_when_its_claim_is_lost,
-        removing_by_id_does_not_list_a_long_queue_each_time needs [ServerInMemory],
+        removing_by_id_does_not_list_a_long_queue_each_time needs [InMemoryServer],
     }
 }

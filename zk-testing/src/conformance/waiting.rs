@@ -24,7 +24,7 @@ pub(super) type EventAndPath = (WatchedEventKind, String);
 
 /// Waits for a future, and panics if it takes too long.
 #[track_caller]
-pub(super) fn in_time<F: IntoFuture>(future: F) -> impl Future<Output = F::Output> {
+pub(super) fn with_timeout<F: IntoFuture>(future: F) -> impl Future<Output = F::Output> {
     await_or_panic(EVENT_TIMEOUT, future, Location::caller())
 }
 
@@ -39,7 +39,7 @@ pub(super) async fn await_or_panic<F: IntoFuture>(limit: Duration, future: F, ca
 /// Waits until a client's state meets a condition, and returns it.
 #[track_caller]
 pub(super) fn wait_for_state(states: &mut States, is_reached: impl Fn(&State) -> bool) -> impl Future<Output = State> {
-    in_time(async move {
+    with_timeout(async move {
         while let Some(state) = states.next().await {
             if is_reached(&state) {
                 return state;
@@ -60,7 +60,7 @@ pub(super) fn is_suspended(state: &State) -> bool {
 /// Waits until a client has lost its connection and has resumed its session on another one.
 #[track_caller]
 pub(super) fn wait_for_resume(states: &mut States) -> impl Future<Output = ()> {
-    in_time(async move {
+    with_timeout(async move {
         wait_for_state(states, is_suspended).await;
         let state = wait_for_state(states, is_connected).await;
         assert!(matches!(state, State::Connected { resumed: true, .. }), "{state:?}");
@@ -70,7 +70,7 @@ pub(super) fn wait_for_resume(states: &mut States) -> impl Future<Output = ()> {
 /// Waits for the next event of a watcher.
 #[track_caller]
 pub(super) fn next_event(watcher: &mut Watcher) -> impl Future<Output = EventAndPath> {
-    in_time(async move { event_and_path(watcher.changed().await.unwrap()) })
+    with_timeout(async move { event_and_path(watcher.changed().await.unwrap()) })
 }
 
 /// Polls a future once.
@@ -82,7 +82,7 @@ pub(super) fn poll_once<T>(future: impl Future<Output = T>) -> Poll<T> {
 ///
 /// The server sends the events of earlier changes before any later reply. So after awaiting a
 /// request, the result covers all changes before that request.
-pub(super) fn received_events(watcher: &mut Watcher) -> Vec<EventAndPath> {
+pub(super) fn events_so_far(watcher: &mut Watcher) -> Vec<EventAndPath> {
     let mut all = Vec::new();
     while let Poll::Ready(Some(event)) = poll_once(watcher.next()) {
         all.push(event_and_path(event.unwrap()));
@@ -105,7 +105,7 @@ pub(super) fn error_code<T: std::fmt::Debug>(outcome: Result<T, Error>) -> Error
 /// reports.
 #[track_caller]
 pub(super) fn wait_until(is_met: impl Fn() -> bool) -> impl Future<Output = ()> {
-    in_time(async move {
+    with_timeout(async move {
         while !is_met() {
             pause(Duration::from_millis(5)).await;
         }
@@ -115,12 +115,12 @@ pub(super) fn wait_until(is_met: impl Fn() -> bool) -> impl Future<Output = ()> 
 /// Returns the first snapshot of a recipe's state that meets a condition. `view` is the current
 /// snapshot, and `changed` waits for the one after it.
 #[track_caller]
-pub(super) fn follow_until<V>(
+pub(super) fn wait_for_snapshot<V>(
     mut view: V,
     changed: impl AsyncFn(&V) -> V,
     mut is_met: impl FnMut(&V) -> bool,
 ) -> impl Future<Output = V> {
-    in_time(async move {
+    with_timeout(async move {
         while !is_met(&view) {
             view = changed(&view).await;
         }

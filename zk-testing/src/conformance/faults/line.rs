@@ -3,7 +3,7 @@
 use zk_proto::client::Client;
 
 use crate::{
-    conformance::{TestContext, in_time},
+    conformance::{TestContext, with_timeout},
     ensemble::{Direction, Proxy},
 };
 
@@ -42,8 +42,8 @@ impl Line {
     pub async fn expire(&self, client: &Client) {
         self.sever();
         let credentials = client.session_ticket().unwrap();
-        let other = in_time(self.context.builder(&self.direct).resume(credentials).connect()).await.unwrap();
+        let other = with_timeout(self.context.builder(&self.direct).resume(credentials).connect()).await.unwrap();
         assert_eq!(other.session(), client.session(), "the session was resumed");
-        in_time(other.close()).await;
+        with_timeout(other.close()).await;
     }
 }

@@ -18,7 +18,7 @@ use std::{
 use zk_proto::{client::Client, code::OpCode};
 
 use crate::{
-    conformance::{TestContext, in_time},
+    conformance::{TestContext, with_timeout},
     ensemble::{Proxy, read_frame},
 };
 
@@ -46,25 +46,25 @@ struct ProxiedRun {
 ///
 /// When the scenario makes no write, or more than 100.
 pub async fn losing_replies(context: &TestContext, mut scenario: impl AsyncFnMut(Client, String, usize)) {
-    for number in 0..MAX_WRITES {
-        let path = format!("/lost-reply-{number}");
+    for target_write in 0..MAX_WRITES {
+        let path = format!("/lost-reply-{target_write}");
         // Creates the run's node without the proxy. `below` appends the scenario's chroot.
         let direct = context.connect(&context.below(&context.address().to_string())).await;
         direct.create(&path, b"").await.unwrap();
-        in_time(direct.close()).await;
+        with_timeout(direct.close()).await;
 
         let run = Arc::new(ProxiedRun::default());
         let shared = Arc::clone(&run);
-        let proxy = Proxy::start_with(context.address(), move |client, server| shared.forward(client, server, number));
+        let proxy =
+            Proxy::start_with(context.address(), move |client, server| shared.forward(client, server, target_write));
         let proxy = proxy.unwrap();
         let client = context.connect(&context.below(&proxy.connect_string())).await;
-        scenario(client, path, number).await;
+        scenario(client, path, target_write).await;
 
-        // If the run never reached write `number`, every write has had its turn. This counts writes
-        // rather than dropped replies, because a scenario may end without awaiting its last
-        // replies.
-        if run.writes.load(Ordering::Acquire) <= number {
-            assert!(number > 0, "there was no write whose reply could be lost");
+        // If the run ended before `target_write`, all writes have been tested. This counts writes,
+        // not dropped replies, because a scenario may end without awaiting its last replies.
+        if run.writes.load(Ordering::Acquire) <= target_write {
+            assert!(target_write > 0, "there was no write whose reply could be lost");
             return;
         }
     }

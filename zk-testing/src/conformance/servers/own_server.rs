@@ -2,8 +2,8 @@
 
 use std::net::SocketAddr;
 
-use super::words;
-use crate::{TestServer, conformance::setting::Kind, ensemble, server::ReadOnly, test_server};
+use super::four_letter_words;
+use crate::{TestServer, conformance::setting::ServerKind, ensemble, server::ReadOnly, test_server};
 
 /// Settings of a server for one scenario.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -40,9 +40,9 @@ pub enum OwnServer {
 /// The digest of the password `test`.
 pub(crate) const SUPER_DIGEST: &str = "super:D/InIHSb7yEEbrWz8b9l71RjZJU=";
 /// A user name and a password with characters that need quoting, or are outside of ASCII.
-pub(crate) const ODD_USER: &str = "günther";
-pub(crate) const ODD_PASSWORD: &str = "x \"y\" \\z, a=b; пароль";
-const USERS: [(&str, &str); 2] = [("bob", "secret"), (ODD_USER, ODD_PASSWORD)];
+pub(crate) const NON_ASCII_USER: &str = "günther";
+pub(crate) const NON_ASCII_PASSWORD: &str = "x \"y\" \\z, a=b; пароль";
+const USERS: [(&str, &str); 2] = [("bob", "secret"), (NON_ASCII_USER, NON_ASCII_PASSWORD)];
 
 fn with_users(builder: test_server::Builder) -> test_server::Builder {
     USERS.into_iter().fold(builder, |builder, (user, password)| builder.sasl_user(user, password))
@@ -51,9 +51,9 @@ fn with_users(builder: test_server::Builder) -> test_server::Builder {
 const SHORT_TICK: std::time::Duration = std::time::Duration::from_millis(100);
 
 impl OwnServer {
-    pub(in crate::conformance) fn start(kind: Kind, settings: Settings) -> Self {
+    pub(in crate::conformance) fn start(kind: ServerKind, settings: Settings) -> Self {
         match kind {
-            Kind::Memory(version) => {
+            ServerKind::Memory(version) => {
                 let builder = TestServer::builder().version(version);
                 let builder = match settings {
                     Settings::Default => builder,
@@ -67,7 +67,7 @@ impl OwnServer {
                 };
                 Self::Memory(builder.start().unwrap())
             }
-            Kind::Real => {
+            ServerKind::Real => {
                 let builder = ensemble::Builder::new();
                 let builder = match settings {
                     Settings::Default => builder,
@@ -101,7 +101,7 @@ impl OwnServer {
 
     /// Returns the metric `key` from the server's `mntr` output.
     pub fn monitored(&self, key: &str) -> i64 {
-        words::monitored(self.address(), key)
+        four_letter_words::mntr_metric(self.address(), key)
     }
 
     /// Kills the server. It keeps all answered writes, and sessions do not expire while it is down.

@@ -11,7 +11,7 @@ use zk_proto::tls::{Tls, TlsBuilder};
 
 use crate::{
     Authority, Identity, TestServer,
-    conformance::{TestContext, setting::Kind},
+    conformance::{TestContext, setting::ServerKind},
     ensemble,
 };
 
@@ -53,7 +53,7 @@ impl SecureServer {
         let authority = Authority::new("the test's authority");
         let identity = certify(&authority);
         let kind = match context.kind() {
-            Kind::Memory(version) => {
+            ServerKind::Memory(version) => {
                 let builder = TestServer::builder().version(version);
                 let builder = match clients {
                     Clients::Anybody => builder.tls(&identity),
@@ -62,17 +62,17 @@ impl SecureServer {
                 };
                 SecureKind::Memory(builder.start().unwrap())
             }
-            Kind::Real => {
+            ServerKind::Real => {
                 let keys = directory.join("keys.pem");
                 let trusted = directory.join("trusted.pem");
                 fs::write(&keys, identity.key_store()).unwrap();
                 fs::write(&trusted, authority.pem()).unwrap();
-                let demand = match clients {
+                let client_auth = match clients {
                     Clients::Anybody => "none",
                     Clients::Invited => "want",
                     Clients::Certified => "need",
                 };
-                let builder = ensemble::Builder::new().tls(keys, trusted).property("ssl.clientAuth", demand);
+                let builder = ensemble::Builder::new().tls(keys, trusted).property("ssl.clientAuth", client_auth);
                 SecureKind::Real(Box::new(builder.start().unwrap()))
             }
         };

@@ -15,13 +15,13 @@ use zk_proto::{
 };
 
 use super::tree_caches::expect_events;
-use crate::conformance::{TestContext, in_time, wait_until};
+use crate::conformance::{TestContext, wait_until, with_timeout};
 
 /// Waits until the cache shows exactly these children, and is not stale.
 async fn wait_for_children<const N: usize>(cache: &ChildrenCache, names: [&str; N]) -> ChildrenView {
     let mut view = cache.snapshot();
     while view.is_stale() || !view.names().eq(names) {
-        view = in_time(cache.changed(&view)).await.unwrap();
+        view = with_timeout(cache.changed(&view)).await.unwrap();
     }
     view
 }
@@ -77,7 +77,7 @@ pub async fn a_slow_reader_gets_the_newest_state_of_each_child(context: TestCont
         if view.get("anew").unwrap().data == "100" {
             break;
         }
-        in_time(cache.changed(&view)).await.unwrap();
+        with_timeout(cache.changed(&view)).await.unwrap();
     }
 
     expect_events(&mut events, ["-/parent/gone", "-/parent/anew", "+/parent/anew=100"]).await;
@@ -94,7 +94,7 @@ pub async fn children_count_as_settled_after_a_time_without_changes(context: Tes
         }
     });
 
-    let settled = in_time(cache.settled(Duration::from_millis(300))).await.unwrap();
+    let settled = with_timeout(cache.settled(Duration::from_millis(300))).await.unwrap();
 
     assert!(writer.is_finished());
     assert_eq!(settled.len(), 100);
@@ -102,7 +102,7 @@ pub async fn children_count_as_settled_after_a_time_without_changes(context: Tes
 
 pub async fn an_unreadable_child_is_left_out_and_does_not_delay_the_others(context: TestContext) {
     let servers = context.servers();
-    let owner = in_time(context.builder(&servers).auth(AuthInfo::digest("owner", "")).connect()).await.unwrap();
+    let owner = with_timeout(context.builder(&servers).auth(AuthInfo::digest("owner", "")).connect()).await.unwrap();
     let client = context.client().await;
     owner.create("/parent", b"").await.unwrap();
     owner.create("/parent/mine", b"secret").acl(&Acl::creator_all()).await.unwrap();
@@ -150,10 +150,10 @@ pub async fn a_dropped_cache_ends_its_events_and_leaves_no_watch(context: TestCo
     drop((cache, absent));
 
     expect_events(&mut events, ["stale"]).await;
-    assert_eq!(in_time(events.next()).await, None);
+    assert_eq!(with_timeout(events.next()).await, None);
     wait_until(|| context.watched_paths(session).is_empty()).await;
     // `watched_paths` lists only data watches. If a child watch were left, this create would fire
     // it, and the cache would read again.
     client.create("/parent/b", b"").await.unwrap();
-    in_time(Client::close(&client)).await;
+    with_timeout(Client::close(&client)).await;
 }

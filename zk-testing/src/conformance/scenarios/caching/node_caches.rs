@@ -14,11 +14,11 @@ use zk_proto::{
     session::{End, Sent},
 };
 
-use crate::conformance::{TestContext, in_time, wait_until};
+use crate::conformance::{TestContext, wait_until, with_timeout};
 
 /// Waits for a view that is not stale.
 async fn wait_for_fresh_view(cache: &NodeCache) -> NodeView {
-    in_time(cache.when(|view| (!view.is_stale).then(|| view.clone()))).await.unwrap()
+    with_timeout(cache.when(|view| (!view.is_stale).then(|| view.clone()))).await.unwrap()
 }
 
 /// Waits until the cache shows `data`. `None` waits until it shows that the node is absent.
@@ -28,7 +28,7 @@ async fn wait_for_data(cache: &NodeCache, data: Option<&str>) -> NodeView {
         (NodeState::Present { data, .. }, Some(expected)) => data == expected,
         _ => false,
     };
-    in_time(cache.when(|view| is_met(view).then(|| view.clone()))).await.unwrap()
+    with_timeout(cache.when(|view| is_met(view).then(|| view.clone()))).await.unwrap()
 }
 
 pub async fn a_node_is_followed_through_deletions_and_creations(context: TestContext) {
@@ -47,11 +47,11 @@ pub async fn a_node_is_followed_through_deletions_and_creations(context: TestCon
             if other.create("/node", data.as_bytes()).await.is_err() {
                 other.set_data("/node", data.as_bytes()).await.unwrap();
             }
-            view = in_time(cache.changed(&view)).await.unwrap();
+            view = with_timeout(cache.changed(&view)).await.unwrap();
             reported.push(view.data().cloned());
         }
         other.delete("/node").await.unwrap();
-        view = in_time(cache.changed(&view)).await.unwrap();
+        view = with_timeout(cache.changed(&view)).await.unwrap();
         reported.push(view.data().cloned());
     }
 
@@ -65,12 +65,12 @@ pub async fn a_node_is_followed_through_deletions_and_creations(context: TestCon
 
 pub async fn an_unreadable_node_shows_the_error_until_it_is_readable(context: TestContext) {
     let servers = context.servers();
-    let owner = in_time(context.builder(&servers).auth(AuthInfo::digest("owner", "")).connect()).await.unwrap();
+    let owner = with_timeout(context.builder(&servers).auth(AuthInfo::digest("owner", "")).connect()).await.unwrap();
     let client = context.client().await;
     owner.create("/mine", b"secret").acl(&Acl::creator_all()).await.unwrap();
     let cache = NodeCache::new(&client, "/mine").unwrap();
 
-    let hidden = in_time(cache.when(|view| view.trouble.is_some().then(|| view.clone()))).await.unwrap();
+    let hidden = with_timeout(cache.when(|view| view.trouble.is_some().then(|| view.clone()))).await.unwrap();
     let no_auth = Some(Error::Server(ErrorCode::NoAuth));
     assert_eq!(hidden.node, NodeState::Unknown);
     assert!(hidden.is_stale);
@@ -110,7 +110,7 @@ pub async fn a_dropped_cache_leaves_no_watch(context: TestContext) {
 pub async fn a_cache_keeps_its_last_view_when_its_client_ends(context: TestContext) {
     // `close` waits this long for background tasks. A cache must not make it wait.
     let builder = context.builder(&context.servers()).close_timeout(Duration::from_secs(3600));
-    let client = in_time(builder.connect()).await.unwrap();
+    let client = with_timeout(builder.connect()).await.unwrap();
     client.create("/node", b"last").await.unwrap();
     let cache = NodeCache::new(&client, "/node").unwrap();
     wait_for_fresh_view(&cache).await;
@@ -119,9 +119,9 @@ pub async fn a_cache_keeps_its_last_view_when_its_client_ends(context: TestConte
         async move { cache.when(|view| (view.data()? == "never").then_some(())).await }
     });
 
-    in_time(Client::close(&client)).await;
+    with_timeout(Client::close(&client)).await;
 
-    assert_eq!(in_time(waiting).await, Err(Error::Ended { end: End::Closed, sent: Sent::No }));
+    assert_eq!(with_timeout(waiting).await, Err(Error::Ended { end: End::Closed, sent: Sent::No }));
     assert_eq!(cache.current().data().unwrap(), "last");
     assert!(cache.current().is_stale);
 }

@@ -15,12 +15,12 @@ use zk_proto::{
 
 use crate::{
     TestServer,
-    conformance::{TestContext, in_time, wait_until},
+    conformance::{TestContext, wait_until, with_timeout},
     sim::Rng,
 };
 
 /// Returns a builder that uses a recursive watch, and one that watches each node.
-fn builders(client: &Client, root: &str) -> [TreeCacheBuilder; 2] {
+fn builders_for_both_watch_kinds(client: &Client, root: &str) -> [TreeCacheBuilder; 2] {
     let builder = || TreeCache::builder(client, root).unwrap();
     [builder(), builder().watch_each_node()]
 }
@@ -40,7 +40,7 @@ fn format_event(event: CacheEvent) -> String {
 /// Asserts that these are the next events.
 pub(super) async fn expect_events<const N: usize>(events: &mut CacheEvents, expected: [&str; N]) {
     for expected in expected {
-        assert_eq!(format_event(in_time(events.next()).await.expect("the events have not ended")), expected);
+        assert_eq!(format_event(with_timeout(events.next()).await.expect("the events have not ended")), expected);
     }
 }
 
@@ -48,12 +48,12 @@ pub(super) async fn expect_events<const N: usize>(events: &mut CacheEvents, expe
 async fn wait_for_view(cache: &TreeCache, is_met: impl Fn(&CacheView) -> bool) -> Arc<CacheView> {
     let mut view = cache.snapshot();
     while view.is_stale() || !is_met(&view) {
-        view = in_time(cache.changed(&view)).await.unwrap();
+        view = with_timeout(cache.changed(&view)).await.unwrap();
     }
     view
 }
 
-async fn create<const N: usize>(client: &Client, nodes: [&str; N]) {
+async fn create_nodes<const N: usize>(client: &Client, nodes: [&str; N]) {
     for node in nodes {
         client.create(node, b"").await.unwrap();
     }
@@ -66,8 +66,8 @@ fn paths(view: &CacheView) -> Vec<&str> {
 pub async fn nodes_are_reported_parents_first_and_deletions_children_first(context: TestContext) {
     let client = context.client().await;
     let other = context.client().await;
-    for builder in builders(&client, "/root") {
-        create(&other, ["/root", "/root/a", "/root/a/b", "/root/a-b"]).await;
+    for builder in builders_for_both_watch_kinds(&client, "/root") {
+        create_nodes(&other, ["/root", "/root/a", "/root/a/b", "/root/a-b"]).await;
         let cache = builder.start();
         let mut events = cache.events();
         expect_events(&mut events, ["+/root=", "+/root/a=", "+/root/a-b=", "+/root/a/b=", "synced"]).await;
@@ -88,15 +88,18 @@ pub async fn nodes_are_reported_parents_first_and_deletions_children_first(conte
         }
         multi.await.unwrap();
 
-        let mut reported = BTreeMap::new();
+        let mut event_positions = BTreeMap::new();
         for position in 0..all.len() {
-            reported.insert(format_event(in_time(events.next()).await.unwrap()), position);
+            event_positions.insert(format_event(with_timeout(events.next()).await.unwrap()), position);
         }
-        assert_eq!(reported.len(), all.len());
+        assert_eq!(event_positions.len(), all.len());
         for (child, parent) in
             [("/root/a/b/c", "/root/a/b"), ("/root/a/b", "/root/a"), ("/root/a-b", "/root"), ("/root/a", "/root")]
         {
-            assert!(reported[&format!("-{child}")] < reported[&format!("-{parent}")], "{reported:?}");
+            assert!(
+                event_positions[&format!("-{child}")] < event_positions[&format!("-{parent}")],
+                "{event_positions:?}"
+            );
         }
     }
 }
@@ -104,19 +107,19 @@ pub async fn nodes_are_reported_parents_first_and_deletions_children_first(conte
 pub async fn a_cache_contains_only_the_selected_nodes(context: TestContext) {
     let client = context.client().await;
     let other = context.client().await;
-    create(&other, ["/root", "/root/a", "/root/a/b", "/root/a/b/c", "/root/closed", "/root/closed/x"]).await;
+    create_nodes(&other, ["/root", "/root/a", "/root/a/b", "/root/a/b/c", "/root/closed", "/root/closed/x"]).await;
     for (depth, expected) in [(0, vec!["/root"]), (1, vec!["/root", "/root/a", "/root/closed"])] {
-        for builder in builders(&client, "/root") {
+        for builder in builders_for_both_watch_kinds(&client, "/root") {
             let cache = builder.max_depth(depth).start();
-            assert_eq!(paths(&in_time(cache.synced()).await.unwrap()), expected);
+            assert_eq!(paths(&with_timeout(cache.synced()).await.unwrap()), expected);
         }
     }
-    for builder in builders(&client, "/root") {
+    for builder in builders_for_both_watch_kinds(&client, "/root") {
         // `accept` omits a node but keeps its descendants; `descend` does the opposite.
         let builder = builder.accept(|path| path != "/root/a").descend(|path| path != "/root/closed");
         let cache = builder.without_data().start();
         let expected = ["/root", "/root/a/b", "/root/a/b/c", "/root/closed"];
-        assert_eq!(paths(&in_time(cache.synced()).await.unwrap()), expected);
+        assert_eq!(paths(&with_timeout(cache.synced()).await.unwrap()), expected);
         other.create("/root/closed/y", b"").await.unwrap();
         other.set_data("/root/a", b"").await.unwrap();
         other.create("/root/a/d", b"seen").await.unwrap();
@@ -134,17 +137,20 @@ pub async fn a_cache_contains_only_the_selected_nodes(context: TestContext) {
 
 pub async fn a_whole_chroot_is_followed_from_its_root(context: TestContext) {
     let client = context.client().await;
-    for builder in builders(&client, "/") {
+    for builder in builders_for_both_watch_kinds(&client, "/") {
         let cache = builder.start();
         let mut events = cache.events();
         expect_events(&mut events, ["+/=", "synced"]).await;
-        create(&client, ["/a", "/a/b"]).await;
+        create_nodes(&client, ["/a", "/a/b"]).await;
         expect_events(&mut events, ["+/a=", "+/a/b="]).await;
         client.delete("/a/b").await.unwrap();
         client.delete("/a").await.unwrap();
         expect_events(&mut events, ["-/a/b", "-/a"]).await;
     }
 }
+
+/// A copy of the tree that is built from a cache's events alone.
+type ReplayedTree = BTreeMap<Arc<str>, Arc<CachedNode>>;
 
 /// Makes random edits and cuts the connection at random. With either kind of watch, the cache must
 /// converge on the real tree, and its events must add up to its view.
@@ -154,10 +160,9 @@ pub async fn both_kinds_of_caches_match_the_tree_after_any_edits(context: TestCo
     let line = context.line();
     let client = context.connect(&line.through).await;
     let other = context.client().await;
-    let caches = builders(&client, "/root").map(TreeCacheBuilder::start);
+    let caches = builders_for_both_watch_kinds(&client, "/root").map(TreeCacheBuilder::start);
     let mut streams = caches.each_ref().map(TreeCache::events);
-    // For each cache, a copy of the tree that is built from its events alone.
-    let mut replays: [BTreeMap<Arc<str>, Arc<CachedNode>>; 2] = Default::default();
+    let mut replays: [ReplayedTree; 2] = Default::default();
     // The data that the server has at each path.
     let mut model: BTreeMap<String, String> = BTreeMap::new();
     let mut rng = Rng::new(7);
@@ -170,38 +175,45 @@ pub async fn both_kinds_of_caches_match_the_tree_after_any_edits(context: TestCo
         if !is_checkpoint {
             continue;
         }
-        let matches_model = |view: &CacheView| {
-            let nodes =
-                view.iter().map(|(path, node)| (path.to_owned(), String::from_utf8_lossy(&node.data).into_owned()));
-            nodes.eq(model.clone())
-        };
         for ((cache, events), replay) in caches.iter().zip(&mut streams).zip(&mut replays) {
-            let view = wait_for_view(cache, matches_model).await;
-            while !replay.iter().map(|(path, node)| (&**path, node)).eq(view.iter()) {
-                apply(replay, in_time(events.next()).await.unwrap());
-            }
+            let view = wait_for_view(cache, |view| matches_model(view, &model)).await;
+            replay_events_up_to(&view, events, replay).await;
         }
     }
     // The edits have built a tree that is not trivial.
     assert!(model.len() > 3, "{model:?}");
 }
 
+fn matches_model(view: &CacheView, model: &BTreeMap<String, String>) -> bool {
+    let nodes = view.iter().map(|(path, node)| (path.to_owned(), String::from_utf8_lossy(&node.data).into_owned()));
+    nodes.eq(model.clone())
+}
+
+async fn replay_events_up_to(view: &CacheView, events: &mut CacheEvents, replay: &mut ReplayedTree) {
+    while !replay.iter().map(|(path, node)| (&**path, node)).eq(view.iter()) {
+        apply_event(replay, with_timeout(events.next()).await.unwrap());
+    }
+}
+
 /// Tries to create, set or delete a random node at or below `/root`, and updates `model` to match.
 async fn edit_random_node(client: &Client, rng: &mut Rng, model: &mut BTreeMap<String, String>, data: String) {
+    enum Edit {
+        Written,
+        Deleted,
+    }
     const NAMES: [&str; 3] = ["a", "b", "c"];
     let mut path = "/root".to_owned();
     for _ in 0..rng.between(0, 3) {
         path = format!("{path}/{}", rng.choose(&NAMES));
     }
-    // On success, the node's new data, or `None` if it was deleted.
     let outcome = match rng.below(3) {
-        0 => client.create(&path, data.as_bytes()).await.map(|_| Some(data)),
-        1 => client.set_data(&path, data.as_bytes()).await.map(|_| Some(data)),
-        _ => client.delete(&path).await.map(|()| None),
+        0 => client.create(&path, data.as_bytes()).await.map(|_| Edit::Written),
+        1 => client.set_data(&path, data.as_bytes()).await.map(|_| Edit::Written),
+        _ => client.delete(&path).await.map(|()| Edit::Deleted),
     };
     match outcome {
-        Ok(Some(data)) => _ = model.insert(path, data),
-        Ok(None) => _ = model.remove(&path),
+        Ok(Edit::Written) => _ = model.insert(path, data),
+        Ok(Edit::Deleted) => _ = model.remove(&path),
         // A random edit is often impossible, for example because the parent is missing.
         Err(Error::Server(_)) => {}
         Err(error) => panic!("{error}"),
@@ -210,7 +222,7 @@ async fn edit_random_node(client: &Client, rng: &mut Rng, model: &mut BTreeMap<S
 
 /// Applies an event to a copy of the tree, and asserts that both agree on the node's previous
 /// state.
-fn apply(replay: &mut BTreeMap<Arc<str>, Arc<CachedNode>>, event: CacheEvent) {
+fn apply_event(replay: &mut ReplayedTree, event: CacheEvent) {
     match event {
         CacheEvent::Added { path, node } => assert_eq!(replay.insert(path, node), None),
         CacheEvent::Updated { path, old, node } => assert_eq!(replay.insert(path, node), Some(old)),
@@ -222,11 +234,11 @@ fn apply(replay: &mut BTreeMap<Arc<str>, Arc<CachedNode>>, event: CacheEvent) {
 pub async fn dropped_caches_leave_no_watch(context: TestContext) {
     let client = context.client().await;
     let session = client.session().unwrap();
-    create(&client, ["/root", "/root/a"]).await;
-    let builders = ["/root", "/absent"].into_iter().flat_map(|root| builders(&client, root));
-    let caches: Vec<_> = builders.map(TreeCacheBuilder::start).collect();
+    create_nodes(&client, ["/root", "/root/a"]).await;
+    let all_builders = ["/root", "/absent"].into_iter().flat_map(|root| builders_for_both_watch_kinds(&client, root));
+    let caches: Vec<_> = all_builders.map(TreeCacheBuilder::start).collect();
     for (cache, has_root) in caches.iter().zip([true, true, false, false]) {
-        assert_eq!(in_time(cache.synced()).await.unwrap().has_root(), has_root);
+        assert_eq!(with_timeout(cache.synced()).await.unwrap().has_root(), has_root);
     }
     assert_eq!(client.exists("/absent").await.unwrap(), None, "a cache creates no node");
     assert!(!context.watched_paths(session).is_empty());
@@ -234,38 +246,44 @@ pub async fn dropped_caches_leave_no_watch(context: TestContext) {
     drop(caches);
 
     wait_until(|| context.watched_paths(session).is_empty()).await;
-    in_time(Client::close(&client)).await;
+    with_timeout(Client::close(&client)).await;
 }
 
 pub async fn a_tree_is_followed_on_a_server_without_persistent_watches(context: TestContext) {
-    // The old server does not know `addWatch`. The other imitates ZooKeeper's
-    // `WatchManagerOptimized`, which answers it with a marshalling error.
-    for is_old in [true, false] {
-        let builder = TestServer::builder().options(move |options| {
-            options.persistent_watches = !is_old;
-            options.optimized_watches = !is_old;
-        });
-        let server = builder.start().unwrap();
-        let client = context.connect(&server.address().to_string()).await;
-        client.create("/root", b"").await.unwrap();
-        client.create("/root/a", b"").await.unwrap();
-        let cache = TreeCache::new(&client, "/root").unwrap();
-        let mut events = cache.events();
+    let old_server = TestServer::builder().options(|options| {
+        options.persistent_watches = false;
+        options.optimized_watches = false;
+    });
+    assert_cache_follows_tree(&context, &old_server.start().unwrap()).await;
 
-        // An old server closes the connection over the unsupported request, and the session
-        // continues.
-        assert_eq!(in_time(cache.synced()).await.unwrap().len(), 2);
-        let session = client.session();
-        let first = next_changes(&mut events, 2).await;
-        client.create("/root/b", b"1").await.unwrap();
-        client.set_data("/root/a", b"2").await.unwrap();
-        let mut then = next_changes(&mut events, 2).await;
+    // ZooKeeper's `WatchManagerOptimized` answers `addWatch` with a marshalling error.
+    let optimized_server = TestServer::builder().options(|options| {
+        options.persistent_watches = true;
+        options.optimized_watches = true;
+    });
+    assert_cache_follows_tree(&context, &optimized_server.start().unwrap()).await;
+}
 
-        then.sort_unstable();
-        assert_eq!(first, ["+/root", "+/root/a"]);
-        assert_eq!(then, ["*/root/a", "+/root/b"]);
-        assert_eq!(client.session(), session);
-    }
+async fn assert_cache_follows_tree(context: &TestContext, server: &TestServer) {
+    let client = context.connect(&server.address().to_string()).await;
+    client.create("/root", b"").await.unwrap();
+    client.create("/root/a", b"").await.unwrap();
+    let cache = TreeCache::new(&client, "/root").unwrap();
+    let mut events = cache.events();
+
+    // An old server closes the connection over the unsupported request, and the session
+    // continues.
+    assert_eq!(with_timeout(cache.synced()).await.unwrap().len(), 2);
+    let session = client.session();
+    let initial = next_changes(&mut events, 2).await;
+    client.create("/root/b", b"1").await.unwrap();
+    client.set_data("/root/a", b"2").await.unwrap();
+    let mut changes = next_changes(&mut events, 2).await;
+
+    changes.sort_unstable();
+    assert_eq!(initial, ["+/root", "+/root/a"]);
+    assert_eq!(changes, ["*/root/a", "+/root/b"]);
+    assert_eq!(client.session(), session);
 }
 
 pub async fn a_new_child_among_thousands_costs_one_read(context: TestContext) {
@@ -278,19 +296,19 @@ pub async fn a_new_child_among_thousands_costs_one_read(context: TestContext) {
         ops.fold(client.multi(), |multi, op| multi.op(op)).await.unwrap();
         let children = ChildrenCache::new(&client, &parent).unwrap();
         let tree = TreeCache::new(&client, &parent).unwrap();
-        in_time(children.synced()).await.unwrap();
-        in_time(tree.synced()).await.unwrap();
+        with_timeout(children.synced()).await.unwrap();
+        with_timeout(tree.synced()).await.unwrap();
         let before = client.metrics();
 
         client.create(&format!("{parent}/new"), b"1").await.unwrap();
         let mut view = children.snapshot();
         while view.get("new").is_none() {
-            view = in_time(children.changed(&view)).await.unwrap();
+            view = with_timeout(children.changed(&view)).await.unwrap();
         }
         let mut tree_view = tree.snapshot();
         // The tree also contains the parent and the new child.
         while tree_view.len() < count + 2 {
-            tree_view = in_time(tree.changed(&tree_view)).await.unwrap();
+            tree_view = with_timeout(tree.changed(&tree_view)).await.unwrap();
         }
 
         let after = client.metrics();
@@ -311,7 +329,7 @@ fn answered_requests(metrics: &Metrics, op: OpCode) -> u64 {
 async fn next_changes(events: &mut CacheEvents, count: usize) -> Vec<String> {
     let mut reported = Vec::new();
     while reported.len() < count {
-        match in_time(events.next()).await.unwrap() {
+        match with_timeout(events.next()).await.unwrap() {
             CacheEvent::Added { path, .. } => reported.push(format!("+{path}")),
             CacheEvent::Updated { path, .. } => reported.push(format!("*{path}")),
             CacheEvent::Removed { path, .. } => reported.push(format!("-{path}")),
@@ -322,7 +340,7 @@ async fn next_changes(events: &mut CacheEvents, count: usize) -> Vec<String> {
 }
 
 /// Creates a tree of somewhat more than 2^16 nodes at `/big`, and returns their number.
-async fn create_tree(client: &Client) -> usize {
+async fn create_large_tree(client: &Client) -> usize {
     const NODES: usize = 300;
     const CHILDREN: usize = 233;
     client.create("/big", b"").await.unwrap();
@@ -342,25 +360,25 @@ async fn create_tree(client: &Client) -> usize {
 /// CURATOR-690: with a counter of 16 bits, caches of larger trees were never complete.
 pub async fn more_nodes_than_16_bits_count_are_read_and_followed(context: TestContext) {
     let (_server, client) = context.test_server_and_client().await;
-    let count = create_tree(&client).await;
+    let count = create_large_tree(&client).await;
     assert!(count > 1 << 16, "{count}");
     let session = client.session();
 
-    for builder in builders(&client, "/big") {
+    for builder in builders_for_both_watch_kinds(&client, "/big") {
         let begun = Instant::now();
         let cache = builder.start();
-        let view = in_time(cache.synced()).await.unwrap();
+        let view = with_timeout(cache.synced()).await.unwrap();
         assert_eq!(view.len(), count);
         eprintln!("{count} nodes are read in {:?}", begun.elapsed());
 
         let mut events = cache.events();
         let mut reported = 0;
-        while !matches!(in_time(events.next()).await, Some(CacheEvent::Synced { .. })) {
+        while !matches!(with_timeout(events.next()).await, Some(CacheEvent::Synced { .. })) {
             reported += 1;
         }
         assert_eq!(reported, count);
         client.set_data("/big/299/232", b"last").await.unwrap();
-        let changed = in_time(events.next()).await.unwrap();
+        let changed = with_timeout(events.next()).await.unwrap();
         assert_eq!(changed.path(), Some("/big/299/232"));
     }
     assert_eq!(client.session(), session);

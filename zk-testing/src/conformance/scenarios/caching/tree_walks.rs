@@ -9,7 +9,10 @@ use zk_proto::{
     request::Op,
 };
 
-use crate::conformance::{TestContext, in_time};
+use crate::{
+    TestServer,
+    conformance::{TestContext, with_timeout},
+};
 
 /// The leaves of the test tree. `/tree-top` shares a prefix with `/tree`, but is outside of it.
 const PATHS: [&str; 6] = ["/tree/a/x", "/tree/a/y/z", "/tree/a-b", "/tree/b", "/tree/é", "/tree-top"];
@@ -24,10 +27,10 @@ async fn create_tree(client: &Client) {
 /// Returns all remaining nodes of a walk.
 async fn collect<N>(mut walk: TreeWalk<N>) -> Vec<WalkedNode<N>> {
     let mut walked = Vec::new();
-    while let Some(node) = in_time(walk.next()).await {
+    while let Some(node) = with_timeout(walk.next()).await {
         walked.push(node.unwrap());
     }
-    assert!(in_time(walk.next()).await.is_none(), "a finished walk returns no more nodes");
+    assert!(with_timeout(walk.next()).await.is_none(), "a finished walk returns no more nodes");
     walked
 }
 
@@ -83,7 +86,7 @@ pub async fn a_walk_can_go_children_first_skip_nodes_and_end_early(context: Test
 
     // The client still works after a walk is dropped halfway.
     let mut dropped = walk();
-    in_time(dropped.next()).await.unwrap().unwrap();
+    with_timeout(dropped.next()).await.unwrap().unwrap();
     drop(dropped);
     assert!(client.exists("/tree").await.unwrap().is_some());
 }
@@ -111,11 +114,11 @@ pub async fn a_walk_from_a_missing_node_is_an_error(context: TestContext) {
     let client = context.client().await;
     let missing = Some(Err(Error::Server(ErrorCode::NoNode)));
     let mut walk = TreeWalk::new(&client, "/missing").unwrap();
-    assert_eq!(in_time(walk.next()).await, missing);
-    assert_eq!(in_time(walk.next()).await, None);
+    assert_eq!(with_timeout(walk.next()).await, missing);
+    assert_eq!(with_timeout(walk.next()).await, None);
     let mut walk = TreeWalk::new(&client, "/missing").unwrap().paths_only().max_depth(0);
     assert_eq!(
-        in_time(walk.next()).await.map(|walked| walked.map(|_| ())),
+        with_timeout(walk.next()).await.map(|walked| walked.map(|_| ())),
         Some(Err(Error::Server(ErrorCode::NoNode)))
     );
     assert!(matches!(TreeWalk::new(&client, "missing"), Err(Error::Invalid(_))));
@@ -131,7 +134,7 @@ async fn create_wide_tree(client: &Client, nodes: usize, children: usize) -> usi
     }
     let count = paths.len();
     let mut writes = BulkWrites::new(client, paths.into_iter().map(|path| Op::create(path, b"data")));
-    while let Some(written) = in_time(writes.next()).await {
+    while let Some(written) = with_timeout(writes.next()).await {
         written.result.unwrap();
     }
     count
@@ -141,27 +144,28 @@ pub async fn a_walk_survives_lost_connections_and_sessions(context: TestContext)
     let (server, client) = context.test_server_and_client().await;
     let count = create_wide_tree(&client, 30, 100).await;
 
-    for children_first in [false, true] {
-        let mut walk = TreeWalk::new(&client, "/wide").unwrap();
-        if children_first {
-            // This walk also batches its reads: it declares that no node exceeds 4 bytes.
-            walk = TreeWalk::new(&client.with_small_nodes(4), "/wide").unwrap().children_first();
+    assert_complete_despite_interruptions(&server, TreeWalk::new(&client, "/wide").unwrap(), count).await;
+
+    // Declaring that no node exceeds 4 bytes makes a walk batch its reads.
+    let batched = TreeWalk::new(&client.with_small_nodes(4), "/wide").unwrap().children_first();
+    assert_complete_despite_interruptions(&server, batched, count).await;
+}
+
+async fn assert_complete_despite_interruptions<N>(server: &TestServer, mut walk: TreeWalk<N>, count: usize) {
+    let mut paths = Vec::new();
+    while let Some(walked) = with_timeout(walk.next()).await {
+        paths.push(walked.unwrap().path);
+        // Interrupts the walk three times on its way through about 3,000 nodes.
+        match paths.len() {
+            10 | 1_500 => server.cut_connections(),
+            500 => server.expire_sessions(),
+            _ => {}
         }
-        let mut paths = Vec::new();
-        while let Some(walked) = in_time(walk.next()).await {
-            paths.push(walked.unwrap().path);
-            // Interrupts the walk three times on its way through about 3,000 nodes.
-            match paths.len() {
-                10 | 1_500 => server.cut_connections(),
-                500 => server.expire_sessions(),
-                _ => {}
-            }
-        }
-        assert_eq!(paths.len(), count);
-        paths.sort_unstable();
-        paths.dedup();
-        assert_eq!(paths.len(), count, "none comes twice");
     }
+    assert_eq!(paths.len(), count);
+    paths.sort_unstable();
+    paths.dedup();
+    assert_eq!(paths.len(), count, "none comes twice");
 }
 
 pub async fn requests_refused_by_a_busy_server_are_retried(context: TestContext) {

@@ -3,8 +3,8 @@
 use crate::{
     conformance::{
         TestContext,
-        faults::hostile::{BlackHole, ClosedPort, SilentListener},
-        in_time,
+        faults::endpoints::{BlackHole, ClosedPort, SilentListener},
+        with_timeout,
     },
     ensemble::Proxy,
 };
@@ -19,11 +19,11 @@ pub async fn a_name_works_if_one_of_its_addresses_does(context: TestContext) {
 
     let client = context.resolving_to(NAME, [one.address(), other.address(), context.address()]);
 
-    in_time(client.connected()).await.unwrap();
+    with_timeout(client.connected()).await.unwrap();
     let server = client.server().unwrap();
     assert_eq!(server.to_string(), NAME);
     assert_eq!(server.attempt, 0, "the next address is tried at once");
-    in_time(client.close()).await;
+    with_timeout(client.close()).await;
 }
 
 pub async fn clients_spread_over_the_addresses_of_a_name(context: TestContext) {
@@ -32,7 +32,7 @@ pub async fn clients_spread_over_the_addresses_of_a_name(context: TestContext) {
 
     let clients: Vec<_> = (0..45).map(|_| context.resolving_to(NAME, addresses)).collect();
     for client in &clients {
-        in_time(client.connected()).await.unwrap();
+        with_timeout(client.connected()).await.unwrap();
     }
 
     let counts = proxies.each_ref().map(Proxy::connections);
@@ -46,10 +46,10 @@ pub async fn an_unreachable_address_is_skipped_quickly(context: TestContext) {
 
     for _ in 0..4 {
         let client = context.resolving_to(NAME, [black_hole.address(), context.address()]);
-        in_time(client.connected()).await.unwrap();
+        with_timeout(client.connected()).await.unwrap();
 
         assert_eq!(client.server().unwrap().attempt, 0, "the next address is tried in parallel");
-        in_time(client.close()).await;
+        with_timeout(client.close()).await;
     }
 }
 
@@ -59,10 +59,10 @@ pub async fn an_address_that_did_not_answer_is_not_tried_first_again(context: Te
     for _ in 0..4 {
         // This connection opens, so the client does not try the next address in parallel.
         let client = context.resolving_to(NAME, [silent.address(), context.address()]);
-        in_time(client.connected()).await.unwrap();
+        with_timeout(client.connected()).await.unwrap();
 
         // Attempts count from 0, so at most one attempt went to the silent address.
         assert!(client.server().unwrap().attempt <= 1);
-        in_time(client.close()).await;
+        with_timeout(client.close()).await;
     }
 }

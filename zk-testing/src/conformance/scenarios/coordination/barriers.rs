@@ -4,8 +4,7 @@
 //! member creates the child `ready`. On leaving, each member deletes its own child. The member
 //! whose child sorts lowest waits for all others first.
 //!
-//! `losing_replies` runs a closure once for each write that the closure makes. Run `n`, counted
-//! from 0, loses the reply to write `n`. The closure gets a client, a fresh parent node, and `n`.
+//! `losing_replies` reruns a closure, and each run loses the reply to a different write.
 
 use std::time::Duration;
 
@@ -15,27 +14,27 @@ use zk_proto::{
     recipes::{Barrier, DoubleBarrier, DoubleBarrierLayout},
 };
 
-use crate::conformance::{TestContext, child_names, in_time, losing_replies, wait_until};
+use crate::conformance::{TestContext, child_names, losing_replies, wait_until, with_timeout};
 
 /// Waits until a node has this many children.
 async fn wait_for_children(client: &Client, path: &str, count: usize) {
-    in_time(async { while client.get_children(path).await.map_or(0, |(names, _)| names.len()) != count {} }).await;
+    with_timeout(async { while client.get_children(path).await.map_or(0, |(names, _)| names.len()) != count {} }).await;
 }
 
 pub async fn a_barrier_that_is_not_set_is_passed_at_once(context: TestContext) {
     let client = context.client().await;
     let barrier = Barrier::new(&client, "/barriers/none").unwrap();
-    in_time(barrier.wait()).await.unwrap();
-    assert!(!in_time(barrier.is_set()).await.unwrap());
-    assert!(!in_time(barrier.remove()).await.unwrap());
+    with_timeout(barrier.wait()).await.unwrap();
+    assert!(!with_timeout(barrier.is_set()).await.unwrap());
+    assert!(!with_timeout(barrier.remove()).await.unwrap());
     assert!(client.exists("/barriers").await.unwrap().is_none(), "no node is created");
 }
 
 pub async fn all_waiters_pass_when_the_barrier_is_removed_and_not_before(context: TestContext) {
     let client = context.client().await;
     let barrier = Barrier::new(&client, "/barriers/gate").unwrap();
-    in_time(barrier.set()).await.unwrap();
-    in_time(barrier.set()).await.unwrap();
+    with_timeout(barrier.set()).await.unwrap();
+    with_timeout(barrier.set()).await.unwrap();
     let mut waiting = Vec::new();
     for _ in 0..3 {
         let waiter = context.client().await;
@@ -55,31 +54,31 @@ pub async fn all_waiters_pass_when_the_barrier_is_removed_and_not_before(context
         }
     }
 
-    assert!(in_time(barrier.remove()).await.unwrap());
+    assert!(with_timeout(barrier.remove()).await.unwrap());
     for (_, waiting) in waiting {
-        in_time(waiting).await;
+        with_timeout(waiting).await;
     }
 }
 
 pub async fn an_ephemeral_barrier_ends_with_its_owners_session(context: TestContext) {
     let owner = context.client().await;
     let client = context.client().await;
-    in_time(Barrier::new(&owner, "/barriers/owned").unwrap().ephemeral().set()).await.unwrap();
+    with_timeout(Barrier::new(&owner, "/barriers/owned").unwrap().ephemeral().set()).await.unwrap();
     let barrier = Barrier::new(&client, "/barriers/owned").unwrap();
-    assert!(in_time(barrier.is_set()).await.unwrap());
+    assert!(with_timeout(barrier.is_set()).await.unwrap());
 
     let waiting = context.spawn(async move { barrier.wait().await.unwrap() });
-    in_time(owner.close()).await;
-    in_time(waiting).await;
+    with_timeout(owner.close()).await;
+    with_timeout(waiting).await;
 }
 
 pub async fn whichever_reply_is_lost_a_barrier_is_set_and_removed(context: TestContext) {
     losing_replies(&context, async |client, path, _| {
         let barrier = Barrier::new(&client, &format!("{path}/below/barrier")).unwrap();
-        in_time(barrier.set()).await.unwrap();
-        assert!(in_time(barrier.is_set()).await.unwrap());
-        assert!(in_time(barrier.remove()).await.unwrap());
-        in_time(barrier.wait()).await.unwrap();
+        with_timeout(barrier.set()).await.unwrap();
+        assert!(with_timeout(barrier.is_set()).await.unwrap());
+        assert!(with_timeout(barrier.remove()).await.unwrap());
+        with_timeout(barrier.wait()).await.unwrap();
     })
     .await;
 }
@@ -95,13 +94,13 @@ pub async fn members_enter_when_enough_have_come_and_leave_when_all_leave(contex
     wait_for_children(&client, "/rooms/three", 2).await;
     assert!(entering.iter().all(|entering| !entering.is_finished()));
 
-    let last = in_time(DoubleBarrier::new(&client, "/rooms/three", 3).unwrap().enter()).await.unwrap();
+    let last = with_timeout(DoubleBarrier::new(&client, "/rooms/three", 3).unwrap().enter()).await.unwrap();
     let mut leaving = Vec::new();
     for entering in entering {
-        let inside = in_time(entering).await;
+        let inside = with_timeout(entering).await;
         leaving.push(context.spawn(async move { inside.leave().await.unwrap() }));
     }
-    in_time(async {
+    with_timeout(async {
         // There were four children: three members and `ready`. Waits for only one deletion, because
         // the other leaving member may have the lowest node, which stays until the end.
         while client.get_children("/rooms/three").await.unwrap().0.len() > 3 {}
@@ -109,9 +108,9 @@ pub async fn members_enter_when_enough_have_come_and_leave_when_all_leave(contex
     .await;
     assert!(leaving.iter().all(|leaving| !leaving.is_finished()), "one member is still inside");
 
-    in_time(last.leave()).await.unwrap();
+    with_timeout(last.leave()).await.unwrap();
     for leaving in leaving {
-        in_time(leaving).await;
+        with_timeout(leaving).await;
     }
     assert_eq!(child_names(&client, "/rooms/three").await.len(), 0, "`ready` is deleted too");
 }
@@ -126,21 +125,21 @@ pub async fn a_leaving_member_waits_for_all_though_one_deletes_ready_early(conte
     kazoo.create("/rooms", b"").await.unwrap();
     kazoo.create("/rooms/mixed", b"").await.unwrap();
     // `kazoo` imitates a member that uses the Python client kazoo. Its node sorts lowest.
-    let theirs = "/rooms/mixed/00000000000000000000000000000000";
-    kazoo.create(theirs, b"").mode(CreateMode::Ephemeral).await.unwrap();
+    let kazoo_node = "/rooms/mixed/00000000000000000000000000000000";
+    kazoo.create(kazoo_node, b"").mode(CreateMode::Ephemeral).await.unwrap();
     let other = context.spawn(enter(&context.client().await));
-    let inside = in_time(enter(&client)).await;
-    let other = in_time(other).await;
+    let inside = with_timeout(enter(&client)).await;
+    let other = with_timeout(other).await;
 
-    // When kazoo leaves, it deletes `ready` first. It deletes `theirs`, the lowest node, last.
+    // When kazoo leaves, it deletes `ready` first. It deletes its own node last.
     kazoo.delete("/rooms/mixed/ready").await.unwrap();
     let leaving = [inside, other].map(|inside| context.spawn(async move { inside.leave().await.unwrap() }));
     wait_for_children(&kazoo, "/rooms/mixed", 1).await;
     assert!(leaving.iter().all(|leaving| !leaving.is_finished()), "kazoo's member is still inside");
 
-    kazoo.delete(theirs).await.unwrap();
+    kazoo.delete(kazoo_node).await.unwrap();
     for leaving in leaving {
-        in_time(leaving).await;
+        with_timeout(leaving).await;
     }
     assert_eq!(child_names(&client, "/rooms/mixed").await.len(), 0);
 }
@@ -151,7 +150,7 @@ pub async fn a_ready_node_of_a_crashed_round_lets_no_member_in(context: TestCont
     client.create("/stale/ready", b"").await.unwrap();
     let barrier = DoubleBarrier::new(&client, "/stale", 2).unwrap();
 
-    assert!(in_time(barrier.enter_timeout(Duration::from_millis(20))).await.unwrap().is_none());
+    assert!(with_timeout(barrier.enter_timeout(Duration::from_millis(20))).await.unwrap().is_none());
     assert!(client.exists("/stale/ready").await.unwrap().is_none(), "the stale `ready` is deleted");
 }
 
@@ -168,10 +167,10 @@ pub async fn a_spurious_event_lets_no_member_in(context: TestContext) {
     for _ in 0..3 {
         fire_spurious_event().await.unwrap();
     }
-    in_time(two.sync("/")).await.unwrap();
+    with_timeout(two.sync("/")).await.unwrap();
     assert!(!waiting.is_finished());
 
-    let second = in_time(DoubleBarrier::new(&two, "/rooms/startled", 2).unwrap().enter()).await.unwrap();
+    let second = with_timeout(DoubleBarrier::new(&two, "/rooms/startled", 2).unwrap().enter()).await.unwrap();
     drop(second);
-    drop(in_time(waiting).await);
+    drop(with_timeout(waiting).await);
 }

@@ -27,20 +27,20 @@ use zk_proto::{
     record::Acl,
 };
 
-use crate::conformance::{TestContext, error_code, follow_until, in_time, poll_once};
+use crate::conformance::{TestContext, error_code, poll_once, wait_for_snapshot, with_timeout};
 
 fn campaign(client: &Client, path: &str, id: &str) -> Candidate {
     LeaderLatch::new(client, path).unwrap().data(id.as_bytes()).campaign()
 }
 
 async fn wait_for_term(candidate: &Candidate) -> Term {
-    in_time(candidate.gained()).await.unwrap()
+    with_timeout(candidate.gained()).await.unwrap()
 }
 
 /// Waits until there are this many candidates, and returns their ids.
 async fn wait_for_candidates(latch: &LeaderLatch, count: usize) -> Vec<String> {
     loop {
-        let participants = in_time(latch.participants()).await.unwrap();
+        let participants = with_timeout(latch.participants()).await.unwrap();
         if participants.len() == count {
             return participants.iter().map(|participant| participant.id().into_owned()).collect();
         }
@@ -48,7 +48,7 @@ async fn wait_for_candidates(latch: &LeaderLatch, count: usize) -> Vec<String> {
 }
 
 async fn wait_until_observed(observation: &Observation, is_met: impl Fn(&Observed) -> bool) -> Observed {
-    follow_until(observation.now(), async |now| observation.changed(now).await, is_met).await
+    wait_for_snapshot(observation.now(), async |now| observation.changed(now).await, is_met).await
 }
 
 async fn wait_for_leader(observation: &Observation, id: &str) {
@@ -90,12 +90,12 @@ pub async fn a_lost_connection_ends_a_term_and_keeps_its_node(context: TestConte
     assert!(candidate.valid_until().is_some());
 
     line.sever();
-    let lost = in_time(candidate.changed(&Leadership::Leading(term.clone()))).await;
+    let lost = with_timeout(candidate.changed(&Leadership::Leading(term.clone()))).await;
     assert_eq!(lost, Leadership::Lost(term.fencing_token(), LeadershipLoss::Suspended));
     assert_eq!(candidate.valid_until(), None);
     line.mend();
 
-    assert_eq!(in_time(candidate.changed(&lost)).await, Leadership::Leading(term));
+    assert_eq!(with_timeout(candidate.changed(&lost)).await, Leadership::Leading(term));
     assert_eq!(wait_for_candidates(candidate.latch(), 1).await, ["a"]);
 }
 
@@ -125,7 +125,7 @@ pub async fn a_candidate_without_permission_is_refused_and_enters_when_it_has_it
     client.create("/closed", b"").acl(&read_only).await.unwrap();
     let candidate = campaign(&client, "/closed", "a");
 
-    let refused = in_time(candidate.changed(&Leadership::Standing)).await;
+    let refused = with_timeout(candidate.changed(&Leadership::Standing)).await;
     assert_eq!(refused, Leadership::Refused(Error::Server(ErrorCode::NoAuth)));
     assert_eq!(error_code(candidate.gained().await), ErrorCode::NoAuth);
     assert_eq!(error_code(candidate.lead(|_| async {}).await), ErrorCode::NoAuth);
@@ -133,7 +133,7 @@ pub async fn a_candidate_without_permission_is_refused_and_enters_when_it_has_it
 
     let mut known = refused;
     while !known.is_leading() {
-        known = in_time(candidate.changed(&known)).await;
+        known = with_timeout(candidate.changed(&known)).await;
     }
 }
 
@@ -152,31 +152,31 @@ pub async fn work_ends_with_its_term_and_the_term_with_its_work(context: TestCon
     let candidate = campaign(&client, "/elections/work", "a");
     let term = wait_for_term(&candidate).await;
     let is_dropped = Arc::new(AtomicBool::new(false));
-    let dropped = DropFlag(is_dropped.clone());
+    let drop_flag = DropFlag(is_dropped.clone());
 
     // When the term ends, `lead` drops the work.
     let mut leading = Box::pin(candidate.lead(|_| async move {
-        let _dropped = dropped;
+        let _drop_flag = drop_flag;
         pending::<()>().await;
     }));
     assert!(poll_once(leading.as_mut()).is_pending());
     operator.delete(term.path()).await.unwrap();
-    assert_eq!(in_time(leading).await, Ok(LeadOutcome::Lost(LeadershipLoss::Removed)));
+    assert_eq!(with_timeout(leading).await, Ok(LeadOutcome::Lost(LeadershipLoss::Removed)));
     assert!(is_dropped.load(Ordering::Acquire));
 
     // When the work is dropped, the candidate gives up its term.
-    let next = wait_for_term(&candidate).await;
+    let second = wait_for_term(&candidate).await;
     let mut leading = Box::pin(candidate.lead(|_| pending::<()>()));
     assert!(poll_once(leading.as_mut()).is_pending());
     drop(leading);
-    let given_up = Leadership::Lost(next.fencing_token(), LeadershipLoss::GivenUp);
+    let given_up = Leadership::Lost(second.fencing_token(), LeadershipLoss::GivenUp);
     // The candidate may have won a third term already. `changed` still reports the loss first.
-    let known = Leadership::Leading(next.clone());
+    let known = Leadership::Leading(second.clone());
     assert_eq!(poll_once(candidate.changed(&known)), Poll::Ready(given_up));
     let third = wait_for_term(&candidate).await;
-    assert!(third.fencing_token() > next.fencing_token());
+    assert!(third.fencing_token() > second.fencing_token());
 
-    candidate.relinquish(&next);
+    candidate.relinquish(&second);
     assert_eq!(candidate.leadership(), Leadership::Leading(third), "giving up an earlier term has no effect");
 }
 
@@ -195,7 +195,7 @@ pub async fn writes_of_a_former_leader_are_refused(context: TestContext) {
     // `proclaim` sets the data of the leader's node.
     assert_eq!(error_code(candidate.proclaim(&term, b"x").await), ErrorCode::NoNode);
     assert_eq!(one.get_data("/guarded").await.unwrap().0, "mine");
-    assert_eq!(in_time(candidate.lost(&term)).await, LeadershipLoss::Removed);
+    assert_eq!(with_timeout(candidate.lost(&term)).await, LeadershipLoss::Removed);
 }
 
 pub async fn observers_see_the_leader_and_its_data(context: TestContext) {
@@ -253,26 +253,24 @@ pub async fn epochs_count_the_terms_without_gaps(context: TestContext) {
     // `epoch` numbers a term, by incrementing the counter node at the given path once per term.
     let latch = LeaderLatch::new(&client, "/elections/epochs").unwrap();
     let candidate = latch.campaign();
-    for expected in 1..=3 {
+    let serve_term_with_epoch = async |expected: u64| {
         let term = wait_for_term(&candidate).await;
         for _ in 0..2 {
-            assert_eq!(in_time(candidate.epoch(&term, "/epochs/one")).await, Ok(expected), "the same in one term");
+            assert_eq!(with_timeout(candidate.epoch(&term, "/epochs/one")).await, Ok(expected), "the same in one term");
         }
         candidate.relinquish(&term);
-        let is_last_term = expected == 3;
-        if is_last_term {
-            // Once the term's node is deleted, the term can read its epoch, but not obtain a new
-            // one.
-            while latch.participants().await.unwrap().iter().any(|other| other.path == term.path()) {}
-            let late = in_time(candidate.epoch(&term, "/epochs/one")).await;
-            assert_eq!(late, Ok(3), "a term that has ended keeps its epoch");
-            let refused = in_time(candidate.epoch(&term, "/epochs/two")).await.unwrap_err();
-            assert!(
-                matches!(&refused, EpochError::Client(error) if error.code() == Some(ErrorCode::NoNode)),
-                "{refused}"
-            );
-        }
-    }
+        term
+    };
+    serve_term_with_epoch(1).await;
+    serve_term_with_epoch(2).await;
+    let ended = serve_term_with_epoch(3).await;
+
+    // Once its node is deleted, a term can read its epoch, but not obtain a new one.
+    while latch.participants().await.unwrap().iter().any(|other| other.path == ended.path()) {}
+    let late = with_timeout(candidate.epoch(&ended, "/epochs/one")).await;
+    assert_eq!(late, Ok(3), "a term that has ended keeps its epoch");
+    let refused = with_timeout(candidate.epoch(&ended, "/epochs/two")).await.unwrap_err();
+    assert!(matches!(&refused, EpochError::Client(error) if error.code() == Some(ErrorCode::NoNode)), "{refused}");
     // The node contains "<epoch> <fencing token>".
     let data = client.get_data("/epochs/one").await.unwrap().0;
     assert!(data.starts_with(b"3 "), "{data:?}");
@@ -280,30 +278,30 @@ pub async fn epochs_count_the_terms_without_gaps(context: TestContext) {
     let term = wait_for_term(&candidate).await;
     // Counters that another program wrote: text is refused, and a plain number is continued.
     client.create("/epochs/words", b"one").await.unwrap();
-    let foreign = in_time(candidate.epoch(&term, "/epochs/words")).await;
+    let foreign = with_timeout(candidate.epoch(&term, "/epochs/words")).await;
     assert_eq!(foreign, Err(EpochError::Foreign { path: "/epochs/words".into() }));
     client.create("/epochs/plain", b"41").await.unwrap();
-    assert_eq!(in_time(candidate.epoch(&term, "/epochs/plain")).await, Ok(42));
+    assert_eq!(with_timeout(candidate.epoch(&term, "/epochs/plain")).await, Ok(42));
 }
 
 pub async fn closing_the_client_ends_elections_at_once(context: TestContext) {
     let witness = context.client().await;
     // If `close` waited for the recipes until this timeout, the scenario would time out first.
     let builder = context.builder(&context.servers()).close_timeout(Duration::from_secs(600));
-    let client = in_time(builder.connect()).await.unwrap();
+    let client = with_timeout(builder.connect()).await.unwrap();
     let candidate = campaign(&client, "/elections/closing", "a");
     let observation = LeaderObserver::new(&client, "/elections/closing").unwrap().observe();
-    let guard = in_time(Lock::new(&client, "/elections/beside").unwrap().acquire()).await.unwrap();
+    let guard = with_timeout(Lock::new(&client, "/elections/beside").unwrap().acquire()).await.unwrap();
     let term = wait_for_term(&candidate).await;
     wait_for_leader(&observation, "a").await;
 
-    in_time(client.close()).await;
+    with_timeout(client.close()).await;
 
     assert_eq!(candidate.leadership(), Leadership::Over);
-    assert_eq!(in_time(candidate.lost(&term)).await, LeadershipLoss::SessionOver);
+    assert_eq!(with_timeout(candidate.lost(&term)).await, LeadershipLoss::SessionOver);
     assert!(matches!(candidate.gained().await, Err(Error::Ended { .. })));
     assert_eq!(observation.now(), Observed::Over);
-    in_time(guard.lost()).await;
+    with_timeout(guard.lost()).await;
     let latch = LeaderLatch::new(&witness, "/elections/closing").unwrap();
     assert_eq!(latch.participants().await.unwrap(), []);
 }

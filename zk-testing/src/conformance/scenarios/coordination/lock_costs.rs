@@ -7,6 +7,7 @@
 use std::{
     collections::BTreeMap,
     future::{Future, poll_fn},
+    ops::RangeInclusive,
     pin::Pin,
     slice,
     task::Poll,
@@ -21,7 +22,7 @@ use zk_proto::{
 
 use crate::{
     TestServer,
-    conformance::{TestContext, in_time, servers::words::monitored},
+    conformance::{TestContext, servers::four_letter_words::mntr_metric, with_timeout},
 };
 
 const CLIENTS: usize = 10;
@@ -29,6 +30,23 @@ const CONTENDERS: usize = 100;
 
 /// How many hand-overs are measured with a long queue, and again with a short one.
 const MEASURED_HANDOVERS: usize = 20;
+
+/// One event for the former holder, and one each for the next two waiters.
+const MAX_EVENTS_PER_HANDOVER: u64 = 3;
+
+struct ExpectedRequests {
+    /// A range, because after a long wait the new holder reads its own node once more.
+    data_reads: RangeInclusive<u64>,
+    other_requests: &'static [(OpCode, u64)],
+}
+
+/// The former holder deletes its node. The waiter behind the new holder lists the queue, and sets
+/// two watches with `GetData`: on the holder's node, and on its own.
+const HANDOVER: ExpectedRequests =
+    ExpectedRequests { data_reads: 2..=3, other_requests: &[(OpCode::Delete, 1), (OpCode::GetChildren2, 1)] };
+
+/// There is no waiter behind the new holder.
+const LAST_HANDOVER: ExpectedRequests = ExpectedRequests { data_reads: 0..=1, other_requests: &[(OpCode::Delete, 1)] };
 
 type Waiter = Pin<Box<dyn Future<Output = Result<LockGuard, Error>> + Send>>;
 
@@ -41,26 +59,25 @@ pub async fn a_released_lock_wakes_two_of_a_hundred_and_costs_no_more_than_with_
     }
     // Creates a persistent parent. The lock would create a container, which the server could delete
     // before the last assertion on its children.
-    in_time(clients[0].create("/lock", b"")).await.unwrap();
-    let mut guard = in_time(Lock::new(&clients[0], "/lock").unwrap().acquire()).await.unwrap();
-    let mut waiting = queue_waiters(&server, &clients).await;
-    wait_until_all_watch(&server, &clients, &mut waiting).await;
+    with_timeout(clients[0].create("/lock", b"")).await.unwrap();
+    let mut guard = with_timeout(Lock::new(&clients[0], "/lock").unwrap().acquire()).await.unwrap();
+    let mut waiters = queue_waiters(&server, &clients).await;
+    wait_until_all_watch(&server, &clients, &mut waiters).await;
 
     // Passes the lock along the queue, and records the traffic of each hand-over.
     let mut costs = Vec::new();
-    while !waiting.is_empty() {
+    while !waiters.is_empty() {
         let before = Traffic::of(&server);
-        in_time(guard.release()).await.unwrap();
-        guard = next_holder(&mut waiting).await;
-        wait_until_all_watch(&server, &clients, &mut waiting).await;
+        with_timeout(guard.release()).await.unwrap();
+        guard = next_holder(&mut waiters).await;
+        wait_until_all_watch(&server, &clients, &mut waiters).await;
         costs.push(Traffic::of(&server).since(&before));
         if costs.len() == MEASURED_HANDOVERS {
-            // Shortens the queue: the waiters at its end give up, and delete their nodes in the
-            // background.
-            waiting.drain(MEASURED_HANDOVERS..);
+            // Shortens the queue. The cancelled waiters delete their nodes in the next hand-over.
+            waiters.drain(MEASURED_HANDOVERS..);
         }
     }
-    in_time(guard.release()).await.unwrap();
+    with_timeout(guard.release()).await.unwrap();
     assert_eq!(server.children("/lock").unwrap(), [""; 0]);
 
     assert_constant_cost(&costs);
@@ -69,76 +86,79 @@ pub async fn a_released_lock_wakes_two_of_a_hundred_and_costs_no_more_than_with_
 /// Queues the waiters one by one, taking the clients in turn. So contenders that watch the same
 /// node are in different sessions; within one session they would share a watch.
 async fn queue_waiters(server: &TestServer, clients: &[Client]) -> Vec<Waiter> {
-    let mut waiting: Vec<Waiter> = Vec::new();
+    let mut waiters: Vec<Waiter> = Vec::new();
     for number in 1..CONTENDERS {
         let client = &clients[number % CLIENTS];
         let lock = Lock::new(client, "/lock").unwrap().fast_handover();
         let mut newcomer: Waiter = Box::pin(async move { lock.acquire().await });
         while server.children("/lock").unwrap().len() <= number {
             poll_waiters(slice::from_mut(&mut newcomer)).await;
-            in_time(client.sync("/")).await.unwrap();
+            with_timeout(client.sync("/")).await.unwrap();
         }
-        waiting.push(newcomer);
+        waiters.push(newcomer);
     }
-    waiting
+    waiters
 }
 
 /// Asserts that each hand-over took the same few requests, however long the queue was.
 fn assert_constant_cost(costs: &[Traffic]) {
-    // Skips the hand-over whose traffic includes the deletions of the waiters that gave up.
-    for (number, cost) in costs.iter().enumerate().filter(|(number, _)| *number != MEASURED_HANDOVERS) {
-        // The former holder deletes its node. The waiter that is now second in the queue lists the
-        // children, and sets two watches with `GetData`: on the new holder's node, and on its own.
-        // There is one such waiter, except in the last hand-over.
-        let is_last = number + 1 == costs.len();
-        let second_waiters: u64 = if is_last { 0 } else { 1 };
+    for (number, cost) in costs.iter().enumerate() {
+        let includes_cancelled_waiters = number == MEASURED_HANDOVERS;
+        if includes_cancelled_waiters {
+            continue;
+        }
+        let expected = if number + 1 == costs.len() { LAST_HANDOVER } else { HANDOVER };
+
         let mut requests = cost.requests.clone();
         let reads = requests.remove(&OpCode::GetData).unwrap_or(0);
-        let mut expected = BTreeMap::from([(OpCode::Delete, 1), (OpCode::GetChildren2, second_waiters)]);
-        expected.retain(|_, count| *count > 0);
-        assert_eq!(requests, expected, "hand-over {number}");
-        // One more read is allowed: after a long wait, the new holder reads its own node again.
-        assert!((2 * second_waiters..=2 * second_waiters + 1).contains(&reads), "hand-over {number}: {reads} reads");
-        // The frames are replies, and events for the former holder and the two waiters.
+        let expected_requests: BTreeMap<OpCode, u64> = expected.other_requests.iter().copied().collect();
+        assert_eq!(requests, expected_requests, "hand-over {number}");
+        assert!(expected.data_reads.contains(&reads), "hand-over {number}: {reads} reads");
+
         let replies: u64 = cost.requests.values().sum();
-        assert!(cost.sent <= replies + 3, "hand-over {number}: {} frames sent", cost.sent);
+        assert!(
+            cost.frames_sent <= replies + MAX_EVENTS_PER_HANDOVER,
+            "hand-over {number}: {} frames sent",
+            cost.frames_sent
+        );
     }
     assert!(costs.len() >= 2 * MEASURED_HANDOVERS, "{} hand-overs", costs.len());
 }
 
 /// Waits until the next waiter holds the lock.
-async fn next_holder(waiting: &mut Vec<Waiter>) -> LockGuard {
+async fn next_holder(waiters: &mut Vec<Waiter>) -> LockGuard {
     let acquired = poll_fn(|cx| {
-        for index in 0..waiting.len() {
-            if let Poll::Ready(guard) = waiting[index].as_mut().poll(cx) {
-                drop(waiting.remove(index));
+        for index in 0..waiters.len() {
+            if let Poll::Ready(guard) = waiters[index].as_mut().poll(cx) {
+                drop(waiters.remove(index));
                 return Poll::Ready(guard.unwrap());
             }
         }
         Poll::Pending
     });
-    in_time(acquired).await
+    with_timeout(acquired).await
 }
 
 /// Waits until every contender has set its watches, which are its last requests.
-async fn wait_until_all_watch(server: &TestServer, clients: &[Client], waiting: &mut [Waiter]) {
+async fn wait_until_all_watch(server: &TestServer, clients: &[Client], waiters: &mut [Waiter]) {
     let began = Instant::now();
     loop {
-        assert!(began.elapsed() < Duration::from_secs(120), "other nodes are watched: {:?}", watched(server));
+        assert!(began.elapsed() < Duration::from_secs(120), "other nodes are watched: {:?}", watched_nodes(server));
         for client in clients {
-            in_time(client.sync("/")).await.unwrap();
+            with_timeout(client.sync("/")).await.unwrap();
         }
-        poll_waiters(waiting).await;
-        if server.children("/lock").unwrap().len() == waiting.len() + 1 && watched(server) == expected_watches(server) {
+        poll_waiters(waiters).await;
+        let has_only_holder_and_waiters = server.children("/lock").unwrap().len() == waiters.len() + 1;
+        if has_only_holder_and_waiters && watched_nodes(server) == expected_watches(server) {
             return;
         }
     }
 }
 
 /// Polls all waiters, none of which may acquire the lock.
-async fn poll_waiters(waiting: &mut [Waiter]) {
+async fn poll_waiters(waiters: &mut [Waiter]) {
     poll_fn(|cx| {
-        for waiter in waiting.iter_mut() {
+        for waiter in waiters.iter_mut() {
             assert!(waiter.as_mut().poll(cx).is_pending(), "two hold the lock");
         }
         Poll::Ready(())
@@ -147,9 +167,9 @@ async fn poll_waiters(waiting: &mut [Waiter]) {
 }
 
 /// Returns the names of the watched nodes, sorted by their numbers.
-fn watched(server: &TestServer) -> Vec<String> {
+fn watched_nodes(server: &TestServer) -> Vec<String> {
     let watches = server.watches();
-    sorted_by_number(
+    sorted_by_sequence(
         watches.iter().map(|watch| watch.path.strip_prefix("/lock/").expect("nothing else is watched").to_string()),
     )
 }
@@ -157,15 +177,15 @@ fn watched(server: &TestServer) -> Vec<String> {
 /// Returns a node name for each expected watch. The holder watches its own node. The first waiter
 /// watches the holder's node and its own. Every other waiter watches the node two places ahead.
 fn expected_watches(server: &TestServer) -> Vec<String> {
-    let queue = sorted_by_number(server.children("/lock").unwrap());
+    let queue = sorted_by_sequence(server.children("/lock").unwrap());
     let by_holder = &queue[..1];
-    let by_next = if queue.len() > 1 { &queue[..2] } else { &[] };
+    let by_first_waiter = if queue.len() > 1 { &queue[..2] } else { &[] };
     let by_others = &queue[..queue.len().saturating_sub(2)];
-    sorted_by_number([by_holder, by_next, by_others].concat())
+    sorted_by_sequence([by_holder, by_first_waiter, by_others].concat())
 }
 
 /// Sorts names by their last ten digits, the sequence number.
-fn sorted_by_number(names: impl IntoIterator<Item = String>) -> Vec<String> {
+fn sorted_by_sequence(names: impl IntoIterator<Item = String>) -> Vec<String> {
     let mut names: Vec<String> = names.into_iter().collect();
     names.sort_unstable_by_key(|name| name[name.len() - 10..].to_string());
     names
@@ -175,20 +195,20 @@ fn sorted_by_number(names: impl IntoIterator<Item = String>) -> Vec<String> {
 /// this scenario uses for waiting.
 struct Traffic {
     requests: BTreeMap<OpCode, u64>,
-    sent: u64,
+    frames_sent: u64,
 }
 
 impl Traffic {
     fn of(server: &TestServer) -> Self {
         let mut requests = server.requests();
-        let sent = u64::try_from(monitored(server.address(), "zk_packets_sent")).unwrap();
+        let frames_sent = u64::try_from(mntr_metric(server.address(), "zk_packets_sent")).unwrap();
         let ignored: u64 = [OpCode::Ping, OpCode::Sync].iter().filter_map(|op| requests.remove(op)).sum();
-        Self { requests, sent: sent - ignored }
+        Self { requests, frames_sent: frames_sent - ignored }
     }
 
     fn since(self, before: &Self) -> Self {
         let increase = |(op, count)| (op, count - before.requests.get(&op).copied().unwrap_or_default());
         let requests = self.requests.into_iter().map(increase).filter(|(_, count)| *count > 0).collect();
-        Self { requests, sent: self.sent - before.sent }
+        Self { requests, frames_sent: self.frames_sent - before.frames_sent }
     }
 }

@@ -1,7 +1,6 @@
 //! Conformance scenarios for [`MultiLock`], which acquires several locks together.
 //!
-//! `in_time` awaits a future, and panics if it takes too long. A lock's *contenders* are the nodes
-//! of its holder and waiters.
+//! A lock's *contenders* are the nodes of its holder and waiters.
 
 use std::time::Duration;
 
@@ -13,7 +12,7 @@ use zk_proto::{
     record::Acl,
 };
 
-use crate::conformance::{TestContext, error_code, in_time, poll_once};
+use crate::conformance::{TestContext, error_code, poll_once, with_timeout};
 
 const BOTH: [&str; 2] = ["/locks/a", "/locks/b"];
 
@@ -22,7 +21,7 @@ fn lock(client: &Client, path: &str) -> Lock {
 }
 
 async fn wait_for_contenders(lock: &Lock, count: usize) {
-    while in_time(lock.contenders()).await.unwrap().len() != count {}
+    while with_timeout(lock.contenders()).await.unwrap().len() != count {}
 }
 
 pub async fn several_locks_are_held_all_or_none(context: TestContext) {
@@ -32,24 +31,24 @@ pub async fn several_locks_are_held_all_or_none(context: TestContext) {
     assert_eq!(locks.paths().collect::<Vec<_>>(), BOTH, "sorted and deduplicated");
     let others = MultiLock::new(&two, BOTH).unwrap();
 
-    let guards = in_time(locks.acquire()).await.unwrap();
+    let guards = with_timeout(locks.acquire()).await.unwrap();
     assert_eq!(guards.iter().map(|(path, _)| path).collect::<Vec<_>>(), BOTH);
     let token = |path| guards.get(path).unwrap().fencing_token();
     assert!(token("/locks/a") < token("/locks/b") && guards.get("/locks/c").is_none());
     assert!(guards.valid_until().is_some());
-    assert!(in_time(others.try_acquire()).await.unwrap().is_none());
-    assert!(in_time(lock(&two, "/locks/b").try_acquire()).await.unwrap().is_none());
-    in_time(guards.release()).await.unwrap();
+    assert!(with_timeout(others.try_acquire()).await.unwrap().is_none());
+    assert!(with_timeout(lock(&two, "/locks/b").try_acquire()).await.unwrap().is_none());
+    with_timeout(guards.release()).await.unwrap();
 
     // While only `/locks/b` is taken, a failed attempt on both must release `/locks/a` again.
-    let guard = in_time(lock(&one, "/locks/b").acquire()).await.unwrap();
-    assert!(in_time(others.try_acquire()).await.unwrap().is_none());
+    let guard = with_timeout(lock(&one, "/locks/b").acquire()).await.unwrap();
+    assert!(with_timeout(others.try_acquire()).await.unwrap().is_none());
     assert_eq!(lock(&one, "/locks/a").contenders().await.unwrap(), [""; 0], "the first was released");
-    assert!(in_time(others.acquire_timeout(Duration::from_millis(20))).await.unwrap().is_none());
+    assert!(with_timeout(others.acquire_timeout(Duration::from_millis(20))).await.unwrap().is_none());
     wait_for_contenders(&lock(&one, "/locks/a"), 0).await;
     wait_for_contenders(&lock(&one, "/locks/b"), 1).await;
-    in_time(guard.release()).await.unwrap();
-    drop(in_time(others.try_acquire()).await.unwrap().expect("no client holds any"));
+    with_timeout(guard.release()).await.unwrap();
+    drop(with_timeout(others.try_acquire()).await.unwrap().expect("no client holds any"));
     wait_for_contenders(&lock(&one, "/locks/a"), 0).await;
     wait_for_contenders(&lock(&one, "/locks/b"), 0).await;
 }
@@ -57,11 +56,11 @@ pub async fn several_locks_are_held_all_or_none(context: TestContext) {
 pub async fn when_one_lock_cannot_be_released_the_others_still_are(context: TestContext) {
     let client = context.client().await;
     let guards =
-        in_time(MultiLock::new(&client, ["/locks/a", "/locks/b", "/locks/c"]).unwrap().acquire()).await.unwrap();
+        with_timeout(MultiLock::new(&client, ["/locks/a", "/locks/b", "/locks/c"]).unwrap().acquire()).await.unwrap();
     let no_delete = Acl::new(Perms::READ | Perms::CREATE | Perms::ADMIN, "world", "anyone");
     client.set_acl("/locks/b", &[no_delete]).await.unwrap();
 
-    assert_eq!(error_code(in_time(guards.release()).await), ErrorCode::NoAuth);
+    assert_eq!(error_code(with_timeout(guards.release()).await), ErrorCode::NoAuth);
 
     for (path, left) in [("/locks/a", 0), ("/locks/b", 1), ("/locks/c", 0)] {
         assert_eq!(lock(&client, path).contenders().await.unwrap().len(), left, "{path}");
@@ -72,7 +71,7 @@ pub async fn writes_under_several_locks_are_refused_when_one_is_lost(context: Te
     let one = context.client().await;
     let two = context.client().await;
     one.create("/guarded", b"").await.unwrap();
-    let guards = in_time(MultiLock::new(&one, BOTH).unwrap().acquire()).await.unwrap();
+    let guards = with_timeout(MultiLock::new(&one, BOTH).unwrap().acquire()).await.unwrap();
     guards.transaction().set_data("/guarded", b"mine", None).await.unwrap();
     assert!(poll_once(guards.lost()).is_pending());
 
@@ -80,8 +79,8 @@ pub async fn writes_under_several_locks_are_refused_when_one_is_lost(context: Te
     two.delete(guards.get("/locks/b").unwrap().path()).await.unwrap();
 
     assert_eq!(error_code(guards.transaction().set_data("/guarded", b"not mine", None).await), ErrorCode::NoNode);
-    assert_eq!(in_time(guards.lost()).await, ("/locks/b", Loss::Removed));
+    assert_eq!(with_timeout(guards.lost()).await, ("/locks/b", Loss::Removed));
     assert_eq!(guards.valid_until(), None);
-    in_time(guards.release()).await.unwrap();
+    with_timeout(guards.release()).await.unwrap();
     wait_for_contenders(&lock(&one, "/locks/a"), 0).await;
 }

@@ -15,13 +15,12 @@ use zk_proto::{
 };
 
 use crate::{
-    conformance::{TestContext, error_code, in_time},
+    conformance::{TestContext, error_code, with_timeout},
     ensemble,
 };
 
 const LAYOUTS: [SemaphoreLayout; 2] = [SemaphoreLayout::Curator, SemaphoreLayout::Kazoo];
 
-/// Returns a semaphore with three leases.
 fn with_three_leases(client: &Client, path: &str, layout: SemaphoreLayout) -> Semaphore {
     Semaphore::new(client, path, 3).unwrap().layout(layout)
 }
@@ -36,16 +35,16 @@ fn waiter_lock(client: &Client, path: &str, layout: SemaphoreLayout) -> Lock {
 }
 
 async fn wait_for_waiters(queue: &Lock, count: usize) {
-    while in_time(queue.contenders()).await.unwrap().len() != count {}
+    while with_timeout(queue.contenders()).await.unwrap().len() != count {}
 }
 
 async fn wait_for_leases(semaphore: &Semaphore, count: usize) {
-    while in_time(semaphore.leases()).await.unwrap().len() != count {}
+    while with_timeout(semaphore.leases()).await.unwrap().len() != count {}
 }
 
 async fn release(leases: Vec<Lease>) {
     for lease in leases {
-        in_time(lease.release()).await.unwrap();
+        with_timeout(lease.release()).await.unwrap();
     }
 }
 
@@ -58,18 +57,18 @@ pub async fn no_more_leases_are_held_than_the_maximum(context: TestContext) {
         let others = with_three_leases(&two, &path, layout);
         assert_eq!(mine.leases().await.unwrap(), [""; 0], "the parent node does not exist yet");
 
-        let first = in_time(mine.acquire()).await.unwrap();
-        let second = in_time(others.acquire()).await.unwrap();
-        let third = in_time(others.try_acquire()).await.unwrap().expect("one is left");
-        assert!(in_time(mine.try_acquire()).await.unwrap().is_none());
-        assert!(in_time(mine.acquire_timeout(Duration::from_millis(20))).await.unwrap().is_none());
+        let first = with_timeout(mine.acquire()).await.unwrap();
+        let second = with_timeout(others.acquire()).await.unwrap();
+        let third = with_timeout(others.try_acquire()).await.unwrap().expect("one is left");
+        assert!(with_timeout(mine.try_acquire()).await.unwrap().is_none());
+        assert!(with_timeout(mine.acquire_timeout(Duration::from_millis(20))).await.unwrap().is_none());
         assert_eq!(one.get_data(first.path()).await.unwrap().0, "me");
         assert!(first.lease_id() < second.lease_id() && second.lease_id() < third.lease_id());
         wait_for_leases(&mine, 3).await;
 
-        in_time(second.release()).await.unwrap();
-        let again = in_time(mine.acquire()).await.unwrap();
-        assert!(in_time(others.try_acquire()).await.unwrap().is_none());
+        with_timeout(second.release()).await.unwrap();
+        let again = with_timeout(mine.acquire()).await.unwrap();
+        assert!(with_timeout(others.try_acquire()).await.unwrap().is_none());
         release(vec![first, third, again]).await;
         assert_eq!(mine.leases().await.unwrap(), [""; 0]);
         wait_for_waiters(&waiter_lock(&one, &path, layout), 0).await;
@@ -81,7 +80,7 @@ pub async fn leases_are_granted_in_order_of_arrival(context: TestContext) {
     for layout in LAYOUTS {
         let path = format!("/semaphores/{layout:?}");
         let semaphore = with_three_leases(&client, &path, layout);
-        let mut leases = in_time(semaphore.acquire_many(3)).await.unwrap();
+        let mut leases = with_timeout(semaphore.acquire_many(3)).await.unwrap();
         let queue = waiter_lock(&client, &path, layout);
         let mut waiting = Vec::new();
         for number in 0..4 {
@@ -91,8 +90,8 @@ pub async fn leases_are_granted_in_order_of_arrival(context: TestContext) {
         }
 
         for number in 0..4 {
-            in_time(leases.remove(0).release()).await.unwrap();
-            leases.push(in_time(waiting.remove(0)).await);
+            with_timeout(leases.remove(0).release()).await.unwrap();
+            leases.push(with_timeout(waiting.remove(0)).await);
             wait_for_waiters(&queue, 3 - number).await;
             assert!(waiting.iter().all(|waiting| !waiting.is_finished()));
         }
@@ -107,12 +106,15 @@ pub async fn several_leases_are_acquired_together_or_not_at_all(context: TestCon
         let path = format!("/semaphores/{layout:?}");
         let mine = with_three_leases(&one, &path, layout);
         let others = with_three_leases(&two, &path, layout);
-        assert_eq!(in_time(mine.acquire_many(4)).await.unwrap_err(), SemaphoreError::TooMany { wanted: 4, max: 3 });
-        assert!(in_time(mine.acquire_many(0)).await.unwrap().is_empty());
-        let mut leases = in_time(mine.acquire_many(2)).await.unwrap();
+        assert_eq!(
+            with_timeout(mine.acquire_many(4)).await.unwrap_err(),
+            SemaphoreError::TooMany { wanted: 4, max: 3 }
+        );
+        assert!(with_timeout(mine.acquire_many(0)).await.unwrap().is_empty());
+        let mut leases = with_timeout(mine.acquire_many(2)).await.unwrap();
 
-        assert!(in_time(others.try_acquire_many(2)).await.unwrap().is_none());
-        assert!(in_time(others.acquire_many_timeout(2, Duration::from_millis(20))).await.unwrap().is_none());
+        assert!(with_timeout(others.try_acquire_many(2)).await.unwrap().is_none());
+        assert!(with_timeout(others.acquire_many_timeout(2, Duration::from_millis(20))).await.unwrap().is_none());
         wait_for_leases(&mine, 2).await;
         wait_for_waiters(&waiter_lock(&one, &path, layout), 0).await;
         let waiting = context.spawn({
@@ -120,14 +122,14 @@ pub async fn several_leases_are_acquired_together_or_not_at_all(context: TestCon
             async move { others.acquire_many(3).await.unwrap() }
         });
         wait_for_waiters(&waiter_lock(&one, &path, layout), 1).await;
-        in_time(leases.remove(0).release()).await.unwrap();
-        in_time(one.sync("/")).await.unwrap();
+        with_timeout(leases.remove(0).release()).await.unwrap();
+        with_timeout(one.sync("/")).await.unwrap();
         assert!(!waiting.is_finished(), "only two of three leases are free");
         // A newcomer waits behind the first waiter, although there is a lease left.
-        assert!(in_time(mine.try_acquire()).await.unwrap().is_none());
+        assert!(with_timeout(mine.try_acquire()).await.unwrap().is_none());
 
-        in_time(leases.remove(0).release()).await.unwrap();
-        let all = in_time(waiting).await;
+        with_timeout(leases.remove(0).release()).await.unwrap();
+        let all = with_timeout(waiting).await;
         assert_eq!(all.len(), 3);
         release(all).await;
     }
@@ -138,14 +140,14 @@ pub async fn writes_of_a_holder_are_refused_when_its_lease_was_deleted(context: 
     let two = context.client().await;
     one.create("/guarded", b"").await.unwrap();
     let semaphore = with_three_leases(&one, "/semaphores/deleted", SemaphoreLayout::Curator);
-    let lease = in_time(semaphore.acquire()).await.unwrap();
-    let other = in_time(semaphore.acquire()).await.unwrap();
+    let lease = with_timeout(semaphore.acquire()).await.unwrap();
+    let other = with_timeout(semaphore.acquire()).await.unwrap();
     lease.transaction().set_data("/guarded", b"mine", None).await.unwrap();
 
     two.delete(lease.path()).await.unwrap();
 
     assert_eq!(error_code(lease.transaction().set_data("/guarded", b"not mine", None).await), ErrorCode::NoNode);
-    assert_eq!(in_time(lease.lost()).await, Loss::Removed);
+    assert_eq!(with_timeout(lease.lost()).await, Loss::Removed);
     other.transaction().set_data("/guarded", b"still mine", None).await.unwrap();
     release(vec![lease, other]).await;
 }
@@ -153,18 +155,21 @@ pub async fn writes_of_a_holder_are_refused_when_its_lease_was_deleted(context: 
 pub async fn with_kazoos_layout_all_clients_must_use_the_same_maximum(context: TestContext) {
     let client = context.client().await;
     let kazoo = |max| Semaphore::new(&client, "/semaphores/agreed", max).unwrap().layout(SemaphoreLayout::Kazoo);
-    let lease = in_time(kazoo(3).acquire()).await.unwrap();
+    let lease = with_timeout(kazoo(3).acquire()).await.unwrap();
     assert_eq!(client.get_data("/semaphores/agreed").await.unwrap().0, "3");
 
-    let other = in_time(kazoo(4).acquire()).await.unwrap_err();
+    let other = with_timeout(kazoo(4).acquire()).await.unwrap_err();
     assert_eq!(other, SemaphoreError::OtherMaximum { stored: 3, max: 4 });
-    assert_eq!(in_time(kazoo(2).try_acquire()).await.unwrap_err(), SemaphoreError::OtherMaximum { stored: 3, max: 2 });
+    assert_eq!(
+        with_timeout(kazoo(2).try_acquire()).await.unwrap_err(),
+        SemaphoreError::OtherMaximum { stored: 3, max: 2 }
+    );
     assert_eq!(kazoo(3).leases().await.unwrap().len(), 1);
 
     // Data that is not a number may belong to another program. It is ignored and left unchanged.
     client.set_data("/semaphores/agreed", b"about trains").await.unwrap();
-    let second = in_time(kazoo(2).acquire()).await.unwrap();
-    assert!(in_time(kazoo(2).try_acquire()).await.unwrap().is_none());
+    let second = with_timeout(kazoo(2).acquire()).await.unwrap();
+    assert!(with_timeout(kazoo(2).try_acquire()).await.unwrap().is_none());
     assert_eq!(client.get_data("/semaphores/agreed").await.unwrap().0, "about trains");
     release(vec![lease, second]).await;
 }
@@ -179,33 +184,33 @@ pub async fn a_raised_maximum_admits_waiters_and_a_lowered_one_binds_newcomers(c
         let max = Maximum::Node(Arc::from(max_path.as_str()));
         let mine = Semaphore::new(&one, &path, max.clone()).unwrap().layout(layout);
         let others = Semaphore::new(&two, &path, max).unwrap().layout(layout);
-        assert!(in_time(mine.try_acquire()).await.unwrap().is_none(), "the maximum is not set yet");
+        assert!(with_timeout(mine.try_acquire()).await.unwrap().is_none(), "the maximum is not set yet");
         // Creating the node with a maximum of 1 admits the first waiter.
         let queue = waiter_lock(&one, &path, layout);
         let waiter = mine.clone();
         let waiting = context.spawn(async move { waiter.acquire().await.unwrap() });
         wait_for_waiters(&queue, 1).await;
         two.create(&max_path, encode(1)).await.unwrap();
-        let first = in_time(waiting).await;
+        let first = with_timeout(waiting).await;
 
         // With one lease held, a request for two more waits until the maximum is 3.
         let waiting = context.spawn(async move { mine.acquire_many(2).await.unwrap() });
         two.set_data(&max_path, encode(2)).await.unwrap();
         wait_for_waiters(&queue, 1).await;
         two.set_data(&max_path, encode(3)).await.unwrap();
-        let both = in_time(waiting).await;
+        let both = with_timeout(waiting).await;
 
         // A lowered maximum keeps newcomers out, but the existing leases stay valid.
         two.set_data(&max_path, encode(1)).await.unwrap();
-        in_time(first.release()).await.unwrap();
-        assert!(in_time(others.try_acquire()).await.unwrap().is_none(), "two leases are above the maximum");
+        with_timeout(first.release()).await.unwrap();
+        assert!(with_timeout(others.try_acquire()).await.unwrap().is_none(), "two leases are above the maximum");
         both[0].transaction().set_data(&max_path, encode(1), None).await.unwrap();
         release(both).await;
-        release(vec![in_time(others.acquire()).await.unwrap()]).await;
+        release(vec![with_timeout(others.acquire()).await.unwrap()]).await;
 
         // The maximum must be a four-byte integer.
         two.set_data(&max_path, b"a few more").await.unwrap();
-        let error = in_time(others.acquire()).await.unwrap_err();
+        let error = with_timeout(others.acquire()).await.unwrap_err();
         assert_eq!(error, SemaphoreError::NotACount { path: max_path, length: 10 });
     }
 }
@@ -220,13 +225,13 @@ pub async fn a_server_that_throttles_is_left_with_no_node_of_a_semaphore(context
         .start()
         .unwrap();
     let address = server.address().to_string();
-    let user = context.connect(&address).await;
-    let load = context.connect(&address).await;
+    let client = context.connect(&address).await;
+    let load_client = context.connect(&address).await;
     let should_stop = Arc::new(AtomicBool::new(false));
     // Each task keeps acquiring its own semaphore. Even tasks release their leases, odd ones drop
     // them.
-    let use_semaphore = |number: usize| {
-        let semaphore = Semaphore::new(&user, &format!("/{number}"), 1).unwrap();
+    let spawn_semaphore_user = |number: usize| {
+        let semaphore = Semaphore::new(&client, &format!("/{number}"), 1).unwrap();
         let should_stop = should_stop.clone();
         context.spawn(async move {
             while !should_stop.load(Ordering::Relaxed) {
@@ -240,34 +245,38 @@ pub async fn a_server_that_throttles_is_left_with_no_node_of_a_semaphore(context
             }
         })
     };
-    let users: Vec<_> = (0..10).map(use_semaphore).collect();
+    let tasks: Vec<_> = (0..10).map(spawn_semaphore_user).collect();
 
-    // The load lasts until the server has throttled deletions, however fast the machine is.
+    overload_until_deletions_are_throttled(&load_client, &client).await;
+    should_stop.store(true, Ordering::Relaxed);
+    for running in tasks {
+        with_timeout(running).await;
+    }
+
+    with_timeout(async {
+        // The client must retry the throttled deletions until no node is left.
+        while !client.get_ephemerals("/").await.is_ok_and(|nodes| nodes.is_empty()) {
+            client.sleep(Duration::from_millis(50)).await.unwrap();
+        }
+    })
+    .await;
+    assert_eq!(client.metrics().expired, 0, "no expiry has deleted them");
+}
+
+/// Sends reads through `load_client` until the server has refused ten deletions of `client`.
+async fn overload_until_deletions_are_throttled(load_client: &Client, client: &Client) {
     let refused_deletions = || {
-        let operations = user.metrics().operations;
+        let operations = client.metrics().operations;
         operations.iter().find(|operation| operation.op == OpCode::Delete).map_or(0, |deletions| deletions.errors)
     };
-    in_time(async {
+    with_timeout(async {
         while refused_deletions() < 10 {
-            let reads: Vec<_> = (0..20).map(|_| load.exists("/").send()).collect();
+            let reads: Vec<_> = (0..20).map(|_| load_client.exists("/").send()).collect();
             for read in reads {
                 _ = read.await;
             }
-            load.sleep(Duration::from_millis(3)).await.unwrap();
+            load_client.sleep(Duration::from_millis(3)).await.unwrap();
         }
     })
     .await;
-    should_stop.store(true, Ordering::Relaxed);
-    for running in users {
-        in_time(running).await;
-    }
-
-    in_time(async {
-        // The client must retry the throttled deletions until no node is left.
-        while !user.get_ephemerals("/").await.is_ok_and(|nodes| nodes.is_empty()) {
-            user.sleep(Duration::from_millis(50)).await.unwrap();
-        }
-    })
-    .await;
-    assert_eq!(user.metrics().expired, 0, "no expiry has deleted them");
 }

@@ -1,8 +1,7 @@
 //! Conformance scenarios for [`TimeLease`] and [`MultiTimeLease`], which expire at a wall-clock
 //! time. Each scenario controls that clock.
 //!
-//! `losing_replies` runs a closure once for each write that the closure makes. Run `n`, counted
-//! from 0, loses the reply to write `n`. The closure gets a client, a fresh parent node, and `n`.
+//! `losing_replies` reruns a closure, and each run loses the reply to a different write.
 
 use std::{
     sync::{
@@ -17,7 +16,7 @@ use zk_proto::{
     recipes::{Leased, MultiTimeLease, TimeLease},
 };
 
-use crate::conformance::{TestContext, in_time, losing_replies};
+use crate::conformance::{TestContext, losing_replies, with_timeout};
 
 const HOUR: Duration = Duration::from_secs(3_600);
 
@@ -45,13 +44,12 @@ fn at_hour(hour: u64) -> SystemTime {
     SystemTime::UNIX_EPOCH + Duration::from_secs(1_000_000_000) + HOUR * u32::try_from(hour).unwrap()
 }
 
-/// The result for a caller that now has the lease until `hour`.
-fn obtained(hour: u64) -> Leased {
+fn obtained_until(hour: u64) -> Leased {
     Leased::Obtained { until: at_hour(hour) }
 }
 
 /// The result for a caller that is refused, because `holder` has the lease until `hour`.
-fn held(holder: &str, hour: u64) -> Leased {
+fn held_by_until(holder: &str, hour: u64) -> Leased {
     Leased::Held { holder: holder.into(), until: at_hour(hour) }
 }
 
@@ -60,20 +58,20 @@ pub async fn a_lease_is_held_until_it_expires_and_then_taken_over(context: TestC
     let clock = Clock::default();
     let ours = clock.lease(&client, "us");
     let theirs = clock.lease(&client, "them");
-    assert_eq!(in_time(ours.try_obtain(2 * HOUR)).await.unwrap(), obtained(2));
+    assert_eq!(with_timeout(ours.try_obtain(2 * HOUR)).await.unwrap(), obtained_until(2));
     clock.advance_hours(1);
-    assert_eq!(in_time(theirs.try_obtain(HOUR)).await.unwrap(), held("us", 2));
+    assert_eq!(with_timeout(theirs.try_obtain(HOUR)).await.unwrap(), held_by_until("us", 2));
 
     // The lease is free at this moment, and not before.
     clock.advance_hours(1);
-    assert_eq!(in_time(theirs.try_obtain(HOUR)).await.unwrap(), obtained(3));
-    assert_eq!(in_time(ours.try_obtain(HOUR)).await.unwrap(), held("them", 3));
+    assert_eq!(with_timeout(theirs.try_obtain(HOUR)).await.unwrap(), obtained_until(3));
+    assert_eq!(with_timeout(ours.try_obtain(HOUR)).await.unwrap(), held_by_until("them", 3));
 }
 
 pub async fn a_lease_has_kazoos_format_and_leaves_no_other_node(context: TestContext) {
     let client = context.client().await;
     let clock = Clock::default();
-    assert_eq!(in_time(clock.lease(&client, "host-7").try_obtain(HOUR)).await.unwrap(), obtained(1));
+    assert_eq!(with_timeout(clock.lease(&client, "host-7").try_obtain(HOUR)).await.unwrap(), obtained_until(1));
 
     let (data, stat) = client.get_data("/leases/job/lease_holder").await.unwrap();
     let expected = br#"{"version": 1, "holder": "host-7", "end": "2001-09-09T02:46:40"}"#;
@@ -87,11 +85,11 @@ pub async fn a_lease_has_kazoos_format_and_leaves_no_other_node(context: TestCon
 pub async fn a_lease_that_cannot_be_decoded_is_left_alone(context: TestContext) {
     let client = context.client().await;
     let clock = Clock::default();
-    assert_eq!(in_time(clock.lease(&client, "us").try_obtain(HOUR)).await.unwrap(), obtained(1));
+    assert_eq!(with_timeout(clock.lease(&client, "us").try_obtain(HOUR)).await.unwrap(), obtained_until(1));
     let newer_format = br#"{"version": 2, "holders": ["us"]}"#.as_slice();
     for data in [newer_format, b"", b"us"] {
         client.set_data("/leases/job/lease_holder", data).await.unwrap();
-        assert_eq!(in_time(clock.lease(&client, "us").try_obtain(HOUR)).await.unwrap(), Leased::Unreadable);
+        assert_eq!(with_timeout(clock.lease(&client, "us").try_obtain(HOUR)).await.unwrap(), Leased::Unreadable);
         assert_eq!(client.get_data("/leases/job/lease_holder").await.unwrap().0, data);
     }
 }
@@ -101,13 +99,13 @@ pub async fn a_lease_is_given_up_by_its_holder_only(context: TestContext) {
     let clock = Clock::default();
     let ours = clock.lease(&client, "us");
     let theirs = clock.lease(&client, "them");
-    assert!(!in_time(ours.give_up()).await.unwrap());
-    assert_eq!(in_time(ours.try_obtain(HOUR)).await.unwrap(), obtained(1));
+    assert!(!with_timeout(ours.give_up()).await.unwrap());
+    assert_eq!(with_timeout(ours.try_obtain(HOUR)).await.unwrap(), obtained_until(1));
 
-    assert!(!in_time(theirs.give_up()).await.unwrap());
-    assert_eq!(in_time(theirs.try_obtain(HOUR)).await.unwrap(), held("us", 1));
-    assert!(in_time(ours.give_up()).await.unwrap());
-    assert_eq!(in_time(theirs.try_obtain(HOUR)).await.unwrap(), obtained(1));
+    assert!(!with_timeout(theirs.give_up()).await.unwrap());
+    assert_eq!(with_timeout(theirs.try_obtain(HOUR)).await.unwrap(), held_by_until("us", 1));
+    assert!(with_timeout(ours.give_up()).await.unwrap());
+    assert_eq!(with_timeout(theirs.try_obtain(HOUR)).await.unwrap(), obtained_until(1));
 }
 
 pub async fn of_several_leases_each_holder_gets_the_first_that_is_free(context: TestContext) {
@@ -118,20 +116,20 @@ pub async fn of_several_leases_each_holder_gets_the_first_that_is_free(context: 
         MultiTimeLease::new(&client, "/leases/many", 2, holder, move || clock.now()).unwrap()
     };
     // `try_obtain` returns the index of the obtained lease, and its expiry.
-    assert_eq!(in_time(lease("a").try_obtain(HOUR)).await.unwrap(), Some((0, at_hour(1))));
-    assert_eq!(in_time(lease("b").try_obtain(2 * HOUR)).await.unwrap(), Some((1, at_hour(2))));
-    assert_eq!(in_time(lease("c").try_obtain(HOUR)).await.unwrap(), None);
-    assert_eq!(in_time(lease("b").try_obtain(HOUR)).await.unwrap(), Some((1, at_hour(1))), "renewed");
+    assert_eq!(with_timeout(lease("a").try_obtain(HOUR)).await.unwrap(), Some((0, at_hour(1))));
+    assert_eq!(with_timeout(lease("b").try_obtain(2 * HOUR)).await.unwrap(), Some((1, at_hour(2))));
+    assert_eq!(with_timeout(lease("c").try_obtain(HOUR)).await.unwrap(), None);
+    assert_eq!(with_timeout(lease("b").try_obtain(HOUR)).await.unwrap(), Some((1, at_hour(1))), "renewed");
 
     clock.advance_hours(1);
-    assert_eq!(in_time(lease("c").try_obtain(HOUR)).await.unwrap(), Some((0, at_hour(2))));
+    assert_eq!(with_timeout(lease("c").try_obtain(HOUR)).await.unwrap(), Some((0, at_hour(2))));
 }
 
 pub async fn whichever_reply_is_lost_a_lease_is_obtained(context: TestContext) {
     losing_replies(&context, async |client, path, _| {
         let lease = TimeLease::new(&client, &format!("{path}/lease"), "us", || at_hour(0)).unwrap();
-        assert_eq!(in_time(lease.try_obtain(HOUR)).await.unwrap(), obtained(1));
-        assert!(in_time(lease.give_up()).await.unwrap());
+        assert_eq!(with_timeout(lease.try_obtain(HOUR)).await.unwrap(), obtained_until(1));
+        assert!(with_timeout(lease.give_up()).await.unwrap());
     })
     .await;
 }

@@ -1,7 +1,6 @@
 //! Conformance scenarios for real ensembles whose members crash, pause and restart.
 //!
-//! `in_time` panics if a future takes too long. `wait_for_resume` waits until the client has
-//! reconnected with the same session.
+//! `wait_for_resume` waits until the client has reconnected with the same session.
 
 use std::time::Duration;
 
@@ -13,8 +12,8 @@ use zk_proto::{
 };
 
 use crate::conformance::{
-    EVENT_TIMEOUT, Spawned, TestContext, in_time, is_connected, is_suspended, next_event, wait_for_resume,
-    wait_for_state,
+    EVENT_TIMEOUT, Spawned, TestContext, is_connected, is_suspended, next_event, wait_for_resume, wait_for_state,
+    with_timeout,
 };
 
 /// Returns the member that serves a client.
@@ -28,29 +27,34 @@ async fn connect_to_a_follower(context: &TestContext, ensemble: &Ensemble, timeo
     let leader = ensemble.leader().unwrap();
     loop {
         let client =
-            in_time(context.builder(&ensemble.connect_string()).session_timeout(timeout).connect()).await.unwrap();
+            with_timeout(context.builder(&ensemble.connect_string()).session_timeout(timeout).connect()).await.unwrap();
         if serving_member(&client, ensemble) != leader {
             return client;
         }
-        in_time(client.close()).await;
+        with_timeout(client.close()).await;
     }
 }
 
-/// Creates nodes below `/list` until `/end` exists. Returns the paths of the confirmed creates, and
-/// the number of creates whose outcome is unknown because the connection was lost.
-fn keep_writing(context: &TestContext, client: &Client) -> Spawned<(Vec<String>, usize)> {
+struct Writes {
+    confirmed_paths: Vec<String>,
+    /// The number of creates whose outcome is unknown, because the connection was lost.
+    lost: usize,
+}
+
+/// Creates nodes below `/list` until `/end` exists.
+fn spawn_writer(context: &TestContext, client: &Client) -> Spawned<Writes> {
     let client = client.clone();
     context.spawn(async move {
-        let mut answered = Vec::new();
+        let mut confirmed_paths = Vec::new();
         let mut lost = 0;
         while client.exists("/end").resend().await.unwrap().is_none() {
             match client.create("/list/n-", b"").sequential().await {
-                Ok((path, _)) => answered.push(path),
+                Ok((path, _)) => confirmed_paths.push(path),
                 Err(Error::Lost) => lost += 1,
                 Err(error) => panic!("{error}"),
             }
         }
-        (answered, lost)
+        Writes { confirmed_paths, lost }
     })
 }
 
@@ -64,7 +68,7 @@ pub async fn a_session_moves_on_when_its_server_dies_and_again_when_the_leader_d
     let (_, _, mut data) = client.get_data("/node").watch().await.unwrap();
     let (_, mut absent) = client.exists("/absent").watch().await.unwrap();
     let mut tree = client.add_watch("/node", PersistentRecursive).await.unwrap();
-    let writer = keep_writing(&context, &client);
+    let writer = spawn_writer(&context, &client);
     let mut states = client.states();
 
     // First failure: the client's own server dies.
@@ -80,7 +84,7 @@ pub async fn a_session_moves_on_when_its_server_dies_and_again_when_the_leader_d
     ensemble.server(leader).kill().unwrap();
     wait_for_resume(&mut states).await;
     ensemble.wait_quorum(EVENT_TIMEOUT).unwrap();
-    in_time(client.sync("/")).await.unwrap();
+    with_timeout(client.sync("/")).await.unwrap();
 
     assert_eq!(client.session(), session);
     // A client of a surviving member checks that the ephemeral node and the watches still exist.
@@ -92,17 +96,15 @@ pub async fn a_session_moves_on_when_its_server_dies_and_again_when_the_leader_d
     assert_eq!(next_event(&mut data).await, (NodeDataChanged, "/node".to_string()));
     assert_eq!(next_event(&mut absent).await, (NodeCreated, "/absent".to_string()));
     // Skips the `Resync` events that the reconnects have caused.
-    let mut last = next_event(&mut tree).await;
-    while last != (NodeDataChanged, "/node".to_string()) {
-        last = next_event(&mut tree).await;
-    }
+    while next_event(&mut tree).await != (NodeDataChanged, "/node".to_string()) {}
+
     // Stops the writer. Every confirmed create must exist, and each lost one may.
     other.create("/end", b"").await.unwrap();
-    let (answered, lost) = in_time(writer).await;
+    let Writes { confirmed_paths, lost } = with_timeout(writer).await;
     let names = client.get_children("/list").await.unwrap().0;
-    assert!(answered.iter().all(|path| names.contains(path.strip_prefix("/list/").unwrap())));
-    assert!((answered.len()..=answered.len() + lost).contains(&names.len()));
-    in_time(client.close()).await;
+    assert!(confirmed_paths.iter().all(|path| names.contains(path.strip_prefix("/list/").unwrap())));
+    assert!((confirmed_paths.len()..=confirmed_paths.len() + lost).contains(&names.len()));
+    with_timeout(client.close()).await;
     other.sync("/").await.unwrap();
     assert_eq!(other.exists("/own").await.unwrap(), None);
 }
@@ -120,7 +122,7 @@ pub async fn a_paused_follower_is_left_for_another(context: TestContext) {
     let stuck = client.sync("/").send();
     wait_for_resume(&mut states).await;
 
-    in_time(stuck).await.unwrap();
+    with_timeout(stuck).await.unwrap();
     assert_ne!(serving_member(&client, &ensemble), follower);
     assert_eq!(client.session(), session);
     client.create("/absent", b"").await.unwrap();
@@ -132,7 +134,7 @@ pub async fn sessions_survive_an_ensemble_that_is_down_for_longer_than_the_timeo
     let ensemble = Ensemble::start(3).unwrap();
     let timeout = Duration::from_secs(4);
     let builder = context.builder(&ensemble.connect_string()).session_timeout(timeout).link_timeout(timeout / 10);
-    let client = in_time(builder.connect()).await.unwrap();
+    let client = with_timeout(builder.connect()).await.unwrap();
     let session = client.session();
     client.create("/own", b"").ephemeral().await.unwrap();
     let (_, mut watcher) = client.exists("/own").watch().await.unwrap();
@@ -144,13 +146,13 @@ pub async fn sessions_survive_an_ensemble_that_is_down_for_longer_than_the_timeo
     let State::Suspended { valid_until, .. } = wait_for_state(&mut states, is_suspended).await else { unreachable!() };
     // `valid_until` is a quarter of the timeout before the session could expire, so this sleeps
     // past that expiry. The restarted ensemble gives the session a full timeout again.
-    in_time(client.sleep_until(valid_until + timeout / 2)).await.unwrap();
+    with_timeout(client.sleep_until(valid_until + timeout / 2)).await.unwrap();
     let queued = client.delete("/own").send();
     ensemble.start_again(&[0, 1, 2]).unwrap();
 
     let state = wait_for_state(&mut states, is_connected).await;
     assert!(matches!(state, State::Connected { resumed: true, .. }), "{state:?}");
-    in_time(queued).await.unwrap();
+    with_timeout(queued).await.unwrap();
     assert_eq!(client.session(), session);
     assert_eq!(next_event(&mut watcher).await, (NodeDeleted, "/own".to_string()));
 }
@@ -169,6 +171,6 @@ pub async fn members_without_a_quorum_accept_no_client_and_nothing_is_lost(conte
     let queued = client.create("/queued", b"").send();
     ensemble.start_again(&others[..1]).unwrap();
 
-    assert!(in_time(queued).await.is_ok());
+    assert!(with_timeout(queued).await.is_ok());
     assert_eq!(client.session(), session);
 }

@@ -12,7 +12,7 @@ use zk_proto::{
 
 use crate::{
     TestServer,
-    conformance::{TestContext, in_time},
+    conformance::{TestContext, with_timeout},
     server::Version,
 };
 
@@ -30,12 +30,12 @@ pub async fn detecting_an_old_server_by_a_create_loses_no_request(context: TestC
         let after = client.get_children("/").send();
         let written = client.set_data("/", b"").send();
 
-        in_time(before).await.unwrap();
-        let (path, _) = in_time(created).await.unwrap();
-        let (children, _) = in_time(after).await.unwrap();
+        with_timeout(before).await.unwrap();
+        let (path, _) = with_timeout(created).await.unwrap();
+        let (children, _) = with_timeout(after).await.unwrap();
         assert!(children.iter().any(|child| path.ends_with(child)), "a read shows what was written before it");
-        in_time(written).await.unwrap();
-        in_time(client.close()).await;
+        with_timeout(written).await.unwrap();
+        with_timeout(client.close()).await;
     }
 }
 
@@ -47,8 +47,8 @@ pub async fn detecting_an_old_server_by_a_watch_removal_loses_no_request(context
         // This sends `removeWatches`, which a server before 3.5 does not support.
         drop(watcher);
 
-        assert!(in_time(client.exists("/").send()).await.unwrap().is_some());
-        in_time(client.close()).await;
+        assert!(with_timeout(client.exists("/").send()).await.unwrap().is_some());
+        with_timeout(client.close()).await;
     }
 }
 
@@ -64,17 +64,17 @@ pub async fn a_tree_is_followed_though_events_do_not_name_the_node(context: Test
     client.create("/a", b"").await.unwrap();
     client.create("/a/b", b"").await.unwrap();
     let cache = TreeCache::new(&client, "/a").unwrap();
-    let mut view = in_time(cache.synced()).await.unwrap();
+    let mut view = with_timeout(cache.synced()).await.unwrap();
     assert_eq!(view.len(), 2);
 
     client.delete("/a/b").await.unwrap();
     while view.get("/a/b").is_some() {
-        view = in_time(cache.changed(&view)).await.unwrap();
+        view = with_timeout(cache.changed(&view)).await.unwrap();
     }
     client.create("/a/c", b"").await.unwrap();
     while view.get("/a/c").is_none() {
         assert!(view.get("/a").is_some(), "only its child was deleted");
-        view = in_time(cache.changed(&view)).await.unwrap();
+        view = with_timeout(cache.changed(&view)).await.unwrap();
     }
 
     // The client itself refuses a recursive watch on this server.

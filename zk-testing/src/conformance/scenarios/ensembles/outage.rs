@@ -8,8 +8,8 @@ use zk_proto::session::{
 };
 
 use crate::conformance::{
-    TestContext, in_time, is_connected, is_suspended, next_event, received_events, scenarios::reconnect::Watches,
-    wait_for_state, wait_until,
+    TestContext, events_so_far, is_connected, is_suspended, next_event, scenarios::reconnect::Watches, wait_for_state,
+    wait_until, with_timeout,
 };
 
 pub async fn a_session_with_its_watches_survives_a_restarted_server(context: TestContext) {
@@ -38,7 +38,7 @@ pub async fn a_session_with_its_watches_survives_a_restarted_server(context: Tes
     assert_eq!(client.get_ephemerals("/").await.unwrap(), ["/own"]);
     // `Resync` tells a persistent watcher that it may have missed events while disconnected.
     assert_eq!(next_event(&mut watches.persistent).await, (Resync, "/kept".to_string()));
-    assert_eq!(next_event(&mut watches.tree).await, (Resync, "/tree".to_string()));
+    assert_eq!(next_event(&mut watches.recursive).await, (Resync, "/tree".to_string()));
     let other = context.connect(&server.connect_string()).await;
     watches.assert_all_fire(&other).await;
 }
@@ -46,7 +46,8 @@ pub async fn a_session_with_its_watches_survives_a_restarted_server(context: Tes
 pub async fn a_paused_server_is_noticed_and_its_session_continues(context: TestContext) {
     let server = context.server();
     let timeout = Duration::from_secs(4);
-    let client = in_time(context.builder(&server.connect_string()).session_timeout(timeout).connect()).await.unwrap();
+    let client =
+        with_timeout(context.builder(&server.connect_string()).session_timeout(timeout).connect()).await.unwrap();
     let session = client.session();
     client.create("/own", b"").ephemeral().await.unwrap();
     let mut states = client.states();
@@ -77,7 +78,7 @@ pub async fn a_hundred_thousand_watches_survive_a_restart(context: TestContext) 
         let paths = (start..start + 10_000).map(long_path);
         let pending: Vec<_> = paths.map(|path| client.exists(&path).watch().send()).collect();
         for pending in pending {
-            watchers.push(in_time(pending).await.unwrap().1);
+            watchers.push(with_timeout(pending).await.unwrap().1);
         }
     }
     let has_all_watches = || server.monitored("zk_watch_count") == WATCH_COUNT as i64;
@@ -89,17 +90,17 @@ pub async fn a_hundred_thousand_watches_survive_a_restart(context: TestContext) 
     server.start_again();
     wait_for_state(&mut states, is_connected).await;
     // The client restores its watches before it sends any request, so this waits for all of them.
-    in_time(client.sync("/")).await.unwrap();
+    with_timeout(client.sync("/")).await.unwrap();
 
     assert!(has_all_watches());
     let fired = [0, 1, 1_234, WATCH_COUNT / 2, WATCH_COUNT - 2, WATCH_COUNT - 1];
     for number in fired {
         let path = long_path(number);
         client.create(&path, b"").await.unwrap();
-        assert_eq!(received_events(&mut watchers[number]), [(NodeCreated, path)]);
+        assert_eq!(events_so_far(&mut watchers[number]), [(NodeCreated, path)]);
     }
     assert_eq!(
-        watchers.iter_mut().map(|watcher| received_events(watcher).len()).sum::<usize>(),
+        watchers.iter_mut().map(|watcher| events_so_far(watcher).len()).sum::<usize>(),
         0,
         "no other watch fired"
     );

@@ -1,20 +1,18 @@
 //! Conformance scenarios for read-only mode, in which a server without a quorum serves only clients
 //! that allow it.
-//!
-//! `in_time` awaits a future, and panics if that takes too long.
 
 use std::time::Duration;
 
 use zk_proto::{
-    client::Error,
+    client::{Client, Error},
     code::ErrorCode,
     session::{State, WatchedEventKind::NodeDataChanged},
 };
 
 use crate::{
     conformance::{
-        EVENT_TIMEOUT, TestContext, error_code, in_time, is_connected, is_suspended, next_event, received_events,
-        wait_for_resume, wait_for_state,
+        EVENT_TIMEOUT, TestContext, error_code, events_so_far, is_connected, is_suspended, next_event, wait_for_resume,
+        wait_for_state, with_timeout,
     },
     ensemble::{Builder, Ensemble, Mode},
     server::ReadOnly,
@@ -38,7 +36,7 @@ pub async fn readers_are_served_by_a_minority_and_move_when_there_is_a_quorum_ag
     kill_all_but_one(&ensemble);
 
     let servers = ensemble.connect_string();
-    let reader = in_time(context.builder(&servers).read_only().connect()).await.unwrap();
+    let reader = with_timeout(context.builder(&servers).read_only().connect()).await.unwrap();
     assert!(matches!(reader.state(), State::Connected { read_only: true, .. }), "{:?}", reader.state());
     let (data, stat, mut watcher) = reader.get_data("/node").watch().await.unwrap();
     assert_eq!(data, "data");
@@ -50,22 +48,11 @@ pub async fn readers_are_served_by_a_minority_and_move_when_there_is_a_quorum_ag
     assert_eq!(error_code(reader.sync("/").await), ErrorCode::NotReadOnly);
     assert_eq!(error_code(reader.multi().delete("/node", None).await), ErrorCode::NotReadOnly);
     assert_eq!(reader.exists("/node").await.unwrap(), Some(stat));
-    // A read-only server may refuse a write before it answers earlier reads. The client must accept
-    // these out-of-order replies without disconnecting.
-    let lost = reader.metrics().links_lost;
-    for _ in 0..200 {
-        let before = reader.get_data("/node").send();
-        let refused = reader.set_data("/node", b"").send();
-        let after = reader.exists("/node").send();
-        in_time(before).await.unwrap();
-        assert_eq!(error_code(in_time(refused).await), ErrorCode::NotReadOnly);
-        in_time(after).await.unwrap();
-    }
-    assert_eq!(reader.metrics().links_lost, lost);
+    assert_pipelined_refusals_cause_no_disconnect(&reader).await;
 
     // A client without `read_only` cannot connect, so its requests stay queued.
     let writer_builder = context.builder(&servers).connect_timeout(Duration::from_millis(500));
-    let error = in_time(writer_builder.connect()).await.unwrap_err();
+    let error = with_timeout(writer_builder.connect()).await.unwrap_err();
     assert!(matches!(error, Error::Connect(_)), "{error:?}");
     let lazy_writer = context.builder(&servers).connect_lazy();
     let queued = lazy_writer.create("/new", b"").send();
@@ -74,9 +61,24 @@ pub async fn readers_are_served_by_a_minority_and_move_when_there_is_a_quorum_ag
     let mut states = reader.states();
     ensemble.start_again(&[1]).unwrap();
     wait_for_state(&mut states, |state| matches!(state, State::Connected { read_only: false, .. })).await;
-    in_time(queued).await.unwrap();
-    in_time(reader.set_data("/node", b"writable")).await.unwrap();
+    with_timeout(queued).await.unwrap();
+    with_timeout(reader.set_data("/node", b"writable")).await.unwrap();
     assert_eq!(next_event(&mut watcher).await, (NodeDataChanged, "/node".to_string()));
+}
+
+/// A read-only server may refuse a write before it answers earlier reads. The client must accept
+/// these out-of-order replies without disconnecting.
+async fn assert_pipelined_refusals_cause_no_disconnect(reader: &Client) {
+    let disconnects_before = reader.metrics().links_lost;
+    for _ in 0..200 {
+        let before = reader.get_data("/node").send();
+        let refused = reader.set_data("/node", b"").send();
+        let after = reader.exists("/node").send();
+        with_timeout(before).await.unwrap();
+        assert_eq!(error_code(with_timeout(refused).await), ErrorCode::NotReadOnly);
+        with_timeout(after).await.unwrap();
+    }
+    assert_eq!(reader.metrics().links_lost, disconnects_before);
 }
 
 /// A session that the quorum created survives, although a read-only server refuses to resume it.
@@ -84,7 +86,7 @@ pub async fn a_session_of_the_quorum_is_kept_while_readers_are_served_elsewhere(
     let ensemble = Builder::new().read_only().property("localSessionsEnabled", "false").start_ensemble(3).unwrap();
     let timeout = Duration::from_secs(60);
     let builder = context.builder(&ensemble.connect_string()).read_only().session_timeout(timeout);
-    let client = in_time(builder.connect()).await.unwrap();
+    let client = with_timeout(builder.connect()).await.unwrap();
     let session = client.session();
     client.create("/own", b"").ephemeral().await.unwrap();
     let (_, mut watcher) = client.exists("/own").watch().await.unwrap();
@@ -94,7 +96,7 @@ pub async fn a_session_of_the_quorum_is_kept_while_readers_are_served_elsewhere(
     // shows. `client` must not take that refusal for an expiry.
     kill_all_but_one(&ensemble);
     let refused = context.builder(&ensemble.server(SURVIVOR).connect_string()).read_only();
-    let error = in_time(refused.connect_timeout(Duration::from_millis(500)).connect()).await.unwrap_err();
+    let error = with_timeout(refused.connect_timeout(Duration::from_millis(500)).connect()).await.unwrap_err();
     let Error::Connect(failure) = &error else { panic!("{error:?}") };
     let cause = failure.servers[0].1.as_deref().unwrap_or_default();
     assert!(cause.contains("read-only"), "{error}");
@@ -103,17 +105,17 @@ pub async fn a_session_of_the_quorum_is_kept_while_readers_are_served_elsewhere(
 
     assert_eq!(client.session(), session);
     assert!(client.exists("/own").await.unwrap().is_some());
-    assert_eq!(received_events(&mut watcher), []);
+    assert_eq!(events_so_far(&mut watcher), []);
 }
 
 /// A client on a read-only server moves to a writable one, once the other members form a quorum.
 pub async fn the_search_for_a_writable_server_finds_it_beside_the_present_one(context: TestContext) {
     let ensemble = Builder::new().read_only().start_ensemble(3).unwrap();
     kill_all_but_one(&ensemble);
-    let client = in_time(context.builder(&ensemble.connect_string()).read_only().connect()).await.unwrap();
+    let client = with_timeout(context.builder(&ensemble.connect_string()).read_only().connect()).await.unwrap();
     assert_eq!(client.server().unwrap().port, ensemble.server(SURVIVOR).port());
     let mut states = client.states();
-    assert!(is_connected(&in_time(states.next()).await.unwrap()));
+    assert!(is_connected(&with_timeout(states.next()).await.unwrap()));
 
     // The two others form a quorum, while the client's server is paused, and so kept from joining
     // it.
@@ -123,7 +125,7 @@ pub async fn the_search_for_a_writable_server_finds_it_beside_the_present_one(co
     wait_for_state(&mut states, |state| matches!(state, State::Connected { read_only: false, .. })).await;
 
     assert_ne!(client.server().unwrap().port, ensemble.server(SURVIVOR).port());
-    in_time(client.create("/own", b"").ephemeral()).await.unwrap();
+    with_timeout(client.create("/own", b"").ephemeral()).await.unwrap();
     ensemble.server(SURVIVOR).resume().unwrap();
     ensemble.server(SURVIVOR).wait_mode(Mode::Follower, EVENT_TIMEOUT).unwrap();
 }
@@ -136,7 +138,7 @@ pub async fn a_server_cut_off_from_its_quorum_serves_readers_only(context: TestC
     // The switch disconnects `writer`. Waits for that, so that its next write is queued, not lost.
     wait_for_state(&mut states, is_suspended).await;
 
-    let reader = in_time(context.builder(&server.connect_string()).read_only().connect()).await.unwrap();
+    let reader = with_timeout(context.builder(&server.connect_string()).read_only().connect()).await.unwrap();
     assert!(matches!(reader.state(), State::Connected { read_only: true, .. }), "{:?}", reader.state());
     assert_eq!(reader.get_data("/node").await.unwrap().0, "data");
     assert_eq!(error_code(reader.set_data("/node", b"").await), ErrorCode::NotReadOnly);
@@ -148,7 +150,7 @@ pub async fn a_server_cut_off_from_its_quorum_serves_readers_only(context: TestC
     let mut states = reader.states();
     server.set_read_only(None);
 
-    in_time(queued).await.unwrap();
+    with_timeout(queued).await.unwrap();
     wait_for_state(&mut states, |state| matches!(state, State::Connected { read_only: false, .. })).await;
-    in_time(reader.create("/new", b"")).await.unwrap();
+    with_timeout(reader.create("/new", b"")).await.unwrap();
 }

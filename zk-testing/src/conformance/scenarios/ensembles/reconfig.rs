@@ -4,6 +4,7 @@ use std::collections::BTreeSet;
 
 use zk_proto::{
     AuthInfo, Zxid,
+    client::Client,
     code::ErrorCode,
     path::CONFIG_NODE,
     request::GetConfig,
@@ -12,20 +13,20 @@ use zk_proto::{
 
 use crate::{
     conformance::{
-        TestContext, error_code, in_time, next_event, received_events, servers::own_server::SUPER_DIGEST,
-        wait_for_resume, wait_until,
+        TestContext, error_code, events_so_far, next_event, servers::own_server::SUPER_DIGEST, wait_for_resume,
+        wait_until, with_timeout,
     },
     ensemble::{Builder, Ensemble},
 };
 
 /// Starts three servers that the user `super`, with the password `test`, may reconfigure.
-fn reconfigurable() -> Ensemble {
+fn start_reconfigurable_ensemble() -> Ensemble {
     let builder = Builder::new().super_digest(SUPER_DIGEST).property("reconfigEnabled", "true");
     builder.start_ensemble(3).unwrap()
 }
 
 pub async fn a_removed_member_disappears_from_the_configuration(context: TestContext) {
-    let ensemble = reconfigurable();
+    let ensemble = start_reconfigurable_ensemble();
     // The chroot must not affect the path of the configuration node.
     let client = context.connect(&format!("{}/below", ensemble.connect_string())).await;
     let (config, stat, mut watcher) = client.get_config().watch().await.unwrap();
@@ -33,24 +34,23 @@ pub async fn a_removed_member_disappears_from_the_configuration(context: TestCon
     assert_eq!(config.lines().filter(|line| line.starts_with("server.")).count(), 3, "{config}");
     assert_eq!(stat.data_length as usize, config.len());
     assert_eq!(error_code(client.reconfig().leaving("3").await), ErrorCode::NoAuth);
-    assert_eq!(received_events(&mut watcher), []);
+    assert_eq!(events_so_far(&mut watcher), []);
 
     // The member that leaves is neither the leader nor the server of this client, which would have
     // to reconnect.
     let leader = ensemble.leader().unwrap();
-    let own = ensemble.servers().iter().position(|server| server.port() == client.server().unwrap().port).unwrap();
-    let leaving = (0..3).find(|index| ![leader, own].contains(index)).unwrap();
-    in_time(client.add_auth(AuthInfo::digest("super", "test"))).await.unwrap();
+    let serving = ensemble.servers().iter().position(|server| server.port() == client.server().unwrap().port).unwrap();
+    let leaving = (0..3).find(|index| ![leader, serving].contains(index)).unwrap();
+    with_timeout(client.add_auth(AuthInfo::digest("super", "test"))).await.unwrap();
     // A change that is based on an outdated version of the configuration is refused.
     let stale = client.reconfig().leaving("1").from_config(Zxid(1)).await;
     assert_eq!(error_code(stale), ErrorCode::BadVersion);
-    // Server ids count from 1, and indexes from 0.
-    let number = (leaving + 1).to_string();
-    let (changed, _) = in_time(client.reconfig().leaving(&number)).await.unwrap();
+    let leaving_id = server_id(leaving);
+    let (changed, _) = with_timeout(client.reconfig().leaving(&leaving_id)).await.unwrap();
 
     assert_eq!(next_event(&mut watcher).await, (NodeDataChanged, CONFIG_NODE.to_string()));
     let changed = String::from_utf8(changed.to_vec()).unwrap();
-    assert!(!changed.contains(&format!("server.{number}=")), "{changed}");
+    assert!(!changed.contains(&format!("server.{leaving_id}=")), "{changed}");
     assert_eq!(changed.lines().filter(|line| line.starts_with("server.")).count(), 2, "{changed}");
     let read = client.request(GetConfig).await.unwrap();
     assert_eq!(read.data.as_deref(), Some(changed.as_bytes()));
@@ -90,17 +90,26 @@ pub async fn a_local_session_survives_a_move_and_its_client_follows_the_members(
     }
     assert_eq!(client.session(), session);
 
-    // A client that was given one follower learns of all members, and of that follower's removal.
-    let leaving = (leader + 1) % 3;
+    let follower = (leader + 1) % 3;
+    assert_client_tracks_members(&context, &ensemble, &admin, follower).await;
+}
+
+/// A client that is given only the member `leaving` learns of all members, and of its removal.
+async fn assert_client_tracks_members(context: &TestContext, ensemble: &Ensemble, admin: &Client, leaving: usize) {
     let tracking_client = context.connect(&ensemble.server(leaving).connect_string()).await;
     tracking_client.follow_ensemble().await.unwrap();
     let ports = || tracking_client.servers().iter().map(|server| server.port).collect::<BTreeSet<_>>();
     let mut members: BTreeSet<_> = ensemble.servers().iter().map(|server| server.port()).collect();
     assert_eq!(ports(), members);
-    in_time(admin.reconfig().leaving(&(leaving + 1).to_string())).await.unwrap();
+    with_timeout(admin.reconfig().leaving(&server_id(leaving))).await.unwrap();
     members.remove(&ensemble.server(leaving).port());
     wait_until(|| ports() == members).await;
     ensemble.server(leaving).kill().unwrap();
     // The client's local session ends with that server. Waits until it has a new one elsewhere.
-    while in_time(tracking_client.exists("/")).await.is_err() {}
+    while with_timeout(tracking_client.exists("/")).await.is_err() {}
+}
+
+/// Server ids count from 1, and indexes from 0.
+fn server_id(index: usize) -> String {
+    (index + 1).to_string()
 }

@@ -2,10 +2,10 @@
 
 use zk_proto::recipes::{Group, GroupEvent, GroupEvents};
 
-use crate::conformance::{TestContext, in_time};
+use crate::conformance::{TestContext, with_timeout};
 
 async fn next_event(events: &mut GroupEvents) -> GroupEvent {
-    in_time(events.next()).await.expect("the client is still open")
+    with_timeout(events.next()).await.expect("the client is still open")
 }
 
 pub async fn members_see_others_join_change_and_leave(context: TestContext) {
@@ -25,7 +25,7 @@ pub async fn members_see_others_join_change_and_leave(context: TestContext) {
     };
     assert_eq!(&*joined.id, "ann");
     assert_eq!(&*joined.payload, &b"one"[..]);
-    assert_eq!(joined.joined, Some(in_time(ann.joined()).await.unwrap().created));
+    assert_eq!(joined.joined, Some(with_timeout(ann.joined()).await.unwrap().created));
 
     ann.set_payload(b"two");
     match next_event(&mut events).await {
@@ -36,7 +36,7 @@ pub async fn members_see_others_join_change_and_leave(context: TestContext) {
         other => panic!("{other:?}"),
     }
 
-    in_time(ann.leave()).await.unwrap();
+    with_timeout(ann.leave()).await.unwrap();
     match next_event(&mut events).await {
         GroupEvent::Left(member) => assert_eq!(member.id, "ann"),
         other => panic!("{other:?}"),

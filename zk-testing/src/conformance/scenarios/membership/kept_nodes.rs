@@ -17,18 +17,18 @@ use zk_proto::{
 };
 
 use crate::{
-    conformance::{TestContext, child_names, follow_until, in_time, next_event, pause, received_events},
+    conformance::{TestContext, child_names, events_so_far, next_event, pause, wait_for_snapshot, with_timeout},
     ensemble::Direction,
 };
 
 /// Waits until a kept node exists.
 async fn wait_until_present(kept: &Kept) -> Presence {
-    in_time(kept.established()).await.unwrap()
+    with_timeout(kept.established()).await.unwrap()
 }
 
 /// Waits until the state meets a condition.
 async fn wait_for_kept_state(kept: &Kept, is_met: impl Fn(&KeptState) -> bool) -> KeptState {
-    follow_until(kept.state(), async |state| kept.changed(state).await, is_met).await
+    wait_for_snapshot(kept.state(), async |state| kept.changed(state).await, is_met).await
 }
 
 /// Waits until a new node with the latest data has replaced the one created at zxid `before`.
@@ -59,7 +59,7 @@ pub async fn a_kept_node_has_its_data_until_it_is_removed(context: TestContext) 
     assert_eq!(wait_until_present(&kept).await.created, presence.created);
     assert_eq!(other.get_data("/up/here/node").await.unwrap().0, "two");
 
-    in_time(kept.remove()).await.unwrap();
+    with_timeout(kept.remove()).await.unwrap();
     assert_eq!(child_names(&other, "/up/here").await, [""; 0]);
 }
 
@@ -77,16 +77,16 @@ pub async fn dropping_a_kept_node_before_its_number_is_known_deletes_no_other_no
         // The server applies both creates, but the client does not yet learn which node is whose.
         line.proxy.black_hole(Direction::ToClient);
         let dropped = keep();
-        in_time(wait_for_child_count(1)).await;
+        with_timeout(wait_for_child_count(1)).await;
         let kept = keep();
-        in_time(wait_for_child_count(2)).await;
+        with_timeout(wait_for_child_count(2)).await;
         drop(dropped);
         line.proxy.allow().unwrap();
 
         let before = wait_until_present(&kept).await;
-        in_time(wait_for_child_count(1)).await;
+        with_timeout(wait_for_child_count(1)).await;
         assert_eq!(child_names(&other, "/beside").await, [before.path.strip_prefix("/beside/").unwrap()]);
-        in_time(kept.remove()).await.unwrap();
+        with_timeout(kept.remove()).await.unwrap();
         assert_eq!(child_names(&other, "/beside").await, [""; 0]);
     }
 }
@@ -124,13 +124,13 @@ pub async fn a_process_that_resumes_a_session_adopts_its_kept_node(context: Test
     let credentials = first.detach().unwrap();
     wait_for_kept_state(&kept, |state| *state == KeptState::Ended).await;
 
-    let second = in_time(context.builder(&context.servers()).resume(credentials).connect()).await.unwrap();
+    let second = with_timeout(context.builder(&context.servers()).resume(credentials).connect()).await.unwrap();
     let kept = KeptNode::new(&second, "/adopted/node").unwrap().data(b"same").keep();
 
     assert_eq!(wait_until_present(&kept).await.created, before.created);
-    in_time(other.sync("/")).await.unwrap();
-    assert_eq!(received_events(&mut changes), [], "no watch has fired");
-    in_time(kept.remove()).await.unwrap();
+    with_timeout(other.sync("/")).await.unwrap();
+    assert_eq!(events_so_far(&mut changes), [], "no watch has fired");
+    with_timeout(kept.remove()).await.unwrap();
     assert_eq!(next_event(&mut changes).await, (WatchedEventKind::NodeDeleted, "/adopted/node".to_string()));
 }
 
@@ -142,21 +142,21 @@ pub async fn a_node_of_another_session_is_awaited_replaced_or_an_error(context: 
 
     // `OnForeign::Fail` reports the other session's node as an error.
     let refused = builder.clone().on_foreign(OnForeign::Fail).keep();
-    assert_eq!(in_time(refused.established()).await.unwrap_err().code(), Some(ErrorCode::NodeExists));
+    assert_eq!(with_timeout(refused.established()).await.unwrap_err().code(), Some(ErrorCode::NodeExists));
     drop(refused);
 
     // By default, the recipe waits until the other session's node is deleted.
     let waiting = builder.clone().keep();
     let blocked = KeptState::Blocked { owner: owner.session().unwrap() };
     wait_for_kept_state(&waiting, |state| *state == blocked).await;
-    in_time(owner.set_data("/taken", b"still theirs")).await.unwrap();
-    in_time(waiting.remove()).await.unwrap();
+    with_timeout(owner.set_data("/taken", b"still theirs")).await.unwrap();
+    with_timeout(waiting.remove()).await.unwrap();
     assert_eq!(owner.get_data("/taken").await.unwrap().0, "still theirs", "a waiting client must not delete it");
 
     let waiting = builder.clone().keep();
     wait_for_kept_state(&waiting, |state| *state == blocked).await;
     // The node ends with its owner's session.
-    in_time(owner.close()).await;
+    with_timeout(owner.close()).await;
     wait_until_present(&waiting).await;
     assert_eq!(client.get_data("/taken").await.unwrap().0, "ours");
 
@@ -176,16 +176,16 @@ pub async fn a_refused_creation_is_a_failure_until_a_retry_succeeds(context: Tes
     owner.set_acl("/closed", &no_creation).await.unwrap();
 
     let kept = KeptNode::new(&client, "/closed/node").unwrap().keep();
-    assert_eq!(in_time(kept.established()).await.unwrap_err().code(), Some(ErrorCode::NoAuth));
+    assert_eq!(with_timeout(kept.established()).await.unwrap_err().code(), Some(ErrorCode::NoAuth));
     owner.set_acl("/closed", &Acl::open()).await.unwrap();
     let mut state = kept.state();
     while !matches!(state, KeptState::Present(_)) {
-        state = in_time(kept.changed(&state)).await;
+        state = with_timeout(kept.changed(&state)).await;
     }
 
     // With `require_parent`, a missing parent is a failure too. Here the caller asks for the retry.
     let orphan = KeptNode::new(&client, "/nowhere/node").unwrap().require_parent().keep();
-    assert_eq!(in_time(orphan.established()).await.unwrap_err().code(), Some(ErrorCode::NoNode));
+    assert_eq!(with_timeout(orphan.established()).await.unwrap_err().code(), Some(ErrorCode::NoNode));
     owner.create("/nowhere", b"").await.unwrap();
     orphan.retry();
     wait_until_present(&orphan).await;
@@ -199,10 +199,10 @@ pub async fn a_kept_node_does_not_delay_the_end_of_its_client(context: TestConte
     let kept = KeptNode::new(&client, "/end").unwrap().keep();
     wait_until_present(&kept).await;
 
-    in_time(client.close()).await;
+    with_timeout(client.close()).await;
     wait_for_kept_state(&kept, |state| *state == KeptState::Ended).await;
-    assert!(in_time(kept.remove()).await.is_err());
-    in_time(other.sync("/")).await.unwrap();
+    assert!(with_timeout(kept.remove()).await.is_err());
+    with_timeout(other.sync("/")).await.unwrap();
     assert_eq!(other.exists("/end").await.unwrap(), None);
 }
 
@@ -223,19 +223,19 @@ pub async fn a_kept_node_with_a_ttl_is_refreshed_before_it_expires(context: Test
         }
     };
     // Waits for two refreshes.
-    in_time(wait_for_touch_version_above(1)).await;
-    assert_eq!(received_events(&mut parent), [], "the node does not change");
+    with_timeout(wait_for_touch_version_above(1)).await;
+    assert_eq!(events_so_far(&mut parent), [], "the node does not change");
     let are_child_events = |events: Vec<(WatchedEventKind, String)>| {
         events.iter().all(|(kind, _)| *kind == WatchedEventKind::NodeChildrenChanged)
     };
-    assert!(are_child_events(received_events(&mut node)));
+    assert!(are_child_events(events_so_far(&mut node)));
 
     // Without `touch`, the server may delete the node too. The recipe must create `touch` again,
     // and keep refreshing it.
     other.delete("/ttl/node/touch").await.unwrap();
-    in_time(wait_for_touch_version_above(0)).await;
+    with_timeout(wait_for_touch_version_above(0)).await;
 
-    in_time(kept.remove()).await.unwrap();
-    in_time(other.sync("/")).await.unwrap();
+    with_timeout(kept.remove()).await.unwrap();
+    with_timeout(other.sync("/")).await.unwrap();
     assert_eq!(child_names(&other, "/ttl").await, [""; 0]);
 }

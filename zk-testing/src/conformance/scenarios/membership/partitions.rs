@@ -14,7 +14,7 @@ use zk_proto::{
     record::Acl,
 };
 
-use crate::conformance::{TestContext, follow_until, in_time, poll_once};
+use crate::conformance::{TestContext, poll_once, wait_for_snapshot, with_timeout};
 
 const PATH: &str = "/shared";
 const PARTITIONS: [&str; 5] = ["p0", "p1", "p2", "p3", "p4"];
@@ -30,7 +30,7 @@ fn join(client: &Client, id: &str) -> Share {
 
 /// Waits until a share meets a condition.
 async fn wait_for_share(share: &Share, is_met: impl Fn(&ShareState) -> bool) -> ShareState {
-    follow_until(share.state(), async |state| share.changed(state).await.unwrap(), is_met).await
+    wait_for_snapshot(share.state(), async |state| share.changed(state).await.unwrap(), is_met).await
 }
 
 async fn wait_for_members(share: &Share, ids: &[&str]) {
@@ -38,10 +38,10 @@ async fn wait_for_members(share: &Share, ids: &[&str]) {
 }
 
 /// Takes partitions until the member has all that it is assigned.
-async fn take_all(share: &Share, mut owned: Vec<Partition>) -> Vec<Partition> {
+async fn take_assigned(share: &Share, mut owned: Vec<Partition>) -> Vec<Partition> {
     let assigned = share.state().due;
     while owned.len() < assigned.len() {
-        owned.push(in_time(share.next()).await.unwrap());
+        owned.push(with_timeout(share.next()).await.unwrap());
     }
     owned.sort_by(|one, other| one.name().cmp(other.name()));
     assert!(owned.iter().map(Partition::name).eq(assigned.iter().map(|name| &**name)));
@@ -49,13 +49,13 @@ async fn take_all(share: &Share, mut owned: Vec<Partition>) -> Vec<Partition> {
 }
 
 /// Releases the partitions that are assigned to other members now, and returns the rest.
-async fn release_surplus(share: &Share, owned: Vec<Partition>) -> Vec<Partition> {
+async fn release_revoked(share: &Share, owned: Vec<Partition>) -> Vec<Partition> {
     let assigned = share.state().due;
     let (kept, revoked): (Vec<_>, Vec<_>) =
         owned.into_iter().partition(|partition| assigned.iter().any(|name| **name == *partition.name()));
     for partition in revoked {
-        assert_eq!(in_time(partition.ended()).await, PartitionEnd::Reassigned);
-        in_time(partition.release()).await.unwrap();
+        assert_eq!(with_timeout(partition.ended()).await, PartitionEnd::Reassigned);
+        with_timeout(partition.release()).await.unwrap();
     }
     kept
 }
@@ -63,7 +63,7 @@ async fn release_surplus(share: &Share, owned: Vec<Partition>) -> Vec<Partition>
 /// Waits until `count` members hold or wait for the lock of a partition.
 async fn wait_for_contenders(client: &Client, partition: &str, count: usize) {
     let lock = Lock::new(client, &format!("{PATH}/locks/{partition}")).unwrap();
-    while in_time(lock.contenders()).await.unwrap().len() != count {}
+    while with_timeout(lock.contenders()).await.unwrap().len() != count {}
 }
 
 pub async fn partitions_are_divided_among_all_and_reassigned_as_members_change(context: TestContext) {
@@ -71,31 +71,31 @@ pub async fn partitions_are_divided_among_all_and_reassigned_as_members_change(c
     let two = context.client().await;
     let ann = join(&one, "ann");
     wait_for_members(&ann, &["ann"]).await;
-    let owned = take_all(&ann, Vec::new()).await;
-    assert_eq!(owned.len(), 5);
+    let owned_by_ann = take_assigned(&ann, Vec::new()).await;
+    assert_eq!(owned_by_ann.len(), 5);
 
     let bob = join(&two, "bob");
     wait_for_members(&ann, &["ann", "bob"]).await;
     wait_for_members(&bob, &["ann", "bob"]).await;
-    let owned = release_surplus(&ann, owned).await;
-    let owned_by_bob = take_all(&bob, Vec::new()).await;
+    let owned_by_ann = release_revoked(&ann, owned_by_ann).await;
+    let owned_by_bob = take_assigned(&bob, Vec::new()).await;
     assert!(
-        owned.len().abs_diff(owned_by_bob.len()) == 1 && owned.len() + owned_by_bob.len() == 5,
+        owned_by_ann.len().abs_diff(owned_by_bob.len()) == 1 && owned_by_ann.len() + owned_by_bob.len() == 5,
         "{} of 5",
-        owned.len()
+        owned_by_ann.len()
     );
-    assert!(owned.iter().all(|partition| owned_by_bob.iter().all(|other| other.name() != partition.name())));
+    assert!(owned_by_ann.iter().all(|partition| owned_by_bob.iter().all(|other| other.name() != partition.name())));
 
     // Bob leaves, but still holds his locks. Ann queues for them, and gets them when he drops them.
-    in_time(bob.leave()).await.unwrap();
+    with_timeout(bob.leave()).await.unwrap();
     wait_for_members(&ann, &["ann"]).await;
     for partition in &owned_by_bob {
-        assert_eq!(in_time(partition.ended()).await, PartitionEnd::Left);
+        assert_eq!(with_timeout(partition.ended()).await, PartitionEnd::Left);
         wait_for_contenders(&one, partition.name(), 2).await;
     }
     assert!(poll_once(ann.next()).is_pending(), "nothing was released yet");
     drop(owned_by_bob);
-    assert_eq!(take_all(&ann, owned).await.len(), 5);
+    assert_eq!(take_assigned(&ann, owned_by_ann).await.len(), 5);
 }
 
 pub async fn a_partition_is_reassigned_only_after_its_release(context: TestContext) {
@@ -103,21 +103,21 @@ pub async fn a_partition_is_reassigned_only_after_its_release(context: TestConte
     let two = context.client().await;
     let ann = join(&one, "ann");
     wait_for_members(&ann, &["ann"]).await;
-    let owned = take_all(&ann, Vec::new()).await;
+    let owned = take_assigned(&ann, Vec::new()).await;
 
     let bob = join(&two, "bob");
     wait_for_members(&bob, &["ann", "bob"]).await;
     // Bob queues for the locks of his partitions. Ann is told to give them up, but still holds
     // them.
-    let assigned = bob.state().due;
-    for name in assigned.iter() {
+    let assigned_to_bob = bob.state().due;
+    for name in assigned_to_bob.iter() {
         wait_for_contenders(&one, name, 2).await;
     }
     assert!(poll_once(bob.next()).is_pending());
     let (mut revoked, kept): (Vec<_>, Vec<_>) =
-        owned.into_iter().partition(|partition| assigned.iter().any(|name| **name == *partition.name()));
+        owned.into_iter().partition(|partition| assigned_to_bob.iter().any(|name| **name == *partition.name()));
     for partition in &revoked {
-        assert_eq!(in_time(partition.ended()).await, PartitionEnd::Reassigned);
+        assert_eq!(with_timeout(partition.ended()).await, PartitionEnd::Reassigned);
         assert_eq!(partition.held().status(), LockStatus::Held);
     }
     assert!(kept.iter().all(|partition| poll_once(partition.ended()).is_pending()));
@@ -125,11 +125,11 @@ pub async fn a_partition_is_reassigned_only_after_its_release(context: TestConte
     let first = revoked.remove(0);
     let name = first.name().to_string();
     let token = first.held().fencing_token();
-    in_time(first.release()).await.unwrap();
+    with_timeout(first.release()).await.unwrap();
 
-    let handed = in_time(bob.next()).await.unwrap();
-    assert_eq!(handed.name(), name);
-    assert!(handed.held().fencing_token() > token);
+    let taken_by_bob = with_timeout(bob.next()).await.unwrap();
+    assert_eq!(taken_by_bob.name(), name);
+    assert!(taken_by_bob.held().fencing_token() > token);
     assert!(poll_once(bob.next()).is_pending(), "the others were not released");
 }
 
@@ -145,9 +145,9 @@ pub async fn a_partition_that_was_not_taken_is_reassigned_without_asking(context
 
     let bob = join(&two, "bob");
     wait_for_members(&bob, &["ann", "bob"]).await;
-    take_all(&bob, Vec::new()).await;
+    take_assigned(&bob, Vec::new()).await;
     wait_for_members(&ann, &["ann", "bob"]).await;
-    take_all(&ann, Vec::new()).await;
+    take_assigned(&ann, Vec::new()).await;
 }
 
 pub async fn a_refused_lock_is_reported_and_retried(context: TestContext) {
@@ -165,6 +165,6 @@ pub async fn a_refused_lock_is_reported_and_retried(context: TestContext) {
     assert_eq!(state.refusal.and_then(|error| error.code()), Some(ErrorCode::NoAuth));
 
     client.set_acl(&path, &[Acl::new(Perms::ALL, "world", "anyone")]).await.unwrap();
-    assert_eq!(in_time(ann.next()).await.unwrap().name(), "p0");
+    assert_eq!(with_timeout(ann.next()).await.unwrap().name(), "p0");
     assert_eq!(ann.state().refusal, None);
 }

@@ -2,7 +2,6 @@
 //!
 //! A *registration* keeps an instance's node on the server. A *directory* caches a service's
 //! instances, and a *view* is a snapshot of it. A *provider* picks instances from a directory.
-//! `in_time` awaits a future, and panics if it takes too long.
 
 use std::{
     collections::BTreeSet,
@@ -28,16 +27,16 @@ use zk_proto::{
     request::Op,
 };
 
-use crate::conformance::{TestContext, follow_until, in_time, wait_until};
+use crate::conformance::{TestContext, wait_for_snapshot, wait_until, with_timeout};
 
 /// Waits until the view meets a condition.
 async fn wait_for_view(directory: &ServiceDirectory, is_met: impl Fn(&ServiceView) -> bool) -> ServiceView {
-    let synced = in_time(directory.synced()).await.unwrap();
-    follow_until(synced, async |view| directory.changed(view).await.unwrap(), is_met).await
+    let synced = with_timeout(directory.synced()).await.unwrap();
+    wait_for_snapshot(synced, async |view| directory.changed(view).await.unwrap(), is_met).await
 }
 
 async fn wait_until_registered(registration: &ServiceRegistration) -> String {
-    in_time(registration.registered()).await.unwrap().path.to_string()
+    with_timeout(registration.registered()).await.unwrap().path.to_string()
 }
 
 fn instance(id: &str) -> ServiceInstance {
@@ -61,7 +60,7 @@ pub async fn an_instance_has_curators_format_until_it_is_unregistered(context: T
     assert_eq!(view.iter().next().unwrap().instance, registration.instance());
     assert_eq!(discovery.services().await.unwrap(), ["svc"]);
 
-    in_time(registration.unregister()).await.unwrap();
+    with_timeout(registration.unregister()).await.unwrap();
     wait_for_view(&directory, ServiceView::is_empty).await;
     assert_eq!(Discovery::new(&other, "/nothing").unwrap().services().await.unwrap(), [""; 0]);
 }
@@ -81,14 +80,14 @@ pub async fn static_instances_stay_when_their_registration_is_dropped(context: T
 
     let again = discovery.register(&instance("s").service_type(ServiceType::Static)).unwrap();
     wait_until_registered(&again).await;
-    in_time(again.unregister()).await.unwrap();
+    with_timeout(again.unregister()).await.unwrap();
     wait_for_view(&directory, |view| view.len() == 1).await;
 }
 
 pub async fn instances_that_cannot_be_decoded_are_reported_and_left_out(context: TestContext) {
     let client = context.client().await;
     let auth = AuthInfo::digest("owner", "secret");
-    let owner = in_time(context.builder(&context.servers()).auth(auth).connect()).await.unwrap();
+    let owner = with_timeout(context.builder(&context.servers()).auth(auth).connect()).await.unwrap();
     let discovery = Discovery::new(&client, "/base").unwrap();
     let registration = discovery.register(&instance("good")).unwrap();
     wait_until_registered(&registration).await;
@@ -115,7 +114,7 @@ pub async fn instances_that_cannot_be_decoded_are_reported_and_left_out(context:
     let refused = InstanceError::Refused(Error::Server(ErrorCode::NoAuth));
     assert_eq!(*unreadable("/base/svc/hidden"), refused);
     let secret = discovery.directory("secret").unwrap();
-    assert_eq!(in_time(secret.synced()).await.unwrap_err().code(), Some(ErrorCode::NoAuth));
+    assert_eq!(with_timeout(secret.synced()).await.unwrap_err().code(), Some(ErrorCode::NoAuth));
     let view = secret.snapshot();
     assert_eq!(
         view.unreadable().iter().map(|(path, error)| (&**path, error)).collect::<Vec<_>>(),
@@ -137,7 +136,7 @@ pub async fn a_pick_looks_at_few_of_many_instances(context: TestContext) {
     });
     let parents = ["/base", "/base/svc"].map(|path| Op::create(path, b""));
     let mut writes = BulkWrites::new(&client, parents.into_iter().chain(registered));
-    while let Some(written) = in_time(writes.next()).await {
+    while let Some(written) = with_timeout(writes.next()).await {
         written.result.unwrap();
     }
     let directory = Discovery::new(&client, "/base").unwrap().directory("svc").unwrap();
@@ -201,7 +200,7 @@ pub async fn an_instance_with_errors_is_only_used_if_it_is_the_last(context: Tes
     assert!(strict.pick().is_none());
 
     // An instance that registers again is no longer down.
-    in_time(one.unregister()).await.unwrap();
+    with_timeout(one.unregister()).await.unwrap();
     let again = discovery.register(&instance("one")).unwrap();
     wait_until_registered(&again).await;
     wait_until(|| provider.all().iter().map(|found| found.id.as_str()).eq(["one"])).await;
@@ -239,7 +238,7 @@ pub async fn registering_waits_for_an_id_that_another_client_uses(context: TestC
     let second = Discovery::new(&other, "/base").unwrap().register(&instance("id1").port(81)).unwrap();
     let owner = client.session().unwrap();
     let is_blocked = |state: &KeptState| *state == KeptState::Blocked { owner };
-    follow_until(second.state(), async |state| second.changed(state).await, is_blocked).await;
+    wait_for_snapshot(second.state(), async |state| second.changed(state).await, is_blocked).await;
 
     drop(first);
 
@@ -250,6 +249,36 @@ pub async fn registering_waits_for_an_id_that_another_client_uses(context: TestC
 
 pub async fn instances_of_druid_spring_cloud_and_dubbo_are_found(context: TestContext) {
     let client = context.client().await;
+    let cases = framework_instances();
+    for FrameworkInstance { id, json, .. } in &cases {
+        client.create(&format!("/base/a:b/{id}"), json.as_bytes()).ephemeral().parents().await.unwrap();
+    }
+
+    let directory = Discovery::new(&client, "/base").unwrap().directory("a:b").unwrap();
+    let view = with_timeout(directory.synced()).await.unwrap();
+
+    assert!(view.unreadable().is_empty(), "{:?}", view.unreadable());
+    for FrameworkInstance { id, port, ssl_port, .. } in &cases {
+        let found = view.iter().find(|found| found.id == *id).unwrap();
+        assert_eq!(found.address.as_deref(), Some("host"), "{id}");
+        assert_eq!(found.port, *port, "{id}");
+        assert_eq!(found.ssl_port, *ssl_port, "{id}");
+    }
+    let provider = directory.provider(Strategy::RoundRobin);
+    // One round picks every instance except the one that Spring has marked as out of service.
+    let picked: BTreeSet<_> = cases.iter().map(|_| provider.pick().unwrap().id.clone()).collect();
+    assert!(picked.len() == cases.len() - 1 && !picked.contains("spring-out"), "{picked:?}");
+}
+
+/// A node's JSON, and the ports that the client must decode from it.
+struct FrameworkInstance {
+    id: &'static str,
+    json: String,
+    port: Option<u16>,
+    ssl_port: Option<u16>,
+}
+
+fn framework_instances() -> Vec<FrameworkInstance> {
     // Most of these frameworks write Curator's JSON, with their own port conventions and payloads.
     let curator = |id: &str, ports: &str, payload: &str| {
         let rest = r#""registrationTimeUTC":1700000000000,"serviceType":"DYNAMIC","uriSpec":null"#;
@@ -262,58 +291,39 @@ pub async fn instances_of_druid_spring_cloud_and_dubbo_are_found(context: TestCo
     let dubbo = r#"{"@class":"org.apache.dubbo.registry.zookeeper.ZookeeperInstance","id":null,"metadata":{}}"#;
     let dubbo_go = r#"{"Name":"a:b","Id":"go","Address":"host","Port":20000,"Payload":{},"RegistrationTimeUTC":0}"#;
     let plain = r#""port":80,"sslPort":null"#;
-    struct Case {
-        id: &'static str,
-        json: String,
-        port: Option<u16>,
-        ssl_port: Option<u16>,
-    }
-    let cases = [
-        Case {
+    vec![
+        FrameworkInstance {
             id: "druid",
             json: curator("druid", r#""port":8082,"sslPort":-1"#, "null"),
             port: Some(8082),
             ssl_port: None,
         },
-        Case {
+        FrameworkInstance {
             id: "druid-tls",
             json: curator("druid-tls", r#""port":-1,"sslPort":8282"#, "null"),
             port: None,
             ssl_port: Some(8282),
         },
-        Case { id: "spring", json: curator("spring", plain, &spring("UP")), port: Some(80), ssl_port: None },
-        Case {
+        FrameworkInstance {
+            id: "spring",
+            json: curator("spring", plain, &spring("UP")),
+            port: Some(80),
+            ssl_port: None,
+        },
+        FrameworkInstance {
             id: "spring-out",
             json: curator("spring-out", plain, &spring("OUT_OF_SERVICE")),
             port: Some(80),
             ssl_port: None,
         },
-        Case { id: "host:80", json: curator("host:80", plain, dubbo), port: Some(80), ssl_port: None },
-        Case { id: "go", json: dubbo_go.to_string(), port: Some(20000), ssl_port: None },
-        Case {
+        FrameworkInstance { id: "host:80", json: curator("host:80", plain, dubbo), port: Some(80), ssl_port: None },
+        FrameworkInstance { id: "go", json: dubbo_go.to_string(), port: Some(20000), ssl_port: None },
+        FrameworkInstance {
             // With a byte order mark and a trailing line break.
             id: "marked",
             json: format!("\u{FEFF}{}\r\n", curator("marked", plain, "null")),
             port: Some(80),
             ssl_port: None,
         },
-    ];
-    for Case { id, json, .. } in &cases {
-        client.create(&format!("/base/a:b/{id}"), json.as_bytes()).ephemeral().parents().await.unwrap();
-    }
-
-    let directory = Discovery::new(&client, "/base").unwrap().directory("a:b").unwrap();
-    let view = in_time(directory.synced()).await.unwrap();
-
-    assert!(view.unreadable().is_empty(), "{:?}", view.unreadable());
-    for Case { id, port, ssl_port, .. } in &cases {
-        let found = view.iter().find(|found| found.id == *id).unwrap();
-        assert_eq!(found.address.as_deref(), Some("host"), "{id}");
-        assert_eq!(found.port, *port, "{id}");
-        assert_eq!(found.ssl_port, *ssl_port, "{id}");
-    }
-    let provider = directory.provider(Strategy::RoundRobin);
-    // One round picks every instance except the one that Spring has marked as out of service.
-    let picked: BTreeSet<_> = cases.iter().map(|_| provider.pick().unwrap().id.clone()).collect();
-    assert!(picked.len() == cases.len() - 1 && !picked.contains("spring-out"), "{picked:?}");
+    ]
 }

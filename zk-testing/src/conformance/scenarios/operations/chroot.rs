@@ -1,7 +1,7 @@
 //! Conformance scenarios for chroots: clients that see a node as `/`.
 //!
 //! Each scenario has a node of its own, `context.chroot()`, and `context.client()` is already
-//! chrooted to it. `received_events` does not wait: the server sends the events of a change before
+//! chrooted to it. `events_so_far` does not wait: the server sends the events of a change before
 //! any later reply.
 
 use zk_proto::{
@@ -12,7 +12,7 @@ use zk_proto::{
     session::WatchedEventKind::{NodeChildrenChanged, NodeCreated, NodeDataChanged, NodeDeleted},
 };
 
-use crate::conformance::{TestContext, error_code, received_events};
+use crate::conformance::{TestContext, error_code, events_so_far};
 
 pub async fn the_connect_string_sets_the_chroot(context: TestContext) {
     let path = context.chroot();
@@ -75,11 +75,11 @@ pub async fn the_chroot_itself_can_be_watched(context: TestContext) {
     client.delete("/app").await.unwrap();
 
     let root = |kinds: &[_]| kinds.iter().map(|kind| (*kind, "/".to_string())).collect::<Vec<_>>();
-    assert_eq!(received_events(&mut absent), root(&[NodeCreated]));
-    assert_eq!(received_events(&mut data), root(&[NodeDataChanged]));
-    assert_eq!(received_events(&mut children), root(&[NodeChildrenChanged]));
+    assert_eq!(events_so_far(&mut absent), root(&[NodeCreated]));
+    assert_eq!(events_so_far(&mut data), root(&[NodeDataChanged]));
+    assert_eq!(events_so_far(&mut children), root(&[NodeChildrenChanged]));
     let all = [NodeCreated, NodeDataChanged, NodeChildrenChanged, NodeChildrenChanged, NodeDeleted];
-    assert_eq!(received_events(&mut persistent), root(&all));
+    assert_eq!(events_so_far(&mut persistent), root(&all));
 }
 
 pub async fn sequential_nodes_are_numbered_below_the_chroot(context: TestContext) {

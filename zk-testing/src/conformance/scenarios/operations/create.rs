@@ -12,7 +12,7 @@ use zk_proto::{
     session::WatchedEventKind::NodeDeleted,
 };
 
-use crate::conformance::{Settings, TestContext, error_code, in_time, next_event};
+use crate::conformance::{Settings, TestContext, error_code, next_event, with_timeout};
 
 pub async fn an_ephemeral_node_belongs_to_the_session(context: TestContext) {
     let client = context.client().await;
@@ -146,7 +146,7 @@ pub async fn a_server_without_extended_types_refuses_only_ttls(context: TestCont
     let refused = client.create("/node", b"").ttl(Duration::from_secs(60)).send();
     let after = client.create("/node", b"").container().send();
 
-    assert_eq!(error_code(in_time(refused).await), ErrorCode::Unimplemented);
-    in_time(after).await.unwrap();
+    assert_eq!(error_code(with_timeout(refused).await), ErrorCode::Unimplemented);
+    with_timeout(after).await.unwrap();
     assert_eq!(client.session(), session);
 }

@@ -12,7 +12,7 @@ use zk_proto::{
     session::State,
 };
 
-use crate::conformance::{TestContext, in_time};
+use crate::conformance::{TestContext, with_timeout};
 
 /// The size of a `setData` request without path and data: header, two lengths and version.
 const SET_DATA_OVERHEAD: usize = 8 + 4 + 4 + 4;
@@ -29,10 +29,10 @@ pub async fn data_up_to_the_limit_is_written_and_read_and_more_is_refused(contex
     // The pattern has a prime period, so that misplaced chunks show in the comparison.
     let largest: Vec<u8> = (0..limit - SET_DATA_OVERHEAD - path_len).map(|index| (index % 251) as u8).collect();
 
-    let stat = in_time(client.set_data("/node", &largest)).await.unwrap();
+    let stat = with_timeout(client.set_data("/node", &largest)).await.unwrap();
     assert_eq!(stat.data_length as usize, largest.len());
     // The reply is larger than the largest request.
-    let (data, _) = in_time(client.get_data("/node")).await.unwrap();
+    let (data, _) = with_timeout(client.get_data("/node")).await.unwrap();
     assert!(data == largest, "{} bytes read", data.len());
 
     // One byte more is refused, without affecting the requests before and after it.
@@ -40,11 +40,11 @@ pub async fn data_up_to_the_limit_is_written_and_read_and_more_is_refused(contex
     let before = client.set_data("/node", b"before").send();
     let refused = client.set_data("/node", too_large).send();
     let after = client.set_data("/node", b"behind").send();
-    let error = in_time(refused).await.unwrap_err();
+    let error = with_timeout(refused).await.unwrap_err();
     assert_eq!(error, Error::TooLarge { bytes: limit + 1, limit });
     assert!(error.is_certainly_not_applied());
-    assert_eq!(in_time(before).await.unwrap().version, 2);
-    assert_eq!(in_time(after).await.unwrap().version, 3);
+    assert_eq!(with_timeout(before).await.unwrap().version, 2);
+    assert_eq!(with_timeout(after).await.unwrap().version, 3);
     assert_eq!(client.session(), session);
 }
 
@@ -58,10 +58,10 @@ pub async fn a_list_of_children_may_be_longer_than_any_request(context: TestCont
         pending.push(multi.send());
     }
     for multi in pending {
-        in_time(multi).await.unwrap();
+        with_timeout(multi).await.unwrap();
     }
 
-    let (children, stat) = in_time(client.get_children("/")).await.unwrap();
+    let (children, stat) = with_timeout(client.get_children("/")).await.unwrap();
 
     assert_eq!(children.len(), 6_500);
     assert_eq!(stat.num_children, 6_500);
@@ -79,15 +79,15 @@ pub async fn requests_are_sent_in_the_order_of_the_calls_awaited_or_not(context:
     let found = client.exists("/node").send();
 
     // Awaits the replies from the last to the first.
-    assert_eq!(in_time(found).await.unwrap(), None);
-    in_time(deleted).await.unwrap();
-    let (data, stat) = in_time(read).await.unwrap();
+    assert_eq!(with_timeout(found).await.unwrap(), None);
+    with_timeout(deleted).await.unwrap();
+    let (data, stat) = with_timeout(read).await.unwrap();
     assert_eq!(&data[..], &b"100"[..]);
     assert_eq!(stat.version, 100);
     for (index, set) in set.into_iter().enumerate().rev() {
-        assert_eq!(in_time(set).await.unwrap().version as usize, index + 1);
+        assert_eq!(with_timeout(set).await.unwrap().version as usize, index + 1);
     }
-    assert_eq!(in_time(created).await.unwrap().0, "/node");
+    assert_eq!(with_timeout(created).await.unwrap().0, "/node");
 }
 
 const TASKS: usize = 64;
@@ -100,7 +100,7 @@ pub async fn many_tasks_share_a_session_and_each_gets_its_own_replies(context: T
 
     let tasks: Vec<_> = (0..TASKS).map(|number| context.spawn(write_and_read_back(client.clone(), number))).collect();
     for task in tasks {
-        in_time(task).await.unwrap();
+        with_timeout(task).await.unwrap();
     }
 
     assert_eq!(client.get_data("/counter").await.unwrap().1.version as usize, TASKS * ROUNDS_PER_TASK);
@@ -127,15 +127,15 @@ pub async fn a_full_session_delays_awaited_calls_and_refuses_others(context: Tes
     limits.backlog_requests = 8;
     limits.in_flight_requests = 4;
     let servers = context.servers();
-    let client = in_time(context.builder(&servers).limits(limits).connect()).await.unwrap();
+    let client = with_timeout(context.builder(&servers).limits(limits).connect()).await.unwrap();
     let client = Arc::new(client);
     client.create("/node", b"").await.unwrap();
 
     let sent: Vec<_> = (0..100).map(|_| client.set_data("/node", b"").send()).collect();
-    let mut done = 0;
+    let mut accepted = 0;
     for pending in sent {
-        match in_time(pending).await {
-            Ok(_) => done += 1,
+        match with_timeout(pending).await {
+            Ok(_) => accepted += 1,
             Err(error) => assert_eq!(error, Error::Full),
         }
     }
@@ -144,30 +144,30 @@ pub async fn a_full_session_delays_awaited_calls_and_refuses_others(context: Tes
         context.spawn(async move { client.set_data("/node", b"").await })
     });
     for task in awaited.collect::<Vec<_>>() {
-        in_time(task).await.unwrap();
+        with_timeout(task).await.unwrap();
     }
 
     // Of the `send` calls, at least a full queue of 8 was accepted, but not all.
-    assert!((8..100).contains(&done), "{done} requests were accepted");
-    assert_eq!(client.exists("/node").await.unwrap().unwrap().version, done + 100);
+    assert!((8..100).contains(&accepted), "{accepted} requests were accepted");
+    assert_eq!(client.exists("/node").await.unwrap().unwrap().version, accepted + 100);
 }
 
 const REPLY_LIMIT_BYTES: usize = 10_000;
 
 /// Returns limits that allow replies of at most [`REPLY_LIMIT_BYTES`].
-pub(crate) fn limits() -> Limits {
+pub(crate) fn small_reply_limits() -> Limits {
     let mut limits = Limits::default();
     limits.receive_frame_bytes = REPLY_LIMIT_BYTES;
     limits
 }
 
 /// Creates a node with a child list that is three times as long as `REPLY_LIMIT_BYTES`.
-async fn create_children(client: &Client, path: &str) {
+async fn create_oversized_child_list(client: &Client, path: &str) {
     client.create(path, b"").await.unwrap();
     let children: Vec<_> = (0..300).map(|number| format!("{path}/{number:0100}")).collect();
     let created: Vec<_> = children.iter().map(|path| client.create(path, b"").send()).collect();
     for created in created {
-        in_time(created).await.unwrap();
+        with_timeout(created).await.unwrap();
     }
 }
 
@@ -181,9 +181,9 @@ fn assert_too_large<T>(outcome: Result<T, Error>) {
 }
 
 /// Asserts that oversized replies fail only their own requests, and cause no disconnect. `client`
-/// must have been built with [`limits`].
+/// must have been built with [`small_reply_limits`].
 pub(crate) async fn assert_only_large_replies_fail(client: &Client) {
-    create_children(client, "/large").await;
+    create_oversized_child_list(client, "/large").await;
     let session = client.session();
 
     for _ in 0..3 {
@@ -191,10 +191,10 @@ pub(crate) async fn assert_only_large_replies_fail(client: &Client) {
         let list = client.get_children("/large").send();
         let watched = client.get_children("/large").watch().send();
         let after = client.exists("/large").send();
-        in_time(before).await.unwrap();
-        assert_too_large(in_time(list).await);
-        assert_too_large(in_time(watched).await);
-        assert_eq!(in_time(after).await.unwrap().unwrap().num_children, 300);
+        with_timeout(before).await.unwrap();
+        assert_too_large(with_timeout(list).await);
+        assert_too_large(with_timeout(watched).await);
+        assert_eq!(with_timeout(after).await.unwrap().unwrap().num_children, 300);
     }
 
     let metrics = client.metrics();
@@ -205,24 +205,24 @@ pub(crate) async fn assert_only_large_replies_fail(client: &Client) {
 
 pub async fn a_reply_above_the_limit_fails_its_request_alone(context: TestContext) {
     let servers = context.servers();
-    let client = in_time(context.builder(&servers).limits(limits()).connect()).await.unwrap();
+    let client = with_timeout(context.builder(&servers).limits(small_reply_limits()).connect()).await.unwrap();
     assert_only_large_replies_fail(&client).await;
 }
 
 pub async fn recipes_report_a_list_that_is_too_large(context: TestContext) {
     let servers = context.servers();
-    let client = in_time(context.builder(&servers).limits(limits()).connect()).await.unwrap();
-    create_children(&client, "/queue").await;
+    let client = with_timeout(context.builder(&servers).limits(small_reply_limits()).connect()).await.unwrap();
+    create_oversized_child_list(&client, "/queue").await;
     // `WorkQueue` lists `/queue/entries`; the other queues list `/queue` itself.
-    create_children(&client, "/queue/entries").await;
+    create_oversized_child_list(&client, "/queue/entries").await;
     let limit = Duration::from_secs(3600);
 
-    assert_too_large(in_time(WorkQueue::new(&client, "/queue").unwrap().take()).await);
-    assert_too_large(in_time(WorkQueue::new(&client, "/queue").unwrap().take_timeout(limit)).await);
-    assert_too_large(in_time(WorkQueue::new(&client, "/queue").unwrap().try_take()).await);
-    assert_too_large(in_time(IdQueue::new(&client, "/queue").unwrap().take()).await);
-    assert_too_large(in_time(Queue::new(&client, "/queue").unwrap().take()).await);
-    assert_too_large(in_time(PriorityQueue::new(&client, "/queue").unwrap().take()).await);
+    assert_too_large(with_timeout(WorkQueue::new(&client, "/queue").unwrap().take()).await);
+    assert_too_large(with_timeout(WorkQueue::new(&client, "/queue").unwrap().take_timeout(limit)).await);
+    assert_too_large(with_timeout(WorkQueue::new(&client, "/queue").unwrap().try_take()).await);
+    assert_too_large(with_timeout(IdQueue::new(&client, "/queue").unwrap().take()).await);
+    assert_too_large(with_timeout(Queue::new(&client, "/queue").unwrap().take()).await);
+    assert_too_large(with_timeout(PriorityQueue::new(&client, "/queue").unwrap().take()).await);
     assert_eq!(client.metrics().links_lost, 0);
 }
 

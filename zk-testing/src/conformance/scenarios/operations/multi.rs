@@ -10,7 +10,7 @@ use zk_proto::{
     session::WatchedEventKind,
 };
 
-use crate::conformance::{TestContext, error_code, received_events};
+use crate::conformance::{TestContext, error_code, events_so_far};
 
 pub async fn a_multi_applies_all_its_operations(context: TestContext) {
     let client = context.client().await;
@@ -117,8 +117,8 @@ pub async fn the_events_of_a_multi_come_in_its_order_and_before_its_reply(contex
 
     client.multi().create("/a", b"").set_data("/a", b"1", 0).create("/b", b"").delete("/a", 1).await.unwrap();
 
-    // `received_events` does not wait, so these events must have arrived before the reply.
+    // `events_so_far` does not wait, so these events must have arrived before the reply.
     let expected = [(NodeCreated, "/a"), (NodeDataChanged, "/a"), (NodeCreated, "/b"), (NodeDeleted, "/a")];
-    assert_eq!(received_events(&mut tree), expected.map(|(kind, path)| (kind, path.to_string())));
-    assert_eq!(received_events(&mut root), [(NodeChildrenChanged, "/".to_string())]);
+    assert_eq!(events_so_far(&mut tree), expected.map(|(kind, path)| (kind, path.to_string())));
+    assert_eq!(events_so_far(&mut root), [(NodeChildrenChanged, "/".to_string())]);
 }

@@ -1,7 +1,6 @@
 //! Conformance scenarios for creating a node's missing parents, and for deleting whole trees.
 //!
-//! `context.client()` is chrooted to a node of the scenario's own. `in_time` panics if a future
-//! takes too long.
+//! `context.client()` is chrooted to a node of the scenario's own.
 
 use zk_proto::{
     AuthInfo, SessionId,
@@ -14,7 +13,7 @@ use zk_proto::{
     session::WatchedEventKind,
 };
 
-use crate::conformance::{TestContext, error_code, in_time, next_event};
+use crate::conformance::{TestContext, error_code, next_event, with_timeout};
 
 pub async fn an_ensured_path_stays_when_it_is_empty(context: TestContext) {
     let client = context.client().await;
@@ -42,9 +41,9 @@ pub async fn a_path_is_ensured_below_existing_nodes_without_create_permission(co
     let all_but_create = [Acl::anyone(Perms::READ | Perms::WRITE | Perms::DELETE | Perms::ADMIN)];
     client.set_acl("/closed", &all_but_create).await.unwrap();
 
-    in_time(ensure_path(&client, "/closed/app", None)).await.unwrap();
-    in_time(ensure_path(&client, "/closed/app/jobs/new", None)).await.unwrap();
-    let refused = in_time(ensure_path(&client, "/closed/other", None)).await.unwrap_err();
+    with_timeout(ensure_path(&client, "/closed/app", None)).await.unwrap();
+    with_timeout(ensure_path(&client, "/closed/app/jobs/new", None)).await.unwrap();
+    let refused = with_timeout(ensure_path(&client, "/closed/other", None)).await.unwrap_err();
 
     assert_eq!(refused.code(), Some(ErrorCode::NoAuth));
     assert!(client.exists("/closed/app/jobs/new").await.unwrap().is_some());
@@ -55,9 +54,10 @@ pub async fn a_node_is_created_with_its_missing_parents(context: TestContext) {
     let client = context.client().await;
     let acl = [Acl::anyone(Perms::ALL), Acl::ip(Perms::READ, "10.0.0.1")];
 
-    let (path, _) = in_time(client.create("/a/b/c-", b"x").acl(&acl).ephemeral().sequential().parents()).await.unwrap();
-    let duplicate = in_time(client.create(&path, b"").parents()).await.unwrap_err();
-    in_time(client.chroot("/below").unwrap().create("/d", b"").parents()).await.unwrap();
+    let (path, _) =
+        with_timeout(client.create("/a/b/c-", b"x").acl(&acl).ephemeral().sequential().parents()).await.unwrap();
+    let duplicate = with_timeout(client.create(&path, b"").parents()).await.unwrap_err();
+    with_timeout(client.chroot("/below").unwrap().create("/d", b"").parents()).await.unwrap();
 
     assert_eq!(client.get_data(&path).await.unwrap().0, "x");
     assert_eq!(path::sequence(&path), Some(0));
@@ -84,8 +84,8 @@ pub async fn a_missing_chroot_is_named_in_the_error_and_can_be_created(context: 
     assert_eq!(app.create("/jobs/a", b"").await.unwrap_err(), Error::Server(ErrorCode::NoNode));
 
     let deeper = app.chroot("/deeper").unwrap();
-    in_time(ensure_path(&deeper, "/jobs/a", None)).await.unwrap();
-    in_time(ensure_path(&app, "/", None)).await.unwrap();
+    with_timeout(ensure_path(&deeper, "/jobs/a", None)).await.unwrap();
+    with_timeout(ensure_path(&app, "/", None)).await.unwrap();
     assert!(client.exists("/app/deeper/jobs/a").await.unwrap().is_some());
 }
 
@@ -95,11 +95,11 @@ pub async fn a_node_is_deleted_with_its_descendants_and_no_other(context: TestCo
         ensure_path(&client, path, None).await.unwrap();
     }
     // `delete_recursive` returns the number of deleted nodes.
-    assert_eq!(in_time(delete_recursive(&client, "/tree/a")).await.unwrap(), 4);
+    assert_eq!(with_timeout(delete_recursive(&client, "/tree/a")).await.unwrap(), 4);
     assert!(client.exists("/tree/e").await.unwrap().is_some());
 
-    assert_eq!(in_time(delete_recursive(&client, "/tree")).await.unwrap(), 2);
-    assert_eq!(in_time(delete_recursive(&client, "/tree")).await.unwrap(), 0, "a missing tree is no error");
+    assert_eq!(with_timeout(delete_recursive(&client, "/tree")).await.unwrap(), 2);
+    assert_eq!(with_timeout(delete_recursive(&client, "/tree")).await.unwrap(), 0, "a missing tree is no error");
     assert!(client.exists("/tree-top").await.unwrap().is_some());
 }
 
@@ -109,9 +109,9 @@ pub async fn trees_larger_than_one_transaction_are_deleted(context: TestContext)
     client.create("/wide", b"").await.unwrap();
     let created: Vec<_> = (0..NODES).map(|number| client.create(&format!("/wide/{number}"), b"").send()).collect();
     for created in created {
-        in_time(created).await.unwrap();
+        with_timeout(created).await.unwrap();
     }
-    assert_eq!(in_time(delete_recursive(&client, "/wide")).await.unwrap(), NODES + 1);
+    assert_eq!(with_timeout(delete_recursive(&client, "/wide")).await.unwrap(), NODES + 1);
 }
 
 /// Parents that are created for a node with a read-only ACL still accept more children.
@@ -123,7 +123,7 @@ pub async fn the_parents_of_a_read_only_node_take_other_children(context: TestCo
     ensure_path(&client, "/ensured/leaf", Some(&read_only)).await.unwrap();
     // A third way to create parents: this recipe creates its node in a background task.
     let kept = KeptNode::new(&client, "/kept/above/node").unwrap().acl(&read_only).keep();
-    in_time(kept.established()).await.unwrap();
+    with_timeout(kept.established()).await.unwrap();
 
     for node in ["/app/workers/w1", "/ensured/leaf", "/kept/above/node"] {
         assert_eq!(client.get_acl(node).await.unwrap().0, read_only, "{node}");

@@ -3,7 +3,7 @@
 //!
 //! A [`Line`](crate::conformance::Line) is a proxy, which clients reach at `line.through`. `sever`
 //! disconnects them, and `mend` allows reconnects again. `proxy.cut()` only drops the current
-//! connections. `in_time` panics if a future takes too long.
+//! connections.
 
 use zk_proto::{
     AuthInfo,
@@ -13,7 +13,9 @@ use zk_proto::{
     session::{AuthFailure, End, Sent, State},
 };
 
-use crate::conformance::{Settings, TestContext, error_code, in_time, is_suspended, wait_for_resume, wait_for_state};
+use crate::conformance::{
+    Settings, TestContext, error_code, is_suspended, wait_for_resume, wait_for_state, with_timeout,
+};
 
 fn alice() -> AuthInfo {
     AuthInfo::digest("alice", "open sesame")
@@ -28,11 +30,11 @@ pub async fn credentials_added_later_apply_to_later_requests(context: TestContex
     let added = client.add_auth(alice());
     let after = client.create("/behind", b"").acl(&acl).send();
 
-    assert_eq!(error_code(in_time(before).await), ErrorCode::InvalidAcl);
-    in_time(after).await.unwrap();
-    in_time(added).await.unwrap();
+    assert_eq!(error_code(with_timeout(before).await), ErrorCode::InvalidAcl);
+    with_timeout(after).await.unwrap();
+    with_timeout(added).await.unwrap();
     let bob = AuthInfo::digest("bob", "");
-    in_time(client.add_auth(bob)).await.unwrap();
+    with_timeout(client.add_auth(bob)).await.unwrap();
     let infos = client.who_am_i().await.unwrap();
     let users: Vec<_> = infos.iter().filter_map(|info| info.user.as_deref()).collect();
     assert!(users.contains(&"alice") && users.contains(&"bob"), "{users:?}");
@@ -40,18 +42,18 @@ pub async fn credentials_added_later_apply_to_later_requests(context: TestContex
 
 pub async fn all_credentials_are_sent_again_after_a_reconnect(context: TestContext) {
     let line = context.line();
-    let client = in_time(context.builder(&line.through).auth(alice()).connect()).await.unwrap();
-    in_time(client.add_auth(AuthInfo::digest("bob", "secret"))).await.unwrap();
+    let client = with_timeout(context.builder(&line.through).auth(alice()).connect()).await.unwrap();
+    with_timeout(client.add_auth(AuthInfo::digest("bob", "secret"))).await.unwrap();
     client.create("/mine", b"").acl(&Acl::creator_all()).await.unwrap();
     let mut states = client.states();
 
     for _ in 0..3 {
         line.proxy.cut();
         // The request may go out on the old connection or on the new one.
-        let read = in_time(client.get_data("/mine").resend()).await;
+        let read = with_timeout(client.get_data("/mine").resend()).await;
         assert!(read.is_ok(), "{read:?}");
         wait_for_resume(&mut states).await;
-        in_time(client.set_data("/mine", b"")).await.unwrap();
+        with_timeout(client.set_data("/mine", b"")).await.unwrap();
     }
 
     let infos = client.who_am_i().await.unwrap();
@@ -71,19 +73,19 @@ pub async fn credentials_added_while_disconnected_are_sent_on_the_next_connectio
     let created = client.create("/mine", b"").acl(&acl).send();
     line.mend();
 
-    in_time(added).await.unwrap();
-    in_time(created).await.unwrap();
+    with_timeout(added).await.unwrap();
+    with_timeout(created).await.unwrap();
 }
 
 pub async fn the_super_user_ignores_access_control_lists(context: TestContext) {
     // This server's super user is `super`, with the password `test`.
     let server = context.server_with(Settings::SuperUser);
-    let owner = in_time(context.builder(&server.connect_string()).auth(alice()).connect()).await.unwrap();
+    let owner = with_timeout(context.builder(&server.connect_string()).auth(alice()).connect()).await.unwrap();
     owner.create("/mine", b"secret").acl(&Acl::creator_all()).await.unwrap();
     let root = context.connect(&server.connect_string()).await;
     assert_eq!(error_code(root.get_data("/mine").await), ErrorCode::NoAuth);
 
-    in_time(root.add_auth(AuthInfo::digest("super", "test"))).await.unwrap();
+    with_timeout(root.add_auth(AuthInfo::digest("super", "test"))).await.unwrap();
 
     assert_eq!(root.get_data("/mine").await.unwrap().0, "secret");
     root.set_acl("/mine", &Acl::open()).await.unwrap();
@@ -100,34 +102,34 @@ pub async fn refused_credentials_end_the_session(context: TestContext) {
     let unknown = AuthInfo::new("no-such-scheme", b"secret");
 
     // In the builder, the credentials make `connect` fail.
-    let error = in_time(context.builder(&servers).auth(unknown.clone()).connect()).await.unwrap_err();
+    let error = with_timeout(context.builder(&servers).auth(unknown.clone()).connect()).await.unwrap_err();
     assert!(is_refusal(&error), "{error:?}");
 
     // Added later, they end the session, with its watches and all further requests.
     let client = context.connect(&servers).await;
     let mut states = client.states();
     let mut watcher = client.exists("/node").watch().await.unwrap().1;
-    let error = in_time(client.add_auth(unknown)).await.unwrap_err();
+    let error = with_timeout(client.add_auth(unknown)).await.unwrap_err();
     assert!(matches!(error, Error::Ended { end: End::AuthFailed, .. }), "{error:?}");
     wait_for_state(&mut states, |state| *state == State::Ended(End::AuthFailed)).await;
-    assert_eq!(in_time(states.next()).await, None);
-    assert!(in_time(watcher.next()).await.unwrap().is_err());
-    let error = in_time(client.exists("/")).await.unwrap_err();
+    assert_eq!(with_timeout(states.next()).await, None);
+    assert!(with_timeout(watcher.next()).await.unwrap().is_err());
+    let error = with_timeout(client.exists("/")).await.unwrap_err();
     assert_eq!(error, Error::Ended { end: End::AuthFailed, sent: Sent::No });
 }
 
 pub async fn a_server_that_requires_credentials_ends_sessions_without_any(context: TestContext) {
     let server = context.server_with(Settings::DigestRequired);
     let servers = server.connect_string();
-    let authorized = in_time(context.builder(&servers).auth(alice()).connect()).await.unwrap();
+    let authorized = with_timeout(context.builder(&servers).auth(alice()).connect()).await.unwrap();
     authorized.create("/node", b"").await.unwrap();
 
-    let error = in_time(context.builder(&servers).connect()).await.unwrap_err();
+    let error = with_timeout(context.builder(&servers).connect()).await.unwrap_err();
     assert_eq!(error, AuthFailure::Required.into());
 
     // A lazy client's first request gets either the server's refusal or the end of the session.
     let unauthorized = context.builder(&servers).connect_lazy();
-    let error = in_time(unauthorized.exists("/node")).await.unwrap_err();
+    let error = with_timeout(unauthorized.exists("/node")).await.unwrap_err();
 
     assert!(
         matches!(error, Error::Ended { end: End::AuthFailed, .. })

@@ -2,7 +2,7 @@
 //! requests, and wrong passwords.
 //!
 //! A server with `Settings::Sasl` knows the user `bob` with the password `secret`. One with
-//! `SaslRequired` also rejects clients without SASL. `in_time` panics if a future takes too long.
+//! `SaslRequired` also rejects clients without SASL.
 
 use std::sync::Arc;
 
@@ -19,9 +19,9 @@ use zk_proto::{
 use crate::conformance::{
     Settings, TestContext,
     context::AdapterRuntime,
-    error_code, in_time, next_event,
-    servers::own_server::{ODD_PASSWORD, ODD_USER},
-    wait_for_resume, wait_for_state,
+    error_code, next_event,
+    servers::own_server::{NON_ASCII_PASSWORD, NON_ASCII_USER},
+    wait_for_resume, wait_for_state, with_timeout,
 };
 
 fn bob(context: &TestContext, servers: &str) -> Builder<AdapterRuntime> {
@@ -37,7 +37,7 @@ fn is_refused(error: &Error) -> bool {
 pub async fn a_client_with_the_right_password_is_authenticated(context: TestContext) {
     let server = context.server_with(Settings::Sasl);
     let servers = server.connect_string();
-    let bob = in_time(bob(&context, &servers).connect()).await.unwrap();
+    let bob = with_timeout(bob(&context, &servers).connect()).await.unwrap();
     let anonymous = context.connect(&servers).await;
 
     bob.create("/mine", b"secret").acl(&Acl::creator_all()).await.unwrap();
@@ -53,10 +53,10 @@ pub async fn a_client_with_the_right_password_is_authenticated(context: TestCont
     assert!(infos.is_err() || infos.unwrap().iter().any(|info| info.user.as_deref() == Some("bob")));
 
     // Names and passwords may contain quotes, and text outside of ASCII.
-    let login = DigestMd5::new(ODD_USER, ODD_PASSWORD);
-    let odd = in_time(context.builder(&servers).sasl(Arc::new(login)).connect()).await.unwrap();
+    let login = DigestMd5::new(NON_ASCII_USER, NON_ASCII_PASSWORD);
+    let odd = with_timeout(context.builder(&servers).sasl(Arc::new(login)).connect()).await.unwrap();
     odd.create("/odd", b"").acl(&Acl::creator_all()).await.unwrap();
-    assert_eq!(odd.get_acl("/odd").await.unwrap().0, [Acl::sasl(Perms::ALL, ODD_USER)]);
+    assert_eq!(odd.get_acl("/odd").await.unwrap().0, [Acl::sasl(Perms::ALL, NON_ASCII_USER)]);
 }
 
 pub async fn a_client_with_a_wrong_password_is_refused_with_the_reason(context: TestContext) {
@@ -65,14 +65,14 @@ pub async fn a_client_with_a_wrong_password_is_refused_with_the_reason(context: 
     // The unknown user must not use bob's password: a real server would mistake that user for the
     // last known one, and accept the login.
     for login in [DigestMd5::new("bob", "wrong"), DigestMd5::new("nobody", "nothing")] {
-        let error = in_time(context.builder(&servers).sasl(Arc::new(login)).connect()).await.unwrap_err();
+        let error = with_timeout(context.builder(&servers).sasl(Arc::new(login)).connect()).await.unwrap_err();
 
         assert!(is_refused(&error), "{error:?}");
         let text = "session ended: authentication failed: the server refused SASL authentication";
         assert!(error.to_string().starts_with(text), "{error}");
     }
     let wrong_realm = DigestMd5::new("bob", "secret").realm("another");
-    let error = in_time(context.builder(&servers).sasl(Arc::new(wrong_realm)).connect()).await.unwrap_err();
+    let error = with_timeout(context.builder(&servers).sasl(Arc::new(wrong_realm)).connect()).await.unwrap_err();
     assert!(error.to_string().contains("the server does not offer the realm"), "{error}");
 }
 
@@ -81,7 +81,7 @@ pub async fn requests_of_a_refused_client_are_not_sent(context: TestContext) {
     let login = DigestMd5::new("bob", "wrong");
     let client = context.builder(&server.connect_string()).sasl(Arc::new(login)).connect_lazy();
 
-    let error = in_time(client.create("/node", b"")).await.unwrap_err();
+    let error = with_timeout(client.create("/node", b"")).await.unwrap_err();
 
     assert_eq!(error, Error::Ended { end: End::AuthFailed, sent: Sent::No });
     assert!(client.auth_failure().is_some_and(|failure| is_refused(&failure.into())));
@@ -89,7 +89,7 @@ pub async fn requests_of_a_refused_client_are_not_sent(context: TestContext) {
 }
 
 pub async fn a_client_with_sasl_refuses_a_server_without_it(context: TestContext) {
-    let error = in_time(bob(&context, &context.servers()).connect()).await.unwrap_err();
+    let error = with_timeout(bob(&context, &context.servers()).connect()).await.unwrap_err();
 
     // A server without SASL answers without a challenge token.
     assert_eq!(error, AuthFailure::NoToken.into());
@@ -98,16 +98,17 @@ pub async fn a_client_with_sasl_refuses_a_server_without_it(context: TestContext
 pub async fn every_connection_is_authenticated_before_credentials_watches_and_requests(context: TestContext) {
     let server = context.server_with(Settings::SaslRequired);
     let proxy = context.proxy_to(server.address());
-    let client =
-        in_time(bob(&context, &proxy.connect_string()).auth(AuthInfo::digest("ann", "1")).connect()).await.unwrap();
-    let other = in_time(bob(&context, &server.connect_string()).connect()).await.unwrap();
+    let client = with_timeout(bob(&context, &proxy.connect_string()).auth(AuthInfo::digest("ann", "1")).connect())
+        .await
+        .unwrap();
+    let other = with_timeout(bob(&context, &server.connect_string()).connect()).await.unwrap();
     client.create("/mine", b"").acl(&[Acl::sasl(Perms::ALL, "bob")]).await.unwrap();
     let mut states = client.states();
 
     for _ in 0..3 {
         let (_, _, mut watcher) = client.get_data("/mine").watch().await.unwrap();
         proxy.cut();
-        let read = in_time(client.get_data("/mine").resend()).await;
+        let read = with_timeout(client.get_data("/mine").resend()).await;
         assert!(read.is_ok(), "{read:?}");
         wait_for_resume(&mut states).await;
 
@@ -133,7 +134,7 @@ pub async fn a_server_that_requires_sasl_ends_sessions_without_it(context: TestC
     for client in [by_digest, anonymous] {
         let mut states = client.states();
 
-        let error = in_time(client.create("/node", b"")).await.unwrap_err();
+        let error = with_timeout(client.create("/node", b"")).await.unwrap_err();
 
         assert!(
             matches!(error, Error::Ended { end: End::AuthFailed, .. })
@@ -144,25 +145,25 @@ pub async fn a_server_that_requires_sasl_ends_sessions_without_it(context: TestC
         assert_eq!(client.auth_failure(), Some(AuthFailure::Required));
     }
 
-    let error = in_time(context.builder(&servers).connect()).await.unwrap_err();
+    let error = with_timeout(context.builder(&servers).connect()).await.unwrap_err();
     assert_eq!(error, AuthFailure::Required.into(), "it is known before the first request");
 
     let wrong = DigestMd5::new("bob", "wrong");
-    let error = in_time(context.builder(&servers).sasl(Arc::new(wrong)).connect()).await.unwrap_err();
+    let error = with_timeout(context.builder(&servers).sasl(Arc::new(wrong)).connect()).await.unwrap_err();
     assert_eq!(error, AuthFailure::Refused(ErrorCode::SessionClosedRequireSaslAuth).into());
-    let authorized = in_time(bob(&context, &servers).connect()).await.unwrap();
+    let authorized = with_timeout(bob(&context, &servers).connect()).await.unwrap();
     authorized.create("/node", b"").await.unwrap();
 }
 
 pub async fn a_session_is_resumed_with_sasl(context: TestContext) {
     let server = context.server_with(Settings::SaslRequired);
     let servers = server.connect_string();
-    let first = in_time(bob(&context, &servers).connect()).await.unwrap();
+    let first = with_timeout(bob(&context, &servers).connect()).await.unwrap();
     first.create("/own", b"").ephemeral().await.unwrap();
     let session = first.session();
     let credentials = first.detach().unwrap();
 
-    let second = in_time(bob(&context, &servers).resume(credentials).connect()).await.unwrap();
+    let second = with_timeout(bob(&context, &servers).resume(credentials).connect()).await.unwrap();
 
     assert_eq!(second.session(), session);
     assert!(second.exists("/own").await.unwrap().is_some());

@@ -19,8 +19,8 @@ use zk_proto::{
 use crate::{
     Authority, Identity,
     conformance::{
-        Clients, SecureServer, TestContext, error_code, in_time, is_connected, is_suspended, next_event,
-        scenarios::load, wait_for_state,
+        Clients, SecureServer, TestContext, error_code, is_connected, is_suspended, next_event, scenarios::load,
+        wait_for_state, with_timeout,
     },
     ensemble::{Direction, Pieces},
 };
@@ -39,7 +39,7 @@ async fn connect_error(context: &TestContext, servers: &str, tls: Option<Tls>) -
         if let Some(tls) = tls.clone() {
             builder = builder.tls(tls);
         }
-        match in_time(builder.connect()).await {
+        match with_timeout(builder.connect()).await {
             Ok(_) => panic!("{servers} was trusted"),
             // Retries after a timeout: a server that has just started is slow at its first
             // handshake.
@@ -54,20 +54,21 @@ pub async fn server_and_client_authenticate_by_certificates(context: TestContext
     let server = start_server(&context, Clients::Certified);
     let tls = server.trusting_as("alice");
 
-    let client = in_time(context.builder(&server.address().to_string()).tls(tls).connect()).await.unwrap();
+    let client = with_timeout(context.builder(&server.address().to_string()).tls(tls).connect()).await.unwrap();
     client.create("/secret", b"x").await.unwrap();
     assert_eq!(client.get_data("/secret").await.unwrap().0, "x");
 
     let identities = client.who_am_i().await.unwrap();
-    let id = |info: &ClientInfo| (info.auth_scheme.as_deref() == Some("x509")).then(|| info.user.clone().unwrap());
-    assert_eq!(identities.iter().find_map(id).as_deref(), Some("CN=alice"), "{identities:?}");
+    let x509_subject =
+        |info: &ClientInfo| (info.auth_scheme.as_deref() == Some("x509")).then(|| info.user.clone().unwrap());
+    assert_eq!(identities.iter().find_map(x509_subject).as_deref(), Some("CN=alice"), "{identities:?}");
     let mine = [Acl::new(Perms::ALL, "x509", "CN=alice")];
     client.create("/mine", b"").acl(&mine).await.unwrap();
     client.set_data("/mine", b"still mine").await.unwrap();
     client.create("/ours", b"").acl(&[Acl::creator(Perms::ALL)]).await.unwrap();
     assert_eq!(client.get_acl("/ours").await.unwrap().0, mine, "the creator is the certificate's subject");
     let bob = server.trusting_as("bob");
-    let other = in_time(context.builder(&server.address().to_string()).tls(bob).connect()).await.unwrap();
+    let other = with_timeout(context.builder(&server.address().to_string()).tls(bob).connect()).await.unwrap();
     for path in ["/mine", "/ours"] {
         assert_eq!(error_code(other.get_data(path).await), ErrorCode::NoAuth, "{path}");
     }
@@ -76,8 +77,9 @@ pub async fn server_and_client_authenticate_by_certificates(context: TestContext
 pub async fn a_client_without_a_certificate_is_anonymous_where_none_is_required(context: TestContext) {
     let server = start_server(&context, Clients::Invited);
     let servers = server.address().to_string();
-    let anonymous = in_time(context.builder(&servers).tls(server.trusting().build().unwrap()).connect()).await.unwrap();
-    let alice = in_time(context.builder(&servers).tls(server.trusting_as("alice")).connect()).await.unwrap();
+    let anonymous =
+        with_timeout(context.builder(&servers).tls(server.trusting().build().unwrap()).connect()).await.unwrap();
+    let alice = with_timeout(context.builder(&servers).tls(server.trusting_as("alice")).connect()).await.unwrap();
 
     alice.create("/mine", b"").acl(&[Acl::creator(Perms::ALL)]).await.unwrap();
     assert_eq!(error_code(anonymous.get_data("/mine").await), ErrorCode::NoAuth);
@@ -131,8 +133,8 @@ pub async fn tls_connections_are_replaced_with_their_watches(context: TestContex
     let server = start_server(&context, Clients::Certified);
     let proxy = context.proxy_to(server.address());
     let tls = server.trusting_as("alice");
-    let client = in_time(context.builder(&proxy.connect_string()).tls(tls.clone()).connect()).await.unwrap();
-    let other = in_time(context.builder(&server.address().to_string()).tls(tls).connect()).await.unwrap();
+    let client = with_timeout(context.builder(&proxy.connect_string()).tls(tls.clone()).connect()).await.unwrap();
+    let other = with_timeout(context.builder(&server.address().to_string()).tls(tls).connect()).await.unwrap();
     let session = client.session();
     client.create("/watched", b"").await.unwrap();
     for round in 0..3 {
@@ -160,14 +162,14 @@ pub async fn large_data_goes_through_tls_in_pieces_of_any_size(context: TestCont
     let tls = server.trusting().build().unwrap();
     // The timeout is long, because forwarding so many small pieces is slow on a busy machine.
     let builder = context.builder(&proxy.connect_string()).session_timeout(Duration::from_secs(40));
-    let client = in_time(builder.tls(tls).connect()).await.unwrap();
+    let client = with_timeout(builder.tls(tls).connect()).await.unwrap();
     let data: Vec<u8> = (0..200_000_u32).map(|byte| (byte % 251) as u8).collect();
 
-    in_time(client.create("/large", &data[..])).await.unwrap();
+    with_timeout(client.create("/large", &data[..])).await.unwrap();
     let reads: Vec<_> = (0..4).map(|_| client.get_data("/large").send()).collect();
 
     for read in reads {
-        assert!(in_time(read).await.unwrap().0 == data, "the data was corrupted in transit");
+        assert!(with_timeout(read).await.unwrap().0 == data, "the data was corrupted in transit");
     }
 }
 
@@ -175,7 +177,7 @@ pub async fn a_reply_above_the_limit_fails_its_request_alone_behind_tls(context:
     let server = start_server(&context, Clients::Anybody);
     let builder = context.builder(&server.address().to_string()).tls(server.trusting().build().unwrap());
     // The client accepts replies of up to 10,000 bytes, and then reads a longer child list.
-    let client = in_time(builder.limits(load::limits()).connect()).await.unwrap();
+    let client = with_timeout(builder.limits(load::small_reply_limits()).connect()).await.unwrap();
     load::assert_only_large_replies_fail(&client).await;
 }
 
@@ -184,8 +186,8 @@ pub async fn plain_text_and_tls_are_told_apart_by_clear_errors(context: TestCont
     let trusting = server.trusting().build().unwrap();
 
     // A TLS client at a plain-text port.
-    let by_tls = connect_error(&context, &context.address().to_string(), Some(trusting)).await;
-    assert!(by_tls.contains("TLS"), "{by_tls}");
+    let tls_error = connect_error(&context, &context.address().to_string(), Some(trusting)).await;
+    assert!(tls_error.contains("TLS"), "{tls_error}");
     // A plain-text client at a TLS port. The error depends on the server, but the client must not
     // mistake a closed connection for a missing leader.
     let plain = connect_error(&context, &server.address().to_string(), None).await;
@@ -195,7 +197,7 @@ pub async fn plain_text_and_tls_are_told_apart_by_clear_errors(context: TestCont
     assert!(unconfigured.contains("not configured for it"), "{unconfigured}");
     // If that is the only server, `connect` fails at once, in spite of its unlimited timeout.
     let waiting = context.builder(&format!("tls://{}", server.address())).connect_timeout(Duration::MAX).connect();
-    let unconfigured = in_time(waiting).await.unwrap_err().to_string();
+    let unconfigured = with_timeout(waiting).await.unwrap_err().to_string();
     assert!(unconfigured.contains("not configured for it"), "{unconfigured}");
 }
 
@@ -205,12 +207,12 @@ pub async fn a_client_with_tls_uses_plain_text_for_servers_listed_without_it(con
 
     // The plain-text server that all scenarios share. `below` appends this scenario's chroot.
     let plain = context.below(&format!("tcp://{}", context.address()));
-    let client = in_time(context.builder(&plain).tls(tls.clone()).connect()).await.unwrap();
+    let client = with_timeout(context.builder(&plain).tls(tls.clone()).connect()).await.unwrap();
     client.create("/plain", b"").await.unwrap();
 
     // A mixed list, as during a migration to TLS. Only the `tls://` server is reachable.
     let both = format!("tls://{},tcp://127.0.0.1:1", server.address());
-    let client = in_time(context.builder(&both).tls(tls).connect()).await.unwrap();
+    let client = with_timeout(context.builder(&both).tls(tls).connect()).await.unwrap();
     client.create("/secure", b"").await.unwrap();
 }
 
@@ -221,7 +223,7 @@ pub async fn an_endless_tls_handshake_is_given_up(context: TestContext) {
     let servers = listener.local_addr().unwrap().to_string();
 
     let builder = context.builder(&servers).tls(tls).link_timeout(Duration::from_millis(100));
-    let error = in_time(builder.connect_timeout(Duration::from_millis(600)).connect()).await.unwrap_err();
+    let error = with_timeout(builder.connect_timeout(Duration::from_millis(600)).connect()).await.unwrap_err();
 
     assert!(matches!(error, Error::Connect(_)), "{error}");
     listener.set_nonblocking(true).unwrap();

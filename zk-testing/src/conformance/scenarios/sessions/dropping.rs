@@ -2,7 +2,7 @@
 //! watch or task.
 //!
 //! `monitored` reads a metric from the server's `mntr` output. `within` returns `None` on a
-//! timeout, and `in_time` panics.
+//! timeout, and `with_timeout` panics.
 
 use std::time::Duration;
 
@@ -14,8 +14,8 @@ use zk_proto::{
 
 use crate::{
     conformance::{
-        OwnServer, TestContext, context::AdapterRuntime, in_time, is_suspended, pause, process::Process,
-        wait_for_state, wait_until, within,
+        OwnServer, TestContext, context::AdapterRuntime, is_suspended, pause, process::Process, wait_for_state,
+        wait_until, with_timeout, within,
     },
     ensemble::Direction,
 };
@@ -54,7 +54,7 @@ fn builder_with_long_timeout(context: &TestContext, servers: &str) -> Builder<Ad
 }
 
 async fn connect(context: &TestContext, server: &OwnServer) -> Client {
-    in_time(builder_with_long_timeout(context, &server.connect_string()).connect()).await.unwrap()
+    with_timeout(builder_with_long_timeout(context, &server.connect_string()).connect()).await.unwrap()
 }
 
 pub async fn a_connected_client_leaves_nothing(context: TestContext) {
@@ -87,7 +87,7 @@ pub async fn a_connected_client_leaves_nothing(context: TestContext) {
 
     // With work in the background that never ends.
     let builder = builder_with_long_timeout(&context, &server.connect_string());
-    let client = in_time(builder.close_timeout(Duration::from_secs(1)).connect()).await.unwrap();
+    let client = with_timeout(builder.close_timeout(Duration::from_secs(1)).connect()).await.unwrap();
     client.spawn(|client| async move {
         while client.create("/n-", b"").ephemeral().sequential().await.is_ok() {
             client.delete("/none").await.unwrap_err();
@@ -112,14 +112,14 @@ pub async fn a_disconnected_client_leaves_only_its_session_to_expire(context: Te
     let proxy = context.proxy_to(server.address());
 
     let builder = context.builder(&proxy.connect_string()).session_timeout(Duration::from_secs(1));
-    let client = in_time(builder.connect()).await.unwrap();
+    let client = with_timeout(builder.connect()).await.unwrap();
     client.create("/own", b"").ephemeral().await.unwrap();
     let mut states = client.states();
     proxy.black_hole(Direction::Both);
     proxy.cut();
     wait_for_state(&mut states, is_suspended).await;
     drop(client);
-    assert_eq!(in_time(states.next()).await, Some(State::Ended(End::Closed)));
+    assert_eq!(with_timeout(states.next()).await, Some(State::Ended(End::Closed)));
     // Lets the proxy forward the EOFs that it has held back.
     proxy.allow().unwrap();
 
@@ -149,7 +149,7 @@ pub async fn a_client_that_is_dropped_while_it_connects_leaves_nothing(context: 
 pub async fn a_client_dropped_while_disconnected_stops_connecting(context: TestContext) {
     let proxy = context.proxy();
     let builder = context.builder(&proxy.connect_string()).close_timeout(Duration::from_millis(200));
-    let suspended = in_time(builder.clone().connect()).await.unwrap();
+    let suspended = with_timeout(builder.clone().connect()).await.unwrap();
     let mut states = suspended.states();
     proxy.black_hole(Direction::Both);
     proxy.cut();
@@ -160,8 +160,8 @@ pub async fn a_client_dropped_while_disconnected_stops_connecting(context: TestC
 
     drop((suspended, connecting));
 
-    assert_eq!(in_time(states.next()).await, Some(State::Ended(End::Closed)));
-    assert_eq!(in_time(states.next()).await, None);
+    assert_eq!(with_timeout(states.next()).await, Some(State::Ended(End::Closed)));
+    assert_eq!(with_timeout(states.next()).await, None);
     // Lets the proxy forward the EOFs that it has held back.
     proxy.allow().unwrap();
     wait_until(|| proxy.connections() == 0).await;

@@ -8,7 +8,7 @@
 //! disconnects them, `expire` disconnects a client and ends its session, and `mend` allows
 //! reconnects again.
 //!
-//! Clients at `line.direct` bypass the proxy. `in_time` panics if a future takes too long.
+//! Clients at `line.direct` bypass the proxy.
 
 use std::time::Duration;
 
@@ -22,8 +22,8 @@ use zk_proto::{
 };
 
 use crate::conformance::{
-    TestContext, in_time, is_connected, is_suspended, next_event, pause, process::Process, received_events,
-    wait_for_state,
+    TestContext, events_so_far, is_connected, is_suspended, next_event, pause, process::Process, wait_for_state,
+    with_timeout,
 };
 
 /// Waits until a client has a new session.
@@ -36,27 +36,25 @@ async fn wait_for_new_session(client: &Client, states: &mut zk_proto::client::St
 pub async fn a_session_that_is_cut_off_for_too_long_expires_and_a_new_one_begins(context: TestContext) {
     let line = context.line();
     let timeout = Duration::from_secs(2);
-    let client = in_time(context.builder(&line.through).session_timeout(timeout).connect()).await.unwrap();
+    let client = with_timeout(context.builder(&line.through).session_timeout(timeout).connect()).await.unwrap();
     let other = context.connect(&line.direct).await;
     let session = client.session().unwrap();
     client.create("/own", b"").ephemeral().await.unwrap();
     let (_, mut deletion) = other.exists("/own").watch().await.unwrap();
     let mut states = client.states();
-    assert!(is_connected(&in_time(states.next()).await.unwrap()));
+    assert!(is_connected(&with_timeout(states.next()).await.unwrap()));
 
     line.sever();
-    // While it is cut off, the client reports two states: `Suspended`, and then `PresumedLost`.
-    let mut seen = vec![in_time(states.next()).await.unwrap(), in_time(states.next()).await.unwrap()];
+    assert!(is_suspended(&with_timeout(states.next()).await.unwrap()));
+    assert_eq!(with_timeout(states.next()).await, Some(State::PresumedLost));
     assert_eq!(next_event(&mut deletion).await, (NodeDeleted, "/own".to_string()));
     assert_eq!(client.session(), Some(session), "only the server can expire a session");
-    line.mend();
-    while !is_connected(seen.last().unwrap()) {
-        seen.push(in_time(states.next()).await.unwrap());
-    }
 
-    assert!(is_suspended(&seen[0]));
-    assert_eq!(seen[1..4], [State::PresumedLost, State::Ended(End::Expired), State::Connecting]);
-    let State::Connected { session: renewed, resumed, .. } = seen[4] else { panic!("{seen:?}") };
+    line.mend();
+    assert_eq!(with_timeout(states.next()).await, Some(State::Ended(End::Expired)));
+    assert_eq!(with_timeout(states.next()).await, Some(State::Connecting));
+    let state = with_timeout(states.next()).await.unwrap();
+    let State::Connected { session: renewed, resumed, .. } = state else { panic!("{state:?}") };
     assert_ne!(renewed, session);
     assert!(!resumed);
     assert_eq!(client.session(), Some(renewed));
@@ -66,7 +64,7 @@ pub async fn a_session_that_is_cut_off_for_too_long_expires_and_a_new_one_begins
 pub async fn a_new_session_works_like_the_first(context: TestContext) {
     let line = context.line();
     let user = zk_proto::AuthInfo::digest("user", "password");
-    let client = in_time(context.builder(&line.through).auth(user).connect()).await.unwrap();
+    let client = with_timeout(context.builder(&line.through).auth(user).connect()).await.unwrap();
     client.create("/mine", b"").acl(&zk_proto::record::Acl::creator_all()).await.unwrap();
     let mut states = client.states();
     let mut sessions = vec![client.session().unwrap()];
@@ -88,15 +86,15 @@ pub async fn a_new_session_works_like_the_first(context: TestContext) {
         line.proxy.cut();
         assert_eq!(next_event(&mut watcher).await, (Resync, "/own".to_string()));
         client.delete("/own").await.unwrap();
-        assert_eq!(received_events(&mut watcher), [(NodeDeleted, "/own".to_string())]);
+        assert_eq!(events_so_far(&mut watcher), [(NodeDeleted, "/own".to_string())]);
         // Consumes the states of that reconnect before the next round.
-        while !is_connected(&in_time(states.next()).await.unwrap()) {}
+        while !is_connected(&with_timeout(states.next()).await.unwrap()) {}
     }
 }
 
 pub async fn a_client_can_end_with_its_session(context: TestContext) {
     let line = context.line();
-    let client = in_time(context.builder(&line.through).on_expiry(OnExpiry::End).connect()).await.unwrap();
+    let client = with_timeout(context.builder(&line.through).on_expiry(OnExpiry::End).connect()).await.unwrap();
     let mut watcher = client.add_watch("/node", Persistent).await.unwrap();
     let mut states = client.states();
 
@@ -106,12 +104,12 @@ pub async fn a_client_can_end_with_its_session(context: TestContext) {
     line.mend();
 
     let ended = Error::Ended { end: End::Expired, sent: Sent::No };
-    assert_eq!(in_time(queued).await.unwrap_err(), ended);
+    assert_eq!(with_timeout(queued).await.unwrap_err(), ended);
     wait_for_state(&mut states, |state| *state == State::Ended(End::Expired)).await;
-    assert_eq!(in_time(states.next()).await, None);
-    assert_eq!(in_time(watcher.next()).await, Some(Err(WatchEnd::Session(End::Expired))));
-    assert_eq!(in_time(client.exists("/")).await.unwrap_err(), ended);
-    assert_eq!(in_time(client.connected()).await.unwrap_err(), ended);
+    assert_eq!(with_timeout(states.next()).await, None);
+    assert_eq!(with_timeout(watcher.next()).await, Some(Err(WatchEnd::Session(End::Expired))));
+    assert_eq!(with_timeout(client.exists("/")).await.unwrap_err(), ended);
+    assert_eq!(with_timeout(client.connected()).await.unwrap_err(), ended);
     assert_eq!(client.state(), State::Ended(End::Expired));
 }
 

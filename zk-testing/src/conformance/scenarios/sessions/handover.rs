@@ -8,7 +8,7 @@ use zk_proto::{
     session::{End, Sent, State, WatchedEventKind::NodeDeleted},
 };
 
-use crate::conformance::{TestContext, in_time, next_event};
+use crate::conformance::{TestContext, next_event, with_timeout};
 
 /// Creates an ephemeral node, and watches it with another client.
 async fn create_watched_ephemeral(owner: &Client, observer: &Client) -> Watcher {
@@ -18,7 +18,7 @@ async fn create_watched_ephemeral(owner: &Client, observer: &Client) -> Watcher 
 
 /// Connects with a session timeout that is longer than any scenario waits.
 async fn connect_with_long_timeout(context: &TestContext, servers: &str) -> Client {
-    in_time(context.builder(servers).session_timeout(Duration::from_secs(60)).connect()).await.unwrap()
+    with_timeout(context.builder(servers).session_timeout(Duration::from_secs(60)).connect()).await.unwrap()
 }
 
 pub async fn closing_a_session_deletes_its_ephemeral_nodes_at_once(context: TestContext) {
@@ -31,22 +31,22 @@ pub async fn closing_a_session_deletes_its_ephemeral_nodes_at_once(context: Test
 
     // A request that is queued before `close` must still succeed.
     let before = owner.create("/before", b"").send();
-    in_time(owner.close()).await;
+    with_timeout(owner.close()).await;
 
     assert_eq!(observer.exists("/own").await.unwrap(), None);
     assert_eq!(next_event(&mut deletion).await, (NodeDeleted, "/own".to_string()));
-    in_time(before).await.unwrap();
+    with_timeout(before).await.unwrap();
     let ended = Error::Ended { end: End::Closed, sent: Sent::No };
-    assert_eq!(in_time(clone.exists("/")).await.unwrap_err(), ended);
+    assert_eq!(with_timeout(clone.exists("/")).await.unwrap_err(), ended);
     assert_eq!(owner.state(), State::Ended(End::Closed));
     // The watcher's last item says why it ended. The deletion of `/own` may come before that.
     let mut reported = Vec::new();
-    while let Some(item) = in_time(watcher.next()).await {
+    while let Some(item) = with_timeout(watcher.next()).await {
         reported.push(item);
     }
     assert_eq!(reported.pop(), Some(Err(WatchEnd::Session(End::Closed))));
     // A second `close` is harmless.
-    in_time(clone.close()).await;
+    with_timeout(clone.close()).await;
 }
 
 pub async fn dropping_the_last_handle_closes_the_session(context: TestContext) {
@@ -78,17 +78,17 @@ pub async fn a_session_is_handed_over_with_its_nodes(context: TestContext) {
     // `detach` ends the client, but leaves its session open on the server.
     let credentials = first.detach().unwrap();
     assert_eq!(Some(credentials.session), session);
-    assert_eq!(in_time(watcher.next()).await, Some(Err(WatchEnd::Session(End::Closed))));
-    assert!(matches!(in_time(first.exists("/")).await, Err(Error::Ended { end: End::Closed, sent: Sent::No })));
+    assert_eq!(with_timeout(watcher.next()).await, Some(Err(WatchEnd::Session(End::Closed))));
+    assert!(matches!(with_timeout(first.exists("/")).await, Err(Error::Ended { end: End::Closed, sent: Sent::No })));
     assert!(first.detach().is_none());
     drop((first, watcher));
-    let second = in_time(context.builder(&servers).resume(credentials).connect()).await.unwrap();
+    let second = with_timeout(context.builder(&servers).resume(credentials).connect()).await.unwrap();
 
     assert!(matches!(second.state(), State::Connected { resumed: true, .. }));
     assert_eq!(second.session(), session);
     assert_eq!(second.get_ephemerals("/").await.unwrap(), ["/own"]);
-    assert_eq!(crate::conformance::received_events(&mut deletion), []);
-    in_time(second.close()).await;
+    assert_eq!(crate::conformance::events_so_far(&mut deletion), []);
+    with_timeout(second.close()).await;
     assert_eq!(next_event(&mut deletion).await, (NodeDeleted, "/own".to_string()));
 }
 
@@ -96,12 +96,12 @@ pub async fn a_closed_session_cannot_be_resumed(context: TestContext) {
     let servers = context.servers();
     let first = context.connect(&servers).await;
     let credentials = first.session_ticket().unwrap();
-    in_time(first.close()).await;
+    with_timeout(first.close()).await;
 
     // With `OnExpiry::End`, connecting fails. By default, the client starts a new session instead.
     let strict = context.builder(&servers).resume(credentials.clone()).on_expiry(OnExpiry::End);
-    let error = in_time(strict.connect()).await.unwrap_err();
-    let lenient = in_time(context.builder(&servers).resume(credentials.clone()).connect()).await.unwrap();
+    let error = with_timeout(strict.connect()).await.unwrap_err();
+    let lenient = with_timeout(context.builder(&servers).resume(credentials.clone()).connect()).await.unwrap();
 
     assert!(matches!(error, Error::Ended { end: End::Expired, .. }), "{error:?}");
     assert_ne!(lenient.session(), Some(credentials.session));
@@ -111,7 +111,7 @@ pub async fn secrets_are_not_printed(context: TestContext) {
     let servers = context.servers();
     let user = zk_proto::AuthInfo::digest("user", "open sesame");
     let builder = context.builder(&servers).auth(user.clone());
-    let client = in_time(builder.clone().connect()).await.unwrap();
+    let client = with_timeout(builder.clone().connect()).await.unwrap();
 
     let credentials = client.session_ticket().unwrap();
     let printed = format!("{builder:?} {client:?} {credentials:?} {user:?}");

@@ -4,8 +4,8 @@
 //! A `SilentListener` completes the TCP handshake and then sends nothing. A `BlackHole` does not
 //! even complete the handshake.
 //!
-//! `in_time` panics if a future takes too long. `context.below` appends the scenario's chroot to a
-//! connect string. `link_timeout` limits one connection attempt, and `connect_timeout` all of them.
+//! `context.below` appends the scenario's chroot to a connect string. `link_timeout` limits one
+//! connection attempt, and `connect_timeout` all of them.
 
 use std::{
     future::Future,
@@ -19,9 +19,9 @@ use std::{
 use zk_proto::{client::Error, session::State};
 
 use crate::conformance::{
-    TestContext,
-    faults::hostile::{self, BlackHole, ClosedPort, SilentListener, closing_listener},
-    in_time, received_events,
+    TestContext, events_so_far,
+    faults::endpoints::{BlackHole, ClosedPort, SilentListener, closing_listener, ipv6_proxy_to},
+    with_timeout,
 };
 
 pub async fn a_failure_to_connect_names_each_server_and_its_cause(context: TestContext) {
@@ -31,7 +31,7 @@ pub async fn a_failure_to_connect_names_each_server_and_its_cause(context: TestC
     let limit = Duration::from_millis(1500);
 
     let builder = context.builder(&servers).link_timeout(Duration::from_millis(100)).connect_timeout(limit);
-    let error = in_time(builder.connect()).await.unwrap_err();
+    let error = with_timeout(builder.connect()).await.unwrap_err();
 
     let Error::Connect(failure) = &error else { panic!("{error:?}") };
     assert_eq!(failure.waited, limit);
@@ -54,13 +54,13 @@ pub async fn a_lazy_client_takes_requests_before_there_is_a_server(context: Test
     assert_eq!(client.session(), None);
 
     server.start_again();
-    let (_, mut watcher) = in_time(client.exists("/later").watch()).await.unwrap();
+    let (_, mut watcher) = with_timeout(client.exists("/later").watch()).await.unwrap();
 
-    in_time(created).await.unwrap();
-    in_time(client.connected()).await.unwrap();
+    with_timeout(created).await.unwrap();
+    with_timeout(client.connected()).await.unwrap();
     assert!(client.session().is_some());
     client.create("/later", b"").await.unwrap();
-    assert_eq!(received_events(&mut watcher).len(), 1);
+    assert_eq!(events_so_far(&mut watcher).len(), 1);
 }
 
 pub async fn a_request_is_made_from_any_thread_and_runtime(context: TestContext) {
@@ -110,7 +110,7 @@ pub async fn servers_that_refuse_or_stay_silent_are_left_for_the_next(context: T
 
     // Repeats, because each client tries the servers in a random order.
     for _ in 0..8 {
-        let client = in_time(context.builder(&servers).link_timeout(LINK_TIMEOUT).connect()).await.unwrap();
+        let client = with_timeout(context.builder(&servers).link_timeout(LINK_TIMEOUT).connect()).await.unwrap();
         assert_eq!(client.server().unwrap().port, context.address().port());
         assert!(client.exists("/").await.unwrap().is_some());
     }
@@ -124,7 +124,7 @@ pub async fn connecting_to_silent_servers_ends_at_its_timeout(context: TestConte
 
     let begin = Instant::now();
     let builder = context.builder(&servers).link_timeout(LINK_TIMEOUT / 4).connect_timeout(limit);
-    let error = in_time(builder.connect()).await.unwrap_err();
+    let error = with_timeout(builder.connect()).await.unwrap_err();
 
     assert!(begin.elapsed() >= limit);
     let Error::Connect(failure) = &error else { panic!("{error:?}") };
@@ -135,8 +135,7 @@ pub async fn connecting_to_silent_servers_ends_at_its_timeout(context: TestConte
 }
 
 pub async fn a_server_may_be_named_by_its_ipv6_address(context: TestContext) {
-    // A proxy at `[::1]`, which forwards to the server.
-    let address = hostile::ipv6(context.address());
+    let address = ipv6_proxy_to(context.address());
 
     let client = context.connect(&context.below(&address.to_string())).await;
 

@@ -1,8 +1,8 @@
 //! Conformance scenarios for [`BulkWrites`], which batches writes into transactions of up to 1,000
 //! operations.
 //!
-//! `in_time` panics if a future takes too long. `test_server_and_client` starts an in-memory
-//! server, which can count, delay and throttle requests.
+//! `test_server_and_client` starts an in-memory server, which can count, delay and throttle
+//! requests.
 
 use std::time::Duration;
 
@@ -17,14 +17,14 @@ use zk_proto::{
 
 use crate::{
     TestServer,
-    conformance::{TestContext, in_time},
+    conformance::{TestContext, with_timeout},
 };
 
 /// Performs all operations, and returns their paths with the results.
-async fn write(client: &Client, ops: Vec<Op<'static>>) -> Vec<(String, Result<OpResult, Error>)> {
+async fn write_all(client: &Client, ops: Vec<Op<'static>>) -> Vec<(String, Result<OpResult, Error>)> {
     let mut writes = BulkWrites::new(client, ops);
     let mut written = Vec::new();
-    while let Some(one) = in_time(writes.next()).await {
+    while let Some(one) = with_timeout(writes.next()).await {
         written.push((one.op.path().to_owned(), one.result));
     }
     written
@@ -38,7 +38,7 @@ pub async fn many_writes_are_applied_in_order(context: TestContext) {
     let mut ops = vec![Op::create("/many", b"")];
     ops.extend(paths.iter().map(|path| Op::create(path.as_str(), b"1")));
     ops.extend(["2", "3"].map(|data| Op::set_data("/many/0", data, None)));
-    let written = write(&client, ops).await;
+    let written = write_all(&client, ops).await;
 
     // The children, their parent, and the two `set_data`.
     assert_eq!(written.len(), NODES + 3);
@@ -54,10 +54,10 @@ pub async fn many_writes_are_applied_in_order(context: TestContext) {
     // Large operations go in smaller transactions.
     let large = vec![b'x'; 200_000];
     let ops = paths.iter().take(20).map(|path| Op::set_data(path.as_str(), &large[..], None)).collect();
-    assert!(write(&client, ops).await.iter().all(|(_, result)| matches!(result, Ok(OpResult::DataSet(_)))));
+    assert!(write_all(&client, ops).await.iter().all(|(_, result)| matches!(result, Ok(OpResult::DataSet(_)))));
 
     let ops = paths.iter().map(String::as_str).chain(["/many"]).map(|path| Op::delete(path, None)).collect();
-    assert!(write(&client, ops).await.iter().all(|(_, result)| *result == Ok(OpResult::Deleted)));
+    assert!(write_all(&client, ops).await.iter().all(|(_, result)| *result == Ok(OpResult::Deleted)));
     assert!(client.exists("/many").await.unwrap().is_none());
 }
 
@@ -75,16 +75,16 @@ pub async fn an_operation_that_fails_fails_alone(context: TestContext) {
         Op::delete("/a", None),
     ];
 
-    let results: Vec<_> = write(&client, ops).await.into_iter().map(|(_, result)| result.map(|_| ())).collect();
+    let results: Vec<_> = write_all(&client, ops).await.into_iter().map(|(_, result)| result.map(|_| ())).collect();
 
-    let [first, twice, missing, large, invalid, version, below, not_empty] = &results[..] else { panic!() };
+    let [first, duplicate, no_parent, large, invalid, bad_version, child, not_empty] = &results[..] else { panic!() };
     assert_eq!(first, &Ok(()));
-    assert_eq!(below, &Ok(()));
-    assert_eq!(twice, &Err(Error::Server(ErrorCode::NodeExists)));
-    assert_eq!(missing, &Err(Error::Server(ErrorCode::NoNode)));
+    assert_eq!(child, &Ok(()));
+    assert_eq!(duplicate, &Err(Error::Server(ErrorCode::NodeExists)));
+    assert_eq!(no_parent, &Err(Error::Server(ErrorCode::NoNode)));
     assert!(matches!(large, Err(Error::TooLarge { .. })), "{large:?}");
     assert!(matches!(invalid, Err(Error::Invalid(_))), "{invalid:?}");
-    assert_eq!(version, &Err(Error::Server(ErrorCode::BadVersion)));
+    assert_eq!(bad_version, &Err(Error::Server(ErrorCode::BadVersion)));
     assert_eq!(not_empty, &Err(Error::Server(ErrorCode::NotEmpty)));
     assert_eq!(client.get_data("/a").await.unwrap().0, "1");
 }
@@ -100,7 +100,7 @@ pub async fn failures_cost_only_their_own_transaction(context: TestContext) {
     let before = server.requests().get(&OpCode::Multi).copied().unwrap_or_default();
 
     let ops = (0..NODES).map(|number| Op::create(format!("/few/{number}"), b"new")).collect();
-    let written = write(&client, ops).await;
+    let written = write_all(&client, ops).await;
 
     let failed: Vec<_> = written.iter().filter(|(_, result)| result.is_err()).collect();
     let expected =
@@ -121,7 +121,7 @@ pub async fn a_time_limit_ends_a_request_and_the_rest_follows(context: TestConte
     let ops = (0..1_500).map(|number| Op::create(format!("/{number}"), b""));
     let mut writes = BulkWrites::new(&client, ops).request_timeout(LIMIT);
     let mut results = Vec::new();
-    while let Some(written) = in_time(writes.next()).await {
+    while let Some(written) = with_timeout(writes.next()).await {
         server.delay_replies(Duration::ZERO);
         results.push(written.result);
     }
@@ -155,12 +155,12 @@ pub async fn a_transaction_fits_the_log_with_many_ids_long_ids_or_a_long_chroot(
 
     for Case { kind, client, acl } in cases {
         let create = |number| Op::Create(Create2::new(&format!("/{kind}-{number}"), b"").acl(&acl)).into_owned();
-        let written = write(&client, (0..200).map(create).collect()).await;
+        let written = write_all(&client, (0..200).map(create).collect()).await;
 
         assert!(written.iter().all(|(_, result)| result.is_ok()), "{kind}");
         // The largest transaction is still a real batch, but within the client's limit of 512 KiB.
         let bytes = server.peaks().transaction_bytes;
-        assert!((100_000..=512 << 10).contains(&bytes), "{kind}: {bytes} bytes");
+        assert!((100_000..=512 * 1024).contains(&bytes), "{kind}: {bytes} bytes");
     }
 }
 
@@ -170,7 +170,7 @@ pub async fn writes_go_singly_after_a_transaction_has_cost_the_connection(contex
     let server = TestServer::builder().jute_max_buffer(40_000).start().unwrap();
     let client = context.connect(&server.connect_string()).await;
 
-    let written = write(&client, (0..2_000).map(|number| Op::create(format!("/{number}"), b"")).collect()).await;
+    let written = write_all(&client, (0..2_000).map(|number| Op::create(format!("/{number}"), b"")).collect()).await;
 
     let (first, rest) = written.split_at(1_000);
     assert!(first.iter().all(|(_, result)| *result == Err(Error::Lost)));
@@ -180,16 +180,18 @@ pub async fn writes_go_singly_after_a_transaction_has_cost_the_connection(contex
 pub async fn throttled_writes_are_sent_again_in_their_order(context: TestContext) {
     let (server, client) = context.test_server_and_client().await;
     server.throttle_request(OpCode::Multi);
-    let written = write(&client, vec![Op::create("/a", b""), Op::create("/a/b", b"")]).await;
+    let written = write_all(&client, vec![Op::create("/a", b""), Op::create("/a/b", b"")]).await;
     assert!(written.iter().all(|(_, result)| result.is_ok()), "{written:?}");
 
     // With an invalid path in the batch, the client sends each write in a multi of its own. The
     // server throttles the first two. The write to `/c` is retried. The first write to `/a` is not,
     // because it would overwrite "last".
-    (0..2).for_each(|_| server.throttle_request(OpCode::Multi));
+    server.throttle_request(OpCode::Multi);
+    server.throttle_request(OpCode::Multi);
+
     let ops = [("/a", "first"), ("/c", "other"), ("/a", "last"), ("invalid", "")];
     client.create("/c", b"").await.unwrap();
-    let written = write(&client, ops.map(|(path, data)| Op::set_data(path, data, None)).into()).await;
+    let written = write_all(&client, ops.map(|(path, data)| Op::set_data(path, data, None)).into()).await;
 
     assert_eq!(written[0].1, Err(Error::Server(ErrorCode::ThrottledOp)), "it would undo a later write");
     assert!(written[1..3].iter().all(|(_, result)| result.is_ok()), "{written:?}");
@@ -197,7 +199,7 @@ pub async fn throttled_writes_are_sent_again_in_their_order(context: TestContext
 
     server.throttle_request(OpCode::Multi);
     // The create of `/d` is throttled, so `/d/e` lacks its parent at first. Both must be retried.
-    let written = write(&client, ["/d", "/d/e", "invalid"].map(|path| Op::create(path, b"")).into()).await;
+    let written = write_all(&client, ["/d", "/d/e", "invalid"].map(|path| Op::create(path, b"")).into()).await;
     assert!(written[..2].iter().all(|(_, result)| result.is_ok()), "the child follows its parent: {written:?}");
 }
 
@@ -207,9 +209,9 @@ pub async fn the_paths_of_ephemeral_nodes_are_counted_as_the_server_will_list_th
     let (server, root) = context.test_server_and_client().await;
     root.create("/app", b"").await.unwrap();
     let client = root.chroot("/app").unwrap();
-    let counted = || client.metrics().ephemeral_bytes;
+    let bytes_in_metric = || client.metrics().ephemeral_bytes;
     // Each path is encoded with a four-byte length.
-    let listed = || server.sessions()[0].ephemerals.iter().map(|path| 4 + path.len()).sum::<usize>();
+    let bytes_on_server = || server.sessions()[0].ephemerals.iter().map(|path| 4 + path.len()).sum::<usize>();
     let create = |number: usize| {
         let mode = [CreateMode::Ephemeral, CreateMode::EphemeralSequential, CreateMode::Persistent][number % 3];
         Op::Create(Create2::new(&format!("/{number}-"), b"").mode(mode)).into_owned()
@@ -217,22 +219,28 @@ pub async fn the_paths_of_ephemeral_nodes_are_counted_as_the_server_will_list_th
 
     // Repeats the first three creates. The two that are not sequential fail with `NodeExists`, and
     // must not be counted.
-    write(&client, (0..30).chain(0..3).map(create).collect()).await;
+    write_all(&client, (0..30).chain(0..3).map(create).collect()).await;
     let (single, _) = client.create("/single-", b"").ephemeral().sequential().await.unwrap();
-    assert_eq!(counted(), listed());
+    assert_eq!(bytes_in_metric(), bytes_on_server());
 
-    // Every way of deleting counts, except a failed delete (`/3-`) or a persistent node (`/2-`).
-    let before = counted();
+    // Every way of deleting an ephemeral node lowers the metric. The failed delete of `/3-`, and
+    // the delete of the persistent node `/2-`, do not.
+    let before = bytes_in_metric();
     client.delete(&single).await.unwrap();
     root.delete("/app/0-").await.unwrap();
     client.delete("/3-").version(7).await.unwrap_err();
-    write(&client, vec![Op::delete("/6-", None), Op::delete("/2-", None)]).await;
-    assert!(counted() == listed() && counted() < before, "{} and {}", counted(), listed());
+    write_all(&client, vec![Op::delete("/6-", None), Op::delete("/2-", None)]).await;
+    assert!(
+        bytes_in_metric() == bytes_on_server() && bytes_in_metric() < before,
+        "{} and {}",
+        bytes_in_metric(),
+        bytes_on_server()
+    );
 
     let session = client.session();
     server.expire_sessions();
     while client.session() == session {
-        _ = in_time(client.exists("/")).await;
+        _ = with_timeout(client.exists("/")).await;
     }
-    assert_eq!(counted(), 0);
+    assert_eq!(bytes_in_metric(), 0);
 }

@@ -1,10 +1,9 @@
 //! Conformance scenarios for [`SharedMap`], which stores each entry in a node and caches all of
 //! them.
 //!
-//! `losing_replies` runs a closure once for each write that the closure makes. Run `n`, counted
-//! from 0, loses the reply to write `n`. The closure gets a client, a fresh parent node, and `n`.
+//! `losing_replies` reruns a closure, and each run loses the reply to a different write.
 //!
-//! A *view* is a snapshot of the cache. `in_time` panics if a future takes too long.
+//! A *view* is a snapshot of the cache.
 
 use zk_proto::{
     SessionId,
@@ -15,7 +14,7 @@ use zk_proto::{
     record::Acl,
 };
 
-use crate::conformance::{TestContext, child_names, follow_until, in_time, losing_replies, wait_until};
+use crate::conformance::{TestContext, child_names, losing_replies, wait_for_snapshot, wait_until, with_timeout};
 
 type Strings = SharedMap<Utf8>;
 type View = SharedMapView<String>;
@@ -26,7 +25,7 @@ fn map(client: &Client, path: &str) -> Strings {
 
 /// Waits until the map shows a view that meets a condition.
 async fn wait_for_view(map: &Strings, is_met: impl FnMut(&View) -> bool) -> View {
-    follow_until(map.current(), async |view| map.changed(view).await.unwrap(), is_met).await
+    wait_for_snapshot(map.current(), async |view| map.changed(view).await.unwrap(), is_met).await
 }
 
 /// Waits until the map shows these entries, and is not stale.
@@ -37,7 +36,7 @@ async fn wait_for_entries(map: &Strings, expected: &[(&str, &str)]) -> View {
 }
 
 async fn set(map: &Strings, key: &str, value: &str) {
-    assert!(in_time(map.set(key, &value.into())).await.unwrap().applied().is_some());
+    assert!(with_timeout(map.set(key, &value.into())).await.unwrap().applied().is_some());
 }
 
 pub async fn all_clients_see_entries_at_any_depth(context: TestContext) {
@@ -45,16 +44,16 @@ pub async fn all_clients_see_entries_at_any_depth(context: TestContext) {
     let two = context.client().await;
     let first = map(&one, "/settings");
     let second = map(&two, "/settings");
-    let view = in_time(first.ready()).await.unwrap();
+    let view = with_timeout(first.ready()).await.unwrap();
     assert_eq!(view.entries().count(), 0);
     assert!(!view.is_stale());
 
     set(&first, "db/host", "db-7").await;
     set(&second, "motto", "first come").await;
     set(&second, "db", "postgres").await;
-    assert!(in_time(first.set_if_missing("db/port", &"5432".into())).await.unwrap().applied().is_some());
+    assert!(with_timeout(first.set_if_missing("db/port", &"5432".into())).await.unwrap().applied().is_some());
     assert_eq!(
-        in_time(second.set_if_missing("db/port", &"1".into())).await.unwrap(),
+        with_timeout(second.set_if_missing("db/port", &"1".into())).await.unwrap(),
         Outcome::NotApplied(Reason::Declined)
     );
 
@@ -77,12 +76,12 @@ pub async fn an_entry_is_set_only_if_it_is_unchanged_since_it_was_read(context: 
     let client = context.client().await;
     let map = map(&client, "/settings");
     // `compare_and_set` writes only if the entry is still as the given view shows it.
-    let empty = in_time(map.ready()).await.unwrap();
-    assert!(in_time(map.compare_and_set(&empty, "a/b", &"1".into())).await.unwrap().applied().is_some());
-    assert!(in_time(map.compare_and_set(&empty, "a/b", &"2".into())).await.unwrap().applied().is_none());
+    let empty = with_timeout(map.ready()).await.unwrap();
+    assert!(with_timeout(map.compare_and_set(&empty, "a/b", &"1".into())).await.unwrap().applied().is_some());
+    assert!(with_timeout(map.compare_and_set(&empty, "a/b", &"2".into())).await.unwrap().applied().is_none());
     // The node of "a" exists now, but only as the parent of "a/b". The entry still counts as
     // missing.
-    assert!(in_time(map.compare_and_set(&empty, "a", &"0".into())).await.unwrap().applied().is_some());
+    assert!(with_timeout(map.compare_and_set(&empty, "a", &"0".into())).await.unwrap().applied().is_some());
     let view = wait_for_entries(&map, &[("a", "0"), ("a/b", "1")]).await;
 
     // Two changes that keep the values must still outdate `view`. First, "a" is rewritten.
@@ -90,7 +89,7 @@ pub async fn an_entry_is_set_only_if_it_is_unchanged_since_it_was_read(context: 
     // Second, "a/b" is recreated, which also leaves its version unchanged.
     client.multi().delete("/settings/a/b", None).create("/settings/a/b", b"1").await.unwrap();
     for key in ["a", "a/b"] {
-        let outcome = in_time(map.compare_and_set(&view, key, &"2".into())).await.unwrap();
+        let outcome = with_timeout(map.compare_and_set(&view, key, &"2".into())).await.unwrap();
         assert_eq!(outcome, Outcome::NotApplied(Reason::Declined), "{key}");
     }
     // Waits for a view with both changes. `set_by` is the zxid of an entry's last write.
@@ -99,7 +98,7 @@ pub async fn an_entry_is_set_only_if_it_is_unchanged_since_it_was_read(context: 
     // Changes of other entries do not matter.
     set(&map, "c", "3").await;
     for key in ["a", "a/b"] {
-        assert!(in_time(map.compare_and_set(&view, key, &"2".into())).await.unwrap().applied().is_some(), "{key}");
+        assert!(with_timeout(map.compare_and_set(&view, key, &"2".into())).await.unwrap().applied().is_some(), "{key}");
     }
     wait_for_entries(&map, &[("a", "2"), ("a/b", "2"), ("c", "3")]).await;
 }
@@ -113,16 +112,16 @@ pub async fn a_removed_entry_is_gone_and_entries_below_it_stay(context: TestCont
     wait_for_entries(&map, &[("a", "x"), ("a/b", "x"), ("c", "x")]).await;
 
     for key in ["a", "c"] {
-        assert!(matches!(in_time(map.remove(key)).await, Ok(Outcome::Applied(_))), "{key}");
-        assert_eq!(in_time(map.remove(key)).await.unwrap(), Outcome::NotApplied(Reason::Declined), "{key}");
+        assert!(matches!(with_timeout(map.remove(key)).await, Ok(Outcome::Applied(_))), "{key}");
+        assert_eq!(with_timeout(map.remove(key)).await.unwrap(), Outcome::NotApplied(Reason::Declined), "{key}");
     }
-    assert_eq!(in_time(map.remove("never")).await.unwrap(), Outcome::NotApplied(Reason::Declined));
+    assert_eq!(with_timeout(map.remove("never")).await.unwrap(), Outcome::NotApplied(Reason::Declined));
 
     let view = wait_for_entries(&map, &[("a/b", "x")]).await;
     assert!(view.entry("a").is_none() && view.rejected().next().is_none());
     assert_eq!(child_names(&client, "/settings").await, ["a"]);
     // The entry can be set again.
-    assert!(in_time(map.compare_and_set(&view, "a", &"y".into())).await.unwrap().applied().is_some());
+    assert!(with_timeout(map.compare_and_set(&view, "a", &"y".into())).await.unwrap().applied().is_some());
     wait_for_entries(&map, &[("a", "y"), ("a/b", "x")]).await;
     // The node must be persistent. The server would delete a container once "a/b" is removed.
     let stat = client.exists("/settings/a").await.unwrap().unwrap();
@@ -141,7 +140,7 @@ pub async fn an_entry_that_may_not_be_read_is_reported(context: TestContext) {
     let error = view.errors().get("/settings/hidden").and_then(Error::code);
     assert_eq!(error, Some(ErrorCode::NoAuth));
     assert!(view.entry("hidden").is_none());
-    assert_eq!(in_time(map.set("hidden", &"3".into())).await.unwrap_err().code(), Some(ErrorCode::NoAuth));
+    assert_eq!(with_timeout(map.set("hidden", &"3".into())).await.unwrap_err().code(), Some(ErrorCode::NoAuth));
 
     // The map reads the entry again after a while.
     client.set_acl("/settings/hidden", &[Acl::new(Perms::ALL, "world", "anyone")]).await.unwrap();
@@ -167,14 +166,14 @@ pub async fn whichever_reply_is_lost_an_entry_is_set_once(context: TestContext) 
     losing_replies(&context, async |client, path, _| {
         // `unique_writes` lets the client recognize its own write by the data, after a lost reply.
         let map = map(&client, &format!("{path}/map")).unique_writes();
-        let empty = in_time(map.ready()).await.unwrap();
-        let outcome = in_time(map.compare_and_set(&empty, "a/b", &"one".into())).await.unwrap();
+        let empty = with_timeout(map.ready()).await.unwrap();
+        let outcome = with_timeout(map.compare_and_set(&empty, "a/b", &"one".into())).await.unwrap();
         assert!(outcome.applied().is_some());
         let one = wait_for_entries(&map, &[("a/b", "one")]).await;
-        assert!(in_time(map.compare_and_set(&one, "a/b", &"two".into())).await.unwrap().applied().is_some());
+        assert!(with_timeout(map.compare_and_set(&one, "a/b", &"two".into())).await.unwrap().applied().is_some());
         wait_for_entries(&map, &[("a/b", "two")]).await;
         // After a lost reply, a missing entry does not tell which client removed it.
-        assert!(matches!(in_time(map.remove("a/b")).await, Ok(Outcome::Applied(_) | Outcome::Unknown)));
+        assert!(matches!(with_timeout(map.remove("a/b")).await, Ok(Outcome::Applied(_) | Outcome::Unknown)));
         wait_for_entries(&map, &[]).await;
     })
     .await;

@@ -4,10 +4,7 @@
 //! A [`Line`](crate::conformance::Line) is a proxy, which clients reach at `line.through`. `sever`
 //! disconnects them, and `mend` allows reconnects again.
 //!
-//! `losing_replies` runs a closure once for each write that the closure makes. Run `n`, counted
-//! from 0, loses the reply to write `n`. The closure gets a client, a fresh parent node, and `n`.
-//!
-//! `in_time` awaits a future, and panics if it takes too long.
+//! `losing_replies` reruns a closure, and each run loses the reply to a different write.
 
 use std::{num::NonZeroU32, time::Duration};
 
@@ -21,20 +18,20 @@ use zk_proto::{
     record::Acl,
 };
 
-use crate::conformance::{TestContext, child_names, in_time, losing_replies};
+use crate::conformance::{TestContext, child_names, losing_replies, with_timeout};
 
 const LAYOUTS: [NumberLayout; 3] = [NumberLayout::CuratorLong, NumberLayout::CuratorInt, NumberLayout::Decimal];
 
 pub async fn a_number_begins_at_zero_and_is_created_with_its_parents(context: TestContext) {
     let client = context.client().await;
     let number = AtomicNumber::new(&client, "/some/where/count").unwrap();
-    assert_eq!(in_time(number.get()).await.unwrap(), 0);
+    assert_eq!(with_timeout(number.get()).await.unwrap(), 0);
     assert!(client.exists("/some").await.unwrap().is_none(), "reading creates no node");
 
-    let added = in_time(number.add(5)).await.unwrap();
+    let added = with_timeout(number.add(5)).await.unwrap();
     assert_eq!(added, Outcome::Applied(Counted { before: 0, after: 5 }));
-    assert_eq!(in_time(number.add(-7)).await.unwrap(), Outcome::Applied(Counted { before: 5, after: -2 }));
-    assert_eq!(in_time(number.get()).await.unwrap(), -2);
+    assert_eq!(with_timeout(number.add(-7)).await.unwrap(), Outcome::Applied(Counted { before: 5, after: -2 }));
+    assert_eq!(with_timeout(number.get()).await.unwrap(), -2);
     assert_eq!(client.get_data("/some/where/count").await.unwrap().0, (-2_i64).to_be_bytes().as_slice());
 }
 
@@ -44,12 +41,12 @@ pub async fn data_that_is_no_number_is_an_error_until_it_is_overwritten(context:
         client.create("/corrupt", b"x").await.unwrap();
         let number = AtomicNumber::new(&client, "/corrupt").unwrap().layout(layout);
         let corrupt = NumberError::Corrupt("x".into());
-        assert_eq!(in_time(number.get()).await.unwrap_err(), corrupt);
-        assert_eq!(in_time(number.add(1)).await.unwrap_err(), corrupt);
+        assert_eq!(with_timeout(number.get()).await.unwrap_err(), corrupt);
+        assert_eq!(with_timeout(number.add(1)).await.unwrap_err(), corrupt);
         assert_eq!(client.get_data("/corrupt").await.unwrap().0, "x", "it is left alone");
 
-        assert_eq!(in_time(number.set(7)).await.unwrap(), Outcome::Applied(()));
-        assert_eq!(in_time(number.get()).await.unwrap(), 7);
+        assert_eq!(with_timeout(number.set(7)).await.unwrap(), Outcome::Applied(()));
+        assert_eq!(with_timeout(number.get()).await.unwrap(), 7);
         client.delete("/corrupt").await.unwrap();
     }
 }
@@ -58,9 +55,9 @@ pub async fn an_addition_that_overflows_changes_nothing(context: TestContext) {
     let client = context.client().await;
     for (layout, max) in LAYOUTS.into_iter().zip([i64::MAX, i32::MAX.into(), i64::MAX]) {
         let number = AtomicNumber::new(&client, "/full").unwrap().layout(layout);
-        assert_eq!(in_time(number.set(max)).await.unwrap(), Outcome::Applied(()));
-        assert_eq!(in_time(number.add(1)).await.unwrap_err(), NumberError::Overflow);
-        assert_eq!(in_time(number.get()).await.unwrap(), max, "{layout:?}");
+        assert_eq!(with_timeout(number.set(max)).await.unwrap(), Outcome::Applied(()));
+        assert_eq!(with_timeout(number.add(1)).await.unwrap_err(), NumberError::Overflow);
+        assert_eq!(with_timeout(number.get()).await.unwrap(), max, "{layout:?}");
         client.delete("/full").await.unwrap();
     }
 }
@@ -68,23 +65,23 @@ pub async fn an_addition_that_overflows_changes_nothing(context: TestContext) {
 pub async fn a_number_is_set_only_if_it_has_the_expected_value(context: TestContext) {
     let client = context.client().await;
     let number = AtomicNumber::new(&client, "/expected").unwrap();
-    let swapped = in_time(number.compare_and_set(0, 10)).await.unwrap();
+    let swapped = with_timeout(number.compare_and_set(0, 10)).await.unwrap();
     assert_eq!(swapped, Outcome::Applied(Counted { before: 0, after: 10 }));
 
-    let refused = in_time(number.compare_and_set(0, 20)).await.unwrap();
+    let refused = with_timeout(number.compare_and_set(0, 20)).await.unwrap();
     assert_eq!(refused, Outcome::NotApplied(Reason::Declined));
-    assert_eq!(in_time(number.get()).await.unwrap(), 10);
+    assert_eq!(with_timeout(number.get()).await.unwrap(), 10);
 }
 
 pub async fn an_addition_counts_once_when_its_reply_is_lost(context: TestContext) {
     losing_replies(&context, async |client, path, _| {
         let path = format!("{path}/count");
         let number = AtomicNumber::new(&client, &path).unwrap();
-        let outcomes = [in_time(number.add(1)).await.unwrap(), in_time(number.add(1)).await.unwrap()];
+        let outcomes = [with_timeout(number.add(1)).await.unwrap(), with_timeout(number.add(1)).await.unwrap()];
 
         let applied = outcomes.iter().filter(|outcome| matches!(outcome, Outcome::Applied(_))).count();
         let unknown = outcomes.iter().filter(|outcome| matches!(outcome, Outcome::Unknown)).count();
-        let value = usize::try_from(in_time(number.get()).await.unwrap()).unwrap();
+        let value = usize::try_from(with_timeout(number.get()).await.unwrap()).unwrap();
         assert!((applied..=applied + unknown).contains(&value), "{value} of {outcomes:?}");
         assert_eq!(value, 2, "each was applied once");
     })
@@ -96,11 +93,11 @@ pub async fn an_exactly_once_addition_always_knows_its_outcome(context: TestCont
         let path = format!("{path}/count");
         let number = AtomicNumber::new(&client, &path).unwrap().effect(Effect::ExactlyOnce);
         for expected in 1..=2 {
-            let counted = in_time(number.add(1)).await.unwrap().applied();
+            let counted = with_timeout(number.add(1)).await.unwrap().applied();
             assert_eq!(counted.map(|counted| counted.after), Some(expected), "run {run}");
         }
-        assert_eq!(in_time(number.get()).await.unwrap(), 2);
-        in_time(async {
+        assert_eq!(with_timeout(number.get()).await.unwrap(), 2);
+        with_timeout(async {
             // `ExactlyOnce` marks each applied addition with a node below `<path>-ops`. The client
             // must delete these markers in the background.
             while !child_names(&client, &format!("{path}-ops")).await.is_empty() {}
@@ -112,13 +109,13 @@ pub async fn an_exactly_once_addition_always_knows_its_outcome(context: TestCont
 
 pub async fn an_update_can_create_change_and_delete_a_node(context: TestContext) {
     let client = context.client().await;
-    let created = in_time(update(&client, "/updated/node", |found| {
+    let created = with_timeout(update(&client, "/updated/node", |found| {
         assert_eq!(found, None);
         Change::set("one")
     }));
     assert!(created.await.unwrap().applied().is_some());
 
-    let changed = in_time(update(&client, "/updated/node", |found| {
+    let changed = with_timeout(update(&client, "/updated/node", |found| {
         let found = found.expect("it was made");
         assert_eq!(&*found.data, &b"one"[..]);
         assert_eq!(found.stat.version, 0);
@@ -127,10 +124,10 @@ pub async fn an_update_can_create_change_and_delete_a_node(context: TestContext)
     let stat = changed.await.unwrap().applied().expect("there is no conflict").expect("it is there");
     assert_eq!(client.get_data("/updated/node").await.unwrap(), ("two".into(), stat));
 
-    let deleted = in_time(update(&client, "/updated/node", |_| Change::Delete)).await.unwrap();
+    let deleted = with_timeout(update(&client, "/updated/node", |_| Change::Delete)).await.unwrap();
     assert_eq!(deleted, Outcome::Applied(None));
     for declined in [Change::Delete, Change::None] {
-        let outcome = in_time(update(&client, "/updated/node", |_| declined.clone())).await.unwrap();
+        let outcome = with_timeout(update(&client, "/updated/node", |_| declined.clone())).await.unwrap();
         assert_eq!(outcome, Outcome::NotApplied(Reason::Declined));
     }
     assert!(client.exists("/updated/node").await.unwrap().is_none());
@@ -145,18 +142,16 @@ pub async fn a_failing_update_function_writes_nothing_and_returns_its_error(cont
         Ok(Change::set((number + 1).to_string()))
     };
 
-    // The data is not a number; the node is missing; the path is invalid.
-    let failures = [
-        in_time(try_update(&client, "/number", increment)).await.unwrap_err(),
-        in_time(try_update(&client, "/none", increment)).await.unwrap_err(),
-        in_time(try_update(&client, "none", increment)).await.unwrap_err(),
-    ];
+    let not_a_number = with_timeout(try_update(&client, "/number", increment)).await.unwrap_err();
+    let missing_node = with_timeout(try_update(&client, "/none", increment)).await.unwrap_err();
+    let invalid_path = with_timeout(try_update(&client, "none", increment)).await.unwrap_err();
     let (_, stat) = client.get_data("/number").await.unwrap();
     client.set_data("/number", b"7").await.unwrap();
-    let applied = in_time(try_update(&client, "/number", increment)).await.unwrap();
+    let applied = with_timeout(try_update(&client, "/number", increment)).await.unwrap();
 
-    assert!(failures[0].is::<std::num::ParseIntError>() && failures[2].is::<Error>(), "{failures:?}");
-    assert_eq!(failures[1].to_string().as_str(), "there is none");
+    assert!(not_a_number.is::<std::num::ParseIntError>(), "{not_a_number:?}");
+    assert!(invalid_path.is::<Error>(), "{invalid_path:?}");
+    assert_eq!(missing_node.to_string().as_str(), "there is none");
     assert_eq!(stat.version, 0);
     assert!(applied.applied().is_some());
     assert_eq!(client.get_data("/number").await.unwrap().0, "8");
@@ -175,7 +170,7 @@ pub async fn an_update_sees_concurrent_writes_and_ends_with_its_retry_policy(con
         [(RetryPolicy::never(), 1), (RetryPolicy::default().attempts(max_attempts), max_attempts)]
     {
         let mut calls = 0;
-        let outcome = in_time(contended.clone().retry(policy).run(|_| {
+        let outcome = with_timeout(contended.clone().retry(policy).run(|_| {
             calls += 1;
             client.set_data("/contended", b"theirs").send().detach();
             Change::set("ours")
@@ -194,9 +189,9 @@ pub async fn an_update_ends_at_its_deadline_without_a_connection(context: TestCo
     let number = AtomicNumber::new(&client, "/late").unwrap().retry(retry);
     line.sever();
 
-    assert_eq!(in_time(number.add(1)).await.unwrap(), Outcome::NotApplied(Reason::GaveUp));
+    assert_eq!(with_timeout(number.add(1)).await.unwrap(), Outcome::NotApplied(Reason::GaveUp));
     line.mend();
-    assert_eq!(in_time(number.get()).await.unwrap(), 0, "the addition is not applied later");
+    assert_eq!(with_timeout(number.get()).await.unwrap(), 0, "the addition is not applied later");
 }
 
 pub async fn an_update_that_the_server_refuses_was_not_applied(context: TestContext) {
@@ -205,7 +200,7 @@ pub async fn an_update_that_the_server_refuses_was_not_applied(context: TestCont
     client.create("/refused", b"").acl(&acl).await.unwrap();
     let number = AtomicNumber::new(&client, "/refused").unwrap();
     for effect in [Effect::AtMostOnce, Effect::AtLeastOnce, Effect::ExactlyOnce] {
-        let refused = in_time(number.clone().effect(effect).add(1)).await.unwrap_err();
+        let refused = with_timeout(number.clone().effect(effect).add(1)).await.unwrap_err();
         let NumberError::Client(error) = refused else { panic!("{refused:?}") };
         assert_eq!(error.code(), Some(ErrorCode::NoAuth), "{effect:?}");
     }
@@ -214,21 +209,22 @@ pub async fn an_update_that_the_server_refuses_was_not_applied(context: TestCont
 pub async fn each_id_is_given_out_once(context: TestContext) {
     let one = context.client().await;
     let two = context.client().await;
-    let ids =
-        |client, block| IdAllocator::new(AtomicNumber::new(client, "/ids").unwrap(), NonZeroU32::new(block).unwrap());
-    let mut first = ids(&one, 3);
-    let mut second = ids(&two, 2);
+    let allocator = |client, block_size| {
+        IdAllocator::new(AtomicNumber::new(client, "/ids").unwrap(), NonZeroU32::new(block_size).unwrap())
+    };
+    let mut first = allocator(&one, 3);
+    let mut second = allocator(&two, 2);
 
     let mut taken = Vec::new();
     for _ in 0..4 {
-        taken.push(in_time(first.take()).await.unwrap());
-        taken.push(in_time(second.take()).await.unwrap());
+        taken.push(with_timeout(first.take()).await.unwrap());
+        taken.push(with_timeout(second.take()).await.unwrap());
     }
     // The allocators reserve these blocks: `first` 0..3, `second` 3..5 and 5..7, `first` 7..10.
     assert_eq!(taken, [0, 3, 1, 4, 2, 5, 7, 6]);
 
     // A new allocator starts at whatever is stored, even a negative number.
-    let mut third = ids(&one, 1);
+    let mut third = allocator(&one, 1);
     let number = AtomicNumber::new(&one, "/ids").unwrap();
     _ = number.set(-2).await.unwrap();
     for expected in [-2, -1, 0] {

@@ -6,10 +6,8 @@
 //! A [`Line`](crate::conformance::Line) is a proxy, which clients reach at `line.through`. `expire`
 //! disconnects a client and ends its session, and `mend` allows reconnects again.
 //!
-//! `losing_replies` runs a closure once for each write that the closure makes. Run `n`, counted
-//! from 0, loses the reply to write `n`. The closure gets a client, a fresh parent node, and `n`.
-//!
-//! `in_time` awaits a future, and panics if that takes too long.
+//! `losing_replies` reruns a closure, and each run loses the reply to a different write.
+//! `lost_write` is that write's index.
 
 use std::{
     pin::pin,
@@ -17,7 +15,6 @@ use std::{
         Arc,
         atomic::{AtomicU64, Ordering},
     },
-    task::{Context, Waker},
     time::{Duration, SystemTime},
 };
 
@@ -27,7 +24,7 @@ use zk_proto::{
     record::Acl,
 };
 
-use crate::conformance::{TestContext, child_names, error_code, in_time, losing_replies, wait_until};
+use crate::conformance::{TestContext, child_names, error_code, losing_replies, poll_once, wait_until, with_timeout};
 
 const LAYOUTS: [QueueLayout; 4] = [QueueLayout::Native, QueueLayout::Simple, QueueLayout::Kazoo, QueueLayout::Curator];
 
@@ -41,22 +38,22 @@ pub async fn items_are_taken_in_order(context: TestContext) {
     let client = context.client().await;
     for (number, layout) in LAYOUTS.into_iter().enumerate() {
         let queue = Queue::new(&client, &format!("/queues/order-{number}")).unwrap().layout(layout);
-        assert_eq!(in_time(queue.try_take()).await.unwrap(), None, "the parent node does not exist yet");
+        assert_eq!(with_timeout(queue.try_take()).await.unwrap(), None, "the parent node does not exist yet");
         assert_eq!(queue.len().await.unwrap(), 0);
         assert_eq!(queue.peek().await.unwrap(), None);
 
         for data in ["one", "two", "three"] {
-            assert_eq!(in_time(queue.put(data.as_bytes())).await.unwrap(), Put::Done);
+            assert_eq!(with_timeout(queue.put(data.as_bytes())).await.unwrap(), Put::Done);
         }
         client.create(&format!("{}/stranger", queue.path()), b"not an item").await.unwrap();
         assert_eq!(queue.len().await.unwrap(), 3, "a node with another name is not an item");
         assert_eq!(queue.peek().await.unwrap().expect("it is not empty").data(), "one");
 
-        assert_eq!(text(in_time(queue.take()).await.unwrap()), "one");
-        assert_eq!(text(in_time(queue.try_take()).await.unwrap().expect("there are two left")), "two");
+        assert_eq!(text(with_timeout(queue.take()).await.unwrap()), "one");
+        assert_eq!(text(with_timeout(queue.try_take()).await.unwrap().expect("there are two left")), "two");
         let limit = Duration::from_secs(30);
-        assert_eq!(text(in_time(queue.take_timeout(limit)).await.unwrap().expect("there is one left")), "three");
-        assert_eq!(in_time(queue.try_take()).await.unwrap(), None, "{layout:?}");
+        assert_eq!(text(with_timeout(queue.take_timeout(limit)).await.unwrap().expect("there is one left")), "three");
+        assert_eq!(with_timeout(queue.try_take()).await.unwrap(), None, "{layout:?}");
     }
 }
 
@@ -65,8 +62,8 @@ pub async fn an_item_with_any_data_is_taken(context: TestContext) {
     for (number, layout) in LAYOUTS.into_iter().enumerate() {
         let queue = Queue::new(&client, &format!("/queues/data-{number}")).unwrap().layout(layout);
         for data in [&b""[..], b"\xff\x00\x02", &[7; 100_000]] {
-            assert_eq!(in_time(queue.put(data)).await.unwrap(), Put::Done);
-            assert_eq!(in_time(queue.take()).await.unwrap().into_item().data(), data, "{layout:?}");
+            assert_eq!(with_timeout(queue.put(data)).await.unwrap(), Put::Done);
+            assert_eq!(with_timeout(queue.take()).await.unwrap().into_item().data(), data, "{layout:?}");
         }
     }
 
@@ -83,7 +80,7 @@ pub async fn an_item_with_any_data_is_taken(context: TestContext) {
     ];
     for data in malformed {
         client.create("/queues/poison/queue-", data).sequential().await.unwrap();
-        let item = in_time(curator.take()).await.unwrap().into_item();
+        let item = with_timeout(curator.take()).await.unwrap().into_item();
         assert_eq!(item.data(), data);
         assert_eq!(item.parts().len(), 1);
     }
@@ -92,12 +89,12 @@ pub async fn an_item_with_any_data_is_taken(context: TestContext) {
     let first = client.create("/queues/poison/queue-", b"").sequential().await.unwrap().0;
     client.create(&format!("{first}/child"), b"").await.unwrap();
     assert_eq!(
-        error_code(in_time(curator.take()).await),
+        error_code(with_timeout(curator.take()).await),
         ErrorCode::NotEmpty,
         "the foreign node blocks the queue, and the error says so"
     );
     client.delete(&format!("{first}/child")).await.unwrap();
-    assert_eq!(in_time(curator.take()).await.unwrap().into_item().path(), first);
+    assert_eq!(with_timeout(curator.take()).await.unwrap().into_item().path(), first);
 }
 
 pub async fn an_item_read_in_one_session_is_not_taken_in_the_next(context: TestContext) {
@@ -107,29 +104,29 @@ pub async fn an_item_read_in_one_session_is_not_taken_in_the_next(context: TestC
     for (number, layout) in LAYOUTS.into_iter().enumerate() {
         // `try_take` lists the items, reads one, and deletes it. Polling it by hand stops it after
         // the first or the second of these requests. Then its session expires.
-        for replies in [1, 2] {
-            let path = format!("/queues/next-{number}-{replies}");
+        for requests_before_expiry in [1, 2] {
+            let path = format!("/queues/next-{number}-{requests_before_expiry}");
             let [ours, theirs] = [&client, &other].map(|client| Queue::new(client, &path).unwrap().layout(layout));
-            assert_eq!(in_time(theirs.put(b"one")).await.unwrap(), Put::Done);
+            assert_eq!(with_timeout(theirs.put(b"one")).await.unwrap(), Put::Done);
             let mut taking = pin!(ours.try_take());
-            for _ in 0..replies {
-                assert!(taking.as_mut().poll(&mut Context::from_waker(Waker::noop())).is_pending());
+            for _ in 0..requests_before_expiry {
+                assert!(poll_once(taking.as_mut()).is_pending());
                 // Replies arrive in order, so this waits for the reply to `taking`'s request.
-                in_time(client.exists(&path)).await.unwrap();
+                with_timeout(client.exists(&path)).await.unwrap();
             }
 
             let session = client.session();
             line.expire(&client).await;
-            assert_eq!(text(in_time(theirs.take()).await.unwrap()), "one");
+            assert_eq!(text(with_timeout(theirs.take()).await.unwrap()), "one");
             // Resets the sequence numbers, so that "two" can get the name that "one" had.
-            in_time(delete_recursive(&other, &path)).await.unwrap();
-            assert_eq!(in_time(theirs.put(b"two")).await.unwrap(), Put::Done);
+            with_timeout(delete_recursive(&other, &path)).await.unwrap();
+            assert_eq!(with_timeout(theirs.put(b"two")).await.unwrap(), Put::Done);
             line.mend();
             wait_until(|| client.session().is_some_and(|now| Some(now) != session)).await;
 
             // The paused take must read the item again. It must not delete "two" and return "one".
-            assert_eq!(text(in_time(taking).await.unwrap().expect("there is one")), "two", "{layout:?}");
-            assert_eq!(in_time(theirs.try_take()).await.unwrap(), None, "{layout:?}");
+            assert_eq!(text(with_timeout(taking).await.unwrap().expect("there is one")), "two", "{layout:?}");
+            assert_eq!(with_timeout(theirs.try_take()).await.unwrap(), None, "{layout:?}");
         }
     }
 }
@@ -151,7 +148,7 @@ pub async fn a_full_queue_refuses_items_or_delays_them(context: TestContext) {
 
     assert_eq!(text(queue.take().await.unwrap()), "in");
 
-    assert_eq!(in_time(waiting).await, Put::Done);
+    assert_eq!(with_timeout(waiting).await, Put::Done);
     assert_eq!(queue.len().await.unwrap(), 2);
 }
 
@@ -192,10 +189,10 @@ pub async fn delayed_items_are_taken_when_due_and_earlier_ones_shorten_the_wait(
     });
     assert_eq!(queue.put(at(1_020), b"at once").await.unwrap(), Put::Done);
     now.store(1_020, Ordering::Relaxed);
-    assert_eq!(text(in_time(waiting).await), "at once");
+    assert_eq!(text(with_timeout(waiting).await), "at once");
 
     now.store(3_600_000, Ordering::Relaxed);
-    assert_eq!(text(in_time(queue.take()).await.unwrap()), "in an hour");
+    assert_eq!(text(with_timeout(queue.take()).await.unwrap()), "in an hour");
 }
 
 pub async fn numbers_of_existing_entries_are_skipped(context: TestContext) {
@@ -208,13 +205,13 @@ pub async fn numbers_of_existing_entries_are_skipped(context: TestContext) {
     }
     let queue = Queue::new(&client, "/numbered").unwrap().layout(QueueLayout::Curator);
 
-    assert_eq!(in_time(queue.put(b"new")).await.unwrap(), Put::Done);
-    assert_eq!(in_time(queue.put(b"newer")).await.unwrap(), Put::Done);
+    assert_eq!(with_timeout(queue.put(b"new")).await.unwrap(), Put::Done);
+    assert_eq!(with_timeout(queue.put(b"newer")).await.unwrap(), Put::Done);
 
     let left = child_names(&client, "/numbered").await;
     assert_eq!(left.len(), 4, "{left:?}");
     for expected in ["old", "old", "new", "newer"] {
-        assert_eq!(text(in_time(queue.take()).await.unwrap()), expected);
+        assert_eq!(text(with_timeout(queue.take()).await.unwrap()), expected);
     }
 }
 
@@ -225,13 +222,13 @@ pub async fn whichever_reply_is_lost_an_item_is_put_once_and_taken_once(context:
         let layout = LAYOUTS[lost_write % LAYOUTS.len()];
         let queue = Queue::new(&client, &path).unwrap().layout(layout).exact();
         for data in ["one", "two"] {
-            assert_eq!(in_time(queue.put(data.as_bytes())).await.unwrap(), Put::Done);
+            assert_eq!(with_timeout(queue.put(data.as_bytes())).await.unwrap(), Put::Done);
         }
         assert_eq!(Queue::new(&witness, &path).unwrap().layout(layout).len().await.unwrap(), 2);
         for data in ["one", "two"] {
-            assert_eq!(text(in_time(queue.take()).await.unwrap()), data);
+            assert_eq!(text(with_timeout(queue.take()).await.unwrap()), data);
         }
-        assert_eq!(in_time(queue.try_take()).await.unwrap(), None);
+        assert_eq!(with_timeout(queue.try_take()).await.unwrap(), None);
         // An `exact` queue writes receipt nodes, to learn the outcome after a lost reply. It must
         // delete them afterwards.
         let receipts = format!("{path}-receipts");
@@ -241,16 +238,25 @@ pub async fn whichever_reply_is_lost_an_item_is_put_once_and_taken_once(context:
 }
 
 pub async fn whichever_reply_is_lost_an_unknown_outcome_is_reported_as_unknown(context: TestContext) {
+    struct Case {
+        layout: QueueLayout,
+        put: Put,
+        is_take_certain: bool,
+    }
     losing_replies(&context, async |client, path, lost_write| {
-        // The queue's node exists, so write 0 is the put, and write 1 is the take.
-        let layout = if lost_write % 2 == 0 { QueueLayout::Simple } else { QueueLayout::Native };
-        let queue = Queue::new(&client, &path).unwrap().layout(layout);
-        let put = in_time(queue.put(b"data")).await.unwrap();
-        // If the put's reply is lost, the simple layout cannot tell whether the item was stored.
-        assert_eq!(put, if lost_write == 0 { Put::Unknown } else { Put::Done });
-        let taken = in_time(queue.take()).await.unwrap();
-        // If the take's reply is lost, the client cannot tell which consumer deleted the item.
-        assert_eq!(taken.is_certain(), lost_write != 1);
+        // The queue's node exists, so the put and the take are the only writes.
+        let case = match lost_write {
+            // The put's reply is lost. This layout cannot tell whether the item was stored.
+            0 => Case { layout: QueueLayout::Simple, put: Put::Unknown, is_take_certain: true },
+            // The take's reply is lost. The client cannot tell which consumer deleted the item.
+            1 => Case { layout: QueueLayout::Native, put: Put::Done, is_take_certain: false },
+            // No reply is lost.
+            _ => Case { layout: QueueLayout::Simple, put: Put::Done, is_take_certain: true },
+        };
+        let queue = Queue::new(&client, &path).unwrap().layout(case.layout);
+        assert_eq!(with_timeout(queue.put(b"data")).await.unwrap(), case.put);
+        let taken = with_timeout(queue.take()).await.unwrap();
+        assert_eq!(taken.is_certain(), case.is_take_certain);
         assert_eq!(taken.into_item().data(), "data");
         assert_eq!(queue.len().await.unwrap(), 0);
     })
@@ -262,10 +268,10 @@ pub async fn whichever_reply_is_lost_an_unknown_outcome_is_reported_as_unknown(c
 pub async fn an_item_in_doubt_is_found_by_its_name_or_put_again_on_request(context: TestContext) {
     losing_replies(&context, async |client, path, lost_write| {
         let native = Queue::new(&client, &path).unwrap();
-        assert_eq!(in_time(native.put(b"native")).await.unwrap(), Put::Done);
+        assert_eq!(with_timeout(native.put(b"native")).await.unwrap(), Put::Done);
         assert_eq!(native.len().await.unwrap(), 1, "found, not put again");
         let simple = native.layout(QueueLayout::Simple).put_again();
-        assert_eq!(in_time(simple.put(b"simple")).await.unwrap(), Put::Done);
+        assert_eq!(with_timeout(simple.put(b"simple")).await.unwrap(), Put::Done);
         // Write 1 is the put of `simple`.
         assert_eq!(simple.len().await.unwrap(), if lost_write == 1 { 2 } else { 1 });
     })

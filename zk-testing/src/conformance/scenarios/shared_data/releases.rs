@@ -5,8 +5,7 @@
 //! *pointer*, names the release that subscribers see. While a release is incomplete, its publisher
 //! keeps an ephemeral marker below `writing`.
 //!
-//! `losing_replies` runs a closure once for each write that the closure makes. Run `n`, counted
-//! from 0, loses the reply to write `n`. The closure gets a client, a fresh parent node, and `n`.
+//! `losing_replies` reruns a closure, and each run loses the reply to a different write.
 
 use bytes::Bytes;
 use zk_proto::{
@@ -15,14 +14,14 @@ use zk_proto::{
     recipes::{ConfigReleases, FollowedRelease, Outcome, RawSettings, Reason, ReleaseCodec, ReleaseView, Settings},
 };
 
-use crate::conformance::{TestContext, follow_until, in_time, losing_replies, wait_until};
+use crate::conformance::{TestContext, losing_replies, wait_for_snapshot, wait_until, with_timeout};
 
 /// Waits until a condition holds for the shown release.
 async fn wait_for_release<T: Send + Sync + 'static>(
     subscriber: &FollowedRelease<T>,
     is_met: impl FnMut(&ReleaseView<T>) -> bool,
 ) -> ReleaseView<T> {
-    follow_until(subscriber.current(), async |view| subscriber.changed(view).await.unwrap(), is_met).await
+    wait_for_snapshot(subscriber.current(), async |view| subscriber.changed(view).await.unwrap(), is_met).await
 }
 
 fn raw_releases(client: &Client, path: &str) -> ConfigReleases<RawSettings> {
@@ -35,7 +34,7 @@ fn settings(count: usize, data: &str) -> Settings {
 }
 
 async fn publish<C: ReleaseCodec>(releases: &ConfigReleases<C>, value: &C::Value) -> String {
-    in_time(releases.publish(value)).await.unwrap().applied().unwrap()
+    with_timeout(releases.publish(value)).await.unwrap().applied().unwrap()
 }
 
 async fn child_count(client: &Client, path: &str) -> usize {
@@ -47,7 +46,7 @@ pub async fn all_followers_see_a_release_as_a_whole(context: TestContext) {
     let two = context.client().await;
     let publisher = raw_releases(&one, "/config");
     let reader = raw_releases(&two, "/config").follow().unwrap();
-    assert!(in_time(reader.ready()).await.unwrap().value().is_none());
+    assert!(with_timeout(reader.ready()).await.unwrap().value().is_none());
 
     let unusual_keys =
         Settings::from([("a/b".into(), "1".into()), ("..".into(), "2".into()), (String::new(), Bytes::new())]);
@@ -62,7 +61,7 @@ pub async fn all_followers_see_a_release_as_a_whole(context: TestContext) {
     let empty = publish(&publisher, &Settings::new()).await;
     let view = wait_for_release(&reader, |view| view.name() == Some(&empty)).await;
     assert_eq!(view.value(), Some(&Settings::new()));
-    assert_eq!(in_time(publisher.list()).await.unwrap(), [first, second, empty]);
+    assert_eq!(with_timeout(publisher.list()).await.unwrap(), [first, second, empty]);
 }
 
 pub async fn a_large_release_becomes_current_when_it_is_complete(context: TestContext) {
@@ -90,16 +89,16 @@ pub async fn switching_makes_an_earlier_release_current_again(context: TestConte
     let view = wait_for_release(&subscriber, |view| view.name() == Some(&new)).await;
 
     // `switch_after` requires that the pointer is unchanged since `view`, so it succeeds only once.
-    assert_eq!(in_time(releases.switch_after(&view, &old)).await.unwrap(), Outcome::Applied(()));
+    assert_eq!(with_timeout(releases.switch_after(&view, &old)).await.unwrap(), Outcome::Applied(()));
     let back = wait_for_release(&subscriber, |view| view.name() == Some(&old)).await;
     assert_eq!(back.value(), Some(&settings(2, "old")));
-    assert_eq!(in_time(releases.switch_after(&view, &new)).await.unwrap(), Outcome::NotApplied(Reason::Declined));
-    assert_eq!(in_time(releases.switch_to(&new)).await.unwrap(), Outcome::Applied(()));
+    assert_eq!(with_timeout(releases.switch_after(&view, &new)).await.unwrap(), Outcome::NotApplied(Reason::Declined));
+    assert_eq!(with_timeout(releases.switch_to(&new)).await.unwrap(), Outcome::Applied(()));
     wait_for_release(&subscriber, |view| view.name() == Some(&new)).await;
 
     // A malformed name, and a well-formed one (number and unique id) that was never published.
     for missing in ["nothing", "0000000099-0123456789abcdef0123456789abcdef"] {
-        assert_eq!(in_time(releases.switch_to(missing)).await.unwrap(), Outcome::NotApplied(Reason::Declined));
+        assert_eq!(with_timeout(releases.switch_to(missing)).await.unwrap(), Outcome::NotApplied(Reason::Declined));
     }
 }
 
@@ -111,16 +110,16 @@ pub async fn old_releases_are_deleted_but_not_the_current_one(context: TestConte
         names.push(publish(&releases, &settings(2, &number.to_string())).await);
     }
     client.create("/config/releases/notes", b"somebody else's").await.unwrap();
-    assert_eq!(in_time(releases.switch_to(&names[0])).await.unwrap(), Outcome::Applied(()));
+    assert_eq!(with_timeout(releases.switch_to(&names[0])).await.unwrap(), Outcome::Applied(()));
 
     // Keeps the two newest releases, the current one, and `notes`, which is not a release.
-    assert_eq!(in_time(releases.clone().keep(2).prune()).await.unwrap(), 2);
-    assert_eq!(in_time(releases.list()).await.unwrap(), [&*names[0], &*names[3], &*names[4]]);
+    assert_eq!(with_timeout(releases.clone().keep(2).prune()).await.unwrap(), 2);
+    assert_eq!(with_timeout(releases.list()).await.unwrap(), [&*names[0], &*names[3], &*names[4]]);
     assert_eq!(child_count(&client, "/config/releases").await, 4);
 
     // Publishing prunes too.
     let last = publish(&releases.clone().keep(1), &settings(1, "last")).await;
-    in_time(async {
+    with_timeout(async {
         while releases.list().await.unwrap() != [last.clone()] {
             client.sleep(std::time::Duration::from_millis(5)).await.unwrap();
         }
@@ -142,12 +141,12 @@ pub async fn an_incomplete_release_is_not_deleted_while_its_writer_is_connected(
     writer.create(&release, b"writing").await.unwrap();
     writer.create(&format!("{release}/half"), b"1").await.unwrap();
 
-    assert_eq!(in_time(releases.prune()).await.unwrap(), 0);
-    assert_eq!(in_time(releases.switch_to(name)).await.unwrap(), Outcome::NotApplied(Reason::Declined));
+    assert_eq!(with_timeout(releases.prune()).await.unwrap(), 0);
+    assert_eq!(with_timeout(releases.switch_to(name)).await.unwrap(), Outcome::NotApplied(Reason::Declined));
     assert!(client.exists(&release).await.unwrap().is_some());
 
-    in_time(writer.close()).await;
-    assert_eq!(in_time(releases.prune()).await.unwrap(), 1);
+    with_timeout(writer.close()).await;
+    assert_eq!(with_timeout(releases.prune()).await.unwrap(), 1);
     assert!(client.exists(&release).await.unwrap().is_none());
 }
 
@@ -183,7 +182,7 @@ pub async fn a_dropped_follower_keeps_no_watch(context: TestContext) {
     let session = client.session().unwrap();
     let releases = raw_releases(&client, "/config");
     let subscriber = releases.follow().unwrap();
-    in_time(subscriber.ready()).await.unwrap();
+    with_timeout(subscriber.ready()).await.unwrap();
     let clone = subscriber.clone();
     drop(subscriber);
     publish(&releases, &settings(1, "a")).await;
@@ -202,13 +201,17 @@ pub async fn whichever_reply_is_lost_a_release_is_published_once(context: TestCo
         let large = publish(&releases, &settings(5, "large")).await;
         let view = wait_for_release(&subscriber, |view| view.name() == Some(&large)).await;
         assert_eq!(view.value(), Some(&settings(5, "large")));
-        assert_eq!(in_time(releases.switch_to(&small)).await.unwrap(), Outcome::Applied(()));
+        assert_eq!(with_timeout(releases.switch_to(&small)).await.unwrap(), Outcome::Applied(()));
         let view = wait_for_release(&subscriber, |view| view.name() == Some(&small)).await;
         assert_eq!(view.value(), Some(&settings(1, "small")));
 
         // No release was published twice or left incomplete.
-        assert_eq!(in_time(releases.list()).await.unwrap(), [small.clone(), large]);
-        assert_eq!(in_time(releases.clone().keep(1).prune()).await.unwrap(), 0, "the newest and the current one stay");
+        assert_eq!(with_timeout(releases.list()).await.unwrap(), [small.clone(), large]);
+        assert_eq!(
+            with_timeout(releases.clone().keep(1).prune()).await.unwrap(),
+            0,
+            "the newest and the current one stay"
+        );
         assert_eq!(child_count(&client, &format!("{path}/releases")).await, 2);
     })
     .await;

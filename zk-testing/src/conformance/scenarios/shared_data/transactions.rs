@@ -9,7 +9,7 @@ use zk_proto::{
     recipes::{Outcome, Reason, RetryPolicy, Transaction, transact},
 };
 
-use crate::conformance::{TestContext, in_time};
+use crate::conformance::{TestContext, with_timeout};
 
 /// Up to three attempts, without a delay between them.
 const POLICY: RetryPolicy = RetryPolicy::fixed(Duration::ZERO).attempts(3);
@@ -44,7 +44,7 @@ pub async fn nodes_are_created_set_and_deleted_in_one_transaction(context: TestC
             .await
         }
     });
-    assert_eq!(in_time(moving).await.unwrap(), Outcome::Applied(7));
+    assert_eq!(with_timeout(moving).await.unwrap(), Outcome::Applied(7));
 
     let now = [data(&client, "/from").await, data(&client, "/to").await, data(&client, "/count").await];
     assert_eq!(now, [None, Some("job".into()), Some("2".into())]);
@@ -57,7 +57,7 @@ pub async fn nodes_that_were_only_read_must_not_change_either(context: TestConte
     client.create("/rule", b"on").await.unwrap();
     client.create("/act", b"0").await.unwrap();
     let mut calls = 0;
-    let outcome = in_time(transact(&client, POLICY, async |nodes: &mut Transaction| {
+    let outcome = with_timeout(transact(&client, POLICY, async |nodes: &mut Transaction| {
         calls += 1;
         let rule = nodes.read("/rule").await?.unwrap();
         if calls == 1 {
@@ -89,7 +89,7 @@ pub async fn nodes_that_were_missing_must_still_be_missing(context: TestContext)
     ];
     for Case { missing, attempts, written } in cases {
         let mut calls = 0;
-        let outcome = in_time(transact(&client, POLICY, async |nodes: &mut Transaction| {
+        let outcome = with_timeout(transact(&client, POLICY, async |nodes: &mut Transaction| {
             calls += 1;
             let is_missing = nodes.read(missing).await?.is_none();
             if calls == 1 {
@@ -110,7 +110,7 @@ pub async fn nodes_that_were_missing_must_still_be_missing(context: TestContext)
 pub async fn a_transaction_ends_with_its_retry_policy(context: TestContext) {
     let client = context.client().await;
     client.create("/contended", b"").await.unwrap();
-    let outcome = in_time(transact(&client, POLICY, async |nodes: &mut Transaction| {
+    let outcome = with_timeout(transact(&client, POLICY, async |nodes: &mut Transaction| {
         nodes.read("/contended").await?;
         // Causes a conflict on every attempt.
         client.set_data("/contended", b"theirs").send().detach();
@@ -131,11 +131,11 @@ pub async fn an_impossible_transaction_is_an_error_and_writes_nothing(context: T
         nodes.write("/act", "done")?;
         nodes.write("/none/child", "x")
     });
-    assert_eq!(in_time(orphan).await.unwrap_err(), Error::Server(ErrorCode::NoNode));
+    assert_eq!(with_timeout(orphan).await.unwrap_err(), Error::Server(ErrorCode::NoNode));
     let parent = transact(&client, POLICY, async |nodes: &mut Transaction| {
         nodes.write("/act", "done")?;
         nodes.delete("/full")
     });
-    assert_eq!(in_time(parent).await.unwrap_err(), Error::Server(ErrorCode::NotEmpty));
+    assert_eq!(with_timeout(parent).await.unwrap_err(), Error::Server(ErrorCode::NotEmpty));
     assert_eq!(data(&client, "/act").await.unwrap(), "");
 }

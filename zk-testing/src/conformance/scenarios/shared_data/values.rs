@@ -1,22 +1,21 @@
 //! Conformance scenarios for [`SharedValue`], a typed value in one node that clients cache and
 //! update.
 //!
-//! `losing_replies` runs a closure once for each write that the closure makes. Run `n`, counted
-//! from 0, loses the reply to write `n`. The closure gets a client, a fresh parent node, and `n`.
+//! `losing_replies` reruns a closure, and each run loses the reply to a different write.
 
 use zk_proto::{
     client::{Client, Error},
     recipes::{Count, Outcome, Raw, Reason, SharedCount, SharedValue, SharedView, Utf8, ValueCodec},
 };
 
-use crate::conformance::{TestContext, follow_until, in_time, losing_replies, wait_until};
+use crate::conformance::{TestContext, losing_replies, wait_for_snapshot, wait_until, with_timeout};
 
 /// Waits until the cached value meets a condition.
 async fn wait_for_value<C: ValueCodec>(
     shared: &SharedValue<C>,
     is_met: impl FnMut(&SharedView<C::Value>) -> bool,
 ) -> SharedView<C::Value> {
-    follow_until(shared.current(), async |view| shared.changed(view).await.unwrap(), is_met).await
+    wait_for_snapshot(shared.current(), async |view| shared.changed(view).await.unwrap(), is_met).await
 }
 
 fn has_value<T: PartialEq>(value: T) -> impl FnMut(&SharedView<T>) -> bool {
@@ -32,10 +31,10 @@ pub async fn the_first_initial_value_wins_and_all_clients_see_it(context: TestCo
     let two = context.client().await;
     let first = shared_count(&one, "/shared/count");
     let second = shared_count(&two, "/shared/count");
-    assert!(in_time(first.ready()).await.unwrap().value().is_none());
+    assert!(with_timeout(first.ready()).await.unwrap().value().is_none());
 
-    assert!(in_time(first.set_if_missing(&7)).await.unwrap().applied().is_some());
-    assert_eq!(in_time(second.set_if_missing(&9)).await.unwrap(), Outcome::NotApplied(Reason::Declined));
+    assert!(with_timeout(first.set_if_missing(&7)).await.unwrap().applied().is_some());
+    assert_eq!(with_timeout(second.set_if_missing(&9)).await.unwrap(), Outcome::NotApplied(Reason::Declined));
     wait_for_value(&first, has_value(7)).await;
     wait_for_value(&second, has_value(7)).await;
     assert_eq!(one.get_data("/shared/count").await.unwrap().0, b"\0\0\0\x07".as_slice(), "as Curator writes it");
@@ -48,19 +47,19 @@ pub async fn a_value_is_computed_from_the_current_one(context: TestContext) {
     let add = |count: Option<i32>| Some(count.unwrap_or_default() + 1);
 
     for shared in [&one, &two, &one] {
-        assert!(in_time(shared.update(add)).await.unwrap().applied().is_some());
+        assert!(with_timeout(shared.update(add)).await.unwrap().applied().is_some());
     }
     // A function that returns `None` declines to write.
-    assert_eq!(in_time(one.update(|_| None)).await.unwrap(), Outcome::NotApplied(Reason::Declined));
+    assert_eq!(with_timeout(one.update(|_| None)).await.unwrap(), Outcome::NotApplied(Reason::Declined));
     // The count is 3, so the function fails. `Error::Full` stands for any error of the caller.
     let refused =
-        in_time(two.try_update(|count| if count.unwrap_or(0) < 3 { Ok(count) } else { Err(Error::Full) })).await;
+        with_timeout(two.try_update(|count| if count.unwrap_or(0) < 3 { Ok(count) } else { Err(Error::Full) })).await;
 
     assert_eq!(refused, Err(Error::Full));
     assert_eq!(client.get_data("/count").await.unwrap().0, Count.write(&3));
     // Data that is not a 4-byte count fails the update, and stays unchanged.
     client.set_data("/count", b"no count").await.unwrap();
-    let unreadable = in_time(one.update(add)).await.unwrap_err();
+    let unreadable = with_timeout(one.update(add)).await.unwrap_err();
     assert_eq!(unreadable.to_string(), "invalid value: 8 bytes instead of 4");
     assert_eq!(client.get_data("/count").await.unwrap().0, "no count");
 }
@@ -68,15 +67,15 @@ pub async fn a_value_is_computed_from_the_current_one(context: TestContext) {
 pub async fn a_value_is_set_only_if_it_is_unchanged_since_it_was_read(context: TestContext) {
     let client = context.client().await;
     let shared = shared_count(&client, "/shared");
-    let empty = in_time(shared.ready()).await.unwrap();
-    assert!(in_time(shared.compare_and_set(&empty, &1)).await.unwrap().applied().is_some());
+    let empty = with_timeout(shared.ready()).await.unwrap();
+    assert!(with_timeout(shared.compare_and_set(&empty, &1)).await.unwrap().applied().is_some());
     let view = wait_for_value(&shared, has_value(1)).await;
 
     // Any write outdates `view`, even one of the same value.
     client.set_data("/shared", b"\0\0\0\x01").await.unwrap();
-    assert_eq!(in_time(shared.compare_and_set(&view, &2)).await.unwrap(), Outcome::NotApplied(Reason::Declined));
-    let view = in_time(shared.changed(&view)).await.unwrap();
-    assert!(in_time(shared.compare_and_set(&view, &2)).await.unwrap().applied().is_some());
+    assert_eq!(with_timeout(shared.compare_and_set(&view, &2)).await.unwrap(), Outcome::NotApplied(Reason::Declined));
+    let view = with_timeout(shared.changed(&view)).await.unwrap();
+    assert!(with_timeout(shared.compare_and_set(&view, &2)).await.unwrap().applied().is_some());
     wait_for_value(&shared, has_value(2)).await;
 }
 
@@ -91,7 +90,7 @@ pub async fn a_recreated_value_is_another_one_at_any_version(context: TestContex
     client.create("/anew", b"new").await.unwrap();
     wait_for_value(&shared, has_value("new".into())).await;
     assert_eq!(
-        in_time(shared.compare_and_set(&old, &"mine".into())).await.unwrap(),
+        with_timeout(shared.compare_and_set(&old, &"mine".into())).await.unwrap(),
         Outcome::NotApplied(Reason::Declined)
     );
 
@@ -122,10 +121,10 @@ pub async fn whichever_reply_is_lost_a_value_is_set_once(context: TestContext) {
     losing_replies(&context, async |client, path, _| {
         // `unique_writes` lets the client recognize its own write by the data, after a lost reply.
         let shared = SharedValue::new(&client, &format!("{path}/value"), Utf8).unwrap().unique_writes();
-        let empty = in_time(shared.ready()).await.unwrap();
-        assert!(in_time(shared.compare_and_set(&empty, &"one".into())).await.unwrap().applied().is_some());
+        let empty = with_timeout(shared.ready()).await.unwrap();
+        assert!(with_timeout(shared.compare_and_set(&empty, &"one".into())).await.unwrap().applied().is_some());
         let one = wait_for_value(&shared, has_value("one".into())).await;
-        assert!(in_time(shared.compare_and_set(&one, &"two".into())).await.unwrap().applied().is_some());
+        assert!(with_timeout(shared.compare_and_set(&one, &"two".into())).await.unwrap().applied().is_some());
         wait_for_value(&shared, has_value("two".into())).await;
     })
     .await;

@@ -8,8 +8,6 @@
 //!
 //! A [`Line`](crate::conformance::Line) is a proxy, which clients reach at `line.through`. `expire`
 //! disconnects a client and ends its session, and `mend` allows reconnects again.
-//!
-//! `in_time` awaits a future, and panics if it takes too long.
 
 use std::time::Duration;
 
@@ -21,7 +19,7 @@ use zk_proto::{
     session::State,
 };
 
-use crate::conformance::{TestContext, child_names, in_time, is_suspended, wait_for_state};
+use crate::conformance::{TestContext, child_names, is_suspended, wait_for_state, with_timeout};
 
 const LAYOUTS: [WorkLayout; 4] =
     [WorkLayout::Native, WorkLayout::Kazoo, WorkLayout::Curator, WorkLayout::CuratorPriority];
@@ -33,7 +31,7 @@ fn text(delivery: &Delivery) -> String {
 async fn queue_with_items(client: &Client, path: &str, items: &[&str]) -> WorkQueue {
     let queue = WorkQueue::new(client, path).unwrap();
     for item in items {
-        assert_eq!(in_time(queue.put(item.as_bytes())).await.unwrap(), Put::Done);
+        assert_eq!(with_timeout(queue.put(item.as_bytes())).await.unwrap(), Put::Done);
     }
     queue
 }
@@ -42,24 +40,24 @@ pub async fn an_item_is_delivered_to_one_worker_and_deleted_when_acknowledged(co
     let client = context.client().await;
     for (number, layout) in LAYOUTS.into_iter().enumerate() {
         let queue = WorkQueue::new(&client, &format!("/work/one-{number}")).unwrap().layout(layout);
-        assert!(in_time(queue.try_take()).await.unwrap().is_none(), "the parent node does not exist yet");
+        assert!(with_timeout(queue.try_take()).await.unwrap().is_none(), "the parent node does not exist yet");
         for data in ["one", "two"] {
-            assert_eq!(in_time(queue.put(data.as_bytes())).await.unwrap(), Put::Done);
+            assert_eq!(with_timeout(queue.put(data.as_bytes())).await.unwrap(), Put::Done);
         }
 
-        let one = in_time(queue.take()).await.unwrap();
-        let two = in_time(queue.take()).await.unwrap();
+        let one = with_timeout(queue.take()).await.unwrap();
+        let two = with_timeout(queue.take()).await.unwrap();
         assert_eq!(text(&one), "one", "{layout:?}");
         assert_eq!(text(&two), "two", "{layout:?}");
-        assert!(in_time(queue.try_take()).await.unwrap().is_none(), "both are claimed");
+        assert!(with_timeout(queue.try_take()).await.unwrap().is_none(), "both are claimed");
         assert_eq!(queue.len().await.unwrap(), 2, "claimed items stay in the queue");
         assert_eq!(one.status(), LockStatus::Held);
         assert_eq!(one.session(), client.session().unwrap());
 
-        assert_eq!(in_time(one.ack()).await.unwrap(), Settled::Done);
-        assert_eq!(in_time(two.ack()).await.unwrap(), Settled::Done);
+        assert_eq!(with_timeout(one.ack()).await.unwrap(), Settled::Done);
+        assert_eq!(with_timeout(two.ack()).await.unwrap(), Settled::Done);
         assert_eq!(queue.len().await.unwrap(), 0);
-        assert!(in_time(queue.take_timeout(Duration::from_millis(50))).await.unwrap().is_none());
+        assert!(with_timeout(queue.take_timeout(Duration::from_millis(50))).await.unwrap().is_none());
     }
 }
 
@@ -67,11 +65,11 @@ pub async fn entries_and_claims_have_the_names_of_other_libraries(context: TestC
     let client = context.client().await;
     let kazoo = WorkQueue::new(&client, "/kazoo").unwrap().layout(WorkLayout::Kazoo);
     assert_eq!(kazoo.put_with_priority(3, b"hello").await.unwrap(), Put::Done);
-    let delivery = in_time(kazoo.take()).await.unwrap();
+    let delivery = with_timeout(kazoo.take()).await.unwrap();
     assert_eq!(child_names(&client, "/kazoo/entries").await, ["entry-003-0000000000"]);
     assert_eq!(child_names(&client, "/kazoo/taken").await, ["entry-003-0000000000"]);
     assert_eq!(delivery.item().priority(), Some(3));
-    assert_eq!(in_time(delivery.ack()).await.unwrap(), Settled::Done);
+    assert_eq!(with_timeout(delivery.ack()).await.unwrap(), Settled::Done);
     for path in ["/kazoo", "/kazoo/entries", "/kazoo/taken"] {
         let owner = client.exists(path).await.unwrap().expect("it is there").ephemeral_owner;
         assert_eq!(owner, SessionId(0), "{path} stays when it is empty: a waiting kazoo worker fails if it is deleted");
@@ -85,10 +83,10 @@ pub async fn entries_and_claims_have_the_names_of_other_libraries(context: TestC
     let data = client.get_data("/curator/queue-0000000000").await.unwrap().0;
     // Curator's format: a four-byte version; `01`, length and bytes for each part; `02` at the end.
     assert_eq!(&data[..], b"\x00\x01\x00\x01\x01\x00\x00\x00\x01a\x01\x00\x00\x00\x01b\x02");
-    let delivery = in_time(curator.take()).await.unwrap();
+    let delivery = with_timeout(curator.take()).await.unwrap();
     assert_eq!(child_names(&client, "/curator-locks").await, ["queue-0000000000"]);
     assert_eq!(delivery.item().parts(), ["a", "b"]);
-    assert_eq!(in_time(delivery.ack()).await.unwrap(), Settled::Done);
+    assert_eq!(with_timeout(delivery.ack()).await.unwrap(), Settled::Done);
 
     let ids = IdQueue::new(&client, "/ids").unwrap();
     assert_eq!(ids.put("a/b", b"").await.unwrap(), Put::Done);
@@ -100,22 +98,22 @@ pub async fn items_of_a_crashed_worker_are_delivered_to_another(context: TestCon
     let client = context.connect(&line.through).await;
     let witness = context.client().await;
     let queue = queue_with_items(&witness, "/work/crash", &["one"]).await;
-    let lost = in_time(WorkQueue::new(&client, "/work/crash").unwrap().take()).await.unwrap();
+    let first_delivery = with_timeout(WorkQueue::new(&client, "/work/crash").unwrap().take()).await.unwrap();
     let waiting = context.spawn(async move { queue.take().await.unwrap() });
     let mut states = client.states();
 
     // The first worker "crashes". Its claim ends with its session, so `waiting` gets the item.
     line.expire(&client).await;
     wait_for_state(&mut states, is_suspended).await;
-    let again = in_time(waiting).await;
+    let redelivery = with_timeout(waiting).await;
     line.mend();
 
-    assert_eq!(again.item(), lost.item(), "it is the same item");
-    assert_eq!(in_time(lost.lost()).await, Loss::SessionOver);
+    assert_eq!(redelivery.item(), first_delivery.item(), "it is the same item");
+    assert_eq!(with_timeout(first_delivery.lost()).await, Loss::SessionOver);
     wait_for_state(&mut states, |state| matches!(state, State::Connected { resumed: false, .. })).await;
-    assert_eq!(in_time(lost.ack()).await.unwrap(), Settled::ClaimLost);
-    assert!(witness.exists(again.item().path()).await.unwrap().is_some(), "another worker has claimed it");
-    assert_eq!(in_time(again.ack()).await.unwrap(), Settled::Done);
+    assert_eq!(with_timeout(first_delivery.ack()).await.unwrap(), Settled::ClaimLost);
+    assert!(witness.exists(redelivery.item().path()).await.unwrap().is_some(), "another worker has claimed it");
+    assert_eq!(with_timeout(redelivery.ack()).await.unwrap(), Settled::Done);
 }
 
 pub async fn a_claim_is_lost_when_another_client_deletes_it(context: TestContext) {
@@ -123,26 +121,30 @@ pub async fn a_claim_is_lost_when_another_client_deletes_it(context: TestContext
     let other = context.client().await;
     // The limit of 9 is never reached. It only turns on the counting of claims.
     let queue = queue_with_items(&client, "/work/claim", &["one"]).await.divert_after(9);
-    let lost = in_time(queue.take()).await.unwrap();
-    other.delete(lost.claim()).await.unwrap();
-    assert_eq!(in_time(lost.lost()).await, Loss::Removed);
+    let first_delivery = with_timeout(queue.take()).await.unwrap();
+    other.delete(first_delivery.claim()).await.unwrap();
+    assert_eq!(with_timeout(first_delivery.lost()).await, Loss::Removed);
 
-    let again = in_time(WorkQueue::new(&other, "/work/claim").unwrap().divert_after(9).take()).await.unwrap();
-    assert_eq!(again.count(), Some(2));
-    assert_eq!(again.claim(), lost.claim(), "the claims have the same name");
-    assert_eq!(in_time(lost.ack()).await.unwrap(), Settled::ClaimLost, "the count tells the claims apart");
+    let redelivery = with_timeout(WorkQueue::new(&other, "/work/claim").unwrap().divert_after(9).take()).await.unwrap();
+    assert_eq!(redelivery.count(), Some(2));
+    assert_eq!(redelivery.claim(), first_delivery.claim(), "the claims have the same name");
+    assert_eq!(
+        with_timeout(first_delivery.ack()).await.unwrap(),
+        Settled::ClaimLost,
+        "the count tells the claims apart"
+    );
     // The late acknowledgement must not delete the second claim.
-    in_time(client.sync("/")).await.unwrap();
-    assert_eq!(again.status(), LockStatus::Held);
-    assert_eq!(in_time(again.ack()).await.unwrap(), Settled::Done);
+    with_timeout(client.sync("/")).await.unwrap();
+    assert_eq!(redelivery.status(), LockStatus::Held);
+    assert_eq!(with_timeout(redelivery.ack()).await.unwrap(), Settled::Done);
 }
 
 pub async fn an_item_is_gone_when_another_client_deletes_it(context: TestContext) {
     let client = context.client().await;
     let queue = queue_with_items(&client, "/work/gone", &["one"]).await;
-    let delivery = in_time(queue.take()).await.unwrap();
+    let delivery = with_timeout(queue.take()).await.unwrap();
     client.delete(delivery.item().path()).await.unwrap();
-    assert_eq!(in_time(delivery.ack()).await.unwrap(), Settled::Gone);
+    assert_eq!(with_timeout(delivery.ack()).await.unwrap(), Settled::Gone);
     // The claim is deleted even so.
     while !child_names(&client, "/work/gone/taken").await.is_empty() {}
 }
@@ -156,42 +158,42 @@ pub async fn an_acknowledgement_does_not_delete_another_item_of_the_same_name(co
             queue = queue.divert_after(max_claims);
         }
         assert_eq!(queue.put(b"one").await.unwrap(), Put::Done);
-        let delivery = in_time(queue.take()).await.unwrap();
+        let delivery = with_timeout(queue.take()).await.unwrap();
         // Deleting the queue's node resets the sequence numbers, so "two" gets the name of "one".
         client.delete(delivery.item().path()).await.unwrap();
         client.delete(&path).await.unwrap();
         assert_eq!(queue.put(b"two").await.unwrap(), Put::Done);
         assert!(client.exists(delivery.item().path()).await.unwrap().is_some());
 
-        assert_eq!(in_time(delivery.ack()).await.unwrap(), Settled::Gone, "{max_claims:?}");
+        assert_eq!(with_timeout(delivery.ack()).await.unwrap(), Settled::Gone, "{max_claims:?}");
 
-        let next = in_time(queue.take()).await.unwrap();
+        let next = with_timeout(queue.take()).await.unwrap();
         assert_eq!(text(&next), "two");
-        assert_eq!(in_time(next.ack()).await.unwrap(), Settled::Done);
+        assert_eq!(with_timeout(next.ack()).await.unwrap(), Settled::Done);
     }
 }
 
 pub async fn a_returned_item_keeps_its_place_or_goes_to_the_end(context: TestContext) {
     let client = context.client().await;
     let queue = queue_with_items(&client, "/work/back", &["one", "two"]).await;
-    let first = in_time(queue.take()).await.unwrap();
+    let first = with_timeout(queue.take()).await.unwrap();
     let id = first.item().id();
-    in_time(first.nack()).await.unwrap();
+    with_timeout(first.nack()).await.unwrap();
 
-    let again = in_time(queue.take()).await.unwrap();
-    assert_eq!(text(&again), "one");
-    assert_eq!(again.item().id(), id);
-    drop(again);
+    let redelivery = with_timeout(queue.take()).await.unwrap();
+    assert_eq!(text(&redelivery), "one");
+    assert_eq!(redelivery.item().id(), id);
+    drop(redelivery);
     // After a drop, the claim is deleted in the background.
     while !child_names(&client, "/work/back/taken").await.is_empty() {}
 
-    let again = in_time(queue.take()).await.unwrap();
-    assert_eq!(text(&again), "one");
-    assert_eq!(in_time(again.requeue_at_tail()).await.unwrap(), Settled::Done);
+    let redelivery = with_timeout(queue.take()).await.unwrap();
+    assert_eq!(text(&redelivery), "one");
+    assert_eq!(with_timeout(redelivery.requeue_at_tail()).await.unwrap(), Settled::Done);
     for expected in ["two", "one"] {
-        let delivery = in_time(queue.take()).await.unwrap();
+        let delivery = with_timeout(queue.take()).await.unwrap();
         assert_eq!(text(&delivery), expected);
-        assert_eq!(in_time(delivery.ack()).await.unwrap(), Settled::Done);
+        assert_eq!(with_timeout(delivery.ack()).await.unwrap(), Settled::Done);
     }
 }
 
@@ -203,21 +205,21 @@ pub async fn an_item_claimed_too_often_becomes_a_dead_letter(context: TestContex
             assert_eq!(queue.put(data.as_bytes()).await.unwrap(), Put::Done);
         }
         for count in 1..=2 {
-            let delivery = in_time(queue.take()).await.unwrap();
+            let delivery = with_timeout(queue.take()).await.unwrap();
             assert_eq!(text(&delivery), "poison");
             assert_eq!(delivery.count(), Some(count));
-            in_time(delivery.nack()).await.unwrap();
+            with_timeout(delivery.nack()).await.unwrap();
         }
 
-        let next = in_time(queue.take()).await.unwrap();
+        let next = with_timeout(queue.take()).await.unwrap();
         assert_eq!(text(&next), "fine", "{layout:?}");
         assert_eq!(next.count(), Some(1), "{layout:?}");
         assert_eq!(queue.len().await.unwrap(), 1);
-        let dead = in_time(queue.dead_letters().take()).await.unwrap();
+        let dead = with_timeout(queue.dead_letters().take()).await.unwrap();
         assert_eq!(text(&dead), "poison");
         assert_eq!(dead.count(), None);
-        assert_eq!(in_time(dead.ack()).await.unwrap(), Settled::Done);
-        assert_eq!(in_time(next.ack()).await.unwrap(), Settled::Done);
+        assert_eq!(with_timeout(dead.ack()).await.unwrap(), Settled::Done);
+        assert_eq!(with_timeout(next.ack()).await.unwrap(), Settled::Done);
     }
 }
 
@@ -227,19 +229,19 @@ pub async fn an_item_is_removed_by_its_id_unless_it_is_claimed(context: TestCont
     for (id, data) in [("a", "one"), ("b", "two"), ("a", "three")] {
         assert_eq!(queue.put(id, data.as_bytes()).await.unwrap(), Put::Done);
     }
-    let first = in_time(queue.take()).await.unwrap();
+    let first = with_timeout(queue.take()).await.unwrap();
     assert_eq!(text(&first), "one");
     assert_eq!(first.item().key(), Some("a"));
 
-    assert_eq!(in_time(queue.remove("a")).await.unwrap(), 1, "the other one is claimed");
-    assert_eq!(in_time(queue.remove("none")).await.unwrap(), 0);
-    assert_eq!(in_time(first.requeue_at_tail()).await.unwrap(), Settled::Done);
+    assert_eq!(with_timeout(queue.remove("a")).await.unwrap(), 1, "the other one is claimed");
+    assert_eq!(with_timeout(queue.remove("none")).await.unwrap(), 0);
+    assert_eq!(with_timeout(first.requeue_at_tail()).await.unwrap(), Settled::Done);
 
     for (id, expected) in [("b", "two"), ("a", "one")] {
-        let delivery = in_time(queue.take()).await.unwrap();
+        let delivery = with_timeout(queue.take()).await.unwrap();
         assert_eq!(text(&delivery), expected);
         assert_eq!(delivery.item().key(), Some(id), "it keeps its id");
-        assert_eq!(in_time(delivery.ack()).await.unwrap(), Settled::Done);
+        assert_eq!(with_timeout(delivery.ack()).await.unwrap(), Settled::Done);
     }
     assert!(queue.is_empty().await.unwrap());
 }
@@ -249,7 +251,7 @@ pub async fn writes_of_a_worker_are_refused_when_its_claim_is_lost(context: Test
     let other = context.client().await;
     client.create("/result", b"").await.unwrap();
     let queue = queue_with_items(&client, "/work/result", &["one"]).await;
-    let delivery = in_time(queue.take()).await.unwrap();
+    let delivery = with_timeout(queue.take()).await.unwrap();
     delivery.transaction().set_data("/result", b"half", None).await.unwrap();
     other.delete(delivery.claim()).await.unwrap();
 
@@ -263,12 +265,12 @@ pub async fn removing_by_id_does_not_list_a_long_queue_each_time(context: TestCo
     let (server, client) = context.test_server_and_client().await;
     let queue = IdQueue::new(&client, "/long").unwrap();
     for number in 0..ENTRIES {
-        assert_eq!(in_time(queue.put(&number.to_string(), b"")).await.unwrap(), Put::Done);
+        assert_eq!(with_timeout(queue.put(&number.to_string(), b"")).await.unwrap(), Put::Done);
     }
     // The first call finds that the queue is long, and the second one begins to cache the child
     // list.
     for id in ["1", "2"] {
-        assert_eq!(in_time(queue.remove(id)).await.unwrap(), 1);
+        assert_eq!(with_timeout(queue.remove(id)).await.unwrap(), 1);
     }
     let list_requests = || {
         let requests = server.requests();
@@ -277,15 +279,15 @@ pub async fn removing_by_id_does_not_list_a_long_queue_each_time(context: TestCo
     let before = list_requests();
 
     for number in 3..40 {
-        assert_eq!(in_time(queue.remove(&number.to_string())).await.unwrap(), 1);
+        assert_eq!(with_timeout(queue.remove(&number.to_string())).await.unwrap(), 1);
     }
 
-    assert_eq!(in_time(queue.remove("3")).await.unwrap(), 0, "it was removed");
+    assert_eq!(with_timeout(queue.remove("3")).await.unwrap(), 0, "it was removed");
     assert_eq!(list_requests(), before);
     // The cached list also picks up the items of other clients.
     let other = context.connect(&server.address().to_string()).await;
     assert_eq!(IdQueue::new(&other, "/long").unwrap().put("late", b"").await.unwrap(), Put::Done);
-    assert_eq!(in_time(queue.remove("late")).await.unwrap(), 1);
+    assert_eq!(with_timeout(queue.remove("late")).await.unwrap(), 1);
     // Of the original items, ids 1 to 39 were removed.
     assert_eq!(queue.len().await.unwrap(), ENTRIES - 39);
 }

@@ -7,31 +7,31 @@ use std::time::{Duration, Instant};
 
 use zk_proto::{
     AuthInfo,
-    client::Watcher,
+    client::{Client, Watcher},
     code::AddWatchMode::{Persistent, PersistentRecursive},
     record::Acl,
     session::WatchedEventKind::{self, NodeChildrenChanged, NodeCreated, NodeDataChanged, NodeDeleted},
 };
 
-use crate::conformance::{TestContext, in_time, next_event, received_events};
+use crate::conformance::{TestContext, events_so_far, next_event, with_timeout};
 
 /// Asserts the events that have arrived so far. It need not wait, because a server sends a change's
 /// events before any later reply.
 #[track_caller]
 fn assert_events<const N: usize>(watcher: &mut Watcher, expected: [(WatchedEventKind, &str); N]) {
-    assert_eq!(received_events(watcher), expected.map(|(kind, path)| (kind, path.to_string())));
+    assert_eq!(events_so_far(watcher), expected.map(|(kind, path)| (kind, path.to_string())));
 }
 
 /// A recursive watch reports changes of all descendants, but never `NodeChildrenChanged`.
 pub async fn a_recursive_watch_reports_every_descendant_and_no_list(context: TestContext) {
     let client = context.client().await;
-    let mut tree = client.add_watch("/node", PersistentRecursive).await.unwrap();
+    let mut recursive = client.add_watch("/node", PersistentRecursive).await.unwrap();
 
     client.create("/node", b"").await.unwrap();
     // This sibling only shares a prefix with `/node`, and must cause no event.
     client.create("/nodes", b"").await.unwrap();
     client.create("/node/a", b"").await.unwrap();
-    // This child watch makes the server send `NodeChildrenChanged`, which must not reach `tree`.
+    // This child watch causes a `NodeChildrenChanged`, which must not reach `recursive`.
     let (_, _, mut children) = client.get_children("/node/a").watch().await.unwrap();
     client.create("/node/a/b", b"").await.unwrap();
     client.set_data("/node/a/b", b"").await.unwrap();
@@ -39,7 +39,7 @@ pub async fn a_recursive_watch_reports_every_descendant_and_no_list(context: Tes
     client.set_data("/node", b"").await.unwrap();
 
     assert_events(
-        &mut tree,
+        &mut recursive,
         [
             (NodeCreated, "/node"),
             (NodeCreated, "/node/a"),
@@ -66,8 +66,8 @@ pub async fn nested_recursive_watches_each_report_everything(context: TestContex
 
     assert_events(&mut all, [(NodeCreated, "/a/b"), (NodeCreated, "/a/b/c"), (NodeCreated, "/d")]);
     assert_events(&mut outer, [(NodeCreated, "/a/b"), (NodeCreated, "/a/b/c")]);
-    assert_eq!(received_events(&mut inner).first(), Some(&(NodeCreated, "/a/b".to_string())));
-    assert_eq!(received_events(&mut node).first(), Some(&(NodeCreated, "/a/b".to_string())));
+    assert_eq!(events_so_far(&mut inner).first(), Some(&(NodeCreated, "/a/b".to_string())));
+    assert_eq!(events_so_far(&mut node).first(), Some(&(NodeCreated, "/a/b".to_string())));
 }
 
 pub async fn a_persistent_watch_stays_when_one_shot_ones_on_its_path_fire(context: TestContext) {
@@ -100,7 +100,7 @@ pub async fn a_persistent_watch_stays_when_one_shot_ones_on_its_path_fire(contex
 pub async fn a_recursive_watch_stays_when_one_shot_ones_on_its_path_fire(context: TestContext) {
     let client = context.client().await;
     client.create("/node", b"").await.unwrap();
-    let mut tree = client.add_watch("/node", PersistentRecursive).await.unwrap();
+    let mut recursive = client.add_watch("/node", PersistentRecursive).await.unwrap();
 
     let (_, _, mut data) = client.get_data("/node").watch().await.unwrap();
     let (_, exists) = client.exists("/node").watch().await.unwrap();
@@ -111,7 +111,7 @@ pub async fn a_recursive_watch_stays_when_one_shot_ones_on_its_path_fire(context
 
     assert_events(&mut data, [(NodeDataChanged, "/node")]);
     let expected = [(NodeDataChanged, "/node"), (NodeDataChanged, "/node"), (NodeCreated, "/node/child")];
-    assert_events(&mut tree, expected);
+    assert_events(&mut recursive, expected);
 }
 
 /// With a recursive watch on the same path, child watches still fire for a child that the client
@@ -120,26 +120,42 @@ pub async fn a_recursive_watch_takes_no_hidden_child_from_a_watch_on_the_list(co
     let servers = context.servers();
     let client = context.connect(&servers).await;
     let other = context.connect(&servers).await;
-    in_time(other.add_auth(AuthInfo::digest("bob", "secret"))).await.unwrap();
-    for (node, recursive_first) in [("/a", true), ("/b", false)] {
-        client.create(node, b"").await.unwrap();
-        let (mut children, mut persistent);
-        let _tree;
-        if recursive_first {
-            _tree = client.add_watch(node, PersistentRecursive).await.unwrap();
-            (_, _, children) = client.get_children(node).watch().await.unwrap();
-            persistent = client.add_watch(node, Persistent).await.unwrap();
-        } else {
-            (_, _, children) = client.get_children(node).watch().await.unwrap();
-            persistent = client.add_watch(node, Persistent).await.unwrap();
-            _tree = client.add_watch(node, PersistentRecursive).await.unwrap();
-        }
+    with_timeout(other.add_auth(AuthInfo::digest("bob", "secret"))).await.unwrap();
 
+    // The recursive watch is set first.
+    {
+        client.create("/a", b"").await.unwrap();
+        let recursive = client.add_watch("/a", PersistentRecursive).await.unwrap();
+        let mut child_watches = ChildWatches::set(&client, "/a").await;
+        child_watches.assert_hidden_children_fire(&other, "/a").await;
+        drop(recursive);
+    }
+
+    // The recursive watch is set last.
+    client.create("/b", b"").await.unwrap();
+    let mut child_watches = ChildWatches::set(&client, "/b").await;
+    let _recursive = client.add_watch("/b", PersistentRecursive).await.unwrap();
+    child_watches.assert_hidden_children_fire(&other, "/b").await;
+}
+
+struct ChildWatches {
+    persistent: Watcher,
+    one_shot: Watcher,
+}
+
+impl ChildWatches {
+    async fn set(client: &Client, node: &str) -> Self {
+        let (_, _, one_shot) = client.get_children(node).watch().await.unwrap();
+        let persistent = client.add_watch(node, Persistent).await.unwrap();
+        Self { persistent, one_shot }
+    }
+
+    async fn assert_hidden_children_fire(&mut self, creator: &Client, node: &str) {
         for number in 0..3 {
-            other.create(&format!("{node}/hidden-{number}"), b"").acl(&Acl::creator_all()).await.unwrap();
-            assert_eq!(next_event(&mut persistent).await, (NodeChildrenChanged, node.to_string()));
+            creator.create(&format!("{node}/hidden-{number}"), b"").acl(&Acl::creator_all()).await.unwrap();
+            assert_eq!(next_event(&mut self.persistent).await, (NodeChildrenChanged, node.to_string()));
         }
-        assert_eq!(next_event(&mut children).await, (NodeChildrenChanged, node.to_string()));
+        assert_eq!(next_event(&mut self.one_shot).await, (NodeChildrenChanged, node.to_string()));
     }
 }
 
@@ -161,23 +177,28 @@ pub async fn a_dropped_one_shot_watch_leaves_the_persistent_one_on_its_path(cont
 
 pub async fn both_kinds_of_persistent_watches_work_on_one_path_in_either_order(context: TestContext) {
     let client = context.client().await;
-    for (node, modes) in [("/a", [Persistent, PersistentRecursive]), ("/b", [PersistentRecursive, Persistent])] {
-        client.create(node, b"").await.unwrap();
-        let mut first = client.add_watch(node, modes[0]).await.unwrap();
-        let mut second = client.add_watch(node, modes[1]).await.unwrap();
-        let child = format!("{node}/child");
+    {
+        client.create("/a", b"").await.unwrap();
+        let mut persistent = client.add_watch("/a", Persistent).await.unwrap();
+        let mut recursive = client.add_watch("/a", PersistentRecursive).await.unwrap();
+        assert_each_gets_its_events(&client, "/a", &mut persistent, &mut recursive).await;
+    }
 
-        for _ in 0..2 {
-            client.create(&child, b"").await.unwrap();
-            client.set_data(node, b"").await.unwrap();
-            client.delete(&child).await.unwrap();
+    client.create("/b", b"").await.unwrap();
+    let mut recursive = client.add_watch("/b", PersistentRecursive).await.unwrap();
+    let mut persistent = client.add_watch("/b", Persistent).await.unwrap();
+    assert_each_gets_its_events(&client, "/b", &mut persistent, &mut recursive).await;
+}
 
-            let (persistent, tree) =
-                if modes[0] == Persistent { (&mut first, &mut second) } else { (&mut second, &mut first) };
-            let children = (NodeChildrenChanged, node);
-            assert_events(persistent, [children, (NodeDataChanged, node), children]);
-            assert_events(tree, [(NodeCreated, &*child), (NodeDataChanged, node), (NodeDeleted, &*child)]);
-        }
+async fn assert_each_gets_its_events(client: &Client, node: &str, persistent: &mut Watcher, recursive: &mut Watcher) {
+    let child = format!("{node}/child");
+    for _ in 0..2 {
+        client.create(&child, b"").await.unwrap();
+        client.set_data(node, b"").await.unwrap();
+        client.delete(&child).await.unwrap();
+
+        assert_events(persistent, [(NodeChildrenChanged, node), (NodeDataChanged, node), (NodeChildrenChanged, node)]);
+        assert_events(recursive, [(NodeCreated, &*child), (NodeDataChanged, node), (NodeDeleted, &*child)]);
     }
 }
 
@@ -190,7 +211,7 @@ pub async fn one_shot_watches_take_no_event_from_a_persistent_watch(context: Tes
     let client = context.connect(&servers).await;
     let other = context.connect(&servers).await;
     client.create("/node", b"").await.unwrap();
-    let mut tree = client.add_watch("/node", PersistentRecursive).await.unwrap();
+    let mut recursive = client.add_watch("/node", PersistentRecursive).await.unwrap();
     let writer = context.spawn(async move {
         let begin = Instant::now();
         let mut created = 0;
@@ -208,11 +229,11 @@ pub async fn one_shot_watches_take_no_event_from_a_persistent_watch(context: Tes
     while !writer.is_finished() {
         drop(client.get_data("/node").watch().await.unwrap());
         drop(client.get_children("/node").watch().await.unwrap());
-        reported += received_events(&mut tree).len();
+        reported += events_so_far(&mut recursive).len();
     }
     // All events of earlier changes come before this reply.
     client.sync("/node").await.unwrap();
-    reported += received_events(&mut tree).len();
+    reported += events_so_far(&mut recursive).len();
 
     assert_eq!(reported, 2 * writer.await, "each is created, and deleted");
 }

@@ -1,7 +1,5 @@
 //! Conformance scenarios for one-shot watches, and for removing a watch from the server when its
 //! last [`Watcher`] is dropped.
-//!
-//! `received_events` returns the events that have already arrived, without waiting.
 
 use zk_proto::{
     client::{Client, Error, WatchEnd, Watcher},
@@ -13,12 +11,12 @@ use zk_proto::{
     session::WatchedEventKind::{NodeChildrenChanged, NodeCreated, NodeDataChanged, NodeDeleted},
 };
 
-use crate::conformance::{TestContext, error_code, in_time, received_events};
+use crate::conformance::{TestContext, error_code, events_so_far, with_timeout};
 
 /// Asserts that a one-shot watcher has ended, because it has already delivered its event.
 async fn assert_fired(mut watcher: Watcher) {
-    assert_eq!(in_time(watcher.changed()).await, Err(WatchEnd::Fired));
-    assert_eq!(in_time(watcher.next()).await, None);
+    assert_eq!(with_timeout(watcher.changed()).await, Err(WatchEnd::Fired));
+    assert_eq!(with_timeout(watcher.next()).await, None);
 }
 
 pub async fn every_one_shot_watch_fires_once(context: TestContext) {
@@ -37,10 +35,10 @@ pub async fn every_one_shot_watch_fires_once(context: TestContext) {
     client.create("/later", b"").await.unwrap();
     client.delete("/later").await.unwrap();
 
-    assert_eq!(received_events(&mut data), [(NodeDataChanged, "/node".to_string())]);
-    assert_eq!(received_events(&mut present), [(NodeDataChanged, "/node".to_string())]);
-    assert_eq!(received_events(&mut absent), [(NodeCreated, "/later".to_string())]);
-    assert_eq!(received_events(&mut children), [(NodeChildrenChanged, "/node".to_string())]);
+    assert_eq!(events_so_far(&mut data), [(NodeDataChanged, "/node".to_string())]);
+    assert_eq!(events_so_far(&mut present), [(NodeDataChanged, "/node".to_string())]);
+    assert_eq!(events_so_far(&mut absent), [(NodeCreated, "/later".to_string())]);
+    assert_eq!(events_so_far(&mut children), [(NodeChildrenChanged, "/node".to_string())]);
     for watcher in [data, present, absent, children] {
         assert_fired(watcher).await;
     }
@@ -57,10 +55,10 @@ pub async fn deletion_fires_every_one_shot_watch_of_the_node(context: TestContex
     client.delete("/node").await.unwrap();
 
     for mut watcher in [data, exists, children] {
-        assert_eq!(received_events(&mut watcher), [(NodeDeleted, "/node".to_string())]);
+        assert_eq!(events_so_far(&mut watcher), [(NodeDeleted, "/node".to_string())]);
         assert_fired(watcher).await;
     }
-    assert_eq!(received_events(&mut parent), [(NodeChildrenChanged, "/".to_string())]);
+    assert_eq!(events_so_far(&mut parent), [(NodeChildrenChanged, "/".to_string())]);
 }
 
 pub async fn the_event_of_another_clients_write_comes_before_a_reply_that_shows_it(context: TestContext) {
@@ -81,10 +79,10 @@ pub async fn the_event_of_another_clients_write_comes_before_a_reply_that_shows_
         version = stat.version;
         let (_, later) = reader.get_data("/node").await.unwrap();
         // If the second read shows a newer version, the watch of the first must already have fired.
-        let is_reported = !received_events(&mut watcher).is_empty();
+        let is_reported = !events_so_far(&mut watcher).is_empty();
         assert!(is_reported || later.version == version, "version {} is shown, {version} was watched", later.version);
     }
-    in_time(write).await.unwrap();
+    with_timeout(write).await.unwrap();
 }
 
 /// Asks the server whether this connection has a watch. Dropping a watcher queues a removal
@@ -140,7 +138,7 @@ pub async fn only_the_kind_of_watch_without_a_watcher_is_removed(context: TestCo
     assert!(!has_watch(&client, "/node", WatcherType::Data).await);
     assert!(has_watch(&client, "/node", WatcherType::Children).await);
     client.create("/node/child", b"").await.unwrap();
-    assert_eq!(received_events(&mut children).len(), 1);
+    assert_eq!(events_so_far(&mut children).len(), 1);
 }
 
 pub async fn watchers_that_come_and_go_leave_the_right_watches(context: TestContext) {
@@ -162,7 +160,7 @@ pub async fn watchers_that_come_and_go_leave_the_right_watches(context: TestCont
         client.set_data("/node", b"").await.unwrap();
         client.delete("/node").await.unwrap();
         client.create("/node", b"").await.unwrap();
-        assert!(!received_events(&mut kept[0]).is_empty(), "round {round}");
+        assert!(!events_so_far(&mut kept[0]).is_empty(), "round {round}");
     }
 
     drop(kept);

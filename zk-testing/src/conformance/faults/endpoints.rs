@@ -91,7 +91,7 @@ impl BlackHole {
 ///
 /// Fails on a machine without IPv6, unless the environment variable `ZK_TESTING_NO_IPV6` is set.
 /// Then it prints a note and listens at the IPv4 loopback address.
-pub(crate) fn ipv6(server: SocketAddr) -> SocketAddr {
+pub(crate) fn ipv6_proxy_to(server: SocketAddr) -> SocketAddr {
     let proxy = match Proxy::start_at((Ipv6Addr::LOCALHOST, 0).into(), server) {
         Ok(proxy) => proxy,
         Err(_) if std::env::var_os("ZK_TESTING_NO_IPV6").is_some() => {
