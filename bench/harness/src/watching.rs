@@ -45,32 +45,35 @@ pub(crate) async fn rewatch<C: Client>(client: &C, args: &Args) {
     let watchers = set_watches(client, &paths).await;
     // Some clients reconnect at once only after a connection that has lasted for a while.
     C::sleep(CONNECTION_AGE).await;
-    // The loop below checks `REWATCH_TIMEOUT` itself. This later deadline catches a call that
-    // hangs.
-    give_up_after(REWATCH_TIMEOUT + REWATCH_TIMEOUT / 2, || {
-        print_metric("rewatch_ms", f64::NAN);
-        print_metric("events", 0);
-    });
+    // This later deadline catches a call that hangs.
+    give_up_after(REWATCH_TIMEOUT + REWATCH_TIMEOUT / 2, print_rewatch_failure);
     let measurement = Measurement::begin();
     client.start_write(DROP, b"").await;
-    let began = Instant::now();
-    let time = loop {
-        C::sleep(POLL_INTERVAL).await;
-        let reported = client.read(REWATCHED).await;
-        let time = str::from_utf8(reported.as_ref()).ok().and_then(|text| text.parse::<f64>().ok());
-        if time.is_some() || began.elapsed() > REWATCH_TIMEOUT {
-            break time;
-        }
-    };
+    let time = wait_for_rewatch_ms(client).await;
     let (cpu, _) = measurement.end();
-    let Some(time) = time else {
-        print_metric("rewatch_ms", f64::NAN);
-        return print_metric("events", 0);
-    };
+    let Some(time) = time else { return print_rewatch_failure() };
     print_metric("rewatch_ms", time);
     print_metric("rewatch_cpu_ms", cpu.as_secs_f64() * 1e3);
     client.start_write(FIRE, b"").await;
     print_metric("events", C::all_fired(watchers).await);
+}
+
+/// Polls the server for its measurement. Returns `None` on timeout.
+async fn wait_for_rewatch_ms<C: Client>(client: &C) -> Option<f64> {
+    let began = Instant::now();
+    loop {
+        C::sleep(POLL_INTERVAL).await;
+        let reported = client.read(REWATCHED).await;
+        let time = str::from_utf8(reported.as_ref()).ok().and_then(|text| text.parse::<f64>().ok());
+        if time.is_some() || began.elapsed() > REWATCH_TIMEOUT {
+            return time;
+        }
+    }
+}
+
+fn print_rewatch_failure() {
+    print_metric("rewatch_ms", f64::NAN);
+    print_metric("events", 0);
 }
 
 fn paths(args: &Args) -> Vec<String> {

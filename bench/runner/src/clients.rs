@@ -1,17 +1,16 @@
-//! Lists the client programs, builds those in C and Java, and finds out which can run here.
-
-use std::{
-    env, fs,
-    path::{Path, PathBuf},
-    process::Command,
-};
+//! Lists the client programs, and finds out which can run here.
 
 use bench_harness::Workload::{
     self, Bulk, Bundles, Burst, Idle, LargeReads, LargeWrites, OneByOne, Reads, Rewatch, Tasks, TlsLargeReads,
     TlsLargeWrites, TlsReads, Tree, Watches, Writes,
 };
 
-use crate::{Result, contention::rows::Variant, options::Options};
+use crate::{
+    Result,
+    contention::cases::Variant,
+    options::Options,
+    programs::{CURATOR_JARS, build_c_client, build_java, find_kazoo, find_rust},
+};
 
 /// The expected speed of a client. Slower clients perform fewer operations.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -72,10 +71,6 @@ const BASIC_WITHOUT_REWATCH: &[Workload] = &[OneByOne, Reads, Writes, Tasks, Lar
 const BASIC_AND_TREE: &[Workload] =
     &[OneByOne, Reads, Writes, Tasks, LargeReads, LargeWrites, Watches, Idle, Rewatch, Tree];
 
-/// The libraries that Curator needs beside ZooKeeper's own client.
-pub(crate) const CURATOR: &[&str] =
-    &["curator-client", "curator-framework", "curator-recipes", "guava", "snappy-java", "metrics-core"];
-
 /// A [`Client`] whose program may be missing.
 #[derive(Clone)]
 struct Candidate {
@@ -100,7 +95,7 @@ impl Candidate {
 
     /// Returns the client whose program is the package `client-NAME` of this workspace.
     fn rust(name: &'static str, speed: Speed, workloads: &'static [Workload]) -> Self {
-        Self::new(name, rust(&format!("client-{name}")), speed, workloads)
+        Self::new(name, find_rust(&format!("client-{name}")), speed, workloads)
     }
 
     /// Returns a client that runs the same program with the argument `flavour`.
@@ -124,7 +119,7 @@ fn candidates() -> Vec<Candidate> {
     let zookeeper_client = Candidate::rust("zookeeper-client", Speed::Medium, EXTENDED);
     let tokio_zookeeper = Candidate::rust("tokio-zookeeper", Speed::Medium, BASIC);
     let zookeeper_async = Candidate::rust("zookeeper-async", Speed::Medium, BASIC);
-    let curator = Candidate::new("curator", java("Caches", CURATOR), Speed::Medium, &[Tree]);
+    let curator = Candidate::new("curator", build_java("Caches", CURATOR_JARS), Speed::Medium, &[Tree]);
     vec![
         Candidate::rust(BASELINE, Speed::Fast, WITHOUT_REAL_SERVER).single_threaded(),
         Candidate::rust("zk-blocking", Speed::Fast, BASIC).single_threaded(),
@@ -143,7 +138,7 @@ fn candidates() -> Vec<Candidate> {
         zookeeper_async.variant("zookeeper-async-mt", "mt"),
         Candidate::rust("zookeeper", Speed::Medium, BASIC_WITHOUT_REWATCH),
         Candidate::new("c", build_c_client(), Speed::Medium, BASIC),
-        Candidate::new("java", java("Client", &[]), Speed::Medium, EXTENDED),
+        Candidate::new("java", build_java("Client", &[]), Speed::Medium, EXTENDED),
         curator.variant("curator", "curator-cache"),
         curator.variant("curator-warm", "curator-cache-warm"),
         curator.variant("curator-tree-cache", "tree-cache"),
@@ -174,85 +169,4 @@ pub(crate) fn find(options: &Options) -> Result<Clients> {
         }
     }
     Ok(clients)
-}
-
-/// Returns the folder with this program and the clients.
-pub(crate) fn binaries() -> PathBuf {
-    env::current_exe().ok().and_then(|program| Some(program.parent()?.to_owned())).unwrap_or_default()
-}
-
-fn sources() -> PathBuf {
-    Path::new(env!("CARGO_MANIFEST_DIR")).join("../clients")
-}
-
-/// Runs a build command. On failure, returns the first line of stderr that mentions an error.
-fn run_build(command: &mut Command) -> Result<(), String> {
-    let name = command.get_program().display().to_string();
-    let output = command.output().map_err(|error| format!("{name}: {error}"))?;
-    if output.status.success() {
-        return Ok(());
-    }
-    let error_text = String::from_utf8_lossy(&output.stderr);
-    Err(format!("{name}: {}", error_text.lines().find(|line| line.contains("error")).unwrap_or("failed")))
-}
-
-/// Returns the command of a program of this workspace, if it was built.
-pub(crate) fn rust(binary: &str) -> Result<Vec<String>, String> {
-    let program = binaries().join(binary);
-    if !program.exists() {
-        return Err(format!("the program {binary} was not built"));
-    }
-    Ok(vec![program.display().to_string()])
-}
-
-/// Builds the C client, and returns its command.
-fn build_c_client() -> Result<Vec<String>, String> {
-    let program = binaries().join("client-c");
-    let source = sources().join("c/client.c");
-    run_build(
-        Command::new("gcc")
-            .args(["-O2", "-DTHREADED", "-o"])
-            .arg(&program)
-            .arg(source)
-            .args(["-lzookeeper_mt", "-lpthread"]),
-    )?;
-    Ok(vec![program.display().to_string()])
-}
-
-/// Compiles a Java client, and returns its command. `libraries` are the jars that it needs in
-/// addition to ZooKeeper's.
-pub(crate) fn java(class: &str, libraries: &[&str]) -> Result<Vec<String>, String> {
-    let jars = [
-        "zookeeper",
-        "zookeeper-jute",
-        "slf4j-api",
-        "slf4j-nop",
-        "netty-handler",
-        "netty-common",
-        "netty-buffer",
-        "netty-transport",
-    ];
-    let jars: Vec<_> = jars.iter().chain(libraries).map(|jar| format!("/usr/share/java/{jar}.jar")).collect();
-    let classes = binaries().join("client-java");
-    fs::create_dir_all(&classes).map_err(|error| error.to_string())?;
-    let path = format!("{}:{}", classes.display(), jars.join(":"));
-    run_build(
-        Command::new("javac")
-            .args(["-cp", &path, "-d"])
-            .arg(&classes)
-            .arg("-sourcepath")
-            .arg(sources().join("java"))
-            .arg("-Xprefer:source")
-            .arg(sources().join(format!("java/{class}.java"))),
-    )?;
-    Ok(["java", "-Xmx2g", "-cp", &path, class].map(str::to_owned).into())
-}
-
-/// Returns the command of the Python client, if kazoo is installed.
-fn find_kazoo() -> Result<Vec<String>, String> {
-    let python = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../target/foreign/bin/python");
-    let python = if python.exists() { python } else { PathBuf::from("python3") };
-    run_build(Command::new(&python).args(["-c", "import kazoo"]))
-        .map_err(|_| "there is no kazoo; .ci/install foreign gets it".to_owned())?;
-    Ok(vec![python.display().to_string(), sources().join("kazoo/client.py").display().to_string()])
 }

@@ -18,26 +18,25 @@ mod options;
 mod plan;
 mod plot;
 mod process;
+mod programs;
 mod proxy;
 mod results;
 mod round;
 mod servers;
 mod table;
 
-use std::{error::Error, fs, process::Command, thread};
+use std::{error::Error, fs, path::Path, process::Command, thread};
 
-use crate::{contention::rows::Row, options::Options, plan::Plan, results::Results};
+use crate::{contention::cases::Case, options::Options, plan::Plan, results::Results};
 
 type Result<T, E = Box<dyn Error>> = std::result::Result<T, E>;
 
 fn main() -> Result<()> {
     let options = Options::from_args()?;
-    // There are three kinds of workloads. A *plan* measures each client library alone. A *row* lets
-    // workers compete for a recipe, such as a lock. `fleet` runs many clients at once.
-    let plans = plan::plans(&options)?;
-    let rows = contention::rows::selected(&options);
-    if options.only_draws || !plans.is_empty() || !rows.is_empty() {
-        update_results(plans, rows, &options)?;
+    let plans = plan::selected(&options)?;
+    let contention_cases = contention::cases::selected(&options);
+    if options.only_draws || !plans.is_empty() || !contention_cases.is_empty() {
+        update_results(plans, contention_cases, &options)?;
     }
     if !options.only_draws {
         fleet::run(&options, &describe_machine())?;
@@ -45,38 +44,52 @@ fn main() -> Result<()> {
     Ok(())
 }
 
-/// Measures the selected workloads except `fleet`, and updates the JSON, tables and diagrams.
-fn update_results(plans: Vec<&Plan>, rows: Vec<&Row>, options: &Options) -> Result<()> {
+/// Measures single clients (`plans`) and competing workers (`contention_cases`), and updates the
+/// JSON, tables and diagrams.
+fn update_results(plans: Vec<&Plan>, contention_cases: Vec<&Case>, options: &Options) -> Result<()> {
     fs::create_dir_all(&options.out)?;
-    let path = options.out.join(if options.is_real { "real.json" } else { "results.json" });
+    let path = options.out.join(if options.uses_real_server { "real.json" } else { "results.json" });
     let mut results = if path.exists() { Results::read(&path)? } else { Results::default() };
-    if !options.only_draws && !plans.is_empty() {
-        let clients = clients::find(options)?;
-        results.machine = describe_machine();
-        for client in &clients.missing {
-            println!("not measured: {}", client);
-        }
-        results.missing = clients.missing;
-        for plan in plans {
-            let measured = round::measure(plan, &clients.found, options)?;
-            results.replace(plan.name, measured);
-            // Saves the results so far, in case a later workload fails.
-            results.write(&path)?;
-        }
-        servers::remove_temp_files();
-    }
-    if !options.only_draws && !rows.is_empty() {
-        let bench = contention::Bench::start(options)?;
-        results.machine = describe_machine();
-        for row in rows {
-            results.replace(row.name, bench.measure(row, options)?);
-            results.write(&path)?;
-        }
+    if !options.only_draws {
+        measure_clients(plans, options, &mut results, &path)?;
+        measure_contention(contention_cases, options, &mut results, &path)?;
     }
     let table = table::render(&results);
     println!("{table}");
     fs::write(path.with_extension("md"), table)?;
-    plot::draw(&results, &options.out, options.is_real)?;
+    plot::draw(&results, &options.out, options.uses_real_server)?;
+    Ok(())
+}
+
+/// Saves the results to `path` after each workload, in case a later one fails.
+fn measure_clients(plans: Vec<&Plan>, options: &Options, results: &mut Results, path: &Path) -> Result<()> {
+    if plans.is_empty() {
+        return Ok(());
+    }
+    let clients = clients::find(options)?;
+    results.machine = describe_machine();
+    for client in &clients.missing {
+        println!("not measured: {client}");
+    }
+    results.missing = clients.missing;
+    for plan in plans {
+        results.replace(plan.name, round::measure(plan, &clients.found, options)?);
+        results.write(path)?;
+    }
+    servers::remove_temp_files();
+    Ok(())
+}
+
+fn measure_contention(cases: Vec<&Case>, options: &Options, results: &mut Results, path: &Path) -> Result<()> {
+    if cases.is_empty() {
+        return Ok(());
+    }
+    let bench = contention::Bench::start(options)?;
+    results.machine = describe_machine();
+    for case in cases {
+        results.replace(case.name, bench.measure(case, options)?);
+        results.write(path)?;
+    }
     Ok(())
 }
 

@@ -17,7 +17,7 @@ pub(crate) struct Options {
     /// The number of clients in the workload `fleet`.
     pub(crate) fleet_size: usize,
     /// Whether to use a real ZooKeeper instead of `bench-server`.
-    pub(crate) is_real: bool,
+    pub(crate) uses_real_server: bool,
     /// Whether to render the saved results without measuring.
     pub(crate) only_draws: bool,
 }
@@ -31,7 +31,7 @@ impl Options {
             out: default_out(),
             scale: 1.0,
             fleet_size: 100,
-            is_real: false,
+            uses_real_server: false,
             only_draws: false,
         };
         let mut args = env::args().skip(1);
@@ -45,7 +45,7 @@ impl Options {
                 "--out" => options.out = value()?.into(),
                 "--scale" => options.scale = value()?.parse()?,
                 "--fleet-size" => options.fleet_size = value()?.parse::<NonZeroUsize>()?.get(),
-                "--real" => options.is_real = true,
+                "--real" => options.uses_real_server = true,
                 "--draw" => options.only_draws = true,
                 _ => return Err(format!("what is {name}?").into()),
             }

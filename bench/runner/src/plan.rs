@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use bench_harness::{TREE_CHILDREN, WINDOW, Workload};
 
-use crate::{Result, clients::Speed, contention::rows, fleet, options::Options};
+use crate::{Result, clients::Speed, contention::cases, fleet, options::Options};
 
 /// `--scale` does not reduce a workload below this.
 const MIN_OPERATIONS: usize = 16;
@@ -20,6 +20,8 @@ pub(crate) struct Plan {
     /// take most of the time.
     slow_operations: usize,
     pub(crate) placement: Placement,
+    /// What a proxy adds to each round trip. Without a proxy, a round trip takes about 0.1 ms.
+    pub(crate) delay: Option<Duration>,
     /// The columns of the result table. Clients are ranked by the first.
     pub(crate) metrics: &'static [Metric],
 }
@@ -36,11 +38,11 @@ pub(crate) struct Metric {
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Placement {
     /// Both on one core, because waking a second core takes far longer than the client's own work.
-    Together,
+    SharedCore,
     /// The server has a core of its own, and so has the client, unless it uses several threads.
-    Apart,
+    SeparateCores,
     /// The server has a core of its own, and the client may use all.
-    Free,
+    ClientOnAllCores,
 }
 
 const fn metric(key: &'static str, title: &'static str, decimals: usize) -> Metric {
@@ -66,7 +68,8 @@ const READS: Plan = Plan {
     workload: Workload::Reads,
     operations: 1_000_000,
     slow_operations: 20_000,
-    placement: Placement::Apart,
+    placement: Placement::SeparateCores,
+    delay: None,
     metrics: &[CPU, RATE],
 };
 
@@ -76,7 +79,8 @@ const LARGE_READS: Plan = Plan {
     workload: Workload::LargeReads,
     operations: 800,
     slow_operations: 200,
-    placement: Placement::Apart,
+    placement: Placement::SeparateCores,
+    delay: None,
     metrics: &[CPU_PER_MB, MB_PER_SECOND],
 };
 
@@ -87,7 +91,8 @@ const BUNDLES: Plan = Plan {
     workload: Workload::Bundles,
     operations: 100_000,
     slow_operations: 100_000,
-    placement: Placement::Free,
+    placement: Placement::ClientOnAllCores,
+    delay: None,
     metrics: &[
         metric("single_per_s", "single reads/s", 0),
         metric("bundled_per_s", "combined reads/s", 0),
@@ -117,7 +122,8 @@ pub(crate) const PLANS: &[Plan] = &[
         workload: Workload::OneByOne,
         operations: 20_000,
         slow_operations: 3000,
-        placement: Placement::Together,
+        placement: Placement::SharedCore,
+        delay: None,
         metrics: &[P50, P99, CPU],
     },
     READS,
@@ -128,7 +134,8 @@ pub(crate) const PLANS: &[Plan] = &[
         workload: Workload::Tasks,
         operations: 512_000,
         slow_operations: 20_480,
-        placement: Placement::Free,
+        placement: Placement::ClientOnAllCores,
+        delay: None,
         metrics: &[CPU, RATE, P50, P99],
     },
     LARGE_READS,
@@ -157,7 +164,8 @@ pub(crate) const PLANS: &[Plan] = &[
         workload: Workload::Idle,
         operations: 1000,
         slow_operations: 200,
-        placement: Placement::Free,
+        placement: Placement::ClientOnAllCores,
+        delay: None,
         metrics: &[
             metric("cpu_us_per_ping", "CPU µs/ping", 1),
             metric("bytes_per_session", "bytes/session", 0),
@@ -193,22 +201,34 @@ pub(crate) const PLANS: &[Plan] = &[
         workload: Workload::Burst,
         operations: WINDOW,
         slow_operations: WINDOW,
-        placement: Placement::Free,
+        placement: Placement::ClientOnAllCores,
+        delay: Some(Duration::from_millis(50)),
         metrics: &[metric("burst_ms", "ms", 0)],
     },
     BUNDLES,
-    Plan { name: "bundles-1ms", title: "Bundles, with a round trip of 1 ms", ..BUNDLES },
-    Plan { name: "bundles-5ms", title: "Bundles, with a round trip of 5 ms", ..BUNDLES },
+    Plan {
+        name: "bundles-1ms",
+        title: "Bundles, with a round trip of 1 ms",
+        delay: Some(Duration::from_millis(1)),
+        ..BUNDLES
+    },
+    Plan {
+        name: "bundles-5ms",
+        title: "Bundles, with a round trip of 5 ms",
+        delay: Some(Duration::from_millis(5)),
+        ..BUNDLES
+    },
     TREE,
-    Plan { name: "tree-1ms", title: "Tree, with a round trip of 1 ms", ..TREE },
-    Plan { name: "tree-5ms", title: "Tree, with a round trip of 5 ms", ..TREE },
+    Plan { name: "tree-1ms", title: "Tree, with a round trip of 1 ms", delay: Some(Duration::from_millis(1)), ..TREE },
+    Plan { name: "tree-5ms", title: "Tree, with a round trip of 5 ms", delay: Some(Duration::from_millis(5)), ..TREE },
     Plan {
         name: "bulk",
         title: "Bulk: 50,000 nodes of 100 bytes are created and deleted",
         workload: Workload::Bulk,
         operations: 50_000,
         slow_operations: 50_000,
-        placement: Placement::Free,
+        placement: Placement::ClientOnAllCores,
+        delay: None,
         metrics: &[
             metric("create_ms", "ms to create", 0),
             metric("delete_ms", "ms to delete", 0),
@@ -222,7 +242,8 @@ pub(crate) const PLANS: &[Plan] = &[
         workload: Workload::Growth,
         operations: 50_000,
         slow_operations: 50_000,
-        placement: Placement::Free,
+        placement: Placement::ClientOnAllCores,
+        delay: None,
         metrics: &[
             metric("queue", "Queue", 2),
             metric("work_queue", "WorkQueue", 2),
@@ -238,35 +259,39 @@ impl Plan {
     /// Returns the name without its delay suffix: `tree` for `tree-5ms`.
     fn family(&self) -> &'static str {
         match self.name.rsplit_once('-') {
-            Some((family, _)) if self.delay().is_some() => family,
+            Some((family, _)) if self.delay.is_some() => family,
             _ => self.name,
         }
     }
 
-    /// Returns the delay that a proxy adds to each round trip, parsed from the plan's name: 5 ms
-    /// for `tree-5ms`. `None` means no proxy, and a round trip of about 0.1 ms.
-    pub(crate) fn delay(&self) -> Option<Duration> {
-        let (_, suffix) = self.name.rsplit_once('-')?;
-        suffix.strip_suffix("ms")?.parse().ok().map(Duration::from_millis)
-    }
-
     /// Returns how many operations a client of this speed performs.
     pub(crate) fn operations(&self, speed: Speed, options: &Options) -> usize {
+        let scaled = |operations: usize| (operations as f64 * options.scale) as usize;
         if self.workload.needs_real_server() {
             // The smallest tree is one parent with its children.
-            return ((self.operations as f64 * options.scale) as usize).max(TREE_CHILDREN + 1);
+            return scaled(self.operations).max(TREE_CHILDREN + 1);
         }
         // The cost per watch or session depends on how many there are. So these workloads ignore
         // `--scale`, and all but the slowest clients use the same number.
-        let is_fixed = matches!(self.workload, Workload::Watches | Workload::Rewatch | Workload::Idle);
-        let operations = match (speed, options.is_real) {
-            (Speed::Fast, false) => self.operations,
-            (Speed::Medium, _) if is_fixed => self.operations,
+        if matches!(self.workload, Workload::Watches | Workload::Rewatch | Workload::Idle) {
+            return if speed == Speed::Slow { self.slow_operations } else { self.operations };
+        }
+        let operations = match speed {
+            Speed::Fast if !options.uses_real_server => self.operations,
             // A medium client does a fifth, as does a fast one that a real server slows down.
-            (Speed::Fast | Speed::Medium, _) => (self.operations / 5).max(self.slow_operations),
-            (Speed::Slow, _) => self.slow_operations,
+            Speed::Fast | Speed::Medium => (self.operations / 5).max(self.slow_operations),
+            Speed::Slow => self.slow_operations,
         };
-        if is_fixed { operations } else { ((operations as f64 * options.scale) as usize).max(MIN_OPERATIONS) }
+        scaled(operations).max(MIN_OPERATIONS)
+    }
+
+    fn runs_on_selected_server(&self, options: &Options) -> bool {
+        let runs_on_mock_and_real = matches!(self.name, "latency" | "reads" | "writes" | "tasks");
+        runs_on_mock_and_real || self.workload.needs_real_server() == options.uses_real_server
+    }
+
+    fn is_selected(&self, options: &Options) -> bool {
+        options.workloads.is_empty() || options.workloads.iter().any(|name| name == self.name || name == self.family())
     }
 }
 
@@ -275,30 +300,27 @@ impl Plan {
 /// # Errors
 ///
 /// When an unknown workload is selected.
-pub(crate) fn plans(options: &Options) -> Result<Vec<&'static Plan>> {
-    // `--real` selects a real ZooKeeper instead of the mock `bench-server`. Most plans run on only
-    // one of the two.
-    let is_possible = |plan: &&Plan| {
-        let runs_on_both_servers = matches!(plan.name, "latency" | "reads" | "writes" | "tasks");
-        runs_on_both_servers || plan.workload.needs_real_server() == options.is_real
-    };
-    let mut plans: Vec<_> = PLANS.iter().filter(is_possible).collect();
+pub(crate) fn selected(options: &Options) -> Result<Vec<&'static Plan>> {
+    let mut plans: Vec<_> = PLANS.iter().filter(|plan| plan.runs_on_selected_server(options)).collect();
+    reject_unknown_workloads(&plans, options)?;
+    plans.retain(|plan| plan.is_selected(options));
+    Ok(plans)
+}
+
+fn reject_unknown_workloads(plans: &[&Plan], options: &Options) -> Result<()> {
     let mut known: Vec<_> = plans.iter().map(|plan| plan.name).collect();
-    if options.is_real {
+    if options.uses_real_server {
         // `contention` and `fleet` have no `Plan`, but their names and those of their cases are
         // valid.
-        known.push(rows::WORKLOAD);
-        known.extend(rows::ROWS.iter().map(|row| row.name));
+        known.push(cases::WORKLOAD);
+        known.extend(cases::CASES.iter().map(|case| case.name));
         known.push(fleet::WORKLOAD);
         known.extend(fleet::events::EVENTS.iter().map(|event| event.name));
     }
     if let Some(unknown) = options.workloads.iter().find(|name| !known.contains(&name.as_str())) {
         return Err(format!("no workload {unknown:?}; there are {}", known.join(", ")).into());
     }
-    plans.retain(|plan| {
-        options.workloads.is_empty() || options.workloads.iter().any(|name| name == plan.name || name == plan.family())
-    });
-    Ok(plans)
+    Ok(())
 }
 
 /// Returns a workload by its name.

@@ -23,10 +23,9 @@ pub(crate) const STYLE: &str = "text{font:13px system-ui,sans-serif;fill:#24292f
 @media(prefers-color-scheme:dark){text{fill:#e6edf3}.note{fill:#9198a1}.ours{fill:#4493f8}.peer{fill:#6e7681}.baseline{fill:#d29922}\
 .range{stroke:#e6edf3}}";
 
-/// Draws the diagrams that the documentation shows. `is_real` tells whether the results come from a
-/// real ZooKeeper instead of the mock server.
-pub(crate) fn draw(results: &Results, folder: &Path, is_real: bool) -> Result<()> {
-    let pictures = if is_real {
+/// Draws the diagrams that the documentation shows.
+pub(crate) fn draw(results: &Results, folder: &Path, uses_real_server: bool) -> Result<()> {
+    let pictures = if uses_real_server {
         vec![
             ("real-tree-1ms.svg", bars(results, "tree-1ms")),
             ("real-contention.svg", contention::report::picture(results)),

@@ -33,12 +33,14 @@ pub(crate) fn measure(plan: &Plan, clients: &[Client], options: &Options) -> Res
     // Slower clients may get fewer operations, so size the server's tree for the fastest.
     let tree_nodes = if has_tree { plan.operations(Speed::Fast, options) } else { 0 };
     // All runs share a real server, but each run gets a fresh `bench-server`.
-    let real = if options.is_real { Some(Server::start_real(tree_nodes, plan.delay())?) } else { None };
+    let real_server = if options.uses_real_server { Some(Server::start_real(tree_nodes, plan.delay)?) } else { None };
     for round in 0..options.rounds {
         for index in rotation(clients.len(), round) {
             let client = clients[index];
-            let fresh = if real.is_some() { None } else { Some(Server::start(plan)?) };
-            let server = fresh.as_ref().or(real.as_ref()).ok_or("there is a server")?;
+            let server = match &real_server {
+                Some(server) => server,
+                None => &Server::start_mock(plan)?,
+            };
             server.wait_until_idle()?;
             eprintln!("{} {} {}/{}", plan.name, client.name, round + 1, options.rounds);
             let (_, samples) = &mut results[index];
@@ -77,11 +79,9 @@ fn run(plan: &Plan, client: &Client, server: &Server, options: &Options) -> Resu
 
 /// Returns the command that runs a client with a time limit, pinned to its cores.
 fn client_command(plan: &Plan, client: &Client, server: &Server, operations: usize) -> Command {
-    // `Together` shares one core with the server. `Apart` gives a single-threaded client its own
-    // core. `Free` lets the client use both.
     let cores = match (plan.placement, client.threads) {
-        (Placement::Together, _) | (Placement::Apart, Threads::One) => "0",
-        (Placement::Apart, Threads::Many) | (Placement::Free, _) => "0,1",
+        (Placement::SharedCore, _) | (Placement::SeparateCores, Threads::One) => "0",
+        (Placement::SeparateCores, Threads::Many) | (Placement::ClientOnAllCores, _) => "0,1",
     };
     let mut command = Command::new("timeout");
     command.args([TIMEOUT_SECS, "taskset", "-c", cores]).args(&client.program);

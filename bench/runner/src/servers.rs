@@ -19,33 +19,32 @@ use zk_testing::ensemble;
 
 use crate::{
     Result,
-    clients::binaries,
     plan::{Placement, Plan},
+    programs::binary_folder,
     proxy,
 };
 
 /// A server process, which is stopped on drop.
 pub(crate) enum Server {
     /// `bench-server`, with its plain and its TLS address.
-    Fake { process: Child, plain: String, tls: String },
+    Mock { process: Child, plain: String, tls: String },
     /// ZooKeeper, optionally behind a proxy that delays replies.
     Real(Box<ensemble::Server>, Option<ensemble::Proxy>),
 }
 
 impl Server {
     /// Starts `bench-server` on the core that the plan gives it.
-    pub(crate) fn start(plan: &Plan) -> Result<Self> {
+    pub(crate) fn start_mock(plan: &Plan) -> Result<Self> {
         let (certificate, key) = certificate()?;
-        // `Together` means that the server shares the client's core.
-        let core = if plan.placement == Placement::Together { "0" } else { "1" };
+        let core = if plan.placement == Placement::SharedCore { "0" } else { "1" };
         let mut command = Command::new("taskset");
         command.args(["-c", core]);
-        command.arg(binaries().join("bench-server")).arg(certificate).arg(key).stdout(Stdio::piped());
+        command.arg(binary_folder().join("bench-server")).arg(certificate).arg(key).stdout(Stdio::piped());
         let mut process = command.spawn()?;
         let mut line = String::new();
         BufReader::new(process.stdout.take().ok_or("it was piped")?).read_line(&mut line)?;
         let (plain, tls) = line.trim().split_once(' ').ok_or("bench-server told no addresses")?;
-        Ok(Self::Fake { process, plain: plain.to_owned(), tls: tls.to_owned() })
+        Ok(Self::Mock { process, plain: plain.to_owned(), tls: tls.to_owned() })
     }
 
     /// Starts a real ZooKeeper with the nodes of the workloads. `tree_nodes` is the size of the
@@ -86,8 +85,8 @@ impl Server {
 
     pub(crate) fn address(&self, workload: Workload) -> String {
         match self {
-            Self::Fake { tls, .. } if workload.is_tls() => tls.clone(),
-            Self::Fake { plain, .. } => plain.clone(),
+            Self::Mock { tls, .. } if workload.is_tls() => tls.clone(),
+            Self::Mock { plain, .. } => plain.clone(),
             Self::Real(server, None) => server.connect_string(),
             Self::Real(_, Some(proxy)) => proxy.address().to_string(),
         }
@@ -96,7 +95,7 @@ impl Server {
 
 impl Drop for Server {
     fn drop(&mut self) {
-        if let Self::Fake { process, .. } = self {
+        if let Self::Mock { process, .. } = self {
             _ = process.kill();
             _ = process.wait();
         }

@@ -5,9 +5,11 @@ use std::fmt::Write;
 use crate::{
     clients::BASELINE,
     contention,
-    plan::{PLANS, Plan},
-    results::Results,
+    plan::{Metric, PLANS, Plan},
+    results::{Results, Spread},
 };
+
+const EMPTY_CELL: &str = "–";
 
 /// Returns all results in Markdown.
 pub(crate) fn render(results: &Results) -> String {
@@ -22,47 +24,74 @@ pub(crate) fn render(results: &Results) -> String {
     text
 }
 
-/// Appends a workload's table. Its first metric also gets a range, and ratios to the baseline and
-/// to the best client of another project, if those were measured.
 fn append_table(results: &Results, plan: &Plan, text: &mut String) {
-    let (primary, secondary) = plan.metrics.split_first().expect("a workload has a metric");
-    // A spread is the median, the minimum and the maximum of a metric's samples.
-    let spread = |client, key| results.spread(plan.name, client, key);
-    let is_measured = |key| results.clients(plan.name).any(|client| spread(client, key).is_some());
-    let secondary: Vec<_> = secondary.iter().filter(|metric| is_measured(metric.key)).collect();
-    // The baseline sends pre-encoded requests without a client library.
-    let baseline = spread(BASELINE, primary.key).map(|spread| spread.median);
-    let best = results.best_peer(plan.name, primary.key);
-
-    let mut titles = vec![primary.title];
-    if baseline.is_some() {
-        titles.push("× baseline");
-    }
-    if best.is_some() {
-        titles.push("× best peer");
-    }
-    titles.extend(secondary.iter().map(|metric| metric.title));
+    let columns = columns(results, plan);
+    let titles: Vec<_> = columns.iter().map(Column::title).collect();
     _ = writeln!(text, "\n### {}\n\n| client | {} |", plan.title, titles.join(" | "));
     _ = writeln!(text, "|---|{}", "---:|".repeat(titles.len()));
     for client in results.clients(plan.name) {
-        let measured = spread(client, primary.key);
-        let decimals = primary.decimals;
-        // A cell that is `None` is shown as a dash.
-        let mut cells = vec![measured.map(|measured| {
-            format!("{:.decimals$} ({:.decimals$}–{:.decimals$})", measured.median, measured.min, measured.max)
-        })];
-        if let Some(baseline) = baseline {
-            let cell = measured.map(|measured| ratio(measured.median / baseline));
-            cells.push(if client == BASELINE { None } else { cell });
+        _ = write!(text, "| {client} |");
+        for column in &columns {
+            let measured = results.spread(plan.name, client, column.metric.key);
+            let cell = measured.map(|measured| column.cell(client, measured));
+            _ = write!(text, " {} |", cell.as_deref().unwrap_or(EMPTY_CELL));
         }
-        if let Some(best) = best {
-            cells.push(measured.map(|measured| ratio(measured.median / best)));
+        text.push('\n');
+    }
+}
+
+/// Returns the columns for a workload's first metric, and one for each other metric with results.
+fn columns(results: &Results, plan: &Plan) -> Vec<Column> {
+    let (&primary, secondary) = plan.metrics.split_first().expect("a workload has a metric");
+    let mut columns = vec![Column { metric: primary, format: Format::MedianAndRange }];
+    if let Some(baseline) = results.spread(plan.name, BASELINE, primary.key) {
+        columns.push(Column { metric: primary, format: Format::RatioToBaseline(baseline.median) });
+    }
+    if let Some(best) = results.best_peer(plan.name, primary.key) {
+        columns.push(Column { metric: primary, format: Format::RatioToBestPeer(best) });
+    }
+    for &metric in secondary {
+        let is_measured =
+            results.clients(plan.name).any(|client| results.spread(plan.name, client, metric.key).is_some());
+        if is_measured {
+            columns.push(Column { metric, format: Format::Median });
         }
-        for metric in &secondary {
-            cells.push(spread(client, metric.key).map(|spread| format!("{:.*}", metric.decimals, spread.median)));
+    }
+    columns
+}
+
+struct Column {
+    metric: Metric,
+    format: Format,
+}
+
+enum Format {
+    Median,
+    MedianAndRange,
+    /// The baseline sends pre-encoded requests without a client library.
+    RatioToBaseline(f64),
+    /// A peer is another project's client.
+    RatioToBestPeer(f64),
+}
+
+impl Column {
+    fn title(&self) -> &'static str {
+        match self.format {
+            Format::Median | Format::MedianAndRange => self.metric.title,
+            Format::RatioToBaseline(_) => "× baseline",
+            Format::RatioToBestPeer(_) => "× best peer",
         }
-        let cells: Vec<_> = cells.iter().map(|cell| cell.as_deref().unwrap_or("–")).collect();
-        _ = writeln!(text, "| {client} | {} |", cells.join(" | "));
+    }
+
+    fn cell(&self, client: &str, measured: Spread) -> String {
+        let Spread { median, min, max } = measured;
+        let decimals = self.metric.decimals;
+        match self.format {
+            Format::Median => format!("{median:.decimals$}"),
+            Format::MedianAndRange => format!("{median:.decimals$} ({min:.decimals$}–{max:.decimals$})"),
+            Format::RatioToBaseline(_) if client == BASELINE => EMPTY_CELL.to_owned(),
+            Format::RatioToBaseline(reference) | Format::RatioToBestPeer(reference) => ratio(median / reference),
+        }
     }
 }
 

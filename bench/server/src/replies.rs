@@ -14,6 +14,9 @@ const REPLY_HEADER_BYTES: usize = 16;
 const ZXID: i64 = 1;
 const NO_ZXID: i64 = -1;
 
+const NODE_DATA_CHANGED: i32 = 3;
+const SYNC_CONNECTED: i32 = 3;
+
 const OK: i32 = 0;
 const UNIMPLEMENTED: i32 = -6;
 
@@ -71,7 +74,9 @@ impl<'a> Responder<'a> {
         let xid = input.int();
         let op = input.int();
         match op {
-            op::GET_DATA => self.get_data(input, |data, stat| reply(output, xid, OK, &[&length(data), data, stat])),
+            op::GET_DATA => {
+                self.get_data(&mut input, |data, stat| reply(output, xid, OK, &[&length(data), data, stat]));
+            }
             op::MULTI_READ => self.multi_read(xid, input, output),
             op::SET_DATA => return self.set_data(xid, input, output),
             op::PING => {
@@ -79,7 +84,7 @@ impl<'a> Responder<'a> {
                 reply(output, xid, OK, &[]);
             }
             op::EXISTS => {
-                self.watch(input);
+                self.take_path_and_set_watch(&mut input);
                 reply(output, xid, OK, &[&self.stat]);
             }
             op::CREATE => {
@@ -87,14 +92,7 @@ impl<'a> Responder<'a> {
                 reply(output, xid, OK, &[&length(path), path]);
             }
             op::SET_WATCHES | op::SET_WATCHES_2 => {
-                input.skip(8); // relative zxid
-                // The rest is one list of paths for each kind of watch.
-                while !input.0.is_empty() {
-                    for _ in 0..input.int() {
-                        self.watches.push(input.buffer().to_vec());
-                    }
-                }
-                self.state.record_watches_set(self.watches.len());
+                self.set_watches(input);
                 reply(output, xid, OK, &[]);
             }
             op::CLOSE => {
@@ -128,26 +126,20 @@ impl<'a> Responder<'a> {
         let mut results = Vec::new();
         while input.int() == op::GET_DATA {
             input.skip(5); // rest of the multi header
-            // `get_data` parses a copy of `input`, so the same fields are skipped below.
-            self.get_data(input, |data, stat| {
+            self.get_data(&mut input, |data, stat| {
                 results.extend_from_slice(&MULTI_GET_DATA);
                 results.extend_from_slice(&length(data));
                 results.extend_from_slice(data);
                 results.extend_from_slice(stat);
             });
-            input.buffer(); // path
-            input.skip(1); // watch flag
         }
         results.extend_from_slice(&MULTI_END);
         reply(output, xid, OK, &[&results]);
     }
 
     /// Sets the watch if the request asks for one, and passes the data and `Stat` to `answer`.
-    fn get_data(&mut self, mut input: Input<'_>, answer: impl FnOnce(&[u8], &[u8])) {
-        let path = input.buffer();
-        if input.0.first() == Some(&1) {
-            self.watches.push(path.to_vec());
-        }
+    fn get_data(&mut self, input: &mut Input<'_>, answer: impl FnOnce(&[u8], &[u8])) {
+        let path = self.take_path_and_set_watch(input);
         let reported;
         let data: &[u8] = match path {
             path if path == LARGE_NODE.as_bytes() => &[b'y'; LARGE_BYTES],
@@ -173,8 +165,7 @@ impl<'a> Responder<'a> {
         reply(output, xid, OK, &[&self.stat]);
         if path == FIRE.as_bytes() {
             for path in self.watches.drain(..) {
-                // Type 3 is changed data, state 3 is connected.
-                let event = [3_i32.to_be_bytes(), 3_i32.to_be_bytes()].concat();
+                let event = [NODE_DATA_CHANGED.to_be_bytes(), SYNC_CONNECTED.to_be_bytes()].concat();
                 notify(output, &[&event, &length(&path), &path]);
             }
         }
@@ -185,12 +176,25 @@ impl<'a> Responder<'a> {
         Next::Continue
     }
 
-    /// Sets a watch if the flag after the path asks for one.
-    fn watch(&mut self, mut input: Input<'_>) {
+    fn set_watches(&mut self, mut input: Input<'_>) {
+        let _relative_zxid = input.long();
+        // The rest is one list of paths for each kind of watch.
+        while !input.0.is_empty() {
+            for _ in 0..input.int() {
+                self.watches.push(input.buffer().to_vec());
+            }
+        }
+        self.state.record_watches_set(self.watches.len());
+    }
+
+    /// Sets a watch only if the flag after the path asks for one.
+    fn take_path_and_set_watch<'frame>(&mut self, input: &mut Input<'frame>) -> &'frame [u8] {
         let path = input.buffer();
-        if input.0.first() == Some(&1) {
+        let wants_watch = input.boolean();
+        if wants_watch {
             self.watches.push(path.to_vec());
         }
+        path
     }
 }
 
@@ -229,6 +233,10 @@ impl<'a> Input<'a> {
 
     fn skip(&mut self, count: usize) {
         self.take(count);
+    }
+
+    fn boolean(&mut self) -> bool {
+        matches!(self.take(1), [1])
     }
 
     fn int(&mut self) -> i32 {

@@ -10,7 +10,7 @@ use zk_proto::code::ErrorCode;
 use zk_proto::recipes::{Queue, WorkQueue};
 
 use super::history::{FinalState, NodeRevision, writer_of};
-use super::{EPHEMERALS, FIFO, LOCKS, REGISTERS, SEQUENTIALS, TREE, WORK};
+use super::{EPHEMERALS, LOCKS, QUEUE, REGISTERS, SEQUENTIALS, TREE, WORK_QUEUE};
 
 pub(crate) struct Admin {
     client: Client,
@@ -52,16 +52,16 @@ impl Admin {
         let mut final_state = FinalState::default();
         let deadline = Instant::now() + timeout;
         for (lock, _) in LOCKS {
-            final_state.names.insert(lock.to_owned(), self.wait_until_childless(lock, deadline)?);
+            final_state.children.insert(lock.to_owned(), self.wait_until_childless(lock, deadline)?);
         }
         for path in [SEQUENTIALS, EPHEMERALS] {
-            final_state.names.insert(path.to_owned(), self.child_names(path)?);
+            final_state.children.insert(path.to_owned(), self.child_names(path)?);
         }
         for root in ["/chaos/reg", "/chaos/own", "/chaos/guarded", TREE] {
             self.read_tree(root, &mut final_state.nodes)?;
         }
-        final_state.items.insert(FIFO.to_owned(), self.drain_queue()?);
-        final_state.items.insert(WORK.to_owned(), self.drain_work_queue()?);
+        final_state.queue_items.insert(QUEUE.to_owned(), self.drain_queue()?);
+        final_state.queue_items.insert(WORK_QUEUE.to_owned(), self.drain_work_queue()?);
         Ok(final_state)
     }
 
@@ -99,7 +99,7 @@ impl Admin {
 
     /// Takes all items, and returns the ids of the operations that put them.
     fn drain_queue(&self) -> io::Result<Vec<u64>> {
-        let queue = Queue::new(&self.client, FIFO).map_err(io::Error::other)?;
+        let queue = Queue::new(&self.client, QUEUE).map_err(io::Error::other)?;
         let mut items = Vec::new();
         while let Some(taken) = queue.try_take().wait().map_err(io::Error::other)? {
             items.push(writer_of(&taken.into_item().data()));
@@ -108,7 +108,7 @@ impl Admin {
     }
 
     fn drain_work_queue(&self) -> io::Result<Vec<u64>> {
-        let queue = WorkQueue::new(&self.client, WORK).map_err(io::Error::other)?;
+        let queue = WorkQueue::new(&self.client, WORK_QUEUE).map_err(io::Error::other)?;
         let mut items = Vec::new();
         while let Some(delivery) = queue.try_take().wait().map_err(io::Error::other)? {
             items.push(writer_of(&delivery.item().data()));

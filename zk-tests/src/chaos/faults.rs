@@ -1,6 +1,6 @@
 //! The faults, and how to cause each of them.
 //!
-//! `cause_server_faults` causes a fault and ends it. Servers may still be recovering then, so its
+//! `inject_server_fault` causes a fault and ends it. Servers may still be recovering then, so its
 //! caller waits for a quorum. At most one server fault is therefore active at a time, and a
 //! member's data is wiped only while all other members work.
 
@@ -85,48 +85,59 @@ impl Fault {
     }
 }
 
-/// Causes a server fault, calls `hold` to wait for its duration, and ends it.
-pub(super) fn cause_server_faults(
+#[derive(Clone, Copy)]
+enum Partition {
+    ConnectionsClosed,
+    ConnectionsSilent,
+}
+
+impl Partition {
+    fn random(rng: &mut Rng) -> Self {
+        if rng.once_in(2) { Self::ConnectionsClosed } else { Self::ConnectionsSilent }
+    }
+}
+
+/// Causes a server fault, calls `sleep` to wait for its duration, and ends it.
+pub(super) fn inject_server_fault(
     testbed: &Testbed,
     fault: Fault,
     rng: &mut Rng,
-    hold: impl Fn(Duration),
+    sleep: impl Fn(Duration),
 ) -> io::Result<()> {
     let ensemble = &testbed.ensemble;
-    let count = testbed.ensemble.servers().len();
+    let server_count = testbed.ensemble.servers().len();
     let leader = ensemble.leader().unwrap_or(0);
-    let follower_count = count.saturating_sub(1).max(1);
-    let follower = (leader + rng.between(1, follower_count)) % count;
+    let follower_count = server_count.saturating_sub(1).max(1);
+    let follower = (leader + rng.between(1, follower_count)) % server_count;
     let duration = rng.millis(2_000, 8_000);
-    let members_except = |of: usize| (0..count).filter(move |other| *other != of);
     let restart = |member: usize| {
         ensemble.server(member).kill()?;
-        hold(duration);
+        sleep(duration);
         ensemble.server(member).start_again()
     };
     let pause = |member: usize| {
         ensemble.server(member).pause()?;
-        hold(duration);
+        sleep(duration);
         ensemble.server(member).resume()
     };
-    // Partitions a member. With `sever` its connections are closed; otherwise they go silent.
-    let cut_off = |member: usize, sever: bool| {
+    let cut_off = |member: usize, partition: Partition| {
         let Some(peers) = ensemble.peers() else { return Ok(()) };
-        for other in members_except(member) {
-            if sever {
-                peers.sever(member, other);
-            } else {
-                peers.silence(member, other);
-                peers.silence(other, member);
+        for other in (0..server_count).filter(|other| *other != member) {
+            match partition {
+                Partition::ConnectionsClosed => peers.sever(member, other),
+                Partition::ConnectionsSilent => {
+                    peers.silence(member, other);
+                    peers.silence(other, member);
+                }
             }
         }
-        hold(duration);
+        sleep(duration);
         peers.heal()
     };
     match fault {
         Fault::LeaderKilled => restart(leader),
         Fault::LeaderPaused => pause(leader),
-        Fault::LeaderCutOff => cut_off(leader, rng.once_in(2)),
+        Fault::LeaderCutOff => cut_off(leader, Partition::random(rng)),
         Fault::FollowerKilled => restart(follower),
         Fault::FollowerStopped => {
             ensemble.server(follower).stop()?;
@@ -138,35 +149,36 @@ pub(super) fn cause_server_faults(
             ensemble.server(follower).wipe()?;
             ensemble.server(follower).start_again()
         }
-        Fault::FollowerCutOff => cut_off(follower, rng.once_in(2)),
+        Fault::FollowerCutOff => cut_off(follower, Partition::random(rng)),
         Fault::OneWayBetweenServers => {
             let Some(peers) = ensemble.peers() else { return Ok(()) };
             let (from, to) = if rng.once_in(2) { (leader, follower) } else { (follower, leader) };
             if from != to {
                 peers.silence(from, to);
             }
-            hold(duration);
+            sleep(duration);
             peers.heal()
         }
         Fault::QuorumLost => {
             // The smallest majority, including the leader.
-            let dead: Vec<usize> = (0..count).map(|offset| (leader + offset) % count).take(count / 2 + 1).collect();
+            let dead: Vec<usize> =
+                (0..server_count).map(|offset| (leader + offset) % server_count).take(server_count / 2 + 1).collect();
             dead.iter().try_for_each(|member| ensemble.server(*member).kill())?;
-            hold(duration);
+            sleep(duration);
             dead.iter().try_for_each(|member| ensemble.server(*member).start_again())
         }
         _ => Ok(()),
     }
 }
 
-/// Causes a client fault, calls `hold` to wait for its duration, and ends it.
-pub(super) fn cause_client_faults(
+/// Causes a client fault, calls `sleep` to wait for its duration, and ends it.
+pub(super) fn inject_client_fault(
     testbed: &Testbed,
     fault: Fault,
     process_index: usize,
     session_timeout: Duration,
     rng: &mut Rng,
-    hold: impl Fn(Duration),
+    sleep: impl Fn(Duration),
 ) -> io::Result<()> {
     let process = &testbed.processes[process_index];
     // The process reaches each server through its own proxy. A third of the time, pick only one.
@@ -179,35 +191,35 @@ pub(super) fn cause_client_faults(
         Fault::LinksRefused => {
             affected.iter().for_each(|proxy| proxy.refuse());
             cut();
-            hold(rng.millis(500, 3_000));
+            sleep(rng.millis(500, 3_000));
         }
         Fault::SilentToServer | Fault::SilentToClient => {
             black_hole(if fault == Fault::SilentToServer { Direction::ToServer } else { Direction::ToClient });
-            hold(rng.millis(1_000, 7_000));
+            sleep(rng.millis(1_000, 7_000));
         }
         Fault::RepliesLost => {
             // Servers apply the requests, and their replies are lost.
             black_hole(Direction::ToClient);
-            hold(rng.millis(100, 1_500));
+            sleep(rng.millis(100, 1_500));
             cut();
         }
         Fault::ClientsCutOff => {
             process.proxies.iter().for_each(|proxy| proxy.black_hole(Direction::Both));
             process.proxies.iter().for_each(|proxy| proxy.cut());
-            hold(session_timeout + rng.millis(2_000, 5_000));
+            sleep(session_timeout + rng.millis(2_000, 5_000));
         }
         Fault::ClientsPaused => {
             process.pause();
-            hold(rng.millis(200, 4_000));
+            sleep(rng.millis(200, 4_000));
         }
         Fault::ClientsPausedLong => {
             process.pause();
-            hold(session_timeout + rng.millis(2_000, 5_000));
+            sleep(session_timeout + rng.millis(2_000, 5_000));
         }
         Fault::ClientsKilled => {
-            testbed.kill(process_index)?;
-            hold(rng.millis(100, 3_000));
-            testbed.start(process_index)?;
+            testbed.kill_process(process_index)?;
+            sleep(rng.millis(100, 3_000));
+            testbed.start_process(process_index)?;
         }
         _ => {}
     }

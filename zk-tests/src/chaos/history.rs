@@ -1,8 +1,7 @@
 //! The history of a run: the operations of all clients, and their outcomes.
 //!
 //! A client records an operation before it begins and after it has ended, with times from the
-//! machine's monotonic clock, which all processes share. An operation is *in doubt* if it may or
-//! may not have been applied: its outcome is `Unknown`, or its process was killed before it ended.
+//! machine's monotonic clock, which all processes share.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
@@ -55,7 +54,7 @@ pub(crate) enum Call {
     },
     Create {
         path: String,
-        kind: Kind,
+        kind: NodeKind,
     },
     Delete {
         path: String,
@@ -100,7 +99,7 @@ pub(crate) struct Set {
 
 /// The kind of a created node.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) enum Kind {
+pub(crate) enum NodeKind {
     Plain,
     Ephemeral,
     /// Persistent and sequential.
@@ -202,8 +201,7 @@ pub(crate) struct History {
     pub(crate) ops: BTreeMap<OpId, Op>,
     pub(crate) observations: Vec<Observation>,
     /// The periods, as start and end, in which a deposed leader may still have answered requests.
-    /// These are unrelated to `Op::is_in_doubt`.
-    pub(crate) in_doubt: Vec<(Time, Time)>,
+    pub(crate) old_leader_periods: Vec<(Time, Time)>,
     /// The session timeout that the clients asked for.
     pub(crate) session_timeout: Time,
     /// The final state; `None` while the run continues.
@@ -216,9 +214,9 @@ pub(crate) struct FinalState {
     /// The nodes that clients set data of.
     pub(crate) nodes: BTreeMap<String, NodeRevision>,
     /// Child names by parent path, read before the clients exit.
-    pub(crate) names: BTreeMap<String, BTreeSet<String>>,
+    pub(crate) children: BTreeMap<String, BTreeSet<String>>,
     /// The items left in queues, by the operation that put them.
-    pub(crate) items: BTreeMap<String, Vec<u64>>,
+    pub(crate) queue_items: BTreeMap<String, Vec<u64>>,
     /// The ephemeral nodes that remained when all sessions had ended.
     pub(crate) ephemerals: BTreeSet<String>,
 }
@@ -271,13 +269,13 @@ impl Op {
         matches!(self.end, Some((_, Outcome::Refused(_))))
     }
 
-    /// Returns whether the outcome is unknown.
-    pub(crate) fn is_in_doubt(&self) -> bool {
+    /// Returns whether it may or may not have been applied, as after a lost reply or a kill.
+    pub(crate) fn has_unknown_outcome(&self) -> bool {
         matches!(self.end, None | Some((_, Outcome::Unknown(_))))
     }
 
     /// Returns each node that the operation certainly set, with its state afterwards.
-    pub(crate) fn writes(&self) -> impl Iterator<Item = (&str, NodeRevision)> {
+    pub(crate) fn revisions_written(&self) -> impl Iterator<Item = (&str, NodeRevision)> {
         let paths: Vec<&str> = match &self.call {
             Call::Set(sets) => sets.iter().map(|set| set.path.as_str()).collect(),
             Call::Guarded { path, .. } => vec![path],
@@ -290,14 +288,12 @@ impl Op {
         paths.into_iter().zip(revisions).filter_map(|(path, revision)| Some((path, (*revision)?)))
     }
 
-    /// Returns the node that it read, with its state.
-    pub(crate) fn read(&self) -> Option<(&str, Option<NodeRevision>)> {
-        match (&self.call, self.returned()) {
-            (Call::Get { path, .. }, Some(Returned::Nodes(revisions))) => {
-                Some((path, revisions.first().copied().flatten()))
-            }
-            _ => None,
-        }
+    /// Returns the path and state of the node, if the operation has read one that exists.
+    pub(crate) fn revision_read(&self) -> Option<(&str, NodeRevision)> {
+        let Call::Get { path, .. } = &self.call else { return None };
+        let Returned::Nodes(revisions) = self.returned()? else { return None };
+        let revision = revisions.first().copied().flatten()?;
+        Some((path.as_str(), revision))
     }
 }
 

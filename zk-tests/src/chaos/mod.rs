@@ -35,10 +35,8 @@ const TREE: &str = "/chaos/tree";
 const EPHEMERALS: &str = "/chaos/eph";
 /// The parent of the clients' sequential nodes.
 const SEQUENTIALS: &str = "/chaos/log";
-/// The path of the `Queue` recipe.
-const FIFO: &str = "/chaos/fifo";
-/// The path of the `WorkQueue` recipe, whose items are acknowledged.
-const WORK: &str = "/chaos/work";
+const QUEUE: &str = "/chaos/fifo";
+const WORK_QUEUE: &str = "/chaos/work";
 /// Locks, each with the node that it guards.
 const LOCKS: [(&str, &str); 3] = [
     ("/chaos/locks/0", "/chaos/guarded/0"),

@@ -50,8 +50,7 @@ pub(crate) fn run(plan: &Plan) -> io::Result<bool> {
 
     // A violation may be the reason why the run has failed, so its history is checked too.
     let mut history = testbed.collector.history();
-    // The periods in which a deposed leader may still have answered reads.
-    history.in_doubt = schedule.in_doubt();
+    history.old_leader_periods = schedule.old_leader_periods();
     history.session_timeout = plan.session_timeout.as_nanos().try_into().map_err(io::Error::other)?;
     let (found, checked) = check(&history);
     violations.extend(found);
@@ -108,36 +107,39 @@ fn run_clients(
     violations: &mut Vec<Violation>,
 ) -> io::Result<()> {
     thread::scope(|scope| {
-        // Client processes die with the thread that started them, so the `client_faults` thread
-        // stays alive until `done_sender` is dropped.
-        let (done_sender, done) = mpsc::channel::<()>();
-        // Signals twice: when the processes have started, and when the client faults have ended.
-        let (progress_sender, progress) = mpsc::channel();
+        let (started_sender, clients_started) = mpsc::channel();
+        let (faults_ended_sender, client_faults_ended) = mpsc::channel();
+        let (done_sender, run_done) = mpsc::channel::<()>();
         let client_faults = scope.spawn(move || {
-            let mut outcome = (0..testbed.processes.len()).try_for_each(|process| testbed.start(process));
-            _ = progress_sender.send(());
+            let mut outcome = (0..testbed.processes.len()).try_for_each(|process| testbed.start_process(process));
+            _ = started_sender.send(());
             if outcome.is_ok() && plan.has_client_faults {
                 // `^ 1` gives the client faults another seed than the server faults.
                 outcome = schedule.cause_client_faults(testbed, plan.session_timeout, plan.seed ^ 1);
             }
-            let outcome = schedule.record_outcome(outcome);
-            _ = progress_sender.send(());
-            _ = done.recv();
+            if outcome.is_err() {
+                schedule.mark_failed();
+            }
+            _ = faults_ended_sender.send(());
+            // Client processes die with the thread that started them, so it must stay alive.
+            _ = run_done.recv();
             outcome
         });
-        // Begins at the first signal, when the client processes have started.
         let server_faults = scope.spawn(move || {
-            _ = progress.recv();
+            _ = clients_started.recv();
             let outcome =
                 if plan.has_server_faults { schedule.cause_server_faults(testbed, plan.seed) } else { Ok(()) };
-            let outcome = schedule.record_outcome(outcome);
-            // Waits until the other thread causes no more faults.
-            _ = progress.recv();
+            if outcome.is_err() {
+                schedule.mark_failed();
+            }
             outcome
         });
+
         violations.extend(monitor(plan, testbed, schedule));
         schedule.end();
         let outcome = server_faults.join().expect("it does not panic");
+        _ = client_faults_ended.recv();
+
         let ended = outcome.and_then(|()| finish(plan, testbed, admin, violations));
         drop(done_sender);
         client_faults.join().expect("it does not panic").and(ended)
@@ -168,7 +170,8 @@ fn finish(plan: &Plan, testbed: &Testbed, admin: &Admin, violations: &mut Vec<Vi
     // The clients first finish their operations, and then report their caches for comparison.
     for (command, phases_done) in [(FINISH, 1), (COMPARE, 2)] {
         testbed.collector.send_command(command);
-        for process in testbed.collector.wait_phase_done(phases_done, FINISH_TIMEOUT) {
+        let unfinished = testbed.collector.wait_phase_done(phases_done, FINISH_TIMEOUT);
+        for process in unfinished {
             let what = format!(
                 "the clients on {} have not finished within {FINISH_TIMEOUT:?} although all is well ({command})",
                 testbed.processes[process].adapter.name()
@@ -181,7 +184,7 @@ fn finish(plan: &Plan, testbed: &Testbed, admin: &Admin, violations: &mut Vec<Vi
     let timeout = plan.session_timeout * 2 + Duration::from_secs(20);
     let mut final_state = admin.read_final_state(timeout)?;
     testbed.collector.send_command(EXIT);
-    for adapter in testbed.end() {
+    for adapter in testbed.wait_for_exit_or_kill() {
         violations.push(Violation::new("liveness", format!("the process on {adapter} does not end"), []));
     }
     final_state.ephemerals = admin.wait_until_childless(EPHEMERALS, Instant::now() + timeout)?;

@@ -10,7 +10,7 @@ use std::{fmt, io};
 
 use zk_testing::sim::Rng;
 
-use super::faults::{Fault, cause_client_faults, cause_server_faults};
+use super::faults::{Fault, inject_client_fault, inject_server_fault};
 use super::history::{Time, now, seconds};
 use super::testbed::Testbed;
 
@@ -54,10 +54,9 @@ impl FaultSchedule {
         self.changed.notify_all();
     }
 
-    /// Records whether a thread that causes faults has failed, and returns its outcome.
-    pub(crate) fn record_outcome(&self, outcome: io::Result<()>) -> io::Result<()> {
-        self.has_failed.fetch_or(outcome.is_err(), Ordering::Relaxed);
-        outcome
+    /// Records that a thread that causes faults has failed.
+    pub(crate) fn mark_failed(&self) {
+        self.has_failed.store(true, Ordering::Relaxed);
     }
 
     pub(crate) fn has_failed(&self) -> bool {
@@ -65,7 +64,7 @@ impl FaultSchedule {
     }
 
     /// Sleeps for `span`, or until `end` is called. Returns `false` once the schedule has ended.
-    fn wait(&self, span: Duration) -> bool {
+    fn sleep_unless_ended(&self, span: Duration) -> bool {
         let has_ended = self.has_ended.lock().unwrap_or_else(PoisonError::into_inner);
         let waited = self.changed.wait_timeout_while(has_ended, span, |has_ended| !*has_ended);
         let (has_ended, _) = waited.unwrap_or_else(PoisonError::into_inner);
@@ -73,7 +72,12 @@ impl FaultSchedule {
     }
 
     /// Causes a fault, and records and prints its period.
-    fn record(&self, fault: Fault, target: &'static str, cause: impl FnOnce() -> io::Result<()>) -> io::Result<()> {
+    fn record_period(
+        &self,
+        fault: Fault,
+        target: &'static str,
+        cause: impl FnOnce() -> io::Result<()>,
+    ) -> io::Result<()> {
         let from = now();
         let outcome = cause();
         let period = FaultPeriod { fault, target, from, to: outcome.is_ok().then(now) };
@@ -86,12 +90,10 @@ impl FaultSchedule {
     pub(crate) fn cause_server_faults(&self, testbed: &Testbed, seed: u64) -> io::Result<()> {
         let mut rng = Rng::new(seed);
         let mut deck = Vec::new();
-        while self.wait(rng.millis(1_000, 5_000)) {
+        while self.sleep_unless_ended(rng.millis(1_000, 5_000)) {
             let fault = draw(&mut deck, &Fault::SERVER_FAULTS, &mut rng);
-            self.record(fault, "servers", || {
-                // This is the function in `faults`, which injects one fault. It sleeps through the
-                // closure, so that `end` can cut the fault short.
-                let outcome = cause_server_faults(testbed, fault, &mut rng, |span| _ = self.wait(span));
+            self.record_period(fault, "servers", || {
+                let outcome = inject_server_fault(testbed, fault, &mut rng, |span| _ = self.sleep_unless_ended(span));
                 // If the fault's own steps failed, restore the servers instead of giving up.
                 if outcome.is_err() {
                     testbed.restore_servers(ELECTION_TIMEOUT)?;
@@ -108,20 +110,21 @@ impl FaultSchedule {
     pub(crate) fn cause_client_faults(&self, testbed: &Testbed, timeout: Duration, seed: u64) -> io::Result<()> {
         let mut rng = Rng::new(seed);
         let mut deck = Vec::new();
-        while self.wait(rng.millis(500, 3_000)) {
+        while self.sleep_unless_ended(rng.millis(500, 3_000)) {
             let fault = draw(&mut deck, &Fault::CLIENT_FAULTS, &mut rng);
             let process = rng.below(testbed.processes.len());
-            let cause = || cause_client_faults(testbed, fault, process, timeout, &mut rng, |span| _ = self.wait(span));
-            self.record(fault, testbed.processes[process].adapter.name(), cause)?;
+            let sleep = |span| _ = self.sleep_unless_ended(span);
+            let cause = || inject_client_fault(testbed, fault, process, timeout, &mut rng, sleep);
+            self.record_period(fault, testbed.processes[process].adapter.name(), cause)?;
         }
         Ok(())
     }
 
     /// Returns the periods, as start and end, in which a deposed leader may still have answered.
-    pub(crate) fn in_doubt(&self) -> Vec<(Time, Time)> {
+    pub(crate) fn old_leader_periods(&self) -> Vec<(Time, Time)> {
         let periods = self.periods();
-        let in_doubt = periods.iter().filter(|period| period.fault.may_leave_old_leader());
-        in_doubt.map(|period| (period.from, period.to.unwrap_or(Time::MAX))).collect()
+        let with_old_leader = periods.iter().filter(|period| period.fault.may_leave_old_leader());
+        with_old_leader.map(|period| (period.from, period.to.unwrap_or(Time::MAX))).collect()
     }
 }
 

@@ -52,7 +52,7 @@ impl Testbed {
     /// Starts a client process.
     ///
     /// It dies with the thread that calls this, where the system supports that.
-    pub(crate) fn start(&self, index: usize) -> io::Result<()> {
+    pub(crate) fn start_process(&self, index: usize) -> io::Result<()> {
         let process = &self.processes[index];
         let incarnation = process.incarnation.fetch_add(1, Ordering::Relaxed);
         // A different seed for each process and each restart.
@@ -72,7 +72,7 @@ impl Testbed {
     }
 
     /// Kills a client process, and waits until all of its records were read.
-    pub(crate) fn kill(&self, index: usize) -> io::Result<()> {
+    pub(crate) fn kill_process(&self, index: usize) -> io::Result<()> {
         if let Some(mut child) = self.processes[index].child().take() {
             child.kill()?;
             child.wait()?;
@@ -95,15 +95,12 @@ impl Testbed {
         let deadline = Instant::now() + timeout;
         loop {
             for server in self.ensemble.servers() {
-                match server.process_id() {
-                    // `resume` does nothing to a running server, and fails if the server has exited
-                    // by itself.
-                    Some(_) if server.resume().is_ok() => {}
-                    Some(_) => {
-                        _ = server.kill();
-                        server.start_again()?;
-                    }
-                    None => server.start_again()?,
+                if server.process_id().is_none() {
+                    server.start_again()?;
+                } else if server.resume().is_err() {
+                    // `resume` accepts a running server, so this one has exited by itself.
+                    _ = server.kill();
+                    server.start_again()?;
                 }
             }
             let left = deadline.saturating_duration_since(Instant::now());
@@ -117,7 +114,7 @@ impl Testbed {
 
     /// Waits for the client processes to exit. Kills those that still run after `PROCESS_TIMEOUT`,
     /// and returns their adapter names.
-    pub(crate) fn end(&self) -> Vec<&'static str> {
+    pub(crate) fn wait_for_exit_or_kill(&self) -> Vec<&'static str> {
         let deadline = Instant::now() + PROCESS_TIMEOUT;
         let mut killed = Vec::new();
         for process in &self.processes {

@@ -65,7 +65,7 @@ impl Fault {
 
     /// Returns the diagnoses that count as correct when a client reports why it lost its
     /// connection.
-    pub(crate) fn causes(self) -> &'static [&'static str] {
+    pub(crate) fn accepted_causes(self) -> &'static [&'static str] {
         match self {
             Self::ServersPaused => &["server-silent"],
             Self::ServersKilled => &["servers-down"],
@@ -96,19 +96,17 @@ impl Testbed {
     /// Lets clients connect, causes the faults, and returns the causes that the clients report.
     pub(crate) fn run_case(&self, faults: &[Fault], round: u32) -> io::Result<Vec<ReportedCause>> {
         let mut clients = self.start_clients()?;
-        // Begins at another time between two heartbeats in each round.
-        thread::sleep(LONGEST_TIMEOUT / 5 * (round % 5 + 1));
-        // 1.2 to 2.1 times the longest session timeout.
-        let length = LONGEST_TIMEOUT * (12 + round % 4 * 3) / 10;
+        thread::sleep(start_delay(round));
+        let length = fault_duration(round);
         let mut dropped_ports = None;
         let mut previous = None;
-        for fault in in_order(faults, round) {
+        for fault in injection_order(faults, round) {
             // The second fault begins halfway through the first. After `ConnectionsCut` it begins
             // at once, because the clients would otherwise have reconnected already.
             if previous.is_some_and(|previous| previous != Fault::ConnectionsCut) {
                 thread::sleep(length / 2);
             }
-            self.cause(fault, &mut clients, length, &mut dropped_ports)?;
+            self.inject(fault, &mut clients, length, &mut dropped_ports)?;
             previous = Some(fault);
         }
         thread::sleep(length);
@@ -130,7 +128,7 @@ impl Testbed {
 
     /// Begins a fault. `ExecutorBlocked` ends by itself after `length`, and `NoPackets` when the
     /// guard stored in `dropped_ports` is dropped. `recover` ends the other faults.
-    fn cause(
+    fn inject(
         &self,
         fault: Fault,
         clients: &mut Clients,
@@ -180,9 +178,21 @@ impl Testbed {
     }
 }
 
+/// Varies by round, so that faults begin at different times between two heartbeats.
+fn start_delay(round: u32) -> Duration {
+    let fifths = round % 5 + 1;
+    LONGEST_TIMEOUT / 5 * fifths
+}
+
+/// Varies by round, and always exceeds the session timeouts.
+fn fault_duration(round: u32) -> Duration {
+    const PERCENTAGES: [u32; 4] = [120, 150, 180, 210];
+    LONGEST_TIMEOUT * PERCENTAGES[round as usize % PERCENTAGES.len()] / 100
+}
+
 /// Returns the faults in the order in which they begin. It changes from round to round where both
 /// orders are possible.
-fn in_order(faults: &[Fault], round: u32) -> Vec<Fault> {
+fn injection_order(faults: &[Fault], round: u32) -> Vec<Fault> {
     let mut order = faults.to_vec();
     if let [first, second] = *faults {
         let must_swap = !second.can_follow(first);

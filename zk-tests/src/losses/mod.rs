@@ -78,7 +78,7 @@ fn run_case_with_retry(testbed: &mut Testbed, faults: &[Fault], round: u32) -> i
 /// Prints a summary. Returns whether each case has caused disconnects, and enough of the reported
 /// causes are right.
 fn evaluate(cases: &[Vec<Fault>], reported: &[Report<'_>]) -> bool {
-    let is_right = |faults: &[Fault], cause: &str| faults.iter().any(|fault| fault.causes().contains(&cause));
+    let is_right = |faults: &[Fault], cause: &str| faults.iter().any(|fault| fault.accepted_causes().contains(&cause));
     let wrong: Vec<_> = reported.iter().filter(|(faults, reported)| !is_right(faults, &reported.cause)).collect();
     let without_reports: Vec<_> =
         cases.iter().filter(|case| reported.iter().all(|(faults, _)| *faults != case.as_slice())).collect();

@@ -36,12 +36,8 @@ const TASKS: u64 = 3;
 
 /// Runs for as long as asked, and returns the measurements.
 pub(super) fn run(args: &Args, allocated_bytes: fn() -> usize) -> Vec<Sample> {
-    let real_server = args.real.then(|| ensemble::Server::start().expect("a real server"));
-    let memory_server = (!args.real).then(|| TestServer::start().expect("a port of this machine"));
-    let address = match &real_server {
-        Some(server) => server.address(),
-        None => memory_server.as_ref().expect("there is one of the servers").address(),
-    };
+    let server = Server::start(args);
+    let address = server.address();
     let proxy = Proxy::start(address).expect("a port of this machine");
     let completed: [AtomicU64; SCENARIOS.len()] = array::from_fn(|_| AtomicU64::new(0));
     // Has room for all rounds, so that storing a sample allocates no memory.
@@ -55,7 +51,7 @@ pub(super) fn run(args: &Args, allocated_bytes: fn() -> usize) -> Vec<Sample> {
         let context = SoakContext {
             servers: address.to_string(),
             proxy: &proxy,
-            memory_server: memory_server.as_ref(),
+            memory_server: server.in_memory(),
             until: Instant::now() + args.round,
             completed: &completed,
         };
@@ -82,6 +78,35 @@ pub(super) fn run(args: &Args, allocated_bytes: fn() -> usize) -> Vec<Sample> {
         println!("{name:>24}: completed {} times", count.load(Ordering::Relaxed));
     }
     samples
+}
+
+enum Server {
+    Real(Box<ensemble::Server>),
+    InMemory(Box<TestServer>),
+}
+
+impl Server {
+    fn start(args: &Args) -> Self {
+        if args.real {
+            Self::Real(Box::new(ensemble::Server::start().expect("a real server")))
+        } else {
+            Self::InMemory(Box::new(TestServer::start().expect("a port of this machine")))
+        }
+    }
+
+    fn address(&self) -> SocketAddr {
+        match self {
+            Self::Real(server) => server.address(),
+            Self::InMemory(server) => server.address(),
+        }
+    }
+
+    fn in_memory(&self) -> Option<&TestServer> {
+        match self {
+            Self::Real(_) => None,
+            Self::InMemory(server) => Some(server),
+        }
+    }
 }
 
 /// Runs the scenarios on all three adapters at once, until the round ends.

@@ -1,6 +1,7 @@
 //! A blocking connection that sends encoded requests, and counts the replies without decoding them.
 
 use std::{
+    borrow::Cow,
     env,
     fs::File,
     io::{self, BufReader, Read, Write},
@@ -94,15 +95,7 @@ impl<S: Read + Write> Connection<S> {
     /// `requests` holds one or more encoded requests of equal length. They are sent in a cycle.
     pub(crate) fn pipeline(&mut self, requests: &[u8], count: usize, window: usize) -> io::Result<()> {
         let request_len = requests::first_len(requests);
-        let repeated;
-        let batch = if window > 1 && request_len * window < MAX_BATCH_BYTES {
-            // Repeats the requests so that a whole window is one contiguous slice. That slice can
-            // start anywhere in the first copy, hence the extra copy at the end.
-            repeated = requests.repeat((request_len * window).div_ceil(requests.len()) + 1);
-            &repeated[..]
-        } else {
-            requests
-        };
+        let batch = repeat_to_cover_window(requests, request_len, window);
         let mut offset = 0;
         let mut to_send = count;
         let mut to_receive = count;
@@ -162,6 +155,16 @@ impl<S: Read + Write> Connection<S> {
         }
         Ok(self.frames.count(&self.buffer[..count]))
     }
+}
+
+/// Repeats small requests, so that a whole window is one contiguous slice.
+fn repeat_to_cover_window(requests: &[u8], request_len: usize, window: usize) -> Cow<'_, [u8]> {
+    let window_bytes = request_len * window;
+    if window <= 1 || window_bytes >= MAX_BATCH_BYTES {
+        return Cow::Borrowed(requests);
+    }
+    // The slice can start anywhere in the first copy, hence the extra copy at the end.
+    Cow::Owned(requests.repeat(window_bytes.div_ceil(requests.len()) + 1))
 }
 
 /// Reads the length field at `offset`, or returns `None` if it has not arrived yet.

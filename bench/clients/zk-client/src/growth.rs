@@ -54,21 +54,26 @@ impl Comparison<'_> {
     /// operation to time. Each call of the operation gets a unique string, to use as node data or
     /// as a node name.
     async fn run<O: AsyncFn(&str)>(&self, name: &str, entry: fn(usize) -> String, open: impl AsyncFn(String) -> O) {
-        let few = open(self.fill("few", FEW, entry).await).await;
-        let many = open(self.fill("many", self.many, entry).await).await;
-        let mut series = [(few, Vec::new()), (many, Vec::new())];
+        let few_path = self.fill("few", FEW, entry).await;
+        let among_few = open(few_path).await;
+        let many_path = self.fill("many", self.many, entry).await;
+        let among_many = open(many_path).await;
+
+        let mut few_times = Vec::new();
+        let mut many_times = Vec::new();
         for iteration in 0..OPERATIONS {
             let unique = iteration.to_string();
-            for (operation, times) in &mut series {
-                let began = Instant::now();
-                operation(&unique).await;
-                times.push(began.elapsed());
-            }
+            few_times.push(time(among_few(&unique)).await);
+            many_times.push(time(among_many(&unique)).await);
         }
-        let [_, (_, many_times)] = &series;
         // The first operation has its own metric, because a queue lists all its entries then.
         print_metric(&format!("{name}_first_ms"), many_times[0].as_secs_f64() * 1e3);
-        let [few_us, many_us] = series.map(|(_, times)| median_us(times));
+        // Stops the recipes before their nodes are deleted.
+        drop(among_few);
+        drop(among_many);
+
+        let few_us = median_us(few_times);
+        let many_us = median_us(many_times);
         print_metric(&format!("{name}_few_us"), few_us);
         print_metric(&format!("{name}_many_us"), many_us);
         print_metric(name, many_us / few_us);
@@ -84,6 +89,12 @@ impl Comparison<'_> {
         write_in_bulk(self.client, (0..entries).map(|number| Op::create(path(number), &SMALL_DATA)).collect()).await;
         format!("{ROOT}/{name}")
     }
+}
+
+async fn time(operation: impl Future<Output = ()>) -> Duration {
+    let began = Instant::now();
+    operation.await;
+    began.elapsed()
 }
 
 fn median_us(mut times: Vec<Duration>) -> f64 {

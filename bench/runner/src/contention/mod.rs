@@ -1,13 +1,13 @@
 //! The workload `contention`: workers that compete for a recipe on a real server, a round trip of
 //! 10 ms away.
 //!
-//! Each of the [`rows`] is a recipe with one set of options. Its *variants* are the implementations
+//! Each of the [`cases`] is a recipe with one set of options. Its *variants* are implementations
 //! to compare, such as ours and Curator's. Each variant runs once per number of workers, in a new
 //! process and below a new node. That process counts the completed operations, and a proxy adds the
 //! delay and counts the requests. [`report`] writes the table and the diagram.
 
+pub(crate) mod cases;
 pub(crate) mod report;
-pub(crate) mod rows;
 
 use std::{
     process::Command,
@@ -18,11 +18,12 @@ use std::{
 
 use zk_testing::ensemble;
 
-use self::rows::{Row, Variant};
+use self::cases::{Case, Variant};
 use crate::{
-    Result, clients,
+    Result,
     options::Options,
     process::Process,
+    programs,
     proxy::{self, Traffic},
     round::Samples,
     servers,
@@ -34,7 +35,7 @@ const ROUND_TRIP: Duration = Duration::from_millis(10);
 /// each list a long queue are slow to start.
 const START_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// How long a row runs before its first measurement, to warm up the server's JVM.
+/// How long a case runs before its first measurement, to warm up the server's JVM.
 const SERVER_WARM_UP: Duration = Duration::from_secs(6);
 
 /// How long workers run before and during the measurement. Workers of a queue recipe consume
@@ -82,14 +83,14 @@ impl Bench {
             traffic,
             client: zk_blocking::connect(&server.connect_string())?,
             server,
-            curator: clients::java("Contention", clients::CURATOR),
+            curator: programs::build_java("Contention", programs::CURATOR_JARS),
         })
     }
 
-    /// Measures each selected variant of a row. A failed run is logged and left out of the samples.
-    pub(crate) fn measure(&self, row: &Row, options: &Options) -> Result<Vec<(String, Samples)>> {
+    /// Measures each selected variant of a case. A failed run is logged and yields no samples.
+    pub(crate) fn measure(&self, case: &Case, options: &Options) -> Result<Vec<(String, Samples)>> {
         let mut measured = Vec::new();
-        for &variant in row.variants.iter().filter(|variant| variant.is_selected(options)) {
+        for &variant in case.variants.iter().filter(|variant| variant.is_selected(options)) {
             let program = match self.program(variant) {
                 Ok(program) => program,
                 Err(why) => {
@@ -98,26 +99,26 @@ impl Bench {
                 }
             };
             if measured.is_empty() {
-                self.warm_server_up(row, variant, &program)?;
+                self.warm_server_up(case, variant, &program)?;
             }
-            let samples = self.measure_variant(row, variant, &program, options)?;
+            let samples = self.measure_variant(case, variant, &program, options)?;
             measured.push((variant.client().to_owned(), samples));
         }
         Ok(measured)
     }
 
     /// Runs a variant once for each number of workers.
-    fn measure_variant(&self, row: &Row, variant: Variant, program: &[String], options: &Options) -> Result<Samples> {
+    fn measure_variant(&self, case: &Case, variant: Variant, program: &[String], options: &Options) -> Result<Samples> {
         let mut samples = Samples::new();
-        for &workers in row.workers {
-            eprint!("{} {} {workers}: ", row.name, variant.client());
-            let path = format!("/{}-{}-{workers}", row.name, variant.client());
-            let items = row.prepare(&self.client, &path, variant, workers)?;
+        for &workers in case.workers {
+            eprint!("{} {} {workers}: ", case.name, variant.client());
+            let path = format!("/{}-{}-{workers}", case.name, variant.client());
+            let queue_len = case.prepare(&self.client, &path, variant, workers)?;
             let time = MEASURED_TIME.mul_f64(options.scale);
             let mut command = with_timeout(program, time);
-            command.args([row.recipe(), &self.proxy.address().to_string(), &path, &workers.to_string()]);
-            match self.run(&mut command, workers, items, time) {
-                Ok((rate, requests)) => {
+            command.args([case.recipe(), &self.proxy.address().to_string(), &path, &workers.to_string()]);
+            match self.run(&mut command, workers, queue_len, time) {
+                Ok(Throughput { operations_per_second: rate, requests_per_operation: requests }) => {
                     eprintln!("{rate:.0} a second, {requests:.2} requests each");
                     samples.insert(report::rate_key(workers), vec![rate]);
                     samples.insert(report::requests_key(workers), vec![requests]);
@@ -128,16 +129,18 @@ impl Bench {
         Ok(samples)
     }
 
-    /// Runs a row without the proxy, and measures nothing. Otherwise the server's JIT compiler
+    /// Runs a case without the proxy, and measures nothing. Otherwise the server's JIT compiler
     /// takes a third of the processor time during the first measurements.
-    fn warm_server_up(&self, row: &Row, variant: Variant, program: &[String]) -> Result<()> {
+    fn warm_server_up(&self, case: &Case, variant: Variant, program: &[String]) -> Result<()> {
         const WORKERS: usize = 5;
-        let path = format!("/{}-warm-up", row.name);
+        let path = format!("/{}-warm-up", case.name);
         // Prepares a queue as long as for 100 workers, and uses at most 90 % of it.
-        let items = row.prepare(&self.client, &path, variant, 100)?;
+        let queue_len = case.prepare(&self.client, &path, variant, 100)?;
         let mut command = with_timeout(program, SERVER_WARM_UP);
-        command.args([row.recipe(), &self.server.address().to_string(), &path, &WORKERS.to_string()]);
-        self.wait(&mut Workers::start(&mut command)?, SERVER_WARM_UP, items / 10 * 9).map(drop)
+        command.args([case.recipe(), &self.server.address().to_string(), &path, &WORKERS.to_string()]);
+        let mut workers = Workers::start(&mut command)?;
+        self.wait(&mut workers, SERVER_WARM_UP, queue_len.map(|len| len / 10 * 9))?;
+        Ok(())
     }
 
     /// Returns the command line of a variant's workers, or why it is unavailable.
@@ -148,38 +151,36 @@ impl Bench {
             Variant::Baseline => "baseline",
             Variant::Plain => "plain",
         };
-        let mut program = clients::rust("client-contention")?;
+        let mut program = programs::find_rust("client-contention")?;
         program.push(flavour.to_owned());
         Ok(program)
     }
 
-    /// Runs `count` workers, and returns the operations per second and the requests per operation.
-    ///
-    /// `items` is the initial length of their queue, or `u64::MAX` if the recipe is not a queue.
-    fn run(&self, command: &mut Command, count: usize, items: u64, time: Duration) -> Result<(f64, f64)> {
+    /// Warms up `count` workers, and measures them for `time`.
+    fn run(&self, command: &mut Command, count: usize, queue_len: Option<u64>, time: Duration) -> Result<Throughput> {
         let mut workers = Workers::start(command)?;
-        self.wait(&mut workers, START_TIMEOUT, count as u64)?;
+        self.wait(&mut workers, START_TIMEOUT, Some(count as u64))?;
         let warm_up = WARM_UP + WARM_UP_PER_WORKER * count.min(100) as u32;
         // A queue must not run empty: the warm-up ends at 30 % of it, and the measurement at 80 %.
-        let first = self.wait(&mut workers, warm_up, items / 10 * 3)?;
-        let last = self.wait(&mut workers, time, items / 10 * 8)?;
+        let first = self.wait(&mut workers, warm_up, queue_len.map(|len| len / 10 * 3))?;
+        let last = self.wait(&mut workers, time, queue_len.map(|len| len / 10 * 8))?;
         let operations = (last.operations - first.operations) as f64;
         if operations == 0.0 {
             return Err("no operation has ended".into());
         }
         let seconds = (last.time - first.time).as_secs_f64();
         let requests = (last.requests - first.requests) as f64;
-        Ok((operations / seconds, requests / operations))
+        Ok(Throughput { operations_per_second: operations / seconds, requests_per_operation: requests / operations })
     }
 
-    /// Waits for `time`, or until the workers have completed `operations` in total.
-    fn wait(&self, workers: &mut Workers, time: Duration, operations: u64) -> Result<Progress> {
+    /// Waits for `time`, or until the workers have completed `max_operations` in total.
+    fn wait(&self, workers: &mut Workers, time: Duration, max_operations: Option<u64>) -> Result<Progress> {
         let end = Instant::now() + time;
         loop {
             thread::sleep(POLL_INTERVAL);
             let done = workers.operations()?;
             let progress = Progress { time: Instant::now(), operations: done, requests: self.traffic.requests() };
-            if progress.time >= end || done >= operations {
+            if progress.time >= end || max_operations.is_some_and(|max| done >= max) {
                 return Ok(progress);
             }
         }
@@ -191,6 +192,11 @@ fn with_timeout(program: &[String], time: Duration) -> Command {
     let mut command = Command::new("timeout");
     command.arg(MIN_PROGRAM_TIMEOUT.max(time * 10).as_secs().to_string()).args(program);
     command
+}
+
+struct Throughput {
+    operations_per_second: f64,
+    requests_per_operation: f64,
 }
 
 /// The counts at one moment.

@@ -1,17 +1,17 @@
 //! Shows the results of the benchmark `contention`, in which workers compete for a recipe, as a
 //! table and as an SVG diagram.
 //!
-//! A `Row` is a recipe with one set of options. A `Variant` is a client that implements it.
+//! A `Case` is a recipe with one set of options. A `Variant` is a client that implements it.
 
 use std::{collections::BTreeSet, fmt::Write};
 
 use super::{
     ROUND_TRIP,
-    rows::{ROWS, Row, Variant},
+    cases::{CASES, Case, Variant},
 };
 use crate::{plot::STYLE, results::Results};
 
-/// The diagram has a panel for each row, in a grid.
+/// The diagram has a panel for each case, in a grid.
 const COLUMNS: usize = 3;
 const PANEL_WIDTH: f64 = 252.0;
 const PANEL_HEIGHT: f64 = 190.0;
@@ -41,12 +41,12 @@ struct Point {
     requests: f64,
 }
 
-/// Returns the points of each variant of `row`. Omits variants without results.
-fn series(results: &Results, row: &Row) -> Vec<(Variant, Vec<Point>)> {
+/// Returns the points of each variant of `case`. Omits variants without results.
+fn series(results: &Results, case: &Case) -> Vec<(Variant, Vec<Point>)> {
     let mut series = Vec::new();
-    for &variant in row.variants {
+    for &variant in case.variants {
         let points: Vec<Point> =
-            row.workers.iter().filter_map(|&workers| point(results, row, variant, workers)).collect();
+            case.workers.iter().filter_map(|&workers| point(results, case, variant, workers)).collect();
         if !points.is_empty() {
             series.push((variant, points));
         }
@@ -55,14 +55,14 @@ fn series(results: &Results, row: &Row) -> Vec<(Variant, Vec<Point>)> {
 }
 
 /// Returns the figures of one run, or `None` if it was not measured.
-fn point(results: &Results, row: &Row, variant: Variant, workers: usize) -> Option<Point> {
-    let rate = results.spread(row.name, variant.client(), &rate_key(workers))?.median;
-    let requests = results.spread(row.name, variant.client(), &requests_key(workers))?.median;
+fn point(results: &Results, case: &Case, variant: Variant, workers: usize) -> Option<Point> {
+    let rate = results.spread(case.name, variant.client(), &rate_key(workers))?.median;
+    let requests = results.spread(case.name, variant.client(), &requests_key(workers))?.median;
     Some(Point { workers, rate, requests })
 }
 
-fn measured_rows(results: &Results) -> Vec<&'static Row> {
-    ROWS.iter().filter(|row| !series(results, row).is_empty()).collect()
+fn measured_cases(results: &Results) -> Vec<&'static Case> {
+    CASES.iter().filter(|case| !series(results, case).is_empty()).collect()
 }
 
 fn title() -> String {
@@ -71,11 +71,11 @@ fn title() -> String {
 
 /// Appends the table in Markdown, if there are results.
 pub(crate) fn table(results: &Results, text: &mut String) {
-    let rows = measured_rows(results);
-    if rows.is_empty() {
+    let cases = measured_cases(results);
+    if cases.is_empty() {
         return;
     }
-    let columns: BTreeSet<usize> = rows.iter().flat_map(|row| row.workers).copied().collect();
+    let columns: BTreeSet<usize> = cases.iter().flat_map(|case| case.workers).copied().collect();
     _ = write!(
         text,
         "\n### `contention`\n\n{}. Requests for each operation are in brackets.\n\n| recipe | client |",
@@ -85,9 +85,9 @@ pub(crate) fn table(results: &Results, text: &mut String) {
         _ = write!(text, " {workers} |");
     }
     _ = writeln!(text, "\n|---|---|{}", "---:|".repeat(columns.len()));
-    for row in rows {
-        for (index, (variant, points)) in series(results, row).into_iter().enumerate() {
-            _ = write!(text, "| {} | {} |", if index == 0 { row.title } else { "" }, variant.client());
+    for case in cases {
+        for (index, (variant, points)) in series(results, case).into_iter().enumerate() {
+            _ = write!(text, "| {} | {} |", if index == 0 { case.title } else { "" }, variant.client());
             for &workers in &columns {
                 if let Some(Point { rate, requests, .. }) = points.iter().find(|point| point.workers == workers) {
                     let decimals = if *requests < 0.1 { 3 } else { 1 };
@@ -111,12 +111,12 @@ fn class(variant: Variant) -> &'static str {
 
 /// Returns the diagram, if there are results.
 pub(crate) fn picture(results: &Results) -> Option<String> {
-    let rows = measured_rows(results);
-    if rows.is_empty() {
+    let cases = measured_cases(results);
+    if cases.is_empty() {
         return None;
     }
     let width = PANEL_WIDTH * COLUMNS as f64;
-    let height = HEADER_HEIGHT + PANEL_HEIGHT * rows.len().div_ceil(COLUMNS) as f64;
+    let height = HEADER_HEIGHT + PANEL_HEIGHT * cases.len().div_ceil(COLUMNS) as f64;
     let title = title();
     let mut svg = format!(
         "<svg xmlns=\"http://www.w3.org/2000/svg\" viewBox=\"0 0 {width} {height}\" width=\"{width}\" height=\"{height}\" \
@@ -125,11 +125,11 @@ pub(crate) fn picture(results: &Results) -> Option<String> {
          <text class=\"note\" x=\"8\" y=\"42\">Both axes are logarithmic: more is better</text>"
     );
     draw_legend(&mut svg);
-    for (index, row) in rows.into_iter().enumerate() {
+    for (index, case) in cases.into_iter().enumerate() {
         let x = PANEL_WIDTH * (index % COLUMNS) as f64;
         let y = HEADER_HEIGHT + PANEL_HEIGHT * (index / COLUMNS) as f64;
         _ = write!(svg, "<g transform=\"translate({x} {y})\">");
-        draw_panel(row, &series(results, row), &mut svg);
+        draw_panel(case, &series(results, case), &mut svg);
         svg.push_str("</g>");
     }
     svg.push_str("</svg>\n");
@@ -150,9 +150,9 @@ fn draw_legend(svg: &mut String) {
     }
 }
 
-/// Draws a line for each variant of a row. Both axes are logarithmic, and the vertical one starts
+/// Draws a line for each variant of a case. Both axes are logarithmic, and the vertical one starts
 /// and ends at a power of ten.
-fn draw_panel(row: &Row, series: &[(Variant, Vec<Point>)], svg: &mut String) {
+fn draw_panel(case: &Case, series: &[(Variant, Vec<Point>)], svg: &mut String) {
     let left = 56.0;
     let right = PANEL_WIDTH - 20.0;
     let top = 32.0;
@@ -162,11 +162,11 @@ fn draw_panel(row: &Row, series: &[(Variant, Vec<Point>)], svg: &mut String) {
     let decades = || series.iter().flat_map(|(_, points)| points).map(|point| point.rate.log10());
     let first_decade = decades().fold(f64::MAX, f64::min).floor();
     let last_decade = decades().fold(first_decade + 1.0, f64::max).ceil();
-    let most_workers = row.workers.iter().copied().fold(1, usize::max);
+    let most_workers = case.workers.iter().copied().fold(1, usize::max);
     let x_of = |workers: usize| left + (right - left) * (workers as f64).log10() / (most_workers as f64).log10();
     let y_of = |rate: f64| bottom - (bottom - top) * (rate.log10() - first_decade) / (last_decade - first_decade);
 
-    _ = write!(svg, "<text x=\"{left}\" y=\"18\">{}</text>", row.title);
+    _ = write!(svg, "<text x=\"{left}\" y=\"18\">{}</text>", case.title);
     // A labelled grid line at each power of ten.
     for decade in first_decade as i32..=last_decade as i32 {
         let rate = 10_f64.powi(decade);

@@ -1,15 +1,14 @@
 //! The events of the workload `fleet`: restarts, a pause, outages and a burst of writes.
 //!
 //! A `Fleet` is an ensemble with many clients, each of which caches the same tree. Each event
-//! changes that tree through the runner's own client (`writer`). Its result, `Views`, says how long
-//! the caches took to catch up, or how many stayed wrong.
+//! changes that tree, and measures how long the caches take to catch up.
 
 use std::{
     thread,
     time::{Duration, Instant},
 };
 
-use super::{WORKLOAD, members::Fleet, report::Views};
+use super::{WORKLOAD, members::Fleet, report::CacheRecovery};
 use crate::{Result, options::Options};
 
 const PAUSE: Duration = Duration::from_secs(4);
@@ -20,8 +19,8 @@ const BETWEEN_RESTARTS: Duration = Duration::from_secs(2);
 pub(crate) struct Event {
     pub(crate) name: &'static str,
     pub(super) title: &'static str,
-    /// Causes the event, and waits for the views. All servers serve again when it returns.
-    pub(super) run: fn(&mut Fleet) -> Result<Views>,
+    /// Causes the event, and waits for the caches. All servers serve again when it returns.
+    pub(super) run: fn(&mut Fleet) -> Result<CacheRecovery>,
 }
 
 pub(crate) const EVENTS: &[Event] = &[
@@ -34,17 +33,17 @@ pub(crate) const EVENTS: &[Event] = &[
 ];
 
 pub(super) fn selected(options: &Options) -> Vec<&'static Event> {
-    if !options.is_real {
+    if !options.uses_real_server {
         return Vec::new();
     }
     let is_named = |event: &Event| options.workloads.iter().any(|name| name == WORKLOAD || name == event.name);
     EVENTS.iter().filter(|event| options.workloads.is_empty() || is_named(event)).collect()
 }
 
-fn rolling_restart(fleet: &mut Fleet) -> Result<Views> {
+fn rolling_restart(fleet: &mut Fleet) -> Result<CacheRecovery> {
     let mut order = fleet.servers.followers();
     order.push(fleet.servers.leader());
-    let mut worst = Views::UpToDateAfter(Duration::ZERO);
+    let mut worst = CacheRecovery::UpToDateAfter(Duration::ZERO);
     for server in order {
         fleet.servers.stop(server)?;
         worst = worst.max(change_while_down(fleet, server)?);
@@ -53,49 +52,49 @@ fn rolling_restart(fleet: &mut Fleet) -> Result<Views> {
     Ok(worst)
 }
 
-fn killed_leader(fleet: &mut Fleet) -> Result<Views> {
+fn killed_leader(fleet: &mut Fleet) -> Result<CacheRecovery> {
     let leader = fleet.servers.leader();
     fleet.servers.kill(leader)?;
     change_while_down(fleet, leader)
 }
 
-/// Changes nodes while a server is down, waits for the views, and starts the server again.
-fn change_while_down(fleet: &mut Fleet, server: usize) -> Result<Views> {
+/// Changes nodes while a server is down, waits for the caches, and starts the server again.
+fn change_while_down(fleet: &mut Fleet, server: usize) -> Result<CacheRecovery> {
     // The caller's `stop` or `kill` has just waited until the remaining servers serve.
     let quorum_formed = Instant::now();
-    fleet.tree.change(fleet.servers.writer()?)?;
-    let views = fleet.wait_for_views(quorum_formed)?;
+    fleet.tree.change(fleet.servers.admin_client()?)?;
+    let recovery = fleet.wait_for_caches(quorum_formed)?;
     fleet.servers.start_again(server)?;
-    Ok(views)
+    Ok(recovery)
 }
 
-fn paused_follower(fleet: &mut Fleet) -> Result<Views> {
+fn paused_follower(fleet: &mut Fleet) -> Result<CacheRecovery> {
     let follower = fleet.servers.followers()[0];
     fleet.servers.server(follower).pause()?;
     change_during(fleet, PAUSE)?;
     fleet.servers.server(follower).resume()?;
-    fleet.wait_for_views(Instant::now())
+    fleet.wait_for_caches(Instant::now())
 }
 
-/// Disconnects all caching clients for `length`. The servers keep running, and `writer` still
+/// Disconnects all caching clients for `length`. The servers keep running, and the runner still
 /// reaches them.
-fn outage(fleet: &mut Fleet, length: Duration) -> Result<Views> {
-    fleet.servers.cut_off();
+fn outage(fleet: &mut Fleet, length: Duration) -> Result<CacheRecovery> {
+    fleet.servers.begin_outage();
     change_during(fleet, length)?;
-    fleet.servers.allow()?;
-    fleet.wait_for_views(Instant::now())
+    fleet.servers.end_outage()?;
+    fleet.wait_for_caches(Instant::now())
 }
 
 /// Changes nodes, and waits for the rest of the time.
 fn change_during(fleet: &mut Fleet, time: Duration) -> Result<()> {
     let began = Instant::now();
-    fleet.tree.change(fleet.servers.writer()?)?;
+    fleet.tree.change(fleet.servers.admin_client()?)?;
     thread::sleep(time.saturating_sub(began.elapsed()));
     Ok(())
 }
 
-fn burst(fleet: &mut Fleet) -> Result<Views> {
+fn burst(fleet: &mut Fleet) -> Result<CacheRecovery> {
     let began = Instant::now();
-    fleet.tree.burst(fleet.servers.writer()?)?;
-    fleet.wait_for_views(began)
+    fleet.tree.burst(fleet.servers.admin_client()?)?;
+    fleet.wait_for_caches(began)
 }

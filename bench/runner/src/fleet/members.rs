@@ -16,7 +16,7 @@ use bench_harness::{
 use zk_blocking::{Config, Wait, request::Op};
 
 use super::{
-    report::{Figures, Views},
+    report::{CacheRecovery, Figures},
     servers::Servers,
     tree::Tree,
 };
@@ -48,23 +48,19 @@ impl Fleet {
     /// Starts servers and clients. The clients start one after the other, as in a deploy.
     pub(super) fn start(program: &[String], size: usize) -> Result<Self> {
         let mut servers = Servers::start()?;
-        // With the runner's own client, create the parents of each client's lock, its registration,
+        // Create the parents of each client's lock, its registration,
         // and the state node that it reads and writes.
-        let writer = servers.writer()?;
-        write_in_bulk(writer, [LOCKS, MEMBERS, STATES].into_iter().map(|path| Op::create(path, b"")))?;
-        write_in_bulk(writer, (0..size).map(|number| Op::create(format!("{STATES}/{number}"), &SMALL_DATA)))?;
-        let tree = Tree::create(writer)?;
+        let admin_client = servers.admin_client()?;
+        write_in_bulk(admin_client, [LOCKS, MEMBERS, STATES].into_iter().map(|path| Op::create(path, b"")))?;
+        write_in_bulk(admin_client, (0..size).map(|number| Op::create(format!("{STATES}/{number}"), &SMALL_DATA)))?;
+        let tree = Tree::create(admin_client)?;
 
         let mut command = Command::new("timeout");
         command.arg(PROGRAM_TIMEOUT_SECS).args(program).arg(servers.connect_string());
         command.arg(Config::DEFAULT_SESSION_TIMEOUT.as_millis().to_string());
         let mut fleet = Self { process: Process::start(&mut command)?, servers, tree, size: 0 };
         while fleet.size < size {
-            fleet.process.ask("add")?;
-            fleet.size += 1;
-            if let Views::Wrong(_) = fleet.wait_for_views(Instant::now())? {
-                return Err(format!("the cache of client {} was not filled in {RECOVERY_TIMEOUT:?}", fleet.size).into());
-            }
+            fleet.add_client()?;
         }
         if !fleet.wait_for_recovery()? {
             return Err(
@@ -74,8 +70,18 @@ impl Fleet {
         Ok(fleet)
     }
 
+    /// Starts another client, and waits until its cache is filled.
+    fn add_client(&mut self) -> Result<()> {
+        self.process.ask("add")?;
+        self.size += 1;
+        if let CacheRecovery::StillWrong(_) = self.wait_for_caches(Instant::now())? {
+            return Err(format!("the cache of client {} was not filled in {RECOVERY_TIMEOUT:?}", self.size).into());
+        }
+        Ok(())
+    }
+
     /// Causes an event, and counts until the fleet has recovered.
-    pub(super) fn measure(&mut self, event: fn(&mut Self) -> Result<Views>) -> Result<Figures> {
+    pub(super) fn measure(&mut self, event: fn(&mut Self) -> Result<CacheRecovery>) -> Result<Figures> {
         // Reading the counters resets them.
         self.process.ask("counts")?;
         let requests_before = self.servers.traffic.frames();
@@ -99,7 +105,7 @@ impl Fleet {
             presumed_lost,
             failed_calls,
             slowest_call: Duration::from_micros(slowest_us),
-            views: if wrong == 0 { views } else { Views::Wrong(wrong) },
+            views: if wrong == 0 { views } else { CacheRecovery::StillWrong(wrong) },
             requests,
             bytes,
             has_recovered: has_recovered && wrong == 0,
@@ -107,11 +113,11 @@ impl Fleet {
     }
 
     /// Waits until all views show what was written. The time counts from `since`.
-    pub(super) fn wait_for_views(&mut self, since: Instant) -> Result<Views> {
+    pub(super) fn wait_for_caches(&mut self, since: Instant) -> Result<CacheRecovery> {
         loop {
             match self.count_wrong("views")? {
-                0 => return Ok(Views::UpToDateAfter(since.elapsed())),
-                wrong if since.elapsed() > RECOVERY_TIMEOUT => return Ok(Views::Wrong(wrong)),
+                0 => return Ok(CacheRecovery::UpToDateAfter(since.elapsed())),
+                wrong if since.elapsed() > RECOVERY_TIMEOUT => return Ok(CacheRecovery::StillWrong(wrong)),
                 _ => thread::sleep(POLL_INTERVAL),
             }
         }
@@ -144,8 +150,8 @@ impl Fleet {
         if self.servers.connections() != self.size || self.process.ask("working")? != [self.size as u64] {
             return Ok(false);
         }
-        let writer = self.servers.writer()?;
-        let descendants = |path| writer.get_all_children_number(path).wait().map(|count| count as usize);
+        let admin_client = self.servers.admin_client()?;
+        let descendants = |path| admin_client.get_all_children_number(path).wait().map(|count| count as usize);
         // A lock has a node of its own, and one for its holder.
         Ok(descendants(MEMBERS)? == self.size && descendants(LOCKS)? == 2 * self.size)
     }

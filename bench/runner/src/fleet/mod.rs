@@ -2,7 +2,7 @@
 //!
 //! In each round, each library gets new [`servers`] and one process with all its clients, the
 //! [`members`]. The [`events`] run one after another, and change the [`tree`] that the clients
-//! cache. A client's *view* is its copy of that tree. [`report`] writes the table.
+//! cache. [`report`] writes the table.
 
 pub(crate) mod events;
 mod members;
@@ -13,11 +13,11 @@ mod tree;
 use std::{fs, path::Path};
 
 use self::{
-    events::EVENTS,
+    events::{EVENTS, Event},
     members::Fleet,
     report::{Figures, LibraryResults},
 };
-use crate::{Result, clients, options::Options, round::rotation};
+use crate::{Result, options::Options, programs, round::rotation};
 
 pub(crate) const WORKLOAD: &str = "fleet";
 
@@ -42,29 +42,7 @@ pub(crate) fn run(options: &Options, machine: &str) -> Result<()> {
         return Err(format!("the clients of fleet are {}", LIBRARIES.join(", ")).into());
     }
 
-    let mut programs = Vec::new();
-    let mut measured = Vec::new();
-    for library in libraries {
-        match program(library) {
-            Ok(program) => {
-                programs.push(program);
-                measured.push(LibraryResults { library, rounds: Vec::new() });
-            }
-            Err(why) => println!("not measured: {library} ({why})"),
-        }
-    }
-    for round in 0..options.rounds {
-        if round > 0 {
-            // A round takes minutes, so show the results so far in case this one fails.
-            eprintln!("{}", report::table(options.fleet_size, machine, &events, &measured));
-        }
-        // The order of the libraries changes from round to round.
-        for index in rotation(programs.len(), round) {
-            let results = &mut measured[index];
-            eprintln!("{WORKLOAD} {} {}/{}", results.library, round + 1, options.rounds);
-            results.rounds.push(measure(results.library, &programs[index], options)?);
-        }
-    }
+    let measured = measure_rounds(&libraries, &events, options, machine)?;
     let table = report::table(options.fleet_size, machine, &events, &measured);
     println!("{table}");
     let is_full_run = events.len() == EVENTS.len() && measured.len() == LIBRARIES.len();
@@ -75,9 +53,46 @@ pub(crate) fn run(options: &Options, machine: &str) -> Result<()> {
     Ok(())
 }
 
+/// Skips the libraries that cannot run here.
+fn measure_rounds(
+    libraries: &[&'static str],
+    events: &[&Event],
+    options: &Options,
+    machine: &str,
+) -> Result<Vec<LibraryResults>> {
+    let mut commands = Vec::new();
+    let mut measured = Vec::new();
+    for &library in libraries {
+        match program(library) {
+            Ok(command) => {
+                commands.push(command);
+                measured.push(LibraryResults { library, rounds: Vec::new() });
+            }
+            Err(why) => println!("not measured: {library} ({why})"),
+        }
+    }
+    for round in 0..options.rounds {
+        if round > 0 {
+            // A round takes minutes, so show the results so far in case this one fails.
+            eprintln!("{}", report::table(options.fleet_size, machine, events, &measured));
+        }
+        // The order of the libraries changes from round to round.
+        for index in rotation(commands.len(), round) {
+            let results = &mut measured[index];
+            eprintln!("{WORKLOAD} {} {}/{}", results.library, round + 1, options.rounds);
+            results.rounds.push(measure(results.library, &commands[index], options)?);
+        }
+    }
+    Ok(measured)
+}
+
 /// Returns the command that runs a library's clients, or why there is none.
 fn program(library: &str) -> Result<Vec<String>, String> {
-    if library == OURS { clients::rust("client-fleet") } else { clients::java("Fleet", clients::CURATOR) }
+    if library == OURS {
+        programs::find_rust("client-fleet")
+    } else {
+        programs::build_java("Fleet", programs::CURATOR_JARS)
+    }
 }
 
 /// Runs one round for one library. Returns the figures of each selected event.

@@ -26,7 +26,7 @@ pub(super) struct Figures {
     pub(super) presumed_lost: u64,
     pub(super) failed_calls: u64,
     pub(super) slowest_call: Duration,
-    pub(super) views: Views,
+    pub(super) views: CacheRecovery,
     pub(super) requests: u64,
     pub(super) bytes: u64,
     pub(super) has_recovered: bool,
@@ -34,11 +34,11 @@ pub(super) struct Figures {
 
 /// Whether and when the clients' caches caught up after an event. Greater is worse.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-pub(super) enum Views {
+pub(super) enum CacheRecovery {
     /// All caches were up to date after this time.
     UpToDateAfter(Duration),
     /// This many caches were still wrong when the runner stopped waiting.
-    Wrong(usize),
+    StillWrong(usize),
 }
 
 /// Returns the table in Markdown, followed by a note for each row with presumed lock losses.
@@ -94,8 +94,8 @@ fn views_cell(rounds: &[&Figures]) -> String {
     let mut wrong_counts = Vec::new();
     for round in rounds {
         match round.views {
-            Views::UpToDateAfter(time) => seconds.push(time.as_secs_f64()),
-            Views::Wrong(count) => wrong_counts.push(count),
+            CacheRecovery::UpToDateAfter(time) => seconds.push(time.as_secs_f64()),
+            CacheRecovery::StillWrong(count) => wrong_counts.push(count),
         }
     }
     match wrong_counts.iter().max() {
@@ -156,7 +156,7 @@ mod tests {
             presumed_lost: 0,
             failed_calls: 0,
             slowest_call: Duration::from_millis(1500),
-            views: Views::UpToDateAfter(Duration::from_secs(seconds)),
+            views: CacheRecovery::UpToDateAfter(Duration::from_secs(seconds)),
             requests: 7000,
             bytes: 2_500_000,
             has_recovered: true,
@@ -178,7 +178,7 @@ mod tests {
     #[test]
     fn the_median_does_not_hide_a_failed_round() {
         let good = recovered_after(1);
-        let failed = Figures { views: Views::Wrong(2), has_recovered: false, ..good };
+        let failed = Figures { views: CacheRecovery::StillWrong(2), has_recovered: false, ..good };
 
         assert_eq!(
             row("outage", "zk", &[&good, &failed, &good]),
@@ -206,7 +206,7 @@ mod tests {
 
     #[test]
     fn wrong_views_are_worse_than_any_delay() {
-        assert!(Views::Wrong(2) > Views::UpToDateAfter(Duration::MAX));
+        assert!(CacheRecovery::StillWrong(2) > CacheRecovery::UpToDateAfter(Duration::MAX));
     }
 
     #[test]
@@ -215,7 +215,7 @@ mod tests {
             locks_lost: 5,
             presumed_lost: 4,
             failed_calls: 3,
-            views: Views::Wrong(2),
+            views: CacheRecovery::StillWrong(2),
             has_recovered: false,
             ..recovered_after(0)
         };

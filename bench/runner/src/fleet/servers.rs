@@ -15,11 +15,11 @@ use crate::{
 const ELECTION_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// Long enough for the runner's own session to outlast servers that a fleet overloads.
-const WRITER_TIMEOUT: Duration = Duration::from_secs(60);
+const ADMIN_SESSION_TIMEOUT: Duration = Duration::from_secs(60);
 
 pub(super) struct Servers {
     pub(super) traffic: Arc<Traffic>,
-    writer: Option<Client>,
+    admin_client: Option<Client>,
     proxies: Vec<Proxy>,
     ensemble: Ensemble,
     /// The index of the current leader.
@@ -40,7 +40,7 @@ impl Servers {
         let proxy = |server: &Server| proxy::start(server.address(), Duration::ZERO, Arc::clone(&traffic));
         let proxies = ensemble.servers().iter().map(proxy).collect::<io::Result<_>>()?;
         let leader = ensemble.wait_quorum(ELECTION_TIMEOUT)?;
-        Ok(Self { traffic, writer: None, proxies, ensemble, leader })
+        Ok(Self { traffic, admin_client: None, proxies, ensemble, leader })
     }
 
     /// Returns the addresses of the proxies.
@@ -54,13 +54,13 @@ impl Servers {
     }
 
     /// Returns the runner's own client, which is connected to the leader without a proxy.
-    pub(super) fn writer(&mut self) -> Result<&Client> {
+    pub(super) fn admin_client(&mut self) -> Result<&Client> {
         let address = self.server(self.leader).connect_string();
-        let writer = match self.writer.take() {
-            Some(writer) => writer,
-            None => zk_blocking::builder(&address)?.session_timeout(WRITER_TIMEOUT).connect().wait()?,
+        let admin_client = match self.admin_client.take() {
+            Some(admin_client) => admin_client,
+            None => zk_blocking::builder(&address)?.session_timeout(ADMIN_SESSION_TIMEOUT).connect().wait()?,
         };
-        Ok(self.writer.insert(writer))
+        Ok(self.admin_client.insert(admin_client))
     }
 
     pub(super) fn server(&self, index: usize) -> &Server {
@@ -89,9 +89,9 @@ impl Servers {
     }
 
     fn take_down(&mut self, index: usize, terminate: fn(&Server) -> io::Result<()>) -> Result<()> {
-        let writer_to_close = if index == self.leader { self.writer.take() } else { None };
-        if let Some(writer) = writer_to_close {
-            writer.close().wait();
+        let client_to_close = if index == self.leader { self.admin_client.take() } else { None };
+        if let Some(admin_client) = client_to_close {
+            admin_client.close().wait();
         }
         // Clients must see refused connections, as they would without a proxy.
         self.proxies[index].refuse();
@@ -109,13 +109,12 @@ impl Servers {
     }
 
     /// Closes the fleet's connections, and refuses new ones.
-    pub(super) fn cut_off(&self) {
+    pub(super) fn begin_outage(&self) {
         self.proxies.iter().for_each(Proxy::refuse);
         self.proxies.iter().for_each(Proxy::cut);
     }
 
-    /// Ends [`cut_off`](Self::cut_off).
-    pub(super) fn allow(&self) -> io::Result<()> {
+    pub(super) fn end_outage(&self) -> io::Result<()> {
         self.proxies.iter().try_for_each(Proxy::allow)
     }
 }

@@ -1,9 +1,12 @@
 //! Checks that caches match the servers' tree once the writes have stopped.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use super::Violation;
-use crate::chaos::history::{History, Observation};
+use crate::chaos::history::{FinalState, History, Observation};
+
+/// The czxid and mzxid of each node.
+type ZxidsByPath = BTreeMap<String, (i64, i64)>;
 
 /// Compares the czxid and mzxid of each cached node with the final state. Returns the number of
 /// caches checked.
@@ -13,28 +16,29 @@ pub(super) fn check(history: &History, violations: &mut Vec<Violation>) -> usize
     for observation in &history.observations {
         let Observation::CacheContents { cache: root, nodes, .. } = observation else { continue };
         compared += 1;
-        let is_below =
-            |path: &str| path.strip_prefix(root.as_str()).is_some_and(|rest| rest.is_empty() || rest.starts_with('/'));
-        let expected: BTreeMap<&str, (i64, i64)> = final_state
-            .nodes
-            .iter()
-            .filter(|(path, _)| is_below(path))
-            .map(|(path, revision)| (path.as_str(), (revision.czxid, revision.mzxid)))
-            .collect();
-        let shown: BTreeMap<&str, (i64, i64)> = nodes.iter().map(|(path, node)| (path.as_str(), *node)).collect();
-        let differs = |path: &&&str| expected.get(**path) != shown.get(**path);
-        let mut paths: Vec<&str> = expected.keys().chain(shown.keys()).filter(differs).copied().collect();
-        paths.sort_unstable();
-        paths.dedup();
-        if !paths.is_empty() {
-            let lines = paths.iter().map(|path| {
-                format!("{path}: it is {:?}, and is shown as {:?} (created, set)", expected.get(path), shown.get(path))
-            });
-            let mut violation =
-                Violation::of_observation("caches", format!("the cache of {root} is wrong"), observation);
-            violation.evidence = lines.collect();
-            violations.push(violation);
+        let evidence = differences(&final_subtree(final_state, root), nodes);
+        if !evidence.is_empty() {
+            violations.push(Violation { guarantee: "caches", what: format!("the cache of {root} is wrong"), evidence });
         }
     }
     compared
+}
+
+fn final_subtree(final_state: &FinalState, root: &str) -> ZxidsByPath {
+    let prefix = format!("{root}/");
+    let subtree = final_state.nodes.iter().filter(|(path, _)| path.as_str() == root || path.starts_with(&prefix));
+    subtree.map(|(path, revision)| (path.clone(), (revision.czxid, revision.mzxid))).collect()
+}
+
+fn differences(on_server: &ZxidsByPath, in_cache: &ZxidsByPath) -> Vec<String> {
+    let paths: BTreeSet<&String> = on_server.keys().chain(in_cache.keys()).collect();
+    let mut lines = Vec::new();
+    for path in paths {
+        let expected = on_server.get(path);
+        let cached = in_cache.get(path);
+        if expected != cached {
+            lines.push(format!("{path}: it is {expected:?}, and is shown as {cached:?} (created, set)"));
+        }
+    }
+    lines
 }

@@ -8,8 +8,8 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use super::{Violation, leaders::Leaders};
-use crate::chaos::history::{Call, History, Kind, Observation, Op, OpId, Returned, Time};
+use super::{Violation, leaders::LeaderTerms};
+use crate::chaos::history::{Call, History, NodeKind, Observation, Op, OpId, Returned, Time};
 
 /// Checks every child list, and returns the number of comparisons. Each node is named after the id
 /// of the operation that created it.
@@ -54,7 +54,7 @@ fn child_lists(history: &History) -> Vec<ChildList<'_>> {
 
 /// Returns the creates of ephemeral nodes in the order in which they were acknowledged.
 fn acknowledged_creates(history: &History) -> Vec<&Op> {
-    let creates = history.ops.values().filter(|op| matches!(op.call, Call::Create { kind: Kind::Ephemeral, .. }));
+    let creates = history.ops.values().filter(|op| matches!(op.call, Call::Create { kind: NodeKind::Ephemeral, .. }));
     let mut acknowledged: Vec<&Op> = creates.filter(|op| op.acked_at().is_some()).collect();
     acknowledged.sort_by_key(|op| op.acked_at());
     acknowledged
@@ -103,13 +103,13 @@ impl<'a> Lifetimes<'a> {
 /// Returns the time by which each expired session had certainly ended.
 fn session_ends(history: &History) -> BTreeMap<i64, Time> {
     let mut ended_at: BTreeMap<i64, Time> = BTreeMap::new();
-    let leaders = Leaders::of(history);
+    let leader_terms = LeaderTerms::of(history);
     for observation in &history.observations {
         if let Observation::SessionEnded { session, at, .. } = observation {
             // The client learned of the expiry at `at`. But a deposed leader can report an expiry
             // while its successor still has the session. So near a change of leader,
             // `certain_expiry` returns a later time, or `None`.
-            ended_at.extend(leaders.certain_expiry(*at).map(|expiry| (*session, expiry)));
+            ended_at.extend(leader_terms.certain_expiry(*at).map(|expiry| (*session, expiry)));
         }
     }
     ended_at

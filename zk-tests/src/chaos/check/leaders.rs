@@ -12,34 +12,35 @@ const OLD_LEADER_OVERLAP: Time = 10_000_000_000;
 /// A period in which one leader certainly served: from the first acknowledgement of a write in its
 /// epoch to the start of the last such write.
 struct Term {
-    first_acked: Time,
-    last_begun: Time,
+    first_write_acked: Time,
+    last_write_began: Time,
 }
 
-pub(super) struct Leaders<'a> {
+pub(super) struct LeaderTerms<'a> {
     history: &'a History,
     terms: Vec<Term>,
 }
 
-impl<'a> Leaders<'a> {
+impl<'a> LeaderTerms<'a> {
     pub(super) fn of(history: &'a History) -> Self {
         let mut terms = BTreeMap::new();
         for op in history.ops.values() {
             let Some(acked_at) = op.acked_at() else { continue };
-            for (_, revision) in op.writes() {
+            for (_, revision) in op.revisions_written() {
                 let epoch = revision.mzxid >> 32;
-                let term = terms.entry(epoch).or_insert(Term { first_acked: acked_at, last_begun: 0 });
-                term.first_acked = term.first_acked.min(acked_at);
-                term.last_begun = term.last_begun.max(op.start_time);
+                let term = terms.entry(epoch).or_insert(Term { first_write_acked: acked_at, last_write_began: 0 });
+                term.first_write_acked = term.first_write_acked.min(acked_at);
+                term.last_write_began = term.last_write_began.max(op.start_time);
             }
         }
         Self { history, terms: terms.into_values().collect() }
     }
 
     /// Returns whether a replaced leader may have answered between these times.
-    pub(super) fn is_in_doubt(&self, start: Time, end: Time) -> bool {
-        let overlaps_recorded_period = self.history.in_doubt.iter().any(|(from, to)| *from <= end && start <= *to);
-        overlaps_recorded_period || self.was_replaced(start, end)
+    pub(super) fn may_have_two_leaders(&self, start: Time, end: Time) -> bool {
+        let overlaps_recorded_period =
+            self.history.old_leader_periods.iter().any(|(from, to)| *from <= end && start <= *to);
+        overlaps_recorded_period || self.is_near_leader_change(start, end)
     }
 
     /// Returns when a session was certainly over on the servers, given when its client `reported`
@@ -51,19 +52,22 @@ impl<'a> Leaders<'a> {
     /// expiry up to their next tick.
     pub(super) fn certain_expiry(&self, reported: Time) -> Option<Time> {
         let max_expiry_delay = 2 * self.history.session_timeout;
-        if !self.was_replaced(reported.saturating_sub(max_expiry_delay), reported + max_expiry_delay) {
+        if !self.is_near_leader_change(reported.saturating_sub(max_expiry_delay), reported + max_expiry_delay) {
             return Some(reported);
         }
         // Find the first leader that still served two timeouts after both its start and the report.
         self.terms.iter().find_map(|term| {
-            let expiry = term.first_acked.max(reported) + max_expiry_delay;
-            (expiry <= term.last_begun).then_some(expiry)
+            let expiry = term.first_write_acked.max(reported) + max_expiry_delay;
+            (expiry <= term.last_write_began).then_some(expiry)
         })
     }
 
     /// Returns whether a new leader's term began in this period, or at most `OLD_LEADER_OVERLAP`
     /// before it. The first term is skipped, because it replaced no leader.
-    fn was_replaced(&self, start: Time, end: Time) -> bool {
-        self.terms.iter().skip(1).any(|term| term.first_acked <= end && start <= term.first_acked + OLD_LEADER_OVERLAP)
+    fn is_near_leader_change(&self, start: Time, end: Time) -> bool {
+        self.terms
+            .iter()
+            .skip(1)
+            .any(|term| term.first_write_acked <= end && start <= term.first_write_acked + OLD_LEADER_OVERLAP)
     }
 }

@@ -4,19 +4,19 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use super::{Completed, Violation, with_latest_before};
+use super::{AckedOp, HappensBefore, Violation, happens_before_pairs};
 use crate::chaos::history::{Call, History, Observation, Op, Returned, Time, seconds};
 
-/// A successful acquisition. Its `number` is the fencing token, and `end` is when it returned.
-type Acquisition<'a> = Completed<'a, u64>;
+/// A successful acquisition. Its zxid is the fencing token.
+type Acquisition<'a> = AckedOp<'a, u64>;
 
 /// Runs all checks of locks. Returns the number of acquisitions and writes checked.
 pub(super) fn check(history: &History, violations: &mut Vec<Violation>) -> usize {
     let mut locks: BTreeMap<&str, Vec<Acquisition<'_>>> = BTreeMap::new();
     for op in history.ops.values() {
         if let (Call::Acquire { lock }, Some(Returned::Token(token))) = (&op.call, op.returned()) {
-            let end = op.acked_at().unwrap_or(op.start_time);
-            locks.entry(lock).or_default().push(Completed { op, end, number: *token });
+            let acked_at = op.acked_at().unwrap_or(op.start_time);
+            locks.entry(lock).or_default().push(AckedOp { op, acked_at, zxid: *token });
         }
     }
     let times = GuardTimes::of(history);
@@ -79,35 +79,34 @@ fn check_exclusion(
         token: u64,
         until: Time,
     }
-    acquisitions.sort_by_key(|acquisition| acquisition.end);
-    // Of the holders so far, the one whose guard ended last.
-    let mut last: Option<Holder<'_>> = None;
-    for Completed { op, end: acquired, number: token } in acquisitions {
+    acquisitions.sort_by_key(|acquisition| acquisition.acked_at);
+    let mut last_to_end: Option<Holder<'_>> = None;
+    for AckedOp { op, acked_at: acquired, zxid: token } in acquisitions {
         let valid_until = times.valid_until.get(&token).copied().unwrap_or(acquired);
         let until = match times.ended_at.get(&token) {
             Some(ended_at) => valid_until.min(*ended_at),
             None => valid_until,
         };
         let holder = Holder { op, token, until };
-        let Some(other) = last else {
-            last = Some(holder);
+        let Some(previous) = last_to_end else {
+            last_to_end = Some(holder);
             continue;
         };
-        let overlaps = other.until > acquired;
+        let overlaps = previous.until > acquired;
         // An overlap is allowed in one case: a process that is paused inside `acquire` may return
         // an already invalid guard after its successor has the lock.
-        let is_late_predecessor = token <= other.token && valid_until <= acquired;
+        let is_late_predecessor = token <= previous.token && valid_until <= acquired;
         if overlaps && !is_late_predecessor {
             let what = format!(
                 "{token} has {lock} at {:.4}, and {} was certain of it until {:.4}",
                 seconds(acquired),
-                other.token,
-                seconds(other.until)
+                previous.token,
+                seconds(previous.until)
             );
-            violations.push(Violation::new("one holder", what, [other.op, op]));
+            violations.push(Violation::new("one holder", what, [previous.op, op]));
         }
-        if holder.until > other.until {
-            last = Some(holder);
+        if holder.until > previous.until {
+            last_to_end = Some(holder);
         }
     }
 }
@@ -123,7 +122,7 @@ fn check_fencing(history: &History, violations: &mut Vec<Violation>) -> usize {
     let mut guarded: BTreeMap<&str, Vec<Write<'_>>> = BTreeMap::new();
     for op in history.ops.values() {
         let Call::Guarded { path, token, lost } = &op.call else { continue };
-        for (_, revision) in op.writes() {
+        for (_, revision) in op.revisions_written() {
             guarded.entry(path).or_default().push(Write { op, token: *token, version: revision.version });
             if *lost {
                 let what = format!("{token} was lost, its holder knew, and {path} was written with it");
@@ -148,33 +147,36 @@ fn check_fencing(history: &History, violations: &mut Vec<Violation>) -> usize {
 
 /// Checks that no contender's node is left at the end.
 fn check_cleanup(history: &History, violations: &mut Vec<Violation>) {
-    if let Some(final_state) = &history.final_state {
-        let locks = history.ops.values().filter_map(|op| match &op.call {
-            Call::Acquire { lock } => Some(lock.as_str()),
-            _ => None,
-        });
-        for lock in locks.collect::<BTreeSet<_>>() {
-            if let Some(names) = final_state.names.get(lock).filter(|names| !names.is_empty()) {
-                let what = format!("{names:?} are left at {lock}, and nobody holds it or waits for it");
-                violations.push(Violation::new("clean-up", what, []));
-            }
+    let Some(final_state) = &history.final_state else { return };
+    for lock in requested_locks(history) {
+        let Some(names) = final_state.children.get(lock) else { continue };
+        if !names.is_empty() {
+            let what = format!("{names:?} are left at {lock}, and nobody holds it or waits for it");
+            violations.push(Violation::new("clean-up", what, []));
         }
     }
+}
+
+fn requested_locks(history: &History) -> BTreeSet<&str> {
+    let locks = history.ops.values().filter_map(|op| match &op.call {
+        Call::Acquire { lock } => Some(lock.as_str()),
+        _ => None,
+    });
+    locks.collect()
 }
 
 /// Checks that tokens are unique, and that a client that began to acquire after another held the
 /// lock has the greater token.
 fn check_tokens(lock: &str, acquisitions: &[Acquisition<'_>], violations: &mut Vec<Violation>) {
     let mut tokens = BTreeMap::new();
-    for &Completed { op, number: token, .. } in acquisitions {
+    for &AckedOp { op, zxid: token, .. } in acquisitions {
         if let Some(other) = tokens.insert(token, op) {
             violations.push(Violation::new("tokens", format!("two hold {lock} by {token}"), [other, op]));
         }
     }
-    // `earlier` has the highest token of the acquisitions that had returned before `later` began.
-    for (later, earlier) in with_latest_before(acquisitions) {
-        if earlier.number >= later.number {
-            let what = format!("{lock} was asked for after {} had it, and is had by {}", earlier.number, later.number);
+    for HappensBefore { earlier, later } in happens_before_pairs(acquisitions) {
+        if earlier.zxid >= later.zxid {
+            let what = format!("{lock} was asked for after {} had it, and is had by {}", earlier.zxid, later.zxid);
             violations.push(Violation::new("tokens", what, [earlier.op, later.op]));
         }
     }

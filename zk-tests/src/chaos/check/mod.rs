@@ -8,10 +8,10 @@ mod caches;
 mod ephemerals;
 mod leaders;
 mod locks;
-mod numbered;
 mod order;
 mod queues;
 mod reads;
+mod sequential;
 #[cfg(test)]
 mod tests;
 mod values;
@@ -64,7 +64,7 @@ pub(crate) fn check(history: &History) -> (Vec<Violation>, Checked) {
         ("sessions never read an older state than before", reads::check_sessions),
         ("reads after a sync show all acknowledged writes", reads::check_syncs),
         ("data was written, once, and is not lost", values::check),
-        ("sequential nodes are created once, in order", numbered::check),
+        ("sequential nodes are created once, in order", sequential::check),
         ("watches report each change, or that they missed some", watches::check),
         ("ephemeral nodes live as long as their sessions", ephemerals::check),
         ("locks have one holder at a time", locks::check),
@@ -77,34 +77,39 @@ pub(crate) fn check(history: &History) -> (Vec<Violation>, Checked) {
     (violations, checked.to_vec())
 }
 
-/// An acknowledged operation, with the zxid or fencing token that it has returned.
+/// An acknowledged operation, with a zxid from its result. A fencing token is an unsigned zxid.
 #[derive(Clone, Copy)]
-struct Completed<'a, N> {
+struct AckedOp<'a, Z = i64> {
     op: &'a Op,
-    end: Time,
-    number: N,
+    acked_at: Time,
+    zxid: Z,
 }
 
-/// Returns pairs `(current, earlier)`, for checking that numbers grow in real-time order. Of all
-/// operations that had ended before `current` began, `earlier` has the highest number. If none had
-/// ended, `current` gets no pair.
-fn with_latest_before<'a, N: Copy + Ord>(ops: &[Completed<'a, N>]) -> Vec<(Completed<'a, N>, Completed<'a, N>)> {
+/// Two operations, of which one was acknowledged before the other began.
+struct HappensBefore<'a, Z> {
+    earlier: AckedOp<'a, Z>,
+    later: AckedOp<'a, Z>,
+}
+
+/// Pairs each operation with the one that has the highest zxid among those acknowledged before it
+/// began, if there are any.
+fn happens_before_pairs<'a, Z: Copy + Ord>(ops: &[AckedOp<'a, Z>]) -> Vec<HappensBefore<'a, Z>> {
     let mut by_start = ops.to_vec();
-    let mut by_end = ops.to_vec();
-    by_start.sort_by_key(|completed| completed.op.start_time);
-    by_end.sort_by_key(|completed| completed.end);
-    let mut ended = by_end.into_iter().peekable();
-    let mut highest: Option<Completed<'a, N>> = None;
+    by_start.sort_by_key(|acked| acked.op.start_time);
+    let mut by_ack = ops.to_vec();
+    by_ack.sort_by_key(|acked| acked.acked_at);
+    let mut by_ack = by_ack.into_iter().peekable();
+
+    let mut highest: Option<AckedOp<'a, Z>> = None;
     let mut pairs = Vec::new();
-    for current in by_start {
-        while let Some(earlier) = ended.next_if(|earlier| earlier.end < current.op.start_time) {
-            match highest {
-                Some(known) if known.number >= earlier.number => {}
-                _ => highest = Some(earlier),
+    for later in by_start {
+        while let Some(acked) = by_ack.next_if(|acked| acked.acked_at < later.op.start_time) {
+            if highest.is_none_or(|highest| acked.zxid > highest.zxid) {
+                highest = Some(acked);
             }
         }
-        if let Some(highest) = highest {
-            pairs.push((current, highest));
+        if let Some(earlier) = highest {
+            pairs.push(HappensBefore { earlier, later });
         }
     }
     pairs

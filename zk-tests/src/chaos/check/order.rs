@@ -6,28 +6,25 @@
 
 use std::collections::BTreeMap;
 
-use super::{Completed, Violation, with_latest_before};
+use super::{AckedOp, HappensBefore, Violation, happens_before_pairs};
 use crate::chaos::history::{Call, History, Op, Returned};
 
 /// Checks that zxids agree with real time, and that no two operations have the same zxid. Returns
 /// the number of acknowledged writes.
 pub(super) fn check(history: &History, violations: &mut Vec<Violation>) -> usize {
-    // Each acknowledged write, with the time of its reply (`end`) and its zxid (`number`).
-    let writes: Vec<_> =
-        history.ops.values().filter_map(|op| Some(Completed { op, end: op.acked_at()?, number: zxid(op)? })).collect();
+    let writes: Vec<_> = history.ops.values().filter_map(acked_write).collect();
 
     let mut by_zxid: BTreeMap<i64, &Op> = BTreeMap::new();
-    for Completed { op, number: zxid, .. } in &writes {
-        if let Some(other) = by_zxid.insert(*zxid, op) {
-            violations.push(Violation::new("order", format!("two are transaction {zxid:#x}"), [other, *op]));
+    for &AckedOp { op, zxid, .. } in &writes {
+        if let Some(other) = by_zxid.insert(zxid, op) {
+            violations.push(Violation::new("order", format!("two are transaction {zxid:#x}"), [other, op]));
         }
     }
 
-    // `earlier` has the highest zxid of the writes that were acknowledged before `write` began.
-    for (write, earlier) in with_latest_before(&writes) {
-        if earlier.number >= write.number {
-            let what = format!("{:#x} began when {:#x} had been acknowledged", write.number, earlier.number);
-            violations.push(Violation::new("order", what, [earlier.op, write.op]));
+    for HappensBefore { earlier, later } in happens_before_pairs(&writes) {
+        if earlier.zxid >= later.zxid {
+            let what = format!("{:#x} began when {:#x} had been acknowledged", later.zxid, earlier.zxid);
+            violations.push(Violation::new("order", what, [earlier.op, later.op]));
         }
     }
     writes.len()
@@ -40,7 +37,7 @@ pub(super) fn check_versions(history: &History, violations: &mut Vec<Violation>)
     let mut nodes: BTreeMap<(&str, i64), Vec<Write<'_>>> = BTreeMap::new();
     for op in history.ops.values() {
         // A `revision` has the version and zxids that the write gave the node.
-        for (path, revision) in op.writes() {
+        for (path, revision) in op.revisions_written() {
             nodes.entry((path, revision.czxid)).or_default().push(Write {
                 version: revision.version,
                 zxid: revision.mzxid,
@@ -87,10 +84,11 @@ fn check_versions_follow_zxids(path: &str, writes: &mut [Write<'_>], violations:
     }
 }
 
-/// Returns the zxid of an acknowledged write.
-fn zxid(op: &Op) -> Option<i64> {
-    match (&op.call, op.returned()?) {
-        (Call::Create { .. }, Returned::Created { czxid, .. }) => Some(*czxid),
-        _ => op.writes().map(|(_, revision)| revision.mzxid).max(),
-    }
+/// Returns `None` unless `op` has created a node or set data.
+fn acked_write(op: &Op) -> Option<AckedOp<'_>> {
+    let zxid = match (&op.call, op.returned()?) {
+        (Call::Create { .. }, Returned::Created { czxid, .. }) => *czxid,
+        _ => op.revisions_written().map(|(_, revision)| revision.mzxid).max()?,
+    };
+    Some(AckedOp { op, acked_at: op.acked_at()?, zxid })
 }

@@ -1,7 +1,7 @@
-//! Checks that each queue item is consumed exactly once. *In doubt* means with an unknown outcome.
+//! Checks that each queue item is consumed exactly once.
 //!
-//! A plain queue deletes items when a client takes them. It may lose one item for each take that is
-//! in doubt or ended with its process, and delivers none twice. A work queue may deliver an item
+//! A plain queue deletes items when a client takes them. It may lose one item for each take whose
+//! outcome is unknown, and delivers none twice. A work queue may deliver an item
 //! several times, and deletes it once, when a client has acknowledged it.
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -15,14 +15,12 @@ struct QueueHistory<'a> {
     puts: BTreeMap<OpId, &'a Op>,
     /// The operations that certainly took each item.
     taken: BTreeMap<OpId, Vec<&'a Op>>,
-    /// The items that an operation may have taken.
-    taken_in_doubt: BTreeSet<OpId>,
+    maybe_taken: BTreeSet<OpId>,
     /// The operations that certainly acknowledged each item.
     acked: BTreeMap<OpId, Vec<&'a Op>>,
-    /// The items that an operation may have acknowledged.
-    acked_in_doubt: BTreeSet<OpId>,
+    maybe_acked: BTreeSet<OpId>,
     /// The number of takes that may have taken an item, without learning which.
-    takes_in_doubt: usize,
+    unknown_takes: usize,
     is_work_queue: bool,
 }
 
@@ -33,8 +31,8 @@ impl<'a> QueueHistory<'a> {
     }
 
     /// Returns the items that an operation may have removed from the queue.
-    fn consumed_in_doubt(&self) -> &BTreeSet<OpId> {
-        if self.is_work_queue { &self.acked_in_doubt } else { &self.taken_in_doubt }
+    fn maybe_consumed(&self) -> &BTreeSet<OpId> {
+        if self.is_work_queue { &self.maybe_acked } else { &self.maybe_taken }
     }
 }
 
@@ -59,17 +57,19 @@ fn group_by_queue(history: &History) -> BTreeMap<&str, QueueHistory<'_>> {
             (Call::Take { queue }, Some(Returned::Item { item, is_certain: true })) => {
                 queues.entry(queue).or_default().taken.entry(*item).or_default().push(op);
             }
-            (Call::Take { queue }, Some(Returned::Item { item, .. })) => {
-                queues.entry(queue).or_default().taken_in_doubt.insert(*item);
+            (Call::Take { queue }, Some(Returned::Item { item, is_certain: false })) => {
+                queues.entry(queue).or_default().maybe_taken.insert(*item);
             }
-            (Call::Take { queue }, None) if op.is_in_doubt() => queues.entry(queue).or_default().takes_in_doubt += 1,
+            (Call::Take { queue }, None) if op.has_unknown_outcome() => {
+                queues.entry(queue).or_default().unknown_takes += 1;
+            }
             (Call::Ack { queue, item }, returned) => {
                 let queue_ops = queues.entry(queue).or_default();
                 queue_ops.is_work_queue = true;
                 if returned.is_some() {
                     queue_ops.acked.entry(*item).or_default().push(op);
-                } else if op.is_in_doubt() {
-                    queue_ops.acked_in_doubt.insert(*item);
+                } else if op.has_unknown_outcome() {
+                    queue_ops.maybe_acked.insert(*item);
                 }
             }
             _ => {}
@@ -104,19 +104,18 @@ fn check_final_items(history: &History, queue: &str, queue_ops: &QueueHistory<'_
     let consumed = queue_ops.consumed();
     let Some(final_state) = &history.final_state else { return };
     let mut remaining = BTreeMap::<OpId, usize>::new();
-    for item in final_state.items.get(queue).into_iter().flatten() {
+    for item in final_state.queue_items.get(queue).into_iter().flatten() {
         *remaining.entry(*item).or_default() += 1;
     }
     let mut lost: Vec<&Op> = Vec::new();
     for (item, &put) in &queue_ops.puts {
-        // `acked_at` is the time of the server's reply to the put, not of a consumer's `ack`.
-        let was_stored = put.acked_at().is_some();
-        let may_be_consumed = consumed.contains_key(item) || queue_ops.consumed_in_doubt().contains(item);
+        let was_stored = put.returned().is_some();
+        let may_be_consumed = consumed.contains_key(item) || queue_ops.maybe_consumed().contains(item);
         if was_stored && !may_be_consumed && !remaining.contains_key(item) {
             lost.push(put);
         }
     }
-    let max_lost = if queue_ops.is_work_queue { 0 } else { queue_ops.takes_in_doubt };
+    let max_lost = if queue_ops.is_work_queue { 0 } else { queue_ops.unknown_takes };
     if lost.len() > max_lost {
         let what = format!("{} items of {queue} are lost, and {max_lost} takes are in doubt", lost.len());
         violations.push(Violation::new("queues", what, lost));

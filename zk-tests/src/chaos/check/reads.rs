@@ -7,13 +7,10 @@
 //! ZooKeeper answers a sync without a quorum (ZOOKEEPER-1675), so a replaced leader that has not
 //! noticed yet may answer with stale state. The check therefore skips reads during faults that
 //! replace a leader, and for some seconds after the first write of a new epoch.
-//!
-//! The `History` records each operation (`Op`) of a chaos run. A *revision* is the state of a node
-//! that an operation has read or written. `Completed::number` is a zxid here.
 
 use std::collections::BTreeMap;
 
-use super::{Completed, Violation, leaders::Leaders, with_latest_before};
+use super::{AckedOp, HappensBefore, Violation, happens_before_pairs, leaders::LeaderTerms};
 use crate::chaos::history::{Call, History, Op, Returned, Time};
 
 /// Compares each read with the transactions that its session had seen before it began.
@@ -22,22 +19,19 @@ pub(super) fn check_sessions(history: &History, violations: &mut Vec<Violation>)
     let known_changes = known_changes(history);
     let mut compared = 0;
     for ops in ops_by_session(history).into_values() {
-        // `earlier` has the highest zxid of the session's operations that ended before `op` began.
-        for (Completed { op, .. }, earlier) in with_latest_before(&ops) {
-            let zxid = earlier.number;
-            let Some((path, Some(revision))) = op.read() else { continue };
+        for HappensBefore { earlier, later } in happens_before_pairs(&ops) {
+            let Some((path, revision)) = later.op.revision_read() else { continue };
             compared += 1;
-            // The read must show the last change of this node up to `zxid`. `witness` is the
-            // operation that proves that change.
+            // The read must show the node's last change up to the zxid that the session had seen.
+            let seen_zxid = earlier.zxid;
             let Some(changes) = known_changes.get(path) else { continue };
-            let seen_count = changes.partition_point(|(change, _)| *change <= zxid);
-            let Some(&(change, witness)) = changes[..seen_count].last() else { continue };
+            let Some((&change, &witness)) = changes.range(..=seen_zxid).next_back() else { continue };
             if change > revision.mzxid {
                 let what = format!(
-                    "the session had seen {zxid:#x}, and then reads {path} as of {:#x}, which {change:#x} has changed",
+                    "the session had seen {seen_zxid:#x}, and then reads {path} as of {:#x}, which {change:#x} has changed",
                     revision.mzxid
                 );
-                violations.push(Violation::new("sessions go forward", what, [earlier.op, witness, op]));
+                violations.push(Violation::new("sessions go forward", what, [earlier.op, witness, later.op]));
             }
         }
     }
@@ -48,20 +42,20 @@ pub(super) fn check_sessions(history: &History, violations: &mut Vec<Violation>)
 /// Returns the number of compared reads.
 pub(super) fn check_syncs(history: &History, violations: &mut Vec<Violation>) -> usize {
     let newest_writes = newest_writes_by_path(history);
-    let leaders = Leaders::of(history);
+    let leader_terms = LeaderTerms::of(history);
     let mut compared = 0;
     for op in history.ops.values() {
         let Call::Get { sync: true, .. } = &op.call else { continue };
-        let Some((path, Some(revision))) = op.read() else { continue };
-        let Some(end) = op.acked_at() else { continue };
-        if leaders.is_in_doubt(op.start_time, end) {
+        let Some((path, revision)) = op.revision_read() else { continue };
+        let Some(acked_at) = op.acked_at() else { continue };
+        if leader_terms.may_have_two_leaders(op.start_time, acked_at) {
             continue;
         }
         compared += 1;
         // The read must show the newest write that was acknowledged before it began.
         let Some(writes) = newest_writes.get(path) else { continue };
-        let earlier_count = writes.partition_point(|write| write.end < op.start_time);
-        let Some(&Completed { op: witness, number: zxid, .. }) = writes[..earlier_count].last() else { continue };
+        let earlier_count = writes.partition_point(|write| write.acked_at < op.start_time);
+        let Some(&AckedOp { op: witness, zxid, .. }) = writes[..earlier_count].last() else { continue };
         if zxid > revision.mzxid {
             let what =
                 format!("{path} is read as of {:#x}, behind a sync, and {zxid:#x} was acknowledged", revision.mzxid);
@@ -72,55 +66,47 @@ pub(super) fn check_syncs(history: &History, violations: &mut Vec<Violation>) ->
 }
 
 /// Returns the acknowledged operations of each session, each with the highest zxid that it showed.
-fn ops_by_session(history: &History) -> BTreeMap<i64, Vec<Completed<'_, i64>>> {
-    let mut sessions: BTreeMap<i64, Vec<Completed<'_, i64>>> = BTreeMap::new();
+fn ops_by_session(history: &History) -> BTreeMap<i64, Vec<AckedOp<'_>>> {
+    let mut sessions: BTreeMap<i64, Vec<AckedOp<'_>>> = BTreeMap::new();
     // Session 0 marks an operation that was recorded without a session.
     for op in history.ops.values().filter(|op| op.session != 0) {
-        if let Some(end) = op.acked_at() {
-            sessions.entry(op.session).or_default().push(Completed { op, end, number: highest_zxid(op) });
+        if let Some(acked_at) = op.acked_at() {
+            sessions.entry(op.session).or_default().push(AckedOp { op, acked_at, zxid: highest_zxid(op) });
         }
     }
     sessions
 }
 
 /// Returns a timeline for each node, with one entry for each acknowledgement of a write. An entry
-/// holds the write with the highest zxid that was acknowledged by its `end`.
-fn newest_writes_by_path(history: &History) -> BTreeMap<&str, Vec<Completed<'_, i64>>> {
-    let mut by_path: BTreeMap<&str, Vec<Completed<'_, i64>>> = BTreeMap::new();
+/// holds the write with the highest zxid that was acknowledged by then.
+fn newest_writes_by_path(history: &History) -> BTreeMap<&str, Vec<AckedOp<'_>>> {
+    let mut by_path: BTreeMap<&str, Vec<AckedOp<'_>>> = BTreeMap::new();
     for op in history.ops.values() {
-        for (path, revision) in op.writes() {
-            let end = op.acked_at().unwrap_or(Time::MAX);
-            by_path.entry(path).or_default().push(Completed { op, end, number: revision.mzxid });
+        for (path, revision) in op.revisions_written() {
+            let acked_at = op.acked_at().unwrap_or(Time::MAX);
+            by_path.entry(path).or_default().push(AckedOp { op, acked_at, zxid: revision.mzxid });
         }
     }
     for writes in by_path.values_mut() {
-        writes.sort_by_key(|write| write.end);
+        writes.sort_by_key(|write| write.acked_at);
         // Keep a running maximum: writes acknowledged in the order 5, 9, 7 become 5, 9, 9.
         for index in 1..writes.len() {
             let previous = writes[index - 1];
-            if previous.number > writes[index].number {
-                writes[index] = Completed { end: writes[index].end, ..previous };
+            if previous.zxid > writes[index].zxid {
+                writes[index] = AckedOp { acked_at: writes[index].acked_at, ..previous };
             }
         }
     }
     by_path
 }
 
-/// Returns the transactions that are known to have changed each node, in order, with an operation
-/// that shows each.
-fn known_changes(history: &History) -> BTreeMap<&str, Vec<(i64, &Op)>> {
-    let mut known_changes: BTreeMap<&str, Vec<(i64, &Op)>> = BTreeMap::new();
+/// Returns the zxids that are known to have changed each node, each with an operation as witness.
+fn known_changes(history: &History) -> BTreeMap<&str, BTreeMap<i64, &Op>> {
+    let mut known_changes: BTreeMap<&str, BTreeMap<i64, &Op>> = BTreeMap::new();
     for op in history.ops.values() {
-        for (path, revision) in op.writes() {
-            known_changes.entry(path).or_default().push((revision.mzxid, op));
+        for (path, revision) in op.revisions_written().chain(op.revision_read()) {
+            known_changes.entry(path).or_default().entry(revision.mzxid).or_insert(op);
         }
-        if let Some((path, Some(revision))) = op.read() {
-            known_changes.entry(path).or_default().push((revision.mzxid, op));
-        }
-    }
-    for changes in known_changes.values_mut() {
-        changes.sort_by_key(|(zxid, op)| (*zxid, op.id));
-        changes.dedup_by_key(|(zxid, _)| *zxid);
     }
     known_changes
 }

@@ -1,8 +1,10 @@
 //! Tests each checker of chaos runs with small histories that keep or break its guarantee.
 //!
-//! Times are `(start, end)` in seconds. For example, `write(1, (2, 3), "/a", 10, 4)` is operation
+//! Times are ranges of seconds. For example, `write(1, 2..3, "/a", 10, 4)` is operation
 //! 1, which runs from second 2 to 3, and sets `/a` with zxid 10 and version 4. Each table row
 //! begins with the number of violations that the checker must find.
+
+use std::ops::Range;
 
 use super::*;
 use crate::chaos::history::*;
@@ -12,27 +14,31 @@ type Step = Box<dyn FnOnce(&mut History)>;
 
 /// An operation of a session, which has the same number as its client. It begins and ends at these
 /// seconds.
-fn op(id: OpId, session: i64, times: (u64, u64), call: Call, outcome: Outcome) -> Step {
-    let end = Some((times.1 * SECOND, outcome));
-    let op = Op { id, client_id: session.try_into().unwrap(), session, call, start_time: times.0 * SECOND, end };
+fn op(id: OpId, session: i64, seconds: Range<u64>, call: Call, outcome: Outcome) -> Step {
+    let end = Some((seconds.end * SECOND, outcome));
+    let op = Op { id, client_id: session.try_into().unwrap(), session, call, start_time: seconds.start * SECOND, end };
     Box::new(move |history| {
         history.ops.insert(id, op);
     })
 }
 
 /// A write that was acknowledged with this transaction and version.
-fn write(id: OpId, times: (u64, u64), path: &str, zxid: i64, version: i32) -> Step {
-    op(id, 1, times, set(path), Outcome::nodes([revision(zxid, version, id)]))
+fn write(id: OpId, seconds: Range<u64>, path: &str, zxid: i64, version: i32) -> Step {
+    op(id, 1, seconds, set(path), Outcome::nodes([revision(zxid, version, id)]))
 }
 
 /// A read that begins at this second, and takes one.
 fn read(id: OpId, session: i64, at: u64, path: &str, returned: NodeRevision) -> Step {
-    op(id, session, (at, at + 1), Call::Get { path: path.into(), sync: false }, Outcome::nodes([returned]))
+    op(id, session, one_second_from(at), Call::Get { path: path.into(), sync: false }, Outcome::nodes([returned]))
 }
 
 /// Times at which operations run in the order of their ids, without overlap.
-fn consecutive_times(id: OpId) -> (u64, u64) {
-    (2 * id - 1, 2 * id)
+fn consecutive_times(id: OpId) -> Range<u64> {
+    one_second_from(2 * id - 1)
+}
+
+fn one_second_from(start: u64) -> Range<u64> {
+    Range { start, end: start + 1 }
 }
 
 fn observed(observation: Observation) -> Step {
@@ -52,8 +58,8 @@ fn final_node(path: &'static str, revision: NodeRevision) -> Step {
 }
 
 /// The children of a node at the end.
-fn final_names(path: &'static str, names: &'static [&str]) -> Step {
-    edit_final_state(move |state| state.names.insert(path.into(), names.iter().map(ToString::to_string).collect()))
+fn final_children(path: &'static str, names: &'static [&str]) -> Step {
+    edit_final_state(move |state| state.children.insert(path.into(), names.iter().map(ToString::to_string).collect()))
 }
 
 const SECOND: Time = 1_000_000_000;
@@ -67,7 +73,7 @@ fn set(path: &str) -> Call {
     Call::Set(vec![Set { path: path.to_owned(), expected: None }])
 }
 
-fn create(path: &str, kind: Kind) -> Call {
+fn create(path: &str, kind: NodeKind) -> Call {
     Call::Create { path: path.to_owned(), kind }
 }
 
@@ -106,7 +112,7 @@ fn all_checkers_accept_a_good_history_and_pass_on_what_clients_report() {
         checked.len()
     };
     let written = revision(10, 1, 1);
-    assert_violations(0, all, [write(1, (1, 2), "/a", 10, 1), read(2, 2, 3, "/a", written), final_node("/a", written)]);
+    assert_violations(0, all, [write(1, 1..2, "/a", 10, 1), read(2, 2, 3, "/a", written), final_node("/a", written)]);
     assert_violations(1, all, [observed(Observation::Violation { client_id: 1, at: 1, what: "no item".into() })]);
 }
 
@@ -130,28 +136,25 @@ fn an_ephemeral_node_exists_until_it_is_deleted_or_its_session_ends() {
     let absent = |times| list(5, times, Returned::Names([].into()));
     let present = |times| list(6, times, Returned::Names(["1".into()].into()));
     let expired = || observed(Observation::SessionEnded { client_id: 1, at: 13 * SECOND, session: 1 });
-    let deleted = || op(3, 1, (4, 5), Call::Delete { path: "/e/1".into() }, done());
+    let deleted = || op(3, 1, 4..5, Call::Delete { path: "/e/1".into() }, done());
     for (violations, mut steps) in [
         // The node is missing while its session lives.
-        (1, vec![absent((3, 4)), present((3, 4))]),
+        (1, vec![absent(3..4), present(3..4)]),
         // Either result is allowed during the create, and once the session may have ended.
-        (0, vec![absent((1, 3)), present((1, 3))]),
-        (0, vec![absent((8, 12)), present((8, 12))]),
+        (0, vec![absent(1..3), present(1..3)]),
+        (0, vec![absent(8..12), present(8..12)]),
         // A list that begins after the expiry must not show the node.
-        (0, vec![expired(), present((12, 14))]),
-        (1, vec![expired(), present((14, 15))]),
+        (0, vec![expired(), present(12..14)]),
+        (1, vec![expired(), present(14..15)]),
         // Either result is allowed during the delete, but not after it.
-        (0, vec![deleted(), absent((4, 6)), present((4, 6))]),
-        (1, vec![deleted(), present((6, 7))]),
+        (0, vec![deleted(), absent(4..6), present(4..6)]),
+        (1, vec![deleted(), present(6..7)]),
         // The node is left at the end.
-        (
-            1,
-            vec![op(3, 1, (4, 5), set("/a"), unknown()), edit_final_state(|state| state.ephemerals.insert("1".into()))],
-        ),
+        (1, vec![op(3, 1, 4..5, set("/a"), unknown()), edit_final_state(|state| state.ephemerals.insert("1".into()))]),
     ] {
         // Session 1 creates a node, and lives until the tenth second.
-        steps.push(op(1, 1, (1, 2), create("/e/1", Kind::Ephemeral), created("/e/1", 10)));
-        steps.push(write(2, (10, 11), "/a", 20, 1));
+        steps.push(op(1, 1, 1..2, create("/e/1", NodeKind::Ephemeral), created("/e/1", 10)));
+        steps.push(write(2, 10..11, "/a", 20, 1));
         assert_violations(violations, ephemerals::check, steps);
     }
 }
@@ -177,14 +180,14 @@ fn nodes_outlive_an_expiry_by_a_replaced_leader_only_until_a_new_leader_has_had_
     ] {
         let names = Outcome::Done(Returned::Names(["1".into()].into()));
         let steps = [
-            op(1, 1, (1, 2), create("/e/1", Kind::Ephemeral), created("/e/1", 10)),
-            write(2, (2, 3), "/a", 20, 1),
-            write(3, (20, 21), "/a", 1 << 32, 2),
-            write(4, (25, 26), "/a", (1 << 32) + 1, 3),
-            write(5, (40, 41), "/a", 2 << 32, 4),
-            write(6, (100, 101), "/a", (2 << 32) + 1, 5),
+            op(1, 1, 1..2, create("/e/1", NodeKind::Ephemeral), created("/e/1", 10)),
+            write(2, 2..3, "/a", 20, 1),
+            write(3, 20..21, "/a", 1 << 32, 2),
+            write(4, 25..26, "/a", (1 << 32) + 1, 3),
+            write(5, 40..41, "/a", 2 << 32, 4),
+            write(6, 100..101, "/a", (2 << 32) + 1, 5),
             observed(Observation::SessionEnded { client_id: 1, at: reported * SECOND, session: 1 }),
-            op(7, 2, (listed, listed + 1), Call::List { path: "/e".into() }, names),
+            op(7, 2, one_second_from(listed), Call::List { path: "/e".into() }, names),
             Box::new(|history: &mut History| history.session_timeout = 6 * SECOND),
         ];
         println!("expiry reported at {reported} s, listed at {listed} s");
@@ -198,43 +201,47 @@ fn a_lock_has_one_holder_at_a_time() {
     let lock = || "/l".to_owned();
     let acquire =
         |id, times, token| op(id, 1, times, Call::Acquire { lock: lock() }, Outcome::Done(Returned::Token(token)));
-    // The guard with this fencing token claims to be valid until the second `until`.
-    let holds = |token, until: u64| {
+    let valid_until = |token, until: u64| {
         observed(Observation::LockHeldUntil { lock: lock(), token, client_id: 1, until: until * SECOND })
     };
     // A successful write under the lock. With `lost`, the writer had certainly lost the lock
     // before.
     let guarded_write = |id, token, version: i32, lost| {
         let outcome = Outcome::nodes([revision(i64::from(version) * 10, version, id)]);
-        op(id, 1, (id, id + 1), Call::Guarded { path: "/g".into(), token, lost }, outcome)
+        op(id, 1, one_second_from(id), Call::Guarded { path: "/g".into(), token, lost }, outcome)
     };
     let guarded = |id, token, version| guarded_write(id, token, version, false);
     let guarded_after_loss = |id, token, version| guarded_write(id, token, version, true);
-    let first = || acquire(1, (1, 2), 10);
-    let release = op(2, 1, (4, 6), Call::Release { lock: lock(), token: 10 }, done());
+    let first = || acquire(1, 1..2, 10);
+    let release = op(2, 1, 4..6, Call::Release { lock: lock(), token: 10 }, done());
     let lost = observed(Observation::LockLost { token: 10, at: 15 * SECOND });
 
     // A second holder needs a release or a loss of the first.
-    assert_violations(0, check, [first(), holds(10, 30), release, acquire(3, (1, 5), 11), final_names("/l", &[])]);
-    assert_violations(0, check, [first(), holds(10, 30), lost, acquire(3, (1, 20), 11)]);
-    assert_violations(1, check, [first(), holds(10, 30), acquire(3, (1, 20), 11)]);
+    assert_violations(
+        0,
+        check,
+        [first(), valid_until(10, 30), release, acquire(3, 1..5, 11), final_children("/l", &[])],
+    );
+    assert_violations(0, check, [first(), valid_until(10, 30), lost, acquire(3, 1..20, 11)]);
+    assert_violations(1, check, [first(), valid_until(10, 30), acquire(3, 1..20, 11)]);
     // If `acquire` returns after the successor has the lock, its guard must already be invalid.
-    let overtaken = || [acquire(1, (1, 20), 10), holds(10, 6), acquire(2, (15, 16), 11), holds(11, 30)];
+    let overtaken = || [acquire(1, 1..20, 10), valid_until(10, 6), acquire(2, 15..16, 11), valid_until(11, 30)];
     assert_violations(0, check, overtaken());
-    assert_violations(1, check, overtaken().into_iter().chain([holds(10, 21)]));
+    assert_violations(1, check, overtaken().into_iter().chain([valid_until(10, 21)]));
     // Tokens grow, and are not shared.
-    assert_violations(1, check, [first(), acquire(2, (3, 4), 9)]);
-    assert_violations(1, check, [acquire(1, (1, 4), 10), acquire(2, (2, 5), 10)]);
+    assert_violations(1, check, [first(), acquire(2, 3..4, 9)]);
+    assert_violations(1, check, [acquire(1, 1..4, 10), acquire(2, 2..5, 10)]);
     // A former holder neither writes nor leaves its node.
     assert_violations(0, check, [guarded(1, 10, 1), guarded(2, 11, 2)]);
     assert_violations(1, check, [guarded(1, 11, 1), guarded(2, 10, 2)]);
     assert_violations(1, check, [guarded_after_loss(1, 10, 1)]);
-    assert_violations(1, check, [first(), final_names("/l", &["left"])]);
+    assert_violations(1, check, [first(), final_children("/l", &["left"])]);
 }
 
 #[test]
 fn sequential_nodes_that_are_lost_duplicate_refused_or_out_of_order_are_noticed() {
-    let make = |id: u64, outcome| op(id, 1, consecutive_times(id), create("/log/", Kind::Numbered), outcome);
+    let create_sequential =
+        |id: u64, outcome| op(id, 1, consecutive_times(id), create("/log/", NodeKind::Numbered), outcome);
     // Names are `<operation id>-<sequence number>`. Creates 1 and 3 succeeded, 2 has an unknown
     // outcome, and 4 was refused. The bad rows: 3 is lost, 2 exists twice, 4 exists, 3 is
     // renumbered.
@@ -247,53 +254,62 @@ fn sequential_nodes_that_are_lost_duplicate_refused_or_out_of_order_are_noticed(
         (1, &["1-00", "3-07"]),
     ] {
         let outcomes = [created("/log/1-00", 10), unknown(), created("/log/3-02", 30), refused()];
-        let creates = (1..).zip(outcomes).map(|(id, outcome)| make(id, outcome));
-        assert_violations(violations, numbered::check, creates.chain([final_names("/log", names)]));
+        let creates = (1..).zip(outcomes).map(|(id, outcome)| create_sequential(id, outcome));
+        assert_violations(violations, sequential::check, creates.chain([final_children("/log", names)]));
     }
-    assert_violations(1, numbered::check, [make(1, created("/log/1-05", 10)), make(2, created("/log/2-04", 20))]);
+    assert_violations(
+        1,
+        sequential::check,
+        [create_sequential(1, created("/log/1-05", 10)), create_sequential(2, created("/log/2-04", 20))],
+    );
 }
 
 #[test]
 fn writes_have_the_order_of_real_time_and_of_their_versions() {
     for check in [order::check, order::check_versions] {
         // Overlapping writes may be applied in any order, but never share a zxid or a version.
-        let overlapping = [write(1, (1, 5), "/a", 20, 2), write(2, (2, 4), "/a", 10, 1), write(3, (6, 7), "/a", 30, 3)];
+        let overlapping = [write(1, 1..5, "/a", 20, 2), write(2, 2..4, "/a", 10, 1), write(3, 6..7, "/a", 30, 3)];
         assert_violations(0, check, overlapping);
-        assert_violations(1, check, [write(1, (1, 4), "/a", 20, 2), write(2, (2, 4), "/a", 20, 2)]);
+        assert_violations(1, check, [write(1, 1..4, "/a", 20, 2), write(2, 2..4, "/a", 20, 2)]);
     }
-    assert_violations(1, order::check, [write(1, (1, 2), "/a", 20, 2), write(2, (3, 4), "/b", 10, 1)]);
-    assert_violations(0, order::check, [write(1, (1, 2), "/a", 20, 2), op(2, 1, (3, 4), set("/a"), unknown())]);
+    assert_violations(1, order::check, [write(1, 1..2, "/a", 20, 2), write(2, 3..4, "/b", 10, 1)]);
+    assert_violations(0, order::check, [write(1, 1..2, "/a", 20, 2), op(2, 1, 3..4, set("/a"), unknown())]);
 
     let expecting = |version| Call::Set(vec![Set { path: "/a".into(), expected: Some(version) }]);
-    let next = op(1, 1, (1, 2), expecting(4), Outcome::nodes([revision(20, 5, 1)]));
-    let skipping = op(2, 1, (3, 4), expecting(5), Outcome::nodes([revision(30, 7, 2)]));
+    let next = op(1, 1, 1..2, expecting(4), Outcome::nodes([revision(20, 5, 1)]));
+    let skipping = op(2, 1, 3..4, expecting(5), Outcome::nodes([revision(30, 7, 2)]));
     assert_violations(1, order::check_versions, [next, skipping]);
 }
 
 #[test]
 fn an_item_of_a_queue_is_consumed_once() {
     use queues::check;
-    let put = |id, outcome| op(id, 1, (id, id + 1), Call::Put { queue: "/q".into() }, outcome);
-    let try_take = |id, outcome| op(id, 1, (id, id + 1), Call::Take { queue: "/q".into() }, outcome);
+    let put = |id, outcome| op(id, 1, one_second_from(id), Call::Put { queue: "/q".into() }, outcome);
+    let try_take = |id, outcome| op(id, 1, one_second_from(id), Call::Take { queue: "/q".into() }, outcome);
     let take = |id| try_take(id, Outcome::Done(Returned::Item { item: 1, is_certain: true }));
-    let ack = |id, outcome| op(id, 1, (id, id + 1), Call::Ack { queue: "/q".into(), item: 1 }, outcome);
+    let ack = |id, outcome| op(id, 1, one_second_from(id), Call::Ack { queue: "/q".into(), item: 1 }, outcome);
     // The items that remain at the end. An item is named by the id of its put, and `take` always
     // gets item 1.
-    let left = |items: &'static [u64]| edit_final_state(move |state| state.items.insert("/q".into(), items.into()));
+    let final_items =
+        |items: &'static [u64]| edit_final_state(move |state| state.queue_items.insert("/q".into(), items.into()));
 
-    assert_violations(0, check, [put(1, done()), put(2, done()), put(3, unknown()), take(4), left(&[2])]);
+    assert_violations(0, check, [put(1, done()), put(2, done()), put(3, unknown()), take(4), final_items(&[2])]);
     // Only a take that is in doubt may lose an item.
-    assert_violations(1, check, [put(1, done()), left(&[])]);
-    assert_violations(0, check, [put(1, done()), try_take(2, unknown()), left(&[])]);
+    assert_violations(1, check, [put(1, done()), final_items(&[])]);
+    assert_violations(0, check, [put(1, done()), try_take(2, unknown()), final_items(&[])]);
     // An item appears twice, or was never put.
     assert_violations(1, check, [put(1, done()), take(2), take(3)]);
-    assert_violations(1, check, [put(1, done()), take(2), left(&[1])]);
+    assert_violations(1, check, [put(1, done()), take(2), final_items(&[1])]);
     assert_violations(1, check, [put(1, refused()), take(2)]);
     // Work may be delivered twice, and is finished once.
-    assert_violations(0, check, [put(1, done()), take(2), take(3), ack(4, refused()), ack(5, done()), left(&[])]);
-    assert_violations(1, check, [put(1, done()), take(2), take(3), ack(5, done()), ack(6, done()), left(&[])]);
-    assert_violations(1, check, [put(1, done()), take(2), ack(4, refused()), left(&[])]);
-    assert_violations(0, check, [put(1, done()), take(2), ack(4, refused()), ack(5, unknown()), left(&[])]);
+    assert_violations(
+        0,
+        check,
+        [put(1, done()), take(2), take(3), ack(4, refused()), ack(5, done()), final_items(&[])],
+    );
+    assert_violations(1, check, [put(1, done()), take(2), take(3), ack(5, done()), ack(6, done()), final_items(&[])]);
+    assert_violations(1, check, [put(1, done()), take(2), ack(4, refused()), final_items(&[])]);
+    assert_violations(0, check, [put(1, done()), take(2), ack(4, refused()), ack(5, unknown()), final_items(&[])]);
 }
 
 #[test]
@@ -308,7 +324,7 @@ fn a_session_that_goes_back_on_the_same_node_or_another_is_noticed() {
         (0, vec![read(4, 7, 7, "/b", revision(20, 1, 2)), read(5, 7, 9, "/a", old)]),
         (1, vec![read(4, 7, 7, "/a", old), read(5, 7, 9, "/a", new), read(6, 7, 11, "/b", revision(5, 0, 0))]),
     ] {
-        steps.extend([write(1, (1, 2), "/a", 10, 1), write(2, (3, 4), "/b", 20, 1), write(3, (5, 6), "/a", 30, 2)]);
+        steps.extend([write(1, 1..2, "/a", 10, 1), write(2, 3..4, "/b", 20, 1), write(3, 5..6, "/a", 30, 2)]);
         assert_violations(violations, reads::check_sessions, steps);
     }
 }
@@ -320,34 +336,34 @@ fn a_stale_read_after_a_sync_is_noticed_unless_an_old_leader_may_answer() {
         op(id, 7, times, Call::Get { path: path.into(), sync: true }, Outcome::nodes([revision(10, 1, 1)]))
     };
     // Read 3 overlaps the newer write, so it may be stale. Read 4 may not, unless a replaced leader
-    // may have answered (`in_doubt`).
-    let one_leader = || [write(2, (1, 4), "/a", 20, 2), write(1, (2, 3), "/a", 10, 1), stale(3, (3, 5), "/a")];
-    let in_doubt: Step = Box::new(|history| history.in_doubt.push((6 * SECOND, 9 * SECOND)));
+    // may have answered.
+    let one_leader = || [write(2, 1..4, "/a", 20, 2), write(1, 2..3, "/a", 10, 1), stale(3, 3..5, "/a")];
+    let old_leader: Step = Box::new(|history| history.old_leader_periods.push((6 * SECOND, 9 * SECOND)));
     assert_violations(0, check_syncs, one_leader());
-    assert_violations(1, check_syncs, one_leader().into_iter().chain([stale(4, (5, 6), "/a")]));
-    assert_violations(0, check_syncs, one_leader().into_iter().chain([stale(4, (5, 6), "/a"), in_doubt]));
+    assert_violations(1, check_syncs, one_leader().into_iter().chain([stale(4, 5..6, "/a")]));
+    assert_violations(0, check_syncs, one_leader().into_iter().chain([stale(4, 5..6, "/a"), old_leader]));
 
     // Zxid `1 << 32` begins a new epoch, which excuses stale reads for 10 s. `/b` has no newer
     // write.
-    let two_leaders = || [write(1, (1, 2), "/a", 10, 1), write(2, (3, 4), "/a", 1 << 32, 2), stale(3, (5, 6), "/a")];
-    assert_violations(0, check_syncs, two_leaders().into_iter().chain([stale(4, (16, 17), "/b")]));
-    assert_violations(1, check_syncs, two_leaders().into_iter().chain([stale(4, (16, 17), "/a")]));
+    let two_leaders = || [write(1, 1..2, "/a", 10, 1), write(2, 3..4, "/a", 1 << 32, 2), stale(3, 5..6, "/a")];
+    assert_violations(0, check_syncs, two_leaders().into_iter().chain([stale(4, 16..17, "/b")]));
+    assert_violations(1, check_syncs, two_leaders().into_iter().chain([stale(4, 16..17, "/a")]));
 }
 
 #[test]
 fn data_is_written_once_and_is_not_lost() {
     use values::check;
-    let first = || write(1, (1, 2), "/a", 10, 1);
+    let first = || write(1, 1..2, "/a", 10, 1);
     let failed = |id: u64, outcome| op(id, 1, consecutive_times(id), set("/a"), outcome);
     let written = revision(10, 1, 1);
     let again = revision(20, 2, 1);
 
     // A write in doubt may be there, and an acknowledged one must be.
-    let steps = [first(), failed(2, unknown()), write(3, (5, 6), "/a", 30, 3), read(4, 2, 4, "/a", revision(20, 2, 2))];
+    let steps = [first(), failed(2, unknown()), write(3, 5..6, "/a", 30, 3), read(4, 2, 4, "/a", revision(20, 2, 2))];
     assert_violations(0, check, steps.into_iter().chain([final_node("/a", revision(30, 3, 3))]));
-    assert_violations(1, check, [first(), write(2, (3, 4), "/a", 20, 2), final_node("/a", written)]);
+    assert_violations(1, check, [first(), write(2, 3..4, "/a", 20, 2), final_node("/a", written)]);
     // A write was applied twice.
-    assert_violations(1, check, [write(1, (1, 2), "/a", 20, 2), final_node("/a", again)]);
+    assert_violations(1, check, [write(1, 1..2, "/a", 20, 2), final_node("/a", again)]);
     assert_violations(1, check, [failed(1, unknown()), read(2, 2, 3, "/a", written), read(3, 2, 5, "/a", again)]);
     // The data was refused, belongs to another node, or has no writer.
     assert_violations(1, check, [failed(1, refused()), read(2, 2, 3, "/a", written)]);

@@ -1,9 +1,7 @@
-//! Checks that every acknowledged write was applied, no refused one, and none twice. The data of
-//! each write is the id of its operation, so a read identifies the writer: `NodeRevision::value`
-//! is that id, or 0 for the initial data. A write is *in doubt* if its outcome is unknown.
+//! Checks that every acknowledged write was applied, no refused one, and none twice.
 //!
-//! A *revision* is one state of a node: its czxid, mzxid, version and data. The first argument of
-//! `Violation::new` names the broken rule, such as "once" or "lost".
+//! The data of each write is the id of its operation, so a read identifies the writer.
+//! `NodeRevision::value` is that id, or 0 for the initial data.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -19,57 +17,64 @@ pub(super) fn check(history: &History, violations: &mut Vec<Violation>) -> usize
     check_seen_revisions(history, violations) + check_final_versions(history, violations)
 }
 
+/// Identifies one operation's write to one node.
+#[derive(PartialEq, Eq, PartialOrd, Ord)]
+struct WriteKey<'a> {
+    path: &'a str,
+    czxid: i64,
+    writer: OpId,
+}
+
 /// Checks each revision that a read or a write has returned.
 fn check_seen_revisions(history: &History, violations: &mut Vec<Violation>) -> usize {
     let mut compared = 0;
-    // The version at which each write was first seen, and the operation that saw it. The key is
-    // path, czxid and writer. A second version means that the write was applied twice.
-    let mut versions: BTreeMap<(&str, i64, OpId), (i32, &Op)> = BTreeMap::new();
+    let mut first_seen = BTreeMap::new();
     for op in history.ops.values() {
-        let read = op.read().and_then(|(path, revision)| Some((path, revision?)));
-        for (path, revision) in read.into_iter().chain(op.writes()) {
+        for (path, revision) in op.revision_read().into_iter().chain(op.revisions_written()) {
             compared += 1;
-            check_value(history, op, path, revision, violations);
-            let (known, witness) =
-                *versions.entry((path, revision.czxid, revision.value)).or_insert((revision.version, op));
-            if known != revision.version {
-                let what =
-                    format!("{path} has the data of op {} in version {known} and {}", revision.value, revision.version);
-                violations.push(Violation::new("once", what, [witness, op]));
+            check_against_writer(history, op, path, revision, violations);
+
+            // A write that is seen at two versions was applied twice.
+            let NodeRevision { czxid, version, value: writer, .. } = revision;
+            let key = WriteKey { path, czxid, writer };
+            let (first_version, first_op) = *first_seen.entry(key).or_insert((version, op));
+            if first_version != version {
+                let what = format!("{path} has the data of op {writer} in version {first_version} and {version}");
+                violations.push(Violation::new("once", what, [first_op, op]));
             }
         }
     }
     compared
 }
 
-/// Compares the final version of each node with its acknowledged and in-doubt writes.
+/// Compares the final version of each node with the writes that may have been applied.
 fn check_final_versions(history: &History, violations: &mut Vec<Violation>) -> usize {
     let Some(final_state) = &history.final_state else { return 0 };
     let mut compared = 0;
     let mut acked_by_path: BTreeMap<&str, WritesByVersion<'_>> = BTreeMap::new();
-    let mut in_doubt_by_path: BTreeMap<&str, BTreeSet<OpId>> = BTreeMap::new();
+    let mut unknown_by_path: BTreeMap<&str, BTreeSet<OpId>> = BTreeMap::new();
     for op in history.ops.values() {
-        for (path, revision) in op.writes() {
+        for (path, revision) in op.revisions_written() {
             acked_by_path.entry(path).or_default().insert(revision.version, op);
         }
-        if op.is_in_doubt() {
+        if op.has_unknown_outcome() {
             for path in written_paths(&op.call) {
-                in_doubt_by_path.entry(path).or_default().insert(op.id);
+                unknown_by_path.entry(path).or_default().insert(op.id);
             }
         }
     }
     for (path, revision) in &final_state.nodes {
         let Some(acked) = acked_by_path.get(path.as_str()) else { continue };
-        let mut acked_writes = acked.values().flat_map(|op| op.writes());
+        let mut acked_writes = acked.values().flat_map(|op| op.revisions_written());
         let was_recreated = acked_writes.any(|(other, write)| other == path && write.czxid != revision.czxid);
         if was_recreated {
             // Its versions began anew.
             continue;
         }
         compared += 1;
-        let in_doubt = in_doubt_by_path.get(path.as_str()).map_or(0, BTreeSet::len);
+        let unknown_writes = unknown_by_path.get(path.as_str()).map_or(0, BTreeSet::len);
         check_no_write_lost(path, *revision, acked, violations);
-        check_no_extra_write(path, revision.version, acked, in_doubt, violations);
+        check_no_extra_write(path, revision.version, acked, unknown_writes, violations);
     }
     compared
 }
@@ -89,18 +94,18 @@ fn check_no_write_lost(path: &str, last: NodeRevision, acked: &WritesByVersion<'
     }
 }
 
-/// Checks that each applied write was acknowledged or is in doubt. The version counts them.
+/// Checks that each applied write was acknowledged or has an unknown outcome.
 fn check_no_extra_write(
     path: &str,
     final_version: i32,
     acked: &WritesByVersion<'_>,
-    in_doubt: usize,
+    unknown_writes: usize,
     violations: &mut Vec<Violation>,
 ) {
     let applied = usize::try_from(final_version).unwrap_or(0);
-    if applied > acked.len() + in_doubt {
+    if applied > acked.len() + unknown_writes {
         let what = format!(
-            "{path} was set {final_version} times: {} were acknowledged, and {in_doubt} are in doubt",
+            "{path} was set {final_version} times: {} were acknowledged, and {unknown_writes} are in doubt",
             acked.len()
         );
         violations.push(Violation::new("once", what, acked.last_key_value().map(|(_, op)| *op)));
@@ -108,7 +113,13 @@ fn check_no_extra_write(
 }
 
 /// Checks a revision that `op` has seen against the record of the operation that wrote its data.
-fn check_value(history: &History, op: &Op, path: &str, revision: NodeRevision, violations: &mut Vec<Violation>) {
+fn check_against_writer(
+    history: &History,
+    op: &Op,
+    path: &str,
+    revision: NodeRevision,
+    violations: &mut Vec<Violation>,
+) {
     let Some(writer) = history.ops.get(&revision.value) else {
         // Before the end of a run, reports of one process may arrive before those of another.
         if revision.value != 0 && history.final_state.is_some() {
@@ -120,9 +131,9 @@ fn check_value(history: &History, op: &Op, path: &str, revision: NodeRevision, v
         }
         return;
     };
-    let mut acked_writes = writer.writes().filter(|(other, _)| *other == path);
+    let mut acked_writes = writer.revisions_written().filter(|(other, _)| *other == path);
     let end = op.end.as_ref().map_or(op.start_time, |(end, _)| *end);
-    let what = if !written_paths(&writer.call).any(|written| written == path) {
+    let what = if !written_paths(&writer.call).contains(&path) {
         "another's reply: it was not written there"
     } else if writer.is_refused() {
         "it was reported as refused"
@@ -137,12 +148,10 @@ fn check_value(history: &History, op: &Op, path: &str, revision: NodeRevision, v
 }
 
 /// Returns the nodes to which an operation writes data.
-fn written_paths(call: &Call) -> impl Iterator<Item = &str> {
-    let (sets, one) = match call {
-        Call::Set(sets) => (sets.as_slice(), None),
-        // `Guarded` sets data in a transaction that fails unless a lock is still held.
-        Call::Guarded { path, .. } | Call::Create { path, .. } => (&[][..], Some(path.as_str())),
-        _ => (&[][..], None),
-    };
-    sets.iter().map(|set| set.path.as_str()).chain(one)
+fn written_paths(call: &Call) -> Vec<&str> {
+    match call {
+        Call::Set(sets) => sets.iter().map(|set| set.path.as_str()).collect(),
+        Call::Guarded { path, .. } | Call::Create { path, .. } => vec![path.as_str()],
+        _ => Vec::new(),
+    }
 }

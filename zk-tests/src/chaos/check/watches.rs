@@ -11,26 +11,38 @@ pub(super) fn check(history: &History, violations: &mut Vec<Violation>) -> usize
     let mut compared = 0;
     for observation in &history.observations {
         match observation {
-            // `from` and `to` are the node's versions at two reads. The watch had reported `before`
-            // changes when the second read began, and `events` when it ended.
-            Observation::PersistentWatch { path, from, to, before, events, .. } => {
+            Observation::PersistentWatch {
+                path,
+                from: old_version,
+                to: new_version,
+                before: events_before_read,
+                events: events_after_read,
+                ..
+            } => {
                 compared += 1;
-                let changes = to.wrapping_sub(*from);
-                if *events < changes {
-                    let what = format!("{path} has changed {changes} times, and the watch has reported {events}");
+                let changes = new_version.wrapping_sub(*old_version);
+                if *events_after_read < changes {
+                    let what =
+                        format!("{path} has changed {changes} times, and the watch has reported {events_after_read}");
                     violations.push(Violation::of_observation("watches", what, observation));
                 }
-                if *before > changes {
-                    let what =
-                        format!("{path} has changed {changes} times, and the watch had reported {before} before");
+                if *events_before_read > changes {
+                    let what = format!(
+                        "{path} has changed {changes} times, and the watch had reported {events_before_read} before"
+                    );
                     violations.push(Violation::of_observation("watches", what, observation));
                 }
             }
-            // `when_set` and `when_read` are the node's zxids when the watch was set, and at a
-            // later read.
-            Observation::OneShotWatch { path, left: when_set, read: when_read, fired, what: watch_kind, .. } => {
+            Observation::OneShotWatch {
+                path,
+                left: zxids_when_set,
+                read: zxids_when_read,
+                fired,
+                what: watch_kind,
+                ..
+            } => {
                 compared += 1;
-                if !fired && when_set != when_read {
+                if !fired && zxids_when_set != zxids_when_read {
                     let what =
                         format!("{path} has changed since a watch was left on its {watch_kind}, which is silent");
                     violations.push(Violation::of_observation("watches", what, observation));

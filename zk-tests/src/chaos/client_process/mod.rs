@@ -6,7 +6,9 @@
 //! socket before it sends the request, so no operation is missing when the process dies.
 
 mod adapter;
+mod phase;
 mod recorded_client;
+mod recorder;
 mod tasks;
 
 use std::io::{self, BufRead, BufReader};
@@ -23,7 +25,9 @@ pub(crate) use adapter::Adapter;
 
 use crate::chaos::history::Record;
 use adapter::AdapterRuntime;
-use recorded_client::{Phase, Phases, RecordedClient, Recorder};
+use phase::{Phase, SharedPhase};
+use recorded_client::RecordedClient;
+use recorder::Recorder;
 
 /// The environment variable with the configuration of a client process. A process that finds it
 /// runs the clients.
@@ -74,15 +78,13 @@ fn run(config: &ProcessConfig) -> io::Result<()> {
     }
     let stream = TcpStream::connect(config.address)?;
     let recorder = Arc::new(Recorder::new(stream.try_clone()?, config)?);
-    // The current phase, which `read_commands` advances and the tasks read.
-    let phases = Arc::new(Phases::default());
-    read_commands(stream, phases.clone());
+    let phase = Arc::new(SharedPhase::default());
+    read_commands(stream, phase.clone());
 
     let runtime = AdapterRuntime::new(config.adapter)?;
     let mut rng = Rng::new(config.seed);
-    // Each task holds a clone, so the reference counts show how many tasks still run.
-    let workers = Arc::new(());
-    let cache_tasks = Arc::new(());
+    let workers = TaskGroup::default();
+    let cache_tasks = TaskGroup::default();
     let mut clients = Vec::new();
     for number in 0..config.clients {
         let builder = Builder::new(&config.servers).map_err(io::Error::other)?;
@@ -90,47 +92,58 @@ fn run(config: &ProcessConfig) -> io::Result<()> {
         let client = runtime.client(builder);
         clients.push(client.clone());
         // The wrapper reports the start and the result of each operation to the main process.
-        let client = Arc::new(RecordedClient::new(client, number, config, recorder.clone(), phases.clone()));
-        for task in tasks::all(&client, &mut rng) {
-            runtime.spawn(counted(workers.clone(), task));
+        let client = Arc::new(RecordedClient::new(client, number, config, recorder.clone(), phase.clone()));
+        for task in tasks::workers(&client, &mut rng) {
+            workers.spawn(&runtime, task);
         }
         for task in tasks::caches(&client) {
-            runtime.spawn(counted(cache_tasks.clone(), task));
+            cache_tasks.spawn(&runtime, task);
         }
-        runtime.spawn(tasks::states(client));
+        runtime.spawn(tasks::record_states(client));
     }
 
     // The workers end after `FINISH`.
-    wait_for_tasks(&workers);
+    workers.join();
     recorder.send(&Record::PhaseDone);
-    phases.wait(Phase::Compare);
+    phase.wait_for(Phase::Compare);
 
     // The cache tasks end after `COMPARE`.
-    wait_for_tasks(&cache_tasks);
+    cache_tasks.join();
     recorder.send(&Record::PhaseDone);
-    phases.wait(Phase::Exit);
+    phase.wait_for(Phase::Exit);
 
     runtime.close(clients);
     Ok(())
 }
 
-/// Runs a task, and holds a reference until it ends.
-async fn counted(_reference: Arc<()>, task: tasks::Task) {
-    task.await;
+/// Tasks that can be joined on any runtime.
+#[derive(Default)]
+struct TaskGroup {
+    /// Each running task holds a clone.
+    running: Arc<()>,
 }
 
-/// Waits until all `counted` tasks with a clone of `reference` have ended.
-fn wait_for_tasks(reference: &Arc<()>) {
-    while Arc::strong_count(reference) > 1 {
-        thread::sleep(Duration::from_millis(20));
+impl TaskGroup {
+    fn spawn(&self, runtime: &AdapterRuntime, task: tasks::Task) {
+        let running = self.running.clone();
+        runtime.spawn(async move {
+            task.await;
+            drop(running);
+        });
+    }
+
+    fn join(&self) {
+        while Arc::strong_count(&self.running) > 1 {
+            thread::sleep(Duration::from_millis(20));
+        }
     }
 }
 
 /// Reads commands in the background.
-fn read_commands(stream: TcpStream, phases: Arc<Phases>) {
+fn read_commands(stream: TcpStream, phase: Arc<SharedPhase>) {
     thread::spawn(move || {
         for line in BufReader::new(stream).lines().map_while(Result::ok) {
-            phases.set(match line.as_str() {
+            phase.set(match line.as_str() {
                 FINISH => Phase::Finish,
                 COMPARE => Phase::Compare,
                 _ => Phase::Exit,

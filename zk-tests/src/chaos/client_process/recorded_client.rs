@@ -1,14 +1,9 @@
 //! Wraps a client in a child process of a chaos run. [`RecordedClient`] reports the start and the
 //! outcome of each operation through a [`Recorder`] to the main process, which checks the history.
-//! [`Phases`] holds the main process's latest command.
-//!
-//! A *register* is a node that clients read and overwrite.
 
 use std::future::Future;
-use std::io::{self, Write};
-use std::net::TcpStream;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Arc, Condvar, Mutex, PoisonError};
 use std::time::Duration;
 
 use zk_proto::{
@@ -20,8 +15,11 @@ use zk_proto::{
 };
 
 use super::ProcessConfig;
+use super::phase::{Phase, SharedPhase};
+use super::recorder::Recorder;
 use crate::chaos::history::{
-    Call, Kind, NodeRevision, Observation, Op, OpId, Outcome, Record, Returned, Set, Time, client_id, now, writer_of,
+    Call, NodeKind, NodeRevision, Observation, Op, OpId, Outcome, Record, Returned, Set, Time, client_id, now,
+    writer_of,
 };
 
 /// The timeout of plain requests.
@@ -30,86 +28,16 @@ pub(super) const REQUEST_TIMEOUT: Duration = Duration::from_secs(20);
 /// Exceeds every measured clock offset.
 const UNMEASURED: u64 = u64::MAX;
 
-/// The phases of a client process.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
-pub(super) enum Phase {
-    #[default]
-    Run,
-    /// Finish the operations that have begun, and begin none.
-    Finish,
-    /// Report the contents of caches, because nothing changes any more.
-    Compare,
-    Exit,
-}
-
-/// The current phase, and the tasks that wait for the next one.
-#[derive(Default)]
-pub(super) struct Phases {
-    current: Mutex<Phase>,
-    changed: Condvar,
-}
-
-impl Phases {
-    pub(super) fn now(&self) -> Phase {
-        *self.current.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
-    pub(super) fn set(&self, phase: Phase) {
-        *self.current.lock().unwrap_or_else(PoisonError::into_inner) = phase;
-        self.changed.notify_all();
-    }
-
-    pub(super) fn wait(&self, phase: Phase) {
-        let current = self.current.lock().unwrap_or_else(PoisonError::into_inner);
-        drop(self.changed.wait_while(current, |current| *current < phase));
-    }
-}
-
-/// Writes records to the socket of the main process.
-pub(super) struct Recorder {
-    stream: Mutex<TcpStream>,
-    next_op_id: AtomicU64,
-}
-
-impl Recorder {
-    pub(super) fn new(stream: TcpStream, config: &ProcessConfig) -> io::Result<Self> {
-        stream.set_nodelay(true)?;
-        // An id consists of the process (16 bits, from 1), its restart count (16 bits) and a
-        // counter (32 bits, from 1), so ids are unique in the whole run.
-        let process_bits = (u64::from(config.process) + 1) << 48;
-        let restart_bits = u64::from(config.incarnation) << 32;
-        let first_op_id = process_bits | restart_bits | 1;
-        let recorder = Self { stream: Mutex::new(stream), next_op_id: AtomicU64::new(first_op_id) };
-        // The first line tells the main process which child this is.
-        recorder.write(format!("{}\n", config.process).as_bytes());
-        Ok(recorder)
-    }
-
-    /// When this returns, the record is sent, even if this process is killed next.
-    pub(super) fn send(&self, record: &Record) {
-        let mut line = serde_json::to_vec(record).expect("a record is text and numbers");
-        line.push(b'\n');
-        self.write(&line);
-    }
-
-    fn write(&self, line: &[u8]) {
-        if self.stream.lock().unwrap_or_else(PoisonError::into_inner).write_all(line).is_err() {
-            // The main process has ended.
-            std::process::exit(0);
-        }
-    }
-}
-
 /// A client that records its operations.
 pub(super) struct RecordedClient {
     pub(super) zk: Client,
     pub(super) client_id: u32,
-    /// The register that only this client writes.
+    /// The node that only this client writes.
     pub(super) own_register: String,
-    /// The average pause between operations on registers.
+    /// The average pause between operations on the nodes that all clients overwrite.
     pub(super) mean_pause: Duration,
     recorder: Arc<Recorder>,
-    phases: Arc<Phases>,
+    phase: Arc<SharedPhase>,
     /// An upper bound on how far the driver's clock is behind the history's, in nanoseconds: the
     /// smallest difference measured so far, or `UNMEASURED` before the first measurement.
     clock_offset: AtomicU64,
@@ -121,7 +49,7 @@ impl RecordedClient {
         number: u32,
         config: &ProcessConfig,
         recorder: Arc<Recorder>,
-        phases: Arc<Phases>,
+        phase: Arc<SharedPhase>,
     ) -> Self {
         let tasks = super::tasks::REGISTER_TASKS * config.clients;
         Self {
@@ -130,23 +58,23 @@ impl RecordedClient {
             own_register: format!("/chaos/own/{}-{number}", config.process),
             mean_pause: Duration::from_secs_f64(f64::from(tasks) / f64::from(config.rate.max(1))),
             recorder,
-            phases,
+            phase,
             clock_offset: AtomicU64::new(UNMEASURED),
         }
     }
 
-    pub(super) fn is_working(&self) -> bool {
-        self.phases.now() == Phase::Run
+    pub(super) fn is_workload_running(&self) -> bool {
+        self.phase.get() == Phase::Run
     }
 
     pub(super) fn phase(&self) -> Phase {
-        self.phases.now()
+        self.phase.get()
     }
 
     /// Sleeps, but no longer than [`Phase::Run`] lasts.
     pub(super) async fn pause(&self, pause: Duration) {
         let mut left = pause;
-        while self.is_working() && !left.is_zero() {
+        while self.is_workload_running() && !left.is_zero() {
             let step = left.min(Duration::from_millis(200));
             left -= step;
             if self.zk.sleep(step).await.is_err() {
@@ -156,8 +84,8 @@ impl RecordedClient {
     }
 
     /// Waits for a session, until [`Phase::Run`] ends.
-    pub(super) async fn session(&self) -> Option<SessionId> {
-        while self.is_working() {
+    pub(super) async fn session_while_running(&self) -> Option<SessionId> {
+        while self.is_workload_running() {
             match self.zk.timeout(Duration::from_millis(500), self.zk.connected()).await {
                 Ok(Ok(())) => return self.zk.session(),
                 Ok(Err(_)) => return None,
@@ -168,16 +96,20 @@ impl RecordedClient {
         None
     }
 
+    pub(super) fn next_op_id(&self) -> OpId {
+        self.recorder.next_op_id()
+    }
+
     /// Returns the id of a new operation, and that id as text. A write stores the text as its data,
     /// so a reader can tell which operation wrote a node (`writer_of`).
-    pub(super) fn next_op(&self) -> (OpId, String) {
-        let id = self.recorder.next_op_id.fetch_add(1, Ordering::Relaxed);
+    pub(super) fn next_op_id_and_data(&self) -> (OpId, String) {
+        let id = self.next_op_id();
         (id, id.to_string())
     }
 
     /// Runs `work`, and records its start and its end. For the history, `call` describes the
     /// operation, and `to_outcome` a successful result.
-    pub(super) async fn record<T>(
+    pub(super) async fn run_recorded<T>(
         &self,
         id: OpId,
         session: Option<SessionId>,
@@ -217,41 +149,41 @@ impl RecordedClient {
     pub(super) async fn create(
         &self,
         session: SessionId,
-        kind: Kind,
+        kind: NodeKind,
         path: impl FnOnce(OpId) -> String,
     ) -> Result<String, Error> {
-        let (id, data) = self.next_op();
+        let (id, data) = self.next_op_id_and_data();
         let path = path(id);
         let mode = match kind {
-            Kind::Plain => CreateMode::Persistent,
-            Kind::Ephemeral => CreateMode::Ephemeral,
-            Kind::Numbered => CreateMode::PersistentSequential,
+            NodeKind::Plain => CreateMode::Persistent,
+            NodeKind::Ephemeral => CreateMode::Ephemeral,
+            NodeKind::Numbered => CreateMode::PersistentSequential,
         };
         let create = self.zk.create(&path, data.as_bytes()).mode(mode).in_session(session).timeout(REQUEST_TIMEOUT);
         let call = Call::Create { path: path.clone(), kind };
         let to_outcome = |(path, stat): &(String, Stat)| {
             Outcome::Done(Returned::Created { path: path.clone(), czxid: stat.czxid.0 })
         };
-        Ok(self.record(id, Some(session), call, create.into_future(), to_outcome).await?.0)
+        Ok(self.run_recorded(id, Some(session), call, create.into_future(), to_outcome).await?.0)
     }
 
     pub(super) async fn delete(&self, session: SessionId, path: &str) {
-        let (id, _) = self.next_op();
+        let id = self.next_op_id();
         let delete = self.zk.delete(path).in_session(session).timeout(REQUEST_TIMEOUT).into_future();
         let call = Call::Delete { path: path.to_owned() };
-        _ = self.record(id, Some(session), call, delete, |()| Outcome::Done(Returned::Nothing)).await;
+        _ = self.run_recorded(id, Some(session), call, delete, |()| Outcome::Done(Returned::Nothing)).await;
     }
 
-    /// Sets a register. The operation's id is the data.
+    /// Overwrites a node. The operation's id is the data.
     pub(super) async fn set(&self, session: SessionId, path: &str, expected: Option<i32>) -> Result<Stat, Error> {
-        let (id, data) = self.next_op();
+        let (id, data) = self.next_op_id_and_data();
         let set = Set { path: path.to_owned(), expected };
         let call = self.zk.set_data(path, data.as_bytes()).in_session(session).timeout(REQUEST_TIMEOUT);
         let call = match expected {
             Some(version) => call.version(version),
             None => call,
         };
-        self.record(id, Some(session), Call::Set(vec![set]), call.into_future(), |stat| {
+        self.run_recorded(id, Some(session), Call::Set(vec![set]), call.into_future(), |stat| {
             Outcome::nodes([NodeRevision::new(stat, id)])
         })
         .await
@@ -267,7 +199,7 @@ impl RecordedClient {
 
     /// Reads a node, after a sync if `sync` is set.
     async fn read(&self, session: SessionId, path: &str, sync: bool) -> Result<NodeRevision, Error> {
-        let (id, _) = self.next_op();
+        let id = self.next_op_id();
         let work = async {
             if sync {
                 self.zk.sync(path).in_session(session).timeout(REQUEST_TIMEOUT).await?;
@@ -276,12 +208,12 @@ impl RecordedClient {
             Ok(NodeRevision::new(&stat, writer_of(&data)))
         };
         let call = Call::Get { path: path.to_owned(), sync };
-        self.record(id, Some(session), call, work, |revision| Outcome::nodes([*revision])).await
+        self.run_recorded(id, Some(session), call, work, |revision| Outcome::nodes([*revision])).await
     }
 
     /// Reads a node, and drops the request after some time, so that no caller gets the reply.
     pub(super) async fn get_or_cancel(&self, session: SessionId, path: &str, limit: Duration) {
-        let (id, _) = self.next_op();
+        let id = self.next_op_id();
         let call = Call::Get { path: path.to_owned(), sync: false };
         let read = self.zk.get_data(path).in_session(session).into_future();
         let work = async {
@@ -294,7 +226,7 @@ impl RecordedClient {
             Some(revision) => Outcome::nodes([*revision]),
             None => Outcome::Refused("given up".to_owned()),
         };
-        _ = self.record(id, Some(session), call, work, to_outcome).await;
+        _ = self.run_recorded(id, Some(session), call, work, to_outcome).await;
     }
 
     pub(super) fn record_observation(&self, observation: Observation) {

@@ -1,8 +1,7 @@
 //! A task that contends for locks, and writes to the node that each lock guards.
 //!
 //! A `RecordedClient` wraps the real client (`zk`), and records operations in the history that is
-//! checked after the run. Its `session()` waits for a session, and returns `None` when the task
-//! must stop.
+//! checked after the run.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -23,17 +22,17 @@ const MAX_CHECKS: usize = 40;
 
 /// Acquires locks, writes to the guarded nodes, and releases or drops the locks.
 pub(super) async fn acquire_and_release(client: Arc<RecordedClient>, mut rng: Rng) {
-    while client.session().await.is_some() {
+    while client.session_while_running().await.is_some() {
         let (path, guarded) = rng.choose(&LOCKS);
         let Ok(lock) = Lock::new(&client.zk, path) else { return };
-        let (id, _) = client.next_op();
+        let id = client.next_op_id();
         let to_outcome = |guard: &Option<LockGuard>| match guard {
             Some(guard) => Outcome::Done(Returned::Token(guard.fencing_token().0)),
             None => Outcome::Refused("not had in time".to_owned()),
         };
         let limit = rng.millis(1_000, 10_000);
         let call = Call::Acquire { lock: path.to_owned() };
-        let acquired = client.record(id, None, call, lock.acquire_timeout(limit), to_outcome).await;
+        let acquired = client.run_recorded(id, None, call, lock.acquire_timeout(limit), to_outcome).await;
         match acquired {
             Ok(Some(guard)) => hold(&client, path, guarded, guard, &mut rng).await,
             Ok(None) => {}
@@ -52,7 +51,7 @@ pub(super) async fn acquire_and_release(client: Arc<RecordedClient>, mut rng: Rn
 ///
 /// Nodes are deleted in the background, so the check polls. It reports nothing if a request fails.
 async fn check_leftover_nodes(client: &RecordedClient) {
-    let Some(session) = client.session().await else { return };
+    let Some(session) = client.session_while_running().await else { return };
     let mut left = Vec::new();
     for _ in 0..MAX_CHECKS {
         match client.zk.get_ephemerals("/chaos/locks").in_session(session).timeout(REQUEST_TIMEOUT).await {
@@ -75,7 +74,7 @@ async fn hold(client: &RecordedClient, path: &'static str, guarded: &'static str
         // Imitate a holder that ignores the loss of its lock, and writes as soon as it can. A guard
         // also reports a loss when its session only may have expired. The lock's node can then
         // still exist, and the write is allowed to succeed.
-        if let Some(session) = client.session().await {
+        if let Some(session) = client.session_while_running().await {
             let is_certainly_lost = session != guard.session() || matches!(loss, Loss::SessionOver | Loss::Removed);
             write(client, guarded, &guard, is_certainly_lost).await;
         }
@@ -111,7 +110,7 @@ async fn write_while_held(
             loss = Some(lost);
             break;
         }
-        if !client.is_working() {
+        if !client.is_workload_running() {
             break;
         }
     }
@@ -123,7 +122,7 @@ async fn write_while_held(
 
 async fn release_or_drop(client: &RecordedClient, path: &str, guard: LockGuard, rng: &mut Rng) {
     let token = guard.fencing_token().0;
-    let (id, _) = client.next_op();
+    let id = client.next_op_id();
     let call = Call::Release { lock: path.to_owned(), token };
     let release = async {
         if rng.once_in(4) {
@@ -132,18 +131,18 @@ async fn release_or_drop(client: &RecordedClient, path: &str, guard: LockGuard, 
         }
         client.zk.timeout(Duration::from_secs(60), guard.release()).await?
     };
-    _ = client.record(id, None, call, release, |()| Outcome::Done(Returned::Nothing)).await;
+    _ = client.run_recorded(id, None, call, release, |()| Outcome::Done(Returned::Nothing)).await;
 }
 
 /// Writes to the guarded node in the lock's transaction. If `lost` is set, the lock is certainly
 /// lost, and the checker requires the write to fail.
 async fn write(client: &RecordedClient, guarded: &str, guard: &LockGuard, lost: bool) {
-    let (id, data) = client.next_op();
+    let (id, data) = client.next_op_id_and_data();
     let call = Call::Guarded { path: guarded.to_owned(), token: guard.fencing_token().0, lost };
     let transaction = guard.transaction().set_data(guarded, data.as_bytes(), None).timeout(REQUEST_TIMEOUT);
     let to_outcome = |results: &Vec<OpResult>| match results.last() {
         Some(OpResult::DataSet(stat)) => Outcome::nodes([NodeRevision::new(stat, id)]),
         other => Outcome::Unknown(format!("{other:?}")),
     };
-    _ = client.record(id, Some(guard.session()), call, transaction.into_future(), to_outcome).await;
+    _ = client.run_recorded(id, Some(guard.session()), call, transaction.into_future(), to_outcome).await;
 }

@@ -14,7 +14,8 @@ use std::sync::Arc;
 use zk_proto::session::State;
 use zk_testing::sim::Rng;
 
-use super::recorded_client::{Phase, REQUEST_TIMEOUT, RecordedClient};
+use super::phase::Phase;
+use super::recorded_client::{REQUEST_TIMEOUT, RecordedClient};
 use crate::chaos::history::{Observation, now};
 
 pub(super) use caches::caches;
@@ -25,7 +26,7 @@ pub(super) const REGISTER_TASKS: u32 = 3;
 pub(super) type Task = Pin<Box<dyn Future<Output = ()> + Send>>;
 
 /// Returns all work of a client, except that of caches.
-pub(super) fn all(client: &Arc<RecordedClient>, rng: &mut Rng) -> Vec<Task> {
+pub(super) fn workers(client: &Arc<RecordedClient>, rng: &mut Rng) -> Vec<Task> {
     let mut tasks: Vec<Task> = Vec::new();
     let mut task_rng = || Rng::new(rng.number());
     for _ in 0..REGISTER_TASKS {
@@ -40,12 +41,12 @@ pub(super) fn all(client: &Arc<RecordedClient>, rng: &mut Rng) -> Vec<Task> {
     tasks.push(Box::pin(locks::acquire_and_release(client.clone(), task_rng())));
     tasks.push(Box::pin(queues::put(client.clone(), task_rng())));
     tasks.push(Box::pin(queues::take(client.clone(), task_rng())));
-    tasks.push(Box::pin(queues::work(client.clone(), task_rng())));
+    tasks.push(Box::pin(queues::take_work(client.clone(), task_rng())));
     tasks
 }
 
 /// Records the states of a client until it ends.
-pub(super) async fn states(client: Arc<RecordedClient>) {
+pub(super) async fn record_states(client: Arc<RecordedClient>) {
     let mut states = client.zk.states();
     let mut last_session = None;
     while let Some(state) = states.next().await {

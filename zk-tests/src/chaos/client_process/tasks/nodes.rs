@@ -1,8 +1,7 @@
 //! Tasks that create ephemeral nodes, sequential nodes, and a changing tree for the caches.
 //!
 //! A `RecordedClient` wraps the real client (`zk`), and records operations in the history that is
-//! checked after the run. Its `session()` waits for a session, and returns `None` when the task
-//! must stop.
+//! checked after the run.
 
 use std::collections::{BTreeSet, VecDeque};
 use std::sync::Arc;
@@ -11,7 +10,7 @@ use zk_proto::SessionId;
 use zk_testing::sim::Rng;
 
 use super::{REQUEST_TIMEOUT, RecordedClient};
-use crate::chaos::history::{Call, Kind, Outcome, Returned};
+use crate::chaos::history::{Call, NodeKind, Outcome, Returned};
 use crate::chaos::{EPHEMERALS, SEQUENTIALS};
 
 /// The number of ephemeral nodes that a client keeps.
@@ -20,9 +19,9 @@ const MAX_NODES: usize = 4;
 /// Creates ephemeral nodes, and deletes the oldest when the session has more than `MAX_NODES`.
 pub(super) async fn create_ephemerals(client: Arc<RecordedClient>, mut rng: Rng) {
     let mut own: VecDeque<(SessionId, String)> = VecDeque::new();
-    while let Some(session) = client.session().await {
+    while let Some(session) = client.session_while_running().await {
         own.retain(|(owner, _)| *owner == session);
-        if let Ok(path) = client.create(session, Kind::Ephemeral, |id| format!("{EPHEMERALS}/{id}")).await {
+        if let Ok(path) = client.create(session, NodeKind::Ephemeral, |id| format!("{EPHEMERALS}/{id}")).await {
             own.push_back((session, path));
         }
         if own.len() > MAX_NODES {
@@ -36,8 +35,8 @@ pub(super) async fn create_ephemerals(client: Arc<RecordedClient>, mut rng: Rng)
 /// Lists the ephemeral nodes of all clients. A write before each listing makes the server catch up
 /// with the leader, so the listing includes every change that was acknowledged earlier.
 pub(super) async fn list_ephemerals(client: Arc<RecordedClient>, mut rng: Rng) {
-    while let Some(session) = client.session().await {
-        let (id, _) = client.next_op();
+    while let Some(session) = client.session_while_running().await {
+        let id = client.next_op_id();
         let call = Call::List { path: EPHEMERALS.to_owned() };
         let work = async {
             // This write goes to a node that no other client writes.
@@ -46,25 +45,25 @@ pub(super) async fn list_ephemerals(client: Arc<RecordedClient>, mut rng: Rng) {
             Ok(names.iter().map(|name| name.to_string()).collect())
         };
         let to_outcome = |names: &BTreeSet<String>| Outcome::Done(Returned::Names(names.clone()));
-        _ = client.record(id, Some(session), call, work, to_outcome).await;
+        _ = client.run_recorded(id, Some(session), call, work, to_outcome).await;
         client.pause(rng.millis(1_000, 4_000)).await;
     }
 }
 
 /// Creates sequential nodes, which are never deleted.
 pub(super) async fn create_sequential(client: Arc<RecordedClient>, mut rng: Rng) {
-    while let Some(session) = client.session().await {
-        _ = client.create(session, Kind::Numbered, |id| format!("{SEQUENTIALS}/{id}-")).await;
+    while let Some(session) = client.session_while_running().await {
+        _ = client.create(session, NodeKind::Numbered, |id| format!("{SEQUENTIALS}/{id}-")).await;
         client.pause(rng.millis(100, 900)).await;
     }
 }
 
 /// Creates, sets and deletes nodes of the tree, with a few names, so that names recur.
 pub(super) async fn change_tree(client: Arc<RecordedClient>, mut rng: Rng) {
-    while let Some(session) = client.session().await {
+    while let Some(session) = client.session_while_running().await {
         let path = random_tree_node(&mut rng);
         match rng.below(5) {
-            0 | 1 => drop(client.create(session, Kind::Plain, |_| path).await),
+            0 | 1 => drop(client.create(session, NodeKind::Plain, |_| path).await),
             2 | 3 => drop(client.set(session, &path, None).await),
             _ => client.delete(session, &path).await,
         }

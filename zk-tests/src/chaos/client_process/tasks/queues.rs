@@ -1,7 +1,6 @@
 //! Producers and consumers of a [`Queue`] and a [`WorkQueue`].
 //!
-//! `client.record` awaits a call, and reports its start and its `Outcome` for the final checks. An
-//! item's data is the id of the operation that put it, which `writer_of` parses.
+//! An item's data is the id of the operation that put it, which `writer_of` parses.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -14,7 +13,7 @@ use zk_testing::sim::Rng;
 
 use super::{Phase, RecordedClient};
 use crate::chaos::history::{Call, Outcome, Returned, writer_of};
-use crate::chaos::{FIFO, WORK};
+use crate::chaos::{QUEUE, WORK_QUEUE};
 
 /// Clients put no more items into a queue with about this many.
 const MAX_ITEMS: usize = 1_000;
@@ -27,22 +26,22 @@ const CANDIDATES: usize = 4;
 
 /// Puts items into both queues.
 pub(super) async fn put(client: Arc<RecordedClient>, mut rng: Rng) {
-    let (Ok(fifo), Ok(work)) = (Queue::new(&client.zk, FIFO), WorkQueue::new(&client.zk, WORK)) else { return };
+    let (Ok(fifo), Ok(work)) = (Queue::new(&client.zk, QUEUE), WorkQueue::new(&client.zk, WORK_QUEUE)) else { return };
     let fifo = maybe_with_receipts(&client, fifo).limit(MAX_ITEMS, WhenFull::Refuse);
     let work = work.limit(MAX_ITEMS, WhenFull::Refuse);
-    while client.session().await.is_some() {
-        let (id, data) = client.next_op();
+    while client.session_while_running().await.is_some() {
+        let (id, data) = client.next_op_id_and_data();
         let to_outcome = |put: &Put| match put {
             Put::Done => Outcome::Done(Returned::Nothing),
             Put::Full => Outcome::Refused("full".to_owned()),
             _ => Outcome::Unknown("the link broke".to_owned()),
         };
         if rng.once_in(2) {
-            let call = Call::Put { queue: FIFO.to_owned() };
-            _ = client.record(id, None, call, fifo.put(data.as_bytes()), to_outcome).await;
+            let call = Call::Put { queue: QUEUE.to_owned() };
+            _ = client.run_recorded(id, None, call, fifo.put(data.as_bytes()), to_outcome).await;
         } else {
-            let call = Call::Put { queue: WORK.to_owned() };
-            _ = client.record(id, None, call, work.put(data.as_bytes()), to_outcome).await;
+            let call = Call::Put { queue: WORK_QUEUE.to_owned() };
+            _ = client.run_recorded(id, None, call, work.put(data.as_bytes()), to_outcome).await;
         }
         client.pause(rng.millis(100, 900)).await;
     }
@@ -50,10 +49,10 @@ pub(super) async fn put(client: Arc<RecordedClient>, mut rng: Rng) {
 
 /// Takes items from the plain queue.
 pub(super) async fn take(client: Arc<RecordedClient>, mut rng: Rng) {
-    let Ok(queue) = Queue::new(&client.zk, FIFO) else { return };
+    let Ok(queue) = Queue::new(&client.zk, QUEUE) else { return };
     let queue = maybe_with_receipts(&client, queue).among(CANDIDATES);
     loop {
-        let (id, _) = client.next_op();
+        let id = client.next_op_id();
         let to_outcome = |taken: &Option<Taken>| match taken {
             Some(taken) => {
                 let item = writer_of(&taken.clone().into_item().data());
@@ -62,8 +61,8 @@ pub(super) async fn take(client: Arc<RecordedClient>, mut rng: Rng) {
             }
             None => Outcome::Refused("nothing there".to_owned()),
         };
-        let call = Call::Take { queue: FIFO.to_owned() };
-        let taken = client.record(id, None, call, queue.take_timeout(ITEM_TIMEOUT), to_outcome).await;
+        let call = Call::Take { queue: QUEUE.to_owned() };
+        let taken = client.run_recorded(id, None, call, queue.take_timeout(ITEM_TIMEOUT), to_outcome).await;
         if should_stop(&client, taken.map(|taken| taken.is_some())) {
             return;
         }
@@ -72,30 +71,22 @@ pub(super) async fn take(client: Arc<RecordedClient>, mut rng: Rng) {
 }
 
 /// Takes items from the work queue. Acknowledges most of them, and gives the others back.
-pub(super) async fn work(client: Arc<RecordedClient>, mut rng: Rng) {
-    let Ok(queue) = WorkQueue::new(&client.zk, WORK) else { return };
+pub(super) async fn take_work(client: Arc<RecordedClient>, mut rng: Rng) {
+    let Ok(queue) = WorkQueue::new(&client.zk, WORK_QUEUE) else { return };
     let queue = queue.among(CANDIDATES);
     loop {
-        let (id, _) = client.next_op();
+        let id = client.next_op_id();
         let item_of = |delivery: &Delivery| writer_of(&delivery.item().data());
         let to_outcome = |delivery: &Option<Delivery>| match delivery {
             Some(delivery) => Outcome::Done(Returned::Item { item: item_of(delivery), is_certain: true }),
             None => Outcome::Refused("nothing there".to_owned()),
         };
-        let call = Call::Take { queue: WORK.to_owned() };
-        let taken = client.record(id, None, call, queue.take_timeout(ITEM_TIMEOUT), to_outcome).await;
+        let call = Call::Take { queue: WORK_QUEUE.to_owned() };
+        let taken = client.run_recorded(id, None, call, queue.take_timeout(ITEM_TIMEOUT), to_outcome).await;
         let found_item = taken.as_ref().map(Option::is_some).map_err(Clone::clone);
         if let Ok(Some(delivery)) = taken {
             client.pause(rng.millis(1, 60)).await;
-            let gives_back = rng.once_in(8);
-            if !gives_back {
-                acknowledge(&client, delivery).await;
-            } else if rng.once_in(2) {
-                _ = delivery.nack().await;
-            } else {
-                // Dropping a delivery also gives the item back.
-                drop(delivery);
-            }
+            acknowledge_or_give_back(&client, delivery, &mut rng).await;
         }
         if should_stop(&client, found_item) {
             return;
@@ -104,17 +95,29 @@ pub(super) async fn work(client: Arc<RecordedClient>, mut rng: Rng) {
     }
 }
 
+async fn acknowledge_or_give_back(client: &RecordedClient, delivery: Delivery, rng: &mut Rng) {
+    let gives_back = rng.once_in(8);
+    if !gives_back {
+        acknowledge(client, delivery).await;
+    } else if rng.once_in(2) {
+        _ = delivery.nack().await;
+    } else {
+        // Dropping a delivery also gives the item back.
+        drop(delivery);
+    }
+}
+
 async fn acknowledge(client: &RecordedClient, delivery: Delivery) {
-    let (id, _) = client.next_op();
+    let id = client.next_op_id();
     let item = writer_of(&delivery.item().data());
-    let call = Call::Ack { queue: WORK.to_owned(), item };
+    let call = Call::Ack { queue: WORK_QUEUE.to_owned(), item };
     let to_outcome = |settled: &Settled| match settled {
         Settled::Done => Outcome::Done(Returned::Nothing),
         Settled::ClaimLost => Outcome::Refused("the claim is lost".to_owned()),
         Settled::Gone => Outcome::Refused("gone".to_owned()),
         _ => Outcome::Unknown("the session ended".to_owned()),
     };
-    if let Ok(Settled::Gone) = client.record(id, None, call, delivery.ack(), to_outcome).await {
+    if let Ok(Settled::Gone) = client.run_recorded(id, None, call, delivery.ack(), to_outcome).await {
         client.report_violation(format!("item {item} is gone, and was claimed"));
     }
 }

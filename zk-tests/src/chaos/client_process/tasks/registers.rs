@@ -12,31 +12,56 @@ use super::{REQUEST_TIMEOUT, RecordedClient};
 use crate::chaos::REGISTERS;
 use crate::chaos::history::{Call, NodeRevision, Outcome, Returned, Set};
 
+#[derive(Clone, Copy)]
+enum Action {
+    Get,
+    SyncAndGet,
+    Set,
+    CompareAndSet,
+    SetTwo,
+}
+
+impl Action {
+    fn random(rng: &mut Rng) -> Self {
+        match rng.below(20) {
+            0..=8 => Self::Get,
+            9..=11 => Self::SyncAndGet,
+            12..=14 => Self::Set,
+            15..=17 => Self::CompareAndSet,
+            _ => Self::SetTwo,
+        }
+    }
+}
+
 /// Reads, writes, compares and sets, syncs, and sets two registers at once.
 pub(super) async fn read_and_write(client: Arc<RecordedClient>, mut rng: Rng) {
     // The register that was read last, with its version.
     let mut last_read: Option<(String, i32)> = None;
-    while let Some(session) = client.session().await {
+    while let Some(session) = client.session_while_running().await {
         let path = random_register(&mut rng);
         if rng.once_in(20) {
             client.get_or_cancel(session, &path, rng.millis(0, 10)).await;
         }
-        // The ranges are the weights of the operations.
-        match (rng.below(20), &last_read) {
-            (0..=8, _) => {
+        match (Action::random(&mut rng), &last_read) {
+            (Action::Get, _) => {
                 last_read = client.get(session, &path).await.ok().map(|revision| (path, revision.version));
             }
-            (9..=11, _) => {
+            (Action::SyncAndGet, _) => {
                 last_read = client.sync_and_get(session, &path).await.ok().map(|revision| (path, revision.version));
             }
-            (12..=14, _) | (_, None) => drop(client.set(session, &path, None).await),
-            // Compare-and-set of the register that was read last.
-            (15..=17, Some((path, version))) => drop(client.set(session, path, Some(*version)).await),
-            (_, Some((first, version))) if *first != path => {
-                set_two(&client, session, first, *version, &path).await;
+            // Without a version from an earlier read, every write is unconditional.
+            (Action::Set, _) | (_, None) => drop(client.set(session, &path, None).await),
+            (Action::CompareAndSet, Some((read_path, version))) => {
+                _ = client.set(session, read_path, Some(*version)).await;
             }
-            // The transaction needs two different registers, so skip it.
-            (_, Some(_)) => last_read = None,
+            (Action::SetTwo, Some((read_path, version))) => {
+                if *read_path == path {
+                    // The transaction needs two different registers, so skip it.
+                    last_read = None;
+                } else {
+                    set_two(&client, session, read_path, *version, &path).await;
+                }
+            }
         }
         let pause = client.mean_pause;
         client.pause(rng.duration(pause / 2, pause * 3 / 2)).await;
@@ -46,7 +71,7 @@ pub(super) async fn read_and_write(client: Arc<RecordedClient>, mut rng: Rng) {
 /// Sets two registers in one transaction, if `first` still has `version`.
 async fn set_two(client: &RecordedClient, session: SessionId, first: &str, version: i32, second: &str) {
     // The data is the operation's id, so a reader can tell which write it sees.
-    let (id, data) = client.next_op();
+    let (id, data) = client.next_op_id_and_data();
     let sets =
         vec![Set { path: first.to_owned(), expected: Some(version) }, Set { path: second.to_owned(), expected: None }];
     let multi = client.zk.multi().set_data(first, data.as_bytes(), version);
@@ -59,7 +84,7 @@ async fn set_two(client: &RecordedClient, session: SessionId, first: &str, versi
         };
         Outcome::Done(Returned::Nodes(results.iter().map(revision).collect()))
     };
-    _ = client.record(id, Some(session), Call::Set(sets), multi.into_future(), to_outcome).await;
+    _ = client.run_recorded(id, Some(session), Call::Set(sets), multi.into_future(), to_outcome).await;
 }
 
 /// Returns the path of a random register.

@@ -1,7 +1,4 @@
 //! Tasks that record watch events together with reads of the watched node, for `check::watches`.
-//!
-//! `client.zk` is the ZooKeeper client. `client.is_working()` turns false when the run's workload
-//! ends.
 
 use std::future::Future;
 use std::pin::pin;
@@ -23,7 +20,7 @@ use crate::chaos::history::{Observation, now};
 /// Watches one register (a node that all clients write) with a persistent watch, or all registers
 /// with a recursive one. Starts over after a random number of reads, or when the session ends.
 pub(super) async fn watch_persistently(client: Arc<RecordedClient>, mut rng: Rng) {
-    while let Some(session) = client.session().await {
+    while let Some(session) = client.session_while_running().await {
         let path = random_register(&mut rng);
         let recursive = rng.once_in(2);
         let watched = if recursive { "/chaos/reg" } else { path.as_str() };
@@ -54,23 +51,23 @@ async fn count_events(
     let mut count: Option<EventCount> = None;
     for _ in 0..rounds {
         // The read must reflect every change whose event has arrived before it.
-        let before = take_buffered(watcher, path);
+        let before_read = take_buffered(watcher, path);
         let reading = client.get(session, path).await;
-        let after = take_buffered(watcher, path);
-        let has_watch_ended = before.is_over || after.is_over;
+        let during_read = take_buffered(watcher, path);
+        let has_watch_ended = before_read.has_watch_ended || during_read.has_watch_ended;
         let Ok(revision) = reading else {
-            if has_watch_ended || !client.is_working() {
+            if has_watch_ended || !client.is_workload_running() {
                 return;
             }
             count = None;
             client.pause(rng.millis(50, 200)).await;
             continue;
         };
-        if before.has_gap || after.has_gap {
+        if before_read.has_gap || during_read.has_gap {
             count = None;
         } else if let Some(count) = &mut count {
-            let events_before_read = count.events + before.changes;
-            count.events = events_before_read + after.changes;
+            let events_before_read = count.events + before_read.changes;
+            count.events = events_before_read + during_read.changes;
             client.record_observation(Observation::PersistentWatch {
                 client_id: client.client_id,
                 at: now(),
@@ -82,11 +79,11 @@ async fn count_events(
                 before: events_before_read,
                 events: count.events,
             });
-        } else if after.changes == 0 {
+        } else if during_read.changes == 0 {
             // No event arrived during the read, so every later event is newer than this version.
             count = Some(EventCount { since_version: revision.version, events: 0 });
         }
-        if has_watch_ended || !client.is_working() {
+        if has_watch_ended || !client.is_workload_running() {
             return;
         }
         client.pause(rng.millis(20, 300)).await;
@@ -106,8 +103,7 @@ struct BufferedEvents {
     changes: i32,
     /// Whether the watcher has reported that it may have missed events.
     has_gap: bool,
-    /// Whether the watch has ended.
-    is_over: bool,
+    has_watch_ended: bool,
 }
 
 /// Takes the buffered events of a watcher, without waiting.
@@ -115,7 +111,7 @@ fn take_buffered(watcher: &mut Watcher, path: &str) -> BufferedEvents {
     let mut drained = BufferedEvents::default();
     while let Some(next) = now_or_never(watcher.next()) {
         let Some(Ok(event)) = next else {
-            drained.is_over = true;
+            drained.has_watch_ended = true;
             break;
         };
         match event.kind {
@@ -132,22 +128,17 @@ fn take_buffered(watcher: &mut Watcher, path: &str) -> BufferedEvents {
 
 /// Sets one-shot watches, and records whether each has fired and whether its node has changed.
 pub(super) async fn watch_once(client: Arc<RecordedClient>, mut rng: Rng) {
-    while let Some(session) = client.session().await {
-        let (path, kind) = match rng.below(4) {
-            0 | 1 => (random_register(&mut rng), WatchKind::Data),
-            2 => (random_tree_node(&mut rng), WatchKind::Presence),
-            _ => (format!("/chaos/tree/{}", rng.below(3)), WatchKind::Children),
-        };
-        let Ok((when_set, mut watcher)) = set_watch(&client, session, &path, kind).await else {
+    while let Some(session) = client.session_while_running().await {
+        let (path, kind) = random_watch_target(&mut rng);
+        let Ok((stat_when_set, mut watcher)) = set_watch(&client, session, &path, kind).await else {
             client.pause(rng.millis(50, 300)).await;
             continue;
         };
         let limit = rng.millis(20, 3_000);
         let mut event = client.zk.timeout(limit, watcher.changed()).await.ok();
-        let Ok(when_read) = client.zk.exists(&path).in_session(session).timeout(REQUEST_TIMEOUT).await else {
+        let Ok(stat_when_read) = client.zk.exists(&path).in_session(session).timeout(REQUEST_TIMEOUT).await else {
             continue;
         };
-        let [when_set, when_read] = [when_set, when_read].map(|stat| covered_state(stat, kind));
         // If `exists` has seen a change, the event arrived before its reply, so one poll finds it.
         if event.is_none() {
             event = now_or_never(watcher.changed());
@@ -167,11 +158,19 @@ pub(super) async fn watch_once(client: Arc<RecordedClient>, mut rng: Rng) {
             session: session.0,
             path,
             what: format!("{kind:?}"),
-            left: when_set,
-            read: when_read,
+            left: watched_zxids(stat_when_set, kind),
+            read: watched_zxids(stat_when_read, kind),
             fired,
         });
         client.pause(rng.millis(10, 200)).await;
+    }
+}
+
+fn random_watch_target(rng: &mut Rng) -> (String, WatchKind) {
+    match rng.below(4) {
+        0 | 1 => (random_register(rng), WatchKind::Data),
+        2 => (random_tree_node(rng), WatchKind::Presence),
+        _ => (format!("/chaos/tree/{}", rng.below(3)), WatchKind::Children),
     }
 }
 
@@ -215,7 +214,7 @@ async fn set_watch(
 }
 
 /// Returns the zxids whose change must fire a watch of this kind, or zeros for a missing node.
-fn covered_state(stat: Option<Stat>, kind: WatchKind) -> (i64, i64) {
+fn watched_zxids(stat: Option<Stat>, kind: WatchKind) -> (i64, i64) {
     match (kind, stat) {
         (WatchKind::Data | WatchKind::Presence, Some(stat)) => (stat.czxid.0, stat.mzxid.0),
         (WatchKind::Children, Some(stat)) => (stat.czxid.0, stat.pzxid.0),

@@ -8,53 +8,66 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use super::Violation;
-use crate::chaos::history::{Call, History, Kind, Op, OpId, Returned};
+use crate::chaos::history::{Call, History, NodeKind, Op, OpId, Returned};
 
 /// Checks the sequence numbers of acknowledged creates, and which nodes exist at the end. Nodes are
 /// named `<operation id>-<sequence number>`. Returns the number of creates.
 pub(super) fn check(history: &History, violations: &mut Vec<Violation>) -> usize {
-    let creates = history.ops.values().filter_map(|op| match &op.call {
-        Call::Create { path, kind: Kind::Numbered } => Some((op, path.rsplit_once('/')?.0)),
-        _ => None,
-    });
-    let creates: Vec<(&Op, &str)> = creates.collect();
+    let creates: Vec<_> = history.ops.values().filter_map(sequential_create).collect();
     check_sequence_numbers(&creates, violations);
     check_final_nodes(history, &creates, violations);
     creates.len()
 }
 
-/// Checks that the numbers of siblings grow in the order of their creation. Each create comes with
-/// the path of its parent.
-fn check_sequence_numbers(creates: &[(&Op, &str)], violations: &mut Vec<Violation>) {
-    // For each parent, the sequence numbers in the order of their czxids.
-    let mut numbers: BTreeMap<&str, BTreeMap<i64, (u64, &Op)>> = BTreeMap::new();
-    for (op, parent) in creates {
+struct Create<'a> {
+    op: &'a Op,
+    parent: &'a str,
+}
+
+fn sequential_create(op: &Op) -> Option<Create<'_>> {
+    let Call::Create { path, kind: NodeKind::Numbered } = &op.call else { return None };
+    let (parent, _) = path.rsplit_once('/')?;
+    Some(Create { op, parent })
+}
+
+struct CreatedNode<'a> {
+    op: &'a Op,
+    number: u64,
+}
+
+type NodesByCzxid<'a> = BTreeMap<i64, CreatedNode<'a>>;
+
+/// Checks that the numbers of siblings grow in the order of their creation.
+fn check_sequence_numbers(creates: &[Create<'_>], violations: &mut Vec<Violation>) {
+    let mut by_parent: BTreeMap<&str, NodesByCzxid<'_>> = BTreeMap::new();
+    for &Create { op, parent } in creates {
         let Some(Returned::Created { path, czxid }) = op.returned() else { continue };
         let Some((id, number)) = parse(path) else {
-            violations.push(Violation::new("numbers", format!("{path} has no number"), [*op]));
+            violations.push(Violation::new("numbers", format!("{path} has no number"), [op]));
             continue;
         };
         if id != op.id {
-            violations.push(Violation::new("numbers", format!("{path} is another's"), [*op]));
+            violations.push(Violation::new("numbers", format!("{path} is another's"), [op]));
         }
-        numbers.entry(parent).or_default().insert(*czxid, (number, op));
+        by_parent.entry(parent).or_default().insert(*czxid, CreatedNode { op, number });
     }
-    let consecutive = numbers.values().flat_map(|siblings| siblings.values().zip(siblings.values().skip(1)));
-    for ((number, op), (next, next_op)) in consecutive {
-        if number >= next {
-            let what = format!("number {number} was made before number {next}");
-            violations.push(Violation::new("numbers", what, [*op, *next_op]));
+    for siblings in by_parent.values() {
+        for (node, next) in siblings.values().zip(siblings.values().skip(1)) {
+            if node.number >= next.number {
+                let what = format!("number {} was made before number {}", node.number, next.number);
+                violations.push(Violation::new("numbers", what, [node.op, next.op]));
+            }
         }
     }
 }
 
 /// Checks that an acknowledged create has left exactly its node, a refused one none, and one with
 /// an unknown outcome at most one.
-fn check_final_nodes(history: &History, creates: &[(&Op, &str)], violations: &mut Vec<Violation>) {
+fn check_final_nodes(history: &History, creates: &[Create<'_>], violations: &mut Vec<Violation>) {
     let Some(final_state) = &history.final_state else { return };
-    for (parent, names) in &final_state.names {
+    for (parent, names) in &final_state.children {
         let creates_below: Vec<&Op> =
-            creates.iter().filter(|(_, other_parent)| other_parent == parent).map(|(op, _)| *op).collect();
+            creates.iter().filter(|create| create.parent == parent.as_str()).map(|create| create.op).collect();
         if creates_below.is_empty() {
             continue;
         }

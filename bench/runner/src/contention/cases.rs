@@ -1,4 +1,4 @@
-//! The rows of the `contention` table: the recipes that workers compete for, and their nodes.
+//! The cases of the workload `contention`: the recipes that workers compete for, and their nodes.
 
 use bench_harness::SMALL_DATA;
 use zk_blocking::{
@@ -11,7 +11,7 @@ use zk_blocking::{
 use self::Variant::{Baseline, Curator, Plain, Recipe};
 use crate::{Result, options::Options, servers::write_in_bulk};
 
-/// The name that selects all rows, and with which the name of each begins.
+/// The name that selects all cases, and with which the name of each begins.
 pub(crate) const WORKLOAD: &str = "contention";
 
 /// The initial length of a queue is the base, plus a share for each worker.
@@ -19,7 +19,7 @@ const BASE_ITEMS: usize = 500;
 const ITEMS_PER_WORKER: usize = 150;
 
 /// A recipe with one set of options.
-pub(crate) struct Row {
+pub(crate) struct Case {
     pub(crate) name: &'static str,
     pub(crate) title: &'static str,
     /// The numbers of workers to measure.
@@ -51,25 +51,25 @@ enum Nodes {
     PerWorker,
 }
 
-const fn row(name: &'static str, title: &'static str, variants: &'static [Variant], nodes: Nodes) -> Row {
-    Row { name, title, workers: &[1, 5, 20, 100], variants, nodes }
+const fn case(name: &'static str, title: &'static str, variants: &'static [Variant], nodes: Nodes) -> Case {
+    Case { name, title, workers: &[1, 5, 20, 100], variants, nodes }
 }
 
 /// In a title, `among(n)` means that each worker takes a random one of the first `n` items.
-pub(crate) const ROWS: &[Row] = &[
-    row("contention-lock-default", "Lock, default options", &[Recipe, Curator], Nodes::Nothing),
-    row("contention-lock", "Lock", &[Recipe, Baseline, Curator], Nodes::Nothing),
-    row("contention-semaphore", "Semaphore of 5", &[Recipe, Curator], Nodes::Nothing),
-    row("contention-queue", "Queue, among(8)", &[Recipe, Curator], Nodes::Queue),
-    row("contention-work-queue", "WorkQueue, in order", &[Recipe, Baseline], Nodes::WorkQueue),
-    row("contention-work-queue-among", "WorkQueue, among(64)", &[Recipe, Baseline], Nodes::WorkQueue),
-    Row {
+pub(crate) const CASES: &[Case] = &[
+    case("contention-lock-default", "Lock, default options", &[Recipe, Curator], Nodes::Nothing),
+    case("contention-lock", "Lock", &[Recipe, Baseline, Curator], Nodes::Nothing),
+    case("contention-semaphore", "Semaphore of 5", &[Recipe, Curator], Nodes::Nothing),
+    case("contention-queue", "Queue, among(8)", &[Recipe, Curator], Nodes::Queue),
+    case("contention-work-queue", "WorkQueue, in order", &[Recipe, Baseline], Nodes::WorkQueue),
+    case("contention-work-queue-among", "WorkQueue, among(64)", &[Recipe, Baseline], Nodes::WorkQueue),
+    Case {
         workers: &[1, 5, 20, 64, 100],
-        ..row("contention-number", "AtomicNumber, one session", &[Recipe, Curator], Nodes::Nothing)
+        ..case("contention-number", "AtomicNumber, one session", &[Recipe, Curator], Nodes::Nothing)
     },
-    Row {
+    Case {
         workers: &[1, 5, 20, 100, 1000],
-        ..row("contention-writes", "WriteBatcher, one session", &[Recipe, Baseline, Plain], Nodes::PerWorker)
+        ..case("contention-writes", "WriteBatcher, one session", &[Recipe, Baseline, Plain], Nodes::PerWorker)
     },
 ];
 
@@ -91,35 +91,34 @@ impl Variant {
     }
 }
 
-/// Returns the rows that `--workloads` selects. They run only on a real server (`--real`).
-pub(crate) fn selected(options: &Options) -> Vec<&'static Row> {
-    let is_named = |row: &Row| options.workloads.iter().any(|name| name == WORKLOAD || name == row.name);
-    ROWS.iter().filter(|row| options.is_real && (options.workloads.is_empty() || is_named(row))).collect()
+/// Returns the cases that `--workloads` selects. They run only on a real server (`--real`).
+pub(crate) fn selected(options: &Options) -> Vec<&'static Case> {
+    let is_named = |case: &Case| options.workloads.iter().any(|name| name == WORKLOAD || name == case.name);
+    CASES.iter().filter(|case| options.uses_real_server && (options.workloads.is_empty() || is_named(case))).collect()
 }
 
-impl Row {
+impl Case {
     /// Returns the name without `contention-`, which is the argument of the client programs.
     pub(super) fn recipe(&self) -> &'static str {
         &self.name[WORKLOAD.len() + 1..]
     }
 
-    /// Creates the nodes of a run. Returns the number of queued items, or `u64::MAX` if the recipe
-    /// is not a queue and so never runs out of work.
+    /// Creates the nodes of a run. Returns the number of items, if the recipe is a queue.
     ///
     /// A queue is no longer than its workers need, because some clients list it for each take.
-    pub(super) fn prepare(&self, client: &Client, path: &str, variant: Variant, workers: usize) -> Result<u64> {
+    pub(super) fn prepare(&self, client: &Client, path: &str, variant: Variant, workers: usize) -> Result<Option<u64>> {
         client.create(path, b"").wait()?;
         let items = BASE_ITEMS + workers * ITEMS_PER_WORKER;
         match self.nodes {
-            Nodes::Nothing => return Ok(u64::MAX),
+            Nodes::Nothing => return Ok(None),
             Nodes::PerWorker => {
                 write_in_bulk(client, (0..workers).map(|number| Op::create(format!("{path}/{number}"), &SMALL_DATA)))?;
-                return Ok(u64::MAX);
+                return Ok(None);
             }
             Nodes::Queue => fill_queue(client, path, variant, items)?,
             Nodes::WorkQueue => fill_work_queue(client, path, items)?,
         }
-        Ok(items as u64)
+        Ok(Some(items as u64))
     }
 }
 

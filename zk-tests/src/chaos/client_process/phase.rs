@@ -1,0 +1,38 @@
+//! The phase of a client process, which commands from the main process advance.
+
+use std::sync::{Condvar, Mutex, PoisonError};
+
+/// The phases of a client process.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) enum Phase {
+    #[default]
+    Run,
+    /// Finish the operations that have begun, and begin none.
+    Finish,
+    /// Report the contents of caches, because nothing changes any more.
+    Compare,
+    Exit,
+}
+
+/// The current phase, and the tasks that wait for the next one.
+#[derive(Default)]
+pub(super) struct SharedPhase {
+    current: Mutex<Phase>,
+    changed: Condvar,
+}
+
+impl SharedPhase {
+    pub(super) fn get(&self) -> Phase {
+        *self.current.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    pub(super) fn set(&self, phase: Phase) {
+        *self.current.lock().unwrap_or_else(PoisonError::into_inner) = phase;
+        self.changed.notify_all();
+    }
+
+    pub(super) fn wait_for(&self, phase: Phase) {
+        let current = self.current.lock().unwrap_or_else(PoisonError::into_inner);
+        drop(self.changed.wait_while(current, |current| *current < phase));
+    }
+}
