@@ -1,8 +1,8 @@
 //! Timeouts that must end calls in time, and limits of the system.
 //!
-//! `in_time` blocks on a future, and panics if it hangs. A paused server answers nothing.
+//! A paused server answers nothing.
 
-use crate::{connected, in_time, prelude::*, send_requests};
+use crate::{make_serial_requests, prelude::*, server_and_client, wait_or_panic};
 
 const LIMIT: Duration = Duration::from_millis(50);
 
@@ -16,9 +16,9 @@ fn assert_elapsed(begin: Instant, limit: Duration) {
 
 #[test]
 fn a_timeout_fires_while_the_caller_blocks_on_the_socket() {
-    let (server, client) = connected();
+    let (server, client) = server_and_client();
     // After this many requests, this thread reads the socket instead of the background thread.
-    send_requests(&client, 100);
+    make_serial_requests(&client, 100);
     server.pause();
 
     for limit in [LIMIT, Duration::from_millis(3)] {
@@ -31,25 +31,25 @@ fn a_timeout_fires_while_the_caller_blocks_on_the_socket() {
         assert_elapsed(begin, limit);
     }
     server.resume();
-    assert!(in_time(client.exists("/")).is_ok());
+    assert!(wait_or_panic(client.exists("/")).is_ok());
 }
 
 #[test]
 fn a_timeout_fires_while_another_thread_blocks_on_the_socket() {
-    let (server, client) = connected();
-    send_requests(&client, 100);
+    let (server, client) = server_and_client();
+    make_serial_requests(&client, 100);
     server.pause();
     let (sender, receiver) = mpsc::channel();
 
     thread::scope(|scope| {
         scope.spawn(|| {
             sender.send(()).unwrap();
-            in_time(client.exists("/")).unwrap();
+            wait_or_panic(client.exists("/")).unwrap();
         });
         receiver.recv().unwrap();
         for limit in [Duration::from_millis(1), LIMIT] {
             let begin = Instant::now();
-            let error = in_time(client.exists("/").timeout(limit)).unwrap_err();
+            let error = wait_or_panic(client.exists("/").timeout(limit)).unwrap_err();
             assert!(matches!(error, Error::TimedOut { .. }), "{error:?}");
             assert_elapsed(begin, limit);
         }
@@ -59,7 +59,7 @@ fn a_timeout_fires_while_another_thread_blocks_on_the_socket() {
 
 #[test]
 fn client_timers_fire_while_a_thread_sends_requests_nonstop() {
-    let (_server, client) = connected();
+    let (_server, client) = server_and_client();
     let (sender, receiver) = mpsc::channel();
     let begin = Instant::now();
 
@@ -68,7 +68,7 @@ fn client_timers_fire_while_a_thread_sends_requests_nonstop() {
         sender.send(Instant::now()).unwrap();
     });
     let fired = loop {
-        in_time(client.exists("/")).unwrap();
+        wait_or_panic(client.exists("/")).unwrap();
         if let Ok(fired) = receiver.try_recv() {
             break fired;
         }
@@ -79,8 +79,8 @@ fn client_timers_fire_while_a_thread_sends_requests_nonstop() {
 
 #[test]
 fn a_timeout_fires_when_the_server_reads_nothing() {
-    let (server, client) = connected();
-    in_time(client.create("/a", b"")).unwrap();
+    let (server, client) = server_and_client();
+    wait_or_panic(client.create("/a", b"")).unwrap();
     server.pause();
 
     // More than the socket buffers of both sides hold.
@@ -97,7 +97,7 @@ fn a_timeout_fires_when_the_server_reads_nothing() {
     server.resume();
     // The blocked writes are still applied, in order.
     for (written, version) in stuck.into_iter().zip(1..) {
-        assert_eq!(in_time(written).unwrap().version, version);
+        assert_eq!(wait_or_panic(written).unwrap().version, version);
     }
 }
 

@@ -1,33 +1,30 @@
 //! Connections that are lost while threads wait on them.
-//!
-//! `in_time` blocks on a future, and panics after `TIMEOUT`. `send_requests(client, n)` makes `n`
-//! requests, one at a time.
 
 use std::{
     io::{Read, Write},
     net::{TcpListener, TcpStream},
 };
 
-use crate::{TIMEOUT, connected, in_time, prelude::*, send_requests};
+use crate::{TIMEOUT, make_serial_requests, prelude::*, server_and_client, wait_or_panic};
 
 #[test]
 fn a_thread_blocked_on_the_socket_notices_a_disconnect() {
-    let (server, client) = connected();
+    let (server, client) = server_and_client();
 
     for round in 0..50 {
         // A caller waits in the mio poll at first, and in a blocking read after many uninterrupted
         // requests. So the number of requests before the disconnect varies.
-        send_requests(&client, round);
+        make_serial_requests(&client, round);
         server.pause();
         thread::scope(|scope| {
-            let waiting = scope.spawn(|| in_time(client.exists("/")));
+            let waiting = scope.spawn(|| wait_or_panic(client.exists("/")));
             server.cut_connections();
             // Whether the request was sent before the cut or not, it is sent on the next
             // connection, without waiting for a heartbeat.
             server.resume();
             waiting.join().unwrap().unwrap();
         });
-        assert!(matches!(in_time(client.exists("/")), Ok(Some(_))));
+        assert!(matches!(wait_or_panic(client.exists("/")), Ok(Some(_))));
     }
 }
 
@@ -36,9 +33,14 @@ fn answer_handshake(stream: &mut TcpStream) {
     let mut length = [0; 4];
     stream.read_exact(&mut length).unwrap();
     stream.read_exact(&mut vec![0; u32::from_be_bytes(length) as usize]).unwrap();
-    // Length 37, protocol version 0, timeout 60 s, session id 1, a password of 16 zeros.
-    let mut response = vec![0, 0, 0, 37, 0, 0, 0, 0, 0, 0, 0xea, 0x60, 0, 0, 0, 0, 0, 0, 0, 1, 0, 0, 0, 16];
-    response.resize(4 + 37, 0);
+    let mut response = Vec::new();
+    response.extend(37_u32.to_be_bytes()); // frame length
+    response.extend(0_u32.to_be_bytes()); // protocol version
+    response.extend(60_000_u32.to_be_bytes()); // session timeout in ms
+    response.extend(1_u64.to_be_bytes()); // session id
+    response.extend(16_u32.to_be_bytes()); // password length
+    response.extend([0_u8; 16]); // password
+    response.push(0); // read-only flag
     stream.write_all(&response).unwrap();
 }
 
@@ -63,7 +65,7 @@ fn a_close_right_after_the_handshake_is_noticed_at_once() {
     let begin = Instant::now();
     for _ in 0..5 {
         receiver.recv_timeout(TIMEOUT).unwrap();
-        while !matches!(in_time(states.next()), Some(State::Suspended { .. })) {}
+        while !matches!(wait_or_panic(states.next()), Some(State::Suspended { .. })) {}
     }
 
     assert!(begin.elapsed() < TIMEOUT);
@@ -72,14 +74,14 @@ fn a_close_right_after_the_handshake_is_noticed_at_once() {
 
 #[test]
 fn waiting_threads_reconnect_to_a_restarted_server() {
-    let (server, client) = connected();
+    let (server, client) = server_and_client();
 
     thread::scope(|scope| {
-        let workers: Vec<_> = (0..8).map(|_| scope.spawn(|| send_requests(&client, 200))).collect();
+        let workers: Vec<_> = (0..8).map(|_| scope.spawn(|| make_serial_requests(&client, 200))).collect();
         while workers.iter().any(|worker| !worker.is_finished()) {
             server.restart();
             // Waits until a request succeeds again.
-            in_time(client.exists("/").resend()).unwrap();
+            wait_or_panic(client.exists("/").resend()).unwrap();
         }
     });
 

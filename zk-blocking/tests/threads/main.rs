@@ -35,10 +35,10 @@ fn builder(servers: &str) -> Builder {
 }
 
 fn connect(server: &TestServer) -> Client {
-    in_time(builder(&server.connect_string()).connect()).unwrap()
+    wait_or_panic(builder(&server.connect_string()).connect()).unwrap()
 }
 
-fn connected() -> (TestServer, Client) {
+fn server_and_client() -> (TestServer, Client) {
     let server = TestServer::start().unwrap();
     let client = connect(&server);
     (server, client)
@@ -46,9 +46,9 @@ fn connected() -> (TestServer, Client) {
 
 /// Makes requests one by one. After enough of them, this thread does the socket I/O instead of the
 /// client's background thread.
-fn send_requests(client: &Client, times: usize) {
+fn make_serial_requests(client: &Client, times: usize) {
     for _ in 0..times {
-        in_time(client.exists("/")).unwrap();
+        wait_or_panic(client.exists("/")).unwrap();
     }
 }
 
@@ -62,7 +62,7 @@ impl Wake for PanickingWaker {
 
 /// Waits for a future, and panics after [`TIMEOUT`].
 #[track_caller]
-fn in_time<F: IntoFuture>(future: F) -> F::Output {
+fn wait_or_panic<F: IntoFuture>(future: F) -> F::Output {
     future.wait_timeout(TIMEOUT).expect("timed out")
 }
 

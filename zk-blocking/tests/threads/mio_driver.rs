@@ -17,13 +17,13 @@ mod own_loop;
 const WAKER_TOKEN: Token = Token(0);
 
 /// A loop that only serves a client.
-struct Loop {
+struct EventLoop {
     poll: Poll,
     waker: Waker,
     driver: MioDriver,
 }
 
-impl Loop {
+impl EventLoop {
     fn start() -> (TestServer, Self, Client) {
         let server = TestServer::start().unwrap();
         let poll = Poll::new().unwrap();
@@ -75,7 +75,7 @@ fn the_example_runs_and_leaves_no_session_and_no_node() {
 
 #[test]
 fn other_threads_wait_for_a_client_that_one_thread_drives() {
-    let (server, mut service, client) = Loop::start();
+    let (server, mut event_loop, client) = EventLoop::start();
     let waiting = thread::spawn(move || {
         for round in 0..100 {
             client.create(&format!("/{round}"), b"").wait().unwrap();
@@ -83,7 +83,7 @@ fn other_threads_wait_for_a_client_that_one_thread_drives() {
         client.close().wait();
     });
 
-    while service.step().is_none() {}
+    while event_loop.step().is_none() {}
 
     waiting.join().unwrap();
     // The created nodes, and `/zookeeper`.
@@ -92,41 +92,41 @@ fn other_threads_wait_for_a_client_that_one_thread_drives() {
 
 #[test]
 fn an_ended_driver_keeps_returning_its_end_and_has_no_timeout() {
-    let (_server, mut service, client) = Loop::start();
-    service.run_until(client.connected()).unwrap();
+    let (_server, mut event_loop, client) = EventLoop::start();
+    event_loop.run_until(client.connected()).unwrap();
 
     // `close` takes effect without being awaited.
     drop(client.close());
     let end = loop {
-        if let Some(end) = service.step() {
+        if let Some(end) = event_loop.step() {
             break end;
         }
     };
 
     assert_eq!(end, End::Closed);
-    assert_eq!(service.driver.turn(), Some(End::Closed));
-    assert_eq!(service.driver.timeout(), None);
+    assert_eq!(event_loop.driver.turn(), Some(End::Closed));
+    assert_eq!(event_loop.driver.timeout(), None);
 }
 
 #[test]
 fn spurious_turns_are_harmless() {
-    let (_server, mut service, client) = Loop::start();
+    let (_server, mut event_loop, client) = EventLoop::start();
 
     for round in 0..20 {
         let path = format!("/{round}");
         let creating = client.create(&path, b"").send();
-        (0..50).for_each(|_| assert_eq!(service.driver.turn(), None));
-        assert_eq!(service.run_until(creating).unwrap().0, path);
+        (0..50).for_each(|_| assert_eq!(event_loop.driver.turn(), None));
+        assert_eq!(event_loop.run_until(creating).unwrap().0, path);
     }
 }
 
 #[test]
 fn dropping_the_driver_ends_its_clients_but_keeps_the_session() {
-    let (server, mut service, client) = Loop::start();
-    service.run_until(client.connected()).unwrap();
+    let (server, mut event_loop, client) = EventLoop::start();
+    event_loop.run_until(client.connected()).unwrap();
     let mut states = client.states();
 
-    drop(service);
+    drop(event_loop);
 
     let error = client.exists("/").wait().unwrap_err();
     assert_eq!(error, Error::Ended { end: End::Closed, sent: Sent::No });
@@ -136,14 +136,14 @@ fn dropping_the_driver_ends_its_clients_but_keeps_the_session() {
 
 #[test]
 fn wait_panics_in_a_background_task_of_the_loop() {
-    let (_server, mut service, client) = Loop::start();
+    let (_server, mut event_loop, client) = EventLoop::start();
     let (sender, receiver) = mpsc::channel();
 
     client.spawn(|client| async move {
         let waiting = catch_unwind(AssertUnwindSafe(|| client.exists("/").wait()));
         sender.send(*waiting.unwrap_err().downcast::<&str>().unwrap()).unwrap();
     });
-    service.run_until(client.exists("/")).unwrap();
+    event_loop.run_until(client.exists("/")).unwrap();
 
     let message = receiver.try_recv().unwrap();
     assert!(message.starts_with("a thread cannot wait for a client while it drives one"), "{message}");
@@ -151,16 +151,16 @@ fn wait_panics_in_a_background_task_of_the_loop() {
 
 #[test]
 fn a_panicking_waker_ends_the_client_and_the_driver() {
-    let (_server, mut service, client) = Loop::start();
-    service.run_until(client.connected()).unwrap();
+    let (_server, mut event_loop, client) = EventLoop::start();
+    event_loop.run_until(client.connected()).unwrap();
     let mut request = client.exists("/").send();
     let waker = Waker::from(Arc::new(crate::PanickingWaker));
     assert!(Pin::new(&mut request).poll(&mut Context::from_waker(&waker)).is_pending());
 
     // The reply makes the driver call that waker, and the panic unwinds out of `turn`.
-    catch_unwind(AssertUnwindSafe(|| while service.step().is_none() {})).unwrap_err();
+    catch_unwind(AssertUnwindSafe(|| while event_loop.step().is_none() {})).unwrap_err();
 
-    assert_eq!(service.driver.turn(), Some(End::Closed));
-    assert_eq!(service.driver.timeout(), None);
+    assert_eq!(event_loop.driver.turn(), Some(End::Closed));
+    assert_eq!(event_loop.driver.timeout(), None);
     assert!(matches!(client.exists("/").wait(), Err(Error::Ended { .. })));
 }

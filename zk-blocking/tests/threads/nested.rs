@@ -1,22 +1,21 @@
 //! Blocking waits inside futures, background tasks and thread-local destructors.
 //!
-//! `in_time` is a blocking wait that panics on timeout. A thread in such a wait may *drive* the
-//! client: it does the socket I/O in place of the client's background thread.
+//! A waiting thread may drive the client, doing the socket I/O in place of the background thread.
 
 use std::{future::poll_fn, sync::Mutex, task::Poll};
 
-use crate::{PanickingWaker, connect, connected, eventually, in_time, prelude::*, send_requests};
+use crate::{PanickingWaker, connect, eventually, make_serial_requests, prelude::*, server_and_client, wait_or_panic};
 
 #[test]
 fn waits_can_be_nested() {
-    let (_server, client) = connected();
+    let (_server, client) = server_and_client();
 
     // The inner wait begins while the outer future's create is queued, but not sent yet.
     for round in 0..100 {
         let path = format!("/{round}");
-        let (created, found) = in_time(async {
+        let (created, found) = wait_or_panic(async {
             let created = client.create(&path, b"").send();
-            let found = in_time(client.exists(&path)).unwrap();
+            let found = wait_or_panic(client.exists(&path)).unwrap();
             (created.await, found)
         });
         assert_eq!(created.unwrap().0, path);
@@ -26,25 +25,25 @@ fn waits_can_be_nested() {
 
 #[test]
 fn requests_of_a_future_are_sent_while_it_does_other_work() {
-    let (server, client) = connected();
+    let (server, client) = server_and_client();
 
     // A thread drives the client after enough requests in a row. The rounds cover both states.
     for round in 0..100 {
         let path = format!("/{round}");
-        in_time(async {
+        wait_or_panic(async {
             let created = client.create(&path, b"").send();
             // Nothing is awaited here: this thread is busy, and cannot send the request itself.
             eventually(|| server.get(&path).is_some());
             created.await
         })
         .unwrap();
-        in_time(client.exists("/")).unwrap();
+        wait_or_panic(client.exists("/")).unwrap();
     }
 }
 
 #[test]
 fn a_future_that_blocks_delays_no_other_thread() {
-    let (_server, client) = connected();
+    let (_server, client) = server_and_client();
     let (busy_sender, busy) = mpsc::channel();
     let (done_sender, done) = mpsc::channel();
 
@@ -52,8 +51,8 @@ fn a_future_that_blocks_delays_no_other_thread() {
         let client = &client;
         scope.spawn(move || {
             // After these requests, this thread drives the client.
-            send_requests(client, 20);
-            in_time(async {
+            make_serial_requests(client, 20);
+            wait_or_panic(async {
                 // This thread would send the request itself after the poll, but blocks first.
                 let sent = client.exists("/").send();
                 busy_sender.send(()).unwrap();
@@ -63,7 +62,7 @@ fn a_future_that_blocks_delays_no_other_thread() {
             .unwrap();
         });
         busy.recv().unwrap();
-        assert!(in_time(client.exists("/")).is_ok());
+        assert!(wait_or_panic(client.exists("/")).is_ok());
         done_sender.send(()).unwrap();
     });
 }
@@ -77,7 +76,7 @@ fn one_thread_can_wait_for_two_clients_at_once() {
         let path = format!("/{round}");
         let mut creates: Vec<_> =
             clients.iter().map(|client| Box::pin(client.create(&path, b"").into_future())).collect();
-        in_time(poll_fn(|cx| {
+        wait_or_panic(poll_fn(|cx| {
             creates.retain_mut(|create| {
                 let Poll::Ready(created) = create.as_mut().poll(cx) else { return true };
                 assert_eq!(created.unwrap().0, path);
@@ -90,7 +89,7 @@ fn one_thread_can_wait_for_two_clients_at_once() {
 
 #[test]
 fn a_wake_from_another_thread_interrupts_a_wait_on_the_socket() {
-    let (server, client) = connected();
+    let (server, client) = server_and_client();
     server.pause();
     let (sender, receiver) = mpsc::channel();
     let waker = Mutex::new(None::<Waker>);
@@ -102,7 +101,7 @@ fn a_wake_from_another_thread_interrupts_a_wait_on_the_socket() {
             waker.lock().unwrap().take().unwrap().wake();
         });
         let mut request = pin!(client.exists("/").send());
-        in_time(poll_fn(|cx| {
+        wait_or_panic(poll_fn(|cx| {
             assert!(request.as_mut().poll(cx).is_pending());
             *waker.lock().unwrap() = Some(cx.waker().clone());
             receiver.try_recv().map_or(Poll::Pending, Poll::Ready)
@@ -113,7 +112,7 @@ fn a_wake_from_another_thread_interrupts_a_wait_on_the_socket() {
 
 #[test]
 fn wait_panics_in_a_background_task() {
-    let (server, client) = connected();
+    let (server, client) = server_and_client();
     let (sender, receiver) = mpsc::channel();
 
     client.spawn(|client| async move {
@@ -126,12 +125,12 @@ fn wait_panics_in_a_background_task() {
     let message = receiver.recv().unwrap();
     assert!(message.starts_with("a thread cannot wait for a client while it drives one"), "{message}");
     eventually(|| server.get("/went-on").is_some());
-    assert!(in_time(client.exists("/")).is_ok());
+    assert!(wait_or_panic(client.exists("/")).is_ok());
 }
 
 #[test]
 fn background_tasks_run_while_a_caller_drives_the_client() {
-    let (server, client) = connected();
+    let (server, client) = server_and_client();
     let (sender, receiver) = mpsc::channel();
 
     client.spawn(|client| async move {
@@ -141,7 +140,7 @@ fn background_tasks_run_while_a_caller_drives_the_client() {
         sender.send(()).unwrap();
     });
     while receiver.try_recv().is_err() {
-        in_time(client.exists("/")).unwrap();
+        wait_or_panic(client.exists("/")).unwrap();
     }
 
     // The created nodes, and `/zookeeper`.
@@ -150,7 +149,7 @@ fn background_tasks_run_while_a_caller_drives_the_client() {
 
 #[test]
 fn a_background_task_that_keeps_yielding_holds_up_no_caller() {
-    let (_server, client) = connected();
+    let (_server, client) = server_and_client();
     let (sender, receiver) = mpsc::channel();
     client.spawn(|_| {
         poll_fn(|cx| {
@@ -167,7 +166,7 @@ fn a_background_task_that_keeps_yielding_holds_up_no_caller() {
 
 #[test]
 fn a_panicking_waker_ends_the_client_but_not_the_waiting_thread() {
-    let (server, client) = connected();
+    let (server, client) = server_and_client();
     let mut states = client.states();
     server.pause();
     let mut request = client.exists("/").send();
@@ -175,40 +174,40 @@ fn a_panicking_waker_ends_the_client_but_not_the_waiting_thread() {
     assert!(Pin::new(&mut request).poll(&mut Context::from_waker(&waker)).is_pending());
 
     server.resume();
-    while in_time(states.next()).is_some() {}
+    while wait_or_panic(states.next()).is_some() {}
 
-    assert!(matches!(in_time(client.exists("/")), Err(Error::Ended { end: End::Closed, .. })));
+    assert!(matches!(wait_or_panic(client.exists("/")), Err(Error::Ended { end: End::Closed, .. })));
     eventually(|| server.connections() == 0);
 }
 
 thread_local! {
-    static KEPT: std::cell::RefCell<Option<CreateOnDrop>> = const { std::cell::RefCell::new(None) };
+    static ON_EXIT: std::cell::RefCell<Option<CreateOnDrop>> = const { std::cell::RefCell::new(None) };
 }
 
 struct CreateOnDrop(Client);
 
 impl Drop for CreateOnDrop {
     fn drop(&mut self) {
-        in_time(self.0.create("/last-words", b"")).unwrap();
+        wait_or_panic(self.0.create("/last-words", b"")).unwrap();
     }
 }
 
 #[test]
 fn a_thread_local_destructor_can_wait_and_drop_clients() {
-    let (server, client) = connected();
+    let (server, client) = server_and_client();
 
-    let kept = client.clone();
+    let thread_client = client.clone();
     let ending = thread::spawn(move || {
-        // Thread-locals are destroyed in reverse order of first use. `KEPT` is set before the first
-        // wait, so its destructor runs when the thread-locals of `wait` are already gone.
-        KEPT.set(Some(CreateOnDrop(kept.clone())));
-        in_time(kept.exists("/")).unwrap();
+        // Thread-locals are destroyed in reverse order of first use. `ON_EXIT` is set before the
+        // first wait, so its destructor runs when the thread-locals of `wait` are already gone.
+        ON_EXIT.set(Some(CreateOnDrop(thread_client.clone())));
+        wait_or_panic(thread_client.exists("/")).unwrap();
     });
     ending.join().unwrap();
     let mut states = client.states();
     assert!(server.get("/last-words").is_some());
     drop(client);
-    while in_time(states.next()).is_some() {}
+    while wait_or_panic(states.next()).is_some() {}
 
     assert!(server.sessions().is_empty());
 }

@@ -1,22 +1,22 @@
 //! One client, used by many threads.
 //!
-//! `in_time` is a blocking wait that panics on timeout. A thread that waits for the only
-//! outstanding reply *drives* the client: it does the socket I/O in place of the background thread.
+//! A thread that waits for the only outstanding reply drives the client: it does the socket I/O in
+//! place of the background thread.
 
 use std::sync::{
     Barrier,
     atomic::{AtomicBool, AtomicUsize, Ordering::SeqCst},
 };
 
-use crate::{connect, connected, eventually, in_time, prelude::*, send_requests};
+use crate::{connect, eventually, make_serial_requests, prelude::*, server_and_client, wait_or_panic};
 
 #[test]
 fn many_threads_share_a_client_and_each_gets_its_own_replies() {
     const THREADS: usize = 64;
     const REQUESTS: usize = 1000;
-    let (server, client) = connected();
+    let (server, client) = server_and_client();
     for thread in 0..THREADS {
-        in_time(client.create(&format!("/{thread}"), format!("data of {thread}").as_bytes())).unwrap();
+        wait_or_panic(client.create(&format!("/{thread}"), format!("data of {thread}").as_bytes())).unwrap();
     }
     let barrier = Barrier::new(THREADS);
 
@@ -29,9 +29,9 @@ fn many_threads_share_a_client_and_each_gets_its_own_replies() {
                 let expected = format!("data of {thread}");
                 barrier.wait();
                 for version in 0..REQUESTS / 2 {
-                    let (data, stat) = in_time(client.get_data(&path)).unwrap();
+                    let (data, stat) = wait_or_panic(client.get_data(&path)).unwrap();
                     assert!(data == expected && stat.version == version as i32, "{data:?} {stat:?}");
-                    let stat = in_time(client.set_data(&path, expected.as_bytes())).unwrap();
+                    let stat = wait_or_panic(client.set_data(&path, expected.as_bytes())).unwrap();
                     assert_eq!(stat.version, version as i32 + 1);
                 }
             });
@@ -43,8 +43,8 @@ fn many_threads_share_a_client_and_each_gets_its_own_replies() {
 
 #[test]
 fn a_busy_thread_and_an_occasional_one_do_not_block_each_other() {
-    let (_server, client) = connected();
-    in_time(client.create("/a", b"")).unwrap();
+    let (_server, client) = server_and_client();
+    wait_or_panic(client.create("/a", b"")).unwrap();
     let is_done = AtomicBool::new(false);
 
     // The busy thread drives the client nearly all the time. This thread's requests arrive both
@@ -53,7 +53,7 @@ fn a_busy_thread_and_an_occasional_one_do_not_block_each_other() {
         let busy_thread = scope.spawn(|| {
             let mut count = 0;
             while !is_done.load(SeqCst) {
-                in_time(client.exists("/")).unwrap();
+                wait_or_panic(client.exists("/")).unwrap();
                 count += 1;
             }
             count
@@ -64,8 +64,8 @@ fn a_busy_thread_and_an_occasional_one_do_not_block_each_other() {
             if round % 3 == 0 {
                 thread::yield_now();
             }
-            assert_eq!(in_time(set).unwrap().version, round + 1);
-            assert_eq!(in_time(read).unwrap().1.version, round + 1);
+            assert_eq!(wait_or_panic(set).unwrap().version, round + 1);
+            assert_eq!(wait_or_panic(read).unwrap().1.version, round + 1);
         }
         is_done.store(true, SeqCst);
         busy_thread.join().unwrap()
@@ -76,8 +76,8 @@ fn a_busy_thread_and_an_occasional_one_do_not_block_each_other() {
 
 #[test]
 fn events_reach_a_watching_thread_while_another_thread_drives_the_client() {
-    let (_server, client) = connected();
-    let mut tree = in_time(client.add_watch("/", AddWatchMode::PersistentRecursive)).unwrap();
+    let (_server, client) = server_and_client();
+    let mut tree = wait_or_panic(client.add_watch("/", AddWatchMode::PersistentRecursive)).unwrap();
     let received = AtomicUsize::new(0);
 
     thread::scope(|scope| {
@@ -89,7 +89,7 @@ fn events_reach_a_watching_thread_while_another_thread_drives_the_client() {
             }
         });
         for round in 0..500 {
-            in_time(client.create(&format!("/{round}"), b"")).unwrap();
+            wait_or_panic(client.create(&format!("/{round}"), b"")).unwrap();
             // Pauses now and then: the last event must arrive without a further request.
             if round % 100 == 0 {
                 eventually(|| received.load(SeqCst) == round + 1);
@@ -103,24 +103,24 @@ fn an_event_after_the_last_reply_is_delivered() {
     let server = TestServer::start().unwrap();
     let client = connect(&server);
     let other = connect(&server);
-    in_time(client.create("/a", b"")).unwrap();
+    wait_or_panic(client.create("/a", b"")).unwrap();
 
     for _ in 0..20 {
         // After this many requests, this thread blocks in socket reads instead of the mio poll.
-        send_requests(&client, 100);
-        let (_, _, mut watcher) = in_time(client.get_data("/a").watch()).unwrap();
-        in_time(other.set_data("/a", b"")).unwrap();
-        assert_eq!(in_time(watcher.changed()).unwrap().kind, WatchedEventKind::NodeDataChanged);
+        make_serial_requests(&client, 100);
+        let (_, _, mut watcher) = wait_or_panic(client.get_data("/a").watch()).unwrap();
+        wait_or_panic(other.set_data("/a", b"")).unwrap();
+        assert_eq!(wait_or_panic(watcher.changed()).unwrap().kind, WatchedEventKind::NodeDataChanged);
     }
 }
 
 #[test]
 fn the_background_thread_takes_over_again_after_a_slow_reply() {
-    let (server, client) = connected();
-    send_requests(&client, 10);
+    let (server, client) = server_and_client();
+    make_serial_requests(&client, 10);
     // This thread drives the client for so long that the background thread parks.
     server.delay_replies(Duration::from_millis(50));
-    in_time(client.exists("/")).unwrap();
+    wait_or_panic(client.exists("/")).unwrap();
 
     server.cut_connections();
 
@@ -131,7 +131,7 @@ fn the_background_thread_takes_over_again_after_a_slow_reply() {
 
 #[test]
 fn closing_reaches_a_thread_that_waits() {
-    let (server, client) = connected();
+    let (server, client) = server_and_client();
 
     for _ in 0..50 {
         let client = connect(&server);
@@ -140,7 +140,7 @@ fn closing_reaches_a_thread_that_waits() {
             let client = client.clone();
             thread::spawn(move || {
                 loop {
-                    match in_time(client.exists("/")) {
+                    match wait_or_panic(client.exists("/")) {
                         Ok(_) => _ = sender.send(()),
                         Err(error) => return error,
                     }
@@ -148,7 +148,7 @@ fn closing_reaches_a_thread_that_waits() {
             })
         };
         receiver.recv().unwrap();
-        in_time(client.close());
+        wait_or_panic(client.close());
         assert!(matches!(waiting.join().unwrap(), Error::Ended { end: End::Closed, .. }));
     }
 
@@ -158,7 +158,7 @@ fn closing_reaches_a_thread_that_waits() {
 
 #[test]
 fn blocking_and_async_callers_share_a_client() {
-    let (server, client) = connected();
+    let (server, client) = server_and_client();
     let is_done = AtomicBool::new(false);
 
     // An executor's thread does not drive the client. Its requests are sent by the background
@@ -174,7 +174,7 @@ fn blocking_and_async_callers_share_a_client() {
         });
         let mut count = 0;
         while !is_done.load(SeqCst) {
-            in_time(client.create(&format!("/waited-{count}"), b"")).unwrap();
+            wait_or_panic(client.create(&format!("/waited-{count}"), b"")).unwrap();
             count += 1;
         }
         awaiting.join().unwrap();

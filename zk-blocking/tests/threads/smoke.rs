@@ -1,22 +1,19 @@
 //! One basic test for each feature that only the blocking adapter has.
-//!
-//! `connected()` starts an in-memory server and a client. `in_time` blocks on a future, and panics
-//! if it hangs.
 
 use std::{env, io, net::TcpStream, process::Command};
 
 use zk_blocking::{Connector, WatchEnd};
 
-use crate::{connected, in_time, prelude::*};
+use crate::{prelude::*, server_and_client, wait_or_panic};
 
 #[test]
 fn next_timeout_returns_the_next_event_or_times_out() {
     let server = TestServer::start().unwrap();
     let client = zk_blocking::connect(&server.connect_string()).unwrap();
-    let mut watcher = in_time(client.add_watch("/a", AddWatchMode::Persistent)).unwrap();
+    let mut watcher = wait_or_panic(client.add_watch("/a", AddWatchMode::Persistent)).unwrap();
 
     assert_eq!(watcher.next_timeout(Duration::from_millis(20)), Err(Elapsed));
-    in_time(client.create("/a", b"")).unwrap();
+    wait_or_panic(client.create("/a", b"")).unwrap();
 
     let event = watcher.next_timeout(Duration::from_secs(10)).unwrap().unwrap().unwrap();
     assert_eq!(event.kind, WatchedEventKind::NodeCreated);
@@ -26,15 +23,15 @@ fn next_timeout_returns_the_next_event_or_times_out() {
 
 #[test]
 fn the_event_iterator_ends_with_the_watch() {
-    let (_server, client) = connected();
-    let mut tree = in_time(client.add_watch("/", AddWatchMode::PersistentRecursive)).unwrap();
+    let (_server, client) = server_and_client();
+    let mut tree = wait_or_panic(client.add_watch("/", AddWatchMode::PersistentRecursive)).unwrap();
 
     let received = thread::scope(|scope| {
         let received = scope.spawn(|| tree.events().collect::<Vec<_>>());
         for path in ["/a", "/b", "/c"] {
-            in_time(client.create(path, b"")).unwrap();
+            wait_or_panic(client.create(path, b"")).unwrap();
         }
-        in_time(client.close());
+        wait_or_panic(client.close());
         received.join().unwrap()
     });
 
@@ -46,40 +43,40 @@ fn the_event_iterator_ends_with_the_watch() {
 
 #[test]
 fn large_data_round_trips() {
-    let (_server, client) = connected();
+    let (_server, client) = server_and_client();
     let data: Vec<u8> = (0..1_000_000_u32).map(|index| index.to_le_bytes()[index as usize % 4]).collect();
-    in_time(client.create("/large", &data)).unwrap();
+    wait_or_panic(client.create("/large", &data)).unwrap();
 
     // This thread reads the replies to single requests itself. The background thread reads those to
     // the pipelined requests below.
     for _ in 0..20 {
-        assert!(in_time(client.get_data("/large")).unwrap().0 == data, "byte for byte");
+        assert!(wait_or_panic(client.get_data("/large")).unwrap().0 == data, "byte for byte");
     }
     let reads = [(); 8].map(|()| client.get_data("/large").send());
     for read in reads {
-        assert!(in_time(read).unwrap().0 == data, "byte for byte");
+        assert!(wait_or_panic(read).unwrap().0 == data, "byte for byte");
     }
 }
 
 #[test]
 fn a_reply_near_the_size_limit_is_received() {
-    let (_server, client) = connected();
-    in_time(client.create("/list", b"")).unwrap();
+    let (_server, client) = server_and_client();
+    wait_or_panic(client.create("/list", b"")).unwrap();
     let name = "n".repeat(200);
     // The limit is 4 MiB. Each name also has a 10-digit sequence number and a 4-byte length.
     let children = 4_100_000 / (name.len() + 10 + 4);
     let created: Vec<_> =
         (0..children).map(|_| client.create(&format!("/list/{name}"), b"").sequential().send()).collect();
-    created.into_iter().for_each(|created| drop(in_time(created).unwrap()));
+    created.into_iter().for_each(|created| drop(wait_or_panic(created).unwrap()));
 
     for _ in 0..3 {
-        assert_eq!(in_time(client.get_children("/list")).unwrap().0.len(), children);
+        assert_eq!(wait_or_panic(client.get_children("/list")).unwrap().0.len(), children);
     }
 }
 
 #[test]
 fn a_timed_out_write_is_an_error_that_says_it_may_have_been_applied() {
-    let (server, client) = connected();
+    let (server, client) = server_and_client();
     server.pause();
 
     let create = || -> Result<(), Error> {

@@ -1,8 +1,6 @@
 //! The scenarios in which tickets expire and the KDC is unavailable.
 //!
-//! Tickets of the principals `minute` and `keyed` last one minute, and those of `short` last
-//! `SHORT_LIFETIME`. `fill_default_keytab` puts the key of `keyed` into the default keytab, which a
-//! plain `Gssapi::new()` uses. `proxy.cut()` forces a reconnect, and so a new login.
+//! `proxy.cut()` forces a reconnect, and so a new login.
 
 use std::{fs, net::TcpListener, sync::Arc, time::Duration};
 
@@ -14,6 +12,12 @@ use crate::{
     realm::{ClosedPort, MINUTE, Realm, SHORT_LIFETIME, replace_kdc},
     scenarios::{start_proxy, wait_for_auth_failure},
 };
+
+/// Its tickets last `SHORT_LIFETIME`.
+const SHORT_LIVED_PRINCIPAL: &str = "short@EXAMPLE.COM";
+const ONE_MINUTE_PRINCIPAL: &str = "minute@EXAMPLE.COM";
+/// The principal of a plain `Gssapi::new()`. Its tickets last a minute too.
+const DEFAULT_KEYTAB_PRINCIPAL: &str = "keyed@EXAMPLE.COM";
 
 /// More than half of a one-minute ticket's lifetime, after which a login starts a refresh.
 const REFRESH_DUE: Duration = Duration::from_secs(36);
@@ -32,30 +36,29 @@ pub(crate) async fn wait_for_retries(client: &Client) {
 
 pub(crate) async fn every_login_outlives_tickets_of_a_minute_and_an_outage(adapter: impl Adapter, realm: &Realm) {
     let [cache, filled_by_keytab] = ["cache", "filled"].map(|name| realm.directory.join(name));
-    // The first login has no keytab, so it depends on `kinit` to fill its cache.
-    let renew = || realm.kinit_into("minute", &cache);
-    let by_keytab = || Gssapi::new().keytab(&realm.keytab).principal("minute@EXAMPLE.COM");
-    let logins = || {
+    let run_kinit = || realm.kinit_into("minute", &cache);
+    let by_keytab = || Gssapi::new().keytab(&realm.keytab).principal(ONE_MINUTE_PRINCIPAL);
+    let login_without_keytab = Gssapi::new().ticket_cache(&cache);
+    let logins_with_keytab = || {
         [
-            Gssapi::new().ticket_cache(&cache),
             by_keytab(),
             by_keytab().ticket_cache(&filled_by_keytab),
             Gssapi::new(),
-            Gssapi::new().principal("keyed@EXAMPLE.COM"),
+            Gssapi::new().principal(DEFAULT_KEYTAB_PRINCIPAL),
         ]
     };
-    renew();
+    run_kinit();
     let (proxy, servers) = start_proxy(realm);
     realm.fill_default_keytab();
     let mut clients = Vec::new();
-    for gssapi in logins() {
+    for gssapi in std::iter::once(login_without_keytab).chain(logins_with_keytab()) {
         clients.push(adapter.connect(&servers, gssapi).await.unwrap());
     }
 
     // Make the KDC unreachable, and let all tickets expire.
     let configuration = realm.directory.join("krb5.conf");
     let closed = ClosedPort::new();
-    let original_config = closed.replace_kdc(&configuration);
+    let original_config = closed.set_as_kdc_in(&configuration);
 
     clients[0].sleep(MINUTE + Duration::from_secs(2)).await.unwrap();
     proxy.cut();
@@ -64,8 +67,8 @@ pub(crate) async fn every_login_outlives_tickets_of_a_minute_and_an_outage(adapt
         wait_for_retries(client).await;
     }
     // With a keytab, even a first login treats the outage as a connection error, which can be
-    // retried. The first entry of `logins` has no keytab, so it is skipped.
-    for gssapi in logins().into_iter().skip(1) {
+    // retried.
+    for gssapi in logins_with_keytab() {
         let builder = Builder::new(&realm.servers).unwrap().with_runtime(adapter).fail_fast();
         let error = builder.sasl(Arc::new(gssapi)).connect().await.unwrap_err();
         assert!(matches!(error, Error::Connect(_)) && error.to_string().contains("Cannot contact any KDC"), "{error}");
@@ -73,7 +76,7 @@ pub(crate) async fn every_login_outlives_tickets_of_a_minute_and_an_outage(adapt
 
     // Once the KDC is back, every client recovers.
     fs::write(&configuration, original_config).unwrap();
-    renew();
+    run_kinit();
     for client in &clients {
         client.exists("/").resend().timeout(MINUTE).await.unwrap();
     }
@@ -84,13 +87,10 @@ pub(crate) async fn a_refused_key_ends_the_session(adapter: impl Adapter, realm:
     let mut keys = fs::read(&realm.keytab).unwrap();
     fs::write(&keytab, &keys).unwrap();
     let (proxy, servers) = start_proxy(realm);
-    let gssapi = Gssapi::new().keytab(&keytab).principal("short@EXAMPLE.COM").ticket_cache(realm.users_cache());
+    let gssapi = Gssapi::new().keytab(&keytab).principal(SHORT_LIVED_PRINCIPAL).ticket_cache(realm.default_cache());
     let client = adapter.connect(&servers, gssapi).await.unwrap();
 
-    // Flips a bit in each key of `short`. In a keytab entry, 13 bytes (name type, date, version,
-    // cipher and key length) lie between the name and the key.
-    let name_offsets: Vec<_> = (0..keys.len()).filter(|at| keys[*at..].starts_with(b"short")).collect();
-    name_offsets.into_iter().for_each(|at| keys[at + "short".len() + 13] ^= 1);
+    corrupt_keys(&mut keys, b"short");
     fs::write(&keytab, &keys).unwrap();
     client.sleep(SHORT_LIFETIME + Duration::from_secs(1)).await.unwrap();
     proxy.cut();
@@ -100,10 +100,20 @@ pub(crate) async fn a_refused_key_ends_the_session(adapter: impl Adapter, realm:
     assert!(text.contains("no tickets") && !text.contains("expired"), "{text}");
 }
 
+/// Flips a bit in each key of `user`.
+fn corrupt_keys(keytab: &mut [u8], user: &[u8]) {
+    /// The name type, date, version, cipher and key length of a keytab entry.
+    const BYTES_BETWEEN_NAME_AND_KEY: usize = 13;
+    let name_offsets: Vec<_> = (0..keytab.len()).filter(|at| keytab[*at..].starts_with(user)).collect();
+    for name_offset in name_offsets {
+        keytab[name_offset + user.len() + BYTES_BETWEEN_NAME_AND_KEY] ^= 1;
+    }
+}
+
 /// Returns each kind of login whose tickets, valid for a minute, come from a keytab.
 fn keytab_logins(realm: &Realm) -> [Gssapi; 3] {
     realm.fill_default_keytab();
-    let named = || Gssapi::new().keytab(&realm.keytab).principal("minute@EXAMPLE.COM");
+    let named = || Gssapi::new().keytab(&realm.keytab).principal(ONE_MINUTE_PRINCIPAL);
     [named(), named().ticket_cache(realm.directory.join("filled")), Gssapi::new()]
 }
 
@@ -148,7 +158,7 @@ pub(crate) async fn a_login_refreshes_old_tickets_in_the_background(adapter: imp
     // so the logins succeed only with refreshed ones.
     clients[0].sleep(MINUTE / 4).await.unwrap();
     let closed = ClosedPort::new();
-    closed.replace_kdc(&realm.directory.join("krb5.conf"));
+    closed.set_as_kdc_in(&realm.directory.join("krb5.conf"));
     clients[0].sleep(MINUTE / 4).await.unwrap();
     connect_each(adapter, realm, &logins).await;
 }

@@ -2,8 +2,7 @@
 //! environment variables.
 //!
 //! `realm.keytab` has the keys of several users. Bob's comes first, so he is its default principal.
-//! `realm.kinit` fills the default ticket cache, `realm.users_cache()`. `auth_failure_message`
-//! panics unless the login has failed.
+//! `realm.kinit` fills the default ticket cache.
 
 use std::{fs, path::Path, process::Command, sync::Arc};
 
@@ -14,17 +13,13 @@ use zk_settings::Settings;
 use crate::{
     Adapter,
     realm::{ClosedPort, Realm, SHORT_LIFETIME},
-    scenarios::{auth_failure_message, start_proxy, wait_until_resumed},
+    scenarios::{expect_auth_failure, start_proxy, wait_until_resumed},
 };
 
 const BOB: &str = "bob@EXAMPLE.COM";
 const ANN: &str = "ann@EXAMPLE.COM";
 
 /// Returns the principal that the server has authenticated.
-async fn principal(outcome: Result<Client, Error>) -> String {
-    principal_of(&outcome.unwrap()).await
-}
-
 async fn principal_of(client: &Client) -> String {
     let ids = client.who_am_i().await.unwrap();
     let sasl = ids.into_iter().find(|id| id.auth_scheme.as_deref() == Some("sasl"));
@@ -48,18 +43,18 @@ pub(crate) async fn two_principals_share_a_process_and_leave_the_users_cache_alo
 ) {
     let first_in_keytab = Gssapi::new().keytab(&realm.keytab);
     let bob = adapter.connect(&realm.servers, first_in_keytab.clone()).await.unwrap();
-    assert!(!realm.users_cache().exists());
+    assert!(!realm.default_cache().exists());
     realm.kinit("bob");
-    let users_tickets = fs::read(realm.users_cache()).unwrap();
+    let users_tickets = fs::read(realm.default_cache()).unwrap();
 
     let ann = adapter.connect(&realm.servers, first_in_keytab.clone().principal(ANN)).await.unwrap();
 
     assert_eq!([principal_of(&bob).await, principal_of(&ann).await], [BOB, ANN]);
-    assert_eq!(principal(adapter.connect(&realm.servers, first_in_keytab.clone()).await).await, BOB);
-    assert!(fs::read(realm.users_cache()).unwrap() == users_tickets);
+    assert_eq!(principal_of(&adapter.connect(&realm.servers, first_in_keytab.clone()).await.unwrap()).await, BOB);
+    assert!(fs::read(realm.default_cache()).unwrap() == users_tickets);
     // After a change of the keytab, the tickets from the previous one must not be used.
     let other_keytab = first_in_keytab.keytab(realm.directory.join("missing"));
-    auth_failure_message(adapter.connect(&realm.servers, other_keytab).await);
+    expect_auth_failure(adapter.connect(&realm.servers, other_keytab).await);
 }
 
 pub(crate) async fn a_named_cache_is_read_and_a_keytab_fills_it(adapter: impl Adapter, realm: &Realm) {
@@ -68,16 +63,16 @@ pub(crate) async fn a_named_cache_is_read_and_a_keytab_fills_it(adapter: impl Ad
     // exist yet, and the login must not fall back to Bob's default cache.
     let cache = realm.directory.join("with:colon");
     let by_cache = Gssapi::new().ticket_cache(&cache);
-    let text = auth_failure_message(adapter.connect(&realm.servers, by_cache.clone()).await);
+    let text = expect_auth_failure(adapter.connect(&realm.servers, by_cache.clone()).await);
     assert!(text.contains("with:colon"), "{text}");
 
     // A login with a keytab stores Ann's tickets in the cache.
     adapter.connect(&realm.servers, by_cache.clone().keytab(&realm.keytab).principal(ANN)).await.unwrap();
 
-    assert_eq!(principal(adapter.connect(&realm.servers, by_cache.clone()).await).await, ANN);
+    assert_eq!(principal_of(&adapter.connect(&realm.servers, by_cache.clone()).await.unwrap()).await, ANN);
     let with_type = Gssapi::new().ticket_cache(format!("FILE:{}", cache.display()));
-    assert_eq!(principal(adapter.connect(&realm.servers, with_type).await).await, ANN);
-    let text = auth_failure_message(adapter.connect(&realm.servers, by_cache.principal(BOB)).await);
+    assert_eq!(principal_of(&adapter.connect(&realm.servers, with_type).await.unwrap()).await, ANN);
+    let text = expect_auth_failure(adapter.connect(&realm.servers, by_cache.principal(BOB)).await);
     assert!(text.contains("does not match"), "{text}");
 }
 
@@ -91,7 +86,7 @@ pub(crate) async fn a_login_follows_a_kinit_as_another_principal(adapter: impl A
         let kinit =
             Command::new("kinit").env("KRB5CCNAME", &collection).arg("-kt").arg(&realm.keytab).arg(user).status();
         assert!(kinit.unwrap().success());
-        assert_eq!(principal(adapter.connect(&realm.servers, gssapi.clone()).await).await, user);
+        assert_eq!(principal_of(&adapter.connect(&realm.servers, gssapi.clone()).await.unwrap()).await, user);
     }
 }
 
@@ -119,7 +114,7 @@ pub(crate) async fn a_named_keytab_outlives_its_tickets_and_a_kdc_outage(adapter
     let configuration = realm.directory.join("krb5.conf");
     // Simulate the outage: point `krb5.conf` at a closed port, and wait until the tickets expire.
     let closed = ClosedPort::new();
-    let original_config = closed.replace_kdc(&configuration);
+    let original_config = closed.set_as_kdc_in(&configuration);
     client.sleep(SHORT_LIFETIME + SHORT_LIFETIME / 4).await.unwrap();
 
     let builder = Builder::new(&realm.servers).unwrap().with_runtime(adapter).fail_fast();
@@ -153,7 +148,7 @@ pub(crate) async fn the_error_names_an_unusable_keytab(adapter: impl Adapter, re
         if let Some(principal) = principal {
             gssapi = gssapi.principal(principal);
         }
-        let text = auth_failure_message(adapter.connect(&realm.servers, gssapi).await);
+        let text = expect_auth_failure(adapter.connect(&realm.servers, gssapi).await);
         assert!(text.contains(keytab.to_str().unwrap()) && text.contains(cause), "{keytab:?} as {principal:?}: {text}");
     }
 }
@@ -164,12 +159,12 @@ pub(crate) async fn nul_in_a_name_is_an_error(adapter: impl Adapter, realm: &Rea
     // Each name would be valid if it were cut at the NUL.
     for gssapi in [
         Gssapi::new().keytab(format!("{}\0x", realm.keytab.display())),
-        Gssapi::new().ticket_cache(format!("{}\0x", realm.users_cache().display())),
+        Gssapi::new().ticket_cache(format!("{}\0x", realm.default_cache().display())),
         Gssapi::new().keytab(&realm.keytab).principal("bob@EXAMPLE.COM\0x"),
         Gssapi::new().service_principal("zookeeper/localhost@EXAMPLE.COM\0x"),
         Gssapi::new().host("localhost\0x"),
     ] {
-        let text = auth_failure_message(adapter.connect(&realm.servers, gssapi).await);
+        let text = expect_auth_failure(adapter.connect(&realm.servers, gssapi).await);
         assert!(text.contains("name contains NUL") && !text.contains('\0'), "{text:?}");
     }
 }
@@ -178,31 +173,31 @@ pub(crate) async fn jaas_names_the_keytab_or_the_cache(adapter: impl Adapter, re
     // The named cache has Ann's tickets, and the default cache has Bob's.
     let cache = realm.directory.join("cache");
     realm.kinit("ann");
-    fs::rename(realm.users_cache(), &cache).unwrap();
+    fs::rename(realm.default_cache(), &cache).unwrap();
     realm.kinit("bob");
 
     for options in [
         format!("useKeyTab=true keyTab={:?} principal={ANN:?}", realm.keytab),
         format!("useTicketCache=true ticketCache={cache:?}"),
     ] {
-        assert_eq!(principal(connect_with_jaas(adapter, realm, &options).await).await, ANN, "{options}");
+        assert_eq!(principal_of(&connect_with_jaas(adapter, realm, &options).await.unwrap()).await, ANN, "{options}");
     }
     let missing = realm.directory.join("missing");
     let text =
-        auth_failure_message(connect_with_jaas(adapter, realm, &format!("useKeyTab=true keyTab={missing:?}")).await);
+        expect_auth_failure(connect_with_jaas(adapter, realm, &format!("useKeyTab=true keyTab={missing:?}")).await);
     assert!(text.contains(&format!("cannot read the keytab {}", missing.display())), "{text}");
 }
 
 pub(crate) async fn jaas_with_both_sources_falls_back_to_the_users_cache(adapter: impl Adapter, realm: &Realm) {
     let keytab = realm.directory.join("keytab");
     let options = format!("useKeyTab=true useTicketCache=true keyTab={keytab:?}");
-    let text = auth_failure_message(connect_with_jaas(adapter, realm, &options).await);
+    let text = expect_auth_failure(connect_with_jaas(adapter, realm, &options).await);
     assert!(text.contains("no tickets") && text.contains(keytab.to_str().unwrap()), "{text}");
 
     realm.kinit("ann");
-    assert_eq!(principal(connect_with_jaas(adapter, realm, &options).await).await, ANN);
+    assert_eq!(principal_of(&connect_with_jaas(adapter, realm, &options).await.unwrap()).await, ANN);
 
     // Once the keytab exists, it takes precedence over the cache.
     fs::copy(&realm.keytab, &keytab).unwrap();
-    assert_eq!(principal(connect_with_jaas(adapter, realm, &options).await).await, BOB);
+    assert_eq!(principal_of(&connect_with_jaas(adapter, realm, &options).await.unwrap()).await, BOB);
 }

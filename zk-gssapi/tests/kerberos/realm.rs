@@ -30,7 +30,7 @@ pub(crate) const SERVICE: &str = "zookeeper/localhost";
 /// A principal that the KDC knows, but that no server uses.
 const OTHER_SERVICE: &str = "zookeeper/elsewhere";
 
-const USERS_CACHE: &str = "users-cache";
+const DEFAULT_CACHE: &str = "users-cache";
 const DEFAULT_KEYTAB: &str = "default-keytab";
 
 pub(crate) const HOUR: Duration = Duration::from_secs(3600);
@@ -42,12 +42,12 @@ pub(crate) const SHORT_LIFETIME: Duration = Duration::from_secs(4);
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Tickets {
     /// A separate ticket cache, which is empty until the scenario fills it.
-    Cache,
+    EmptyCache,
     /// A keytab with all users, and an empty cache.
-    Keytab,
+    DefaultKeytab,
     /// The files that the scenario names. `KRB5CCNAME` and `KRB5_CLIENT_KTNAME` are unset. The
     /// scenario's `krb5.conf` puts the default cache and keytab into the scenario's directory.
-    Named,
+    NamedByScenario,
 }
 
 /// The environment of a scenario's process.
@@ -80,7 +80,7 @@ impl Realm {
 
     /// Fills the default ticket cache.
     pub(crate) fn kinit(&self, user: &str) {
-        self.kinit_into(user, &self.users_cache());
+        self.kinit_into(user, &self.default_cache());
     }
 
     pub(crate) fn kinit_into(&self, user: &str, cache: &Path) {
@@ -95,8 +95,8 @@ impl Realm {
     }
 
     /// Returns the path of the default ticket cache.
-    pub(crate) fn users_cache(&self) -> PathBuf {
-        self.directory.join(USERS_CACHE)
+    pub(crate) fn default_cache(&self) -> PathBuf {
+        self.directory.join(DEFAULT_CACHE)
     }
 }
 
@@ -122,7 +122,7 @@ impl ClosedPort {
     }
 
     /// Makes this port the KDC in a `krb5.conf`, and returns the file's previous text.
-    pub(crate) fn replace_kdc(&self, configuration: &Path) -> String {
+    pub(crate) fn set_as_kdc_in(&self, configuration: &Path) -> String {
         replace_kdc(configuration, self.udp.local_addr().unwrap())
     }
 }
@@ -166,10 +166,10 @@ pub(crate) fn run(adapter: &str, scenario: &str, tickets: Tickets) {
     let Shared { kdc, server, plain, keytab } = shared();
     let directory = kdc.directory().join(format!("scenario-{}", SCENARIOS.fetch_add(1, Ordering::Relaxed)));
     fs::create_dir(&directory).unwrap();
-    let cache = directory.join(USERS_CACHE);
+    let cache = directory.join(DEFAULT_CACHE);
     let configuration = directory.join("krb5.conf");
     fs::copy(kdc.configuration(), &configuration).unwrap();
-    let client_keytab = if tickets == Tickets::Keytab { keytab.clone() } else { directory.join(DEFAULT_KEYTAB) };
+    let client_keytab = if tickets == Tickets::DefaultKeytab { keytab.clone() } else { directory.join(DEFAULT_KEYTAB) };
     let mut command = Command::new(env::current_exe().unwrap());
     command
         .args(["--ignored", "--exact", "--nocapture", "--test-threads=1", "a_process_of_its_own"])
@@ -182,7 +182,7 @@ pub(crate) fn run(adapter: &str, scenario: &str, tickets: Tickets) {
         .env("ZK_GSSAPI_WITHOUT_SASL", format!("localhost:{}", plain.port()))
         .env("ZK_GSSAPI_KEYTAB", keytab)
         .env("ZK_GSSAPI_DIRECTORY", &directory);
-    if tickets == Tickets::Named {
+    if tickets == Tickets::NamedByScenario {
         let cache = cache.display();
         let keytab = client_keytab.display();
         let defaults =

@@ -1,7 +1,7 @@
 //! The scenario in which the server gets a new key. It starts its own KDC and server.
 //!
 //! A *login* is a `Gssapi` configuration. It keeps its tickets in memory, unless it names a cache
-//! file such as `realm.users_cache()`, the user's default ticket cache.
+//! file.
 
 use std::{fs, path::Path, process::Command, sync::Arc};
 
@@ -31,8 +31,8 @@ pub(crate) async fn a_refused_ticket_is_replaced_once_and_only_in_the_clients_ow
 
     // Four logins get tickets for the server's old key. Two of the clients stay connected.
     let running = adapter.connect(&servers, login()).await.unwrap();
-    let with_users_cache = adapter.connect(&servers, login().ticket_cache(realm.users_cache())).await.unwrap();
-    let users_tickets = fs::read(realm.users_cache()).unwrap();
+    let with_default_cache = adapter.connect(&servers, login().ticket_cache(realm.default_cache())).await.unwrap();
+    let users_tickets = fs::read(realm.default_cache()).unwrap();
     let used_before = [login(), login()];
     for gssapi in &used_before {
         adapter.connect(&servers, gssapi.clone()).await.unwrap().close().await;
@@ -49,8 +49,8 @@ pub(crate) async fn a_refused_ticket_is_replaced_once_and_only_in_the_clients_ow
     assert_eq!(running.metrics().sessions, 1);
     adapter.connect(&servers, reused).await.unwrap();
     // The user's cache must not be changed, so this session ends.
-    running.timeout(MINUTE, wait_for_auth_failure(&with_users_cache)).await.unwrap();
-    assert!(fs::read(realm.users_cache()).unwrap() == users_tickets);
+    running.timeout(MINUTE, wait_for_auth_failure(&with_default_cache)).await.unwrap();
+    assert!(fs::read(realm.default_cache()).unwrap() == users_tickets);
 
     // The server does not get this key, so it refuses new tickets too.
     change_server_key(&kdc, &realm.directory.join("undelivered.keytab"));

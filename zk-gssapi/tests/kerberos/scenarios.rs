@@ -46,7 +46,7 @@ pub(crate) async fn wait_for_auth_failure(client: &Client) -> String {
 }
 
 /// Returns the mechanism's message about a failed connection.
-pub(crate) fn auth_failure_message(outcome: Result<Client, Error>) -> String {
+pub(crate) fn expect_auth_failure(outcome: Result<Client, Error>) -> String {
     match outcome {
         Err(Error::AuthFailed(failure)) => failure.to_string(),
         other => panic!("{other:?}"),
@@ -107,7 +107,7 @@ pub(crate) async fn a_keytab_outlives_its_tickets(adapter: impl Adapter, realm: 
 }
 
 pub(crate) async fn without_a_ticket_the_session_ends_and_says_so(adapter: impl Adapter, realm: &Realm) {
-    let text = auth_failure_message(adapter.connect(&realm.servers, Gssapi::new()).await);
+    let text = expect_auth_failure(adapter.connect(&realm.servers, Gssapi::new()).await);
 
     assert!(text.starts_with("SASL: GSSAPI: no tickets: "), "{text}");
     assert!(text.ends_with("(as the default principal, with zookeeper@localhost)"), "{text}");
@@ -120,7 +120,7 @@ pub(crate) async fn an_expired_ticket_ends_only_a_first_login(adapter: impl Adap
 
     client.sleep(SHORT_LIFETIME + Duration::from_secs(1)).await.unwrap();
     client.exists("/").await.expect("an open connection needs no valid ticket");
-    let text = auth_failure_message(adapter.connect(&servers, Gssapi::new()).await);
+    let text = expect_auth_failure(adapter.connect(&servers, Gssapi::new()).await);
     assert!(text.contains("expired"), "{text}");
 
     proxy.cut();
@@ -132,15 +132,15 @@ pub(crate) async fn an_expired_ticket_ends_only_a_first_login(adapter: impl Adap
 
 pub(crate) async fn the_error_names_an_unknown_principal(adapter: impl Adapter, realm: &Realm) {
     realm.kinit("bob");
-    let no_server = auth_failure_message(adapter.connect(&realm.servers, Gssapi::new().service("nonsuch")).await);
+    let no_server = expect_auth_failure(adapter.connect(&realm.servers, Gssapi::new().service("nonsuch")).await);
     assert!(no_server.contains("not found in Kerberos database"), "{no_server}");
     assert!(no_server.contains("with nonsuch@localhost"), "{no_server}");
 
     let no_client =
-        auth_failure_message(adapter.connect(&realm.servers, Gssapi::new().principal("nobody@EXAMPLE.COM")).await);
+        expect_auth_failure(adapter.connect(&realm.servers, Gssapi::new().principal("nobody@EXAMPLE.COM")).await);
     assert!(no_client.contains("(as nobody@EXAMPLE.COM, with "), "{no_client}");
 
-    let no_host = auth_failure_message(adapter.connect(&realm.servers, Gssapi::new().host("nowhere")).await);
+    let no_host = expect_auth_failure(adapter.connect(&realm.servers, Gssapi::new().host("nowhere")).await);
     assert!(no_host.contains("with zookeeper@nowhere"), "{no_host}");
 }
 
@@ -160,7 +160,7 @@ pub(crate) async fn without_a_kdc_the_client_keeps_retrying(adapter: impl Adapte
     realm.kinit("bob");
     let closed = ClosedPort::new();
     // Point `krb5.conf` at a closed port, so that Bob cannot get a ticket for the server.
-    closed.replace_kdc(&realm.directory.join("krb5.conf"));
+    closed.set_as_kdc_in(&realm.directory.join("krb5.conf"));
     let builder = Builder::new(&realm.servers).unwrap().with_runtime(adapter);
     let builder = builder.sasl(Arc::new(Gssapi::new())).connect_timeout(Duration::from_secs(3));
 

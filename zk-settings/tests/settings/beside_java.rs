@@ -56,7 +56,7 @@ fn compare(format: &str, files: &[String], read: fn(&[u8]) -> Option<String>) {
         directory.write(&number.to_string(), file);
     }
 
-    let printed = run(Command::new("java").args(["Read.java", format]).current_dir(&directory.0));
+    let printed = run(Command::new("java").args(["Read.java", format]).current_dir(&directory.path));
 
     // The JVM prints "Picked up …" if a variable such as `JAVA_TOOL_OPTIONS` is set.
     let by_java: Vec<_> = printed.lines().filter(|line| !line.starts_with("Picked up ")).collect();

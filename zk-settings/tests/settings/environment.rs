@@ -4,7 +4,7 @@ use zk_blocking::Wait;
 use zk_settings::{Settings, SettingsError};
 use zk_testing::TestServer;
 
-use crate::support::{assert_refused, is_own_process, own_process, run, toml};
+use crate::support::{assert_error_contains, child_test_command, is_child_process, run, toml};
 
 fn from_variables(variables: &[(&str, &str)]) -> Result<Settings, SettingsError> {
     Settings::from_variables(|wanted| variables.iter().find(|(name, _)| *name == wanted).map(|(_, value)| value.into()))
@@ -52,23 +52,26 @@ fn an_invalid_variable_is_named() {
         assert_eq!(from_variables(&[(name, "a b")]).unwrap_err().place(), name);
     }
     for (name, value) in [("ZK_AUTH", "digest:a:b\ndigest:c:d"), ("ZK_SASL", "digest-md5:a:b\rkerberos")] {
-        assert_refused(from_variables(&[(name, value)]), &[name, "several lines"]);
+        assert_error_contains(from_variables(&[(name, value)]), &[name, "several lines"]);
     }
-    assert_refused(from_variables(&[("ZK_AUTH", "digest:bob:")]), &["ZK_AUTH", "the password is empty"]);
+    assert_error_contains(from_variables(&[("ZK_AUTH", "digest:bob:")]), &["ZK_AUTH", "the password is empty"]);
     // The last two have the length of a Base64 hash, but one lacks the padding and one is hex.
     // All three must be refused: a digest ACL takes a hash, not a password.
     for password in ["secret".into(), "Zz".repeat(14), "0a".repeat(32)] {
         let with_password = from_variables(&[("ZK_DEFAULT_ACL", &format!("digest:bob:{password}:cdrwa"))]).unwrap();
-        assert_refused(with_password.resolve(), &["ZK_DEFAULT_ACL", "not a password"]);
+        assert_error_contains(with_password.resolve(), &["ZK_DEFAULT_ACL", "not a password"]);
     }
-    assert_refused(from_variables(&[("ZK_TLS_KEY_PASSWORD", "a"), ("ZK_TLS_KEY_PASSWORD_FILE", "b")]), &["not both"]);
+    assert_error_contains(
+        from_variables(&[("ZK_TLS_KEY_PASSWORD", "a"), ("ZK_TLS_KEY_PASSWORD_FILE", "b")]),
+        &["not both"],
+    );
 }
 
 #[test]
 fn each_adapter_reads_the_environment() {
     let server = TestServer::builder().sasl_user("bob", "secret").required_sasl().start().unwrap();
     // Runs the ignored test below in a child process, which inherits no `ZK_…` variable.
-    let mut process = own_process("environment::connects_by_each_adapter");
+    let mut process = child_test_command("environment::connects_by_each_adapter");
     process.env("ZK_SERVERS", server.connect_string()).env("ZK_SASL", "digest-md5:bob:secret");
 
     // The client reads none of these, and takes them for variables of other programs.
@@ -112,7 +115,7 @@ fn each_adapter_reads_the_environment() {
 #[tokio::test]
 #[ignore = "another test runs this with its own environment"]
 async fn connects_by_each_adapter() {
-    if !is_own_process() {
+    if !is_child_process() {
         return;
     }
     let blocking = zk_blocking::builder_from_env().unwrap().connect().wait().unwrap();

@@ -1,6 +1,5 @@
 //! Settings from TOML and JSON, how sources combine, and their effect on the client.
 //!
-//! `toml(text)` parses valid settings. `assert_refused` expects an error with all the given texts.
 //! In `higher.or(lower)`, `lower` only fills in what `higher` does not set.
 
 use std::time::Duration;
@@ -9,7 +8,7 @@ use zk_blocking::{Acl, AuthInfo, State, Wait, acl::Perms};
 use zk_settings::{MAX_FILE_BYTES, Password, Sasl, Settings};
 use zk_testing::TestServer;
 
-use crate::support::{Directory, assert_refused, connect, editor_variants, toml};
+use crate::support::{Directory, assert_error_contains, connect, encoding_variants, toml};
 
 const EXAMPLE: &str = r#"servers = "zk1:2281,zk2:2281/app"
 session_timeout = "20s"
@@ -101,7 +100,10 @@ fn an_error_names_the_problem_and_its_line() {
         ("servers = 'zk1:port'", "port"),
         ("servers = zk1", "quoted"),
     ] {
-        assert_refused(Settings::from_toml(format!("# A comment.\n{line}\n").as_bytes()), &["line 2: ", message]);
+        assert_error_contains(
+            Settings::from_toml(format!("# A comment.\n{line}\n").as_bytes()),
+            &["line 2: ", message],
+        );
     }
 }
 
@@ -119,11 +121,11 @@ fn other_formats_give_the_same_settings() {
 
 #[test]
 fn encoding_and_line_endings_do_not_matter() {
-    for contents in editor_variants(EXAMPLE) {
+    for contents in encoding_variants(EXAMPLE) {
         assert_eq!(Settings::from_toml(&contents), Ok(toml(EXAMPLE)), "{contents:?}");
     }
-    assert_refused(Settings::from_toml(b"\njaas = 'caf\xe9'"), &["line 2", "not UTF-8"]);
-    assert_refused(Settings::from_toml(b"\xfe\xed\xfe\xed\0\0\0\x02"), &["not a text"]);
+    assert_error_contains(Settings::from_toml(b"\njaas = 'caf\xe9'"), &["line 2", "not UTF-8"]);
+    assert_error_contains(Settings::from_toml(b"\xfe\xed\xfe\xed\0\0\0\x02"), &["not a text"]);
 }
 
 #[test]
@@ -134,13 +136,13 @@ fn a_file_has_a_size_limit() {
     let larger = format!("{largest}#");
 
     assert_eq!(Settings::from_file(directory.write("a.toml", largest)), Ok(toml(setting)));
-    assert_refused(Settings::from_file(directory.write("b.toml", larger)), &["b.toml: ", "1048576 bytes"]);
-    assert_refused(Settings::from_file(directory.0.join("c.toml")), &["c.toml: cannot read it"]);
+    assert_error_contains(Settings::from_file(directory.write("b.toml", larger)), &["b.toml: ", "1048576 bytes"]);
+    assert_error_contains(Settings::from_file(directory.path.join("c.toml")), &["c.toml: cannot read it"]);
 }
 
 #[test]
 fn deep_nesting_is_an_error_and_not_a_stack_overflow() {
-    assert_refused(Settings::from_toml(format!("auth = {}", "[".repeat(100_000)).as_bytes()), &["line 1"]);
+    assert_error_contains(Settings::from_toml(format!("auth = {}", "[".repeat(100_000)).as_bytes()), &["line 1"]);
 }
 
 #[test]
@@ -183,7 +185,7 @@ fn the_java_files_fill_in_what_is_not_set() {
     let module = "org.apache.zookeeper.server.auth.DigestLoginModule required";
     let mut settings = toml("servers = 'b'\ntls = { enabled = true, key_store_password = 'new' }");
     settings.client_config = Some(directory.write("client.properties", properties));
-    assert_refused(settings.clone().resolve(), &["zookeeper.sasl.clientconfig", "no jaas.conf"]);
+    assert_error_contains(settings.clone().resolve(), &["zookeeper.sasl.clientconfig", "no jaas.conf"]);
     settings.jaas = Some(directory.write("jaas.conf", format!("Other {{ {module} username=bob password=secret; }};")));
 
     let resolved = settings.clone().resolve().unwrap();
@@ -208,6 +210,6 @@ fn incomplete_settings_make_no_builder() {
         ("servers = 'a'\ntls = { cert = 'a', key = 'a', key_alias = 'a' }", "key_alias needs a key store"),
         ("servers = 'a'\ntls = { name = 'a', dangerous_without_name_check = true }", "tls.name or tls.dangerous"),
     ] {
-        assert_refused(toml(text).builder(), &[message]);
+        assert_error_contains(toml(text).builder(), &[message]);
     }
 }

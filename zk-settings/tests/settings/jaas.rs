@@ -2,7 +2,7 @@
 
 use zk_settings::{Sasl, SettingsError};
 
-use crate::support::{assert_refused, editor_variants};
+use crate::support::{assert_error_contains, encoding_variants};
 
 const DIGEST: &str = "org.apache.zookeeper.server.auth.DigestLoginModule required";
 const KERBEROS: &str = "com.sun.security.auth.module.Krb5LoginModule required";
@@ -26,7 +26,7 @@ Client {
 };
 "#;
     // The same text in UTF-8 and UTF-16, with and without a BOM, and with various line endings.
-    for contents in editor_variants(text) {
+    for contents in encoding_variants(text) {
         assert_eq!(Sasl::from_jaas(&contents, "Client"), Ok(bob("größe // 1")), "{contents:?}");
     }
 }
@@ -73,7 +73,7 @@ fn a_keytab_needs_the_feature_and_no_variable() {
     if cfg!(feature = "kerberos") {
         assert_eq!(settings.builder().err(), None);
     } else {
-        assert_refused(settings.builder(), &["feature `kerberos`"]);
+        assert_error_contains(settings.builder(), &["feature `kerberos`"]);
     }
 }
 
@@ -111,7 +111,7 @@ fn errors_name_unsupported_modules_and_options() {
         Case { module: KERBEROS, options: "principal=bob", message: "asking for a password" },
     ] {
         println!("{module} {options}");
-        assert_refused(parse_client_section(module, options), &["jaas.conf, line 2: ", message]);
+        assert_error_contains(parse_client_section(module, options), &["jaas.conf, line 2: ", message]);
     }
 }
 
@@ -128,7 +128,7 @@ fn a_syntax_error_has_its_line() {
         ("client { a required; };", "no section Client"),
         ("Client { };", "no section Client"),
     ] {
-        assert_refused(Sasl::from_jaas(text.as_bytes(), "Client"), &[message]);
+        assert_error_contains(Sasl::from_jaas(text.as_bytes(), "Client"), &[message]);
     }
 }
 

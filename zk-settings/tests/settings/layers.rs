@@ -5,7 +5,14 @@
 
 use zk_settings::{Settings, SettingsError};
 
-use crate::support::{Directory, assert_refused, toml};
+use crate::{
+    security_settings::{
+        ACL, ALIAS, AUTH, CA, CERT, COMMON_NAME, CREATOR_ACL, CRL, IMPLYING_TLS, JAAS, JAVA_TRUST_STORE, KEY_STORE,
+        NAME, NAME_CHECK, NO_COMMON_NAME, NO_NAME_CHECK, ONLY_TRUST_STORE, PASSWORDS, REQUIRING_CREDENTIALS, SASL,
+        SASL_OFF, SASL_ON, SUITES, Setting, TLS_OFF, TLS_ON, VERSIONS,
+    },
+    support::{Directory, assert_error_contains, toml},
+};
 
 /// A source of settings.
 #[derive(Clone, Copy, Debug)]
@@ -19,18 +26,6 @@ enum Layer {
 /// In order of precedence, the highest first.
 const LAYERS: [Layer; 4] = [Layer::Code, Layer::Environment, Layer::File, Layer::Properties];
 
-/// One setting as TOML, as an environment variable and as a Java property. A text is empty if that
-/// format cannot express the setting.
-///
-/// `fill_in` replaces the placeholders `<value>` and `<jaas_file>`, so that two layers can give the
-/// same setting different values.
-#[derive(Clone, Copy, Debug, PartialEq)]
-struct Setting {
-    toml: &'static str,
-    env: &'static str,
-    property: &'static str,
-}
-
 impl Setting {
     fn text_in(self, layer: Layer) -> &'static str {
         match layer {
@@ -41,106 +36,9 @@ impl Setting {
     }
 }
 
-const AUTH: Setting = Setting { toml: "auth = 'digest:<value>:p'", env: "ZK_AUTH=digest:<value>:p", property: "" };
-const ACL: Setting =
-    Setting { toml: "default_acl = 'sasl:<value>:r'", env: "ZK_DEFAULT_ACL=sasl:<value>:r", property: "" };
-const CREATOR_ACL: Setting =
-    Setting { toml: "default_acl = 'auth::cdrwa,world:anyone:r'", env: "", property: "zookeeper.set.acl=true" };
-const SASL: Setting =
-    Setting { toml: "sasl = 'digest-md5:<value>:p'", env: "ZK_SASL=digest-md5:<value>:p", property: "" };
-const JAAS: Setting = Setting {
-    toml: "jaas = '<jaas_file>'",
-    env: "ZK_JAAS=<jaas_file>",
-    property: "java.security.auth.login.config=<jaas_file>",
-};
-const SASL_ON: Setting = Setting { toml: "jaas_enabled = true", env: "", property: "zookeeper.sasl.client=true" };
-const SASL_OFF: Setting = Setting { toml: "jaas_enabled = false", env: "", property: "zookeeper.sasl.client=false" };
-const TLS_ON: Setting =
-    Setting { toml: "tls.enabled = true", env: "ZK_TLS=true", property: "zookeeper.client.secure=true" };
-const TLS_OFF: Setting =
-    Setting { toml: "tls.enabled = false", env: "ZK_TLS=false", property: "zookeeper.client.secure=false" };
-const CA: Setting = Setting { toml: "tls.ca = '<value>'", env: "ZK_TLS_CA=<value>", property: "" };
-/// In Java properties, a trust store implies `accept_common_name`. The other formats spell it out.
-const TRUST_STORE: Setting = Setting {
-    toml: "tls = { trust_store = '<value>', accept_common_name = true }",
-    env: "ZK_TLS_TRUST_STORE=<value>\nZK_TLS_ACCEPT_COMMON_NAME=true",
-    property: "zookeeper.client.secure=true\nzookeeper.ssl.trustStore.location=<value>",
-};
-/// A trust store without `accept_common_name`.
-const ONLY_TRUST_STORE: Setting =
-    Setting { toml: "tls.trust_store = '<value>'", env: "ZK_TLS_TRUST_STORE=<value>", property: "" };
-/// A trust store that is given only in Java properties.
-const JAVA_TRUST_STORE: Setting = Setting { toml: "", env: "", property: TRUST_STORE.property };
-const CERT: Setting = Setting {
-    toml: "tls = { cert = '<value>', key = '<value>' }",
-    env: "ZK_TLS_CERT=<value>\nZK_TLS_KEY=<value>",
-    property: "",
-};
-const KEY_STORE: Setting = Setting {
-    toml: "tls.key_store = '<value>'",
-    env: "ZK_TLS_KEY_STORE=<value>",
-    property: "zookeeper.client.secure=true\nzookeeper.ssl.keyStore.location=<value>",
-};
-const ALIAS: Setting = Setting { toml: "tls.key_alias = '<value>'", env: "ZK_TLS_KEY_ALIAS=<value>", property: "" };
-const CRL: Setting = Setting { toml: "tls.crl = '<value>'", env: "ZK_TLS_CRL=<value>", property: "" };
-const NAME: Setting = Setting { toml: "tls.name = '<value>'", env: "ZK_TLS_NAME=<value>", property: "" };
-const COMMON_NAME: Setting =
-    Setting { toml: "tls.accept_common_name = true", env: "ZK_TLS_ACCEPT_COMMON_NAME=true", property: "" };
-const NO_COMMON_NAME: Setting = Setting {
-    toml: "tls = { enabled = true, accept_common_name = false }",
-    env: "ZK_TLS=true\nZK_TLS_ACCEPT_COMMON_NAME=false",
-    property: "",
-};
-const ANY_NAME: Setting = Setting {
-    toml: "tls.dangerous_without_name_check = true",
-    env: "",
-    property: "zookeeper.client.secure=true\nzookeeper.ssl.hostnameVerification=false",
-};
-const NAME_CHECK: Setting =
-    Setting { toml: "tls = { enabled = true, dangerous_without_name_check = false }", env: "", property: "" };
-const VERSIONS: Setting = Setting {
-    toml: "tls.versions = '<value>'",
-    env: "",
-    property: "zookeeper.client.secure=true\nzookeeper.ssl.protocol=<value>",
-};
-const SUITES: Setting = Setting {
-    toml: "tls.cipher_suites = '<value>'",
-    env: "",
-    property: "zookeeper.client.secure=true\nzookeeper.ssl.ciphersuites=<value>",
-};
-
-const PASSWORDS: [Setting; 3] = [
-    Setting { toml: "tls.key_password = '<value>'", env: "ZK_TLS_KEY_PASSWORD=<value>", property: "" },
-    Setting {
-        toml: "tls.key_store_password = '<value>'",
-        env: "ZK_TLS_KEY_STORE_PASSWORD=<value>",
-        property: "zookeeper.ssl.keyStore.password=<value>",
-    },
-    Setting {
-        toml: "tls.trust_store_password.file = '<value>'",
-        env: "ZK_TLS_TRUST_STORE_PASSWORD_FILE=<value>",
-        property: "zookeeper.ssl.trustStore.passwordPath=<value>",
-    },
-];
-/// Settings that ask for SASL, but provide no credentials.
-const NEED_A_LOGIN: [Setting; 6] = [
-    SASL_ON,
-    Setting { toml: "jaas_section = 'Client'", env: "", property: "zookeeper.sasl.clientconfig=Client" },
-    Setting { toml: "kerberos.service = '<value>'", env: "", property: "zookeeper.sasl.client.username=<value>" },
-    Setting { toml: "kerberos.server_principal = '<value>'", env: "", property: "zookeeper.server.principal=<value>" },
-    Setting { toml: "kerberos.server_realm = '<value>'", env: "", property: "zookeeper.server.realm=<value>" },
-    Setting {
-        toml: "kerberos.canonicalize_host = false",
-        env: "",
-        property: "zookeeper.sasl.client.canonicalize.hostname=false",
-    },
-];
-const TURN_TLS_ON: [Setting; 11] =
-    [TLS_ON, CA, TRUST_STORE, CERT, KEY_STORE, ALIAS, CRL, NAME, COMMON_NAME, VERSIONS, SUITES];
-
 /// Replaces `<value>` by `value`, and `<jaas_file>` by the path of a new `jaas.conf` whose user
 /// name is `value`.
-fn fill_in(directory: &Directory, template: &str, value: &str) -> String {
+fn expand_placeholders(directory: &Directory, template: &str, value: &str) -> String {
     let module = "org.apache.zookeeper.server.auth.DigestLoginModule required";
     let jaas_file = directory.write(value, format!("Client {{ {module} username={value} password=p; }};"));
     // In a properties file, the backslashes of a Windows path would be escapes.
@@ -162,7 +60,7 @@ fn resolve_layers(
 ) -> Option<Result<Settings, SettingsError>> {
     let mut merged = Settings::default();
     for (layer, setting, value) in entries {
-        let text = fill_in(directory, setting.text_in(*layer), value);
+        let text = expand_placeholders(directory, setting.text_in(*layer), value);
         if text.is_empty() {
             return None;
         }
@@ -172,12 +70,12 @@ fn resolve_layers(
             Layer::Code | Layer::File => merged = merged.or(toml(&text)),
         }
     }
-    Some(merged.resolve().map(normalized))
+    Some(merged.resolve().map(with_explicit_tls_flag))
 }
 
 /// Sets `tls.enabled` where another TLS setting implies it. Every `or` does that, so without this,
 /// settings from one layer would not compare equal to the same settings from two.
-fn normalized(settings: Settings) -> Settings {
+fn with_explicit_tls_flag(settings: Settings) -> Settings {
     settings.or(Settings::default())
 }
 
@@ -212,7 +110,7 @@ fn a_higher_layer_replaces_a_setting_its_alternatives_and_its_opposite() {
     let directory = Directory::new("replaces");
     // Each list has pairs `(higher, lower)` in which `lower` must leave no trace.
     let same =
-        [AUTH, ACL, SASL, JAAS].into_iter().chain(TURN_TLS_ON).chain(PASSWORDS).map(|setting| (setting, setting));
+        [AUTH, ACL, SASL, JAAS].into_iter().chain(IMPLYING_TLS).chain(PASSWORDS).map(|setting| (setting, setting));
     let alternatives = [
         (ACL, CREATOR_ACL),
         (SASL, JAAS),
@@ -220,19 +118,19 @@ fn a_higher_layer_replaces_a_setting_its_alternatives_and_its_opposite() {
         (CA, ONLY_TRUST_STORE),
         (CERT, KEY_STORE),
         (CERT, ALIAS),
-        (NAME, ANY_NAME),
-        (NAME_CHECK, ANY_NAME),
+        (NAME, NO_NAME_CHECK),
+        (NAME_CHECK, NO_NAME_CHECK),
         (COMMON_NAME, NO_COMMON_NAME),
     ];
     let both_ways = alternatives.into_iter().flat_map(|(one, other)| [(one, other), (other, one)]);
-    let over_tls_off = TURN_TLS_ON.map(|setting| (setting, TLS_OFF));
+    let over_tls_off = IMPLYING_TLS.map(|setting| (setting, TLS_OFF));
     let one_way = [
         (CA, JAVA_TRUST_STORE),
         (ONLY_TRUST_STORE, JAVA_TRUST_STORE),
         (JAAS, SASL_OFF),
         (SASL_OFF, SASL_ON),
-        (COMMON_NAME, ANY_NAME),
-        (NO_COMMON_NAME, ANY_NAME),
+        (COMMON_NAME, NO_NAME_CHECK),
+        (NO_COMMON_NAME, NO_NAME_CHECK),
     ];
 
     for (higher, lower) in same.chain(both_ways).chain(over_tls_off).chain(one_way) {
@@ -262,10 +160,10 @@ fn a_lower_setting_stays_in_effect_beside_any_other() {
 fn only_a_higher_switch_turns_protection_off() {
     let directory = Directory::new("switches");
 
-    for lower in TURN_TLS_ON {
+    for lower in IMPLYING_TLS {
         assert_in_all_layer_pairs(&directory, TLS_OFF, lower, |merged, _| !merged.tls.is_enabled());
     }
-    for lower in NEED_A_LOGIN.into_iter().chain([JAAS]) {
+    for lower in REQUIRING_CREDENTIALS.into_iter().chain([JAAS]) {
         assert_in_all_layer_pairs(&directory, SASL_OFF, lower, |merged, _| merged.sasl.is_none());
     }
     // In a lower layer, the switch leaves the login in place.
@@ -276,14 +174,14 @@ fn only_a_higher_switch_turns_protection_off() {
 fn a_sasl_setting_is_an_error_unless_some_layer_has_a_login() {
     let directory = Directory::new("login");
 
-    for setting in NEED_A_LOGIN {
+    for setting in REQUIRING_CREDENTIALS {
         // The error must name the setting by its TOML key and by its property key.
         let names = [setting.toml, setting.property].map(|text| text.split([' ', '=']).next().unwrap());
         for layer in [Layer::Code, Layer::File, Layer::Properties] {
-            assert_refused(resolve_layers(&directory, &[(layer, setting, "a")]).unwrap(), &names);
+            assert_error_contains(resolve_layers(&directory, &[(layer, setting, "a")]).unwrap(), &names);
         }
         // Turning SASL off in a lower layer does not help.
-        assert_refused(
+        assert_error_contains(
             resolve_layers(&directory, &[(Layer::File, setting, "a"), (Layer::Properties, SASL_OFF, "a")]).unwrap(),
             &names,
         );
@@ -321,7 +219,7 @@ fn nothing_of_a_replaced_setting_overrides_the_higher_one() {
         },
         Case { higher: "tls.key_store = 'a'", lower: "tls.key_password = 'p'", kept: "tls.key_password = 'p'" },
     ] {
-        let expected = normalized(toml(&format!("{higher}\n{kept}")));
+        let expected = with_explicit_tls_flag(toml(&format!("{higher}\n{kept}")));
         assert_eq!(toml(higher).or(toml(lower)), expected, "{higher} over {lower}");
     }
 }
@@ -357,8 +255,8 @@ fn a_file_without_settings_is_refused() {
     for text in ["", "\u{feff}\r\n"] {
         let mut settings = Settings::default();
         settings.client_config = Some(directory.write("empty", text));
-        assert_refused(settings.resolve(), &["it has no settings"]);
-        assert_refused(Settings::from_file(directory.0.join("empty")), &["it has no settings"]);
+        assert_error_contains(settings.resolve(), &["it has no settings"]);
+        assert_error_contains(Settings::from_file(directory.path.join("empty")), &["it has no settings"]);
     }
 }
 

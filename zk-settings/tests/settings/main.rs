@@ -6,6 +6,7 @@ mod files;
 mod jaas;
 mod layers;
 mod properties;
+mod security_settings;
 #[cfg(unix)]
 mod service;
 mod support;

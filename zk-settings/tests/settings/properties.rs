@@ -5,7 +5,7 @@
 
 use zk_settings::{Password, Settings, SettingsError};
 
-use crate::support::{assert_refused, editor_variants, toml};
+use crate::support::{assert_error_contains, encoding_variants, toml};
 
 /// TLS settings with the keys of ZooKeeper's Java client.
 const ZOOKEEPER: &str = "zookeeper.client.secure=true
@@ -56,14 +56,14 @@ versions = ['TLSv1.3', 'TLSv1.2']
 cipher_suites = 'A,B'
 ";
 
-fn read(text: &str) -> Result<Settings, SettingsError> {
+fn parse_properties(text: &str) -> Result<Settings, SettingsError> {
     Settings::from_properties(text.as_bytes())
 }
 
 #[test]
 fn both_spellings_mean_the_same_however_they_were_saved() {
     // The variants differ in encoding, line endings and white space.
-    for contents in [ZOOKEEPER, KAFKA].into_iter().flat_map(editor_variants) {
+    for contents in [ZOOKEEPER, KAFKA].into_iter().flat_map(encoding_variants) {
         let parsed = Settings::from_properties(&contents).unwrap();
         assert_eq!([parsed.tls.accept_common_name, parsed.tls.dangerous_without_name_check], [Some(true); 2]);
         // A Java trust store implies `accept_common_name`, and `==` tells an implied value from an
@@ -103,7 +103,7 @@ fn each_property_sets_its_key() {
         ),
         ("zookeeper.ssl.protocol=TLS\nzookeeper.ssl.quorum.ocsp=true\nzookeeper.ssl.clientAuth=need", ""),
     ] {
-        assert_eq!(read(properties), Ok(toml(meaning)), "{properties}");
+        assert_eq!(parse_properties(properties), Ok(toml(meaning)), "{properties}");
     }
 }
 
@@ -126,7 +126,10 @@ fn the_syntax_is_that_of_java() {
         let settings = Settings::from_properties(&[key, rest].concat()).unwrap();
         assert_eq!(settings.tls.key_store_password, Some(Password::Text(password.into())), "{}", rest.escape_ascii());
     }
-    assert_refused(read("\nzookeeper.ssl.keyStore.location=C:\\users"), &["line 2", r"write a backslash as \\"]);
+    assert_error_contains(
+        parse_properties("\nzookeeper.ssl.keyStore.location=C:\\users"),
+        &["line 2", r"write a backslash as \\"],
+    );
 }
 
 #[test]
@@ -158,25 +161,37 @@ fn a_security_setting_is_never_ignored() {
         ("java.security.krb5.conf", "a"),
         ("jute.maxbuffer", "4M"),
     ] {
-        assert_refused(read(&format!("zookeeper.client.secure=true\n{key}={value}")), &[&format!("line 2: {key}: ")]);
+        assert_error_contains(
+            parse_properties(&format!("zookeeper.client.secure=true\n{key}={value}")),
+            &[&format!("line 2: {key}: ")],
+        );
     }
-    assert_refused(read("zookeeper.ssl.trustStore.location=a"), &["without zookeeper.client.secure"]);
+    assert_error_contains(
+        parse_properties("zookeeper.ssl.trustStore.location=a"),
+        &["without zookeeper.client.secure"],
+    );
 }
 
 #[test]
 fn a_security_key_with_a_stray_blank_is_refused() {
-    assert_refused(read("zookeeper.client secure=true"), &["line 1: zookeeper.client: this security setting"]);
+    assert_error_contains(
+        parse_properties("zookeeper.client secure=true"),
+        &["line 1: zookeeper.client: this security setting"],
+    );
     for rest in [".client secure true", ".client.sec ure true # on", " set\tacl\ttrue ", ".server realm A"] {
-        assert_refused(read(&format!("zookeeper{rest}")), &["line 1: zookeeper", "this security setting"]);
+        assert_error_contains(
+            parse_properties(&format!("zookeeper{rest}")),
+            &["line 1: zookeeper", "this security setting"],
+        );
     }
     for line in ["zookeeper.server secure ", "zookeeper.log.dir /mnt/secure disk/logs"] {
-        assert!(read(line).is_ok(), "a value is no part of its key: {line}");
+        assert!(parse_properties(line).is_ok(), "a value is no part of its key: {line}");
     }
 }
 
 #[test]
 fn a_jaas_file_is_refused() {
-    assert_refused(read("Client {\n};"), &["no property of a ZooKeeper client"]);
+    assert_error_contains(parse_properties("Client {\n};"), &["no property of a ZooKeeper client"]);
 }
 
 #[test]
@@ -194,7 +209,7 @@ fn a_stray_backslash_swallows_no_property() {
         ("zookeeper.clientCnxnSocket=a", "zookeeper.client.secure=true"),
         ("broker.id=1", "zookeeper.set.acl=true"),
     ] {
-        let error = read(&format!("\n{first}\\\n{next}\n")).unwrap_err().to_string();
+        let error = parse_properties(&format!("\n{first}\\\n{next}\n")).unwrap_err().to_string();
         assert!(error.contains("line 2: a backslash") && !error.contains("secret"), "{next}: {error}");
     }
 }
@@ -212,7 +227,7 @@ fn two_properties_on_one_line_are_refused() {
         "export zookeeper.client.secure = true",
         "- zookeeper.client.secure: true",
     ] {
-        let error = read(line).unwrap_err().to_string();
+        let error = parse_properties(line).unwrap_err().to_string();
         assert!(error.contains("line 1: the value contains another") && !error.contains("secret"), "{line}: {error}");
     }
 }
@@ -227,7 +242,7 @@ fn a_value_that_only_resembles_a_second_property_is_accepted() {
         "zookeeper.ssl.keyStore.password=\\\n c2VjcmV0cw==",
         "zookeeper.connect=a\nsasl.jaas.config=a.Module required \\\n oauth.id=\"a\" \\\n password=\"b\";",
     ] {
-        assert_eq!(read(text), Ok(read(&text.replace("\\\n ", "")).unwrap()), "{text}");
+        assert_eq!(parse_properties(text), Ok(parse_properties(&text.replace("\\\n ", "")).unwrap()), "{text}");
     }
 }
 
@@ -236,18 +251,16 @@ fn kafkas_default_acl_is_world_readable_except_for_secrets() {
     use zk_blocking::{Acl, Wait};
     let server = zk_testing::TestServer::start().unwrap();
     let own = toml(&format!("servers = '{}/kafka'\nauth = 'digest:kafka:pw'", server.connect_string()));
-    let client = crate::support::connect(&own.or(read("zookeeper.set.acl=true").unwrap())).unwrap();
+    let client = crate::support::connect(&own.or(parse_properties("zookeeper.set.acl=true").unwrap())).unwrap();
 
-    for (path, is_public) in [
-        ("/config/users/a", false),
-        ("/config/brokers/1", false),
-        ("/delegation_token/tokens", false),
-        ("/config/topics/users", true),
-    ] {
+    let acl_after_creator_entry = |path: &str| {
         client.create(path, b"").parents().wait().unwrap();
-
         let (acl, _) = client.get_acl(path).wait().unwrap();
-        // The first entry is the creator's.
-        assert_eq!(acl[1..], if is_public { Acl::read_only() } else { Vec::new() }, "{path}");
+        acl[1..].to_vec()
+    };
+
+    for secret_path in ["/config/users/a", "/config/brokers/1", "/delegation_token/tokens"] {
+        assert!(acl_after_creator_entry(secret_path).is_empty(), "{secret_path}");
     }
+    assert_eq!(acl_after_creator_entry("/config/topics/users"), Acl::read_only());
 }

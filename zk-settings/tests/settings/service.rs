@@ -21,7 +21,7 @@ use zk_testing::{
     ensemble::{self, skip},
 };
 
-use crate::support::{Directory, is_own_process, own_process, run};
+use crate::support::{Directory, child_test_command, is_child_process, run};
 
 /// Closing takes up to 4 s. The rest is for a busy machine.
 const SHUTDOWN_LIMIT: Duration = Duration::from_secs(8);
@@ -52,7 +52,7 @@ const DEBIAN_JARS: [&str; 5] =
 #[ignore = "another test runs this as a process"]
 fn process() {
     // True only if `Service::start` has launched this test binary, not under `--include-ignored`.
-    if is_own_process() {
+    if is_child_process() {
         example::main().unwrap();
     }
 }
@@ -74,7 +74,7 @@ fn the_service_and_the_java_client_use_the_same_files() {
     let java = java_client(&directory, &servers, "get /orders\ngetAcl /orders\nls /orders/leader\nquit\n");
     assert!(java.contains("swept") && java.contains("'sasl,'orders") && java.contains("latch-"), "{java}");
     assert!(!java.contains("'world,'anyone"), "{java}");
-    let metrics = fs::read_to_string(first.directory.0.join("service.prom")).unwrap();
+    let metrics = fs::read_to_string(first.directory.path.join("service.prom")).unwrap();
     assert!(metrics.contains("# TYPE "), "{metrics}");
 
     // When the leader stops, the second instance takes over.
@@ -101,7 +101,7 @@ fn start_server(directory: &Directory) -> ensemble::Server {
         "keytool -importcert -noprompt -file ca.pem -keystore trust.jks -storetype JKS -storepass trust-secret",
     ] {
         let words: Vec<_> = line.split(' ').collect();
-        run(Command::new(words[0]).args(&words[1..]).current_dir(&directory.0));
+        run(Command::new(words[0]).args(&words[1..]).current_dir(&directory.path));
     }
     directory.write("client.properties", PROPERTIES);
     directory.write("jaas.conf", JAAS);
@@ -118,7 +118,7 @@ fn java_client(directory: &Directory, servers: &str, commands: &str) -> String {
     java.args(["-XX:TieredStopAtLevel=1", "-XX:+UseSerialGC", "-Djava.security.auth.login.config=jaas.conf"]);
     java.arg("-cp").arg(env::var("ZOOKEEPER_CLASSPATH").unwrap_or_else(|_| debian()));
     java.args(["org.apache.zookeeper.ZooKeeperMain", "-client-configuration", "client.properties", "-server", servers]);
-    run(java.current_dir(&directory.0).stdin(fs::File::open(directory.write("commands", commands)).unwrap()))
+    run(java.current_dir(&directory.path).stdin(fs::File::open(directory.write("commands", commands)).unwrap()))
 }
 
 /// A running process of the example.
@@ -135,11 +135,11 @@ impl Service {
     fn start(name: &str, files: &Directory, servers: &str) -> Self {
         let directory = Directory::new(&format!("service-{name}"));
         for file in ["service.toml", "client.properties", "jaas.conf", "client.p12", "trust.jks"] {
-            fs::copy(files.0.join(file), directory.0.join(file)).unwrap();
+            fs::copy(files.path.join(file), directory.path.join(file)).unwrap();
         }
-        let mut command = own_process("service::process");
+        let mut command = child_test_command("service::process");
         let mut child =
-            command.current_dir(&directory.0).env("ZK_SERVERS", servers).stdout(Stdio::piped()).spawn().unwrap();
+            command.current_dir(&directory.path).env("ZK_SERVERS", servers).stdout(Stdio::piped()).spawn().unwrap();
         let output = BufReader::new(child.stdout.take().unwrap()).lines();
         let id = child.id();
         let (watchdog, dropped) = mpsc::channel();

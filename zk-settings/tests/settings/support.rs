@@ -12,17 +12,19 @@ use zk_blocking::{Client, Wait};
 use zk_settings::{Settings, SettingsError};
 
 /// A directory that is deleted with this value.
-pub(crate) struct Directory(pub(crate) PathBuf);
+pub(crate) struct Directory {
+    pub(crate) path: PathBuf,
+}
 
 impl Directory {
     pub(crate) fn new(name: &str) -> Self {
         let path = Path::new(env!("CARGO_TARGET_TMPDIR")).join(format!("settings-{name}-{}", process::id()));
         fs::create_dir_all(&path).unwrap();
-        Self(path)
+        Self { path }
     }
 
     pub(crate) fn write(&self, name: &str, contents: impl AsRef<[u8]>) -> PathBuf {
-        let path = self.0.join(name);
+        let path = self.path.join(name);
         fs::write(&path, contents).unwrap();
         path
     }
@@ -30,7 +32,7 @@ impl Directory {
 
 impl Drop for Directory {
     fn drop(&mut self) {
-        _ = fs::remove_dir_all(&self.0);
+        _ = fs::remove_dir_all(&self.path);
     }
 }
 
@@ -44,13 +46,13 @@ pub(crate) fn connect(settings: &Settings) -> Result<Client, zk_blocking::Error>
 
 /// Asserts that there is an error, and that its message has all these parts.
 #[track_caller]
-pub(crate) fn assert_refused(result: Result<impl Debug, SettingsError>, parts: &[&str]) {
+pub(crate) fn assert_error_contains(result: Result<impl Debug, SettingsError>, parts: &[&str]) {
     let message = result.unwrap_err().to_string();
     assert!(parts.iter().all(|part| message.contains(part)), "{message:?} lacks one of {parts:?}");
 }
 
 /// Returns a text in several encodings, and with different line endings and white space.
-pub(crate) fn editor_variants(text: &str) -> Vec<Vec<u8>> {
+pub(crate) fn encoding_variants(text: &str) -> Vec<Vec<u8>> {
     let utf_16 = |text: &str, bytes: fn(u16) -> [u8; 2]| text.encode_utf16().flat_map(bytes).collect();
     let windows = text.replace('\n', "\r\n");
     let with_bom = format!("\u{feff}{text}");
@@ -68,21 +70,21 @@ pub(crate) fn editor_variants(text: &str) -> Vec<Vec<u8>> {
 }
 
 /// Returns a command that runs an ignored test of this binary, without any `ZK_…` variable.
-pub(crate) fn own_process(test: &str) -> Command {
+pub(crate) fn child_test_command(test: &str) -> Command {
     let mut command = Command::new(env::current_exe().unwrap());
-    command.args(["--ignored", "--exact", "--nocapture", test]).env(IS_OWN_PROCESS, "1");
+    command.args(["--ignored", "--exact", "--nocapture", test]).env(IS_CHILD_PROCESS, "1");
     for (name, _) in env::vars_os().filter(|(name, _)| name.as_encoded_bytes().starts_with(b"ZK_")) {
         command.env_remove(name);
     }
     command
 }
 
-const IS_OWN_PROCESS: &str = "SETTINGS_TEST_PROCESS";
+const IS_CHILD_PROCESS: &str = "SETTINGS_TEST_PROCESS";
 
-/// Returns whether [`own_process`] started this process. False if an ignored test runs only because
-/// of `cargo test -- --include-ignored`.
-pub(crate) fn is_own_process() -> bool {
-    env::var_os(IS_OWN_PROCESS).is_some()
+/// Returns whether [`child_test_command`] started this process. False if an ignored test runs only
+/// because of `cargo test -- --include-ignored`.
+pub(crate) fn is_child_process() -> bool {
+    env::var_os(IS_CHILD_PROCESS).is_some()
 }
 
 /// Runs a command that must succeed, and returns all that it printed.

@@ -5,7 +5,7 @@ use std::net::TcpStream;
 use zk_settings::Settings;
 use zk_testing::{Authority, TestServer};
 
-use crate::support::{Directory, assert_refused, connect, toml};
+use crate::support::{Directory, assert_error_contains, connect, toml};
 
 #[test]
 fn the_handshake_keeps_to_the_allowed_versions_and_suites() {
@@ -22,8 +22,8 @@ fn the_handshake_keeps_to_the_allowed_versions_and_suites() {
     assert!(negotiated("").starts_with("TLS13_"));
     assert!(negotiated("versions = 'TLSv1.1,TLSv1.2'").starts_with("TLS_ECDHE_"));
     assert_eq!(negotiated("cipher_suites = 'OTHER,TLS_AES_128_GCM_SHA256'"), "TLS13_AES_128_GCM_SHA256");
-    assert_refused(build("versions = 'TLSv1.1'"), &["zookeeper.ssl.protocol", "TLSv1.3, TLSv1.2"]);
-    assert_refused(build("versions = 'TLSv1.2'\ncipher_suites = 'TLS_AES_128_GCM_SHA256'"), &["ciphersuites"]);
+    assert_error_contains(build("versions = 'TLSv1.1'"), &["zookeeper.ssl.protocol", "TLSv1.3, TLSv1.2"]);
+    assert_error_contains(build("versions = 'TLSv1.2'\ncipher_suites = 'TLS_AES_128_GCM_SHA256'"), &["ciphersuites"]);
 }
 
 #[test]

@@ -58,10 +58,15 @@ struct EventLoop {
     session: Session<u32>,
     pump: Pump<Stream>,
     dialer: PumpDialer<FakeNetwork>,
-    /// The server of the last opened stream, and how long the session had waited for that stream.
-    opened: Option<(Server, Duration)>,
+    last_dial: Option<CompletedDial>,
     /// Since when the session has been asking for a connection; `None` while it asks for none.
-    wanted_since: Option<Instant>,
+    dial_started_at: Option<Instant>,
+}
+
+struct CompletedDial {
+    server: Server,
+    /// How long the session waited for the stream.
+    delay: Duration,
 }
 
 impl EventLoop {
@@ -75,8 +80,8 @@ impl EventLoop {
             session: session(servers),
             pump,
             dialer,
-            opened: None,
-            wanted_since: None,
+            last_dial: None,
+            dial_started_at: None,
         }
     }
 
@@ -98,13 +103,13 @@ impl EventLoop {
     fn turn(&mut self, now: Instant) -> Next {
         let wants_connection = matches!(self.session.wants(), zk_proto::Wants::Link { .. });
         if !wants_connection {
-            self.wanted_since = None;
-        } else if self.wanted_since.is_none() {
-            self.wanted_since = Some(now);
+            self.dial_started_at = None;
+        } else if self.dial_started_at.is_none() {
+            self.dial_started_at = Some(now);
         }
-        let waited = now.saturating_since(self.wanted_since.unwrap_or(now));
+        let delay = now.saturating_since(self.dial_started_at.unwrap_or(now));
         self.dialer.turn(&mut self.pump, &mut self.session, now, |_, server, ()| {
-            self.opened = Some((server.clone(), waited));
+            self.last_dial = Some(CompletedDial { server: server.clone(), delay });
             Ok(self.server.dial(StreamBehaviour::default()))
         })
     }
@@ -120,18 +125,18 @@ impl EventLoop {
         panic!("the event does not come");
     }
 
-    /// Runs until the session is connected. Returns the server, and how long the dial took.
-    fn connect(&mut self) -> (Server, Duration) {
+    /// Runs until the session is connected.
+    fn connect(&mut self) -> CompletedDial {
         self.run_until(|event| matches!(event, Event::State(State::Connected { .. })));
-        self.opened.take().unwrap()
+        self.last_dial.take().unwrap()
     }
 
     /// Cuts the connection, and returns how long the next one takes to open.
     fn reconnect(&mut self) -> Duration {
         let (link, _) = self.pump.streams().next().unwrap();
         self.session.handle_disconnected(link, self.server.now());
-        self.wanted_since = None;
-        self.connect().1
+        self.dial_started_at = None;
+        self.connect().delay
     }
 }
 
@@ -154,7 +159,7 @@ fn a_lookup_outlasts_its_dials_and_is_named_as_the_slow_stage() {
 fn silent_addresses_delay_once_and_a_hanging_lookup_delays_by_100_ms() {
     let mut event_loop = EventLoop::new("zk1");
 
-    let delays = event_loop.connect().1 + (0..4).map(|_| event_loop.reconnect()).sum::<Duration>();
+    let delays = event_loop.connect().delay + (0..4).map(|_| event_loop.reconnect()).sum::<Duration>();
     // The dialer waits 250 ms for an address before it tries the next. In five dials, each of the
     // two silent addresses causes that delay only once.
     assert_eq!(delays, 2 * Duration::from_millis(250));
@@ -179,7 +184,7 @@ fn a_loop_without_a_waker_polls_only_while_it_dials() {
 
 #[test]
 fn the_servers_of_a_service_are_dialled() {
-    assert_eq!(&*EventLoop::new("dns-srv://_zookeeper._tcp.example.com").connect().0.host, "listed");
+    assert_eq!(&*EventLoop::new("dns-srv://_zookeeper._tcp.example.com").connect().server.host, "listed");
 }
 
 #[test]

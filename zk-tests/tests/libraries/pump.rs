@@ -1,11 +1,7 @@
-//! Tests of [`Pump`], which moves bytes between a [`Machine`] and non-blocking streams.
+//! Tests of [`Pump`], which moves bytes between non-blocking streams and a [`Machine`]: a sans-IO
+//! `Session`, or the driver of a client.
 //!
-//! A *turn* is one call of `Pump::turn`. `VirtualServer::run` takes turns against an in-memory
-//! server until the machine is idle or has ended, and returns the last `Next` and the number of
-//! dials. Time passes only in `VirtualServer::advance`.
-//!
-//! A machine is a sans-IO `Session`, or the driver of a client. By default, about every other call
-//! of a test stream returns `WouldBlock`; `blocks: false` turns that off.
+//! The server is in memory, and time passes only in `VirtualServer::advance`.
 
 use std::{
     io::ErrorKind,
@@ -26,7 +22,7 @@ use zk_proto::{
     session::{DisconnectReason, End, Event, State, SubmitOptions},
 };
 
-use crate::virtual_server::{Stream, StreamBehaviour, VirtualServer, session};
+use crate::virtual_server::{RunOutcome, Stream, StreamBehaviour, VirtualServer, session};
 
 /// The tag of the requests whose data [`drain_events`] collects.
 const READ_TAG: u32 = 1;
@@ -69,17 +65,17 @@ fn drain_events(session: &mut Session<u32>) -> Events {
 fn a_session_works_with_reads_and_writes_of_any_size() {
     let large = vec![b'x'; 20_000];
     for chunk_size in [1, 7, 1000, usize::MAX] {
-        // A plain stream, one that is still connecting during its first three calls, and one that
-        // buffers writes until a flush.
-        for (connects_after, needs_flush) in [(0, false), (3, false), (0, true)] {
-            let behaviour = StreamBehaviour { chunk_size, connects_after, needs_flush, ..StreamBehaviour::default() };
+        let plain = StreamBehaviour { chunk_size, ..StreamBehaviour::default() };
+        let slow_to_connect = StreamBehaviour { calls_until_connected: 3, ..plain };
+        let buffered = StreamBehaviour { needs_flush: true, ..plain };
+        for behaviour in [plain, slow_to_connect, buffered] {
             let server = VirtualServer::new();
             let mut session = session("zk1:2181");
             let mut pump = Pump::default();
             session.submit(&Create2::new("/large", &large), OTHER_TAG, SubmitOptions::default()).unwrap();
             session.submit(&GetData::new("/large"), READ_TAG, SubmitOptions::default()).unwrap();
 
-            let (next, dials) = server.run(&mut session, &mut pump, behaviour);
+            let RunOutcome { next, dials } = server.run_until_idle(&mut session, &mut pump, behaviour);
 
             assert!(
                 matches!(next, Next::Wait { timeout: Some(_), read: true, write: false }),
@@ -92,7 +88,7 @@ fn a_session_works_with_reads_and_writes_of_any_size() {
             assert!(reads == [large.clone()], "{behaviour:?}");
 
             session.close();
-            let (next, _) = server.run(&mut session, &mut pump, behaviour);
+            let RunOutcome { next, .. } = server.run_until_idle(&mut session, &mut pump, behaviour);
             assert!(matches!(next, Next::End(End::Closed)), "{behaviour:?}: {next:?}");
             assert_eq!(pump.streams().count(), 0);
         }
@@ -105,7 +101,7 @@ fn a_session_works_with_reads_and_writes_of_any_size() {
 fn a_slow_loop_with_input_in_every_turn_sends_requests_and_heartbeats() {
     const PASS_TIME: Duration = Duration::from_millis(50);
     const PASSES: u32 = 1_000;
-    let behaviour = StreamBehaviour { blocks: false, ..StreamBehaviour::default() };
+    let behaviour = StreamBehaviour { blocks_at_random: false, ..StreamBehaviour::default() };
     let server = VirtualServer::new();
     let mut writer = session("zk1");
     let mut writers_pump = Pump::default();
@@ -113,7 +109,7 @@ fn a_slow_loop_with_input_in_every_turn_sends_requests_and_heartbeats() {
     let mut pump = Pump::default();
     let watch = AddWatch { path: "/", mode: AddWatchMode::Persistent };
     watcher.submit_watched(&watch, OTHER_TAG, Default::default(), SubmitOptions::default()).unwrap();
-    server.run(&mut watcher, &mut pump, behaviour);
+    server.run_until_idle(&mut watcher, &mut pump, behaviour);
     assert_eq!(drain_events(&mut watcher).connects, 1);
     watcher.submit(&GetData::new("/"), READ_TAG, SubmitOptions::default()).unwrap();
 
@@ -123,7 +119,7 @@ fn a_slow_loop_with_input_in_every_turn_sends_requests_and_heartbeats() {
         server.advance(PASS_TIME);
         let write = SetData { path: "/", data: b"".into(), version: Version::Any };
         writer.submit(&write, OTHER_TAG, SubmitOptions::default()).unwrap();
-        server.run(&mut writer, &mut writers_pump, behaviour);
+        server.run_until_idle(&mut writer, &mut writers_pump, behaviour);
         drain_events(&mut writer);
 
         assert!(matches!(pump.turn(&mut watcher, server.now()), Next::Work), "pass {pass}");
@@ -152,7 +148,11 @@ fn create_large_and_small_node(server: &VirtualServer) -> (Session<u32>, Pump<St
     for (path, size) in [("/large", LARGE_BYTES), ("/small", SMALL_BYTES)] {
         session.submit(&Create2::new(path, vec![0; size]), OTHER_TAG, SubmitOptions::default()).unwrap();
     }
-    server.run(&mut session, &mut pump, StreamBehaviour { blocks: false, ..StreamBehaviour::default() });
+    server.run_until_idle(
+        &mut session,
+        &mut pump,
+        StreamBehaviour { blocks_at_random: false, ..StreamBehaviour::default() },
+    );
     drain_events(&mut session);
     (session, pump)
 }
@@ -172,7 +172,7 @@ fn replies_that_arrive_during_a_pause_do_not_time_out() {
 
     // The loop pauses for longer than the request timeout.
     server.advance(Duration::from_secs(3));
-    server.run(&mut session, &mut pump, StreamBehaviour::default());
+    server.run_until_idle(&mut session, &mut pump, StreamBehaviour::default());
 
     assert_eq!(drain_events(&mut session).reads.len(), 2);
 }
@@ -190,7 +190,11 @@ fn a_kept_value_does_not_pin_the_large_reply_before_it() {
     for _ in 0..ROUNDS {
         let _large = client.get_data("/large").send();
         let small = pin!(client.get_data("/small").send());
-        server.run(&mut driver, &mut pump, StreamBehaviour { blocks: false, ..StreamBehaviour::default() });
+        server.run_until_idle(
+            &mut driver,
+            &mut pump,
+            StreamBehaviour { blocks_at_random: false, ..StreamBehaviour::default() },
+        );
         let Poll::Ready(read) = small.poll(&mut Context::from_waker(Waker::noop())) else { panic!("no reply") };
         kept.push(read.unwrap().0);
     }
@@ -245,12 +249,12 @@ fn a_failed_connect_reports_the_error_of_the_stream() {
     let server = VirtualServer::new();
     let mut session = session("zk1:2181");
     let behaviour = StreamBehaviour {
-        connects_after: 2,
+        calls_until_connected: 2,
         connect_error: Some(ErrorKind::ConnectionRefused),
         ..StreamBehaviour::default()
     };
 
-    let (next, dials) = server.run(&mut session, &mut Pump::default(), behaviour);
+    let RunOutcome { next, dials } = server.run_until_idle(&mut session, &mut Pump::default(), behaviour);
 
     assert!(matches!(next, Next::Wait { timeout: Some(_), .. }), "{next:?}");
     assert!(dials >= 1);
@@ -258,7 +262,26 @@ fn a_failed_connect_reports_the_error_of_the_stream() {
     assert_eq!(cause, DisconnectReason::Transport("connection refused".into()));
 }
 
-/// After a disconnect, every dial fails or hangs. `Session::last_loss` must name the cause.
+/// Connects and disconnects a session. Each later dial fails with `dial_error`, or else hangs.
+fn session_after_outage(servers: &str, dial_error: Option<&'static str>) -> Session<u32> {
+    let server = VirtualServer::new();
+    let mut session = session(servers);
+    let mut pump = Pump::default();
+    server.run_until_idle(&mut session, &mut pump, StreamBehaviour::default());
+    let (link, _) = pump.streams().next().unwrap();
+    session.handle_disconnected(link, server.now());
+
+    // Let the session redial for long enough to diagnose the outage.
+    while server.now().saturating_since(Instant::ORIGIN) < Duration::from_secs(9) {
+        match (pump.turn(&mut session, server.now()), dial_error) {
+            (Next::Dial { link, .. }, Some(error)) => session.handle_failure(link, &error, server.now()),
+            (Next::Wait { timeout, .. }, _) => server.advance(timeout.unwrap()),
+            _ => {}
+        }
+    }
+    session
+}
+
 #[test]
 fn the_loss_report_classifies_the_dial_error() {
     struct Case {
@@ -301,21 +324,7 @@ fn the_loss_report_classifies_the_dial_error() {
         // session which, so the cause is uncertain.
         Case { servers: "zk1,zk2", dial_error: None, cause: "network-lost", is_certain: false },
     ] {
-        let server = VirtualServer::new();
-        let mut session = session(servers);
-        let mut pump = Pump::default();
-        server.run(&mut session, &mut pump, StreamBehaviour::default());
-        let (link, _) = pump.streams().next().unwrap();
-        session.handle_disconnected(link, server.now());
-
-        // Let the session redial for long enough to diagnose the outage.
-        while server.now().saturating_since(Instant::ORIGIN) < Duration::from_secs(9) {
-            match (pump.turn(&mut session, server.now()), dial_error) {
-                (Next::Dial { link, .. }, Some(error)) => session.handle_failure(link, &error, server.now()),
-                (Next::Wait { timeout, .. }, _) => server.advance(timeout.unwrap()),
-                _ => {}
-            }
-        }
+        let session = session_after_outage(servers, dial_error);
 
         let report = session.last_loss().unwrap();
         assert_eq!(report.cause.name(), cause, "{servers}, {dial_error:?}: {report:#}");
@@ -346,7 +355,7 @@ fn a_hanging_dial_times_out_and_its_late_stream_is_closed() {
 
     // The first dial completes after all, when the session no longer wants its link.
     pump.open(link, server.dial(StreamBehaviour::default()));
-    server.run(&mut session, &mut pump, StreamBehaviour::default());
+    server.run_until_idle(&mut session, &mut pump, StreamBehaviour::default());
 
     assert!(pump.streams().all(|(open, _)| open != link));
     assert_eq!(pump.streams().count(), 1);
@@ -366,13 +375,13 @@ fn a_new_request_wakes_the_loop_and_completes() {
     let woken = Arc::new(WakeCount::default());
     let (client, mut driver) = zk_proto::client::Builder::new("zk1:2181").unwrap().build(SEED);
     let mut pump = Pump::new(woken.clone().into());
-    server.run(&mut driver, &mut pump, StreamBehaviour::default());
+    server.run_until_idle(&mut driver, &mut pump, StreamBehaviour::default());
     assert!(client.session_ticket().is_some(), "it is connected");
     let before = woken.0.load(SeqCst);
 
     let mut created = pin!(client.create("/a", b"").send());
     assert!(woken.0.load(SeqCst) > before, "the loop's wait has ended");
-    server.run(&mut driver, &mut pump, StreamBehaviour::default());
+    server.run_until_idle(&mut driver, &mut pump, StreamBehaviour::default());
 
     let outcome = created.as_mut().poll(&mut Context::from_waker(Waker::noop()));
     assert!(matches!(outcome, Poll::Ready(Ok(_))), "{outcome:?}");
@@ -384,8 +393,8 @@ fn a_new_request_wakes_the_loop_and_completes() {
 fn only_a_driver_without_a_waker_shortens_the_wait() {
     /// Returns how long the pump lets the loop sleep once the machine is connected and idle.
     fn idle_timeout(mut machine: impl Machine, mut pump: Pump<Stream>) -> Duration {
-        match VirtualServer::new().run(&mut machine, &mut pump, StreamBehaviour::default()) {
-            (Next::Wait { timeout: Some(timeout), .. }, _) => timeout,
+        match VirtualServer::new().run_until_idle(&mut machine, &mut pump, StreamBehaviour::default()) {
+            RunOutcome { next: Next::Wait { timeout: Some(timeout), .. }, .. } => timeout,
             other => panic!("{other:?}"),
         }
     }

@@ -3,49 +3,51 @@
 use std::{error::Error, fmt::Debug};
 
 /// This many consecutive bytes of a secret count as a leak.
-const PIECE: usize = 8;
+const MIN_LEAK_BYTES: usize = 8;
 
 /// The text that a program could print.
 #[derive(Default)]
-pub(crate) struct Printed(pub(crate) String);
+pub(crate) struct Printed {
+    pub(crate) text: String,
+}
 
 impl Printed {
-    pub(crate) fn value(&mut self, value: &dyn Debug) {
-        self.0.push_str(&format!("{value:?}\n{value:#?}\n"));
+    pub(crate) fn add_debug(&mut self, value: &dyn Debug) {
+        self.text.push_str(&format!("{value:?}\n{value:#?}\n"));
     }
 
     /// Prints an error with all its sources.
-    pub(crate) fn error(&mut self, error: &dyn Error) {
+    pub(crate) fn add_error(&mut self, error: &dyn Error) {
         let mut next = Some(error);
         while let Some(error) = next {
-            self.0.push_str(&format!("{error}\n"));
-            self.value(&error);
+            self.text.push_str(&format!("{error}\n"));
+            self.add_debug(&error);
             next = error.source();
         }
     }
 
     /// Prints the error of a call that must fail.
     #[track_caller]
-    pub(crate) fn failure<T>(&mut self, result: Result<T, impl Error>) {
+    pub(crate) fn add_expected_error<T>(&mut self, result: Result<T, impl Error>) {
         match result {
             Ok(_) => panic!("it should have failed"),
-            Err(error) => self.error(&error),
+            Err(error) => self.add_error(&error),
         }
     }
 
     #[track_caller]
-    pub(crate) fn assert_without(&self, secret: &[u8]) {
-        assert!(!shows(&self.0, secret), "{}", self.0);
+    pub(crate) fn assert_no_leak_of(&self, secret: &[u8]) {
+        assert!(!leaks_secret(&self.text, secret), "{}", self.text);
     }
 }
 
 /// Returns whether a text shows a part of a secret: as it is, as a list of numbers, or in
 /// hexadecimal.
-pub(crate) fn shows(text: &str, secret: &[u8]) -> bool {
-    assert!(secret.len() >= PIECE, "it is too short to be searched for");
+pub(crate) fn leaks_secret(text: &str, secret: &[u8]) -> bool {
+    assert!(secret.len() >= MIN_LEAK_BYTES, "it is too short to be searched for");
     // Without whitespace, `{:?}` and `{:#?}` print the items of a list alike.
     let dense: String = text.chars().filter(|c| !c.is_whitespace()).collect::<String>().to_lowercase();
-    secret.windows(PIECE).step_by(PIECE / 2).any(|piece| {
+    secret.windows(MIN_LEAK_BYTES).step_by(MIN_LEAK_BYTES / 2).any(|piece| {
         let numbers = piece.iter().map(u8::to_string).collect::<Vec<_>>().join(",");
         let digits: String = piece.iter().map(|byte| format!("{byte:02x}")).collect();
         let is_text = std::str::from_utf8(piece).is_ok_and(|piece| text.contains(piece));
@@ -63,7 +65,7 @@ fn a_secret_is_found_however_it_is_printed() {
         format!("{:x?}", &secret[4..16]).replace(", ", ""),
         format!("{:?}", bytes::Bytes::from_static(&secret[6..])),
     ] {
-        assert!(shows(&text, secret), "{text}");
+        assert!(leaks_secret(&text, secret), "{text}");
     }
-    assert!(!shows("a sword, a fish, and 115, 119, 111", secret));
+    assert!(!leaks_secret("a sword, a fish, and 115, 119, 111", secret));
 }

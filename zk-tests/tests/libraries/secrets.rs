@@ -1,8 +1,7 @@
 //! Secrets do not leak: the tests give a secret to every input that takes one, let everything fail
 //! that can, and search everything that a program could print or trace.
 //!
-//! Each test is named after the secret or input that it covers. `Printed` collects the text to
-//! search: `value` adds a `Debug` output, and `failure` adds the error of a call that must fail.
+//! Each test is named after the secret or input that it covers.
 #![cfg(unix)]
 
 use std::{
@@ -33,15 +32,13 @@ use crate::secret_search::Printed;
 
 const SECRET: &str = "swordfish-and-chips";
 
-/// Stands for [`SECRET`] in the settings texts below, until [`insert_secret`] replaces it.
-const PLACEHOLDER: char = '@';
-
+/// Replaces the placeholder `@` in a settings text.
 fn insert_secret(template: &str) -> String {
-    template.replace(PLACEHOLDER, SECRET)
+    template.replace('@', SECRET)
 }
 
 /// Everything that any of the tests has traced.
-static TRACED: Mutex<Printed> = Mutex::new(Printed(String::new()));
+static TRACED: Mutex<Printed> = Mutex::new(Printed { text: String::new() });
 
 /// Adds the fields of all spans and events to [`TRACED`].
 struct TraceCollector;
@@ -73,7 +70,7 @@ impl Subscriber for TraceCollector {
 
 impl Visit for TraceCollector {
     fn record_debug(&mut self, _: &Field, value: &dyn Debug) {
-        TRACED.lock().unwrap().value(value);
+        TRACED.lock().unwrap().add_debug(value);
     }
 }
 
@@ -85,10 +82,10 @@ fn collect_traces() {
 /// Asserts that neither the printed nor the traced text shows the secret.
 #[track_caller]
 fn assert_hidden(printed: &Printed, secret: &[u8]) {
-    printed.assert_without(secret);
+    printed.assert_no_leak_of(secret);
     let traced = TRACED.lock().unwrap();
-    assert!(traced.0.contains("connect"), "nothing was traced: {}", traced.0);
-    traced.assert_without(secret);
+    assert!(traced.text.contains("connect"), "nothing was traced: {}", traced.text);
+    traced.assert_no_leak_of(secret);
 }
 
 fn builder(servers: &str) -> Builder<OnSmol> {
@@ -98,29 +95,29 @@ fn builder(servers: &str) -> Builder<OnSmol> {
 }
 
 /// Prints a builder that cannot connect, and the error of its attempt.
-fn fail_to_connect(printed: &mut Printed, builder: Builder<OnSmol>) {
-    printed.value(&builder);
-    printed.failure(block_on(builder.connect()));
+fn print_failed_connect(printed: &mut Printed, builder: Builder<OnSmol>) {
+    printed.add_debug(&builder);
+    printed.add_expected_error(block_on(builder.connect()));
 }
 
 /// Makes every kind of call fail, the last one because the session has ended.
-async fn fail_to_call(printed: &mut Printed, server: &TestServer, client: &Client) {
-    printed.failure(client.get_data("/none").await);
-    printed.failure(client.get_data("none").await);
-    printed.failure(client.create("/zookeeper", b"").await);
-    printed.failure(client.create("/node", b"").acl(&[]).await);
-    printed.failure(client.create("/node", vec![0; 2 << 20]).await);
-    printed.failure(client.multi().check("/none", 1).await);
-    printed.failure(client.get_data("/").timeout(Duration::ZERO).await);
+async fn print_failed_calls(printed: &mut Printed, server: &TestServer, client: &Client) {
+    printed.add_expected_error(client.get_data("/none").await);
+    printed.add_expected_error(client.get_data("none").await);
+    printed.add_expected_error(client.create("/zookeeper", b"").await);
+    printed.add_expected_error(client.create("/node", b"").acl(&[]).await);
+    printed.add_expected_error(client.create("/node", vec![0; 2 << 20]).await);
+    printed.add_expected_error(client.multi().check("/none", 1).await);
+    printed.add_expected_error(client.get_data("/").timeout(Duration::ZERO).await);
     let (_, mut watcher) = client.exists("/node").watch().await.unwrap();
-    printed.value(&(client, client.state(), client.metrics(), client.session_ticket(), &watcher));
+    printed.add_debug(&(client, client.state(), client.metrics(), client.session_ticket(), &watcher));
 
     server.cut_connections();
     client.connected().await.unwrap();
     server.expire_sessions();
-    printed.failure(watcher.changed().await);
-    printed.failure(client.get_data("/").await);
-    printed.value(&client);
+    printed.add_expected_error(watcher.changed().await);
+    printed.add_expected_error(client.get_data("/").await);
+    printed.add_debug(&client);
 }
 
 #[test]
@@ -129,14 +126,14 @@ fn credentials_of_a_scheme() {
     let mut printed = Printed::default();
     let known = AuthInfo::digest("bob", SECRET);
     let unknown = AuthInfo::new("unheard-of", SECRET.as_bytes());
-    printed.value(&(&known, &unknown));
-    fail_to_connect(&mut printed, builder(&server.connect_string()).auth(unknown.clone()));
+    printed.add_debug(&(&known, &unknown));
+    print_failed_connect(&mut printed, builder(&server.connect_string()).auth(unknown.clone()));
 
     block_on(async {
         let client = builder(&server.connect_string()).auth(known).connect().await.unwrap();
-        fail_to_call(&mut printed, &server, &client).await;
+        print_failed_calls(&mut printed, &server, &client).await;
         let client = builder(&server.connect_string()).connect().await.unwrap();
-        printed.failure(client.add_auth(unknown).await);
+        printed.add_expected_error(client.add_auth(unknown).await);
     });
 
     assert_hidden(&printed, SECRET.as_bytes());
@@ -146,19 +143,18 @@ fn credentials_of_a_scheme() {
 fn a_password_of_sasl() {
     let mut printed = Printed::default();
     let login = Arc::new(DigestMd5::new("bob", SECRET));
-    for server_password in [None, Some("another password"), Some(SECRET)] {
-        let mut server = TestServer::builder();
-        if let Some(password) = server_password {
-            server = server.sasl_user("bob", password);
-        }
-        let server = server.start().unwrap();
-        let builder = builder(&server.connect_string()).sasl(login.clone());
-        if server_password == Some(SECRET) {
-            block_on(async { fail_to_call(&mut printed, &server, &builder.connect().await.unwrap()).await });
-        } else {
-            fail_to_connect(&mut printed, builder);
-        }
+    let without_sasl = TestServer::builder();
+    let with_other_password = TestServer::builder().sasl_user("bob", "another password");
+    for refusing in [without_sasl, with_other_password] {
+        let server = refusing.start().unwrap();
+        print_failed_connect(&mut printed, builder(&server.connect_string()).sasl(login.clone()));
     }
+    let server = TestServer::builder().sasl_user("bob", SECRET).start().unwrap();
+    block_on(async {
+        let client = builder(&server.connect_string()).sasl(login.clone()).connect().await.unwrap();
+        print_failed_calls(&mut printed, &server, &client).await;
+    });
+    drop(server);
 
     // Drive the mechanism directly with bad server tokens: an empty, a binary and a truncated
     // challenge, an unsupported `qop`, and a wrong and a missing server proof.
@@ -172,11 +168,11 @@ fn a_password_of_sasl() {
         vec![challenge, "no proof"],
     ] {
         let mut mechanism = login.start(&"zk1:2181".parse::<Server>().unwrap(), [7; 16]);
-        printed.value(&mechanism.step(None));
+        printed.add_debug(&mechanism.step(None));
         let steps = server_tokens.iter().map(|token| mechanism.step(Some(Bytes::copy_from_slice(token.as_bytes()))));
         let steps: Vec<_> = steps.collect();
         assert!(format!("{steps:?}").contains("Fail"), "{server_tokens:?}: {steps:?}");
-        printed.value(&steps);
+        printed.add_debug(&steps);
     }
     assert_hidden(&printed, SECRET.as_bytes());
 }
@@ -188,10 +184,10 @@ fn a_password_of_a_session() {
     let password = block_on(async {
         let client = builder(&server.connect_string()).connect().await.unwrap();
         let credentials = client.detach().unwrap();
-        printed.value(&credentials);
+        printed.add_debug(&credentials);
         let resumed = builder(&server.connect_string()).resume(credentials.clone()).connect().await.unwrap();
         assert_eq!(resumed.session(), Some(credentials.session));
-        fail_to_call(&mut printed, &server, &resumed).await;
+        print_failed_calls(&mut printed, &server, &resumed).await;
         credentials.password
     });
     let credentials = SessionTicket {
@@ -200,7 +196,7 @@ fn a_password_of_a_session() {
         timeout: Duration::from_secs(4),
         last_zxid: Zxid(0),
     };
-    fail_to_connect(&mut printed, builder(&server.connect_string()).resume(credentials));
+    print_failed_connect(&mut printed, builder(&server.connect_string()).resume(credentials));
 
     assert_hidden(&printed, SECRET.as_bytes());
     assert_hidden(&printed, password.as_bytes());
@@ -216,11 +212,11 @@ fn credentials_in_a_file() {
         format!("{{\"scheme\": \"digest\", \"secret\": [\"{SECRET}\"]}}"),
         format!("{{\"scheme\": \"digest\", \"secret\": \"{SECRET}"),
     ] {
-        printed.failure(serde_json::from_str::<AuthInfo>(&text));
+        printed.add_expected_error(serde_json::from_str::<AuthInfo>(&text));
     }
-    printed.value(&serde_json::from_str::<AuthInfo>(&format!("{{\"scheme\": \"x\", \"secret\": \"{SECRET}\"}}")));
+    printed.add_debug(&serde_json::from_str::<AuthInfo>(&format!("{{\"scheme\": \"x\", \"secret\": \"{SECRET}\"}}")));
 
-    printed.assert_without(SECRET.as_bytes());
+    printed.assert_no_leak_of(SECRET.as_bytes());
 }
 
 #[test]
@@ -228,12 +224,12 @@ fn a_password_in_a_connect_string() {
     let mut printed = Printed::default();
     for servers in ["{}@zk1", "bob:{}@zk1:2181/app", "zookeeper://bob:{}@zk1:2181,zk2:2181", "zk2,bob:{}@zk1:port"] {
         let servers = servers.replace("{}", SECRET);
-        printed.failure(Builder::new(&servers));
-        printed.failure(Builder::new(&servers).map_err(zk_proto::client::Error::from));
-        printed.failure(serde_json::from_value::<zk_proto::ConnectString>(servers.into()));
+        printed.add_expected_error(Builder::new(&servers));
+        printed.add_expected_error(Builder::new(&servers).map_err(zk_proto::client::Error::from));
+        printed.add_expected_error(serde_json::from_value::<zk_proto::ConnectString>(servers.into()));
     }
 
-    printed.assert_without(SECRET.as_bytes());
+    printed.assert_no_leak_of(SECRET.as_bytes());
 }
 
 #[test]
@@ -259,16 +255,16 @@ fn a_private_key() {
         Case { server: &secure, trusted: &authority, presented: &Authority::new("another").issue(["a client"]) },
     ] {
         let options = trusting(trusted).identity(&presented.certificates, &client.key);
-        printed.value(&options);
+        printed.add_debug(&options);
         match options.build() {
-            Ok(tls) => fail_to_connect(&mut printed, builder(&server.connect_string()).tls(tls)),
-            Err(error) => printed.error(&error),
+            Ok(tls) => print_failed_connect(&mut printed, builder(&server.connect_string()).tls(tls)),
+            Err(error) => printed.add_error(&error),
         }
     }
     let tls = trusting(&authority).identity(&client.certificates, &client.key).build().unwrap();
     block_on(async {
         let client = builder(&secure.connect_string()).tls(tls).connect().await.unwrap();
-        fail_to_call(&mut printed, &secure, &client).await;
+        print_failed_calls(&mut printed, &secure, &client).await;
     });
 
     // The Base64 text of the key, without its BEGIN and END lines.
@@ -279,7 +275,7 @@ fn a_private_key() {
 #[test]
 fn the_password_of_a_key_store() {
     // `SECRET` is the password of these files.
-    let file = crate::tls::support::path;
+    let file = crate::tls::support::fixture_path;
     let trusting = || Tls::builder().roots_file(file("root.pem"));
     let wrong = format!("{SECRET}!");
     let mut printed = Printed::default();
@@ -293,17 +289,17 @@ fn the_password_of_a_key_store() {
             trusting().roots_store(store().password(&wrong)),
             trusting().identity_files(file("client.pem"), file(name)).key_password(&wrong),
         ] {
-            printed.value(&options);
-            printed.failure(options.build());
+            printed.add_debug(&options);
+            printed.add_expected_error(options.build());
         }
     }
 
-    printed.assert_without(SECRET.as_bytes());
+    printed.assert_no_leak_of(SECRET.as_bytes());
 }
 
 #[test]
 fn a_key_store_that_cannot_be_reloaded_is_traced_and_counted_without_its_password() {
-    let file = crate::tls::support::path;
+    let file = crate::tls::support::fixture_path;
     let password_file = format!("{}/secrets-password-{}", env!("CARGO_TARGET_TMPDIR"), std::process::id());
     std::fs::write(&password_file, SECRET).unwrap();
     let authority = Authority::new("an authority");
@@ -319,29 +315,29 @@ fn a_key_store_that_cannot_be_reloaded_is_traced_and_counted_without_its_passwor
     std::fs::remove_file(&password_file).unwrap();
 
     assert_eq!(client.metrics().tls_reload_failures, 1);
-    let traced = TRACED.lock().unwrap().0.clone();
+    let traced = TRACED.lock().unwrap().text.clone();
     assert!(traced.contains("could not reload the TLS files") && traced.contains("wrong password for"), "{traced}");
     let mut printed = Printed::default();
-    printed.value(&client);
+    printed.add_debug(&client);
     assert_hidden(&printed, SECRET.as_bytes());
 }
 
 impl Printed {
     /// Prints the settings or their error, and the result of making a builder from them.
-    fn settings(&mut self, settings: Result<Settings, SettingsError>) {
+    fn add_settings(&mut self, settings: Result<Settings, SettingsError>) {
         let mut defaults = Settings::default();
         defaults.servers = "zk1".parse().ok();
-        self.value(&settings);
+        self.add_debug(&settings);
         match settings.and_then(|settings| settings.or(defaults).builder()) {
-            Ok(builder) => self.value(&builder),
-            Err(error) => self.error(&error),
+            Ok(builder) => self.add_debug(&builder),
+            Err(error) => self.add_error(&error),
         }
     }
 }
 
 /// Returns every variant of `text` that lacks one character, to provoke syntax errors, and then
-/// `text` itself. The secret replaces [`PLACEHOLDER`] afterwards, so the secret is never damaged.
-fn damaged(text: &str) -> impl Iterator<Item = String> {
+/// `text` itself. The secret replaces `@` afterwards, so the secret is never damaged.
+fn with_each_char_removed(text: &str) -> impl Iterator<Item = String> {
     let without = |(at, _)| [&text[..at], &text[at + 1..]].concat();
     text.char_indices().map(without).chain([text.into()]).map(|text| insert_secret(&text))
 }
@@ -351,36 +347,38 @@ fn settings_in_toml_and_json() {
     let mut printed = Printed::default();
     let text =
         "auth = 'digest:bob:@'\nsasl = 'digest-md5:bob:@'\ntls = { key_password = '@', key_store_password.file = '@' }";
-    for text in damaged(text) {
-        printed.value(&Settings::from_toml(text.as_bytes()));
+    for text in with_each_char_removed(text) {
+        printed.add_debug(&Settings::from_toml(text.as_bytes()));
     }
     for key in ["auth", "sasl", "tls", "limits", "session_timeout", "read_only", "default_acl", "tls.key_password"] {
         for value in ["'@'", "['@']", "[['@']]", "@", "{ a = '@' }", "\"@\\q\""] {
-            printed.settings(Settings::from_toml(insert_secret(&format!("{key} = {value}")).as_bytes()));
+            printed.add_settings(Settings::from_toml(insert_secret(&format!("{key} = {value}")).as_bytes()));
         }
-        printed.value(&serde_json::from_str::<Settings>(&format!("{{\"{key}\": \"{SECRET}\"}}")));
+        printed.add_debug(&serde_json::from_str::<Settings>(&format!("{{\"{key}\": \"{SECRET}\"}}")));
     }
 
-    printed.assert_without(SECRET.as_bytes());
+    printed.assert_no_leak_of(SECRET.as_bytes());
 }
 
 #[test]
 fn settings_in_properties() {
     let mut printed = Printed::default();
-    for text in damaged("zookeeper.ssl.keyStore.password=@\nzookeeper.ssl.truststore.password=a\\\n@\\u0041") {
-        printed.settings(Settings::from_properties(text.as_bytes()));
+    for text in
+        with_each_char_removed("zookeeper.ssl.keyStore.password=@\nzookeeper.ssl.truststore.password=a\\\n@\\u0041")
+    {
+        printed.add_settings(Settings::from_properties(text.as_bytes()));
     }
     for separator in [" ", " -D", " \\\n"] {
         let text = format!("zookeeper.ssl.trustStore.location=a{separator}zookeeper.ssl.trustStore.password={SECRET}");
-        printed.settings(Settings::from_properties(format!("zookeeper.client.secure=true\n{text}").as_bytes()));
+        printed.add_settings(Settings::from_properties(format!("zookeeper.client.secure=true\n{text}").as_bytes()));
     }
     for key in
         ["client.secure", "ssl.keyStore.type", "ssl.key.password", "request.timeout", "ssl.keyStore.passwordPath"]
     {
-        printed.settings(Settings::from_properties(format!("zookeeper.{key}={SECRET}").as_bytes()));
+        printed.add_settings(Settings::from_properties(format!("zookeeper.{key}={SECRET}").as_bytes()));
     }
 
-    printed.assert_without(SECRET.as_bytes());
+    printed.assert_no_leak_of(SECRET.as_bytes());
 }
 
 #[test]
@@ -388,12 +386,12 @@ fn settings_in_jaas() {
     let mut printed = Printed::default();
     let module = "org.apache.zookeeper.server.auth.DigestLoginModule required";
     for password in ["\"@\"", "@", "'@'", "\"${@}\"", "a @", "a;@", "\"a\"@\"\""] {
-        for text in damaged(&format!("Client {{ {module} username=bob\npassword={password}; }};")) {
-            printed.value(&Sasl::from_jaas(text.as_bytes(), "Client"));
+        for text in with_each_char_removed(&format!("Client {{ {module} username=bob\npassword={password}; }};")) {
+            printed.add_debug(&Sasl::from_jaas(text.as_bytes(), "Client"));
         }
     }
 
-    printed.assert_without(SECRET.as_bytes());
+    printed.assert_no_leak_of(SECRET.as_bytes());
 }
 
 #[test]
@@ -411,8 +409,8 @@ fn settings_in_variables() {
         ("ZK_JAAS", "Client { a required password=@; };"),
         ("ZK_CLIENT_CONFIG", "zookeeper.ssl.keyStore.password=@"),
     ] {
-        printed.settings(Settings::from_variables(|asked| (asked == name).then(|| insert_secret(value).into())));
+        printed.add_settings(Settings::from_variables(|asked| (asked == name).then(|| insert_secret(value).into())));
     }
 
-    printed.assert_without(SECRET.as_bytes());
+    printed.assert_no_leak_of(SECRET.as_bytes());
 }

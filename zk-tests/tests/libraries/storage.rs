@@ -21,9 +21,9 @@ fn the_log_alone_or_a_snapshot_alone_rebuilds_the_tree() {
     }
     let server = Server::start().unwrap();
     let session = write_every_record_kind(&server);
-    let expected = nodes(&connect(&server));
+    let expected = fetch_nodes(&connect(&server));
     server.kill().unwrap();
-    let records = records(&server);
+    let records = read_log_records(&server);
 
     // Replay the log onto the tree of a new server. A record's digest is the server's checksum of
     // its whole tree after that transaction.
@@ -37,16 +37,16 @@ fn the_log_alone_or_a_snapshot_alone_rebuilds_the_tree() {
         }
     }
     assert!(digests > 10, "{digests} records have a digest");
-    assert_eq!(clients_view(&tree), expected);
+    assert_eq!(nodes_of_tree(&tree), expected);
     assert_history_of_a_node(&records, session);
     assert_end_of_a_session(&records, session);
 
     // At its start, a server writes a snapshot of the data that it has read.
     server.start_again().unwrap();
-    let (tree, end) = snapshot(&files(&server, "snapshot").pop().unwrap());
+    let (tree, end) = read_snapshot(&data_files(&server, "snapshot").pop().unwrap());
     let digest = end.digest.expect("servers write a digest since 3.6");
     assert_eq!(tree.digest(digest.version), Some(digest.digest));
-    assert_eq!(clients_view(&tree), expected);
+    assert_eq!(nodes_of_tree(&tree), expected);
     assert_eq!(tree.get("/brief").unwrap().owner(), Owner::Ttl(3_600_000));
     assert_eq!(tree.get("/container").unwrap().owner(), Owner::Container);
 }
@@ -66,20 +66,20 @@ fn any_snapshot_with_the_later_log_records_rebuilds_the_tree() {
             client.delete(&format!("/n{round}/e")).wait().unwrap();
         }
     }
-    let expected = nodes(&client);
+    let expected = fetch_nodes(&client);
     server.kill().unwrap();
-    let all_records = records(&server);
-    let mut snapshots = files(&server, "snapshot");
+    let all_records = read_log_records(&server);
+    let mut snapshots = data_files(&server, "snapshot");
     assert!(snapshots.len() > 1, "{snapshots:?}");
 
     // A killed server may leave an incomplete snapshot. A complete one ends with the marker "/".
     snapshots.retain(|path| fs::read(path).unwrap().ends_with(b"/"));
     for path in snapshots {
-        let from = zxid(&path);
-        let (mut tree, _) = snapshot(&path);
+        let from = zxid_in_file_name(&path);
+        let (mut tree, _) = read_snapshot(&path);
         all_records.iter().filter(|record| record.header.zxid.0 > from).for_each(|record| _ = tree.apply(record));
 
-        assert_eq!(clients_view(&tree), expected, "from {from}");
+        assert_eq!(nodes_of_tree(&tree), expected, "from {from}");
         let digest = all_records.last().unwrap().digest.unwrap();
         assert_eq!(tree.digest(digest.version), Some(digest.tree_digest), "from {from}");
     }
@@ -146,7 +146,7 @@ type Nodes = BTreeMap<String, (Option<Vec<u8>>, Vec<Acl>, Stat)>;
 
 /// Returns all nodes as a client sees them, except `/zookeeper`, because servers change its counts
 /// themselves.
-fn nodes(client: &Client) -> Nodes {
+fn fetch_nodes(client: &Client) -> Nodes {
     let mut nodes = Nodes::new();
     let mut waiting = vec!["/".to_string()];
     while let Some(path) = waiting.pop() {
@@ -160,9 +160,9 @@ fn nodes(client: &Client) -> Nodes {
     nodes
 }
 
-/// Returns a rebuilt tree in the form of [`nodes`]. Null data becomes empty, as `get_data` returns
-/// it.
-fn clients_view(tree: &Tree) -> Nodes {
+/// Returns a rebuilt tree in the form of [`fetch_nodes`]. Null data becomes empty, as `get_data`
+/// returns it.
+fn nodes_of_tree(tree: &Tree) -> Nodes {
     let nodes = tree.nodes().filter(|(path, _)| !path.starts_with("/zookeeper"));
     let view = nodes.map(|(path, node)| {
         let data = Some(node.data.as_deref().unwrap_or_default().to_vec());
@@ -172,9 +172,9 @@ fn clients_view(tree: &Tree) -> Nodes {
 }
 
 /// Decodes all transaction logs of the server. Feeds them in chunks, to exercise partial input.
-fn records(server: &Server) -> Vec<LogRecord> {
+fn read_log_records(server: &Server) -> Vec<LogRecord> {
     let mut records = Vec::new();
-    for path in files(server, "log") {
+    for path in data_files(server, "log") {
         let mut decoder = LogDecoder::new();
         let mut input = BytesMut::new();
         for piece in fs::read(&path).unwrap().chunks(1000) {
@@ -190,7 +190,7 @@ fn records(server: &Server) -> Vec<LogRecord> {
     records
 }
 
-fn snapshot(path: &Path) -> (Tree, SnapshotEnd) {
+fn read_snapshot(path: &Path) -> (Tree, SnapshotEnd) {
     let mut decoder = SnapshotDecoder::new();
     let mut input = BytesMut::new();
     let mut tree = Tree::of_snapshot(Scope::All);
@@ -204,15 +204,15 @@ fn snapshot(path: &Path) -> (Tree, SnapshotEnd) {
 }
 
 /// Returns the files of a kind, the oldest first.
-fn files(server: &Server, kind: &str) -> Vec<PathBuf> {
+fn data_files(server: &Server, kind: &str) -> Vec<PathBuf> {
     let folder = fs::read_dir(server.data_directory().join("version-2")).unwrap();
     let mut paths: Vec<_> = folder.map(|entry| entry.unwrap().path()).collect();
     paths.retain(|path| path.file_stem().is_some_and(|stem| stem == kind));
-    paths.sort_by_key(|path| zxid(path));
+    paths.sort_by_key(|path| zxid_in_file_name(path));
     paths
 }
 
 /// Returns the hexadecimal zxid in a file name such as `log.1a` or `snapshot.1a`.
-fn zxid(path: &Path) -> i64 {
+fn zxid_in_file_name(path: &Path) -> i64 {
     i64::from_str_radix(path.extension().unwrap().to_str().unwrap(), 16).unwrap()
 }

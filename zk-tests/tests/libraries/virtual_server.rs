@@ -18,7 +18,7 @@ use zk_testing::{
 };
 
 /// Streams block at random, so one `Next::Wait` does not prove that there is no input. After this
-/// many in a row, [`VirtualServer::run`] considers the machine idle.
+/// many in a row, `run_until_idle` considers the machine idle.
 const IDLE_WAITS: u32 = 30;
 
 /// Returns a new session with default settings and a fixed seed.
@@ -33,11 +33,17 @@ pub(crate) struct VirtualServer {
     now: Rc<RefCell<Instant>>,
 }
 
-/// The behaviour of a stream.
+#[derive(Debug)]
+pub(crate) struct RunOutcome {
+    /// The result of the last [`Pump::turn`].
+    pub(crate) next: Next,
+    pub(crate) dials: u32,
+}
+
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct StreamBehaviour {
     /// How many calls fail because the stream is not connected yet.
-    pub(crate) connects_after: u32,
+    pub(crate) calls_until_connected: u32,
     /// The error with which connecting fails.
     pub(crate) connect_error: Option<ErrorKind>,
     /// The most bytes of one read or write.
@@ -45,12 +51,18 @@ pub(crate) struct StreamBehaviour {
     /// Whether written bytes stay in a buffer until they are flushed, as with TLS.
     pub(crate) needs_flush: bool,
     /// Whether about every other call would block.
-    pub(crate) blocks: bool,
+    pub(crate) blocks_at_random: bool,
 }
 
 impl Default for StreamBehaviour {
     fn default() -> Self {
-        Self { connects_after: 0, connect_error: None, chunk_size: usize::MAX, needs_flush: false, blocks: true }
+        Self {
+            calls_until_connected: 0,
+            connect_error: None,
+            chunk_size: usize::MAX,
+            needs_flush: false,
+            blocks_at_random: true,
+        }
     }
 }
 
@@ -82,12 +94,12 @@ impl VirtualServer {
         self.inner.borrow_mut().handle_timeout(now);
     }
 
-    /// As [`run`](Self::run), and lets time pass until the machine has opened a connection.
+    /// Runs the machine and advances the time until it has opened a connection.
     pub(crate) fn run_until_dialled<M: Machine>(&self, machine: &mut M, pump: &mut Pump<Stream>) {
         for _ in 0..10 {
-            match self.run(machine, pump, StreamBehaviour::default()) {
+            match self.run_until_idle(machine, pump, StreamBehaviour::default()) {
                 // No dial yet: skip to the machine's next timer.
-                (Next::Wait { timeout: Some(timeout), .. }, 0) => self.advance(timeout),
+                RunOutcome { next: Next::Wait { timeout: Some(timeout), .. }, dials: 0 } => self.advance(timeout),
                 _ => return,
             }
         }
@@ -107,14 +119,13 @@ impl VirtualServer {
         }
     }
 
-    /// Calls [`Pump::turn`] until the machine is idle or has ended. Returns the last result and the
-    /// number of dials.
-    pub(crate) fn run<M: Machine>(
+    /// Calls [`Pump::turn`] until the machine is idle or has ended.
+    pub(crate) fn run_until_idle<M: Machine>(
         &self,
         machine: &mut M,
         pump: &mut Pump<Stream>,
         behaviour: StreamBehaviour,
-    ) -> (Next, u32) {
+    ) -> RunOutcome {
         let mut dials = 0;
         let mut waits = 0;
         loop {
@@ -127,7 +138,7 @@ impl VirtualServer {
                 // A stream that would have blocked is ready the next time.
                 Next::Wait { write: true, .. } => {}
                 Next::Wait { .. } if waits < IDLE_WAITS => waits += 1,
-                next => return (next, dials),
+                next => return RunOutcome { next, dials },
             }
         }
     }
@@ -136,8 +147,8 @@ impl VirtualServer {
 impl Stream {
     /// Counts one IO call, and returns the error that `behaviour` prescribes for it, if any.
     fn inject_error(&mut self) -> io::Result<()> {
-        if self.behaviour.connects_after > 0 {
-            self.behaviour.connects_after -= 1;
+        if self.behaviour.calls_until_connected > 0 {
+            self.behaviour.calls_until_connected -= 1;
             return Err(ErrorKind::NotConnected.into());
         }
         if let Some(refused) = self.behaviour.connect_error {
@@ -145,7 +156,7 @@ impl Stream {
         }
         // A linear congruential generator. Its top bit decides whether this call blocks.
         self.random = self.random.wrapping_mul(1_664_525).wrapping_add(1_013_904_223);
-        let would_block = self.behaviour.blocks && self.random >> 31 == 1;
+        let would_block = self.behaviour.blocks_at_random && self.random >> 31 == 1;
         if would_block { Err(ErrorKind::WouldBlock.into()) } else { Ok(()) }
     }
 }

@@ -15,7 +15,7 @@ use zk_proto::{
 use zk_testing::TestServer;
 
 use super::{
-    assert_nothing_is_left,
+    assert_no_sessions_or_nodes,
     calloop_loop::{self, LoopWaker, ZooKeeper},
     one_thread, refusing_address, survive_a_cut_and_silence,
 };
@@ -30,7 +30,7 @@ fn the_examples_skip_unreachable_servers_and_clean_up() {
     }
     assert_eq!(calloop_loop::run(&servers).unwrap(), End::Closed);
 
-    assert_nothing_is_left(&server);
+    assert_no_sessions_or_nodes(&server);
 }
 
 #[test]
@@ -44,7 +44,7 @@ fn heartbeats_go_out_while_replies_are_late() {
     assert_eq!(one_thread::run(&server.connect_string()).unwrap(), End::Closed);
 
     assert!(server.requests().contains_key(&OpCode::Ping), "{:?}", server.requests());
-    assert_nothing_is_left(&server);
+    assert_no_sessions_or_nodes(&server);
 }
 
 /// Drives a client in calloop's loop, while the test uses it in another thread.
@@ -90,5 +90,5 @@ fn a_client_in_a_calloop_survives_a_cut_connection_and_leaves_a_silent_server() 
     });
 
     assert_eq!(end, End::Closed);
-    assert_nothing_is_left(&server);
+    assert_no_sessions_or_nodes(&server);
 }

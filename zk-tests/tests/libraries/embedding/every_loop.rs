@@ -1,9 +1,8 @@
-//! Two requirements for every adapter and example loop: steady input does not starve writes or
+//! Two requirements for every loop that drives a `Client`: steady input does not starve writes or
 //! timers, and lock guards expire on time while the loop is blocked.
 
 use std::{
-    io::{self, ErrorKind, Read, Write},
-    net::{Ipv4Addr, TcpListener, TcpStream},
+    net::{Ipv4Addr, TcpListener},
     pin::pin,
     sync::{
         Arc, LazyLock, Mutex,
@@ -12,7 +11,7 @@ use std::{
     },
     task::{Context, Wake, Waker},
     thread,
-    time::{Duration, Instant as SystemInstant},
+    time::Duration,
 };
 
 use smol::{
@@ -21,19 +20,16 @@ use smol::{
 };
 use zk_blocking::{MioDriver, mio_waker};
 use zk_proto::{
-    Config, ConnectString, Instant, Server, Session,
     client::{Builder, Client, Driver, Watcher, drive},
     code::AddWatchMode,
     recipes::{Lock, LockStatus, Loss},
-    request::{AddWatch, GetChildren},
-    session::{End, Event, SubmitOptions},
 };
 use zk_testing::TestServer;
 
 use super::{
     by_hand::run_calloop,
     compio_io::OnCompio,
-    frame_loop, mio_loop, no_std, one_thread,
+    mio_loop,
     smol_io::OnSmol,
     toy_executor::{executor::Executor, io::ToyIo},
 };
@@ -42,23 +38,23 @@ use super::{
 const TIMEOUT: Duration = Duration::from_secs(30);
 
 /// The node that changes all the time.
-const BUSY: &str = "/busy";
+pub(super) const BUSY: &str = "/busy";
 
 /// After so many events, a loop's input is steady.
-const WARM_UP_EVENTS: u32 = 5;
+pub(super) const WARM_UP_EVENTS: u32 = 5;
 
 /// The work of a slow loop for each event. The next event arrives meanwhile.
 const WORK_PER_EVENT: Duration = Duration::from_millis(5);
 
 /// A loop that handles this many events before it sends a request has starved it. A correct loop
 /// needs about twenty; the rest allows for a busy machine.
-const STARVATION_LIMIT: u32 = 500;
+pub(super) const STARVATION_LIMIT: u32 = 500;
 
 /// Starts a client whose loop runs in another thread until the client has ended.
-type Start = fn(servers: &str, session_timeout: Duration) -> Client;
+type StartClient = fn(servers: &str, session_timeout: Duration) -> Client;
 
 /// The three runtime adapters, and then the example programs that drive a `Client`, by name.
-const LOOPS: &[(&str, Start)] = &[
+const LOOPS: &[(&str, StartClient)] = &[
     ("zk-tokio", |servers, timeout| {
         static RUNTIME: LazyLock<tokio::runtime::Runtime> = LazyLock::new(|| tokio::runtime::Runtime::new().unwrap());
         RUNTIME.block_on(zk_tokio::builder(servers).unwrap().session_timeout(timeout).connect()).unwrap()
@@ -69,15 +65,15 @@ const LOOPS: &[(&str, Start)] = &[
     ("zk-blocking", |servers, timeout| {
         block_on(zk_blocking::builder(servers).unwrap().session_timeout(timeout).connect()).unwrap()
     }),
-    ("own_loop", |servers, timeout| in_thread(servers, timeout, |_, driver| run_mio_driver(driver))),
+    ("own_loop", |servers, timeout| spawn_loop_thread(servers, timeout, |_, driver| run_mio_driver(driver))),
     ("mio_loop", |servers, timeout| {
-        in_thread(servers, timeout, |client, driver| {
+        spawn_loop_thread(servers, timeout, |client, driver| {
             mio_loop::serve(client, driver, TcpListener::bind((Ipv4Addr::LOCALHOST, 0)).unwrap()).unwrap();
         })
     }),
-    ("calloop_loop", |servers, timeout| in_thread(servers, timeout, |_, driver| _ = run_calloop(driver))),
+    ("calloop_loop", |servers, timeout| spawn_loop_thread(servers, timeout, |_, driver| _ = run_calloop(driver))),
     ("toy_executor", |servers, timeout| {
-        in_thread(servers, timeout, |_, mut driver| {
+        spawn_loop_thread(servers, timeout, |_, mut driver| {
             let executor = Executor::new().unwrap();
             let io = ToyIo::new(&executor, &mut driver);
             executor.spawn(async { _ = drive(driver, io).await });
@@ -88,7 +84,7 @@ const LOOPS: &[(&str, Start)] = &[
         block_on(Builder::new(servers).unwrap().session_timeout(timeout).with_runtime(OnSmol).connect()).unwrap()
     }),
     ("compio_io", |servers, timeout| {
-        in_thread(servers, timeout, |client, driver| {
+        spawn_loop_thread(servers, timeout, |client, driver| {
             compio::runtime::Runtime::new().unwrap().block_on(async {
                 zk_proto::client::Runtime::start(&OnCompio, driver);
                 let mut states = client.states();
@@ -98,7 +94,7 @@ const LOOPS: &[(&str, Start)] = &[
     }),
 ];
 
-fn in_thread(servers: &str, session_timeout: Duration, run: fn(Client, Driver)) -> Client {
+fn spawn_loop_thread(servers: &str, session_timeout: Duration, run: fn(Client, Driver)) -> Client {
     let (client, driver) = Builder::new(servers).unwrap().session_timeout(session_timeout).build([7; 32]);
     let loop_client = client.clone();
     thread::spawn(move || run(loop_client, driver));
@@ -127,17 +123,17 @@ fn block_on_with_timeout<T>(name: &str, future: impl Future<Output = T>) -> T {
 }
 
 /// Another client, which changes [`BUSY`].
-struct Writer(Client);
+pub(super) struct BusyNodeWriter(Client);
 
-impl Writer {
-    fn new(server: &TestServer) -> Self {
+impl BusyNodeWriter {
+    pub(super) fn new(server: &TestServer) -> Self {
         let client = zk_blocking::connect(&server.connect_string()).unwrap();
         block_on(client.create(BUSY, b"").send()).unwrap();
         Self(client)
     }
 
     /// Causes an event, and takes the time of [`WORK_PER_EVENT`].
-    fn write(&self) {
+    pub(super) fn trigger_event(&self) {
         block_on(self.0.set_data(BUSY, b"").send()).unwrap();
         thread::sleep(WORK_PER_EVENT);
     }
@@ -145,14 +141,14 @@ impl Writer {
 
 /// Keeps a client's loop busy with watch events. The loop receives an event for `BUSY`, and calls
 /// this waker. The waker writes to `BUSY` again, so the next event is ready when it returns.
-struct Flood {
-    writer: Writer,
+struct FloodingWaker {
+    writer: BusyNodeWriter,
     watcher: Mutex<Watcher>,
     events: AtomicU32,
     is_stopped: AtomicBool,
 }
 
-impl Wake for Flood {
+impl Wake for FloodingWaker {
     fn wake(self: Arc<Self>) {
         if self.is_stopped.load(SeqCst) {
             return;
@@ -163,11 +159,11 @@ impl Wake for Flood {
             self.events.fetch_add(1, SeqCst);
         }
         drop(watcher);
-        self.writer.write();
+        self.writer.trigger_event();
     }
 }
 
-impl Flood {
+impl FloodingWaker {
     async fn wait_for_more_events(&self) {
         let goal = self.events.load(SeqCst) + WARM_UP_EVENTS;
         while self.events.load(SeqCst) < goal {
@@ -183,8 +179,8 @@ fn the_loops_of_clients_write_and_run_timers_under_steady_input() {
         let client = start(&server.connect_string(), TIMEOUT);
         let watcher =
             block_on_with_timeout(name, client.add_watch(BUSY, AddWatchMode::Persistent).into_future()).unwrap();
-        let flood = Arc::new(Flood {
-            writer: Writer::new(&server),
+        let flood = Arc::new(FloodingWaker {
+            writer: BusyNodeWriter::new(&server),
             watcher: Mutex::new(watcher),
             events: AtomicU32::new(0),
             is_stopped: AtomicBool::new(false),
@@ -208,7 +204,7 @@ fn the_loops_of_clients_write_and_run_timers_under_steady_input() {
 #[test]
 fn a_guard_ends_in_time_while_its_loop_is_blocked() {
     let server = TestServer::builder().tick_time(Duration::from_millis(100)).start().unwrap();
-    let check = |name: &str, start: Start| {
+    let check = |name: &str, start: StartClient| {
         let client = start(&server.connect_string(), Duration::from_secs(2));
         let held = block_on_with_timeout(name, Lock::new(&client, &format!("/{name}")).unwrap().acquire()).unwrap();
         let (unblock, blocked) = mpsc::channel::<()>();
@@ -231,113 +227,4 @@ fn a_guard_ends_in_time_while_its_loop_is_blocked() {
             scope.spawn(|| check(name, *start));
         }
     });
-}
-
-/// Returns a session that watches [`BUSY`].
-fn watching_session<T>(server: &TestServer, tag: T) -> Session<T, ()> {
-    let config = Config::from(server.connect_string().parse::<ConnectString>().unwrap());
-    let mut session = Session::new(config, [7; 32]);
-    let watch = AddWatch { path: BUSY, mode: AddWatchMode::Persistent };
-    assert!(session.submit_watched(&watch, tag, (), SubmitOptions::default()).is_ok());
-    session
-}
-
-/// Returns an event handler that changes `BUSY` on each event, which causes the next event. After
-/// `WARM_UP_EVENTS` events it submits one request, and closes the session when that is answered.
-fn flooding_handler(server: &TestServer) -> impl FnMut(Event<&'static str, ()>, &mut Session<&'static str, ()>) {
-    let writer = Writer::new(server);
-    let mut events = 0;
-    move |event, session| match event {
-        Event::Reply { tag: "list", result } => {
-            result.unwrap();
-            session.close();
-        }
-        Event::Reply { .. } | Event::Watch { .. } => {
-            assert!(events < STARVATION_LIMIT, "the request is not sent");
-            events += 1;
-            if events == WARM_UP_EVENTS {
-                session.submit(&GetChildren::new("/"), "list", SubmitOptions::default()).unwrap();
-            }
-            writer.write();
-        }
-        _ => {}
-    }
-}
-
-#[test]
-fn the_loop_of_one_thread_writes_under_steady_input() {
-    let server = TestServer::start().unwrap();
-    let mut handle = flooding_handler(&server);
-
-    let end = one_thread::drive(watching_session(&server, "watch"), |event, session| {
-        handle(event, session);
-        Ok(())
-    });
-
-    assert_eq!(end.unwrap(), End::Closed);
-}
-
-#[test]
-fn the_loop_without_the_standard_library_writes_under_steady_input() {
-    let server = TestServer::start().unwrap();
-    let stream = TcpStream::connect(server.address()).unwrap();
-    let mut target = OneStream { stream, began: SystemInstant::now() };
-
-    let end = no_std::drive(&mut watching_session(&server, "watch"), &mut target, flooding_handler(&server));
-
-    assert_eq!(end, End::Closed);
-}
-
-#[test]
-fn the_frame_loop_writes_under_steady_input() {
-    let server = TestServer::start().unwrap();
-    let writer = Writer::new(&server);
-    let mut network = frame_loop::Network::new(server.connect_string().parse().unwrap());
-    let mut game = frame_loop::Game::default();
-    let watch = AddWatch { path: BUSY, mode: AddWatchMode::Persistent };
-    frame_loop::create_piece(&mut network.session).unwrap();
-    // The example is a game that publishes a player's position. It has no tag for `AddWatch`, so
-    // this request borrows `Publish`, and its reply counts as one published position.
-    network.session.submit_watched(&watch, frame_loop::Request::Publish, (), SubmitOptions::default()).unwrap();
-
-    let mut frames = 0;
-    while game.published < WARM_UP_EVENTS {
-        frames += 1;
-        assert!(frames < STARVATION_LIMIT, "the positions are not sent");
-        writer.write();
-        assert_eq!(network.turn(&mut game).unwrap(), None);
-    }
-}
-
-/// The I/O for the `no_std` example: one TCP connection, which is already open.
-struct OneStream {
-    stream: TcpStream,
-    began: SystemInstant,
-}
-
-impl no_std::Target for OneStream {
-    type Error = io::Error;
-
-    fn now(&self) -> Instant {
-        Instant::ORIGIN + self.began.elapsed()
-    }
-
-    fn open(&mut self, _: &Server, _: Duration) -> io::Result<()> {
-        Ok(())
-    }
-
-    fn close(&mut self) {}
-
-    fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
-        self.stream.write(bytes)
-    }
-
-    fn read(&mut self, buffer: &mut [u8], timeout: Option<Duration>) -> io::Result<usize> {
-        self.stream.set_read_timeout(timeout.map(|timeout| timeout.max(Duration::from_millis(1))))?;
-        match self.stream.read(buffer) {
-            Ok(0) => Err(ErrorKind::UnexpectedEof.into()),
-            Err(error) if error.kind() == ErrorKind::WouldBlock => Ok(0),
-            outcome => outcome,
-        }
-    }
 }

@@ -1,8 +1,7 @@
 //! Tests of the example `mio_loop`: a TCP echo service that shares a mio loop with the client, and
 //! sends the data of `/greeting` to its visitors.
 //!
-//! The service creates `/greeting` with the data "hello". `assert_nothing_is_left` checks that the
-//! server has no session, and no node except `/zookeeper`.
+//! The service creates `/greeting` with the data "hello".
 
 use std::{
     io::{BufRead, BufReader, ErrorKind, Write},
@@ -16,7 +15,7 @@ use zk_proto::{
 };
 use zk_testing::TestServer;
 
-use super::{assert_nothing_is_left, mio_loop, refusing_address};
+use super::{assert_no_sessions_or_nodes, mio_loop, refusing_address};
 
 /// Runs the service while `test` visits it, and closes its client afterwards.
 /// The client must look up the name of its server, and skip another that refuses.
@@ -33,7 +32,7 @@ fn with_service(test: impl FnOnce(SocketAddr, &Client, &TestServer)) {
     test(address, &client, &server);
     drop(client.close());
     assert_eq!(service.join().unwrap(), Ok(End::Closed));
-    assert_nothing_is_left(&server);
+    assert_no_sessions_or_nodes(&server);
 }
 
 /// A TCP client of the service.

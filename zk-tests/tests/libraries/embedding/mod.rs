@@ -34,6 +34,7 @@ mod every_loop;
 mod in_a_mio_loop;
 mod on_an_executor;
 mod pages;
+mod session_loops;
 mod through_a_proxy;
 
 use std::net::{Ipv4Addr, SocketAddr, TcpListener};
@@ -70,7 +71,7 @@ async fn survive_a_cut_and_silence(client: &Client, server: &TestServer) {
 }
 
 /// Asserts that the server has no session, and no node except `/zookeeper`.
-fn assert_nothing_is_left(server: &TestServer) {
+fn assert_no_sessions_or_nodes(server: &TestServer) {
     assert!(server.sessions().is_empty(), "{:?}", server.sessions());
     assert_eq!(server.children("/").unwrap(), ["zookeeper"]);
 }

@@ -1,7 +1,5 @@
 //! Runs the client on executors without an adapter crate: smol, the example `toy_executor`, and
 //! compio.
-//!
-//! `assert_nothing_is_left` checks that the server has no session, and no node except `/zookeeper`.
 
 use std::{cell::Cell, rc::Rc, time::Duration};
 
@@ -13,7 +11,7 @@ use zk_proto::{
 use zk_testing::TestServer;
 
 use super::{
-    assert_nothing_is_left,
+    assert_no_sessions_or_nodes,
     compio_io::{self, OnCompio},
     refusing_address, smol_io, survive_a_cut_and_silence,
     toy_executor::{count, executor::Executor, io::ToyIo},
@@ -29,7 +27,7 @@ fn the_examples_resolve_names_skip_unreachable_servers_and_clean_up() {
     for run in examples {
         let server = TestServer::start().unwrap();
         run(&format!("{},localhost:{}", refusing_address(), server.port()));
-        assert_nothing_is_left(&server);
+        assert_no_sessions_or_nodes(&server);
     }
 }
 
@@ -41,7 +39,7 @@ fn clients_on_smol_and_compio_survive_a_cut_connection_and_a_silent_server() {
         let client = builder.with_runtime(runtime).connect().await.unwrap();
         survive_a_cut_and_silence(&client, &server).await;
         client.close().await;
-        assert_nothing_is_left(&server);
+        assert_no_sessions_or_nodes(&server);
     }
     smol::block_on(survive(smol_io::OnSmol));
     Runtime::new().unwrap().block_on(survive(OnCompio));
@@ -80,7 +78,7 @@ fn the_toy_executor_runs_heartbeats_and_timeouts() {
     executor.run().unwrap();
 
     assert!(is_done.get());
-    assert_nothing_is_left(&server);
+    assert_no_sessions_or_nodes(&server);
 }
 
 #[test]
@@ -97,5 +95,5 @@ fn large_requests_and_replies_arrive_whole_on_compio() {
         }
         client.close().await;
     });
-    assert_nothing_is_left(&server);
+    assert_no_sessions_or_nodes(&server);
 }

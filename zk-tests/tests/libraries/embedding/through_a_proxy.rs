@@ -18,7 +18,7 @@ fn four_letter_words_are_passed_on() {
     let address = listener.local_addr().unwrap();
     thread::spawn(move || {
         let client = listener.accept().unwrap().0;
-        printing_proxy::pass_on(&client, &server.connect_string(), &mpsc::channel().0)
+        printing_proxy::proxy_connection(&client, &server.connect_string(), &mpsc::channel().0)
     });
 
     let mut stream = TcpStream::connect(address).unwrap();

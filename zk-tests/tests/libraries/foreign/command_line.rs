@@ -62,9 +62,9 @@ fn the_command_line_runs_its_commands() {
     assert!(server.get("/gone").is_some());
 
     shell.send("quit");
-    while shell.0.line().is_some() {}
+    while shell.0.next_line().is_some() {}
 
-    assert!(shell.0.end().success());
+    assert!(shell.0.wait_for_exit().success());
     assert!(server.get("/gone").is_none() && server.sessions().is_empty(), "the session was closed");
 }
 
@@ -84,7 +84,7 @@ impl Shell {
 
     fn expect(&mut self, answer: &str) {
         loop {
-            match self.0.line() {
+            match self.0.next_line() {
                 Some(line) if line.contains(answer) => return,
                 Some(_) => {}
                 None => panic!("the output ended without {answer:?}"),

@@ -20,9 +20,9 @@ fn prometheus_reads_every_sample_of_the_metrics() {
     let mut command = script::python();
     command.arg(script::file("metrics.py")).arg(&text);
     let mut process = Process::start(command);
-    let samples: Vec<_> = iter::from_fn(|| process.line()).collect();
+    let samples: Vec<_> = iter::from_fn(|| process.next_line()).collect();
 
-    assert!(process.end().success(), "{text}");
+    assert!(process.wait_for_exit().success(), "{text}");
     assert_eq!(samples.len(), text.lines().filter(|line| !line.starts_with('#')).count());
     for expected in [
         "counter zk_requests_total getData ok 1",

@@ -67,7 +67,7 @@ impl Process {
     }
 
     /// Returns the next line, or `None` at the end of the output.
-    pub(crate) fn line(&mut self) -> Option<String> {
+    pub(crate) fn next_line(&mut self) -> Option<String> {
         match self.lines.recv_timeout(HANG_TIMEOUT) {
             Ok(line) => {
                 self.output.push(line.clone());
@@ -86,7 +86,7 @@ impl Process {
     }
 
     /// Waits for the end of the process, after the end of its output.
-    pub(crate) fn end(mut self) -> ExitStatus {
+    pub(crate) fn wait_for_exit(mut self) -> ExitStatus {
         self.child.wait().expect("a process can be waited for")
     }
 }
@@ -116,7 +116,7 @@ fn run(mut command: Command) {
     command.arg(server.connect_string()).arg(SESSION_TIMEOUT.as_secs().to_string());
     let mut process = Process::start(command);
     let mut done = Vec::new();
-    while let Some(line) = process.line() {
+    while let Some(line) = process.next_line() {
         if let Some(step) = line.strip_prefix("ok: ") {
             done.push(step.to_owned());
             continue;
@@ -128,7 +128,7 @@ fn run(mut command: Command) {
         }
         process.send("done");
     }
-    let status = process.end();
+    let status = process.wait_for_exit();
     assert!(status.success(), "the script ended with {status} after {done:?}");
     assert_eq!(done, STEPS);
 }

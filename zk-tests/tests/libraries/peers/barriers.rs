@@ -18,7 +18,7 @@ use super::prelude::*;
 
 #[test]
 fn any_client_removes_a_barrier_for_all_waiters() {
-    let (context, client) = connected();
+    let (context, client) = context_and_client();
     let barrier = Barrier::new(&client, "/barrier").unwrap();
     let waiters = Library::ALL.map(|library| context.peer(library));
     let setters = Library::ALL.map(|library| context.peer(library));
@@ -47,40 +47,50 @@ fn double_barrier(client: &Client, layout: DoubleBarrierLayout, members: usize) 
     DoubleBarrier::new(client, "/double", members).unwrap().layout(layout)
 }
 
-// The members of a double barrier. The first two are also indexes into `Library::ALL`.
-const CURATOR: usize = 0;
-const KAZOO: usize = 1;
-const OURS: usize = 2;
+/// A member of a double barrier.
+#[derive(Clone, Copy)]
+enum Member {
+    Ours,
+    Theirs(Library),
+}
 
-/// Lets our client, Curator and kazoo enter and leave together, with the member `last` at the end.
-fn all_enter_and_leave_together(layout: DoubleBarrierLayout, last: usize) {
-    let (context, client) = connected();
+/// Lets our client, Curator and kazoo enter and leave together, arriving in this order.
+fn all_enter_and_leave_together(layout: DoubleBarrierLayout, order: [Member; 3]) {
+    let (context, client) = context_and_client();
     let peers = Library::ALL.map(|library| context.peer(library));
     for _round in 0..2 {
         let barrier = double_barrier(&client, layout, 3);
         let entering = PolledFuture::new(&client, async move { barrier.enter().await.unwrap() });
-        let inside = pass_together(entering, &peers, last, "double enter /double 3", "entered");
+        let inside = pass_together(entering, &peers, order, "double enter /double 3", "entered");
         let leaving = PolledFuture::new(&client, async move { inside.leave().await.unwrap() });
-        pass_together(leaving, &peers, last, "double leave /double", "left");
+        pass_together(leaving, &peers, order, "double leave /double", "left");
     }
 }
 
 /// Lets all three members enter or leave: the peers by `request`, and our client by polling `ours`.
-/// Asserts that the first two wait for the member `last`. Returns the output of `ours`.
-fn pass_together<T: Debug>(mut ours: PolledFuture<T>, peers: &[Peer], last: usize, request: &str, answer: &str) -> T {
+/// Asserts that the first two wait for the last one. Returns the output of `ours`.
+fn pass_together<T: Debug>(
+    mut ours: PolledFuture<T>,
+    peers: &[Peer],
+    order: [Member; 3],
+    request: &str,
+    answer: &str,
+) -> T {
     let mut theirs = Vec::new();
-    let other_members = [(last + 1) % 3, (last + 2) % 3];
-    for member in other_members {
-        if member == OURS {
-            ours.assert_waiting();
-        } else {
-            let started = peers[member].start_request(request);
-            started.assert_waiting();
-            theirs.push(started);
+    let start_request = |library: Library| peers[library as usize].start_request(request);
+    let [first, second, last] = order;
+    for member in [first, second] {
+        match member {
+            Member::Ours => ours.assert_waiting(),
+            Member::Theirs(library) => {
+                let started = start_request(library);
+                started.assert_waiting();
+                theirs.push(started);
+            }
         }
     }
-    if last != OURS {
-        theirs.push(peers[last].start_request(request));
+    if let Member::Theirs(library) = last {
+        theirs.push(start_request(library));
     }
     let output = ours.finish();
     theirs.into_iter().for_each(|theirs| assert_eq!(theirs.answer(), answer));
@@ -89,14 +99,16 @@ fn pass_together<T: Debug>(mut ours: PolledFuture<T>, peers: &[Peer], last: usiz
 
 #[test]
 fn all_enter_and_leave_together_whichever_library_is_last() {
-    all_enter_and_leave_together(DoubleBarrierLayout::Curator, CURATOR);
-    all_enter_and_leave_together(DoubleBarrierLayout::Kazoo, KAZOO);
-    all_enter_and_leave_together(DoubleBarrierLayout::Curator, OURS);
+    let curator = Member::Theirs(Library::Curator);
+    let kazoo = Member::Theirs(Library::Kazoo);
+    all_enter_and_leave_together(DoubleBarrierLayout::Curator, [kazoo, Member::Ours, curator]);
+    all_enter_and_leave_together(DoubleBarrierLayout::Kazoo, [Member::Ours, curator, kazoo]);
+    all_enter_and_leave_together(DoubleBarrierLayout::Curator, [curator, kazoo, Member::Ours]);
 }
 
 #[test]
 fn a_member_whose_session_ended_has_left() {
-    for_each(&Library::ALL, |library, context, client| {
+    run_in_parallel(&Library::ALL, |library, context, client| {
         // First the peer's session ends, while our client waits to leave.
         let proxied_client = context.proxied_client();
         let killable_peer = context.killable_peer(library);
@@ -119,7 +131,7 @@ fn a_member_whose_session_ended_has_left() {
         assert_eq!(entering.answer(), "entered");
         let leaving = peer.start_request("double leave /double");
         leaving.assert_waiting();
-        proxied_client.cut_off();
+        proxied_client.disconnect_until_expiry();
         assert_eq!(leaving.answer(), "left");
         drop(inside);
     });

@@ -1,11 +1,6 @@
 //! Elections: Curator's `LeaderLatch` and `LeaderSelector`, kazoo's `Election`.
 //!
-//! A *peer* is a Curator or kazoo client in another process, which takes requests as text:
-//! `stand ID` joins the election, `lead` waits until the peer leads, `leads` asks whether it does,
-//! and `resign` leaves the election.
-//!
-//! `for_each` runs a test once for each `Kind`, with our `client` and a `context` that opens more
-//! sessions. A `term` is one period in which our candidate leads.
+//! A peer is a Curator or kazoo client in another process, which takes requests as text.
 
 use zk_blocking::{
     Client,
@@ -16,13 +11,13 @@ use super::prelude::*;
 
 /// An election recipe of another library.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Kind {
+enum PeerElection {
     Latch,
     Selector,
     Kazoo,
 }
 
-impl Kind {
+impl PeerElection {
     const ALL: [Self; 3] = [Self::Latch, Self::Selector, Self::Kazoo];
 
     fn library(self) -> Library {
@@ -53,7 +48,17 @@ impl Kind {
         peer.request(format!("{recipe} {verb} /election {rest}").trim_end())
     }
 
-    fn latch(self, client: &Client, id: &str) -> LeaderLatch {
+    #[track_caller]
+    fn join(self, peer: &Peer, id: &str) {
+        self.request(peer, &format!("stand {id}"));
+    }
+
+    #[track_caller]
+    fn wait_until_elected(self, peer: &Peer) {
+        assert_eq!(self.request(peer, "lead"), "leads");
+    }
+
+    fn our_latch(self, client: &Client, id: &str) -> LeaderLatch {
         LeaderLatch::new(client, "/election").unwrap().layout(self.layout()).data(id.as_bytes())
     }
 
@@ -87,11 +92,11 @@ impl Kind {
 
 #[test]
 fn candidates_lead_in_turn() {
-    for_each(&Kind::ALL, |kind, context, client| {
+    run_in_parallel(&PeerElection::ALL, |election, context, client| {
         let observing_client = context.client();
-        let first = context.peer(kind.library());
-        let last = context.peer(kind.library());
-        let observation = kind.observer(&observing_client).observe();
+        let first = context.peer(election.library());
+        let last = context.peer(election.library());
+        let observation = election.observer(&observing_client).observe();
         let wait_for_leader = |id: &str| {
             let mut seen = observation.now();
             while seen.leader().is_none_or(|leader| leader.id() != id) {
@@ -99,92 +104,97 @@ fn candidates_lead_in_turn() {
             }
             seen
         };
-        kind.request(&first, "stand first");
-        assert_eq!(kind.request(&first, "lead"), "leads");
+        election.join(&first, "first");
+        election.wait_until_elected(&first);
         wait_for_leader("first");
-        let candidacy = kind.latch(&client, "ours").campaign();
-        kind.wait_for_candidates(&client, &["first", "ours"]);
-        kind.request(&last, "stand last");
-        kind.wait_for_candidates(&client, &["first", "ours", "last"]);
+        let candidacy = election.our_latch(&client, "ours").campaign();
+        election.wait_for_candidates(&client, &["first", "ours"]);
+        election.join(&last, "last");
+        election.wait_for_candidates(&client, &["first", "ours", "last"]);
         assert!(!candidacy.is_leading());
 
-        kind.request(&first, "resign");
+        election.request(&first, "resign");
         let term = block_on(candidacy.gained()).unwrap();
-        kind.wait_for_candidates(&client, &["ours", "last"]);
-        assert_eq!(kind.request(&last, "leads"), "no");
-        assert_eq!(kind.leader(&last), "ours");
+        election.wait_for_candidates(&client, &["ours", "last"]);
+        assert_eq!(election.request(&last, "leads"), "no");
+        assert_eq!(election.leader(&last), "ours");
         let Observed::Leader(leader) = wait_for_leader("ours") else { unreachable!("a leader is seen") };
         assert_eq!(leader.token, term.fencing_token());
         assert_eq!(leader.path.as_str(), term.path());
 
         // Our candidate steps down, and queues again behind the remaining peer.
         candidacy.relinquish(&term);
-        assert_eq!(kind.request(&last, "lead"), "leads");
-        kind.wait_for_candidates(&client, &["last", "ours"]);
+        election.wait_until_elected(&last);
+        election.wait_for_candidates(&client, &["last", "ours"]);
         assert!(!candidacy.is_leading());
-        kind.request(&last, "resign");
+        election.request(&last, "resign");
         let next = block_on(candidacy.gained()).unwrap();
         assert!(next.fencing_token() > term.fencing_token());
 
-        kind.request(&first, "stand again");
-        kind.wait_for_candidates(&client, &["ours", "again"]);
+        election.join(&first, "again");
+        election.wait_for_candidates(&client, &["ours", "again"]);
         drop(candidacy);
-        assert_eq!(kind.request(&first, "lead"), "leads");
+        election.wait_until_elected(&first);
         wait_for_leader("again");
     });
 }
 
 #[test]
 fn the_end_of_a_process_ends_its_leadership() {
-    for_each(&Kind::ALL, |kind, context, client| {
-        let killable_peer = context.killable_peer(kind.library());
-        let peer = context.peer(kind.library());
-        kind.request(&killable_peer, "stand victim");
-        kind.request(&killable_peer, "lead");
-        let candidacy = kind.latch(&client, "ours").campaign();
-        kind.wait_for_candidates(&client, &["victim", "ours"]);
+    run_in_parallel(&PeerElection::ALL, |election, context, client| {
+        let killable_peer = context.killable_peer(election.library());
+        let peer = context.peer(election.library());
+        election.join(&killable_peer, "victim");
+        election.wait_until_elected(&killable_peer);
+        let candidacy = election.our_latch(&client, "ours").campaign();
+        election.wait_for_candidates(&client, &["victim", "ours"]);
         killable_peer.kill();
         block_on(candidacy.gained()).unwrap();
         drop(candidacy);
-        kind.wait_for_candidates(&client, &[]);
+        election.wait_for_candidates(&client, &[]);
 
         // The other direction: our leader is cut off until its session expires, and the peer takes
         // over.
         let proxied_client = context.proxied_client();
-        let candidacy = kind.latch(&proxied_client.client, "disposable").campaign();
+        let candidacy = election.our_latch(&proxied_client.client, "disposable").campaign();
         let term = block_on(candidacy.gained()).unwrap();
-        kind.request(&peer, "stand peer");
-        kind.wait_for_candidates(&client, &["disposable", "peer"]);
-        proxied_client.cut_off();
+        election.join(&peer, "peer");
+        election.wait_for_candidates(&client, &["disposable", "peer"]);
+        proxied_client.disconnect_until_expiry();
         block_on(candidacy.lost(&term));
-        assert_eq!(kind.request(&peer, "lead"), "leads");
+        election.wait_until_elected(&peer);
     });
 }
 
 #[test]
 fn peers_see_proclaimed_data_but_it_stalls_curators_latch() {
-    for_each(&Kind::ALL, |kind, context, client| {
-        let peer = context.peer(kind.library());
-        let candidacy = kind.latch(&client, "ours").campaign();
+    run_in_parallel(&PeerElection::ALL, |election, context, client| {
+        let peer = context.peer(election.library());
+        let candidacy = election.our_latch(&client, "ours").campaign();
         let term = block_on(candidacy.gained()).unwrap();
-        kind.request(&peer, "stand peer");
-        kind.wait_for_candidates(&client, &["ours", "peer"]);
+        election.join(&peer, "peer");
+        election.wait_for_candidates(&client, &["ours", "peer"]);
         // The leader's own watch, and that of the next candidate.
         context.wait_for_watches(term.path(), 2);
         // `proclaim` sets the data of the leader's node.
         block_on(candidacy.proclaim(&term, b"host:8080")).unwrap();
-        assert_eq!(kind.leader(&peer), "host:8080");
+        assert_eq!(election.leader(&peer), "host:8080");
         drop(candidacy);
-        if kind != Kind::Latch {
-            return assert_eq!(kind.request(&peer, "lead"), "leads");
+        if election != PeerElection::Latch {
+            election.wait_until_elected(&peer);
+            return;
         }
         // Curator's latch has a one-shot watch on its predecessor, and lists the candidates again
         // only on a deletion. `proclaim` has used up that watch, so the latch misses the deletion.
-        kind.wait_for_candidates(&client, &["peer"]);
+        election.wait_for_candidates(&client, &["peer"]);
         // These round trips give it time to react.
         for _ in 0..20 {
-            assert_eq!(kind.request(&peer, "participants"), "peer");
-            assert_eq!(kind.request(&peer, "leads"), "no", "Curator now elects it: change docs/interoperability.md");
+            assert_eq!(election.request(&peer, "participants"), "peer");
+            assert_eq!(
+                election.request(&peer, "leads"),
+                "no",
+                "Curator now elects it: change docs/interoperability.md"
+            );
         }
     });
 }

@@ -24,7 +24,7 @@ fn lock(client: &Client, layout: LockLayout) -> Lock {
 }
 
 /// Begins to acquire a lock.
-fn acquire(client: &Client, layout: LockLayout) -> PolledFuture<LockGuard> {
+fn start_acquire(client: &Client, layout: LockLayout) -> PolledFuture<LockGuard> {
     let lock = lock(client, layout);
     PolledFuture::new(client, async move { lock.acquire().await.unwrap() })
 }
@@ -42,11 +42,11 @@ fn waiters_of_all_libraries_get_the_lock_in_order() {
     let curator = context.curator();
     let kazoo = context.kazoo();
     assert_eq!(curator.request("lock acquire /lock"), "held");
-    let mut first = acquire(&one, LockLayout::Curator);
+    let mut first = start_acquire(&one, LockLayout::Curator);
     first.assert_waiting();
     let second = kazoo.start_request("lock acquire /lock kazoo lock-");
     second.assert_waiting();
-    let mut third = acquire(&two, LockLayout::GoZookeeper);
+    let mut third = start_acquire(&two, LockLayout::GoZookeeper);
     third.assert_waiting();
     let queue = contenders(&one);
     assert_eq!(queue.len(), 4, "{queue:?}");
@@ -67,7 +67,7 @@ fn waiters_of_all_libraries_get_the_lock_in_order() {
 
 #[test]
 fn all_libraries_list_the_same_contenders() {
-    let (context, client) = connected();
+    let (context, client) = context_and_client();
     let curator = context.curator();
     let kazoo = context.kazoo();
     let held = block_on(lock(&client, LockLayout::Curator).data(b"ours").acquire()).unwrap();
@@ -94,7 +94,7 @@ fn all_libraries_list_the_same_contenders() {
 
 #[test]
 fn our_client_and_curator_revoke_each_others_locks() {
-    let (context, client) = connected();
+    let (context, client) = context_and_client();
     let curator = context.curator();
     let other = context.curator();
 
@@ -112,7 +112,7 @@ fn our_client_and_curator_revoke_each_others_locks() {
 
 #[test]
 fn an_election_of_another_library_is_a_lock() {
-    let (context, client) = connected();
+    let (context, client) = context_and_client();
     let kazoo = context.kazoo();
     let held = block_on(lock(&client, LockLayout::Kazoo).acquire()).unwrap();
     kazoo.request("election stand /lock kazoo");
@@ -121,7 +121,7 @@ fn an_election_of_another_library_is_a_lock() {
     assert_eq!(kazoo.request("election leads /lock"), "no");
     held.release().wait().unwrap();
     assert_eq!(kazoo.request("election lead /lock"), "leads");
-    let mut waiting = acquire(&client, LockLayout::Kazoo);
+    let mut waiting = start_acquire(&client, LockLayout::Kazoo);
     waiting.assert_waiting();
     kazoo.request("election resign /lock");
     let held = waiting.finish();
@@ -129,7 +129,7 @@ fn an_election_of_another_library_is_a_lock() {
     let curator = context.curator();
     curator.request("selector stand /lock curator");
     wait_for_contenders(2);
-    let mut waiting = acquire(&client, LockLayout::Curator);
+    let mut waiting = start_acquire(&client, LockLayout::Curator);
     waiting.assert_waiting();
     held.release().wait().unwrap();
     assert_eq!(curator.request("selector lead /lock"), "leads");
@@ -142,7 +142,7 @@ fn an_election_of_another_library_is_a_lock() {
 // number, as `#config` does.
 #[test]
 fn other_nodes_below_a_lock_only_block_curator() {
-    let (context, client) = connected();
+    let (context, client) = context_and_client();
     let curator = context.curator();
     let kazoo = context.kazoo();
     client.create("/lock", b"").wait().unwrap();
@@ -164,7 +164,7 @@ fn other_nodes_below_a_lock_only_block_curator() {
 }
 
 /// Returns the layout that is compatible with a library.
-fn layout(library: Library) -> LockLayout {
+fn compatible_layout(library: Library) -> LockLayout {
     match library {
         Library::Curator => LockLayout::Curator,
         Library::Kazoo => LockLayout::Kazoo,
@@ -173,10 +173,10 @@ fn layout(library: Library) -> LockLayout {
 
 #[test]
 fn our_waiter_gets_the_lock_of_a_killed_peer() {
-    for_each(&Library::ALL, |library, context, client| {
+    run_in_parallel(&Library::ALL, |library, context, client| {
         let killable_peer = context.killable_peer(library);
         assert_eq!(killable_peer.request("lock acquire /lock"), "held");
-        let mut waiting = acquire(&client, layout(library));
+        let mut waiting = start_acquire(&client, compatible_layout(library));
         waiting.assert_waiting();
 
         killable_peer.kill();
@@ -187,14 +187,14 @@ fn our_waiter_gets_the_lock_of_a_killed_peer() {
 
 #[test]
 fn a_peer_gets_the_lock_of_our_expired_session() {
-    for_each(&Library::ALL, |library, context, _| {
+    run_in_parallel(&Library::ALL, |library, context, _| {
         let proxied_client = context.proxied_client();
         let peer = context.peer(library);
-        let held = block_on(lock(&proxied_client.client, layout(library)).acquire()).unwrap();
+        let held = block_on(lock(&proxied_client.client, compatible_layout(library)).acquire()).unwrap();
         let waiting = peer.start_request("lock acquire /lock");
         waiting.assert_waiting();
 
-        proxied_client.cut_off();
+        proxied_client.disconnect_until_expiry();
         assert_eq!(waiting.answer(), "held");
         // The holder detects the loss without reaching a server.
         block_on(held.lost());
@@ -203,10 +203,10 @@ fn a_peer_gets_the_lock_of_our_expired_session() {
 
 #[test]
 fn a_killed_waiter_lets_no_waiter_overtake() {
-    for_each(&Library::ALL, |library, context, client| {
+    run_in_parallel(&Library::ALL, |library, context, client| {
         let killable_peer = context.killable_peer(library);
         let peer = context.peer(library);
-        let held = block_on(lock(&client, layout(library)).acquire()).unwrap();
+        let held = block_on(lock(&client, compatible_layout(library)).acquire()).unwrap();
         let middle = killable_peer.start_request("lock acquire /lock");
         middle.assert_waiting();
         let last = peer.start_request("lock acquire /lock");
@@ -222,11 +222,11 @@ fn a_killed_waiter_lets_no_waiter_overtake() {
 
 #[test]
 fn our_cancelled_waiter_lets_no_waiter_overtake() {
-    for_each(&Library::ALL, |library, context, client| {
+    run_in_parallel(&Library::ALL, |library, context, client| {
         let first = context.peer(library);
         let last = context.peer(library);
         assert_eq!(first.request("lock acquire /lock"), "held");
-        let mut middle = acquire(&client, layout(library));
+        let mut middle = start_acquire(&client, compatible_layout(library));
         middle.assert_waiting();
         let waiting = last.start_request("lock acquire /lock");
         waiting.assert_waiting();
@@ -238,7 +238,7 @@ fn our_cancelled_waiter_lets_no_waiter_overtake() {
         assert_eq!(waiting.answer(), "held");
 
         // The same again, with the lock held by our client.
-        let mut ours = acquire(&client, layout(library));
+        let mut ours = start_acquire(&client, compatible_layout(library));
         ours.assert_waiting();
         last.request("lock release /lock");
         let held = ours.finish();
@@ -251,7 +251,7 @@ fn our_cancelled_waiter_lets_no_waiter_overtake() {
 
 /// The library and node names that a contender uses.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Kind {
+enum ContenderKind {
     Ours(LockLayout),
     Curator,
     Kazoo,
@@ -261,13 +261,13 @@ enum Kind {
     KazooAsCurator,
 }
 
-use Kind::{Curator, Kazoo, KazooAsCurator, KazooWithPattern, Ours};
+use ContenderKind::{Curator, Kazoo, KazooAsCurator, KazooWithPattern, Ours};
 
-const KINDS: [Kind; 7] =
+const KINDS: [ContenderKind; 7] =
     [Ours(CuratorNames), Ours(KazooNames), Ours(GoNames), Curator, Kazoo, KazooWithPattern, KazooAsCurator];
 
 /// Returns whether `challenger` waits while `holder` holds the lock.
-fn waits_for(challenger: Kind, holder: Kind) -> bool {
+fn waits_for(challenger: ContenderKind, holder: ContenderKind) -> bool {
     match challenger {
         Ours(_) | KazooWithPattern => true,
         Curator | KazooAsCurator => matches!(holder, Curator | KazooAsCurator | Ours(CuratorNames | GoNames)),
@@ -276,7 +276,7 @@ fn waits_for(challenger: Kind, holder: Kind) -> bool {
 }
 
 /// Returns a function that begins to acquire the lock at a path, as a contender of this kind.
-fn contender(context: &TestContext, kind: Kind) -> Contender {
+fn contender(context: &TestContext, kind: ContenderKind) -> Contender {
     let (peer, command, extra_arguments) = match kind {
         Ours(layout) => {
             let client = context.client();
@@ -313,7 +313,7 @@ fn go_sequence_number(name: &str) -> Option<usize> {
 
 #[test]
 fn go_zookeeper_can_read_the_numbers_of_all_layouts() {
-    let (context, client) = connected();
+    let (context, client) = context_and_client();
     let mut acquisitions = KINDS.map(|kind| contender(&context, kind)("/lock"));
     // Drive each contender until it holds the lock or waits, so that all nodes exist.
     for acquisition in &mut acquisitions {

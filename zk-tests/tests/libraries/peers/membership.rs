@@ -4,9 +4,6 @@
 //! A *peer* is a Curator or kazoo client in another process, which takes requests as text. For
 //! example, `group join /g ID DATA` joins a group, and `group members /g 2` waits for two members
 //! and lists them. `service list` answers with `ID=URI=PAYLOAD` for each instance.
-//!
-//! Tests end a session with `kill` for a peer, or with `cut_off` for our client behind a proxy. In
-//! both cases, the server lets the session expire.
 
 use std::collections::BTreeSet;
 
@@ -98,7 +95,7 @@ fn members_leave_when_their_sessions_end() {
     wait_for_members(&members, &["observer", "ours", "theirs"]);
 
     killable_peer.kill();
-    proxied_client.cut_off();
+    proxied_client.disconnect_until_expiry();
 
     wait_for_members(&members, &["observer"]);
     assert_eq!(observer.request("group members /g 1"), "observer=here");
@@ -130,7 +127,7 @@ fn curator_recreates_the_node_when_our_session_ends() {
     block_on(kept.established()).unwrap();
     let ours = client.get_data("/node").wait().unwrap().1.ephemeral_owner;
     curator.request("node keep /node theirs");
-    proxied_client.cut_off();
+    proxied_client.disconnect_until_expiry();
     loop {
         let (stat, mut watcher) = client.exists("/node").watch().wait().unwrap();
         match stat {
@@ -187,7 +184,7 @@ fn curator_reads_our_instances() {
 
 #[test]
 fn without_enabled_omits_the_field_so_readers_see_an_enabled_instance() {
-    let (context, client) = connected();
+    let (context, client) = context_and_client();
     let peer = context.curator();
     let stored_enabled_field = || {
         let (data, _) = client.get_data("/s/web/one").wait().unwrap();
@@ -257,7 +254,7 @@ fn instances_disappear_when_their_sessions_end() {
     assert_eq!(observer.request("service list /s web"), "ours=http://host:80=text theirs=http://host:80=text");
 
     killable_peer.kill();
-    proxied_client.cut_off();
+    proxied_client.disconnect_until_expiry();
 
     wait_until(&directory, ServiceView::is_empty);
     assert_eq!(observer.request("service list /s web"), "");

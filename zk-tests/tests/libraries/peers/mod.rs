@@ -19,6 +19,7 @@ mod rw_locks;
 mod semaphores;
 mod time_leases;
 mod values;
+mod work_queues;
 mod zookeeper_client;
 
 /// Runs the other libraries. `languages` starts a process, which holds the session of a `peer`.
@@ -34,7 +35,7 @@ mod support {
 /// What the tests use of `support`.
 mod prelude {
     pub(super) use super::support::{
-        context::{TestContext, connected, for_each},
+        context::{TestContext, context_and_client, run_in_parallel},
         exclusion::{self, Acquisition, Contender, acquire_by_peer, assert_exclusion},
         languages::Library,
         peer::Peer,

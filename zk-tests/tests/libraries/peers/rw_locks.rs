@@ -5,7 +5,7 @@
 //! is a *peer*: a session of one of those libraries in another process, driven by text requests.
 //!
 //! An `Acquisition` is a pending lock request of either side: `assert_waiting` checks that it is
-//! blocked, and `acquired` waits until it has the lock.
+//! blocked, and `wait_for_guard` waits until it has the lock.
 
 use zk_blocking::{
     Client, Wait,
@@ -30,7 +30,7 @@ use Intent::{Read, Write};
 
 /// A contender that reads or writes.
 #[derive(Clone, Copy, Debug)]
-struct Kind {
+struct ContenderKind {
     implementation: Implementation,
     intent: Intent,
 }
@@ -47,7 +47,7 @@ impl Implementation {
 
 /// Returns whether `challenger` is expected to wait while `holder` has the lock. Our lock
 /// recognizes the node names of both libraries, but each library recognizes only its own.
-fn waits_for(challenger: Kind, holder: Kind) -> bool {
+fn waits_for(challenger: ContenderKind, holder: ContenderKind) -> bool {
     let sees_holder = matches!(challenger.implementation, Implementation::Ours(_))
         || challenger.implementation.naming_scheme() == holder.implementation.naming_scheme();
     sees_holder && (challenger.intent == Write || holder.intent == Write)
@@ -60,7 +60,7 @@ fn acquire_by_client(client: &Client, lock: RwLock, intent: Intent) -> Acquisiti
     }
 }
 
-fn acquire_by_peer_at(peer: &Peer, path: &str, intent: Intent) -> Acquisition {
+fn start_peer_acquire(peer: &Peer, path: &str, intent: Intent) -> Acquisition {
     let recipe = match intent {
         Read => "read",
         Write => "write",
@@ -69,7 +69,7 @@ fn acquire_by_peer_at(peer: &Peer, path: &str, intent: Intent) -> Acquisition {
 }
 
 /// Opens a session, and returns a function that requests the lock at a path in that session.
-fn contender(context: &TestContext, Kind { implementation, intent }: Kind) -> Contender {
+fn contender(context: &TestContext, ContenderKind { implementation, intent }: ContenderKind) -> Contender {
     match implementation {
         Implementation::Ours(layout) => {
             let client = context.client();
@@ -77,7 +77,7 @@ fn contender(context: &TestContext, Kind { implementation, intent }: Kind) -> Co
         }
         Implementation::Theirs(library) => {
             let peer = context.peer(library);
-            Box::new(move |path| acquire_by_peer_at(&peer, path, intent))
+            Box::new(move |path| start_peer_acquire(&peer, path, intent))
         }
     }
 }
@@ -90,12 +90,12 @@ fn contenders_wait_for_each_other_as_documented() {
         Implementation::Theirs(Library::Curator),
         Implementation::Theirs(Library::Kazoo),
     ];
-    let kinds = all.map(|implementation| [Read, Write].map(|intent| Kind { implementation, intent }));
+    let kinds = all.map(|implementation| [Read, Write].map(|intent| ContenderKind { implementation, intent }));
     // For each pair of kinds, one holds the lock while the other requests it.
     assert_exclusion(kinds.as_flattened(), contender, waits_for);
 }
 
-fn layout(library: Library) -> RwLockLayout {
+fn compatible_layout(library: Library) -> RwLockLayout {
     match library {
         Library::Curator => RwLockLayout::Curator,
         Library::Kazoo => RwLockLayout::Kazoo,
@@ -104,20 +104,20 @@ fn layout(library: Library) -> RwLockLayout {
 
 #[test]
 fn readers_and_writers_get_the_lock_in_order() {
-    for_each(&Library::ALL, |library, context, client| {
+    run_in_parallel(&Library::ALL, |library, context, client| {
         let path = "/lock";
         let other_client = context.client();
-        let lock = |client: &Client| RwLock::new(client, path).unwrap().layout(layout(library));
+        let lock = |client: &Client| RwLock::new(client, path).unwrap().layout(compatible_layout(library));
         let peers = [context.peer(library), context.peer(library), context.peer(library)];
 
         // Two readers hold the lock. A writer, two readers and another writer queue up behind them.
-        let first = acquire_by_peer_at(&peers[0], path, Read).acquired();
-        let second = acquire_by_client(&client, lock(&client), Read).acquired();
-        let mut their_write = acquire_by_peer_at(&peers[1], path, Write);
+        let first = start_peer_acquire(&peers[0], path, Read).wait_for_guard();
+        let second = acquire_by_client(&client, lock(&client), Read).wait_for_guard();
+        let mut their_write = start_peer_acquire(&peers[1], path, Write);
         their_write.assert_waiting();
         let mut our_read = acquire_by_client(&client, lock(&client), Read);
         our_read.assert_waiting();
-        let mut their_read = acquire_by_peer_at(&peers[2], path, Read);
+        let mut their_read = start_peer_acquire(&peers[2], path, Read);
         their_read.assert_waiting();
         let mut our_write = acquire_by_client(&other_client, lock(&other_client), Write);
         our_write.assert_waiting();
@@ -126,46 +126,46 @@ fn readers_and_writers_get_the_lock_in_order() {
         first.release();
         their_write.assert_waiting();
         second.release();
-        let writing = their_write.acquired();
+        let writing = their_write.wait_for_guard();
         our_read.assert_waiting();
         their_read.assert_waiting();
         writing.release();
         // Both readers get the lock, and the writer behind them waits.
-        let ours = our_read.acquired();
-        let theirs = their_read.acquired();
+        let ours = our_read.wait_for_guard();
+        let theirs = their_read.wait_for_guard();
         our_write.assert_waiting();
         ours.release();
         our_write.assert_waiting();
         theirs.release();
-        our_write.acquired().release();
+        our_write.wait_for_guard().release();
     });
 }
 
 #[test]
 fn our_downgraded_writer_admits_only_readers() {
-    for_each(&Library::ALL, |library, context, client| {
-        let lock = RwLock::new(&client, "/lock").unwrap().layout(layout(library));
+    run_in_parallel(&Library::ALL, |library, context, client| {
+        let lock = RwLock::new(&client, "/lock").unwrap().layout(compatible_layout(library));
         let reader = context.peer(library);
         let writer = context.peer(library);
         let late_reader = context.peer(library);
         let writing = block_on(lock.write()).unwrap();
-        let mut early_read = acquire_by_peer_at(&reader, "/lock", Read);
+        let mut early_read = start_peer_acquire(&reader, "/lock", Read);
         early_read.assert_waiting();
-        let mut next_write = acquire_by_peer_at(&writer, "/lock", Write);
+        let mut next_write = start_peer_acquire(&writer, "/lock", Write);
         next_write.assert_waiting();
 
         let reading = block_on(writing.downgrade()).unwrap();
-        let early_read = early_read.acquired();
+        let early_read = early_read.wait_for_guard();
         next_write.assert_waiting();
-        let mut late_read = acquire_by_peer_at(&late_reader, "/lock", Read);
+        let mut late_read = start_peer_acquire(&late_reader, "/lock", Read);
         late_read.assert_waiting();
         early_read.release();
         next_write.assert_waiting();
         block_on(reading.release()).unwrap();
-        let next_write = next_write.acquired();
+        let next_write = next_write.wait_for_guard();
         late_read.assert_waiting();
         next_write.release();
-        late_read.acquired().release();
+        late_read.wait_for_guard().release();
     });
 }
 
@@ -174,7 +174,7 @@ fn our_downgraded_writer_admits_only_readers() {
 /// So our writer gets the lock although Curator still reads.
 #[test]
 fn a_downgraded_writer_of_curator_does_not_block_our_writer() {
-    let (context, client) = connected();
+    let (context, client) = context_and_client();
     let curator = context.curator();
     curator.request("write acquire /lock");
     let lock = RwLock::new(&client, "/lock").unwrap();
@@ -185,34 +185,34 @@ fn a_downgraded_writer_of_curator_does_not_block_our_writer() {
     curator.request("write release /lock");
     let writing = writing.finish();
 
-    let mut second = acquire_by_peer_at(&context.curator(), "/lock", Read);
+    let mut second = start_peer_acquire(&context.curator(), "/lock", Read);
     second.assert_waiting();
     writing.release().wait().unwrap();
-    second.acquired().release();
+    second.wait_for_guard().release();
 }
 
 #[test]
 fn waiters_get_the_lock_when_a_session_ends() {
-    for_each(&Library::ALL, |library, context, client| {
+    run_in_parallel(&Library::ALL, |library, context, client| {
         let killable_peer = context.killable_peer(library);
         let reader = context.peer(library);
-        let lock = |client: &Client| RwLock::new(client, "/lock").unwrap().layout(layout(library));
-        acquire_by_peer_at(&killable_peer, "/lock", Write).acquired();
+        let lock = |client: &Client| RwLock::new(client, "/lock").unwrap().layout(compatible_layout(library));
+        start_peer_acquire(&killable_peer, "/lock", Write).wait_for_guard();
         let mut reading = acquire_by_client(&client, lock(&client), Read);
         reading.assert_waiting();
 
         killable_peer.kill();
-        let reading = reading.acquired();
+        let reading = reading.wait_for_guard();
 
         // The session of our client ends in the middle of the queue, so that waiters behind it get
         // the lock.
         let proxied_client = context.proxied_client();
         let mut writing = acquire_by_client(&proxied_client.client, lock(&proxied_client.client), Write);
         writing.assert_waiting();
-        let mut waiting = acquire_by_peer_at(&reader, "/lock", Read);
+        let mut waiting = start_peer_acquire(&reader, "/lock", Read);
         waiting.assert_waiting();
-        proxied_client.cut_off();
-        waiting.acquired().release();
+        proxied_client.disconnect_until_expiry();
+        waiting.wait_for_guard().release();
         reading.release();
     });
 }

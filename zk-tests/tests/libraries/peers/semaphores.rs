@@ -6,7 +6,7 @@
 //! as `semaphore try PATH MAX_LEASES`.
 //!
 //! An `Acquisition` is an acquire in progress: `assert_waiting` checks that it is blocked, and
-//! `acquired` waits for its guard.
+//! `wait_for_guard` waits for its guard.
 
 use zk_blocking::{
     Client, Wait,
@@ -17,27 +17,27 @@ use super::prelude::*;
 
 /// The semaphore implementation that a contender uses.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Kind {
+enum ContenderKind {
     Ours(SemaphoreLayout),
     Curator,
     CuratorsMutex,
     Kazoo,
 }
 
-const KINDS: [Kind; 5] = [
-    Kind::Ours(SemaphoreLayout::Curator),
-    Kind::Ours(SemaphoreLayout::Kazoo),
-    Kind::Curator,
-    Kind::CuratorsMutex,
-    Kind::Kazoo,
+const KINDS: [ContenderKind; 5] = [
+    ContenderKind::Ours(SemaphoreLayout::Curator),
+    ContenderKind::Ours(SemaphoreLayout::Kazoo),
+    ContenderKind::Curator,
+    ContenderKind::CuratorsMutex,
+    ContenderKind::Kazoo,
 ];
 
 /// Returns whether `challenger` is expected to wait while `holder` has the only lease.
 ///
 /// In kazoo's layout, every child of the path counts as a lease, even the two parents that Curator
 /// creates for locks and leases. So kazoo's layout waits for Curator's, but not the reverse.
-fn waits_for(challenger: Kind, holder: Kind) -> bool {
-    let has_kazoo_layout = |kind| matches!(kind, Kind::Kazoo | Kind::Ours(SemaphoreLayout::Kazoo));
+fn waits_for(challenger: ContenderKind, holder: ContenderKind) -> bool {
+    let has_kazoo_layout = |kind| matches!(kind, ContenderKind::Kazoo | ContenderKind::Ours(SemaphoreLayout::Kazoo));
     has_kazoo_layout(challenger) || !has_kazoo_layout(holder)
 }
 
@@ -46,29 +46,29 @@ fn acquire_by_client(client: &Client, semaphore: Semaphore) -> Acquisition {
 }
 
 /// Lets a peer request one lease of a semaphore that has `max_leases`.
-fn acquire_by_peer_at(peer: &Peer, path: &str, max_leases: u32) -> Acquisition {
+fn start_peer_acquire(peer: &Peer, path: &str, max_leases: u32) -> Acquisition {
     acquire_by_peer(peer, &format!("semaphore acquire {path} {max_leases}"), format!("semaphore release {path}"))
 }
 
-fn contender(context: &TestContext, kind: Kind) -> Contender {
+fn contender(context: &TestContext, kind: ContenderKind) -> Contender {
     match kind {
-        Kind::Ours(layout) => {
+        ContenderKind::Ours(layout) => {
             let client = context.client();
             Box::new(move |path| acquire_by_client(&client, Semaphore::new(&client, path, 1).unwrap().layout(layout)))
         }
-        Kind::Curator => {
+        ContenderKind::Curator => {
             let peer = context.curator();
-            Box::new(move |path| acquire_by_peer_at(&peer, path, 1))
+            Box::new(move |path| start_peer_acquire(&peer, path, 1))
         }
-        Kind::CuratorsMutex => {
+        ContenderKind::CuratorsMutex => {
             let peer = context.curator();
             let acquire = "semaphore-mutex acquire";
             let release = "semaphore-mutex release";
             Box::new(move |path| acquire_by_peer(&peer, &format!("{acquire} {path}"), format!("{release} {path}")))
         }
-        Kind::Kazoo => {
+        ContenderKind::Kazoo => {
             let peer = context.kazoo();
-            Box::new(move |path| acquire_by_peer_at(&peer, path, 1))
+            Box::new(move |path| start_peer_acquire(&peer, path, 1))
         }
     }
 }
@@ -78,7 +78,7 @@ fn contenders_wait_for_each_other_as_documented() {
     assert_exclusion(&KINDS, contender, waits_for);
 }
 
-fn layout(library: Library) -> SemaphoreLayout {
+fn compatible_layout(library: Library) -> SemaphoreLayout {
     match library {
         Library::Curator => SemaphoreLayout::Curator,
         Library::Kazoo => SemaphoreLayout::Kazoo,
@@ -87,31 +87,32 @@ fn layout(library: Library) -> SemaphoreLayout {
 
 #[test]
 fn leases_are_shared_in_the_order_of_arrival() {
-    for_each(&Library::ALL, |library, context, client| {
+    run_in_parallel(&Library::ALL, |library, context, client| {
         let other_client = context.client();
-        let semaphore = |client: &Client| Semaphore::new(client, "/leases", 3).unwrap().layout(layout(library));
+        let semaphore =
+            |client: &Client| Semaphore::new(client, "/leases", 3).unwrap().layout(compatible_layout(library));
         let peers = [context.peer(library), context.peer(library), context.peer(library)];
         // A peer takes one of the three leases, and our client the other two.
-        let first = acquire_by_peer_at(&peers[0], "/leases", 3).acquired();
+        let first = start_peer_acquire(&peers[0], "/leases", 3).wait_for_guard();
         let both = block_on(semaphore(&client).acquire_many(2)).unwrap();
         assert_eq!(peers[1].request("semaphore try /leases 3"), "no");
         assert!(block_on(semaphore(&client).try_acquire()).unwrap().is_none());
 
-        let mut theirs = acquire_by_peer_at(&peers[1], "/leases", 3);
+        let mut theirs = start_peer_acquire(&peers[1], "/leases", 3);
         theirs.assert_waiting();
         let mut ours = acquire_by_client(&other_client, semaphore(&other_client));
         ours.assert_waiting();
-        let mut last = acquire_by_peer_at(&peers[2], "/leases", 3);
+        let mut last = start_peer_acquire(&peers[2], "/leases", 3);
         last.assert_waiting();
         first.release();
-        let theirs = theirs.acquired();
+        let theirs = theirs.wait_for_guard();
         ours.assert_waiting();
         last.assert_waiting();
         for lease in both {
             lease.release().wait().unwrap();
         }
-        let ours = ours.acquired();
-        let last = last.acquired();
+        let ours = ours.wait_for_guard();
+        let last = last.wait_for_guard();
         assert_eq!(peers[0].request("semaphore try /leases 3"), "no");
         for guard in [theirs, ours, last] {
             guard.release();
@@ -130,25 +131,25 @@ fn try_simultaneously(semaphore: &Semaphore) -> Vec<Lease> {
 
 #[test]
 fn simultaneous_tries_get_the_leases_that_curator_has_left() {
-    let (context, client) = connected();
+    let (context, client) = context_and_client();
     let semaphore = Semaphore::new(&client, "/leases", 5).unwrap();
     let holder = context.curator();
     let waiter = context.curator();
-    let _theirs = acquire_by_peer_at(&holder, "/leases", 5).acquired();
+    let _theirs = start_peer_acquire(&holder, "/leases", 5).wait_for_guard();
 
     let mut ours = try_simultaneously(&semaphore);
 
     assert_eq!(ours.len(), 4);
-    let mut waiting = acquire_by_peer_at(&waiter, "/leases", 5);
+    let mut waiting = start_peer_acquire(&waiter, "/leases", 5);
     waiting.assert_waiting();
     ours.pop().unwrap().release().wait().unwrap();
     assert!(try_simultaneously(&semaphore).is_empty());
-    waiting.acquired().release();
+    waiting.wait_for_guard().release();
 }
 
 #[test]
 fn simultaneous_tries_of_our_client_and_curator_keep_the_limit() {
-    let (context, client) = connected();
+    let (context, client) = context_and_client();
     let peers = [context.curator(), context.curator(), context.curator()];
     for round in 0..20 {
         let path = format!("/leases-{round}");
@@ -163,52 +164,53 @@ fn simultaneous_tries_of_our_client_and_curator_keep_the_limit() {
 
 #[test]
 fn leases_are_free_when_a_session_ends() {
-    for_each(&Library::ALL, |library, context, client| {
-        let semaphore = |client: &Client| Semaphore::new(client, "/leases", 1).unwrap().layout(layout(library));
+    run_in_parallel(&Library::ALL, |library, context, client| {
+        let semaphore =
+            |client: &Client| Semaphore::new(client, "/leases", 1).unwrap().layout(compatible_layout(library));
         let first = context.killable_peer(library);
         let second = context.killable_peer(library);
-        acquire_by_peer_at(&first, "/leases", 1).acquired();
+        start_peer_acquire(&first, "/leases", 1).wait_for_guard();
         // The second peer may have its lease already when it is killed too.
-        let mut middle = acquire_by_peer_at(&second, "/leases", 1);
+        let mut middle = start_peer_acquire(&second, "/leases", 1);
         middle.assert_waiting();
         let mut waiting = acquire_by_client(&client, semaphore(&client));
         waiting.assert_waiting();
         second.kill();
         first.kill();
-        waiting.acquired().release();
+        waiting.wait_for_guard().release();
 
         // The reverse: our session expires while it has the lease, and a peer takes over.
         let proxied_client = context.proxied_client();
         let lease = block_on(semaphore(&proxied_client.client).acquire()).unwrap();
-        let mut waiting = acquire_by_peer_at(&context.peer(library), "/leases", 1);
+        let mut waiting = start_peer_acquire(&context.peer(library), "/leases", 1);
         waiting.assert_waiting();
-        proxied_client.cut_off();
-        waiting.acquired().release();
+        proxied_client.disconnect_until_expiry();
+        waiting.wait_for_guard().release();
         block_on(lease.lost());
     });
 }
 
 #[test]
 fn our_cancelled_waiter_is_skipped() {
-    for_each(&Library::ALL, |library, context, client| {
-        let semaphore = Semaphore::new(&client, "/leases", 1).unwrap().layout(layout(library));
+    run_in_parallel(&Library::ALL, |library, context, client| {
+        let semaphore = Semaphore::new(&client, "/leases", 1).unwrap().layout(compatible_layout(library));
         let first = context.peer(library);
         let last = context.peer(library);
-        let held = acquire_by_peer_at(&first, "/leases", 1).acquired();
+        let held = start_peer_acquire(&first, "/leases", 1).wait_for_guard();
         let mut middle = acquire_by_client(&client, semaphore);
         middle.assert_waiting();
-        let mut waiting = acquire_by_peer_at(&last, "/leases", 1);
+        let mut waiting = start_peer_acquire(&last, "/leases", 1);
         waiting.assert_waiting();
         drop(middle);
         waiting.assert_waiting();
         held.release();
-        waiting.acquired().release();
+        waiting.wait_for_guard().release();
     });
 }
 
 #[test]
 fn our_client_and_kazoo_refuse_another_maximum() {
-    let (context, client) = connected();
+    let (context, client) = context_and_client();
     let kazoo = context.kazoo();
     let semaphore = |path, max| Semaphore::new(&client, path, max).unwrap().layout(SemaphoreLayout::Kazoo);
     kazoo.request("semaphore acquire /theirs 2");
@@ -228,11 +230,11 @@ fn our_client_and_kazoo_refuse_another_maximum() {
 
 #[test]
 fn a_shared_count_sets_the_number_of_leases() {
-    let (context, client) = connected();
+    let (context, client) = context_and_client();
     let curator = context.curator();
     let count_setter = context.curator();
     count_setter.request("count start /count 1");
-    acquire_by_peer_at(&curator, "/leases", 2).acquired();
+    start_peer_acquire(&curator, "/leases", 2).wait_for_guard();
     let semaphore = Semaphore::new(&client, "/leases", Maximum::Node("/count".into())).unwrap();
     let mut waiting = PolledFuture::new(&client, async move { semaphore.acquire().await.unwrap() });
     waiting.assert_waiting();

@@ -40,7 +40,7 @@ fn obtain_for_an_hour(lease: &TimeLease) -> LeaseAttempt {
 
 #[test]
 fn one_side_does_not_obtain_a_lease_of_the_other() {
-    let (context, client) = connected();
+    let (context, client) = context_and_client();
     let kazoo = context.kazoo();
     // Create a persistent node. Our client would make it a container, which the server could delete
     // between kazoo's existence check and its create.
@@ -62,7 +62,7 @@ fn one_side_does_not_obtain_a_lease_of_the_other() {
 
 #[test]
 fn a_lease_that_has_run_out_is_obtained_by_the_other_side() {
-    let (context, client) = connected();
+    let (context, client) = context_and_client();
     let kazoo = context.kazoo();
     let killable_peer = context.killable_peer(Library::Kazoo);
     assert_eq!(killable_peer.request("lease obtain /lease victim 1800"), "yes");

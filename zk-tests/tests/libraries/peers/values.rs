@@ -5,8 +5,7 @@
 //! OPERATION PATH ARGUMENTS`. `hear` waits until Curator has seen a value, and `try` is its
 //! compare-and-set.
 //!
-//! `connected()` returns our client, and a `context` that opens Curator and kazoo sessions. The
-//! recipe `curator-counter` is kazoo's `Counter` in Curator's data format.
+//! The recipe `curator-counter` is kazoo's `Counter` in Curator's data format.
 
 use std::fmt::Debug;
 
@@ -32,7 +31,7 @@ where
 
 #[test]
 fn a_count_is_set_and_seen_by_all() {
-    let (context, client) = connected();
+    let (context, client) = context_and_client();
     let curator = context.curator();
     let kazoo = context.kazoo();
     curator.request("count start /value 7");
@@ -61,7 +60,7 @@ fn a_count_is_set_and_seen_by_all() {
 
 #[test]
 fn a_value_is_set_and_seen_by_all() {
-    let (context, client) = connected();
+    let (context, client) = context_and_client();
     let curator = context.curator();
     let ours = SharedValue::new(&client, "/value", Utf8).unwrap();
     assert!(block_on(ours.set_if_missing(&"ours".into())).unwrap().applied().is_some());
@@ -73,7 +72,7 @@ fn a_value_is_set_and_seen_by_all() {
 
 #[test]
 fn our_client_follows_a_count_that_was_deleted_and_created_again() {
-    let (context, client) = connected();
+    let (context, client) = context_and_client();
     let curator = context.curator();
     curator.request("count start /value 7");
     let ours = SharedValue::new(&client, "/value", Count).unwrap();
@@ -90,7 +89,7 @@ fn our_client_follows_a_count_that_was_deleted_and_created_again() {
 
 #[test]
 fn compressed_data_is_read_and_written_by_both() {
-    let (context, client) = connected();
+    let (context, client) = context_and_client();
     let curator = context.curator();
     // Curator compresses empty data as a special case. With 200,000 repetitions, the uncompressed
     // text exceeds the size limit of a node.
@@ -112,7 +111,7 @@ fn number(client: &Client, layout: NumberLayout) -> AtomicNumber {
 /// Lets our client and two sessions of `library` add to one number, first in turns and then
 /// concurrently. `recipe` names the library's counter in the requests.
 fn our_client_and_peers_count_together(library: Library, recipe: &str, layout: NumberLayout) {
-    let (context, client) = connected();
+    let (context, client) = context_and_client();
     let one = context.peer(library);
     let two = context.peer(library);
     let number = number(&client, layout);
@@ -144,7 +143,7 @@ fn our_client_counts_together_with_each_counter_of_the_other_libraries() {
 
 #[test]
 fn a_number_is_set_only_if_it_has_the_expected_value() {
-    let (context, client) = connected();
+    let (context, client) = context_and_client();
     let curator = context.curator();
     let number = number(&client, NumberLayout::CuratorLong);
     assert_eq!(curator.request(&format!("long set /number {}", i64::MIN)), i64::MIN.to_string());

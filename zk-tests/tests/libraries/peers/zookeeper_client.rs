@@ -17,7 +17,7 @@ use zk_blocking::{
 };
 use zookeeper_client::{Acls, LockClient, LockPrefix};
 
-use super::{prelude::*, support::polled_future::MAX_REQUESTS};
+use super::{prelude::*, support::polled_future::MAX_ROUND_TRIPS};
 
 const PATH: &str = "/lock";
 
@@ -61,7 +61,7 @@ impl Theirs {
     /// Polls until the future is done or waits for an event. Returns whether it waits.
     fn is_waiting(&self, mut future: Pin<&mut impl Future>) -> bool {
         // A future that is still pending after this many round trips waits for another client.
-        (0..MAX_REQUESTS).all(|_| {
+        (0..MAX_ROUND_TRIPS).all(|_| {
             // Replies arrive in order, so the future's requests are answered before this one.
             block_on(self.client.sync(PATH)).unwrap();
             block_on(poll_once(&mut future)).is_none()
@@ -100,7 +100,7 @@ fn the_recommended_prefix_excludes_the_other_crate_and_a_default_lock() {
         Prefix::Shared { name: "" },
         Prefix::Custom { prefix: "x-77-", name: "x-" },
     ];
-    for_each(&prefixes, |prefix, context, client| {
+    run_in_parallel(&prefixes, |prefix, context, client| {
         let recommended = format!("{}lock-", prefix.name());
         Theirs::connect(&context, prefix).assert_takes_turns_with(acquire(&client, Some(&recommended)));
 
@@ -121,21 +121,21 @@ fn the_same_name_excludes_the_other_crate() {
         Prefix::Shared { name: "n-" },
         Prefix::Custom { prefix: "x-77-", name: "x-" },
     ];
-    for_each(&prefixes, |prefix, context, client| {
+    run_in_parallel(&prefixes, |prefix, context, client| {
         Theirs::connect(&context, prefix).assert_takes_turns_with(acquire(&client, Some(prefix.name())));
     });
 }
 
 #[test]
 fn a_default_lock_excludes_curators_lock_name() {
-    let (context, client) = connected();
+    let (context, client) = context_and_client();
 
     Theirs::connect(&context, Prefix::Curator { name: "lock-" }).assert_takes_turns_with(acquire(&client, None));
 }
 
 #[test]
 fn a_default_latch_excludes_curators_latch_name() {
-    let (context, client) = connected();
+    let (context, client) = context_and_client();
     let latch = LeaderLatch::new(&client, PATH).unwrap();
     let leader = PolledFuture::new(&client, async move {
         let candidate = latch.campaign();
@@ -149,7 +149,7 @@ fn a_default_latch_excludes_curators_latch_name() {
 /// With mismatched names there is no mutual exclusion, whichever side acquires first.
 #[test]
 fn a_default_lock_and_another_name_both_hold() {
-    let (context, client) = connected();
+    let (context, client) = context_and_client();
     let theirs = Theirs::connect(&context, Prefix::Curator { name: "job-" });
 
     let held = block_on(theirs.acquire());

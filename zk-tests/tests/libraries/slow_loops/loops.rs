@@ -31,11 +31,11 @@ pub(super) trait EventLoop<P: Program> {
     const HAS_VIRTUAL_TIME: bool = true;
     /// The number of passes within which a result or a watch event must arrive. A large write or a
     /// burst of events takes three passes, and several of those can queue up.
-    const MAX_DELAY: usize = 20;
+    const MAX_DELAY_PASSES: usize = 20;
 
     fn new(machine: P::Machine, network: &Network) -> Self;
     /// Runs the program once, and drives the machine once.
-    fn pass(&mut self, program: &mut P) -> NextStep;
+    fn run_once(&mut self, program: &mut P) -> NextStep;
 }
 
 /// A loop that opens streams itself, and lets `Pump::turn` move the bytes and fire the timers.
@@ -64,7 +64,7 @@ impl<P: Program> EventLoop<P> for PumpLoop<P::Machine> {
         Self { machine, network: network.clone(), pump: Pump::new(network.waker()) }
     }
 
-    fn pass(&mut self, program: &mut P) -> NextStep {
+    fn run_once(&mut self, program: &mut P) -> NextStep {
         program.work(&mut self.machine);
         let next = self.pump.turn(&mut self.machine, self.network.now());
         self.handle_next(next)
@@ -82,7 +82,7 @@ impl<P: Program> EventLoop<P> for DialerLoop<P::Machine> {
         Self { inner: EventLoop::<P>::new(machine, network), dialer: Dialer::new() }
     }
 
-    fn pass(&mut self, program: &mut P) -> NextStep {
+    fn run_once(&mut self, program: &mut P) -> NextStep {
         let PumpLoop { machine, network, pump } = &mut self.inner;
         program.work(machine);
         let next = self.dialer.turn_with(pump, machine, network.now(), |_, _, _socket| Ok(network.dial()));
@@ -91,7 +91,7 @@ impl<P: Program> EventLoop<P> for DialerLoop<P::Machine> {
 }
 
 /// A loop that makes each call of [`Machine`] itself.
-pub(super) struct StepLoop<M> {
+pub(super) struct ManualLoop<M> {
     machine: M,
     network: Network,
     link: Option<LinkId>,
@@ -99,25 +99,31 @@ pub(super) struct StepLoop<M> {
     output: Option<Transmit>,
 }
 
-impl<M: Machine> StepLoop<M> {
+#[derive(PartialEq)]
+enum Input {
+    Drained,
+    /// The machine wants no more for now. Bytes may be unread, so the loop must not wait.
+    Backpressured,
+}
+
+impl<M: Machine> ManualLoop<M> {
     fn open(&mut self, link: LinkId) {
         self.network.dial();
         self.link = Some(link);
         self.machine.handle_connected(link, self.network.now());
     }
 
-    /// Passes received bytes to the machine. Returns `true` if input is stalled: the machine wants
-    /// no more for now, so the stream may have unread bytes and the loop must not wait.
-    fn receive(&mut self) -> bool {
-        let Some(link) = self.link else { return false };
+    /// Passes received bytes to the machine, for as long as it wants them.
+    fn receive(&mut self) -> Input {
+        let Some(link) = self.link else { return Input::Drained };
         let mut buffer = [0; 4096];
         self.machine.handle_input(link, &mut self.input, self.network.now());
         while self.machine.wants_input() {
-            let Ok(count) = self.network.read(&mut buffer) else { return false };
+            let Ok(count) = self.network.read(&mut buffer) else { return Input::Drained };
             self.input.extend_from_slice(&buffer[..count]);
             self.machine.handle_input(link, &mut self.input, self.network.now());
         }
-        true
+        Input::Backpressured
     }
 
     /// Writes the pending output. Returns whether the stream has accepted all of it.
@@ -130,14 +136,14 @@ impl<M: Machine> StepLoop<M> {
     }
 }
 
-impl<P: Program> EventLoop<P> for StepLoop<P::Machine> {
+impl<P: Program> EventLoop<P> for ManualLoop<P::Machine> {
     fn new(machine: P::Machine, network: &Network) -> Self {
         Self { machine, network: network.clone(), link: None, input: BytesMut::new(), output: None }
     }
 
-    fn pass(&mut self, program: &mut P) -> NextStep {
+    fn run_once(&mut self, program: &mut P) -> NextStep {
         let now = self.network.now();
-        let is_stalled = self.receive();
+        let input = self.receive();
         program.work(&mut self.machine);
         if self.machine.poll_timeout().is_some_and(|due| due <= now) {
             self.machine.handle_timeout(now);
@@ -155,13 +161,17 @@ impl<P: Program> EventLoop<P> for StepLoop<P::Machine> {
             self.output = Some(bytes);
         }
         let has_work = self.machine.poll_work(&mut Context::from_waker(&self.network.waker()), now).is_ready();
-        if has_work || is_stalled { NextStep::Again } else { NextStep::Wait(self.machine.poll_timeout()) }
+        if has_work || input == Input::Backpressured {
+            NextStep::Again
+        } else {
+            NextStep::Wait(self.machine.poll_timeout())
+        }
     }
 }
 
 /// A loop that does what `Machine::poll_action` says. It uses `inner` only for reading and writing.
 pub(super) struct ActionLoop<M> {
-    inner: StepLoop<M>,
+    inner: ManualLoop<M>,
     /// The state that `poll_action` keeps between calls, such as whether a write is unfinished.
     links: Links,
 }
@@ -171,10 +181,10 @@ impl<P: Program> EventLoop<P> for ActionLoop<P::Machine> {
         Self { inner: EventLoop::<P>::new(machine, network), links: Links::new(network.waker()) }
     }
 
-    fn pass(&mut self, program: &mut P) -> NextStep {
+    fn run_once(&mut self, program: &mut P) -> NextStep {
         let Self { inner, links } = self;
         let now = inner.network.now();
-        let is_stalled = inner.receive();
+        let input = inner.receive();
         program.work(&mut inner.machine);
         loop {
             if let Some(link) = inner.link {
@@ -187,7 +197,7 @@ impl<P: Program> EventLoop<P> for ActionLoop<P::Machine> {
                 Action::Close(_) => panic!("the connection is lost"),
                 Action::Dial { link, .. } => inner.open(link),
                 Action::Write { bytes, .. } => inner.output = Some(bytes),
-                Action::Wait { timeout, .. } if !is_stalled => {
+                Action::Wait { timeout, .. } if input == Input::Drained => {
                     return NextStep::Wait(timeout.map(|timeout| now + timeout));
                 }
                 Action::Wait { .. } | Action::Work => return NextStep::Again,

@@ -6,8 +6,9 @@
 //! prints. `ZK_TEST_ROTATION` shifts the seeds.
 //!
 //! Each test pairs a *program*, which uses a raw `Session` or a `Client`, with a loop around one of
-//! the embedding APIs. `L::MAX_DELAY` is that loop's bound, in passes.
+//! the embedding APIs.
 
+mod conditions;
 mod loops;
 mod network;
 mod programs;
@@ -19,7 +20,8 @@ use zk_proto::tls::Tls;
 use zk_testing::{Authority, sim::Rng, size::sized};
 
 use self::{
-    loops::{ActionLoop, DialerLoop, EventLoop, NextStep, PumpLoop, StepLoop},
+    conditions::Conditions,
+    loops::{ActionLoop, DialerLoop, EventLoop, ManualLoop, NextStep, PumpLoop},
     network::Network,
     programs::{ClientProgram, Program, SessionProgram},
     runtimes::{IoLoop, MioLoop},
@@ -27,15 +29,12 @@ use self::{
 
 /// The number of passes with traffic. At the larger values of `Conditions::pass_time`, they cover
 /// several session timeouts.
-const PASSES: usize = 400;
+const TRAFFIC_PASSES: usize = 400;
 
 /// The capacity of the session's event queue.
-const EVENT_QUEUE: usize = 16;
+const EVENT_QUEUE_CAPACITY: usize = 16;
 /// The number of extra watch events in one random pass. They overflow the event queue.
-const BURST: usize = 40;
-
-/// The longest pause. It is below a third of the session timeout, even with a pass added.
-const MAX_PAUSE: Duration = Duration::from_millis(2_500);
+const BURST_EVENTS: usize = 40;
 
 #[test]
 fn a_session_on_a_pump() {
@@ -69,12 +68,12 @@ fn a_client_on_poll_action() {
 
 #[test]
 fn a_session_on_single_steps() {
-    check::<SessionProgram, StepLoop<_>>();
+    check::<SessionProgram, ManualLoop<_>>();
 }
 
 #[test]
 fn a_client_on_single_steps() {
-    check::<ClientProgram, StepLoop<_>>();
+    check::<ClientProgram, ManualLoop<_>>();
 }
 
 #[test]
@@ -85,47 +84,6 @@ fn a_client_on_an_io() {
 #[test]
 fn a_client_on_a_mio_driver() {
     check::<ClientProgram, MioLoop>();
-}
-
-/// The load and the timing of one run.
-#[derive(Clone, Copy, Debug)]
-struct Conditions {
-    /// The virtual time that each pass takes.
-    pass_time: Duration,
-    /// How often another session changes the watched node in each pass.
-    events_per_pass: usize,
-    /// The program makes a call in one of this many passes.
-    call_interval: usize,
-    request_timeout: Option<Duration>,
-    /// Whether a client has a timer that is due in each pass.
-    has_ticker: bool,
-    /// Whether a client's calls come from another thread, in the middle of a turn.
-    calls_from_thread: bool,
-    /// The most bytes that the stream accepts in one write.
-    write_bytes: usize,
-    /// The most bytes that the stream accepts in one pass.
-    pass_bytes: usize,
-    /// The extra time that one random pass takes.
-    pause: Duration,
-    /// Whether the loop skips passes after [`NextStep::Wait`], until that wait is over.
-    obeys_waits: bool,
-}
-
-impl Conditions {
-    fn draw(rng: &mut Rng) -> Self {
-        Self {
-            pass_time: Duration::from_millis(rng.choose(&[1, 16, 50, 100])),
-            events_per_pass: rng.choose(&[0, 0, 1, 3]),
-            call_interval: rng.choose(&[1, 1, 7, PASSES]),
-            request_timeout: rng.choose(&[None, Some(Duration::from_secs(8))]),
-            has_ticker: rng.once_in(2),
-            calls_from_thread: rng.once_in(2),
-            write_bytes: rng.choose(&[64, 1_000, usize::MAX]),
-            pass_bytes: rng.choose(&[2_000, usize::MAX]),
-            pause: if rng.once_in(2) { rng.duration(Duration::ZERO, MAX_PAUSE) } else { Duration::ZERO },
-            obeys_waits: rng.once_in(2),
-        }
-    }
 }
 
 /// Runs program `P` in loop `L` for several seeds, with and without TLS.
@@ -151,8 +109,8 @@ fn check<P: Program, L: EventLoop<P>>() {
     }
 }
 
-/// Runs [`PASSES`] passes with traffic. Then allows `MAX_DELAY` passes for the last results, closes
-/// the session, and allows as many again for the loop to end.
+/// Runs the passes with traffic, waits for the last results, closes the session, and waits for the
+/// loop to end.
 fn run<P: Program, L: EventLoop<P>>(
     mut event_loop: L,
     mut program: P,
@@ -162,37 +120,39 @@ fn run<P: Program, L: EventLoop<P>>(
 ) {
     run_until_ready(&mut event_loop, &mut program, network);
 
-    let pause_at = rng.below(PASSES);
-    let burst_at = rng.below(PASSES);
-    let close_at = PASSES + L::MAX_DELAY;
-    let mut results = Expected::default();
-    let mut events = Expected::default();
+    let pause_at = rng.below(TRAFFIC_PASSES);
+    let burst_at = rng.below(TRAFFIC_PASSES);
+    let close_at = TRAFFIC_PASSES + L::MAX_DELAY_PASSES;
+    let mut results = Outstanding::default();
+    let mut events = Outstanding::default();
     let mut next_step = NextStep::Again;
-    for pass in 0..close_at + L::MAX_DELAY {
-        // Cause this pass's watch events and calls.
-        let burst = if pass == burst_at { BURST } else { 0 };
-        let changes = if pass < PASSES { conditions.events_per_pass + burst } else { 0 };
-        for _ in 0..changes {
-            network.change_watched_node();
-            events.add(pass);
-        }
-        let pause = if pass == pause_at { conditions.pause } else { Duration::ZERO };
-        network.advance(conditions.pass_time + pause);
-        if pass < PASSES && pass % conditions.call_interval == 0 {
-            let data_bytes = if rng.once_in(50) { 5_000 } else { 10 };
-            program.write(data_bytes);
-            results.add(pass);
+    for pass in 0..close_at + L::MAX_DELAY_PASSES {
+        if pass < TRAFFIC_PASSES {
+            let burst = if pass == burst_at { BURST_EVENTS } else { 0 };
+            for _ in 0..conditions.events_per_pass + burst {
+                network.change_watched_node();
+                events.add(pass);
+            }
+            let pause = if pass == pause_at { conditions.pause } else { Duration::ZERO };
+            network.advance(conditions.pass_time + pause);
+            if pass % conditions.call_interval == 0 {
+                let data_bytes = if rng.once_in(50) { 5_000 } else { 10 };
+                program.write(data_bytes);
+                results.add(pass);
+            }
+        } else {
+            network.advance(conditions.pass_time);
         }
         if pass == close_at {
             program.close();
         }
 
-        // Run the pass, unless the loop is asleep. After `Wait`, it sleeps until its waker is
-        // called, the stream is ready, or the deadline has passed.
-        let is_waiting = matches!(next_step, NextStep::Wait(deadline) if !network.take_wakeup(deadline));
-        let is_asleep = is_waiting && conditions.obeys_waits;
-        if !is_asleep {
-            next_step = event_loop.pass(&mut program);
+        let is_due = match next_step {
+            NextStep::Wait(deadline) => network.take_wakeup(deadline),
+            NextStep::Again | NextStep::End => true,
+        };
+        if is_due || !conditions.sleeps_when_idle {
+            next_step = event_loop.run_once(&mut program);
         }
         network.run_concurrent_call();
 
@@ -200,8 +160,8 @@ fn run<P: Program, L: EventLoop<P>>(
         let progress = program.progress();
         results.set_arrived(progress.results);
         events.set_arrived(progress.events);
-        assert!(results.longest_wait(pass) < L::MAX_DELAY, "a result is late in pass {pass}");
-        assert!(events.longest_wait(pass) < L::MAX_DELAY, "an event is late in pass {pass}");
+        assert!(results.oldest_age(pass) < L::MAX_DELAY_PASSES, "a result is late in pass {pass}");
+        assert!(events.oldest_age(pass) < L::MAX_DELAY_PASSES, "an event is late in pass {pass}");
         if matches!(next_step, NextStep::End) {
             assert!(progress.has_closed, "the loop has ended before the code after `close` ran");
             assert_eq!(network.dials(), 1);
@@ -217,32 +177,31 @@ fn run_until_ready<P: Program, L: EventLoop<P>>(event_loop: &mut L, program: &mu
     let start = std::time::Instant::now();
     while !program.progress().is_ready {
         assert!(start.elapsed() < Duration::from_secs(60), "the program does not start");
-        event_loop.pass(program);
+        event_loop.run_once(program);
         network.advance(Duration::ZERO);
     }
 }
 
 /// Results or events that have not arrived yet. They arrive in order.
 #[derive(Default)]
-struct Expected {
-    /// The pass in which each was caused.
-    since: VecDeque<usize>,
+struct Outstanding {
+    caused_in_pass: VecDeque<usize>,
     arrived: usize,
 }
 
-impl Expected {
+impl Outstanding {
     fn add(&mut self, pass: usize) {
-        self.since.push_back(pass);
+        self.caused_in_pass.push_back(pass);
     }
 
     /// Records how many have arrived since the start of the run.
     fn set_arrived(&mut self, arrived: usize) {
-        self.since.drain(..arrived - self.arrived);
+        self.caused_in_pass.drain(..arrived - self.arrived);
         self.arrived = arrived;
     }
 
     /// Returns the age in passes of the oldest one that is still missing, or 0 if none is.
-    fn longest_wait(&self, pass: usize) -> usize {
-        self.since.front().map_or(0, |since| pass - since)
+    fn oldest_age(&self, pass: usize) -> usize {
+        self.caused_in_pass.front().map_or(0, |since| pass - since)
     }
 }

@@ -35,15 +35,15 @@ use super::Conditions;
 use crate::tls::pair::{ServerProtocol, tls_server};
 
 /// The node that the program watches, and the node that it writes.
-pub(super) const WATCHED: &str = "/watched";
-pub(super) const WRITTEN: &str = "/written";
+pub(super) const WATCHED_PATH: &str = "/watched";
+pub(super) const WRITTEN_PATH: &str = "/written";
 
 /// A handle of the network. It is also the client's stream, because a run has only one connection.
 #[derive(Clone)]
 pub(super) struct Network {
     state: Rc<RefCell<State>>,
     now: Arc<Mutex<Instant>>,
-    woken: Arc<Flag>,
+    woken: Arc<WakeFlag>,
     /// Accepts the connections of the loops that open real sockets.
     listener: Rc<TcpListener>,
 }
@@ -70,9 +70,9 @@ struct State {
 }
 
 #[derive(Default)]
-struct Flag(AtomicBool);
+struct WakeFlag(AtomicBool);
 
-impl Wake for Flag {
+impl Wake for WakeFlag {
     fn wake(self: Arc<Self>) {
         self.0.store(true, SeqCst);
     }
@@ -104,8 +104,8 @@ impl Network {
         state.writer.handle_timeout(now);
         let Wants::Link { id, .. } = state.writer.wants() else { panic!("a new session wants a link") };
         state.writer.handle_connected(id, now);
-        state.submit(&Create2::new(WATCHED, b""), now);
-        state.submit(&Create2::new(WRITTEN, b""), now);
+        state.submit(&Create2::new(WATCHED_PATH, b""), now);
+        state.submit(&Create2::new(WRITTEN_PATH, b""), now);
         Self {
             state: Rc::new(RefCell::new(state)),
             now: Arc::new(Mutex::new(now)),
@@ -159,7 +159,7 @@ impl Network {
     /// Lets the server answer what the client has written. Then lets time pass.
     pub(super) fn advance(&self, time: Duration) {
         let mut state = self.state.borrow_mut();
-        state.serve(self.now());
+        state.answer_client(self.now());
         let now = self.now() + time;
         *self.now.lock().unwrap() = now;
         state.server.handle_timeout(now);
@@ -167,7 +167,9 @@ impl Network {
     }
 
     pub(super) fn change_watched_node(&self) {
-        self.state.borrow_mut().submit(&SetData { path: WATCHED, data: b"".into(), version: Version::Any }, self.now());
+        self.state
+            .borrow_mut()
+            .submit(&SetData { path: WATCHED_PATH, data: b"".into(), version: Version::Any }, self.now());
     }
 
     /// Returns whether a sleeping loop would wake up: its waker was called, the stream is ready, or
@@ -180,7 +182,7 @@ impl Network {
     }
 
     /// Lets another thread make a call during the next write, or else at the end of the pass.
-    pub(super) fn call_concurrently(&self, call: impl FnOnce() + Send + 'static) {
+    pub(super) fn schedule_concurrent_call(&self, call: impl FnOnce() + Send + 'static) {
         self.state.borrow_mut().concurrent_call = Some(Box::new(call));
     }
 
@@ -215,7 +217,7 @@ impl State {
     }
 
     /// Passes the client's bytes to the server and queues the replies, through TLS if that is on.
-    fn serve(&mut self, now: Instant) {
+    fn answer_client(&mut self, now: Instant) {
         self.receive_from_client();
         self.server.handle_input(self.connection, &mut self.server_input, now);
         self.queue_server_output();
@@ -261,8 +263,8 @@ impl Write for Network {
     fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
         self.run_concurrent_call();
         let mut state = self.state.borrow_mut();
-        let left_in_pass = state.conditions.pass_bytes - state.to_server.len();
-        let room = state.conditions.write_bytes.min(left_in_pass);
+        let left_in_pass = state.conditions.max_bytes_per_pass - state.to_server.len();
+        let room = state.conditions.max_bytes_per_write.min(left_in_pass);
         if room == 0 {
             state.was_blocked = true;
             return Err(ErrorKind::WouldBlock.into());

@@ -22,8 +22,8 @@ use zk_proto::{
 };
 
 use super::{
-    Conditions, EVENT_QUEUE,
-    network::{Network, WATCHED, WRITTEN},
+    Conditions, EVENT_QUEUE_CAPACITY,
+    network::{Network, WATCHED_PATH, WRITTEN_PATH},
 };
 
 /// What a program has seen.
@@ -74,10 +74,10 @@ impl Program for SessionProgram {
 
     fn new(network: &Network, conditions: Conditions, tls: Option<Tls>) -> (Self, Self::Machine) {
         let mut config = Config::from(network.connect_string().parse::<ConnectString>().unwrap());
-        config.limits.events = EVENT_QUEUE;
+        config.limits.events = EVENT_QUEUE_CAPACITY;
         let mut session = Session::new(config, [1; 32]);
         let options = SubmitOptions { timeout: conditions.request_timeout, ..SubmitOptions::default() };
-        let watch = AddWatch { path: WATCHED, mode: AddWatchMode::Persistent };
+        let watch = AddWatch { path: WATCHED_PATH, mode: AddWatchMode::Persistent };
         session.submit_watched(&watch, Tag::Watch, (), options.clone()).unwrap();
         let program = Self {
             network: network.clone(),
@@ -112,7 +112,7 @@ impl Program for SessionProgram {
             }
         }
         if let Some(data) = self.next_write.take() {
-            let request = SetData { path: WRITTEN, data: data[..].into(), version: Version::Any };
+            let request = SetData { path: WRITTEN_PATH, data: data[..].into(), version: Version::Any };
             session.submit(&request, Tag::Write, self.options.clone()).unwrap();
         }
         if self.wants_close {
@@ -160,7 +160,7 @@ impl ClientProgram {
         let progress = self.progress.clone();
         self.tasks.push(Box::pin(async move {
             guard.set(Some(Lock::new(&client, "/lock").unwrap().acquire().await.unwrap()));
-            let mut watcher = client.add_watch(WATCHED, AddWatchMode::Persistent).await.unwrap();
+            let mut watcher = client.add_watch(WATCHED_PATH, AddWatchMode::Persistent).await.unwrap();
             progress.borrow_mut().is_ready = true;
             while watcher.changed().await.is_ok() {
                 progress.borrow_mut().events += 1;
@@ -205,10 +205,10 @@ impl Program for ClientProgram {
         let client = self.client.clone();
         let sender = self.write_sender.clone();
         let call = move || {
-            let reply = client.set_data(WRITTEN, &vec![0; bytes][..]).send();
+            let reply = client.set_data(WRITTEN_PATH, &vec![0; bytes][..]).send();
             sender.send(Box::pin(async { _ = reply.await.unwrap() })).unwrap();
         };
-        if self.calls_from_thread { self.network.call_concurrently(call) } else { call() }
+        if self.calls_from_thread { self.network.schedule_concurrent_call(call) } else { call() }
     }
 
     fn close(&mut self) {

@@ -41,7 +41,7 @@ impl EventLoop<ClientProgram> for IoLoop {
         Self { driving: Box::pin(drive(driver, io.clone())), io }
     }
 
-    fn pass(&mut self, program: &mut ClientProgram) -> NextStep {
+    fn run_once(&mut self, program: &mut ClientProgram) -> NextStep {
         let polled = self.driving.as_mut().poll(&mut Context::from_waker(&self.io.network.waker()));
         program.poll_tasks();
         if polled.is_ready() { NextStep::End } else { NextStep::Wait(self.io.deadline.get()) }
@@ -122,7 +122,7 @@ impl MioLoop {
 impl EventLoop<ClientProgram> for MioLoop {
     const HAS_VIRTUAL_TIME: bool = false;
     /// Results may take more passes than in virtual time, because a busy system can delay packets.
-    const MAX_DELAY: usize = 200;
+    const MAX_DELAY_PASSES: usize = 200;
 
     fn new(driver: Driver, network: &Network) -> Self {
         let poll = mio::Poll::new().unwrap();
@@ -131,7 +131,7 @@ impl EventLoop<ClientProgram> for MioLoop {
         Self { driver, poll, network: network.clone(), accepted: None }
     }
 
-    fn pass(&mut self, program: &mut ClientProgram) -> NextStep {
+    fn run_once(&mut self, program: &mut ClientProgram) -> NextStep {
         self.relay();
         let mut events = mio::Events::with_capacity(4);
         // An interrupted wait has no events.

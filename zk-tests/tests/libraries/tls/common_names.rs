@@ -1,8 +1,4 @@
 //! Servers whose certificates have only a common name.
-//!
-//! `connect(host, options, server)` connects to an in-memory TLS server, and returns the error text
-//! on failure. `read`, `path` and `store` take the name of a test certificate or key store.
-//! `trusting_root()` returns options that trust `root.pem`.
 
 use zk_proto::tls::Tls;
 use zk_testing::{Authority, ensemble};
@@ -10,15 +6,17 @@ use zk_testing::{Authority, ensemble};
 use crate::tls::{pair::*, support::*};
 
 fn server(certificates: &[&str]) -> ServerProtocol {
-    let chain: Vec<u8> = certificates.iter().flat_map(|name| read(name)).collect();
-    tls_server_from_pem(&chain, &read("server.key"), None)
+    let chain: Vec<u8> = certificates.iter().flat_map(|name| read_fixture(name)).collect();
+    tls_server_from_pem(&chain, &read_fixture("server.key"), None)
 }
 
 #[test]
 fn certificates_of_plain_keytool_are_accepted_for_their_name_only() {
-    let pem = read("generated-rsa.pem");
+    let pem = read_fixture("generated-rsa.pem");
     let server = || tls_server_from_pem(&pem, &pem, Some(pem.clone()));
-    let strict = Tls::builder().roots_store(store("trust-generated.jks")).identity_store(store("generated-rsa.p12"));
+    let strict = Tls::builder()
+        .roots_store(fixture_store("trust-generated.jks"))
+        .identity_store(fixture_store("generated-rsa.p12"));
     let accepting = strict.clone().accept_common_name();
 
     assert_eq!(connect("zk1", accepting.clone(), server()), Ok(()));
@@ -64,7 +62,7 @@ fn a_common_name_is_compared_without_case_and_with_one_wildcard() {
 
 #[test]
 fn the_last_common_name_counts_unless_an_alternative_name_is_a_host() {
-    let attempt = |host, name| connect(host, trusting_root().accept_common_name(), server(&[name]));
+    let attempt = |host, name| connect(host, trusting_fixture_root().accept_common_name(), server(&[name]));
 
     // CN=other, with the alternative name DNS:zk1.
     assert_eq!(attempt("zk1", "server.pem"), Ok(()));
@@ -80,7 +78,7 @@ fn the_last_common_name_counts_unless_an_alternative_name_is_a_host() {
 
 #[test]
 fn a_common_name_does_not_evade_name_constraints() {
-    let options = trusting_root().roots_file(path("constrained-root.pem")).accept_common_name();
+    let options = trusting_fixture_root().roots_file(fixture_path("constrained-root.pem")).accept_common_name();
     let attempt = |chain| connect("zk1", options.clone(), server(chain));
 
     assert_fails(attempt(&["server-of-constrained-root.pem"]), "name constraints");
@@ -97,7 +95,10 @@ fn a_common_name_does_not_replace_the_other_checks() {
     let identity = authority.issue_by_common_name("zk1");
     let revoking = Tls::builder().roots(authority.pem()).revocations(authority.revoke([&identity]));
 
-    assert_fails(connect("zk1", trusting_root().accept_common_name(), tls_server(&identity, None)), "UnknownIssuer");
+    assert_fails(
+        connect("zk1", trusting_fixture_root().accept_common_name(), tls_server(&identity, None)),
+        "UnknownIssuer",
+    );
     assert_fails(connect("zk1", revoking.accept_common_name(), tls_server(&identity, None)), "Revoked");
 }
 
@@ -107,12 +108,13 @@ fn a_real_server_and_the_client_use_the_same_stores_of_plain_keytool() {
     let identity = "generated-ec.p12";
     let roots = "trust-generated.jks";
     let server = ensemble::Builder::new()
-        .tls(path(identity), path(roots))
+        .tls(fixture_path(identity), fixture_path(roots))
         .property("ssl.keyStore.password", PASSWORD)
         .property("ssl.trustStore.password", PASSWORD)
         .start()
         .unwrap();
-    let options = Tls::builder().roots_store(store(roots)).identity_store(store(identity)).accept_common_name();
+    let options =
+        Tls::builder().roots_store(fixture_store(roots)).identity_store(fixture_store(identity)).accept_common_name();
 
     assert_served(&server, "zk1", &options);
 }

@@ -8,7 +8,7 @@ use zk_proto::tls::{Tls, TlsBuilder};
 use zk_testing::{Authority, Identity};
 
 use crate::{
-    secret_search::{Printed, shows},
+    secret_search::{Printed, leaks_secret},
     tls::{pair::*, support::*},
 };
 
@@ -24,7 +24,7 @@ fn build_error(builder: TlsBuilder) -> String {
 }
 
 /// Returns a PEM text in the forms in which it may arrive, with the name of each.
-pub(crate) fn forms(pem: &str) -> Vec<(&'static str, Vec<u8>)> {
+pub(crate) fn pem_variants(pem: &str) -> Vec<(&'static str, Vec<u8>)> {
     let utf_16 = |order: fn(u16) -> [u8; 2], text: &str| text.encode_utf16().flat_map(order).collect::<Vec<_>>();
     let marked = format!("\u{feff}{pem}");
     vec![
@@ -53,9 +53,11 @@ fn certificates_and_keys_are_read_in_every_common_form() {
     let authority = Authority::new("an authority");
     let server = authority.issue(["zk1"]);
     let client = authority.issue(["a client"]);
-    let forms = forms(&authority.pem()).into_iter().zip(forms(&client.certificates)).zip(forms(&client.key));
+    let root_variants = pem_variants(&authority.pem());
+    let identity_variants = pem_variants(&client.certificates).into_iter().zip(pem_variants(&client.key));
 
-    for (((form, roots), (_, certificates)), (_, key)) in forms {
+    for ((form, roots), identity) in root_variants.into_iter().zip(identity_variants) {
+        let ((_, certificates), (_, key)) = identity;
         let options = Tls::builder().roots(roots).identity(certificates, key);
         assert_eq!(connect("zk1", options, tls_server(&server, Some(&authority))), Ok(()), "{form}");
     }
@@ -188,17 +190,17 @@ fn no_error_shows_a_private_key() {
     ];
 
     let mut refused = 0;
-    for (form, text) in forms(&client.key) {
+    for (form, text) in pem_variants(&client.key) {
         for text in damaged_variants(&text) {
             for (input, builder) in &inputs {
                 let builder = builder(&text);
                 let mut printed = Printed::default();
-                printed.value(&builder);
+                printed.add_debug(&builder);
                 if let Err(error) = builder.build() {
                     refused += 1;
-                    printed.error(&error);
+                    printed.add_error(&error);
                 }
-                assert!(!shows(&printed.0, secret.as_bytes()), "{input}, {form}: {}", printed.0);
+                assert!(!leaks_secret(&printed.text, secret.as_bytes()), "{input}, {form}: {}", printed.text);
             }
         }
     }

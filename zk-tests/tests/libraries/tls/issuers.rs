@@ -2,9 +2,6 @@
 //!
 //! `zk-proto/tests/data/stores/make` generates the named files. "Version 1" is X.509 v1, which has
 //! no extensions. A certificate is *pinned* if the client trusts it directly, although it is no CA.
-//!
-//! `connect(host, options, server)` opens a session with an in-memory server under the name `host`,
-//! or returns the error. An `Authority` is a CA that the test generates.
 
 use std::sync::Arc;
 
@@ -28,28 +25,28 @@ fn is_refused_as_revoked(options: TlsBuilder, server: ServerProtocol) -> bool {
 }
 
 fn trusting_second_root() -> TlsBuilder {
-    Tls::builder().roots_file(path("second-root.pem"))
+    Tls::builder().roots_file(fixture_path("second-root.pem"))
 }
 
 /// Returns a server that `second-root.pem` has certified as `zk1` and `stack_zk1`. With the file
 /// name of a `client_root`, it requires a client certificate from that root.
 fn server(client_root: Option<&str>) -> ServerProtocol {
-    tls_server_from_pem(&read("second-server.pem"), &read("server.key"), client_root.map(read))
+    tls_server_from_pem(&read_fixture("second-server.pem"), &read_fixture("server.key"), client_root.map(read_fixture))
 }
 
 fn with_version_1_identity() -> TlsBuilder {
-    trusting_second_root().identity_files(path("version-1.pem"), path("client.key"))
+    trusting_second_root().identity_files(fixture_path("version-1.pem"), fixture_path("client.key"))
 }
 
 /// Returns the objects of a file, each as PEM.
 fn pem_objects(name: &str) -> Vec<String> {
-    let text = String::from_utf8(read(name)).unwrap();
+    let text = String::from_utf8(read_fixture(name)).unwrap();
     text.split("-----BEGIN").skip(1).map(|rest| format!("-----BEGIN{rest}")).collect()
 }
 
 /// Returns a server whose certificate is signed by the key that all of `signers.pem` share.
 fn server_of_signer() -> ServerProtocol {
-    tls_server_from_pem(&read("server-of-signer.pem"), &read("server.key"), None)
+    tls_server_from_pem(&read_fixture("server-of-signer.pem"), &read_fixture("server.key"), None)
 }
 
 #[test]
@@ -67,17 +64,19 @@ fn only_an_authority_or_a_root_of_version_1_may_sign() {
 #[test]
 fn the_newest_crl_of_each_scope_counts() {
     let root = &pem_objects("signers.pem")[0];
-    // The CRLs by index, oldest first:
-    // 0: complete, revokes the server
-    // 1: scoped to a distribution point, empty
-    // 2: same scope, revokes the server
-    // 3: same scope, empty
-    let lists = pem_objects("scoped-lists.pem");
+    // Oldest first. The first CRL is complete; the others are scoped to one distribution point.
+    let [complete_revoking, older_empty, scoped_revoking, newer_empty]: [String; 4] =
+        pem_objects("scoped-lists.pem").try_into().unwrap();
+    let is_revoked_by = |first: &str, second: &str| {
+        let options = Tls::builder().roots(root).revocations([first, second].concat());
+        is_refused_as_revoked(options, server_of_signer())
+    };
 
-    for (chosen, is_revoked) in [([0, 1], true), ([3, 0], true), ([1, 2], true), ([2, 3], false), ([1, 3], false)] {
-        let options = Tls::builder().roots(root).revocations(chosen.map(|index| &*lists[index]).concat());
-        assert_eq!(is_refused_as_revoked(options, server_of_signer()), is_revoked, "{chosen:?}");
-    }
+    assert!(is_revoked_by(&complete_revoking, &older_empty));
+    assert!(is_revoked_by(&newer_empty, &complete_revoking));
+    assert!(is_revoked_by(&older_empty, &scoped_revoking));
+    assert!(!is_revoked_by(&scoped_revoking, &newer_empty));
+    assert!(!is_revoked_by(&older_empty, &newer_empty));
 }
 
 #[test]
@@ -163,7 +162,7 @@ fn a_pinned_certificate_needs_no_issuer_but_is_still_validated() {
 
 #[test]
 fn the_client_sends_the_valid_signer_among_issuers_with_the_same_name() {
-    let options = trusting_second_root().identity_store(store("rekeyed-issuer.p12"));
+    let options = trusting_second_root().identity_store(fixture_store("rekeyed-issuer.p12"));
 
     assert_eq!(connect("zk1", options, server(Some("second-root.pem"))), Ok(()));
 }
@@ -193,8 +192,11 @@ fn a_name_with_an_underscore_is_verified_but_not_sent() {
 
 #[test]
 fn the_client_sends_a_certificate_of_version_1() {
-    let mut pair =
-        Pair::new("zk1:2281", Some(with_version_1_identity().build().unwrap()), server(Some("second-root.pem")));
+    let mut pair = SessionAndServer::new(
+        "zk1:2281",
+        Some(with_version_1_identity().build().unwrap()),
+        server(Some("second-root.pem")),
+    );
 
     pair.run_to_failure();
 
@@ -205,8 +207,9 @@ fn the_client_sends_a_certificate_of_version_1() {
 
 #[test]
 fn the_error_for_a_version_1_server_certificate_explains_the_fix() {
-    let chain = vec![CertificateDer::from_pem_slice(&read("version-1.pem")).unwrap()];
-    let key = provider().key_provider.load_private_key(PrivateKeyDer::from_pem_slice(&read("client.key")).unwrap());
+    let chain = vec![CertificateDer::from_pem_slice(&read_fixture("version-1.pem")).unwrap()];
+    let key =
+        provider().key_provider.load_private_key(PrivateKeyDer::from_pem_slice(&read_fixture("client.key")).unwrap());
     let identity = Arc::new(SingleCertAndKey::from(CertifiedKey::new(chain, key.unwrap())));
     let config = ServerConfig::builder_with_provider(provider()).with_safe_default_protocol_versions().unwrap();
     let server = ServerProtocol::Tls(Arc::new(config.with_no_client_auth().with_cert_resolver(identity)));
@@ -217,13 +220,13 @@ fn the_error_for_a_version_1_server_certificate_explains_the_fix() {
 #[test]
 #[ignore = "starts a real server"]
 fn a_real_server_accepts_what_the_java_client_connects_with() {
-    let server = ensemble::Builder::new().tls(path("second-server.p12"), path("second-root.pem"));
+    let server = ensemble::Builder::new().tls(fixture_path("second-server.p12"), fixture_path("second-root.pem"));
     let server = server.property("ssl.keyStore.password", PASSWORD).start().unwrap();
-    let rekeyed = |options: TlsBuilder| options.identity_store(store("rekeyed-issuer.p12"));
+    let rekeyed = |options: TlsBuilder| options.identity_store(fixture_store("rekeyed-issuer.p12"));
 
     for (host, options) in [
         ("zk1", rekeyed(trusting_second_root())),
-        ("zk1", rekeyed(Tls::builder().roots_file(path("second-server.pem")))),
+        ("zk1", rekeyed(Tls::builder().roots_file(fixture_path("second-server.pem")))),
         ("stack_zk1", rekeyed(trusting_second_root())),
         ("zk1", with_version_1_identity()),
     ] {

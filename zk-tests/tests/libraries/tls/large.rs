@@ -1,19 +1,15 @@
 //! Requests and replies that take many TLS records.
 //!
-//! A `Pair` is a session and an in-memory server. Its reads and writes all address one node, and
-//! each has a number that identifies its result.
-//!
-//! `pair.machine` is the sans-IO session with its TLS layer. A *transmit* is the bytes that it
-//! hands to the transport at once, and a *link* is one connection.
+//! All reads and writes address one node, and each has a number that identifies its result.
 
 use allocation_counter::measure;
 use bytes::Bytes;
 use zk_proto::{Machine, session::RequestError};
 
-use crate::tls::{connected, pair::Pair};
+use crate::tls::{connected, pair::SessionAndServer};
 
 /// Returns 900 kB of counter values, so that reordered or repeated records would show.
-fn large() -> Bytes {
+fn large_data() -> Bytes {
     (0..300_000_u32).flat_map(|number| number.to_le_bytes()).take(900_000).collect()
 }
 
@@ -23,28 +19,28 @@ fn large_messages_pass_in_both_directions_in_chunks_of_any_size() {
     for chunk_size in [1000, 16_406, 100_000, usize::MAX] {
         let mut pair = connected();
         pair.chunk_size = chunk_size;
-        pair.submit_write(1, &large());
+        pair.submit_write(1, &large_data());
         (2..6).for_each(|number| pair.submit_read(number));
 
         pair.run();
 
         let numbers: Vec<u32> = pair.reads.iter().map(|(number, _)| *number).collect();
-        assert_eq!(numbers, [2, 3, 4, 5], "chunks of {chunk_size}: {:?}", pair.failure);
-        assert!(pair.reads.iter().all(|(_, data)| *data == large()), "chunks of {chunk_size}");
+        assert_eq!(numbers, [2, 3, 4, 5], "chunks of {chunk_size}: {:?}", pair.client_error);
+        assert!(pair.reads.iter().all(|(_, data)| *data == large_data()), "chunks of {chunk_size}");
     }
 }
 
 #[test]
 fn a_large_message_is_encrypted_as_the_transport_takes_it() {
     let mut pair = connected();
-    pair.submit_write(1, &large());
+    pair.submit_write(1, &large_data());
 
     let encrypted =
-        measure(|| pair.machine.poll_transmit(pair.link(), pair.now).map(drop).expect("the first transmit"));
+        measure(|| pair.tls_session.poll_transmit(pair.link(), pair.now).map(drop).expect("the first transmit"));
     // Only one transmit of about 64 KiB is encrypted, not the whole message.
     assert!(encrypted.bytes_max < 96 << 10, "{} bytes for one transmit", encrypted.bytes_max);
     let link = pair.link();
-    let rest = measure(|| while pair.machine.poll_transmit(link, pair.now).is_some() {});
+    let rest = measure(|| while pair.tls_session.poll_transmit(link, pair.now).is_some() {});
     // rustls allocates each record once, which accounts for 900 kB. A second copy would not fit.
     assert!(rest.bytes_total < 1_000_000, "{} bytes for all others", rest.bytes_total);
     assert!(rest.bytes_current < 0, "the memory for it is not given back");
@@ -53,19 +49,19 @@ fn a_large_message_is_encrypted_as_the_transport_takes_it() {
 #[test]
 fn memory_for_large_messages_is_reused_and_released_when_the_link_is_idle() {
     let mut pair = connected();
-    pair.submit_write(1, &large());
-    let read = |pair: &mut Pair| {
+    pair.submit_write(1, &large_data());
+    let read_large_node = |pair: &mut SessionAndServer| {
         pair.submit_read(2);
         pair.run();
-        assert!(pair.reads.pop().is_some_and(|(_, data)| data == large()));
+        assert!(pair.reads.pop().is_some_and(|(_, data)| data == large_data()));
     };
     // Let the buffers grow to their working size.
-    (0..3).for_each(|_| read(&mut pair));
+    (0..3).for_each(|_| read_large_node(&mut pair));
 
-    let further_reads = measure(|| (0..10).for_each(|_| read(&mut pair)));
+    let further_reads = measure(|| (0..10).for_each(|_| read_large_node(&mut pair)));
     let idle_period = measure(|| {
         for _ in 0..4 {
-            pair.now = pair.machine.poll_timeout().expect("a heartbeat is due");
+            pair.now = pair.tls_session.poll_timeout().expect("a heartbeat is due");
             pair.run();
         }
     });
@@ -81,7 +77,7 @@ fn small_requests_are_sent_in_one_transmit() {
     (0..100).for_each(|number| pair.submit_read(number));
 
     let link = pair.link();
-    let transmits = std::iter::from_fn(|| pair.machine.poll_transmit(link, pair.now)).count();
+    let transmits = std::iter::from_fn(|| pair.tls_session.poll_transmit(link, pair.now)).count();
 
     assert_eq!(transmits, 1);
 }
@@ -90,7 +86,7 @@ fn small_requests_are_sent_in_one_transmit() {
 fn keys_are_changed_amid_a_large_request() {
     let mut pair = connected();
     pair.transmits_per_step = 1;
-    pair.submit_write(1, &large());
+    pair.submit_write(1, &large_data());
     for _ in 0..5 {
         pair.change_keys();
         pair.step();
@@ -102,23 +98,23 @@ fn keys_are_changed_amid_a_large_request() {
     pair.run();
 
     assert_eq!(pair.server_error, None);
-    assert_eq!(pair.reads, [(2, large())], "{:?}", pair.failure);
+    assert_eq!(pair.reads, [(2, large_data())], "{:?}", pair.client_error);
 }
 
 #[test]
 fn a_partly_sent_message_is_lost_with_its_link() {
     let mut pair = connected();
-    pair.submit_write(1, &large());
-    pair.machine.poll_transmit(pair.link(), pair.now).expect("the first transmit");
+    pair.submit_write(1, &large_data());
+    pair.tls_session.poll_transmit(pair.link(), pair.now).expect("the first transmit");
     pair.submit_read(2);
-    pair.machine.handle_disconnected(pair.link(), pair.now);
-    pair.now = pair.machine.poll_timeout().expect("it dials again");
+    pair.tls_session.handle_disconnected(pair.link(), pair.now);
+    pair.now = pair.tls_session.poll_timeout().expect("it dials again");
     pair.run();
 
     // Nothing of the first link is sent on the second one.
     assert_eq!(pair.server_error, None);
-    assert!(matches!(pair.failed[..], [(1, RequestError::Lost)]), "{:?}", pair.failed);
-    assert!(matches!(&pair.reads[..], [(2, data)] if *data != large()), "{:?}", pair.reads);
+    assert!(matches!(pair.failed_requests[..], [(1, RequestError::Lost)]), "{:?}", pair.failed_requests);
+    assert!(matches!(&pair.reads[..], [(2, data)] if *data != large_data()), "{:?}", pair.reads);
 }
 
 #[test]

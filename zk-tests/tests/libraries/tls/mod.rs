@@ -1,12 +1,9 @@
 //! Tests of the TLS layer, with rustls as the server, and with servers that do not speak TLS.
 //!
-//! A `Pair` is a session and an in-memory server, in virtual time. A *link* is one connection
-//! between them.
-//!
-//! `pair.machine` is the session with its TLS layer. `ServerProtocol::Raw` is a server that only
-//! sends the given bytes, so it is silent if there are none.
+//! Session and server run in memory, in virtual time. A link is one connection between them.
 
 mod common_names;
+mod file_limits;
 mod files;
 mod forms;
 mod issuers;
@@ -29,8 +26,7 @@ use zk_testing::{Authority, Identity};
 
 use self::{pair::*, support::*};
 
-/// Returns an authority and a server that it has certified.
-fn certified(names: [&str; 2]) -> (Authority, Identity) {
+fn authority_and_server_identity(names: [&str; 2]) -> (Authority, Identity) {
     let authority = Authority::new("an authority");
     let identity = authority.issue(names);
     (authority, identity)
@@ -40,31 +36,35 @@ fn trusting(authority: &Authority) -> Tls {
     Tls::builder().roots(authority.pem()).build().unwrap()
 }
 
+fn silent_server() -> ServerProtocol {
+    ServerProtocol::FixedBytes(Vec::new())
+}
+
 /// Returns a session that is connected over TLS.
-fn connected() -> Pair {
-    let (authority, identity) = certified(["zk1", "zk2"]);
-    let mut pair = Pair::new("zk1:2281", Some(trusting(&authority)), tls_server(&identity, None));
+fn connected() -> SessionAndServer {
+    let (authority, identity) = authority_and_server_identity(["zk1", "zk2"]);
+    let mut pair = SessionAndServer::new("zk1:2281", Some(trusting(&authority)), tls_server(&identity, None));
     pair.run();
-    assert!(pair.is_connected, "{:?}", pair.failure);
+    assert!(pair.is_connected, "{:?}", pair.client_error);
     pair
 }
 
 /// Connects to a server, and returns why that fails.
 fn connect_error(tls: Tls, protocol: ServerProtocol) -> String {
-    Pair::new("zk1:2281", Some(tls), protocol).run_to_failure()
+    SessionAndServer::new("zk1:2281", Some(tls), protocol).run_to_failure()
 }
 
 #[test]
 fn a_session_works_over_tls_with_chunks_of_any_size() {
-    let (authority, identity) = certified(["zk1", "zk2"]);
+    let (authority, identity) = authority_and_server_identity(["zk1", "zk2"]);
     for chunk_size in [1, 2, 5, 6, 7, 100, 16_384, usize::MAX] {
-        let mut pair = Pair::new("zk1:2281", Some(trusting(&authority)), tls_server(&identity, None));
+        let mut pair = SessionAndServer::new("zk1:2281", Some(trusting(&authority)), tls_server(&identity, None));
         pair.chunk_size = chunk_size;
         (0..50).for_each(|number| pair.submit_read(number));
 
         pair.run();
 
-        assert!(pair.is_connected, "chunks of {chunk_size}: {:?}", pair.failure);
+        assert!(pair.is_connected, "chunks of {chunk_size}: {:?}", pair.client_error);
         let numbers: Vec<u32> = pair.reads.iter().map(|(number, _)| *number).collect();
         assert_eq!(numbers, Vec::from_iter(0..50), "chunks of {chunk_size}");
     }
@@ -72,7 +72,7 @@ fn a_session_works_over_tls_with_chunks_of_any_size() {
 
 #[test]
 fn an_ip_address_is_verified_against_the_certificate() {
-    let (authority, identity) = certified(["10.0.0.7", "::1"]);
+    let (authority, identity) = authority_and_server_identity(["10.0.0.7", "::1"]);
     let attempt = |host| connect_with(host, &trusting(&authority), tls_server(&identity, None));
 
     assert_eq!(["10.0.0.7", "[::1]"].map(attempt), [Ok(()), Ok(())]);
@@ -86,7 +86,7 @@ fn an_untrusted_server_loses_the_link_and_gets_an_alert() {
         identity: &'a Identity,
         expected: &'a str,
     }
-    let (authority, identity) = certified(["zk1", "zk2"]);
+    let (authority, identity) = authority_and_server_identity(["zk1", "zk2"]);
     let other = Authority::new("another authority");
     let named_otherwise = authority.issue(["zk3"]);
     let expired = authority.issue_expired(["zk1"]);
@@ -103,7 +103,7 @@ fn an_untrusted_server_loses_the_link_and_gets_an_alert() {
         Case { tls: trusting(&authority), identity: &expired, expected: "expired" },
         Case { tls: revoking, identity: &identity, expected: "Revoked" },
     ] {
-        let mut pair = Pair::new("zk1:2281", Some(tls), tls_server(identity, None));
+        let mut pair = SessionAndServer::new("zk1:2281", Some(tls), tls_server(identity, None));
         let failure = pair.run_to_failure();
 
         assert!(failure.starts_with("TLS: ") && failure.contains(expected), "{failure:?} lacks {expected:?}");
@@ -115,7 +115,7 @@ fn an_untrusted_server_loses_the_link_and_gets_an_alert() {
 
 #[test]
 fn revocation_lists_can_be_combined_with_an_explicit_server_name() {
-    let (authority, identity) = certified(["zk1", "zk2"]);
+    let (authority, identity) = authority_and_server_identity(["zk1", "zk2"]);
     let tls = Tls::builder().roots(authority.pem()).revocations(authority.revoke([&identity])).build().unwrap();
 
     assert!(tls.server_name("zk1").is_ok());
@@ -128,7 +128,7 @@ fn issuer_expiry_and_revocation_are_checked_without_hostname_verification() {
         identity: &'a Identity,
         expected: &'a str,
     }
-    let (authority, identity) = certified(["somebody", "else"]);
+    let (authority, identity) = authority_and_server_identity(["somebody", "else"]);
     let lenient = |roots: &Authority| Tls::builder().roots(roots.pem()).dangerous_without_name_check();
 
     assert_eq!(connect("zk1", lenient(&authority), tls_server(&identity, None)), Ok(()));
@@ -147,7 +147,7 @@ fn issuer_expiry_and_revocation_are_checked_without_hostname_verification() {
 
 #[test]
 fn another_server_name_can_be_expected() {
-    let (authority, identity) = certified(["ensemble.example.com", "x"]);
+    let (authority, identity) = authority_and_server_identity(["ensemble.example.com", "x"]);
     let tls = trusting(&authority).server_name("ensemble.example.com").unwrap();
 
     assert_eq!(connect_with("10.1.2.3", &tls, tls_server(&identity, None)), Ok(()));
@@ -157,8 +157,8 @@ fn another_server_name_can_be_expected() {
 
 #[test]
 fn the_error_shows_whether_the_server_uses_tls() {
-    let (authority, _) = certified(["zk1", "zk2"]);
-    let failure_of = |bytes: &[u8]| connect_error(trusting(&authority), ServerProtocol::Raw(bytes.to_vec()));
+    let (authority, _) = authority_and_server_identity(["zk1", "zk2"]);
+    let failure_of = |bytes: &[u8]| connect_error(trusting(&authority), ServerProtocol::FixedBytes(bytes.to_vec()));
 
     // A frame of the size of a plain-text connect response.
     let handshake = [&37_u32.to_be_bytes()[..], &[0; 37]].concat();
@@ -175,36 +175,36 @@ fn the_error_shows_whether_the_server_uses_tls() {
 
 #[test]
 fn an_alert_or_http_is_named_although_the_connection_is_closed_right_after_it() {
-    let (authority, _) = certified(["zk1", "zk2"]);
+    let (authority, _) = authority_and_server_identity(["zk1", "zk2"]);
     // An alert record (21) with two bytes of body: fatal (2), unknown_ca (48).
     let unknown_ca_alert = [21, 3, 3, 0, 2, 2, 48];
     for (answer, expected) in [(&unknown_ca_alert[..], "UnknownCA"), (b"HTTP/1.1 400 Bad", "the answer is HTTP")] {
-        let mut pair = Pair::new("zk1:2281", Some(trusting(&authority)), ServerProtocol::Raw(Vec::new()));
+        let mut pair = SessionAndServer::new("zk1:2281", Some(trusting(&authority)), silent_server());
         pair.run();
 
-        pair.machine.handle_input(pair.link(), &mut answer.into(), pair.now);
-        pair.machine.handle_failure(pair.link(), &"connection closed", pair.now);
+        pair.tls_session.handle_input(pair.link(), &mut answer.into(), pair.now);
+        pair.tls_session.handle_failure(pair.link(), &"connection closed", pair.now);
 
-        let failure = pair.machine.last_failure().unwrap();
+        let failure = pair.tls_session.last_failure().unwrap();
         assert!(failure.contains(expected), "{failure:?} lacks {expected:?}");
     }
 }
 
 #[test]
 fn a_server_that_is_silent_in_the_handshake_loses_the_link() {
-    let (authority, _) = certified(["zk1", "zk2"]);
-    let mut pair = Pair::new("zk1:2281,zk2:2281", Some(trusting(&authority)), ServerProtocol::Raw(Vec::new()));
+    let (authority, _) = authority_and_server_identity(["zk1", "zk2"]);
+    let mut pair = SessionAndServer::new("zk1:2281,zk2:2281", Some(trusting(&authority)), silent_server());
     pair.run();
     // `wants` names the link that the session asks for, so it changes when the session gives one
     // up.
-    let first_link = pair.machine.wants();
+    let first_link = pair.tls_session.wants();
 
-    let due = pair.machine.poll_timeout().expect("it does not wait for ever");
+    let due = pair.tls_session.poll_timeout().expect("it does not wait for ever");
     pair.now = due;
     pair.run();
 
     assert!(due < zk_proto::Instant::ORIGIN + Duration::from_secs(10), "{due:?}");
-    let next_link = pair.machine.wants();
+    let next_link = pair.tls_session.wants();
     assert_ne!(next_link, first_link);
 }
 
@@ -232,21 +232,21 @@ fn the_server_can_change_the_keys_at_any_time() {
         pair.run();
     }
 
-    assert_eq!(pair.reads.len(), 5, "{:?}", pair.failure);
+    assert_eq!(pair.reads.len(), 5, "{:?}", pair.client_error);
 }
 
 #[test]
 fn the_scheme_tcp_disables_tls_and_the_scheme_tls_requires_it() {
-    let (authority, identity) = certified(["zk1", "zk2"]);
-    let mut plain = Pair::new("tcp://zk1:2181", Some(trusting(&authority)), ServerProtocol::Plain);
+    let (authority, identity) = authority_and_server_identity(["zk1", "zk2"]);
+    let mut plain = SessionAndServer::new("tcp://zk1:2181", Some(trusting(&authority)), ServerProtocol::Plain);
     plain.run();
     assert!(plain.is_connected);
 
-    let mut secure = Pair::new("tls://zk1:2281", Some(trusting(&authority)), tls_server(&identity, None));
+    let mut secure = SessionAndServer::new("tls://zk1:2281", Some(trusting(&authority)), tls_server(&identity, None));
     secure.run();
     assert!(secure.is_connected);
 
-    let mut without = Pair::new("tls://zk1:2281", None, ServerProtocol::Plain);
+    let mut without = SessionAndServer::new("tls://zk1:2281", None, ServerProtocol::Plain);
     let failure = without.run_to_failure();
     assert!(failure.contains("not configured"), "{failure}");
     assert!(!without.is_connected);
@@ -262,7 +262,7 @@ fn an_idle_link_does_not_enlarge_the_input_buffer() {
     // own.
     let mut input = BytesMut::with_capacity(4096);
     let before = input.capacity();
-    pair.machine.handle_input(pair.link(), &mut input, pair.now);
+    pair.tls_session.handle_input(pair.link(), &mut input, pair.now);
 
     assert!(input.is_empty() && input.capacity() == before);
 }
@@ -290,7 +290,7 @@ fn invalid_options_are_reported_by_build() {
 
 #[test]
 fn a_session_connects_with_a_custom_rustls_config() {
-    let (authority, identity) = certified(["zk1", "zk2"]);
+    let (authority, identity) = authority_and_server_identity(["zk1", "zk2"]);
     let mut roots = RootCertStore::empty();
     let pem = authority.pem();
     let root = PemObject::from_pem_slice(pem.as_bytes()).unwrap();

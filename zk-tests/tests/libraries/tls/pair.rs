@@ -28,7 +28,7 @@ pub(crate) enum ServerProtocol {
     Tls(Arc<ServerConfig>),
     Plain,
     /// Sends these bytes, and ignores everything that it receives.
-    Raw(Vec<u8>),
+    FixedBytes(Vec<u8>),
 }
 
 /// Returns the cryptography provider of the tests.
@@ -66,7 +66,8 @@ pub(crate) fn tls_server_from_pem(certificates: &[u8], key: &[u8], clients: Opti
 }
 
 /// The server's end of a link, which is one connection of the session.
-struct Peer {
+struct ServerEnd {
+    link: LinkId,
     tls: Option<ServerConnection>,
     connection: ConnectionId,
     /// Decrypted bytes that the server has not handled yet.
@@ -74,7 +75,7 @@ struct Peer {
     to_client: BytesMut,
 }
 
-impl Peer {
+impl ServerEnd {
     /// Appends the client's bytes to `from_client`, decrypted if the server uses TLS.
     fn receive(&mut self, mut bytes: &[u8]) -> Result<(), rustls::Error> {
         let Some(tls) = &mut self.tls else {
@@ -94,12 +95,12 @@ impl Peer {
 }
 
 /// A client session and its server. [`run`](Self::run) moves bytes between them.
-pub(crate) struct Pair {
+pub(crate) struct SessionAndServer {
     /// The sans-IO session inside its TLS layer. Each request is tagged with a `u32` number.
-    pub(crate) machine: Secured<Session<u32>>,
+    pub(crate) tls_session: Secured<Session<u32>>,
     protocol: ServerProtocol,
     server: Server,
-    peer: Option<(LinkId, Peer)>,
+    server_end: Option<ServerEnd>,
     /// Bytes that have arrived at the client and were not taken.
     input: BytesMut,
     pub(crate) now: Instant,
@@ -108,16 +109,16 @@ pub(crate) struct Pair {
     /// The server's error, if TLS failed there.
     pub(crate) server_error: Option<String>,
     /// The last failure that the client reported.
-    pub(crate) failure: Option<String>,
+    pub(crate) client_error: Option<String>,
     /// How often the session has reported why a link failed.
     pub(crate) reported_failures: u32,
     pub(crate) is_connected: bool,
     /// The data of each completed read, with the `number` that was passed to `submit_read`.
     pub(crate) reads: Vec<(u32, Bytes)>,
     /// The numbers of unanswered writes, to tell their replies from those of reads.
-    writes: HashSet<u32>,
+    pending_writes: HashSet<u32>,
     /// The number and error of each failed request.
-    pub(crate) failed: Vec<(u32, RequestError)>,
+    pub(crate) failed_requests: Vec<(u32, RequestError)>,
     /// How many transmits the client may send in one call of `step`.
     pub(crate) transmits_per_step: usize,
     /// The size in bytes of the client's largest transmit so far.
@@ -127,55 +128,55 @@ pub(crate) struct Pair {
 /// The node that all reads and writes address. Every server has it.
 const PATH: &str = "/zookeeper/quota";
 
-impl Pair {
+impl SessionAndServer {
     pub(crate) fn new(servers: &str, tls: Option<Tls>, protocol: ServerProtocol) -> Self {
         let config = Config::from(servers.parse::<ConnectString>().unwrap());
         Self {
-            machine: Secured::new(Session::new(config, [7; 32]), tls),
+            tls_session: Secured::new(Session::new(config, [7; 32]), tls),
             protocol,
             server: Server::new(Options::default(), 1),
-            peer: None,
+            server_end: None,
             input: BytesMut::new(),
             now: Instant::ORIGIN,
             chunk_size: usize::MAX,
             server_error: None,
-            failure: None,
+            client_error: None,
             reported_failures: 0,
             is_connected: false,
             reads: Vec::new(),
-            writes: HashSet::new(),
-            failed: Vec::new(),
+            pending_writes: HashSet::new(),
+            failed_requests: Vec::new(),
             transmits_per_step: usize::MAX,
             longest_transmit: 0,
         }
     }
 
     pub(crate) fn submit_read(&mut self, number: u32) {
-        let session = self.machine.get_mut();
+        let session = self.tls_session.get_mut();
         session.submit(&GetData::new(PATH), number, SubmitOptions::default()).map_err(|_| ()).unwrap();
     }
 
     pub(crate) fn submit_write(&mut self, number: u32, data: &Bytes) {
         let request = SetData { path: PATH, data: data.into(), version: Version::Any };
-        self.machine.get_mut().submit(&request, number, SubmitOptions::default()).map_err(|_| ()).unwrap();
-        self.writes.insert(number);
+        self.tls_session.get_mut().submit(&request, number, SubmitOptions::default()).map_err(|_| ()).unwrap();
+        self.pending_writes.insert(number);
     }
 
     /// Returns the current link.
     pub(crate) fn link(&self) -> LinkId {
-        self.peer.as_ref().expect("it is connected").0
+        self.server_end.as_ref().expect("it is connected").link
     }
 
     /// Sends bytes from the server without a request.
     pub(crate) fn send_unsolicited(&mut self, bytes: &[u8]) {
-        let (_, peer) = self.peer.as_mut().unwrap();
-        peer.tls.as_mut().unwrap().writer().write_all(bytes).unwrap();
+        let server_end = self.server_end.as_mut().unwrap();
+        server_end.tls.as_mut().unwrap().writer().write_all(bytes).unwrap();
     }
 
     /// Changes the server's keys, and requests the same from the client.
     pub(crate) fn change_keys(&mut self) {
-        let (_, peer) = self.peer.as_mut().unwrap();
-        peer.tls.as_mut().unwrap().refresh_traffic_keys().unwrap();
+        let server_end = self.server_end.as_mut().unwrap();
+        server_end.tls.as_mut().unwrap().refresh_traffic_keys().unwrap();
     }
 
     /// Makes a request, and changes the server's answer on its way to the client.
@@ -185,13 +186,13 @@ impl Pair {
         let chunk_size = std::mem::replace(&mut self.chunk_size, 0);
         self.run();
         self.chunk_size = chunk_size;
-        change(&mut self.peer.as_mut().unwrap().1.to_client);
+        change(&mut self.server_end.as_mut().unwrap().to_client);
     }
 
     /// Steps until neither side makes progress, or a link has failed.
     pub(crate) fn run(&mut self) {
         for _ in 0..200_000 {
-            if !self.step() || self.failure.is_some() {
+            if !self.step() || self.client_error.is_some() {
                 return;
             }
         }
@@ -202,7 +203,7 @@ impl Pair {
     pub(crate) fn run_to_failure(&mut self) -> String {
         for _ in 0..1_000 {
             self.run();
-            if let Some(failure) = self.failure.clone() {
+            if let Some(failure) = self.client_error.clone() {
                 return failure;
             }
             self.now = self.now + Duration::from_millis(100);
@@ -213,14 +214,14 @@ impl Pair {
     /// Exchanges bytes once, and records the session's events. Returns whether anything happened.
     pub(crate) fn step(&mut self) -> bool {
         // The TLS layer's last error.
-        if let Some(failure) = self.machine.last_failure() {
-            self.failure = Some(failure.to_owned());
+        if let Some(failure) = self.tls_session.last_failure() {
+            self.client_error = Some(failure.to_owned());
         }
         let mut made_progress = self.update_link();
         made_progress |= self.pump_client();
         made_progress |= self.pump_server();
-        if self.machine.poll_timeout().is_some_and(|due| due <= self.now) {
-            self.machine.handle_timeout(self.now);
+        if self.tls_session.poll_timeout().is_some_and(|due| due <= self.now) {
+            self.tls_session.handle_timeout(self.now);
             made_progress = true;
         }
 
@@ -230,35 +231,36 @@ impl Pair {
 
     /// Opens or closes the connection, as the session requests. Returns whether it opened one.
     fn update_link(&mut self) -> bool {
-        let current_link = self.peer.as_ref().map(|(link, _)| *link);
-        match self.machine.wants() {
+        let current_link = self.server_end.as_ref().map(|server_end| server_end.link);
+        match self.tls_session.wants() {
             Wants::Link { id, .. } if current_link == Some(id) => false,
             Wants::Link { id, .. } => {
                 self.dial(id);
                 true
             }
             Wants::Offline | Wants::Nothing(_) => {
-                self.peer = None;
+                self.server_end = None;
                 false
             }
         }
     }
 
     fn record_events(&mut self) {
-        while let Some(event) = self.machine.get_mut().poll_event() {
+        while let Some(event) = self.tls_session.get_mut().poll_event() {
             match event {
                 Event::State(State::Connected { .. }) => self.is_connected = true,
                 Event::State(_) => self.is_connected = false,
                 // The session must report the same error as the TLS layer.
                 Event::LinkFailed { cause: DisconnectReason::Transport(reported), .. } => {
-                    assert_eq!(Some(&*reported), self.machine.last_failure());
+                    assert_eq!(Some(&*reported), self.tls_session.last_failure());
                     self.reported_failures += 1;
                 }
-                Event::Reply { tag, result: Err(error) } => self.failed.push((tag, error)),
-                // A successful write has no data to record.
-                Event::Reply { tag, .. } if self.writes.remove(&tag) => {}
+                Event::Reply { tag, result: Err(error) } => self.failed_requests.push((tag, error)),
                 Event::Reply { tag, result: Ok(reply) } => {
-                    self.reads.push((tag, reply.decode::<GetData>().unwrap().data.unwrap_or_default()));
+                    let was_write = self.pending_writes.remove(&tag);
+                    if !was_write {
+                        self.reads.push((tag, reply.decode::<GetData>().unwrap().data.unwrap_or_default()));
+                    }
                 }
                 _ => {}
             }
@@ -272,35 +274,35 @@ impl Pair {
                 tls.set_buffer_limit(None);
                 Some(tls)
             }
-            ServerProtocol::Plain | ServerProtocol::Raw(_) => None,
+            ServerProtocol::Plain | ServerProtocol::FixedBytes(_) => None,
         };
         let to_client = match &self.protocol {
-            ServerProtocol::Raw(bytes) => BytesMut::from(&bytes[..]),
+            ServerProtocol::FixedBytes(bytes) => BytesMut::from(&bytes[..]),
             ServerProtocol::Tls(_) | ServerProtocol::Plain => BytesMut::new(),
         };
         let connection = self.server.connect(([127, 0, 0, 1], 50_000).into(), self.now);
         self.input.clear();
-        self.peer = Some((link, Peer { tls, connection, from_client: BytesMut::new(), to_client }));
-        self.machine.handle_connected(link, self.now);
+        self.server_end = Some(ServerEnd { link, tls, connection, from_client: BytesMut::new(), to_client });
+        self.tls_session.handle_connected(link, self.now);
     }
 
     /// Delivers one chunk to the client, and decrypts the client's output into `from_client`.
     /// Returns whether any bytes moved.
     fn pump_client(&mut self) -> bool {
-        let Some((link, peer)) = &mut self.peer else { return false };
+        let Some(server_end) = &mut self.server_end else { return false };
         let mut made_progress = false;
-        let count = self.chunk_size.min(peer.to_client.len());
+        let count = self.chunk_size.min(server_end.to_client.len());
         if count > 0 {
-            self.input.extend_from_slice(&peer.to_client.split_to(count));
-            self.machine.handle_input(*link, &mut self.input, self.now);
+            self.input.extend_from_slice(&server_end.to_client.split_to(count));
+            self.tls_session.handle_input(server_end.link, &mut self.input, self.now);
             made_progress = true;
         }
         for _ in 0..self.transmits_per_step {
-            let Some(mut transmit) = self.machine.poll_transmit(*link, self.now) else { break };
+            let Some(mut transmit) = self.tls_session.poll_transmit(server_end.link, self.now) else { break };
             self.longest_transmit = self.longest_transmit.max(transmit.remaining());
             let bytes = transmit.copy_to_bytes(transmit.remaining());
             made_progress = true;
-            if let Err(error) = peer.receive(&bytes) {
+            if let Err(error) = server_end.receive(&bytes) {
                 self.server_error.get_or_insert(error.to_string());
             }
         }
@@ -310,25 +312,25 @@ impl Pair {
     /// Lets the server handle `from_client`, and encrypts its replies into `to_client`. Returns
     /// whether any bytes moved.
     fn pump_server(&mut self) -> bool {
-        let Some((_, peer)) = &mut self.peer else { return false };
-        if matches!(self.protocol, ServerProtocol::Raw(_)) {
+        let Some(server_end) = &mut self.server_end else { return false };
+        if matches!(self.protocol, ServerProtocol::FixedBytes(_)) {
             return false;
         }
-        let before = (peer.from_client.len(), peer.to_client.len());
-        self.server.handle_input(peer.connection, &mut peer.from_client, self.now);
-        while let Some(bytes) = self.server.poll_transmit(peer.connection) {
-            match &mut peer.tls {
-                None => peer.to_client.extend_from_slice(&bytes),
+        let before = (server_end.from_client.len(), server_end.to_client.len());
+        self.server.handle_input(server_end.connection, &mut server_end.from_client, self.now);
+        while let Some(bytes) = self.server.poll_transmit(server_end.connection) {
+            match &mut server_end.tls {
+                None => server_end.to_client.extend_from_slice(&bytes),
                 Some(tls) => tls.writer().write_all(&bytes).unwrap(),
             }
         }
-        if let Some(tls) = &mut peer.tls {
+        if let Some(tls) = &mut server_end.tls {
             let mut encrypted = Vec::new();
             while tls.wants_write() {
                 tls.write_tls(&mut encrypted).unwrap();
             }
-            peer.to_client.extend_from_slice(&encrypted);
+            server_end.to_client.extend_from_slice(&encrypted);
         }
-        before != (peer.from_client.len(), peer.to_client.len())
+        before != (server_end.from_client.len(), server_end.to_client.len())
     }
 }

@@ -2,7 +2,7 @@
 
 use zk_proto::tls::{Tls, TlsError};
 
-use crate::tls::support::read;
+use crate::tls::support::read_fixture;
 
 /// On Linux, `SSL_CERT_FILE` replaces the platform's store. Setting it would affect other tests, so
 /// this test runs itself again in a child process.
@@ -18,7 +18,7 @@ fn only_authorities_in_the_platform_store_are_trusted() {
         let child = Command::new(env::current_exe().unwrap())
             .arg("only_authorities_in_the_platform_store_are_trusted")
             .env(IS_CHILD, "1")
-            .env("SSL_CERT_FILE", path("root.pem"))
+            .env("SSL_CERT_FILE", fixture_path("root.pem"))
             .env_remove("SSL_CERT_DIR")
             .output()
             .unwrap();
@@ -27,7 +27,7 @@ fn only_authorities_in_the_platform_store_are_trusted() {
         return;
     }
 
-    let trusted_server = || tls_server_from_pem(&read("server.pem"), &read("server.key"), None);
+    let trusted_server = || tls_server_from_pem(&read_fixture("server.pem"), &read_fixture("server.key"), None);
     let untrusted = zk_testing::Authority::new("not in the store").issue(["zk1"]);
     // The platform's store is also the default.
     for options in [Tls::builder().platform_roots(), Tls::builder()] {
@@ -41,7 +41,7 @@ fn only_authorities_in_the_platform_store_are_trusted() {
 
 #[test]
 fn platform_roots_cannot_be_combined_with_other_roots() {
-    let result = Tls::builder().platform_roots().roots(read("root.pem")).build();
+    let result = Tls::builder().platform_roots().roots(read_fixture("root.pem")).build();
 
     assert!(matches!(result, Err(TlsError::Contradiction(_))), "{result:?}");
 }

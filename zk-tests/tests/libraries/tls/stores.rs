@@ -1,33 +1,28 @@
 //! Key stores and encrypted keys, as `keytool` and `openssl` write them, and with edits that
 //! they do not make.
 //!
-//! `zk-proto/tests/data/stores/make` generates the named files. `store(name)` opens one with the
-//! fixtures' usual `PASSWORD`.
-//!
-//! `connect(host, options, server)` runs a TLS handshake. `trusting_root()` returns options that
-//! trust the fixtures' root certificate, and `mutual_tls_server()` requires a client certificate.
+//! `zk-proto/tests/data/stores/make` generates the named files. `fixture_store` uses `PASSWORD`.
 
 use allocation_counter::measure;
 use der::{AnyRef, Encode, Reader, SliceReader, Tag, Tagged};
 use zk_proto::tls::{KeyStore, Tls, TlsBuilder, TlsError};
 
-use crate::tls::{forms::forms, pair::*, support::*};
+use crate::tls::{forms::pem_variants, pair::*, support::*};
 
-/// Connects with the store as the client's identity.
-fn present(store: KeyStore) -> Result<(), String> {
-    connect("zk1", trusting_root().identity_store(store), mutual_tls_server())
+fn connect_with_key_store(store: KeyStore) -> Result<(), String> {
+    connect("zk1", trusting_fixture_root().identity_store(store), mutual_tls_server())
 }
 
-/// Connects with the store as the client's trust store.
-fn trust(store: KeyStore) -> Result<(), String> {
-    let options = Tls::builder().roots_store(store).identity_files(path("client.pem"), path("client.key"));
+fn connect_with_trust_store(store: KeyStore) -> Result<(), String> {
+    let options =
+        Tls::builder().roots_store(store).identity_files(fixture_path("client.pem"), fixture_path("client.key"));
     connect("zk1", options, mutual_tls_server())
 }
 
 /// Returns options with the key file of this name and its matching client certificate.
 fn with_key(key: &str, password: &str) -> TlsBuilder {
     let certificates = if key.contains("rsa") { "client-rsa.pem" } else { "client.pem" };
-    trusting_root().identity_files(path(certificates), path(key)).key_password(password)
+    trusting_fixture_root().identity_files(fixture_path(certificates), fixture_path(key)).key_password(password)
 }
 
 const ENCRYPTED_KEYS: [&str; 7] = [
@@ -54,39 +49,51 @@ fn the_client_presents_the_key_of_a_store_with_its_chain() {
         "openssl-legacy-no-mac.p12",
         "openssl-plain.p12",
     ] {
-        assert_eq!(present(store(name)), Ok(()), "{name}");
+        assert_eq!(connect_with_key_store(fixture_store(name)), Ok(()), "{name}");
     }
 }
 
 #[test]
 fn the_mutual_tls_server_refuses_a_client_without_a_key() {
-    assert_fails(connect("zk1", trusting_root(), mutual_tls_server()), "requires a client certificate");
-    assert_fails(connect("zk1", trusting_root(), mutual_tls_server()), "CertificateRequired");
+    assert_fails(connect("zk1", trusting_fixture_root(), mutual_tls_server()), "requires a client certificate");
+    assert_fails(connect("zk1", trusting_fixture_root(), mutual_tls_server()), "CertificateRequired");
 }
 
 #[test]
 fn a_key_on_an_elliptic_curve_needs_no_public_key_as_java_writes_none() {
-    let pem = read("generated-ec.pem");
+    let pem = read_fixture("generated-ec.pem");
     let attempt = |options| {
-        connect("zk1", options, tls_server_from_pem(&read("server.pem"), &read("server.key"), Some(pem.clone())))
+        connect(
+            "zk1",
+            options,
+            tls_server_from_pem(&read_fixture("server.pem"), &read_fixture("server.key"), Some(pem.clone())),
+        )
     };
 
-    assert_eq!(attempt(trusting_root().identity_store(store("generated-ec.p12"))), Ok(()));
-    assert_eq!(attempt(trusting_root().identity([read("client.pem"), pem.clone()].concat(), &pem)), Ok(()));
-    assert_fails(attempt(trusting_root().identity(read("client.pem"), &pem)), "matches none of the certificates");
+    assert_eq!(attempt(trusting_fixture_root().identity_store(fixture_store("generated-ec.p12"))), Ok(()));
+    assert_eq!(
+        attempt(trusting_fixture_root().identity([read_fixture("client.pem"), pem.clone()].concat(), &pem)),
+        Ok(())
+    );
+    assert_fails(
+        attempt(trusting_fixture_root().identity(read_fixture("client.pem"), &pem)),
+        "matches none of the certificates",
+    );
 }
 
 #[test]
 fn the_client_trusts_the_certificates_of_a_store() {
     for name in ["trust.jks", "trust.p12", "trust-openssl.p12", "root.pem"] {
-        assert_eq!(trust(store(name)), Ok(()), "{name}");
+        assert_eq!(connect_with_trust_store(fixture_store(name)), Ok(()), "{name}");
     }
-    assert_eq!(trust(KeyStore::bytes(read("trust.jks"))), Ok(()), "JKS needs no password");
+    assert_eq!(connect_with_trust_store(KeyStore::bytes(read_fixture("trust.jks"))), Ok(()), "JKS needs no password");
 }
 
 #[test]
 fn one_store_may_have_both_the_key_and_the_trusted_certificates() {
-    let options = Tls::builder().roots_store(store("key-and-trust.p12")).identity_store(store("key-and-trust.p12"));
+    let options = Tls::builder()
+        .roots_store(fixture_store("key-and-trust.p12"))
+        .identity_store(fixture_store("key-and-trust.p12"));
 
     assert_eq!(connect("zk1", options, mutual_tls_server()), Ok(()));
 }
@@ -94,20 +101,20 @@ fn one_store_may_have_both_the_key_and_the_trusted_certificates() {
 #[test]
 fn the_chain_of_a_key_is_not_trusted() {
     for name in ["keytool.jks", "keytool-key-password.jks", "keytool-sha512.p12", "openssl-with-root.p12"] {
-        assert_fails(trust(store(name)), "it contains no trusted certificate");
+        assert_fails(connect_with_trust_store(fixture_store(name)), "it contains no trusted certificate");
     }
 }
 
 #[test]
 fn passwords_may_be_empty_or_beyond_ascii() {
-    assert_eq!(present(store("openssl-empty-password.p12").password("")), Ok(()));
-    assert_eq!(present(KeyStore::file(path("openssl-empty-password.p12"))), Ok(()));
-    assert_eq!(present(store("openssl-unicode-password.p12").password("Größe 🔑")), Ok(()));
+    assert_eq!(connect_with_key_store(fixture_store("openssl-empty-password.p12").password("")), Ok(()));
+    assert_eq!(connect_with_key_store(KeyStore::file(fixture_path("openssl-empty-password.p12"))), Ok(()));
+    assert_eq!(connect_with_key_store(fixture_store("openssl-unicode-password.p12").password("Größe 🔑")), Ok(()));
 }
 
 #[test]
 fn a_key_may_have_its_own_password() {
-    let options = trusting_root().identity_store(store("keytool-key-password.jks"));
+    let options = trusting_fixture_root().identity_store(fixture_store("keytool-key-password.jks"));
 
     assert_fails(connect("zk1", options.clone(), mutual_tls_server()), "wrong password for the private key in ");
     assert_eq!(connect("zk1", options.key_password("another password"), mutual_tls_server()), Ok(()));
@@ -115,12 +122,18 @@ fn a_key_may_have_its_own_password() {
 
 #[test]
 fn the_alias_chooses_among_several_keys() {
-    assert_eq!(present(store("two-keys.p12").alias("Client")), Ok(()));
-    assert_eq!(present(store("keytool.jks").alias("client")), Ok(()));
+    assert_eq!(connect_with_key_store(fixture_store("two-keys.p12").alias("Client")), Ok(()));
+    assert_eq!(connect_with_key_store(fixture_store("keytool.jks").alias("client")), Ok(()));
     // This key exists, but the server rejects its certificate.
-    assert_fails(present(store("two-keys.p12").alias("other")), "alert");
-    assert_fails(present(store("two-keys.p12").alias("third")), "no private key with the alias \"third\"");
-    assert_fails(present(store("two-keys.p12")), "it contains 2 private keys: choose one by its alias");
+    assert_fails(connect_with_key_store(fixture_store("two-keys.p12").alias("other")), "alert");
+    assert_fails(
+        connect_with_key_store(fixture_store("two-keys.p12").alias("third")),
+        "no private key with the alias \"third\"",
+    );
+    assert_fails(
+        connect_with_key_store(fixture_store("two-keys.p12")),
+        "it contains 2 private keys: choose one by its alias",
+    );
 }
 
 #[test]
@@ -133,8 +146,10 @@ fn encrypted_pem_keys_are_read() {
 #[test]
 fn a_pem_store_with_an_encrypted_key_is_read_in_every_common_form() {
     for name in ["pkcs8-sha1-des3.key", "traditional-aes256.key"] {
-        for (form, text) in forms(&String::from_utf8([read(name), read("client.pem")].concat()).unwrap()) {
-            assert_eq!(present(KeyStore::bytes(text).password(PASSWORD)), Ok(()), "{name}, {form}");
+        for (form, text) in
+            pem_variants(&String::from_utf8([read_fixture(name), read_fixture("client.pem")].concat()).unwrap())
+        {
+            assert_eq!(connect_with_key_store(KeyStore::bytes(text).password(PASSWORD)), Ok(()), "{name}, {form}");
         }
     }
 }
@@ -142,8 +157,9 @@ fn a_pem_store_with_an_encrypted_key_is_read_in_every_common_form() {
 #[test]
 fn a_wrong_password_is_named_as_such() {
     let stores = ["keytool.jks", "keytool-sha512.p12", "openssl-no-mac.p12", "openssl-legacy-no-mac.p12"];
-    let stores = stores.map(|name| trusting_root().identity_store(store(name).password("wrong")));
-    let trust_stores = ["trust.jks", "trust.p12"].map(|name| Tls::builder().roots_store(store(name).password("")));
+    let stores = stores.map(|name| trusting_fixture_root().identity_store(fixture_store(name).password("wrong")));
+    let trust_stores =
+        ["trust.jks", "trust.p12"].map(|name| Tls::builder().roots_store(fixture_store(name).password("")));
     let keys = ENCRYPTED_KEYS.map(|name| with_key(name, "wrong"));
     // By chance, some wrong passwords decrypt to valid padding. They must get the same error.
     let guesses = (0..1000).map(|guess| with_key("pkcs8-md5-des.key", &guess.to_string()));
@@ -156,19 +172,19 @@ fn a_wrong_password_is_named_as_such() {
 
 #[test]
 fn the_error_of_an_unusable_store_names_the_cause() {
-    let without_password = |name| KeyStore::file(path(name));
+    let without_password = |name| KeyStore::file(fixture_path(name));
     let bytes = |bytes: &[u8]| KeyStore::bytes(bytes).password(PASSWORD);
     // A binary store that a tool has corrupted by decoding it as UTF-8.
-    let as_text = |name| bytes(String::from_utf8_lossy(&read(name)).as_bytes());
+    let as_text = |name| bytes(String::from_utf8_lossy(&read_fixture(name)).as_bytes());
     for (store, expected) in [
         (without_password("keytool-sha512.p12"), "keytool-sha512.p12: it needs a password, and none was given"),
         (without_password("keytool.jks"), "keytool.jks: it needs a password, and none was given"),
-        (store("trust.jks"), "it contains no private key; is it a trust store?"),
-        (store("generated-dsa.jks"), "private keys of the type DSA are not supported"),
-        (store("keytool.jceks"), "JCEKS is not supported"),
-        (store("openssl-rc4.p12"), "RC4 is not supported"),
-        (store("openssl-too-many-iterations.p12"), "more than 3000000 iterations"),
-        (store("missing.p12"), "cannot read"),
+        (fixture_store("trust.jks"), "it contains no private key; is it a trust store?"),
+        (fixture_store("generated-dsa.jks"), "private keys of the type DSA are not supported"),
+        (fixture_store("keytool.jceks"), "JCEKS is not supported"),
+        (fixture_store("openssl-rc4.p12"), "RC4 is not supported"),
+        (fixture_store("openssl-too-many-iterations.p12"), "more than 3000000 iterations"),
+        (fixture_store("missing.p12"), "cannot read"),
         (bytes(b""), "the key store given: it is empty"),
         (bytes(&vec![0x30; (4 << 20) + 1]), "it is larger than 4 MiB"),
         (bytes(b"\x30\x80\x02\x01\x03\x30\x80"), "indefinite lengths"),
@@ -180,7 +196,7 @@ fn the_error_of_an_unusable_store_names_the_cause() {
         (as_text("keytool-sha512.p12"), "took it for text"),
         (bytes(b"changeit"), "neither PKCS #12 nor JKS nor PEM"),
     ] {
-        assert_fails(present(store), expected);
+        assert_fails(connect_with_key_store(store), expected);
     }
 }
 
@@ -190,8 +206,14 @@ fn the_error_of_an_unusable_encrypted_key_names_the_cause() {
         (with_key("pkcs8-scrypt.key", PASSWORD), "scrypt is not supported"),
         (with_key("pkcs8-too-many-iterations.key", PASSWORD), "more than 3000000 iterations"),
         (with_key("traditional-camellia.key", PASSWORD), "a `DEK-Info` other than AES or triple DES"),
-        (trusting_root().identity(read("client.pem"), read("pkcs8-default.key")), "no password was given"),
-        (trusting_root().identity(read("client.pem"), read("keytool.jks")), "give it as a key store"),
+        (
+            trusting_fixture_root().identity(read_fixture("client.pem"), read_fixture("pkcs8-default.key")),
+            "no password was given",
+        ),
+        (
+            trusting_fixture_root().identity(read_fixture("client.pem"), read_fixture("keytool.jks")),
+            "give it as a key store",
+        ),
     ] {
         assert_fails(connect("zk1", options, mutual_tls_server()), expected);
     }
@@ -200,27 +222,30 @@ fn the_error_of_an_unusable_encrypted_key_names_the_cause() {
 #[test]
 fn a_truncated_store_is_not_blamed_on_its_password() {
     for name in ["keytool.jks", "keytool-sha512.p12"] {
-        let whole = read(name);
+        let whole = read_fixture(name);
         for end in (8..whole.len()).step_by(37).chain([whole.len() - 1]) {
-            assert_fails(present(KeyStore::bytes(&whole[..end]).password(PASSWORD)), "damaged or truncated");
+            assert_fails(
+                connect_with_key_store(KeyStore::bytes(&whole[..end]).password(PASSWORD)),
+                "damaged or truncated",
+            );
         }
     }
 }
 
 /// The store that the tests below edit. It has no MAC, because a MAC check would reject each edit
 /// before it reached the code under test.
-const EDITED: &str = "openssl-no-mac.p12";
+const STORE_WITHOUT_MAC: &str = "openssl-no-mac.p12";
 
-/// Presents the store with `new` in place of each DER value that begins with `start`.
-fn present_edited(start: &[u8], new: &[u8]) -> Result<(), String> {
-    let edited = replace(&read(EDITED), start, new).unwrap();
-    assert_ne!(edited, read(EDITED));
-    present(KeyStore::bytes(edited).password(PASSWORD))
+/// Connects with the store, with `new` in place of each DER value that begins with `start`.
+fn connect_with_edited_store(start: &[u8], new: &[u8]) -> Result<(), String> {
+    let edited = replace_der_values(&read_fixture(STORE_WITHOUT_MAC), start, new).unwrap();
+    assert_ne!(edited, read_fixture(STORE_WITHOUT_MAC));
+    connect_with_key_store(KeyStore::bytes(edited).password(PASSWORD))
 }
 
 /// Replaces each DER value that begins with `start` by `new`, at any depth, and corrects the
 /// lengths of the enclosing values.
-fn replace(values: &[u8], start: &[u8], new: &[u8]) -> der::Result<Vec<u8>> {
+fn replace_der_values(values: &[u8], start: &[u8], new: &[u8]) -> der::Result<Vec<u8>> {
     let mut values = SliceReader::new(values)?;
     let mut edited = Vec::new();
     while !values.is_finished() {
@@ -229,7 +254,7 @@ fn replace(values: &[u8], start: &[u8], new: &[u8]) -> der::Result<Vec<u8>> {
             edited.extend(new);
         } else {
             // Contents that are not DER themselves stay as they are.
-            let contents = replace(value.value(), start, new).unwrap_or_else(|_| value.value().to_vec());
+            let contents = replace_der_values(value.value(), start, new).unwrap_or_else(|_| value.value().to_vec());
             edited.extend(encode(value.tag(), &contents));
         }
     }
@@ -246,8 +271,11 @@ fn the_hash_function_of_pbkdf2_needs_no_null_after_its_name() {
     let hmac = |last: u8| [b"\x06\x08\x2A\x86\x48\x86\xF7\x0D\x02", &[last][..]].concat();
     let sha_256 = encode(Tag::Sequence, &[hmac(9), encode(Tag::Null, &[])].concat());
 
-    assert_eq!(present_edited(&sha_256, &encode(Tag::Sequence, &hmac(9))), Ok(()));
-    assert_fails(present_edited(&sha_256, &encode(Tag::Sequence, &hmac(12))), "1.2.840.113549.2.12 is not supported");
+    assert_eq!(connect_with_edited_store(&sha_256, &encode(Tag::Sequence, &hmac(9))), Ok(()));
+    assert_fails(
+        connect_with_edited_store(&sha_256, &encode(Tag::Sequence, &hmac(12))),
+        "1.2.840.113549.2.12 is not supported",
+    );
 }
 
 #[test]
@@ -258,7 +286,7 @@ fn a_short_iv_is_reported_as_damage() {
     let triple_des = b"\x06\x08\x2A\x86\x48\x86\xF7\x0D\x03\x07";
     let cipher = [&triple_des[..], &encode(Tag::OctetString, &[0; 7])].concat();
 
-    assert_fails(present_edited(aes_256, &encode(Tag::Sequence, &cipher)), "damaged or truncated");
+    assert_fails(connect_with_edited_store(aes_256, &encode(Tag::Sequence, &cipher)), "damaged or truncated");
 }
 
 #[test]
@@ -269,22 +297,22 @@ fn large_sets_and_deep_nesting_are_reported_as_damage() {
     let nested = |depth| (0..depth).fold(Vec::new(), |inner, _| encode(Tag::Sequence, &inner));
 
     // A set may have 32 members. The nesting limit lies between the two depths.
-    assert_eq!(present_edited(alias, &values(32)), Ok(()));
-    assert_fails(present_edited(alias, &values(33)), "damaged or truncated");
-    assert_eq!(present_edited(alias, &nested(20)), Ok(()));
-    assert_fails(present_edited(alias, &nested(40)), "damaged or truncated");
+    assert_eq!(connect_with_edited_store(alias, &values(32)), Ok(()));
+    assert_fails(connect_with_edited_store(alias, &values(33)), "damaged or truncated");
+    assert_eq!(connect_with_edited_store(alias, &nested(20)), Ok(()));
+    assert_fails(connect_with_edited_store(alias, &nested(40)), "damaged or truncated");
 }
 
 #[test]
 fn a_huge_length_field_at_any_offset_allocates_little() {
     // A DER length of 240 MiB.
-    const CLAIM: [u8; 5] = [0x84, 0x0F, 0, 0, 0];
-    for name in [EDITED, "openssl-plain.p12", "keytool.jks"] {
-        let whole = read(name);
-        for at in 0..whole.len() - CLAIM.len() {
+    const HUGE_LENGTH: [u8; 5] = [0x84, 0x0F, 0, 0, 0];
+    for name in [STORE_WITHOUT_MAC, "openssl-plain.p12", "keytool.jks"] {
+        let whole = read_fixture(name);
+        for at in 0..whole.len() - HUGE_LENGTH.len() {
             let mut edited = whole.clone();
-            edited[at..][..CLAIM.len()].copy_from_slice(&CLAIM);
-            let options = trusting_root().identity_store(KeyStore::bytes(edited).password(PASSWORD));
+            edited[at..][..HUGE_LENGTH.len()].copy_from_slice(&HUGE_LENGTH);
+            let options = trusting_fixture_root().identity_store(KeyStore::bytes(edited).password(PASSWORD));
 
             let built = measure(|| drop(options.build()));
 

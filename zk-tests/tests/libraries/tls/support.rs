@@ -14,7 +14,7 @@ use rustls::StreamOwned;
 use zk_proto::tls::{KeyStore, Tls, TlsBuilder};
 
 use self::stores::FILES;
-use crate::tls::pair::{Pair, ServerProtocol, tls_server_from_pem};
+use crate::tls::pair::{ServerProtocol, SessionAndServer, tls_server_from_pem};
 
 // The test data of zk-proto, which that crate does not export.
 #[path = "../../../../zk-proto/tests/data/stores/mod.rs"]
@@ -37,25 +37,25 @@ static FOLDER: LazyLock<PathBuf> = LazyLock::new(|| {
     folder
 });
 
-pub(crate) fn path(name: &str) -> PathBuf {
+pub(crate) fn fixture_path(name: &str) -> PathBuf {
     FOLDER.join(name)
 }
 
-pub(crate) fn read(name: &str) -> Vec<u8> {
+pub(crate) fn read_fixture(name: &str) -> Vec<u8> {
     FILES[name].clone()
 }
 
-pub(crate) fn store(name: &str) -> KeyStore {
-    KeyStore::file(path(name)).password(PASSWORD)
+pub(crate) fn fixture_store(name: &str) -> KeyStore {
+    KeyStore::file(fixture_path(name)).password(PASSWORD)
 }
 
-pub(crate) fn trusting_root() -> TlsBuilder {
-    Tls::builder().roots_file(path("root.pem"))
+pub(crate) fn trusting_fixture_root() -> TlsBuilder {
+    Tls::builder().roots_file(fixture_path("root.pem"))
 }
 
 /// Returns the server `zk1`, which requires a client certificate that leads to the root.
 pub(crate) fn mutual_tls_server() -> ServerProtocol {
-    tls_server_from_pem(&read("server.pem"), &read("server.key"), Some(read("root.pem")))
+    tls_server_from_pem(&read_fixture("server.pem"), &read_fixture("server.key"), Some(read_fixture("root.pem")))
 }
 
 /// Opens a session, or returns why the configuration or the connection fails.
@@ -64,30 +64,32 @@ pub(crate) fn connect(host: &str, options: TlsBuilder, server: ServerProtocol) -
 }
 
 pub(crate) fn connect_with(host: &str, tls: &Tls, server: ServerProtocol) -> Result<(), String> {
-    // A client session and its server in memory. `run` moves bytes between them.
-    let mut pair = Pair::new(&format!("{host}:2281"), Some(tls.clone()), server);
+    let mut pair = SessionAndServer::new(&format!("{host}:2281"), Some(tls.clone()), server);
     pair.run();
     if pair.is_connected { Ok(()) } else { Err(pair.run_to_failure()) }
 }
 
 /// A file that is removed at the end of a test.
-pub(crate) struct TempFile(pub(crate) PathBuf);
+pub(crate) struct TempFile {
+    pub(crate) path: PathBuf,
+}
 
 impl TempFile {
     pub(crate) fn new(name: &str, contents: impl AsRef<[u8]>) -> Self {
-        let file = Self(PathBuf::from(env!("CARGO_TARGET_TMPDIR")).join(format!("tls-{}-{name}", process::id())));
+        let path = PathBuf::from(env!("CARGO_TARGET_TMPDIR")).join(format!("tls-{}-{name}", process::id()));
+        let file = Self { path };
         file.write(contents);
         file
     }
 
     pub(crate) fn write(&self, contents: impl AsRef<[u8]>) {
-        fs::write(&self.0, contents).unwrap();
+        fs::write(&self.path, contents).unwrap();
     }
 }
 
 impl Drop for TempFile {
     fn drop(&mut self) {
-        _ = fs::remove_file(&self.0);
+        _ = fs::remove_file(&self.path);
     }
 }
 

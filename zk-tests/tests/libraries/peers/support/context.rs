@@ -26,18 +26,18 @@ use super::{
 const SHORT_SESSION_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// Returns a new context, and our client in it.
-pub(crate) fn connected() -> (TestContext, Client) {
+pub(crate) fn context_and_client() -> (TestContext, Client) {
     let context = TestContext::new();
     let client = context.client();
     (context, client)
 }
 
 /// Runs a test's cases in parallel, each in its own context and in a thread named after it.
-pub(crate) fn for_each<C: Copy + Debug + Send>(cases: &[C], test: fn(C, TestContext, Client)) {
+pub(crate) fn run_in_parallel<C: Copy + Debug + Send>(cases: &[C], test: fn(C, TestContext, Client)) {
     thread::scope(|scope| {
         for &case in cases {
             let run = move || {
-                let (context, client) = connected();
+                let (context, client) = context_and_client();
                 test(case, context, client);
             };
             thread::Builder::new().name(format!("{case:?}")).spawn_scoped(scope, run).unwrap();
@@ -136,7 +136,7 @@ pub(crate) struct ProxiedClient {
 
 impl ProxiedClient {
     /// Cuts the client off for good. The server notices when the session expires.
-    pub(crate) fn cut_off(&self) {
+    pub(crate) fn disconnect_until_expiry(&self) {
         self.proxy.refuse();
         self.proxy.cut();
     }

@@ -83,7 +83,7 @@ impl Acquisition {
 
     /// Waits until it is acquired.
     #[track_caller]
-    pub(crate) fn acquired(self) -> Guard {
+    pub(crate) fn wait_for_guard(self) -> Guard {
         match self {
             Self::Ours(future) => future.finish(),
             Self::Theirs(request, release) => {
@@ -111,14 +111,14 @@ pub(crate) fn assert_exclusion<K: Copy + Debug>(
     for (i, (holder, hold)) in holders.iter().enumerate() {
         for (j, (challenger, challenge)) in challengers.iter().enumerate() {
             let path = format!("/contest-{i}-{j}");
-            let held = hold(&path).acquired();
+            let held = hold(&path).wait_for_guard();
             let mut acquisition = challenge(&path);
             let is_waiting = acquisition.is_waiting();
             if is_waiting != waits_for(*challenger, *holder) {
                 wrong.push(format!("{challenger:?} waits for {holder:?}: {is_waiting}"));
             }
             held.release();
-            acquisition.acquired().release();
+            acquisition.wait_for_guard().release();
         }
     }
     assert!(wrong.is_empty(), "{wrong:#?}");

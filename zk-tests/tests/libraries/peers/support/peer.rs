@@ -97,21 +97,21 @@ pub(crate) struct Peer {
 }
 
 /// The session timeout of peers that keep their session.
-const LONG_MS: u32 = 30_000;
+const SESSION_TIMEOUT_MS: u32 = 30_000;
 /// The session timeout of peers that a test kills, so that their sessions expire soon.
-const SHORT_MS: u32 = 3_000;
+const SHORT_SESSION_TIMEOUT_MS: u32 = 3_000;
 
 impl Peer {
     /// Opens a session in the process that all tests share.
     #[track_caller]
     pub(crate) fn open(library: Library, servers: &str) -> Self {
-        Self::open_with_timeout(library.shared().clone(), servers, LONG_MS)
+        Self::open_with_timeout(library.shared().clone(), servers, SESSION_TIMEOUT_MS)
     }
 
     /// Opens a session with a short timeout, in a process that may be killed.
     #[track_caller]
     pub(crate) fn open_in_own_process(library: Library, servers: &str) -> Self {
-        Self::open_with_timeout(library.start(), servers, SHORT_MS)
+        Self::open_with_timeout(library.start(), servers, SHORT_SESSION_TIMEOUT_MS)
     }
 
     #[track_caller]

@@ -14,7 +14,7 @@ use super::peer::TIMEOUT;
 
 /// An upper bound on the round trips that a recipe makes before it waits for a watch event. A
 /// future that is still pending after this many is waiting for another client.
-pub(crate) const MAX_REQUESTS: usize = 12;
+pub(crate) const MAX_ROUND_TRIPS: usize = 12;
 
 /// Waits for a future of our client. Panics if it takes too long.
 #[track_caller]
@@ -46,7 +46,7 @@ impl<T: Debug> PolledFuture<T> {
     /// Polls until the future is done or waits for an event. Returns whether it waits.
     #[track_caller]
     pub(crate) fn is_waiting(&mut self) -> bool {
-        for _ in 0..MAX_REQUESTS {
+        for _ in 0..MAX_ROUND_TRIPS {
             let State::Pending(future) = &mut self.state else { return false };
             match future.as_mut().poll(&mut Context::from_waker(Waker::noop())) {
                 // Replies arrive in order, so the future's requests are answered before this one.

@@ -1,0 +1,129 @@
+//! Steady input must not starve the writes of the example loops that drive a bare `Session`.
+
+use std::{
+    io::{self, ErrorKind, Read, Write},
+    net::TcpStream,
+    time::{Duration, Instant as SystemInstant},
+};
+
+use zk_proto::{
+    Config, ConnectString, Instant, Server, Session,
+    code::AddWatchMode,
+    request::{AddWatch, GetChildren},
+    session::{End, Event, SubmitOptions},
+};
+use zk_testing::TestServer;
+
+use super::{
+    every_loop::{BUSY, BusyNodeWriter, STARVATION_LIMIT, WARM_UP_EVENTS},
+    frame_loop, no_std, one_thread,
+};
+
+/// Returns a session that watches [`BUSY`].
+fn watching_session<T>(server: &TestServer, tag: T) -> Session<T, ()> {
+    let config = Config::from(server.connect_string().parse::<ConnectString>().unwrap());
+    let mut session = Session::new(config, [7; 32]);
+    let watch = AddWatch { path: BUSY, mode: AddWatchMode::Persistent };
+    assert!(session.submit_watched(&watch, tag, (), SubmitOptions::default()).is_ok());
+    session
+}
+
+/// Returns an event handler that changes `BUSY` on each event, which causes the next event. After
+/// `WARM_UP_EVENTS` events it submits one request, and closes the session when that is answered.
+fn flooding_handler(server: &TestServer) -> impl FnMut(Event<&'static str, ()>, &mut Session<&'static str, ()>) {
+    let writer = BusyNodeWriter::new(server);
+    let mut events = 0;
+    move |event, session| match event {
+        Event::Reply { tag: "list", result } => {
+            result.unwrap();
+            session.close();
+        }
+        Event::Reply { .. } | Event::Watch { .. } => {
+            assert!(events < STARVATION_LIMIT, "the request is not sent");
+            events += 1;
+            if events == WARM_UP_EVENTS {
+                session.submit(&GetChildren::new("/"), "list", SubmitOptions::default()).unwrap();
+            }
+            writer.trigger_event();
+        }
+        _ => {}
+    }
+}
+
+#[test]
+fn the_loop_of_one_thread_writes_under_steady_input() {
+    let server = TestServer::start().unwrap();
+    let mut handle = flooding_handler(&server);
+
+    let end = one_thread::drive(watching_session(&server, "watch"), |event, session| {
+        handle(event, session);
+        Ok(())
+    });
+
+    assert_eq!(end.unwrap(), End::Closed);
+}
+
+#[test]
+fn the_loop_without_the_standard_library_writes_under_steady_input() {
+    let server = TestServer::start().unwrap();
+    let stream = TcpStream::connect(server.address()).unwrap();
+    let mut target = OneStream { stream, began: SystemInstant::now() };
+
+    let end = no_std::drive(&mut watching_session(&server, "watch"), &mut target, flooding_handler(&server));
+
+    assert_eq!(end, End::Closed);
+}
+
+#[test]
+fn the_frame_loop_writes_under_steady_input() {
+    let server = TestServer::start().unwrap();
+    let writer = BusyNodeWriter::new(&server);
+    let mut network = frame_loop::Network::new(server.connect_string().parse().unwrap());
+    let mut game = frame_loop::Game::default();
+    let watch = AddWatch { path: BUSY, mode: AddWatchMode::Persistent };
+    frame_loop::create_piece(&mut network.session).unwrap();
+    // The example is a game that publishes a player's position. It has no tag for `AddWatch`, so
+    // this request borrows `Publish`, and its reply counts as one published position.
+    network.session.submit_watched(&watch, frame_loop::Request::Publish, (), SubmitOptions::default()).unwrap();
+
+    let mut frames = 0;
+    while game.published < WARM_UP_EVENTS {
+        frames += 1;
+        assert!(frames < STARVATION_LIMIT, "the positions are not sent");
+        writer.trigger_event();
+        assert_eq!(network.turn(&mut game).unwrap(), None);
+    }
+}
+
+/// The I/O for the `no_std` example: one TCP connection, which is already open.
+struct OneStream {
+    stream: TcpStream,
+    began: SystemInstant,
+}
+
+impl no_std::Target for OneStream {
+    type Error = io::Error;
+
+    fn now(&self) -> Instant {
+        Instant::ORIGIN + self.began.elapsed()
+    }
+
+    fn open(&mut self, _: &Server, _: Duration) -> io::Result<()> {
+        Ok(())
+    }
+
+    fn close(&mut self) {}
+
+    fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
+        self.stream.write(bytes)
+    }
+
+    fn read(&mut self, buffer: &mut [u8], timeout: Option<Duration>) -> io::Result<usize> {
+        self.stream.set_read_timeout(timeout.map(|timeout| timeout.max(Duration::from_millis(1))))?;
+        match self.stream.read(buffer) {
+            Ok(0) => Err(ErrorKind::UnexpectedEof.into()),
+            Err(error) if error.kind() == ErrorKind::WouldBlock => Ok(0),
+            outcome => outcome,
+        }
+    }
+}
