@@ -16,7 +16,7 @@ use super::{
 use crate::{
     failure::{Exit, Failure},
     session::Session,
-    unfinished::Done,
+    unfinished::CompletedCount,
 };
 
 /// How often the tree is read again when other clients keep creating nodes.
@@ -27,7 +27,7 @@ pub(crate) struct Deletion<'a> {
     session: &'a Session,
     progress: &'a mut Progress,
     /// The number of deleted nodes, which the signal-handling thread can read too.
-    deleted: &'a Done,
+    deleted: &'a CompletedCount,
     needs_another_round: bool,
     /// Nodes without permission to list their children. They can be deleted if they have none.
     unlistable: BTreeMap<String, Failure>,
@@ -36,7 +36,7 @@ pub(crate) struct Deletion<'a> {
 }
 
 impl<'a> Deletion<'a> {
-    pub(crate) fn new(session: &'a Session, progress: &'a mut Progress, deleted: &'a Done) -> Self {
+    pub(crate) fn new(session: &'a Session, progress: &'a mut Progress, deleted: &'a CompletedCount) -> Self {
         Self {
             session,
             progress,

@@ -88,7 +88,7 @@ impl Diff {
             let is_behind_existing_child = lag.collides();
             if !self.no_counters && (is_other_ensemble || is_behind_existing_child) {
                 *differs = true;
-                change::print_property(output, &lag.path, "counter", lag.wanted.into(), lag.reached.into())?;
+                change::print_property(output, &lag.path, "counter", lag.in_source.into(), lag.in_copy.into())?;
             }
         }
         if is_other_ensemble && !self.no_quotas {

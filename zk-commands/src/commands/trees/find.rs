@@ -24,7 +24,7 @@ use crate::{
     output::json,
     session, text,
     tree::{
-        acl_entries::{self, effective},
+        acl_entries::{self, open_if_empty},
         progress::Progress,
         walk::{Walked, skip_unreadable, walk_tree, walked_nodes},
     },
@@ -156,7 +156,7 @@ impl Find {
             boxed_walk(walk.with_acl(), &self.path, |(node, acl)| NodeFields {
                 // ClickHouse Keeper returns an empty ACL for an open node; this makes it the open
                 // ACL.
-                acl: effective(acl),
+                acl: open_if_empty(acl),
                 ..NodeFields::from_data(node)
             })
         } else if self.searched_data().is_some() {

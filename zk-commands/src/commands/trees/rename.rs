@@ -144,7 +144,7 @@ impl Mv {
             plan.add(content.into_copy(session, copy))?;
         }
         for lag in self.counters.lags_to_advance(counter_lags, "/") {
-            plan.advance_counter(&lag.path, lag.wanted);
+            plan.advance_counter(&lag.path, lag.in_source);
         }
         Ok(plan)
     }

@@ -117,7 +117,7 @@ impl<'a> Move<'a> {
         let mut progress = Progress::with_total("deleting", plan.deletions.len() as u64);
         for nodes in plan.deletions.rchunks(batch_len) {
             interrupt::check()?;
-            interrupt::end_if_interrupted();
+            interrupt::park_if_process_is_ending();
             self.commit_deletion(nodes, Vec::new())?;
             progress.advance(nodes.len() as u64);
         }

@@ -47,8 +47,8 @@ impl MirroredTrees<'_> {
             Some((path, source, target)) => change::print(output, path, target, source),
             None => Ok(()),
         })?;
-        for LaggingCounter { path, wanted, reached, .. } in &comparison.counter_lags {
-            change::print_property(output, path, "counter", (*reached).into(), (*wanted).into())?;
+        for LaggingCounter { path, in_source, in_copy, .. } in &comparison.counter_lags {
+            change::print_property(output, path, "counter", (*in_copy).into(), (*in_source).into())?;
         }
         for QuotaDifference { path, first: source, second: target } in &comparison.quotas {
             change::print_property(output, path, "quota", limits(target.as_ref()), limits(Some(source)))?;
@@ -144,7 +144,7 @@ impl MirroredTrees<'_> {
         comparison.has_unreadable_nodes =
             self.source.session.failures.count() > earlier_failures + comparison.blocked_by_ephemerals;
         comparison.counter_lags = self.args.counters.lags_to_advance(lag_finder, self.target.path);
-        comparison.counter_lags.iter().for_each(|lag| plan.advance_counter(&in_target(&lag.path), lag.wanted));
+        comparison.counter_lags.iter().for_each(|lag| plan.advance_counter(&in_target(&lag.path), lag.in_source));
         Ok((plan, comparison))
     }
 

@@ -8,7 +8,7 @@ use super::MirroredTrees;
 use crate::{
     failure::{Exit, Failure},
     tree::{
-        acl_entries::{MASKED_ACL, effective, hides_hashes},
+        acl_entries::{MASKED_ACL, hides_hashes, open_if_empty},
         compare::QuotaDifference,
         quotas::QuotaNodes,
         rebase::join_path,
@@ -62,7 +62,7 @@ impl MirroredTrees<'_> {
         }
         match QuotaNodes::new(session, server_path).and_then(|nodes| nodes.acl()) {
             Ok(acl) if hides_hashes(session, &acl) => Err(session.add_context(Failure::new(Exit::NoAuth, MASKED_ACL))),
-            Ok(acl) => Ok(Some(effective(acl))),
+            Ok(acl) => Ok(Some(open_if_empty(acl))),
             Err(failure) => Err(session.add_context(failure)),
         }
     }

@@ -19,7 +19,7 @@ use crate::{
         walk::{Position, walk_tree, walked_nodes},
         window::Window,
     },
-    unfinished::Done,
+    unfinished::CompletedCount,
 };
 
 /// The result of [`NewAcl::set_tree`].
@@ -34,7 +34,7 @@ pub(crate) struct TreeOutcome {
 impl NewAcl<'_> {
     /// Sets the ACL of all nodes in the tree, and counts them in `done` as it goes. Reports each
     /// node that it has to skip, and continues.
-    pub(crate) fn set_tree(&self, done: &Done) -> Result<TreeOutcome, Failure> {
+    pub(crate) fn set_tree(&self, done: &CompletedCount) -> Result<TreeOutcome, Failure> {
         let mut update = TreeUpdate {
             new_acl: self,
             done,
@@ -53,7 +53,7 @@ impl NewAcl<'_> {
 /// The state of one call of [`NewAcl::set_tree`].
 struct TreeUpdate<'a> {
     new_acl: &'a NewAcl<'a>,
-    done: &'a Done,
+    done: &'a CompletedCount,
     progress: Progress,
     /// See [`TreeOutcome::in_doubt`].
     in_doubt: usize,
