@@ -133,19 +133,19 @@ fn the_logs_repair_a_snapshot_whatever_happened_while_it_was_written() {
 
     // A snapshot is named after one transaction, but the server may start to write it later.
     for name_index in 0..records.len() {
-        for (start_index, step) in
-            (name_index..states.len()).flat_map(|start_index| (0..5).map(move |step| (start_index, step)))
-        {
-            let mut tree = Tree::of_snapshot(Scope::All);
-            let mut now = start_index;
-            write_fuzzy_snapshot(&states, &mut now, step, "/", &mut tree);
-            records[name_index..].iter().for_each(|record| _ = tree.apply(record));
+        for start_index in name_index..states.len() {
+            for txns_per_node in 0..5 {
+                let mut tree = Tree::of_snapshot(Scope::All);
+                let mut now = start_index;
+                write_fuzzy_snapshot(&states, &mut now, txns_per_node, "/", &mut tree);
+                records[name_index..].iter().for_each(|record| _ = tree.apply(record));
 
-            assert_eq!(
-                tree.nodes().collect::<Vec<_>>(),
-                expected,
-                "named {name_index}, begun {start_index}, step {step}"
-            );
+                assert_eq!(
+                    tree.nodes().collect::<Vec<_>>(),
+                    expected,
+                    "named {name_index}, begun {start_index}, step {txns_per_node}"
+                );
+            }
         }
     }
 }
@@ -196,7 +196,7 @@ fn no_changed_byte_of_a_log_goes_unnoticed() {
         let whole = read_file(release, "log.1");
         let (expected, end) = decode_log(&whole);
         assert_eq!(end, Ok(()));
-        let boundaries = boundaries(&whole);
+        let boundaries = record_offsets(&whole);
         // The eight bytes of `dbid` in the header have no meaning.
         // `sized` tests every 13th byte, or every byte if `ZK_TEST_FULL` is set.
         for at in (0..8).chain(16..whole.len()).step_by(sized(13, 1)) {
@@ -217,7 +217,7 @@ fn no_changed_byte_of_a_log_goes_unnoticed() {
 fn a_file_that_is_cut_off_says_so_or_lacks_whole_records() {
     let whole = read_file(V3_9, "log.1");
     let (expected, _) = decode_log(&whole);
-    let boundaries = boundaries(&whole);
+    let boundaries = record_offsets(&whole);
     // A cut is undetectable if only zeros follow the last whole record: a record begins with zeros,
     // and so does the padding at the end of a log.
     let is_undetectable = |len: usize| {
@@ -246,7 +246,7 @@ fn a_truncated_snapshot_is_refused_unless_it_looks_like_an_older_format() {
 #[test]
 fn a_half_written_record_is_reported_as_damaged() {
     let whole = read_file(V3_9, "log.1");
-    let boundaries = boundaries(&whole);
+    let boundaries = record_offsets(&whole);
     let [.., start, end] = boundaries[..] else { panic!("{boundaries:?}") };
     // Keep at least the 8-byte checksum of the last record. Its leading zeros alone would look like
     // padding.
@@ -287,22 +287,22 @@ fn tree_states(records: &[LogRecord]) -> Vec<Tree> {
 
 /// Copies a node and its descendants into `snapshot` while the tree keeps changing, as a server
 /// does. `states[n]` is the tree after `n` transactions. `now` is the current index, and
-/// advances by `step` after each node.
-fn write_fuzzy_snapshot(states: &[Tree], now: &mut usize, step: usize, path: &str, snapshot: &mut Tree) {
+/// advances by `txns_per_node` after each node.
+fn write_fuzzy_snapshot(states: &[Tree], now: &mut usize, txns_per_node: usize, path: &str, snapshot: &mut Tree) {
     let state = &states[(*now).min(states.len() - 1)];
     let Some(node) = state.get(path) else { return };
     let data = node.data.clone();
     let acl = node.acl.clone();
     let stat = node.stat;
     snapshot.add(SnapshotItem::Node { path: path.to_string().into(), data, acl, stat }).unwrap();
-    *now += step;
+    *now += txns_per_node;
     for (child, _) in state.nodes().filter(|(child, _)| zk_proto::path::parent(child) == Some(path)) {
-        write_fuzzy_snapshot(states, now, step, child, snapshot);
+        write_fuzzy_snapshot(states, now, txns_per_node, child, snapshot);
     }
 }
 
 /// Returns where each record of a log begins, and where the last one ends.
-fn boundaries(file: &[u8]) -> Vec<usize> {
+fn record_offsets(file: &[u8]) -> Vec<usize> {
     let mut decoder = LogDecoder::new();
     let mut input = BytesMut::from(file);
     // The first record follows the 16-byte file header.

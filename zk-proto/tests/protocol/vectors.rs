@@ -2,8 +2,7 @@
 //! their expected fields. Also checks that the checker notices and locates every error in a vector.
 //!
 //! A vector is a JSON object: `hex` is the frame, `record` names its types, and `fields` has the
-//! expected values. A *transcript* lists the frames of both directions in order. An error is
-//! *named* if the failure message gives its position, such as `body.acl[0]`.
+//! expected values. A *transcript* lists the frames of both directions in order.
 
 use std::{
     fs,
@@ -29,14 +28,14 @@ fn every_vector_decodes_and_encodes_as_described() {
 
     assert_eq!(report.failed, []);
     assert_eq!(report.others, [] as [PathBuf; 0]);
-    assert_eq!(report.passed, frames().len() + transcripts);
-    assert!(frames().len() > 250, "{} frames", frames().len());
+    assert_eq!(report.passed, all_vectors().len() + transcripts);
+    assert!(all_vectors().len() > 250, "{} frames", all_vectors().len());
     assert!(transcripts > 5);
 }
 
 #[test]
 fn every_flipped_byte_of_every_vector_is_found() {
-    for vector in frames() {
+    for vector in all_vectors() {
         let digits = text(&vector["hex"]);
         // Two hex digits make a byte. Unless `ZK_TEST_FULL` is set, flip only every 13th byte.
         for at in (0..digits.len()).step_by(2 * sized(13, 1)) {
@@ -49,42 +48,42 @@ fn every_flipped_byte_of_every_vector_is_found() {
 }
 
 #[test]
-fn every_wrong_field_of_every_vector_is_named() {
-    for vector in frames() {
-        for field in leaves(&vector) {
+fn every_wrong_field_of_every_vector_is_located() {
+    for vector in all_vectors() {
+        for field in leaf_pointers(&vector) {
             let mut wrong = vector.clone();
             let value = wrong.pointer_mut(&field).unwrap();
             *value = different_value(value);
-            assert_named(&wrong, &field);
+            assert_fails_at(&wrong, &field);
         }
     }
 }
 
 #[test]
-fn every_missing_field_of_every_vector_is_named() {
-    for vector in frames() {
+fn every_missing_field_of_every_vector_is_located() {
+    for vector in all_vectors() {
         for (object, key) in members(&vector) {
             let mut shorter = vector.clone();
             shorter.pointer_mut(&object).unwrap().as_object_mut().unwrap().remove(&key);
-            assert_named(&shorter, &format!("{object}/{key}"));
+            assert_fails_at(&shorter, &format!("{object}/{key}"));
         }
     }
 }
 
 #[test]
-fn every_extra_field_of_every_vector_is_named() {
-    for vector in frames() {
-        for object in objects(&vector) {
+fn every_extra_field_of_every_vector_is_located() {
+    for vector in all_vectors() {
+        for object in object_pointers(&vector) {
             let mut longer = vector.clone();
             longer.pointer_mut(&object).unwrap()["unheardOf"] = 1.into();
-            assert_named(&longer, &format!("{object}/unheardOf"));
+            assert_fails_at(&longer, &format!("{object}/unheardOf"));
         }
     }
 }
 
 #[test]
-fn an_item_too_many_or_too_few_is_named() {
-    let vector = frame("create_with_two_acls_request");
+fn an_item_too_many_or_too_few_is_located() {
+    let vector = vector_named("create_with_two_acls_request");
     let acl = "/fields/body/acl";
 
     let mut longer = vector.clone();
@@ -98,8 +97,8 @@ fn an_item_too_many_or_too_few_is_named() {
 }
 
 #[test]
-fn a_wrong_length_is_named() {
-    let mut vector = frame("ping_request");
+fn a_wrong_length_is_located() {
+    let mut vector = vector_named("ping_request");
     vector["hex"] = "00000009fffffffe0000000b".into();
     assert_eq!(failure(&vector).unwrap(), "hex: the length is 9, but 8 bytes follow");
     vector["hex"] = "00000007fffffffe0000000b".into();
@@ -107,14 +106,14 @@ fn a_wrong_length_is_named() {
     vector["hex"] = "fffffffffffffffe0000000b".into();
     assert_eq!(failure(&vector).unwrap(), "hex: frame of negative length -1");
 
-    let mut vector = frame("ping_request");
+    let mut vector = vector_named("ping_request");
     vector["fields"]["len"] = 9.into();
     assert_eq!(failure(&vector).unwrap(), "len: expected 9, found 8");
 }
 
 #[test]
 fn bytes_after_a_record_must_be_described() {
-    let mut vector = frame("ping_request");
+    let mut vector = vector_named("ping_request");
     vector["hex"] = "0000000afffffffe0000000b0102".into();
     vector["fields"]["len"] = 10.into();
     assert_eq!(failure(&vector).unwrap(), "2 bytes are left over: 0102");
@@ -132,7 +131,7 @@ fn a_connect_message_must_name_its_own_form() {
         ("connect_without_readonly_flag_request", "ConnectRequest"),
         ("connect_without_readonly_flag_response", "ConnectResponse"),
     ] {
-        let mut vector = frame(name);
+        let mut vector = vector_named(name);
         vector["record"] = other.into();
         assert!(failure(&vector).unwrap().contains(&format!("readOnly is not a {other}")));
     }
@@ -155,9 +154,9 @@ fn null_and_empty_are_not_the_same() {
     for case in cases {
         println!("{case:?}");
         let Case { name, pointer, replacement } = case;
-        let mut vector = frame(name);
+        let mut vector = vector_named(name);
         *vector.pointer_mut(pointer).unwrap() = replacement;
-        assert_named(&vector, pointer);
+        assert_fails_at(&vector, pointer);
     }
 }
 
@@ -168,7 +167,7 @@ fn a_malformed_vector_is_a_failure() {
         outcome => panic!("{outcome:?} for {}", text.escape_ascii()),
     };
     let failure_after = |change: &dyn Fn(&mut Json)| {
-        let mut vector = frame("get_data_request");
+        let mut vector = vector_named("get_data_request");
         change(&mut vector);
         failure(vector.to_string().as_bytes())
     };
@@ -202,9 +201,9 @@ fn a_malformed_vector_is_a_failure() {
 
 #[test]
 fn each_vector_of_a_list_is_checked_and_failures_name_it() {
-    let mut wrong = frame("ping_request");
+    let mut wrong = vector_named("ping_request");
     wrong["fields"]["header"]["xid"] = 7.into();
-    let list = json!({"vectors": [wrong, frame("ping_response"), 5]});
+    let list = json!({"vectors": [wrong, vector_named("ping_response"), 5]});
 
     let expected = [
         Outcome::Failed(r#""ping_request": header.xid: expected 7, found -2"#.into()),
@@ -223,36 +222,29 @@ fn other_files_than_vectors_are_ignored() {
 
 #[test]
 fn strings_may_be_of_any_bytes_and_in_any_notation() {
-    // Returns whether the checker accepts the JSON string `text` for the path bytes `hex`.
-    let passes = |hex: &str, text: &str| {
-        let len = hex.len() / 2;
-        let vector = format!(
-            r#"{{"record": "SyncResponse", "hex": "{:08x}{len:08X}{hex}",
-                "fields": {{"len": {}, "body": {{"path": {text}}}}}}}"#,
-            len + 4,
-            len + 4
-        );
-        check_text(vector.as_bytes()) == [Outcome::Passed]
-    };
-
-    assert!(passes("2f", r#""\/""#) && passes("2F", r#""\u002f""#) && !passes("2f", r#""\\/""#));
-    assert!(passes("5c7564383364", r#""\\ud83d""#), "an escaped backslash begins no escape");
+    assert!(reads_as("2f", r#""\/""#));
+    assert!(reads_as("2F", r#""\u002f""#));
+    assert!(!reads_as("2f", r#""\\/""#));
+    assert!(reads_as("5c7564383364", r#""\\ud83d""#), "an escaped backslash begins no escape");
     // The same emoji in UTF-8, and as two separately encoded surrogates.
     for readable in ["f09f9880", "eda0bdedb880"] {
-        assert!(passes(readable, "\"😀\"") && passes(readable, r#""\ud83d\uDE00""#));
-        assert!(!passes(readable, "\"😁\"") && !passes(readable, r#""""#));
+        assert!(reads_as(readable, "\"😀\""));
+        assert!(reads_as(readable, r#""\ud83d\uDE00""#));
+        assert!(!reads_as(readable, "\"😁\""));
+        assert!(!reads_as(readable, r#""""#));
     }
-    assert!(!passes("f09f9880", r#""\ufffd""#), "UTF-8 has one reading only");
+    assert!(!reads_as("f09f9880", r#""\ufffd""#), "UTF-8 has one reading only");
     // Half of a surrogate pair, as decoders with and without support for surrogates read it.
     for reading in [r#""a\ufffd/""#, r#""a\ufffd\ufffd\ufffd/""#, r#""a\ud83d/""#, r#""a\udced\udca0\udcbd/""#] {
-        assert!(passes("61eda0bd2f", reading), "{reading}");
+        assert!(reads_as("61eda0bd2f", reading), "{reading}");
     }
-    assert!(!passes("61eda0bd2f", r#""a/""#) && !passes("61eda0bd2f", r#""b\ufffd/""#));
+    assert!(!reads_as("61eda0bd2f", r#""a/""#));
+    assert!(!reads_as("61eda0bd2f", r#""b\ufffd/""#));
 }
 
 #[test]
-fn a_transcript_must_be_a_conversation() {
-    let pipelined = read("transcripts/pipelined_requests.json");
+fn a_transcript_must_have_well_formed_frames_in_protocol_order() {
+    let pipelined = read_json("transcripts/pipelined_requests.json");
     // Returns the failure message after a change, or "" if the transcript passes. Frame 0 is the
     // connect request, 2 is a request, and 7 and 8 are replies.
     let failure_after = |change: &dyn Fn(&mut Vec<Json>)| {
@@ -284,24 +276,24 @@ fn a_transcript_must_be_a_conversation() {
 
 #[test]
 fn a_request_that_the_server_could_not_read_either_is_no_failure() {
-    let conversation = |error: &str| {
+    let failure_with_reply_code = |error: &str| {
         let client = |hex: &str| json!({"direction": "client_to_server", "hex": hex});
         let server = |hex: &str| json!({"direction": "server_to_client", "hex": hex});
         failure(&json!({"frames": [
-            client(text(&frame("connect_new_request")["hex"])),
-            server(text(&frame("connect_new_response")["hex"])),
+            client(text(&vector_named("connect_new_request")["hex"])),
+            server(text(&vector_named("connect_new_response")["hex"])),
             // A getData request with a truncated body, and its reply with the code `error`.
             client("00000009000000010000000400"),
             server(&format!("00000010000000010000000000000005{error}")),
             {"direction": "server_closes"},
-            client(text(&frame("connect_read_only_server_without_local_sessions_request")["hex"])),
-            server(text(&frame("connect_read_only_server_without_local_sessions_response")["hex"])),
+            client(text(&vector_named("connect_read_only_server_without_local_sessions_request")["hex"])),
+            server(text(&vector_named("connect_read_only_server_without_local_sessions_response")["hex"])),
         ]}))
     };
 
     // The codes are those of `MarshallingError` (-5) and `NoNode` (-101).
-    assert_eq!(conversation("fffffffb"), None);
-    assert!(conversation("ffffff9b").unwrap().contains("GetDataRequest"));
+    assert_eq!(failure_with_reply_code("fffffffb"), None);
+    assert!(failure_with_reply_code("ffffff9b").unwrap().contains("GetDataRequest"));
 }
 
 #[test]
@@ -312,7 +304,7 @@ fn a_folder_is_searched_recursively_and_failures_name_the_file() {
     fs::create_dir_all(&deep).unwrap();
     assert_eq!(check_folder(&folder).passed, 0);
 
-    let mut wrong = frame("ping_request");
+    let mut wrong = vector_named("ping_request");
     fs::write(deep.join("right.json"), wrong.to_string()).unwrap();
     wrong["fields"]["header"]["xid"] = 7.into();
     fs::write(deep.join("wrong.JSON"), wrong.to_string()).unwrap();
@@ -332,15 +324,26 @@ fn a_folder_is_searched_recursively_and_failures_name_the_file() {
     assert_eq!(check_folder(&nowhere).failed[0].0, nowhere);
 }
 
+/// Returns whether the checker accepts the JSON string `text` for a path with the bytes `hex`.
+fn reads_as(hex: &str, text: &str) -> bool {
+    let path_len = hex.len() / 2;
+    let frame_len = path_len + 4;
+    let vector = format!(
+        r#"{{"record": "SyncResponse", "hex": "{frame_len:08x}{path_len:08X}{hex}",
+            "fields": {{"len": {frame_len}, "body": {{"path": {text}}}}}}}"#
+    );
+    check_text(vector.as_bytes()) == [Outcome::Passed]
+}
+
 /// Asserts that the vector fails, and that the message names the position.
-fn assert_named(vector: &Json, pointer: &str) {
+fn assert_fails_at(vector: &Json, pointer: &str) {
     let failure = failure(vector).unwrap_or_else(|| panic!("{}: {pointer} may be anything", vector["name"]));
-    let place = place(pointer);
+    let place = dotted_path(pointer);
     assert!(failure.contains(&format!("{place}: ")), "{}: no {place} in {failure}", vector["name"]);
 }
 
 /// Converts `/fields/body/acl/0` to `body.acl[0]`.
-fn place(pointer: &str) -> String {
+fn dotted_path(pointer: &str) -> String {
     let steps = pointer.trim_start_matches("/fields").split('/').skip(1);
     let place = steps.map(|step| if step.parse::<usize>().is_ok() { format!("[{step}]") } else { format!(".{step}") });
     place.collect::<String>().trim_start_matches('.').to_owned()
@@ -359,7 +362,7 @@ fn different_value(value: &Json) -> Json {
 }
 
 /// Returns JSON pointers, such as `/fields/header/xid`, to all fields that are not objects.
-fn leaves(vector: &Json) -> Vec<String> {
+fn leaf_pointers(vector: &Json) -> Vec<String> {
     let is_leaf = |pointer: &String| !matches!(vector.pointer(pointer), Some(Json::Object(_)));
     members(vector).into_iter().map(|(object, key)| format!("{object}/{key}")).filter(is_leaf).collect()
 }
@@ -370,11 +373,11 @@ fn members(vector: &Json) -> Vec<(String, String)> {
         let object = vector.pointer(&pointer).and_then(Json::as_object).expect("a pointer to an object");
         object.keys().map(|key| (pointer.clone(), key.clone())).collect::<Vec<_>>()
     };
-    objects(vector).into_iter().flat_map(keys).collect()
+    object_pointers(vector).into_iter().flat_map(keys).collect()
 }
 
 /// Returns pointers to all objects in the fields, and to the fields themselves.
-fn objects(vector: &Json) -> Vec<String> {
+fn object_pointers(vector: &Json) -> Vec<String> {
     fn walk(json: &Json, pointer: &str, found: &mut Vec<String>) {
         match json {
             Json::Object(object) => {
@@ -401,15 +404,15 @@ fn failure(vector: &Json) -> Option<String> {
     }
 }
 
-fn frames() -> Vec<Json> {
-    read("frames.json")["vectors"].as_array().expect("a list of vectors").clone()
+fn all_vectors() -> Vec<Json> {
+    read_json("frames.json")["vectors"].as_array().expect("a list of vectors").clone()
 }
 
-fn frame(name: &str) -> Json {
-    frames().into_iter().find(|vector| vector["name"] == name).unwrap_or_else(|| panic!("no vector {name}"))
+fn vector_named(name: &str) -> Json {
+    all_vectors().into_iter().find(|vector| vector["name"] == name).unwrap_or_else(|| panic!("no vector {name}"))
 }
 
-fn read(file: &str) -> Json {
+fn read_json(file: &str) -> Json {
     let text = fs::read(Path::new(VECTORS).join(file)).unwrap_or_else(|error| panic!("{file}: {error}"));
     serde_json::from_slice(&text).expect("vectors are JSON")
 }

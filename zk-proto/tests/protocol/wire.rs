@@ -20,11 +20,11 @@ use crate::size::sized;
 fn every_record_survives_any_value_in_any_field() {
     let mut tried = 0;
     for sample in samples() {
-        for place in changeable_places(&sample) {
-            for value in replacements(value_at(&sample.value, &place)) {
+        for position in changeable_positions(&sample) {
+            for value in replacements(value_at(&sample.value, &position)) {
                 let mut changed = sample.value.clone();
-                *value_at_mut(&mut changed, &place) = value;
-                if is_encodable(&sample, &changed, &place) {
+                *value_at_mut(&mut changed, &position) = value;
+                if is_encodable(&sample, &changed, &position) {
                     assert_roundtrip(sample.record, &changed);
                     tried += 1;
                 }
@@ -93,9 +93,9 @@ fn no_changed_byte_panics_or_allocates_more_than_the_frame_could_hold() {
 fn no_length_anywhere_allocates_what_it_claims() {
     for sample in samples() {
         for at in 0..sample.bytes.len().saturating_sub(3) {
-            for claim in [i32::MAX, 0x00FF_FFFF, 0x0001_0000, i32::MIN, -2, -1] {
+            for claimed_length in [i32::MAX, 0x00FF_FFFF, 0x0001_0000, i32::MIN, -2, -1] {
                 let mut bytes = sample.bytes.to_vec();
-                bytes[at..at + 4].copy_from_slice(&claim.to_be_bytes());
+                bytes[at..at + 4].copy_from_slice(&claimed_length.to_be_bytes());
                 assert_decodes_safely(&sample, &Bytes::from(bytes));
             }
         }
@@ -106,15 +106,17 @@ fn no_length_anywhere_allocates_what_it_claims() {
 fn a_count_beyond_the_frame_fails_before_anything_is_allocated() {
     for rest in [0, 3, 400] {
         let bytes = Bytes::from([&i32::MAX.to_be_bytes()[..], &vec![0; rest]].concat());
-        let possible =
-            |min_bytes| DecodeErrorKind::CountBeyondFrame { claimed: 0x7FFF_FFFF, possible: rest / min_bytes };
+        let count_error = |min_item_bytes| DecodeErrorKind::CountBeyondFrame {
+            claimed: 0x7FFF_FFFF,
+            possible: rest / min_item_bytes,
+        };
 
         // An ACL entry takes at least 12 bytes, and a string at least 4.
-        assert_eq!(kind_without_allocation::<Option<Vec<Acl>>>(&bytes), possible(12));
-        assert_eq!(kind_without_allocation::<Option<Vec<Option<Text>>>>(&bytes), possible(4));
-        assert_eq!(kind_without_allocation::<GetChildrenResponse>(&bytes), possible(4));
-        assert!(matches!(kind_without_allocation::<Option<Text>>(&bytes), DecodeErrorKind::Truncated { .. }));
-        assert!(matches!(kind_without_allocation::<Option<Bytes>>(&bytes), DecodeErrorKind::Truncated { .. }));
+        assert_eq!(error_without_allocation::<Option<Vec<Acl>>>(&bytes), count_error(12));
+        assert_eq!(error_without_allocation::<Option<Vec<Option<Text>>>>(&bytes), count_error(4));
+        assert_eq!(error_without_allocation::<GetChildrenResponse>(&bytes), count_error(4));
+        assert!(matches!(error_without_allocation::<Option<Text>>(&bytes), DecodeErrorKind::Truncated { .. }));
+        assert!(matches!(error_without_allocation::<Option<Bytes>>(&bytes), DecodeErrorKind::Truncated { .. }));
     }
 }
 
@@ -132,9 +134,9 @@ fn a_count_that_the_frame_could_hold_costs_no_more_than_a_multiple_of_it() {
     let results = Bytes::from([0, 0, 0, 2, 0, 0, 0, 0, 0].repeat(LEN / 9));
 
     for (name, peak) in [
-        ("GetChildrenResponse", peak::<GetChildrenResponse>(&nulls)),
-        ("CreateRequest", peak::<CreateRequest>(&acl)),
-        ("MultiResponse", peak::<MultiResponse>(&results)),
+        ("GetChildrenResponse", peak_bytes_decoding::<GetChildrenResponse>(&nulls)),
+        ("CreateRequest", peak_bytes_decoding::<CreateRequest>(&acl)),
+        ("MultiResponse", peak_bytes_decoding::<MultiResponse>(&results)),
     ] {
         assert!(peak < 64 * LEN as u64, "{name}: {} times the frame", peak / LEN as u64);
     }
@@ -146,9 +148,9 @@ fn a_length_below_minus_one_is_malformed() {
         let bytes = Bytes::from([&length.to_be_bytes()[..], &[0; 100]].concat());
         let negative = DecodeErrorKind::NegativeLength(length);
 
-        assert_eq!(kind_without_allocation::<Option<Text>>(&bytes), negative);
-        assert_eq!(kind_without_allocation::<Option<Bytes>>(&bytes), negative);
-        assert_eq!(kind_without_allocation::<Option<Vec<Acl>>>(&bytes), negative);
+        assert_eq!(error_without_allocation::<Option<Text>>(&bytes), negative);
+        assert_eq!(error_without_allocation::<Option<Bytes>>(&bytes), negative);
+        assert_eq!(error_without_allocation::<Option<Vec<Acl>>>(&bytes), negative);
     }
 }
 
@@ -165,8 +167,8 @@ fn a_boolean_is_true_unless_it_is_0() {
 fn trailing_bytes_are_not_consumed() {
     for sample in samples() {
         // A connect record without `readOnly` would read the next byte as that flag.
-        let may_grow = sample.record.name.starts_with("Connect") && sample.value.get("readOnly").is_none();
-        if may_grow {
+        let lacks_optional_flag = sample.record.name.starts_with("Connect") && sample.value.get("readOnly").is_none();
+        if lacks_optional_flag {
             continue;
         }
         let mut input = Decoder::new(Bytes::from([&sample.bytes[..], b"\xFF\xFE\xFD"].concat()));
@@ -227,12 +229,12 @@ fn assert_decodes_safely(sample: &Sample, bytes: &Bytes) {
 }
 
 /// Returns the most memory that was allocated at any time while a record was decoded.
-fn peak<T: Jute>(bytes: &Bytes) -> u64 {
+fn peak_bytes_decoding<T: Jute>(bytes: &Bytes) -> u64 {
     measure(|| drop(Decoder::new(bytes.clone()).get::<T>())).bytes_max
 }
 
 /// Asserts that decoding fails without allocating, and returns the kind of error.
-fn kind_without_allocation<T: Jute + Debug>(bytes: &Bytes) -> DecodeErrorKind {
+fn error_without_allocation<T: Jute + Debug>(bytes: &Bytes) -> DecodeErrorKind {
     let mut input = Decoder::new(bytes.clone());
     let mut outcome = None;
     let allocated = measure(|| outcome = Some(input.get::<T>()));
@@ -258,28 +260,28 @@ fn decode(record: &RecordType, bytes: &Bytes) -> Result<Value, DecodeError> {
 }
 
 /// The position of a field or item: its index in each enclosing record or vector.
-type Place = Vec<usize>;
+type IndexPath = Vec<usize>;
 
 /// Returns every position that can be changed alone, outer ones first. The headers inside a multi
 /// cannot: they determine the type of an entry and the end of the list.
-fn changeable_places(sample: &Sample) -> Vec<Place> {
-    fn walk(value: &Value, place: &mut Place, found: &mut Vec<Place>) {
+fn changeable_positions(sample: &Sample) -> Vec<IndexPath> {
+    fn walk(value: &Value, position: &mut IndexPath, found: &mut Vec<IndexPath>) {
         let is_entry = matches!(value, Value::Record(fields) if fields[0].0 == "header");
         if !matches!(value, Value::Record(_)) {
-            found.push(place.clone());
+            found.push(position.clone());
         }
         // An entry of a multi begins with its header and the name of its record. Skip both.
         let first_index = if is_entry { 2 } else { 0 };
         for index in first_index..child_count(value) {
-            place.push(index);
-            walk(child(value, index), place, found);
-            place.pop();
+            position.push(index);
+            walk(child(value, index), position, found);
+            position.pop();
         }
     }
     let mut found = Vec::new();
     walk(&sample.value, &mut Vec::new(), &mut found);
     // A multi's entry list cannot be replaced as a whole, because it needs exactly one end marker.
-    found.retain(|place| !(sample.record.name.starts_with("Multi") && place.len() <= 1));
+    found.retain(|position| !(sample.record.name.starts_with("Multi") && position.len() <= 1));
     found
 }
 
@@ -315,11 +317,11 @@ fn replacements(value: &Value) -> Vec<Value> {
 
 /// Returns whether a changed value is still a valid record. A number may be out of range, which is
 /// the only possible error.
-fn is_encodable(sample: &Sample, changed: &Value, place: &Place) -> bool {
+fn is_encodable(sample: &Sample, changed: &Value, position: &IndexPath) -> bool {
     match sample.record.encode(changed, &mut Encoder::new(&mut BytesMut::new())) {
         Ok(()) => true,
         Err(error) => {
-            let value = value_at(changed, place);
+            let value = value_at(changed, position);
             let is_long = matches!(value, Value::Number(number) if i32::try_from(*number).is_err());
             assert!(
                 is_long && error.expected == "a number of 32 bits",
@@ -347,18 +349,18 @@ fn child(value: &Value, index: usize) -> &Value {
     }
 }
 
-fn value_at<'a>(value: &'a Value, place: &[usize]) -> &'a Value {
-    place.iter().fold(value, |value, &index| child(value, index))
+fn value_at<'a>(value: &'a Value, position: &[usize]) -> &'a Value {
+    position.iter().fold(value, |value, &index| child(value, index))
 }
 
-fn find_mut<'a>(value: &'a mut Value, place: &[usize]) -> Option<&'a mut Value> {
-    place.iter().try_fold(value, |value, &index| match value {
+fn find_mut<'a>(value: &'a mut Value, position: &[usize]) -> Option<&'a mut Value> {
+    position.iter().try_fold(value, |value, &index| match value {
         Value::Vector(items) => items.get_mut(index),
         Value::Record(fields) => fields.get_mut(index).map(|(_, value)| value),
         _ => None,
     })
 }
 
-fn value_at_mut<'a>(value: &'a mut Value, place: &[usize]) -> &'a mut Value {
-    find_mut(value, place).expect("a place in this value")
+fn value_at_mut<'a>(value: &'a mut Value, position: &[usize]) -> &'a mut Value {
+    find_mut(value, position).expect("a position in this value")
 }

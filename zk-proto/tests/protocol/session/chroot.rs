@@ -17,7 +17,7 @@ fn the_configured_chroot_is_added_to_every_path_and_removed_from_replies() {
     assert_eq!(sent.path(), "/app/x");
     pair.answer(&sent, &record(&CreateResponse { path: Some("/app/x".into()) }));
 
-    let Some(Event::Reply { result: Ok(reply), .. }) = pair.event() else { panic!("a good reply") };
+    let Some(Event::Reply { result: Ok(reply), .. }) = pair.next_event() else { panic!("a good reply") };
     assert_eq!(reply.decode::<Create<'_>>().unwrap(), "/x");
 }
 
@@ -27,7 +27,7 @@ fn only_events_at_and_below_the_chroot_are_delivered() {
     set_watch(&mut pair, &AddWatch { path: "/", mode: AddWatchMode::PersistentRecursive }, "w", None);
 
     for path in ["/app", "/app/x", "/app/apple", "/apple", "/apple/x", "/ap", "/", "/x/app"] {
-        pair.deliver(&event(EventType::NodeCreated, path, 7));
+        pair.deliver(&event_frame(EventType::NodeCreated, path, 7));
     }
 
     assert_eq!(pair.take_events(), ["w: NodeCreated /", "w: NodeCreated /x", "w: NodeCreated /apple"]);
@@ -39,9 +39,9 @@ fn the_configuration_node_is_absolute_under_any_chroot() {
     pair.watch(&GetConfig, 'a', "w");
     let sent = pair.take_request();
     assert_eq!((sent.op, sent.path()), (OpCode::GetData, "/zookeeper/config".to_owned()));
-    pair.answer(&sent, &stat());
+    pair.answer(&sent, &stat_body());
 
-    pair.deliver(&event(EventType::NodeDataChanged, "/zookeeper/config", 7));
+    pair.deliver(&event_frame(EventType::NodeDataChanged, "/zookeeper/config", 7));
 
     assert_eq!(pair.take_events(), ["a: Ok", "w: NodeDataChanged /zookeeper/config"]);
 }
@@ -54,12 +54,12 @@ fn several_chroots_share_a_session_and_one_watch_of_the_server() {
     set_watch(&mut pair, &GetData::new("/y"), "x", Some("/app/x"));
     set_watch(&mut pair, &GetData::new("/app/x/y"), "server", Some("/"));
     let (_, watch) = pair.watch_with(&GetData::new("/"), 'a', "self", options(Some("/app/x/y")));
-    pair.answer_next(&stat());
+    pair.answer_next(&stat_body());
     pair.take_events();
 
     pair.with_session(|session| session.unwatch(watch));
     assert_eq!(pair.take_ops(), [], "others are left on the same node");
-    pair.deliver(&event(EventType::NodeDataChanged, "/app/x/y", 7));
+    pair.deliver(&event_frame(EventType::NodeDataChanged, "/app/x/y", 7));
 
     let reported = ["app: NodeDataChanged /x/y", "x: NodeDataChanged /y", "server: NodeDataChanged /app/x/y"];
     assert_eq!(pair.take_events(), reported);
@@ -113,6 +113,6 @@ fn options(root: Option<&str>) -> SubmitOptions {
 /// Sets a watch and confirms it. `root`, if given, replaces the configured chroot.
 fn set_watch(pair: &mut Pair, request: &impl Watched, watch: &'static str, root: Option<&str>) {
     pair.watch_with(request, 'a', watch, options(root));
-    pair.answer_next(&stat());
+    pair.answer_next(&stat_body());
     pair.take_events();
 }

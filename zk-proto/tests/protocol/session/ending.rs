@@ -8,8 +8,8 @@
 //! server. The session timeout is 30 s unless a test sets another. `Handshake::default()` grants
 //! the session id `0x5E55`.
 //!
-//! `Handshake::refused()` answers "session expired". `renew` then starts a new session. `detach`
-//! stops without closing the session, and returns a *ticket*: the credentials to resume it.
+//! After an expiry, `renew` starts a new session. `detach` stops without closing the session, and
+//! returns a *ticket*: the credentials to resume it.
 
 use crate::session::support::*;
 
@@ -17,7 +17,7 @@ use crate::session::support::*;
 fn expiry_fails_every_open_request_once_and_is_reported_last() {
     let mut pair = Pair::connected();
     pair.watch(&GetData::new("/a"), 'a', "w");
-    pair.answer_next(&data(b""));
+    pair.answer_next(&data_body(b""));
     // `b` and `c` are in flight at the disconnect. `b` fails at once, and `c` waits to be resent.
     // `d`, `e` and `f` are never sent.
     let options = SubmitOptions { resend: true, timeout: Some(100 * SECOND), ..SubmitOptions::default() };
@@ -30,7 +30,7 @@ fn expiry_fails_every_open_request_once_and_is_reported_last() {
     pair.submit(&GetData::new("/f"), 'f');
     pair.take_events();
 
-    pair.connect(&Handshake::refused());
+    pair.connect(&Handshake::session_expired());
 
     let reported = [
         "c: Ended { end: Expired, sent: Perhaps }",
@@ -70,7 +70,7 @@ fn an_ended_session_accepts_no_request() {
 fn a_renewed_session_keeps_the_clients_settings_and_drops_the_old_sessions_state() {
     let mut pair = Pair::connected();
     pair.watch(&GetData::new("/a"), 'a', "w");
-    pair.answer_next(&data(b""));
+    pair.answer_next(&data_body(b""));
     pair.with_session(|session| session.add_auth(AuthInfo::digest("x", "y"), 'e').unwrap());
     pair.flush();
     pair.deliver(&reply(AUTH_XID, 0, ErrorCode::Ok, &[]));
@@ -78,8 +78,8 @@ fn a_renewed_session_keeps_the_clients_settings_and_drops_the_old_sessions_state
     pair.disconnect();
     // It takes two refusals to expire the session. After the first, the client retries its previous
     // server, because a local session (`localSessionsEnabled`) is known only there.
-    pair.connect(&Handshake::refused());
-    pair.connect(&Handshake::refused());
+    pair.connect(&Handshake::session_expired());
+    pair.connect(&Handshake::session_expired());
     pair.take_events();
 
     assert!(pair.with_session(|session| session.renew()));
@@ -114,7 +114,7 @@ fn sessions_that_keep_expiring_are_renewed_with_back_off() {
         pair.expire();
         assert!(pair.with_session(|session| session.renew()));
         let before = pair.now;
-        pair.dial();
+        pair.wait_for_dial();
         pauses.push(pair.now.saturating_since(before));
         pair.open();
         pair.flush();
@@ -157,7 +157,7 @@ fn a_pinned_request_goes_out_when_its_session_is_resumed() {
 fn closing_sends_the_queued_requests_first_and_accepts_no_other() {
     let mut pair = Pair::connected();
     pair.watch(&AddWatch { path: "/e", mode: Default::default() }, 'w', "w");
-    pair.answer_next(&stat());
+    pair.answer_next(&stat_body());
     pair.take_events();
     pair.submit(&GetData::new("/a"), 'a');
     pair.with_session(|session| session.close());
@@ -169,10 +169,10 @@ fn closing_sends_the_queued_requests_first_and_accepts_no_other() {
 
     let sent = pair.take_requests();
     assert_eq!(ops(&sent), [OpCode::GetData, OpCode::CloseSession]);
-    pair.answer(&sent[0], &data(b""));
+    pair.answer(&sent[0], &data_body(b""));
     // The end of the session deletes its ephemeral nodes, and its own watches get these events
     // before the reply.
-    pair.deliver(&event(EventType::NodeDeleted, "/e", 7));
+    pair.deliver(&event_frame(EventType::NodeDeleted, "/e", 7));
     pair.answer(&sent[1], &[]);
 
     assert_eq!(pair.take_events(), ["a: Ok", "w: NodeDeleted /e", "Ended(Closed)"]);
@@ -187,13 +187,13 @@ fn closing_ends_at_its_time_limit() {
         pair.advance_clock_only(SECOND);
         pair.with_session(|session| session.close());
         assert!(pair.session().poll_timeout().unwrap() <= pair.now, "due at once, to learn the time");
-        pair.tick();
+        pair.run_timers();
         if is_sent {
             pair.flush();
         }
 
         // The default time limit for closing.
-        pair.advance_quietly(2 * SECOND);
+        pair.advance_expecting_no_early_event(2 * SECOND);
 
         let sent = if is_sent { "Perhaps" } else { "No" };
         assert_eq!(pair.take_events(), [&format!("a: Ended {{ end: Closed, sent: {sent} }}"), "Ended(Closed)"]);
@@ -214,9 +214,9 @@ fn a_link_that_is_lost_while_closing_ends_the_session() {
 fn closing_before_the_handshake_ends_the_session_at_once() {
     let phases: [(&str, Action); 3] = [
         ("offline", |_| ()),
-        ("dialing", |pair| _ = pair.dial()),
+        ("dialing", |pair| _ = pair.wait_for_dial()),
         ("open", |pair| {
-            pair.dial();
+            pair.wait_for_dial();
             pair.open();
         }),
     ];
@@ -253,7 +253,7 @@ fn closing_during_the_handshake_tells_the_server_as_soon_as_possible() {
         assert_eq!(pair.take_events(), ["Connected new"]);
         let sent = pair.take_requests();
         assert_eq!(ops(&sent), [OpCode::GetData, OpCode::CloseSession]);
-        pair.answer(&sent[0], &data(b""));
+        pair.answer(&sent[0], &data_body(b""));
         pair.answer(&sent[1], &[]);
         assert_eq!(pair.take_events(), ["a: Ok", "Ended(Closed)"]);
     }
@@ -264,7 +264,7 @@ fn closing_during_the_handshake_ends_at_its_time_limit() {
     let mut pair = Pair::new(default_config());
     pair.start_handshake();
     pair.with_session(|session| session.close());
-    pair.tick();
+    pair.run_timers();
     pair.advance(2 * SECOND);
     assert_eq!(pair.take_events(), ["Ended(Closed)"]);
 }
@@ -275,7 +275,7 @@ fn a_detached_session_is_resumed_by_another_process() {
     pair.submit(&GetData::new("/a"), 'a');
     // The reply has the next zxid, 0x42.
     pair.zxid = 0x41;
-    pair.answer_next(&data(b""));
+    pair.answer_next(&data_body(b""));
     pair.submit(&GetData::new("/b"), 'b');
 
     let credentials = pair.with_session(|session| session.detach()).expect("there is a session");
@@ -296,7 +296,7 @@ fn a_detached_session_is_resumed_by_another_process() {
 fn a_session_that_another_process_cannot_resume_has_expired() {
     let credentials = Pair::connected().session().session_ticket();
     let mut other = Pair::new(resuming(credentials));
-    other.connect(&Handshake::refused());
+    other.connect(&Handshake::session_expired());
     assert_eq!(other.take_events(), ["Ended(Expired)"]);
     assert!(other.with_session(|session| session.renew()));
     assert_eq!(other.connect(&Handshake::default()).session_id, SessionId(0));

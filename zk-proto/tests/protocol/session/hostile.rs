@@ -44,7 +44,7 @@ fn a_frame_shorter_than_a_header_causes_a_disconnect() {
 
 #[test]
 fn an_event_that_ends_early_causes_a_disconnect() {
-    let whole = event(EventType::NodeCreated, "/a", 7);
+    let whole = event_frame(EventType::NodeCreated, "/a", 7);
     let payload = &whole[LENGTH_BYTES..];
     for len in HEADER_BYTES..payload.len() {
         let mut pair = Pair::connected();
@@ -58,7 +58,7 @@ fn trailing_bytes_after_a_record_are_ignored() {
     let mut pair = Pair::connected();
     pair.watch(&AddWatch { path: "/a", mode: Default::default() }, 'a', "w");
     pair.answer_next(&[0; 40]);
-    let longer = [&event(EventType::NodeCreated, "/a", 7)[LENGTH_BYTES..], b"from the future"].concat();
+    let longer = [&event_frame(EventType::NodeCreated, "/a", 7)[LENGTH_BYTES..], b"from the future"].concat();
     pair.deliver(&frame(&longer));
     assert_eq!(pair.take_events(), ["a: Ok", "w: NodeCreated /a"]);
 }
@@ -75,7 +75,7 @@ fn a_claimed_length_costs_little_memory_and_a_large_frame_is_not_copied_over_and
     session.handle_input(id, &mut BytesMut::from(&Handshake::default().frame()[..]), now);
     session.submit(&GetData::new("/a"), 'a', Default::default()).unwrap();
     session.poll_transmit(id, now);
-    let large = reply(1, 7, ErrorCode::Ok, &data(&vec![0; 1 << 20]));
+    let large = reply(1, 7, ErrorCode::Ok, &data_body(&vec![0; 1 << 20]));
 
     let mut input = BytesMut::new();
     // The first ten bytes announce a frame of over 1 MiB.
@@ -98,13 +98,13 @@ fn a_claimed_length_costs_little_memory_and_a_large_frame_is_not_copied_over_and
 fn a_path_of_a_million_levels_does_not_take_quadratic_time() {
     let mut pair = Pair::connected();
     pair.watch(&AddWatch { path: "/app", mode: AddWatchMode::PersistentRecursive }, 'a', "w");
-    pair.answer_next(&stat());
+    pair.answer_next(&stat_body());
     pair.take_events();
     // `sized` picks the million only if `ZK_TEST_FULL` is set. Quadratic time would show as a hang.
     let deep = "/app".to_owned() + &"/a".repeat(sized(50_000, 1_000_000));
 
-    pair.deliver(&event(EventType::NodeDataChanged, &deep, 7));
-    pair.deliver(&event(EventType::NodeDataChanged, &deep.replace("/app/", "/other/"), 8));
+    pair.deliver(&event_frame(EventType::NodeDataChanged, &deep, 7));
+    pair.deliver(&event_frame(EventType::NodeDataChanged, &deep.replace("/app/", "/other/"), 8));
 
     assert_eq!(pair.take_events(), [format!("w: NodeDataChanged {deep}")]);
 }
@@ -116,7 +116,7 @@ fn debug_output_contains_no_secrets() {
     config.auth.push(AuthInfo::digest("bob", "hidden"));
     let mut pair = Pair::new(config.clone());
     let mut shown = vec![format!("{config:?}"), format!("{:?}", pair.session())];
-    pair.dial();
+    pair.wait_for_dial();
     pair.open();
     let link = pair.link_id();
     let now = pair.now;
@@ -133,7 +133,7 @@ fn debug_output_contains_no_secrets() {
 
     // On a reconnect, the connect request contains the session password.
     pair.disconnect();
-    pair.dial();
+    pair.wait_for_dial();
     pair.open();
     let link = pair.link_id();
     shown.push(pair.with_session(|session| format!("{:?}", session.poll_transmit(link, now).map(log_line))));

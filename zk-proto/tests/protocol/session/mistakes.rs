@@ -10,10 +10,10 @@ use zk_proto::mistakes::{set, was_reached};
 #[test]
 fn the_tests_notice_a_reply_that_overtakes_its_event() {
     set(Some("delivers a reply before an earlier watch event"));
-    let noticed =
+    let test_failed =
         catch_unwind(crate::session::watches::events::an_event_comes_before_the_reply_that_shows_the_change).is_err();
-    let made = was_reached();
+    let bug_was_reached = was_reached();
     set(None);
 
-    assert!(made && noticed, "made: {made}, noticed: {noticed}");
+    assert!(bug_was_reached && test_failed, "bug_was_reached: {bug_was_reached}, test_failed: {test_failed}");
 }

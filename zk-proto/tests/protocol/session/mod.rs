@@ -6,6 +6,7 @@
 
 mod chroot;
 mod ending;
+mod faulty_session;
 mod hostile;
 mod link;
 mod metrics;

@@ -27,15 +27,15 @@ fn validity_counts_from_when_the_last_answered_request_was_sent() {
     let sent_at = pair.now;
     pair.advance(SECOND);
     assert_eq!(validity_of(&pair), handshake_sent_at + VALID, "it is not answered");
-    pair.answer(&sent, &data(b""));
+    pair.answer(&sent, &data_body(b""));
     assert_eq!(validity_of(&pair), sent_at + VALID, "a request");
 
-    // After 10 s without a request, a ping is due. `flush` sends it, and `pong` answers it.
+    // After 10 s without a request, a ping is due. `flush` sends it, and `answer_ping` answers it.
     pair.advance(9 * SECOND);
     pair.flush();
     let pinged = pair.now;
     pair.advance(4 * SECOND);
-    pair.pong();
+    pair.answer_ping();
     assert_eq!(validity_of(&pair), pinged + VALID, "a ping");
 }
 
@@ -48,7 +48,7 @@ fn events_auth_replies_and_partial_frames_do_not_extend_validity() {
     let before = validity_of(&pair);
     pair.advance(5 * SECOND);
 
-    pair.deliver(&event(EventType::NodeDataChanged, "/a", 7));
+    pair.deliver(&event_frame(EventType::NodeDataChanged, "/a", 7));
     assert_eq!(validity_of(&pair), before, "an event");
     pair.with_session(|session| session.add_auth(AuthInfo::digest("b", "2"), 'x').unwrap());
     pair.flush();
@@ -56,7 +56,7 @@ fn events_auth_replies_and_partial_frames_do_not_extend_validity() {
     assert_eq!(validity_of(&pair), before, "credentials do not touch the session");
     pair.submit(&GetData::new("/a"), 'b');
     let sent = pair.take_requests().pop().unwrap();
-    let whole = reply(sent.xid, 9, ErrorCode::Ok, &data(&[0; 100]));
+    let whole = reply(sent.xid, 9, ErrorCode::Ok, &data_body(&[0; 100]));
     pair.deliver(&whole[..50]);
     assert_eq!(validity_of(&pair), before, "bytes");
     pair.disconnect();
@@ -96,10 +96,10 @@ fn a_reply_to_an_older_request_does_not_shorten_validity() {
     pair.advance(10 * SECOND);
     pair.flush();
     let pinged = pair.now;
-    pair.pong();
+    pair.answer_ping();
     assert_eq!(validity_of(&pair), pinged + VALID);
 
-    pair.answer(&sent, &data(b""));
+    pair.answer(&sent, &data_body(b""));
 
     assert_eq!(validity_of(&pair), pinged + VALID);
 }
@@ -165,7 +165,7 @@ fn an_outage_of_ten_timeouts_ends_no_session() {
     let end = pair.now + 300 * SECOND;
     while pair.now < end {
         pair.disconnect();
-        pair.dial();
+        pair.wait_for_dial();
     }
 
     pair.connect(&Handshake::default());
@@ -188,7 +188,7 @@ fn give_up_after_ends_the_session_during_an_outage() {
         }
         let due = pair.session().poll_timeout().unwrap();
         pair.now = due;
-        pair.tick();
+        pair.run_timers();
     }
     assert_eq!(pair.now, lost + 40 * SECOND);
 }

@@ -9,8 +9,7 @@
 
 use crate::session::support::*;
 
-/// Returns the answer of a server that accepts credentials.
-pub(super) fn accepted() -> Bytes {
+pub(super) fn auth_ok_reply() -> Bytes {
     reply(AUTH_XID, 0, ErrorCode::Ok, &[])
 }
 
@@ -26,7 +25,7 @@ fn credentials_are_sent_in_order_before_any_request() {
 
     let secrets: Vec<_> = packets.iter().map(|packet| packet.auth.as_bytes()).collect();
     assert_eq!(secrets, [&b"a:1"[..], b"", b"b:2"]);
-    (0..3).for_each(|_| pair.deliver(&accepted()));
+    (0..3).for_each(|_| pair.deliver(&auth_ok_reply()));
     assert_eq!(pair.take_events(), ["b: Ok", "Connected new"]);
     assert_eq!(pair.take_ops(), [OpCode::GetData]);
 }
@@ -41,9 +40,9 @@ fn credentials_added_later_keep_their_place_and_their_answer_may_overtake() {
     let ops: Vec<_> = sent.iter().map(|request| (request.op, request.xid)).collect();
     assert_eq!(ops, [(OpCode::GetData, 1), (OpCode::Auth, AUTH_XID), (OpCode::GetData, 2)]);
 
-    pair.deliver(&accepted());
-    pair.answer(&sent[0], &data(b""));
-    pair.answer(&sent[2], &data(b""));
+    pair.deliver(&auth_ok_reply());
+    pair.answer(&sent[0], &data_body(b""));
+    pair.answer(&sent[2], &data_body(b""));
 
     assert_eq!(pair.take_events(), ["b: Ok", "1: Ok", "2: Ok"]);
 }
@@ -59,7 +58,7 @@ fn credentials_are_presented_on_every_link_and_their_tag_is_returned_once() {
         pair.flush();
         pair.reconnect();
         assert_eq!(pair.take_ops(), [OpCode::Auth]);
-        pair.deliver(&accepted());
+        pair.deliver(&auth_ok_reply());
         assert_eq!(pair.take_events(), reported);
     }
     assert_eq!(pair.session().config().auth.len(), 1);
@@ -71,7 +70,7 @@ fn credentials_that_are_added_twice_are_sent_once() {
     let bob = || AuthInfo::digest("b", "2");
     pair.with_session(|session| session.add_auth(bob(), '1').unwrap());
     assert_eq!(pair.take_ops(), [OpCode::Auth]);
-    pair.deliver(&accepted());
+    pair.deliver(&auth_ok_reply());
     pair.with_session(|session| session.add_auth(bob(), '2').unwrap());
     assert_eq!(pair.take_ops(), [], "the server has them");
     assert_eq!(pair.take_events(), ["1: Ok", "2: Ok"]);
@@ -81,7 +80,7 @@ fn credentials_that_are_added_twice_are_sent_once() {
     assert_eq!(pair.take_events(), ["Suspended(Hangup)"], "no server has them now");
     pair.connect(&Handshake::default());
     assert_eq!(pair.take_ops(), [OpCode::Auth]);
-    pair.deliver(&accepted());
+    pair.deliver(&auth_ok_reply());
 
     assert_eq!(pair.take_events(), ["3: Ok", "Connected resumed"]);
     assert_eq!(pair.session().config().auth.len(), 1);
@@ -112,30 +111,39 @@ fn there_is_a_limit_to_credentials() {
 }
 
 #[test]
-fn credentials_that_are_refused_end_the_session_for_good() {
-    for is_added_later in [false, true] {
-        let mut config = default_config();
-        if !is_added_later {
-            config.auth.push(AuthInfo::digest("b", "2"));
-        }
-        let mut pair = Pair::after_handshake(config, &Handshake::default());
-        pair.take_events();
-        pair.submit(&GetData::new("/a"), 'a');
-        if is_added_later {
-            pair.with_session(|session| session.add_auth(AuthInfo::digest("b", "2"), 'b').unwrap());
-        }
-        pair.flush();
+fn refused_credentials_from_the_configuration_end_the_session_for_good() {
+    let config = config_with(|config| config.auth.push(AuthInfo::digest("b", "2")));
+    let mut pair = Pair::after_handshake(config, &Handshake::default());
+    pair.take_events();
+    pair.submit(&GetData::new("/a"), 'a');
 
-        pair.deliver(&reply(AUTH_XID, 0, ErrorCode::AuthFailed, &[]));
+    let reported = refuse_auth_expecting_final_end(&mut pair);
 
-        let reported = pair.take_events();
-        assert_eq!(reported.last().map(String::as_str), Some("Ended(AuthFailed)"), "{reported:?}");
-        // One event each for the link, the read and the session, plus one for a later `add_auth`.
-        assert_eq!(reported.len(), if is_added_later { 4 } else { 3 });
-        let failure = AuthFailure::Credentials { scheme: "digest".into(), error: ErrorCode::AuthFailed };
-        assert_eq!(pair.session().auth_failure(), Some(&failure));
-        assert!(!pair.with_session(|session| session.renew()), "never renewed");
-    }
+    assert_eq!(reported.len(), 3, "the link, the read and the session");
+}
+
+#[test]
+fn refused_credentials_from_add_auth_end_the_session_for_good() {
+    let mut pair = Pair::connected();
+    pair.submit(&GetData::new("/a"), 'a');
+    pair.with_session(|session| session.add_auth(AuthInfo::digest("b", "2"), 'b').unwrap());
+
+    let reported = refuse_auth_expecting_final_end(&mut pair);
+
+    assert_eq!(reported.len(), 4, "the link, the read, `add_auth` and the session");
+}
+
+/// Returns the events that the refusal causes.
+fn refuse_auth_expecting_final_end(pair: &mut Pair) -> Vec<String> {
+    pair.flush();
+    pair.deliver(&reply(AUTH_XID, 0, ErrorCode::AuthFailed, &[]));
+
+    let reported = pair.take_events();
+    assert_eq!(reported.last().map(String::as_str), Some("Ended(AuthFailed)"), "{reported:?}");
+    let failure = AuthFailure::Credentials { scheme: "digest".into(), error: ErrorCode::AuthFailed };
+    assert_eq!(pair.session().auth_failure(), Some(&failure));
+    assert!(!pair.with_session(|session| session.renew()), "never renewed");
+    reported
 }
 
 #[test]
@@ -182,6 +190,6 @@ fn known_credentials_count_as_accepted_only_when_the_next_server_has_answered() 
     pair.with_session(|session| session.add_auth(AuthInfo::digest("b", "2"), 'b').unwrap());
 
     pair.assert_no_events();
-    pair.deliver(&accepted());
+    pair.deliver(&auth_ok_reply());
     assert_eq!(pair.take_events(), ["b: Ok", "Connected new"]);
 }

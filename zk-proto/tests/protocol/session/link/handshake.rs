@@ -5,9 +5,8 @@
 //! *link* is one connection to a server. The session timeout is 30 s unless a test sets another.
 //! `Handshake::default()` grants the session id `0x5E55`.
 //!
-//! `Handshake` is the server's connect response, and `Handshake::refused()` means "session
-//! expired". `reply(xid, zxid, error, body)` builds a reply frame. `Unasked(xid)` reports a reply
-//! that matches no request.
+//! `Handshake` is the server's connect response. `reply(xid, zxid, error, body)` builds a reply
+//! frame. `Unasked(xid)` reports a reply that matches no request.
 
 use crate::session::support::*;
 
@@ -57,7 +56,7 @@ fn every_link_asks_for_the_wanted_timeout_and_the_shortest_granted_one_counts() 
 fn a_bare_error_header_or_another_protocol_version_is_no_expiry() {
     for (response, reason) in [
         (reply(0, 5, ErrorCode::NotReadOnly, &[]), "ReadOnly"),
-        (Handshake { protocol_version: 42, ..Handshake::refused() }.frame(), "ProtocolVersion(42)"),
+        (Handshake { protocol_version: 42, ..Handshake::session_expired() }.frame(), "ProtocolVersion(42)"),
     ] {
         let mut pair = Pair::connected();
         pair.disconnect();
@@ -75,7 +74,7 @@ fn a_bare_error_header_or_another_protocol_version_is_no_expiry() {
 fn after_a_refusal_or_an_invalid_response_a_new_session_is_asked_for_again() {
     let table: [(&[u8], &str); 7] = [
         (&reply(0, 5, ErrorCode::ThrottledOp, &[]), "TurnedAway(Error(ThrottledOp))"),
-        (&Handshake::refused().frame(), "TurnedAway(NoSession)"),
+        (&Handshake::session_expired().frame(), "TurnedAway(NoSession)"),
         (&Handshake::read_only().frame(), "TurnedAway(ReadOnly)"),
         // One byte more than a connect response may have.
         (&1025_i32.to_be_bytes(), "Violation(Frame(TooLong { len: 1025, limit: 1024 }))"),
@@ -139,7 +138,7 @@ fn a_truncated_connect_response_causes_a_disconnect() {
 #[test]
 fn a_response_before_the_connect_request_causes_a_disconnect() {
     let mut pair = Pair::new(default_config());
-    pair.dial();
+    pair.wait_for_dial();
     pair.open();
 
     pair.deliver(&Handshake::default().frame());

@@ -8,9 +8,7 @@
 //! With that timeout, a ping is due 7.5 s after the last request, and the session leaves a server
 //! after 20 s of silence.
 //!
-//! `advance` moves the clock and runs the session's timers. `advance_quietly` also asserts that no
-//! event comes early. `advance_clock_only` simulates a paused process: timers run at the next
-//! `tick`.
+//! `advance` runs the session's timers. `advance_clock_only` does not, as in a paused process.
 
 use crate::session::support::*;
 
@@ -51,10 +49,10 @@ fn a_steady_stream_of_replies_does_not_replace_the_ping() {
 
     for request in pair.take_requests() {
         pair.advance(SECOND);
-        pair.answer(&request, &data(b""));
+        pair.answer(&request, &data_body(b""));
         for _ping in pair.take_ops() {
             pings += 1;
-            pair.pong();
+            pair.answer_ping();
         }
     }
 
@@ -70,10 +68,10 @@ fn a_ping_goes_ahead_of_requests_that_wait_for_room() {
         pair.submit(&SetData { path: "/a", data: vec![0; 4000].into(), version: Version::Any }, 'a');
     }
     let link = pair.link_id();
-    pair.flush_once(link);
+    pair.flush_one_transmit(link);
 
     pair.advance(10 * SECOND);
-    pair.flush_once(link);
+    pair.flush_one_transmit(link);
     assert_eq!(pair.session().backlog_len(), 6, "two write batches of two requests");
 
     // The ping comes first in the second batch.
@@ -114,7 +112,7 @@ fn the_first_ping_counts_from_the_handshake_however_late_its_answer() {
 fn a_server_that_is_silent_for_two_thirds_of_the_timeout_is_given_up() {
     let mut pair = Pair::connected();
 
-    pair.advance_quietly(20 * SECOND);
+    pair.advance_expecting_no_early_event(20 * SECOND);
 
     assert_eq!(pair.take_events(), ["Suspended(Silence)"]);
 }
@@ -129,7 +127,7 @@ fn a_silent_server_is_noticed_in_every_phase_before_the_session_is_up() {
         enter: Action,
     }
     let cases = [
-        Case { phase: "dialing", stage: None, enter: |pair| _ = pair.dial() },
+        Case { phase: "dialing", stage: None, enter: |pair| _ = pair.wait_for_dial() },
         Case { phase: "lookup", stage: Some(Stage::Lookup), enter: |pair| enter_stage(pair, Stage::Lookup) },
         Case {
             phase: "connecting",
@@ -163,7 +161,7 @@ fn a_silent_server_is_noticed_in_every_phase_before_the_session_is_up() {
 
 /// Starts to dial, and reports the step that the link has reached.
 fn enter_stage(pair: &mut Pair, stage: Stage) {
-    pair.dial();
+    pair.wait_for_dial();
     let link = pair.link_id();
     let now = pair.now;
     pair.with_session(|session| session.handle_stage(link, stage, now));
@@ -173,7 +171,7 @@ fn enter_stage(pair: &mut Pair, stage: Stage) {
 fn a_frame_that_makes_progress_keeps_the_link() {
     let mut pair = Pair::connected();
     let sent = pair.send_read("/a", 'a');
-    let large = reply(sent.xid, 7, ErrorCode::Ok, &data(&[0; 60_000]));
+    let large = reply(sent.xid, 7, ErrorCode::Ok, &data_body(&[0; 60_000]));
 
     // Every 16 KiB of a frame restart the silence timer. The last piece never arrives.
     for piece in large.chunks(16 << 10).take(3) {
@@ -192,8 +190,8 @@ fn a_frame_that_begins_behind_another_one_is_waited_for_as_well() {
     pair.submit(&GetData::new("/a"), 'a');
     pair.submit(&GetData::new("/b"), 'b');
     let sent = pair.take_requests();
-    let small = reply(sent[0].xid, 7, ErrorCode::Ok, &data(&[]));
-    let large = reply(sent[1].xid, 7, ErrorCode::Ok, &data(&[0; 60_000]));
+    let small = reply(sent[0].xid, 7, ErrorCode::Ok, &data_body(&[]));
+    let large = reply(sent[1].xid, 7, ErrorCode::Ok, &data_body(&[0; 60_000]));
 
     pair.deliver(&[&small[..], &large[..20_000]].concat());
     for piece in large[20_000..].chunks(16 << 10) {
@@ -208,7 +206,7 @@ fn a_frame_that_begins_behind_another_one_is_waited_for_as_well() {
 fn a_frame_that_arrives_a_byte_at_a_time_does_not_keep_the_link() {
     let mut pair = Pair::connected();
     let sent = pair.send_read("/a", 'a');
-    let reply = reply(sent.xid, 7, ErrorCode::Ok, &data(&[0; 60]));
+    let reply = reply(sent.xid, 7, ErrorCode::Ok, &data_body(&[0; 60]));
 
     // The first byte arrives after a second. After twenty more, the limit for silence is reached.
     for byte in reply.chunks(1).take(20) {
@@ -227,7 +225,7 @@ fn after_a_pause_of_the_process_bytes_in_the_socket_prove_that_the_server_is_ali
     let sent = pair.send_read("/a", 'a');
 
     pair.advance_clock_only(1000 * SECOND);
-    pair.answer(&sent, &data(b""));
+    pair.answer(&sent, &data_body(b""));
 
     assert_eq!(pair.take_events(), ["a: Ok"]);
     assert_eq!(pair.take_ops(), [OpCode::Ping]);
@@ -237,14 +235,14 @@ fn after_a_pause_of_the_process_bytes_in_the_socket_prove_that_the_server_is_ali
 fn a_process_pause_within_a_frame_does_not_count_as_silence() {
     let mut pair = Pair::connected();
     let sent = pair.send_read("/a", 'a');
-    let reply = reply(sent.xid, 7, ErrorCode::Ok, &data(b""));
+    let reply = reply(sent.xid, 7, ErrorCode::Ok, &data_body(b""));
 
     // First the beginning of the frame arrives, then more of it, then the rest.
     for piece in [&reply[..10], &reply[10..20], &reply[20..]] {
         pair.assert_no_events();
         pair.advance_clock_only(1000 * SECOND);
         pair.deliver(piece);
-        pair.tick();
+        pair.run_timers();
     }
 
     assert_eq!(pair.take_events(), ["a: Ok"]);
@@ -266,7 +264,7 @@ fn a_late_heartbeat_gets_half_of_the_time_that_the_session_has_left() {
 fn a_paused_process_that_finds_nothing_to_read_disconnects() {
     let mut pair = Pair::connected();
     pair.advance_clock_only(1000 * SECOND);
-    pair.tick();
+    pair.run_timers();
     assert_eq!(pair.take_events(), ["Suspended(Silence)", "PresumedLost"]);
 }
 
@@ -297,7 +295,7 @@ fn silence_counts_again_once_the_queue_has_room() {
     drain_queue(&mut pair);
     pair.assert_no_events();
 
-    pair.advance_quietly(20 * SECOND);
+    pair.advance_expecting_no_early_event(20 * SECOND);
     assert_eq!(pair.take_events()[0], "Suspended(Silence)");
 }
 
@@ -306,7 +304,7 @@ fn a_queue_that_was_full_once_does_not_hide_a_later_silence() {
     let mut pair = full_queue();
     drain_queue(&mut pair);
     pair.advance(5 * SECOND);
-    pair.deliver(&event(EventType::NodeDataChanged, "/a", 9));
+    pair.deliver(&event_frame(EventType::NodeDataChanged, "/a", 9));
     pair.take_events();
 
     pair.advance(20 * SECOND);
@@ -320,7 +318,7 @@ fn full_queue() -> Pair {
     pair.watch(&AddWatch { path: "/a", mode: Default::default() }, 'a', "w");
     pair.answer_next(&[0; 4]);
     assert_eq!(pair.take_events(), ["a: Ok"]);
-    pair.deliver(&event(EventType::NodeDataChanged, "/a", 9).repeat(10));
+    pair.deliver(&event_frame(EventType::NodeDataChanged, "/a", 9).repeat(10));
     pair
 }
 

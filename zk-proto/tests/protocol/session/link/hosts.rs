@@ -6,9 +6,9 @@
 //!
 //! A *round* is one dial of each server in the list.
 //!
-//! `pair.dial()` advances the clock until the session wants a link, and returns its server. A
-//! `disconnect()` right after it makes that dial fail. The event `Suspended(Left)` means that the
-//! client has closed the connection itself.
+//! `pair.wait_for_dial()` advances the clock until the session wants a link, and returns its
+//! server. A `disconnect()` right after it makes that dial fail. The event `Suspended(Left)` means
+//! that the client has closed the connection itself.
 
 use std::collections::BTreeSet;
 
@@ -17,7 +17,7 @@ use crate::session::support::*;
 #[test]
 fn all_addresses_of_one_name_are_tried_before_pauses_grow() {
     let mut pair = Pair::new(config("ensemble"));
-    pair.dial();
+    pair.wait_for_dial();
     for _ in 0..5 {
         let link = pair.link_id();
         let now = pair.now;
@@ -26,7 +26,7 @@ fn all_addresses_of_one_name_are_tried_before_pauses_grow() {
         pair.open();
 
         pair.disconnect();
-        pair.dial();
+        pair.wait_for_dial();
 
         assert!(pair.now.saturating_since(now) <= Backoff::default().initial);
     }
@@ -38,7 +38,7 @@ fn each_round_dials_every_server_once_and_counts_the_attempt() {
     for round in 0..3 {
         let mut hosts = BTreeSet::new();
         for _ in 0..4 {
-            let server = pair.dial();
+            let server = pair.wait_for_dial();
             assert_eq!(server.attempt, round);
             hosts.insert(server.host);
             pair.disconnect();
@@ -49,7 +49,7 @@ fn each_round_dials_every_server_once_and_counts_the_attempt() {
 
 #[test]
 fn the_seed_decides_the_order() {
-    let first = |seed| Pair::seeded(config("a,b,c,d,e,f,g,h"), seed).dial().host;
+    let first = |seed| Pair::seeded(config("a,b,c,d,e,f,g,h"), seed).wait_for_dial().host;
     let hosts: BTreeSet<_> = (0..60).map(first).collect();
     assert!(hosts.len() >= 7, "{hosts:?}");
     assert_eq!(first(3), first(3));
@@ -60,10 +60,10 @@ fn the_first_dial_is_made_at_once_and_later_ones_are_spread() {
     let mut waits = Vec::new();
     for seed in 0..20 {
         let mut pair = Pair::seeded(config("a,b,c"), seed);
-        pair.dial();
+        pair.wait_for_dial();
         assert_eq!(pair.now, Default::default());
         pair.disconnect();
-        pair.dial();
+        pair.wait_for_dial();
         waits.push(pair.now);
     }
     // The second dial comes within the initial back-off of 100 ms.
@@ -76,12 +76,12 @@ fn the_back_off_doubles_each_round_up_to_its_maximum() {
     let mut pair = Pair::new(config("a,b"));
     let mut pauses = Vec::new();
     for _ in 0..10 {
-        pair.dial();
+        pair.wait_for_dial();
         pair.disconnect();
-        pair.dial();
+        pair.wait_for_dial();
         pair.disconnect();
         let before = pair.now;
-        pair.dial();
+        pair.wait_for_dial();
         pauses.push(pair.now.saturating_since(before).as_millis());
     }
     for (round, pause) in pauses.into_iter().enumerate() {
@@ -101,7 +101,7 @@ fn a_link_that_worked_is_replaced_at_once_by_one_to_the_next_server() {
 
     pair.disconnect();
 
-    let next = pair.dial();
+    let next = pair.wait_for_dial();
     assert_eq!(pair.now, before);
     assert_ne!(next.host, server.host);
 }
@@ -113,7 +113,7 @@ fn a_disconnect_before_any_reply_causes_a_back_off() {
     let mut pair = Pair::after_handshake(config, &Handshake::default());
     let before = pair.now;
     pair.disconnect();
-    pair.dial();
+    pair.wait_for_dial();
     assert!(pair.now.saturating_since(before) >= Duration::from_secs(2));
 }
 
@@ -141,9 +141,8 @@ fn the_dial_timeout_is_a_share_of_the_session_timeout() {
         config.session_timeout = Duration::from_secs(session_timeout_secs);
         config.link_timeout = link_timeout_secs.map(Duration::from_secs);
         let mut pair = Pair::new(config);
-        let server = pair.dial();
-        // Also asserts that no event comes earlier.
-        pair.advance_quietly(Duration::from_secs(fails_after_secs));
+        let server = pair.wait_for_dial();
+        pair.advance_expecting_no_early_event(Duration::from_secs(fails_after_secs));
         assert_eq!(pair.take_events(), [format!("LinkFailed {server} Silence")]);
     }
 }
@@ -157,10 +156,10 @@ fn a_session_leaves_a_removed_server_when_all_requests_are_answered() {
     pair.submit(&GetData::new("/2"), '2');
     assert_eq!(pair.take_ops(), []);
     assert_eq!(pair.take_events(), ["Connected new"], "nothing is lost");
-    pair.answer(&sent, &data(b""));
+    pair.answer(&sent, &data_body(b""));
 
     assert_eq!(pair.take_events(), ["1: Ok", "Suspended(Left)"]);
-    assert!(matches!(&*pair.dial().host, "c" | "d"));
+    assert!(matches!(&*pair.wait_for_dial().host, "c" | "d"));
     pair.connect(&Handshake::default());
     assert_eq!(pair.take_request().path(), "/2");
 }
@@ -176,10 +175,10 @@ fn a_session_moves_when_all_requests_are_answered() {
 
     pair.with_session(|session| session.move_to_another_server());
     assert_eq!(pair.take_events(), ["Connected new"]);
-    pair.answer(&sent, &data(b""));
+    pair.answer(&sent, &data_body(b""));
 
     assert_eq!(pair.take_events(), ["1: Ok", "Suspended(Left)"]);
-    assert_ne!(pair.dial().host, before.host);
+    assert_ne!(pair.wait_for_dial().host, before.host);
 }
 
 #[test]
@@ -200,7 +199,7 @@ fn set_servers_abandons_a_handshake_with_a_removed_server() {
     pair.with_session(|session| session.set_servers(servers("c")));
     let before = pair.now;
 
-    assert_eq!(&*pair.dial().host, "c");
+    assert_eq!(&*pair.wait_for_dial().host, "c");
     assert_ne!(pair.link_id(), old);
     assert_eq!(pair.now, before);
 }
@@ -210,8 +209,8 @@ fn a_dial_after_set_servers_gets_its_full_timeout_despite_a_stale_clock() {
     let mut pair = Pair::after_handshake(config("a,b"), &Handshake::default());
     pair.advance_clock_only(Duration::from_secs(8));
     pair.with_session(|session| session.set_servers(servers("c")));
-    pair.tick();
-    assert_eq!(&*pair.dial().host, "c");
+    pair.run_timers();
+    assert_eq!(&*pair.wait_for_dial().host, "c");
     pair.take_events();
 
     // Just under the dial timeout of 7.5 s, which must not include the 8 s above.
@@ -224,14 +223,14 @@ fn a_dial_after_set_servers_gets_its_full_timeout_despite_a_stale_clock() {
 fn set_servers_ends_the_back_off() {
     let mut pair = Pair::new(config("a"));
     for _ in 0..5 {
-        pair.dial();
+        pair.wait_for_dial();
         pair.disconnect();
     }
     let before = pair.now;
 
     pair.with_session(|session| session.set_servers(servers("a,b")));
 
-    pair.dial();
+    pair.wait_for_dial();
     assert_eq!(pair.now, before);
 }
 
@@ -239,7 +238,7 @@ fn set_servers_ends_the_back_off() {
 fn a_refused_set_watches_causes_a_back_off() {
     let mut pair = Pair::after_handshake(config("a"), &Handshake::default());
     pair.watch(&GetData::new("/a"), 'a', "w");
-    pair.answer_next(&data(b""));
+    pair.answer_next(&data_body(b""));
     pair.advance(Duration::from_secs(2));
     let before = pair.now;
 
@@ -265,7 +264,7 @@ fn a_silent_server_does_not_block_a_move() {
 
     assert_eq!(pair.take_events(), ["Connected new", "1: Lost", "Suspended(Silence)"]);
     assert!(pair.session().poll_timeout().is_some());
-    assert_eq!(&*pair.dial().host, "b");
+    assert_eq!(&*pair.wait_for_dial().host, "b");
 }
 
 fn config(list: &str) -> Config {

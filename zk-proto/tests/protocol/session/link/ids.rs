@@ -4,8 +4,7 @@
 //! Through a [`Pair`], each test plays both the application and the server of a session. A *link*
 //! is one connection to a server. The session timeout is 30 s unless a test sets another.
 //!
-//! `dial` waits until the session wants a link, `open` calls `handle_connected`, `deliver` passes
-//! in bytes from the server, and `flush` takes the session's output.
+//! `open` calls `handle_connected`, and `deliver` passes in bytes from the server.
 
 use crate::session::support::*;
 
@@ -22,17 +21,17 @@ fn calls_with_an_old_link_id_are_ignored() {
     let deadline = pair.session().poll_timeout();
     assert_ne!(link, old);
 
-    pair.deliver_on(old, &event(EventType::NodeDataChanged, "/a", 7));
+    pair.deliver_on(old, &event_frame(EventType::NodeDataChanged, "/a", 7));
     pair.deliver_on(old, b"\xFF\xFF\xFF\xFF garbage");
     pair.open_link(old);
     pair.disconnect_link(old);
     pair.submit(&GetData::new("/a"), 'b');
-    assert_eq!(pair.flush_once(old), None);
+    assert_eq!(pair.flush_one_transmit(old), None);
 
     pair.assert_no_events();
     assert_eq!(pair.link_id(), link);
     assert_eq!(pair.session().poll_timeout(), deadline);
-    assert!(pair.flush_once(link).is_some(), "the request waits for the current link");
+    assert!(pair.flush_one_transmit(link).is_some(), "the request waits for the current link");
 }
 
 #[test]
@@ -45,7 +44,7 @@ fn a_session_that_was_not_driven_yet_is_due_at_once() {
 #[test]
 fn repeated_handle_connected_calls_are_ignored() {
     let mut pair = Pair::new(default_config());
-    pair.dial();
+    pair.wait_for_dial();
     pair.open();
     pair.open();
     assert!(pair.next_frame().is_some());
@@ -60,7 +59,7 @@ fn repeated_handle_connected_calls_are_ignored() {
 #[test]
 fn input_before_handle_connected_fails_the_link() {
     let mut pair = Pair::new(default_config());
-    pair.dial();
+    pair.wait_for_dial();
     pair.deliver(&Handshake::default().frame());
     // `a:2181` is the server. `Unasked` means a reply for which there is no request.
     assert_eq!(pair.take_events(), ["LinkFailed a:2181 Violation(Unasked(0))"]);
@@ -91,7 +90,7 @@ fn only_the_wanted_link_matches_until_the_session_is_over() {
     assert!(pair.session().links_match(None, None));
 
     pair.with_session(|session| session.close());
-    pair.tick();
+    pair.run_timers();
     assert!(matches!(pair.session().wants(), Wants::Nothing(_)));
     assert!(!pair.session().links_match(None, None), "an ended session matches nothing");
 }

@@ -7,7 +7,7 @@
 //! is one connection to a server. The session timeout is 30 s unless a test sets another.
 //! `Handshake::default()` grants the session id `0x5E55`.
 
-use super::read_only::next_probe;
+use super::read_only::wait_for_probe;
 use crate::session::support::*;
 
 fn three_servers() -> Config {
@@ -15,7 +15,7 @@ fn three_servers() -> Config {
 }
 
 /// Returns a session that has been connected for a while, and its server.
-fn settled() -> (Pair, Server) {
+fn connected_to_home() -> (Pair, Server) {
     let mut pair = Pair::connected_with(three_servers());
     pair.advance_answering_pings(SECOND * 15);
     let home = pair.session().server().unwrap().clone();
@@ -28,37 +28,39 @@ fn ask_to_move(pair: &mut Pair) {
 
 /// Lets the next server, which must not be `home`, refuse the session.
 fn refuse_elsewhere(pair: &mut Pair, home: &Server) {
-    assert!(!pair.dial().same_place(home));
-    pair.connect(&Handshake::refused());
+    assert!(!pair.wait_for_dial().same_place(home));
+    pair.connect(&Handshake::session_expired());
 }
 
-/// Returns the cause that the session reports for its last lost connection, and the report's
-/// `is_certain` flag. Returns `None` if there is no report.
-fn cause(pair: &Pair) -> Option<(&'static str, bool)> {
-    pair.session().last_loss().map(|loss| (loss.cause.name(), loss.is_certain))
+/// Returns the reported cause of the last lost connection, if any.
+fn loss_cause(pair: &Pair) -> Option<&'static str> {
+    pair.session().last_loss().map(|loss| loss.cause.name())
 }
 
 #[test]
 fn a_local_session_returns_to_its_server_with_its_watches() {
-    for (leave, expected) in [(ask_to_move as Action, None), (Pair::disconnect, Some("server-closed"))] {
-        let (mut pair, home) = settled();
-        pair.watch(&Exists::new("/config"), 'e', "w");
-        pair.refuse_next(ErrorCode::NoNode);
-        leave(&mut pair);
+    assert_returns_home_after(ask_to_move, None);
+    assert_returns_home_after(Pair::disconnect, Some("server-closed"));
+}
 
-        refuse_elsewhere(&mut pair, &home);
+fn assert_returns_home_after(leave: Action, expected_loss_cause: Option<&str>) {
+    let (mut pair, home) = connected_to_home();
+    pair.watch(&Exists::new("/config"), 'e', "w");
+    pair.refuse_next(ErrorCode::NoNode);
+    leave(&mut pair);
 
-        assert!(pair.dial().same_place(&home));
-        assert_eq!(pair.connect(&Handshake::default()).session_id, SessionId(0x5E55));
-        assert_eq!(pair.take_events().last().unwrap(), "Connected resumed");
-        assert_eq!(pair.take_ops(), [OpCode::SetWatches]);
-        assert_eq!(cause(&pair).map(|(name, _)| name), expected);
-    }
+    refuse_elsewhere(&mut pair, &home);
+
+    assert!(pair.wait_for_dial().same_place(&home));
+    assert_eq!(pair.connect(&Handshake::default()).session_id, SessionId(0x5E55));
+    assert_eq!(pair.take_events().last().unwrap(), "Connected resumed");
+    assert_eq!(pair.take_ops(), [OpCode::SetWatches]);
+    assert_eq!(loss_cause(&pair), expected_loss_cause);
 }
 
 #[test]
 fn a_session_has_expired_unless_its_last_server_resumes_it_at_once() {
-    let refuse: Action = |pair| _ = pair.connect(&Handshake::refused());
+    let refuse: Action = |pair| _ = pair.connect(&Handshake::session_expired());
     let read_only: Action = |pair| _ = pair.connect(&Handshake::read_only());
     let silent: Action = |pair| pair.advance(SECOND * 12);
     // How the home server reacts, and the probable cause that the session then reports.
@@ -75,12 +77,13 @@ fn a_session_has_expired_unless_its_last_server_resumes_it_at_once() {
         let home = pair.session().server().unwrap().clone();
         ask_to_move(&mut pair);
         refuse_elsewhere(&mut pair, &home);
-        assert!(pair.dial().same_place(&home));
+        assert!(pair.wait_for_dial().same_place(&home));
 
         answer(&mut pair);
 
         assert_eq!(pair.session().state(), &State::Ended(End::Expired));
-        assert_eq!(cause(&pair), Some((expected, false)));
+        assert_eq!(loss_cause(&pair), Some(expected));
+        assert!(!pair.session().last_loss().unwrap().is_certain);
     }
 }
 
@@ -90,15 +93,15 @@ fn the_last_server_is_not_asked_if_it_cannot_have_the_session() {
     let silent: Action = |pair| pair.advance(SECOND * 21);
     let removed: Action = |pair| {
         pair.with_session(|session| session.set_servers(servers("x,y")));
-        pair.tick();
+        pair.run_timers();
     };
     let disconnected_past_timeout: Action = |pair| {
         pair.disconnect();
         pair.advance_clock_only(SECOND * 31);
-        pair.tick();
+        pair.run_timers();
     };
     for leave in [disconnected_past_timeout, silent, removed] {
-        let (mut pair, home) = settled();
+        let (mut pair, home) = connected_to_home();
         leave(&mut pair);
 
         refuse_elsewhere(&mut pair, &home);
@@ -108,25 +111,35 @@ fn the_last_server_is_not_asked_if_it_cannot_have_the_session() {
 }
 
 #[test]
-fn a_move_is_no_loss_unless_it_is_slow() {
-    // A requested move is reported as a lost connection only if its handshake takes long.
-    for (took, expected) in [(SECOND, None), (SECOND * 4, Some(("moved", true)))] {
-        let mut pair = Pair::new(config_with(|config| {
-            config.servers = servers("a,b");
-            config.link_timeout = Some(SECOND * 5);
-        }));
-        let handshake = Handshake { timeout_ms: 9_000, ..Handshake::default() };
-        pair.connect(&handshake);
-        ask_to_move(&mut pair);
-        pair.start_handshake();
-        assert_eq!(cause(&pair), None);
+fn a_quick_move_is_not_reported_as_a_lost_connection() {
+    let pair = after_move_that_took(SECOND);
 
-        pair.advance(took);
-        pair.deliver(&handshake.frame());
+    assert_eq!(loss_cause(&pair), None);
+    assert_eq!(pair.session().metrics().losses.len(), 0);
+}
 
-        assert_eq!(cause(&pair), expected);
-        assert_eq!(pair.session().metrics().losses.len(), usize::from(expected.is_some()));
-    }
+#[test]
+fn a_slow_move_is_reported_as_a_lost_connection() {
+    let pair = after_move_that_took(SECOND * 4);
+
+    assert_eq!(loss_cause(&pair), Some("moved"));
+    assert!(pair.session().last_loss().unwrap().is_certain);
+    assert_eq!(pair.session().metrics().losses.len(), 1);
+}
+
+fn after_move_that_took(handshake_time: Duration) -> Pair {
+    let mut pair = Pair::new(config_with(|config| {
+        config.servers = servers("a,b");
+        config.link_timeout = Some(SECOND * 5);
+    }));
+    let handshake = Handshake { timeout_ms: 9_000, ..Handshake::default() };
+    pair.connect(&handshake);
+    ask_to_move(&mut pair);
+    pair.start_handshake();
+    assert_eq!(loss_cause(&pair), None);
+    pair.advance(handshake_time);
+    pair.deliver(&handshake.frame());
+    pair
 }
 
 /// Returns a session at another server than the preferred one, `c`, which has just refused it.
@@ -134,20 +147,19 @@ fn refused_by_the_preferred_server() -> Pair {
     let mut config = three_servers();
     config.preferred = Some(Preference::new(|server| &*server.host == "c"));
     let mut pair = Pair::new(config);
-    pair.dial();
-    pair.reconnect();
+    pair.connect_after_failed_dial();
     // The session probes `c` with `srvr` on an extra connection, finds it serving, and moves there.
-    let (probe, _) = next_probe(&mut pair);
+    let (probe, _) = wait_for_probe(&mut pair);
     pair.open_link(probe);
-    pair.flush_once(probe);
+    pair.flush_one_transmit(probe);
     pair.deliver_on(probe, b"Zxid: 0x7fffffff\nMode: follower\n");
-    assert_eq!(&*pair.dial().host, "c");
-    pair.connect(&Handshake::refused());
+    assert_eq!(&*pair.wait_for_dial().host, "c");
+    pair.connect(&Handshake::session_expired());
     pair
 }
 
 #[test]
-fn a_local_session_tries_a_preferred_server_once_and_settles() {
+fn a_local_session_tries_a_preferred_server_once_and_then_stays_at_home() {
     let mut pair = refused_by_the_preferred_server();
     pair.connect(&Handshake::default());
     let dials = pair.session().metrics().dials;
@@ -167,9 +179,9 @@ fn a_local_session_tries_a_preferred_server_once_and_settles() {
 #[test]
 fn the_next_session_begins_at_a_preferred_server() {
     let mut pair = refused_by_the_preferred_server();
-    pair.connect(&Handshake::refused());
+    pair.connect(&Handshake::session_expired());
 
     assert!(pair.with_session(|session| session.renew()));
 
-    assert_eq!(&*pair.dial().host, "c");
+    assert_eq!(&*pair.wait_for_dial().host, "c");
 }

@@ -15,8 +15,7 @@ use crate::size::sized;
 /// How a server behaves when it is dialled during the outage.
 #[derive(Clone, Copy, Debug, PartialEq)]
 enum Behavior {
-    /// Refuses connections, or serves once the outage is over.
-    Refuses,
+    RefusesDuringOutage,
     /// Accepts connections and never sends anything.
     Silent,
     /// Never answers a packet.
@@ -46,7 +45,7 @@ impl Outage {
     }
 
     fn behavior(&self, server: &Server) -> Behavior {
-        self.behaviors.get(&*server.host).copied().unwrap_or(Behavior::Refuses)
+        self.behaviors.get(&*server.host).copied().unwrap_or(Behavior::RefusesDuringOutage)
     }
 
     /// Returns a client that has just connected, before the outage. Its handshake counts as its
@@ -65,16 +64,14 @@ impl Outage {
         client
     }
 
-    /// Disconnects a client at `cut_at`, with servers that are back at `back_at`. Returns when the
-    /// client is connected again. All times count from the last heartbeat.
-    fn time_until_served(&self, seed: u32, cut_at: Duration, back_at: Duration) -> Duration {
+    /// Returns when a client is connected again. All three times count from its last heartbeat.
+    fn reconnect_time(&self, seed: u32, disconnected_at: Duration, outage_end: Duration) -> Duration {
         let mut client = self.connected(seed);
         let last_confirmed = client.now;
-        client.now = last_confirmed + cut_at;
-        let link = client.link.expect("it is connected");
-        client.session.handle_disconnected(link, client.now);
+        client.now = last_confirmed + disconnected_at;
+        client.disconnect();
         while !matches!(client.session.state(), State::Connected { .. }) {
-            client.step(Some(last_confirmed + back_at));
+            client.step(Some(last_confirmed + outage_end));
         }
         client.now.saturating_since(last_confirmed)
     }
@@ -90,14 +87,22 @@ struct Client<'a> {
 }
 
 impl Client<'_> {
+    fn disconnect(&mut self) {
+        self.session.handle_disconnected(self.link.expect("it is connected"), self.now);
+    }
+
+    fn step_during_outage(&mut self) {
+        self.step(None);
+    }
+
     /// Dials if the session wants a new connection, and otherwise advances to the session's next
-    /// deadline. The outage ends at `back_at`, or never if that is `None`.
-    fn step(&mut self, back_at: Option<Instant>) {
+    /// deadline. The outage ends at `outage_end`, or never if that is `None`.
+    fn step(&mut self, outage_end: Option<Instant>) {
         while self.session.poll_event().is_some() {}
         if let Wants::Link { id, server } = self.session.wants() {
             if self.link != Some(id) {
                 self.link = Some(id);
-                return self.dial(id, &server, back_at.is_some_and(|back_at| back_at <= self.now));
+                return self.dial(id, &server, outage_end.is_some_and(|outage_end| outage_end <= self.now));
             }
         }
         let due = self.session.poll_timeout().expect("the session has a deadline");
@@ -114,20 +119,20 @@ impl Client<'_> {
                     self.link = Some(id);
                     return id;
                 }
-                _ => self.step(None),
+                _ => self.step_during_outage(),
             }
         }
     }
 
-    fn dial(&mut self, link: LinkId, server: &Server, is_back: bool) {
+    fn dial(&mut self, link: LinkId, server: &Server, is_outage_over: bool) {
         match self.outage.behavior(server) {
             Behavior::Unreachable => {}
             Behavior::Silent => self.accept(link),
-            Behavior::Refuses if is_back => {
+            Behavior::RefusesDuringOutage if is_outage_over => {
                 self.accept(link);
                 self.answer_handshake(link);
             }
-            Behavior::Refuses => self.session.handle_disconnected(link, self.now),
+            Behavior::RefusesDuringOutage => self.session.handle_disconnected(link, self.now),
         }
     }
 
@@ -157,16 +162,16 @@ fn a_server_that_is_reachable_for_a_tenth_of_the_timeout_saves_the_session() {
         for outage in &outages {
             for seed in 0..sized(35, 300) {
                 // The last heartbeat was sent up to a third of the timeout ago.
-                let cut_at = outage.timeout * (seed % 33) / 100;
+                let disconnected_at = outage.timeout * (seed % 33) / 100;
                 // The servers are back at one of seven evenly spaced times, the last at 90 % of the
                 // timeout.
-                let back_at = cut_at + (outage.timeout * 9 / 10 - cut_at) * (seed % 7 + 1) / 7;
-                let served_at = outage.time_until_served(seed, cut_at, back_at);
+                let outage_end = disconnected_at + (outage.timeout * 9 / 10 - disconnected_at) * (seed % 7 + 1) / 7;
+                let reconnected_at = outage.reconnect_time(seed, disconnected_at, outage_end);
                 // The client must be back with 1 % of the timeout to spare.
                 let deadline = outage.timeout - outage.timeout / 100;
                 assert!(
-                    served_at <= deadline,
-                    "{}, seed {seed}: cut {cut_at:?}, back {back_at:?}, served {served_at:?}",
+                    reconnected_at <= deadline,
+                    "{}, seed {seed}: cut {disconnected_at:?}, back {outage_end:?}, served {reconnected_at:?}",
                     outage.list
                 );
             }
@@ -181,11 +186,11 @@ fn dials_stay_frequent_shortly_after_the_session_timeout() {
     // 13.5 s.
     let outage = Outage::new("a,b,c", 10_000);
     for seed in 0..300 {
-        let back_at = Duration::from_millis(9_000 + u64::from(seed) * 15);
-        let served_at = outage.time_until_served(seed, Duration::from_secs(1), back_at);
+        let outage_end = Duration::from_millis(9_000 + u64::from(seed) * 15);
+        let reconnected_at = outage.reconnect_time(seed, Duration::from_secs(1), outage_end);
         assert!(
-            served_at <= back_at + Duration::from_millis(900),
-            "seed {seed}: back {back_at:?}, served {served_at:?}"
+            reconnected_at <= outage_end + Duration::from_millis(900),
+            "seed {seed}: back {outage_end:?}, served {reconnected_at:?}"
         );
     }
 }
@@ -197,7 +202,7 @@ fn a_connection_that_hangs_after_refused_ones_is_soon_replaced() {
     let outage = Outage::new("a", 30_000);
     for refused in 0..8 {
         let mut client = outage.connected(refused);
-        client.session.handle_disconnected(client.link.expect("it is connected"), client.now);
+        client.disconnect();
         for _ in 0..refused {
             let link = client.wait_for_dial();
             client.session.handle_disconnected(link, client.now);
@@ -219,41 +224,40 @@ fn thousands_of_clients_do_not_reconnect_at_the_same_moment() {
     // first three outages end within the session timeout of 10 s. After the last, only a restarted
     // ensemble would still have the session.
     for (seconds, window_ms) in [(1, 1_000), (4, 2_000), (7, 1_300), (60, 2_000)] {
-        let back_at = Duration::from_secs(seconds);
+        let outage_end = Duration::from_secs(seconds);
         // How many clients reconnect in each tenth of `window_ms`.
         let mut arrivals = [0; 10];
         let clients = sized(400, 4_000);
         for seed in 0..clients {
-            let served_at =
-                outage.time_until_served(seed, Duration::ZERO, back_at).saturating_sub(back_at).as_millis() as usize;
-            assert!(served_at <= window_ms, "an outage of {back_at:?}, seed {seed}: back after {served_at} ms");
-            arrivals[(served_at * 10 / window_ms).min(9)] += 1;
+            let lag_ms =
+                outage.reconnect_time(seed, Duration::ZERO, outage_end).saturating_sub(outage_end).as_millis() as usize;
+            assert!(lag_ms <= window_ms, "an outage of {outage_end:?}, seed {seed}: back after {lag_ms} ms");
+            arrivals[(lag_ms * 10 / window_ms).min(9)] += 1;
         }
-        println!("an outage of {back_at:?}: {clients} clients in tenths of {window_ms} ms: {arrivals:?}");
-        assert!(arrivals.iter().all(|count| *count <= clients / 4), "an outage of {back_at:?}: {arrivals:?}");
+        println!("an outage of {outage_end:?}: {clients} clients in tenths of {window_ms} ms: {arrivals:?}");
+        assert!(arrivals.iter().all(|count| *count <= clients / 4), "an outage of {outage_end:?}: {arrivals:?}");
     }
 }
 
 #[test]
 fn dials_become_rare_when_the_session_cannot_be_alive_any_more() {
-    let mut client_dials = Vec::new();
+    let mut dial_times_secs = Vec::new();
     let outage = Outage::new("a", 10_000);
     let mut client = outage.connected(1);
-    client.session.handle_disconnected(client.link.unwrap(), client.now);
+    client.disconnect();
     let begin = client.now;
     while client.now < begin + Duration::from_secs(60) {
         let before = client.link;
-        client.step(None);
+        client.step_during_outage();
         if client.link != before {
-            client_dials.push(client.now.saturating_since(begin).as_secs());
+            dial_times_secs.push(client.now.saturating_since(begin).as_secs());
         }
     }
-    // Counts the dials between two times, in seconds since the disconnect.
-    let between = |from, to| client_dials.iter().filter(|at| (from..to).contains(*at)).count();
+    let dials_between_secs = |from, to| dial_times_secs.iter().filter(|at| (from..to).contains(*at)).count();
 
-    assert!((5..=9).contains(&between(0, 5)), "{client_dials:?}");
-    assert!(between(10, 15) >= 10, "the session may end at any moment: {client_dials:?}");
-    assert!(between(20, 60) <= 30, "every 1 to 2 s: {client_dials:?}");
+    assert!((5..=9).contains(&dials_between_secs(0, 5)), "{dial_times_secs:?}");
+    assert!(dials_between_secs(10, 15) >= 10, "the session may end at any moment: {dial_times_secs:?}");
+    assert!(dials_between_secs(20, 60) <= 30, "every 1 to 2 s: {dial_times_secs:?}");
 }
 
 #[test]
@@ -263,11 +267,11 @@ fn a_restarted_ensemble_finds_the_session_within_its_timeout() {
         let mut outage = Outage::new("a,b,c", timeout_ms);
         outage.config = |config| config.backoff = Backoff { max: Duration::from_secs(60), ..Backoff::default() };
         for seed in 0..sized(10, 100) {
-            let back_at = Duration::from_secs(300);
-            let served_at = outage.time_until_served(seed, Duration::ZERO, back_at);
+            let outage_end = Duration::from_secs(300);
+            let reconnected_at = outage.reconnect_time(seed, Duration::ZERO, outage_end);
             assert!(
-                served_at <= back_at + outage.timeout * 3 / 4,
-                "{timeout_ms} ms, seed {seed}: served {served_at:?}"
+                reconnected_at <= outage_end + outage.timeout * 3 / 4,
+                "{timeout_ms} ms, seed {seed}: served {reconnected_at:?}"
             );
         }
     }
@@ -277,50 +281,38 @@ fn a_restarted_ensemble_finds_the_session_within_its_timeout() {
 fn a_configured_back_off_of_zero_is_respected() {
     let mut outage = Outage::new("a", 10_000);
     outage.config = |config| config.backoff = Backoff { initial: Duration::ZERO, ..Backoff::default() };
-    let back_at = Duration::from_secs(3);
+    let outage_end = Duration::from_secs(3);
 
     // Without a back-off, a refused client dials again at once, so the clock never advances.
     let mut client = outage.connected(1);
-    client.session.handle_disconnected(client.link.unwrap(), client.now);
+    client.disconnect();
     for _ in 0..100 {
-        client.step(None);
+        client.step_during_outage();
     }
 
     assert_eq!(client.now, Instant::ORIGIN);
-    client.now = Instant::ORIGIN + back_at;
-    client.step(Some(Instant::ORIGIN + back_at));
+    client.now = Instant::ORIGIN + outage_end;
+    client.step(Some(Instant::ORIGIN + outage_end));
 }
 
 #[test]
 fn a_running_client_reaches_a_slow_server_about_as_soon_as_a_new_one() {
-    // Returns how long it takes to connect if every server needs `delay` to answer. Attempts with a
-    // shorter time limit fail.
-    let time_to_connect = |mut pair: Pair, delay: Duration| {
-        let began = pair.now;
-        for _ in 0..100 {
-            pair.dial();
-            let limit = pair.session().link_deadline(pair.link_id()).unwrap().saturating_since(pair.now);
-            if limit > delay {
-                return pair.now.saturating_since(began) + delay;
-            }
-            pair.advance(limit);
-        }
-        panic!("no attempt lasts {delay:?}");
-    };
     // The server list, and the servers' delay in seconds. The running client idles for 60 to 67 s,
     // so that the disconnect falls at each second of its 7.5 s ping interval.
     let cases = [("a", 16), ("a", 29), ("a,b,c", 16), ("a,b,c,d,e", 20)];
-    for ((list, delay), idle) in cases.into_iter().flat_map(|case| (60..68).map(move |idle| (case, idle))) {
-        let delay = delay * SECOND;
-        let config = config_with(|config| config.servers = servers(list));
-        let mut running = Pair::connected_with(config.clone());
-        running.advance_answering_pings(idle * SECOND);
-        running.disconnect();
+    for (list, delay_secs) in cases {
+        let delay = delay_secs * SECOND;
+        for idle in 60..68 {
+            let config = config_with(|config| config.servers = servers(list));
+            let mut running = Pair::connected_with(config.clone());
+            running.advance_answering_pings(idle * SECOND);
+            running.disconnect();
 
-        let new = time_to_connect(Pair::new(config), delay);
-        let running = time_to_connect(running, delay);
+            let new = time_to_connect(Pair::new(config), delay);
+            let running = time_to_connect(running, delay);
 
-        assert!(running <= new + 30 * SECOND, "{list}, {delay:?}: {running:?} against {new:?}");
+            assert!(running <= new + 30 * SECOND, "{list}, {delay:?}: {running:?} against {new:?}");
+        }
     }
 }
 
@@ -329,7 +321,22 @@ fn a_running_client_gives_a_slow_server_the_whole_link_timeout() {
     let mut pair = Pair::connected_with(config_with(|config| config.link_timeout = Some(16 * SECOND)));
     pair.disconnect();
 
-    pair.dial();
+    pair.wait_for_dial();
 
     assert_eq!(pair.session().link_deadline(pair.link_id()), Some(pair.now + 16 * SECOND));
+}
+
+/// Returns how long it takes to connect if every server needs `delay` to answer. Attempts with a
+/// shorter time limit fail.
+fn time_to_connect(mut pair: Pair, delay: Duration) -> Duration {
+    let began = pair.now;
+    for _ in 0..100 {
+        pair.wait_for_dial();
+        let limit = pair.session().link_deadline(pair.link_id()).unwrap().saturating_since(pair.now);
+        if limit > delay {
+            return pair.now.saturating_since(began) + delay;
+        }
+        pair.advance(limit);
+    }
+    panic!("no attempt lasts {delay:?}");
 }

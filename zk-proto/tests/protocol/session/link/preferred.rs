@@ -4,7 +4,7 @@
 //! Through a [`Pair`], each test plays both the application and the server of a session. A *link*
 //! is one connection to a server. The session timeout is 30 s unless a test sets another.
 
-use super::read_only::next_probe;
+use super::read_only::wait_for_probe;
 use crate::session::support::*;
 
 /// Each letter of `preferred` is the name of a preferred server.
@@ -18,7 +18,7 @@ fn config_preferring(list: &str, preferred: &'static str) -> Config {
 /// connected to another one.
 fn on_fallback_server() -> Pair {
     let mut pair = Pair::new(config_preferring("a,b,c", "c"));
-    assert_eq!(&*pair.dial().host, "c");
+    assert_eq!(&*pair.wait_for_dial().host, "c");
     pair.reconnect();
     assert_ne!(&*pair.session().server().unwrap().host, "c");
     pair.take_events();
@@ -31,7 +31,7 @@ fn preferred_servers_are_dialled_before_the_others() {
         let mut pair = Pair::seeded(config_preferring("a,b,c,d", "bd"), seed);
         let mut hosts = Vec::new();
         for _ in 0..4 {
-            hosts.push(pair.dial().host);
+            hosts.push(pair.wait_for_dial().host);
             pair.disconnect();
         }
         hosts[..2].sort();
@@ -45,7 +45,7 @@ fn a_session_returns_to_a_preferred_server_that_serves_again() {
     let mut pair = on_fallback_server();
     let before = pair.now;
     // Waits until the session wants a second link, `probe`, on which it will send `srvr`.
-    let (probe, server) = next_probe(&mut pair);
+    let (probe, server) = wait_for_probe(&mut pair);
     assert_eq!(&*server.host, "c");
     assert!(pair.now.saturating_since(before) >= Duration::from_secs(10));
     pair.open_link(probe);
@@ -55,7 +55,7 @@ fn a_session_returns_to_a_preferred_server_that_serves_again() {
     pair.deliver_on(probe, b"Zxid: 0x7fffffff\nMode: follower\n");
 
     assert_eq!(pair.take_events(), ["Suspended(Left)"]);
-    assert_eq!(&*pair.dial().host, "c");
+    assert_eq!(&*pair.wait_for_dial().host, "c");
     pair.connect(&Handshake::default());
     pair.advance_answering_pings(Duration::from_secs(100));
     assert_eq!(pair.session().wants_probe(), None, "a preferred server needs no probes");
@@ -65,9 +65,9 @@ fn a_session_returns_to_a_preferred_server_that_serves_again() {
 fn a_session_stays_while_no_preferred_server_serves() {
     let mut pair = on_fallback_server();
     for answer in ["This ZooKeeper instance is not currently serving requests\n", "Zxid: 0x1\nMode: read-only\n"] {
-        let (probe, _) = next_probe(&mut pair);
+        let (probe, _) = wait_for_probe(&mut pair);
         pair.open_link(probe);
-        pair.flush_once(probe);
+        pair.flush_one_transmit(probe);
         pair.deliver_on(probe, answer.as_bytes());
         pair.disconnect_link(probe);
         assert_eq!(pair.take_events(), [""; 0]);
@@ -79,9 +79,9 @@ fn a_preferred_server_that_lags_is_not_the_cause_of_a_later_loss() {
     let mut pair = on_fallback_server();
     // After this reply, the session has seen a zxid above the 0 that `c` reports below.
     pair.complete_read("/a", 'a');
-    let (probe, _) = next_probe(&mut pair);
+    let (probe, _) = wait_for_probe(&mut pair);
     pair.open_link(probe);
-    pair.flush_once(probe);
+    pair.flush_one_transmit(probe);
     pair.advance(SECOND / 10);
     pair.deliver_on(probe, b"Zxid: 0x0\nMode: follower\n");
 

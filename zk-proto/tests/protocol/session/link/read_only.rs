@@ -13,7 +13,7 @@ const TIMEOUT: Duration = Duration::from_secs(30);
 
 #[test]
 fn a_session_created_on_a_read_only_server_is_not_resumed() {
-    let mut pair = read_only("a,b");
+    let mut pair = on_read_only_server("a,b");
     assert_eq!(pair.session().session_ticket(), None, "the session cannot be resumed");
     pair.disconnect();
 
@@ -40,11 +40,11 @@ fn a_global_session_stays_resumable_after_a_read_only_server() {
 
 #[test]
 fn the_search_begins_at_100_ms_and_slows_down_to_a_minute() {
-    let mut pair = read_only("a,b");
+    let mut pair = on_read_only_server("a,b");
     let mut last = pair.now;
     let mut pause = 100;
     for _ in 0..14 {
-        let (probe, _) = next_probe(&mut pair);
+        let (probe, _) = wait_for_probe(&mut pair);
         assert_eq!(pair.now.saturating_since(last), pause * MS);
         last = pair.now;
         pair.disconnect_link(probe);
@@ -62,7 +62,7 @@ fn the_search_is_quick_while_a_session_of_the_ensemble_can_be_saved() {
     let mut pauses = Vec::new();
     while pair.now.saturating_since(begin) < 3 * TIMEOUT {
         let before = pair.now;
-        let (probe, _) = next_probe(&mut pair);
+        let (probe, _) = wait_for_probe(&mut pair);
         pair.disconnect_link(probe);
         pauses.push((pair.now.saturating_since(begin), pair.now.saturating_since(before)));
     }
@@ -79,12 +79,12 @@ fn the_search_is_quick_while_a_session_of_the_ensemble_can_be_saved() {
 
 #[test]
 fn a_probe_asks_the_other_servers_in_turn() {
-    let mut pair = read_only("a,b,c");
+    let mut pair = on_read_only_server("a,b,c");
     let current_host = pair.session().server().unwrap().host.clone();
     let mut probed = Vec::new();
     // Only the answer `rw` would end the search.
     for answer in ["ro", "ro", "null", "isro is not executed because it is not in the whitelist.\n"] {
-        let (probe, server) = next_probe(&mut pair);
+        let (probe, server) = wait_for_probe(&mut pair);
         pair.open_link(probe);
         let word = pair.with_session(|session| session.poll_transmit(probe, Default::default()).map(bytes_of));
         assert_eq!(word.as_deref(), Some(&b"isro"[..]));
@@ -99,14 +99,14 @@ fn a_probe_asks_the_other_servers_in_turn() {
 
 #[test]
 fn the_session_moves_to_the_writable_server_that_was_found() {
-    let mut pair = read_only("a,b,c,d");
-    let (probe, found) = next_probe(&mut pair);
+    let mut pair = on_read_only_server("a,b,c,d");
+    let (probe, found) = wait_for_probe(&mut pair);
     pair.open_link(probe);
-    pair.flush_once(probe);
+    pair.flush_one_transmit(probe);
 
     pair.deliver_on(probe, b"rw");
 
-    let server = pair.dial();
+    let server = pair.wait_for_dial();
     assert!(server.same_place(&found), "{server} instead of {found}");
     assert_eq!(server.attempt, found.attempt, "the address that answered");
     assert_eq!(pair.take_events(), ["Suspended(Left)"]);
@@ -118,10 +118,10 @@ fn the_session_moves_to_the_writable_server_that_was_found() {
 
 #[test]
 fn an_unanswered_probe_is_given_up_after_a_second() {
-    let mut pair = read_only("a,b");
-    let (probe, _) = next_probe(&mut pair);
+    let mut pair = on_read_only_server("a,b");
+    let (probe, _) = wait_for_probe(&mut pair);
     pair.open_link(probe);
-    pair.flush_once(probe);
+    pair.flush_one_transmit(probe);
     // Only the first half of `rw` arrives in time.
     pair.deliver_on(probe, b"r");
 
@@ -135,8 +135,8 @@ fn an_unanswered_probe_is_given_up_after_a_second() {
 
 #[test]
 fn a_probe_ends_with_its_link() {
-    let mut pair = read_only("a,b");
-    next_probe(&mut pair);
+    let mut pair = on_read_only_server("a,b");
+    wait_for_probe(&mut pair);
     pair.disconnect();
     assert_eq!(pair.session().wants_probe(), None);
 }
@@ -151,12 +151,12 @@ fn a_client_with_one_ip_address_looks_for_no_other_until_the_list_has_one() {
         pair.advance_answering_pings(Duration::from_secs(100));
         assert_eq!(pair.session().wants_probe(), None);
         pair.with_session(|session| session.set_servers(servers("10.0.0.1,b")));
-        pair.tick();
+        pair.run_timers();
         (pair.take_events() == ["Connected new read-only"]).then_some(pair)
     };
     let mut pair = (0..20).find_map(session_if_it_stays).expect("half of the clients stay");
 
-    let (_, server) = next_probe(&mut pair);
+    let (_, server) = wait_for_probe(&mut pair);
 
     assert_eq!(&*server.host, "b");
 }
@@ -169,7 +169,7 @@ fn config(list: &str) -> Config {
 }
 
 /// Returns a session on a read-only server.
-fn read_only(list: &str) -> Pair {
+fn on_read_only_server(list: &str) -> Pair {
     let mut pair = Pair::after_handshake(config(list), &Handshake::read_only());
     assert_eq!(pair.take_events(), ["Connected new read-only"]);
     assert_eq!(pair.take_ops(), []);
@@ -177,7 +177,7 @@ fn read_only(list: &str) -> Pair {
 }
 
 /// Lets time pass, on a live link, until the session wants a probe.
-pub(crate) fn next_probe(pair: &mut Pair) -> (LinkId, Server) {
+pub(crate) fn wait_for_probe(pair: &mut Pair) -> (LinkId, Server) {
     for _ in 0..1000 {
         if let Some(probe) = pair.session().wants_probe() {
             return probe;

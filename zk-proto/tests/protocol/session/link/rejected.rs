@@ -19,7 +19,7 @@ fn a_session_that_is_ahead_of_every_server_is_rejected() {
     let mut pair = ahead_of_servers("a,b,c");
     let begun = pair.now;
 
-    let (end, probes) = close_each_handshake(&mut pair, 200, |_| Some(BEHIND));
+    let Outcome { end, probes } = close_each_handshake(&mut pair, 200, |_| Some(BEHIND));
 
     assert_eq!(end, Some(End::Rejected));
     assert_eq!(probes, 1 + 3, "one server was asked for the report, and then each");
@@ -37,7 +37,7 @@ fn servers_without_a_quorum_or_an_answer_never_end_the_session() {
         ("a,b", Some("srvr is not executed because it is not in the whitelist.\n")),
         ("a,b", None),
     ] {
-        let (end, _) = close_each_handshake(&mut ahead_of_servers(list), 500, |_| srvr_response);
+        let Outcome { end, .. } = close_each_handshake(&mut ahead_of_servers(list), 500, |_| srvr_response);
         assert_eq!(end, None, "{srvr_response:?}");
     }
 }
@@ -48,7 +48,7 @@ fn one_server_that_is_not_behind_keeps_the_session() {
     for not_behind in ["Zxid: 0xffff\nMode: leader\n", "Zxid: 0x100\nMode: leader\n"] {
         let mut pair = ahead_of_servers("a,b,c");
         let srvr_response = |host: &str| Some(if host == "b" { not_behind } else { BEHIND });
-        let (end, _) = close_each_handshake(&mut pair, 300, srvr_response);
+        let Outcome { end, .. } = close_each_handshake(&mut pair, 300, srvr_response);
         assert_eq!(end, None);
     }
 }
@@ -56,7 +56,11 @@ fn one_server_that_is_not_behind_keeps_the_session() {
 #[test]
 fn a_session_that_has_seen_nothing_is_never_rejected() {
     let mut pair = Pair::new(default_config());
-    assert_eq!(close_each_handshake(&mut pair, 100, |_| Some(BEHIND)), (None, 1), "one probe, for the loss report");
+    assert_eq!(
+        close_each_handshake(&mut pair, 100, |_| Some(BEHIND)),
+        Outcome { end: None, probes: 1 },
+        "one probe, for the loss report"
+    );
 }
 
 /// The session counts unanswered handshakes before it concludes that it is rejected. Any response,
@@ -65,9 +69,9 @@ fn a_session_that_has_seen_nothing_is_never_rejected() {
 fn any_answer_of_a_server_resets_the_count() {
     let mut pair = ahead_of_servers("a");
     for _ in 0..20 {
-        let (end, _) = close_each_handshake(&mut pair, 5, |_| Some(BEHIND));
+        let Outcome { end, .. } = close_each_handshake(&mut pair, 5, |_| Some(BEHIND));
         assert_eq!(end, None);
-        pair.connect(&Handshake { protocol_version: 42, ..Handshake::refused() });
+        pair.connect(&Handshake { protocol_version: 42, ..Handshake::session_expired() });
     }
 }
 
@@ -75,39 +79,23 @@ fn any_answer_of_a_server_resets_the_count() {
 fn a_server_that_cannot_be_reached_says_nothing_about_the_session() {
     let mut pair = ahead_of_servers("a,b");
     for _ in 0..100 {
-        pair.dial();
+        pair.wait_for_dial();
         pair.disconnect();
         assert_eq!(pair.session().wants_probe(), None);
     }
 }
 
 #[test]
-fn with_a_server_down_the_report_names_an_emptied_ensemble_and_the_way_out() {
+fn with_a_server_down_the_report_suspects_data_loss_and_suggests_give_up_after() {
     for rounds_without_leader in [0, 10] {
         let mut pair = Pair::connected_with(config_with(|config| config.servers = servers("a,b,down")));
         pair.submit(&Exists::new("/a"), 'a');
-        pair.answer_next(&stat());
+        pair.answer_next(&stat_body());
         pair.disconnect();
 
-        let mut probes = 0;
-        // 40 rounds over the three servers. Once `a` and `b` have a leader, they report zxid 0, as
-        // after a loss of all data.
-        for link in 0..3 * 40 {
-            if &*pair.dial().host != "down" {
-                pair.start_handshake();
-            }
-            pair.disconnect();
-            if let Some((probe, _)) = pair.session().wants_probe() {
-                probes += 1;
-                pair.open_link(probe);
-                pair.with_session(|session| session.poll_transmit(probe, Instant::ORIGIN).is_some());
-                let has_leader = link >= 3 * rounds_without_leader;
-                pair.deliver_on(
-                    probe,
-                    if has_leader { b"Zxid: 0x0\nMode: leader\n" } else { b"not currently serving" },
-                );
-            }
-        }
+        // Once `a` and `b` have a leader, they report zxid 0, as after a loss of all data.
+        let mut probes = fail_rounds(&mut pair, rounds_without_leader, "not currently serving");
+        probes += fail_rounds(&mut pair, 40 - rounds_without_leader, "Zxid: 0x0\nMode: leader\n");
 
         // `Restored` means that the ensemble has lost data. The server that is down cannot confirm
         // that, so the session does not end, and the report suggests `give_up_after`.
@@ -127,13 +115,13 @@ fn servers_that_are_not_in_the_list_any_more_do_not_count() {
     // behind.
     let mut probes_sent = 0;
     while probes_sent < 2 {
-        let (_, probes) = close_each_handshake(&mut pair, 1, |_| Some(BEHIND));
+        let Outcome { probes, .. } = close_each_handshake(&mut pair, 1, |_| Some(BEHIND));
         probes_sent += probes;
     }
 
     pair.with_session(|session| session.set_servers(servers("x,y")));
 
-    let (end, probes) = close_each_handshake(&mut pair, 200, |_| Some(BEHIND));
+    let Outcome { end, probes } = close_each_handshake(&mut pair, 200, |_| Some(BEHIND));
     assert_eq!((end, probes), (Some(End::Rejected), 2), "both of the new ones were asked");
 }
 
@@ -151,15 +139,20 @@ fn ahead_of_servers(list: &str) -> Pair {
     }))
 }
 
+#[derive(Debug, PartialEq)]
+struct Outcome {
+    /// `None` if the session is still alive.
+    end: Option<End>,
+    probes: usize,
+}
+
 /// Opens `links` connections. On each, the server closes the connection during the handshake, and
 /// `srvr_response` answers the probes. It gets the host name, and returns `None` for no answer.
-///
-/// Returns how the session ended (`None` if it has not), and the number of probes.
 fn close_each_handshake(
     pair: &mut Pair,
     links: usize,
     srvr_response: impl Fn(&str) -> Option<&'static str>,
-) -> (Option<End>, usize) {
+) -> Outcome {
     let mut probes = 0;
     let mut last_probe: Option<LinkId> = None;
     for _ in 0..links {
@@ -177,8 +170,27 @@ fn close_each_handshake(
             }
         }
         if let Wants::Nothing(end) = pair.session().wants() {
-            return (Some(end), probes);
+            return Outcome { end: Some(end), probes };
         }
     }
-    (None, probes)
+    Outcome { end: None, probes }
+}
+
+/// Fails three dials a round: the host `down` refuses the connection, and the others close it
+/// during the handshake. Returns the number of probes.
+fn fail_rounds(pair: &mut Pair, rounds: usize, srvr_response: &str) -> usize {
+    let mut probes = 0;
+    for _ in 0..3 * rounds {
+        if &*pair.wait_for_dial().host != "down" {
+            pair.start_handshake();
+        }
+        pair.disconnect();
+        if let Some((probe, _)) = pair.session().wants_probe() {
+            probes += 1;
+            pair.open_link(probe);
+            pair.with_session(|session| session.poll_transmit(probe, Instant::ORIGIN).is_some());
+            pair.deliver_on(probe, srvr_response.as_bytes());
+        }
+    }
+    probes
 }

@@ -17,7 +17,7 @@ use zk_proto::{
     wire::Secret,
 };
 
-use super::credentials::accepted;
+use super::credentials::auth_ok_reply;
 use crate::session::support::*;
 
 #[test]
@@ -36,8 +36,7 @@ fn sasl_comes_before_credentials_and_requests() {
     }
 
     assert_eq!(pair.take_ops(), [OpCode::Auth]);
-    // The server accepts the digest credentials.
-    pair.deliver(&accepted());
+    pair.deliver(&auth_ok_reply());
     assert_eq!(pair.take_ops(), [OpCode::GetData]);
     assert_eq!(pair.take_events(), ["Connected new"]);
 }
@@ -45,7 +44,7 @@ fn sasl_comes_before_credentials_and_requests() {
 #[test]
 fn a_null_token_before_the_mechanism_is_done_is_a_failure() {
     // A server without SASL support answers like this and continues as if nothing had happened.
-    let mut pair = in_exchange(&[Step::Send("hello".into())]);
+    let mut pair = after_first_sasl_step(&[Step::Send("hello".into())]);
     let sent = pair.take_request();
     pair.deliver(&challenge(&sent, None));
     assert_eq!(pair.take_events(), ["LinkFailed a:2181 AuthFailed(NoToken)", "Ended(AuthFailed)"]);
@@ -53,7 +52,7 @@ fn a_null_token_before_the_mechanism_is_done_is_a_failure() {
 
 #[test]
 fn sasl_fails_when_the_server_or_the_mechanism_says_so() {
-    let mut pair = in_exchange(&[Step::Send("hello".into())]);
+    let mut pair = after_first_sasl_step(&[Step::Send("hello".into())]);
     pair.refuse_next(ErrorCode::AuthFailed);
     assert_eq!(pair.take_events(), ["LinkFailed a:2181 AuthFailed(Refused(AuthFailed))", "Ended(AuthFailed)"]);
 
@@ -67,8 +66,8 @@ fn sasl_fails_when_the_server_or_the_mechanism_says_so() {
 #[test]
 fn a_deferred_step_is_reported_and_answered_later() {
     let steps = [Step::Deferred, Step::Done];
-    let mut pair = in_exchange(&steps);
-    let Some(Event::Challenge { link, token: Secret(None), .. }) = pair.event() else { panic!("a challenge") };
+    let mut pair = after_first_sasl_step(&steps);
+    let Some(Event::Challenge { link, token: Secret(None), .. }) = pair.next_event() else { panic!("a challenge") };
     assert_eq!(pair.take_ops(), []);
 
     pair.with_session(|session| session.answer(link, Step::Send("ticket".into())));
@@ -83,8 +82,8 @@ fn a_deferred_step_is_reported_and_answered_later() {
 
 #[test]
 fn the_answer_for_an_old_link_is_ignored() {
-    let mut pair = in_exchange(&[Step::Deferred]);
-    let Some(Event::Challenge { link: old, .. }) = pair.event() else { panic!("a challenge") };
+    let mut pair = after_first_sasl_step(&[Step::Deferred]);
+    let Some(Event::Challenge { link: old, .. }) = pair.next_event() else { panic!("a challenge") };
     pair.reconnect();
     assert_eq!(pair.take_events(), ["LinkFailed a:2181 Hangup", "Challenge a:2181"]);
 
@@ -97,7 +96,7 @@ fn the_answer_for_an_old_link_is_ignored() {
 
 #[test]
 fn a_step_that_fails_later_ends_the_session() {
-    let mut pair = in_exchange(&[Step::Deferred]);
+    let mut pair = after_first_sasl_step(&[Step::Deferred]);
     pair.take_events();
     let link = pair.link_id();
     pair.with_session(|session| session.answer(link, Step::Fail(SaslFailure("no ticket".into()))));
@@ -114,7 +113,7 @@ fn a_deferred_step_may_have_any_result() {
         (Step::Deferred, &[]),
     ];
     for (answer, reported) in answers {
-        let mut pair = in_exchange(&[Step::Deferred]);
+        let mut pair = after_first_sasl_step(&[Step::Deferred]);
         pair.take_events();
         let link = pair.link_id();
 
@@ -122,9 +121,11 @@ fn a_deferred_step_may_have_any_result() {
 
         assert_eq!(pair.take_events(), reported);
     }
+}
 
-    // The server may answer the last token by anything, including null.
-    let mut pair = in_exchange(&[Step::Deferred]);
+#[test]
+fn the_server_may_answer_the_last_token_with_null() {
+    let mut pair = after_first_sasl_step(&[Step::Deferred]);
     pair.take_events();
     let link = pair.link_id();
     pair.with_session(|session| session.answer(link, Step::SendLast("last".into())));
@@ -144,7 +145,7 @@ fn an_aborted_exchange_starts_again_on_another_link() {
 
 #[test]
 fn an_unanswered_deferred_step_causes_a_disconnect_and_is_not_blamed_on_the_server() {
-    let mut pair = in_exchange(&[Step::Deferred]);
+    let mut pair = after_first_sasl_step(&[Step::Deferred]);
     pair.take_events();
     pair.advance(Duration::from_secs(15));
     assert_eq!(pair.take_events(), ["LinkFailed a:2181 Deferred"]);
@@ -152,17 +153,17 @@ fn an_unanswered_deferred_step_causes_a_disconnect_and_is_not_blamed_on_the_serv
 
 #[test]
 fn tokens_do_not_appear_in_the_debug_output_of_their_event() {
-    let mut pair = in_exchange(&[Step::Send("hello".into()), Step::Deferred]);
+    let mut pair = after_first_sasl_step(&[Step::Send("hello".into()), Step::Deferred]);
     let sent = pair.take_request();
     pair.deliver(&challenge(&sent, Some("abracadabra")));
-    let event = pair.event().expect("a challenge");
+    let event = pair.next_event().expect("a challenge");
     assert!(matches!(&event, Event::Challenge { token, .. } if token.as_bytes() == b"abracadabra"));
     assert!(!format!("{event:?}").contains("abracadabra"), "{event:?}");
 }
 
 #[test]
 fn an_oversized_token_causes_a_disconnect() {
-    let mut pair = in_exchange(&[Step::Send("hello".into())]);
+    let mut pair = after_first_sasl_step(&[Step::Send("hello".into())]);
     let sent = pair.take_request();
     let token = Secret::from(vec![b'x'; 200 << 10]);
     pair.deliver(&reply(sent.xid, 0, ErrorCode::Ok, &record(&SetSaslResponse { token })));
@@ -172,7 +173,7 @@ fn an_oversized_token_causes_a_disconnect() {
 
 #[test]
 fn a_server_that_is_silent_during_sasl_is_noticed() {
-    let mut pair = in_exchange(&[Step::Send("hello".into())]);
+    let mut pair = after_first_sasl_step(&[Step::Send("hello".into())]);
     pair.flush();
     pair.advance(Duration::from_secs(15));
     assert_eq!(pair.take_events(), ["LinkFailed a:2181 Silence"]);
@@ -222,56 +223,15 @@ fn an_unexpected_token_causes_a_disconnect() {
     assert_eq!(pair.take_events(), ["LinkFailed a:2181 Violation(Unasked(1))"]);
 }
 
-/// Returns the server's reply to the SASL request `sent`. `None` is a null token.
-fn challenge(sent: &ReceivedRequest, token: Option<&'static str>) -> Bytes {
-    let token = Secret(token.map(|token| token.as_bytes().into()));
-    reply(sent.xid, 0, ErrorCode::Ok, &record(&SetSaslResponse { token }))
-}
-
-/// Returns a session whose mechanism has taken the first of these steps.
-fn in_exchange(steps: &[Step]) -> Pair {
-    Pair::after_handshake(with_sasl(steps), &Handshake::default())
-}
-
-pub(super) fn with_sasl(steps: &[Step]) -> Config {
-    config_with(|config| config.sasl = Some(Arc::new(Script(steps.to_vec()))))
-}
-
-/// A mechanism that follows a script.
-#[derive(Clone)]
-struct Script(Vec<Step>);
-
-impl fmt::Debug for Script {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str("Script")
-    }
-}
-
-impl Factory for Script {
-    fn start(&self, _: &Server, _: [u8; 16]) -> Box<dyn Mechanism> {
-        Box::new(self.clone())
-    }
-}
-
-impl Mechanism for Script {
-    fn step(&mut self, _: Option<Bytes>) -> Step {
-        self.0.remove(0)
-    }
-}
-
 #[test]
 fn a_server_that_repeatedly_closes_the_connection_after_a_token_has_refused_it() {
     // ZooKeeper 3.4 does this if the password is wrong. A single time may be an accident.
     let mut pair = Pair::new(with_sasl(&[Step::Send("hello".into())]));
     for _ in 0..2 {
-        pair.connect(&Handshake::default());
-        pair.take_request();
-        pair.disconnect();
+        disconnect_after_first_token(&mut pair);
         assert_eq!(pair.take_events(), ["LinkFailed a:2181 Hangup"]);
     }
-    pair.connect(&Handshake::default());
-    pair.take_request();
-    pair.disconnect();
+    disconnect_after_first_token(&mut pair);
 
     assert_eq!(pair.take_events(), ["LinkFailed a:2181 AuthFailed(HungUp)", "Ended(AuthFailed)"]);
     assert_eq!(pair.session().auth_failure(), Some(&AuthFailure::HungUp));
@@ -283,9 +243,7 @@ fn only_consecutive_disconnects_after_a_token_count_as_a_refusal() {
     for _ in 0..3 {
         // Two disconnects after a token. A third would count as a refusal.
         for _ in 0..2 {
-            pair.connect(&Handshake::default());
-            pair.take_request();
-            pair.disconnect();
+            disconnect_after_first_token(&mut pair);
         }
         // A disconnect before the token is sent does not count, and a login resets the count.
         pair.connect(&Handshake::default());
@@ -307,7 +265,7 @@ fn a_confirmation_is_requested_and_reported_once() {
     assert_eq!(pair.take_events(), ["Connected new"]);
     pair.reconnect();
     assert_eq!(pair.take_ops(), [OpCode::Ping], "the answer is still due");
-    pair.pong();
+    pair.answer_ping();
     assert_eq!(pair.take_events(), ["Suspended(Hangup)", "Connected resumed", "c: Ok"]);
 
     pair.reconnect();
@@ -356,9 +314,7 @@ fn a_mechanism_with_new_credentials_survives_one_refusal_of_any_form_for_each_se
     pair.connect(&Handshake::default());
     pair.refuse_next(ErrorCode::AuthFailed);
     for _ in 0..3 {
-        pair.connect(&Handshake::default());
-        pair.take_request();
-        pair.disconnect();
+        disconnect_after_first_token(&mut pair);
     }
     for token in [None, Some("accepted")] {
         pair.connect(&Handshake::default());
@@ -378,4 +334,47 @@ fn a_mechanism_with_new_credentials_survives_one_refusal_of_any_form_for_each_se
         pair.refuse_next(ErrorCode::AuthFailed);
     }
     assert_eq!(pair.take_events().last().unwrap(), "Ended(AuthFailed)");
+}
+
+fn disconnect_after_first_token(pair: &mut Pair) {
+    pair.connect(&Handshake::default());
+    pair.take_request();
+    pair.disconnect();
+}
+
+/// Returns the server's reply to the SASL request `sent`. `None` is a null token.
+fn challenge(sent: &ReceivedRequest, token: Option<&'static str>) -> Bytes {
+    let token = Secret(token.map(|token| token.as_bytes().into()));
+    reply(sent.xid, 0, ErrorCode::Ok, &record(&SetSaslResponse { token }))
+}
+
+/// Returns a session whose mechanism has taken the first of these steps.
+fn after_first_sasl_step(steps: &[Step]) -> Pair {
+    Pair::after_handshake(with_sasl(steps), &Handshake::default())
+}
+
+pub(super) fn with_sasl(steps: &[Step]) -> Config {
+    config_with(|config| config.sasl = Some(Arc::new(Script(steps.to_vec()))))
+}
+
+/// A mechanism that follows a script.
+#[derive(Clone)]
+struct Script(Vec<Step>);
+
+impl fmt::Debug for Script {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str("Script")
+    }
+}
+
+impl Factory for Script {
+    fn start(&self, _: &Server, _: [u8; 16]) -> Box<dyn Mechanism> {
+        Box::new(self.clone())
+    }
+}
+
+impl Mechanism for Script {
+    fn step(&mut self, _: Option<Bytes>) -> Step {
+        self.0.remove(0)
+    }
 }

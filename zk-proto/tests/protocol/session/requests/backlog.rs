@@ -3,8 +3,6 @@
 //! Through a [`Pair`], each test plays both the application and the server of a session. Each
 //! request is tagged with a character, and `take_events` reports its result as `<tag>: <result>`. A
 //! *link* is one connection to a server. The session timeout is 30 s unless a test sets another.
-//!
-//! `without_window()` turns off the adaptive limit on requests in flight.
 
 use std::panic::{AssertUnwindSafe, catch_unwind};
 
@@ -22,7 +20,7 @@ use crate::session::support::*;
 fn queued_requests_survive_lost_links_and_keep_their_order() {
     let mut pair = Pair::new(default_config());
     pair.submit(&GetData::new("/1"), '1');
-    pair.dial();
+    pair.wait_for_dial();
     pair.submit(&GetData::new("/2"), '2');
     pair.disconnect();
     pair.submit(&GetData::new("/3"), '3');
@@ -71,7 +69,7 @@ fn a_request_can_be_withdrawn_until_it_is_sent() {
     assert_eq!(sent.len(), 2);
     assert_eq!(withdraw(&mut pair, ids[0]), None, "too late");
 
-    sent.iter().for_each(|request| pair.answer(request, &data(b"")));
+    sent.iter().for_each(|request| pair.answer(request, &data_body(b"")));
     assert_eq!(pair.take_events(), ["1: Ok", "3: Ok"]);
 }
 
@@ -111,7 +109,7 @@ fn backlog_bytes_limits_the_queue_but_admits_one_request_of_any_size() {
 fn a_request_of_just_the_limit_is_sent_and_one_byte_more_is_refused() {
     // The default of `send_frame_bytes`, and of the servers' `jute.maxbuffer`.
     let limit = 1_048_575;
-    let mut pair = Pair::connected_with(without_window());
+    let mut pair = Pair::connected_with(without_adaptive_window());
     // The header, the path, the length of the data, and the version.
     let max_data_bytes = limit - 8 - (4 + 2) - 4 - 4;
     // The session copies borrowed data into the frame, but keeps large owned data in its own
@@ -193,7 +191,7 @@ fn no_more_requests_are_unanswered_than_the_limit_allows() {
     assert_eq!(pair.session().backlog_len(), 2);
     assert!(!pair.session().has_output());
 
-    pair.answer(&sent[0], &data(b""));
+    pair.answer(&sent[0], &data_body(b""));
     assert_eq!(pair.take_requests().len(), 1);
 }
 
@@ -213,7 +211,7 @@ fn one_transmit_is_bounded_so_that_little_is_in_doubt_at_a_time() {
         pair.submit(&SetData { path: "/a", data, version: Version::Any }, 'a');
     }
     let link = pair.link_id();
-    while let Some(written) = pair.flush_once(link) {
+    while let Some(written) = pair.flush_one_transmit(link) {
         // A transmit may exceed the target by its last request, which has under 5,100 bytes.
         assert!((1..10_000 + 5100).contains(&written), "{written} bytes");
     }
@@ -238,7 +236,7 @@ fn withdrawn_requests_hold_no_memory() {
 
 #[test]
 fn the_memory_of_a_burst_is_released_when_the_link_is_idle() {
-    let mut pair = Pair::connected_with(without_window());
+    let mut pair = Pair::connected_with(without_adaptive_window());
     let measured = measure(|| {
         for _ in 0..1_000 {
             pair.submit(&GetData::new("/a"), 'a');

@@ -18,9 +18,9 @@ use crate::session::support::*;
 /// Returns a session that knows that its server supports bundles, because it has answered one.
 fn supporting_bundles_with(change: impl FnOnce(&mut Config)) -> Pair {
     let mut pair = Pair::connected_with(config_with(change));
-    read(&mut pair, "xy");
+    submit_reads(&mut pair, "xy");
     let sent = pair.take_request();
-    answer(&mut pair, &sent, &[Ok(b""), Ok(&[0; 100])]);
+    answer_bundle(&mut pair, &sent, &[Ok(b""), Ok(&[0; 100])]);
     assert_eq!(pair.take_events(), ["x: Ok", "y: Ok"]);
     assert_eq!(pair.session().metrics().oversized_node_bytes, 0, "a node may be as large as declared");
     pair
@@ -32,11 +32,11 @@ fn supporting_bundles() -> Pair {
 
 /// Submits a read for each letter, with a declared size of 100 bytes. For example, `a` reads `/a`
 /// with the tag `a`.
-fn read(pair: &mut Pair, tags: &str) {
-    read_with_max_size(pair, tags, 100);
+fn submit_reads(pair: &mut Pair, tags: &str) {
+    submit_reads_of_size(pair, tags, 100);
 }
 
-fn read_with_max_size(pair: &mut Pair, tags: &str, bytes: usize) {
+fn submit_reads_of_size(pair: &mut Pair, tags: &str, bytes: usize) {
     for tag in tags.chars() {
         let path = format!("/{tag}");
         pair.with_session(|session| session.submit_small(&GetData::new(&path), bytes, tag, SubmitOptions::default()))
@@ -48,22 +48,22 @@ fn submit_small(pair: &mut Pair, request: &impl Request, tag: char, options: Sub
     pair.with_session(|session| session.submit_small(request, 100, tag, options.clone())).unwrap();
 }
 
-fn write(pair: &mut Pair, tag: char) {
+fn submit_write(pair: &mut Pair, tag: char) {
     pair.submit(&SetData { path: "/w", data: Default::default(), version: Version::Any }, tag);
 }
 
 /// Abbreviates requests: `(abc)` for a bundle, `a` for a single read, `=` for a write.
-fn shape(sent: &[ReceivedRequest]) -> Vec<String> {
-    let abbreviate = |sent: &ReceivedRequest| match sent.op {
+fn abbreviate(sent: &[ReceivedRequest]) -> Vec<String> {
+    let abbreviate_one = |sent: &ReceivedRequest| match sent.op {
         OpCode::GetData => sent.path().replace('/', ""),
-        OpCode::MultiRead => format!("({})", paths(sent).concat().replace('/', "")),
+        OpCode::MultiRead => format!("({})", bundled_paths(sent).concat().replace('/', "")),
         OpCode::SetData => "=".to_owned(),
         op => op.to_string(),
     };
-    sent.iter().map(abbreviate).collect()
+    sent.iter().map(abbreviate_one).collect()
 }
 
-fn paths(sent: &ReceivedRequest) -> Vec<String> {
+fn bundled_paths(sent: &ReceivedRequest) -> Vec<String> {
     let path = |entry: MultiEntry<MultiOp>| match entry.body {
         MultiOp::GetData(read) => read.path.unwrap().to_string(),
         other => panic!("{other:?}"),
@@ -90,12 +90,12 @@ fn reply_body(results: &[Result<&[u8], ErrorCode>]) -> Bytes {
     record(&MultiResponse { entries: results.iter().map(result_entry).collect(), end: MultiHeader::END })
 }
 
-fn answer(pair: &mut Pair, sent: &ReceivedRequest, with: &[Result<&[u8], ErrorCode>]) {
-    pair.answer(sent, &reply_body(with));
+fn answer_bundle(pair: &mut Pair, sent: &ReceivedRequest, results: &[Result<&[u8], ErrorCode>]) {
+    pair.answer(sent, &reply_body(results));
 }
 
 /// Returns each completed read's tag, with its data or error.
-fn outcomes(pair: &mut Pair) -> Vec<(char, String)> {
+fn take_read_results(pair: &mut Pair) -> Vec<(char, String)> {
     let outcome = |event| match event {
         Event::Reply { tag, result: Ok(reply) } => {
             let node = reply.decode::<GetData<'_>>().unwrap();
@@ -117,18 +117,18 @@ fn read_counts(pair: &Pair) -> (u64, u64) {
 #[test]
 fn each_read_of_a_bundle_gets_its_own_result() {
     let mut pair = supporting_bundles();
-    let before = read_counts(&pair);
-    read(&mut pair, "abcd");
+    let (ok_before, errors_before) = read_counts(&pair);
+    submit_reads(&mut pair, "abcd");
     let sent = pair.take_request();
-    assert_eq!(paths(&sent), ["/a", "/b", "/c", "/d"]);
+    assert_eq!(bundled_paths(&sent), ["/a", "/b", "/c", "/d"]);
 
     let all = [Ok(&b"first"[..]), Err(ErrorCode::NoNode), Ok(b""), Err(ErrorCode::NoAuth)];
-    answer(&mut pair, &sent, &all);
+    answer_bundle(&mut pair, &sent, &all);
 
     let expected = [('a', "first"), ('b', "Server(NoNode)"), ('c', ""), ('d', "Server(NoAuth)")];
-    assert_eq!(outcomes(&mut pair), expected.map(|(tag, reported)| (tag, reported.to_owned())));
+    assert_eq!(take_read_results(&mut pair), expected.map(|(tag, reported)| (tag, reported.to_owned())));
     assert_eq!(pair.session().last_zxid().0, pair.zxid);
-    assert_eq!(read_counts(&pair), (before.0 + 2, before.1 + 2));
+    assert_eq!(read_counts(&pair), (ok_before + 2, errors_before + 2));
     let metrics = pair.session().metrics();
     assert_eq!(metrics.operations.len(), 1, "they count as what the callers asked for");
     assert_eq!(metrics.in_flight, 0);
@@ -139,27 +139,27 @@ fn each_read_of_a_bundle_gets_its_own_result() {
 #[test]
 fn only_plain_reads_that_follow_each_other_share_a_frame() {
     let mut pair = supporting_bundles();
-    read(&mut pair, "ab");
-    write(&mut pair, 'w');
-    read(&mut pair, "c");
+    submit_reads(&mut pair, "ab");
+    submit_write(&mut pair, 'w');
+    submit_reads(&mut pair, "c");
     pair.submit(&Exists::new("/e"), 'e');
-    read(&mut pair, "de");
+    submit_reads(&mut pair, "de");
     pair.watch(&GetData::new("/watched"), 'f', "w");
-    read(&mut pair, "ghi");
+    submit_reads(&mut pair, "ghi");
     pair.submit(&GetChildren2::new("/"), 'j');
 
-    let shapes = shape(&pair.take_requests());
+    let frames = abbreviate(&pair.take_requests());
 
-    assert_eq!(shapes, ["(ab)", "=", "c", "exists", "(de)", "watched", "(ghi)", "getChildren2"]);
+    assert_eq!(frames, ["(ab)", "=", "c", "exists", "(de)", "watched", "(ghi)", "getChildren2"]);
 }
 
 #[test]
 fn lists_of_children_share_a_frame_with_data() {
     let mut pair = supporting_bundles();
-    read(&mut pair, "a");
+    submit_reads(&mut pair, "a");
     submit_small(&mut pair, &GetChildren::new("/b"), 'b', SubmitOptions::default());
     submit_small(&mut pair, &GetChildren::new("/c"), 'c', SubmitOptions::default());
-    read(&mut pair, "d");
+    submit_reads(&mut pair, "d");
     let sent = pair.take_request();
     let ops: Vec<OpCode> = sent.record::<MultiRequest>().entries.iter().map(|entry| entry.header.op).collect();
     assert_eq!(ops, [OpCode::GetData, OpCode::GetChildren, OpCode::GetChildren, OpCode::GetData]);
@@ -188,28 +188,28 @@ fn lists_of_children_share_a_frame_with_data() {
 fn bundled_reads_below_two_disables_bundles() {
     for reads in [0, 1] {
         let mut pair = Pair::connected_with(config_with(|config| config.limits.bundled_reads = reads));
-        read(&mut pair, "abc");
-        assert_eq!(shape(&pair.take_requests()), ["a", "b", "c"]);
+        submit_reads(&mut pair, "abc");
+        assert_eq!(abbreviate(&pair.take_requests()), ["a", "b", "c"]);
     }
 }
 
 #[test]
 fn a_bundle_is_bounded_in_reads() {
     let mut pair = supporting_bundles_with(|config| config.limits.bundled_reads = 3);
-    read(&mut pair, "abcdefgh");
-    assert_eq!(shape(&pair.take_requests()), ["(abc)", "(def)", "(gh)"]);
+    submit_reads(&mut pair, "abcdefgh");
+    assert_eq!(abbreviate(&pair.take_requests()), ["(abc)", "(def)", "(gh)"]);
 }
 
 #[test]
 fn reads_without_a_declared_size_are_not_bundled() {
     // Turns off the adaptive limit on requests in flight, so that all are sent at once.
-    let mut pair = Pair::connected_with(without_window());
+    let mut pair = Pair::connected_with(without_adaptive_window());
     for _ in 0..1000 {
         pair.submit_with(&GetData::new("/a"), 'a', with_resend()).unwrap();
     }
-    write(&mut pair, 'w');
+    submit_write(&mut pair, 'w');
 
-    assert_eq!(shape(&pair.take_requests()).concat(), "a".repeat(1000) + "=");
+    assert_eq!(abbreviate(&pair.take_requests()).concat(), "a".repeat(1000) + "=");
 }
 
 #[test]
@@ -224,44 +224,44 @@ fn the_declared_sizes_limit_a_bundle() {
     ];
     for (bytes, expected) in table {
         let mut pair = supporting_bundles();
-        read_with_max_size(&mut pair, "abcde", bytes);
-        assert_eq!(shape(&pair.take_requests()), expected, "{bytes}");
+        submit_reads_of_size(&mut pair, "abcde", bytes);
+        assert_eq!(abbreviate(&pair.take_requests()), expected, "{bytes}");
     }
 }
 
 #[test]
 fn an_oversized_node_stops_bundling_for_smaller_declared_sizes() {
     let mut pair = supporting_bundles_with(|config| config.limits.in_flight_requests = 2);
-    read(&mut pair, "abcd");
+    submit_reads(&mut pair, "abcd");
     let sent = pair.take_request();
 
-    answer(&mut pair, &sent, &[Ok(&[0; 100]), Ok(&[0; 101])]);
+    answer_bundle(&mut pair, &sent, &[Ok(&[0; 100]), Ok(&[0; 101])]);
 
     assert_eq!(pair.take_events(), ["a: Ok", "b: Ok"]);
     assert_eq!(pair.session().metrics().oversized_node_bytes, 101);
     // Reads that declare 100 bytes are now sent singly. Those that declare 101 are still bundled.
-    read(&mut pair, "ef");
-    read_with_max_size(&mut pair, "gh", 101);
+    submit_reads(&mut pair, "ef");
+    submit_reads_of_size(&mut pair, "gh", 101);
     for expected in [&["c", "d"][..], &["e", "f"]] {
         let sent = pair.take_requests();
-        assert_eq!(shape(&sent), expected);
-        sent.iter().for_each(|request| pair.answer(request, &data(b"")));
+        assert_eq!(abbreviate(&sent), expected);
+        sent.iter().for_each(|request| pair.answer(request, &data_body(b"")));
     }
-    assert_eq!(shape(&pair.take_requests()), ["(gh)"]);
+    assert_eq!(abbreviate(&pair.take_requests()), ["(gh)"]);
 }
 
 #[test]
 fn after_a_lost_bundle_bundles_grow_by_one_read_in_32() {
     let mut pair = supporting_bundles_with(|config| config.limits.min_in_flight_requests = usize::MAX);
-    read(&mut pair, "ab");
+    submit_reads(&mut pair, "ab");
     pair.flush();
     pair.reconnect();
-    // 67 more reads. Bundles now restart at size 1, and grow by one after every 32 reads.
-    read(&mut pair, &"cdefgh".repeat(12)[..32 + 32 + 3]);
+    // Bundles now restart at size 1, and grow by one after every 32 reads.
+    submit_reads(&mut pair, &"cdefgh".repeat(12)[..32 + 32 + 3]);
 
-    let shapes = shape(&pair.take_requests());
+    let frames = abbreviate(&pair.take_requests());
 
-    let reads: Vec<_> = shapes.iter().map(|shape| shape.trim_matches(['(', ')']).len()).collect();
+    let reads: Vec<_> = frames.iter().map(|frame| frame.trim_matches(['(', ')']).len()).collect();
     // The two lost reads and the next 32 are sent singly, 32 more in pairs, and the last three
     // together.
     assert_eq!(reads, [vec![1; 2 + 32], vec![2; 16], vec![3]].concat());
@@ -274,54 +274,54 @@ fn each_read_of_a_bundle_has_its_own_chroot() {
         let options = SubmitOptions { root: Some(Chroot::new(root).unwrap()), ..SubmitOptions::default() };
         submit_small(&mut pair, &GetData::new("/n"), tag, options);
     }
-    assert_eq!(paths(&pair.take_request()), ["/one/n", "/two/n"]);
+    assert_eq!(bundled_paths(&pair.take_request()), ["/one/n", "/two/n"]);
 }
 
 #[test]
 fn each_read_keeps_its_time_limit() {
     let mut pair = supporting_bundles();
-    read(&mut pair, "a");
+    submit_reads(&mut pair, "a");
     let limit = with_timeout(SECOND);
     submit_small(&mut pair, &GetData::new("/b"), 'b', limit);
-    read(&mut pair, "c");
+    submit_reads(&mut pair, "c");
     let sent = pair.take_request();
 
     pair.advance(2 * SECOND);
     assert_eq!(pair.take_events(), ["b: TimedOut { sent: Perhaps }"]);
-    answer(&mut pair, &sent, &[Ok(b"1"), Ok(b"2"), Ok(b"3")]);
+    answer_bundle(&mut pair, &sent, &[Ok(b"1"), Ok(b"2"), Ok(b"3")]);
 
-    assert_eq!(outcomes(&mut pair), [('a', "1".to_owned()), ('c', "3".to_owned())]);
+    assert_eq!(take_read_results(&mut pair), [('a', "1".to_owned()), ('c', "3".to_owned())]);
 }
 
 #[test]
 fn a_read_that_was_withdrawn_is_not_in_the_bundle() {
     let mut pair = supporting_bundles();
-    read(&mut pair, "a");
+    submit_reads(&mut pair, "a");
     let withdrawn = pair.submit(&GetData::new("/b"), 'b');
-    read(&mut pair, "cd");
+    submit_reads(&mut pair, "cd");
     assert_eq!(pair.with_session(|session| session.withdraw(withdrawn)), Some('b'));
 
-    let shapes = shape(&pair.take_requests()).concat();
+    let frames = abbreviate(&pair.take_requests()).concat();
 
-    assert!(["a(cd)", "(acd)"].contains(&shapes.as_str()), "{shapes}");
+    assert!(["a(cd)", "(acd)"].contains(&frames.as_str()), "{frames}");
 }
 
 #[test]
 fn the_reads_of_a_lost_bundle_are_resent_singly_and_in_order() {
     let mut pair = supporting_bundles();
-    read(&mut pair, "ab");
+    submit_reads(&mut pair, "ab");
     pair.submit(&GetData::new("/c"), 'c');
-    write(&mut pair, 'w');
-    read(&mut pair, "d");
-    assert_eq!(shape(&pair.take_requests()), ["(ab)", "c", "=", "d"]);
-    read(&mut pair, "e");
+    submit_write(&mut pair, 'w');
+    submit_reads(&mut pair, "d");
+    assert_eq!(abbreviate(&pair.take_requests()), ["(ab)", "c", "=", "d"]);
+    submit_reads(&mut pair, "e");
 
     pair.reconnect();
 
     assert_eq!(pair.take_events(), ["c: Lost", "w: Lost", "Suspended(Hangup)", "Connected resumed"]);
     let sent = pair.take_requests();
-    assert_eq!(shape(&sent), ["a", "b", "d", "e"]);
-    sent.iter().for_each(|request| pair.answer(request, &data(b"")));
+    assert_eq!(abbreviate(&sent), ["a", "b", "d", "e"]);
+    sent.iter().for_each(|request| pair.answer(request, &data_body(b"")));
     assert_eq!(pair.take_events(), ["a: Ok", "b: Ok", "d: Ok", "e: Ok"]);
     assert_eq!(pair.session().metrics().queued_bytes, 0);
 }
@@ -330,67 +330,67 @@ fn the_reads_of_a_lost_bundle_are_resent_singly_and_in_order() {
 #[test]
 fn nothing_follows_the_first_bundle_for_a_server_before_its_reply() {
     let mut pair = Pair::connected();
-    read(&mut pair, "ab");
+    submit_reads(&mut pair, "ab");
     pair.submit(&Exists::new("/e"), 'e');
 
-    assert_eq!(shape(&pair.take_requests()), ["(ab)"]);
+    assert_eq!(abbreviate(&pair.take_requests()), ["(ab)"]);
 }
 
 #[test]
 fn a_write_waits_for_the_reply_to_the_first_bundle_for_a_server() {
     let mut pair = Pair::connected();
-    read(&mut pair, "ab");
-    write(&mut pair, 'w');
-    read(&mut pair, "cd");
+    submit_reads(&mut pair, "ab");
+    submit_write(&mut pair, 'w');
+    submit_reads(&mut pair, "cd");
     let sent = pair.take_request();
-    assert_eq!(shape(std::slice::from_ref(&sent)), ["(ab)"]);
+    assert_eq!(abbreviate(std::slice::from_ref(&sent)), ["(ab)"]);
     pair.assert_no_events();
     pair.advance(10 * SECOND);
     assert_eq!(pair.take_ops(), [OpCode::Ping]);
-    pair.pong();
+    pair.answer_ping();
 
-    answer(&mut pair, &sent, &[Ok(b""), Ok(b"")]);
+    answer_bundle(&mut pair, &sent, &[Ok(b""), Ok(b"")]);
 
-    assert_eq!(shape(&pair.take_requests()), ["=", "(cd)"]);
+    assert_eq!(abbreviate(&pair.take_requests()), ["=", "(cd)"]);
 }
 
 #[test]
 fn the_first_bundle_for_a_server_waits_for_writes_that_could_be_lost() {
     let mut pair = Pair::connected();
-    write(&mut pair, 'w');
-    read(&mut pair, "ab");
+    submit_write(&mut pair, 'w');
+    submit_reads(&mut pair, "ab");
     let sent = pair.take_requests();
-    assert_eq!(shape(&sent), ["="]);
+    assert_eq!(abbreviate(&sent), ["="]);
 
-    pair.answer(&sent[0], &stat());
+    pair.answer(&sent[0], &stat_body());
 
     let sent = pair.take_request();
-    assert_eq!(shape(std::slice::from_ref(&sent)), ["(ab)"]);
-    answer(&mut pair, &sent, &[Ok(b""), Ok(b"")]);
+    assert_eq!(abbreviate(std::slice::from_ref(&sent)), ["(ab)"]);
+    answer_bundle(&mut pair, &sent, &[Ok(b""), Ok(b"")]);
 
-    write(&mut pair, 'w');
-    read(&mut pair, "cd");
-    assert_eq!(shape(&pair.take_requests()), ["=", "(cd)"], "later ones wait for nothing");
+    submit_write(&mut pair, 'w');
+    submit_reads(&mut pair, "cd");
+    assert_eq!(abbreviate(&pair.take_requests()), ["=", "(cd)"], "later ones wait for nothing");
 }
 
 #[test]
 fn an_old_server_causes_one_disconnect_and_fails_no_request() {
     let mut pair = Pair::connected();
-    read(&mut pair, "a");
-    assert_eq!(shape(&pair.take_requests()), ["a"]);
-    read(&mut pair, "bc");
-    write(&mut pair, 'w');
+    submit_reads(&mut pair, "a");
+    assert_eq!(abbreviate(&pair.take_requests()), ["a"]);
+    submit_reads(&mut pair, "bc");
+    submit_write(&mut pair, 'w');
     let sent = pair.take_request();
 
     // The refusal overtakes the reply to the earlier read.
-    pair.refuse_unknown(&sent);
+    pair.refuse_as_unimplemented(&sent);
     pair.connect(&Handshake::default());
 
     assert_eq!(pair.take_events(), ["Suspended(Left)", "Connected resumed"]);
-    assert_eq!(shape(&pair.take_requests()), ["a", "b", "c", "="]);
+    assert_eq!(abbreviate(&pair.take_requests()), ["a", "b", "c", "="]);
     pair.reconnect();
-    read(&mut pair, "de");
-    assert_eq!(shape(&pair.take_requests()), ["a", "b", "c", "d", "e"], "the session remembers this server");
+    submit_reads(&mut pair, "de");
+    assert_eq!(abbreviate(&pair.take_requests()), ["a", "b", "c", "d", "e"], "the session remembers this server");
 }
 
 #[test]
@@ -398,19 +398,19 @@ fn a_refused_or_malformed_bundle_falls_back_to_single_reads() {
     let refusals: [(ErrorCode, Bytes); 4] = [
         (ErrorCode::MarshallingError, Bytes::new()),
         (ErrorCode::Ok, Bytes::new()),
-        (ErrorCode::Ok, data(b"as if it were one read")),
+        (ErrorCode::Ok, data_body(b"as if it were one read")),
         (ErrorCode::Ok, reply_body(&[])),
     ];
     for (err, body) in refusals {
         let mut pair = Pair::connected();
-        read(&mut pair, "abc");
+        submit_reads(&mut pair, "abc");
         let sent = pair.take_request();
 
         pair.deliver(&reply(sent.xid, 200, err, &body));
 
         let again = pair.take_requests();
-        assert_eq!(shape(&again), ["a", "b", "c"], "{err} {body:?}");
-        again.iter().for_each(|request| pair.answer(request, &data(b"")));
+        assert_eq!(abbreviate(&again), ["a", "b", "c"], "{err} {body:?}");
+        again.iter().for_each(|request| pair.answer(request, &data_body(b"")));
         assert_eq!(pair.take_events(), ["a: Ok", "b: Ok", "c: Ok"]);
         assert_eq!(pair.session().metrics().queued_bytes, 0);
     }
@@ -419,19 +419,19 @@ fn a_refused_or_malformed_bundle_falls_back_to_single_reads() {
 #[test]
 fn results_that_end_early_are_used_and_the_rest_is_asked_for() {
     let mut pair = supporting_bundles();
-    read(&mut pair, "abc");
+    submit_reads(&mut pair, "abc");
     let sent = pair.take_request();
 
-    answer(&mut pair, &sent, &[Ok(b"1")]);
+    answer_bundle(&mut pair, &sent, &[Ok(b"1")]);
 
     assert_eq!(pair.take_events(), ["a: Ok"]);
-    assert_eq!(shape(&pair.take_requests()), ["b", "c"]);
+    assert_eq!(abbreviate(&pair.take_requests()), ["b", "c"]);
 }
 
 #[test]
 fn an_error_of_the_whole_request_is_that_of_each_read() {
     let mut pair = supporting_bundles();
-    read(&mut pair, "ab");
+    submit_reads(&mut pair, "ab");
     pair.refuse_next(ErrorCode::ThrottledOp);
     assert_eq!(pair.take_events(), ["a: Server(ThrottledOp)", "b: Server(ThrottledOp)"]);
 }
@@ -439,10 +439,10 @@ fn an_error_of_the_whole_request_is_that_of_each_read() {
 #[test]
 fn a_bundle_that_gets_a_system_error_is_resent_as_single_reads() {
     let mut pair = supporting_bundles();
-    read(&mut pair, "abcd");
-    for shapes in [&["(abcd)"][..], &["a", "b", "c", "d"]] {
+    submit_reads(&mut pair, "abcd");
+    for frames in [&["(abcd)"][..], &["a", "b", "c", "d"]] {
         let sent = pair.take_requests();
-        assert_eq!(shape(&sent), shapes);
+        assert_eq!(abbreviate(&sent), frames);
         sent.iter().for_each(|request| pair.refuse(request, ErrorCode::SystemError));
     }
     assert_eq!(pair.take_events().len(), 4, "a single read's error is final");
@@ -452,8 +452,8 @@ fn a_bundle_that_gets_a_system_error_is_resent_as_single_reads() {
 fn reads_are_never_repeated_behind_a_later_request() {
     for (err, body) in [(ErrorCode::SystemError, Bytes::new()), (ErrorCode::Ok, reply_body(&[]))] {
         let mut pair = supporting_bundles();
-        read(&mut pair, "ab");
-        write(&mut pair, 'w');
+        submit_reads(&mut pair, "ab");
+        submit_write(&mut pair, 'w');
         let sent = pair.take_requests();
 
         pair.deliver(&reply(sent[0].xid, 200, err, &body));
@@ -465,7 +465,7 @@ fn reads_are_never_repeated_behind_a_later_request() {
             _ => false,
         };
         assert_eq!(pair.take_raw_events().iter().filter(|event| is_failed(event)).count(), 2, "{err}");
-        pair.answer(&sent[1], &stat());
+        pair.answer(&sent[1], &stat_body());
         assert_eq!(pair.take_ops(), [], "{err}");
     }
 }
@@ -473,7 +473,7 @@ fn reads_are_never_repeated_behind_a_later_request() {
 #[test]
 fn a_result_with_an_error_in_its_header_is_no_data() {
     let mut pair = supporting_bundles();
-    read(&mut pair, "abc");
+    submit_reads(&mut pair, "abc");
     let sent = pair.take_request();
     let failed = record(&MultiHeader { op: OpCode::GetData, done: false, err: ErrorCode::NoNode });
     // As ClickHouse Keeper writes it: the read's own operation, and no body.
@@ -482,7 +482,7 @@ fn a_result_with_an_error_in_its_header_is_no_data() {
     pair.answer(&sent, &body);
 
     let expected = [('a', "Server(NoNode)"), ('b', "2"), ('c', "3")];
-    assert_eq!(outcomes(&mut pair), expected.map(|(tag, reported)| (tag, reported.to_owned())));
+    assert_eq!(take_read_results(&mut pair), expected.map(|(tag, reported)| (tag, reported.to_owned())));
     let decoded: MultiResponse = Decoder::new(body.clone().into()).get().unwrap();
     assert_eq!(decoded.entries[0].body, MultiResult::Error(ErrorResponse { err: ErrorCode::NoNode }));
     assert_eq!(record(&decoded), body);
@@ -494,41 +494,41 @@ fn a_result_with_an_error_in_its_header_is_no_data() {
 fn an_empty_multi_read_is_sent_with_one_read() {
     let mut pair = supporting_bundles();
     pair.submit(&zk_proto::request::MultiRead::default(), 'a');
-    assert_eq!(paths(&pair.take_request()), ["/keeper/feature_flags"]);
+    assert_eq!(bundled_paths(&pair.take_request()), ["/keeper/feature_flags"]);
 }
 
 #[test]
 fn equal_reads_share_a_result() {
     let mut pair = supporting_bundles();
-    read(&mut pair, "abaab");
+    submit_reads(&mut pair, "abaab");
     let sent = pair.take_request();
-    assert_eq!(paths(&sent), ["/a", "/b"]);
+    assert_eq!(bundled_paths(&sent), ["/a", "/b"]);
 
-    answer(&mut pair, &sent, &[Ok(b"1"), Err(ErrorCode::NoNode)]);
+    answer_bundle(&mut pair, &sent, &[Ok(b"1"), Err(ErrorCode::NoNode)]);
 
     let a = ('a', "1".to_owned());
     let b = ('b', "Server(NoNode)".to_owned());
-    assert_eq!(outcomes(&mut pair), [a.clone(), b.clone(), a.clone(), a, b]);
+    assert_eq!(take_read_results(&mut pair), [a.clone(), b.clone(), a.clone(), a, b]);
 }
 
 #[test]
 fn the_reads_of_a_bundle_are_sent_one_by_one_after_its_reply_broke_the_protocol() {
     let mut pair = supporting_bundles();
-    read(&mut pair, "abc");
+    submit_reads(&mut pair, "abc");
     pair.flush();
 
     // A negative frame length makes the session disconnect.
     pair.deliver(&(-1_i32).to_be_bytes());
     pair.connect(&Handshake::default());
 
-    assert_eq!(shape(&pair.take_requests()), ["a", "b", "c"]);
+    assert_eq!(abbreviate(&pair.take_requests()), ["a", "b", "c"]);
 }
 
 #[test]
 fn a_bundle_keeps_to_the_limit_of_frames() {
     let mut pair = supporting_bundles_with(|config| config.limits.send_frame_bytes = 60);
 
-    read(&mut pair, "abcdef");
+    submit_reads(&mut pair, "abcdef");
 
     let sizes: Vec<_> = std::iter::from_fn(|| pair.next_frame()).map(|frame| frame.len()).collect();
     assert!(sizes.len() < 6 && sizes.iter().all(|size| *size <= 60), "{sizes:?}");
@@ -537,23 +537,23 @@ fn a_bundle_keeps_to_the_limit_of_frames() {
 #[test]
 fn a_request_that_is_refused_as_too_large_leaves_the_queue_intact() {
     let mut pair = supporting_bundles();
-    read(&mut pair, "a");
+    submit_reads(&mut pair, "a");
     let large = vec![7; 2 << 20];
     let request = SetData { path: "/w", data: large[..].into(), version: Version::Any };
 
     assert!(pair.submit_with(&request, 'w', SubmitOptions::default()).is_err());
 
-    assert_eq!(shape(&pair.take_requests()), ["a"]);
+    assert_eq!(abbreviate(&pair.take_requests()), ["a"]);
 }
 
 #[test]
 fn a_bundle_behind_other_requests_keeps_to_the_limit_of_requests_in_flight() {
     for (limit, expected) in [(4, "(abc)"), (2, "a")] {
         let mut pair = supporting_bundles_with(|config| config.limits.in_flight_requests = limit);
-        write(&mut pair, 'w');
-        read(&mut pair, "abcdef");
+        submit_write(&mut pair, 'w');
+        submit_reads(&mut pair, "abcdef");
 
-        assert_eq!(shape(&pair.take_requests()), ["=", expected]);
+        assert_eq!(abbreviate(&pair.take_requests()), ["=", expected]);
         assert!(!pair.session().has_output());
     }
 }

@@ -51,7 +51,7 @@ fn the_number_of_a_sequential_node_may_be_negative() {
     let body = record(&Create2Response { path: Some("/job--2147483648".into()), stat: Stat::default() });
     pair.answer_next(&body);
 
-    let Some(Event::Reply { result: Ok(reply), .. }) = pair.event() else { panic!("a good reply") };
+    let Some(Event::Reply { result: Ok(reply), .. }) = pair.next_event() else { panic!("a good reply") };
     assert_eq!(reply.decode::<Create2<'_>>().unwrap().path, "/job--2147483648");
 }
 
@@ -65,7 +65,7 @@ fn a_blocked_writer_still_handles_replies_and_bounds_the_send_queue() {
 
     // For 20 s, replies arrive but the test takes no output, as if the socket were full.
     for request in &sent {
-        pair.answer(request, &data(&[0; 1000]));
+        pair.answer(request, &data_body(&[0; 1000]));
         pair.submit(&GetData::new("/b"), 'b');
         pair.advance(Duration::from_secs(2));
     }

@@ -26,9 +26,9 @@ fn a_reply_above_the_limit_fails_its_request_alone() {
     }
     let sent = pair.take_requests();
 
-    pair.answer(&sent[0], &data(b"1"));
-    pair.answer(&sent[1], &data(&[7; 5000]));
-    pair.answer(&sent[2], &data(b"3"));
+    pair.answer(&sent[0], &data_body(b"1"));
+    pair.answer(&sent[1], &data_body(&[7; 5000]));
+    pair.answer(&sent[2], &data_body(b"3"));
 
     let reported = ["a: Ok", "b: ReplyTooLarge { bytes: 5088, limit: 100 }", "c: Ok"];
     assert_eq!(pair.take_events(), reported);
@@ -48,7 +48,7 @@ fn a_reply_of_exactly_the_limit_is_taken() {
     let mut pair = with_small_limit();
     for len in [12, 13] {
         pair.submit(&GetData::new("/a"), 'a');
-        pair.answer_next(&data(&vec![0; len]));
+        pair.answer_next(&data_body(&vec![0; len]));
     }
     assert_eq!(pair.take_events(), ["a: Ok", "a: ReplyTooLarge { bytes: 101, limit: 100 }"]);
 }
@@ -57,7 +57,7 @@ fn a_reply_of_exactly_the_limit_is_taken() {
 fn a_reply_that_is_discarded_takes_no_memory_and_its_request_fails_at_once() {
     let mut pair = with_small_limit();
     let sent = pair.send_read("/large", 'l');
-    let large = reply(sent.xid, 200, ErrorCode::Ok, &data(&[7; 100_000]));
+    let large = reply(sent.xid, 200, ErrorCode::Ok, &data_body(&[7; 100_000]));
 
     // The length and the reply header take 20 bytes.
     pair.deliver(&large[..19]);
@@ -77,7 +77,7 @@ fn a_reply_that_is_discarded_takes_no_memory_and_its_request_fails_at_once() {
 fn heartbeats_continue_while_a_reply_is_discarded() {
     let mut pair = with_small_limit();
     let sent = pair.send_read("/large", 'l');
-    let large = reply(sent.xid, 200, ErrorCode::Ok, &data(&[7; 200_000]));
+    let large = reply(sent.xid, 200, ErrorCode::Ok, &data_body(&[7; 200_000]));
     for piece in large.chunks(20_000) {
         pair.deliver(piece);
         // A slow network that still makes progress.
@@ -86,7 +86,7 @@ fn heartbeats_continue_while_a_reply_is_discarded() {
     assert_eq!(pair.take_events(), ["l: ReplyTooLarge { bytes: 200088, limit: 100 }"]);
     let pings = pair.take_ops();
     assert!(!pings.is_empty() && pings.iter().all(|op| *op == OpCode::Ping), "{pings:?}");
-    pings.iter().for_each(|_| pair.pong());
+    pings.iter().for_each(|_| pair.answer_ping());
     pair.assert_no_events();
 }
 
@@ -94,7 +94,7 @@ fn heartbeats_continue_while_a_reply_is_discarded() {
 fn the_link_stays_after_the_last_piece_of_a_reply_that_was_discarded() {
     let mut pair = with_small_limit();
     let sent = pair.send_read("/large", 'l');
-    let large = reply(sent.xid, 200, ErrorCode::Ok, &data(&[7; 5000]));
+    let large = reply(sent.xid, 200, ErrorCode::Ok, &data_body(&[7; 5000]));
     large.chunks(1000).for_each(|piece| pair.deliver(piece));
 
     pair.advance_answering_pings(100 * SECOND);
@@ -104,17 +104,22 @@ fn the_link_stays_after_the_last_piece_of_a_reply_that_was_discarded() {
 
 #[test]
 fn a_reply_that_makes_no_progress_causes_a_disconnect() {
-    for (len, piece_bytes) in [(200_000_i32, 1), (1 << 28, 16 << 10)] {
+    struct Case {
+        frame_bytes: i32,
+        piece_bytes: usize,
+    }
+    // A piece counts as progress from 16 KiB, or from 1/256 of the frame if that is more.
+    let below_16_kib = Case { frame_bytes: 200_000, piece_bytes: 1 };
+    let below_a_256th = Case { frame_bytes: 256 << 20, piece_bytes: 16 << 10 };
+    for Case { frame_bytes, piece_bytes } in [below_16_kib, below_a_256th] {
         let mut pair = with_small_limit();
         let sent = pair.send_read("/large", 'l');
         let mut head = reply(sent.xid, 200, ErrorCode::Ok, &[0; 4]).to_vec();
-        head[..4].copy_from_slice(&len.to_be_bytes());
+        head[..4].copy_from_slice(&frame_bytes.to_be_bytes());
         pair.deliver(&head);
         pair.take_events();
 
         // The session disconnects after 20 s without progress, which is in the third round.
-        // Progress takes 16 KiB, or 1/256 of the frame if that is more. The first case delivers 1
-        // byte a round. The second delivers 16 KiB, but its frame would need 1 MiB.
         let mut reported = Vec::new();
         let mut rounds = 0;
         while reported.is_empty() {
@@ -133,7 +138,7 @@ fn a_reply_that_makes_no_progress_causes_a_disconnect() {
 
 #[test]
 fn a_large_frame_that_is_not_a_reply_breaks_the_protocol() {
-    let notification = event(EventType::NodeDataChanged, &format!("/{}", "x".repeat(100)), 7);
+    let notification = event_frame(EventType::NodeDataChanged, &format!("/{}", "x".repeat(100)), 7);
     let ping = reply(PING_XID, 7, ErrorCode::Ok, &[0; 100]);
     // No request has the xid 77.
     let other = reply(77, 7, ErrorCode::Ok, &[0; 100]);
@@ -158,7 +163,7 @@ fn a_large_frame_that_is_not_a_reply_breaks_the_protocol() {
 fn an_oversized_reply_to_set_watches_is_a_protocol_violation() {
     let mut pair = with_small_limit();
     pair.watch(&GetData::new("/a"), 'a', "w");
-    pair.answer_next(&data(b""));
+    pair.answer_next(&data_body(b""));
     pair.take_events();
     pair.reconnect();
     assert_eq!(pair.take_ops(), [OpCode::SetWatches]);
@@ -190,7 +195,7 @@ fn the_watch_of_a_read_with_too_large_a_reply_is_removed() {
     let record: RemoveWatchesRequest = removal.record();
     assert_eq!((record.path.as_deref(), record.watcher_type), (Some("/large"), WatcherType::Any));
     pair.answer(&removal, &[]);
-    pair.deliver(&event(EventType::NodeChildrenChanged, "/large", 7));
+    pair.deliver(&event_frame(EventType::NodeChildrenChanged, "/large", 7));
     pair.assert_no_events();
 }
 
@@ -203,8 +208,8 @@ fn an_oversized_reply_to_a_timed_out_request_is_discarded() {
     pair.submit(&Exists::new("/a"), 'a');
     let next = pair.take_request();
 
-    pair.answer(&sent, &data(&[7; 5000]));
-    pair.answer(&next, &stat());
+    pair.answer(&sent, &data_body(&[7; 5000]));
+    pair.answer(&next, &stat_body());
 
     assert_eq!(pair.take_events(), ["l: TimedOut { sent: Perhaps }", "a: Ok"]);
 }
@@ -215,7 +220,7 @@ fn a_link_lost_while_a_reply_is_discarded_reports_its_request_once() {
     pair.submit_with(&GetData::new("/large"), 'l', with_resend()).unwrap();
     pair.submit(&SetData { path: "/a", data: Default::default(), version: Version::Any }, 's');
     let sent = pair.take_requests();
-    let large = reply(sent[0].xid, 200, ErrorCode::Ok, &data(&[7; 5000]));
+    let large = reply(sent[0].xid, 200, ErrorCode::Ok, &data_body(&[7; 5000]));
     pair.deliver(&large[..3000]);
 
     pair.reconnect();
@@ -239,9 +244,9 @@ fn no_event_is_lost_where_there_is_room_for_one_at_a_time() {
     pair.submit(&GetData::new("/large"), 'l');
     pair.submit(&GetData::new("/a"), 'a');
     let sent = pair.take_requests();
-    let large = reply(sent[0].xid, 200, ErrorCode::Ok, &data(&[7; 5000]));
-    let last = reply(sent[1].xid, 201, ErrorCode::Ok, &data(b""));
-    let all = [&event(EventType::NodeDataChanged, "/w", 7)[..], &large, &last].concat();
+    let large = reply(sent[0].xid, 200, ErrorCode::Ok, &data_body(&[7; 5000]));
+    let last = reply(sent[1].xid, 201, ErrorCode::Ok, &data_body(b""));
+    let all = [&event_frame(EventType::NodeDataChanged, "/w", 7)[..], &large, &last].concat();
 
     pair.deliver(&all);
     let mut reported = pair.take_events();

@@ -21,7 +21,7 @@ fn a_reply_out_of_order_causes_a_disconnect_and_reaches_no_caller() {
     pair.submit(&GetData::new("/b"), 'b');
     let sent = pair.take_requests();
 
-    pair.answer(&sent[1], &data(b"b"));
+    pair.answer(&sent[1], &data_body(b"b"));
 
     let reported = pair.take_events();
     assert_eq!(reported, ["a: Lost", "b: Lost", "Suspended(Violation(OutOfOrder { found: 2, expected: 1 }))"]);
@@ -46,12 +46,12 @@ fn an_unimplemented_reply_may_overtake_and_fails_no_read() {
     let sent = pair.take_requests();
 
     // ZooKeeper closes the connection after this reply, so the session leaves it first (`Left`).
-    pair.refuse_unknown(&sent[1]);
+    pair.refuse_as_unimplemented(&sent[1]);
     assert_eq!(pair.take_events(), ["w: Server(Unimplemented)", "Suspended(Left)"]);
     pair.connect(&Handshake::default());
 
     for request in pair.take_requests() {
-        pair.answer(&request, &data(b""));
+        pair.answer(&request, &data_body(b""));
     }
     assert_eq!(pair.take_events(), ["Connected resumed", "a: Ok", "b: Ok"]);
 }
@@ -68,8 +68,8 @@ fn the_refusal_of_a_write_by_a_read_only_server_overtakes() {
     let sent = pair.take_requests();
 
     pair.refuse(&sent[1], ErrorCode::NotReadOnly);
-    pair.answer(&sent[0], &data(b"1"));
-    pair.answer(&sent[2], &data(b"3"));
+    pair.answer(&sent[0], &data_body(b"1"));
+    pair.answer(&sent[2], &data_body(b"3"));
 
     assert_eq!(pair.take_events(), ["b: Server(NotReadOnly)", "a: Ok", "c: Ok"]);
 }
@@ -159,10 +159,10 @@ fn a_body_that_cannot_be_read_is_an_error_of_its_caller_alone() {
     pair.submit(&GetData::new("/b"), 'b');
     let sent = pair.take_requests();
 
-    pair.answer(&sent[0], &data(b"whole")[..10]);
+    pair.answer(&sent[0], &data_body(b"whole")[..10]);
     assert!(only_reply(&mut pair).decode::<GetData<'_>>().is_err());
 
-    pair.answer(&sent[1], &data(b"fine"));
+    pair.answer(&sent[1], &data_body(b"fine"));
     let decoded = only_reply(&mut pair).decode::<GetData<'_>>().unwrap();
     assert_eq!(decoded.data.as_deref(), Some(&b"fine"[..]));
 }
@@ -172,13 +172,13 @@ fn only_replies_to_callers_advance_last_zxid() {
     let mut pair = Pair::connected();
     assert_eq!(pair.session().last_zxid(), Zxid(0));
     pair.watch(&GetData::new("/a"), 'a', "w");
-    pair.answer_next(&data(b""));
+    pair.answer_next(&data_body(b""));
     let seen = pair.session().last_zxid();
     assert_eq!(seen, Zxid(pair.zxid));
 
     // An event's zxid does not count as seen: a reconnect could then lose other events of the same
     // transaction.
-    pair.deliver(&event(EventType::NodeDataChanged, "/a", 0x500));
+    pair.deliver(&event_frame(EventType::NodeDataChanged, "/a", 0x500));
     assert_eq!(pair.session().last_zxid(), seen, "a watch event");
     pair.zxid = 0x600;
     pair.advance_answering_pings(Duration::from_secs(10));
@@ -186,7 +186,7 @@ fn only_replies_to_callers_advance_last_zxid() {
 
     pair.watch(&GetData::new("/a"), 'a', "w");
     pair.zxid = 0x700;
-    pair.answer_next(&data(b""));
+    pair.answer_next(&data_body(b""));
     assert_eq!(pair.session().last_zxid(), Zxid(0x701));
     pair.reconnect();
     assert_eq!(pair.session().last_zxid(), Zxid(0x701), "a handshake");
@@ -199,7 +199,7 @@ fn only_replies_to_callers_advance_last_zxid() {
     pair.refuse_next(ErrorCode::BadVersion);
     assert_eq!(pair.session().last_zxid(), Zxid(0x802), "a refused write has a transaction too");
     let sent = pair.send_read("/a", 'g');
-    pair.deliver(&reply(sent.xid, 5, ErrorCode::Ok, &data(b"")));
+    pair.deliver(&reply(sent.xid, 5, ErrorCode::Ok, &data_body(b"")));
     assert_eq!(pair.session().last_zxid(), Zxid(0x802), "it never goes back");
 }
 
@@ -220,8 +220,7 @@ fn a_header_that_cannot_be_read_leaves_the_last_transaction_alone() {
 fn xids_begin_at_one_count_up_and_are_never_one_of_the_protocols_own() {
     // Reaching the end of the range, after which xids start at one again, would take two billion
     // requests.
-    // `without_window` lifts the adaptive limit on requests in flight.
-    let mut pair = Pair::connected_with(without_window());
+    let mut pair = Pair::connected_with(without_adaptive_window());
     for round in 0..20 {
         for _ in 0..50 {
             pair.submit(&GetData::new("/a"), 'a');
@@ -239,7 +238,7 @@ fn a_reply_carries_its_zxid_and_session() {
     let mut pair = Pair::connected();
     pair.submit(&SetData { path: "/a", data: (&[]).into(), version: Version::Any }, 's');
     pair.zxid = 0x41;
-    pair.answer_next(&stat());
+    pair.answer_next(&stat_body());
 
     let reply = only_reply(&mut pair);
     assert_eq!((reply.zxid.0, reply.session.0), (0x42, Handshake::default().session));
@@ -271,7 +270,7 @@ fn multi_reply(results: &[OpCode]) -> Vec<u8> {
         body.extend(match op {
             OpCode::Error => record(&ErrorCode::NoNode),
             OpCode::GetChildren => record(&0_i32),
-            OpCode::GetData => data(b""),
+            OpCode::GetData => data_body(b""),
             _ => Bytes::new(),
         });
     }

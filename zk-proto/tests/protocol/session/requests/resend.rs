@@ -24,7 +24,7 @@ fn resent_reads_go_first_and_keep_their_order_and_xids() {
     let second = pair.take_requests();
     assert_eq!(second.iter().map(|request| request.path()).collect::<Vec<_>>(), ["/1", "/3", "/4", "/5"]);
     assert_eq!((second[0].xid, &second[0].body), (first[0].xid, &first[0].body));
-    second.iter().for_each(|request| pair.answer(request, &data(b"")));
+    second.iter().for_each(|request| pair.answer(request, &data_body(b"")));
     assert_eq!(pair.take_events(), ["1: Ok", "3: Ok", "4: Ok", "5: Ok"]);
 }
 
@@ -36,7 +36,7 @@ fn a_read_that_meets_five_restarts_succeeds() {
         assert_eq!(pair.take_requests().len(), 1);
         pair.reconnect();
     }
-    pair.answer_next(&data(b""));
+    pair.answer_next(&data_body(b""));
     assert_eq!(pair.take_events().last().map(String::as_str), Some("1: Ok"));
 }
 
@@ -94,7 +94,7 @@ fn frames_that_are_kept_count_against_the_backlog_until_they_are_answered() {
     assert_eq!(pair.take_request().xid, sent.xid);
     assert!(submit_is_refused(&mut pair));
 
-    pair.answer(&sent, &data(b""));
+    pair.answer(&sent, &data_body(b""));
 
     assert!(!submit_is_refused(&mut pair));
 }
@@ -139,4 +139,55 @@ fn a_read_is_not_sent_again_in_another_session() {
 
     assert_eq!(pair.take_events(), ["Connected new read-only", "Suspended(Hangup)", "1: Lost", "Connected new"]);
     assert_eq!(pair.take_request().path(), "/2", "an unsent read moves to the new session");
+}
+
+#[test]
+fn a_read_that_keeps_causing_disconnects_is_sent_alone_and_then_fails() {
+    let mut pair = Pair::connected();
+    for (path, tag) in [("/before", 'b'), ("/fatal", 'f'), ("/after", 'a')] {
+        pair.submit_with(&GetData::new(path), tag, with_resend()).unwrap();
+    }
+    // The three reads are lost together twice.
+    for _ in 0..2 {
+        assert_eq!(pair.take_requests().len(), 3);
+        pair.reconnect();
+    }
+
+    // Now they are sent one at a time. `/before` succeeds, and `/fatal` is lost four more times.
+    pair.answer_next(&data_body(b""));
+    for _ in 0..4 {
+        assert_eq!(pair.take_request().path(), "/fatal");
+        pair.reconnect();
+    }
+    // Before the seventh and last attempt, the session tests the connection with a `sync`.
+    // Connections that do not even answer that do not count against the read.
+    for _ in 0..10 {
+        pair.expect_request(OpCode::Sync);
+        pair.reconnect();
+    }
+    pair.answer_next(&[]);
+    assert_eq!(pair.take_request().path(), "/fatal");
+    pair.reconnect();
+    pair.answer_next(&data_body(b""));
+
+    let mut replies = pair.take_events();
+    // Keep the results of requests, and drop the state changes.
+    replies.retain(|line| line.contains(':'));
+    assert_eq!(replies, ["b: Ok", "f: LostRepeatedly { connections: 7 }", "a: Ok"]);
+}
+
+#[test]
+fn a_read_without_a_caller_is_not_sent_again() {
+    let mut pair = Pair::connected();
+    let [early, late] = ['e', 'l'].map(|tag| pair.submit_with(&GetData::new("/a"), tag, with_resend()).unwrap());
+    pair.flush();
+
+    // Cancel one read before the disconnect, and one after it.
+    pair.with_session(|session| session.withdraw(early));
+    pair.disconnect();
+    pair.with_session(|session| session.withdraw(late));
+    pair.connect(&Handshake::default());
+
+    assert_eq!(pair.take_events(), ["e: Lost", "Suspended(Hangup)", "l: Lost", "Connected resumed"]);
+    assert_eq!(pair.take_ops(), []);
 }

@@ -4,9 +4,7 @@
 //! request is tagged with a character, and `take_events` reports its result as `<tag>: <result>`. A
 //! *link* is one connection to a server. The session timeout is 30 s unless a test sets another.
 //!
-//! `advance` lets time pass and runs the session's timers. `advance_quietly` also asserts that no
-//! event comes early. `advance_clock_only` does not tell the session, which learns the time at the
-//! next `tick` or I/O.
+//! After `advance_clock_only`, the session learns the time only at the next `run_timers` or I/O.
 
 use crate::session::support::*;
 
@@ -20,7 +18,7 @@ fn a_time_limit_starts_when_the_session_next_learns_the_time() {
     pair.flush();
 
     // `submit` takes no timestamp, so the 5 s count from the flush, which does.
-    pair.advance_quietly(5 * SECOND);
+    pair.advance_expecting_no_early_event(5 * SECOND);
     assert_eq!(pair.take_events(), ["a: TimedOut { sent: Perhaps }"]);
 }
 
@@ -79,17 +77,17 @@ fn a_reply_that_is_handled_before_handle_timeout_succeeds() {
     let mut pair = Pair::connected();
     submit_with_timeout_secs(&mut pair, 'a', 5);
     let sent = pair.take_request();
-    pair.tick();
+    pair.run_timers();
 
     pair.advance_clock_only(60 * SECOND);
-    pair.answer(&sent, &data(b""));
+    pair.answer(&sent, &data_body(b""));
 
     assert_eq!(pair.take_events(), ["a: Ok"]);
 }
 
 #[test]
 fn many_limits_run_side_by_side_and_each_ends_its_own_request() {
-    let mut pair = NumberedPair::new(without_window());
+    let mut pair = NumberedPair::new(without_adaptive_window());
     pair.connect(&Handshake::default());
     pair.take_events();
     // Submit 200 requests with scattered limits of 1 to 13 s. Withdraw every third (67 in all), and
@@ -136,21 +134,21 @@ fn the_longest_limit_does_not_overflow() {
     assert!(pair.session().poll_timeout().unwrap() < Instant::from_nanos(u64::MAX));
 }
 
-fn submit_with_timeout_secs(pair: &mut Pair, tag: char, seconds: u64) {
-    pair.submit_with(&GetData::new("/a"), tag, with_timeout(Duration::from_secs(seconds))).unwrap();
-}
-
 #[test]
 fn a_queued_request_keeps_its_limit_when_another_one_is_answered() {
     let mut pair = Pair::connected();
     submit_with_timeout_secs(&mut pair, 'a', 5);
     let sent = pair.take_request();
     submit_with_timeout_secs(&mut pair, 'b', 5);
-    pair.tick();
+    pair.run_timers();
 
-    pair.answer(&sent, &data(b""));
+    pair.answer(&sent, &data_body(b""));
     pair.advance_clock_only(5 * SECOND);
-    pair.tick();
+    pair.run_timers();
 
     assert_eq!(pair.take_events(), ["a: Ok", "b: TimedOut { sent: No }"]);
+}
+
+fn submit_with_timeout_secs(pair: &mut Pair, tag: char, seconds: u64) {
+    pair.submit_with(&GetData::new("/a"), tag, with_timeout(Duration::from_secs(seconds))).unwrap();
 }

@@ -1,7 +1,8 @@
-//! The *window* limits the requests in flight. It starts at a minimum of 32 reads, and grows with
-//! the server's recent replies: by one read for each read that was answered within the last
-//! sixteenth of the session timeout plus one round trip. The minimum assumes messages of up to
-//! 16 KiB, and admits fewer if they are larger.
+//! The *window* is the adaptive limit on requests in flight: a minimum of 32 reads, plus one for
+//! each read that was answered recently.
+//!
+//! "Recently" means within a sixteenth of the session timeout plus one round trip. The minimum
+//! assumes messages of up to 16 KiB, and admits fewer if they are larger.
 //!
 //! Through a [`Pair`], each test plays both the application and the server of a session. Each
 //! request is tagged with a character, and `take_events` reports its result as `<tag>: <result>`. A
@@ -16,7 +17,7 @@ fn queue_reads(pair: &mut Pair, count: usize) {
 }
 
 /// Answers all requests after one round trip. Returns their number.
-fn round(pair: &mut Pair, round_trip: Duration, body: &[u8]) -> usize {
+fn complete_round_trip(pair: &mut Pair, round_trip: Duration, body: &[u8]) -> usize {
     let sent = pair.take_requests();
     pair.advance(round_trip);
     sent.iter().for_each(|request| pair.answer(request, body));
@@ -26,7 +27,7 @@ fn round(pair: &mut Pair, round_trip: Duration, body: &[u8]) -> usize {
 
 /// Returns how many requests are in flight in each of the next `N` round trips.
 fn window_sizes<const N: usize>(pair: &mut Pair, round_trip: Duration) -> [usize; N] {
-    std::array::from_fn(|_| round(pair, round_trip, &[]))
+    std::array::from_fn(|_| complete_round_trip(pair, round_trip, &[]))
 }
 
 #[test]
@@ -83,7 +84,7 @@ fn a_small_write_weighs_a_sixteenth_of_a_read() {
 fn one_large_reply_does_not_lower_the_minimum() {
     let mut pair = Pair::connected();
     queue_reads(&mut pair, 1);
-    round(&mut pair, NANOSECOND, &vec![0; 100_000]);
+    complete_round_trip(&mut pair, NANOSECOND, &vec![0; 100_000]);
 
     queue_reads(&mut pair, 100);
 
@@ -96,7 +97,7 @@ fn large_replies_lower_the_minimum_while_they_are_recent() {
     let in_flight_after = |pause| {
         let mut pair = Pair::connected();
         queue_reads(&mut pair, 32);
-        round(&mut pair, NANOSECOND, &vec![0; 60_000]);
+        complete_round_trip(&mut pair, NANOSECOND, &vec![0; 60_000]);
         pair.advance_answering_pings(pause);
         queue_reads(&mut pair, 100);
         pair.take_requests().len()
@@ -116,55 +117,4 @@ fn large_writes_count_by_their_size() {
 
     // The sixth write exceeds the minimum of 32 times 16 KiB.
     assert_eq!(window_sizes::<3>(&mut pair, NANOSECOND), [6, 12, 24]);
-}
-
-#[test]
-fn a_read_that_keeps_causing_disconnects_is_sent_alone_and_then_fails() {
-    let mut pair = Pair::connected();
-    for (path, tag) in [("/before", 'b'), ("/fatal", 'f'), ("/after", 'a')] {
-        pair.submit_with(&GetData::new(path), tag, with_resend()).unwrap();
-    }
-    // The three reads are lost together twice.
-    for _ in 0..2 {
-        assert_eq!(pair.take_requests().len(), 3);
-        pair.reconnect();
-    }
-
-    // Now they are sent one at a time. `/before` succeeds, and `/fatal` is lost four more times.
-    pair.answer_next(&data(b""));
-    for _ in 0..4 {
-        assert_eq!(pair.take_request().path(), "/fatal");
-        pair.reconnect();
-    }
-    // Before the seventh and last attempt, the session tests the connection with a `sync`.
-    // Connections that do not even answer that do not count against the read.
-    for _ in 0..10 {
-        pair.expect_request(OpCode::Sync);
-        pair.reconnect();
-    }
-    pair.answer_next(&[]);
-    assert_eq!(pair.take_request().path(), "/fatal");
-    pair.reconnect();
-    pair.answer_next(&data(b""));
-
-    let mut replies = pair.take_events();
-    // Keep the results of requests, and drop the state changes.
-    replies.retain(|line| line.contains(':'));
-    assert_eq!(replies, ["b: Ok", "f: LostRepeatedly { connections: 7 }", "a: Ok"]);
-}
-
-#[test]
-fn a_read_without_a_caller_is_not_sent_again() {
-    let mut pair = Pair::connected();
-    let [early, late] = ['e', 'l'].map(|tag| pair.submit_with(&GetData::new("/a"), tag, with_resend()).unwrap());
-    pair.flush();
-
-    // Cancel one read before the disconnect, and one after it.
-    pair.with_session(|session| session.withdraw(early));
-    pair.disconnect();
-    pair.with_session(|session| session.withdraw(late));
-    pair.connect(&Handshake::default());
-
-    assert_eq!(pair.take_events(), ["e: Lost", "Suspended(Hangup)", "l: Lost", "Connected resumed"]);
-    assert_eq!(pair.take_ops(), []);
 }

@@ -22,12 +22,12 @@ pub(crate) use zk_proto::{
 };
 
 pub(crate) use crate::session_random::model::wire::{
-    AUTH_XID, EVENT_XID, Handshake, PING_XID, ReceivedRequest, SET_WATCHES_XID, WatchPaths, data, event, frame, record,
-    reply, stat,
+    AUTH_XID, EVENT_XID, Handshake, PING_XID, ReceivedRequest, SET_WATCHES_XID, WatchPaths, data_body, event_frame,
+    frame, record, reply, stat_body,
 };
 pub(crate) use pair::{
     Action, NumberedPair, Pair, bytes_of, config_with, default_config, ops, servers, with_resend, with_timeout,
-    without_window,
+    without_adaptive_window,
 };
 
 pub(crate) const SECOND: Duration = Duration::from_secs(1);

@@ -20,45 +20,7 @@ use zk_proto::{
     wire::{Decoder, split_frame},
 };
 
-use super::{Handshake, NANOSECOND, PING_XID, ReceivedRequest, data, reply};
-
-/// Returns a configuration for one server and a timeout of 30 s: a ping is due after 7.5 s, and a
-/// silent server is given up after 20 s.
-pub(crate) fn default_config() -> Config {
-    let mut config = Config::new(servers("a"));
-    config.session_timeout = Duration::from_secs(30);
-    config
-}
-
-pub(crate) fn config_with(change: impl FnOnce(&mut Config)) -> Config {
-    let mut config = default_config();
-    change(&mut config);
-    config
-}
-
-/// Returns a configuration without the adaptive limit on requests in flight (the *window*), for
-/// tests that send many requests before they answer any.
-pub(crate) fn without_window() -> Config {
-    config_with(|config| config.limits.min_in_flight_requests = usize::MAX)
-}
-
-/// Returns the options of a read that is sent again if its link is lost.
-pub(crate) fn with_resend() -> SubmitOptions {
-    SubmitOptions { resend: true, ..SubmitOptions::default() }
-}
-
-/// Returns the options of a request with a time limit.
-pub(crate) fn with_timeout(timeout: Duration) -> SubmitOptions {
-    SubmitOptions { timeout: Some(timeout), ..SubmitOptions::default() }
-}
-
-pub(crate) fn ops(requests: &[ReceivedRequest]) -> Vec<OpCode> {
-    requests.iter().map(|request| request.op).collect()
-}
-
-pub(crate) fn servers(list: &str) -> Servers {
-    list.parse().expect("a list of servers")
-}
+use super::{Handshake, NANOSECOND, PING_XID, ReceivedRequest, data_body, reply};
 
 /// The usual harness: requests are tagged with letters, and watches with words.
 pub(crate) type Pair = Harness<char, &'static str>;
@@ -76,14 +38,14 @@ pub(crate) struct Harness<T, W> {
     bytewise: Session<T, W>,
     seed: u8,
     pub(crate) now: Instant,
-    links: BTreeMap<LinkId, Wire>,
+    links: BTreeMap<LinkId, LinkBuffers>,
     /// The latest transaction id. `answer` and `refuse` increment it before they reply.
     pub(crate) zxid: i64,
 }
 
 /// The buffered bytes of one link, in both directions.
 #[derive(Default)]
-struct Wire {
+struct LinkBuffers {
     /// What `Harness::whole` has received and not consumed yet.
     whole_input: BytesMut,
     /// What `Harness::bytewise` has received and not consumed yet.
@@ -175,20 +137,20 @@ impl<T: Clone + Debug, W: Clone + Debug> Harness<T, W> {
     /// Fetches all events.
     pub(crate) fn take_raw_events(&mut self) -> Vec<Event<T, W>> {
         let mut events = Vec::new();
-        while let Some(event) = self.event() {
+        while let Some(event) = self.next_event() {
             events.push(event);
         }
         events
     }
 
     /// Fetches one event.
-    pub(crate) fn event(&mut self) -> Option<Event<T, W>> {
+    pub(crate) fn next_event(&mut self) -> Option<Event<T, W>> {
         self.with_session(Session::poll_event)
     }
 
-    /// Fetches all events, each formatted by [`line`].
+    /// Fetches all events, each formatted by [`format_event`].
     pub(crate) fn take_events(&mut self) -> Vec<String> {
-        self.take_raw_events().iter().map(line).collect()
+        self.take_raw_events().iter().map(format_event).collect()
     }
 
     /// Asserts that there are no events.
@@ -204,14 +166,14 @@ impl<T: Clone + Debug, W: Clone + Debug> Harness<T, W> {
         let end = self.now + duration;
         while let Some(at) = self.whole.poll_timeout().filter(|at| *at <= end) {
             self.now = self.now.max(at);
-            self.tick();
+            self.run_timers();
         }
         self.now = end;
-        self.tick();
+        self.run_timers();
     }
 
     /// Lets time pass, and asserts that there is no event before its last moment.
-    pub(crate) fn advance_quietly(&mut self, duration: Duration) {
+    pub(crate) fn advance_expecting_no_early_event(&mut self, duration: Duration) {
         self.advance(duration - NANOSECOND);
         self.assert_no_events();
         self.advance(NANOSECOND);
@@ -228,19 +190,19 @@ impl<T: Clone + Debug, W: Clone + Debug> Harness<T, W> {
         let mut requests = Vec::new();
         loop {
             for request in self.take_requests() {
-                if request.op == OpCode::Ping { self.pong() } else { requests.push(request) }
+                if request.op == OpCode::Ping { self.answer_ping() } else { requests.push(request) }
             }
             let Some(at) = self.whole.poll_timeout().filter(|at| *at <= end) else { break };
             self.now = self.now.max(at);
-            self.tick();
+            self.run_timers();
         }
         self.now = end;
-        self.tick();
+        self.run_timers();
         requests
     }
 
     /// Passes in the time, as every iteration of an event loop does.
-    pub(crate) fn tick(&mut self) {
+    pub(crate) fn run_timers(&mut self) {
         let now = self.now;
         self.with_session(|session| session.handle_timeout(now));
         if let Some(next) = self.whole.poll_timeout() {
@@ -263,14 +225,14 @@ impl<T: Clone + Debug, W: Clone + Debug> Harness<T, W> {
     }
 
     /// Waits until the session wants a link. Returns its server.
-    pub(crate) fn dial(&mut self) -> Server {
+    pub(crate) fn wait_for_dial(&mut self) -> Server {
         loop {
             match self.link() {
                 Some((_, server)) => return server,
                 None => {
                     let due = self.whole.poll_timeout().expect("a reconnect is scheduled");
                     self.now = self.now.max(due);
-                    self.tick();
+                    self.run_timers();
                 }
             }
         }
@@ -284,7 +246,7 @@ impl<T: Clone + Debug, W: Clone + Debug> Harness<T, W> {
     pub(crate) fn open_link(&mut self, link: LinkId) {
         let now = self.now;
         self.with_session(|session| session.handle_connected(link, now));
-        self.tick();
+        self.run_timers();
     }
 
     /// Ends the wanted link, or lets it fail to open.
@@ -295,7 +257,7 @@ impl<T: Clone + Debug, W: Clone + Debug> Harness<T, W> {
     pub(crate) fn disconnect_link(&mut self, link: LinkId) {
         let now = self.now;
         self.with_session(|session| session.handle_disconnected(link, now));
-        self.tick();
+        self.run_timers();
     }
 
     /// Delivers bytes on the wanted link.
@@ -315,7 +277,7 @@ impl<T: Clone + Debug, W: Clone + Debug> Harness<T, W> {
             self.bytewise.handle_input(link, &mut wire.bytewise_input, now);
         }
         self.assert_same_state();
-        self.tick();
+        self.run_timers();
     }
 
     /// Returns how many received bytes the session has not taken.
@@ -326,12 +288,12 @@ impl<T: Clone + Debug, W: Clone + Debug> Harness<T, W> {
     /// Takes all output of the session for the wanted link.
     pub(crate) fn flush(&mut self) {
         if let Some((link, _)) = self.link() {
-            while self.flush_once(link).is_some() {}
+            while self.flush_one_transmit(link).is_some() {}
         }
     }
 
     /// Takes one transmit. Returns its size.
-    pub(crate) fn flush_once(&mut self, link: LinkId) -> Option<usize> {
+    pub(crate) fn flush_one_transmit(&mut self, link: LinkId) -> Option<usize> {
         let now = self.now;
         let written = self.with_session(|session| session.poll_transmit(link, now).map(bytes_of))?;
         self.links.entry(link).or_default().sent.extend_from_slice(&written);
@@ -375,7 +337,7 @@ impl<T: Clone + Debug, W: Clone + Debug> Harness<T, W> {
     /// Submits a read, and answers it with an empty node.
     pub(crate) fn complete_read(&mut self, path: &str, tag: T) {
         let request = self.send_read(path, tag);
-        self.answer(&request, &data(b""));
+        self.answer(&request, &data_body(b""));
     }
 
     /// Returns the operations of the requests.
@@ -397,7 +359,7 @@ impl<T: Clone + Debug, W: Clone + Debug> Harness<T, W> {
 
     /// Answers an operation that the server does not know, as ZooKeeper does before it closes the
     /// connection.
-    pub(crate) fn refuse_unknown(&mut self, request: &ReceivedRequest) {
+    pub(crate) fn refuse_as_unimplemented(&mut self, request: &ReceivedRequest) {
         self.deliver(&reply(request.xid, -1, ErrorCode::Unimplemented, &[]));
     }
 
@@ -413,19 +375,19 @@ impl<T: Clone + Debug, W: Clone + Debug> Harness<T, W> {
         self.refuse(&request, error);
     }
 
-    pub(crate) fn refuse_next_as_unknown(&mut self) {
+    pub(crate) fn refuse_next_as_unimplemented(&mut self) {
         let request = self.take_request();
-        self.refuse_unknown(&request);
+        self.refuse_as_unimplemented(&request);
     }
 
     /// Answers a ping.
-    pub(crate) fn pong(&mut self) {
+    pub(crate) fn answer_ping(&mut self) {
         self.deliver(&reply(PING_XID, self.zxid, ErrorCode::Ok, &[]));
     }
 
     /// Waits for a link and opens it. Returns the session's connect request.
     pub(crate) fn start_handshake(&mut self) -> ConnectRequest {
-        self.dial();
+        self.wait_for_dial();
         self.open();
         let frame = self.next_frame().expect("the session sends a connect request");
         let mut input = Decoder::new(frame);
@@ -449,10 +411,16 @@ impl<T: Clone + Debug, W: Clone + Debug> Harness<T, W> {
         self.connect(&Handshake::default())
     }
 
+    /// Lets the next dial fail, and completes the handshake of the one after it.
+    pub(crate) fn connect_after_failed_dial(&mut self) {
+        self.wait_for_dial();
+        self.reconnect();
+    }
+
     /// Ends the link, and refuses the session on the next one.
     pub(crate) fn expire(&mut self) {
         self.disconnect();
-        self.connect(&Handshake::refused());
+        self.connect(&Handshake::session_expired());
     }
 
     /// Asserts that both sessions are in the same state.
@@ -482,17 +450,55 @@ impl<T, W> Drop for Harness<T, W> {
     }
 }
 
+/// Returns a configuration for one server and a timeout of 30 s: a ping is due after 7.5 s, and a
+/// silent server is given up after 20 s.
+pub(crate) fn default_config() -> Config {
+    let mut config = Config::new(servers("a"));
+    config.session_timeout = Duration::from_secs(30);
+    config
+}
+
+pub(crate) fn config_with(change: impl FnOnce(&mut Config)) -> Config {
+    let mut config = default_config();
+    change(&mut config);
+    config
+}
+
+/// Returns a configuration without the adaptive limit on requests in flight (the *window*), for
+/// tests that send many requests before they answer any.
+pub(crate) fn without_adaptive_window() -> Config {
+    config_with(|config| config.limits.min_in_flight_requests = usize::MAX)
+}
+
+/// Returns the options of a read that is sent again if its link is lost.
+pub(crate) fn with_resend() -> SubmitOptions {
+    SubmitOptions { resend: true, ..SubmitOptions::default() }
+}
+
+/// Returns the options of a request with a time limit.
+pub(crate) fn with_timeout(timeout: Duration) -> SubmitOptions {
+    SubmitOptions { timeout: Some(timeout), ..SubmitOptions::default() }
+}
+
+pub(crate) fn ops(requests: &[ReceivedRequest]) -> Vec<OpCode> {
+    requests.iter().map(|request| request.op).collect()
+}
+
+pub(crate) fn servers(list: &str) -> Servers {
+    list.parse().expect("a list of servers")
+}
+
 pub(crate) fn bytes_of(mut buffer: impl Buf) -> Bytes {
     buffer.copy_to_bytes(buffer.remaining())
 }
 
 /// Formats an event: `a: Ok`, `a: Lost`, `w: NodeCreated /a`, `Connected resumed`,
 /// `Suspended(Hangup)`.
-fn line<T: Debug, W: Debug>(event: &Event<T, W>) -> String {
+fn format_event<T: Debug, W: Debug>(event: &Event<T, W>) -> String {
     match event {
-        Event::Reply { tag, result: Ok(_) } => format!("{}: Ok", name(tag)),
-        Event::Reply { tag, result: Err(error) } => format!("{}: {error:?}", name(tag)),
-        Event::Watch { watch, event } => format!("{}: {:?} {}", name(watch), event.kind, event.path),
+        Event::Reply { tag, result: Ok(_) } => format!("{}: Ok", format_tag(tag)),
+        Event::Reply { tag, result: Err(error) } => format!("{}: {error:?}", format_tag(tag)),
+        Event::Watch { watch, event } => format!("{}: {:?} {}", format_tag(watch), event.kind, event.path),
         Event::State(State::Connected { resumed, read_only, .. }) => {
             let which = if *resumed { "resumed" } else { "new" };
             let only = if *read_only { " read-only" } else { "" };
@@ -507,6 +513,6 @@ fn line<T: Debug, W: Debug>(event: &Event<T, W>) -> String {
 }
 
 /// Returns a tag without quotation marks.
-fn name(tag: &impl Debug) -> String {
+fn format_tag(tag: &impl Debug) -> String {
     format!("{tag:?}").trim_matches(['\'', '"']).to_owned()
 }

@@ -4,7 +4,7 @@
 //! request is tagged with a character, and `take_events` reports its result as `<tag>: <result>`. A
 //! watch is tagged with a string, which prefixes its events.
 //!
-//! `event(kind, path, zxid)` builds the server's frame for a watch event.
+//! `event_frame(kind, path, zxid)` builds the server's frame for a watch event.
 
 use zk_proto::record::{ReplyHeader, WatcherEvent};
 
@@ -13,35 +13,36 @@ use crate::session::support::*;
 
 #[test]
 fn a_watch_is_set_on_success_and_by_exists_on_a_missing_node() {
-    struct Case {
-        submit: Action,
-        error: ErrorCode,
-        is_set: bool,
-    }
-    let table = [
-        Case { submit: |pair| submit_watch(pair, &GetData::new("/a")), error: ErrorCode::Ok, is_set: true },
-        Case { submit: |pair| submit_watch(pair, &GetData::new("/a")), error: ErrorCode::NoNode, is_set: false },
-        Case { submit: |pair| submit_watch(pair, &GetChildren2::new("/a")), error: ErrorCode::Ok, is_set: true },
-        Case { submit: |pair| submit_watch(pair, &GetChildren2::new("/a")), error: ErrorCode::NoAuth, is_set: false },
-        Case { submit: |pair| submit_watch(pair, &Exists::new("/a")), error: ErrorCode::Ok, is_set: true },
-        Case { submit: |pair| submit_watch(pair, &Exists::new("/a")), error: ErrorCode::NoNode, is_set: true },
-        Case { submit: |pair| submit_watch(pair, &Exists::new("/a")), error: ErrorCode::NoAuth, is_set: false },
-        Case { submit: |pair| submit_watch(pair, &persistent("/a")), error: ErrorCode::Ok, is_set: true },
-    ];
-    let persistent_row = table.len() - 1;
-    for (row, Case { submit, error, is_set }) in table.into_iter().enumerate() {
-        let mut pair = Pair::connected();
-        submit(&mut pair);
-        // With `ErrorCode::Ok`, this is a successful reply.
-        pair.refuse_next(error);
-        pair.take_events();
+    assert_eq!(delete_after_reply(&GetData::new("/a"), ErrorCode::Ok), Outcome { events: 1, watches_left: 0 });
+    assert_eq!(delete_after_reply(&GetChildren2::new("/a"), ErrorCode::Ok), Outcome { events: 1, watches_left: 0 });
+    assert_eq!(delete_after_reply(&Exists::new("/a"), ErrorCode::Ok), Outcome { events: 1, watches_left: 0 });
+    assert_eq!(delete_after_reply(&Exists::new("/a"), ErrorCode::NoNode), Outcome { events: 1, watches_left: 0 });
+    assert_eq!(delete_after_reply(&persistent("/a"), ErrorCode::Ok), Outcome { events: 1, watches_left: 1 });
+}
 
-        pair.deliver(&event(EventType::NodeDeleted, "/a", 7));
+#[test]
+fn any_other_error_sets_no_watch() {
+    let nothing = Outcome { events: 0, watches_left: 0 };
+    assert_eq!(delete_after_reply(&GetData::new("/a"), ErrorCode::NoNode), nothing);
+    assert_eq!(delete_after_reply(&GetChildren2::new("/a"), ErrorCode::NoAuth), nothing);
+    assert_eq!(delete_after_reply(&Exists::new("/a"), ErrorCode::NoAuth), nothing);
+}
 
-        assert_eq!(pair.take_events().len(), usize::from(is_set), "row {row}");
-        // Only the persistent watch outlives its event.
-        assert_eq!(pair.session().watch_count(), usize::from(row == persistent_row), "row {row}");
-    }
+#[derive(Debug, PartialEq)]
+struct Outcome {
+    events: usize,
+    watches_left: usize,
+}
+
+/// Answers a watched request with `code`, and then reports the deletion of `/a`.
+fn delete_after_reply(request: &impl Watched, code: ErrorCode) -> Outcome {
+    let mut pair = Pair::connected();
+    submit_watch(&mut pair, request);
+    // With `ErrorCode::Ok`, this is a successful reply.
+    pair.refuse_next(code);
+    pair.take_events();
+    pair.deliver(&event_frame(EventType::NodeDeleted, "/a", 7));
+    Outcome { events: pair.take_events().len(), watches_left: pair.session().watch_count() }
 }
 
 #[test]
@@ -89,7 +90,7 @@ fn each_kind_of_watch_gets_its_own_events() {
             let mut pair = Pair::connected();
             set(&mut pair);
 
-            pair.deliver(&event(kind, "/n", 7));
+            pair.deliver(&event_frame(kind, "/n", 7));
 
             let expected = if events.contains(&kind) { vec![format!("w: {kind:?} /n")] } else { Vec::new() };
             assert_eq!(pair.take_events(), expected, "{name}");
@@ -103,7 +104,8 @@ pub(crate) fn an_event_comes_before_the_reply_that_shows_the_change() {
     set_watch(&mut pair, &GetData::new("/a"));
     let sent = pair.send_read("/a", 'b');
 
-    let frames = [event(EventType::NodeDataChanged, "/a", 7), reply(sent.xid, 7, ErrorCode::Ok, &data(b"new"))];
+    let frames =
+        [event_frame(EventType::NodeDataChanged, "/a", 7), reply(sent.xid, 7, ErrorCode::Ok, &data_body(b"new"))];
     pair.deliver(&frames.concat());
 
     assert_eq!(pair.take_events(), ["w: NodeDataChanged /a", "b: Ok"]);
@@ -114,8 +116,8 @@ fn a_recursive_watch_on_the_root_gets_every_event() {
     let mut pair = Pair::connected();
     set_watch(&mut pair, &recursive("/"));
 
-    pair.deliver(&event(EventType::NodeDeleted, "/a/b", 7));
-    pair.deliver(&event(EventType::NodeDataChanged, "/", 7));
+    pair.deliver(&event_frame(EventType::NodeDeleted, "/a/b", 7));
+    pair.deliver(&event_frame(EventType::NodeDataChanged, "/", 7));
 
     assert_eq!(pair.take_events(), ["w: NodeDeleted /a/b", "w: NodeDataChanged /"]);
 }
@@ -129,7 +131,7 @@ fn a_recursive_watch_does_not_get_children_changed_events() {
     pair.answer_next(&[0; 4]);
     pair.take_events();
 
-    pair.deliver(&event(EventType::NodeChildrenChanged, "/a/b", 7));
+    pair.deliver(&event_frame(EventType::NodeChildrenChanged, "/a/b", 7));
 
     assert_eq!(pair.take_events(), ["child: NodeChildrenChanged /a/b"]);
 }
@@ -140,8 +142,8 @@ fn an_event_has_a_transaction_id_if_the_server_sends_one() {
     set_watch(&mut pair, &persistent("/a"));
 
     for (on_wire, reported) in [(0x42, Some(Zxid(0x42))), (-1, None)] {
-        pair.deliver(&event(EventType::NodeDataChanged, "/a", on_wire));
-        let Some(Event::Watch { event, .. }) = pair.event() else { panic!("a watch fired") };
+        pair.deliver(&event_frame(EventType::NodeDataChanged, "/a", on_wire));
+        let Some(Event::Watch { event, .. }) = pair.next_event() else { panic!("a watch fired") };
         assert_eq!(event.zxid, reported);
     }
 }
@@ -151,23 +153,19 @@ fn unknown_events_are_ignored() {
     let mut pair = Pair::connected();
     set_watch(&mut pair, &persistent("/a"));
     let header = ReplyHeader { xid: -1, ..ReplyHeader::default() };
-    let event_frame = |event: WatcherEvent| frame(&[record(&header), record(&event)].concat());
+    let frame_of = |event: WatcherEvent| frame(&[record(&header), record(&event)].concat());
 
     for kind in [EventType::None, EventType::DataWatchRemoved, EventType::Unknown(99)] {
-        pair.deliver(&event(kind, "/a", 7));
+        pair.deliver(&event_frame(kind, "/a", 7));
     }
-    pair.deliver(&event(EventType::NodeCreated, "/nobody/watches", 7));
-    pair.deliver(&event_frame(WatcherEvent {
-        event_type: EventType::NodeCreated,
-        path: None,
-        ..WatcherEvent::default()
-    }));
+    pair.deliver(&event_frame(EventType::NodeCreated, "/nobody/watches", 7));
+    pair.deliver(&frame_of(WatcherEvent { event_type: EventType::NodeCreated, path: None, ..WatcherEvent::default() }));
     for path in ["", "a", "//", "/a/", "/a//b"] {
-        pair.deliver(&event(EventType::NodeDeleted, path, 7));
+        pair.deliver(&event_frame(EventType::NodeDeleted, path, 7));
     }
     // An unknown state alone does not invalidate an event, so this one is delivered.
     let state = zk_proto::code::KeeperState::Unknown(-77);
-    pair.deliver(&event_frame(WatcherEvent { event_type: EventType::NodeDeleted, state, path: Some("/a".into()) }));
+    pair.deliver(&frame_of(WatcherEvent { event_type: EventType::NodeDeleted, state, path: Some("/a".into()) }));
 
     assert_eq!(pair.take_events(), ["w: NodeDeleted /a"]);
 }
@@ -197,6 +195,6 @@ fn submit_watch(pair: &mut Pair, request: &impl Watched) {
 /// Sets a watch with the tag "w", and consumes the result of its request.
 fn set_watch(pair: &mut Pair, request: &impl Watched) {
     submit_watch(pair, request);
-    pair.answer_next(&stat());
+    pair.answer_next(&stat_body());
     assert_eq!(pair.take_events(), ["a: Ok"]);
 }

@@ -1,18 +1,14 @@
-//! A persistent watch can *carry* one-shot watches on its path: the session fires them from its
-//! events, and does not set them on the server (see [`mixed`](super::mixed)).
+//! One-shot watches that rely on a persistent watch which is refused, withdrawn or lost.
 //!
-//! This is necessary because a server before 3.9 keeps only the last watch mode set on a path. In
-//! these tests, the persistent watch (the *carrier*) is refused, withdrawn, or lost with its
-//! connection. A one-shot watch that is left without a carrier is then set *by itself*, with
-//! setWatches. The server fires it at once if the node has changed since the `relative_zxid` of
-//! that request.
+//! A server before 3.9 keeps only the last watch mode set on a path. So the session does not send a
+//! one-shot watch where a persistent one exists or is pending. It fires the one-shot watch from the
+//! events of that *carrier*. If the carrier fails, the session sets the one-shot watch separately,
+//! with setWatches. The server then fires it at once if the node has changed since `relative_zxid`.
 //!
-//! Through a [`Pair`], each test plays both the application and the server of a session. Each
-//! request is tagged with a character, and `take_events` reports its result as `<tag>: <result>`. A
-//! watch is tagged with a string, which prefixes its events. A *link* is one connection to a
-//! server. The session timeout is 30 s unless a test sets another.
+//! Through a [`Pair`], each test plays both the application and the server of a session. Requests
+//! are tagged with characters and watches with strings. `take_events` returns `<tag>: <outcome>`.
 
-use super::{NO_ZXID, assert_removes, new_server, persistent, recursive, set_watch, unwatch};
+use super::{NO_ZXID, Release, assert_removes, connected_to, persistent, recursive, set_watch, unwatch};
 use crate::session::support::*;
 
 // Reply bodies: an empty child list, and the error code 0.
@@ -20,11 +16,11 @@ const NO_CHILDREN: &[u8] = &[0; 4];
 const ADD_WATCH_OK: &[u8] = &[0; 4];
 
 #[test]
-fn a_watch_is_set_by_itself_when_its_carrier_was_refused() {
+fn a_watch_is_set_separately_when_its_carrier_was_refused() {
     let mut pair = Pair::connected();
     pair.submit(&GetData::new("/elsewhere"), 'x');
     pair.zxid = 0x20;
-    pair.answer_next(&data(b""));
+    pair.answer_next(&data_body(b""));
     let zxid_before_read = pair.session().last_zxid();
     pair.watch(&persistent("/a"), 'p', "persistent");
     pair.watch(&GetChildren::new("/a"), 'o', "once");
@@ -39,13 +35,13 @@ fn a_watch_is_set_by_itself_when_its_carrier_was_refused() {
     assert!(relative >= zxid_before_read && relative < pair.session().last_zxid(), "changes since the read must fire");
     pair.answer(&sent, &[]);
 
-    pair.deliver(&event(EventType::NodeChildrenChanged, "/a", NO_ZXID));
+    pair.deliver(&event_frame(EventType::NodeChildrenChanged, "/a", NO_ZXID));
     assert_eq!(pair.take_events(), ["once: NodeChildrenChanged /a"]);
     assert_eq!(pair.take_ops(), []);
 }
 
 #[test]
-fn one_deferred_watch_does_not_make_the_next_link_repeat_older_changes() {
+fn a_throttled_set_watches_keeps_its_zxid_on_the_next_connection() {
     let mut pair = Pair::connected();
     pair.complete_read("/earlier", 'x');
     let zxid_before_read = pair.session().last_zxid();
@@ -55,17 +51,17 @@ fn one_deferred_watch_does_not_make_the_next_link_repeat_older_changes() {
     pair.refuse(&sent[0], ErrorCode::ThrottledOp);
     pair.answer(&sent[1], NO_CHILDREN);
     // The setWatches for the child watch is throttled too, which defers it to the next link.
-    let deferred = pair.take_request();
-    pair.refuse(&deferred, ErrorCode::ThrottledOp);
+    let throttled = pair.take_request();
+    pair.refuse(&throttled, ErrorCode::ThrottledOp);
 
     pair.reconnect();
 
     let relative = pair.take_request().relative_zxid();
-    assert!(relative >= zxid_before_read && relative == deferred.relative_zxid(), "{relative}");
+    assert!(relative >= zxid_before_read && relative == throttled.relative_zxid(), "{relative}");
 }
 
 #[test]
-fn all_watches_are_set_by_themselves_when_their_carrier_was_refused() {
+fn all_watches_are_set_separately_when_their_carrier_was_refused() {
     let mut pair = Pair::connected();
     assert_eq!(pair.take_ops(), []);
     pair.watch(&persistent("/a"), 'p', "persistent");
@@ -74,7 +70,7 @@ fn all_watches_are_set_by_themselves_when_their_carrier_was_refused() {
     let sent = pair.take_requests();
     pair.refuse(&sent[0], ErrorCode::ThrottledOp);
     pair.answer(&sent[1], NO_CHILDREN);
-    pair.answer(&sent[2], &data(b""));
+    pair.answer(&sent[2], &data_body(b""));
     assert_eq!(pair.take_events(), ["p: Server(ThrottledOp)", "l: Ok", "d: Ok"]);
 
     let sent = pair.take_requests();
@@ -86,34 +82,39 @@ fn all_watches_are_set_by_themselves_when_their_carrier_was_refused() {
 
 #[test]
 fn a_withdrawn_persistent_watch_is_still_set_for_the_watches_that_depend_on_it() {
-    type Cancel = fn(&mut Pair, RequestId);
-    let ways_to_cancel: [(&str, Cancel); 2] = [
-        ("withdrawn", |pair, request| assert_eq!(pair.with_session(|session| session.withdraw(request)), Some('p'))),
-        ("timed out", |pair, _| {
-            pair.advance(Duration::from_secs(1));
-            assert_eq!(pair.take_events(), ["p: TimedOut { sent: No }"]);
-        }),
-    ];
-    for (how, cancel) in ways_to_cancel {
-        let mut pair = Pair::connected();
-        assert_eq!(pair.take_ops(), []);
-        let add = persistent("/a");
-        let (request, _) = pair.watch_with(&add, 'p', "persistent", with_timeout(Duration::from_secs(1)));
-        pair.watch(&GetData::new("/a"), 'o', "once");
-        cancel(&mut pair, request);
+    assert_carrier_is_sent_despite(|pair, request| {
+        assert_eq!(pair.with_session(|session| session.withdraw(request)), Some('p'));
+    });
+}
 
-        let sent = pair.take_requests();
-        assert_eq!(ops(&sent), [OpCode::AddWatch, OpCode::GetData], "{how}");
-        pair.answer(&sent[0], ADD_WATCH_OK);
-        pair.answer(&sent[1], &data(b""));
-        assert_eq!(pair.take_events(), ["o: Ok"]);
-        assert_eq!(pair.take_ops(), [], "nothing is to be set or removed");
+#[test]
+fn a_timed_out_persistent_watch_is_still_set_for_the_watches_that_depend_on_it() {
+    assert_carrier_is_sent_despite(|pair, _| {
+        pair.advance(SECOND);
+        assert_eq!(pair.take_events(), ["p: TimedOut { sent: No }"]);
+    });
+}
 
-        pair.deliver(&event(EventType::NodeDataChanged, "/a", NO_ZXID));
-        assert_eq!(pair.take_events(), ["once: NodeDataChanged /a"]);
-        // The last carried watch has fired, so the session removes the carrier from the server.
-        assert_removes(&pair.take_request(), "/a", WatcherType::Any);
-    }
+/// Queues the addWatch `p` with a timeout of 1 s, and a one-shot watch. Then cancels `p`.
+fn assert_carrier_is_sent_despite(cancel: fn(&mut Pair, RequestId)) {
+    let mut pair = Pair::connected();
+    assert_eq!(pair.take_ops(), []);
+    let add = persistent("/a");
+    let (request, _) = pair.watch_with(&add, 'p', "persistent", with_timeout(Duration::from_secs(1)));
+    pair.watch(&GetData::new("/a"), 'o', "once");
+    cancel(&mut pair, request);
+
+    let sent = pair.take_requests();
+    assert_eq!(ops(&sent), [OpCode::AddWatch, OpCode::GetData]);
+    pair.answer(&sent[0], ADD_WATCH_OK);
+    pair.answer(&sent[1], &data_body(b""));
+    assert_eq!(pair.take_events(), ["o: Ok"]);
+    assert_eq!(pair.take_ops(), [], "nothing is to be set or removed");
+
+    pair.deliver(&event_frame(EventType::NodeDataChanged, "/a", NO_ZXID));
+    assert_eq!(pair.take_events(), ["once: NodeDataChanged /a"]);
+    // The last carried watch has fired, so the session removes the carrier from the server.
+    assert_removes(&pair.take_request(), "/a", WatcherType::Any);
 }
 
 #[test]
@@ -132,8 +133,8 @@ fn a_persistent_watch_lost_with_its_link_is_set_again_for_the_watches_that_depen
     assert_eq!(ops(&sent), [OpCode::SetWatches2, OpCode::GetData]);
     assert_eq!(sent[0].watch_paths().persistent, ["/a"]);
     pair.answer(&sent[0], &[]);
-    pair.answer(&sent[1], &data(b""));
-    pair.deliver(&event(EventType::NodeDataChanged, "/a", NO_ZXID));
+    pair.answer(&sent[1], &data_body(b""));
+    pair.deliver(&event_frame(EventType::NodeDataChanged, "/a", NO_ZXID));
     assert_eq!(pair.take_events(), ["o: Ok", "once: NodeDataChanged /a"]);
     assert_removes(&pair.take_request(), "/a", WatcherType::Any);
 }
@@ -153,9 +154,9 @@ fn on_a_server_before_3_6_no_watch_depends_on_a_persistent_one() {
 
     assert_eq!(pair.take_ops(), [OpCode::GetData]);
     pair.take_events();
-    pair.answer(&sent[1], &data(b""));
+    pair.answer(&sent[1], &data_body(b""));
     assert_eq!(pair.take_events(), ["o: Ok"]);
-    assert_eq!(pair.take_request().watch_paths().data, ["/a"], "it is set by itself");
+    assert_eq!(pair.take_request().watch_paths().data, ["/a"], "it is set separately");
 }
 
 #[test]
@@ -168,15 +169,15 @@ fn a_reconnect_replays_carried_watches_and_they_stay_carried() {
     pair.reconnect();
     let sent = pair.take_requests();
     assert_eq!(ops(&sent), [OpCode::SetWatches2, OpCode::SetWatches]);
-    let a = || vec!["/a".to_string()];
+    let only_a = || vec!["/a".to_string()];
     assert_eq!(
         sent[0].watch_paths(),
-        WatchPaths { data: a(), recursive: a(), ..WatchPaths::default() },
+        WatchPaths { data: only_a(), recursive: only_a(), ..WatchPaths::default() },
         "so that missed changes fire"
     );
     assert_eq!(
         sent[1].watch_paths(),
-        WatchPaths { child: a(), ..WatchPaths::default() },
+        WatchPaths { child: only_a(), ..WatchPaths::default() },
         "on an old server, the recursive watch would replace it"
     );
     sent.iter().for_each(|request| pair.answer(request, &[]));
@@ -185,8 +186,8 @@ fn a_reconnect_replays_carried_watches_and_they_stay_carried() {
     // The recursive watch stays on the server, because it still carries the other two.
     unwatch(&mut pair, tree).unwrap();
     assert_eq!(pair.take_ops(), []);
-    pair.deliver(&event(EventType::NodeDeleted, "/a/child", NO_ZXID));
-    pair.deliver(&event(EventType::NodeDataChanged, "/a", NO_ZXID));
+    pair.deliver(&event_frame(EventType::NodeDeleted, "/a/child", NO_ZXID));
+    pair.deliver(&event_frame(EventType::NodeDataChanged, "/a", NO_ZXID));
     assert_eq!(pair.take_events(), ["children: NodeChildrenChanged /a", "data: NodeDataChanged /a"]);
     assert_removes(&pair.take_request(), "/a", WatcherType::Any);
 }
@@ -204,9 +205,9 @@ fn a_one_shot_request_that_is_sent_again_stays_carried() {
     let sent = pair.take_requests();
     assert_eq!(ops(&sent), [OpCode::SetWatches2, OpCode::GetData]);
     assert!(!sent[1].record::<GetDataRequest>().watch);
-    sent.iter().for_each(|request| pair.answer(request, &stat()));
+    sent.iter().for_each(|request| pair.answer(request, &stat_body()));
     assert_eq!(pair.take_events(), ["o: Ok"]);
-    pair.deliver(&event(EventType::NodeDataChanged, "/a", NO_ZXID));
+    pair.deliver(&event_frame(EventType::NodeDataChanged, "/a", NO_ZXID));
     assert_eq!(pair.take_events(), ["persistent: NodeDataChanged /a", "once: NodeDataChanged /a"]);
 }
 
@@ -221,12 +222,12 @@ fn a_one_shot_watch_whose_carrier_was_refused_waits_for_the_next_one() {
     let sent = pair.take_requests();
 
     pair.refuse(&sent[0], ErrorCode::NoAuth);
-    pair.answer(&sent[1], &data(b""));
+    pair.answer(&sent[1], &data_body(b""));
 
     assert_eq!(pair.take_ops(), [], "a one-shot watch would replace the persistent one");
-    pair.answer(&sent[2], &stat());
+    pair.answer(&sent[2], &stat_body());
     pair.take_events();
-    pair.deliver(&event(EventType::NodeDataChanged, "/a", NO_ZXID));
+    pair.deliver(&event_frame(EventType::NodeDataChanged, "/a", NO_ZXID));
     assert_eq!(pair.take_events(), ["once: NodeDataChanged /a", "persistent: NodeDataChanged /a"]);
 }
 
@@ -239,7 +240,7 @@ fn a_child_watch_is_carried_if_the_recursive_one_was_lost_with_the_link() {
         pair.take_request();
         pair.watch_with(&GetChildren::new("/a"), 'c', "once", with_resend());
         if was_sent {
-            assert!(pair.take_request().record::<GetChildrenRequest>().watch);
+            assert!(pair.take_request().record::<GetChildrenRequest>().watch, "a recursive watch cannot carry it");
         }
         pair.disconnect();
         pair.watch(&persistent("/a"), '2', "second");
@@ -249,15 +250,14 @@ fn a_child_watch_is_carried_if_the_recursive_one_was_lost_with_the_link() {
         let sent = pair.take_requests();
         // The first request is the setWatches2 that restores the persistent watch.
         let [_, children, second] = &sent[..] else { panic!("{sent:?}") };
-        assert!(!children.record::<GetChildrenRequest>().watch);
+        assert!(!children.record::<GetChildrenRequest>().watch, "the persistent watch carries it");
         assert_eq!(second.record::<AddWatchRequest>().mode, AddWatchMode::Persistent);
     }
 }
 
 #[test]
 fn a_persistent_watch_for_a_new_server_does_not_replace_a_recursive_one_on_the_next() {
-    // The session knows that this server is 3.9 or later.
-    let mut pair = new_server();
+    let mut pair = connected_to(Release::Since3_9);
     set_watch(&mut pair, &recursive("/a"), "tree");
     pair.watch(&persistent("/a"), 'p', "node");
 

@@ -4,9 +4,11 @@
 
 pub(crate) mod events;
 mod mixed;
+mod mixed_recursive;
 mod mixed_with_faults;
 mod removal;
 mod replay;
+mod replay_frames;
 
 use crate::session::support::*;
 
@@ -23,10 +25,28 @@ fn recursive(path: &str) -> AddWatch<'_> {
     AddWatch { path, mode: AddWatchMode::PersistentRecursive }
 }
 
-/// Returns a session that knows its server to be of 3.9 or later.
-fn new_server() -> Pair {
+/// The release of the server, which the session infers from the zxids in events.
+#[derive(Clone, Copy)]
+enum Release {
+    Before3_9,
+    Since3_9,
+}
+
+impl Release {
+    fn event_zxid(self) -> i64 {
+        match self {
+            Self::Before3_9 => NO_ZXID,
+            Self::Since3_9 => EVENT_ZXID,
+        }
+    }
+}
+
+/// Returns a session that takes its server to be of this release.
+fn connected_to(release: Release) -> Pair {
     let mut pair = Pair::connected();
-    pair.deliver(&event(EventType::NodeCreated, "/elsewhere", EVENT_ZXID));
+    if let Release::Since3_9 = release {
+        pair.deliver(&event_frame(EventType::NodeCreated, "/elsewhere", EVENT_ZXID));
+    }
     pair
 }
 
@@ -40,7 +60,7 @@ fn set_watch(pair: &mut Pair, request: &impl Watched, watch: &'static str) -> Wa
 
 fn answer_all(pair: &mut Pair) {
     for request in pair.take_requests() {
-        let body = if request.op == OpCode::GetData { data(b"") } else { stat() };
+        let body = if request.op == OpCode::GetData { data_body(b"") } else { stat_body() };
         pair.answer(&request, &body);
     }
 }
@@ -53,4 +73,24 @@ fn assert_removes(sent: &ReceivedRequest, path: &str, watcher_type: WatcherType)
     assert_eq!(sent.op, OpCode::RemoveWatches);
     let request: RemoveWatchesRequest = sent.record();
     assert_eq!((request.path.as_deref(), request.watcher_type), (Some(path), watcher_type));
+}
+
+/// Sets a watch with the tag "w", and discards the events.
+fn register_watch(pair: &mut Pair, request: &impl Watched) {
+    register_with_reply(pair, request, |pair, sent| pair.answer(sent, &stat_body()));
+}
+
+/// Like `register_watch`, for an `exists` that finds no node.
+fn register_watch_on_missing_node(pair: &mut Pair, path: &str) {
+    register_with_reply(pair, &Exists::new(path), |pair, sent| pair.refuse(sent, ErrorCode::NoNode));
+}
+
+fn register_with_reply(pair: &mut Pair, request: &impl Watched, respond: fn(&mut Pair, &ReceivedRequest)) {
+    pair.watch(request, 'a', "w");
+    let sent = pair.take_requests();
+    pair.take_events();
+    for request in &sent {
+        respond(pair, request);
+    }
+    pair.take_events();
 }

@@ -6,7 +6,8 @@
 //! watch is tagged with a string, which prefixes its events. A *link* is one connection to a
 //! server. The session timeout is 30 s unless a test sets another.
 
-use super::{assert_removes, persistent, recursive, set_watch, unwatch};
+use super::Release::{self, Before3_9, Since3_9};
+use super::{EVENT_ZXID, NO_ZXID, assert_removes, connected_to, persistent, recursive, set_watch, unwatch};
 use crate::session::support::*;
 
 #[test]
@@ -50,36 +51,44 @@ fn throttled_removals_are_retried_one_at_a_time_with_back_off() {
 }
 
 #[test]
-fn a_throttled_removal_spares_a_new_watcher_of_its_path() {
-    // From 3.9, events have a zxid, and the server can remove the recursive watch alone. On an
-    // older server (zxid -1), the removal has to wait until the new watch has fired.
-    for zxid in [-1, 7] {
-        let mut pair = Pair::connected();
-        let old = set_watch(&mut pair, &recursive("/a"), "old");
-        unwatch(&mut pair, old);
-        let removal = pair.take_request();
-        pair.refuse(&removal, ErrorCode::ThrottledOp);
-        pair.deliver(&event(EventType::NodeDataChanged, "/a/b", zxid));
-        set_watch(&mut pair, &GetData::new("/a"), "new");
+fn since_3_9_a_throttled_removal_names_its_type_to_spare_a_new_watch() {
+    let mut pair = with_new_watch_after_throttled_removal(Since3_9);
 
-        pair.advance(Duration::from_millis(200));
-        let early = pair.take_requests();
-        pair.deliver(&event(EventType::NodeDataChanged, "/a", zxid));
+    pair.advance(Duration::from_millis(200));
+    assert_removes(&pair.take_request(), "/a", WatcherType::PersistentRecursive);
 
-        assert_eq!(pair.take_events(), ["new: NodeDataChanged /a"]);
-        match &early[..] {
-            [removal] if zxid > 0 => assert_removes(removal, "/a", WatcherType::PersistentRecursive),
-            [] if zxid < 0 => assert_removes(&pair.take_request(), "/a", WatcherType::Any),
-            _ => panic!("{} removals", early.len()),
-        }
-    }
+    pair.deliver(&event_frame(EventType::NodeDataChanged, "/a", EVENT_ZXID));
+    assert_eq!(pair.take_events(), ["new: NodeDataChanged /a"]);
+}
+
+#[test]
+fn before_3_9_a_throttled_removal_waits_until_a_new_watch_has_fired() {
+    let mut pair = with_new_watch_after_throttled_removal(Before3_9);
+
+    pair.advance(Duration::from_millis(200));
+    assert_eq!(pair.take_ops(), [], "this server cannot remove the recursive watch alone");
+
+    pair.deliver(&event_frame(EventType::NodeDataChanged, "/a", NO_ZXID));
+    assert_eq!(pair.take_events(), ["new: NodeDataChanged /a"]);
+    assert_removes(&pair.take_request(), "/a", WatcherType::Any);
+}
+
+fn with_new_watch_after_throttled_removal(release: Release) -> Pair {
+    let mut pair = Pair::connected();
+    let old = set_watch(&mut pair, &recursive("/a"), "old");
+    unwatch(&mut pair, old);
+    pair.refuse_next(ErrorCode::ThrottledOp);
+    // The session learns the release from this event: only since 3.9 does it have a zxid.
+    pair.deliver(&event_frame(EventType::NodeDataChanged, "/a/b", release.event_zxid()));
+    set_watch(&mut pair, &GetData::new("/a"), "new");
+    pair
 }
 
 #[test]
 fn an_event_that_is_already_queued_is_still_delivered() {
     let mut pair = Pair::connected();
     let watch = set_watch(&mut pair, &GetData::new("/a"), "w");
-    pair.deliver(&event(EventType::NodeDataChanged, "/a", 7));
+    pair.deliver(&event_frame(EventType::NodeDataChanged, "/a", 7));
 
     assert_eq!(unwatch(&mut pair, watch), None, "fired and over");
     assert_eq!(pair.take_events(), ["w: NodeDataChanged /a"]);
@@ -144,39 +153,37 @@ fn a_watch_that_is_being_set_keeps_the_servers_watch_from_being_removed() {
 
 #[test]
 fn a_removal_names_its_watcher_type_if_other_watches_remain() {
-    // On 3.9, which the session recognises by transaction ids in events, removals name a watcher
-    // type.
-    type Set = fn(&mut Pair) -> WatchId;
-    let watches: [(Set, WatcherType); 4] = [
-        (|pair| set_watch(pair, &GetChildren::new("/a"), "w"), WatcherType::Children),
-        (|pair| set_watch(pair, &Exists::new("/a"), "w"), WatcherType::Data),
-        (|pair| set_watch(pair, &persistent("/a"), "w"), WatcherType::Persistent),
-        (|pair| set_watch(pair, &recursive("/a"), "w"), WatcherType::PersistentRecursive),
-    ];
-    // Each row has the watches to set, and the index of the one to remove. A persistent watch stays
-    // on the server while one-shot watches on its path rely on its events. So the last two rows,
-    // which remove persistent watches, set no one-shot watches.
-    for (watches, removed) in [(&watches[..], 0), (&watches[..], 1), (&watches[2..], 0), (&watches[2..], 1)] {
-        let mut pair = Pair::connected();
-        pair.deliver(&event(EventType::NodeCreated, "/elsewhere", 7));
-        let ids: Vec<_> = watches.iter().map(|(set, _)| set(&mut pair)).collect();
+    use WatcherType::{Children, Data, Persistent, PersistentRecursive};
+    assert_removed_by_type(Children, &[Children, Data, Persistent, PersistentRecursive]);
+    assert_removed_by_type(Data, &[Children, Data, Persistent, PersistentRecursive]);
+    // No one-shot watches here: they would rely on the persistent watch, and keep it on the server.
+    assert_removed_by_type(Persistent, &[Persistent, PersistentRecursive]);
+    assert_removed_by_type(PersistentRecursive, &[Persistent, PersistentRecursive]);
+}
 
-        unwatch(&mut pair, ids[removed]);
+/// Sets a watch of each of the `types` on one path, and removes one.
+fn assert_removed_by_type(removed: WatcherType, types: &[WatcherType]) {
+    let mut pair = connected_to(Since3_9);
+    let set = |watcher_type: &WatcherType| match watcher_type {
+        WatcherType::Children => set_watch(&mut pair, &GetChildren::new("/a"), "w"),
+        WatcherType::Data => set_watch(&mut pair, &Exists::new("/a"), "w"),
+        WatcherType::Persistent => set_watch(&mut pair, &persistent("/a"), "w"),
+        WatcherType::PersistentRecursive => set_watch(&mut pair, &recursive("/a"), "w"),
+        other => panic!("no watch has the type {other:?}"),
+    };
+    let ids: Vec<_> = types.iter().map(set).collect();
+    let index = types.iter().position(|watcher_type| *watcher_type == removed).unwrap();
 
-        assert_removes(&pair.take_request(), "/a", watches[removed].1);
-    }
+    unwatch(&mut pair, ids[index]);
+
+    assert_removes(&pair.take_request(), "/a", removed);
 }
 
 #[test]
 fn one_shot_watches_of_two_kinds_are_removed_one_by_one() {
-    // Removal by type works from 3.9 (`is_new`), which the session recognises by zxids in events.
-    // An older server would also remove a persistent watch on the path. There is none here, so it
-    // works on both.
-    for is_new in [true, false] {
-        let mut pair = Pair::connected();
-        if is_new {
-            pair.deliver(&event(EventType::NodeCreated, "/elsewhere", 7));
-        }
+    // Before 3.9, a removal by type would also remove a persistent watch, but there is none here.
+    for release in [Since3_9, Before3_9] {
+        let mut pair = connected_to(release);
         set_watch(&mut pair, &GetChildren::new("/a"), "list");
         let node = set_watch(&mut pair, &Exists::new("/a"), "node");
 
@@ -185,7 +192,7 @@ fn one_shot_watches_of_two_kinds_are_removed_one_by_one() {
         assert_removes(&removal, "/a", WatcherType::Data);
         pair.answer(&removal, &[]);
 
-        pair.deliver(&event(EventType::NodeChildrenChanged, "/a", if is_new { 8 } else { -1 }));
+        pair.deliver(&event_frame(EventType::NodeChildrenChanged, "/a", release.event_zxid()));
         assert_eq!(pair.take_events(), ["list: NodeChildrenChanged /a"]);
         assert_eq!(pair.take_ops(), [], "nothing is left to remove");
     }
@@ -222,7 +229,7 @@ fn the_deletion_of_a_node_leaves_no_watch_to_remove() {
     set_watch(&mut pair, &GetData::new("/a"), "data");
     set_watch(&mut pair, &GetChildren::new("/a"), "list");
 
-    pair.deliver(&event(EventType::NodeDeleted, "/a", 7));
+    pair.deliver(&event_frame(EventType::NodeDeleted, "/a", 7));
 
     assert_eq!(pair.take_events(), ["data: NodeDeleted /a", "list: NodeDeleted /a"]);
     assert_eq!(pair.take_ops(), []);

@@ -17,15 +17,18 @@ use zk_proto::{
     wire::{Decoder, Secret, Text},
 };
 
-use super::wire::{AUTH_XID, Handshake, PING_XID, ReceivedRequest, event, record, reply};
+use super::wire::{AUTH_XID, Handshake, PING_XID, ReceivedRequest, event_frame, record, reply};
 
 /// The name of nodes that another client creates, and that the session may not read.
-pub(crate) const HIDDEN: &str = "hidden";
+pub(crate) const UNREADABLE_NAME: &str = "hidden";
 
 // Watch modes, as bit flags.
-const ONCE: u8 = 1;
+const ONE_SHOT: u8 = 1;
 const PERSISTENT: u8 = 2;
 const RECURSIVE: u8 = 4;
+
+/// The watch modes that are set on each path.
+type WatchTable = BTreeMap<String, u8>;
 
 /// The body of a reply, or an error.
 pub(crate) type Answer = Result<Bytes, ErrorCode>;
@@ -58,10 +61,8 @@ pub(crate) struct Connection {
     session: Option<i64>,
     is_read_only: bool,
     closed: bool,
-    /// Mode flags by path.
-    data_watches: BTreeMap<String, u8>,
-    /// Mode flags by path.
-    child_watches: BTreeMap<String, u8>,
+    data_watches: WatchTable,
+    child_watches: WatchTable,
     /// What the server has sent and the client has not received.
     pub(crate) outgoing: BytesMut,
 }
@@ -74,12 +75,12 @@ impl Connection {
 
     /// Returns whether some watch on the server gets the events that a watch of this kind needs.
     pub(crate) fn has_watch(&self, path: &str, kind: WatchKind) -> bool {
-        let has = |list: &BTreeMap<String, u8>, modes: u8| list.get(path).is_some_and(|present| present & modes != 0);
+        let has = |table: &WatchTable, modes: u8| table.get(path).is_some_and(|present| present & modes != 0);
         // A recursive watch cannot replace a child watch: it gets no event when an unreadable
-        // (`HIDDEN`) child is created or deleted.
-        let children = has(&self.child_watches, ONCE | PERSISTENT);
+        // child is created or deleted.
+        let children = has(&self.child_watches, ONE_SHOT | PERSISTENT);
         match kind {
-            WatchKind::Data | WatchKind::Exist => has(&self.data_watches, ONCE | PERSISTENT | RECURSIVE),
+            WatchKind::Data | WatchKind::Exist => has(&self.data_watches, ONE_SHOT | PERSISTENT | RECURSIVE),
             WatchKind::Child => children,
             WatchKind::Persistent => {
                 has(&self.data_watches, PERSISTENT | RECURSIVE) && (children || has(&self.data_watches, RECURSIVE))
@@ -128,7 +129,7 @@ impl Ensemble {
     }
 
     /// Makes the next change reuse the last zxid, as if both were in one transaction.
-    pub(crate) fn same_transaction(&mut self) {
+    pub(crate) fn reuse_last_zxid(&mut self) {
         self.zxid -= 1;
     }
 
@@ -164,17 +165,17 @@ impl Ensemble {
             connection.closed = true;
             return;
         }
-        let known = self.sessions.contains(&request.session_id.0);
+        let is_resumed = self.sessions.contains(&request.session_id.0);
         connection.is_read_only = self.is_partitioned;
         if self.is_partitioned && request.read_only != Some(true) {
             connection.closed = true;
             return;
         }
-        if request.session_id != SessionId(0) && !known {
+        if request.session_id != SessionId(0) && !is_resumed {
             connection.closed = true;
-            return connection.send(&Handshake::refused().frame());
+            return connection.send(&Handshake::session_expired().frame());
         }
-        let session = if known { request.session_id.0 } else { self.next_session };
+        let session = if is_resumed { request.session_id.0 } else { self.next_session };
         self.next_session += 1;
         // Other servers do not know a session that starts on a server that is cut off.
         if !self.is_partitioned {
@@ -200,7 +201,7 @@ impl Ensemble {
                 self.set_data(connection, &required_path(request.path), &request.data.unwrap_or_default())
             }
             OpCode::GetData | OpCode::Exists | OpCode::GetChildren2 => self.read(connection, received),
-            OpCode::MultiRead => Ok(self.read_many(received)),
+            OpCode::MultiRead => Ok(self.multi_read(received)),
             OpCode::AddWatch => Ok(self.add_watch(connection, &received.record())),
             OpCode::RemoveWatches => self.remove_watches(connection, &received.record()),
             OpCode::SetWatches | OpCode::SetWatches2 => Ok(self.set_watches(connection, received)),
@@ -272,12 +273,12 @@ impl Ensemble {
         let path = required_path(path);
         let node = self.nodes.get(&path).cloned();
         if watch && (node.is_some() || received.op == OpCode::Exists) {
-            let list = if received.op == OpCode::GetChildren2 {
+            let table = if received.op == OpCode::GetChildren2 {
                 &mut connection.child_watches
             } else {
                 &mut connection.data_watches
             };
-            add_mode(list, &path, ONCE, self.is_before_3_9);
+            add_mode(table, &path, ONE_SHOT, self.is_before_3_9);
         }
         let node = node.ok_or(ErrorCode::NoNode)?;
         Ok(match received.op {
@@ -292,7 +293,7 @@ impl Ensemble {
     }
 
     /// Reads the data of many nodes. A missing one does not affect the others.
-    fn read_many(&self, received: &ReceivedRequest) -> Bytes {
+    fn multi_read(&self, received: &ReceivedRequest) -> Bytes {
         let read = |entry: MultiEntry<MultiOp>| {
             let path = match entry.body {
                 MultiOp::GetData(GetDataRequest { path, .. })
@@ -330,9 +331,9 @@ impl Ensemble {
 
     fn remove_watches(&self, connection: &mut Connection, request: &RemoveWatchesRequest) -> Answer {
         let path = required_path(request.path.clone());
-        let all = ONCE | PERSISTENT | RECURSIVE;
+        let all = ONE_SHOT | PERSISTENT | RECURSIVE;
         // Before 3.9, removing data or child watches removes the persistent modes too.
-        let removed_by_type = if self.is_before_3_9 { all } else { ONCE };
+        let removed_by_type = if self.is_before_3_9 { all } else { ONE_SHOT };
         // The modes to remove from the data watches and from the child watches.
         let (data, child) = match request.watcher_type {
             WatcherType::Any => (all, all),
@@ -347,7 +348,6 @@ impl Ensemble {
         if had_data_watch || had_child_watch { Ok(Bytes::new()) } else { Err(ErrorCode::NoWatcher) }
     }
 
-    /// Restores watches. A one-shot watch that has missed a change fires at once instead.
     fn set_watches(&self, connection: &mut Connection, received: &ReceivedRequest) -> Bytes {
         let Zxid(relative) = received.relative_zxid();
         let lists = received.watch_paths();
@@ -355,20 +355,7 @@ impl Ensemble {
             [(WatchKind::Data, lists.data), (WatchKind::Exist, lists.exist), (WatchKind::Child, lists.child)]
         {
             for path in &paths {
-                let missed = match (kind, self.nodes.get(path)) {
-                    (WatchKind::Data | WatchKind::Child, None) => Some(EventType::NodeDeleted),
-                    (WatchKind::Data, Some(node)) if node.mzxid > relative => Some(EventType::NodeDataChanged),
-                    (WatchKind::Exist, Some(_)) => Some(EventType::NodeCreated),
-                    (WatchKind::Child, Some(node)) if node.pzxid > relative => Some(EventType::NodeChildrenChanged),
-                    _ => None,
-                };
-                match missed {
-                    Some(event_type) => connection.send(&event(event_type, path, -1)),
-                    None if kind == WatchKind::Child => {
-                        add_mode(&mut connection.child_watches, path, ONCE, self.is_before_3_9)
-                    }
-                    None => add_mode(&mut connection.data_watches, path, ONCE, self.is_before_3_9),
-                }
+                self.restore_one_shot_watch(connection, kind, path, relative);
             }
         }
         for (mode, paths) in
@@ -381,8 +368,24 @@ impl Ensemble {
         Bytes::new()
     }
 
+    /// Sets the watch again, or fires it at once if it has missed a change after `seen_zxid`.
+    fn restore_one_shot_watch(&self, connection: &mut Connection, kind: WatchKind, path: &str, seen_zxid: i64) {
+        let missed = match (kind, self.nodes.get(path)) {
+            (WatchKind::Data | WatchKind::Child, None) => Some(EventType::NodeDeleted),
+            (WatchKind::Data, Some(node)) if node.mzxid > seen_zxid => Some(EventType::NodeDataChanged),
+            (WatchKind::Exist, Some(_)) => Some(EventType::NodeCreated),
+            (WatchKind::Child, Some(node)) if node.pzxid > seen_zxid => Some(EventType::NodeChildrenChanged),
+            _ => None,
+        };
+        if let Some(event_type) = missed {
+            return connection.send(&event_frame(event_type, path, -1));
+        }
+        let table = if kind == WatchKind::Child { &mut connection.child_watches } else { &mut connection.data_watches };
+        add_mode(table, path, ONE_SHOT, self.is_before_3_9);
+    }
+
     /// Uses up the matching one-shot watches. Sends one event if any watch matches, unless the node
-    /// is hidden.
+    /// is unreadable.
     fn fire(&self, connection: &mut Connection, kind: EventType, path: &str) {
         let is_watched = match kind {
             EventType::NodeChildrenChanged => connection.trigger_child_watches(path),
@@ -394,30 +397,30 @@ impl Ensemble {
             _ => connection.trigger_data_watches(path),
         };
         let zxid = if self.is_before_3_9 { -1 } else { self.zxid };
-        let is_hidden = path::name(path) == HIDDEN && kind != EventType::NodeChildrenChanged;
-        if is_watched && !is_hidden {
-            connection.send(&event(kind, path, zxid));
+        let is_unreadable = path::name(path) == UNREADABLE_NAME && kind != EventType::NodeChildrenChanged;
+        if is_watched && !is_unreadable {
+            connection.send(&event_frame(kind, path, zxid));
         }
     }
 }
 
-fn add_mode(list: &mut BTreeMap<String, u8>, path: &str, mode: u8, is_before_3_9: bool) {
-    let modes = list.entry(path.to_owned()).or_default();
+fn add_mode(table: &mut WatchTable, path: &str, mode: u8, is_before_3_9: bool) {
+    let modes = table.entry(path.to_owned()).or_default();
     *modes = if is_before_3_9 { mode } else { *modes | mode };
 }
 
-fn remove_modes(list: &mut BTreeMap<String, u8>, path: &str, modes: u8) -> bool {
-    let Some(present) = list.get_mut(path) else { return false };
+fn remove_modes(table: &mut WatchTable, path: &str, modes: u8) -> bool {
+    let Some(present) = table.get_mut(path) else { return false };
     let removed = *present & modes != 0;
     *present &= !modes;
-    list.retain(|_, modes| *modes != 0);
+    table.retain(|_, modes| *modes != 0);
     removed
 }
 
 /// Uses up a one-shot watch. Returns whether there was one, or one of the `persistent_modes`.
-fn trigger(list: &mut BTreeMap<String, u8>, path: &str, persistent_modes: u8) -> bool {
-    let is_watched = list.get(path).is_some_and(|modes| modes & (ONCE | persistent_modes) != 0);
-    remove_modes(list, path, ONCE);
+fn trigger(table: &mut WatchTable, path: &str, persistent_modes: u8) -> bool {
+    let is_watched = table.get(path).is_some_and(|modes| modes & (ONE_SHOT | persistent_modes) != 0);
+    remove_modes(table, path, ONE_SHOT);
     is_watched
 }
 

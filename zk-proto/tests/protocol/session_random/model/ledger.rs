@@ -1,8 +1,12 @@
 //! The test oracle: records a caller's requests and watches, and checks each of the session's
 //! events against them.
 //!
-//! *Honest* servers follow the protocol. *Hostile* servers send corrupted bytes, so the checks of
-//! order and node state are skipped for them.
+//! * Each request gets one reply, in order.
+//! * A watch fires only after the reply to its request, and not after its removal.
+//! * If a reply shows that a node has changed, the node's watches have already fired.
+//! * After a reconnect, the first event of each persistent watch is `Resync`.
+//!
+//! Hostile servers corrupt their replies, so order and node state are checked only for honest ones.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -37,8 +41,12 @@ pub(crate) enum Read {
     Children,
 }
 
-/// A node's `mzxid` and `pzxid`: the last changes of its data and of its child list.
-type NodeZxids = (i64, i64);
+/// The last changes of a node's data and of its child list. Both are `None` for a missing node.
+#[derive(Clone, Copy, Debug, PartialEq)]
+struct NodeState {
+    mzxid: Option<i64>,
+    pzxid: Option<i64>,
+}
 
 #[derive(Clone, Debug)]
 pub(crate) struct Watch {
@@ -47,9 +55,8 @@ pub(crate) struct Watch {
     pub(crate) kind: WatchKind,
     /// Whether its request has succeeded.
     is_set: bool,
-    /// The state of nodes that the watch's owner knows; `None` for a node that does not exist. Any
-    /// other state must be reported by an event.
-    known: BTreeMap<String, Option<NodeZxids>>,
+    /// The nodes as the caller has last read them. An event must precede any other state.
+    known: BTreeMap<String, NodeState>,
 }
 
 impl Watch {
@@ -59,14 +66,12 @@ impl Watch {
         self.is_set && (covers_as_ancestor || self.path == path)
     }
 
-    /// Returns the `mzxid` and the `pzxid`. Each is `None` if the node is missing, or if this watch
-    /// does not report such changes.
-    fn watched_zxids(&self, zxids: Option<NodeZxids>) -> (Option<i64>, Option<i64>) {
-        let (data, children) = zxids.unzip();
+    /// Returns the part of `state` whose changes this watch reports.
+    fn watched_part(&self, state: NodeState) -> NodeState {
         match self.kind {
-            WatchKind::Data | WatchKind::Exist | WatchKind::PersistentRecursive => (data, None),
-            WatchKind::Child => (None, children),
-            WatchKind::Persistent => (data, children),
+            WatchKind::Data | WatchKind::Exist | WatchKind::PersistentRecursive => NodeState { pzxid: None, ..state },
+            WatchKind::Child => NodeState { mzxid: None, ..state },
+            WatchKind::Persistent => state,
         }
     }
 }
@@ -74,8 +79,7 @@ impl Watch {
 /// The caller's view of the session. Requests and watches are keyed by their tags.
 #[derive(Default)]
 pub(crate) struct Ledger {
-    /// Whether the servers are honest.
-    honest: bool,
+    servers_are_honest: bool,
     pub(crate) pending: BTreeMap<u32, PendingRequest>,
     pub(crate) watches: BTreeMap<u32, Watch>,
     /// Removed watches whose events may still be queued, until the event queue is next drained.
@@ -89,15 +93,11 @@ pub(crate) struct Ledger {
     pub(crate) ended: bool,
     /// Whether a request was lost since the state last changed.
     has_lost_request: bool,
-    /// Whether a hostile server has replied `Unimplemented`, which makes the session disconnect on
-    /// purpose. Such a disconnect normally must lose no request. Here it may: a corrupted reply
-    /// made the operation seem supported, so the session sent other requests along with it.
+    /// Whether a hostile server has replied `Unimplemented`.
     saw_hostile_refusal: bool,
     /// Transactions that only created or deleted a child that the session may not read.
-    pub(crate) hidden_zxids: BTreeSet<i64>,
-    /// Watches whose event is late: a reply has already shown a transaction in `hidden_zxids`.
-    /// Normally the event must come first. But before 3.9, setting a recursive watch briefly
-    /// replaces a child watch on the same path, so these events may follow the reply.
+    pub(crate) unreadable_child_zxids: BTreeSet<i64>,
+    /// Watches that have yet to report such a transaction, although a reply has shown it.
     pub(crate) overdue_watches: BTreeSet<u32>,
     /// Ids of watches that have fired, were removed, or ended with their session.
     pub(crate) ended_watches: Vec<WatchId>,
@@ -106,8 +106,8 @@ pub(crate) struct Ledger {
 }
 
 impl Ledger {
-    pub(crate) fn new(honest: bool) -> Self {
-        Self { honest, ..Self::default() }
+    pub(crate) fn new(servers_are_honest: bool) -> Self {
+        Self { servers_are_honest, ..Self::default() }
     }
 
     pub(crate) fn on_submit(&mut self, tag: u32, pending: PendingRequest) {
@@ -136,7 +136,11 @@ impl Ledger {
     /// Notes that the session's event queue is empty.
     pub(crate) fn on_drained(&mut self) {
         self.removed.append(&mut self.recently_removed);
-        assert!(self.awaiting_resync.is_empty() || !self.honest, "no resync for {:?}", self.awaiting_resync);
+        assert!(
+            self.awaiting_resync.is_empty() || !self.servers_are_honest,
+            "no resync for {:?}",
+            self.awaiting_resync
+        );
     }
 
     /// Notes that another process continues the session, and numbers its requests and watches from
@@ -150,7 +154,7 @@ impl Ledger {
     /// Scans the input for an `Unimplemented` reply. Events are not enough to detect one, because
     /// the reply to a withdrawn request causes none.
     pub(crate) fn on_input(&mut self, input: &[u8]) {
-        self.saw_hostile_refusal |= !self.honest
+        self.saw_hostile_refusal |= !self.servers_are_honest
             && input.windows(UNIMPLEMENTED_REPLY_TAIL.len()).any(|bytes| bytes == UNIMPLEMENTED_REPLY_TAIL);
     }
 
@@ -168,15 +172,7 @@ impl Ledger {
             }
             Event::Watch { watch, event } => self.on_watch_event(watch, &event),
             Event::State(State::Connected { .. }) => self.on_connected(),
-            Event::State(State::Suspended { cause, .. }) => {
-                // A deliberate disconnect (`Left`) must not lose requests.
-                assert!(
-                    cause != DisconnectReason::Left || !self.has_lost_request || self.saw_hostile_refusal,
-                    "left with requests in flight"
-                );
-                self.awaiting_resync.clear();
-                self.has_lost_request = false;
-            }
+            Event::State(State::Suspended { cause, .. }) => self.on_suspended(&cause),
             Event::State(State::Ended(_)) => self.on_ended(),
             Event::State(State::Connecting) => self.ended = false,
             Event::State(_) | Event::LinkFailed { .. } | Event::Challenge { .. } => {}
@@ -196,14 +192,26 @@ impl Ledger {
         }
     }
 
+    fn on_suspended(&mut self, cause: &DisconnectReason) {
+        // A deliberate disconnect must lose no request. Only a hostile server can force a loss: it
+        // makes an operation seem supported, and later refuses it with other requests in flight.
+        let is_deliberate = *cause == DisconnectReason::Left;
+        if is_deliberate && !self.saw_hostile_refusal {
+            assert!(!self.has_lost_request, "left with requests in flight");
+        }
+        self.awaiting_resync.clear();
+        self.has_lost_request = false;
+    }
+
     fn on_ended(&mut self) {
         assert!(self.pending.is_empty(), "open at the end: {:?}", self.pending);
         // Reset everything except the fields that outlive a session.
-        let Self { honest, saw_hostile_refusal, removed, recently_removed, mut ended_watches, watches, .. } =
-            std::mem::take(self);
+        let Self {
+            servers_are_honest, saw_hostile_refusal, removed, recently_removed, mut ended_watches, watches, ..
+        } = std::mem::take(self);
         ended_watches.extend(watches.values().map(|watch| watch.id));
         *self = Self {
-            honest,
+            servers_are_honest,
             saw_hostile_refusal,
             removed,
             recently_removed,
@@ -222,29 +230,22 @@ impl Ledger {
             return;
         }
         if let Some(previous) = self.last_answered {
-            assert!(previous < id || !self.honest, "{pending:?} was answered out of order");
+            assert!(previous < id || !self.servers_are_honest, "{pending:?} was answered out of order");
         }
         self.last_answered = Some(id);
     }
 
     fn on_reply(&mut self, pending: &PendingRequest, result: Result<Reply, RequestError>) {
         self.check_reply_order(pending, &result);
-        let missing = matches!(result, Err(RequestError::Server(ErrorCode::NoNode)));
-        let sets_watch = match pending.read {
-            Some((Read::Exists, _)) => missing || result.is_ok(),
-            _ => result.is_ok(),
-        };
-        let shows_node_state = self.honest && (missing || result.is_ok());
-        let shown = match &pending.read {
-            Some((read, path)) if shows_node_state => {
-                let zxids_if_present = result.ok().map(|reply| node_zxids(*read, reply));
-                Some((path.clone(), zxids_if_present))
-            }
-            _ => None,
-        };
-        if let Some((path, zxids)) = &shown {
-            self.assert_nothing_was_missed(path, *zxids);
+        let is_missing = matches!(result, Err(RequestError::Server(ErrorCode::NoNode)));
+        let is_exists = matches!(pending.read, Some((Read::Exists, _)));
+        let sets_watch = result.is_ok() || (is_exists && is_missing);
+
+        let shown = if self.servers_are_honest { node_in_reply(pending, result) } else { None };
+        if let Some((path, state)) = &shown {
+            self.assert_nothing_was_missed(path, *state);
         }
+
         let Some(tag) = pending.watch else { return };
         if !sets_watch {
             self.watches.remove(&tag);
@@ -255,23 +256,22 @@ impl Ledger {
     }
 
     /// Asserts that every change that a reply shows was reported to the node's watchers.
-    fn assert_nothing_was_missed(&mut self, path: &str, zxids: Option<NodeZxids>) {
+    fn assert_nothing_was_missed(&mut self, path: &str, state: NodeState) {
         for (tag, watch) in self.watches.iter_mut().filter(|(_, watch)| watch.covers(path)) {
             let Some(known) = watch.known.get(path).copied() else {
-                watch.known.insert(path.to_owned(), zxids);
+                watch.known.insert(path.to_owned(), state);
                 continue;
             };
-            let (known_mzxid, known_pzxid) = watch.watched_zxids(known);
-            let (shown_mzxid, shown_pzxid) = watch.watched_zxids(zxids);
-            let only_children_differ = known_mzxid == shown_mzxid && known_pzxid != shown_pzxid;
-            if only_children_differ && shown_pzxid.is_some_and(|zxid| self.hidden_zxids.contains(&zxid)) {
+            let known = watch.watched_part(known);
+            let shown = watch.watched_part(state);
+            let only_children_differ = known.mzxid == shown.mzxid && known.pzxid != shown.pzxid;
+            let is_unreadable_child = shown.pzxid.is_some_and(|zxid| self.unreadable_child_zxids.contains(&zxid));
+            if only_children_differ && is_unreadable_child {
+                // Before 3.9, setting a recursive watch briefly replaces a child watch on its path.
+                // Only the child watch sees unreadable children, so the event may follow the reply.
                 self.overdue_watches.insert(*tag);
             } else {
-                assert_eq!(
-                    (known_mzxid, known_pzxid),
-                    (shown_mzxid, shown_pzxid),
-                    "{watch:?} missed a change of {path}"
-                );
+                assert_eq!(known, shown, "{watch:?} missed a change of {path}");
             }
         }
     }
@@ -287,7 +287,7 @@ impl Ledger {
         self.overdue_watches.remove(&tag);
         let needs_resync = self.awaiting_resync.remove(&tag);
         // A watch that ends because the server cannot set it needs no resync.
-        if self.honest || kind != WatchedEventKind::Unsupported {
+        if self.servers_are_honest || kind != WatchedEventKind::Unsupported {
             assert_eq!(needs_resync, kind == WatchedEventKind::Resync, "{tag} got {kind:?}");
         }
         if !watch.kind.is_persistent() || kind == WatchedEventKind::Unsupported {
@@ -305,13 +305,19 @@ impl Ledger {
     }
 }
 
-/// Returns the state that a read shows.
-fn node_zxids(read: Read, reply: Reply) -> NodeZxids {
+/// Returns the path and state of the node that a request has read, if its result shows them.
+fn node_in_reply(pending: &PendingRequest, result: Result<Reply, RequestError>) -> Option<(String, NodeState)> {
+    let (read, path) = pending.read.clone()?;
+    let reply = match result {
+        Ok(reply) => reply,
+        Err(RequestError::Server(ErrorCode::NoNode)) => return Some((path, NodeState { mzxid: None, pzxid: None })),
+        Err(_) => return None,
+    };
     let stat = match read {
         Read::Data => reply.decode::<GetData<'_>>().map(|node| node.stat),
         Read::Exists => reply.decode::<Exists<'_>>(),
         Read::Children => reply.decode::<GetChildren2<'_>>().map(|(_, stat)| stat),
     };
     let stat = stat.expect("an honest server");
-    (stat.mzxid.0, stat.pzxid.0)
+    Some((path, NodeState { mzxid: Some(stat.mzxid.0), pzxid: Some(stat.pzxid.0) }))
 }

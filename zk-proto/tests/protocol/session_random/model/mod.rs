@@ -6,6 +6,7 @@
 mod caller;
 mod ensemble;
 mod ledger;
+mod network;
 mod rng;
 mod run;
 mod sasl;

@@ -81,7 +81,7 @@ impl Default for Handshake {
 
 impl Handshake {
     /// Returns the response to a session that the server does not know, or that has expired.
-    pub(crate) fn refused() -> Self {
+    pub(crate) fn session_expired() -> Self {
         Self { timeout_ms: 0, session: 0, password: [0; 16], ..Self::default() }
     }
 
@@ -122,18 +122,18 @@ pub(crate) fn reply(xid: i32, zxid: i64, err: ErrorCode, body: &[u8]) -> Bytes {
 }
 
 /// Returns a complete watch event. The transaction id is −1 before 3.9.
-pub(crate) fn event(kind: EventType, path: &str, zxid: i64) -> Bytes {
+pub(crate) fn event_frame(kind: EventType, path: &str, zxid: i64) -> Bytes {
     let event = WatcherEvent { event_type: kind, state: KeeperState::SyncConnected, path: Some(Text::from(path)) };
     reply(EVENT_XID, zxid, ErrorCode::Ok, &record(&event))
 }
 
 /// Returns the body of a reply to getData.
-pub(crate) fn data(data: &[u8]) -> Bytes {
+pub(crate) fn data_body(data: &[u8]) -> Bytes {
     record(&GetDataResponse { data: Some(Bytes::copy_from_slice(data)), stat: Stat::default() })
 }
 
 /// Returns the body of a reply to exists and setData.
-pub(crate) fn stat() -> Bytes {
+pub(crate) fn stat_body() -> Bytes {
     record(&Stat::default())
 }
 

@@ -6,13 +6,11 @@
 //! The session timeout is 30 s unless a test sets another. `Handshake::default()` grants the
 //! session id `0x5E55`.
 //!
-//! `refuse_unknown` answers `Unimplemented`, as an old server does. The client then closes the
-//! connection itself, which shows as `Suspended(Left)`. `on_an_old_server` returns a session that
-//! has already been through this.
+//! After an `Unimplemented` reply, the client closes the connection itself: `Suspended(Left)`.
 
 use zk_proto::record::CreateRequest;
 
-use super::{create_reply, on_an_old_server};
+use super::{create_reply, on_server_before_3_5};
 use crate::session::support::*;
 
 #[test]
@@ -23,7 +21,7 @@ fn a_plain_create_replaces_create2_on_servers_without_it() {
         pair.submit(&create, 'a');
         let sent = pair.expect_request(OpCode::Create2);
 
-        pair.refuse_unknown(&sent);
+        pair.refuse_as_unimplemented(&sent);
         assert_eq!(pair.take_events(), ["Suspended(Left)"], "the request is still pending");
         pair.connect(&Handshake::default());
 
@@ -53,7 +51,7 @@ fn a_plain_create_replaces_create2_on_servers_without_it() {
 #[test]
 fn a_plain_create_with_large_data_replaces_create2_too() {
     let data = vec![7; 100_000];
-    let mut pair = on_an_old_server(default_config());
+    let mut pair = on_server_before_3_5();
 
     pair.submit(&Create2::new("/large", &data[..]), 'a');
 
@@ -66,8 +64,8 @@ fn a_create_that_an_old_server_does_not_support_is_made_before_the_session_is_cl
     let mut pair = Pair::connected();
     pair.submit(&Create2::new("/a", b""), 'a');
     pair.with_session(Session::close);
-    pair.tick();
-    pair.refuse_next_as_unknown();
+    pair.run_timers();
+    pair.refuse_next_as_unimplemented();
     pair.connect(&Handshake::default());
 
     let sent = pair.take_requests();
@@ -81,7 +79,7 @@ fn a_create_that_an_old_server_does_not_support_is_made_before_the_session_is_cl
 fn a_refused_create_that_awaits_its_resend_times_out_as_not_sent() {
     let mut pair = Pair::connected();
     pair.submit_with(&Create2::new("/a", b""), 'a', with_timeout(Duration::from_secs(1))).unwrap();
-    pair.refuse_next_as_unknown();
+    pair.refuse_next_as_unimplemented();
 
     pair.advance(Duration::from_secs(2));
 

@@ -7,16 +7,22 @@
 
 use crate::session::support::*;
 
+/// In the first byte of the feature flags: `addWatch` and `removeWatches`.
+const WATCH_OPS: u8 = 1;
+/// In the second byte.
+const CREATE2: u8 = 0x80;
+const ALL_FEATURES: &[u8] = &[0xFF, 0xFF];
+
 /// Returns Keeper's connect response, which the session recognizes by the missing `read_only` flag.
-fn keeper() -> Handshake {
+fn keeper_handshake() -> Handshake {
     Handshake { read_only: None, ..Handshake::default() }
 }
 
 /// Returns a session on a server that publishes these feature flags.
-fn connected(flags: &[u8]) -> Pair {
+fn keeper_with_features(flags: &[u8]) -> Pair {
     let mut pair = Pair::new(default_config());
-    pair.connect(&keeper());
-    pair.answer_next(&data(flags));
+    pair.connect(&keeper_handshake());
+    pair.answer_next(&data_body(flags));
     assert_eq!(pair.take_events(), ["Connected new"]);
     pair
 }
@@ -26,7 +32,7 @@ fn keeper_is_asked_for_its_features_before_any_request() {
     let mut pair = Pair::new(default_config());
     pair.submit(&Create2::new("/a", b""), 'a');
 
-    pair.connect(&keeper());
+    pair.connect(&keeper_handshake());
 
     let sent = pair.expect_request(OpCode::GetData);
     assert_eq!(
@@ -45,7 +51,7 @@ fn keeper_is_asked_for_its_features_before_any_request() {
 #[test]
 fn keeper_is_pinged_while_the_feature_read_is_pending() {
     let mut pair = Pair::new(default_config());
-    pair.connect(&keeper());
+    pair.connect(&keeper_handshake());
     pair.take_request();
 
     pair.advance(Duration::from_secs(10));
@@ -58,16 +64,14 @@ fn keeper_is_pinged_while_the_feature_read_is_pending() {
 #[test]
 fn keeper_gets_only_operations_that_it_supports() {
     let watched = AddWatch { path: "/a", mode: AddWatchMode::Persistent };
-    // The feature flags, and the requests that are sent. The lowest bit of the first byte enables
-    // `addWatch` and `removeWatches`. The highest bit of the second byte enables `create2`.
     let cases: [(&[u8], &[OpCode]); 4] = [
         (&[], &[OpCode::Create]),
-        (&[0b1111_1110], &[OpCode::Create]),
-        (&[1], &[OpCode::Create, OpCode::AddWatch]),
-        (&[1, 0x80], &[OpCode::Create2, OpCode::AddWatch]),
+        (&[!WATCH_OPS], &[OpCode::Create]),
+        (&[WATCH_OPS], &[OpCode::Create, OpCode::AddWatch]),
+        (&[WATCH_OPS, CREATE2], &[OpCode::Create2, OpCode::AddWatch]),
     ];
     for (flags, ops) in cases {
-        let mut pair = connected(flags);
+        let mut pair = keeper_with_features(flags);
 
         pair.submit(&Create2::new("/a", b""), 'a');
         pair.watch(&watched, 'p', "p");
@@ -80,7 +84,7 @@ fn keeper_gets_only_operations_that_it_supports() {
 
 #[test]
 fn recursive_watches_are_refused_on_keeper_if_events_lack_the_changed_node() {
-    let mut pair = connected(&[0xFF, 0xFF]);
+    let mut pair = keeper_with_features(ALL_FEATURES);
 
     pair.watch(&AddWatch { path: "/a", mode: AddWatchMode::PersistentRecursive }, 'r', "r");
     pair.watch(&AddWatch { path: "/a", mode: AddWatchMode::Persistent }, 'p', "p");
@@ -91,7 +95,7 @@ fn recursive_watches_are_refused_on_keeper_if_events_lack_the_changed_node() {
 
 #[test]
 fn on_keeper_reads_do_not_keep_the_session_alive() {
-    let mut pair = connected(&[0xFF, 0xFF]);
+    let mut pair = keeper_with_features(ALL_FEATURES);
     let valid_until = |pair: &Pair| pair.session().valid_until().unwrap();
     let initial_validity = valid_until(&pair);
 
@@ -102,7 +106,7 @@ fn on_keeper_reads_do_not_keep_the_session_alive() {
         for request in pair.take_requests() {
             match request.op {
                 OpCode::Ping => pings += 1,
-                _ => pair.answer(&request, &data(b"")),
+                _ => pair.answer(&request, &data_body(b"")),
             }
         }
         assert_eq!(valid_until(&pair), initial_validity);
@@ -114,16 +118,16 @@ fn on_keeper_reads_do_not_keep_the_session_alive() {
     pair.answer_next(&record(&Stat::default()));
     assert_eq!(valid_until(&pair), initial_validity + Duration::from_secs(30));
     pair.advance(Duration::from_secs(1));
-    pair.pong();
+    pair.answer_ping();
     assert_eq!(valid_until(&pair), initial_validity + Duration::from_secs(30), "that ping was sent earlier");
 }
 
 #[test]
 fn watches_are_removed_on_a_keeper_that_supports_it_and_on_no_other() {
-    for (flags, ops) in [(&[0][..], &[][..]), (&[1], &[OpCode::RemoveWatches])] {
-        let mut pair = connected(flags);
+    for (flags, ops) in [(&[0][..], &[][..]), (&[WATCH_OPS], &[OpCode::RemoveWatches])] {
+        let mut pair = keeper_with_features(flags);
         let watch = pair.watch(&GetData::new("/a"), 'a', "w");
-        pair.answer_next(&data(b""));
+        pair.answer_next(&data_body(b""));
 
         pair.with_session(|session| session.unwatch(watch));
 
@@ -133,17 +137,17 @@ fn watches_are_removed_on_a_keeper_that_supports_it_and_on_no_other() {
 
 #[test]
 fn keeper_may_answer_pings_before_older_requests_and_the_close_not_at_all() {
-    let mut pair = connected(&[]);
+    let mut pair = keeper_with_features(&[]);
     let sent = pair.send_read("/a", 'a');
     pair.advance(Duration::from_secs(10));
     assert_eq!(pair.take_ops(), [OpCode::Ping]);
 
-    pair.pong();
-    pair.answer(&sent, &data(b""));
+    pair.answer_ping();
+    pair.answer(&sent, &data_body(b""));
     assert_eq!(pair.take_events(), ["a: Ok"]);
 
     pair.with_session(Session::close);
-    pair.tick();
+    pair.run_timers();
     assert_eq!(pair.take_ops(), [OpCode::CloseSession]);
     pair.disconnect();
     assert_eq!(pair.take_events(), ["Suspended(Hangup)", "Ended(Closed)"]);

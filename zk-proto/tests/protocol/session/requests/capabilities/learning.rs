@@ -8,28 +8,25 @@
 //! Through a [`Pair`], each test plays both the application and the server of a session. Each
 //! request is tagged with a character, and `take_events` reports its result as `<tag>: <result>`.
 //!
-//! `refuse_unknown` answers `Unimplemented`, as an old server does. The event `Suspended(Left)`
-//! means that the client has closed the connection itself. `on_an_old_server` returns a session
-//! that already knows that its server is older than 3.5. `pair.read` submits a `getData` that may
-//! be resent.
+//! The event `Suspended(Left)` means that the client has closed the connection itself.
 
-use super::{create_reply, create2_reply, on_an_old_server, set_data};
+use super::{create_reply, create2_reply, on_server_before_3_5, set_data};
 use crate::session::support::*;
 
 #[test]
 fn no_request_is_lost_beside_the_first_create_on_an_old_server() {
     let mut pair = Pair::connected();
-    pair.read("/before", 'b');
+    pair.submit_resendable_read("/before", 'b');
     pair.submit(&Create2::new("/a", b""), 'a');
-    pair.read("/a", 'r');
+    pair.submit_resendable_read("/a", 'r');
     pair.submit(&Create2::new("/c", b""), 'c');
     pair.submit(&set_data("/a"), 's');
-    pair.read("/a", 'l');
+    pair.submit_resendable_read("/a", 'l');
     let sent = pair.take_requests();
     let ops: Vec<_> = sent.iter().map(|request| request.op).collect();
     assert_eq!(ops, [OpCode::GetData, OpCode::Create2, OpCode::GetData, OpCode::Create2], "the write waits");
 
-    pair.refuse_unknown(&sent[1]);
+    pair.refuse_as_unimplemented(&sent[1]);
     assert_eq!(pair.take_events(), ["Suspended(Left)"]);
     pair.connect(&Handshake::default());
 
@@ -52,7 +49,7 @@ fn the_first_create2_is_never_in_flight_with_another_write() {
     pair.submit(&set_data("/1"), '1');
     pair.submit(&Create2::new("/a", b""), 'a');
     pair.submit(&set_data("/2"), '2');
-    pair.read("/3", '3');
+    pair.submit_resendable_read("/3", '3');
 
     pair.answer_next(&record(&Stat::default()));
     let sent = pair.expect_request(OpCode::Create2);
@@ -79,10 +76,10 @@ fn support_for_one_operation_does_not_imply_newer_ones() {
     pair.submit(&set_data("/a"), 's');
     pair.submit(&WhoAmI, 'w');
     pair.answer_next(&record(&Stat::default()));
-    pair.read("/a", 'r');
+    pair.submit_resendable_read("/a", 'r');
     let sent = pair.take_requests();
     assert_eq!(sent[0].op, OpCode::WhoAmI);
-    pair.refuse_unknown(&sent[0]);
+    pair.refuse_as_unimplemented(&sent[0]);
 
     assert_eq!(pair.take_events(), ["s: Ok", "w: Server(Unimplemented)", "Suspended(Left)"]);
     pair.connect(&Handshake::default());
@@ -99,7 +96,7 @@ fn first_uses_of_operations_from_different_releases_do_not_overlap() {
     pair.submit(&create, 'b');
     let sent = pair.take_request();
     assert_eq!(pair.take_ops(), [], "a refused whoAmI would lose the create's reply");
-    pair.refuse_unknown(&sent);
+    pair.refuse_as_unimplemented(&sent);
     assert_eq!(pair.take_events(), ["w: Server(Unimplemented)", "Suspended(Left)"]);
     pair.connect(&Handshake::default());
     assert_eq!(pair.take_ops(), [OpCode::Create2]);
@@ -115,13 +112,13 @@ fn first_uses_of_operations_from_different_releases_do_not_overlap() {
 fn no_request_is_lost_beside_the_removal_of_a_watch_on_an_old_server() {
     let mut pair = Pair::connected();
     let watch = pair.watch(&GetData::new("/a"), 'a', "w");
-    pair.answer_next(&data(b""));
+    pair.answer_next(&data_body(b""));
     pair.take_events();
 
     pair.with_session(|session| session.unwatch(watch));
     pair.submit(&set_data("/a"), 's');
     let sent = pair.expect_request(OpCode::RemoveWatches);
-    pair.refuse_unknown(&sent);
+    pair.refuse_as_unimplemented(&sent);
     pair.connect(&Handshake::default());
 
     assert_eq!(pair.take_ops(), [OpCode::SetData]);
@@ -134,14 +131,14 @@ fn a_persistent_watch_that_is_set_again_on_an_old_server_costs_no_write() {
     pair.watch(&AddWatch { path: "/a", mode: AddWatchMode::Persistent }, 'p', "w");
     pair.answer_next(&record(&ErrorCode::Ok));
     pair.disconnect();
-    pair.dial();
-    // This dial fails, so the session assumes that the server may come back with another release.
-    pair.reconnect();
+    // After a failed dial, the session assumes that the server may come back with another
+    // release.
+    pair.connect_after_failed_dial();
     pair.take_events();
 
     pair.submit(&set_data("/a"), 's');
     let sent = pair.expect_request(OpCode::SetWatches2);
-    pair.refuse_unknown(&sent);
+    pair.refuse_as_unimplemented(&sent);
     assert_eq!(pair.take_events(), ["w: Unsupported /a", "Suspended(Left)"]);
 
     pair.connect(&Handshake::default());
@@ -162,7 +159,7 @@ fn a_write_also_waits_for_a_first_use_that_is_sent_again() {
 
 #[test]
 fn an_operation_that_the_server_lacks_is_refused_without_sending_it() {
-    let mut pair = on_an_old_server(default_config());
+    let mut pair = on_server_before_3_5();
 
     pair.submit(&GetData::new("/a"), 'a');
     pair.watch(&AddWatch { path: "/a", mode: AddWatchMode::Persistent }, 'p', "w");
@@ -183,20 +180,20 @@ fn capabilities_are_tracked_per_server() {
     let mut pair = Pair::connected_with(config_with(|config| config.servers = servers("a,b")));
     let old = pair.session().server().cloned().unwrap();
     pair.submit(&Create2::new("/a", b""), 'a');
-    pair.refuse_next_as_unknown();
+    pair.refuse_next_as_unimplemented();
 
-    assert_eq!(pair.dial().host, old.host, "the same server gets a plain create");
+    assert_eq!(pair.wait_for_dial().host, old.host, "the same server gets a plain create");
     pair.connect(&Handshake::default());
     pair.answer_next(&create_reply("/a"));
 
     pair.disconnect();
-    assert_ne!(pair.dial().host, old.host);
+    assert_ne!(pair.wait_for_dial().host, old.host);
     pair.connect(&Handshake::default());
     pair.submit(&Create2::new("/b", b""), 'b');
     assert_eq!(pair.take_ops(), [OpCode::Create2]);
 
     pair.disconnect();
-    assert_eq!(pair.dial().host, old.host);
+    assert_eq!(pair.wait_for_dial().host, old.host);
     pair.connect(&Handshake::default());
     pair.submit(&Create2::new("/c", b""), 'c');
     assert_eq!(pair.take_ops(), [OpCode::Create], "the old one is still known");
@@ -204,12 +201,9 @@ fn capabilities_are_tracked_per_server() {
 
 #[test]
 fn a_server_that_was_down_may_be_a_newer_one() {
-    let mut pair = on_an_old_server(default_config());
+    let mut pair = on_server_before_3_5();
     pair.disconnect();
-    pair.dial();
-
-    // The dial fails, and the next one succeeds.
-    pair.reconnect();
+    pair.connect_after_failed_dial();
 
     pair.submit(&Create2::new("/a", b""), 'a');
     assert_eq!(pair.take_ops(), [OpCode::Create2]);

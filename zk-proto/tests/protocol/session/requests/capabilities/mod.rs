@@ -28,17 +28,16 @@ fn set_data(path: &str) -> SetData<'_> {
 }
 
 impl Pair {
-    /// Submits a read as clients do: it is sent again if the link is lost.
-    fn read(&mut self, path: &str, tag: char) {
+    fn submit_resendable_read(&mut self, path: &str, tag: char) {
         self.submit_with(&GetData::new(path), tag, with_resend()).unwrap();
     }
 }
 
 /// Returns a session on a server that has shown that it is older than 3.5.
-fn on_an_old_server(config: Config) -> Pair {
-    let mut pair = Pair::connected_with(config);
+fn on_server_before_3_5() -> Pair {
+    let mut pair = Pair::connected();
     pair.submit(&Create2::new("/first", b""), 'f');
-    pair.refuse_next_as_unknown();
+    pair.refuse_next_as_unimplemented();
     pair.connect(&Handshake::default());
     pair.answer_next(&create_reply("/first"));
     assert_eq!(pair.take_events(), ["Suspended(Left)", "Connected resumed", "f: Ok"]);

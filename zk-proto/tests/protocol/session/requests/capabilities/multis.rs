@@ -4,16 +4,15 @@
 //! request is tagged with a character, and `take_events` reports its result as `<tag>: <result>`.
 //!
 //! A server before 3.5 answers a multi that contains `create2` with `MarshallingError`. The session
-//! then uses plain `create`. `on_an_old_server` returns a session that has already found its server
-//! to be that old.
+//! then uses plain `create`.
 
-use super::{on_an_old_server, set_data};
+use super::{on_server_before_3_5, set_data};
 use crate::session::support::*;
 
 #[test]
 fn plain_creates_replace_create2_in_a_multi_too() {
     let ops = vec![Op::Create(Create2::new("/a", b"1")), Op::Check { path: "/b", version: Version::Any }];
-    let mut pair = on_an_old_server(default_config());
+    let mut pair = on_server_before_3_5();
 
     pair.submit(&Multi { ops }, 'm');
 
@@ -33,7 +32,7 @@ fn a_multi_that_an_old_server_cannot_decode_is_resent_before_later_requests() {
     let mut pair = Pair::connected();
     pair.submit(&set_data("/before"), 's');
     pair.submit(&Multi { ops: vec![Op::Create(Create2::new("/a", b"1"))] }, 'm');
-    pair.read("/a", 'r');
+    pair.submit_resendable_read("/a", 'r');
     let sent = pair.take_requests();
     // The read is held back, so that it cannot overtake a resent multi.
     assert_eq!(ops(&sent), [OpCode::SetData, OpCode::Multi]);

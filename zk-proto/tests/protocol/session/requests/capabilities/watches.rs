@@ -4,15 +4,14 @@
 //! request is tagged with a character, and `take_events` reports its result as `<tag>: <result>`. A
 //! watch is tagged with a string, which prefixes its events.
 
-use super::on_an_old_server;
+use super::on_server_before_3_5;
 use crate::session::support::*;
 
 #[test]
 fn remove_watches_is_not_sent_to_a_server_without_it() {
-    // The session already knows that this server is older than 3.5.
-    let mut pair = on_an_old_server(default_config());
+    let mut pair = on_server_before_3_5();
     let watch = pair.watch(&GetData::new("/a"), 'a', "w");
-    pair.answer_next(&data(b""));
+    pair.answer_next(&data_body(b""));
 
     pair.with_session(|session| session.unwatch(watch));
 
@@ -25,15 +24,15 @@ fn one_shot_watches_are_replayed_with_set_watches_after_unsupported_operations()
     // One of the two servers is old. The session gets `Unimplemented` for whoAmI, and then for
     // addWatch. Each such reply ends the connection.
     pair.submit(&WhoAmI, 'w');
-    pair.refuse_next_as_unknown();
+    pair.refuse_next_as_unimplemented();
     pair.reconnect();
     pair.submit(&AddWatch { path: "/a", mode: AddWatchMode::Persistent }, 'p');
-    pair.refuse_next_as_unknown();
+    pair.refuse_next_as_unimplemented();
     pair.reconnect();
     pair.reconnect();
     pair.take_events();
     pair.watch(&GetData::new("/once"), 'a', "once");
-    pair.answer_next(&data(b""));
+    pair.answer_next(&data_body(b""));
     pair.take_events();
 
     // A server that lacks whoAmI may support the rest.
@@ -63,13 +62,13 @@ fn a_refused_replay_ends_only_the_persistent_watches() {
     pair.watch(&AddWatch { path: "/a", mode: AddWatchMode::Persistent }, 'p', "p");
     pair.answer_next(&[]);
     pair.watch(&GetData::new("/a"), 'd', "d");
-    pair.answer_next(&data(b""));
+    pair.answer_next(&data_body(b""));
     pair.reconnect();
     pair.take_events();
 
     let sent = pair.expect_request(OpCode::SetWatches2);
     pair.refuse(&sent, ErrorCode::MarshallingError);
 
-    pair.deliver(&event(EventType::NodeDataChanged, "/a", -1));
+    pair.deliver(&event_frame(EventType::NodeDataChanged, "/a", -1));
     assert_eq!(pair.take_events(), ["p: Unsupported /a", "d: NodeDataChanged /a"]);
 }

@@ -1,0 +1,314 @@
+//! Drives an idle session through a schedule of faults in virtual time, until it reports why it
+//! lost its connection. The tests in `verdicts.rs` compare that report with the faults.
+
+use bytes::{Buf, BytesMut};
+use zk_proto::{Delivery, session::SessionReport, wire::split_frame};
+
+use crate::session::support::*;
+use crate::session_random::model::Rng;
+
+/// Something that goes wrong.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) enum Fault {
+    /// The program does not run the client.
+    Stall,
+    /// The machine is suspended, and with it the monotonic clock.
+    Suspension,
+    /// All servers keep and accept connections, and say nothing.
+    SilentServers,
+    /// No packet comes through.
+    NoNetwork,
+    /// The servers are stopped.
+    Stopped,
+    /// The servers have no leader.
+    NoLeader,
+    /// Connections are closed, and name servers do not answer.
+    NoDns,
+    /// An operator closes the session.
+    Killed,
+    /// A load balancer closes the connection.
+    Closed,
+}
+
+impl Fault {
+    pub(super) const ALL: [Self; 9] = [
+        Self::Stall,
+        Self::Suspension,
+        Self::SilentServers,
+        Self::NoNetwork,
+        Self::Stopped,
+        Self::NoLeader,
+        Self::NoDns,
+        Self::Killed,
+        Self::Closed,
+    ];
+
+    /// Returns the names of the causes that are right.
+    pub(super) fn correct_causes(self) -> &'static [&'static str] {
+        match self {
+            Self::Stall => &["program-stalled"],
+            Self::Suspension => &["machine-suspended"],
+            Self::SilentServers => &["server-silent"],
+            Self::NoNetwork => &["network-lost", "server-unreachable"],
+            Self::Stopped => &["servers-down"],
+            Self::NoLeader => &["no-quorum", "election-too-long"],
+            Self::NoDns => &["step-too-slow"],
+            Self::Killed => &["ended-by-server"],
+            Self::Closed => &["server-closed"],
+        }
+    }
+}
+
+/// The wall-clock interval during which a fault is active.
+#[derive(Clone, Copy, Debug)]
+struct FaultPeriod {
+    fault: Fault,
+    from: Duration,
+    to: Duration,
+}
+
+/// A session, a minimal model of its servers, and a schedule of faults.
+pub(super) struct FaultySession {
+    session: Session<(), ()>,
+    timeout: Duration,
+    periods: Vec<FaultPeriod>,
+    /// Wall-clock time since the start. Unlike the monotonic `now()`, it includes suspensions.
+    wall_time: Duration,
+    time_suspended: Duration,
+    link: Option<Link>,
+    /// When a server last received a message from the client.
+    last_contact: Duration,
+    is_killed: bool,
+    /// Whether the operating system reports which bytes were acknowledged.
+    pub(super) reports_tcp_acks: bool,
+    /// How many TCP retransmissions the operating system reports during `NoNetwork`.
+    pub(super) retransmissions: u32,
+}
+
+/// The current connection.
+struct Link {
+    id: LinkId,
+    is_open: bool,
+    is_handshake_done: bool,
+    sent: BytesMut,
+}
+
+impl FaultySession {
+    pub(super) fn new(faults: &[Fault], seed: u64) -> Self {
+        let mut rng = Rng::new(seed);
+        let timeout = MS * u32::try_from(4_000 + rng.below(26_000)).unwrap();
+        let mut config = Config::new(servers(rng.choose(&["a,b", "a,b,c", "a,b,c,d,e"])));
+        config.session_timeout = timeout;
+        // The first fault begins after 1 to 2 session timeouts. Each lasts 1.1 to 3 timeouts.
+        let mut from = timeout + timeout * u32::try_from(rng.below(100)).unwrap() / 100;
+        let mut periods = Vec::new();
+        for fault in faults {
+            let length = timeout * u32::try_from(110 + rng.below(190)).unwrap() / 100;
+            periods.push(FaultPeriod { fault: *fault, from, to: from + length });
+            // The next one begins in the middle of this one, or when it is over.
+            from += length * u32::try_from(50 + rng.below(51)).unwrap() / 100;
+        }
+        let mut bytes = [0; 32];
+        bytes[..8].copy_from_slice(&seed.to_le_bytes());
+        Self {
+            session: Session::new(config, bytes),
+            timeout,
+            periods,
+            wall_time: Duration::ZERO,
+            time_suspended: Duration::ZERO,
+            link: None,
+            last_contact: Duration::ZERO,
+            is_killed: false,
+            reports_tcp_acks: seed % 2 == 0,
+            retransmissions: 3,
+        }
+    }
+
+    /// Returns the first period of any of `faults` that is active now.
+    fn active_period(&self, faults: &[Fault]) -> Option<FaultPeriod> {
+        let is_active = |period: &FaultPeriod| (period.from..period.to).contains(&self.wall_time);
+        self.periods.iter().copied().find(|period| faults.contains(&period.fault) && is_active(period))
+    }
+
+    fn is_active(&self, fault: Fault) -> bool {
+        self.active_period(&[fault]).is_some()
+    }
+
+    fn is_server_responsive(&self) -> bool {
+        !self.is_active(Fault::SilentServers) && !self.is_active(Fault::NoNetwork)
+    }
+
+    fn now(&self) -> Instant {
+        Instant::ORIGIN + (self.wall_time - self.time_suspended)
+    }
+
+    /// Runs until the session has lost a connection, and has then reconnected or ended. Returns its
+    /// report.
+    pub(super) fn run(&mut self) -> Option<SessionReport> {
+        let end = self.periods.last()?.to + 3 * self.timeout;
+        while self.wall_time < end {
+            self.run_once();
+            while self.session.poll_event().is_some() {}
+            let is_outage_over = matches!(self.session.state(), State::Connected { .. } | State::Ended(_));
+            match self.session.last_loss() {
+                Some(report) if is_outage_over => return Some(report),
+                _ => self.advance(self.next_event_time().unwrap_or(end)),
+            }
+        }
+        None
+    }
+
+    /// Returns the wall-clock time of the next session deadline, or start or end of a fault.
+    fn next_event_time(&self) -> Option<Duration> {
+        let deadline =
+            self.session.poll_timeout().map(|due| self.time_suspended + due.saturating_since(Instant::ORIGIN));
+        let bounds = self.periods.iter().flat_map(|period| [period.from, period.to]);
+        bounds.chain(deadline).filter(|at| *at > self.wall_time).min()
+    }
+
+    /// Advances to `to`, and further to the end of any stall or suspension.
+    fn advance(&mut self, to: Duration) {
+        let before = self.wall_time;
+        self.wall_time = to;
+        self.start_due_faults();
+        if self.is_active(Fault::NoLeader) {
+            // A new leader gives each session its whole timeout again.
+            self.last_contact = self.periods.iter().rfind(|period| period.fault == Fault::NoLeader).unwrap().to;
+        }
+        self.skip_client_pauses();
+        if self.wall_time != before && self.is_server_responsive() {
+            self.let_server_catch_up();
+        }
+    }
+
+    fn start_due_faults(&mut self) {
+        for period in self.periods.clone() {
+            if period.from != self.wall_time {
+                continue;
+            }
+            match period.fault {
+                Fault::Killed => {
+                    self.is_killed = true;
+                    if self.is_handshake_done() {
+                        self.close_from_server();
+                    }
+                }
+                Fault::Stopped | Fault::NoLeader | Fault::NoDns | Fault::Closed => self.close_from_server(),
+                Fault::Stall | Fault::Suspension | Fault::SilentServers | Fault::NoNetwork => {}
+            }
+        }
+    }
+
+    fn skip_client_pauses(&mut self) {
+        while let Some(pause) = self.active_period(&[Fault::Stall, Fault::Suspension]) {
+            if pause.fault == Fault::Suspension {
+                self.time_suspended += pause.to - self.wall_time;
+            }
+            self.wall_time = pause.to;
+        }
+    }
+
+    fn let_server_catch_up(&mut self) {
+        if self.is_expired() && self.is_handshake_done() {
+            self.close_from_server();
+        }
+        if let Some(Link { id, is_open: true, .. }) = self.link {
+            // What was sent meanwhile is answered now.
+            self.serve(id, self.now());
+        }
+    }
+
+    fn is_handshake_done(&self) -> bool {
+        self.link.as_ref().is_some_and(|link| link.is_handshake_done)
+    }
+
+    fn is_expired(&self) -> bool {
+        self.is_killed || self.wall_time.saturating_sub(self.last_contact) > self.timeout
+    }
+
+    fn close_from_server(&mut self) {
+        if let Some(link) = self.link.take_if(|link| link.is_open) {
+            self.session.handle_disconnected(link.id, self.now());
+        }
+    }
+
+    /// Runs one iteration of the event loop.
+    fn run_once(&mut self) {
+        loop {
+            let now = self.now();
+            if self.session.poll_timeout().is_some_and(|due| due <= now) {
+                self.session.handle_wall_clock(self.wall_time, now);
+                self.session.handle_timeout(now);
+                self.report_delivery();
+            }
+            let Wants::Link { id, .. } = self.session.wants() else { return };
+            let is_dialed = self.link.as_ref().is_some_and(|link| link.id == id);
+            if !is_dialed {
+                self.link = Some(Link { id, is_open: false, is_handshake_done: false, sent: BytesMut::new() });
+                self.session.handle_wall_clock(self.wall_time, now);
+                self.dial(id, now);
+            }
+            let Some(mut bytes) = self.session.poll_transmit(id, now) else { return };
+            let Some(link) = &mut self.link else { return };
+            link.sent.extend_from_slice(&bytes.copy_to_bytes(bytes.remaining()));
+            self.serve(id, now);
+        }
+    }
+
+    /// After the session has abandoned a connection, reports whether TCP delivered its last bytes.
+    fn report_delivery(&mut self) {
+        let Some(Link { id, is_handshake_done: true, .. }) = self.link else { return };
+        let is_wanted = matches!(self.session.wants(), Wants::Link { id: wanted, .. } if wanted == id);
+        if is_wanted || !self.reports_tcp_acks {
+            return;
+        }
+        // Without a network, TCP keeps retransmitting pings. 36 bytes are three of them.
+        let (unacknowledged, retransmissions) =
+            if self.is_active(Fault::NoNetwork) { (36, self.retransmissions) } else { (0, 0) };
+        let last_acknowledged = self.timeout / 3;
+        self.session.handle_delivery(id, Delivery { unacknowledged, retransmissions, last_acknowledged });
+    }
+
+    /// Reports the stages of a connection attempt to the session. Returning early leaves the
+    /// attempt hanging at that stage.
+    fn dial(&mut self, id: LinkId, now: Instant) {
+        self.session.handle_stage(id, Stage::Lookup, now);
+        if self.is_active(Fault::NoDns) {
+            return;
+        }
+        self.session.handle_stage(id, Stage::Connect { addresses: 1 }, now);
+        if self.is_active(Fault::NoNetwork) {
+            return;
+        }
+        if self.is_active(Fault::Stopped) {
+            return self.session.handle_disconnected(id, now);
+        }
+        self.session.handle_connected(id, now);
+        self.link.as_mut().unwrap().is_open = true;
+    }
+
+    /// The server reads what has arrived.
+    fn serve(&mut self, id: LinkId, now: Instant) {
+        let is_expired = self.is_expired();
+        if !self.is_server_responsive() {
+            return;
+        }
+        if self.is_active(Fault::NoLeader) {
+            return self.session.handle_disconnected(id, now);
+        }
+        while let Some(link) = &mut self.link {
+            let Ok(Some(_)) = split_frame(&mut link.sent, usize::MAX) else { return };
+            let handshake = if is_expired && self.session.id().is_some() {
+                Handshake::session_expired()
+            } else {
+                Handshake { timeout_ms: i32::try_from(self.timeout.as_millis()).unwrap(), ..Handshake::default() }
+            };
+            // After the handshake, this idle session sends only pings.
+            let answer =
+                if link.is_handshake_done { reply(PING_XID, 0, ErrorCode::Ok, &[]) } else { handshake.frame() };
+            link.is_handshake_done = true;
+            self.last_contact = self.last_contact.max(self.wall_time);
+            self.session.handle_input(id, &mut BytesMut::from(&answer[..]), now);
+        }
+    }
+}

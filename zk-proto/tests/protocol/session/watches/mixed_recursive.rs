@@ -1,0 +1,178 @@
+//! A persistent and a recursive watch on one path.
+//!
+//! A server before 3.9 keeps only the last mode that was set on a path. So that the recursive mode
+//! stays, the session requests a later persistent watch as recursive too. That mode has no
+//! `NodeChildrenChanged` events, so the session derives them from the events of the children.
+//!
+//! Through a [`Pair`], each test plays both the application and the server of a session. Requests
+//! are tagged with characters and watches with strings. `take_events` returns `<tag>: <outcome>`.
+
+use zk_proto::record::ExistsRequest;
+
+use super::Release::{Before3_9, Since3_9};
+use super::{EVENT_ZXID, NO_ZXID, answer_all, connected_to, persistent, recursive, set_watch, unwatch};
+use crate::session::support::*;
+
+#[test]
+fn on_a_new_server_that_keeps_both_modes_a_persistent_watch_reports_its_children_once() {
+    let mut pair = connected_to(Since3_9);
+    set_watch(&mut pair, &persistent("/a"), "node");
+    set_watch(&mut pair, &recursive("/a"), "tree");
+
+    pair.deliver(&event_frame(EventType::NodeCreated, "/a/child", EVENT_ZXID));
+    pair.deliver(&event_frame(EventType::NodeChildrenChanged, "/a", EVENT_ZXID));
+
+    assert_eq!(pair.take_events(), ["tree: NodeCreated /a/child", "node: NodeChildrenChanged /a"]);
+}
+
+#[test]
+fn before_3_9_a_persistent_watch_after_a_recursive_one_reports_its_children() {
+    let mut pair = connected_to(Before3_9);
+    pair.watch(&recursive("/a"), '1', "tree");
+    pair.watch(&persistent("/a"), '2', "node");
+
+    answer_expecting_recursive_mode_last(&mut pair);
+
+    assert_both_watches_report_children(&mut pair);
+}
+
+#[test]
+fn before_3_9_a_persistent_watch_reports_its_children_during_and_after_a_recursive_one() {
+    let mut pair = connected_to(Before3_9);
+    pair.watch(&persistent("/a"), '1', "node");
+    let tree = pair.watch(&recursive("/a"), '2', "tree");
+    answer_expecting_recursive_mode_last(&mut pair);
+    assert_both_watches_report_children(&mut pair);
+    assert_eq!(pair.take_ops(), [OpCode::Exists], "the session checks for unreadable children");
+
+    unwatch(&mut pair, tree).unwrap();
+
+    assert_eq!(pair.take_ops(), [], "a removal would take the persistent watch with it");
+    pair.deliver(&event_frame(EventType::NodeCreated, "/a/child", NO_ZXID));
+    assert_eq!(pair.take_events(), ["node: NodeChildrenChanged /a"]);
+}
+
+#[test]
+fn a_persistent_watch_that_is_requested_as_recursive_counts_as_recursive() {
+    let mut pair = connected_to(Before3_9);
+    pair.watch(&recursive("/a"), 'r', "tree");
+    let tree_request = pair.take_request();
+    // "first" is requested as recursive, so as not to replace "tree". Then the server refuses
+    // "tree", but the path still gets the recursive mode through "first".
+    pair.watch(&persistent("/a"), '1', "first");
+    pair.refuse(&tree_request, ErrorCode::NoAuth);
+
+    pair.watch(&persistent("/a"), '2', "second");
+    pair.watch(&GetChildren::new("/a"), 'c', "once");
+
+    let sent = pair.take_requests();
+    let modes = [0, 1].map(|index| sent[index].record::<AddWatchRequest>().mode);
+    assert_eq!(modes, [AddWatchMode::PersistentRecursive; 2], "the second must not replace the first");
+    assert!(sent[2].record::<GetChildrenRequest>().watch, "a recursive watch cannot stand in for it");
+}
+
+#[test]
+fn a_persistent_watch_that_is_set_as_recursive_also_serves_an_earlier_one() {
+    let mut pair = connected_to(Before3_9);
+    set_watch(&mut pair, &persistent("/a"), "first");
+    pair.watch(&recursive("/a"), 'r', "tree");
+    let tree_request = pair.take_request();
+    pair.watch(&persistent("/a"), '2', "second");
+    pair.refuse(&tree_request, ErrorCode::NoAuth);
+    answer_all(&mut pair);
+    pair.take_events();
+
+    // "second" was requested as recursive, so the server sends only `NodeCreated`. The session
+    // derives `NodeChildrenChanged` for both watches.
+    pair.deliver(&event_frame(EventType::NodeCreated, "/a/b", NO_ZXID));
+
+    assert_eq!(pair.take_events(), ["first: NodeChildrenChanged /a", "second: NodeChildrenChanged /a"]);
+}
+
+#[test]
+fn a_persistent_watch_that_is_set_as_recursive_reports_a_child_once_since_3_9() {
+    // Until an event has a zxid, the session assumes a server before 3.9.
+    let mut pair = Pair::connected();
+    set_watch(&mut pair, &recursive("/a"), "tree");
+    set_watch(&mut pair, &persistent("/a"), "list");
+
+    pair.deliver(&event_frame(EventType::NodeCreated, "/a/b", EVENT_ZXID));
+    pair.deliver(&event_frame(EventType::NodeChildrenChanged, "/a", EVENT_ZXID));
+
+    assert_eq!(pair.take_events(), ["tree: NodeCreated /a/b", "list: NodeChildrenChanged /a"]);
+}
+
+#[test]
+fn before_3_9_a_persistent_watch_beside_a_recursive_one_reports_unreadable_children_too() {
+    let persistent_first = [(persistent("/a"), "node"), (recursive("/a"), "tree")];
+    let recursive_first = [(recursive("/a"), "tree"), (persistent("/a"), "node")];
+    for watches in [persistent_first, recursive_first] {
+        let mut pair = connected_to(Before3_9);
+        for (request, tag) in watches {
+            set_watch(&mut pair, &request, tag);
+        }
+        // The recursive watch misses children that the session may not read. So the session reads
+        // `cversion`, which counts the changes of the child list, and sets a one-shot child watch.
+        answer_with_cversion(&mut pair, 7);
+        assert_eq!(pair.take_events(), [] as [&str; 0], "nothing has changed since");
+
+        pair.deliver(&event_frame(EventType::NodeChildrenChanged, "/a", NO_ZXID));
+        assert_eq!(pair.take_events(), ["node: NodeChildrenChanged /a"]);
+
+        // The child watch has fired, so the server now reports only readable children. Two changes
+        // were reported, but `cversion` rises by three: the third was an unreadable child.
+        pair.deliver(&event_frame(EventType::NodeCreated, "/a/seen", NO_ZXID));
+        assert_eq!(pair.take_events(), ["tree: NodeCreated /a/seen", "node: NodeChildrenChanged /a"]);
+        answer_with_cversion(&mut pair, 10);
+        assert_eq!(pair.take_events(), ["node: NodeChildrenChanged /a"]);
+
+        // The recursive watch and the child watch report the same change, which counts once.
+        pair.deliver(&event_frame(EventType::NodeDeleted, "/a/seen", NO_ZXID));
+        pair.deliver(&event_frame(EventType::NodeChildrenChanged, "/a", NO_ZXID));
+        assert_eq!(pair.take_events(), ["tree: NodeDeleted /a/seen", "node: NodeChildrenChanged /a"]);
+        answer_with_cversion(&mut pair, 11);
+        assert_eq!(pair.take_events(), [] as [&str; 0]);
+
+        // A recreated node starts at `cversion` 0, so 1 reveals a change.
+        pair.deliver(&event_frame(EventType::NodeDeleted, "/a", NO_ZXID));
+        assert_eq!(pair.take_ops(), []);
+        pair.deliver(&event_frame(EventType::NodeCreated, "/a", NO_ZXID));
+        pair.take_events();
+        answer_with_cversion(&mut pair, 1);
+        assert_eq!(pair.take_events(), ["node: NodeChildrenChanged /a"]);
+
+        pair.reconnect();
+        assert_eq!(pair.take_ops(), [OpCode::SetWatches2, OpCode::Exists]);
+    }
+}
+
+/// Answers the session's `exists` for the `cversion` of `/a`, and then its request for a child
+/// watch.
+fn answer_with_cversion(pair: &mut Pair, cversion: i32) {
+    let read = pair.take_request();
+    assert_eq!((read.op, read.path().as_str()), (OpCode::Exists, "/a"));
+    assert!(!read.record::<ExistsRequest>().watch, "it would take the place of the recursive one");
+    pair.answer(&read, &record(&Stat { cversion, pzxid: Zxid(1), ..Stat::default() }));
+    let set = pair.expect_request(OpCode::SetWatches);
+    assert_eq!(set.relative_zxid(), Zxid(1));
+    assert_eq!(set.watch_paths(), WatchPaths { child: vec!["/a".into()], ..WatchPaths::default() });
+    pair.answer(&set, &[]);
+}
+
+fn answer_expecting_recursive_mode_last(pair: &mut Pair) {
+    let sent = pair.take_requests();
+    let last = sent.last().unwrap().record::<AddWatchRequest>();
+    assert_eq!(last.mode, AddWatchMode::PersistentRecursive);
+    sent.iter().for_each(|request| pair.answer(request, &[]));
+    pair.take_events();
+}
+
+/// Expects the recursive watch "tree" and the persistent watch "node" on `/a`.
+fn assert_both_watches_report_children(pair: &mut Pair) {
+    for kind in [EventType::NodeCreated, EventType::NodeDeleted] {
+        pair.deliver(&event_frame(kind, "/a/child", NO_ZXID));
+        assert_eq!(pair.take_events(), [format!("tree: {kind:?} /a/child"), "node: NodeChildrenChanged /a".into()]);
+    }
+    pair.deliver(&event_frame(EventType::NodeCreated, "/a/child/below", NO_ZXID));
+    assert_eq!(pair.take_events(), ["tree: NodeCreated /a/child/below"]);
+}

@@ -1,0 +1,133 @@
+//! The network of a [`RandomRun`]: moves bytes between the session and the model ensemble, whole or
+//! in random pieces. The ledger is the test oracle, and sees the server's replies too.
+
+use bytes::{Buf, BytesMut};
+use zk_proto::{Instant, LinkId, Machine, Wants, wire::split_frame};
+
+use super::{
+    ensemble::Connection,
+    run::{RandomRun, ServerBehaviour},
+};
+
+/// One connection.
+#[derive(Default)]
+pub(crate) struct Link {
+    is_open: bool,
+    pub(crate) connection: Connection,
+    /// Sent, and not yet at the server.
+    sent: BytesMut,
+    /// Arrived at the client.
+    input: BytesMut,
+}
+
+impl RandomRun {
+    /// Completes a pending dial, which fails one time in five.
+    pub(crate) fn complete_dial(&mut self) {
+        let Some(id) = self.wanted_link() else { return };
+        let link = self.links.entry(id).or_default();
+        if !link.is_open {
+            link.is_open = !self.rng.once_in(5);
+            if link.is_open {
+                self.session.handle_connected(id, self.now);
+            } else {
+                self.session.handle_disconnected(id, self.now);
+            }
+        }
+    }
+
+    pub(crate) fn send_some_output(&mut self) {
+        let Some(link) = self.wanted_link() else { return };
+        for _ in 0..self.rng.choose(&[1, 10]) {
+            let Some(mut written) = self.session.poll_transmit(link, self.now) else { break };
+            let bytes = written.copy_to_bytes(written.remaining());
+            self.add_to_transcript(format_args!("{link:?} {bytes:?}"));
+            self.links.entry(link).or_default().sent.extend_from_slice(&bytes);
+        }
+    }
+
+    pub(crate) fn serve_some_frames(&mut self) {
+        let Some(link) = self.wanted_link() else { return };
+        let link = self.links.entry(link).or_default();
+        for _ in 0..self.rng.choose(&[1, 3, 100]) {
+            let Some(frame) = split_frame(&mut link.sent, usize::MAX).expect("good lengths") else { break };
+            self.ensemble.handle_frame(&mut link.connection, frame);
+        }
+    }
+
+    pub(crate) fn receive_some_bytes(&mut self) {
+        let Some(id) = self.wanted_link() else { return };
+        let link = self.links.entry(id).or_default();
+        let max_bytes = self.rng.choose(&[1, 20, 100, 10_000]).min(link.connection.outgoing.len());
+        let mut piece = link.connection.outgoing.split_to(max_bytes);
+        if self.behaviour == ServerBehaviour::Hostile && !piece.is_empty() && self.rng.once_in(8) {
+            let at = self.rng.below(piece.len());
+            piece[at] ^= 1 << self.rng.below(8);
+        }
+        link.input.extend_from_slice(&piece);
+        self.ledger.on_input(&link.input);
+        if link.is_open && (self.session.wants_input() || self.rng.once_in(4)) {
+            self.session.handle_input(id, &mut link.input, self.now);
+        }
+        if link.connection.is_closed() && link.connection.outgoing.is_empty() && self.rng.once_in(3) {
+            self.session.handle_disconnected(id, self.now);
+        }
+    }
+
+    pub(crate) fn open_link(&mut self) {
+        let Some(id) = self.wanted_link() else { return };
+        let link = self.links.entry(id).or_default();
+        if !link.is_open {
+            link.is_open = true;
+            self.session.handle_connected(id, self.now);
+        }
+    }
+
+    pub(crate) fn serve_and_receive_all(&mut self) {
+        let Some(id) = self.wanted_link() else { return };
+        let link = self.links.entry(id).or_default();
+        while let Some(frame) = split_frame(&mut link.sent, usize::MAX).expect("good lengths") {
+            self.ensemble.handle_frame(&mut link.connection, frame);
+        }
+        let outgoing = link.connection.outgoing.split();
+        link.input.extend_from_slice(&outgoing);
+        self.ledger.on_input(&link.input);
+        self.session.handle_input(id, &mut link.input, self.now);
+        if link.connection.is_closed() && link.input.is_empty() {
+            self.session.handle_disconnected(id, self.now);
+        }
+    }
+
+    /// Answers the session's `isro` probe for a writable server.
+    pub(crate) fn answer_probe(&mut self) {
+        let Some((probe, _)) = self.session.wants_probe() else { return };
+        self.session.handle_connected(probe, self.now);
+        if self.session.poll_transmit(probe, self.now).is_some() {
+            let partition_heals = !self.rng.once_in(2);
+            if partition_heals {
+                self.ensemble.is_partitioned = false;
+            }
+            let answer = if self.ensemble.is_partitioned { "ro" } else { "rw" };
+            self.session.handle_input(probe, &mut BytesMut::from(answer), self.now);
+        }
+    }
+
+    pub(crate) fn break_link(&mut self) {
+        let Some(id) = self.wanted_link() else { return };
+        self.session.handle_disconnected(id, self.now);
+    }
+
+    pub(crate) fn wanted_link(&self) -> Option<LinkId> {
+        match self.session.wants() {
+            Wants::Link { id, .. } => Some(id),
+            Wants::Offline | Wants::Nothing(_) => None,
+        }
+    }
+
+    pub(crate) fn receive_garbage(&mut self, id: LinkId, at: Instant) {
+        let garbage: Vec<u8> = (0..self.rng.below(40)).map(|_| self.rng.below(256) as u8).collect();
+        // A plausible length field, which the garbage may fall short of or exceed.
+        let mut input = BytesMut::from(&[&[0, 0, 0, 30][..], &garbage].concat()[..]);
+        self.ledger.on_input(&input);
+        self.session.handle_input(id, &mut input, at);
+    }
+}
