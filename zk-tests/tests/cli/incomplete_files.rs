@@ -2,12 +2,11 @@
 //! that ran for three epochs. `/m` and `/zürich` were created in the first, `/epoch2` in the second
 //! and `/epoch3` in the third.
 //!
-//! File names end in a hexadecimal zxid, whose first digit here is the epoch. `offline` runs `zk`
-//! without a server.
+//! File names end in a hexadecimal zxid, whose first digit here is the epoch.
 
 use crate::{
     prelude::*,
-    server_files::{empty_folder, offline, stored_files},
+    server_files::{empty_folder, fixture_dir, run_offline},
 };
 
 const LOGS: [&str; 4] = ["log.100000001", "log.100000004", "log.200000001", "log.300000001"];
@@ -17,13 +16,13 @@ const SNAPSHOTS: [&str; 3] = ["snapshot.0", "snapshot.100000016", "snapshot.2000
 fn copy_without(name: &str, missing: &[&str]) -> String {
     let folder = empty_folder(name);
     for name in LOGS.iter().chain(&SNAPSHOTS).filter(|name| !missing.contains(name)) {
-        fs::copy(Path::new(&stored_files("3.8.0")).join(name), folder.join(name)).unwrap();
+        fs::copy(Path::new(&fixture_dir("3.8.0")).join(name), folder.join(name)).unwrap();
     }
     folder.to_str().unwrap().to_string()
 }
 
 fn time_of_creation(path: &str) -> String {
-    let changes = json_lines(&offline(&["--json", "log", "--path", path, &stored_files("3.8.0")]).ok());
+    let changes = json_lines(&run_offline(&["--json", "log", "--path", path, &fixture_dir("3.8.0")]).ok());
     changes[0]["time"].as_str().unwrap().to_string()
 }
 
@@ -33,32 +32,37 @@ fn without_logs_only_the_states_of_snapshots_are_available() {
     let logs = copy_without("logs", &SNAPSHOTS);
 
     for at in ["2100-01-01", "0x100000005", "0x300000002"] {
-        offline(&["snapshot", &data, "--at", at, "--export"]).fails(exit::ERROR, &["dataLogDir"]);
+        run_offline(&["snapshot", &data, "--at", at, "--export"]).fails(exit::ERROR, &["dataLogDir"]);
     }
-    offline(&["log", &data]).fails(exit::ERROR, &["dataLogDir"]);
-    let newest = offline(&["snapshot", &data, "--list"]);
-    assert!(newest.text().contains("/epoch2\n") && newest.stderr.contains("dataLogDir"), "{newest}");
-    assert!(offline(&["snapshot", &data, "--at", "0x200000003", "--list"]).ok().contains("/epoch2\n"));
-    assert!(offline(&["snapshot", &data, &logs, "--at", "2100-01-01", "--list"]).ok().contains("/epoch3\n"));
+    run_offline(&["log", &data]).fails(exit::ERROR, &["dataLogDir"]);
+    let newest = run_offline(&["snapshot", &data, "--list"]);
+    assert!(newest.stdout_text().contains("/epoch2\n") && newest.stderr.contains("dataLogDir"), "{newest}");
+    assert!(run_offline(&["snapshot", &data, "--at", "0x200000003", "--list"]).ok().contains("/epoch2\n"));
+    assert!(run_offline(&["snapshot", &data, &logs, "--at", "2100-01-01", "--list"]).ok().contains("/epoch3\n"));
 
     let only_first = copy_without("first", &[&LOGS[..], &SNAPSHOTS[1..]].concat());
-    offline(&["snapshot", &only_first, "--export"]).fails(exit::ERROR, &["dataLogDir"]);
+    run_offline(&["snapshot", &only_first, "--export"]).fails(exit::ERROR, &["dataLogDir"]);
 }
 
 #[test]
-fn snapshot_at_fails_only_inside_a_gap_of_the_logs() {
+fn snapshot_at_fails_inside_a_gap_of_the_logs() {
     for (name, missing) in [("middle", &LOGS[1..2]), ("start", &LOGS[..2]), ("end", &LOGS[1..])] {
         let folder = copy_without(name, missing);
 
         // Both points are in `log.100000004`, which every case lacks. The error names a zxid.
         for at in [time_of_creation("/m").as_str(), "0x10000000c"] {
-            offline(&["snapshot", &folder, "--at", at, "--list"]).fails(exit::ERROR, &["0x"]);
+            run_offline(&["snapshot", &folder, "--at", at, "--list"]).fails(exit::ERROR, &["0x"]);
         }
-        // A point after the gap works. In the case "end", no log follows the gap.
-        if name != "end" {
-            let later = offline(&["snapshot", &folder, "--at", &time_of_creation("/epoch2"), "--list"]).ok();
-            assert!(later.contains("/epoch2\n") && !later.contains("/epoch3"), "{later}");
-        }
+    }
+}
+
+#[test]
+fn snapshot_at_works_after_a_gap_of_the_logs() {
+    for (name, missing) in [("after-middle", &LOGS[1..2]), ("after-start", &LOGS[..2])] {
+        let folder = copy_without(name, missing);
+
+        let later = run_offline(&["snapshot", &folder, "--at", &time_of_creation("/epoch2"), "--list"]).ok();
+        assert!(later.contains("/epoch2\n") && !later.contains("/epoch3"), "{later}");
     }
 }
 
@@ -110,7 +114,7 @@ fn a_missing_log_is_reported_across_an_epoch_change() {
             message: "the logs only begin with 0x200000001",
         },
     ] {
-        let outcome = offline(&[&["log", &copy_without(name, missing)], options].concat());
+        let outcome = run_offline(&[&["log", &copy_without(name, missing)], options].concat());
 
         assert!(outcome.code == Some(code) && outcome.stderr.contains(message), "{name}: {outcome}");
     }
@@ -118,8 +122,8 @@ fn a_missing_log_is_reported_across_an_epoch_change() {
 
 #[test]
 fn a_damaged_snapshot_does_not_hide_an_older_one() {
-    let expected = offline(&["snapshot", &stored_files("3.8.0"), "--export", "--counters"]).ok_with_version_note();
-    let whole = fs::read(Path::new(&stored_files("3.8.0")).join(SNAPSHOTS[2])).unwrap();
+    let expected = run_offline(&["snapshot", &fixture_dir("3.8.0"), "--export", "--counters"]).ok_with_version_note();
+    let whole = fs::read(Path::new(&fixture_dir("3.8.0")).join(SNAPSHOTS[2])).unwrap();
     // Truncated, empty, only the start of a gzip header, text, and zeros.
     for damaged in [&whole[..200], b"", b"\x1f\x8b\x08", b"something else", &[0; 100]] {
         let with_logs = copy_without("damaged", &[]);
@@ -129,15 +133,15 @@ fn a_damaged_snapshot_does_not_hide_an_older_one() {
         }
 
         // With logs, the export is complete: exit code 0, and a note about the skipped snapshot.
-        offline(&["snapshot", &with_logs, "--export", "--counters"]).fails_with_output(
+        run_offline(&["snapshot", &with_logs, "--export", "--counters"]).exits_with(
             0,
             &expected,
             &[SNAPSHOTS[2], "left out"],
         );
         // Without logs, `zk` prints the older snapshot, and fails because newer changes are
         // missing.
-        let older = offline(&["snapshot", &without_logs, "--list"]);
-        assert!(older.text().contains("/zürich\n") && !older.text().contains("/epoch2"), "{older}");
+        let older = run_offline(&["snapshot", &without_logs, "--list"]);
+        assert!(older.stdout_text().contains("/zürich\n") && !older.stdout_text().contains("/epoch2"), "{older}");
         assert!(older.code == Some(exit::ERROR) && older.stderr.contains("has reached 0x200000003"), "{older}");
     }
 }
@@ -147,10 +151,10 @@ fn a_wrong_digest_can_be_ignored() {
     // Without the second epoch, the replayed tree no longer matches the digests in the last log.
     let folder = copy_without("digest", &["log.200000001", "snapshot.200000003"]);
 
-    offline(&["snapshot", &folder, "--list"]).fails(exit::ERROR, &["the digests do not match", "--ignore-digest"]);
+    run_offline(&["snapshot", &folder, "--list"]).fails(exit::ERROR, &["the digests do not match", "--ignore-digest"]);
 
-    let outcome = offline(&["snapshot", &folder, "--list", "--ignore-digest"]);
-    assert!(outcome.code == Some(0) && outcome.text().contains("/epoch3\n"), "{outcome}");
+    let outcome = run_offline(&["snapshot", &folder, "--list", "--ignore-digest"]);
+    assert!(outcome.code == Some(0) && outcome.stdout_text().contains("/epoch3\n"), "{outcome}");
     assert!(outcome.stderr.contains("the digests do not match"), "{outcome}");
-    assert!(offline(&["snapshot", &folder, "--ignore-digest"]).text().contains("digest differs\n"));
+    assert!(run_offline(&["snapshot", &folder, "--ignore-digest"]).stdout_text().contains("digest differs\n"));
 }

@@ -25,14 +25,14 @@ fn text_is_read_in_the_encodings_in_which_it_is_saved() {
     for (name, operations) in encodings("create /a größe\nset /a 'two words' # as in a shell\ncreate /a/b\n") {
         let (server, zk) = in_memory();
         zk.ok(&format!("multi {}", temp_file("encoded-multi", &operations)));
-        assert_eq!(server.get("/a").unwrap().0.unwrap(), "two words", "{name}");
+        assert_eq!(server.node("/a").unwrap().data.unwrap(), "two words", "{name}");
         zk.run_with_stdin("multi", operations).fails(exit::CONFLICT, &["standard input, line 1: /a: node exists"]);
     }
     for (name, nodes) in encodings("[\n{\"path\":\"/\",\"data\":\"größe\"},\n{\"path\":\"/b\"}\n]\n") {
         let (server, zk) = in_memory();
         zk.ok(&format!("import /a {}", temp_file("encoded-import", &nodes)));
         zk.run_with_stdin("import /b", nodes).ok();
-        assert_eq!(server.get("/a").unwrap().0.unwrap(), "größe", "{name}");
+        assert_eq!(server.node("/a").unwrap().data.unwrap(), "größe", "{name}");
         assert!(server.get("/b/b").is_some(), "{name}");
     }
     for (name, credentials) in encodings("# whose\n\n  digest:bob:hunter2\n") {
@@ -89,7 +89,7 @@ fn a_node_is_not_emptied_by_a_command_that_has_failed() {
     zk.ok("create /a keep");
 
     for line in ["false | zk set /a -", "false | zk set /a -f /dev/stdin", "zk set /a -f <(false)"] {
-        zk.in_shell(line).fails(exit::ERROR, &[": it was empty, so the node was not changed"]);
+        zk.run_in_bash(line).fails(exit::ERROR, &[": it was empty, so the node was not changed"]);
     }
 
     assert_eq!(zk.ok("get /a"), "keep");

@@ -23,7 +23,7 @@ use std::{fs, io::ErrorKind, os::unix, path::Path, sync::LazyLock};
 
 /// Returns the path of a symlink named `zk` to the program under test. This package builds it as
 /// `zk-under-test`, because two packages of a workspace cannot both build a binary named `zk`.
-fn program() -> &'static str {
+fn zk_binary() -> &'static str {
     static LINK: LazyLock<String> = LazyLock::new(|| {
         let built = Path::new(env!("CARGO_BIN_EXE_zk-under-test"));
         let link = built.with_file_name("under-test").join("zk");

@@ -14,9 +14,9 @@ const NEW: &str = "3.9.3";
 #[test]
 fn a_log_names_the_session_that_deleted_a_node_and_its_data() {
     for release in [OLD, NEW] {
-        let folder = stored_files(release);
+        let folder = fixture_dir(release);
 
-        let changes = json_lines(&offline(&["--json", "log", "--path", "/config/db", &folder]).ok());
+        let changes = json_lines(&run_offline(&["--json", "log", "--path", "/config/db", &folder]).ok());
 
         let operations: Vec<_> = changes.iter().map(|change| change["operation"].as_str().unwrap()).collect();
         assert_eq!(operations, ["create", "setData", "delete"], "{release}");
@@ -30,18 +30,19 @@ fn a_log_names_the_session_that_deleted_a_node_and_its_data() {
 
 #[test]
 fn a_line_describes_the_change_and_server_log_adds_the_client_address() {
-    let folder = stored_files(OLD);
+    let folder = fixture_dir(OLD);
     let deleted = "0x21 0x100001af96c000a delete /config/db, was \"host=db2\"\n";
-    let outcome = offline(&["log", "--path", "/config/db", &folder]);
-    assert!(outcome.text().ends_with(deleted), "{outcome}");
+    let outcome = run_offline(&["log", "--path", "/config/db", &folder]);
+    assert!(outcome.stdout_text().ends_with(deleted), "{outcome}");
     assert!(outcome.stderr.contains("--server-log"), "{outcome}");
 
     let line = "Established session 0x100001af96c000a with negotiated timeout 30000 for client /10.0.0.7:40370";
     let log = temp_file("server.log", line.as_bytes());
-    let outcome = offline(&["log", "--path", "/config/db", "--server-log", &log, &folder]).ok();
+    let outcome = run_offline(&["log", "--path", "/config/db", "--server-log", &log, &folder]).ok();
 
     assert!(outcome.contains(" 0x100001af96c000a@10.0.0.7:40370 delete /config/db"), "{outcome}");
-    let changes = json_lines(&offline(&["--json", "log", "--path", "/config/db", "--server-log", &log, &folder]).ok());
+    let changes =
+        json_lines(&run_offline(&["--json", "log", "--path", "/config/db", "--server-log", &log, &folder]).ok());
     assert_eq!(changes[2]["addresses"], json!(["10.0.0.7:40370"]));
     assert_eq!(changes[0]["addresses"], json!([]));
 }
@@ -49,34 +50,34 @@ fn a_line_describes_the_change_and_server_log_adds_the_client_address() {
 #[test]
 fn log_shows_deleted_ephemerals_and_optionally_refused_requests() {
     for release in [OLD, NEW] {
-        let folder = stored_files(release);
-        let changes = offline(&["log", &folder]).ok();
+        let folder = fixture_dir(release);
+        let changes = run_offline(&["log", &folder]).ok();
         assert!(changes.contains(" delete /member (closeSession), was \"me\"\n"), "{changes}");
         assert!(changes.contains(" create /config/m (multi) \"m\"\n"), "{changes}");
         assert!(changes.contains(" setData /config/größe 0xff00, was \"ü\"\n"), "{changes}");
         assert!(!changes.contains("refused"), "{changes}");
-        assert!(offline(&["log", "--refused", &folder]).ok().contains("refused, error no such node"));
+        assert!(run_offline(&["log", "--refused", &folder]).ok().contains("refused, error no such node"));
     }
 }
 
 #[test]
 fn the_history_can_be_filtered() {
-    let folder = stored_files(NEW);
-    let lines = |options: &[&str]| offline(&[&["log", &folder], options].concat()).ok().lines().count();
+    let folder = fixture_dir(NEW);
+    let lines = |options: &[&str]| run_offline(&[&["log", &folder], options].concat()).ok().lines().count();
 
     assert_eq!(lines(&["--since", "0x1e"]), 3);
     assert_eq!(lines(&["--until", "0x2"]), 2);
     assert_eq!(lines(&["--since", "2100-01-01"]), 0);
     assert_eq!(lines(&["--session", "0x100001b38f1000a"]), 3);
-    offline(&["log", "--path", "/config/nothing", &folder])
+    run_offline(&["log", "--path", "/config/nothing", &folder])
         .fails(exit::NO_NODE, &["/config/nothing", "no transaction"]);
-    offline(&["log", "--since", "yesterday", &folder]).fails(exit::USAGE, &["2026-11-22T10:00:00Z"]);
+    run_offline(&["log", "--since", "yesterday", &folder]).fails(exit::USAGE, &["2026-11-22T10:00:00Z"]);
 }
 
 #[test]
 fn times_may_be_relative_or_in_a_zone() {
-    let folder = stored_files(NEW);
-    let log = |options: &[&str]| offline(&[&["log", &folder], options].concat()).ok();
+    let folder = fixture_dir(NEW);
+    let log = |options: &[&str]| run_offline(&[&["log", &folder], options].concat()).ok();
     let time = |line: &str| line.split(' ').next().unwrap().to_string();
     let in_utc = log(&["--since", "0x1e"]);
     let in_india = log(&["--since", "0x1e", "--time-zone", "Asia/Kolkata"]);
@@ -92,12 +93,12 @@ fn times_may_be_relative_or_in_a_zone() {
     // "500y" means 500 years ago.
     assert_eq!(log(&["--since", "500y"]), log(&[]));
     assert_eq!(log(&["--until", "500y"]), "");
-    offline(&["log", &folder, "--tz", "Mars/Olympus"]).fails(exit::USAGE, &["unknown time zone"]);
+    run_offline(&["log", &folder, "--tz", "Mars/Olympus"]).fails(exit::USAGE, &["unknown time zone"]);
 }
 
 #[test]
 fn names_that_are_not_ascii_match_in_the_default_charset_of_any_server() {
-    assert!(offline(&["snapshot", &stored_files("3.8.0")]).ok().contains("digest matches\n"));
+    assert!(run_offline(&["snapshot", &fixture_dir("3.8.0")]).ok().contains("digest matches\n"));
     if skip::without_server() {
         return;
     }
@@ -105,14 +106,14 @@ fn names_that_are_not_ascii_match_in_the_default_charset_of_any_server() {
     Zk::on(real.connect_string()).ok("create -p /配置/größe x");
     real.stop().unwrap();
 
-    let summary = offline(&["snapshot", real.data_directory().to_str().unwrap()]).ok();
+    let summary = run_offline(&["snapshot", real.data_directory().to_str().unwrap()]).ok();
 
     assert!(summary.contains("digest matches\n"), "{summary}");
 }
 
 #[test]
 fn a_failed_multi_in_the_log_of_a_follower_has_its_own_error() {
-    let log = offline(&["log", "--refused", &stored_files("3.8.0")]).ok();
+    let log = run_offline(&["log", "--refused", &fixture_dir("3.8.0")]).ok();
 
     let refused: Vec<_> = log.lines().filter_map(|line| Some(line.split_once(" refused, ")?.1)).collect();
     assert_eq!(refused, ["error no such node"]);
@@ -122,82 +123,85 @@ fn a_failed_multi_in_the_log_of_a_follower_has_its_own_error() {
 fn missing_and_damaged_pieces_are_named() {
     let folder = empty_folder("gap");
     for name in ["log.1", "snapshot.14", "log.16"] {
-        fs::copy(Path::new(&stored_files(OLD)).join(name), folder.join(name)).unwrap();
+        fs::copy(Path::new(&fixture_dir(OLD)).join(name), folder.join(name)).unwrap();
     }
     let path = folder.to_str().unwrap();
-    offline(&["log", path]).ok();
+    run_offline(&["log", path]).ok();
 
     // Flip a bit in the last record of the first log. Only zero padding follows that record.
     let mut log = fs::read(folder.join("log.1")).unwrap();
     let end = log.iter().rposition(|byte| *byte != 0).unwrap();
     log[end - 2] ^= 1;
     fs::write(folder.join("log.1"), &log).unwrap();
-    let outcome = offline(&["log", path]);
+    let outcome = run_offline(&["log", path]);
     assert_eq!(outcome.code, Some(exit::ERROR), "{outcome}");
     assert!(outcome.stderr.contains("log.1: the checksum does not match, at byte"), "{outcome}");
     assert!(outcome.stderr.contains("0x14 to 0x16: the logs lack the transactions between"), "{outcome}");
     // The missing record may have changed the node.
-    assert!(outcome.text().contains("delete /config/db, the state before is not in these files"), "{outcome}");
+    assert!(outcome.stdout_text().contains("delete /config/db, the state before is not in these files"), "{outcome}");
 
     // A record that is incomplete after a crash.
     log[end - 20..=end].fill(0);
     fs::write(folder.join("log.1"), &log).unwrap();
     fs::remove_file(folder.join("log.16")).unwrap();
-    let outcome = offline(&["log", path]);
+    let outcome = run_offline(&["log", path]);
     assert_eq!(outcome.code, Some(0), "{outcome}");
     assert!(outcome.stderr.contains("a record is incomplete"), "{outcome}");
 }
 
 #[test]
 fn a_log_without_earlier_state_reports_it_as_unknown() {
-    let log = Path::new(&stored_files(OLD)).join("log.16");
+    let log = Path::new(&fixture_dir(OLD)).join("log.16");
 
-    let outcome = offline(&["log", "--path", "/config/db", log.to_str().unwrap()]);
+    let outcome = run_offline(&["log", "--path", "/config/db", log.to_str().unwrap()]);
 
-    assert!(outcome.text().ends_with("delete /config/db, the state before is not in these files\n"), "{outcome}");
+    assert!(
+        outcome.stdout_text().ends_with("delete /config/db, the state before is not in these files\n"),
+        "{outcome}"
+    );
     // With a snapshot, the earlier state is known. `snapshot.14` contains the node; it is renamed
     // so that it appears to end right before `log.16`.
     let folder = empty_folder("snapshot");
     fs::copy(log, folder.join("log.16")).unwrap();
-    fs::copy(Path::new(&stored_files(OLD)).join("snapshot.14"), folder.join("snapshot.15")).unwrap();
-    let outcome = offline(&["log", "--path", "/config/db", folder.to_str().unwrap()]);
-    assert!(outcome.text().ends_with("delete /config/db, was \"host=db2\"\n"), "{outcome}");
+    fs::copy(Path::new(&fixture_dir(OLD)).join("snapshot.14"), folder.join("snapshot.15")).unwrap();
+    let outcome = run_offline(&["log", "--path", "/config/db", folder.to_str().unwrap()]);
+    assert!(outcome.stdout_text().ends_with("delete /config/db, was \"host=db2\"\n"), "{outcome}");
 }
 
 #[test]
 fn snapshot_rebuilds_the_tree_at_any_transaction() {
     for release in [OLD, NEW] {
-        let folder = stored_files(release);
+        let folder = fixture_dir(release);
         let export = |options: &[&str]| {
-            let outcome = offline(&[&["snapshot", &folder, "--export", "--counters"], options].concat());
+            let outcome = run_offline(&[&["snapshot", &folder, "--export", "--counters"], options].concat());
             let has_only_version_notes =
                 outcome.stderr.lines().all(|line| line.contains("does not restore the data version"));
             assert!(outcome.code == Some(0) && has_only_version_notes, "{outcome}");
-            let nodes: Vec<Value> = serde_json::from_str(outcome.text()).unwrap();
+            let nodes: Vec<Value> = serde_json::from_str(outcome.stdout_text()).unwrap();
             nodes.iter().map(|node| node["path"].as_str().unwrap().to_string()).collect::<Vec<_>>()
         };
 
         assert_eq!(export(&[]), ["/", "/config", "/config/größe", "/config/m"], "{release}");
         assert_eq!(export(&["--at", "0x8"]), ["/", "/config", "/config/db"], "{release}");
         assert_eq!(export(&["--below", "/config"]), ["/", "/größe", "/m"], "{release}");
-        assert_eq!(offline(&["snapshot", &folder, "--get", "/config/größe"]).stdout, b"\xff\x00");
-        offline(&["snapshot", &folder, "--get", "/config/db"])
+        assert_eq!(run_offline(&["snapshot", &folder, "--get", "/config/größe"]).stdout, b"\xff\x00");
+        run_offline(&["snapshot", &folder, "--get", "/config/db"])
             .fails(exit::NO_NODE, &["/config/db", "the node did not exist"]);
     }
-    let summary = offline(&["snapshot", &stored_files(NEW)]).ok();
+    let summary = run_offline(&["snapshot", &fixture_dir(NEW)]).ok();
     assert!(summary.contains("digest matches\n"), "{summary}");
 }
 
 #[test]
 fn an_exported_snapshot_is_imported_with_its_access_control_lists() {
     let (server, zk) = in_memory();
-    let tree = offline(&["snapshot", &stored_files(NEW), "--export", "--counters"]).ok_with_version_note();
-    assert!(offline(&["snapshot", &stored_files(NEW), "--export"]).stderr.starts_with("zk: 2 counters are lost"));
+    let tree = run_offline(&["snapshot", &fixture_dir(NEW), "--export", "--counters"]).ok_with_version_note();
+    assert!(run_offline(&["snapshot", &fixture_dir(NEW), "--export"]).stderr.starts_with("zk: 2 counters are lost"));
 
     let outcome = zk.run_with_stdin("import --acl --overwrite /", tree);
 
     assert_eq!(outcome.code, Some(0), "{outcome}");
-    assert_eq!(server.get("/config/m").unwrap().0.as_deref(), Some(&b"n"[..]));
+    assert_eq!(server.node("/config/m").unwrap().data.as_deref(), Some(&b"n"[..]));
     assert_eq!(zk.ok("acl get /config/größe"), "world:anyone:r\n");
 }
 
@@ -210,7 +214,7 @@ fn an_exported_snapshot_names_the_quotas_that_it_lacks() {
     Zk::on(real.connect_string()).run_with_stdin("shell", "create -p /a/b\ncreate /c\nquota /a/b --nodes 5").ok();
     real.stop().unwrap();
     let folder = real.data_directory().display().to_string();
-    let export = |below| offline(&["snapshot", &folder, "--export", "--counters", "--below", below]);
+    let export = |below| run_offline(&["snapshot", &folder, "--export", "--counters", "--below", below]);
 
     assert!(export("/a").stderr.contains("/a/b: an import does not restore the quota"));
     export("/c").ok();
@@ -221,19 +225,19 @@ fn differences_are_printed_node_by_node() {
     // One folder gets the log of `NEW`, and the other its snapshot. Both give the same tree.
     let old = empty_folder("old");
     let new = empty_folder("new");
-    fs::copy(Path::new(&stored_files(NEW)).join("log.1"), old.join("log.1")).unwrap();
-    fs::copy(Path::new(&stored_files(NEW)).join("snapshot.20"), new.join("snapshot.20")).unwrap();
+    fs::copy(Path::new(&fixture_dir(NEW)).join("log.1"), old.join("log.1")).unwrap();
+    fs::copy(Path::new(&fixture_dir(NEW)).join("snapshot.20"), new.join("snapshot.20")).unwrap();
     let old = old.to_str().unwrap();
     let new = new.to_str().unwrap();
-    assert_eq!(offline(&["snapshot", "--diff", old, &format!("{new}/snapshot.20")]).ok(), "");
+    assert_eq!(run_offline(&["snapshot", "--diff", old, &format!("{new}/snapshot.20")]).ok(), "");
 
     // Up to transaction 0x8, the files of both releases have the same nodes.
-    let differences = offline(&["snapshot", "--diff", "--at", "0x8", old, &stored_files(OLD)]).ok();
+    let differences = run_offline(&["snapshot", "--diff", "--at", "0x8", old, &fixture_dir(OLD)]).ok();
     assert_eq!(differences, "");
-    let before = Path::new(&stored_files(OLD)).join("snapshot.14");
-    let differences = offline(&["snapshot", "--diff", before.to_str().unwrap(), &stored_files(OLD)]).ok();
+    let before = Path::new(&fixture_dir(OLD)).join("snapshot.14");
+    let differences = run_offline(&["snapshot", "--diff", before.to_str().unwrap(), &fixture_dir(OLD)]).ok();
     assert_eq!(differences, "- /config/db \"host=db2\"\n+ /config/m \"n\"\n");
-    offline(&["snapshot", "--diff", old]).fails(exit::USAGE, &["takes two"]);
+    run_offline(&["snapshot", "--diff", old]).fails(exit::USAGE, &["takes two"]);
 }
 
 #[test]
@@ -252,16 +256,16 @@ fn snapshots_that_a_server_has_compressed_are_read_and_start_a_server_in_memory(
         real.stop().unwrap();
         let snapshot = newest_snapshot(&real.data_directory().join("version-2"));
 
-        let exported = offline(&["snapshot", snapshot.to_str().unwrap(), "--export"]).ok();
-        assert_eq!(sorted(&exported), sorted(&expected), "{method}");
+        let exported = run_offline(&["snapshot", snapshot.to_str().unwrap(), "--export"]).ok();
+        assert_eq!(sorted_nodes(&exported), sorted_nodes(&expected), "{method}");
 
         let plain = temp_file(
             &format!("plain-{method}"),
-            &offline(&["snapshot", snapshot.to_str().unwrap(), "--unpack"]).stdout,
+            &run_offline(&["snapshot", snapshot.to_str().unwrap(), "--unpack"]).stdout,
         );
         let memory = TestServer::builder().snapshot(plain).start().unwrap();
         let zk = Zk::on(memory.connect_string());
-        assert_eq!(sorted(&zk.ok("export --acl /")), sorted(&expected), "{method}");
+        assert_eq!(sorted_nodes(&zk.ok("export --acl /")), sorted_nodes(&expected), "{method}");
         zk.ok("create /config/new after");
         // The in-memory server loads only uncompressed snapshots.
         let started = TestServer::builder().snapshot(&snapshot).start();
@@ -272,24 +276,22 @@ fn snapshots_that_a_server_has_compressed_are_read_and_start_a_server_in_memory(
 #[test]
 fn other_files_are_refused() {
     let text = temp_file("text", b"hello");
-    offline(&["log", &text]).fails(exit::USAGE, &[&text, "neither a transaction log nor a snapshot"]);
-    offline(&["snapshot", &text]).fails(exit::USAGE, &[&text, "neither a transaction log nor a snapshot"]);
-    offline(&["log", "/nowhere"]).fails(exit::ERROR, &["/nowhere"]);
-    offline(&["log", empty_folder("empty").to_str().unwrap()])
+    run_offline(&["log", &text]).fails(exit::USAGE, &[&text, "neither a transaction log nor a snapshot"]);
+    run_offline(&["snapshot", &text]).fails(exit::USAGE, &[&text, "neither a transaction log nor a snapshot"]);
+    run_offline(&["log", "/nowhere"]).fails(exit::ERROR, &["/nowhere"]);
+    run_offline(&["log", empty_folder("empty").to_str().unwrap()])
         .fails(exit::USAGE, &["no transaction log and no snapshot"]);
 }
 
-/// Runs the program, which must not need a server.
-pub(crate) fn offline(words: &[&str]) -> Outcome {
+pub(crate) fn run_offline(words: &[&str]) -> Outcome {
     Zk::without_server().run_words(words)
 }
 
 /// Returns the folder with the logs and snapshots that a server of this release has written.
-pub(crate) fn stored_files(release: &str) -> String {
+pub(crate) fn fixture_dir(release: &str) -> String {
     format!("{}/../zk-proto/tests/data/storage/{release}", env!("CARGO_MANIFEST_DIR"))
 }
 
-/// Makes an empty folder.
 pub(crate) fn empty_folder(name: &str) -> PathBuf {
     let folder = Path::new(env!("CARGO_TARGET_TMPDIR")).join(format!("past-{}-{name}", std::process::id()));
     _ = fs::remove_dir_all(&folder);
@@ -307,7 +309,7 @@ fn newest_snapshot(folder: &Path) -> PathBuf {
 }
 
 /// Returns the nodes of an export as sorted JSON strings.
-fn sorted(export: &str) -> Vec<String> {
+fn sorted_nodes(export: &str) -> Vec<String> {
     let nodes: Vec<Value> = serde_json::from_str(export).unwrap_or_else(|error| panic!("{error}: {export}"));
     let mut lines: Vec<_> = nodes.iter().map(Value::to_string).collect();
     lines.sort();

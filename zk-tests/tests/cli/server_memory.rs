@@ -28,7 +28,7 @@ fn connect(servers: &str) -> Client {
     zk_blocking::builder(servers).unwrap().session_timeout(Duration::from_secs(60)).connect().wait().unwrap()
 }
 
-fn write(client: &Client, ops: impl IntoIterator<Item = Op<'static>>) {
+fn bulk_write(client: &Client, ops: impl IntoIterator<Item = Op<'static>>) {
     let mut writes = BulkWrites::new(client, ops);
     while let Some(written) = writes.next().wait() {
         written.result.unwrap();
@@ -40,10 +40,10 @@ fn data(bytes: usize) -> Bytes {
 }
 
 /// Creates a node of each size below `/t`, with names in this order.
-fn create(client: &Client, sizes: &[usize]) -> Vec<String> {
+fn create_nodes(client: &Client, sizes: &[usize]) -> Vec<String> {
     let paths: Vec<_> = (0..sizes.len()).map(|node| format!("/t/{node:05}")).collect();
     client.create("/t", b"").wait().unwrap();
-    write(client, paths.iter().zip(sizes).map(|(path, size)| Op::create(path.as_str(), data(*size))));
+    bulk_write(client, paths.iter().zip(sizes).map(|(path, size)| Op::create(path.as_str(), data(*size))));
     // A server keeps its last 500 transactions in memory, with two more copies of their data.
     // Displace the large creates with empty writes, to free that memory.
     for write in (0..500).map(|_| client.set_data("/t", b"").send()).collect::<Vec<_>>() {
@@ -52,25 +52,24 @@ fn create(client: &Client, sizes: &[usize]) -> Vec<String> {
     paths
 }
 
-/// Reads all nodes at once.
-fn read(client: &Client, paths: &[String]) {
+fn read_concurrently(client: &Client, paths: &[String]) {
     for read in paths.iter().map(|path| client.get_data(path).send()).collect::<Vec<_>>() {
         read.wait().unwrap();
     }
 }
 
-fn walk(client: &Client) {
+fn walk_tree(client: &Client) {
     let mut walk = TreeWalk::new(client, "/t").unwrap();
     while let Some(walked) = walk.next().wait() {
         walked.unwrap().node.unwrap();
     }
 }
 
-fn cache(client: &Client) {
+fn load_tree_cache(client: &Client) {
     assert!(TreeCache::new(client, "/t").unwrap().synced().wait().unwrap().errors().is_empty());
 }
 
-fn export(servers: &str) {
+fn export_tree(servers: &str) {
     let status = Zk::on(servers).command(&["--timeout", "60s", "export", "/t"]).stdout(Stdio::null()).status();
     assert!(status.unwrap().success());
 }
@@ -109,11 +108,32 @@ fn run_clients(name: &str, servers: &[&Server], work: impl Fn(usize, &Client, &s
 #[ignore = "nightly"]
 fn many_reads_of_one_large_node() {
     let server = with_heap(256).start().unwrap();
-    let paths = create(&connect(&server.connect_string()), &[1, LARGE]);
+    let paths = create_nodes(&connect(&server.connect_string()), &[1, LARGE]);
 
     run_clients("one node", &[&server], |_, client, _| {
-        read(client, &vec![paths[1].clone(); 128]);
+        read_concurrently(client, &vec![paths[1].clone(); 128]);
     });
+}
+
+#[derive(Clone, Copy, Debug)]
+enum Workload {
+    Read,
+    Walk,
+    Cache,
+    Export,
+}
+
+const WORKLOADS: [Workload; 4] = [Workload::Read, Workload::Walk, Workload::Cache, Workload::Export];
+
+impl Workload {
+    fn run(self, client: &Client, address: &str, paths: &[String]) {
+        match self {
+            Self::Read => read_concurrently(client, paths),
+            Self::Walk => walk_tree(client),
+            Self::Cache => load_tree_cache(client),
+            Self::Export => export_tree(address),
+        }
+    }
 }
 
 /// Returns sequences of node sizes in which earlier sizes do not predict later ones.
@@ -136,17 +156,13 @@ fn unpredictable_sizes() -> Vec<(&'static str, Vec<usize>)> {
 fn ten_clients_read_walk_cache_and_export_nodes_of_unpredictable_sizes() {
     for (name, sizes) in unpredictable_sizes() {
         let server = with_heap(256).start().unwrap();
-        let paths = create(&connect(&server.connect_string()), &sizes);
-        let work = |kind: usize, client: &Client, address: &str| match kind % 4 {
-            0 => read(client, &paths),
-            1 => walk(client),
-            2 => cache(client),
-            _ => export(address),
-        };
-        run_clients(&format!("{name}, mixed"), &[&server], work);
-        for kind in 0..4 {
-            run_clients(&format!("{name}, all of kind {kind}"), &[&server], |_, client, address| {
-                work(kind, client, address);
+        let paths = create_nodes(&connect(&server.connect_string()), &sizes);
+        run_clients(&format!("{name}, mixed"), &[&server], |number, client, address| {
+            WORKLOADS[number % WORKLOADS.len()].run(client, address, &paths);
+        });
+        for workload in WORKLOADS {
+            run_clients(&format!("{name}, only {workload:?}"), &[&server], |_, client, address| {
+                workload.run(client, address, &paths);
             });
         }
     }
@@ -157,20 +173,20 @@ fn ten_clients_read_walk_cache_and_export_nodes_of_unpredictable_sizes() {
 fn ten_clients_read_nodes_again_that_have_grown_on_an_ensemble() {
     let ensemble = with_heap(256).start_ensemble(3).unwrap();
     let writer = connect(&ensemble.connect_string());
-    let paths = create(&writer, &[100; 2_000]);
+    let paths = create_nodes(&writer, &[100; 2_000]);
     let have_read = Barrier::new(CLIENTS);
     let have_grown = Barrier::new(CLIENTS);
 
     run_clients("grown", &ensemble.servers().iter().collect::<Vec<_>>(), |number, client, _| {
         let cache = TreeCache::new(client, "/t").unwrap();
         cache.synced().wait().unwrap();
-        (0..3).for_each(|_| read(client, &paths));
+        (0..3).for_each(|_| read_concurrently(client, &paths));
         have_read.wait();
         if number == 0 {
-            write(&writer, paths[1_000..1_030].iter().map(|path| Op::set_data(path.as_str(), data(LARGE), None)));
+            bulk_write(&writer, paths[1_000..1_030].iter().map(|path| Op::set_data(path.as_str(), data(LARGE), None)));
         }
         have_grown.wait();
-        read(client, &paths);
+        read_concurrently(client, &paths);
     });
 }
 
@@ -178,9 +194,9 @@ fn ten_clients_read_nodes_again_that_have_grown_on_an_ensemble() {
 #[ignore = "moves 150 MB through JSON; the nightly run has it"]
 fn export_of_a_tree_as_solr_keeps_one() {
     let server = with_heap(1000).start().unwrap();
-    create(&connect(&server.connect_string()), &[vec![100; 300], vec![LARGE; 150]].concat());
+    create_nodes(&connect(&server.connect_string()), &[vec![100; 300], vec![LARGE; 150]].concat());
 
-    export(&server.connect_string());
+    export_tree(&server.connect_string());
 }
 
 // The leader expands `auth` into one ACL entry per identity, so a transaction is much larger than
@@ -195,7 +211,7 @@ fn followers_read_the_transactions_of_bulk_writes_with_many_ids() {
     }
     let acl = Acl::creator_all();
 
-    write(
+    bulk_write(
         &client,
         (0..1_000).map(|node| Op::Create(Create2::new(&format!("/{node}"), data(380)).acl(&acl)).into_owned()),
     );

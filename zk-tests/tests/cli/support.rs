@@ -8,7 +8,7 @@ use std::{
     net::{Ipv4Addr, SocketAddr},
     os::fd::OwnedFd,
     path::{Path, PathBuf},
-    process::{Child, ChildStderr, ChildStdin, ChildStdout, Command, Output, Stdio},
+    process::{Child, ChildStderr, ChildStdin, ChildStdout, Command, ExitStatus, Output, Stdio},
     thread,
     time::{Duration, Instant},
 };
@@ -46,9 +46,9 @@ impl Zk {
         &self.servers
     }
 
-    /// Returns a `zk` command, [`isolated`] from the user's configuration.
+    /// Returns a `zk` command, isolated from the user's configuration.
     pub(crate) fn command<S: AsRef<OsStr>>(&self, arguments: &[S]) -> Command {
-        let mut command = self.shell(crate::program());
+        let mut command = self.external_command(crate::zk_binary());
         command.args(arguments);
         // The output of a failed table-driven test then shows which command failed.
         println!("zk {:?}", command.get_args().collect::<Vec<_>>());
@@ -78,14 +78,14 @@ impl Zk {
     }
 
     /// Runs a bash script, with the `zk` under test in its `PATH`.
-    pub(crate) fn in_shell(&self, script: &str) -> Outcome {
-        Outcome::of(self.shell("bash").args(["-c", script]).output().unwrap())
+    pub(crate) fn run_in_bash(&self, script: &str) -> Outcome {
+        Outcome::of(self.external_command("bash").args(["-c", script]).output().unwrap())
     }
 
     /// Returns a command for another program, with `zk` in its `PATH` and `ZK_SERVERS` set.
-    pub(crate) fn shell(&self, program: &str) -> Command {
-        let programs = Path::new(crate::program()).parent().unwrap();
-        let mut command = isolated(program);
+    pub(crate) fn external_command(&self, program: &str) -> Command {
+        let programs = Path::new(crate::zk_binary()).parent().unwrap();
+        let mut command = isolated_command(program);
         command.env("PATH", format!("{}:{}", programs.display(), env::var("PATH").unwrap()));
         command.env("ZK_SERVERS", &self.servers).stdin(Stdio::null());
         command
@@ -93,8 +93,8 @@ impl Zk {
 
     /// Runs a command line on a terminal, without any input. The terminal shows standard error too.
     pub(crate) fn on_terminal(&self, line: &str) -> Outcome {
-        let line = format!("{} -s {} {line}", crate::program(), self.servers);
-        Outcome::of(terminal(&line).stdin(Stdio::null()).output().unwrap())
+        let line = format!("{} -s {} {line}", crate::zk_binary(), self.servers);
+        Outcome::of(terminal_command(&line).stdin(Stdio::null()).output().unwrap())
     }
 
     /// Runs a command line that must succeed, with nothing on standard error. Returns its output.
@@ -105,7 +105,7 @@ impl Zk {
 
     /// Sets an ACL that the caller lacks the permission to undo, and checks that `zk` warns of it.
     #[track_caller]
-    pub(crate) fn lock_out(&self, path: &str, acl: &str) {
+    pub(crate) fn set_irreversible_acl(&self, path: &str, acl: &str) {
         self.run(&format!("acl set {path} {acl}")).warns(&["need to undo it"]);
     }
 
@@ -120,6 +120,14 @@ impl Zk {
         self.start_words(&line.split_whitespace().collect::<Vec<_>>())
     }
 
+    /// Creates an ephemeral node with `create -e`. It exists while the returned process runs.
+    pub(crate) fn hold_ephemeral(&self, arguments: &str) -> Running {
+        let mut creator = self.start(&format!("create -e {arguments}"));
+        // `zk` prints the path once the node exists.
+        creator.stdout_line();
+        creator
+    }
+
     pub(crate) fn start_words<S: AsRef<OsStr>>(&self, arguments: &[S]) -> Running {
         Running::of(self.command(arguments))
     }
@@ -127,7 +135,7 @@ impl Zk {
 
 /// Returns a program that sees none of the user's variables for `zk`, shells and editors, and has
 /// another home folder.
-pub(crate) fn isolated(program: &str) -> Command {
+pub(crate) fn isolated_command(program: &str) -> Command {
     const PREFIXES: [&str; 2] = ["ZK_", "XDG_"];
     const NAMES: [&str; 7] = ["BASH_ENV", "EDITOR", "ENV", "HISTFILE", "INPUTRC", "VISUAL", "ZDOTDIR"];
     let mut command = Command::new(program);
@@ -136,12 +144,12 @@ pub(crate) fn isolated(program: &str) -> Command {
             command.env_remove(name);
         }
     }
-    command.env("HOME", folder("home"));
+    command.env("HOME", temp_folder("home"));
     command
 }
 
 /// Returns a temporary folder that is unique to this test process. Creates it if necessary.
-pub(crate) fn folder(name: &str) -> PathBuf {
+pub(crate) fn temp_folder(name: &str) -> PathBuf {
     let path = Path::new(env!("CARGO_TARGET_TMPDIR")).join(format!("{}-{name}", std::process::id()));
     fs::create_dir_all(&path).unwrap();
     path
@@ -183,7 +191,7 @@ impl Outcome {
         Self { code: output.status.code(), stdout: output.stdout, stderr }
     }
 
-    pub(crate) fn text(&self) -> &str {
+    pub(crate) fn stdout_text(&self) -> &str {
         std::str::from_utf8(&self.stdout).unwrap()
     }
 
@@ -206,20 +214,20 @@ impl Outcome {
     /// Asserts success, an empty stdout, and that stderr contains all `messages`.
     #[track_caller]
     pub(crate) fn warns(self, messages: &[&str]) {
-        self.fails_with_output(0, "", messages);
+        self.exits_with(0, "", messages);
     }
 
     /// Asserts the exit code, an empty stdout, and that stderr contains all `messages`.
     #[track_caller]
     pub(crate) fn fails(self, code: i32, messages: &[&str]) {
-        self.fails_with_output(code, "", messages);
+        self.exits_with(code, "", messages);
     }
 
-    /// As [`fails`](Self::fails), with the output before the failure.
+    /// Asserts the exit code, all of stdout, and that stderr contains all `messages`.
     #[track_caller]
-    pub(crate) fn fails_with_output(self, code: i32, printed: &str, messages: &[&str]) {
+    pub(crate) fn exits_with(self, code: i32, printed: &str, messages: &[&str]) {
         assert_eq!(self.code, Some(code), "expected {messages:?}: {self}");
-        assert_eq!(self.text(), printed, "{self}");
+        assert_eq!(self.stdout_text(), printed, "{self}");
         for message in messages {
             assert!(self.stderr.contains(message), "{message:?} is missing: {self}");
         }
@@ -265,12 +273,20 @@ impl Running {
         send_signal(self.child.id(), name);
     }
 
-    /// Waits for the end. Returns the exit status, and the rest of standard error.
-    pub(crate) fn end(mut self) -> (std::process::ExitStatus, String) {
+    /// Skips lines of standard error until one contains `text`.
+    pub(crate) fn wait_for_stderr(&mut self, text: &str) {
+        while !self.stderr_line().contains(text) {}
+    }
+
+    pub(crate) fn close_stdin(&mut self) {
+        self.stdin = None;
+    }
+
+    pub(crate) fn wait_for_exit(mut self) -> Exited {
         let status = self.child.wait().unwrap();
-        let mut rest = String::new();
-        self.stderr.take().unwrap().read_to_string(&mut rest).unwrap();
-        (status, rest)
+        let mut stderr = String::new();
+        self.stderr.take().unwrap().read_to_string(&mut stderr).unwrap();
+        Exited { status, stderr }
     }
 }
 
@@ -280,6 +296,12 @@ impl Drop for Running {
         _ = self.child.kill();
         _ = self.child.wait();
     }
+}
+
+pub(crate) struct Exited {
+    pub(crate) status: ExitStatus,
+    /// The part of standard error that the test had not read yet.
+    pub(crate) stderr: String,
 }
 
 pub(crate) fn send_signal(process: impl fmt::Display, name: &str) {
@@ -296,8 +318,8 @@ fn next_line(from: &mut impl BufRead) -> String {
 ///
 /// `script` provides the terminal and starts a shell, which `exec` replaces with the program.
 /// Without `exec`, some shells would remain, and exit on Ctrl-C although the program continues.
-pub(crate) fn terminal(line: &str) -> Command {
-    let mut command = isolated("timeout");
+pub(crate) fn terminal_command(line: &str) -> Command {
+    let mut command = isolated_command("timeout");
     command.args(["--foreground", "60", "script", "-qec", &format!("exec {line}"), "/dev/null"]);
     command.env("SHELL", "/bin/sh");
     command
@@ -307,7 +329,7 @@ pub(crate) fn terminal(line: &str) -> Command {
 pub(crate) fn type_into(command: &Command, input: &str) -> String {
     let quote = |word: &OsStr| format!("'{}'", word.to_str().unwrap());
     let line: Vec<_> = [command.get_program()].into_iter().chain(command.get_args()).map(quote).collect();
-    let mut terminal = terminal(&line.join(" "));
+    let mut terminal = terminal_command(&line.join(" "));
     terminal.envs(command.get_envs().filter_map(|(name, value)| Some((name, value?))));
     let mut running = terminal.stdin(Stdio::piped()).stdout(Stdio::piped()).spawn().unwrap();
     running.stdin.take().unwrap().write_all(input.as_bytes()).unwrap();

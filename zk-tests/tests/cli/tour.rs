@@ -6,13 +6,13 @@ use crate::prelude::*;
 fn the_tour_script_succeeds() {
     on_each_server("tour", |zk| {
         let other = TestServer::start().unwrap();
-        let mut script = zk.shell(concat!(env!("CARGO_MANIFEST_DIR"), "/tests/cli/tour.sh"));
+        let mut script = zk.external_command(concat!(env!("CARGO_MANIFEST_DIR"), "/tests/cli/tour.sh"));
         script.env("OTHER", other.connect_string());
         script.env("FILES", concat!(env!("CARGO_MANIFEST_DIR"), "/../zk-proto/tests/data/storage/3.4.13"));
 
         let outcome = Outcome::of(script.output().unwrap());
 
         assert_eq!(outcome.code, Some(0), "{outcome}");
-        assert_eq!(outcome.text(), "all of it works\n", "{outcome}");
+        assert_eq!(outcome.stdout_text(), "all of it works\n", "{outcome}");
     });
 }

@@ -9,7 +9,7 @@ use zk_testing::ensemble::shared;
 use crate::prelude::*;
 
 /// Runs a test on the in-memory server and on a real one, without a chroot.
-fn on_both(test: impl Fn(&Zk)) {
+fn on_each_server_without_chroot(test: impl Fn(&Zk)) {
     let (_server, zk) = in_memory();
     test(&zk);
     if skip::without_server() {
@@ -20,7 +20,7 @@ fn on_both(test: impl Fn(&Zk)) {
 
 #[test]
 fn four_letter_words_work_with_and_without_admin() {
-    on_both(|zk| {
+    on_each_server_without_chroot(|zk| {
         assert_eq!(zk.ok("ruok"), "imok\n");
         assert_eq!(zk.ok("admin ruok"), "imok\n");
         assert_eq!(zk.ok("isro"), "rw\n");
@@ -31,17 +31,17 @@ fn four_letter_words_work_with_and_without_admin() {
 
 #[test]
 fn admin_stat_and_stat_are_different_commands() {
-    on_both(|zk| {
+    on_each_server_without_chroot(|zk| {
         assert!(zk.ok("admin stat").contains("Clients:\n"));
         assert!(zk.ok("stat /zookeeper").starts_with("czxid: "));
         zk.run("stat").fails(exit::USAGE, &["<PATH>"]);
-        assert!(zk.run("stat --help").text().contains("zk admin stat"));
+        assert!(zk.run("stat --help").stdout_text().contains("zk admin stat"));
     });
 }
 
 #[test]
 fn answers_in_json_have_types() {
-    on_both(|zk| {
+    on_each_server_without_chroot(|zk| {
         let answer = |word: &str| zk.json(&format!("admin {word}")).remove(0)["answer"].take();
 
         let status = answer("srvr");
@@ -65,7 +65,7 @@ fn answers_in_json_have_types() {
 
 #[test]
 fn connections_and_ephemeral_nodes_are_listed_by_session() {
-    on_both(|zk| {
+    on_each_server_without_chroot(|zk| {
         // `create -e` keeps running, and so keeps its node, until its stdin is closed.
         let mut holder = zk.start("create -e -p /cli-dump-test");
         assert_eq!(holder.stdout_line(), "/cli-dump-test");
@@ -77,8 +77,8 @@ fn connections_and_ephemeral_nodes_are_listed_by_session() {
         assert_eq!(dump["answer"][&owner], json!(["/cli-dump-test"]));
         let mut sessions = connections["answer"].as_array().unwrap().iter().map(|connection| &connection["sid"]);
         assert!(sessions.any(|session| *session == owner.as_str()), "{connections}");
-        drop(holder.stdin.take());
-        holder.end();
+        holder.close_stdin();
+        holder.wait_for_exit();
     });
 }
 
@@ -104,7 +104,7 @@ fn an_unreachable_server_is_reported_while_the_others_answer() {
     let zk = Zk::on(format!("{first},{second}"));
     let outcome = zk.run("ruok");
     assert_eq!(outcome.code, Some(exit::CONNECTION));
-    assert_eq!(outcome.text(), format!("{first}\timok\n").as_str());
+    assert_eq!(outcome.stdout_text(), format!("{first}\timok\n").as_str());
     assert!(outcome.stderr.contains(&second), "{outcome}");
     let outcome = zk.run("--json ruok");
     assert_eq!(outcome.code, Some(exit::CONNECTION));
@@ -126,7 +126,7 @@ fn a_refused_four_letter_word_names_the_setting_to_change() {
 
 #[test]
 fn config_prints_the_same_configuration_as_text_and_as_json() {
-    on_both(|zk| {
+    on_each_server_without_chroot(|zk| {
         let text = zk.ok("config");
         let json = &zk.json("config")[0];
         assert_eq!(json["stat"]["dataLength"].as_u64(), Some(text.len() as u64));

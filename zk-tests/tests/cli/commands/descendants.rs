@@ -11,13 +11,13 @@ use crate::prelude::*;
 ///
 /// The word `WORKER` in `start` is replaced by a command that prints its process id and the lock's
 /// node, and sleeps. The script exits on SIGTERM, but the worker ignores that signal.
-fn job(name: &str, start: &str) -> String {
+fn write_job_script(name: &str, start: &str) -> String {
     let worker = r#"sh -c 'trap "" TERM INT; echo $$ $ZK_NODE; exec sleep 60'"#;
     temp_file(name, format!("{}\nread line\n", start.replace("WORKER", worker)).as_bytes())
 }
 
 /// Reads the process id and the lock node that a worker prints. Skips messages from `zk` itself.
-fn worker_and_node(running: &mut Running) -> (String, String) {
+fn read_worker_pid_and_lock_node(running: &mut Running) -> (String, String) {
     let line = std::iter::repeat_with(|| running.stdout_line()).find(|line| !line.starts_with("zk: ")).unwrap();
     let (worker, node) = line.trim_end().split_once(' ').unwrap();
     (worker.to_string(), node.to_string())
@@ -28,27 +28,35 @@ fn is_running(process: &str) -> bool {
     fs::read_to_string(format!("/proc/{process}/stat")).is_ok_and(|stat| !stat.contains(") Z "))
 }
 
-fn on_terminal(zk: &Zk, line: &str) -> Running {
-    Running::of(terminal(&format!("{} -s {} {line}", crate::program(), zk.servers())))
+fn is_reaped(process: &str) -> bool {
+    fs::metadata(format!("/proc/{process}")).is_err()
+}
+
+fn start_on_terminal(zk: &Zk, line: &str) -> Running {
+    Running::of(terminal_command(&format!("{} -s {} {line}", crate::zk_binary(), zk.servers())))
+}
+
+fn assert_lock_loss_ends_worker(zk: &Zk, mut running: Running) {
+    let (worker, node) = read_worker_pid_and_lock_node(&mut running);
+
+    zk.ok(&format!("rm {node}"));
+
+    assert_eq!(running.child.wait().unwrap().code(), Some(exit::LOCK_LOST));
+    assert!(!is_running(&worker));
 }
 
 #[test]
 fn workers_have_ended_when_zk_reports_the_loss() {
     let (_server, zk) = in_memory();
-    // In the foreground, as an orphan, and in a session of its own.
-    for (index, start) in ["WORKER", "(WORKER &)", "setsid WORKER &"].into_iter().enumerate() {
-        for (command, has_terminal) in [("lock", false), ("elect", false), ("lock", true)] {
-            if has_terminal && skip::without_program("script") {
-                continue;
-            }
-            let line = format!("{command} /a --grace 200ms -- sh {}", job(&format!("job-{index}"), start));
-            let mut running = if has_terminal { on_terminal(&zk, &line) } else { zk.start(&line) };
-            let (worker, node) = worker_and_node(&mut running);
-
-            zk.ok(&format!("rm {node}"));
-
-            assert_eq!(running.child.wait().unwrap().code(), Some(exit::LOCK_LOST), "{line}");
-            assert!(!is_running(&worker), "{start} of {command}, terminal: {has_terminal}");
+    for (name, start) in
+        [("job-foreground", "WORKER"), ("job-orphan", "(WORKER &)"), ("job-own-session", "setsid WORKER &")]
+    {
+        let arguments = format!("/a --grace 200ms -- sh {}", write_job_script(name, start));
+        assert_lock_loss_ends_worker(&zk, zk.start(&format!("lock {arguments}")));
+        assert_lock_loss_ends_worker(&zk, zk.start(&format!("elect {arguments}")));
+        if !skip::without_program("script") {
+            println!("{name} on a terminal");
+            assert_lock_loss_ends_worker(&zk, start_on_terminal(&zk, &format!("lock {arguments}")));
         }
     }
 }
@@ -61,20 +69,21 @@ fn a_worker_may_use_the_grace_period_after_its_parent_has_ended() {
         r#"sh -c 'trap "sleep 0.3; echo saved; exit" TERM; echo $$ $ZK_NODE; while sleep 0.1; do :; done'; true"#;
     let mut running =
         zk.start(&format!("--session-timeout 20s lock /a --grace 4s -- sh {}", temp_file("polite", worker.as_bytes())));
-    let (_, node) = worker_and_node(&mut running);
+    let (_, node) = read_worker_pid_and_lock_node(&mut running);
 
     zk.ok(&format!("rm {node}"));
 
     assert_eq!(running.stdout_line(), "saved");
-    assert_eq!(running.end().0.code(), Some(exit::LOCK_LOST));
+    assert_eq!(running.wait_for_exit().status.code(), Some(exit::LOCK_LOST));
 }
 
 #[test]
 fn workers_have_ended_when_a_signal_releases_the_lock() {
     let (_server, zk) = in_memory();
     for wrapper in ["", "setsid -w "] {
-        let mut running = zk.start(&format!("lock /a --grace 200ms -- {wrapper}sh {}", job("job-signal", "WORKER &")));
-        let (worker, _) = worker_and_node(&mut running);
+        let mut running =
+            zk.start(&format!("lock /a --grace 200ms -- {wrapper}sh {}", write_job_script("job-signal", "WORKER &")));
+        let (worker, _) = read_worker_pid_and_lock_node(&mut running);
 
         running.signal("TERM");
 
@@ -86,20 +95,19 @@ fn workers_have_ended_when_a_signal_releases_the_lock() {
 #[test]
 fn workers_that_outlive_a_command_are_reported_and_ended_orphans_are_reaped() {
     let (_server, zk) = in_memory();
-    let mut running = zk.start(&format!("lock /a -- sh {}", job("job-ends", "(WORKER &); (WORKER &)")));
-    let (first, _) = worker_and_node(&mut running);
-    let (second, _) = worker_and_node(&mut running);
+    let mut running = zk.start(&format!("lock /a -- sh {}", write_job_script("job-ends", "(WORKER &); (WORKER &)")));
+    let (first, _) = read_worker_pid_and_lock_node(&mut running);
+    let (second, _) = read_worker_pid_and_lock_node(&mut running);
     let kill = |process: &str| Command::new("sh").args(["-c", &format!("kill -9 {process}")]).status();
     kill(&first).unwrap();
-    // The entry in `/proc` disappears only when the process has been reaped.
-    wait_until(|| fs::metadata(format!("/proc/{first}")).is_err());
+    wait_until(|| is_reaped(&first));
 
     running.stdin.take().unwrap().write_all(b"end\n").unwrap();
 
     assert_eq!(running.child.wait().unwrap().code(), Some(0));
     assert!(is_running(&second));
     kill(&second).unwrap();
-    let (_, stderr) = running.end();
+    let stderr = running.wait_for_exit().stderr;
     assert!(stderr.contains("processes that it started run on"), "{stderr}");
 }
 
@@ -115,26 +123,33 @@ fn a_grace_period_that_outlasts_the_session_gets_a_warning() {
 }
 
 #[test]
-fn workers_have_ended_after_a_kill_of_the_command_and_after_a_second_signal() {
+fn workers_have_ended_after_a_kill_of_the_command() {
     let (_server, zk) = in_memory();
-    let line = format!("lock /a --grace 500ms -- sh {}", job("job-killed", "echo $$; WORKER &"));
-    for is_killed in [true, false] {
-        let mut running = zk.start(&line);
-        // The script first prints its own process id.
-        let command = running.stdout_line();
-        let (worker, _) = worker_and_node(&mut running);
+    let mut running =
+        zk.start(&format!("lock /a --grace 500ms -- sh {}", write_job_script("job-killed", "echo $$; WORKER &")));
+    let script_pid = running.stdout_line();
+    let (worker, _) = read_worker_pid_and_lock_node(&mut running);
 
-        if is_killed {
-            send_signal(&command, "KILL");
-        } else {
-            running.signal("TERM");
-            wait_until(|| fs::metadata(format!("/proc/{command}")).is_err());
-            running.signal("TERM");
-        }
+    send_signal(&script_pid, "KILL");
 
-        assert!(!running.child.wait().unwrap().success());
-        assert!(!is_running(&worker), "killed: {is_killed}");
-    }
+    assert!(!running.child.wait().unwrap().success());
+    assert!(!is_running(&worker));
+}
+
+#[test]
+fn workers_have_ended_after_a_second_signal() {
+    let (_server, zk) = in_memory();
+    let mut running =
+        zk.start(&format!("lock /a --grace 500ms -- sh {}", write_job_script("job-two-signals", "echo $$; WORKER &")));
+    let script_pid = running.stdout_line();
+    let (worker, _) = read_worker_pid_and_lock_node(&mut running);
+
+    running.signal("TERM");
+    wait_until(|| is_reaped(&script_pid));
+    running.signal("TERM");
+
+    assert!(!running.child.wait().unwrap().success());
+    assert!(!is_running(&worker));
 }
 
 // The terminal sends Ctrl-Z to one process group, and lets only that group read.
@@ -147,7 +162,7 @@ fn at_a_terminal_a_command_with_other_input_stays_in_the_foreground() {
     // Counts the distinct process groups (field 5 of `stat`) of the script and its parent, `zk`.
     let groups = "cut -d' ' -f5 /proc/$$/stat /proc/$PPID/stat | uniq | wc -l";
     let script = temp_file("prompt", format!("read answer </dev/tty; echo $answer in $({groups}) group").as_bytes());
-    let mut running = on_terminal(&zk, &format!("lock /a -- sh {script} </dev/null"));
+    let mut running = start_on_terminal(&zk, &format!("lock /a -- sh {script} </dev/null"));
 
     running.stdin.as_mut().unwrap().write_all(b"yes\n").unwrap();
 

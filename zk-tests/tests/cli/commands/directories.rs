@@ -20,7 +20,7 @@ const FILES: [(&str, &[u8]); 5] = [
     ("zknode.data", b"{\"trusted\":true}"),
 ];
 
-fn with_files(name: &str, files: &[(&str, &[u8])]) -> PathBuf {
+fn folder_with_files(name: &str, files: &[(&str, &[u8])]) -> PathBuf {
     let folder = empty_folder(name);
     for (name, contents) in files {
         fs::create_dir_all(folder.join(name).parent().unwrap()).unwrap();
@@ -37,12 +37,11 @@ fn count_files(folder: &Path) -> usize {
 #[test]
 fn upload_and_download_round_trip() {
     on_each_server("directories", |zk| {
-        let source = with_files("conf", &[&FILES[..], &[(".git/config", b"secret")]].concat());
+        let source = folder_with_files("conf", &[&FILES[..], &[(".git/config", b"secret")]].concat());
         let target = empty_folder("conf-again").join("new");
 
         zk.run(&format!("upload -p {} /configs/a", source.display())).warns(&["1 hidden names were left out"]);
-        let mut member = zk.start("create -e /configs/a/member");
-        member.stdout_line();
+        let _owner = zk.hold_ephemeral("/configs/a/member");
         zk.run(&format!("download /configs/a {}", target.display())).warns(&["1 ephemeral nodes were left out"]);
 
         assert_eq!(zk.ok("ls /configs/a"), "empty\nlang\nmember\nsolrconfig.xml\n");
@@ -57,8 +56,8 @@ fn upload_and_download_round_trip() {
 #[test]
 fn nothing_is_replaced_without_overwrite() {
     let (_server, zk) = in_memory();
-    let old = with_files("old-conf", &FILES);
-    let new = with_files("new-conf", &[("solrconfig.xml", b"new")]);
+    let old = folder_with_files("old-conf", &FILES);
+    let new = folder_with_files("new-conf", &[("solrconfig.xml", b"new")]);
     let config = old.join("solrconfig.xml");
     fs::set_permissions(&config, Permissions::from_mode(0o600)).unwrap();
     // Only root may change the owner. For other users, the test continues with the original one.
@@ -90,7 +89,7 @@ fn a_download_stays_in_its_directory_and_reports_nodes_that_cannot_be_files() {
     for path in ["dir/file", "file", "zknode.data/a", "..\\..\\up", "~", &long, "z"] {
         zk.ok(&format!("create -p /t/{path} new"));
     }
-    let outside = with_files("outside", &[("file", b"old")]);
+    let outside = folder_with_files("outside", &[("file", b"old")]);
     let target = empty_folder("links");
     symlink(&outside, target.join("dir")).unwrap();
     symlink(outside.join("file"), target.join("file")).unwrap();
@@ -111,7 +110,7 @@ fn a_download_stays_in_its_directory_and_reports_nodes_that_cannot_be_files() {
 #[test]
 fn an_upload_checks_all_files_before_it_writes() {
     let (server, zk) = in_memory();
-    let outside = with_files("private", &[("key", b"secret")]).join("key");
+    let outside = folder_with_files("private", &[("key", b"secret")]).join("key");
     type AddProblem<'a> = &'a dyn Fn(&Path);
     let problems: [(AddProblem<'_>, &str); 6] = [
         (&|folder| symlink(&outside, folder.join("z")).unwrap(), "leads out of the directory"),
@@ -122,7 +121,7 @@ fn an_upload_checks_all_files_before_it_writes() {
         (&|folder| fs::write(folder.join("z"), vec![0; 2 << 20]).unwrap(), "--max-size"),
     ];
     for (add_problem, message) in problems {
-        let source = with_files("refused", &[("a", b"1")]);
+        let source = folder_with_files("refused", &[("a", b"1")]);
         add_problem(&source);
 
         zk.run(&format!("upload {} /t", source.display())).fails(exit::ERROR, &[message, "nothing was written"]);
@@ -134,9 +133,9 @@ fn an_upload_checks_all_files_before_it_writes() {
 #[test]
 fn an_upload_follows_links_within_its_directory_and_other_links_on_request() {
     let (_server, zk) = in_memory();
-    let outside = with_files("linked-private", &[("key", b"secret")]).join("key");
+    let outside = folder_with_files("linked-private", &[("key", b"secret")]).join("key");
     // Kubernetes mounts the files of a ConfigMap as such links.
-    let source = with_files("mounted", &[("..data/a", b"1")]);
+    let source = folder_with_files("mounted", &[("..data/a", b"1")]);
     symlink("..data/a", source.join("a")).unwrap();
     zk.run(&format!("upload {} /t", source.display())).warns(&["hidden"]);
     symlink(&outside, source.join("key")).unwrap();
@@ -168,14 +167,14 @@ fn a_protected_tree_stays_protected_after_download_and_upload() {
 fn an_upload_advances_no_counter_and_batches_its_reads() {
     let (server, zk) = in_memory();
     // The file is named like a sequential node, with a number far above the parent's counter.
-    let source = with_files("many", &[("order-0000020000", b"x")]);
+    let source = folder_with_files("many", &[("order-0000020000", b"x")]);
     (0..300).for_each(|number| fs::create_dir(source.join(number.to_string())).unwrap());
     zk.run(&format!("upload {} /t", source.display())).warns(&["/t: the counter stays below"]);
 
     zk.run(&format!("upload --overwrite {} /t", source.display())).warns(&["/t: the counter stays below"]);
 
     // One create for the file and for each of the 300 directories, and none to advance the counter.
-    assert_eq!(server.get("/t").unwrap().1.cversion, 301);
+    assert_eq!(server.node("/t").unwrap().stat.cversion, 301);
     // `exists` cannot be batched, so the upload must not call it for each node.
     let exists_calls = server.requests().get(&OpCode::Exists).copied().unwrap_or(0);
     assert!(exists_calls < 10);

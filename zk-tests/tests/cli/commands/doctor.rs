@@ -9,12 +9,15 @@ use std::{
     time::Instant,
 };
 
-use zk_testing::{ensemble::Builder, server::ReadOnly};
+use zk_testing::{
+    ensemble::{Builder, Ensemble},
+    server::ReadOnly,
+};
 
 use crate::prelude::*;
 
 /// Findings that a busy machine can cause, although the server is healthy.
-const BUSY_MACHINE: [&str; 9] = [
+const LOAD_DEPENDENT_FINDINGS: [&str; 9] = [
     "slow-server",
     "slow-writes",
     "lagging-server",
@@ -25,6 +28,8 @@ const BUSY_MACHINE: [&str; 9] = [
     "long-election",
     "long-pause",
 ];
+
+const NO_FINDINGS: [&str; 0] = [];
 
 /// The result of `zk --json doctor`.
 struct Report {
@@ -38,14 +43,15 @@ impl Report {
     fn run(zk: &Zk, options: &str) -> Self {
         let outcome = zk.run(&format!("--json doctor {options}"));
         assert_eq!(outcome.stderr, "", "{outcome}");
-        let report = Self { code: outcome.code, json: json_lines(outcome.text()).remove(0) };
-        let has_problem =
-            report.json["findings"].as_array().unwrap().iter().any(|finding| finding["severity"] != "note");
+        let report = Self { code: outcome.code, json: json_lines(outcome.stdout_text()).remove(0) };
+        let has_problem = report.findings().any(|finding| finding["severity"] != "note");
         let has_session = report.json["servers"].as_array().unwrap().iter().any(|server| server["noSession"].is_null());
-        let expected = match (has_problem, has_session) {
-            (_, false) => exit::CONNECTION,
-            (true, true) => exit::PROBLEMS_FOUND,
-            (false, true) => 0,
+        let expected = if !has_session {
+            exit::CONNECTION
+        } else if has_problem {
+            exit::PROBLEMS_FOUND
+        } else {
+            0
         };
         assert_eq!(report.code, Some(expected), "{outcome}");
         report
@@ -56,16 +62,16 @@ impl Report {
     }
 
     /// Returns the names of all findings, without those that a busy machine can cause.
-    fn names(&self) -> Vec<&str> {
+    fn finding_names(&self) -> Vec<&str> {
         self.findings()
             .map(|finding| finding["name"].as_str().unwrap())
-            .filter(|name| !BUSY_MACHINE.contains(name))
+            .filter(|name| !LOAD_DEPENDENT_FINDINGS.contains(name))
             .collect()
     }
 
     /// Returns the finding of this name about this server.
     #[track_caller]
-    fn about(&self, name: &str, server: &str) -> &Value {
+    fn finding_about(&self, name: &str, server: &str) -> &Value {
         let found = self.findings().find(|finding| finding["name"] == name && finding["server"] == server);
         found.unwrap_or_else(|| panic!("no {name} of {server}: {:#}", self.json))
     }
@@ -76,7 +82,7 @@ fn an_unreadable_root_is_no_problem() {
     let (server, zk) = in_memory();
     zk.ok("create /app");
     // Sets an ACL that excludes this test's clients.
-    zk.lock_out("/", "digest:admin:fvtaJ0hPgm0K1S2mCOcQkMxB1yQ=:cdrwa");
+    zk.set_irreversible_acl("/", "digest:admin:fvtaJ0hPgm0K1S2mCOcQkMxB1yQ=:cdrwa");
 
     let report = Report::run(&Zk::on(format!("{}/app", server.connect_string())), "");
 
@@ -88,7 +94,7 @@ fn a_healthy_server_is_measured_and_keeps_no_node() {
     on_each_server("doctor", |zk| {
         let report = Report::run(zk, "");
 
-        assert_eq!(report.names(), ["single-server"]);
+        assert_eq!(report.finding_names(), ["single-server"]);
         let server = &report.json["servers"][0];
         for figure in ["lookupMs", "connectMs", "sessionMs"] {
             assert!(server[figure].as_f64().is_some_and(|ms| ms > 0.0), "{figure}: {server}");
@@ -107,8 +113,8 @@ fn a_healthy_server_is_measured_and_keeps_no_node() {
         assert_eq!(server["unanswered"], Value::Array(Vec::new()));
         assert_eq!(zk.ok("ls /"), "", "its node is gone");
         let text = zk.run("doctor");
-        assert!(text.text().contains(" standalone 3."), "{text}");
-        assert!(text.text().contains("Note: "), "{text}");
+        assert!(text.stdout_text().contains(" standalone 3."), "{text}");
+        assert!(text.stdout_text().contains("Note: "), "{text}");
     });
 }
 
@@ -130,13 +136,13 @@ fn a_server_that_is_down_is_reported_with_the_reason() {
     let down = closed.address.to_string();
 
     let report = Report::run(&Zk::on(format!("{},{down}", up.servers())), "");
-    let finding = report.about("server-down", &down);
+    let finding = report.finding_about("server-down", &down);
     assert_eq!(finding["severity"], "problem");
     assert!(finding["text"].as_str().unwrap().contains("refused"), "{finding}");
 
     let report = Report::run(&Zk::on(format!("{down},{}", ClosedPort::new().address)), "");
     assert_eq!(report.code, Some(exit::CONNECTION));
-    assert_eq!(report.names()[0], "no-server");
+    assert_eq!(report.finding_names()[0], "no-server");
 }
 
 #[test]
@@ -158,7 +164,7 @@ fn unrelated_servers_are_a_problem_but_two_names_of_one_server_are_not() {
         }
     }
     for port in [one.port(), real.port()] {
-        assert_eq!(Report::run(&Zk::on(format!("127.0.0.1:{port},localhost:{port}")), "").names(), [""; 0]);
+        assert_eq!(Report::run(&Zk::on(format!("127.0.0.1:{port},localhost:{port}")), "").finding_names(), NO_FINDINGS);
     }
 }
 
@@ -172,8 +178,11 @@ fn a_terminal_shows_empty_lines_between_the_parts_of_the_report() {
 
     let shown = Zk::on(server.connect_string()).on_terminal("doctor --no-write");
 
-    assert!(shown.text().contains("\r\n\r\n1. ") && shown.text().contains("\r\n\r\nNot available"), "{shown}");
-    assert!(!shown.text().contains("\\u{"), "{shown}");
+    assert!(
+        shown.stdout_text().contains("\r\n\r\n1. ") && shown.stdout_text().contains("\r\n\r\nNot available"),
+        "{shown}"
+    );
+    assert!(!shown.stdout_text().contains("\\u{"), "{shown}");
 }
 
 /// Starts a server that only answers these four-letter words, and returns its address.
@@ -203,7 +212,7 @@ fn the_status_of_clickhouse_keeper_is_understood() {
     assert_eq!(answer["zxid"], "0x2a");
     assert_eq!(answer["sent"], 40);
     let report = zk.run("--timeout 2s doctor");
-    assert!(report.text().contains(" leader v24.8.4.13 "), "{report}");
+    assert!(report.stdout_text().contains(" leader v24.8.4.13 "), "{report}");
 }
 
 #[test]
@@ -212,7 +221,7 @@ fn a_long_election_is_reported_as_harmless_to_sessions() {
 
     let report = Report::run(&Zk::on(&server), "--timeout 2s --session-timeout 4s");
 
-    let text = report.about("long-election", &server)["text"].as_str().unwrap();
+    let text = report.finding_about("long-election", &server)["text"].as_str().unwrap();
     assert!(text.contains("12 s without a leader") && text.contains("sessions outlast that"), "{text}");
 }
 
@@ -237,7 +246,7 @@ fn only_the_slow_server_is_reported_as_slow() {
 
     let report = Report::run(&zk, "--no-write");
 
-    assert_eq!(report.about("slow-server", &slow.connect_string())["severity"], "risk");
+    assert_eq!(report.finding_about("slow-server", &slow.connect_string())["severity"], "risk");
     let median = |index: usize| report.json["servers"][index]["readMs"]["median"].as_f64().unwrap();
     assert!(median(0) < median(1) && median(1) >= 150.0, "{:#}", report.json);
 }
@@ -249,9 +258,9 @@ fn a_session_timeout_that_is_not_granted_is_reported_with_the_bounds() {
 
     let report = Report::run(&zk, "--session-timeout 20s");
 
-    let text = report.about("session-timeout", &server.connect_string())["text"].as_str().unwrap().to_owned();
+    let text = report.finding_about("session-timeout", &server.connect_string())["text"].as_str().unwrap().to_owned();
     assert_eq!(text, "grants a session timeout of 5 s instead of the requested 20 s; it allows 1 s to 5 s");
-    assert!(!Report::run(&zk, "--session-timeout 4s").names().contains(&"session-timeout"));
+    assert!(!Report::run(&zk, "--session-timeout 4s").finding_names().contains(&"session-timeout"));
 }
 
 #[test]
@@ -262,14 +271,14 @@ fn words_that_the_server_does_not_allow_are_listed() {
 
     let report = Report::run(&zk, "");
 
-    assert_eq!(report.names(), ["single-server"]);
+    assert_eq!(report.finding_names(), ["single-server"]);
     let unanswered = report.json["servers"][0]["unanswered"].as_array().unwrap();
     assert_eq!(
         unanswered.iter().map(|one| one["word"].as_str().unwrap()).collect::<Vec<_>>(),
         ["cons", "conf", "mntr"]
     );
     let text = zk.run("doctor");
-    let (_, missing) = text.text().split_once("Not available:\n").unwrap();
+    let (_, missing) = text.stdout_text().split_once("Not available:\n").unwrap();
     assert!(missing.contains("limits and configuration, open files"), "{text}");
     assert!(missing.ends_with("add conf, cons, mntr to `4lw.commands.whitelist` in zoo.cfg.\n"), "{text}");
 }
@@ -300,11 +309,11 @@ fn certificates_that_expire_soon_are_reported() {
 fn a_missing_chroot_and_a_server_without_a_quorum_are_reported() {
     let (server, zk) = in_memory();
     let report = Report::run(&Zk::on(format!("{}/none", zk.servers())), "");
-    assert_eq!(report.about("no-root", zk.servers())["severity"], "problem");
+    assert_eq!(report.finding_about("no-root", zk.servers())["severity"], "problem");
 
     server.set_read_only(Some(ReadOnly::LocalSessions));
     let report = Report::run(&zk, "--read-only");
-    assert_eq!(report.about("read-only", zk.servers())["severity"], "problem");
+    assert_eq!(report.finding_about("read-only", zk.servers())["severity"], "problem");
 }
 
 #[test]
@@ -317,22 +326,33 @@ fn a_follower_that_lags_or_is_down_is_reported() {
     let ensemble = Builder::new().proxied_peers().property("server.4", member).start_ensemble(3).unwrap();
     let zk = Zk::on(ensemble.connect_string());
     let healthy = Report::run(&zk, "");
-    assert_eq!(healthy.names(), [""; 0], "{:#}", healthy.json);
+    assert_eq!(healthy.finding_names(), NO_FINDINGS, "{:#}", healthy.json);
     let modes = healthy.json["servers"].as_array().unwrap().iter().map(|server| server["mode"].as_str().unwrap());
     assert_eq!(modes.filter(|mode| *mode == "follower").count(), 2);
 
     // The observer is reported once it is in the connect string.
     let report = Report::run(&Zk::on(format!("{},{observer}", zk.servers())), "");
-    assert_eq!(report.names(), ["server-down"], "{:#}", report.json);
-    let text = report.about("server-down", &observer)["text"].as_str().unwrap();
+    assert_eq!(report.finding_names(), ["server-down"], "{:#}", report.json);
+    let text = report.finding_about("server-down", &observer)["text"].as_str().unwrap();
     assert!(text.ends_with("; it is an observer, which does not vote"), "{text}");
 
     // A follower lags.
     let leader = ensemble.leader().unwrap();
     let follower = (leader + 1) % 3;
     let lagging = ensemble.server(follower).connect_string();
+    let report = report_while_follower_lags(&zk, &ensemble, leader, follower);
+    assert_eq!(report.finding_about("lagging-server", &lagging)["severity"], "problem");
+
+    // The same follower is down.
+    ensemble.server(follower).kill().unwrap();
+    let report = Report::run(&zk, "");
+    let text = report.finding_about("server-down", &lagging)["text"].as_str().unwrap();
+    assert!(text.ends_with("; if another server fails, the ensemble stops"), "{text}");
+}
+
+fn report_while_follower_lags(zk: &Zk, ensemble: &Ensemble, leader: usize, follower: usize) -> Report {
     let is_done = AtomicBool::new(false);
-    let report = thread::scope(|scope| {
+    thread::scope(|scope| {
         scope.spawn(|| {
             // Hold back the leader's packets for 700 ms at a time. The time limit lets the scope
             // end if the test panics before it sets `is_done`.
@@ -346,17 +366,10 @@ fn a_follower_that_lags_or_is_down_is_reported() {
         });
         // If all replies arrive between two delays, `zk` sees no lag, so try several times.
         let reports_lag = |report: &Report| report.findings().any(|finding| finding["name"] == "lagging-server");
-        let report = (0..10).map(|_| Report::run(&zk, "")).find(reports_lag);
+        let report = (0..10).map(|_| Report::run(zk, "")).find(reports_lag);
         is_done.store(true, Ordering::Relaxed);
         report.expect("no report names the lagging server")
-    });
-    assert_eq!(report.about("lagging-server", &lagging)["severity"], "problem");
-
-    // The same follower is down.
-    ensemble.server(follower).kill().unwrap();
-    let report = Report::run(&zk, "");
-    let text = report.about("server-down", &lagging)["text"].as_str().unwrap();
-    assert!(text.ends_with("; if another server fails, the ensemble stops"), "{text}");
+    })
 }
 
 #[test]
@@ -372,7 +385,7 @@ fn an_observer_is_recognized_by_either_of_its_client_addresses() {
 
         let report = Report::run(&Zk::on(format!("{voter},{observer}")), "");
 
-        let text = report.about("server-down", &observer)["text"].as_str().unwrap();
+        let text = report.finding_about("server-down", &observer)["text"].as_str().unwrap();
         assert!(text.ends_with("it is an observer, which does not vote"), "{addresses}: {text}");
     }
 }

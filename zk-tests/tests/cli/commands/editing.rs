@@ -9,7 +9,7 @@ use crate::prelude::*;
 /// the `zk` binary.
 fn edit(zk: &Zk, arguments: &str, editor: &str) -> Outcome {
     let mut command = zk.command(&format!("edit {arguments}").split(' ').collect::<Vec<_>>());
-    command.env("EDITOR", editor).env("PROGRAM", crate::program());
+    command.env("EDITOR", editor).env("PROGRAM", crate::zk_binary());
     Outcome::of(command.output().unwrap())
 }
 
@@ -24,7 +24,7 @@ fn the_saved_text_of_the_editor_is_written() {
     // Editors append a final newline. `zk` removes it, because the original data had none.
     edit(&zk, "/a", "sh -c 'echo new > $0'").ok();
     assert_eq!(zk.ok("get /a"), "new");
-    assert_eq!(server.get("/a").unwrap().1.version, 2);
+    assert_eq!(server.node("/a").unwrap().stat.version, 2);
 }
 
 #[test]
@@ -42,7 +42,7 @@ fn nothing_is_written_if_the_editor_fails_or_changes_nothing() {
     zk.run_with_stdin("create /binary -", &b"\xff"[..]).ok();
     edit(&zk, "/binary", "true").fails(exit::ERROR, &["the data is not text"]);
 
-    assert_eq!(server.get("/a").unwrap().1.version, 0);
+    assert_eq!(server.node("/a").unwrap().stat.version, 0);
 }
 
 #[test]
@@ -65,7 +65,7 @@ fn compressed_data_is_read_edited_and_written() {
     let (server, zk) = in_memory();
     let stored = || {
         let mut text = String::new();
-        GzDecoder::new(&server.get("/a").unwrap().0.unwrap()[..]).read_to_string(&mut text).unwrap();
+        GzDecoder::new(&server.node("/a").unwrap().data.unwrap()[..]).read_to_string(&mut text).unwrap();
         text
     };
     zk.run_with_stdin("create /a -", gzip(b"host=db1")).ok();

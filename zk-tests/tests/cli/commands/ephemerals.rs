@@ -1,7 +1,6 @@
 //! `zk create -e`, which keeps running so that its ephemeral node stays.
 //!
-//! `holder` is that running process. `holder.end()` waits for it, and returns its exit status and
-//! the rest of its standard error. `on_each_server` uses an in-memory server and a real one.
+//! `holder` is that running process. `on_each_server` uses an in-memory server and a real one.
 
 use crate::prelude::*;
 
@@ -19,9 +18,9 @@ fn an_ephemeral_node_lives_until_standard_input_ends() {
         assert_eq!(zk.ok("ephemerals --session 0x1"), "");
         zk.run("ephemerals --session me").fails(exit::USAGE, &["a session id"]);
 
-        drop(holder.stdin.take());
+        holder.close_stdin();
 
-        assert_eq!(holder.end().0.code(), Some(0));
+        assert_eq!(holder.wait_for_exit().status.code(), Some(0));
         zk.run("get /a").fails(exit::NO_NODE, &[]);
     });
 }
@@ -36,7 +35,7 @@ fn a_signal_deletes_the_node_at_once() {
 
             holder.signal(name);
 
-            let (status, rest) = holder.end();
+            let Exited { status, stderr: rest } = holder.wait_for_exit();
             assert_eq!(status.signal(), Some(number));
             assert_eq!(rest, "");
             zk.run("get /a-0000000000").fails(exit::NO_NODE, &[]);
@@ -49,13 +48,13 @@ fn with_data_from_stdin_the_node_stays_until_a_signal() {
     let (server, zk) = in_memory();
     let mut holder = zk.start("create -e /a -");
     Write::write_all(holder.stdin.as_mut().unwrap(), b"from input").unwrap();
-    drop(holder.stdin.take());
+    holder.close_stdin();
 
     assert_eq!(holder.stdout_line(), "/a");
     assert_eq!(holder.stderr_line(), "zk: /a is there until Ctrl-C");
     assert_eq!(zk.ok("get /a"), "from input");
     holder.signal("INT");
-    holder.end();
+    holder.wait_for_exit();
 
     assert!(server.get("/a").is_none());
     assert!(server.sessions().is_empty());
@@ -67,8 +66,8 @@ fn in_the_background_the_node_stays_until_the_command_is_ended() {
     // Shells, systemd and cron give background commands an input that is empty, closed, or a
     // regular file. Here that file is `$0`, the last argument of `sh`.
     for input in ["< /dev/null", "<&-", "< $0"] {
-        let script = format!("'{}' create -e /a {input}", crate::program());
-        let mut command = isolated("sh");
+        let script = format!("'{}' create -e /a {input}", crate::zk_binary());
+        let mut command = isolated_command("sh");
         command.args(["-c", &format!("exec {script}"), "/etc/passwd"]).env("ZK_SERVERS", server.connect_string());
         let mut holder = Running::of(command);
         assert_eq!(holder.stdout_line(), "/a", "{input}");
@@ -79,7 +78,7 @@ fn in_the_background_the_node_stays_until_the_command_is_ended() {
         assert!(server.get("/a").is_some(), "{input}");
         holder.signal("TERM");
 
-        assert_eq!(holder.end().0.signal(), Some(SIGTERM), "{input}");
+        assert_eq!(holder.wait_for_exit().status.signal(), Some(SIGTERM), "{input}");
         assert!(server.get("/a").is_none(), "{input}");
     }
 }
@@ -93,7 +92,7 @@ fn an_expired_session_exits_with_6() {
 
     server.expire_sessions();
 
-    let (status, notes) = holder.end();
+    let Exited { status, stderr: notes } = holder.wait_for_exit();
     assert_eq!(status.code(), Some(exit::CONNECTION));
     assert!(notes.contains("/a: the session has ended (expired), and the node is gone (session lost: "), "{notes}");
 }

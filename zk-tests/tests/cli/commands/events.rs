@@ -20,7 +20,7 @@ fn watch_prints_one_line_per_event_until_interrupted() {
             assert_eq!(watch.stdout_line(), format!("{event} /a"));
         }
         watch.signal("INT");
-        assert_eq!(watch.end().0.signal(), Some(SIGINT));
+        assert_eq!(watch.wait_for_exit().status.signal(), Some(SIGINT));
     });
 }
 
@@ -37,7 +37,7 @@ fn a_recursive_watch_reports_every_change_below() {
         for event in ["NodeCreated /a", "NodeCreated /a/b", "NodeDataChanged /a/b", "NodeDeleted /a/b"] {
             assert_eq!(watch.stdout_line(), event);
         }
-        assert_eq!(watch.end().0.code(), Some(0));
+        assert_eq!(watch.wait_for_exit().status.code(), Some(0));
     });
 }
 
@@ -50,7 +50,7 @@ fn events_in_json_name_their_transaction() {
     zk.ok("create /a");
 
     let event = json_lines(&watch.stdout_line()).remove(0);
-    let created = server.get("/a").unwrap().1.czxid.to_string();
+    let created = server.node("/a").unwrap().stat.czxid.to_string();
     assert_eq!(event, json!({ "event": "NodeCreated", "path": "/a", "zxid": created }));
 }
 
@@ -81,7 +81,7 @@ fn a_watch_ends_quietly_when_its_output_is_closed() {
 
     zk.ok("create /a");
 
-    let (status, rest) = watch.end();
+    let Exited { status, stderr: rest } = watch.wait_for_exit();
     assert_eq!(status.code(), Some(0));
     assert_eq!(rest, "");
 }
@@ -90,19 +90,18 @@ fn a_watch_ends_quietly_when_its_output_is_closed() {
 fn wait_ends_when_a_node_is_created_changed_or_deleted() {
     on_each_server("wait", |zk| {
         let until_created = zk.start("wait /a");
-        let done = zk.start("--json wait /a --data done");
+        let mut until_done = zk.start("--json wait /a --data done");
         zk.ok("create /a begun");
-        assert!(until_created.end().0.success());
+        assert!(until_created.wait_for_exit().status.success());
         zk.ok("set /a done");
-        let mut done = done;
-        let value: Value = serde_json::from_str(&done.stdout_line()).unwrap();
+        let value: Value = serde_json::from_str(&until_done.stdout_line()).unwrap();
         assert_eq!(value["path"], "/a");
         assert_eq!(value["stat"]["version"], 1);
-        assert!(done.end().0.success());
+        assert!(until_done.wait_for_exit().status.success());
 
         let gone = zk.start("wait /a --gone");
         zk.ok("rm /a");
-        assert!(gone.end().0.success());
+        assert!(gone.wait_for_exit().status.success());
         zk.ok("wait /a --gone");
     });
 }
@@ -127,7 +126,7 @@ fn wait_continues_after_a_session_expiry() {
     wait_until(|| !server.watches().is_empty());
     zk.ok("create /a");
 
-    assert!(waiting.end().0.success());
+    assert!(waiting.wait_for_exit().status.success());
 }
 
 #[test]
@@ -143,7 +142,7 @@ fn a_command_is_run_for_each_event() {
         assert_eq!(watching.stderr_line(), "zk: /a: the command failed with exit code 1");
         zk.ok("rm /a");
         assert_eq!(watching.stdout_line(), "NodeDeleted /a");
-        assert!(watching.end().0.success());
+        assert!(watching.wait_for_exit().status.success());
     });
 }
 
@@ -157,7 +156,7 @@ fn a_command_that_is_interrupted_ends_the_watch() {
 
     watching.signal("INT");
 
-    let (status, _) = watching.end();
+    let status = watching.wait_for_exit().status;
     assert!(status.code() == Some(128 + SIGINT) || status.signal() == Some(SIGINT), "{status}");
 }
 
@@ -173,7 +172,7 @@ fn after_an_expiry_the_watch_is_set_before_the_command_runs() {
 
     server.expire_sessions();
     assert_eq!(watching.stdout_line(), "SessionExpired");
-    wait_until(|| server.get("/a").unwrap().1.version == 1 && !server.watches().is_empty());
+    wait_until(|| server.node("/a").unwrap().stat.version == 1 && !server.watches().is_empty());
     zk.ok("rm /a");
 
     assert_eq!(watching.stdout_line(), "NodeDataChanged");
@@ -206,21 +205,22 @@ fn a_watch_of_an_unreadable_node_warns() {
 fn a_node_that_is_unreadable_for_a_time_causes_a_warning_and_then_a_resync() {
     let (_server, zk) = in_memory();
     zk.ok("create /a");
-    let mut commands = [zk.start("watch /a"), zk.start("mirror /a /b --follow")];
-    commands.iter_mut().for_each(|command| _ = command.stderr_line());
+    let mut watch = zk.start("watch /a");
+    let mut mirror = zk.start("mirror /a /b --follow");
+    watch.stderr_line();
+    mirror.stderr_line();
     // Once both commands have seen this change, their initial permission check is over.
     zk.ok("set /a x");
-    commands[0].stdout_line();
+    watch.stdout_line();
     zk.ok("wait /b --data x");
 
     zk.ok("--auth digest:bob:pw acl set /a auth::cdrwa");
 
-    for command in &mut commands {
-        assert!(command.stderr_line().contains(UNREADABLE));
-    }
+    assert!(watch.stderr_line().contains(UNREADABLE));
+    assert!(mirror.stderr_line().contains(UNREADABLE));
     zk.ok("--auth digest:bob:pw set /a withheld");
     zk.run("--auth digest:bob:pw acl set /a world:anyone:cdrwa").warns(&["/a is protected"]);
-    assert_eq!(commands[0].stdout_line(), "Resync /a");
+    assert_eq!(watch.stdout_line(), "Resync /a");
     zk.ok("wait /b --data withheld");
 }
 

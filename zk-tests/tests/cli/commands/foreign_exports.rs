@@ -5,7 +5,7 @@
 
 use flate2::{Compression, write::GzEncoder};
 
-use crate::{prelude::*, server_files::stored_files};
+use crate::{prelude::*, server_files::fixture_dir};
 
 pub(crate) fn gzip(text: &[u8]) -> Vec<u8> {
     let mut encoder = GzEncoder::new(Vec::new(), Compression::fast());
@@ -73,7 +73,7 @@ fn parents_that_a_file_does_not_have_keep_their_data() {
 #[test]
 fn other_formats_and_invalid_files_are_named_and_write_nothing() {
     let (server, zk) = in_memory();
-    let snapshot = fs::read(format!("{}/snapshot.20", stored_files("3.9.3"))).unwrap();
+    let snapshot = fs::read(format!("{}/snapshot.20", fixture_dir("3.9.3"))).unwrap();
     let compressed = gzip(ZK_SHELL.as_bytes());
     let changed = |old: &str, new: &str| ZK_SHELL.replace(old, new).into_bytes();
     for (contents, message) in [
@@ -96,5 +96,5 @@ fn other_formats_and_invalid_files_are_named_and_write_nothing() {
 
         assert!(server.get("/t").is_none(), "{message}");
     }
-    zk.run(&format!("import /t {}", stored_files("3.9.3"))).fails(exit::USAGE, &["zk upload"]);
+    zk.run(&format!("import /t {}", fixture_dir("3.9.3"))).fails(exit::USAGE, &["zk upload"]);
 }

@@ -4,15 +4,15 @@
 //! parts of its standard error. `zk.ok` asserts success, and returns the output. `on_each_server`
 //! runs a test on an in-memory server and on a real one, below a chroot with the given name.
 //!
-//! A test reads a script's first line to wait until it runs under the lock, and drops its standard
+//! A test reads a script's first line to wait until it runs under the lock, and closes its standard
 //! input to end it.
 
 use crate::prelude::*;
 
 /// A command that prints its node, and runs until its standard input ends.
 const WAITS_FOR_STDIN: &str = "echo $ZK_NODE; read line; exit 7";
-/// Like `WAITS_FOR_STDIN`, but prints "asked" and exits on SIGTERM or SIGINT.
-const EXITS_ON_SIGNAL: &str = "trap 'echo asked; exit 9' TERM INT; echo $ZK_NODE; read line; exit 7";
+/// Like `WAITS_FOR_STDIN`, but prints "signalled" and exits on SIGTERM or SIGINT.
+const EXITS_ON_SIGNAL: &str = "trap 'echo signalled; exit 9' TERM INT; echo $ZK_NODE; read line; exit 7";
 /// Like `WAITS_FOR_STDIN`, but ignores SIGTERM.
 const IGNORES_SIGTERM: &str = "trap '' TERM; echo $ZK_NODE; read line; exit 7";
 
@@ -21,7 +21,7 @@ const STDIN_ENDED: i32 = 7;
 const SIGNAL_HANDLED: i32 = 9;
 
 /// Starts `zk <line> -- sh -c <script>`.
-fn start(zk: &Zk, line: &str, script: &str) -> Running {
+fn start_script(zk: &Zk, line: &str, script: &str) -> Running {
     let mut words: Vec<&str> = line.split_whitespace().collect();
     words.extend(["--", "sh", "-c", script]);
     zk.start_words(&words)
@@ -35,11 +35,11 @@ struct Ended {
     stderr: String,
 }
 
-fn wait_for_exit(mut running: Running) -> Ended {
+fn wait_with_output(mut running: Running) -> Ended {
     let mut stdout = String::new();
     // Standard output ends only when the command's own children have ended too.
     running.stdout.take().unwrap().read_to_string(&mut stdout).unwrap();
-    let (status, stderr) = running.end();
+    let Exited { status, stderr } = running.wait_for_exit();
     Ended { code: status.code(), stdout, stderr }
 }
 
@@ -47,7 +47,7 @@ fn wait_for_exit(mut running: Running) -> Ended {
 fn a_command_runs_under_the_lock_and_its_exit_code_is_passed_on() {
     on_each_server("lock", |zk| {
         let mut running =
-            start(zk, "lock /locks/a --id me", "echo $ZK_PATH $ZK_FENCING_TOKEN $ZK_NODE; read line; exit 7");
+            start_script(zk, "lock /locks/a --id me", "echo $ZK_PATH $ZK_FENCING_TOKEN $ZK_NODE; read line; exit 7");
         let line = running.stdout_line();
         let [path, token, node] = line.split(' ').collect::<Vec<_>>()[..] else { panic!("{line}") };
         assert_eq!(path, "/locks/a");
@@ -56,14 +56,14 @@ fn a_command_runs_under_the_lock_and_its_exit_code_is_passed_on() {
         assert_eq!(created.as_str().unwrap(), format!("{:#x}", token.parse::<u64>().unwrap()));
         assert_eq!(zk.ok(&format!("get {node}")), "me");
 
-        drop(running.stdin.take());
+        running.close_stdin();
 
         assert_eq!(
-            wait_for_exit(running),
+            wait_with_output(running),
             Ended { code: Some(STDIN_ENDED), stdout: String::new(), stderr: String::new() }
         );
         // The lock's parent is a container, which the server may have deleted by now.
-        assert_eq!(zk.run("ls /locks/a").text(), "");
+        assert_eq!(zk.run("ls /locks/a").stdout_text(), "");
     });
 }
 
@@ -71,7 +71,7 @@ fn a_command_runs_under_the_lock_and_its_exit_code_is_passed_on() {
 fn the_command_can_ask_the_same_servers_and_check_that_it_holds_the_lock() {
     let (server, zk) = in_memory();
     zk.ok("create /guarded old");
-    let script = format!("printf 'check %s\\nset /guarded new\\n' $ZK_NODE | '{}' multi -", crate::program());
+    let script = format!("printf 'check %s\\nset /guarded new\\n' $ZK_NODE | '{}' multi -", crate::zk_binary());
 
     let outcome = zk.run_words(&["lock", "/locks/a", "--", "sh", "-c", &script]);
 
@@ -84,7 +84,7 @@ fn the_command_can_ask_the_same_servers_and_check_that_it_holds_the_lock() {
 #[test]
 fn without_the_lock_the_command_is_not_run_and_zk_exits_with_124() {
     let (_server, zk) = in_memory();
-    let mut holder = start(&zk, "lock /locks/a", WAITS_FOR_STDIN);
+    let mut holder = start_script(&zk, "lock /locks/a", WAITS_FOR_STDIN);
     holder.stdout_line();
 
     for (option, message) in [("--try", "another client holds the lock"), ("--wait 50ms", "not acquired in time")] {
@@ -95,8 +95,8 @@ fn without_the_lock_the_command_is_not_run_and_zk_exits_with_124() {
     }
     assert_eq!(zk.ok("ls /locks/a").lines().count(), 1);
 
-    drop(holder.stdin.take());
-    assert_eq!(wait_for_exit(holder).code, Some(STDIN_ENDED));
+    holder.close_stdin();
+    assert_eq!(wait_with_output(holder).code, Some(STDIN_ENDED));
     assert_eq!(zk.ok("lock /locks/a --try --layout kazoo -- echo run"), "run\n");
 }
 
@@ -104,18 +104,19 @@ fn without_the_lock_the_command_is_not_run_and_zk_exits_with_124() {
 fn a_command_is_ended_when_its_node_is_deleted() {
     on_each_server("lock-lost", |zk| {
         let exits_on_sigint = &*EXITS_ON_SIGNAL.replace("TERM ", "");
-        for (line, script) in
-            [("lock /a", EXITS_ON_SIGNAL), ("lock /b --signal int", exits_on_sigint), ("elect /c", EXITS_ON_SIGNAL)]
-        {
-            let mut running = start(zk, line, script);
+        for (line, script, node_wording) in [
+            ("lock /a", EXITS_ON_SIGNAL, "its node"),
+            ("lock /b --signal int", exits_on_sigint, "its node"),
+            ("elect /c", EXITS_ON_SIGNAL, "the node"),
+        ] {
+            let mut running = start_script(zk, line, script);
             let node = running.stdout_line();
 
             zk.ok(&format!("rm {node}"));
 
-            let Ended { code, stdout, stderr } = wait_for_exit(running);
+            let Ended { code, stdout, stderr } = wait_with_output(running);
             assert_eq!(code, Some(exit::LOCK_LOST), "{stderr}");
-            assert_eq!(stdout, "asked\n", "{stderr}");
-            let node_wording = if line.starts_with("lock") { "its node" } else { "the node" };
+            assert_eq!(stdout, "signalled\n", "{stderr}");
             let expected = format!("another client has deleted {node_wording}; telling the command to end");
             assert!(stderr.contains(&expected), "{stderr}");
         }
@@ -126,12 +127,12 @@ fn a_command_is_ended_when_its_node_is_deleted() {
 fn a_command_that_does_not_end_is_killed_with_its_children() {
     let (server, zk) = in_memory();
     let script = format!("sleep 1000 & {IGNORES_SIGTERM}");
-    let mut running = start(&zk, "lock /locks/a --grace 100ms", &script);
+    let mut running = start_script(&zk, "lock /locks/a --grace 100ms", &script);
     running.stdout_line();
 
     server.expire_sessions();
 
-    let Ended { code, stdout, stderr } = wait_for_exit(running);
+    let Ended { code, stdout, stderr } = wait_with_output(running);
     assert_eq!(code, Some(exit::LOCK_LOST), "{stderr}");
     assert_eq!(stdout, "", "{stderr}");
     assert!(stderr.contains("the session has ended; telling the command to end"), "{stderr}");
@@ -143,13 +144,13 @@ fn a_command_that_does_not_end_is_killed_with_its_children() {
 fn the_grace_period_ends_before_the_session_may_expire() {
     let (server, zk) = in_memory();
     let mut holders = ["lock /a", "elect /b"]
-        .map(|line| start(&zk, &format!("--session-timeout 20s {line} --grace 4s"), EXITS_ON_SIGNAL));
+        .map(|line| start_script(&zk, &format!("--session-timeout 20s {line} --grace 4s"), EXITS_ON_SIGNAL));
     holders.iter_mut().for_each(|running| _ = running.stdout_line());
 
     server.pause();
     let paused = std::time::Instant::now();
 
-    assert_eq!(holders.each_mut().map(|running| running.stdout_line()), ["asked"; 2]);
+    assert_eq!(holders.each_mut().map(|running| running.stdout_line()), ["signalled"; 2]);
     // The signal is due 4 s before the session's 15 s of validity end. Allow 1 s of delay.
     assert!(paused.elapsed() < Duration::from_secs(12), "the session is valid for 15 s");
 }
@@ -169,7 +170,7 @@ fn commands_end_when_a_changed_password_ends_the_client() {
     let zk = Zk::on(server.connect_string());
     let holders = ["lock /lock", "elect /election --again --on-suspend expired"].map(|line| {
         let mut running =
-            start(&zk, &format!("--sasl digest-md5:app:first --session-timeout 600s {line}"), EXITS_ON_SIGNAL);
+            start_script(&zk, &format!("--sasl digest-md5:app:first --session-timeout 600s {line}"), EXITS_ON_SIGNAL);
         running.stdout_line();
         running
     });
@@ -179,29 +180,29 @@ fn commands_end_when_a_changed_password_ends_the_client() {
     server.start_again().unwrap();
 
     for (running, code) in holders.into_iter().zip([exit::LOCK_LOST, exit::ZK_FAILED]) {
-        let Ended { code: found, stdout, stderr } = wait_for_exit(running);
+        let Ended { code: found, stdout, stderr } = wait_with_output(running);
         assert_eq!(found, Some(code), "{stderr}");
-        assert_eq!(stdout, "asked\n", "{stderr}");
+        assert_eq!(stdout, "signalled\n", "{stderr}");
     }
 }
 
 #[test]
 fn on_loss_warn_lets_the_command_continue() {
     let (_server, zk) = in_memory();
-    let mut running = start(&zk, "lock /locks/a --on-loss warn", WAITS_FOR_STDIN);
+    let mut running = start_script(&zk, "lock /locks/a --on-loss warn", WAITS_FOR_STDIN);
     let node = running.stdout_line();
 
     zk.ok(&format!("rm {node}"));
 
     assert!(running.stderr_line().ends_with("another client has deleted its node; the command continues"));
-    drop(running.stdin.take());
-    assert_eq!(wait_for_exit(running).code, Some(STDIN_ENDED));
+    running.close_stdin();
+    assert_eq!(wait_with_output(running).code, Some(STDIN_ENDED));
 }
 
 #[test]
 fn a_command_that_runs_on_after_a_presumed_loss_keeps_its_node() {
     let (server, zk) = in_memory();
-    let mut running = start(&zk, "--session-timeout 4s lock /a --grace 900ms --on-loss warn", WAITS_FOR_STDIN);
+    let mut running = start_script(&zk, "--session-timeout 4s lock /a --grace 900ms --on-loss warn", WAITS_FOR_STDIN);
     let node = running.stdout_line();
 
     server.refuse_connections(true);
@@ -211,16 +212,16 @@ fn a_command_that_runs_on_after_a_presumed_loss_keeps_its_node() {
     server.restart();
     server.refuse_connections(false);
 
-    assert_eq!(wait_for_exit(start(&zk, "lock /a --wait 4s", "true")).code, Some(exit::TIMED_OUT));
+    assert_eq!(wait_with_output(start_script(&zk, "lock /a --wait 4s", "true")).code, Some(exit::TIMED_OUT));
     assert!(server.get(&node).is_some());
-    drop(running.stdin.take());
-    assert_eq!(wait_for_exit(running).code, Some(STDIN_ENDED));
+    running.close_stdin();
+    assert_eq!(wait_with_output(running).code, Some(STDIN_ENDED));
 }
 
 #[test]
 fn a_lost_connection_is_reported_and_the_command_runs_on() {
     let (server, zk) = in_memory();
-    let mut running = start(&zk, "lock /locks/a", WAITS_FOR_STDIN);
+    let mut running = start_script(&zk, "lock /locks/a", WAITS_FOR_STDIN);
     running.stdout_line();
 
     server.cut_connections();
@@ -229,8 +230,11 @@ fn a_lost_connection_is_reported_and_the_command_runs_on() {
     let again = running.stderr_line();
     let expected = "zk: /locks/a: connected again, the lock is still held (connection lost: the server ";
     assert!(again.starts_with(expected), "{again}");
-    drop(running.stdin.take());
-    assert_eq!(wait_for_exit(running), Ended { code: Some(STDIN_ENDED), stdout: String::new(), stderr: String::new() });
+    running.close_stdin();
+    assert_eq!(
+        wait_with_output(running),
+        Ended { code: Some(STDIN_ENDED), stdout: String::new(), stderr: String::new() }
+    );
 }
 
 #[test]
@@ -238,19 +242,19 @@ fn signals_are_forwarded_to_the_command_and_its_children() {
     for line in ["lock /one", "elect /one"] {
         for (name, number) in [("TERM", SIGTERM), ("INT", SIGINT)] {
             let (server, zk) = in_memory();
-            let mut running = start(&zk, line, EXITS_ON_SIGNAL);
+            let mut running = start_script(&zk, line, EXITS_ON_SIGNAL);
             running.stdout_line();
             running.signal(name);
-            let Ended { code, stdout, stderr } = wait_for_exit(running);
+            let Ended { code, stdout, stderr } = wait_with_output(running);
             assert_eq!(code, Some(SIGNAL_HANDLED), "{line}: {stderr}");
-            assert_eq!(stdout, "asked\n", "{line}: {stderr}");
+            assert_eq!(stdout, "signalled\n", "{line}: {stderr}");
 
             // The signal must reach the background `sleep` too, or standard output stays open. It
             // is always SIGTERM, because background jobs of `sh` ignore SIGINT.
-            let mut running = start(&zk, line, "sleep 1000 & echo $ZK_NODE; exec sleep 1000");
+            let mut running = start_script(&zk, line, "sleep 1000 & echo $ZK_NODE; exec sleep 1000");
             running.stdout_line();
             running.signal("TERM");
-            assert_eq!(wait_for_exit(running).code, Some(128 + SIGTERM), "{line} and {number}");
+            assert_eq!(wait_with_output(running).code, Some(128 + SIGTERM), "{line} and {number}");
             assert!(server.sessions().is_empty());
         }
     }
@@ -259,17 +263,17 @@ fn signals_are_forwarded_to_the_command_and_its_children() {
 #[test]
 fn a_signal_while_waiting_ends_it_and_nothing_is_run() {
     let (server, zk) = in_memory();
-    let mut holder = start(&zk, "lock /locks/a", WAITS_FOR_STDIN);
+    let mut holder = start_script(&zk, "lock /locks/a", WAITS_FOR_STDIN);
     holder.stdout_line();
     for line in ["lock /locks/a", "elect /locks/a --layout curator-selector"] {
-        let mut waiting = start(&zk, line, "echo run");
+        let mut waiting = start_script(&zk, line, "echo run");
         wait_until(|| server.children("/locks/a").is_some_and(|children| children.len() == 2));
 
         waiting.signal("TERM");
 
         let mut stdout = String::new();
         waiting.stdout.take().unwrap().read_to_string(&mut stdout).unwrap();
-        let (status, stderr) = waiting.end();
+        let Exited { status, stderr } = waiting.wait_for_exit();
         assert_eq!(status.signal(), Some(SIGTERM), "{line}");
         assert_eq!(stdout, "", "{line}");
         assert_eq!(stderr, "", "{line}");
@@ -301,41 +305,41 @@ fn commands_that_cannot_be_run_and_failures_of_zk_have_their_own_exit_codes() {
 #[test]
 fn leaders_run_their_commands_one_after_the_other() {
     on_each_server("elect", |zk| {
-        let mut first = start(zk, "elect /elections/a --id one", WAITS_FOR_STDIN);
+        let mut first = start_script(zk, "elect /elections/a --id one", WAITS_FOR_STDIN);
         let node = first.stdout_line();
         assert!(node.starts_with("/elections/a/_c_") && node.contains("-latch-"), "{node}");
         assert_eq!(zk.ok(&format!("get {node}")), "one");
-        let mut second = start(zk, "elect /elections/a --id two", WAITS_FOR_STDIN);
+        let mut second = start_script(zk, "elect /elections/a --id two", WAITS_FOR_STDIN);
         wait_until(|| zk.ok("ls /elections/a").lines().count() == 2);
         zk.run("elect /elections/a --wait 50ms -- echo run")
             .fails(exit::TIMED_OUT, &["/elections/a", "not elected in time"]);
 
-        drop(first.stdin.take());
+        first.close_stdin();
 
-        assert_eq!(wait_for_exit(first).code, Some(STDIN_ENDED));
+        assert_eq!(wait_with_output(first).code, Some(STDIN_ENDED));
         assert_eq!(zk.ok(&format!("get {}", second.stdout_line())), "two");
-        drop(second.stdin.take());
-        assert_eq!(wait_for_exit(second).code, Some(STDIN_ENDED));
+        second.close_stdin();
+        assert_eq!(wait_with_output(second).code, Some(STDIN_ENDED));
     });
 }
 
 #[test]
 fn an_elected_command_runs_in_each_term_until_it_fails() {
     let (server, zk) = in_memory();
-    let mut running = start(&zk, "elect /elections/a --again", EXITS_ON_SIGNAL);
+    let mut running = start_script(&zk, "elect /elections/a --again", EXITS_ON_SIGNAL);
     let first = running.stdout_line();
     zk.ok(&format!("rm {first}"));
-    assert_eq!(running.stdout_line(), "asked");
+    assert_eq!(running.stdout_line(), "signalled");
     let second = running.stdout_line();
     server.expire_sessions();
-    assert_eq!(running.stdout_line(), "asked");
+    assert_eq!(running.stdout_line(), "signalled");
     let third = running.stdout_line();
     let numbers = [first, second, third].map(|node| node.rsplit('-').next().unwrap().to_owned());
     assert_eq!(numbers, ["0000000000", "0000000001", "0000000002"]);
 
-    drop(running.stdin.take());
+    running.close_stdin();
 
-    assert_eq!(wait_for_exit(running).code, Some(STDIN_ENDED), "a command that fails is not run again");
+    assert_eq!(wait_with_output(running).code, Some(STDIN_ENDED), "a command that fails is not run again");
     assert!(server.sessions().is_empty());
 }
 
@@ -358,8 +362,8 @@ fn the_holder_and_the_waiters_of_a_lock_are_shown() {
         assert_eq!(shown[1]["id"], "me");
         // "20" is the beginning of the year.
         assert!(zk.ok("lock --show /locks/a").starts_with("holds since 20"));
-        drop(holder.stdin.take());
-        assert!(holder.end().0.success() || waiter.end().0.success());
+        holder.close_stdin();
+        assert!(holder.wait_for_exit().status.success() || waiter.wait_for_exit().status.success());
     });
 }
 
@@ -367,66 +371,76 @@ fn the_holder_and_the_waiters_of_a_lock_are_shown() {
 fn a_full_pipe_on_standard_error_does_not_delay_the_signal() {
     let (server, zk) = in_memory();
     // `cat` fills the pipe, which the test never reads.
-    let mut running = start(&zk, "lock /a", &format!("timeout 0.2 cat /dev/zero >&2; {EXITS_ON_SIGNAL}"));
+    let mut running = start_script(&zk, "lock /a", &format!("timeout 0.2 cat /dev/zero >&2; {EXITS_ON_SIGNAL}"));
     running.stdout_line();
 
     server.expire_sessions();
 
-    assert_eq!(running.stdout_line(), "asked");
+    assert_eq!(running.stdout_line(), "signalled");
 }
 
 #[test]
 fn a_lock_that_was_lost_while_zk_was_stopped_is_reported_although_the_command_has_ended() {
     let (server, zk) = in_memory();
-    let mut running = start(&zk, "--session-timeout 2s lock /a --grace 100ms", WAITS_FOR_STDIN);
+    let mut running = start_script(&zk, "--session-timeout 2s lock /a --grace 100ms", WAITS_FOR_STDIN);
     running.stdout_line();
 
     running.signal("STOP");
-    drop(running.stdin.take());
+    running.close_stdin();
     wait_until(|| server.sessions().is_empty());
     running.signal("CONT");
 
-    assert_eq!(wait_for_exit(running).code, Some(exit::LOCK_LOST));
+    assert_eq!(wait_with_output(running).code, Some(exit::LOCK_LOST));
+}
+
+/// A script that prints "begun", and exits with 0 on SIGTERM.
+const SUCCEEDS_ON_SIGTERM: &[u8] = b"trap 'exit 0' TERM; echo begun; sleep 60 & wait";
+
+#[track_caller]
+fn assert_nothing_runs_after_sigterm(mut running: Running, exit_code: i32) {
+    assert_eq!(running.stdout_line(), "begun");
+
+    running.signal("TERM");
+
+    assert_eq!(running.stdout_line(), "");
+    assert_eq!(running.wait_for_exit().status.code(), Some(exit_code));
 }
 
 #[test]
-fn nothing_more_runs_after_a_signal_that_the_command_has_handled() {
-    struct Case {
-        line: String,
-        input: String,
-        code: i32,
-    }
-    let script = temp_file("graceful", b"trap 'exit 0' TERM; echo begun; sleep 60 & wait");
-    for Case { line, input, code } in [
-        Case { line: format!("elect /a --again -- sh {script}"), input: String::new(), code: 0 },
-        Case { line: format!("watch /w -- sh {script}"), input: String::new(), code: 128 + SIGTERM },
-        Case {
-            line: "shell --keep-going".into(),
-            input: format!("lock /a -- sh {script}\ncreate /after\n"),
-            code: 128 + SIGTERM,
-        },
-    ] {
-        let (server, zk) = in_memory();
-        let mut running = zk.start(&line);
-        Write::write_all(running.stdin.as_mut().unwrap(), input.as_bytes()).unwrap();
-        if line.starts_with("watch") {
-            wait_until(|| !server.watches().is_empty());
-            zk.ok("create /w");
-        }
-        assert_eq!(running.stdout_line(), "begun");
+fn elect_again_ends_after_a_signal_that_the_command_has_handled() {
+    let (_server, zk) = in_memory();
+    let script = temp_file("graceful-elect", SUCCEEDS_ON_SIGTERM);
 
-        running.signal("TERM");
+    assert_nothing_runs_after_sigterm(zk.start(&format!("elect /a --again -- sh {script}")), 0);
+}
 
-        assert_eq!(running.stdout_line().as_str(), "", "{line}");
-        assert_eq!(running.end().0.code(), Some(code), "{line}");
-    }
+#[test]
+fn watch_ends_after_a_signal_that_the_command_has_handled() {
+    let (server, zk) = in_memory();
+    let script = temp_file("graceful-watch", SUCCEEDS_ON_SIGTERM);
+    let watch = zk.start(&format!("watch /w -- sh {script}"));
+    wait_until(|| !server.watches().is_empty());
+    zk.ok("create /w");
+
+    assert_nothing_runs_after_sigterm(watch, 128 + SIGTERM);
+}
+
+#[test]
+fn the_shell_ends_after_a_signal_that_the_command_has_handled() {
+    let (_server, zk) = in_memory();
+    let script = temp_file("graceful-shell", SUCCEEDS_ON_SIGTERM);
+    let mut shell = zk.start("shell --keep-going");
+    let input = format!("lock /a -- sh {script}\ncreate /after\n");
+    shell.stdin.as_mut().unwrap().write_all(input.as_bytes()).unwrap();
+
+    assert_nothing_runs_after_sigterm(shell, 128 + SIGTERM);
 }
 
 #[test]
 fn the_exit_code_is_known_although_the_parent_ignores_sigchld() {
     let (_server, zk) = in_memory();
 
-    zk.in_shell("trap '' CHLD; exec zk lock /a -- false").fails(1, &[]);
+    zk.run_in_bash("trap '' CHLD; exec zk lock /a -- false").fails(1, &[]);
 }
 
 #[test]
@@ -436,7 +450,7 @@ fn ancestors_of_a_lock_are_containers_only_on_request() {
     zk.ok("lock /orders/1/lock -- true");
     zk.ok("lock --container-ancestors /orders/2/lock -- true");
     zk.run_with_stdin("shell", "lock --container-ancestors /orders/3/lock -- true").ok();
-    zk.in_shell("ZK_CONTAINER_ANCESTORS=true zk lock /orders/4/lock -- true").ok();
+    zk.run_in_bash("ZK_CONTAINER_ANCESTORS=true zk lock /orders/4/lock -- true").ok();
 
     // The server deletes empty containers, so only the persistent `/orders/1` remains.
     wait_until(|| server.children("/orders").unwrap() == ["1"]);

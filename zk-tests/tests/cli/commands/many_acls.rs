@@ -94,8 +94,8 @@ fn a_server_that_refuses_more_connections_gives_the_same_result() {
 fn a_process_with_few_file_descriptors_gives_the_same_result() {
     let (_server, zk) = in_memory();
     create_tree(&zk, 0);
-    let mut shell = isolated("sh");
-    shell.args(["-c", r#"ulimit -n 20 && exec "$0" export --acl /t"#, crate::program()]);
+    let mut shell = isolated_command("sh");
+    shell.args(["-c", r#"ulimit -n 20 && exec "$0" export --acl /t"#, crate::zk_binary()]);
 
     let output = shell.env("ZK_SERVERS", zk.servers()).output().unwrap();
 

@@ -15,7 +15,7 @@ use crate::prelude::*;
 fn mirror(zk: &Zk, arguments: &str) -> (Value, String) {
     let outcome = zk.run(&format!("--json mirror {arguments}"));
     assert_eq!(outcome.code, Some(0), "{outcome}");
-    (serde_json::from_str(outcome.text()).unwrap(), outcome.stderr)
+    (serde_json::from_str(outcome.stdout_text()).unwrap(), outcome.stderr)
 }
 
 /// Creates `/a` and `/b`, which differ in data (`other`), ACL (`closed`) and nodes (`new`, `old`).
@@ -47,7 +47,7 @@ fn differences_are_printed_and_then_removed() {
 
         let outcome = zk.run("diff /b /a");
         assert_eq!(outcome.code, Some(exit::CONFLICT));
-        assert_eq!(outcome.text(), changes);
+        assert_eq!(outcome.stdout_text(), changes);
         assert_eq!(outcome.stderr, "");
         assert_eq!(zk.ok("mirror /a /b --dry-run"), changes);
         assert_eq!(zk.ok("get /b/other"), "x");
@@ -98,7 +98,7 @@ fn ephemeral_nodes_are_neither_copied_nor_deleted() {
 
 /// Creates, sets and deletes children of `/app` until `stop` is set. Returns the final data of each
 /// path, or `None` if the node was deleted.
-fn write(client: &Client, stop: &AtomicBool) -> BTreeMap<String, Option<String>> {
+fn write_until_stopped(client: &Client, stop: &AtomicBool) -> BTreeMap<String, Option<String>> {
     let mut written = BTreeMap::new();
     for round in 0_u32.. {
         if stop.load(Ordering::Acquire) {
@@ -131,14 +131,14 @@ fn follow_polls_a_server_without_persistent_watches() {
         let target = Zk::on(new.connect_string());
         zk.ok("create /app 1");
 
-        let mut following = zk.start(&format!("mirror / / --other {} --follow", new.connect_string()));
-        let first = following.stderr_line();
+        let mut live_mirror = zk.start(&format!("mirror / / --other {} --follow", new.connect_string()));
+        let first = live_mirror.stderr_line();
         assert!(first.contains("1 nodes written, 0 deleted; following / by comparing"), "{first}");
         zk.ok("set /app 2");
 
         target.ok("wait /app --data 2 --timeout 30s");
-        following.signal("INT");
-        following.end();
+        live_mirror.signal("INT");
+        live_mirror.wait_for_exit();
     }
 }
 
@@ -158,9 +158,9 @@ fn moving_to_another_ensemble_loses_nothing_while_others_write() {
     let stop = AtomicBool::new(false);
 
     let written = thread::scope(|scope| {
-        let writing = scope.spawn(|| write(&client, &stop));
-        let mut following = zk.start(&format!("mirror / / --other {new} --follow"));
-        let first = following.stderr_line();
+        let writing = scope.spawn(|| write_until_stopped(&client, &stop));
+        let mut live_mirror = zk.start(&format!("mirror / / --other {new} --follow"));
+        let first = live_mirror.stderr_line();
         assert!(first.starts_with("zk: ") && first.ends_with("; following /"), "{first}");
         // Later changes are copied too.
         zk.ok("create /mark x");
@@ -172,8 +172,8 @@ fn moving_to_another_ensemble_loses_nothing_while_others_write() {
         zk.ok("set /mark y");
         target.ok("wait /mark --data y --timeout 30s");
         stop.store(true, Ordering::Release);
-        following.signal("INT");
-        following.end();
+        live_mirror.signal("INT");
+        live_mirror.wait_for_exit();
         writing.join().unwrap()
     });
 

@@ -78,7 +78,7 @@ fn an_argument_need_not_be_text() {
     let words = [OsStr::new("create"), OsStr::new("/a"), OsStr::from_bytes(b"\xff\xfe")];
     zk.run_words(&words).ok();
 
-    assert_eq!(server.get("/a").unwrap().0.unwrap(), b"\xff\xfe"[..]);
+    assert_eq!(server.node("/a").unwrap().data.unwrap(), b"\xff\xfe"[..]);
 }
 
 #[test]

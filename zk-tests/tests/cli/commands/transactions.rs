@@ -64,7 +64,7 @@ fn results_in_json_name_their_lines() {
     let outcome = zk.run_with_stdin("--json multi", "check /a\n\nset /a x\ncreate /b\ndelete /b\n").ok();
 
     let mut results = json_lines(&outcome);
-    assert_eq!(results[1]["stat"]["mzxid"], server.get("/a").unwrap().1.mzxid.to_string());
+    assert_eq!(results[1]["stat"]["mzxid"], server.node("/a").unwrap().stat.mzxid.to_string());
     results.iter_mut().for_each(|result| _ = result.as_object_mut().unwrap().remove("stat"));
     assert_eq!(
         results,
@@ -86,7 +86,7 @@ fn blank_lines_take_no_memory_of_their_own() {
         let input = temp_file("blank-lines", ("\n".repeat(sized(100_000, 3_000_000)) + line).as_bytes());
 
         // Limit the heap of `zk` to about 60 MB.
-        zk.in_shell(&format!("ulimit -d 60000; zk {command} < {input}")).ok();
+        zk.run_in_bash(&format!("ulimit -d 60000; zk {command} < {input}")).ok();
 
         assert_eq!(server.get("/a").is_some(), exists);
     }

@@ -106,7 +106,7 @@ fn a_node_that_is_created_while_its_tree_is_deleted_is_deleted_too() {
     let deleted = json_lines(&removing.stdout_line()).remove(0);
 
     assert_eq!(deleted["deleted"], 8);
-    assert_eq!(removing.end().0.code(), Some(0));
+    assert_eq!(removing.wait_for_exit().status.code(), Some(0));
     assert!(server.get("/t").is_none());
 }
 
@@ -122,7 +122,7 @@ fn recursive_rm_retries_after_a_disconnect() {
 
     server.cut_connections();
 
-    let (status, stderr) = removing.end();
+    let Exited { status, stderr } = removing.wait_for_exit();
     assert_eq!(status.code(), Some(0));
     assert_eq!(stderr, "");
     assert!(server.get("/t").is_none());
@@ -181,7 +181,7 @@ fn cp_replaces_a_restrictive_acl_before_it_creates_children() {
         let outcome = zk.run("--json cp -r --overwrite /t /u");
 
         assert!(outcome.code == Some(0) && outcome.stderr.contains("/u/a is protected"), "{outcome}");
-        assert_eq!(json_lines(outcome.text())[0]["written"], 7);
+        assert_eq!(json_lines(outcome.stdout_text())[0]["written"], 7);
         assert_eq!(zk.ok("ls -R /u"), "/u\n/u/a\n/u/a/x\n/u/a/x/deep\n/u/a/y\n/u/b\n/u/b/z\n");
         assert_eq!(zk.ok("acl get /u/a"), "world:anyone:cdrwa\n");
     });
@@ -268,8 +268,7 @@ fn recursive_rm_leaves_only_the_nodes_that_it_may_not_delete() {
 fn ephemeral_nodes_are_not_copied() {
     let (_server, zk) = in_memory();
     create_nodes(&zk);
-    let mut holder = zk.start("create -e /t/e");
-    holder.stdout_line();
+    let _owner = zk.hold_ephemeral("/t/e");
 
     let copied = zk.run("cp -r /t /u");
     let exported = zk.run("export --no-counters /t");
@@ -277,7 +276,7 @@ fn ephemeral_nodes_are_not_copied() {
     assert_eq!(copied.code, Some(0));
     assert_eq!(copied.stderr, "zk: 1 ephemeral nodes were left out\n");
     assert_eq!(exported.stderr, "zk: 1 ephemeral nodes were left out\n");
-    assert!(!exported.text().contains("/e\""));
+    assert!(!exported.stdout_text().contains("/e\""));
     assert_eq!(zk.ok("ls /u"), "a\nb\n");
 }
 
@@ -328,8 +327,8 @@ fn null_and_empty_are_not_the_same() {
     zk.run_with_stdin("import /t", exported).ok();
     zk.ok("cp -r /t /u");
 
-    assert_eq!(server.get("/u").unwrap().0, None);
-    assert_eq!(server.get("/u/a").unwrap().0, Some("".into()));
+    assert_eq!(server.node("/u").unwrap().data, None);
+    assert_eq!(server.node("/u/a").unwrap().data, Some("".into()));
     assert!(zk.ok("export /t").contains(r#"{"data":null,"path":"/"}"#));
 }
 
@@ -345,7 +344,7 @@ fn an_export_of_the_root_imports_into_another_root() {
     there.run_with_stdin("import /", exported.clone()).ok();
     there.run_with_stdin("import /", exported).fails(exit::CONFLICT, &["zk: /t: node exists"]);
 
-    assert_eq!(data(&other, "/t"), data(&server, "/t"));
+    assert_eq!(data_by_path(&other, "/t"), data_by_path(&server, "/t"));
 }
 
 #[test]
@@ -386,7 +385,7 @@ fn ten_thousand_nodes_make_the_round_trip() {
 
         // One line per node, and two for the brackets of the array.
         assert_eq!(exported.lines().count(), 10_003);
-        zk.run("export /u").fails_with_output(0, &exported, &["no access control lists were read"]);
+        zk.run("export /u").exits_with(0, &exported, &["no access control lists were read"]);
         assert_eq!(zk.ok("ls -R /u").lines().count(), 10_001);
         assert_eq!(zk.json("cp -r /t /v")[0]["written"], 10_001);
         assert_eq!(zk.json("rm -r /t")[0]["deleted"], 10_001);
@@ -418,9 +417,9 @@ fn nodes_deleted_during_a_walk_are_omitted() {
     let lines: Vec<String> = (0..4).map(|_| listing.stdout_line()).collect();
 
     assert_eq!(lines, ["/t", "/t/a", "/t/a/x", "/t/a/y"]);
-    assert_eq!(listing.end().0.code(), Some(0));
+    assert_eq!(listing.wait_for_exit().status.code(), Some(0));
 }
 
-fn data(server: &TestServer, root: &str) -> BTreeMap<String, Option<bytes::Bytes>> {
+fn data_by_path(server: &TestServer, root: &str) -> BTreeMap<String, Option<bytes::Bytes>> {
     server.dump(root).into_iter().map(|NodeInfo { path, data, .. }| (path, data)).collect()
 }

@@ -10,7 +10,7 @@ use crate::prelude::*;
 
 /// Returns a shell that finds `zk`, uses English, and ignores the user's settings.
 fn shell(zk: &Zk, program: &str) -> Command {
-    let mut command = zk.shell(program);
+    let mut command = zk.external_command(program);
     command.env("LC_ALL", "C.UTF-8");
     command
 }
@@ -85,7 +85,7 @@ fn the_shell_of_zk_completes_and_keeps_its_history() {
     let (_server, zk) = in_memory();
     create_nodes(&zk);
     let home = env::temp_dir().join(format!("zk-home-{}", std::process::id()));
-    let mut command = shell(&zk, crate::program());
+    let mut command = shell(&zk, crate::zk_binary());
     command.arg("shell").env("XDG_STATE_HOME", &home).env("TERM", "xterm");
 
     let lines = [
@@ -116,6 +116,23 @@ fn an_unsupported_shell_is_refused() {
     Zk::without_server().run("completion tcsh").fails(exit::USAGE, &["bash", "zsh", "fish"]);
 }
 
+/// Creates nodes whose names a shell would expand or execute unless they are quoted. Name N is the
+/// only child of `/N`, and has the data N, so `zk get` prints N if the completion is right.
+///
+/// Returns texts to type before the Tab, each with the N that it must complete to.
+fn create_names_that_need_quoting(zk: &Zk) -> Vec<(String, usize)> {
+    let names = ["$(echo x)", "`echo x`", "\";echo x;\"", "';echo x;'", "!!;x", "a\\b *", "h:1=ü@x"];
+    let mut prefixes = Vec::new();
+    for (number, name) in names.iter().enumerate() {
+        zk.run_words(&["create", "-p", &format!("/{number}/{name}"), &number.to_string()]).ok();
+        prefixes.extend(["", "\"", "'"].map(|quote| (format!("{quote}/{number}/"), number)));
+    }
+    let partly_typed =
+        [("/6/h:", 6), ("/6/h:1", 6), ("/6/h:1=ü@", 6), ("'/6/h:", 6), ("/0/\\$\\(echo\\ ", 0), ("\"/5/a\\\\b ", 5)];
+    prefixes.extend(partly_typed.map(|(word, number)| (word.to_owned(), number)));
+    prefixes
+}
+
 #[test]
 fn each_shell_inserts_any_name_as_text() {
     struct Shell {
@@ -127,18 +144,7 @@ fn each_shell_inserts_any_name_as_text() {
         return;
     }
     let (_server, zk) = in_memory();
-    // Names that a shell would expand or execute unless they are quoted. Name N becomes the only
-    // child of `/N`, with the data N, so `zk get` prints N if the completion is right.
-    let names = ["$(echo x)", "`echo x`", "\";echo x;\"", "';echo x;'", "!!;x", "a\\b *", "h:1=ü@x"];
-    // Each entry is the text before the Tab, and the number of the node that it must complete to.
-    let mut lines = Vec::new();
-    for (number, name) in names.iter().enumerate() {
-        zk.run_words(&["create", "-p", &format!("/{number}/{name}"), &number.to_string()]).ok();
-        lines.extend(["", "\"", "'"].map(|quote| (format!("{quote}/{number}/"), number)));
-    }
-    let partly_typed =
-        [("/6/h:", 6), ("/6/h:1", 6), ("/6/h:1=ü@", 6), ("'/6/h:", 6), ("/0/\\$\\(echo\\ ", 0), ("\"/5/a\\\\b ", 5)];
-    lines.extend(partly_typed.map(|(word, number)| (word.to_owned(), number)));
+    let prefixes = create_names_that_need_quoting(&zk);
     for Shell { program, options, setup } in [
         Shell { program: "bash", options: "--norc", setup: "source <(zk completion bash)" },
         Shell {
@@ -151,19 +157,19 @@ fn each_shell_inserts_any_name_as_text() {
         if skip::without_program(program) {
             continue;
         }
-        let mut lines = lines.clone();
+        let mut prefixes = prefixes.clone();
         // For bash, also open a quote in the middle of the word.
         if program == "bash" {
-            lines.extend([("/3/'".into(), 3), ("/4/\"".into(), 4)]);
+            prefixes.extend([("/3/'".into(), 3), ("/4/\"".into(), 4)]);
         }
         let file = temp_file("any-name", b"");
-        let input: String = lines.iter().map(|(word, _)| format!("zk get {word}\t >> {file}\n")).collect();
+        let input: String = prefixes.iter().map(|(word, _)| format!("zk get {word}\t >> {file}\n")).collect();
         let mut command = shell(&zk, program);
         command.args([options, "-i"]).env("HISTFILE", "/dev/null");
 
         let shown = type_into(&command, &format!("{setup}\n{input}exit\n"));
 
-        let expected: String = lines.iter().map(|(_, number)| number.to_string()).collect();
+        let expected: String = prefixes.iter().map(|(_, number)| number.to_string()).collect();
         assert_eq!(fs::read_to_string(&file).unwrap(), expected, "{program}: {shown}");
     }
 }

@@ -6,4 +6,4 @@ mod questions;
 mod scripts;
 mod shells;
 mod terminal;
-mod typist;
+mod terminal_shell;

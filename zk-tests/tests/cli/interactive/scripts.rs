@@ -18,7 +18,7 @@ fn a_path_with_an_unset_variable_is_not_the_current_node_or_a_parent() {
         outcome.fails(exit::USAGE, &["line 2: ", "invalid path"]);
     }
     assert_eq!(zk.ok("ls -R /app"), "/app\n/app/a\n/app/a/b\n");
-    assert_eq!(server.get("/app").unwrap().1.version, 0);
+    assert_eq!(server.node("/app").unwrap().stat.version, 0);
 }
 
 // `/topics/` may be `/topics/$NAME` with an unset variable.
@@ -46,11 +46,18 @@ fn destructive_commands_refuse_a_final_slash_or_dots_in_scripts() {
     }
     zk.run_with_stdin("rm -r -", "/topics/\n").fails(exit::USAGE, &["final slash"]);
     assert_eq!(server.dump("/"), before);
+}
 
+#[test]
+fn on_a_terminal_a_final_slash_needs_confirmation() {
     if skip::without_program("script") {
         return;
     }
-    // On a terminal, `zk` asks instead.
+    let (server, zk) = in_memory();
+    zk.ok("create -p /topics/a");
+    zk.ok("create /other");
+    let before = server.dump("/");
+
     assert!(type_into(&zk.command(&["rm", "-r", "/topics/"]), "\n").contains("means all of /topics. Go on?"));
     assert_eq!(server.dump("/"), before);
 
@@ -74,7 +81,7 @@ fn each_line_of_a_pipe_runs_as_it_arrives_and_no_command_takes_the_next() {
     }
 
     input.write_all(b"get /none\n").unwrap();
-    assert!(shell.end().1.contains("line 4: /none"));
+    assert!(shell.wait_for_exit().stderr.contains("line 4: /none"));
 }
 
 #[test]
@@ -94,7 +101,7 @@ fn lines_may_end_in_any_way() {
         let (_server, zk) = in_memory();
         let script = ["# nodes", "create /a 1", "", "create /b 2", "get /none", ""].join(end);
 
-        zk.run_with_stdin("shell", script).fails_with_output(exit::NO_NODE, "/a\n/b\n", &["line 5: /none"]);
+        zk.run_with_stdin("shell", script).exits_with(exit::NO_NODE, "/a\n/b\n", &["line 5: /none"]);
         zk.run_with_stdin("multi", ["# more", "set /a 3", "set /b 4"].join(end)).ok();
 
         assert_eq!(zk.ok("get /a") + &zk.ok("get /b"), "34");
@@ -153,7 +160,7 @@ fn a_script_continues_after_a_lock_and_after_failures_if_wanted() {
 
     let outcome = zk.run_with_stdin("shell --keep-going", "create /a\nget /none\ncreate /b\n");
 
-    outcome.fails_with_output(exit::CONFLICT, "/b\n", &["line 1: /a", "line 2: /none"]);
+    outcome.exits_with(exit::CONFLICT, "/b\n", &["line 1: /a", "line 2: /none"]);
     // A failed `cd` or `connect` ends the script despite `--keep-going`, so `/b` survives.
     zk.run_with_stdin("shell --keep-going", "cd /none\nrm b\n").fails(exit::NO_NODE, &[]);
     zk.run_with_stdin("shell --keep-going", "connect other\nrm /b\n").fails(exit::USAGE, &[]);
@@ -217,7 +224,7 @@ fn zkclis_watches_quotas_and_sessions_work() {
     let limited = run("setquota -n 5 /a\nsetquota -B 90 /a\ndelquota -n /a\nlistquota /a\ndelquota /a").ok();
     assert_eq!(limited, "nodes 1, limit none, hard limit none\nbytes 1, limit none, hard limit 90\n");
     zk.run("quota /a").fails(exit::NO_NODE, &["there is no quota"]);
-    run("create -e /me\ngetEphemerals\nclose\nget /a").fails_with_output(
+    run("create -e /me\ngetEphemerals\nclose\nget /a").exits_with(
         exit::CONNECTION,
         "/me\n/me\n",
         &["line 4: /a: session"],
@@ -256,7 +263,7 @@ fn a_script_ends_when_the_session_of_its_ephemeral_node_has_expired() {
     wait_until(|| !server.sessions().is_empty());
     input.write_all(b"create /after\n").unwrap();
 
-    let (status, stderr) = shell.end();
+    let Exited { status, stderr } = shell.wait_for_exit();
     assert!(
         status.code() == Some(exit::CONNECTION) && stderr.contains("line 3: /me: the session has ended"),
         "{stderr}"

@@ -12,11 +12,11 @@ fn output_to_a_closed_pipe_ends_quietly() {
         assert!(!running.stdout_line().is_empty());
         drop(running.stdout.take());
 
-        let (status, stderr) = running.end();
+        let Exited { status, stderr } = running.wait_for_exit();
         assert_eq!(status.code(), Some(0), "{line}");
         assert_eq!(stderr, "", "{line}");
     }
-    let mut help = isolated(crate::program()).arg("--help").stdout(Stdio::piped()).spawn().unwrap();
+    let mut help = isolated_command(crate::zk_binary()).arg("--help").stdout(Stdio::piped()).spawn().unwrap();
     drop(help.stdout.take());
     assert_eq!(help.wait().unwrap().code(), Some(0));
 }
@@ -49,7 +49,7 @@ fn help_is_the_documentation() {
         assert!(help.contains(topic), "{topic}");
     }
     // A command's help refers to `zk --help` instead of listing global options such as `--tls-crl`.
-    for command in commands(&help) {
+    for command in listed_commands(&help) {
         let command_help = zk.ok(&format!("{command} --help"));
         assert!(command_help.contains("Usage: zk "), "{command_help}");
         assert!(
@@ -77,12 +77,12 @@ fn the_command_help_prints_what_the_option_prints() {
     zk.run("help deleteall").fails(exit::USAGE, &["zk rm -r"]);
 }
 
-fn docs() -> String {
+fn read_cli_docs() -> String {
     fs::read_to_string(concat!(env!("CARGO_MANIFEST_DIR"), "/../docs/cli.md")).unwrap()
 }
 
 /// Returns the names of the commands that the help lists.
-fn commands(help: &str) -> Vec<&str> {
+fn listed_commands(help: &str) -> Vec<&str> {
     let lines = help.lines().skip_while(|line| *line != "Commands:").skip(1).take_while(|line| !line.is_empty());
     let names: Vec<&str> = lines.filter_map(|line| line.split_whitespace().next()).collect();
     assert!(names.len() > 30 && names.contains(&"mirror"), "{names:?}");
@@ -112,8 +112,8 @@ fn isolated_arguments(line: &str, closed_port: &str, empty_folder: &str) -> Vec<
 
 #[test]
 fn the_tour_in_the_docs_consists_of_command_lines() {
-    let docs = docs();
-    let root = folder("tour-root");
+    let docs = read_cli_docs();
+    let root = temp_folder("tour-root");
     let closed = ClosedPort::new();
     let nowhere = closed.address.to_string();
     let zk = Zk::on(&nowhere);
@@ -143,9 +143,9 @@ fn a_long_walk_shows_its_progress_on_a_terminal_alone() {
     // Make the command slow enough for the progress display to appear.
     server.delay_replies(Duration::from_millis(500));
 
-    let program = crate::program();
+    let program = crate::zk_binary();
     let on_terminal = format!("{program} -s {} rm -r /t", server.connect_string());
-    let output = terminal(&on_terminal).stdin(Stdio::null()).output().unwrap();
+    let output = terminal_command(&on_terminal).stdin(Stdio::null()).output().unwrap();
     let shown = String::from_utf8(output.stdout).unwrap();
     let piped = zk.run("rm -r /u");
 

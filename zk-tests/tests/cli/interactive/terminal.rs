@@ -4,8 +4,8 @@ use crate::prelude::*;
 
 /// Control sequences: "clear screen" with `ESC [` and with the single character CSI, a
 /// right-to-left override, and a line separator.
-const HARMFUL: &str = "\u{1b}[2J\u{9b}2J\u{202e}\u{2028}x";
-const SHOWN: &str = "\\u{1b}[2J\\u{9b}2J\\u{202e}\\u{2028}x";
+const CONTROL_SEQUENCES: &str = "\u{1b}[2J\u{9b}2J\u{202e}\u{2028}x";
+const ESCAPED: &str = "\\u{1b}[2J\\u{9b}2J\\u{202e}\\u{2028}x";
 
 #[test]
 fn control_characters_are_escaped_on_a_terminal() {
@@ -13,10 +13,10 @@ fn control_characters_are_escaped_on_a_terminal() {
         return;
     }
     let (_server, zk) = in_memory();
-    let acl = format!("ip:{HARMFUL}:r");
-    zk.run_words(&["create", "/a", HARMFUL]).ok();
-    let credentials = temp_file("harmful-auth", format!("digest:{HARMFUL}:x").as_bytes());
-    let nodes = temp_file("harmful.json", json!([{ "path": HARMFUL }]).to_string().as_bytes());
+    let acl = format!("ip:{CONTROL_SEQUENCES}:r");
+    zk.run_words(&["create", "/a", CONTROL_SEQUENCES]).ok();
+    let credentials = temp_file("harmful-auth", format!("digest:{CONTROL_SEQUENCES}:x").as_bytes());
+    let nodes = temp_file("harmful.json", json!([{ "path": CONTROL_SEQUENCES }]).to_string().as_bytes());
     zk.run_words(&["acl", "set", "/a", &acl, "world:anyone:cdrwa"]);
 
     for line in [
@@ -25,20 +25,20 @@ fn control_characters_are_escaped_on_a_terminal() {
         &format!("--auth-file {credentials} whoami"),
         &format!("--auth-file {credentials} --json whoami"),
         &format!("import /b {nodes}"),
-        &format!("get '/none{HARMFUL}'"),
-        &format!("get /a '{HARMFUL}'"),
+        &format!("get '/none{CONTROL_SEQUENCES}'"),
+        &format!("get /a '{CONTROL_SEQUENCES}'"),
     ] {
         let shown = zk.on_terminal(line);
-        let text = shown.text();
+        let text = shown.stdout_text();
         assert!(
-            !HARMFUL.chars().filter(|character| !character.is_ascii_graphic()).any(|c| text.contains(c)),
+            !CONTROL_SEQUENCES.chars().filter(|character| !character.is_ascii_graphic()).any(|c| text.contains(c)),
             "{line}: {text:?}"
         );
         assert!(text.contains("202e"), "{line}: {text:?}");
     }
-    assert!(zk.on_terminal("get /a").text().contains(SHOWN));
-    assert_eq!(zk.ok("get /a"), HARMFUL, "a pipe gets it as it is");
-    assert_eq!(zk.json("get /a")[0]["data"], HARMFUL);
+    assert!(zk.on_terminal("get /a").stdout_text().contains(ESCAPED));
+    assert_eq!(zk.ok("get /a"), CONTROL_SEQUENCES, "a pipe gets it as it is");
+    assert_eq!(zk.json("get /a")[0]["data"], CONTROL_SEQUENCES);
 }
 
 #[test]
@@ -54,6 +54,6 @@ fn on_a_terminal_a_missing_argument_is_named_instead_of_read() {
     ] {
         let outcome = zk.on_terminal(line);
         assert_eq!(outcome.code, Some(exit::USAGE), "{outcome}");
-        assert!(outcome.text().contains(message), "{outcome}");
+        assert!(outcome.stdout_text().contains(message), "{outcome}");
     }
 }

@@ -4,14 +4,14 @@ use zk_testing::ensemble::{Builder, Ensemble, Server};
 
 use crate::{prelude::*, server_files::empty_folder};
 
-const PAGE: &str = include_str!("../../../../docs/backups.md");
+const RUNBOOK: &str = include_str!("../../../../docs/backups.md");
 const TIME_LIMIT: Duration = Duration::from_secs(120);
 /// A `dataLogDir`, relative to the server's own folder.
 const LOG_DIR: &str = "./transactions";
 
 /// The page's blocks of commands, in their order.
 #[derive(Clone, Copy)]
-pub(super) enum Step {
+pub(super) enum RunbookStep {
     BackUp,
     CreateFolders,
     ReplaceData,
@@ -19,19 +19,19 @@ pub(super) enum Step {
     WriteEpochs,
 }
 
-impl Step {
+impl RunbookStep {
     /// Runs the commands for a server. `variables` may override its `LOG_DIR`.
     pub(super) fn run(self, server: &Server, variables: &[(&str, &str)]) -> String {
-        let blocks: Vec<_> = PAGE.split("```").filter_map(|block| block.strip_prefix("sh\n")).collect();
+        let blocks: Vec<_> = RUNBOOK.split("```").filter_map(|block| block.strip_prefix("sh\n")).collect();
         assert_eq!(blocks.len(), Self::WriteEpochs as usize + 1, "each block needs a step");
-        let mut shell = Zk::on(server.connect_string()).shell("sh");
+        let mut shell = Zk::on(server.connect_string()).external_command("sh");
         shell.args(["-euc", blocks[self as usize]]);
         shell.env("SERVER", server.connect_string());
         shell.env("DATA_DIR", server.data_directory()).env("LOG_DIR", log_dir(server));
         shell.env("OLD", empty_folder(&format!("old-{}", server.port())).join("old files"));
         let outcome = Outcome::of(shell.envs(variables.iter().copied()).output().unwrap());
         assert_eq!(outcome.code, Some(0), "{outcome}");
-        outcome.text().to_string()
+        outcome.stdout_text().to_string()
     }
 }
 
@@ -52,32 +52,32 @@ fn replace_disk(ensemble: &Ensemble, member: usize) {
     let server = ensemble.server(member);
     fs::remove_dir_all(server.data_directory()).unwrap();
     fs::remove_dir_all(log_dir(server)).unwrap();
-    Step::CreateFolders.run(server, &[("ID", &(member + 1).to_string())]);
+    RunbookStep::CreateFolders.run(server, &[("ID", &(member + 1).to_string())]);
 }
 
-/// Runs steps 2 to 5 of the page's restore procedure, after the first `lost` servers have lost
-/// their disks. `zxid` is the last transaction of the backup.
-fn restore(ensemble: &Ensemble, backup: &str, zxid: &str, lost: usize) {
-    (0..lost).for_each(|member| replace_disk(ensemble, member));
+/// Runs steps 2 to 5 of the page's restore procedure, after the first `lost_disks` servers have
+/// lost their data. `zxid` is the last transaction of the backup.
+fn restore(ensemble: &Ensemble, backup: &str, zxid: &str, lost_disks: usize) {
+    (0..lost_disks).for_each(|member| replace_disk(ensemble, member));
     for server in ensemble.servers() {
-        Step::ReplaceData.run(server, &[("BACKUP", backup)]);
+        RunbookStep::ReplaceData.run(server, &[("BACKUP", backup)]);
     }
-    let survivors = &ensemble.servers()[lost..];
-    let printed: String = survivors.iter().map(|server| Step::PrintEpochs.run(server, &[])).collect();
+    let survivors = &ensemble.servers()[lost_disks..];
+    let printed: String = survivors.iter().map(|server| RunbookStep::PrintEpochs.run(server, &[])).collect();
     let epochs: Vec<u64> = printed.lines().map(|line| line.parse().unwrap()).collect();
     // If all servers have kept their epoch files and these agree, there is nothing to write.
-    if lost == 0 && epochs.iter().min() == epochs.iter().max() {
+    if lost_disks == 0 && epochs.iter().min() == epochs.iter().max() {
         return;
     }
     // A surviving majority knows the highest epoch. Otherwise estimate it with the page's formula.
-    let epoch = if survivors.len() > lost {
+    let epoch = if survivors.len() > lost_disks {
         epochs.iter().max().unwrap().to_string()
     } else {
-        let estimate = PAGE.split('`').find(|code| code.starts_with("EPOCH=")).unwrap();
-        Zk::without_server().in_shell(&format!("ZXID={zxid}; {estimate}; printf %s $EPOCH")).ok()
+        let estimate = RUNBOOK.split('`').find(|code| code.starts_with("EPOCH=")).unwrap();
+        Zk::without_server().run_in_bash(&format!("ZXID={zxid}; {estimate}; printf %s $EPOCH")).ok()
     };
     for server in ensemble.servers() {
-        Step::WriteEpochs.run(server, &[("EPOCH", &epoch)]);
+        RunbookStep::WriteEpochs.run(server, &[("EPOCH", &epoch)]);
     }
 }
 
@@ -99,10 +99,9 @@ fn a_restore_brings_back_the_data_and_fencing_tokens_keep_growing() {
             assert_eq!(Zk::on(server.connect_string()).json("get /config"), node);
         }
     };
-    // `lost` is the number of servers that lose their disks.
-    for lost in 0..=3 {
+    for lost_disks in 0..=3 {
         let backup = format!("{}/the backup", empty_folder("runbook").display());
-        let summary = Step::BackUp.run(ensemble.server(0), &[("BACKUP", &backup)]);
+        let summary = RunbookStep::BackUp.run(ensemble.server(0), &[("BACKUP", &backup)]);
         let zxid = summary.lines().find_map(|line| line.strip_prefix("zxid ")).unwrap();
         // Start an epoch that is later than that of the backup.
         stop(&ensemble);
@@ -111,11 +110,11 @@ fn a_restore_brings_back_the_data_and_fencing_tokens_keep_growing() {
         let before = fencing_token(&zk);
 
         stop(&ensemble);
-        restore(&ensemble, &backup, zxid, lost);
+        restore(&ensemble, &backup, zxid, lost_disks);
         start(&ensemble, &[0, 1, 2]);
 
         let after = fencing_token(&zk);
-        println!("{lost} lost disks: fencing token {before:#x}, then {after:#x}");
+        println!("{lost_disks} lost disks: fencing token {before:#x}, then {after:#x}");
         // A token is a zxid, whose upper half is the epoch.
         assert!(after >> 32 > before >> 32);
         assert_restored();

@@ -6,16 +6,16 @@
 
 use crate::prelude::*;
 
-const BOB: &str = "--auth digest:bob:hunter2";
+const AUTH_AS_BOB: &str = "--auth digest:bob:hunter2";
 
 #[test]
 fn credentials_come_from_an_option_or_from_the_environment() {
     on_each_server("auth", |zk| {
-        zk.ok(&format!("{BOB} create /a secret --acl auth::cdrwa"));
+        zk.ok(&format!("{AUTH_AS_BOB} create /a secret --acl auth::cdrwa"));
 
         zk.run("get /a").fails(exit::NO_AUTH, &["permission missing"]);
-        assert_eq!(zk.ok(&format!("{BOB} get /a")), "secret");
-        assert_eq!(zk.ok(&format!("get /a --auth digest:alice:x {BOB}")), "secret");
+        assert_eq!(zk.ok(&format!("{AUTH_AS_BOB} get /a")), "secret");
+        assert_eq!(zk.ok(&format!("get /a --auth digest:alice:x {AUTH_AS_BOB}")), "secret");
         let from_environment = zk.command(&["get", "/a"]).env("ZK_AUTH", "digest:bob:hunter2").output().unwrap();
         assert_eq!(from_environment.stdout, b"secret");
         let lines = temp_file("auth", b"digest:alice:x\r\n\ndigest:bob:hunter2\n");
@@ -63,12 +63,12 @@ fn rejected_credentials_exit_with_5() {
 #[test]
 fn whoami_prints_the_identities_of_the_connection() {
     on_each_server("whoami", |zk| {
-        let text = zk.ok(&format!("{BOB} whoami"));
+        let text = zk.ok(&format!("{AUTH_AS_BOB} whoami"));
         let mut lines: Vec<&str> = text.lines().collect();
         lines.sort_unstable();
         assert_eq!(lines, ["digest: bob", "ip: 127.0.0.1"]);
         let bob = json!({ "scheme": "digest", "user": "bob" });
-        assert!(zk.json(&format!("{BOB} whoami")).contains(&bob));
+        assert!(zk.json(&format!("{AUTH_AS_BOB} whoami")).contains(&bob));
     });
 }
 

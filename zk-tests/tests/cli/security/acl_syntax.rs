@@ -106,10 +106,10 @@ fn a_stored_entry_that_looks_like_two_is_found_and_shown_as_one() {
     zk.run_with_stdin("import /a", json!([{ "path": "/", "acl": [MERGED, "world:anyone:r"] }]).to_string()).ok();
 
     let shown = zk.run("acl get /a");
-    zk.run_words(&["create", "/copy", "--acl", shown.text()]).ok();
+    zk.run_words(&["create", "/copy", "--acl", shown.stdout_text()]).ok();
 
     // `acl get` succeeds with a warning, and prints that entry in zkCli's unambiguous syntax.
-    shown.fails_with_output(0, "'sasl,'kafka:cdrwa%2Cworld:anyone\n: w\nworld:anyone:r\n", &["inside its id"]);
+    shown.exits_with(0, "'sasl,'kafka:cdrwa%2Cworld:anyone\n: w\nworld:anyone:r\n", &["inside its id"]);
     assert_eq!(server.node("/copy").unwrap().acl, server.node("/a").unwrap().acl);
     assert_eq!(zk.ok(&format!("find / --acl {MERGED}")), "/a\n/copy\n");
 }
@@ -130,6 +130,6 @@ fn recursive_acl_get_prints_acls_and_reports_unreadable_nodes() {
         .ok();
 
         let message = ["/t/b: permission missing", "below it are left out", "/t/c: permission missing"];
-        zk.run("acl get -R /t").fails_with_output(exit::NO_AUTH, &format!("{readable}/t/b world:anyone:a\n"), &message);
+        zk.run("acl get -R /t").exits_with(exit::NO_AUTH, &format!("{readable}/t/b world:anyone:a\n"), &message);
     });
 }

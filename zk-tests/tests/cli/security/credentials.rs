@@ -19,7 +19,11 @@ fn tls_uses_the_given_files() {
     by_environment.env("ZK_TLS_CA", &ca).env("ZK_TLS_CERT", &cert).env("ZK_TLS_KEY", &key);
     assert_eq!(by_environment.output().unwrap().stdout, b"secret");
 
-    assert_eq!(zk.run(&format!("{secure} lock /l -- printenv ZK_TLS")).text(), "true\n", "a command stays on TLS");
+    assert_eq!(
+        zk.run(&format!("{secure} lock /l -- printenv ZK_TLS")).stdout_text(),
+        "true\n",
+        "a command stays on TLS"
+    );
 
     let by_scheme = Zk::on(format!("tls://{}", server.connect_string()));
     assert_eq!(by_scheme.ok(&format!("{secure} get /a")), "secret");

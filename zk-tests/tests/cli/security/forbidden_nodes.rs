@@ -10,8 +10,7 @@ fn create_nodes(zk: &Zk) {
     for line in ["create /t top", "create /t/a 1", "create /t/b 2", "create /t/b/x", "create /t/c 3", "create /t/c/y"] {
         zk.ok(line);
     }
-    // Runs `acl set`, and expects the warning that the caller cannot undo it.
-    zk.lock_out("/t/b", "digest:bob:fvtaJ0hPgm0K1S2mCOcQkMxB1yQ=:cdrwa");
+    zk.set_irreversible_acl("/t/b", "digest:bob:fvtaJ0hPgm0K1S2mCOcQkMxB1yQ=:cdrwa");
 }
 
 #[test]
@@ -26,7 +25,7 @@ fn a_walk_continues_after_an_unreadable_node() {
             let outcome = zk.run(line);
 
             assert_eq!(outcome.code, Some(exit::NO_AUTH), "{line}: {outcome}");
-            assert_eq!(outcome.text(), printed, "{line}: {outcome}");
+            assert_eq!(outcome.stdout_text(), printed, "{line}: {outcome}");
             assert!(outcome.stderr.starts_with("zk: /t/b: permission missing (server"), "{outcome}");
             assert_eq!(outcome.stderr.lines().count(), 1, "{outcome}");
         }
@@ -34,7 +33,7 @@ fn a_walk_continues_after_an_unreadable_node() {
         let exported = zk.run("export /t");
 
         assert_eq!(exported.code, Some(exit::NO_AUTH), "{exported}");
-        let nodes: Vec<Value> = serde_json::from_str(exported.text()).unwrap();
+        let nodes: Vec<Value> = serde_json::from_str(exported.stdout_text()).unwrap();
         let paths: Vec<&str> = nodes.iter().map(|node| node["path"].as_str().unwrap()).collect();
         assert_eq!(paths, ["/", "/a", "/c", "/c/y"]);
     });

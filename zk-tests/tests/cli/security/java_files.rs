@@ -6,8 +6,8 @@
 
 use crate::prelude::*;
 
-/// The start of a JAAS entry for DIGEST-MD5.
-pub(super) const DIGEST: &str = "org.apache.zookeeper.server.auth.DigestLoginModule required";
+/// The start of a JAAS entry for DIGEST_LOGIN_MODULE-MD5.
+pub(super) const DIGEST_LOGIN_MODULE: &str = "org.apache.zookeeper.server.auth.DigestLoginModule required";
 
 pub(super) fn run_with_env(zk: &Zk, line: &str, variables: &[(&str, &str)]) -> Outcome {
     let words: Vec<_> = line.split_whitespace().collect();
@@ -15,7 +15,7 @@ pub(super) fn run_with_env(zk: &Zk, line: &str, variables: &[(&str, &str)]) -> O
 }
 
 /// Converts a file by `openssl`, with the password `hunter2`.
-fn encrypted(name: &str, pem: &str, command: &str) -> String {
+fn write_encrypted_file(name: &str, pem: &str, command: &str) -> String {
     let input = temp_file(&format!("{name}.plain"), pem.as_bytes());
     let mut openssl = Command::new("openssl");
     let output = openssl.args(command.split(' ')).args(["-in", &input, "-passout", "pass:hunter2"]).output().unwrap();
@@ -26,7 +26,8 @@ fn encrypted(name: &str, pem: &str, command: &str) -> String {
 #[test]
 fn options_replace_variables_and_these_replace_properties() {
     let server = TestServer::builder().sasl_user("bob", "hunter2").sasl_user("ann", "hunter3").start().unwrap();
-    let jaas = temp_file("bob.jaas", format!("Other {{ {DIGEST} username=bob password=hunter2; }};").as_bytes());
+    let jaas =
+        temp_file("bob.jaas", format!("Other {{ {DIGEST_LOGIN_MODULE} username=bob password=hunter2; }};").as_bytes());
     let properties = format!(
         "zookeeper.connect={}\nzookeeper.sasl.clientconfig=Other\njute.maxbuffer=200\nzookeeper.set.acl=true",
         server.connect_string()
@@ -36,22 +37,22 @@ fn options_replace_variables_and_these_replace_properties() {
     let config_and_jaas = format!("--client-config {config} --jaas {jaas}");
     let ann_variables = [("ZK_SASL", "digest-md5:ann:hunter3"), ("ZK_CLIENT_CONFIG", &config)];
     let create = format!("create /a {}", "x".repeat(300));
+    let whoami =
+        |options: &str, variables: &[(&str, &str)]| run_with_env(&zk, &format!("{options} whoami"), variables).ok();
 
     // `--jaas` (bob) overrides `ZK_SASL` (ann). Without the option, the variables apply.
-    assert!(run_with_env(&zk, &format!("{config_and_jaas} whoami"), &ann_variables).ok().contains("sasl: bob\n"));
-    assert!(run_with_env(&zk, "whoami", &ann_variables).ok().contains("sasl: ann\n"));
-    assert!(
-        run_with_env(&zk, "whoami", &[("ZK_JAAS", &jaas), ("ZK_CLIENT_CONFIG", &config)]).ok().contains("sasl: bob\n")
-    );
-    assert!(
-        run_with_env(&zk, &format!("{config_and_jaas} whoami"), &[("ZK_SASL", "invalid")]).ok().contains("sasl: bob\n")
-    );
+    assert!(whoami(&config_and_jaas, &ann_variables).contains("sasl: bob\n"));
+    assert!(whoami("", &ann_variables).contains("sasl: ann\n"));
+    assert!(whoami("", &[("ZK_JAAS", &jaas), ("ZK_CLIENT_CONFIG", &config)]).contains("sasl: bob\n"));
+    assert!(whoami(&config_and_jaas, &[("ZK_SASL", "invalid")]).contains("sasl: bob\n"));
     assert!(zk.run_with_stdin(&format!("{config_and_jaas} shell"), "whoami\n").ok().contains("sasl: bob\n"));
+
     // `jute.maxbuffer` applies, unless `--max-size` overrides it.
     zk.run(&format!("{config_and_jaas} {create}")).fails(exit::ERROR, &["the limit is"]);
     zk.ok(&format!("{config_and_jaas} --max-size 1k {create}"));
     // This ACL comes from `zookeeper.set.acl=true`.
     assert_eq!(zk.ok(&format!("{config_and_jaas} acl get /a")), "sasl:bob:cdrwa\nworld:anyone:r\n");
+
     // `ZK_SERVERS`, here a closed port, overrides `zookeeper.connect`.
     Zk::without_server().run(&format!("{config_and_jaas} --timeout 100ms ls")).fails(exit::CONNECTION, &[]);
 }
@@ -79,8 +80,8 @@ fn passwords_of_stores_and_keys_come_from_variables_and_files() {
     let zk = Zk::on(server.connect_string());
     let ca = temp_file("stores-ca.pem", authority.pem().as_bytes());
     let cert = temp_file("stores.pem", own.certificates.as_bytes());
-    let store = encrypted("own.p12", &own.key_store(), "pkcs12 -export -iter 10");
-    let key = encrypted("own-encrypted.key", &own.key, "pkcs8 -topk8 -iter 10");
+    let store = write_encrypted_file("own.p12", &own.key_store(), "pkcs12 -export -iter 10");
+    let key = write_encrypted_file("own-encrypted.key", &own.key, "pkcs8 -topk8 -iter 10");
     let password = temp_file("password.txt", b"hunter2\r\n");
     let by_store = format!("--tls-trust-store {ca} --tls-key-store {store} ls /");
     let by_key = format!("--tls-ca {ca} --tls-cert {cert} --tls-key {key} ls /");

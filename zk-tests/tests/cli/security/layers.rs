@@ -1,17 +1,17 @@
 //! The precedence of security settings. From highest to lowest, the layers are: options on a line
 //! of `zk shell`, options of the process, environment variables, and Java properties.
 
-use super::java_files::{DIGEST, run_with_env};
+use super::java_files::{DIGEST_LOGIN_MODULE, run_with_env};
 use crate::prelude::*;
 
 // The layers, as indexes into the result of `Setting::by_layer`.
-const LINE: usize = 0;
+const SHELL_LINE: usize = 0;
 const OPTIONS: usize = 1;
 const VARIABLES: usize = 2;
 const PROPERTIES: usize = 3;
 
 /// A setting as options, as variables and as properties; empty where a layer does not have it.
-#[derive(Debug)]
+#[derive(Debug, Default)]
 struct Setting {
     options: String,
     variables: String,
@@ -36,12 +36,12 @@ fn setting(option: &str, variable: &str, property: &str, value: &str) -> Setting
 
 /// Runs `whoami` once for each pair of layers, with `higher` in the upper layer and `lower` in the
 /// other. Skips a pair if a setting has no form for its layer. `name` names the temporary files.
-fn in_each_pair(zk: &Zk, name: &str, higher: &Setting, lower: &Setting) -> Vec<Outcome> {
+fn whoami_for_each_layer_pair(zk: &Zk, name: &str, higher: &Setting, lower: &Setting) -> Vec<Outcome> {
     let mut outcomes = Vec::new();
     for (high, low) in [
-        (LINE, OPTIONS),
-        (LINE, VARIABLES),
-        (LINE, PROPERTIES),
+        (SHELL_LINE, OPTIONS),
+        (SHELL_LINE, VARIABLES),
+        (SHELL_LINE, PROPERTIES),
         (OPTIONS, VARIABLES),
         (OPTIONS, PROPERTIES),
         (VARIABLES, PROPERTIES),
@@ -52,19 +52,23 @@ fn in_each_pair(zk: &Zk, name: &str, higher: &Setting, lower: &Setting) -> Vec<O
         if layers[high].is_empty() || layers[low].is_empty() {
             continue;
         }
-        let [line, options, variables, properties] = layers;
-        let variables: Vec<_> = variables.split(' ').filter_map(|pair| pair.split_once('=')).collect();
-        // `zk` refuses a file without settings, so the file always has an unrelated property.
-        let config =
-            temp_file(&format!("{name}.properties"), format!("zookeeper.sync.time.ms=1\n{properties}").as_bytes());
-        let script = temp_file(&format!("{name}.script"), format!("whoami {line}").as_bytes());
-        let words = format!("{options} --client-config {config} {}", if high == LINE { "shell" } else { "whoami" });
-        let mut command = zk.command(&words.split_whitespace().collect::<Vec<_>>());
-        let output = command.envs(variables).stdin(fs::File::open(script).unwrap()).output().unwrap();
-        outcomes.push(Outcome::of(output));
+        outcomes.push(whoami(zk, name, layers));
     }
     assert!(!outcomes.is_empty(), "{higher:?} over {lower:?}");
     outcomes
+}
+
+fn whoami(zk: &Zk, name: &str, layers: [&str; 4]) -> Outcome {
+    let [line, options, variables, properties] = layers;
+    let variables: Vec<_> = variables.split(' ').filter_map(|pair| pair.split_once('=')).collect();
+    // `zk` refuses a file without settings, so the file always has an unrelated property.
+    let config = temp_file(&format!("{name}.properties"), format!("zookeeper.sync.time.ms=1\n{properties}").as_bytes());
+    let script = temp_file(&format!("{name}.script"), format!("whoami {line}").as_bytes());
+    let subcommand = if line.is_empty() { "whoami" } else { "shell" };
+    let words = format!("{options} --client-config {config} {subcommand}");
+    let mut command = zk.command(&words.split_whitespace().collect::<Vec<_>>());
+    let output = command.envs(variables).stdin(fs::File::open(script).unwrap()).output().unwrap();
+    Outcome::of(output)
 }
 
 #[test]
@@ -77,10 +81,11 @@ fn only_the_identity_of_the_higher_layer_reaches_the_server() {
         |user| setting("--auth-file VALUE", "", "", &temp_file(user, format!("digest:{user}:p").as_bytes()));
     let sasl = |user| setting("--sasl digest-md5:VALUE:p", "ZK_SASL=digest-md5:VALUE:p", "", user);
     let jaas = |user| {
-        let text = format!("Client {{ {DIGEST} username={user} password=p; }};");
+        let text = format!("Client {{ {DIGEST_LOGIN_MODULE} username={user} password=p; }};");
         let path = temp_file(&format!("{user}.jaas"), text.as_bytes());
         setting("--jaas VALUE", "ZK_JAAS=VALUE", "java.security.auth.login.config=VALUE", &path)
     };
+    let sasl_off = Setting { properties: "zookeeper.sasl.client=false".into(), ..Setting::default() };
 
     for (higher, lower) in [
         (auth("high"), auth("low")),
@@ -90,33 +95,53 @@ fn only_the_identity_of_the_higher_layer_reaches_the_server() {
         (sasl("high"), jaas("low")),
         (jaas("high"), sasl("low")),
         (jaas("high"), jaas("low")),
-        (jaas("high"), setting("", "", "zookeeper.sasl.client=false", "")),
+        (jaas("high"), sasl_off),
     ] {
-        for outcome in in_each_pair(&zk, "identity", &higher, &lower) {
+        for outcome in whoami_for_each_layer_pair(&zk, "identity", &higher, &lower) {
             let ids = outcome.ok();
             assert!(ids.contains(": high\n") && !ids.contains("low"), "{higher:?} over {lower:?}: {ids}");
         }
     }
 }
 
-#[test]
-fn each_setting_of_tls_takes_effect_over_a_lower_layer_that_works() {
+/// Java properties that turn TLS on, and trust the file `VALUE`.
+const TRUST_STORE_PROPERTIES: &str = "zookeeper.client.secure=true\nzookeeper.ssl.trustStore.location=VALUE";
+
+struct TlsServer {
+    _server: TestServer,
+    zk: Zk,
+    ca_file: String,
+    working_setting: Setting,
+}
+
+/// `name` names the temporary files.
+fn start_tls_server(name: &str) -> TlsServer {
     let authority = Authority::new("an authority");
     let server = TestServer::builder().tls(&authority.issue(["127.0.0.1"])).start().unwrap();
-    let secure = Zk::on(server.connect_string());
-    let (_plain_server, plain) = in_memory();
-    let ca = temp_file("layers-ca.pem", authority.pem().as_bytes());
-    let own = temp_file("layers-own.pem", authority.issue(["a client"]).key_store().as_bytes());
-    let crl = temp_file("layers.crl", authority.revoke([]).as_bytes());
-    // Java properties that turn TLS on, and trust the file `VALUE`.
-    let trusting = "zookeeper.client.secure=true\nzookeeper.ssl.trustStore.location=VALUE";
-    let working = Setting {
-        options: format!("--tls-ca {ca} --tls-crl {crl} --tls-key-store {own} --tls-name 127.0.0.1"),
-        variables: format!("ZK_TLS_CA={ca} ZK_TLS_CRL={crl} ZK_TLS_CERT={own} ZK_TLS_KEY={own} ZK_TLS_NAME=127.0.0.1"),
-        properties: format!("{}\nzookeeper.ssl.keyStore.location={own}", trusting.replace("VALUE", &ca)),
+    let zk = Zk::on(server.connect_string());
+    let ca = temp_file(&format!("{name}-ca.pem"), authority.pem().as_bytes());
+    let keys = temp_file(&format!("{name}-own.pem"), authority.issue(["a client"]).key_store().as_bytes());
+    let crl = temp_file(&format!("{name}.crl"), authority.revoke([]).as_bytes());
+    let working_setting = Setting {
+        options: format!("--tls-ca {ca} --tls-crl {crl} --tls-key-store {keys} --tls-name 127.0.0.1"),
+        variables: format!(
+            "ZK_TLS_CA={ca} ZK_TLS_CRL={crl} ZK_TLS_CERT={keys} ZK_TLS_KEY={keys} ZK_TLS_NAME=127.0.0.1"
+        ),
+        properties: format!("{}\nzookeeper.ssl.keyStore.location={keys}", TRUST_STORE_PROPERTIES.replace("VALUE", &ca)),
     };
+    TlsServer { _server: server, zk, ca_file: ca, working_setting }
+}
+
+#[test]
+fn each_setting_of_tls_takes_effect_over_a_lower_layer_that_works() {
+    let tls = start_tls_server("layers");
+    let (_server, plain) = in_memory();
     // No option turns TLS off, so that layer has an unrelated option.
-    let off = setting("--read-only", "ZK_TLS=false", "zookeeper.client.secure=false", "");
+    let tls_off = Setting {
+        options: "--read-only".into(),
+        variables: "ZK_TLS=false".into(),
+        properties: "zookeeper.client.secure=false".into(),
+    };
 
     // `/no/such` is neither a file nor a valid host name. So an error proves that the higher layer
     // has overridden the lower one, which would work.
@@ -129,14 +154,19 @@ fn each_setting_of_tls_takes_effect_over_a_lower_layer_that_works() {
         ("--tls-name VALUE", "ZK_TLS_NAME=VALUE"),
     ] {
         let higher = setting(option, variable, "", "/no/such");
-        for outcome in in_each_pair(&secure, "tls", &higher, &working) {
+        for outcome in whoami_for_each_layer_pair(&tls.zk, "tls", &higher, &tls.working_setting) {
             outcome.fails(exit::USAGE, &["TLS: ", "/no/such"]);
         }
-        for outcome in in_each_pair(&plain, "tls", &higher, &off) {
+        for outcome in whoami_for_each_layer_pair(&plain, "tls", &higher, &tls_off) {
             outcome.fails(exit::USAGE, &["TLS: "]);
         }
     }
+}
 
+#[test]
+fn a_tcp_address_conflicts_only_with_tls_from_a_higher_layer() {
+    let (_server, plain) = in_memory();
+    let ca = temp_file("tcp-scheme-ca.pem", Authority::new("an authority").pem().as_bytes());
     // A `tcp://` address never uses TLS. That is an error if a higher layer asks for TLS, but not
     // if the address and the TLS option are in the same layer.
     let with_tcp_scheme = format!("tcp://{}", plain.servers());
@@ -145,27 +175,46 @@ fn each_setting_of_tls_takes_effect_over_a_lower_layer_that_works() {
     run_with_env(&plain, &format!("--tls-ca {ca} -s {with_tcp_scheme} whoami"), &[]).ok();
     let script = format!("whoami --tls-ca {ca}\n");
     assert!(plain.run_with_stdin(&format!("-s {with_tcp_scheme} shell"), script).to_string().contains("to no server"));
+}
 
-    // A properties file that a shell line names overrides `ZK_TLS=false`.
-    let config = temp_file("secure.properties", trusting.replace("VALUE", "/no/such").as_bytes());
+#[test]
+fn properties_on_a_shell_line_override_a_variable_that_turns_tls_off() {
+    let (_server, plain) = in_memory();
+    let config = temp_file("secure.properties", TRUST_STORE_PROPERTIES.replace("VALUE", "/no/such").as_bytes());
     let script = temp_file("secure.script", format!("whoami --client-config {config}").as_bytes());
     let mut shell = plain.command(&["shell"]);
     let output = shell.env("ZK_TLS", "false").stdin(fs::File::open(script).unwrap()).output().unwrap();
     Outcome::of(output).fails(exit::USAGE, &["TLS: ", "/no/such"]);
+}
 
-    // `--tls-ca` overrides `ZK_TLS=false` too, even if `ZK_TLS_CA` names the same file.
-    let same = [("ZK_TLS", "false"), ("ZK_TLS_CA", "/no/such")];
-    run_with_env(&plain, "--tls-ca /no/such whoami", &same).fails(exit::USAGE, &["/no/such"]);
-    let shell = secure.run_with_stdin(&format!("{} shell", working.options), "whoami --tls-name 127.0.0.1\n");
+#[test]
+fn a_tls_option_turns_tls_on_although_a_variable_names_the_same_file() {
+    let (_server, plain) = in_memory();
+    let variables = [("ZK_TLS", "false"), ("ZK_TLS_CA", "/no/such")];
+    run_with_env(&plain, "--tls-ca /no/such whoami", &variables).fails(exit::USAGE, &["/no/such"]);
+}
+
+#[test]
+fn a_tls_option_on_a_shell_line_keeps_the_other_tls_options() {
+    let tls = start_tls_server("shell-line");
+    let shell =
+        tls.zk.run_with_stdin(&format!("{} shell", tls.working_setting.options), "whoami --tls-name 127.0.0.1\n");
     assert!(shell.ok().contains("ip: "), "the line keeps the authority of the shell");
+}
 
-    // An explicit TLS name is verified, although the properties turn verification off.
-    let any_name = format!("{}\nzookeeper.ssl.hostnameVerification=false", trusting.replace("VALUE", &ca));
+#[test]
+fn an_explicit_tls_name_is_verified_although_properties_turn_verification_off() {
+    let tls = start_tls_server("explicit-name");
+    let any_name =
+        format!("{}\nzookeeper.ssl.hostnameVerification=false", TRUST_STORE_PROPERTIES.replace("VALUE", &tls.ca_file));
     let config = temp_file("any-name.properties", any_name.as_bytes());
     for (option, variable) in [("--tls-name other", ""), ("", "other")] {
         let line = format!("--client-config {config} {option} doctor");
-        let outcome = run_with_env(&secure, &line, &[("ZK_TLS_NAME", variable)]);
-        assert!(outcome.code == Some(exit::CONNECTION) && outcome.text().contains("not valid for name"), "{outcome}");
+        let outcome = run_with_env(&tls.zk, &line, &[("ZK_TLS_NAME", variable)]);
+        assert!(
+            outcome.code == Some(exit::CONNECTION) && outcome.stdout_text().contains("not valid for name"),
+            "{outcome}"
+        );
     }
 }
 

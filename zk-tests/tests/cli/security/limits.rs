@@ -29,18 +29,18 @@ fn every_file_has_a_size_limit_and_a_timeout() {
     // `TESTED` is replaced by the file under test, and `OTHER` by an empty file. If a row has a
     // variable, that variable is set to the file under test.
     for (options, variable) in [
-        ("--auth-file TESTED", ""),
-        ("--jaas TESTED", ""),
-        ("--client-config TESTED", ""),
-        ("--tls-ca TESTED", ""),
-        ("--tls-trust-store TESTED", ""),
-        ("--tls-cert TESTED --tls-key OTHER", ""),
-        ("--tls-cert OTHER --tls-key TESTED", ""),
-        ("--tls-key-store TESTED", ""),
-        ("--tls-crl TESTED", ""),
-        ("--tls-cert OTHER --tls-key OTHER", "ZK_TLS_KEY_PASSWORD_FILE"),
-        ("--tls-key-store OTHER", "ZK_TLS_KEY_STORE_PASSWORD_FILE"),
-        ("--tls-trust-store OTHER", "ZK_TLS_TRUST_STORE_PASSWORD_FILE"),
+        ("--auth-file TESTED", None),
+        ("--jaas TESTED", None),
+        ("--client-config TESTED", None),
+        ("--tls-ca TESTED", None),
+        ("--tls-trust-store TESTED", None),
+        ("--tls-cert TESTED --tls-key OTHER", None),
+        ("--tls-cert OTHER --tls-key TESTED", None),
+        ("--tls-key-store TESTED", None),
+        ("--tls-crl TESTED", None),
+        ("--tls-cert OTHER --tls-key OTHER", Some("ZK_TLS_KEY_PASSWORD_FILE")),
+        ("--tls-key-store OTHER", Some("ZK_TLS_KEY_STORE_PASSWORD_FILE")),
+        ("--tls-trust-store OTHER", Some("ZK_TLS_TRUST_STORE_PASSWORD_FILE")),
     ] {
         for Case { path, timeout, message } in [
             Case { path: &silent, timeout: "50ms", message: "did not end within 50ms" },
@@ -48,7 +48,7 @@ fn every_file_has_a_size_limit_and_a_timeout() {
         ] {
             let line =
                 format!("--timeout {timeout} {} ls", options.replace("TESTED", path).replace("OTHER", &other_file));
-            let variables = if variable.is_empty() { vec![] } else { vec![(variable, path)] };
+            let variables = Vec::from_iter(variable.map(|name| (name, path)));
             run_with_env(&zk, &line, &variables).fails(exit::USAGE, &[message]);
         }
     }

@@ -3,9 +3,7 @@
 //! The command warns of three risks: it opens a protected node to all clients, it covers the whole
 //! tree, or the caller loses the permission to undo it.
 //!
-//! `zk.ok(line)` runs the `zk` binary, asserts success, and returns its output. `BOB`, `EVE` and
-//! `SUPER` are `--auth` options. `owned_by(user)` is the ACL entry that grants that user
-//! everything.
+//! `zk.ok(line)` runs the `zk` binary, asserts success, and returns its output.
 
 use super::*;
 
@@ -14,20 +12,20 @@ fn without_a_terminal_each_risk_is_only_a_warning() {
     on_each_server("acl-risks", |zk| {
         zk.ok("create -p /t/open");
         for name in ["a", "b", "c", "d"] {
-            zk.ok(&format!("{BOB} create /t/{name} key --acl auth::cdrwa"));
+            zk.ok(&format!("{AUTH_AS_BOB} create /t/{name} key --acl auth::cdrwa"));
         }
-        let set = |line: &str| zk.run(&format!("{BOB} acl set {line}"));
+        let set = |line: &str| zk.run(&format!("{AUTH_AS_BOB} acl set {line}"));
 
         // Opening protected nodes warns, but only while they are still protected.
         set("/t/d auth::cdrwa,world:anyone:r").warns(&["/t/d is protected"]);
         set("-R /t auth::cdrwa,world:anyone:r").warns(&["/t/a is protected", "2 other nodes"]);
         assert_eq!(zk.ok("get /t/c"), "key");
         set("-R /t auth::cdrwa,world:anyone:r").ok();
-        set(&format!("-R /t {}", owned_by("bob"))).ok();
+        set(&format!("-R /t {}", full_access_for("bob"))).ok();
         // The other two risks: the whole tree, and bob locking himself out.
         set("-R / auth::cdrwa").warns(&["the whole tree"]);
-        set(&format!("-R /t {}", owned_by("eve"))).warns(&["need to undo it"]);
-        assert_eq!(zk.ok(&format!("{EVE} get /t/c")), "key");
+        set(&format!("-R /t {}", full_access_for("eve"))).warns(&["need to undo it"]);
+        assert_eq!(zk.ok(&format!("{AUTH_AS_EVE} get /t/c")), "key");
     });
 }
 
@@ -48,12 +46,12 @@ fn a_terminal_is_asked_once_before_any_change() {
 
 #[test]
 fn the_server_decides_whether_an_acl_is_valid_or_locks_the_caller_out() {
-    let (_server, zk) = strict_server();
+    let (_server, zk) = server_with_super_user_and_quotas();
     zk.ok("create /a");
 
     zk.run("acl set -R /a auth::cdrwa").fails(exit::ERROR, &["no credentials", "nothing was changed"]);
     zk.ok("acl set /a ip:127.0.0.1:a");
-    zk.ok(&format!("{SUPER} acl set /a {}", owned_by("bob")));
+    zk.ok(&format!("{AUTH_AS_SUPER} acl set /a {}", full_access_for("bob")));
 }
 
 #[test]
@@ -61,11 +59,12 @@ fn a_tree_that_may_be_administered_but_not_read_is_repaired() {
     on_each_server("acl-repair", |zk| {
         zk.run_with_stdin("shell", "create -p /t/a/b/c\ncreate /t/d\nacl set -R /t world:anyone:a").ok();
         // With this ACL the caller still could not list the children, so nothing is changed.
-        zk.run(&format!("acl set -R /t {}", owned_by("eve"))).fails(exit::NO_AUTH, &["0 nodes have the new list"]);
+        zk.run(&format!("acl set -R /t {}", full_access_for("eve")))
+            .fails(exit::NO_AUTH, &["0 nodes have the new list"]);
 
         let outcome = zk.run("--json acl set -R /t world:anyone:cdrwa");
 
-        assert_eq!(json_lines(outcome.text())[0]["set"], 5);
+        assert_eq!(json_lines(outcome.stdout_text())[0]["set"], 5);
         assert!(stderr_of_success(outcome).contains("cannot be checked, as those below /t"));
         assert_eq!(zk.ok("find /t --acl world:anyone:cdrwa").lines().count(), 5);
     });
@@ -79,7 +78,7 @@ fn acl_set_continues_after_a_disconnect() {
         code: i32,
         changed_nodes: usize,
     }
-    let bob = owned_by("bob");
+    let bob = full_access_for("bob");
     for Case { option, acl, code, changed_nodes } in [
         Case { option: "-R", acl: "world:anyone:ra", code: 0, changed_nodes: 3 },
         Case { option: "-R", acl: "world:anyone:r", code: 0, changed_nodes: 3 },
@@ -109,7 +108,7 @@ fn a_node_whose_reply_was_lost_does_not_count_as_skipped() {
         reported_as_set: usize,
         message: &'static str,
     }
-    let bob = owned_by("bob");
+    let bob = full_access_for("bob");
     for Case { old, new, code, reported_as_set, message } in [
         Case {
             old: "world:anyone:cdrwa",
@@ -135,7 +134,7 @@ fn a_node_whose_reply_was_lost_does_not_count_as_skipped() {
 
         assert_eq!(acl_of(&server, "/a").join(","), new);
         assert_eq!(outcome.code, Some(code), "{outcome}");
-        assert_eq!(json_lines(outcome.text())[0]["set"], json!(reported_as_set), "{outcome}");
+        assert_eq!(json_lines(outcome.stdout_text())[0]["set"], json!(reported_as_set), "{outcome}");
         assert!(outcome.stderr.contains(message) && !outcome.stderr.contains("skipped"), "{outcome}");
     }
 }
@@ -147,8 +146,8 @@ fn writes_in_flight_at_a_disconnect_are_all_counted() {
     zk.run_with_stdin("multi", format!("create /a\n{}", children.concat())).ok();
     server.cut_after(OpCode::SetAcl);
 
-    let outcome = zk.run(&format!("--json acl set -R /a {} world:anyone:r", owned_by("bob")));
+    let outcome = zk.run(&format!("--json acl set -R /a {} world:anyone:r", full_access_for("bob")));
 
     assert_eq!(outcome.code, Some(0), "{outcome}");
-    assert_eq!(json_lines(outcome.text())[0]["set"], json!(301), "{outcome}");
+    assert_eq!(json_lines(outcome.stdout_text())[0]["set"], json!(301), "{outcome}");
 }

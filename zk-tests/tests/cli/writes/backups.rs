@@ -52,7 +52,10 @@ fn an_export_keeps_the_counter_of_a_drained_queue_or_says_that_it_is_lost() {
         let plain = zk.run("export /t");
         zk.run_with_stdin("import /u", zk.run("export --counters /t").ok_with_version_note()).ok();
 
-        assert!(!plain.text().contains("counter") && plain.text() == zk.run("export --no-counters /t").text());
+        assert!(
+            !plain.stdout_text().contains("counter")
+                && plain.stdout_text() == zk.run("export --no-counters /t").stdout_text()
+        );
         assert!(plain.stderr.contains("/t/phones: an import skips this counter"), "{plain}");
         assert!(stderr_of_success(plain).starts_with("zk: 1 counter is lost, that of /t/q: "));
         // Each counter is the number of children ever created under the original node.
@@ -92,7 +95,7 @@ fn a_costly_counter_is_named_by_the_export_and_skipped_by_the_import() {
     let (_server, zk) = with_lock_and_queue(1_000_100);
 
     let exported = zk.run("export --counters /t");
-    let imported = zk.run_with_stdin("import /u", exported.text());
+    let imported = zk.run_with_stdin("import /u", exported.stdout_text());
 
     assert!(stderr_of_success(exported).starts_with("zk: /t/lock: an import skips this counter"));
     imported.fails(exit::COUNTER_SKIPPED, &["/u/lock: counter skipped", "0 instead of 1000100", "two events"]);
@@ -142,14 +145,14 @@ fn an_export_names_the_options_that_its_import_needs() {
     let zk = Zk::on(server.connect_string());
     zk.run_with_stdin("--max-size 2M create /large -", vec![b'x'; 1 << 20]).ok();
     zk.ok("create -p /fixed/child");
-    zk.lock_out("/fixed", "world:anyone:r");
+    zk.set_irreversible_acl("/fixed", "world:anyone:r");
     for Case { path, option, value } in [
         Case { path: "/large", option: "--max-size", value: "2M" },
         Case { path: "/fixed", option: "--auth", value: "digest:bob:pw" },
     ] {
         let exported = zk.run(&format!("--max-size 2M export --acl {path}"));
 
-        zk.run_with_stdin(&format!("{option} {value} import {path}-copy"), exported.text()).ok();
+        zk.run_with_stdin(&format!("{option} {value} import {path}-copy"), exported.stdout_text()).ok();
         assert!(stderr_of_success(exported).contains(option), "{path}");
     }
 }
@@ -171,7 +174,7 @@ fn a_backup_names_the_versions_and_quotas_that_it_lacks() {
             assert!(stderr.contains("/t/brokers/seqid: an import does not restore the data version"), "{stderr}");
             assert!(stderr.contains("1 other node\nzk: /t/brokers: an import does not restore the quota"), "{stderr}");
         }
-        assert_eq!(zk.run("export --acl --counters /t").text(), unchanged);
+        assert_eq!(zk.run("export --acl --counters /t").stdout_text(), unchanged);
         zk.ok("export /t");
         assert!(
             !stderr_of_success(zk.run("export --acl /t/brokers/seqid")).contains("quota"),
@@ -180,45 +183,62 @@ fn a_backup_names_the_versions_and_quotas_that_it_lacks() {
     });
 }
 
+const OPEN: &str = "world:anyone:cdrwa";
+const CREDENTIALS_ADVICE: &str = "--max-counter-steps 20 and the credentials of digest:bob or the super user before";
+
+/// Returns an export of `/log`, whose counter is 20, and `/other`.
+fn export_with_acls(log_acl: &[&str], other_acl: &str) -> String {
+    let nodes = json!([
+        { "path": "/" },
+        { "path": "/log", "acl": log_acl, "counter": 20 },
+        { "path": "/other", "acl": [other_acl] },
+    ]);
+    nodes.to_string()
+}
+
+/// Imports all three nodes, with too few steps for the counter. Returns standard error.
+fn import_as_eve_skipping_counter(server: &TestServer, zk: &Zk, export: &str) -> String {
+    let outcome = zk.run_with_stdin(&format!("import /t {AUTH_AS_EVE} --max-counter-steps 5"), export);
+    assert_eq!(outcome.code, Some(exit::COUNTER_SKIPPED), "{outcome}");
+    assert_eq!(server.dump("/t").len(), 3);
+    outcome.stderr
+}
+
 #[test]
 fn import_warns_early_if_a_second_run_needs_other_credentials() {
-    struct Case<'a> {
-        /// The ACL of `/log`, whose counter the first run skips.
-        counter_acl: &'a [&'a str],
-        other_acl: &'a str,
-        /// Whether eve, who makes the first run, has the permissions for the second.
-        can_finish: bool,
-    }
-    let bob = owned_by("bob");
-    let open = "world:anyone:cdrwa";
-    for Case { counter_acl, other_acl, can_finish } in [
-        Case { counter_acl: &[&*bob, "world:anyone:r"][..], other_acl: open, can_finish: false },
-        Case { counter_acl: &[&bob, "world:anyone:cdr"], other_acl: open, can_finish: false },
-        Case { counter_acl: &[open], other_acl: &bob, can_finish: false },
-        Case { counter_acl: &[&bob, "world:anyone:a"], other_acl: "world:anyone:r", can_finish: true },
-        Case { counter_acl: &[&bob, &owned_by("eve")], other_acl: open, can_finish: true },
-        Case { counter_acl: &["world:anyone:cdr"], other_acl: open, can_finish: true },
+    let bob = full_access_for("bob");
+    for export in [
+        export_with_acls(&[&bob, "world:anyone:r"], OPEN),
+        export_with_acls(&[&bob, "world:anyone:cdr"], OPEN),
+        export_with_acls(&[OPEN], &bob),
     ] {
         let (server, zk) = in_memory();
-        let nodes = json!([
-            { "path": "/" },
-            { "path": "/log", "acl": counter_acl, "counter": 20 },
-            { "path": "/other", "acl": [other_acl] },
-        ]);
-        let import = |options: &str| zk.run_with_stdin(&format!("import /t {options}"), nodes.to_string());
 
-        let first = import(&format!("{EVE} --max-counter-steps 5"));
+        let stderr = import_as_eve_skipping_counter(&server, &zk, &export);
 
-        assert_eq!(first.code, Some(exit::COUNTER_SKIPPED), "{first}");
-        assert_eq!(server.dump("/t").len(), 3);
-        assert_eq!(first.stderr.starts_with("zk: warning: "), !can_finish, "{nodes}: {first}");
-        let advice = "--max-counter-steps 20 and the credentials of digest:bob or the super user before";
-        assert_eq!(first.stderr.contains(advice), !can_finish, "{nodes}: {first}");
-        assert_eq!(import(&format!("{EVE} --overwrite")).code == Some(0), can_finish, "{nodes}");
-        if !can_finish {
-            stderr_of_success(import(&format!("{BOB} --overwrite")));
-        }
-        assert_eq!(zk.ok(&format!("{BOB} create -s /t/log/")), "/t/log/0000000020\n");
+        assert!(stderr.starts_with("zk: warning: ") && stderr.contains(CREDENTIALS_ADVICE), "{export}: {stderr}");
+        let rerun_by_eve = zk.run_with_stdin(&format!("import /t {AUTH_AS_EVE} --overwrite"), export.as_str());
+        assert_ne!(rerun_by_eve.code, Some(0), "{export}");
+        stderr_of_success(zk.run_with_stdin(&format!("import /t {AUTH_AS_BOB} --overwrite"), export));
+        assert_eq!(zk.ok(&format!("{AUTH_AS_BOB} create -s /t/log/")), "/t/log/0000000020\n");
+    }
+}
+
+#[test]
+fn import_does_not_warn_if_the_same_credentials_suffice_for_a_second_run() {
+    let bob = full_access_for("bob");
+    for export in [
+        export_with_acls(&[&bob, "world:anyone:a"], "world:anyone:r"),
+        export_with_acls(&[&bob, &full_access_for("eve")], OPEN),
+        export_with_acls(&["world:anyone:cdr"], OPEN),
+    ] {
+        let (server, zk) = in_memory();
+
+        let stderr = import_as_eve_skipping_counter(&server, &zk, &export);
+
+        assert!(!stderr.starts_with("zk: warning: ") && !stderr.contains(CREDENTIALS_ADVICE), "{export}: {stderr}");
+        stderr_of_success(zk.run_with_stdin(&format!("import /t {AUTH_AS_EVE} --overwrite"), export));
+        assert_eq!(zk.ok(&format!("{AUTH_AS_BOB} create -s /t/log/")), "/t/log/0000000020\n");
     }
 }
 

@@ -1,7 +1,7 @@
 //! `--dry-run` prints what a command would do, and changes nothing.
 //!
 //! In the output, `+` marks a new node and `~` a change. A *counter* is the number that a node's
-//! next sequential child gets. `BOB` is the `--auth` option of a user.
+//! next sequential child gets.
 
 use super::*;
 
@@ -21,7 +21,7 @@ fn a_dry_import_prints_each_kind_of_change() {
 
         assert_eq!(import("--dry-run --overwrite /t").ok(), format!("{changes}~ /t/new counter 0 -> 7\n"));
         import("-n /t").fails(exit::CONFLICT, &["node exists"]);
-        import("-n --overwrite --max-counter-steps 1 /t").fails_with_output(
+        import("-n --overwrite --max-counter-steps 1 /t").exits_with(
             exit::COUNTER_SKIPPED,
             changes,
             &["/t/new: counter skipped"],
@@ -39,24 +39,20 @@ fn a_dry_acl_set_prints_changes_risks_and_skipped_nodes() {
     on_each_server("dry-acl", |zk| {
         zk.ok("create -p /t/same --acl world:anyone:ra");
         zk.ok("create /t/fixed --acl world:anyone:r");
-        zk.ok(&format!("{BOB} create /t/own --acl auth::cdrwa"));
-        let lists = || zk.ok(&format!("{BOB} --json acl get -R /t"));
-        let before = lists();
-        let set = |line: &str| zk.run(&format!("{BOB} acl set --dry-run {line} world:anyone:ra"));
+        zk.ok(&format!("{AUTH_AS_BOB} create /t/own --acl auth::cdrwa"));
+        let acls = || zk.ok(&format!("{AUTH_AS_BOB} --json acl get -R /t"));
+        let before = acls();
+        let set = |line: &str| zk.run(&format!("{AUTH_AS_BOB} acl set --dry-run {line} world:anyone:ra"));
         let root = "~ /t acl world:anyone:cdrwa -> world:anyone:ra\n";
-        let own = format!("~ /t/own acl {} -> world:anyone:ra\n", owned_by("bob"));
+        let own = format!("~ /t/own acl {} -> world:anyone:ra\n", full_access_for("bob"));
 
-        set("-R /t").fails_with_output(
-            exit::NO_AUTH,
-            &format!("{root}{own}"),
-            &["/t/fixed: permission", "is protected"],
-        );
+        set("-R /t").exits_with(exit::NO_AUTH, &format!("{root}{own}"), &["/t/fixed: permission", "is protected"]);
         assert_eq!(set("/t --version 0").ok(), root);
         set("/t --version 1").fails(exit::CONFLICT, &[]);
         set("/t/fixed").fails(exit::NO_AUTH, &[]);
         set("/none").fails(exit::NO_NODE, &[]);
 
-        assert_eq!(lists(), before);
+        assert_eq!(acls(), before);
     });
 }
 

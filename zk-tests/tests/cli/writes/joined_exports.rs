@@ -33,11 +33,11 @@ fn the_joined_exports_of_each_release_are_imported() {
 fn joined_outputs_omit_the_advice_on_versions() {
     let (_server, zk) = in_memory();
     zk.run_with_stdin("shell", "create /t\nset /t new").ok();
-    let snapshot = format!("snapshot --export --counters '{}'", crate::server_files::stored_files("3.9.3"));
+    let snapshot = format!("snapshot --export --counters '{}'", crate::server_files::fixture_dir("3.9.3"));
     for line in ["export --acl /t", &snapshot] {
-        let separate = zk.in_shell(&format!("zk {line}")).ok_with_version_note();
+        let separate = zk.run_in_bash(&format!("zk {line}")).ok_with_version_note();
 
-        let joined = zk.in_shell(&format!("zk {line} 2>&1")).ok();
+        let joined = zk.run_in_bash(&format!("zk {line} 2>&1")).ok();
 
         assert!(joined.ends_with(&separate) && !joined.contains("data version"), "{joined}");
     }
@@ -48,7 +48,7 @@ fn an_import_repeats_the_warnings_of_a_joined_export() {
     let (_server, zk) = in_memory();
     zk.run_with_stdin("shell", "create -p /t/a x --acl world:anyone:ra\ncreate -p -s /t/q/\nrm /t/q/0000000000").ok();
 
-    zk.in_shell("zk export /t 2>&1 | zk import /u").warns(&["/t/a is protected", "counter is lost"]);
+    zk.run_in_bash("zk export /t 2>&1 | zk import /u").warns(&["/t/a is protected", "counter is lost"]);
 
     assert_eq!(zk.ok("get /u/a"), "x");
 }
@@ -56,9 +56,9 @@ fn an_import_repeats_the_warnings_of_a_joined_export() {
 #[test]
 fn an_export_that_skipped_a_snapshot_is_imported_only_if_it_is_complete() {
     let (server, zk) = in_memory();
-    let stored = crate::server_files::stored_files("3.8.0");
+    let stored = crate::server_files::fixture_dir("3.8.0");
     let copy = crate::server_files::empty_folder("joined");
-    let run = |script: &str| zk.in_shell(&format!("cd '{}' && {script}", copy.display()));
+    let run = |script: &str| zk.run_in_bash(&format!("cd '{}' && {script}", copy.display()));
     // Damage the newest snapshot. An older one and the logs still give the whole tree, until the
     // second import below deletes the newer logs.
     run(&format!("cp '{stored}'/* . && truncate -s 200 snapshot.200000003")).ok();
@@ -99,7 +99,7 @@ fn a_failed_truncated_or_ambiguous_export_is_refused() {
     let (server, zk) = in_memory();
     zk.ok("create -p /t/unreadable --acl world:anyone:a");
 
-    zk.in_shell("zk export /t 2>&1 | zk import /u").fails(exit::ERROR, &["an error message"]);
+    zk.run_in_bash("zk export /t 2>&1 | zk import /u").fails(exit::ERROR, &["an error message"]);
     zk.run_with_stdin("import /u", format!("[\n{{\"path\":\"/\"}}\n{NOTE}")).fails(exit::ERROR, &["EOF"]);
     // The data contains `zk: ` too, so it is unclear where the note begins.
     zk.run_with_stdin("import /u", format!(r#"[{{"path":"/","data":"zk: 10.{NOTE}0"}}]"#)).fails(exit::ERROR, &[]);

@@ -15,7 +15,10 @@ use zk_blocking::{
 };
 use zk_testing::ensemble::Builder;
 
-use super::{BOB, SUPER, acl_of, connect_as, owned_by, stderr_of_success, strict_server};
+use super::{
+    AUTH_AS_BOB, AUTH_AS_SUPER, acl_of, connect_as, full_access_for, server_with_super_user_and_quotas,
+    stderr_of_success,
+};
 use crate::prelude::*;
 
 /// Creates two nodes whose counters are 6: `/old/log` still has its last three children, and
@@ -57,8 +60,8 @@ fn counters_that_are_behind_are_differences() {
     let between_ensembles = format!("diff /old /new --other {}", server.connect_string());
 
     // The counter of a node without children is compared only with `--other`.
-    zk.run("diff /old /new").fails_with_output(exit::CONFLICT, "~ /log counter 6 -> 3\n", &[]);
-    zk.run(&between_ensembles).fails_with_output(exit::CONFLICT, "~ /ids counter 6 -> 0\n~ /log counter 6 -> 3\n", &[]);
+    zk.run("diff /old /new").exits_with(exit::CONFLICT, "~ /log counter 6 -> 3\n", &[]);
+    zk.run(&between_ensembles).exits_with(exit::CONFLICT, "~ /ids counter 6 -> 0\n~ /log counter 6 -> 3\n", &[]);
     assert_eq!(zk.ok("mirror /old /new --dry-run"), "~ /ids counter 0 -> 6\n~ /log counter 3 -> 6\n");
 
     stderr_of_success(zk.run("mirror /old /new"));
@@ -122,15 +125,14 @@ fn trees_move_between_keeper_and_zookeeper_with_acls_and_counters() {
 
 #[test]
 fn quotas_are_compared_and_copied_with_their_protection() {
-    // Both servers enforce quotas, and have the super user of `SUPER`.
-    let [(_old, zk), (new, on_new)] = [strict_server(), strict_server()];
+    let [(_old, zk), (new, on_new)] = [server_with_super_user_and_quotas(), server_with_super_user_and_quotas()];
     zk.ok("create -p /app/jobs/x");
     zk.ok("quota /app/jobs --hard-nodes 2");
-    zk.lock_out("/zookeeper/quota/app/jobs/zookeeper_limits", "world:anyone:r");
+    zk.set_irreversible_acl("/zookeeper/quota/app/jobs/zookeeper_limits", "world:anyone:r");
     let trees = format!("/app /moved --other {}", new.connect_string());
     stderr_of_success(zk.run(&format!("mirror {trees} --no-quotas")));
     let line = "~ /jobs quota \"count=-1,bytes=-1=;byteHardLimit=-1;countHardLimit=2\" -> null\n";
-    zk.run(&format!("diff {trees}")).fails_with_output(exit::CONFLICT, line, &[]);
+    zk.run(&format!("diff {trees}")).exits_with(exit::CONFLICT, line, &[]);
 
     stderr_of_success(zk.run(&format!("mirror {trees}")));
 
@@ -138,9 +140,9 @@ fn quotas_are_compared_and_copied_with_their_protection() {
     assert_eq!(on_new.ok("quota /moved/jobs"), zk.ok("quota /app/jobs"));
     assert_eq!(acl_of(&new, "/zookeeper/quota/moved/jobs/zookeeper_limits"), ["world:anyone:r"]);
     // The source's quota is raised, and its tree grows beyond the target's old quota.
-    zk.ok(&format!("{SUPER} quota /app/jobs --hard-nodes 3"));
+    zk.ok(&format!("{AUTH_AS_SUPER} quota /app/jobs --hard-nodes 3"));
     zk.ok("create /app/jobs/y");
-    stderr_of_success(zk.run(&format!("{SUPER} mirror {trees}")));
+    stderr_of_success(zk.run(&format!("{AUTH_AS_SUPER} mirror {trees}")));
     assert_eq!(on_new.ok("quota /moved/jobs"), zk.ok("quota /app/jobs"));
     // The root cannot have a quota.
     let (empty, _) = in_memory();
@@ -192,7 +194,7 @@ fn a_tree_too_large_to_keep_in_memory_is_checked_and_copied() {
     assert_eq!(stderr_of_success(zk.run("mirror /big /q/mirrored")), "zk: 70 nodes created, 0 changed, 1 deleted\n");
     zk.run("cp -r /big /q/copied").fails(exit::ERROR, &["143 nodes, and its hard quota is 142"]);
 
-    assert_eq!(server.get("/q/mirrored/69").unwrap().0, server.get("/big/69").unwrap().0);
+    assert_eq!(server.node("/q/mirrored/69").unwrap().data, server.node("/big/69").unwrap().data);
     assert!(server.get("/q/copied").is_none());
 }
 
@@ -200,9 +202,9 @@ fn a_tree_too_large_to_keep_in_memory_is_checked_and_copied() {
 #[ignore = "nightly"]
 fn following_says_when_a_side_is_unreachable_and_when_it_is_back() {
     let [(old, zk), (new, on_new)] = [in_memory(), in_memory()];
-    let mut following = zk.start(&format!("mirror / / --other {} --follow", new.connect_string()));
+    let mut live_mirror = zk.start(&format!("mirror / / --other {} --follow", new.connect_string()));
     let mut wait_for = |text: &str| loop {
-        let note = following.stderr_line();
+        let note = live_mirror.stderr_line();
         assert!(!note.is_empty(), "ended without saying {text:?}");
         if note.contains(text) {
             break;
@@ -235,7 +237,7 @@ fn mirror_shows_progress_although_nothing_differs() {
 
     let shown = zk.on_terminal("mirror /a /c");
 
-    assert!(shown.text().contains("comparing [") && shown.text().contains(" of 2"), "{shown}");
+    assert!(shown.stdout_text().contains("comparing [") && shown.stdout_text().contains(" of 2"), "{shown}");
 }
 
 /// An application with a lock, a work queue, sequential ids and a protected node.
@@ -246,9 +248,15 @@ struct Application {
 }
 
 impl Application {
+    fn run_rounds(&mut self, client: &Client, rounds: usize) {
+        for _ in 0..rounds {
+            self.run_round(client);
+        }
+    }
+
     /// Under the lock: takes an id, queues two jobs and does one, and stores the id in a protected
     /// node.
-    fn work(&mut self, client: &Client) {
+    fn run_round(&mut self, client: &Client) {
         let guard = Lock::new(client, "/app/lock").unwrap().acquire().wait().unwrap();
         let (node, _) = client.create("/app/ids/id-", b"").sequential().wait().unwrap();
         client.delete(&node).wait().unwrap();
@@ -283,50 +291,57 @@ fn a_running_application_moves_between_two_real_ensembles() {
     let [old, new] = [(); 2].map(|()| builder.start().unwrap());
     let zk = Zk::on(old.connect_string());
     let on_new = Zk::on(new.connect_string());
-    zk.ok("create -p /app/ids");
-    zk.ok(&format!("create /app/private --acl {}", owned_by("bob")));
-    zk.ok(&format!("{BOB} create /app/private/last --acl auth::cdrwa"));
-    zk.ok("create -p /app/limited/one");
-    zk.ok("quota /app/limited --hard-nodes 3");
-    zk.ok("create /app/limited/two");
-    zk.run("create /app/limited/three").fails(exit::ERROR, &["quota"]);
+    create_application_nodes(&zk);
     let mut application = Application::default();
     let client = connect_as(&old.connect_string(), "bob:pw");
-    (0..10).for_each(|_| application.work(&client));
-    let mirror = format!("{SUPER} mirror / / --other {}", new.connect_string());
+    application.run_rounds(&client, 10);
+    let mirror = format!("{AUTH_AS_SUPER} mirror / / --other {}", new.connect_string());
 
     // Mirror while the application works. After 30 rounds in all, its last id is 29.
-    let mut following = zk.start(&format!("{mirror} --follow"));
-    (0..10).for_each(|_| application.work(&client));
-    while !following.stderr_line().contains("following") {}
-    (0..10).for_each(|_| application.work(&client));
-    on_new.ok(&format!("{BOB} wait /app/private/last --data 29 --timeout 30s"));
+    let mut live_mirror = zk.start(&format!("{mirror} --follow"));
+    application.run_rounds(&client, 10);
+    live_mirror.wait_for_stderr("following");
+    application.run_rounds(&client, 10);
+    on_new.ok(&format!("{AUTH_AS_BOB} wait /app/private/last --data 29 --timeout 30s"));
     // Stop following, and work five more rounds (ids 30 to 34), which only the final pass copies.
-    following.signal("INT");
-    following.end();
-    (0..5).for_each(|_| application.work(&client));
+    live_mirror.signal("INT");
+    live_mirror.wait_for_exit();
+    application.run_rounds(&client, 5);
     client.close().wait();
     stderr_of_success(zk.run(&mirror));
 
-    assert_eq!(zk.ok(&format!("{SUPER} diff / / --other {}", new.connect_string())), "");
+    assert_eq!(zk.ok(&format!("{AUTH_AS_SUPER} diff / / --other {}", new.connect_string())), "");
 
     // Continue on the new server: ids keep rising, and each job is done once and in order.
     old.stop().unwrap();
     let client = connect_as(&new.connect_string(), "bob:pw");
     assert_eq!(client.get_data("/app/private/last").wait().unwrap().0, "34");
-    (0..10).for_each(|_| application.work(&client));
+    application.run_rounds(&client, 10);
     let queue = WorkQueue::new(&client, "/app/queue").unwrap();
     while application.do_job(&queue) {}
     let Application { ids, done } = application;
     assert!(ids.is_sorted_by(|a, b| a < b), "{ids:?}");
     assert_eq!(done, ids.iter().flat_map(|id| [format!("{id}a"), format!("{id}b")]).collect::<Vec<_>>());
 
-    // The lock, the ACLs and the quota work there too.
-    let lock = Lock::new(&client, "/app/lock").unwrap();
+    assert_lock_acls_and_quota_work(&client, &on_new);
+}
+
+fn create_application_nodes(zk: &Zk) {
+    zk.ok("create -p /app/ids");
+    zk.ok(&format!("create /app/private --acl {}", full_access_for("bob")));
+    zk.ok(&format!("{AUTH_AS_BOB} create /app/private/last --acl auth::cdrwa"));
+    zk.ok("create -p /app/limited/one");
+    zk.ok("quota /app/limited --hard-nodes 3");
+    zk.ok("create /app/limited/two");
+    zk.run("create /app/limited/three").fails(exit::ERROR, &["quota"]);
+}
+
+fn assert_lock_acls_and_quota_work(client: &Client, zk: &Zk) {
+    let lock = Lock::new(client, "/app/lock").unwrap();
     let _guard = lock.acquire().wait().unwrap();
-    on_new.run("lock --try /app/lock -- true").fails(exit::TIMED_OUT, &[]);
-    on_new.run("get /app/private/last").fails(exit::NO_AUTH, &[]);
-    assert_eq!(on_new.ok(&format!("{BOB} acl get /app/private")).trim(), owned_by("bob"));
+    zk.run("lock --try /app/lock -- true").fails(exit::TIMED_OUT, &[]);
+    zk.run("get /app/private/last").fails(exit::NO_AUTH, &[]);
+    assert_eq!(zk.ok(&format!("{AUTH_AS_BOB} acl get /app/private")).trim(), full_access_for("bob"));
     let refused = client.create("/app/limited/three", b"").wait();
     assert!(matches!(refused, Err(Error::Server(ErrorCode::QuotaExceeded))), "{refused:?}");
 }

@@ -1,30 +1,30 @@
 //! Safety of the commands that write: they lose no data, weaken no ACL, and make copies that
 //! applications can use.
 
+mod acl_protection;
 mod acl_set;
 mod backups;
-mod checking;
-mod destroying;
 mod dry_runs;
-mod exposing;
 mod joined_exports;
 mod migration;
 mod moving;
 mod random;
-mod relay;
+mod reply_hook;
+mod safeguards;
 mod unfinished;
+mod validation;
 
 use zk_blocking::{AuthInfo, acl::digest_id};
 
-use self::relay::{Reply, relay};
+use self::reply_hook::{ReplyAction, proxy_with_reply_hook};
 use crate::prelude::*;
 
-const SUPER: &str = "--auth digest:super:test";
-const EVE: &str = "--auth digest:eve:pw";
-const BOB: &str = "--auth digest:bob:pw";
+const AUTH_AS_SUPER: &str = "--auth digest:super:test";
+const AUTH_AS_EVE: &str = "--auth digest:eve:pw";
+const AUTH_AS_BOB: &str = "--auth digest:bob:pw";
 
 /// Returns an in-memory server that has a super user and enforces quotas, and a `Zk` for it.
-fn strict_server() -> (TestServer, Zk) {
+fn server_with_super_user_and_quotas() -> (TestServer, Zk) {
     let builder = TestServer::builder().super_digest(&digest_id("super", "test"));
     let server = builder.options(|options| options.enforce_quota = true).start().unwrap();
     let zk = Zk::on(server.connect_string());
@@ -37,7 +37,7 @@ fn connect_as(servers: &str, credentials: &str) -> Client {
 }
 
 /// Returns the ACL entry that grants everything to the user with the password "pw".
-fn owned_by(user: &str) -> String {
+fn full_access_for(user: &str) -> String {
     format!("digest:{}:cdrwa", digest_id(user, "pw"))
 }
 

@@ -1,11 +1,11 @@
 //! `zk mv`, also while another client changes the tree, or the connection is lost.
 //!
-//! A `relay` is a proxy that calls a closure before it forwards each reply. `BOB` is the `--auth`
-//! option of a user. A node's *counter* is the number that its next sequential child gets.
+//! A reply hook runs after the server has applied a request, before `zk` gets the reply. A node's
+//! *counter* is the number that its next sequential child gets.
 
 use zk_blocking::acl::Perms;
 
-use super::{BOB, Reply, relay};
+use super::{AUTH_AS_BOB, ReplyAction, proxy_with_reply_hook};
 use crate::prelude::*;
 
 /// With this limit, the tree of [`create_tree`] does not fit into a request.
@@ -16,22 +16,22 @@ fn create_tree(zk: &Zk) {
     let data = "x".repeat(1000);
     let lines = format!("create /a {data}\ncreate /a/q {data}\ncreate -s /a/q/n-\ndelete /a/q/n-0000000000\n");
     zk.run_with_stdin("multi", lines).ok();
-    zk.ok(&format!("{BOB} create /a/secret s --acl auth::cdrwa"));
+    zk.ok(&format!("{AUTH_AS_BOB} create /a/secret s --acl auth::cdrwa"));
 }
 
 #[test]
 fn mv_keeps_acls_and_counters_and_is_atomic_if_it_fits_one_request() {
     on_each_server("mv", |zk| {
         create_tree(zk);
-        let export = zk.ok(&format!("{BOB} export --acl --counters /a"));
+        let export = zk.ok(&format!("{AUTH_AS_BOB} export --acl --counters /a"));
 
-        assert_eq!(zk.json(&format!("{BOB} mv /a /b")), [json!({ "path": "/b", "moved": 3, "atomic": true })]);
+        assert_eq!(zk.json(&format!("{AUTH_AS_BOB} mv /a /b")), [json!({ "path": "/b", "moved": 3, "atomic": true })]);
         // The same transaction has deleted `/a` and created `/b/q`.
         assert_eq!(zk.json("stat /")[0]["stat"]["pzxid"], zk.json("stat /b/q")[0]["stat"]["czxid"]);
-        assert_eq!(zk.json(&format!("{BOB} {SMALL_REQUESTS} mv /b /c"))[0]["atomic"], false);
+        assert_eq!(zk.json(&format!("{AUTH_AS_BOB} {SMALL_REQUESTS} mv /b /c"))[0]["atomic"], false);
 
         assert_eq!(zk.ok("ls /"), "c\n");
-        assert_eq!(zk.ok(&format!("{BOB} export --acl --counters /c")), export);
+        assert_eq!(zk.ok(&format!("{AUTH_AS_BOB} export --acl --counters /c")), export);
         assert_eq!(zk.ok("create -s /c/q/n-"), "/c/q/n-0000000001\n");
     });
 }
@@ -48,8 +48,7 @@ fn mv_changes_nothing_unless_it_can_move_the_whole_tree() {
     zk.ok("create -p /fixed/child");
     zk.ok("acl set /fixed world:anyone:cra");
     zk.ok("create /members");
-    let mut holder = zk.start("create -e /members/me");
-    holder.stdout_line();
+    let _owner = zk.hold_ephemeral("/members/me");
     let before = server.dump("/");
 
     for Case { line, code, message } in [
@@ -72,7 +71,7 @@ fn mv_changes_nothing_unless_it_can_move_the_whole_tree() {
 }
 
 /// Another client's change of `/a/q`.
-struct Change {
+struct ConcurrentChange {
     /// Makes the change, and returns whether it has succeeded.
     apply: fn(&Client) -> bool,
     /// Returns whether the node at a path has the change.
@@ -85,63 +84,70 @@ fn has_their_data(server: &TestServer, path: &str) -> bool {
     server.get(path).is_some_and(|(data, _)| data.unwrap() == "theirs")
 }
 
-/// Runs `mv /a /b`, and calls `apply` after one of its requests. Also returns that request's
-/// operation, or `None` if `mv` sent fewer requests or `/a/q` was already gone.
+struct MoveResult {
+    outcome: Outcome,
+    /// `None` if no change was made, because `mv` sent fewer requests or `/a/q` was already gone.
+    op_before_change: Option<OpCode>,
+}
+
+/// Runs `mv /a /b`, and calls `apply` after one of its requests.
 fn move_with_change(
     server: &TestServer,
     options: &str,
     change_after_request: usize,
     apply: fn(&Client) -> bool,
-) -> (Outcome, Option<OpCode>) {
+) -> MoveResult {
     let other = zk_blocking::connect(&server.connect_string()).unwrap();
     let mut requests = 0;
     let (sender, changes) = std::sync::mpsc::channel();
-    let relay = relay(server.address(), move |op| {
+    let proxy = proxy_with_reply_hook(server.address(), move |op| {
         requests += 1;
         if requests == change_after_request && apply(&other) {
             sender.send(op).unwrap();
         }
-        Reply::Pass
+        ReplyAction::Forward
     });
 
-    let outcome = Zk::on(relay.connect_string()).run(&format!("{BOB} {options} mv /a /b"));
-    (outcome, changes.try_recv().ok())
+    let outcome = Zk::on(proxy.connect_string()).run(&format!("{AUTH_AS_BOB} {options} mv /a /b"));
+    MoveResult { outcome, op_before_change: changes.try_recv().ok() }
 }
 
 /// Runs `mv /a /b` repeatedly, and applies the change after a later request each time. Checks that
 /// the change is kept or reported. Stops when the change comes too late to find `/a/q`.
-fn change_during_moves(Change { apply, has_change, may_be_reported }: Change) {
+fn assert_change_is_kept_or_reported(ConcurrentChange { apply, has_change, may_be_reported }: ConcurrentChange) {
     for options in ["", SMALL_REQUESTS] {
         // Try every seventh request in a quick run, and each one in CI.
         for change_after_request in (1..).step_by(sized(7, 1)) {
             let (server, zk) = in_memory();
             create_tree(&zk);
 
-            let (outcome, changed_after) = move_with_change(&server, options, change_after_request, apply);
+            let MoveResult { outcome, op_before_change } =
+                move_with_change(&server, options, change_after_request, apply);
 
-            let Some(preceding_op) = changed_after else {
+            let Some(op_before_change) = op_before_change else {
                 outcome.ok();
                 break;
             };
-            assert!([Some(0), Some(exit::CONFLICT)].contains(&outcome.code), "{outcome}");
-            // `mv` may report a change instead of keeping it only if it came right after an
-            // `exists`.
-            if outcome.stderr.contains("/a/q: another client has replaced the node") {
-                assert!(
-                    may_be_reported && preceding_op == OpCode::Exists && outcome.code == Some(exit::CONFLICT),
-                    "{preceding_op:?}: {outcome}"
-                );
-            } else {
-                let final_path = if outcome.code == Some(0) { "/b/q" } else { "/a/q" };
-                assert!(has_change(&server, final_path), "{change_after_request}: {outcome}");
+            let is_reported = outcome.stderr.contains("/a/q: another client has replaced the node");
+            if is_reported {
+                assert!(may_be_reported, "{outcome}");
+                assert_eq!(op_before_change, OpCode::Exists, "a change at any other time must be kept: {outcome}");
+                assert_eq!(outcome.code, Some(exit::CONFLICT), "{outcome}");
+                continue;
             }
+            let final_path = match outcome.code {
+                Some(0) => "/b/q",
+                Some(exit::CONFLICT) => "/a/q",
+                _ => panic!("unexpected exit code: {outcome}"),
+            };
+            assert!(has_change(&server, final_path), "{change_after_request}: {outcome}");
         }
     }
 }
 
 #[test]
 fn a_change_of_data_during_a_move_is_never_lost() {
-    change_during_moves(Change {
+    assert_change_is_kept_or_reported(ConcurrentChange {
         apply: |other| other.set_data("/a/q", b"theirs").wait().is_ok(),
         has_change: has_their_data,
         may_be_reported: false,
@@ -152,14 +158,18 @@ fn a_change_of_data_during_a_move_is_never_lost() {
 fn a_node_that_is_replaced_during_a_move_is_kept_or_reported() {
     let replace =
         |other: &Client| other.delete("/a/q").wait().is_ok() && other.create("/a/q", b"theirs").wait().is_ok();
-    change_during_moves(Change { apply: replace, has_change: has_their_data, may_be_reported: true });
+    assert_change_is_kept_or_reported(ConcurrentChange {
+        apply: replace,
+        has_change: has_their_data,
+        may_be_reported: true,
+    });
 }
 
 #[test]
 fn an_acl_change_during_a_move_is_kept_or_reported() {
     let restrict =
         |other: &Client| other.set_acl("/a/q", &[Acl::anyone(Perms(Perms::ALL.0 ^ Perms::ADMIN.0))]).wait().is_ok();
-    change_during_moves(Change {
+    assert_change_is_kept_or_reported(ConcurrentChange {
         apply: restrict,
         has_change: |server, path| server.node(path).unwrap().acl != Acl::open(),
         may_be_reported: true,
@@ -169,10 +179,10 @@ fn an_acl_change_during_a_move_is_kept_or_reported() {
 #[test]
 fn a_number_that_is_taken_during_a_move_is_kept_or_reported() {
     let take = |other: &Client| other.create("/a/q/n", b"").wait().is_ok() && other.delete("/a/q/n").wait().is_ok();
-    change_during_moves(Change {
+    assert_change_is_kept_or_reported(ConcurrentChange {
         apply: take,
         // Two creates and two deletes: one pair by `create_tree`, and one by `take`.
-        has_change: |server, path| server.get(path).unwrap().1.cversion == 4,
+        has_change: |server, path| server.node(path).unwrap().stat.cversion == 4,
         may_be_reported: true,
     });
 }
@@ -207,13 +217,13 @@ fn an_interrupted_move_says_how_to_finish_it() {
     let export = zk.ok("export /a");
     let watched = server.clone();
     // Cut the connection once `mv` has deleted this child of the source.
-    let relay = relay(server.address(), move |_| match watched.get("/a/39") {
-        Some(_) => Reply::Pass,
-        None => Reply::CutPermanently,
+    let proxy = proxy_with_reply_hook(server.address(), move |_| match watched.get("/a/39") {
+        Some(_) => ReplyAction::Forward,
+        None => ReplyAction::DisconnectPermanently,
     });
     let finish = ["cp -r --overwrite /a /b", "rm -r /a"];
 
-    Zk::on(relay.connect_string())
+    Zk::on(proxy.connect_string())
         .run(&format!("{SMALL_REQUESTS} --timeout 2s mv /a /b"))
         .fails(exit::CONNECTION, &finish);
 

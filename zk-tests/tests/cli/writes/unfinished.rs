@@ -20,12 +20,12 @@ fn recursive_acl_set_skips_a_node_that_it_may_not_change() {
     let (_server, zk) = in_memory();
     create_tree(&zk, 400);
     // This ACL lacks `ADMIN`, so it cannot be changed again. That leaves `/a` and 399 children.
-    zk.lock_out("/a/001", "world:anyone:r");
+    zk.set_irreversible_acl("/a/001", "world:anyone:r");
 
-    let outcome = zk.run(&format!("{BOB} acl set -R /a auth::cdrwa"));
+    let outcome = zk.run(&format!("{AUTH_AS_BOB} acl set -R /a auth::cdrwa"));
 
     outcome.fails(exit::NO_AUTH, &["/a/001: permission missing", "400 nodes have the new list; 1 were skipped"]);
-    assert_eq!(zk.ok(&format!("{BOB} find /a --acl world:anyone:w")), "");
+    assert_eq!(zk.ok(&format!("{AUTH_AS_BOB} find /a --acl world:anyone:w")), "");
 }
 
 /// Reads a line of standard error, skipping notes about a slow connect.
@@ -33,41 +33,60 @@ fn next_message(running: &mut Running) -> String {
     std::iter::repeat_with(|| running.stderr_line()).find(|note| !note.contains("no session yet")).unwrap()
 }
 
-/// Runs a command until its first write is applied. Then sends `signal`, if any, and makes the
-/// server unreachable. Returns the exit status and standard error.
-fn interrupt_after_first_write(line: &str, signal: Option<&str>) -> (std::process::ExitStatus, String) {
+/// A command whose first write was applied, but whose reply a proxy withholds.
+struct StalledCommand {
+    running: Running,
+    /// Dropping this makes the server unreachable.
+    outage_trigger: mpsc::Sender<()>,
+    _proxy: zk_testing::ensemble::Proxy,
+}
+
+fn stall_after_first_write(line: &str, timeout: &str) -> StalledCommand {
     let (server, zk) = in_memory();
     create_tree(&zk, 30);
     let before = server.dump("/");
     let (first_write_sender, first_write) = mpsc::channel();
     // This proxy calls the closure before it forwards each reply.
-    let relay = relay(server.address(), move |_| {
+    let proxy = proxy_with_reply_hook(server.address(), move |_| {
         if server.dump("/") == before {
-            return Reply::Pass;
+            return ReplyAction::Forward;
         }
-        // The first write was applied. Withhold its reply until the test drops `release`.
-        let (release, released) = mpsc::channel::<()>();
-        first_write_sender.send(release).unwrap();
-        _ = released.recv();
-        Reply::CutPermanently
+        let (outage_trigger, trigger_dropped) = mpsc::channel::<()>();
+        first_write_sender.send(outage_trigger).unwrap();
+        _ = trigger_dropped.recv();
+        ReplyAction::DisconnectPermanently
     });
-    let mut command = Zk::on(relay.connect_string()).shell("env");
+    let mut command = Zk::on(proxy.connect_string()).external_command("env");
     // Under `nohup`, `zk` would inherit an ignored SIGHUP, so `env` resets that signal.
     command.args(cfg!(target_os = "linux").then_some("--default-signal=HUP"));
-    command.args(["zk", "--timeout", if signal.is_some() { "60s" } else { "2s" }]).args(line.split(' '));
-    let mut running = Running::of(command);
-    let release = first_write.recv().unwrap();
+    command.args(["zk", "--timeout", timeout]).args(line.split(' '));
+    let running = Running::of(command);
+    StalledCommand { running, outage_trigger: first_write.recv().unwrap(), _proxy: proxy }
+}
 
-    let mut stderr = String::new();
-    if let Some(name) = signal {
-        running.signal(name);
-        stderr = next_message(&mut running);
+fn assert_signal_is_reported(line: &str, message: &str) {
+    for (name, number) in [("HUP", SIGHUP), ("TERM", SIGTERM)] {
+        let mut stalled = stall_after_first_write(line, "60s");
+
+        stalled.running.signal(name);
+        let first_message = next_message(&mut stalled.running);
+        drop(stalled.outage_trigger);
+
+        let Exited { status, stderr: rest } = stalled.running.wait_for_exit();
+        let stderr = first_message + &rest;
+        assert!(stderr.contains(message), "{line}, {name}: {stderr}");
+        assert_eq!(status.signal(), Some(number), "{line}");
     }
-    drop(release);
+}
 
-    let (status, rest) = running.end();
-    stderr += &rest;
-    (status, stderr)
+fn assert_outage_is_reported(line: &str, message: &str) {
+    let stalled = stall_after_first_write(line, "2s");
+
+    drop(stalled.outage_trigger);
+
+    let Exited { status, stderr } = stalled.running.wait_for_exit();
+    assert!(stderr.contains(message), "{line}: {stderr}");
+    assert_eq!(status.code(), Some(exit::CONNECTION), "{line}");
 }
 
 #[test]
@@ -81,22 +100,15 @@ fn a_signal_or_an_outage_after_the_first_write_is_reported_with_the_state() {
         ("rm /a/000 /a/001", "up to 2 were not"),
         ("acl set -R /a world:anyone:ra", "may still have their old ones"),
     ] {
-        for signal in [Some(("HUP", SIGHUP)), Some(("TERM", SIGTERM)), None] {
-            let (status, stderr) = interrupt_after_first_write(line, signal.map(|(name, _)| name));
-
-            assert!(stderr.contains(message), "{line}, {signal:?}: {stderr}");
-            match signal {
-                Some((_, number)) => assert_eq!(status.signal(), Some(number), "{line}"),
-                None => assert_eq!(status.code(), Some(exit::CONNECTION), "{line}"),
-            }
-        }
+        assert_signal_is_reported(line, message);
+        assert_outage_is_reported(line, message);
     }
 }
 
 #[test]
 fn a_command_under_nohup_outlasts_its_terminal() {
     let (_server, zk) = in_memory();
-    let mut command = zk.shell("nohup");
+    let mut command = zk.external_command("nohup");
     command.args(["zk", "create", "-e", "/a"]);
     let mut running = Running::of(command);
     assert_eq!(running.stdout_line(), "/a");
@@ -104,7 +116,7 @@ fn a_command_under_nohup_outlasts_its_terminal() {
     running.signal("HUP");
     running.signal("TERM");
 
-    assert_eq!(running.end().0.signal(), Some(SIGTERM));
+    assert_eq!(running.wait_for_exit().status.signal(), Some(SIGTERM));
 }
 
 #[test]

@@ -1,15 +1,17 @@
 //! Random commands that write, on random trees, interrupted at any request.
 //!
-//! A [`relay()`] checks the nodes after each request, because a kill at that moment would leave
+//! A proxy checks the nodes after each request, because a kill at that moment would leave
 //! them in that state. Then the case runs again with signals and lost connections. `SEED=0..500`
 //! chooses the cases, and interrupts each of them at every request.
 //!
-//! A `Case` is one `zk` command with a source and a target server, generated from a seed. A relay
-//! is a proxy in front of one server. The invariants: only the expected nodes change, and no ACL
-//! exposes data.
+//! A `Case` is one `zk` command with a source and a target server, generated from a seed. The
+//! invariants: only the expected nodes change, and no ACL exposes data.
 
 mod case;
 mod checks;
+mod expected;
+mod generate;
+mod tree;
 
 use std::{
     env,
@@ -18,27 +20,33 @@ use std::{
 };
 
 use rustix::process::{Pid, Signal, kill_process};
+use zk_testing::ensemble::Proxy;
 
-use self::case::{Case, Random};
-use super::{Reply, SUPER, relay};
+use self::{case::Case, generate::Random};
+use super::{AUTH_AS_SUPER, ReplyAction, proxy_with_reply_hook};
 use crate::prelude::*;
 
 #[derive(Clone, Copy, Debug, PartialEq)]
-enum Interruption {
+enum InterruptionKind {
     Terminate,
     Kill,
     /// The connection is closed once, before the reply.
-    Cut,
+    Disconnect,
     /// The servers stay unreachable, so this takes as long as the command's timeouts.
     Outage,
 }
 
-/// What the relays of a run share.
+#[derive(Clone, Copy, Debug)]
+struct Interruption {
+    after_request: u64,
+    kind: InterruptionKind,
+}
+
+/// What the proxies of a run share.
 #[derive(Default)]
-struct RelayState {
+struct ProxyState {
     requests: u64,
-    /// The first violated invariant.
-    violation: Option<String>,
+    first_violation: Option<String>,
 }
 
 /// The result of one run of a case.
@@ -55,34 +63,69 @@ enum InterruptAt {
     EachRequest,
 }
 
-/// Runs a case and checks it. `interruption` has the number of the request that triggers it.
-fn run(seed: u64, interruption: Option<(u64, Interruption)>) -> Run {
-    let case = Arc::new(Case::new(seed));
-    let state = Arc::new(Mutex::new(RelayState::default()));
-    let process = Arc::new(OnceLock::<Pid>::new());
-    // After each request, a relay checks the invariants, and interrupts the command if that is due.
-    let relays = [&case.source_server, &case.target_server].map(|server| {
-        let case = case.clone();
-        let state = state.clone();
-        let process = process.clone();
-        relay(server.address(), move |_| {
-            let mut state = state.lock().unwrap();
-            state.requests += 1;
-            if state.violation.is_none() {
-                state.violation = case.check_at_any_time().err();
-            }
-            match interruption {
-                Some((at_request, kind)) if at_request == state.requests => interrupt(kind, &process),
-                _ => Reply::Pass,
-            }
-        })
-    });
+#[test]
+fn random_commands_write_only_what_was_asked_for() {
+    if let Ok(seeds) = env::var("SEED") {
+        let (first, end) = seeds.split_once("..").expect("SEED=FIRST..END");
+        run_with_interruptions(first.parse().unwrap()..end.parse().unwrap(), InterruptAt::EachRequest);
+    } else {
+        // 10 cases in a quick run, and 40 in CI.
+        let results = run_with_interruptions(0..sized(10, 40), InterruptAt::OneRequest);
+        assert!(results.iter().any(|run| run.code == Some(0)), "no command succeeds");
+    }
+}
 
-    // Run the command through the relays.
-    let kind = interruption.map(|(_, kind)| kind);
-    let timeout = if kind == Some(Interruption::Outage) { "500ms" } else { "30s" };
-    let line =
-        format!("--timeout {timeout} {}", case.line(relays.each_ref().map(|relay| relay.address()), case.credentials));
+#[test]
+#[ignore = "nightly"]
+fn random_cases_have_each_command_and_each_outcome() {
+    let results = run_with_interruptions(0..130, InterruptAt::OneRequest);
+
+    let count = |code: i32| results.iter().filter(|run| run.code == Some(code)).count();
+    let failures = [exit::USAGE, exit::CONFLICT, exit::NO_AUTH].map(count);
+    assert!(count(0) >= 30 && failures.iter().all(|count| *count >= 3), "too uniform: {results:?}");
+    for command in [" mirror ", " cp ", " mv ", " import ", " upload ", " download "] {
+        let succeeded = results.iter().filter(|run| run.code == Some(0) && run.line.contains(command));
+        assert!(succeeded.count() >= 3, "{command} hardly succeeds");
+    }
+}
+
+/// Runs each case undisturbed, and then interrupted. Returns the undisturbed runs.
+fn run_with_interruptions(seeds: Range<u64>, interrupt_at: InterruptAt) -> Vec<Run> {
+    const KINDS: [InterruptionKind; 3] =
+        [InterruptionKind::Terminate, InterruptionKind::Kill, InterruptionKind::Disconnect];
+    let mut results = Vec::new();
+    for seed in seeds {
+        let undisturbed = run(seed, None);
+        let requests = undisturbed.requests;
+        results.push(undisturbed);
+        let mut random = Random(zk_testing::sim::Rng::new(seed));
+        let sampled_request = 1 + random.below(requests.max(1));
+        for after_request in 1..=requests {
+            if interrupt_at == InterruptAt::OneRequest && after_request != sampled_request {
+                continue;
+            }
+            // Outages are slow, so only one interruption in 40 is an outage.
+            let kind = if random.below(40) == 0 { InterruptionKind::Outage } else { *random.pick(&KINDS) };
+            run(seed, Some(Interruption { after_request, kind }));
+        }
+    }
+    results
+}
+
+/// Runs a case and checks it.
+fn run(seed: u64, interruption: Option<Interruption>) -> Run {
+    let case = Arc::new(Case::new(seed));
+    let state = Arc::new(Mutex::new(ProxyState::default()));
+    let process = Arc::new(OnceLock::<Pid>::new());
+    let proxies = [&case.source_server, &case.target_server]
+        .map(|server| start_checking_proxy(server, case.clone(), state.clone(), process.clone(), interruption));
+
+    let kind = interruption.map(|interruption| interruption.kind);
+    let timeout = if kind == Some(InterruptionKind::Outage) { "500ms" } else { "30s" };
+    let line = format!(
+        "--timeout {timeout} {}",
+        case.command_line(proxies.each_ref().map(|proxy| proxy.address()), case.credentials)
+    );
     let mut command = Zk::on("").command(&line.split_whitespace().collect::<Vec<_>>());
     let child = command.stdout(Stdio::piped()).stderr(Stdio::piped()).spawn().unwrap();
     process.set(Pid::from_child(&child)).unwrap();
@@ -93,78 +136,54 @@ fn run(seed: u64, interruption: Option<(u64, Interruption)>) -> Run {
             panic!("SEED={seed}..{} {interruption:?}: {violation}\nzk {line}\n{outcome}\n{case}", seed + 1);
         }
     };
-    let RelayState { requests, violation } = std::mem::take(&mut *state.lock().unwrap());
-    assert_holds(violation.map_or(Ok(()), Err), &outcome);
+    let ProxyState { requests, first_violation } = std::mem::take(&mut *state.lock().unwrap());
+    assert_holds(first_violation.map_or(Ok(()), Err), &outcome);
     assert_holds(case.check_at_end(&outcome), &outcome);
     if interruption.is_none() {
-        assert_holds(case.check_undisturbed(&outcome), &outcome);
+        assert_holds(case.check_failure_changed_nothing(&outcome), &outcome);
     }
     // Run the interrupted command again as the super user, and check that result too.
     if interruption.is_some() && case.is_repeatable() {
         let addresses = [&case.source_server, &case.target_server].map(|server| server.address());
-        let repaired = Zk::on("").run(&case.line(addresses, SUPER));
+        let repaired = Zk::on("").run(&case.command_line(addresses, AUTH_AS_SUPER));
         assert_holds(case.check_at_end(&repaired), &repaired);
     }
     Run { requests, code: outcome.code, line }
 }
 
-/// Interrupts the command. Returns what the relay does with the pending reply.
-fn interrupt(kind: Interruption, process: &OnceLock<Pid>) -> Reply {
+/// Starts a proxy that checks the invariants after each request, and interrupts when that is due.
+fn start_checking_proxy(
+    server: &TestServer,
+    case: Arc<Case>,
+    state: Arc<Mutex<ProxyState>>,
+    process: Arc<OnceLock<Pid>>,
+    interruption: Option<Interruption>,
+) -> Proxy {
+    proxy_with_reply_hook(server.address(), move |_| {
+        let mut state = state.lock().unwrap();
+        state.requests += 1;
+        if state.first_violation.is_none() {
+            state.first_violation = case.check_invariants().err();
+        }
+        match interruption {
+            Some(Interruption { after_request, kind }) if after_request == state.requests => interrupt(kind, &process),
+            _ => ReplyAction::Forward,
+        }
+    })
+}
+
+/// Interrupts the command. Returns what the proxy does with the pending reply.
+fn interrupt(kind: InterruptionKind, process: &OnceLock<Pid>) -> ReplyAction {
     let signal = match kind {
-        Interruption::Terminate => Signal::TERM,
-        Interruption::Kill => Signal::KILL,
-        Interruption::Cut => return Reply::Cut,
-        Interruption::Outage => return Reply::CutPermanently,
+        InterruptionKind::Terminate => Signal::TERM,
+        InterruptionKind::Kill => Signal::KILL,
+        InterruptionKind::Disconnect => return ReplyAction::Disconnect,
+        InterruptionKind::Outage => return ReplyAction::DisconnectPermanently,
     };
     // The request may arrive before the test thread has stored the process id.
     while process.get().is_none() {
         thread::yield_now();
     }
     _ = kill_process(*process.get().unwrap(), signal);
-    Reply::Pass
-}
-
-/// Runs each case undisturbed, and then interrupted. Returns the undisturbed runs.
-fn run_cases(seeds: Range<u64>, interrupt_at: InterruptAt) -> Vec<Run> {
-    const KINDS: [Interruption; 3] = [Interruption::Terminate, Interruption::Kill, Interruption::Cut];
-    let mut results = Vec::new();
-    for seed in seeds {
-        let undisturbed = run(seed, None);
-        let requests = undisturbed.requests;
-        results.push(undisturbed);
-        let mut random = Random(zk_testing::sim::Rng::new(seed));
-        let sample = 1 + random.below(requests.max(1));
-        for at in (1..=requests).filter(|at| interrupt_at == InterruptAt::EachRequest || *at == sample) {
-            // Outages are slow, so only one interruption in 40 is an outage.
-            let kind = if random.below(40) == 0 { Interruption::Outage } else { *random.pick(&KINDS) };
-            run(seed, Some((at, kind)));
-        }
-    }
-    results
-}
-
-#[test]
-fn random_commands_write_only_what_was_asked_for() {
-    if let Ok(seeds) = env::var("SEED") {
-        let (first, end) = seeds.split_once("..").expect("SEED=FIRST..END");
-        run_cases(first.parse().unwrap()..end.parse().unwrap(), InterruptAt::EachRequest);
-    } else {
-        // 10 cases in a quick run, and 40 in CI.
-        let results = run_cases(0..sized(10, 40), InterruptAt::OneRequest);
-        assert!(results.iter().any(|run| run.code == Some(0)), "no command succeeds");
-    }
-}
-
-#[test]
-#[ignore = "nightly"]
-fn random_cases_have_each_command_and_each_outcome() {
-    let results = run_cases(0..130, InterruptAt::OneRequest);
-
-    let count = |code: i32| results.iter().filter(|run| run.code == Some(code)).count();
-    let failures = [exit::USAGE, exit::CONFLICT, exit::NO_AUTH].map(count);
-    assert!(count(0) >= 30 && failures.iter().all(|count| *count >= 3), "too uniform: {results:?}");
-    for command in [" mirror ", " cp ", " mv ", " import ", " upload ", " download "] {
-        let succeeded = results.iter().filter(|run| run.code == Some(0) && run.line.contains(command));
-        assert!(succeeded.count() >= 3, "{command} hardly succeeds");
-    }
+    ReplyAction::Forward
 }

@@ -4,12 +4,15 @@
 //! parts of its standard error. `zk.ok` asserts success, and returns the output. `on_each_server`
 //! runs a test on an in-memory server and on a real one, below a chroot with the given name.
 
-use super::{BOB, Reply, owned_by, relay, stderr_of_success, strict_server};
+use super::{
+    AUTH_AS_BOB, ReplyAction, full_access_for, proxy_with_reply_hook, server_with_super_user_and_quotas,
+    stderr_of_success,
+};
 use crate::{prelude::*, server_files::empty_folder};
 
 /// Returns an export that changes the root, adds many nodes, and ends with `last`. In a full-size
 /// run, the added nodes exceed one write batch.
-fn ending_with(last: Value) -> String {
+fn export_ending_with(last: Value) -> String {
     // 1,100 nodes if `ZK_TEST_FULL` is set, and otherwise 50.
     let filling = (0..sized(50, 1100)).map(|number| json!({ "path": format!("/{number}") }));
     [json!({ "path": "/", "data": "new" })].into_iter().chain(filling).chain([last]).collect::<Value>().to_string()
@@ -26,9 +29,7 @@ fn an_error_in_the_last_node_of_an_import_changes_nothing() {
         zk.ok("create /t old");
         zk.ok("create /t/fixed old --acl world:anyone:r");
         zk.ok("create /t/mine old");
-        // The ephemeral node exists for as long as this process runs.
-        let mut holder = zk.start("create -e /t/member");
-        holder.stdout_line();
+        let _owner = zk.hold_ephemeral("/t/member");
         let before = [zk.ok("--json stat /t"), zk.ok("ls -l -R /t")];
         let with_acl = |path: &str, acl: &[&str]| json!({ "path": path, "data": "new", "acl": acl });
 
@@ -67,7 +68,11 @@ fn an_error_in_the_last_node_of_an_import_changes_nothing() {
             },
             Case { last: with_acl("/z", &["digest:no-hash:r"]), code: exit::ERROR, message: "scheme digest" },
             Case { last: with_acl("/z", &["digest:bob:x:r"]), code: exit::NO_AUTH, message: "hides hashes" },
-            Case { last: with_acl("/mine", &[&owned_by("bob")]), code: exit::NO_AUTH, message: "any credentials" },
+            Case {
+                last: with_acl("/mine", &[&full_access_for("bob")]),
+                code: exit::NO_AUTH,
+                message: "any credentials",
+            },
             Case {
                 // The data is below the 1 MiB limit, but the whole request is not.
                 last: json!({ "path": "/z", "data": "x".repeat((1 << 20) - 40) }),
@@ -75,11 +80,11 @@ fn an_error_in_the_last_node_of_an_import_changes_nothing() {
                 message: "--max-size",
             },
         ] {
-            zk.run_with_stdin("import --overwrite /t", ending_with(last))
+            zk.run_with_stdin("import --overwrite /t", export_ending_with(last))
                 .fails(code, &[message, "nothing was changed"]);
         }
         // The export already has a node `/7`.
-        zk.run_with_stdin("import /u", ending_with(json!({ "path": "/7" })))
+        zk.run_with_stdin("import /u", export_ending_with(json!({ "path": "/7" })))
             .fails(exit::CONFLICT, &["/u/7: node exists"]);
 
         assert_eq!([zk.ok("--json stat /t"), zk.ok("ls -l -R /t")], before);
@@ -137,7 +142,7 @@ fn the_default_acl_is_checked_and_applied() {
     zk.run_with_stdin(&line, export).fails(exit::ERROR, &["/t/a: ", "no credentials"]);
     assert!(server.get("/t").is_none());
 
-    zk.run_with_stdin(&format!("{BOB} {line}"), export).ok();
+    zk.run_with_stdin(&format!("{AUTH_AS_BOB} {line}"), export).ok();
     zk.run("set /t/a x").fails(exit::NO_AUTH, &[]);
 }
 
@@ -161,9 +166,8 @@ fn an_acl_without_permissions_is_refused() {
 #[test]
 fn nodes_that_shrink_make_room_in_a_quota_for_those_that_grow() {
     for line in ["mirror /new /t", "cp -r --overwrite /new /t"] {
-        // This server enforces quotas. Both trees have 11 bytes, but writing `a` first would need
-        // 20.
-        let (_server, zk) = strict_server();
+        // Both trees have 11 bytes, but writing `a` first would need 20.
+        let (_server, zk) = server_with_super_user_and_quotas();
         zk.run_with_stdin("multi", "create /new\ncreate /new/a 1234567890\ncreate /new/b 1\n").ok();
         zk.run_with_stdin("multi", "create /t\ncreate /t/a 1\ncreate /t/b 1234567890\n").ok();
         zk.ok("quota /t --hard-bytes 12");
@@ -183,11 +187,11 @@ fn commands_begin_with_a_sync_and_end_in_time_when_the_server_is_gone_after_it()
     {
         // The server becomes unreachable at the first `sync`, so only a command that syncs fails.
         let mut is_synced = false;
-        let relay = relay(server.address(), move |op| {
+        let proxy = proxy_with_reply_hook(server.address(), move |op| {
             is_synced |= op == OpCode::Sync;
-            if is_synced { Reply::CutPermanently } else { Reply::Pass }
+            if is_synced { ReplyAction::DisconnectPermanently } else { ReplyAction::Forward }
         });
 
-        Zk::on(relay.connect_string()).run(&format!("--timeout 1s {line}")).fails(code, &["in time"]);
+        Zk::on(proxy.connect_string()).run(&format!("--timeout 1s {line}")).fails(code, &["in time"]);
     }
 }

@@ -4,11 +4,13 @@
 //! "Following" in a test name means `zk mirror --follow`. Error messages end with the side that
 //! failed, as in `(server 127.0.0.1:2181, target)`.
 //!
-//! `zk.ok` runs a command that must succeed, and `zk.start` runs one in the background. A
-//! `strict_server` has a super user, whose credentials are `SUPER`. A `relay` is a proxy that calls
-//! its closure before it passes on each reply.
+//! `zk.ok` runs a command that must succeed, and `zk.start` runs one in the background. A reply
+//! hook runs after the server has applied a request, before `zk` gets the reply.
 
-use super::{Reply, SUPER, owned_by, relay, stderr_of_success, strict_server};
+use super::{
+    AUTH_AS_SUPER, ReplyAction, full_access_for, proxy_with_reply_hook, server_with_super_user_and_quotas,
+    stderr_of_success,
+};
 use crate::prelude::*;
 
 #[test]
@@ -17,13 +19,13 @@ fn a_mirror_refuses_an_overlap_behind_chroots_and_other_names() {
         zk.ok("create -p /app/v2/db host=db1");
         zk.ok("create /app/other keep");
         let before = zk.ok("ls -l -R /");
-        let one = zk.servers();
+        let servers = zk.servers();
         let alias = zk.servers().replace("127.0.0.1", "localhost");
 
         for line in [
-            format!("-s {one}/app/v2 mirror / / --other {one}/app"),
-            format!("-s {one}/app mirror / / --other {alias}/app/v2 --follow"),
-            format!("-s {one}/app mirror /v2 /app --other {alias} --dry-run"),
+            format!("-s {servers}/app/v2 mirror / / --other {servers}/app"),
+            format!("-s {servers}/app mirror / / --other {alias}/app/v2 --follow"),
+            format!("-s {servers}/app mirror /v2 /app --other {alias} --dry-run"),
             format!("mirror /app /app/new/copy --other {alias}"),
             format!("mirror / / --other {alias}"),
         ] {
@@ -31,7 +33,7 @@ fn a_mirror_refuses_an_overlap_behind_chroots_and_other_names() {
         }
 
         assert_eq!(zk.ok("ls -l -R /"), before);
-        stderr_of_success(zk.run(&format!("-s {one}/app/v2 mirror / /beside --other {alias}")));
+        stderr_of_success(zk.run(&format!("-s {servers}/app/v2 mirror / /beside --other {alias}")));
     });
 }
 
@@ -62,39 +64,42 @@ fn a_copy_into_a_node_above_the_source_never_replaces_the_source() {
 
 #[test]
 fn following_leaves_the_servers_own_nodes_alone() {
-    let [(_old, on_old), (new, on_new)] = [strict_server(), strict_server()];
+    let [(_old, on_old), (new, on_new)] = [server_with_super_user_and_quotas(), server_with_super_user_and_quotas()];
     let before = new.dump("/zookeeper");
-    let mut following = on_old.start(&format!("{SUPER} mirror / / --other {} --follow", new.connect_string()));
-    while !following.stderr_line().contains("following") {}
+    let mut live_mirror =
+        on_old.start(&format!("{AUTH_AS_SUPER} mirror / / --other {} --follow", new.connect_string()));
+    live_mirror.wait_for_stderr("following");
 
-    on_old.ok(&format!("{SUPER} set /zookeeper/config server.1=old"));
+    on_old.ok(&format!("{AUTH_AS_SUPER} set /zookeeper/config server.1=old"));
     on_old.ok("create /zookeeper/quota/x");
     on_old.ok("create /mark");
     on_new.ok("wait /mark --timeout 30s");
 
     assert_eq!(new.dump("/zookeeper"), before);
-    following.signal("INT");
-    assert!(following.end().1.contains("zk: 1 nodes created, 0 changed, 0 deleted\n"));
+    live_mirror.signal("INT");
+    assert!(live_mirror.wait_for_exit().stderr.contains("zk: 1 nodes created, 0 changed, 0 deleted\n"));
 }
 
 #[test]
 fn no_command_for_trees_writes_the_servers_own_nodes() {
-    let [(_old, zk), (new, on_new)] = [strict_server(), strict_server()];
+    let [(_old, zk), (new, on_new)] = [server_with_super_user_and_quotas(), server_with_super_user_and_quotas()];
     zk.ok("create -p /app/zookeeper/config mine");
     on_new.ok("create -p /app/zookeeper/config mine");
     let before = new.dump("/zookeeper");
     let export = zk.ok("export /app");
 
-    let owned = ["/zookeeper: not written, because the servers own"];
-    on_new.run(&format!("{SUPER} cp -r --overwrite /app /")).fails(exit::CONFLICT, &owned);
-    zk.run(&format!("{SUPER} -s {}/app mirror / / --other {}", zk.servers(), new.connect_string()))
-        .fails(exit::CONFLICT, &owned);
+    let refusal = ["/zookeeper: not written, because the servers own"];
+    on_new.run(&format!("{AUTH_AS_SUPER} cp -r --overwrite /app /")).fails(exit::CONFLICT, &refusal);
+    zk.run(&format!("{AUTH_AS_SUPER} -s {}/app mirror / / --other {}", zk.servers(), new.connect_string()))
+        .fails(exit::CONFLICT, &refusal);
     assert!(
-        stderr_of_success(on_new.run_with_stdin(&format!("{SUPER} import --overwrite /"), export.clone()))
-            .contains(owned[0])
+        stderr_of_success(on_new.run_with_stdin(&format!("{AUTH_AS_SUPER} import --overwrite /"), export.clone()))
+            .contains(refusal[0])
     );
-    on_new.run_with_stdin(&format!("{SUPER} import --overwrite /zookeeper"), export).fails(exit::USAGE, &["own nodes"]);
-    zk.run(&format!("{SUPER} mirror /app /quota --other {}/zookeeper", new.connect_string()))
+    on_new
+        .run_with_stdin(&format!("{AUTH_AS_SUPER} import --overwrite /zookeeper"), export)
+        .fails(exit::USAGE, &["own nodes"]);
+    zk.run(&format!("{AUTH_AS_SUPER} mirror /app /quota --other {}/zookeeper", new.connect_string()))
         .fails(exit::USAGE, &["own nodes"]);
     on_new.run("rm -r /zookeeper/quota").fails(exit::USAGE, &["own nodes"]);
 
@@ -141,8 +146,8 @@ fn a_mirror_says_what_it_has_deleted_and_stays_within_a_limit() {
 fn following_counts_all_its_deletions_against_the_limit() {
     let (server, zk) = in_memory();
     zk.run_with_stdin("multi", "create /a\ncreate /a/1\ncreate /a/2\ncreate /a/3\n").ok();
-    let mut following = zk.start("mirror /a /b --follow --max-deletes 2");
-    while !following.stderr_line().contains("following") {}
+    let mut live_mirror = zk.start("mirror /a /b --follow --max-deletes 2");
+    live_mirror.wait_for_stderr("following");
 
     for node in [1, 2] {
         zk.ok(&format!("rm /a/{node}"));
@@ -150,7 +155,7 @@ fn following_counts_all_its_deletions_against_the_limit() {
     }
     zk.ok("rm /a/3");
 
-    let (status, stderr) = following.end();
+    let Exited { status, stderr } = live_mirror.wait_for_exit();
     assert!(
         status.code() == Some(exit::CONFLICT) && stderr.contains("after 2 others, and --max-deletes is 2"),
         "{stderr}"
@@ -158,13 +163,27 @@ fn following_counts_all_its_deletions_against_the_limit() {
     assert!(server.get("/b/3").is_some() && !stderr.contains("nothing was changed"), "{stderr}");
 }
 
+#[derive(Debug)]
+struct RootReplacement {
+    output: String,
+    has_changed_nodes: bool,
+}
+
+/// Starts a server, and calls `run` with `line`, in which its address replaces the word `SERVER`.
+fn replace_root(line: &str, run: impl FnOnce(&Zk, &str) -> String) -> RootReplacement {
+    let (server, zk) = in_memory();
+    zk.run_with_stdin("shell", "create -p /template/app/new x\ncreate -p /all/app/new").ok();
+    let before = server.dump("/all");
+    let output = run(&zk, &line.replace("SERVER", zk.servers()));
+    RootReplacement { output, has_changed_nodes: server.dump("/all") != before }
+}
+
 #[test]
 fn replacing_a_root_needs_confirmation_only_on_a_terminal() {
     let backup = temp_file("root-backup", br#"[{"path":"/"},{"path":"/new"}]"#);
     let directory = format!("{backup}.d");
     fs::create_dir_all(format!("{directory}/new")).unwrap();
-    // `None` runs the command without a terminal. `SERVER` is replaced by the server's address.
-    let answers = if skip::without_program("script") { &[None][..] } else { &[None, Some("y\n"), Some("n\n")] };
+    let has_terminal = !skip::without_program("script");
     for line in [
         "-s SERVER mirror /template / --other SERVER/all",
         "-s SERVER/all cp -r --overwrite /app /",
@@ -173,22 +192,19 @@ fn replacing_a_root_needs_confirmation_only_on_a_terminal() {
         "-s SERVER/all acl set -R / world:anyone:r",
         "-s SERVER acl set -R / world:anyone:ra",
     ] {
-        for answer in answers {
-            let (server, zk) = in_memory();
-            zk.run_with_stdin("shell", "create -p /template/app/new x\ncreate -p /all/app/new").ok();
-            let before = server.dump("/all");
-            let line = line.replace("SERVER", zk.servers());
-
-            let shown = match answer {
-                None => stderr_of_success(zk.run(&line)),
-                Some(answer) => type_into(&zk.command(&line.split(' ').collect::<Vec<_>>()), answer),
-            };
-
-            assert_eq!(shown.contains("Go on?"), answer.is_some(), "{line}: {shown}");
-            let is_unchanged = server.dump("/all") == before;
-            let has_declined = *answer == Some("n\n");
-            assert_eq!(is_unchanged, has_declined, "{line}: {shown}");
+        let in_script = replace_root(line, |zk, line| stderr_of_success(zk.run(line)));
+        assert!(!in_script.output.contains("Go on?") && in_script.has_changed_nodes, "{line}: {in_script:?}");
+        if !has_terminal {
+            continue;
         }
+
+        let answer_with = |answer: &str| {
+            replace_root(line, |zk, line| type_into(&zk.command(&line.split(' ').collect::<Vec<_>>()), answer))
+        };
+        let confirmed = answer_with("y\n");
+        assert!(confirmed.output.contains("Go on?") && confirmed.has_changed_nodes, "{line}: {confirmed:?}");
+        let declined = answer_with("n\n");
+        assert!(declined.output.contains("Go on?") && !declined.has_changed_nodes, "{line}: {declined:?}");
     }
 }
 
@@ -209,7 +225,7 @@ fn mirroring_a_subtree_over_a_root_needs_max_deletes() {
 
 #[test]
 fn a_node_that_cannot_be_read_stops_a_command_that_replaces_nodes() {
-    for (closed, line) in [
+    for (unreadable, line) in [
         ("/a/vault", "mirror /a /b"),
         ("/b/vault", "mirror /a /b"),
         ("/a/vault", "mirror /a /b --follow"),
@@ -217,11 +233,10 @@ fn a_node_that_cannot_be_read_stops_a_command_that_replaces_nodes() {
     ] {
         let (server, zk) = in_memory();
         zk.run_with_stdin("multi", "create /a new\ncreate /a/vault\ncreate /b\ncreate /b/vault\ncreate /b/key\n").ok();
-        // Only bob may read this node from now on.
-        zk.lock_out(closed, &owned_by("bob"));
+        zk.set_irreversible_acl(unreadable, &full_access_for("bob"));
         let before = server.dump("/");
 
-        zk.run(line).fails(exit::NO_AUTH, &[&format!("{closed}: permission missing"), "nothing was changed"]);
+        zk.run(line).fails(exit::NO_AUTH, &[&format!("{unreadable}: permission missing"), "nothing was changed"]);
 
         assert_eq!(server.dump("/"), before, "{line}");
     }
@@ -258,8 +273,7 @@ fn at_a_terminal_a_mirror_asks_before_it_deletes_most_of_a_tree() {
 #[test]
 fn a_source_that_is_missing_or_ephemeral_changes_nothing() {
     let (server, zk) = with_swapped_trees();
-    let mut holder = zk.start("create -e /member");
-    holder.stdout_line();
+    let _owner = zk.hold_ephemeral("/member");
     let before = server.dump("/");
 
     zk.run("mirror /none /new/copy").fails(exit::NO_NODE, &["/none", "source)"]);
@@ -274,18 +288,17 @@ fn a_node_of_another_session_is_not_overwritten() {
     on_each_server("foreign", |zk| {
         zk.ok("create -p /a/leader copy --acl world:anyone:rwa");
         zk.ok("create /b");
-        let mut holder = zk.start("create -e /b/leader me");
-        holder.stdout_line();
+        let _owner = zk.hold_ephemeral("/b/leader me");
 
         zk.run("cp -r --overwrite /a /b")
             .fails(exit::CONFLICT, &["/b/leader: the node is ephemeral, and belongs to session"]);
         zk.run_with_stdin("import --overwrite /b", zk.ok("export --acl /a"))
             .fails(exit::CONFLICT, &["/b/leader: the node is ephemeral"]);
         zk.run("mirror /a /b").fails(exit::CONFLICT, &["/b/leader: the node is ephemeral", "target)"]);
-        let mut following = zk.start("mirror /a /b --follow");
-        while !following.stderr_line().contains("following") {}
+        let mut live_mirror = zk.start("mirror /a /b --follow");
+        live_mirror.wait_for_stderr("following");
         zk.ok("set /a/leader again");
-        assert!(following.stderr_line().contains("/b/leader: the node is ephemeral"));
+        assert!(live_mirror.stderr_line().contains("/b/leader: the node is ephemeral"));
 
         assert_eq!([zk.ok("get /b/leader"), zk.ok("acl get /b/leader")], ["me", "world:anyone:cdrwa\n"]);
     });
@@ -298,7 +311,7 @@ fn an_edit_is_not_written_to_a_node_that_was_created_again() {
     // The editor recreates the node with `zk` (`$PROGRAM`), and then saves its file (`$0`).
     let editor = r#"sh -c '"$PROGRAM" rm /a; "$PROGRAM" create /a theirs >/dev/null; echo mine > $0'"#;
     let mut command = zk.command(&["edit", "/a"]);
-    command.env("VISUAL", editor).env("PROGRAM", crate::program()).env("TMPDIR", env!("CARGO_TARGET_TMPDIR"));
+    command.env("VISUAL", editor).env("PROGRAM", crate::zk_binary()).env("TMPDIR", env!("CARGO_TARGET_TMPDIR"));
 
     Outcome::of(command.output().unwrap()).fails(exit::CONFLICT, &["the node was changed meanwhile; your text is in"]);
 
@@ -311,16 +324,16 @@ fn a_mirror_does_not_delete_a_node_that_was_created_again_after_the_comparison()
     zk.ok("create -p /a/new");
     zk.ok("create -p /b/old");
     let other = zk_blocking::connect(&server.connect_string()).unwrap();
-    let relay = relay(server.address(), move |op| {
+    let proxy = proxy_with_reply_hook(server.address(), move |op| {
         // `mirror` has compared the trees and created `/b/new`. It deletes `/b/old` next.
         if op == OpCode::Multi {
             other.delete("/b/old").wait().unwrap();
             other.create("/b/old", b"theirs").wait().unwrap();
         }
-        Reply::Pass
+        ReplyAction::Forward
     });
 
-    Zk::on(relay.connect_string()).run("mirror /a /b").fails(exit::CONFLICT, &["/b/old: another client has changed"]);
+    Zk::on(proxy.connect_string()).run("mirror /a /b").fails(exit::CONFLICT, &["/b/old: another client has changed"]);
 
     assert_eq!(zk.ok("get /b/old"), "theirs");
 }
@@ -335,13 +348,13 @@ fn a_node_that_changes_between_read_and_write_keeps_the_change() {
             zk.ok(line);
         }
         let other = zk_blocking::connect(&server.connect_string()).unwrap();
-        let relay = relay(server.address(), move |_| {
+        let proxy = proxy_with_reply_hook(server.address(), move |_| {
             // Change the node after every request, so any version that `zk` has read is stale.
             other.set_data(path, b"count=7").wait().unwrap();
-            Reply::Pass
+            ReplyAction::Forward
         });
 
-        Zk::on(relay.connect_string()).run(line).fails(exit::CONFLICT, &[path]);
+        Zk::on(proxy.connect_string()).run(line).fails(exit::CONFLICT, &[path]);
     }
 }
 

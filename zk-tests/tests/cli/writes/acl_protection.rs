@@ -1,0 +1,235 @@
+//! No command gives a node a more permissive ACL than its source has.
+//!
+//! If an ACL would keep `zk` from finishing a copy, it adds a temporary entry for its own
+//! credentials, and removes that entry at the end.
+//!
+//! A reply hook runs after the server has applied a request, before `zk` gets the reply.
+
+use super::{
+    AUTH_AS_BOB, AUTH_AS_EVE, AUTH_AS_SUPER, ReplyAction, acl_of, connect_as, full_access_for, proxy_with_reply_hook,
+    server_with_super_user_and_quotas, stderr_of_success,
+};
+use crate::prelude::*;
+
+/// Returns a node of an export that only bob may use.
+fn secret_node(path: &str) -> Value {
+    json!({ "path": path, "data": "secret", "acl": [full_access_for("bob")] })
+}
+
+fn export_of_secret_nodes(paths: &[&str]) -> String {
+    paths.iter().copied().map(secret_node).collect::<Value>().to_string()
+}
+
+#[test]
+fn no_temporary_entry_is_added_if_the_acls_allow_the_copy() {
+    on_each_server("no-entry", |zk| {
+        zk.run_with_stdin(&format!("{AUTH_AS_BOB} import /t"), export_of_secret_nodes(&["/", "/a", "/a/b"])).ok();
+        zk.ok(&format!("{AUTH_AS_BOB} cp -r /t /u"));
+
+        for path in ["/t", "/t/a", "/u", "/u/a"] {
+            // Removing a temporary entry would have raised the ACL version.
+            assert_eq!(zk.json(&format!("{AUTH_AS_BOB} acl get {path}"))[0]["aversion"], 0, "{path}");
+        }
+    });
+}
+
+#[test]
+fn nodes_that_lock_the_importer_out_are_complete_in_any_order() {
+    // More than a write batch of other nodes separates `/a` from its descendants in the export.
+    let leaves: Vec<_> = (0..1100).map(|number| format!("/n{number}")).collect();
+    let paths = ["/", "/a", "/b"].into_iter().chain(leaves.iter().map(String::as_str)).chain(["/a/x", "/a/x/y"]);
+    let export = export_of_secret_nodes(&paths.collect::<Vec<_>>());
+    let import = |zk: &Zk| {
+        zk.run_with_stdin(&format!("{AUTH_AS_EVE} import /t"), export.clone()).ok();
+
+        let imported: Vec<Value> = serde_json::from_str(&zk.ok(&format!("{AUTH_AS_BOB} export --acl /t"))).unwrap();
+        assert_eq!(imported.len(), leaves.len() + 5);
+        assert_eq!(imported.iter().find(|node| **node != secret_node(node["path"].as_str().unwrap())), None);
+    };
+    on_each_server("any-order", import);
+    let old = TestServer::builder().version(Version::V3_4).start().unwrap();
+    import(&Zk::on(old.connect_string()));
+}
+
+#[test]
+fn the_scheme_auth_means_only_the_credentials_of_the_command() {
+    on_each_server("auth-scheme", |zk| {
+        let export = json!([secret_node("/"), { "path": "/a", "acl": ["auth::cdrwa"] }]);
+
+        zk.run_with_stdin("--auth digest:eve:pw import /t", export.to_string()).ok();
+
+        assert_eq!(zk.ok("--auth digest:eve:pw acl get /t/a").trim(), full_access_for("eve"));
+    });
+}
+
+#[test]
+fn an_interrupted_import_is_open_to_its_own_credentials_and_no_others() {
+    let (server, zk) = server_with_super_user_and_quotas();
+    let server = Arc::new(server);
+    let watched = server.clone();
+    let proxy = proxy_with_reply_hook(server.address(), move |_| match watched.get("/t/a") {
+        Some(_) => ReplyAction::DisconnectPermanently,
+        None => ReplyAction::Forward,
+    });
+    let export = export_of_secret_nodes(&["/", "/a", "/a/b"]);
+
+    let outcome =
+        Zk::on(proxy.connect_string()).run_with_stdin(&format!("{AUTH_AS_EVE} --timeout 2s import /t"), export.clone());
+
+    outcome.fails(exit::CONNECTION, &["1 nodes were written before", "up to 2 nodes keep an entry"]);
+    // Eve's temporary entry is left, so she can still delete the node.
+    assert_eq!(acl_of(&server, "/t/a"), [full_access_for("bob"), full_access_for("eve")]);
+    zk.ok(&format!("{AUTH_AS_EVE} rm -r /t/a"));
+    zk.run_with_stdin(&format!("{AUTH_AS_SUPER} import --overwrite /t"), export).ok();
+    for path in ["/t", "/t/a", "/t/a/b"] {
+        assert_eq!(acl_of(&server, path), [full_access_for("bob")], "{path}");
+    }
+}
+
+#[test]
+fn a_user_in_both_the_old_and_the_new_acl_never_loses_access() {
+    let (server, zk) = server_with_super_user_and_quotas();
+    let export =
+        |data, owner| json!([{ "path": "/", "data": data, "acl": [full_access_for(owner), full_access_for("app")] }]);
+    zk.run_with_stdin("import /t", export("old", "bob").to_string()).ok();
+    let server = Arc::new(server);
+    let app = full_access_for("app");
+    let watched = server.clone();
+    let proxy = proxy_with_reply_hook(server.address(), move |_| {
+        // Make the import fail if `app` is missing from the ACL after any request.
+        if acl_of(&watched, "/t").contains(&app) { ReplyAction::Forward } else { ReplyAction::DisconnectPermanently }
+    });
+
+    let line = format!("{AUTH_AS_BOB} import --overwrite /t");
+    Zk::on(proxy.connect_string()).run_with_stdin(&line, export("new", "eve").to_string()).ok();
+
+    assert_eq!(acl_of(&server, "/t"), [full_access_for("eve"), full_access_for("app")]);
+}
+
+#[test]
+fn an_export_without_acls_warns_of_protected_nodes() {
+    on_each_server("export-warns", |zk| {
+        zk.ok("create -p /app/open");
+        zk.ok("export /app");
+        zk.ok(&format!("create /app/key password --acl {}", full_access_for("bob")));
+
+        let stderr = stderr_of_success(zk.run(&format!("{AUTH_AS_BOB} export /app")));
+
+        assert!(stderr.contains("/app/key is protected") && stderr.contains("--acl"), "{stderr}");
+        zk.ok(&format!("{AUTH_AS_BOB} export --no-acl /app"));
+    });
+}
+
+#[test]
+fn the_example_in_the_help_keeps_nodes_protected() {
+    let (_server, zk) = in_memory();
+    zk.ok(&format!("create /app password --acl {}", full_access_for("bob")));
+    let help = zk.ok("--help");
+    let example = help.lines().find_map(|line| line.trim().strip_prefix("zk export ")).unwrap();
+
+    let export = zk.ok(&format!("{AUTH_AS_BOB} export {}", example.split_once('>').unwrap().0));
+    zk.run_with_stdin("import /copy", export).ok();
+
+    zk.run("get /copy").fails(exit::NO_AUTH, &[]);
+}
+
+#[test]
+fn a_concurrent_change_never_pairs_secret_data_with_an_open_acl() {
+    for line in ["cp /a /b", "mirror /a /b"] {
+        let (server, zk) = server_with_super_user_and_quotas();
+        zk.ok(&format!("create /a secret --acl {}", full_access_for("bob")));
+        let mut other = Some(connect_as(&server.connect_string(), "bob:pw"));
+        let proxy = proxy_with_reply_hook(server.address(), move |op| {
+            // Once, right after `zk` has read the secret data: replace it, and open the node.
+            if let Some(other) = other.take_if(|_| op == OpCode::GetData) {
+                other.set_data("/a", b"public").wait().unwrap();
+                other.set_acl("/a", &Acl::open()).wait().unwrap();
+            }
+            ReplyAction::Forward
+        });
+
+        stderr_of_success(Zk::on(proxy.connect_string()).run(&format!("{AUTH_AS_BOB} {line}")));
+
+        assert_eq!(zk.ok("get /b"), "public");
+    }
+}
+
+// A server masks the hashes of `digest` entries for a client without the `ADMIN` permission.
+#[test]
+fn an_acl_with_masked_hashes_is_neither_compared_nor_written() {
+    let (server, zk) = server_with_super_user_and_quotas();
+    zk.ok(&format!("create -p /old/secret s --acl {} --acl world:anyone:r", full_access_for("bob")));
+
+    stderr_of_success(zk.run(&format!("{AUTH_AS_SUPER} mirror /old /new")));
+
+    for line in ["mirror /old /new", "diff /old /new"] {
+        zk.run(line).fails(exit::NO_AUTH, &["/old/secret: the server hides hashes"]);
+    }
+    zk.ok(&format!("{AUTH_AS_BOB} set /new/secret t"));
+
+    let masked = String::from_utf8(zk.run("export --acl /old").stdout).unwrap();
+    zk.run_with_stdin(&format!("{AUTH_AS_SUPER} import --overwrite /new"), masked).ok();
+    assert_eq!(acl_of(&server, "/new/secret"), acl_of(&server, "/old/secret"));
+}
+
+#[test]
+fn an_import_interrupted_while_setting_final_acls_can_be_rerun() {
+    let (server, zk) = server_with_super_user_and_quotas();
+    let acl = [full_access_for("eve"), "world:anyone:r".into()];
+    let paths = ["/", "/a", "/a/b"];
+    let export = paths.map(|path| json!({ "path": path, "acl": acl })).into_iter().collect::<Value>().to_string();
+    let proxy = proxy_with_reply_hook(server.address(), |op| {
+        if op == OpCode::SetAcl { ReplyAction::DisconnectPermanently } else { ReplyAction::Forward }
+    });
+    let line = format!("{AUTH_AS_BOB} --timeout 2s import /t");
+    Zk::on(proxy.connect_string()).run_with_stdin(&line, export.clone()).fails(exit::CONNECTION, &["keep an entry"]);
+
+    let stderr = stderr_of_success(zk.run_with_stdin(&format!("{AUTH_AS_BOB} import --overwrite /t"), export));
+
+    assert!(stderr.contains("2 nodes keep their lists"), "{stderr}");
+    for path in ["/t", "/t/a", "/t/a/b"] {
+        assert_eq!(acl_of(&server, path), acl);
+    }
+}
+
+#[test]
+fn a_command_that_opens_a_protected_node_says_so() {
+    for line in ["cp --overwrite /stage /prod", "mirror /stage /prod", "import --overwrite /prod"] {
+        let (_server, zk) = in_memory();
+        zk.ok("create /stage new");
+        zk.ok(&format!("create /prod old --acl {}", full_access_for("bob")));
+
+        let stderr =
+            stderr_of_success(zk.run_with_stdin(&format!("{AUTH_AS_BOB} {line}"), zk.ok("export --acl /stage")));
+
+        assert!(stderr.contains("/prod is protected, but its new list grants more to all clients"), "{stderr}");
+    }
+}
+
+#[test]
+fn import_warns_of_open_nodes_below_a_protected_parent() {
+    for exists in [false, true] {
+        let (server, zk) = server_with_super_user_and_quotas();
+        if exists {
+            zk.ok(&format!("create /t old --acl {}", full_access_for("bob")));
+        }
+        let export = json!([secret_node("/"), { "path": "/a" }, { "path": "/b" }]).to_string();
+
+        let stderr = stderr_of_success(zk.run_with_stdin(&format!("{AUTH_AS_BOB} import --overwrite /t"), export));
+
+        assert_eq!(acl_of(&server, "/t/a"), ["world:anyone:cdrwa"]);
+        assert_eq!(stderr.matches("/t is protected, but new nodes without a list are open").count(), 1, "{stderr}");
+    }
+}
+
+#[test]
+fn an_import_whose_new_nodes_are_as_protected_as_their_parents_does_not_warn() {
+    let open = json!({ "path": "/", "acl": ["world:anyone:cdrwa"] });
+    for export in [export_of_secret_nodes(&["/", "/a"]), json!([open, { "path": "/a" }]).to_string()] {
+        let (_server, zk) = server_with_super_user_and_quotas();
+
+        let stderr = stderr_of_success(zk.run_with_stdin(&format!("{AUTH_AS_BOB} import /t"), export));
+
+        assert!(!stderr.contains("is protected"), "{stderr}");
+    }
+}
