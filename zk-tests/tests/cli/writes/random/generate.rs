@@ -84,7 +84,7 @@ impl Case {
             }
             CommandKind::Remove => Command::Remove,
             CommandKind::SetAcls => Command::SetAcls(random.acl()),
-            // The draw for `overwrites` chooses separator two commands.
+            // The draw for `overwrites` chooses between two commands.
             CommandKind::CreateOrSet if overwrites => Command::Create(random.acl()),
             CommandKind::CreateOrSet => Command::Set,
         };
