@@ -2,9 +2,8 @@
 //!
 //! When the client closes, its background tasks get a grace period to finish.
 //!
-//! Each test plays the server through a `ScriptedServer`, which also runs the driver in virtual
-//! time. Its `ops()` and `paths()` list the unanswered requests. `driver_wakes.take()` returns and
-//! resets the count of the driver's wake-ups. A `Task` is a future that the test polls by hand.
+//! Each test plays the server through a `ScriptedServer`, which also runs the client's driver in
+//! virtual time.
 
 use std::{
     future::poll_fn,
@@ -20,17 +19,17 @@ fn the_driver_polls_background_tasks() {
     let (mut server, client) = ScriptedServer::connected();
     let read = Arc::new(Mutex::new(None));
     let result = read.clone();
-    server.driver_wakes.take();
+    server.driver_wakes.take_count();
 
     client.chroot("/app").unwrap().spawn(|background| async move {
         let outcome = background.get_data("/a").await;
         *result.lock().unwrap() = Some(outcome.unwrap().0);
     });
 
-    assert_eq!(server.driver_wakes.take(), 1);
+    assert_eq!(server.driver_wakes.take_count(), 1);
     server.run_until_idle();
-    assert_eq!(server.paths(), ["/app/a"]);
-    server.answer(&data("x"));
+    assert_eq!(server.pending_paths(), ["/app/a"]);
+    server.answer(&data_reply("x"));
     assert_eq!(read.lock().unwrap().as_deref(), Some(&b"x"[..]));
 }
 
@@ -44,18 +43,18 @@ fn background_tasks_do_not_keep_the_session_open() {
         std::future::pending::<()>().await;
     });
     server.run_until_idle();
-    assert_eq!(server.paths(), ["/mine"]);
+    assert_eq!(server.pending_paths(), ["/mine"]);
 
     drop(client);
     server.run_until_idle();
-    assert_eq!(server.ops(), [OpCode::Delete], "the task gets a grace period");
+    assert_eq!(server.pending_ops(), [OpCode::Delete], "the task gets a grace period");
     server.answer(&EmptyRecord);
-    assert_eq!(server.paths(), ["/mine-too"]);
+    assert_eq!(server.pending_paths(), ["/mine-too"]);
     server.answer(&EmptyRecord);
     // The task never finishes, so the close waits for the whole grace period of 2 s.
     server.advance(2 * SECOND);
 
-    assert_eq!(server.ops(), [OpCode::CloseSession]);
+    assert_eq!(server.pending_ops(), [OpCode::CloseSession]);
     server.answer(&EmptyRecord);
     assert_eq!(server.driver.wants(), Wants::Nothing(End::Closed));
 }
@@ -65,8 +64,8 @@ fn a_disconnect_ends_the_grace_period() {
     let (mut server, client) = ScriptedServer::connected();
     client.spawn(|_| std::future::pending::<()>());
     server.run_until_idle();
-    let mut read = Task::pending(client.get_data("/a"));
-    let mut closed = Task::pending(client.close());
+    let mut read = ManualTask::pending(client.get_data("/a"));
+    let mut closed = ManualTask::pending(client.close());
 
     server.disconnect();
 
@@ -80,12 +79,12 @@ fn the_session_closes_as_soon_as_the_background_tasks_are_done() {
     let (mut server, client) = ScriptedServer::connected();
     client.spawn(|background| async move { _ = background.delete("/mine").await });
     server.run_until_idle();
-    let mut closed = Task::pending(client.close());
+    let mut closed = ManualTask::pending(client.close());
     assert_eq!(expect_ready(client.get_data("/a")), Err(Error::Ended { end: End::Closed, sent: Sent::No }));
 
     server.answer(&EmptyRecord);
 
-    assert_eq!(server.ops(), [OpCode::CloseSession]);
+    assert_eq!(server.pending_ops(), [OpCode::CloseSession]);
     server.answer(&EmptyRecord);
     closed.result();
 }
@@ -142,7 +141,7 @@ fn a_thousand_background_tasks_all_complete() {
     drop(client);
     server.run_until_idle();
 
-    assert_eq!(server.ops(), [OpCode::CloseSession], "no task is left");
+    assert_eq!(server.pending_ops(), [OpCode::CloseSession], "no task is left");
 }
 
 #[test]
@@ -154,10 +153,10 @@ fn a_panic_in_a_background_task_harms_no_other_task() {
     let request = client.get_data("/a").send();
     server.run_until_idle();
 
-    assert_eq!(server.paths(), ["/a"]);
+    assert_eq!(server.pending_paths(), ["/a"]);
     drop((request, client));
     server.run_until_idle();
-    assert_eq!(server.ops(), [OpCode::GetData, OpCode::CloseSession]);
+    assert_eq!(server.pending_ops(), [OpCode::GetData, OpCode::CloseSession]);
 }
 
 /// Uses the client while it is dropped.
@@ -194,12 +193,12 @@ fn a_background_task_may_use_the_client_while_it_is_dropped() {
 fn sleep_completes_at_the_drivers_deadline() {
     let (mut server, client) = ScriptedServer::connected();
     server.now = server.now + SECOND;
-    let mut sleep = Task::pending(client.sleep(SECOND));
+    let mut sleep = ManualTask::pending(client.sleep(SECOND));
     // The driver has not seen the new time yet. The sleep starts when it does.
     server.run_until_idle();
 
     server.advance(SECOND - Duration::from_nanos(1));
-    assert!(sleep.is_pending() && sleep.wakes.take() == 0);
+    assert!(sleep.is_pending() && sleep.wakes.take_count() == 0);
     assert_eq!(server.driver.poll_timeout(), Some(server.now + Duration::from_nanos(1)));
     server.advance(Duration::from_nanos(1));
 
@@ -210,10 +209,10 @@ fn sleep_completes_at_the_drivers_deadline() {
 fn sleep_wakes_the_driver_and_is_forgotten_when_dropped() {
     let (mut server, client) = ScriptedServer::connected();
     let before = server.driver.poll_timeout();
-    server.driver_wakes.take();
+    server.driver_wakes.take_count();
 
     let sleep = client.sleep(Duration::from_millis(1));
-    assert_eq!(server.driver_wakes.take(), 1);
+    assert_eq!(server.driver_wakes.take_count(), 1);
     server.run_until_idle();
     assert_ne!(server.driver.poll_timeout(), before);
     drop(sleep);
@@ -224,7 +223,7 @@ fn sleep_wakes_the_driver_and_is_forgotten_when_dropped() {
 #[test]
 fn sleep_until_a_past_time_completes_when_the_driver_runs() {
     let (mut server, client) = ScriptedServer::connected();
-    let mut sleep = Task::pending(client.sleep_until(client.driver_time()));
+    let mut sleep = ManualTask::pending(client.sleep_until(client.driver_time()));
 
     server.run_until_idle();
 
@@ -234,7 +233,7 @@ fn sleep_until_a_past_time_completes_when_the_driver_runs() {
 #[test]
 fn a_timeout_returns_the_output_of_a_future_that_finishes_in_time() {
     let (mut server, client) = ScriptedServer::connected();
-    let mut in_time = Task::pending(client.timeout(SECOND, client.sleep(SECOND / 2)));
+    let mut in_time = ManualTask::pending(client.timeout(SECOND, client.sleep(SECOND / 2)));
     let mut late = server.start(client.timeout(SECOND / 2, client.sleep(SECOND)));
 
     server.advance(SECOND / 2);
@@ -265,7 +264,7 @@ fn a_caller_can_sleep_until_the_session_may_have_expired() {
     let (mut server, client) = ScriptedServer::connected();
     let until = client.valid_until().unwrap();
     server.disconnect();
-    let mut sleep = Task::pending(client.sleep_until(until));
+    let mut sleep = ManualTask::pending(client.sleep_until(until));
     server.now = until;
 
     server.driver.handle_timeout(until);

@@ -1,8 +1,8 @@
 //! The client stays consistent when user code re-enters it from a waker, panics, or calls it from
 //! many threads.
 //!
-//! A `ScriptedServer` runs the client's driver, and lets the test choose each reply. `paths` lists
-//! the requests that it has not answered yet. `Task` wraps a future that the test polls by hand.
+//! Each test plays the server through a `ScriptedServer`, which also runs the client's driver in
+//! virtual time.
 
 use std::{panic::resume_unwind, task::Wake, thread};
 
@@ -16,38 +16,40 @@ use zk_proto::{
 use crate::prelude::*;
 
 /// A waker that uses the client and owns a request.
-struct Reentrant {
+struct ReentrantWaker {
     client: Client,
-    made: Mutex<Vec<ResponseFuture<(Bytes, Stat)>>>,
+    requests: Mutex<Vec<ResponseFuture<(Bytes, Stat)>>>,
 }
 
-impl Wake for Reentrant {
+impl Wake for ReentrantWaker {
     fn wake(self: Arc<Self>) {
         let request = self.client.get_data("/from-the-waker").send();
-        self.made.lock().unwrap().push(request);
+        self.requests.lock().unwrap().push(request);
     }
 }
 
 #[test]
 fn a_waker_may_use_the_client() {
     let (mut server, client) = ScriptedServer::connected();
-    let reentrant = Arc::new(Reentrant { client: client.clone(), made: Mutex::default() });
+    let reentrant = Arc::new(ReentrantWaker { client: client.clone(), requests: Mutex::default() });
     let waker = Waker::from(reentrant.clone());
     let mut request = Box::pin(client.get_data("/a").into_future());
     assert!(request.as_mut().poll(&mut Context::from_waker(&waker)).is_pending());
     server.run_until_idle();
 
-    server.answer(&data("x"));
+    server.answer(&data_reply("x"));
 
-    assert_eq!(server.paths(), ["/from-the-waker"]);
+    assert_eq!(server.pending_paths(), ["/from-the-waker"]);
     assert!(matches!(request.as_mut().poll(&mut Context::from_waker(Waker::noop())), Poll::Ready(Ok(_))));
-    reentrant.made.lock().unwrap().clear();
+    reentrant.requests.lock().unwrap().clear();
 }
 
 /// A waker that owns a request, which is dropped with it.
-struct Owner(#[expect(dead_code, reason = "it is there to be dropped")] Mutex<ResponseFuture<(Bytes, Stat)>>);
+struct RequestOwningWaker(
+    #[expect(dead_code, reason = "it is there to be dropped")] Mutex<ResponseFuture<(Bytes, Stat)>>,
+);
 
-impl Wake for Owner {
+impl Wake for RequestOwningWaker {
     fn wake(self: Arc<Self>) {}
 }
 
@@ -58,33 +60,33 @@ fn a_waker_may_own_a_request_and_be_dropped_by_the_client() {
     let mut poll_with = |waker: &Waker| request.as_mut().poll(&mut Context::from_waker(waker)).is_pending();
 
     // The client drops the owner of "/1" when the next poll replaces that waker. That cancels "/1".
-    assert!(poll_with(&Waker::from(Arc::new(Owner(Mutex::new(client.get_data("/1").send()))))));
-    assert!(poll_with(&Waker::from(Arc::new(Owner(Mutex::new(client.get_data("/2").send()))))));
+    assert!(poll_with(&Waker::from(Arc::new(RequestOwningWaker(Mutex::new(client.get_data("/1").send()))))));
+    assert!(poll_with(&Waker::from(Arc::new(RequestOwningWaker(Mutex::new(client.get_data("/2").send()))))));
     server.run_until_idle();
-    assert_eq!(server.paths(), ["/a", "/2"]);
+    assert_eq!(server.pending_paths(), ["/a", "/2"]);
 
     // The reply to "/a" wakes and drops the owner of "/2". "/2" is already in flight.
-    server.answer(&data("x"));
+    server.answer(&data_reply("x"));
 
     // The owner of "/3" is dropped together with the request "/b", so neither is sent.
     let mut other = Box::pin(client.get_data("/b").into_future());
-    let waker = Waker::from(Arc::new(Owner(Mutex::new(client.get_data("/3").send()))));
+    let waker = Waker::from(Arc::new(RequestOwningWaker(Mutex::new(client.get_data("/3").send()))));
     assert!(other.as_mut().poll(&mut Context::from_waker(&waker)).is_pending());
     drop(waker);
     drop(other);
 
     server.run_until_idle();
-    assert_eq!(server.paths(), ["/2"]);
+    assert_eq!(server.pending_paths(), ["/2"]);
 }
 
 /// A request that panics in its own code.
 #[derive(Clone, Copy)]
-enum Panicking {
+enum PanickingRequest {
     InPath,
     InEncode,
 }
 
-impl Request for Panicking {
+impl Request for PanickingRequest {
     type Reply = ();
 
     fn op(&self) -> OpCode {
@@ -106,7 +108,7 @@ impl Request for Panicking {
     }
 }
 
-impl Watched for Panicking {
+impl Watched for PanickingRequest {
     fn kind(&self) -> WatchKind {
         WatchKind::Persistent
     }
@@ -124,25 +126,28 @@ fn a_request_that_panics_harms_no_other() {
     let (mut server, client) = ScriptedServer::connected();
     let before = client.get_data("/before").send();
 
-    let panicked = catch_unwind(AssertUnwindSafe(|| client.request(Panicking::InEncode).send().detach()));
-    let mut behind = Task::new(client.get_data("/behind"));
+    let panicked = catch_unwind(AssertUnwindSafe(|| client.request(PanickingRequest::InEncode).send().detach()));
+    let mut behind = ManualTask::new(client.get_data("/behind"));
     assert!(panicked.is_err() && behind.is_pending());
     server.run_until_idle();
 
-    assert_eq!(server.paths(), ["/before", "/behind"]);
+    assert_eq!(server.pending_paths(), ["/before", "/behind"]);
     drop(before);
-    server.answer(&data("before"));
-    server.answer(&data("behind"));
+    server.answer(&data_reply("before"));
+    server.answer(&data_reply("behind"));
     assert_eq!(behind.result().unwrap().0, "behind");
 }
 
 #[test]
 fn a_request_that_panics_leaves_nothing_behind() {
     let (_server, client) = ScriptedServer::connected();
-    let plain = |_| client.request(Panicking::InEncode).send().detach();
+    let plain = |_| client.request(PanickingRequest::InEncode).send().detach();
     let watched = |panicking| client.request_watched(panicking).send().detach();
-    let attempts: [(&dyn Fn(Panicking), _); 3] =
-        [(&plain, Panicking::InEncode), (&watched, Panicking::InPath), (&watched, Panicking::InEncode)];
+    let attempts: [(&dyn Fn(PanickingRequest), _); 3] = [
+        (&plain, PanickingRequest::InEncode),
+        (&watched, PanickingRequest::InPath),
+        (&watched, PanickingRequest::InEncode),
+    ];
 
     for (index, (make, panicking)) in attempts.into_iter().enumerate() {
         let panic = || assert!(catch_unwind(AssertUnwindSafe(|| make(panicking))).is_err());
@@ -163,13 +168,13 @@ fn after_a_waker_panics_the_others_are_still_called() {
     }
     let (mut server, client) = ScriptedServer::connected();
     let mut bad = Box::pin(client.get_data("/a").send());
-    let mut good = Task::new(client.get_data("/b").send());
+    let mut good = ManualTask::new(client.get_data("/b").send());
     let waker = Waker::from(Arc::new(PanickingWaker));
     assert!(bad.as_mut().poll(&mut Context::from_waker(&waker)).is_pending());
     assert!(good.is_pending());
     server.run_until_idle();
     for request in std::mem::take(&mut server.requests) {
-        server.write_reply(request.xid, ErrorCode::Ok, &data("x"));
+        server.write_reply(request.xid, ErrorCode::Ok, &data_reply("x"));
     }
 
     let reported = catch_unwind(AssertUnwindSafe(|| server.deliver()));
@@ -223,7 +228,7 @@ fn many_threads_share_a_client() {
             match request.op {
                 OpCode::GetData => {
                     has_watch |= request.path == "/watched";
-                    server.write_reply(request.xid, ErrorCode::Ok, &data("x"));
+                    server.write_reply(request.xid, ErrorCode::Ok, &data_reply("x"));
                 }
                 OpCode::AddWatch => {
                     server.write_reply(request.xid, ErrorCode::Ok, &ErrorResponse { err: ErrorCode::Ok })

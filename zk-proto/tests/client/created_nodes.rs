@@ -1,9 +1,6 @@
 //! The nodes that calls and recipes create: their access control lists, and which are containers.
 //!
-//! Each test runs in a [`Scene`]: clients and an in-memory server, in virtual time.
-//!
-//! `scene.acls()` returns the path and ACL of every node except the server's own.
-//! `with_default_acl` makes `marked_acl(0)` the default of `scene.client`.
+//! Each test runs in a [`TestEnv`]: clients and an in-memory server, in virtual time.
 
 use zk_proto::{
     recipes::discovery::{Discovery, ServiceInstance},
@@ -24,8 +21,8 @@ fn with_default_acl(builder: Builder) -> Builder {
 }
 
 #[track_caller]
-fn assert_acls<const N: usize>(scene: &Scene, expected: [(&str, Vec<Acl>); N]) {
-    assert_eq!(scene.acls(), BTreeMap::from(expected.map(|(path, acl)| (path.to_string(), acl))));
+fn assert_acls<const N: usize>(env: &TestEnv, expected: [(&str, Vec<Acl>); N]) {
+    assert_eq!(env.acls_by_path(), BTreeMap::from(expected.map(|(path, acl)| (path.to_string(), acl))));
 }
 
 /// Lets each recipe create nodes below a node of its name. Returns the handles that keep those
@@ -95,12 +92,12 @@ async fn run_every_recipe(client: &Client) -> Result<impl Sized + use<>, Box<dyn
 #[test]
 fn no_recipe_leaves_an_open_node() {
     let configure = |builder: Builder| builder.auth(AuthInfo::digest("u", "p")).default_acl(&Acl::creator_all());
-    run_with(configure, async |scene| {
-        let _kept = run_every_recipe(&scene.client.chroot("/team/app").unwrap()).await.unwrap();
+    run_with(configure, async |env| {
+        let _kept = run_every_recipe(&env.client.chroot("/team/app").unwrap()).await.unwrap();
 
-        let acls = scene.acls();
+        let acls = env.acls_by_path();
         // The lower bounds only ensure that the loop below checks the nodes of all recipes.
-        assert!(scene.children("/team/app").len() >= 28 && acls.len() > 90, "{:#?}", acls.keys());
+        assert!(env.children("/team/app").len() >= 28 && acls.len() > 90, "{:#?}", acls.keys());
         for (path, acl) in acls {
             assert_eq!(acl, [Acl::digest(Perms::ALL, "u:Jq7wMyA/w2Vd5WIDAKdu4OIIFEQ=")], "{path}");
         }
@@ -109,8 +106,8 @@ fn no_recipe_leaves_an_open_node() {
 
 #[test]
 fn an_explicit_acl_overrides_the_default_even_if_it_is_open() {
-    run_with(with_default_acl, async |scene| {
-        let client = &scene.client;
+    run_with(with_default_acl, async |env| {
+        let client = &env.client;
         let open = Acl::open();
         client.create("/a", b"").await.unwrap();
         client.request(Create(Create2::new("/b", b""))).await.unwrap();
@@ -119,7 +116,7 @@ fn an_explicit_acl_overrides_the_default_even_if_it_is_open() {
         client.multi().create("/d", b"").ops([Op::create("/e", b""), explicit]).await.unwrap();
 
         assert_acls(
-            &scene,
+            &env,
             [
                 ("/a", marked_acl(0)),
                 ("/b", marked_acl(0)),
@@ -134,15 +131,15 @@ fn an_explicit_acl_overrides_the_default_even_if_it_is_open() {
 
 #[test]
 fn a_multi_acl_applies_to_earlier_and_later_creates() {
-    run_with(with_default_acl, async |scene| {
+    run_with(with_default_acl, async |env| {
         let ours = marked_acl(1);
         let open = Acl::open();
-        let multi = scene.client.multi().create("/a", b"").op(Op::create("/b", b"")).acl(&ours);
+        let multi = env.client.multi().create("/a", b"").op(Op::create("/b", b"")).acl(&ours);
         let multi = multi.create("/c", b"").ops([Op::create("/d", b"")]);
         multi.create_with(Create2::new("/e", b"").acl(&open)).await.unwrap();
 
         assert_acls(
-            &scene,
+            &env,
             [("/a", marked_acl(1)), ("/b", marked_acl(1)), ("/c", marked_acl(1)), ("/d", marked_acl(1)), ("/e", open)],
         );
     });
@@ -150,18 +147,18 @@ fn a_multi_acl_applies_to_earlier_and_later_creates() {
 
 #[test]
 fn transactions_and_time_leases_accept_an_acl() {
-    run_with(with_default_acl, async |scene| {
-        let written = transact_owned(&scene.client, RetryPolicy::never(), async |mut nodes| {
+    run_with(with_default_acl, async |env| {
+        let written = transact_owned(&env.client, RetryPolicy::never(), async |mut nodes| {
             nodes.write("/a", "1")?;
             nodes.acl(&marked_acl(1));
             nodes.read("/a").await
         });
         assert_eq!(written.await, Ok(Outcome::Applied(Some("1".into()))));
-        let leases = MultiTimeLease::new(&scene.client, "/b", 1, "us", || SystemTime::UNIX_EPOCH).unwrap();
+        let leases = MultiTimeLease::new(&env.client, "/b", 1, "us", || SystemTime::UNIX_EPOCH).unwrap();
         leases.acl(&marked_acl(2)).try_obtain(HOUR).await.unwrap();
 
         assert_acls(
-            &scene,
+            &env,
             [
                 ("/a", marked_acl(1)),
                 ("/b", marked_acl(2)),
@@ -182,14 +179,14 @@ fn default_acl_by_path_gets_the_path_with_its_chroot() {
     };
     run_with(
         |builder| with_default_acl(builder.default_acl_by_path(choose)),
-        async |scene| {
-            let client = scene.client.chroot("/services/app").unwrap();
+        async |env| {
+            let client = env.client.chroot("/services/app").unwrap();
             ensure_path(&client, "/", None).await.unwrap();
             client.create("/", b"").sequential().await.unwrap();
             client.multi().create("/own", b"").create("/services", b"").await.unwrap();
 
             assert_acls(
-                &scene,
+                &env,
                 [
                     ("/services", Acl::open()),
                     ("/services/app", marked_acl(0)),
@@ -204,8 +201,8 @@ fn default_acl_by_path_gets_the_path_with_its_chroot() {
 
 #[test]
 fn an_open_node_does_not_open_its_parents() {
-    run_with(with_default_acl, async |scene| {
-        let client = &scene.client;
+    run_with(with_default_acl, async |env| {
+        let client = &env.client;
         let open = Acl::open();
         let theirs = marked_acl(1);
         client.create("/a/b", b"").acl(&open).parents().await.unwrap();
@@ -213,7 +210,7 @@ fn an_open_node_does_not_open_its_parents() {
         client.create("/e/f", b"").parents().parents_acl(&theirs).await.unwrap();
 
         assert_acls(
-            &scene,
+            &env,
             [
                 ("/a", marked_acl(0)),
                 ("/a/b", open.clone()),
@@ -231,15 +228,15 @@ fn a_recipe_acl_applies_to_parents_except_the_chroot_and_paths_with_a_rule() {
     let choose = |path: &str| (path == "/app/shared").then(|| marked_acl(2));
     run_with(
         |builder| with_default_acl(builder).default_acl_by_path(choose),
-        async |scene| {
-            let client = scene.client.chroot("/app").unwrap();
+        async |env| {
+            let client = env.client.chroot("/app").unwrap();
             let kept = KeptNode::new(&client, "/shared/a/b").unwrap().acl(&marked_acl(1)).keep();
             kept.established().await.unwrap();
 
             let parent = "/app/shared/a";
             let node = "/app/shared/a/b";
             assert_acls(
-                &scene,
+                &env,
                 [
                     ("/app", marked_acl(0)),
                     ("/app/shared", marked_acl(2)),
@@ -257,11 +254,11 @@ fn a_default_that_the_server_refuses_creates_nothing() {
     for acl in [Vec::new(), Acl::creator_all()] {
         run_with(
             |builder| builder.default_acl(&acl),
-            async |scene| {
+            async |env| {
                 let refused = Error::Server(ErrorCode::InvalidAcl);
-                assert_eq!(scene.client.create("/a", b"").await.unwrap_err(), refused);
-                assert_eq!(ensure_path(&scene.client, "/b/c", None).await.unwrap_err(), refused);
-                assert_acls(&scene, []);
+                assert_eq!(env.client.create("/a", b"").await.unwrap_err(), refused);
+                assert_eq!(ensure_path(&env.client, "/b/c", None).await.unwrap_err(), refused);
+                assert_acls(&env, []);
             },
         );
     }
@@ -273,17 +270,17 @@ fn batch_sizes_include_the_default_acl() {
     let large = [marked_acl(0), vec![Acl::digest(Perms::READ, &format!("{}:AA==", "u".repeat(12_000)))]].concat();
     run_with(
         |builder| builder.default_acl(&large),
-        async |scene| {
+        async |env| {
             let mut writes =
-                BulkWrites::new(&scene.client, (0..NODES).map(|number| Op::create(format!("/{number}"), b"")));
+                BulkWrites::new(&env.client, (0..NODES).map(|number| Op::create(format!("/{number}"), b"")));
             while let Some(written) = writes.next().await {
                 written.result.unwrap();
             }
             // The creates are tiny, but their ACLs add up to 1.2 MB, so they need several multis.
-            assert_eq!(scene.requests().iter().filter(|request| request.entries.len() > 1).count(), 3);
+            assert_eq!(env.requests().iter().filter(|request| request.entries.len() > 1).count(), 3);
 
             let settings: Settings = (0..NODES).map(|key| (key.to_string(), "1".into())).collect();
-            let releases = ConfigReleases::new(&scene.client, "/releases", RawSettings).unwrap();
+            let releases = ConfigReleases::new(&env.client, "/releases", RawSettings).unwrap();
             assert!(releases.publish(&settings).await.unwrap().applied().is_some());
         },
     );
@@ -295,19 +292,19 @@ fn batch_sizes_include_the_default_acl() {
 /// * the top-level nodes that had children while the recipes ran;
 /// * all nodes that are left at the end.
 fn nodes_around_container_cleanup(configure: fn(Builder) -> Builder) -> (Vec<String>, Vec<String>) {
-    run_with(configure, async |scene| {
-        let running = run_every_recipe(&scene.client).await.unwrap();
-        let is_parent = |path: &String| path != "/zookeeper" && !scene.children(path).is_empty();
-        let top_level = scene.children("/").iter().map(|name| format!("/{name}")).filter(is_parent).collect();
+    run_with(configure, async |env| {
+        let running = run_every_recipe(&env.client).await.unwrap();
+        let is_parent = |path: &String| path != "/zookeeper" && !env.children(path).is_empty();
+        let top_level = env.children("/").iter().map(|name| format!("/{name}")).filter(is_parent).collect();
         drop(running);
-        scene.client.close().await;
-        for path in scene.acls().keys() {
-            if scene.other.exists(path).await.unwrap().is_some_and(|stat| stat.cversion == 0) {
-                scene.other.delete(path).await.unwrap();
+        env.client.close().await;
+        for path in env.acls_by_path().keys() {
+            if env.other_client.exists(path).await.unwrap().is_some_and(|stat| stat.cversion == 0) {
+                env.other_client.delete(path).await.unwrap();
             }
         }
-        scene.sleep_ms(60_000).await;
-        (top_level, scene.acls().into_keys().collect())
+        env.sleep_ms(60_000).await;
+        (top_level, env.acls_by_path().into_keys().collect())
     })
 }
 
@@ -340,13 +337,13 @@ fn a_semaphore_whose_path_stores_its_maximum_keeps_that_node() {
     use zk_proto::recipes::{Maximum, Semaphore};
     run_with(
         |builder| builder,
-        async |scene| {
-            let semaphore = Semaphore::new(&scene.client, "/limit", Maximum::Node("/limit".into())).unwrap();
+        async |env| {
+            let semaphore = Semaphore::new(&env.client, "/limit", Maximum::Node("/limit".into())).unwrap();
             // The waiter creates the path, which has no count yet.
             semaphore.acquire().await.unwrap_err();
-            scene.other.set_data("/limit", &2_i32.to_be_bytes()).await.unwrap();
+            env.other_client.set_data("/limit", &2_i32.to_be_bytes()).await.unwrap();
 
-            scene.sleep_ms(60_000).await;
+            env.sleep_ms(60_000).await;
 
             assert!(semaphore.try_acquire().await.unwrap().is_some());
         },

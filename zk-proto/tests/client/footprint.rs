@@ -1,7 +1,7 @@
 //! The memory that results keep alive, and the sizes of futures.
 //!
-//! `run` gives a test two clients, `scene.client` and `scene.other`, on an in-memory server. With a
-//! `ScriptedServer`, the test writes the replies itself.
+//! `run` gives a test two clients, `env.client` and `env.other_client`, on an in-memory server.
+//! With a `ScriptedServer`, the test writes the replies itself.
 
 use allocation_counter::measure;
 use zk_proto::{record::GetDataResponse, request::ReadResult};
@@ -19,11 +19,11 @@ fn pinned_bytes<T>(value: T) -> usize {
 /// The client first reads 1 MB, so the reply to `read` arrives in a large read buffer, which a
 /// slice would keep alive. `read` finds the node `/a`, with `data_bytes` of data and one child.
 fn pinned_after_large_read<T>(data_bytes: usize, read: impl AsyncFnOnce(&Client) -> T) -> usize {
-    pinned_bytes(run(async |scene| {
-        scene.other.create("/large", vec![1; 1_000_000]).await.unwrap();
-        scene.other.multi().create("/a", vec![2; data_bytes]).create("/a/child", b"").await.unwrap();
-        scene.client.get_data("/large").await.unwrap();
-        read(&scene.client).await
+    pinned_bytes(run(async |env| {
+        env.other_client.create("/large", vec![1; 1_000_000]).await.unwrap();
+        env.other_client.multi().create("/a", vec![2; data_bytes]).create("/a/child", b"").await.unwrap();
+        env.client.get_data("/large").await.unwrap();
+        read(&env.client).await
     }))
 }
 
@@ -104,7 +104,7 @@ fn caches_keep_only_the_data_alive() {
 fn copies(server: &mut ScriptedServer, data_bytes: usize, then: impl FnOnce()) -> usize {
     let request = server.requests.pop_front().unwrap();
     assert_eq!(request.op, OpCode::GetData);
-    let reply = GetDataResponse { data: Some(vec![1; data_bytes].into()), ..data("") };
+    let reply = GetDataResponse { data: Some(vec![1; data_bytes].into()), ..data_reply("") };
     server.write_reply(request.xid, ErrorCode::Ok, &reply);
     let used = measure(|| {
         server.deliver();
@@ -148,15 +148,15 @@ fn assert_size(future: impl Future, max_bytes: usize) {
 /// A program that pipelines holds thousands of these.
 #[test]
 fn the_future_of_a_sent_request_is_small() {
-    run(async |scene| assert_size(scene.client.get_data("/").send(), 48));
+    run(async |env| assert_size(env.client.get_data("/").send(), 48));
 }
 
 /// A caller's future contains those that it awaits, so each of its tasks pays for them.
 #[test]
 fn the_futures_of_common_recipes_are_small() {
     const MAX_BYTES: usize = 512;
-    run(async |scene| {
-        let client = &scene.client;
+    run(async |env| {
+        let client = &env.client;
         let lock = Lock::new(client, "/lock").unwrap();
         assert_size(lock.acquire(), MAX_BYTES);
         assert_size(lock.try_acquire(), MAX_BYTES);
@@ -190,7 +190,7 @@ fn the_futures_of_common_recipes_are_small() {
 fn a_plain_call_is_not_boxed() {
     let (mut server, client) = ScriptedServer::connected();
     // A warm-up call, so that the client's queues are already allocated.
-    server.call(client.get_data("/a"), &data("")).unwrap();
+    server.call(client.get_data("/a"), &data_reply("")).unwrap();
 
     let used = measure(|| {
         let mut read = client.get_data("/a").into_future();
@@ -202,18 +202,18 @@ fn a_plain_call_is_not_boxed() {
 
 #[test]
 fn a_boxed_call_does_nothing_before_its_first_poll() {
-    run(async |scene| {
-        let guard = Lock::new(&scene.client, "/held").unwrap().acquire().await.unwrap();
-        let lock = Lock::new(&scene.client, "/lock").unwrap();
-        let queue = Queue::new(&scene.client, "/queue").unwrap();
-        let number = AtomicNumber::new(&scene.client, "/number").unwrap();
-        scene.settle().await;
+    run(async |env| {
+        let guard = Lock::new(&env.client, "/held").unwrap().acquire().await.unwrap();
+        let lock = Lock::new(&env.client, "/lock").unwrap();
+        let queue = Queue::new(&env.client, "/queue").unwrap();
+        let number = AtomicNumber::new(&env.client, "/number").unwrap();
+        env.wait_for_retries().await;
         // The holder sends a `sync` regularly.
-        let requests = || scene.requests().iter().filter(|request| request.op != OpCode::Sync).count();
+        let requests = || env.requests().iter().filter(|request| request.op != OpCode::Sync).count();
         let requests_before = requests();
 
         let _calls = (guard.release(), lock.acquire(), queue.put(b""), queue.take_timeout(SECOND), number.add(1));
-        scene.settle().await;
+        env.wait_for_retries().await;
 
         assert_eq!(requests(), requests_before);
     });
@@ -222,12 +222,12 @@ fn a_boxed_call_does_nothing_before_its_first_poll() {
 #[test]
 fn a_cache_of_one_node_does_not_grow_with_its_updates() {
     let pinned_after = |updates| {
-        pinned_bytes(run(async |scene| {
-            scene.other.create("/a", b"").await.unwrap();
-            let cache = TreeCache::new(&scene.client, "/a").unwrap();
+        pinned_bytes(run(async |env| {
+            env.other_client.create("/a", b"").await.unwrap();
+            let cache = TreeCache::new(&env.client, "/a").unwrap();
             for _ in 0..updates {
-                scene.other.set_data("/a", b"new").await.unwrap();
-                scene.sleep_ms(1).await;
+                env.other_client.set_data("/a", b"new").await.unwrap();
+                env.sleep_ms(1).await;
             }
             assert_eq!(cache.get("/a").unwrap().stat.version, updates);
             cache

@@ -1,13 +1,9 @@
 //! A guard's `run` method, which polls a future only until the guard is lost.
 //!
-//! Each test runs in a [`Scene`]: clients and an in-memory server, in virtual time.
-//!
-//! `scene.client` is under test, and `scene.other` is a second client that no fault affects.
-//! `settle` lets 12 s of virtual time pass. `offline(future)` awaits the future while
-//! `scene.client` is disconnected.
-//!
 //! The session timeout is 10 s. After 7.5 s without a reply, a guard reports `Loss::Presumed`,
 //! because the session could expire soon.
+//!
+//! Tests run against an in-memory server in virtual time. Faults affect only `env.client`.
 
 use std::{cell::Cell, future::pending};
 
@@ -48,56 +44,64 @@ impl Guard {
 }
 
 /// Runs `script` once with each of the five variants of `Guard`, freshly acquired.
-fn with_each_guard(script: impl AsyncFn(&Scene, Guard)) {
-    for kind in 0..5 {
-        run_with_short_session(async |scene| {
-            let client = &scene.client;
+fn with_each_guard(script: impl AsyncFn(&TestEnv, Guard)) {
+    #[derive(Clone, Copy)]
+    enum Kind {
+        Lock,
+        Writer,
+        Locks,
+        Lease,
+        Delivery,
+    }
+    for kind in [Kind::Lock, Kind::Writer, Kind::Locks, Kind::Lease, Kind::Delivery] {
+        run_with_short_session(async |env| {
+            let client = &env.client;
             let guard = match kind {
-                0 => Guard::Lock(Lock::new(client, "/l").unwrap().acquire().await.unwrap()),
-                1 => Guard::Writer(RwLock::new(client, "/l").unwrap().write().await.unwrap()),
-                2 => Guard::Locks(MultiLock::new(client, ["/l", "/m"]).unwrap().acquire().await.unwrap()),
-                3 => Guard::Lease(Semaphore::new(client, "/l", 1).unwrap().acquire().await.unwrap()),
-                _ => {
+                Kind::Lock => Guard::Lock(Lock::new(client, "/l").unwrap().acquire().await.unwrap()),
+                Kind::Writer => Guard::Writer(RwLock::new(client, "/l").unwrap().write().await.unwrap()),
+                Kind::Locks => Guard::Locks(MultiLock::new(client, ["/l", "/m"]).unwrap().acquire().await.unwrap()),
+                Kind::Lease => Guard::Lease(Semaphore::new(client, "/l", 1).unwrap().acquire().await.unwrap()),
+                Kind::Delivery => {
                     let queue = WorkQueue::new(client, "/q").unwrap();
                     assert_eq!(queue.put(b"job").await, Ok(Put::Done));
                     Guard::Delivery(queue.take().await.unwrap())
                 }
             };
-            scene.sleep_ms(1).await;
-            script(&scene, guard).await;
+            env.sleep_ms(1).await;
+            script(&env, guard).await;
         });
     }
 }
 
 #[test]
 fn work_and_node_survive_a_short_outage() {
-    with_each_guard(async |scene, guard| {
-        let nodes = scene.ephemerals();
+    with_each_guard(async |env, guard| {
+        let nodes = env.ephemerals();
         let work = async {
-            scene.offline(scene.sleep_ms(1_000)).await;
+            env.while_disconnected(env.sleep_ms(1_000)).await;
             7
         };
 
         assert_eq!(guard.run(Box::pin(work)).await, Ok(7));
         assert_eq!(poll_once(guard.run(Box::pin(pending()))).await, None);
-        scene.settle().await;
+        env.wait_for_retries().await;
 
-        assert_eq!(scene.ephemerals(), nodes);
+        assert_eq!(env.ephemerals(), nodes);
     });
 }
 
 #[test]
 fn work_is_not_polled_past_the_deadline_while_the_driver_is_blocked() {
-    with_each_guard(async |scene, guard| {
-        let deadline = scene.client.valid_until().unwrap();
-        let last_step = Cell::new(scene.now());
+    with_each_guard(async |env, guard| {
+        let deadline = env.client.valid_until().unwrap();
+        let last_step = Cell::new(env.now());
         let work = async {
             loop {
-                last_step.set(scene.now());
-                scene.sleep_ms(100).await;
+                last_step.set(env.now());
+                env.sleep_ms(100).await;
             }
         };
-        scene.set_driver_blocked(true);
+        env.block_driver();
 
         assert_eq!(guard.run(Box::pin(work)).await, Err(Loss::Presumed));
 
@@ -107,23 +111,23 @@ fn work_is_not_polled_past_the_deadline_while_the_driver_is_blocked() {
 
 #[test]
 fn a_loss_gives_up_the_node_and_later_work_never_begins() {
-    with_each_guard(async |scene, guard| {
-        let session = scene.client.session();
+    with_each_guard(async |env, guard| {
+        let session = env.client.session();
 
-        assert_eq!(scene.offline(guard.run(Box::pin(pending()))).await, Err(Loss::Presumed));
-        scene.settle().await;
+        assert_eq!(env.while_disconnected(guard.run(Box::pin(pending()))).await, Err(Loss::Presumed));
+        env.wait_for_retries().await;
 
-        assert_eq!(scene.client.session(), session);
-        assert_eq!(scene.ephemerals(), [""; 0]);
+        assert_eq!(env.client.session(), session);
+        assert_eq!(env.ephemerals(), [""; 0]);
         assert_eq!(guard.run(Box::pin(async { unreachable!("the guard is lost") })).await, Err(Loss::Presumed));
     });
 }
 
 #[test]
 fn the_deletion_of_a_node_ends_the_work() {
-    with_each_guard(async |scene, guard| {
+    with_each_guard(async |env, guard| {
         let work = async {
-            scene.other.delete(scene.ephemerals().last().unwrap()).await.unwrap();
+            env.other_client.delete(env.ephemerals().last().unwrap()).await.unwrap();
             pending().await
         };
 
@@ -147,29 +151,30 @@ fn the_loss_counts_as_reported_only_after_the_work_is_dropped() {
         }
     }
 
-    run_with_short_session(async |scene| {
-        let lock = Lock::new(&scene.client, "/l").unwrap();
+    run_with_short_session(async |env| {
+        let lock = Lock::new(&env.client, "/l").unwrap();
         let held = lock.acquire().await.unwrap();
         let work = async {
             let _on_drop = AcquireOnDrop(&lock);
             pending::<()>().await;
         };
 
-        let ended = scene.offline(smol::future::FutureExt::catch_unwind(AssertUnwindSafe(held.run(work)))).await;
-        scene.settle().await;
+        let ended =
+            env.while_disconnected(smol::future::FutureExt::catch_unwind(AssertUnwindSafe(held.run(work)))).await;
+        env.wait_for_retries().await;
 
         assert!(ended.is_err());
-        assert_eq!(scene.ephemerals(), [held.path()]);
+        assert_eq!(env.ephemerals(), [held.path()]);
     });
 }
 
 #[test]
 fn work_that_retries_a_transaction_stops_when_the_client_closes() {
-    with_each_guard(async |scene, guard| {
+    with_each_guard(async |env, guard| {
         let work = async {
             // `close` takes effect without being awaited. Each failed write must yield, so that
             // `run` sees the loss before the loop ends.
-            drop(scene.client.close());
+            drop(env.client.close());
             for _ in 0..100 {
                 assert!(guard.write().await.is_err());
             }
@@ -182,9 +187,9 @@ fn work_that_retries_a_transaction_stops_when_the_client_closes() {
 
 #[test]
 fn a_transaction_of_an_expired_session_yields_once_before_it_fails() {
-    with_each_guard(async |scene, guard| {
-        scene.expire(&scene.client);
-        scene.settle().await;
+    with_each_guard(async |env, guard| {
+        env.expire(&env.client);
+        env.wait_for_retries().await;
         let mut write = Box::pin(guard.write());
 
         assert_eq!(poll_once(&mut write).await, None);
@@ -194,10 +199,10 @@ fn a_transaction_of_an_expired_session_yields_once_before_it_fails() {
 
 #[test]
 fn work_that_completes_after_the_loss_returns_its_output() {
-    with_each_guard(async |scene, guard| {
+    with_each_guard(async |env, guard| {
         let work = async {
             // This ends the client, and so the guard is lost within the work's last poll.
-            scene.drop_driver();
+            env.drop_driver();
             7
         };
 
@@ -225,15 +230,15 @@ fn the_future_of_run_does_not_grow_with_its_work() {
 
 #[test]
 fn two_locks_are_free_again_after_a_loss_once_both_guards_are_dropped() {
-    run_with_short_session(async |scene| {
-        let session = scene.client.session();
+    run_with_short_session(async |env| {
+        let session = env.client.session();
         // The second round can acquire only if the first round's nodes were deleted.
         for _ in 0..2 {
-            let outer = Lock::new(&scene.client, "/a").unwrap().acquire().await.unwrap();
-            let inner = Lock::new(&scene.client, "/b").unwrap().acquire().await.unwrap();
-            assert_eq!(scene.client.session(), session);
+            let outer = Lock::new(&env.client, "/a").unwrap().acquire().await.unwrap();
+            let inner = Lock::new(&env.client, "/b").unwrap().acquire().await.unwrap();
+            assert_eq!(env.client.session(), session);
 
-            assert_eq!(scene.offline(outer.run(inner.run(pending::<()>()))).await, Err(Loss::Presumed));
+            assert_eq!(env.while_disconnected(outer.run(inner.run(pending::<()>()))).await, Err(Loss::Presumed));
         }
     });
 }

@@ -1,29 +1,23 @@
 //! Recipes stay correct with *late writes*: a stalled server holds a request, the client reconnects
 //! and continues, and only then is the request applied.
 //!
-//! Each test runs in a [`Scene`]: clients and an in-memory server, in virtual time.
-//!
-//! Faults affect only `scene.client`; `scene.other` is a second client. `run_with_short_session`
-//! gives `scene.client` a session timeout of 10 s instead of 60 s.
-//!
-//! `lose_next(op, ..)` breaks the connection at the next request of `op`. With `RequestInStall`,
-//! the request is applied at `end_stall`. With `ReplyInStall`, it is applied at once but not
-//! answered.
+//! Tests run against an in-memory server in virtual time. Faults affect only `env.client`. Its
+//! short session has a timeout of 10 s.
 
 use smol::future::FutureExt;
 
 use crate::prelude::*;
 
 /// Runs `work`, whose first request of this operation is applied 10 s late.
-async fn with_late_write<T>(scene: &Scene, op: OpCode, work: impl Future<Output = T>) -> T {
-    scene.lose_next(op, Lost::RequestInStall);
+async fn with_late_write<T>(env: &TestEnv, op: OpCode, work: impl Future<Output = T>) -> T {
+    env.disconnect_at_next(op, Lost::RequestUntilStallEnds);
     let stall = async {
-        scene.sleep_ms(10_000).await;
-        let now = scene.now();
-        scene.server().end_stall(now);
+        env.sleep_ms(10_000).await;
+        let now = env.now();
+        env.server().end_stall(now);
     };
     let (result, ()) = zip(work, stall).await;
-    scene.sleep_ms(60_000).await;
+    env.sleep_ms(60_000).await;
     result
 }
 
@@ -33,22 +27,22 @@ pub(crate) fn prefixed_lock(client: &Client) -> Lock {
 }
 
 /// Passes the lock to the other client, whose node gets the same name.
-async fn hand_over(scene: &Scene, held: LockGuard) -> LockGuard {
+async fn hand_over(env: &TestEnv, held: LockGuard) -> LockGuard {
     let path = held.path().to_owned();
     held.release().await.unwrap();
     // Deleting the parent resets its sequence counter. A server does this to empty containers.
-    scene.other.delete("/l").await.unwrap();
-    let next = prefixed_lock(&scene.other).acquire().await.unwrap();
+    env.other_client.delete("/l").await.unwrap();
+    let next = prefixed_lock(&env.other_client).acquire().await.unwrap();
     assert_eq!(next.path(), path);
     next
 }
 
 #[test]
 fn a_late_release_leaves_the_next_holder_of_that_name_alone() {
-    run_with_short_session(async |scene| {
-        let held = prefixed_lock(&scene.client).acquire().await.unwrap();
+    run_with_short_session(async |env| {
+        let held = prefixed_lock(&env.client).acquire().await.unwrap();
 
-        let next = with_late_write(&scene, OpCode::Delete, hand_over(&scene, held)).await;
+        let next = with_late_write(&env, OpCode::Delete, hand_over(&env, held)).await;
 
         assert_eq!(next.status(), LockStatus::Held);
     });
@@ -56,19 +50,19 @@ fn a_late_release_leaves_the_next_holder_of_that_name_alone() {
 
 #[test]
 fn a_late_transaction_does_not_overwrite_the_next_holder_of_that_name() {
-    run_with_short_session(async |scene| {
-        scene.other.create("/x", b"").await.unwrap();
-        let held = prefixed_lock(&scene.client).acquire().await.unwrap();
+    run_with_short_session(async |env| {
+        env.other_client.create("/x", b"").await.unwrap();
+        let held = prefixed_lock(&env.client).acquire().await.unwrap();
 
-        let _next = with_late_write(&scene, OpCode::Multi, async {
+        let _next = with_late_write(&env, OpCode::Multi, async {
             assert_eq!(held.transaction().set_data("/x", b"first", None).await, Err(Error::Lost));
-            let next = hand_over(&scene, held).await;
+            let next = hand_over(&env, held).await;
             next.transaction().set_data("/x", b"next", None).await.unwrap();
             next
         })
         .await;
 
-        assert_eq!(scene.data("/x").unwrap(), "next");
+        assert_eq!(env.data("/x").unwrap(), "next");
     });
 }
 
@@ -76,42 +70,42 @@ fn a_late_transaction_does_not_overwrite_the_next_holder_of_that_name() {
 fn a_release_waits_only_if_names_are_reused_and_a_server_stalled() {
     #[derive(Debug)]
     struct Case {
-        is_prefixed: bool,
+        reuses_names: bool,
         loss: Lost,
         release_secs: u64,
     }
     // Reconnecting past the stalled server takes 2 s. With reusable names, the release also waits
     // until the late delete can no longer arrive (`late_write_wait`, 12 s).
     let cases = [
-        Case { is_prefixed: true, loss: Lost::RequestInStall, release_secs: 12 },
-        Case { is_prefixed: true, loss: Lost::Request, release_secs: 0 },
-        Case { is_prefixed: false, loss: Lost::RequestInStall, release_secs: 2 },
+        Case { reuses_names: true, loss: Lost::RequestUntilStallEnds, release_secs: 12 },
+        Case { reuses_names: true, loss: Lost::Request, release_secs: 0 },
+        Case { reuses_names: false, loss: Lost::RequestUntilStallEnds, release_secs: 2 },
     ];
     for case in cases {
         println!("{case:?}");
-        let Case { is_prefixed, loss, release_secs } = case;
-        run_with_short_session(async |scene| {
-            let lock = if is_prefixed { prefixed_lock(&scene.client) } else { Lock::new(&scene.client, "/l").unwrap() };
+        let Case { reuses_names, loss, release_secs } = case;
+        run_with_short_session(async |env| {
+            let lock = if reuses_names { prefixed_lock(&env.client) } else { Lock::new(&env.client, "/l").unwrap() };
             let held = lock.acquire().await.unwrap();
-            scene.sleep_ms(2_000).await;
-            scene.lose_next(OpCode::Delete, loss);
+            env.sleep_ms(2_000).await;
+            env.disconnect_at_next(OpCode::Delete, loss);
 
-            let took = timed(&scene, async { held.release().await.unwrap() }).await;
+            let took = timed(&env, async { held.release().await.unwrap() }).await;
 
             assert_eq!(took.as_secs(), release_secs);
-            assert_eq!(scene.ephemerals(), [""; 0]);
+            assert_eq!(env.ephemerals(), [""; 0]);
         });
     }
 }
 
 #[test]
 fn a_late_nack_leaves_the_next_claim_alone() {
-    run_with_short_session(async |scene| {
-        let [first, second] = [&scene.client, &scene.other].map(|client| WorkQueue::new(client, "/q").unwrap());
+    run_with_short_session(async |env| {
+        let [first, second] = [&env.client, &env.other_client].map(|client| WorkQueue::new(client, "/q").unwrap());
         assert_eq!(first.put(b"job").await, Ok(Put::Done));
         let delivery = first.take().await.unwrap();
 
-        let (nacked, next) = with_late_write(&scene, OpCode::Delete, zip(delivery.nack(), second.take())).await;
+        let (nacked, next) = with_late_write(&env, OpCode::Delete, zip(delivery.nack(), second.take())).await;
 
         assert_eq!(nacked, Ok(()));
         assert_eq!(next.unwrap().ack().await, Ok(Settled::Done));
@@ -120,10 +114,10 @@ fn a_late_nack_leaves_the_next_claim_alone() {
 
 #[test]
 fn a_late_write_does_not_undo_the_next_change_of_a_barrier() {
-    run_with_short_session(async |scene| {
-        let [ours, theirs] = [&scene.client, &scene.other].map(|client| Barrier::new(client, "/b").unwrap());
+    run_with_short_session(async |env| {
+        let [ours, theirs] = [&env.client, &env.other_client].map(|client| Barrier::new(client, "/b").unwrap());
 
-        with_late_write(&scene, OpCode::Create2, async {
+        with_late_write(&env, OpCode::Create2, async {
             ours.set().await.unwrap();
             assert_eq!(theirs.remove().await, Ok(true));
         })
@@ -131,7 +125,7 @@ fn a_late_write_does_not_undo_the_next_change_of_a_barrier() {
         assert_eq!(theirs.is_set().await, Ok(false));
 
         theirs.set().await.unwrap();
-        with_late_write(&scene, OpCode::Delete, async {
+        with_late_write(&env, OpCode::Delete, async {
             assert_eq!(ours.remove().await, Ok(true));
             theirs.set().await.unwrap();
         })
@@ -143,30 +137,28 @@ fn a_late_write_does_not_undo_the_next_change_of_a_barrier() {
 #[test]
 fn a_member_that_has_left_does_not_count_in_the_next_round_of_a_double_barrier() {
     for is_dropped in [false, true] {
-        run_with_short_session(async |scene| {
-            scene.other.create("/b", b"").await.unwrap();
+        run_with_short_session(async |env| {
+            env.other_client.create("/b", b"").await.unwrap();
             let [ours, theirs] =
-                [&scene.client, &scene.other].map(|client| DoubleBarrier::new(client, "/b", 2).unwrap());
+                [&env.client, &env.other_client].map(|client| DoubleBarrier::new(client, "/b", 2).unwrap());
             let pass = async |barrier: &DoubleBarrier| {
                 let inside = barrier.enter_timeout(SECOND * 5).await.unwrap().unwrap();
                 if !is_dropped {
                     inside.leave().await.unwrap();
                 }
             };
-            let stall_end = scene.now() + SECOND * 10;
+            let stall_end = env.now() + SECOND * 10;
 
-            let entered_alone = with_late_write(&scene, OpCode::Create2, async {
+            let entered_alone = with_late_write(&env, OpCode::Create2, async {
                 zip(pass(&ours), pass(&theirs)).await;
-                let round = scene.zxid();
-                scene.other.sleep_until(stall_end).await.unwrap();
+                let first_round_end = env.zxid();
+                env.other_client.sleep_until(stall_end).await.unwrap();
                 // Wait until the first round's member nodes are gone, or `theirs` would join that
                 // round.
-                while scene
-                    .children("/b")
-                    .iter()
-                    .any(|name| name != "ready" && scene.czxid(&format!("/b/{name}")) <= Some(round))
-                {
-                    scene.sleep_ms(10).await;
+                let is_of_first_round =
+                    |name: &String| name != "ready" && env.czxid(&format!("/b/{name}")) <= Some(first_round_end);
+                while env.children("/b").iter().any(is_of_first_round) {
+                    env.sleep_ms(10).await;
                 }
                 theirs.enter_timeout(SECOND).await.unwrap()
             })
@@ -180,13 +172,13 @@ fn a_member_that_has_left_does_not_count_in_the_next_round_of_a_double_barrier()
 
 #[test]
 fn an_ack_that_may_be_applied_late_still_reports_a_deleted_item() {
-    run_with_short_session(async |scene| {
-        let queue = WorkQueue::new(&scene.client, "/q").unwrap();
+    run_with_short_session(async |env| {
+        let queue = WorkQueue::new(&env.client, "/q").unwrap();
         assert_eq!(queue.put(b"job").await, Ok(Put::Done));
         let delivery = queue.take().await.unwrap();
-        scene.other.delete(delivery.item().path()).await.unwrap();
+        env.other_client.delete(delivery.item().path()).await.unwrap();
 
-        assert_eq!(with_late_write(&scene, OpCode::Multi, delivery.ack()).await, Ok(Settled::Gone));
+        assert_eq!(with_late_write(&env, OpCode::Multi, delivery.ack()).await, Ok(Settled::Gone));
     });
 }
 
@@ -195,17 +187,17 @@ fn a_late_proclamation_does_not_replace_the_next_one() {
     // `proclaim` sets the data of the leader's node. The reconnect takes 2 s, so a limit of 1 s
     // ends the first call early.
     for (limit, is_in_time) in [(SECOND, false), (SECOND * 5, true)] {
-        run_with_short_session(async |scene| {
-            let leader = LeaderLatch::new(&scene.client, "/e").unwrap().campaign();
+        run_with_short_session(async |env| {
+            let leader = LeaderLatch::new(&env.client, "/e").unwrap().campaign();
             let term = leader.gained().await.unwrap();
 
-            with_late_write(&scene, OpCode::SetData, async {
-                assert_eq!(scene.client.timeout(limit, leader.proclaim(&term, b"starting")).await.is_ok(), is_in_time);
+            with_late_write(&env, OpCode::SetData, async {
+                assert_eq!(env.client.timeout(limit, leader.proclaim(&term, b"starting")).await.is_ok(), is_in_time);
                 leader.proclaim(&term, b"ready").await.unwrap();
             })
             .await;
 
-            assert_eq!(scene.data(term.path()).unwrap(), "ready");
+            assert_eq!(env.data(term.path()).unwrap(), "ready");
         });
     }
 }
@@ -213,19 +205,19 @@ fn a_late_proclamation_does_not_replace_the_next_one() {
 #[test]
 fn a_late_create_does_not_leave_a_kept_node_after_its_removal() {
     for mode in [KeptMode::Persistent, KeptMode::Ephemeral, KeptMode::EphemeralSequential] {
-        run_with_short_session(async |scene| {
-            scene.other.create("/k", b"").await.unwrap();
+        run_with_short_session(async |env| {
+            env.other_client.create("/k", b"").await.unwrap();
 
-            with_late_write(&scene, OpCode::Create2, async {
-                let kept = KeptNode::new(&scene.client, "/k/n").unwrap().mode(mode).keep();
+            with_late_write(&env, OpCode::Create2, async {
+                let kept = KeptNode::new(&env.client, "/k/n").unwrap().mode(mode).keep();
                 kept.established().await.unwrap();
                 kept.remove().await.unwrap();
                 // Resets the sequence counter.
-                scene.other.multi().delete("/k", None).create("/k", b"").await.unwrap();
+                env.other_client.multi().delete("/k", None).create("/k", b"").await.unwrap();
             })
             .await;
 
-            assert_eq!(scene.children("/k"), [""; 0], "{mode:?}");
+            assert_eq!(env.children("/k"), [""; 0], "{mode:?}");
         });
     }
 }
@@ -233,22 +225,22 @@ fn a_late_create_does_not_leave_a_kept_node_after_its_removal() {
 #[test]
 fn an_exact_update_does_not_bring_a_deleted_node_back() {
     for has_parent in [false, true] {
-        run_with_short_session(async |scene| {
+        run_with_short_session(async |env| {
             // With its write, an exactly-once update creates a marker node below `/x-ops`. After a
             // lost reply, the marker shows whether the write was applied.
             if has_parent {
-                scene.other.create("/x-ops", b"").await.unwrap();
+                env.other_client.create("/x-ops", b"").await.unwrap();
             }
-            let exact = Update::new(&scene.client, "/x").unwrap().effect(Effect::ExactlyOnce);
+            let exact = Update::new(&env.client, "/x").unwrap().effect(Effect::ExactlyOnce);
 
-            with_late_write(&scene, OpCode::Multi, async {
+            with_late_write(&env, OpCode::Multi, async {
                 assert!(exact.run(|_| Change::set("once")).await.unwrap().applied().is_some());
-                scene.other.delete("/x").await.unwrap();
+                env.other_client.delete("/x").await.unwrap();
             })
             .await;
 
-            assert_eq!(scene.data("/x"), None);
-            assert_eq!(scene.ephemerals(), [""; 0]);
+            assert_eq!(env.data("/x"), None);
+            assert_eq!(env.ephemerals(), [""; 0]);
         });
     }
 }
@@ -258,22 +250,22 @@ fn an_exact_update_is_applied_once_whichever_write_creates_its_marker() {
     // An exact update creates a *marker* node with its write. After the stall, the client sends a
     // second create for that marker, which gets `fault`. If it is throttled, the late write creates
     // the marker. If only its reply is lost, the second create does.
-    for fault in [Fault::Refuse(ErrorCode::ThrottledOp), Fault::Lose(Lost::Reply)] {
-        run_with_short_session(async |scene| {
-            scene.other.create("/n-ops", b"").await.unwrap();
-            let number = AtomicNumber::new(&scene.client, "/n").unwrap().effect(Effect::ExactlyOnce);
-            let disturb = async {
-                scene.sleep_ms(1_000).await;
-                scene.set_fault_filter(move |_, request| (request.op == OpCode::Create2).then_some(fault));
-                scene.sleep_ms(9_500).await;
-                scene.clear_fault_filter();
+    for fault in [Fault::Refuse(ErrorCode::ThrottledOp), Fault::Disconnect(Lost::Reply)] {
+        run_with_short_session(async |env| {
+            env.other_client.create("/n-ops", b"").await.unwrap();
+            let number = AtomicNumber::new(&env.client, "/n").unwrap().effect(Effect::ExactlyOnce);
+            let fail_second_create = async {
+                env.sleep_ms(1_000).await;
+                env.set_fault_filter(move |_, request| (request.op == OpCode::Create2).then_some(fault));
+                env.sleep_ms(9_500).await;
+                env.clear_fault_filter();
             };
 
-            let (added, ()) = with_late_write(&scene, OpCode::Multi, zip(number.add(1), disturb)).await;
+            let (added, ()) = with_late_write(&env, OpCode::Multi, zip(number.add(1), fail_second_create)).await;
 
             assert_eq!(added.unwrap().map(|counted| counted.after), Outcome::Applied(1), "{fault:?}");
             assert_eq!(number.get().await.unwrap(), 1, "{fault:?}");
-            assert_eq!(scene.ephemerals(), [""; 0], "{fault:?}");
+            assert_eq!(env.ephemerals(), [""; 0], "{fault:?}");
         });
     }
 }
@@ -282,10 +274,10 @@ fn an_exact_update_is_applied_once_whichever_write_creates_its_marker() {
 /// delete has no such protection, so its outcome stays unknown.
 #[test]
 fn an_update_retries_a_late_write_only_if_it_increments_a_version() {
-    run_with_short_session(async |scene| {
+    run_with_short_session(async |env| {
         let change = async |change: Change| {
-            let outcome = with_late_write(&scene, OpCode::Multi, update(&scene.client, "/x", |_| change.clone())).await;
-            (outcome.unwrap().map(drop), scene.other.exists("/x").await.unwrap().map(|stat| stat.version))
+            let outcome = with_late_write(&env, OpCode::Multi, update(&env.client, "/x", |_| change.clone())).await;
+            (outcome.unwrap().map(drop), env.other_client.exists("/x").await.unwrap().map(|stat| stat.version))
         };
 
         assert_eq!(change(Change::set("new")).await, (Outcome::Unknown, Some(0)));
@@ -296,24 +288,24 @@ fn an_update_retries_a_late_write_only_if_it_increments_a_version() {
 
 #[test]
 fn a_transaction_retries_a_late_write_only_if_it_increments_a_version() {
-    run_with_short_session(async |scene| {
+    run_with_short_session(async |env| {
         for (expected, version) in [(Outcome::Unknown, 0), (Outcome::Applied(()), 1)] {
-            let write = transact(&scene.client, RetryPolicy::default(), async |transaction: &mut Transaction| {
+            let write = transact(&env.client, RetryPolicy::default(), async |transaction: &mut Transaction| {
                 transaction.write("/x", "data")
             });
 
-            assert_eq!(with_late_write(&scene, OpCode::Multi, write).await, Ok(expected));
-            assert_eq!(scene.other.exists("/x").await.unwrap().unwrap().version, version);
+            assert_eq!(with_late_write(&env, OpCode::Multi, write).await, Ok(expected));
+            assert_eq!(env.other_client.exists("/x").await.unwrap().unwrap().version, version);
         }
     });
 }
 
 #[test]
 fn the_first_addition_to_a_number_is_applied_once() {
-    run_with_short_session(async |scene| {
-        let number = AtomicNumber::new(&scene.client, "/n").unwrap();
+    run_with_short_session(async |env| {
+        let number = AtomicNumber::new(&env.client, "/n").unwrap();
 
-        let added = with_late_write(&scene, OpCode::Multi, number.add(1)).await;
+        let added = with_late_write(&env, OpCode::Multi, number.add(1)).await;
 
         assert_eq!(added.unwrap().map(|counted| counted.after), Outcome::Applied(1));
         assert_eq!(number.get().await.unwrap(), 1);
@@ -322,8 +314,8 @@ fn the_first_addition_to_a_number_is_applied_once() {
 
 #[test]
 fn no_call_waits_for_a_write_that_is_already_applied() {
-    run_with_short_session(async |scene| {
-        let client = &scene.client;
+    run_with_short_session(async |env| {
+        let client = &env.client;
         let kept = KeptNode::new(client, "/k").unwrap().mode(KeptMode::Persistent).keep();
         kept.established().await.unwrap();
         client.create("/d", b"").await.unwrap();
@@ -339,14 +331,14 @@ fn no_call_waits_for_a_write_that_is_already_applied() {
             (OpCode::Delete, async { prefixed_lock(client).acquire().await?.release().await }.boxed_local()),
         ];
         for (index, (op, call)) in calls.into_iter().enumerate() {
-            scene.sleep_ms(60_000).await;
-            scene.lose_next(op, Lost::ReplyInStall);
+            env.sleep_ms(60_000).await;
+            env.disconnect_at_next(op, Lost::ReplyOfStalledServer);
 
-            let took = timed(&scene, async { call.await.unwrap() }).await;
+            let took = timed(&env, async { call.await.unwrap() }).await;
 
             assert_eq!(took.as_secs(), 2, "call {index} takes as long as the reconnect");
-            let now = scene.now();
-            scene.server().end_stall(now);
+            let now = env.now();
+            env.server().end_stall(now);
         }
     });
 }
@@ -354,18 +346,18 @@ fn no_call_waits_for_a_write_that_is_already_applied() {
 #[test]
 fn a_late_removal_of_a_kept_node_spares_its_successor() {
     for mode in [KeptMode::Persistent, KeptMode::Ephemeral] {
-        run_with_short_session(async |scene| {
-            let kept = KeptNode::new(&scene.client, "/k").unwrap().mode(mode).keep();
+        run_with_short_session(async |env| {
+            let kept = KeptNode::new(&env.client, "/k").unwrap().mode(mode).keep();
             kept.established().await.unwrap();
             let successor = async {
-                while scene.other.create("/k", b"next").await.is_err() {
-                    scene.sleep_ms(500).await;
+                while env.other_client.create("/k", b"next").await.is_err() {
+                    env.sleep_ms(500).await;
                 }
             };
 
-            let (removed, ()) = with_late_write(&scene, OpCode::Delete, zip(kept.remove(), successor)).await;
+            let (removed, ()) = with_late_write(&env, OpCode::Delete, zip(kept.remove(), successor)).await;
 
-            assert_eq!((removed, scene.data("/k")), (Ok(()), Some("next".into())), "{mode:?}");
+            assert_eq!((removed, env.data("/k")), (Ok(()), Some("next".into())), "{mode:?}");
         });
     }
 }
@@ -374,11 +366,11 @@ fn a_late_removal_of_a_kept_node_spares_its_successor() {
 fn setting_a_barrier_succeeds_if_the_request_timeout_ends_the_wait() {
     run_with(
         |builder| builder.session_timeout(SECOND * 10).request_timeout(SECOND * 5),
-        async |scene| {
-            let barrier = Barrier::new(&scene.client, "/b").unwrap();
-            scene.lose_next(OpCode::Create2, Lost::RequestInStall);
+        async |env| {
+            let barrier = Barrier::new(&env.client, "/b").unwrap();
+            env.disconnect_at_next(OpCode::Create2, Lost::RequestUntilStallEnds);
 
-            let took = timed(&scene, async { barrier.set().await.unwrap() }).await;
+            let took = timed(&env, async { barrier.set().await.unwrap() }).await;
 
             assert_eq!(took, SECOND * 5);
             assert_eq!(barrier.is_set().await, Ok(true));
@@ -389,24 +381,24 @@ fn setting_a_barrier_succeeds_if_the_request_timeout_ends_the_wait() {
 #[test]
 fn cleanup_of_a_late_join_spares_the_clients_next_node() {
     // The next `/g/me` comes from a plain `create` or from a second `join`.
-    for is_plain in [false, true] {
-        run_with_short_session(async |scene| {
-            scene.other.create("/g", b"").await.unwrap();
-            let join = || Group::new(&scene.client, "/g").unwrap().join("me", "address").unwrap();
-            scene.lose_next(OpCode::Create2, Lost::ReplyInStall);
+    for is_plain_create in [false, true] {
+        run_with_short_session(async |env| {
+            env.other_client.create("/g", b"").await.unwrap();
+            let join = || Group::new(&env.client, "/g").unwrap().join("me", "address").unwrap();
+            env.disconnect_at_next(OpCode::Create2, Lost::ReplyOfStalledServer);
             let given_up = join();
-            scene.sleep_ms(100).await;
+            env.sleep_ms(100).await;
             drop(given_up);
-            let _next = (!is_plain).then(join);
-            scene.sleep_ms(8_000).await;
-            if is_plain {
-                scene.client.create("/g/me", "address").ephemeral().await.unwrap();
+            let _next = (!is_plain_create).then(join);
+            env.sleep_ms(8_000).await;
+            if is_plain_create {
+                env.client.create("/g/me", "address").ephemeral().await.unwrap();
             }
-            let created = scene.czxid("/g/me").unwrap();
+            let created = env.czxid("/g/me").unwrap();
 
-            scene.sleep_ms(60_000).await;
+            env.sleep_ms(60_000).await;
 
-            assert_eq!(scene.czxid("/g/me"), Some(created));
+            assert_eq!(env.czxid("/g/me"), Some(created));
         });
     }
 }
@@ -414,36 +406,36 @@ fn cleanup_of_a_late_join_spares_the_clients_next_node() {
 #[test]
 fn a_late_create_of_a_removed_kept_node_is_deleted_even_if_the_retry_was_refused() {
     for mode in [KeptMode::Ephemeral, KeptMode::EphemeralSequential] {
-        run_with_short_session(async |scene| {
-            with_late_write(&scene, OpCode::Create2, async {
-                let kept = KeptNode::new(&scene.client, "/n").unwrap().mode(mode).keep();
-                scene.sleep_ms(1).await;
-                scene.refuse_all(&[OpCode::Create2], ErrorCode::QuotaExceeded);
+        run_with_short_session(async |env| {
+            with_late_write(&env, OpCode::Create2, async {
+                let kept = KeptNode::new(&env.client, "/n").unwrap().mode(mode).keep();
+                env.sleep_ms(1).await;
+                env.refuse_all(&[OpCode::Create2], ErrorCode::QuotaExceeded);
                 assert_eq!(kept.established().await.unwrap_err().code(), Some(ErrorCode::QuotaExceeded));
                 kept.remove().await.unwrap();
             })
             .await;
 
-            assert_eq!(scene.sent_count(OpCode::Delete), 1, "{mode:?}");
-            assert_eq!(scene.ephemerals(), [""; 0], "{mode:?}");
+            assert_eq!(env.sent_count(OpCode::Delete), 1, "{mode:?}");
+            assert_eq!(env.ephemerals(), [""; 0], "{mode:?}");
         });
     }
 }
 
 #[test]
 fn a_kept_node_adopts_its_late_create_after_a_conflict() {
-    run_with_short_session(async |scene| {
-        let kept = with_late_write(&scene, OpCode::Create2, async {
-            let kept = KeptNode::new(&scene.client, "/n").unwrap().on_foreign(OnForeign::Fail).keep();
-            scene.sleep_ms(1).await;
-            scene.other.create("/n", b"").ephemeral().await.unwrap();
+    run_with_short_session(async |env| {
+        let kept = with_late_write(&env, OpCode::Create2, async {
+            let kept = KeptNode::new(&env.client, "/n").unwrap().on_foreign(OnForeign::Fail).keep();
+            env.sleep_ms(1).await;
+            env.other_client.create("/n", b"").ephemeral().await.unwrap();
             assert_eq!(kept.established().await.unwrap_err().code(), Some(ErrorCode::NodeExists));
-            scene.other.delete("/n").await.unwrap();
+            env.other_client.delete("/n").await.unwrap();
             kept
         })
         .await;
 
         assert!(kept.presence().is_some());
-        assert_eq!(scene.ephemerals(), ["/n"]);
+        assert_eq!(env.ephemerals(), ["/n"]);
     });
 }

@@ -3,10 +3,8 @@
 //! The *window* limits the requests in flight, so that a backlog cannot delay the replies that keep
 //! a lock valid.
 //!
-//! Each test runs in a [`Scene`]: clients and an in-memory server, in virtual time.
-//!
-//! Faults affect only `scene.client`; `scene.other` is a second client. `run_with_short_session`
-//! gives `scene.client` a session timeout of 10 s instead of 60 s.
+//! Tests run against an in-memory server in virtual time. Faults affect only `env.client`. Its
+//! short session has a timeout of 10 s.
 
 use crate::prelude::*;
 
@@ -19,9 +17,9 @@ fn with_close_timeout(builder: Builder, timeout: Option<Duration>) -> Builder {
     }
 }
 
-async fn create_tree(scene: &Scene, nodes: usize) {
+async fn create_tree(env: &TestEnv, nodes: usize) {
     let children = (0..nodes).map(|number| Op::create(format!("/t/{number}"), b""));
-    scene.other.multi().create("/t", b"").ops(children).await.unwrap();
+    env.other_client.multi().create("/t", b"").ops(children).await.unwrap();
 }
 
 #[test]
@@ -34,11 +32,11 @@ fn a_busy_holder_keeps_its_lock_only_with_the_window() {
         limits.min_in_flight_requests = min_window;
         run_with(
             |builder| builder.session_timeout(10 * SECOND).limits(limits),
-            async |scene| {
-                let held = Lock::new(&scene.client, "/l").unwrap().acquire().await.unwrap();
-                scene.limit_replies_per_second(100);
+            async |env| {
+                let held = Lock::new(&env.client, "/l").unwrap().acquire().await.unwrap();
+                env.limit_replies_per_second(100);
 
-                for read in Vec::from_iter((0..1_500).map(|_| scene.client.get_data("/").send())) {
+                for read in Vec::from_iter((0..1_500).map(|_| env.client.get_data("/").send())) {
                     read.await.unwrap();
                 }
 
@@ -50,14 +48,14 @@ fn a_busy_holder_keeps_its_lock_only_with_the_window() {
 
 #[test]
 fn a_lock_survives_a_read_burst_followed_by_a_write_burst() {
-    run_with_short_session(async |scene| {
-        let held = Lock::new(&scene.client, "/l").unwrap().acquire().await.unwrap();
-        scene.limit_replies_per_second(200);
+    run_with_short_session(async |env| {
+        let held = Lock::new(&env.client, "/l").unwrap().acquire().await.unwrap();
+        env.limit_replies_per_second(200);
 
-        for read in Vec::from_iter((0..600).map(|_| scene.client.get_data("/").send())) {
+        for read in Vec::from_iter((0..600).map(|_| env.client.get_data("/").send())) {
             read.await.unwrap();
         }
-        for write in Vec::from_iter((0..2_400).map(|_| scene.client.set_data("/", b"").send())) {
+        for write in Vec::from_iter((0..2_400).map(|_| env.client.set_data("/", b"").send())) {
             write.await.unwrap();
         }
 
@@ -71,36 +69,36 @@ fn a_holders_sync_and_check_overtake_a_full_send_queue() {
     limits.backlog_requests = 2_000;
     run_with(
         |builder| builder.session_timeout(10 * SECOND).limits(limits),
-        async |scene| {
-            let held = Lock::new(&scene.client, "/l").unwrap().acquire().await.unwrap();
-            scene.limit_replies_per_second(100);
-            let read = |client: Client| scene.spawn(async move { client.get_data("/").await });
-            let _reads = Vec::from_iter((0..4_000).map(|_| read(scene.client.clone())));
+        async |env| {
+            let held = Lock::new(&env.client, "/l").unwrap().acquire().await.unwrap();
+            env.limit_replies_per_second(100);
+            let read = |client: Client| env.spawn(async move { client.get_data("/").await });
+            let _reads = Vec::from_iter((0..4_000).map(|_| read(env.client.clone())));
 
             // After a reconnect, the holder checks its node. That must not wait for 40 s of reads.
-            scene.offline(async { assert_ne!(held.status(), LockStatus::Held) }).await;
-            scene.sleep_ms(1_500).await;
+            env.while_disconnected(async { assert_ne!(held.status(), LockStatus::Held) }).await;
+            env.sleep_ms(1_500).await;
             assert_eq!(held.status(), LockStatus::Held);
 
             // A holder sends a `sync` every 1.25 s. The fault only serves to record its arrival.
-            scene.set_fault_filter(|_, request| (request.op == OpCode::Sync).then_some(Fault::Stall));
-            scene.sleep_ms(1_300).await;
-            assert_eq!(scene.faults().len(), 1, "the sync has reached the server");
-            assert!(scene.client.metrics().waiting > 0);
+            env.set_fault_filter(|_, request| (request.op == OpCode::Sync).then_some(Fault::StopAnswering));
+            env.sleep_ms(1_300).await;
+            assert_eq!(env.faults().len(), 1, "the sync has reached the server");
+            assert!(env.client.metrics().waiting > 0);
         },
     );
 }
 
 #[test]
 fn a_server_holds_about_8_mib_of_large_replies() {
-    run(async |scene| {
-        scene.other.create("/n", vec![0; 100_000]).await.unwrap();
-        scene.limit_replies_per_second(1_000);
+    run(async |env| {
+        env.other_client.create("/n", vec![0; 100_000]).await.unwrap();
+        env.limit_replies_per_second(1_000);
 
         let mut peak = 0;
-        for read in Vec::from_iter((0..500).map(|_| scene.client.get_data("/n").send())) {
+        for read in Vec::from_iter((0..500).map(|_| env.client.get_data("/n").send())) {
             read.await.unwrap();
-            peak = peak.max(scene.client.metrics().in_flight);
+            peak = peak.max(env.client.metrics().in_flight);
         }
 
         // 8 MiB are about 84 replies of 100 kB.
@@ -110,15 +108,15 @@ fn a_server_holds_about_8_mib_of_large_replies() {
 
 #[test]
 fn a_call_beside_caches_and_a_walk_waits_about_one_window() {
-    run_with_short_session(async |scene| {
-        create_tree(&scene, 500).await;
-        scene.limit_replies_per_second(100);
-        let caches = [(); 5].map(|()| TreeCache::new(&scene.client, "/t").unwrap());
-        let mut walk = TreeWalk::new(&scene.client, "/t").unwrap();
-        let walk = scene.spawn(async move { while walk.next().await.transpose().unwrap().is_some() {} });
+    run_with_short_session(async |env| {
+        create_tree(&env, 500).await;
+        env.limit_replies_per_second(100);
+        let caches = [(); 5].map(|()| TreeCache::new(&env.client, "/t").unwrap());
+        let mut walk = TreeWalk::new(&env.client, "/t").unwrap();
+        let walk = env.spawn(async move { while walk.next().await.transpose().unwrap().is_some() {} });
 
         for _ in 0..10 {
-            let took = timed(&scene, scene.client.exists("/")).await;
+            let took = timed(&env, env.client.exists("/")).await;
             assert!(took <= SECOND * 3 / 2, "{took:?}");
         }
 
@@ -131,43 +129,42 @@ fn a_call_beside_caches_and_a_walk_waits_about_one_window() {
 
 #[test]
 fn a_walk_times_out_only_when_replies_stop() {
-    run_with_short_session(async |scene| {
-        create_tree(&scene, 500).await;
-        scene.limit_replies_per_second(10);
-        let mut walk = TreeWalk::new(&scene.client, "/t").unwrap().request_timeout(SECOND);
+    run_with_short_session(async |env| {
+        create_tree(&env, 500).await;
+        env.limit_replies_per_second(10);
+        let mut walk = TreeWalk::new(&env.client, "/t").unwrap().request_timeout(SECOND);
         for _ in 0..200 {
             walk.next().await.unwrap().unwrap();
         }
 
-        scene.set_cut_off(true);
+        env.cut_network();
 
-        let took = timed(&scene, async { while walk.next().await.unwrap().is_ok() {} }).await;
+        let took = timed(&env, async { while walk.next().await.unwrap().is_ok() {} }).await;
         assert_eq!(took, SECOND);
     });
 }
 
 #[test]
 fn a_lost_multi_read_is_resent_unless_it_is_huge_or_detached() {
-    run(async |scene| {
-        scene.other.create("/huge", vec![0; 1_000_000]).await.unwrap();
-        let lose = |times| {
-            let mut faults = std::iter::repeat_n(Fault::Lose(Lost::Request), times);
-            scene
-                .set_fault_filter(move |_, request| if request.op == OpCode::MultiRead { faults.next() } else { None });
+    run(async |env| {
+        env.other_client.create("/huge", vec![0; 1_000_000]).await.unwrap();
+        let lose_next_reads = |count| {
+            let mut faults = std::iter::repeat_n(Fault::Disconnect(Lost::Request), count);
+            env.set_fault_filter(move |_, request| if request.op == OpCode::MultiRead { faults.next() } else { None });
         };
-        let read = |path| (0..80).fold(scene.client.multi_read(), |call, _| call.get_data(path));
+        let read = |path| (0..80).fold(env.client.multi_read(), |call, _| call.get_data(path));
 
         // A read fails at its sixth lost connection, or at the first if its reply is huge (80 MB).
-        lose(5);
+        lose_next_reads(5);
         assert_eq!(read("/").await.unwrap().len(), 80);
-        lose(100);
+        lose_next_reads(100);
         assert_eq!(read("/").await.unwrap_err(), Error::LostRepeatedly { connections: 6 });
         assert_eq!(read("/huge").await.unwrap_err(), Error::LostRepeatedly { connections: 1 });
         read("/").send().detach();
 
-        scene.client.exists("/").await.unwrap();
+        env.client.exists("/").await.unwrap();
         // The connections lost by each of the four reads above.
-        assert_eq!(scene.faults().len(), 5 + 6 + 1 + 1);
+        assert_eq!(env.faults().len(), 5 + 6 + 1 + 1);
     });
 }
 
@@ -175,14 +172,14 @@ fn a_lost_multi_read_is_resent_unless_it_is_huge_or_detached() {
 fn a_lost_multi_read_is_judged_by_the_sizes_of_all_its_nodes() {
     // The client does not resend a read whose reply would exceed 32 MiB, as 34 nodes of 1 MB do.
     for (large_nodes, expected) in [(30, Ok(500)), (34, Err(Error::LostRepeatedly { connections: 1 }))] {
-        run(async |scene| {
-            scene.other.create("/huge", vec![0; 1_000_000]).await.unwrap();
+        run(async |env| {
+            env.other_client.create("/huge", vec![0; 1_000_000]).await.unwrap();
             // Spread the large nodes over the request: they take every 14th place.
             let paths = (0..500).map(|index| if index % 14 == 0 && index / 14 < large_nodes { "/huge" } else { "/" });
             for _ in 0..5 {
-                scene.lose_next(OpCode::MultiRead, Lost::Request);
+                env.disconnect_at_next(OpCode::MultiRead, Lost::Request);
 
-                let read = paths.clone().fold(scene.client.multi_read(), |call, path| call.get_data(path));
+                let read = paths.clone().fold(env.client.multi_read(), |call, path| call.get_data(path));
 
                 assert_eq!(read.await.map(|results| results.len()), expected);
             }
@@ -192,13 +189,13 @@ fn a_lost_multi_read_is_judged_by_the_sizes_of_all_its_nodes() {
 
 #[test]
 fn a_lost_write_fails_later_writes_but_not_reads() {
-    run(async |scene| {
-        create_tree(&scene, 0).await;
+    run(async |env| {
+        create_tree(&env, 0).await;
         // The first 50 creates are applied. Then the connection breaks.
-        scene.set_fault_filter(|position, _| (position == 50).then_some(Fault::Lose(Lost::Request)));
+        env.set_fault_filter(|position, _| (position == 50).then_some(Fault::Disconnect(Lost::Request)));
 
-        let writes = Vec::from_iter((0..2_000).map(|number| scene.client.create(&format!("/t/{number}"), b"").send()));
-        let (children, _) = scene.client.get_children("/t").await.unwrap();
+        let writes = Vec::from_iter((0..2_000).map(|number| env.client.create(&format!("/t/{number}"), b"").send()));
+        let (children, _) = env.client.get_children("/t").await.unwrap();
 
         assert_eq!(children.len(), 50);
         for (number, write) in writes.into_iter().enumerate() {
@@ -214,11 +211,11 @@ fn a_lock_survives_a_write_burst_if_the_minimum_window_suits_the_server() {
         limits.min_in_flight_requests = min_window;
         run_with(
             |builder| builder.session_timeout(10 * SECOND).limits(limits),
-            async |scene| {
-                let held = Lock::new(&scene.client, "/l").unwrap().acquire().await.unwrap();
-                scene.limit_replies_per_second(rate);
+            async |env| {
+                let held = Lock::new(&env.client, "/l").unwrap().acquire().await.unwrap();
+                env.limit_replies_per_second(rate);
 
-                for write in Vec::from_iter((0..rate * 100).map(|_| scene.client.set_data("/", b"").send())) {
+                for write in Vec::from_iter((0..rate * 100).map(|_| env.client.set_data("/", b"").send())) {
                     write.await.unwrap();
                 }
 
@@ -239,12 +236,12 @@ fn low_limits_shed_the_load_that_a_server_cannot_take() {
     for (limits, successes) in [(zk_proto::Limits::default(), 0..1), (low, 1_200..1_300)] {
         run_with(
             |builder| builder.session_timeout(10 * SECOND).limits(limits).request_timeout(2 * SECOND),
-            async |scene| {
-                scene.limit_replies_per_second(250);
+            async |env| {
+                env.limit_replies_per_second(250);
                 let mut writes = Vec::new();
                 for _ in 0..2_000 {
-                    writes.extend((0..3).map(|_| scene.client.set_data("/", b"").send()));
-                    scene.sleep_ms(10).await;
+                    writes.extend((0..3).map(|_| env.client.set_data("/", b"").send()));
+                    env.sleep_ms(10).await;
                 }
 
                 let mut succeeded = 0;
@@ -259,37 +256,37 @@ fn low_limits_shed_the_load_that_a_server_cannot_take() {
 
 #[test]
 fn combined_writes_cause_no_failed_transaction_for_a_user_who_may_only_create() {
-    run(async |scene| {
-        scene.other.set_acl("/", &["world:anyone:c".parse().unwrap()]).await.unwrap();
+    run(async |env| {
+        env.other_client.set_acl("/", &["world:anyone:c".parse().unwrap()]).await.unwrap();
 
         let mut writes =
-            BulkWrites::new(&scene.client, (0..500).map(|number| Op::create(format!("/{number}"), &[0; 1_024])));
+            BulkWrites::new(&env.client, (0..500).map(|number| Op::create(format!("/{number}"), &[0; 1_024])));
         while let Some(written) = writes.next().await {
             written.result.unwrap();
         }
 
-        scene.client.sync("/").await.unwrap();
+        env.client.sync("/").await.unwrap();
         // `BulkWrites` adds transactions of a single `check`, to lower the average transaction
         // size. Repeat one, to show that it succeeds with only the create permission.
-        let padding = scene.requests().into_iter().find(|request| request.entries == [OpCode::Check]).unwrap();
-        scene.client.multi().check(&padding.path.unwrap(), None).await.unwrap();
+        let padding = env.requests().into_iter().find(|request| request.entries == [OpCode::Check]).unwrap();
+        env.client.multi().check(&padding.path.unwrap(), None).await.unwrap();
     });
 }
 
 #[test]
 fn combined_writes_average_64_kib_a_transaction() {
-    run(async |scene| {
-        scene.client.create("/n", b"").await.unwrap();
-        let before = scene.zxid().0;
+    run(async |env| {
+        env.client.create("/n", b"").await.unwrap();
+        let before = env.zxid().0;
 
-        let mut writes = BulkWrites::new(&scene.client, (0..2_000).map(|_| Op::set_data("/n", &[0; 1_024], None)));
+        let mut writes = BulkWrites::new(&env.client, (0..2_000).map(|_| Op::set_data("/n", &[0; 1_024], None)));
         while let Some(written) = writes.next().await {
             written.result.unwrap();
         }
 
-        scene.client.sync("/").await.unwrap();
+        env.client.sync("/").await.unwrap();
         // Each write has 1 KiB, and each transaction takes one zxid.
-        let average = 2_000 / (scene.zxid().0 - before);
+        let average = 2_000 / (env.zxid().0 - before);
         assert!((48..=64).contains(&average), "{average} KiB");
     });
 }
@@ -312,17 +309,17 @@ fn close_flushes_writes_until_its_timeout_and_counts_the_rest() {
         println!("{case:?}");
         let Case { writes, close_timeout, close_secs, is_complete } = case;
         let configure = |builder| with_close_timeout(builder, close_timeout);
-        run_with(configure, async |scene| {
-            scene.limit_replies_per_second(100);
-            let writes = Vec::from_iter((0..writes).map(|_| scene.client.set_data("/", b"").send()));
+        run_with(configure, async |env| {
+            env.limit_replies_per_second(100);
+            let writes = Vec::from_iter((0..writes).map(|_| env.client.set_data("/", b"").send()));
 
-            assert_eq!(timed(&scene, scene.client.close()).await.as_secs(), close_secs);
+            assert_eq!(timed(&env, env.client.close()).await.as_secs(), close_secs);
 
             let mut failed = 0;
             for write in writes {
                 failed += u64::from(write.await.is_err());
             }
-            assert_eq!(scene.client.metrics().abandoned_writes, failed);
+            assert_eq!(env.client.metrics().abandoned_writes, failed);
             assert_eq!(failed == 0, is_complete);
         });
     }
@@ -330,49 +327,49 @@ fn close_flushes_writes_until_its_timeout_and_counts_the_rest() {
 
 #[test]
 fn close_ends_the_session_despite_a_read_backlog_and_removes_no_watches() {
-    run_with_short_session(async |scene| {
-        scene.client.create("/alive", b"").ephemeral().await.unwrap();
-        let watched = scene.client.exists("/alive").watch().await.unwrap();
-        scene.limit_replies_per_second(100);
+    run_with_short_session(async |env| {
+        env.client.create("/alive", b"").ephemeral().await.unwrap();
+        let watched = env.client.exists("/alive").watch().await.unwrap();
+        env.limit_replies_per_second(100);
         drop(watched);
-        let _reads = Vec::from_iter((0..5_000).map(|_| scene.client.get_data("/").send()));
+        let _reads = Vec::from_iter((0..5_000).map(|_| env.client.get_data("/").send()));
 
-        assert!(timed(&scene, scene.client.close()).await < 4 * SECOND);
+        assert!(timed(&env, env.client.close()).await < 4 * SECOND);
 
-        assert_eq!(scene.ephemerals().len(), 0);
-        assert_eq!(scene.sent_count(OpCode::RemoveWatches), 0);
+        assert_eq!(env.ephemerals().len(), 0);
+        assert_eq!(env.sent_count(OpCode::RemoveWatches), 0);
     });
 }
 
 #[test]
 fn close_gives_reads_all_its_time_unless_a_write_waits_behind_them() {
-    for limit in [None, Some(2 * SECOND)] {
-        #[derive(Debug)]
-        struct Case {
-            reads_before: usize,
-            reads_after: usize,
-            are_all_answered: bool,
-        }
-        let cases = [
-            Case { reads_before: 0, reads_after: 1_900, are_all_answered: true },
-            Case { reads_before: 900, reads_after: 900, are_all_answered: true },
-            Case { reads_before: 5_000, reads_after: 0, are_all_answered: false },
-        ];
+    #[derive(Clone, Copy, Debug)]
+    struct Case {
+        reads_before_write: usize,
+        reads_after_write: usize,
+        are_all_answered: bool,
+    }
+    let cases = [
+        Case { reads_before_write: 0, reads_after_write: 1_900, are_all_answered: true },
+        Case { reads_before_write: 900, reads_after_write: 900, are_all_answered: true },
+        Case { reads_before_write: 5_000, reads_after_write: 0, are_all_answered: false },
+    ];
+    for close_timeout in [None, Some(2 * SECOND)] {
         for case in cases {
             println!("{case:?}");
-            let Case { reads_before, reads_after, are_all_answered } = case;
-            let configure = |builder| with_close_timeout(builder, limit);
-            run_with(configure, async |scene| {
-                scene.limit_replies_per_second(1_000);
-                let read = |_| scene.client.get_data("/").send();
-                let mut reads = Vec::from_iter((0..reads_before).map(read));
-                let write = scene.client.create("/alive", b"").ephemeral().send();
-                reads.extend((0..reads_after).map(read));
+            let Case { reads_before_write, reads_after_write, are_all_answered } = case;
+            let configure = |builder| with_close_timeout(builder, close_timeout);
+            run_with(configure, async |env| {
+                env.limit_replies_per_second(1_000);
+                let read = |_| env.client.get_data("/").send();
+                let mut reads = Vec::from_iter((0..reads_before_write).map(read));
+                let write = env.client.create("/alive", b"").ephemeral().send();
+                reads.extend((0..reads_after_write).map(read));
 
-                assert!(timed(&scene, scene.client.close()).await < 2 * SECOND);
+                assert!(timed(&env, env.client.close()).await < 2 * SECOND);
 
                 write.await.unwrap();
-                assert!(scene.ephemerals().is_empty());
+                assert!(env.ephemerals().is_empty());
                 assert_eq!(reads.pop().unwrap().await.is_ok(), are_all_answered);
             });
         }

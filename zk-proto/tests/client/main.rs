@@ -3,7 +3,7 @@
 //! There are three fixtures, all built on the in-memory [`network`]:
 //!
 //! * With [`scripted`], the test plays the server and writes each reply.
-//! * A [`scene`] runs clients against the in-memory server, and injects faults.
+//! * A [`test_env`] runs clients against the in-memory server, and injects faults.
 //! * [`drive`] runs the library's own event loop, with fake DNS and sockets.
 
 mod auto_traits;
@@ -15,8 +15,10 @@ mod deletions;
 mod disconnecting_reads;
 mod drive;
 mod every_recipe;
+mod follow_ensemble;
 mod footprint;
 mod guarded_work;
+mod hidden_nodes;
 mod late_writes;
 mod load;
 mod lost_bursts;
@@ -33,11 +35,11 @@ mod request_timeout;
 mod requests;
 mod returned_items;
 mod sasl;
-mod scene;
 mod scripted;
 mod sessions;
 mod slow_readers;
 mod successors;
+mod test_env;
 #[cfg(feature = "tracing")]
 mod tracing;
 mod try_acquire;

@@ -7,18 +7,18 @@ use zk_proto::{
 };
 use zk_testing::server::Version;
 
-use crate::scene::{Fault, run, run_unconnected};
+use crate::test_env::{Fault, run, run_unconnected};
 
 #[test]
 fn session_moved_inside_a_multi_causes_a_reconnect() {
     for index in [0, 1] {
-        run(async |scene| {
-            let guard = Lock::new(&scene.client, "/lock").unwrap().acquire().await.unwrap();
+        run(async |env| {
+            let guard = Lock::new(&env.client, "/lock").unwrap().acquire().await.unwrap();
             let moved = Fault::RefuseEntry(index, ErrorCode::SessionMoved);
-            scene.set_fault_filter(move |_, request| (request.op == OpCode::Multi).then_some(moved));
+            env.set_fault_filter(move |_, request| (request.op == OpCode::Multi).then_some(moved));
 
             let written = guard.transaction().set_data("/lock", b"", None).await;
-            scene.settle().await;
+            env.wait_for_retries().await;
 
             assert_eq!((written, guard.status()), (Err(Error::Lost), LockStatus::Held));
         });
@@ -30,20 +30,20 @@ fn a_holder_sends_no_unsupported_request_to_an_old_server() {
     run_unconnected(
         Version::V3_5,
         |builder| builder,
-        async |scene| {
-            scene.connect().await;
-            let lock = Lock::new(&scene.client, "/lock").unwrap();
+        async |env| {
+            env.connect().await;
+            let lock = Lock::new(&env.client, "/lock").unwrap();
             lock.acquire().await.unwrap().release().await.unwrap();
             let guard = lock.acquire().await.unwrap();
-            let _lease = Semaphore::new(&scene.client, "/leases", Maximum::Fixed(2)).unwrap().acquire().await.unwrap();
+            let _lease = Semaphore::new(&env.client, "/leases", Maximum::Fixed(2)).unwrap().acquire().await.unwrap();
             let _named =
-                Lock::new(&scene.client, "/named").unwrap().node_prefix("job_").unwrap().acquire().await.unwrap();
+                Lock::new(&env.client, "/named").unwrap().node_prefix("job_").unwrap().acquire().await.unwrap();
 
-            scene.drop_connection().await;
-            scene.settle().await;
+            env.drop_connection().await;
+            env.wait_for_retries().await;
 
             assert_eq!(guard.status(), LockStatus::Held);
-            assert!(scene.requests().iter().all(|request| request.op != OpCode::GetEphemerals));
+            assert!(env.requests().iter().all(|request| request.op != OpCode::GetEphemerals));
         },
     );
 }

@@ -3,30 +3,28 @@
 //! Their node names have no unique part. An acquire that searches for its node, after a lost reply
 //! or a cancellation, must not take or delete the node of another.
 //!
-//! Each test runs in a [`Scene`]: clients and an in-memory server, in virtual time.
-//!
-//! `prefixed_lock` is a lock at `/l` with nodes such as `n_0000000000`. `scene.client` is under
-//! test, and `scene.other` does the setup. `settle` lets 12 s pass.
+//! Tests run against an in-memory server in virtual time. Faults affect only `env.client`. The lock
+//! is at `/l`, with nodes such as `n_0000000000`.
 
 use crate::{late_writes::prefixed_lock, prelude::*};
 
 type Acquire = Pin<Box<dyn Future<Output = LockGuard>>>;
 
 /// Starts an acquire, and does not poll it after it has sent its create.
-async fn start_acquire(scene: &Scene) -> Acquire {
-    ensure_path(&scene.other, "/l", None).await.unwrap();
-    let lock = prefixed_lock(&scene.client);
+async fn start_acquire(env: &TestEnv) -> Acquire {
+    ensure_path(&env.other_client, "/l", None).await.unwrap();
+    let lock = prefixed_lock(&env.client);
     let mut acquire = Box::pin(async move { lock.acquire().await.unwrap() });
     assert!(poll_once(&mut acquire).await.is_none());
-    scene.sleep_ms(1).await;
+    env.sleep_ms(1).await;
     acquire
 }
 
 /// Asserts that `acquire` gets the lock with the node of this number, and no other node is left.
-async fn assert_keeps_node(scene: &Scene, acquire: Acquire, number: u32) {
+async fn assert_keeps_node(env: &TestEnv, acquire: Acquire, number: u32) {
     let path = format!("/l/n_{number:010}");
-    scene.settle().await;
-    assert_eq!(scene.ephemerals(), [path.as_str()]);
+    env.wait_for_retries().await;
+    assert_eq!(env.ephemerals(), [path.as_str()]);
     assert_eq!(acquire.await.path(), path);
 }
 
@@ -34,18 +32,18 @@ async fn assert_keeps_node(scene: &Scene, acquire: Acquire, number: u32) {
 fn a_cancelled_acquire_spares_the_node_of_an_unpolled_one() {
     for version in [Version::V3_4, Version::V3_5, Version::V3_9] {
         for is_answered in [false, true] {
-            let script = async |scene: Scene| {
-                scene.connect().await;
+            let script = async |env: TestEnv| {
+                env.connect().await;
                 // The client learns which kind of create the server supports.
-                scene.client.create("/l", b"").await.unwrap();
-                let unpolled = start_acquire(&scene).await;
+                env.client.create("/l", b"").await.unwrap();
+                let unpolled = start_acquire(&env).await;
                 if !is_answered {
-                    scene.lose_next(OpCode::Create2, Lost::Reply);
+                    env.disconnect_at_next(OpCode::Create2, Lost::Reply);
                 }
 
-                drop(start_acquire(&scene).await);
+                drop(start_acquire(&env).await);
 
-                assert_keeps_node(&scene, unpolled, 0).await;
+                assert_keeps_node(&env, unpolled, 0).await;
             };
             run_unconnected(version, |builder| builder, script);
         }
@@ -54,45 +52,45 @@ fn a_cancelled_acquire_spares_the_node_of_an_unpolled_one() {
 
 #[test]
 fn a_candidate_that_withdraws_spares_the_node_of_an_unpolled_acquire() {
-    run(async |scene| {
+    run(async |env| {
         // Slow replies: the candidate is dropped after its create is applied, but before the reply.
-        scene.limit_replies_per_second(10);
-        let unpolled = start_acquire(&scene).await;
-        let candidate = LeaderLatch::new(&scene.client, "/l").unwrap().node_prefix("n_").unwrap().campaign();
-        scene.sleep_ms(1).await;
-        assert_eq!(scene.ephemerals().len(), 2);
+        env.limit_replies_per_second(10);
+        let unpolled = start_acquire(&env).await;
+        let candidate = LeaderLatch::new(&env.client, "/l").unwrap().node_prefix("n_").unwrap().campaign();
+        env.sleep_ms(1).await;
+        assert_eq!(env.ephemerals().len(), 2);
 
         drop(candidate);
 
-        assert_keeps_node(&scene, unpolled, 0).await;
+        assert_keeps_node(&env, unpolled, 0).await;
     });
 }
 
 #[test]
 fn an_acquire_that_lost_its_reply_does_not_take_the_node_of_an_unpolled_one() {
-    run(async |scene| {
-        let unpolled = start_acquire(&scene).await;
-        scene.lose_next(OpCode::Create2, Lost::Reply);
+    run(async |env| {
+        let unpolled = start_acquire(&env).await;
+        env.disconnect_at_next(OpCode::Create2, Lost::Reply);
 
-        let held = prefixed_lock(&scene.client).acquire_timeout(10 * SECOND).await.unwrap();
+        let held = prefixed_lock(&env.client).acquire_timeout(10 * SECOND).await.unwrap();
 
         assert!(held.is_none());
-        assert_keeps_node(&scene, unpolled, 0).await;
+        assert_keeps_node(&env, unpolled, 0).await;
     });
 }
 
 #[test]
 fn the_search_for_a_late_create_spares_the_node_of_an_unpolled_acquire() {
-    run_with_short_session(async |scene| {
-        scene.other.create("/l", b"").await.unwrap();
+    run_with_short_session(async |env| {
+        env.other_client.create("/l", b"").await.unwrap();
         // A stalled server holds the create back, so the client must expect its node to appear
         // late.
-        scene.lose_next(OpCode::Create2, Lost::RequestInStall);
-        drop(prefixed_lock(&scene.client).acquire().await.unwrap());
+        env.disconnect_at_next(OpCode::Create2, Lost::RequestUntilStallEnds);
+        drop(prefixed_lock(&env.client).acquire().await.unwrap());
 
-        let unpolled = start_acquire(&scene).await;
+        let unpolled = start_acquire(&env).await;
 
-        assert_keeps_node(&scene, unpolled, 1).await;
+        assert_keeps_node(&env, unpolled, 1).await;
     });
 }
 
@@ -101,45 +99,45 @@ fn an_acquire_that_is_cancelled_during_the_search_of_another_leaves_no_node() {
     // `searching` skips the node of `cancelled` while that acquire is alive. Varying `polls` puts
     // the cancellation before and after that point of the search.
     for polls in 0..8 {
-        run(async |scene| {
-            let cancelled = start_acquire(&scene).await;
-            scene.lose_next(OpCode::Create2, Lost::Reply);
-            let mut searching = start_acquire(&scene).await;
+        run(async |env| {
+            let cancelled = start_acquire(&env).await;
+            env.disconnect_at_next(OpCode::Create2, Lost::Reply);
+            let mut searching = start_acquire(&env).await;
             for _ in 0..polls {
-                scene.sleep_ms(1_000).await;
+                env.sleep_ms(1_000).await;
                 assert!(poll_once(&mut searching).await.is_none());
             }
 
             drop(cancelled);
-            scene.settle().await;
+            env.wait_for_retries().await;
 
             let held = searching.await;
-            assert_eq!(scene.ephemerals(), [held.path()]);
+            assert_eq!(env.ephemerals(), [held.path()]);
         });
     }
 }
 
 #[test]
 fn a_try_right_after_a_cancelled_acquire_gets_the_lock() {
-    run(async |scene| {
-        scene.limit_replies_per_second(100);
-        scene.client.create("/l", b"").await.unwrap();
+    run(async |env| {
+        env.limit_replies_per_second(100);
+        env.client.create("/l", b"").await.unwrap();
 
-        drop(start_acquire(&scene).await);
+        drop(start_acquire(&env).await);
 
-        assert!(prefixed_lock(&scene.client).try_acquire().await.unwrap().is_some());
+        assert!(prefixed_lock(&env.client).try_acquire().await.unwrap().is_some());
     });
 }
 
 #[test]
 fn an_acquire_that_is_cancelled_before_the_driver_runs_writes_nothing() {
-    run(async |scene| {
-        scene.client.create("/l", b"").await.unwrap();
-        let before = scene.zxid();
+    run(async |env| {
+        env.client.create("/l", b"").await.unwrap();
+        let before = env.zxid();
 
-        assert!(poll_once(prefixed_lock(&scene.client).acquire()).await.is_none());
-        scene.settle().await;
+        assert!(poll_once(prefixed_lock(&env.client).acquire()).await.is_none());
+        env.wait_for_retries().await;
 
-        assert_eq!(scene.zxid(), before);
+        assert_eq!(env.zxid(), before);
     });
 }

@@ -25,8 +25,9 @@ pub(crate) use zk_proto::{
 pub(crate) use zk_testing::server::Version;
 
 pub(crate) use crate::{
-    scene::{Fault, Lost, Scene, run, run_unconnected, run_with, run_with_short_session, timed},
     scripted::{
-        EmptyRecord, ManualRuntime, SECOND, SESSION, ScriptedServer, TIMEOUT, Task, config, data, expect_ready,
+        EmptyRecord, ManualRuntime, ManualTask, SECOND, SESSION, ScriptedServer, TIMEOUT, config, data_reply,
+        expect_ready,
     },
+    test_env::{Fault, Lost, TestEnv, run, run_unconnected, run_with, run_with_short_session, timed},
 };

@@ -4,7 +4,7 @@
 //! prove that it was applied. The transaction that closes a session lists all its ephemeral paths,
 //! and must not become too large.
 //!
-//! Each test runs in a [`Scene`]: clients and an in-memory server, in virtual time.
+//! Each test runs in a [`TestEnv`]: clients and an in-memory server, in virtual time.
 
 use std::cell::Cell;
 
@@ -24,15 +24,15 @@ fn long_path(number: usize) -> String {
 }
 
 /// Returns the peak encoded size of all ephemeral paths while `work` runs.
-async fn peak_bytes(scene: &Scene, work: impl Future<Output = ()>) -> usize {
+async fn peak_bytes(env: &TestEnv, work: impl Future<Output = ()>) -> usize {
     const LENGTH_PREFIX_BYTES: usize = 4;
-    scene.limit_replies_per_second(10_000);
+    env.limit_replies_per_second(10_000);
     let peak = Cell::new(0);
     let sample = async {
         loop {
-            let bytes: usize = scene.ephemerals().iter().map(|path| LENGTH_PREFIX_BYTES + path.len()).sum();
+            let bytes: usize = env.ephemerals().iter().map(|path| LENGTH_PREFIX_BYTES + path.len()).sum();
             peak.set(peak.get().max(bytes));
-            scene.sleep_ms(20).await;
+            env.sleep_ms(20).await;
         }
     };
     smol::future::or(work, sample).await;
@@ -51,34 +51,34 @@ async fn put_all(queue: &Queue, items: usize) {
 
 /// Creates nine ephemeral nodes with names of 30,000 characters. That exceeds 256 KiB, above which
 /// the client deletes receipts right after their write's reply.
-async fn create_many_ephemerals(scene: &Scene) {
+async fn create_many_ephemerals(env: &TestEnv) {
     for number in 0..9 {
-        scene.client.create(&format!("/{number:030000}"), b"").ephemeral().await.unwrap();
+        env.client.create(&format!("/{number:030000}"), b"").ephemeral().await.unwrap();
     }
 }
 
 #[test]
 fn the_receipts_of_puts_stay_few_even_while_the_client_closes() {
-    run(async |scene| {
-        let queue = exact_queue(&scene.client, &long_path(0)).await;
+    run(async |env| {
+        let queue = exact_queue(&env.client, &long_path(0)).await;
         let close = async {
-            scene.sleep_ms(1).await;
-            scene.client.close().await;
+            env.sleep_ms(1).await;
+            env.client.close().await;
         };
 
-        let peak = peak_bytes(&scene, async { _ = zip(put_all(&queue, BURST), close).await }).await;
+        let peak = peak_bytes(&env, async { _ = zip(put_all(&queue, BURST), close).await }).await;
 
         assert!(peak < MAX_BYTES, "{peak}");
-        assert_eq!(scene.children(queue.path()).len(), BURST);
-        assert_eq!(scene.client.metrics().abandoned_writes, 0);
+        assert_eq!(env.children(queue.path()).len(), BURST);
+        assert_eq!(env.client.metrics().abandoned_writes, 0);
     });
 }
 
 #[test]
 fn the_receipts_of_takes_stay_few_below_a_chroot() {
-    run(async |scene| {
-        scene.other.create(&long_path(0), b"").await.unwrap();
-        let client = scene.client.chroot(&long_path(0)).unwrap();
+    run(async |env| {
+        env.other_client.create(&long_path(0), b"").await.unwrap();
+        let client = env.client.chroot(&long_path(0)).unwrap();
         let queues = join_all((0..BURST).map(async |number| {
             let queue = exact_queue(&client, &format!("/{number}")).await;
             put_all(&Queue::new(&client, queue.path()).unwrap(), 1).await;
@@ -87,7 +87,7 @@ fn the_receipts_of_takes_stay_few_below_a_chroot() {
         .await;
         let takes = FuturesUnordered::from_iter(queues.iter().map(Queue::take));
 
-        let peak = peak_bytes(&scene, takes.for_each(async |taken| assert!(matches!(taken, Ok(Taken::Item(_)))))).await;
+        let peak = peak_bytes(&env, takes.for_each(async |taken| assert!(matches!(taken, Ok(Taken::Item(_)))))).await;
 
         assert!(peak < MAX_BYTES, "{peak}");
     });
@@ -95,69 +95,69 @@ fn the_receipts_of_takes_stay_few_below_a_chroot() {
 
 #[test]
 fn a_marker_is_deleted_right_after_its_reply_only_in_a_session_with_many_ephemerals() {
-    run(async |scene| {
+    run(async |env| {
         // Updates of `/n` create their markers below `/n-ops`.
-        scene.other.multi().create("/n", b"").create("/n-ops", b"").await.unwrap();
-        let update = Update::new(&scene.client, "/n").unwrap().effect(Effect::ExactlyOnce);
+        env.other_client.multi().create("/n", b"").create("/n-ops", b"").await.unwrap();
+        let update = Update::new(&env.client, "/n").unwrap().effect(Effect::ExactlyOnce);
         let request_after_write = async || {
-            let before = scene.requests().len();
+            let before = env.requests().len();
             assert!(update.run(|_| Change::set("new")).await.unwrap().applied().is_some());
-            scene.sleep_ms(1).await;
-            scene.requests()[before..].iter().map(|request| request.op).skip_while(|op| *op != OpCode::Multi).nth(1)
+            env.sleep_ms(1).await;
+            env.requests()[before..].iter().map(|request| request.op).skip_while(|op| *op != OpCode::Multi).nth(1)
         };
 
         // Normally the recipe looks its marker up before deleting it, starting with a `sync`.
         assert_eq!(request_after_write().await, Some(OpCode::Sync));
-        create_many_ephemerals(&scene).await;
+        create_many_ephemerals(&env).await;
         assert_eq!(request_after_write().await, Some(OpCode::Delete));
     });
 }
 
 #[test]
 fn a_take_that_is_dropped_after_its_reply_puts_the_item_back_in_spite_of_many_ephemerals() {
-    run(async |scene| {
-        let queue = exact_queue(&scene.client, "/q").await;
+    run(async |env| {
+        let queue = exact_queue(&env.client, "/q").await;
         put_all(&queue, 1).await;
-        create_many_ephemerals(&scene).await;
+        create_many_ephemerals(&env).await;
         let mut take = Box::pin(queue.take());
-        while !scene.children("/q").is_empty() {
+        while !env.children("/q").is_empty() {
             assert!(poll_once(&mut take).await.is_none());
-            scene.sleep_ms(1).await;
+            env.sleep_ms(1).await;
         }
 
         drop(take);
-        scene.settle().await;
+        env.wait_for_retries().await;
 
-        assert_eq!(scene.children("/q").len(), 1);
+        assert_eq!(env.children("/q").len(), 1);
     });
 }
 
 #[test]
 fn the_receipt_of_a_resent_put_stays_to_make_the_late_copy_fail() {
-    run_with_short_session(async |scene| {
-        let queue = exact_queue(&scene.client, "/q").await;
-        create_many_ephemerals(&scene).await;
+    run_with_short_session(async |env| {
+        let queue = exact_queue(&env.client, "/q").await;
+        create_many_ephemerals(&env).await;
         // A stalled server keeps the first copy of the put, and may still apply it later.
-        scene.lose_next(OpCode::Multi, Lost::RequestInStall);
+        env.disconnect_at_next(OpCode::Multi, Lost::RequestUntilStallEnds);
 
         put_all(&queue, 1).await;
-        scene.sleep_ms(100).await;
+        env.sleep_ms(100).await;
 
-        assert_eq!(scene.children("/q-receipts").len(), 1);
+        assert_eq!(env.children("/q-receipts").len(), 1);
     });
 }
 
 #[test]
 fn a_burst_of_puts_fails_instead_of_piling_up_receipts_that_it_may_not_delete() {
-    run(async |scene| {
-        let queue = exact_queue(&scene.client, "/q").await;
-        scene.other.set_acl("/q-receipts", &[Acl::anyone(Perms::READ | Perms::CREATE)]).await.unwrap();
+    run(async |env| {
+        let queue = exact_queue(&env.client, "/q").await;
+        env.other_client.set_acl("/q-receipts", &[Acl::anyone(Perms::READ | Perms::CREATE)]).await.unwrap();
 
         let puts = join_all((0..1_500).map(|_| queue.put(b""))).await;
 
         assert_eq!(puts[1_499].as_ref().unwrap_err().code(), Some(ErrorCode::NoAuth));
         // Once more than 1,024 requests are queued, each further put also tests whether it may
         // delete its receipt, and fails. Only the puts before that leave a receipt.
-        assert_eq!(scene.ephemerals().len(), 1_025);
+        assert_eq!(env.ephemerals().len(), 1_025);
     });
 }

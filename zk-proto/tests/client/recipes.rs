@@ -1,24 +1,22 @@
-//! The exact requests that recipes and `follow_ensemble` send, and the node names that they choose.
+//! The exact requests that recipes send, and the node names that they choose.
 //!
-//! Through a `ScriptedServer`, each test plays the server: `requests` has the unanswered requests,
-//! and `answer` and `refuse` reply to the oldest. `run_until_idle` runs the client's driver. A
-//! `Task` is a future that the test polls by hand, for example with `is_pending`.
+//! Each test plays the server through a `ScriptedServer`, which also runs the client's driver in
+//! virtual time. It answers the oldest pending request first.
 
 use zk_proto::{
     Zxid,
-    path::CONFIG_NODE,
     record::{GetChildren2Response, GetDataResponse, GetEphemeralsResponse, SyncResponse},
     wire::Text,
 };
 
 use crate::{prelude::*, scripted::ReceivedRequest};
 
-fn created(path: &str, zxid: i64) -> Create2Response {
+fn create_reply(path: &str, zxid: i64) -> Create2Response {
     let stat = Stat { czxid: Zxid(zxid), ephemeral_owner: SESSION, ..Stat::default() };
     Create2Response { path: Some(Text::from(path)), stat }
 }
 
-fn children(names: &[&str]) -> GetChildren2Response {
+fn children_reply(names: &[&str]) -> GetChildren2Response {
     GetChildren2Response {
         children: Some(names.iter().map(|name| Some(Text::from(*name))).collect()),
         stat: Stat::default(),
@@ -29,15 +27,15 @@ fn children(names: &[&str]) -> GetChildren2Response {
 fn an_uncontended_lock_costs_one_round_trip() {
     let (mut server, client) = ScriptedServer::connected();
     let lock = Lock::new(&client, "/lock").unwrap();
-    let mut acquire = Task::new(lock.acquire());
+    let mut acquire = ManualTask::new(lock.acquire());
 
     assert!(acquire.is_pending());
     server.run_until_idle();
     let ops: Vec<OpCode> = server.requests.iter().map(|request| request.op).collect();
     assert_eq!(ops, [OpCode::Create2, OpCode::GetChildren2], "both are sent before the first reply");
     let name = format!("{}0000000007", server.requests[0].path.strip_prefix("/lock/").unwrap());
-    server.answer(&created(&format!("/lock/{name}"), 42));
-    server.answer(&children(&["unrelated", &name]));
+    server.answer(&create_reply(&format!("/lock/{name}"), 42));
+    server.answer(&children_reply(&["unrelated", &name]));
 
     let held = acquire.result().unwrap();
     assert_eq!(held.fencing_token().0, 42);
@@ -56,7 +54,7 @@ fn an_uncontended_lock_costs_one_round_trip() {
 fn a_lock_on_a_new_path_costs_three_round_trips() {
     let (mut server, client) = ScriptedServer::connected();
     let lock = Lock::new(&client, "/lock").unwrap();
-    let mut acquire = Task::new(lock.acquire());
+    let mut acquire = ManualTask::new(lock.acquire());
     let mut next_requests = |server: &mut ScriptedServer| {
         assert!(acquire.is_pending());
         server.run_until_idle();
@@ -67,11 +65,11 @@ fn a_lock_on_a_new_path_costs_three_round_trips() {
     server.refuse(ErrorCode::NoNode);
     server.refuse(ErrorCode::NoNode);
     assert_eq!(next_requests(&mut server), [OpCode::CreateContainer]);
-    server.answer(&created("/lock", 41));
+    server.answer(&create_reply("/lock", 41));
     assert_eq!(next_requests(&mut server), [OpCode::Create2, OpCode::GetChildren2]);
     let name = format!("{}0000000000", server.requests[0].path.strip_prefix("/lock/").unwrap());
-    server.answer(&created(&format!("/lock/{name}"), 42));
-    server.answer(&children(&[&name]));
+    server.answer(&create_reply(&format!("/lock/{name}"), 42));
+    server.answer(&children_reply(&[&name]));
 
     assert_eq!(acquire.result().unwrap().fencing_token().0, 42);
 }
@@ -80,7 +78,7 @@ fn a_lock_on_a_new_path_costs_three_round_trips() {
 fn creating_parents_with_an_ended_client_fails() {
     let builder = Builder::from_config(config()).on_expiry(OnExpiry::End);
     let (mut server, client) = ScriptedServer::connected_with(builder);
-    let mut made = Task::pending(ensure_path(&client, "/a/b", None));
+    let mut made = ManualTask::pending(ensure_path(&client, "/a/b", None));
 
     server.expire();
 
@@ -90,7 +88,7 @@ fn creating_parents_with_an_ended_client_fails() {
 
 /// Returns the path of the *receipt* in a transaction: the node that an exact put creates with its
 /// item, to prove that the put was applied.
-fn receipt(request: &ReceivedRequest) -> String {
+fn receipt_path(request: &ReceivedRequest) -> String {
     let body = String::from_utf8_lossy(&request.body);
     let start = body.find("/queue-receipts/").unwrap_or_else(|| panic!("no receipt in {request:?}"));
     // The path ends where the next length field begins with a zero byte.
@@ -102,19 +100,22 @@ fn cleanup_of_a_puts_first_attempt_spares_the_receipt_of_its_retry() {
     let (mut server, client) = ScriptedServer::connected();
     let queue = Queue::new(&client, "/queue").unwrap().exact();
     let mut put = server.start(queue.put(b"once"));
-    let first = receipt(&server.requests[0]);
+    let first = receipt_path(&server.requests[0]);
 
     // The request has not reached the server, and the client finds that out.
     server.reconnect();
     assert!(put.is_pending());
     server.run_until_idle();
-    assert_eq!((server.ops(), server.paths()), (vec![OpCode::Sync, OpCode::Exists], vec![first.as_str(); 2]));
+    assert_eq!(
+        (server.pending_ops(), server.pending_paths()),
+        (vec![OpCode::Sync, OpCode::Exists], vec![first.as_str(); 2])
+    );
     server.answer(&SyncResponse { path: Some(Text::from(first.as_str())) });
     server.refuse(ErrorCode::NoNode);
     assert!(put.is_pending());
     server.run_until_idle();
 
-    assert_ne!(receipt(&server.requests[0]), first);
+    assert_ne!(receipt_path(&server.requests[0]), first);
     let deletes_another_receipt = |request: &ReceivedRequest| request.op == OpCode::Delete && request.path != first;
     assert!(
         !server.requests.iter().any(deletes_another_receipt),
@@ -128,18 +129,18 @@ fn a_sequential_node_is_not_created_again_while_its_search_fails() {
     let (mut server, client) = ScriptedServer::connected();
     let kept = KeptNode::new(&client, "/job-").unwrap().mode(KeptMode::EphemeralSequential).keep();
     server.run_until_idle();
-    assert_eq!(server.ops(), [OpCode::Create2]);
+    assert_eq!(server.pending_ops(), [OpCode::Create2]);
     server.reconnect();
     for _ in 0..3 {
         server.run_until_idle();
-        assert_eq!(server.ops(), [OpCode::Sync, OpCode::GetEphemerals], "the client searches for the node");
+        assert_eq!(server.pending_ops(), [OpCode::Sync, OpCode::GetEphemerals], "the client searches for the node");
         server.answer(&SyncResponse { path: Some(Text::from("/")) });
         server.answer(&GetEphemeralsResponse { ephemerals: Some(vec![Some(Text::from("/job-0000000007"))]) });
         server.run_until_idle();
         // A reply with the wrong xid breaks the connection. After two of those, the request is not
         // resent.
         for _ in 0..2 {
-            assert_eq!((server.ops(), server.paths()), (vec![OpCode::Exists], vec!["/job-0000000007"]));
+            assert_eq!((server.pending_ops(), server.pending_paths()), (vec![OpCode::Exists], vec!["/job-0000000007"]));
             let request = server.requests.pop_front().unwrap();
             server.write_reply(request.xid + 1, ErrorCode::Ok, &EmptyRecord);
             server.deliver();
@@ -161,7 +162,7 @@ fn serve_lock(server: &mut ScriptedServer, nodes: &[(&str, i64)], stop_at: Optio
         let stat = node.map(|(_, czxid)| Stat { czxid: Zxid(*czxid), ephemeral_owner: SESSION, ..Stat::default() });
         match (request.op, stat) {
             (OpCode::Sync, _) => server.answer(&SyncResponse { path: Some(Text::from("/lock")) }),
-            (OpCode::GetChildren2, _) => server.answer(&children(&names)),
+            (OpCode::GetChildren2, _) => server.answer(&children_reply(&names)),
             // The client's session-wide search for leftover nodes, which these tests do not need.
             (OpCode::GetEphemerals, _) if request.path == "/" => server.refuse(ErrorCode::NoAuth),
             (OpCode::GetEphemerals, _) => {
@@ -185,7 +186,7 @@ fn a_contender_that_looks_for_its_node_does_not_take_one_that_is_being_deleted()
     let first = "job_0000000000";
     let second = "job_0000000001";
     let mut holder = server.start(lock.acquire());
-    server.answer(&created(&format!("/lock/{first}"), 10));
+    server.answer(&create_reply(&format!("/lock/{first}"), 10));
     let held = loop {
         serve_lock(&mut server, &[(first, 10)], None);
         if let Poll::Ready(held) = holder.poll() {
@@ -215,7 +216,7 @@ fn a_contender_that_looks_for_its_node_does_not_take_one_that_is_being_deleted()
     server.run_until_idle();
     // The waiter's `exists` still finds the first node, but its reply arrives together with the
     // reply to the delete.
-    assert_eq!(server.ops(), [OpCode::Exists, OpCode::Delete]);
+    assert_eq!(server.pending_ops(), [OpCode::Exists, OpCode::Delete]);
     let xids: Vec<i32> = server.requests.drain(..).map(|request| request.xid).collect();
     server.write_reply(xids[0], ErrorCode::Ok, &ExistsResponse { stat });
     server.write_reply(xids[1], ErrorCode::Ok, &EmptyRecord);
@@ -240,19 +241,19 @@ fn a_contender_that_looks_for_its_node_begins_with_the_lowest_name() {
     let mut waiter = server.start(lock.acquire());
     server.reconnect();
 
-    while !server.ops().contains(&OpCode::Exists) {
+    while !server.pending_ops().contains(&OpCode::Exists) {
         serve_lock(&mut server, &[("job_0000000001", 11), ("job_0000000000", 10)], None);
         assert!(waiter.is_pending());
         server.run_until_idle();
     }
 
-    assert_eq!(server.paths(), ["/lock/job_0000000000"]);
+    assert_eq!(server.pending_paths(), ["/lock/job_0000000000"]);
 }
 
 #[test]
 fn all_recipes_take_a_string_as_data() {
-    let script = async |scene: Scene| -> Result<(), Box<dyn std::error::Error>> {
-        let client = &scene.client;
+    let script = async |env: TestEnv| -> Result<(), Box<dyn std::error::Error>> {
+        let client = &env.client;
         let host = String::from("host-7");
         let _holders = (
             Lock::new(client, "/a")?.text(&host).acquire().await?,
@@ -265,9 +266,9 @@ fn all_recipes_take_a_string_as_data() {
             // These calls would not compile if `data` were generic.
             Lock::new(client, "/h")?.data(host.as_ref()).data(&Arc::new(vec![7])),
         );
-        scene.settle().await;
+        env.wait_for_retries().await;
 
-        let data: Vec<_> = scene.ephemerals().iter().map(|path| scene.data(path).unwrap()).collect();
+        let data: Vec<_> = env.ephemerals().iter().map(|path| env.data(path).unwrap()).collect();
         assert_eq!(data, ["host-7"; 7]);
         Ok(())
     };
@@ -275,9 +276,9 @@ fn all_recipes_take_a_string_as_data() {
 }
 
 /// Starts a recipe before the client has a session. Returns the path that it creates first.
-fn first_path(session: i64, recipe: impl AsyncFn(&Client)) -> String {
+fn first_created_path(session: i64, recipe: impl AsyncFn(&Client)) -> String {
     let (mut server, client) = ScriptedServer::with_builder(Builder::from_config(config()).random_seed([7; 32]));
-    let mut running = Task::pending(recipe(&client));
+    let mut running = ManualTask::pending(recipe(&client));
     server.connect(SessionId(session));
     assert!(running.is_pending());
     server.run_until_idle();
@@ -286,10 +287,10 @@ fn first_path(session: i64, recipe: impl AsyncFn(&Client)) -> String {
 
 #[track_caller]
 fn assert_depends_on_session(recipe: impl AsyncFn(&Client) + Copy) {
-    let first = first_path(1, recipe);
-    assert_eq!(first_path(1, recipe), first, "a run can be repeated");
+    let first = first_created_path(1, recipe);
+    assert_eq!(first_created_path(1, recipe), first, "a run can be repeated");
     for bit in 1..64 {
-        assert_ne!(first_path(1 | 1 << bit, recipe), first, "bit {bit}");
+        assert_ne!(first_created_path(1 | 1 << bit, recipe), first, "bit {bit}");
     }
 }
 
@@ -323,89 +324,6 @@ fn a_member_has_the_name_of_its_node_whenever_the_caller_asks_for_it() {
         server.connect(SessionId(7));
         server.run_until_idle();
 
-        assert_eq!(server.paths()[0], format!("/a/{}", early.unwrap_or_else(|| member.name())));
+        assert_eq!(server.pending_paths()[0], format!("/a/{}", early.unwrap_or_else(|| member.name())));
     }
-}
-
-/// Returns the reply to a read of the ensemble's configuration node, which lists `hosts`.
-fn configuration(mzxid: i64, hosts: &[&str]) -> GetDataResponse {
-    let lines: Vec<String> =
-        hosts.iter().enumerate().map(|(id, host)| format!("server.{id}={host}:2888:3888;0.0.0.0:2181")).collect();
-    let stat = Stat { mzxid: Zxid(mzxid), ..Stat::default() };
-    GetDataResponse { data: Some(lines.join("\n").into()), stat }
-}
-
-#[test]
-fn a_client_follows_the_configuration_until_it_is_closed() {
-    let (mut server, client) =
-        ScriptedServer::connected_with(Builder::from_config(Config::new("a,b,c".parse().unwrap())));
-    let current_host = client.server().unwrap().host;
-    let other_hosts: Vec<&str> = ["a", "b", "c"].into_iter().filter(|host| *host != &*current_host).collect();
-    let mut followed = server.start(client.follow_ensemble());
-    server.answer(&configuration(1, &["a", "b", "c"]));
-    assert_eq!(followed.result(), Ok(()));
-    drop(followed);
-    assert_eq!(client.servers().to_string(), "a:2181,b:2181,c:2181");
-
-    server.run_until_idle();
-    server.answer(&configuration(1, &["a", "b", "c"]));
-    // The configuration changes: one of the other two servers leaves.
-    server.fire(EventType::NodeDataChanged, CONFIG_NODE);
-    server.run_until_idle();
-    server.answer(&configuration(2, &[&*current_host, other_hosts[0]]));
-
-    let mut hosts: Vec<String> = client.servers().iter().map(|server| server.host.to_string()).collect();
-    hosts.sort();
-    let mut expected = [&*current_host, other_hosts[0]];
-    expected.sort();
-    assert_eq!(hosts, expected, "the third has left");
-    assert_eq!(client.server().unwrap().host, current_host);
-
-    drop(client);
-    server.run_until_idle();
-    assert_eq!(server.ops(), [OpCode::CloseSession], "following does not delay the close");
-}
-
-#[test]
-fn a_following_client_returns_to_its_connect_string_when_its_session_is_presumed_lost() {
-    let (mut server, client) =
-        ScriptedServer::connected_with(Builder::from_config(Config::new("a,b".parse().unwrap())));
-    let current_host = client.server().unwrap().host;
-    let mut followed = server.start(client.follow_ensemble());
-    server.answer(&configuration(1, &["a", "b"]));
-    assert_eq!(followed.result(), Ok(()));
-    server.run_until_idle();
-    server.answer(&configuration(2, &[&*current_host]));
-    server.disconnect();
-    assert_eq!(client.servers().len(), 1);
-
-    server.advance(TIMEOUT);
-    server.run_until_idle();
-
-    assert_eq!((client.state(), client.servers().len()), (State::PresumedLost, 2));
-}
-
-#[test]
-fn set_servers_stops_following_the_ensemble() {
-    let (mut server, client) = ScriptedServer::connected_with(Builder::from_config(Config::new("a".parse().unwrap())));
-    let mut followed = server.start(client.follow_ensemble());
-    server.answer(&configuration(1, &["a"]));
-    assert_eq!(followed.result(), Ok(()));
-    server.run_until_idle();
-
-    client.set_servers("a,new".parse().unwrap());
-    server.answer(&configuration(1, &["a"]));
-
-    assert_eq!(client.servers().to_string(), "a:2181,new:2181");
-}
-
-#[test]
-fn a_configuration_that_may_not_be_read_is_an_error() {
-    let (mut server, client) = ScriptedServer::connected();
-    let mut followed = server.start(client.follow_ensemble());
-
-    server.refuse(ErrorCode::NoAuth);
-
-    assert_eq!(followed.result().unwrap_err().code(), Some(ErrorCode::NoAuth));
-    assert!(expect_ready(client.connected()).is_ok());
 }

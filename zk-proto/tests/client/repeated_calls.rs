@@ -1,12 +1,9 @@
 //! Retrying a call such as `synced` or `established` while the recipe's background task fails with
 //! `NoAuth`.
 //!
-//! Each test runs in a [`Scene`]: clients and an in-memory server, in virtual time.
-//!
-//! `scene.client` runs the recipe, and `scene.other` prepares the nodes. `on_3_8_and_3_9` runs a
-//! test twice: on a server that allows every `exists`, and on one that checks the ACL.
+//! Tests run against an in-memory server in virtual time. Faults affect only `env.client`.
 
-use crate::{prelude::*, withheld::on_3_8_and_3_9};
+use crate::{hidden_nodes::run_on_3_8_and_3_9, prelude::*};
 
 const NO_AUTH: Result<(), Error> = Err(Error::Server(ErrorCode::NoAuth));
 
@@ -21,10 +18,9 @@ fn bind<R: 'static, T>(recipe: R, method: impl AsyncFn(&R) -> Result<T, Error> +
     })
 }
 
-/// Runs a script for each cache-like recipe, after an ACL (`hide`) has denied it one node for two
-/// minutes. The script gets that node's path, and the call that waits for the recipe's data. It can
-/// restore access with `show`.
-fn for_denied_views(script: impl AsyncFn(&Scene, &str, Call)) {
+/// Runs a script for each cache-like recipe, after an ACL has hidden one of its nodes for two
+/// minutes. The script gets that node's path, and the call that waits for the recipe's data.
+fn with_each_denied_view(script: impl AsyncFn(&TestEnv, &str, Call)) {
     type Start = fn(&Client) -> Call;
     let release: Start = |client| {
         bind(ConfigReleases::new(client, "/t", RawSettings).unwrap().follow().unwrap(), FollowedRelease::ready)
@@ -40,35 +36,35 @@ fn for_denied_views(script: impl AsyncFn(&Scene, &str, Call)) {
         ("/key", release),
     ];
     for (path_suffix, start) in views {
-        on_3_8_and_3_9(async |scene| {
+        run_on_3_8_and_3_9(async |env| {
             // Creates `/t`, `/t/current`, and a node for the setting `key`.
             let settings = Settings::from([("key".into(), Bytes::new())]);
-            _ = ConfigReleases::new(&scene.other, "/t", RawSettings).unwrap().publish(&settings).await.unwrap();
-            let path = scene.acls().into_keys().find(|path| path.ends_with(path_suffix)).unwrap();
-            scene.hide(&path).await;
-            let call = start(&scene.client);
+            _ = ConfigReleases::new(&env.other_client, "/t", RawSettings).unwrap().publish(&settings).await.unwrap();
+            let path = env.acls_by_path().into_keys().find(|path| path.ends_with(path_suffix)).unwrap();
+            env.hide_by_acl(&path).await;
+            let call = start(&env.client);
             assert_eq!(call().await, NO_AUTH);
-            scene.sleep_ms(120_000).await;
-            script(scene, &path, call).await;
+            env.sleep_ms(120_000).await;
+            script(env, &path, call).await;
         });
     }
 }
 
 #[test]
 fn a_repeated_call_makes_a_new_attempt_twice_a_second() {
-    for_denied_views(async |scene, path, call| {
-        let began = scene.now();
-        let requests_before = scene.requests().len();
+    with_each_denied_view(async |env, path, call| {
+        let began = env.now();
+        let requests_before = env.requests().len();
 
         // Two concurrent calls share one attempt, so ten rounds take 5 s.
         for _ in 0..10 {
             assert_eq!(zip(call(), call()).await, (NO_AUTH, NO_AUTH));
         }
-        let requests = scene.requests().len() - requests_before;
-        scene.show(path).await;
+        let requests = env.requests().len() - requests_before;
+        env.unhide(path).await;
 
         assert_eq!(call().await, Ok(()));
-        assert_eq!(scene.now().saturating_since(began).as_secs(), 5, "{path}");
+        assert_eq!(env.now().saturating_since(began).as_secs(), 5, "{path}");
         // Each of the ten attempts takes at least one request, and on average fewer than four.
         assert!((10..40).contains(&requests), "{path}: {requests}");
     });
@@ -76,11 +72,11 @@ fn a_repeated_call_makes_a_new_attempt_twice_a_second() {
 
 #[test]
 fn new_credentials_cause_an_attempt() {
-    for_denied_views(async |scene, path, call| {
-        scene.show(path).await;
+    with_each_denied_view(async |env, path, call| {
+        env.unhide(path).await;
 
-        scene.client.add_auth(AuthInfo::digest("new", "secret")).await.unwrap();
-        scene.sleep_ms(100).await;
+        env.client.add_auth(AuthInfo::digest("new", "secret")).await.unwrap();
+        env.sleep_ms(100).await;
 
         assert_eq!(poll_once(call()).await, Some(Ok(())), "{path}");
     });
@@ -88,15 +84,15 @@ fn new_credentials_cause_an_attempt() {
 
 #[test]
 fn new_credentials_make_a_cache_read_a_denied_child() {
-    on_3_8_and_3_9(async |scene| {
-        scene.other.create("/t/a", b"").parents().await.unwrap();
-        scene.hide("/t/a").await;
-        let cache = TreeCache::new(&scene.client, "/t").unwrap();
-        scene.sleep_ms(120_000).await;
-        scene.show("/t/a").await;
+    run_on_3_8_and_3_9(async |env| {
+        env.other_client.create("/t/a", b"").parents().await.unwrap();
+        env.hide_by_acl("/t/a").await;
+        let cache = TreeCache::new(&env.client, "/t").unwrap();
+        env.sleep_ms(120_000).await;
+        env.unhide("/t/a").await;
 
-        scene.client.add_auth(AuthInfo::digest("new", "secret")).await.unwrap();
-        scene.sleep_ms(100).await;
+        env.client.add_auth(AuthInfo::digest("new", "secret")).await.unwrap();
+        env.sleep_ms(100).await;
 
         assert!(cache.get("/t/a").is_some());
     });
@@ -104,14 +100,14 @@ fn new_credentials_make_a_cache_read_a_denied_child() {
 
 #[test]
 fn a_repeated_call_fails_during_an_outage_and_reports_the_end_of_the_client() {
-    for_denied_views(async |scene, path, call| {
+    with_each_denied_view(async |env, path, call| {
         // `/key` is exempt: on a disconnect, a `ConfigReleases` subscriber forgets that a setting
         // was denied, so the call would wait.
         if !path.ends_with("/key") {
-            assert_eq!(scene.offline(call()).await, NO_AUTH);
+            assert_eq!(env.while_disconnected(call()).await, NO_AUTH);
         }
 
-        scene.drop_driver();
+        env.drop_driver();
 
         assert!(matches!(call().await, Err(Error::Ended { .. })));
     });
@@ -124,12 +120,12 @@ fn a_loop_lets_a_refused_kept_node_or_candidate_try_again() {
         |client| bind(LeaderLatch::new(client, "/t").unwrap().campaign(), Candidate::gained),
     ];
     for start in recipes {
-        on_3_8_and_3_9(async |scene| {
-            scene.other.create("/t", b"").await.unwrap();
-            scene.hide("/t").await;
-            let call = start(&scene.client);
+        run_on_3_8_and_3_9(async |env| {
+            env.other_client.create("/t", b"").await.unwrap();
+            env.hide_by_acl("/t").await;
+            let call = start(&env.client);
             assert_eq!(call().await, NO_AUTH);
-            scene.show("/t").await;
+            env.unhide("/t").await;
 
             let mut calls = 0;
             while call().await.is_err() {

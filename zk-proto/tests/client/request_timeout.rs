@@ -1,10 +1,6 @@
 //! Which calls `Builder::request_timeout`, the default timeout, applies to.
 //!
-//! Each test runs in a [`Scene`]: clients and an in-memory server, in virtual time.
-//!
-//! `scene.client` is under test, and `scene.other` is a second client that no fault affects.
-//! `settle` lets 12 s of virtual time pass. `offline(future)` awaits the future while
-//! `scene.client` is disconnected.
+//! Tests run against an in-memory server in virtual time. Faults affect only `env.client`.
 
 use crate::prelude::*;
 
@@ -16,83 +12,83 @@ fn with_request_timeout(builder: Builder) -> Builder {
 }
 
 /// Awaits `call`, and asserts that it takes exactly `expected`.
-async fn assert_takes<T>(scene: &Scene, expected: Duration, call: impl IntoFuture<Output = T>) -> T {
+async fn assert_takes<T>(env: &TestEnv, expected: Duration, call: impl IntoFuture<Output = T>) -> T {
     // Sleeping for no time lets the driver run, which updates `driver_time`.
-    scene.sleep_ms(0).await;
-    let begun = scene.other.driver_time();
+    env.sleep_ms(0).await;
+    let begun = env.other_client.driver_time();
     let result = call.await;
-    scene.sleep_ms(0).await;
-    assert_eq!(scene.other.driver_time().saturating_since(begun), expected);
+    env.sleep_ms(0).await;
+    assert_eq!(env.other_client.driver_time().saturating_since(begun), expected);
     result
 }
 
 #[test]
 fn calls_time_out_by_default_unless_they_have_a_limit_of_their_own() {
-    run_with(with_request_timeout, async |scene| {
-        let client = &scene.client;
-        let chrooted = scene.client.chroot("/a").unwrap();
-        let outage = scene.offline(async {
+    run_with(with_request_timeout, async |env| {
+        let client = &env.client;
+        let chrooted = env.client.chroot("/a").unwrap();
+        let outage = env.while_disconnected(async {
             let unlimited = client.create("/waits", b"").timeout(Duration::MAX).send();
-            assert_eq!(assert_takes(&scene, LIMIT, client.create("/a", b"")).await, Err(NOT_SENT));
-            assert_eq!(assert_takes(&scene, LIMIT, client.create("/a/b", b"").parents()).await, Err(NOT_SENT));
-            assert_eq!(assert_takes(&scene, LIMIT, chrooted.exists("/").send()).await, Err(NOT_SENT));
-            assert_eq!(assert_takes(&scene, LIMIT * 3, client.exists("/").timeout(LIMIT * 3)).await, Err(NOT_SENT));
+            assert_eq!(assert_takes(&env, LIMIT, client.create("/a", b"")).await, Err(NOT_SENT));
+            assert_eq!(assert_takes(&env, LIMIT, client.create("/a/b", b"").parents()).await, Err(NOT_SENT));
+            assert_eq!(assert_takes(&env, LIMIT, chrooted.exists("/").send()).await, Err(NOT_SENT));
+            assert_eq!(assert_takes(&env, LIMIT * 3, client.exists("/").timeout(LIMIT * 3)).await, Err(NOT_SENT));
             // Hand out the pending request, to await it after the outage.
             Some(unlimited)
         });
 
         let unlimited = outage.await.unwrap();
         unlimited.await.unwrap();
-        assert_eq!(scene.children("/"), ["waits", "zookeeper"]);
+        assert_eq!(env.children("/"), ["waits", "zookeeper"]);
     });
 }
 
 #[test]
 fn writes_and_walks_of_recipes_time_out_by_default() {
-    run_with(with_request_timeout, async |scene| {
-        let client = &scene.client;
+    run_with(with_request_timeout, async |env| {
+        let client = &env.client;
         let held = Lock::new(client, "/lock").unwrap().acquire().await.unwrap();
         let handle = Update::new(client, "/a").unwrap();
         let calls = async {
-            let gave_up = assert_takes(&scene, LIMIT, update(client, "/a", |_| Change::set("1"))).await;
+            let gave_up = assert_takes(&env, LIMIT, update(client, "/a", |_| Change::set("1"))).await;
             assert_eq!(gave_up, Ok(Outcome::NotApplied(Reason::GaveUp)));
             let read = transact_owned(client, RetryPolicy::default(), async |mut nodes| nodes.read("/a").await);
-            assert_eq!(assert_takes(&scene, LIMIT, read).await, Ok(Outcome::NotApplied(Reason::GaveUp)));
+            assert_eq!(assert_takes(&env, LIMIT, read).await, Ok(Outcome::NotApplied(Reason::GaveUp)));
             let number = AtomicNumber::new(client, "/a").unwrap();
-            assert_eq!(assert_takes(&scene, LIMIT, number.add(1)).await, Ok(Outcome::NotApplied(Reason::GaveUp)));
+            assert_eq!(assert_takes(&env, LIMIT, number.add(1)).await, Ok(Outcome::NotApplied(Reason::GaveUp)));
             assert!(matches!(
-                assert_takes(&scene, LIMIT, ensure_path(client, "/a", None)).await,
+                assert_takes(&env, LIMIT, ensure_path(client, "/a", None)).await,
                 Err(Error::TimedOut { .. })
             ));
-            assert_eq!(assert_takes(&scene, LIMIT, delete_recursive(client, "/a")).await, Err(NOT_SENT));
+            assert_eq!(assert_takes(&env, LIMIT, delete_recursive(client, "/a")).await, Err(NOT_SENT));
             let batcher = WriteBatcher::new(client);
-            let batched = assert_takes(&scene, LIMIT, batcher.write(Op::create("/a", b""))).await;
+            let batched = assert_takes(&env, LIMIT, batcher.write(Op::create("/a", b""))).await;
             assert!(matches!(batched, Err(Error::TimedOut { .. })));
             let mut writes = BulkWrites::new(client, [Op::create("/a", b"")]);
-            assert_eq!(assert_takes(&scene, LIMIT, writes.next()).await.unwrap().result, Err(NOT_SENT));
-            assert_eq!(assert_takes(&scene, LIMIT, held.transaction().create("/a", b"")).await, Err(NOT_SENT));
-            assert_eq!(assert_takes(&scene, LIMIT, handle.client().exists("/a")).await, Err(NOT_SENT));
+            assert_eq!(assert_takes(&env, LIMIT, writes.next()).await.unwrap().result, Err(NOT_SENT));
+            assert_eq!(assert_takes(&env, LIMIT, held.transaction().create("/a", b"")).await, Err(NOT_SENT));
+            assert_eq!(assert_takes(&env, LIMIT, handle.client().exists("/a")).await, Err(NOT_SENT));
         };
-        scene.offline(calls).await;
+        env.while_disconnected(calls).await;
 
-        scene.settle().await;
-        assert_eq!(scene.data("/a"), None);
+        env.wait_for_retries().await;
+        assert_eq!(env.data("/a"), None);
     });
 }
 
 /// Asserts that each call fails with `TimedOut`, exactly at the limit.
 macro_rules! assert_time_out {
-    ($scene:expr, $($call:expr),+ $(,)?) => {$(
-        let error = assert_takes($scene, LIMIT, Box::pin($call)).await.err().map(|error| error.to_string());
+    ($env:expr, $($call:expr),+ $(,)?) => {$(
+        let error = assert_takes($env, LIMIT, Box::pin($call)).await.err().map(|error| error.to_string());
         assert_eq!(error, Some(Error::TimedOut { sent: Sent::Perhaps }.to_string()), stringify!($call));
     )+};
 }
 
 #[test]
 fn calls_of_recipes_that_wait_for_no_other_client_time_out_by_default() {
-    run_with(with_request_timeout, async |scene| {
-        let client = &scene.client;
-        let session = scene.client.session();
+    run_with(with_request_timeout, async |env| {
+        let client = &env.client;
+        let session = env.client.session();
         let lock = Lock::new(client, "/a").unwrap();
         let rw_lock = RwLock::new(client, "/b").unwrap();
         let writer = rw_lock.write().await.unwrap();
@@ -107,32 +103,32 @@ fn calls_of_recipes_that_wait_for_no_other_client_time_out_by_default() {
         let discovery = discovery::Discovery::new(client, "/j").unwrap();
 
         let calls = async {
-            assert_time_out!(&scene, lock.try_acquire(), lock.contenders(), lock.participants(), several.try_acquire());
-            assert_time_out!(&scene, rw_lock.try_read(), rw_lock.try_write(), rw_lock.contenders(), writer.downgrade());
-            assert_time_out!(&scene, semaphore.try_acquire(), semaphore.leases(), discovery.services());
+            assert_time_out!(&env, lock.try_acquire(), lock.contenders(), lock.participants(), several.try_acquire());
+            assert_time_out!(&env, rw_lock.try_read(), rw_lock.try_write(), rw_lock.contenders(), writer.downgrade());
+            assert_time_out!(&env, semaphore.try_acquire(), semaphore.leases(), discovery.services());
         };
-        scene.offline(calls).await;
-        scene.settle().await;
+        env.while_disconnected(calls).await;
+        env.wait_for_retries().await;
         let calls = async {
-            assert_time_out!(&scene, barrier.set(), barrier.is_set(), barrier.remove());
-            assert_time_out!(&scene, lease.try_obtain(LIMIT), lease.give_up(), releases.list(), releases.prune());
-            assert_time_out!(&scene, candidate.proclaim(&term, b""), candidate.epoch(&term, "/k"));
-            assert_time_out!(&scene, candidate.participants(), observer.participants());
+            assert_time_out!(&env, barrier.set(), barrier.is_set(), barrier.remove());
+            assert_time_out!(&env, lease.try_obtain(LIMIT), lease.give_up(), releases.list(), releases.prune());
+            assert_time_out!(&env, candidate.proclaim(&term, b""), candidate.epoch(&term, "/k"));
+            assert_time_out!(&env, candidate.participants(), observer.participants());
         };
-        scene.offline(calls).await;
+        env.while_disconnected(calls).await;
         drop(candidate);
-        scene.settle().await;
+        env.wait_for_retries().await;
 
-        assert_eq!(scene.ephemerals(), [""; 0]);
+        assert_eq!(env.ephemerals(), [""; 0]);
         assert_eq!(client.session(), session);
     });
 }
 
 #[test]
 fn calls_of_queues_time_out_by_default_and_leave_the_items() {
-    run_with(with_request_timeout, async |scene| {
-        let client = &scene.client;
-        let session = scene.client.session();
+    run_with(with_request_timeout, async |env| {
+        let client = &env.client;
+        let session = env.client.session();
         let queue = Queue::new(client, "/queue").unwrap();
         let work = WorkQueue::new(client, "/work").unwrap();
         let ids = IdQueue::new(client, "/ids").unwrap();
@@ -143,60 +139,60 @@ fn calls_of_queues_time_out_by_default_and_leave_the_items() {
         let calls = async {
             // A put times out with default options, with receipts (`exact`), and with a size limit.
             for queue in [queue.clone(), queue.clone().exact(), queue.clone().limit(9, WhenFull::Wait).put_again()] {
-                assert_eq!(assert_takes(&scene, LIMIT, queue.put(b"")).await, Err(NOT_SENT));
+                assert_eq!(assert_takes(&env, LIMIT, queue.put(b"")).await, Err(NOT_SENT));
             }
-            assert_eq!(assert_takes(&scene, LIMIT, work.put_all(&[b"", b""])).await, Err(NOT_SENT));
-            assert_eq!(assert_takes(&scene, LIMIT, queue.try_take()).await, Err(NOT_SENT));
-            assert_time_out!(&scene, queue.len(), queue.peek(), work.try_take(), ids.remove("a"));
-            assert_time_out!(&scene, first.ack(), second.requeue_at_tail());
+            assert_eq!(assert_takes(&env, LIMIT, work.put_all(&[b"", b""])).await, Err(NOT_SENT));
+            assert_eq!(assert_takes(&env, LIMIT, queue.try_take()).await, Err(NOT_SENT));
+            assert_time_out!(&env, queue.len(), queue.peek(), work.try_take(), ids.remove("a"));
+            assert_time_out!(&env, first.ack(), second.requeue_at_tail());
         };
-        scene.offline(calls).await;
-        scene.settle().await;
+        env.while_disconnected(calls).await;
+        env.wait_for_retries().await;
 
         assert_eq!(queue.len().await, Ok(1));
         assert_eq!(work.len().await, Ok(2));
-        assert_eq!(scene.ephemerals(), [""; 0]);
+        assert_eq!(env.ephemerals(), [""; 0]);
         assert_eq!(client.session(), session);
     });
 }
 
 /// Loses the reply to the next request of this operation, and throttles all requests after it.
-fn lose_reply_and_throttle(scene: &Scene, op: OpCode) {
+fn lose_reply_and_throttle(env: &TestEnv, op: OpCode) {
     let mut is_lost = false;
-    scene.set_fault_filter(move |_, request| {
+    env.set_fault_filter(move |_, request| {
         if is_lost {
             return Some(Fault::Refuse(ErrorCode::ThrottledOp));
         }
         is_lost = request.op == op;
-        is_lost.then_some(Fault::Lose(Lost::Reply))
+        is_lost.then_some(Fault::Disconnect(Lost::Reply))
     });
 }
 
 #[test]
 fn a_put_or_take_that_times_out_after_its_write_is_unknown() {
-    run_with(with_request_timeout, async |scene| {
-        let queue = Queue::new(&scene.client, "/queue").unwrap();
+    run_with(with_request_timeout, async |env| {
+        let queue = Queue::new(&env.client, "/queue").unwrap();
         assert_eq!(queue.put(b"").await, Ok(Put::Done));
 
-        lose_reply_and_throttle(&scene, OpCode::Create2);
-        assert_eq!(assert_takes(&scene, LIMIT, queue.put(b"")).await, Ok(Put::Unknown));
-        assert_eq!(assert_takes(&scene, LIMIT, queue.put(b"")).await, Err(NOT_SENT), "a throttled put was not applied");
-        assert_eq!(scene.children("/queue").len(), 2);
+        lose_reply_and_throttle(&env, OpCode::Create2);
+        assert_eq!(assert_takes(&env, LIMIT, queue.put(b"")).await, Ok(Put::Unknown));
+        assert_eq!(assert_takes(&env, LIMIT, queue.put(b"")).await, Err(NOT_SENT), "a throttled put was not applied");
+        assert_eq!(env.children("/queue").len(), 2);
 
-        lose_reply_and_throttle(&scene, OpCode::Delete);
-        assert!(matches!(assert_takes(&scene, LIMIT, queue.try_take()).await, Ok(Some(Taken::Unknown(_)))));
-        assert_eq!(scene.children("/queue").len(), 1);
+        lose_reply_and_throttle(&env, OpCode::Delete);
+        assert!(matches!(assert_takes(&env, LIMIT, queue.try_take()).await, Ok(Some(Taken::Unknown(_)))));
+        assert_eq!(env.children("/queue").len(), 1);
     });
 }
 
 #[test]
 fn a_put_waits_for_room_beyond_the_default() {
-    run_with(with_request_timeout, async |scene| {
-        let queue = Queue::new(&scene.client, "/queue").unwrap().limit(1, WhenFull::Wait);
+    run_with(with_request_timeout, async |env| {
+        let queue = Queue::new(&env.client, "/queue").unwrap().limit(1, WhenFull::Wait);
         assert_eq!(queue.put(b"").await, Ok(Put::Done));
         let make_room = async {
-            scene.sleep_ms(5_000).await;
-            Queue::new(&scene.other, "/queue").unwrap().take().await
+            env.sleep_ms(5_000).await;
+            Queue::new(&env.other_client, "/queue").unwrap().take().await
         };
 
         assert_eq!(zip(queue.put(b""), make_room).await.0, Ok(Put::Done));
@@ -205,9 +201,9 @@ fn a_put_waits_for_room_beyond_the_default() {
 
 #[test]
 fn nodes_are_deleted_after_their_release_has_timed_out() {
-    run_with(with_request_timeout, async |scene| {
-        let client = &scene.client;
-        let session = scene.client.session();
+    run_with(with_request_timeout, async |env| {
+        let client = &env.client;
+        let session = env.client.session();
         let lock = async |path| Lock::new(client, path).unwrap().acquire().await.unwrap();
         let released = lock("/a").await;
         let dropped = lock("/b").await;
@@ -220,32 +216,32 @@ fn nodes_are_deleted_after_their_release_has_timed_out() {
         let shutdown = async {
             drop(dropped);
             let results = [
-                assert_takes(&scene, LIMIT, released.release()).await,
-                assert_takes(&scene, LIMIT, several.release()).await,
-                assert_takes(&scene, LIMIT, member.leave()).await,
-                assert_takes(&scene, LIMIT, partition.release()).await,
-                assert_takes(&scene, LIMIT, share.leave()).await,
+                assert_takes(&env, LIMIT, released.release()).await,
+                assert_takes(&env, LIMIT, several.release()).await,
+                assert_takes(&env, LIMIT, member.leave()).await,
+                assert_takes(&env, LIMIT, partition.release()).await,
+                assert_takes(&env, LIMIT, share.leave()).await,
             ];
             assert!(results.iter().all(|result| matches!(result, Err(Error::TimedOut { .. }))), "{results:?}");
-            scene.sleep_ms(2_000).await;
+            env.sleep_ms(2_000).await;
         };
-        scene.offline(shutdown).await;
-        scene.settle().await;
+        env.while_disconnected(shutdown).await;
+        env.wait_for_retries().await;
 
-        assert_eq!(scene.ephemerals(), [""; 0]);
+        assert_eq!(env.ephemerals(), [""; 0]);
         assert_eq!(client.session(), session);
     });
 }
 
 #[test]
 fn a_waiter_keeps_its_place_through_an_outage() {
-    run_with(with_request_timeout, async |scene| {
-        let rival = Lock::new(&scene.other, "/a").unwrap().acquire().await.unwrap();
-        let lock = Lock::new(&scene.client, "/a").unwrap();
+    run_with(with_request_timeout, async |env| {
+        let rival = Lock::new(&env.other_client, "/a").unwrap().acquire().await.unwrap();
+        let lock = Lock::new(&env.client, "/a").unwrap();
         let outage = async {
-            scene.sleep_ms(1).await;
-            let place = scene.children("/a").into_iter().find(|name| !rival.path().ends_with(name)).unwrap();
-            scene.offline(zip(rival.release(), scene.sleep_ms(5_000))).await.0.unwrap();
+            env.sleep_ms(1).await;
+            let place = env.children("/a").into_iter().find(|name| !rival.path().ends_with(name)).unwrap();
+            env.while_disconnected(zip(rival.release(), env.sleep_ms(5_000))).await.0.unwrap();
             place
         };
 
@@ -260,8 +256,8 @@ fn a_waiter_keeps_its_place_through_an_outage() {
 fn the_requests_of_waiters_and_background_tasks_have_no_limit() {
     run_with(
         |builder| builder.request_timeout(Duration::ZERO),
-        async |scene| {
-            let client = &scene.client;
+        async |env| {
+            let client = &env.client;
             drop(Lock::new(client, "/lock").unwrap().acquire().await.unwrap());
             drop(RwLock::new(client, "/rw_lock").unwrap().write().await.unwrap());
             drop(MultiLock::new(client, ["/a", "/b"]).unwrap().acquire().await.unwrap());
@@ -270,8 +266,8 @@ fn the_requests_of_waiters_and_background_tasks_have_no_limit() {
             Barrier::new(client, "/barrier").unwrap().wait().await.unwrap();
             let candidate = LeaderLatch::new(client, "/election").unwrap().campaign();
             candidate.gained().await.unwrap();
-            _ = Queue::new(&scene.other, "/queue").unwrap().put(b"").await.unwrap();
-            _ = WorkQueue::new(&scene.other, "/work").unwrap().put(b"").await.unwrap();
+            _ = Queue::new(&env.other_client, "/queue").unwrap().put(b"").await.unwrap();
+            _ = WorkQueue::new(&env.other_client, "/work").unwrap().put(b"").await.unwrap();
             let queue = Queue::new(client, "/queue").unwrap().exact();
             let work = WorkQueue::new(client, "/work").unwrap();
             _ = (queue.take().await.unwrap(), work.take().await.unwrap());
@@ -280,10 +276,10 @@ fn the_requests_of_waiters_and_background_tasks_have_no_limit() {
             TreeCache::new(client, "/work").unwrap().synced().await.unwrap();
             SharedValue::new(client, "/queue", Utf8).unwrap().ready().await.unwrap();
             drop((candidate, queue, work));
-            scene.settle().await;
+            env.wait_for_retries().await;
 
             assert_eq!(client.metrics().operations.iter().map(|operation| operation.timed_out).sum::<u64>(), 0);
-            assert_eq!(scene.ephemerals(), [""; 0]);
+            assert_eq!(env.ephemerals(), [""; 0]);
             assert_eq!(client.exists("/").await, Err(NOT_SENT), "the limit is in effect");
         },
     );

@@ -1,10 +1,7 @@
 //! The life of a request: ordering, error messages, cancellation, resending, timeouts, and waiting
 //! for room in a full send queue.
 //!
-//! With a `ScriptedServer`, the test sees each request and chooses its reply. `Task::pending` polls
-//! a call once and asserts that it waits; `server.start` also runs the driver, which sends the
-//! request. `wakes.take()` returns and resets a task's count of wake-ups. Tests with a `scene` use
-//! an in-memory server instead.
+//! Most tests play the server through a `ScriptedServer`. The others use an in-memory server.
 
 use zk_proto::{client::CallError, record::SetDataResponse, request::GetChildren2};
 
@@ -13,25 +10,25 @@ use crate::prelude::*;
 #[test]
 fn requests_leave_in_the_order_of_the_calls_unless_they_are_dropped() {
     let (mut server, client) = ScriptedServer::connected();
-    server.driver_wakes.take();
+    server.driver_wakes.take_count();
 
     let first = client.get_data("/1").send();
-    let _second = Task::pending(client.get_data("/2"));
+    let _second = ManualTask::pending(client.get_data("/2"));
     client.set_data("/3", b"x").send().detach();
-    drop((client.get_data("/dropped").send(), Task::pending(client.get_data("/polled"))));
+    drop((client.get_data("/dropped").send(), ManualTask::pending(client.get_data("/polled"))));
     let not_polled = client.get_data("/4");
     let fifth = client.exists("/5").send();
-    assert_eq!(server.driver_wakes.take(), 1, "the driver is woken once while it sleeps");
+    assert_eq!(server.driver_wakes.take_count(), 1, "the driver is woken once while it sleeps");
     server.run_until_idle();
 
-    assert_eq!(server.paths(), ["/1", "/2", "/3", "/5"]);
+    assert_eq!(server.pending_paths(), ["/1", "/2", "/3", "/5"]);
     drop((first, not_polled, fifth));
 }
 
 #[test]
 fn a_malformed_reply_fails_only_its_own_request() {
     let (mut server, client) = ScriptedServer::connected();
-    let mut bad = Task::pending(client.set_data("/a", b""));
+    let mut bad = ManualTask::pending(client.set_data("/a", b""));
     let mut good = server.start(client.set_data("/b", b""));
 
     server.answer(&EmptyRecord);
@@ -48,9 +45,9 @@ fn message<T>(result: Result<T, CallError>) -> String {
 
 #[test]
 fn an_error_names_the_operation_the_path_and_the_chroot() {
-    run(async |scene| {
-        let client = &scene.client;
-        let chrooted = scene.client.chroot("/app").unwrap();
+    run(async |env| {
+        let client = &env.client;
+        let chrooted = env.client.chroot("/app").unwrap();
         assert_eq!(client.create("/app", b"").acl(&Acl::read_only()).detailed().await.unwrap().0, "/app");
 
         let CallError { operation, path, error, .. } = client.get_data("/a").watch().detailed().await.unwrap_err();
@@ -73,14 +70,14 @@ fn an_error_names_the_operation_the_path_and_the_chroot() {
 
 #[test]
 fn the_error_of_a_multi_names_the_operation_that_failed() {
-    run(async |scene| {
-        let multi = || scene.client.multi().create("/a", b"").op(Op::delete("/b", None));
+    run(async |env| {
+        let multi = || env.client.multi().create("/a", b"").op(Op::delete("/b", None));
         assert_eq!(
             message(multi().detailed().await),
             r#"delete "/b": operation 1 of the multi failed: no such node; none was applied"#
         );
 
-        scene.client.close().await;
+        env.client.close().await;
         assert_eq!(message(multi().detailed().await), "multi: session closed; the request was not sent");
     });
 }
@@ -88,12 +85,12 @@ fn the_error_of_a_multi_names_the_operation_that_failed() {
 #[test]
 fn dropping_a_request_in_flight_does_not_affect_the_others() {
     let (mut server, client) = ScriptedServer::connected();
-    let dropped = Task::pending(client.get_data("/dropped"));
+    let dropped = ManualTask::pending(client.get_data("/dropped"));
     let mut kept = server.start(client.get_data("/kept"));
 
     drop(dropped);
-    server.answer(&data("dropped"));
-    server.answer(&data("kept"));
+    server.answer(&data_reply("dropped"));
+    server.answer(&data_reply("kept"));
 
     assert_eq!(kept.result().unwrap().0, "kept");
 }
@@ -101,17 +98,17 @@ fn dropping_a_request_in_flight_does_not_affect_the_others() {
 #[test]
 fn reads_are_resent_by_default_unless_they_set_a_watch() {
     let (mut server, client) = ScriptedServer::connected();
-    let mut read = Task::pending(client.get_data("/read"));
-    let _raw = Task::pending(client.request(GetChildren2::new("/raw")));
-    let _synced = Task::pending(client.sync("/sync"));
-    let mut watched = Task::pending(client.get_data("/watched").watch());
+    let mut read = ManualTask::pending(client.get_data("/read"));
+    let _raw = ManualTask::pending(client.request(GetChildren2::new("/raw")));
+    let _synced = ManualTask::pending(client.sync("/sync"));
+    let mut watched = ManualTask::pending(client.get_data("/watched").watch());
     let _kept = server.start(client.get_data("/kept").watch().resend());
 
     server.reconnect();
 
     assert_eq!(watched.result().map(|_| ()), Err(Error::Lost));
-    assert_eq!(server.paths(), ["/read", "/raw", "/sync", "/kept"]);
-    server.answer(&data("x"));
+    assert_eq!(server.pending_paths(), ["/read", "/raw", "/sync", "/kept"]);
+    server.answer(&data_reply("x"));
     assert_eq!(read.result().unwrap().0, "x");
 }
 
@@ -136,7 +133,7 @@ fn a_pinned_request_fails_under_another_session() {
     let wrong = expect_ready(client.get_data("/wrong").in_session(SessionId(1)).send());
     server.run_until_idle();
 
-    assert_eq!(server.paths(), ["/right"]);
+    assert_eq!(server.pending_paths(), ["/right"]);
     assert_eq!(wrong, Err(Error::SessionChanged));
     drop(right);
 }
@@ -156,18 +153,19 @@ fn with_full_send_queue() -> (ScriptedServer, Client, [ResponseFuture<(Bytes, St
 #[test]
 fn waiting_callers_enter_the_send_queue_in_order() {
     let (mut server, client, pending) = with_full_send_queue();
-    let mut waiting: Vec<_> = ["/1", "/2", "/3"].into_iter().map(|path| Task::pending(client.get_data(path))).collect();
+    let mut waiting: Vec<_> =
+        ["/1", "/2", "/3"].into_iter().map(|path| ManualTask::pending(client.get_data(path))).collect();
 
     let mut order = Vec::new();
     while order.len() < 5 {
         order.push(server.requests[0].path.clone());
-        server.answer(&data(""));
+        server.answer(&data_reply(""));
         if order.len() < 3 {
             // A new call must not overtake those that wait.
             assert_eq!(expect_ready(client.get_data("/newcomer").send()), Err(Error::Full));
         }
         // Poll in reverse, to show that the order of the calls counts and not that of the polls.
-        for task in waiting.iter_mut().rev().filter(|task| task.wakes.take() > 0) {
+        for task in waiting.iter_mut().rev().filter(|task| task.wakes.take_count() > 0) {
             _ = task.poll();
         }
         server.run_until_idle();
@@ -180,44 +178,44 @@ fn waiting_callers_enter_the_send_queue_in_order() {
 #[test]
 fn a_caller_that_leaves_the_queue_makes_room_for_the_next() {
     let (mut server, client, pending) = with_full_send_queue();
-    let first = Task::pending(client.get_data("/1"));
-    let mut second = Task::pending(client.get_data("/2"));
-    server.answer(&data("0"));
-    assert!(first.wakes.take() > 0 && second.wakes.take() == 0);
+    let first = ManualTask::pending(client.get_data("/1"));
+    let mut second = ManualTask::pending(client.get_data("/2"));
+    server.answer(&data_reply("0"));
+    assert!(first.wakes.take_count() > 0 && second.wakes.take_count() == 0);
 
     drop(first);
 
-    assert!(second.wakes.take() > 0 && second.is_pending());
-    server.answer(&data("x"));
-    assert_eq!(server.paths(), ["/2"]);
+    assert!(second.wakes.take_count() > 0 && second.is_pending());
+    server.answer(&data_reply("x"));
+    assert_eq!(server.pending_paths(), ["/2"]);
     drop(pending);
 }
 
 #[test]
 fn a_withdrawn_request_makes_room_too() {
     let (mut server, client, [_in_flight, queued]) = with_full_send_queue();
-    let mut waiting = Task::pending(client.get_data("/waiting"));
+    let mut waiting = ManualTask::pending(client.get_data("/waiting"));
 
     drop(queued);
 
-    assert!(waiting.wakes.take() > 0 && waiting.is_pending());
-    server.answer(&data("0"));
-    assert_eq!(server.paths(), ["/waiting"]);
+    assert!(waiting.wakes.take_count() > 0 && waiting.is_pending());
+    server.answer(&data_reply("0"));
+    assert_eq!(server.pending_paths(), ["/waiting"]);
 }
 
 #[test]
 fn the_time_limit_counts_the_wait_for_room() {
     let (mut server, client, pending) = with_full_send_queue();
-    let mut early = Task::pending(client.get_data("/early").timeout(Duration::from_secs(1)));
+    let mut early = ManualTask::pending(client.get_data("/early").timeout(Duration::from_secs(1)));
     let mut late = server.start(client.get_data("/late").timeout(Duration::from_secs(2)));
 
     server.advance(Duration::from_secs(1));
     assert_eq!(early.result(), Err(Error::TimedOut { sent: Sent::No }));
     drop(early);
 
-    server.answer(&data("0"));
+    server.answer(&data_reply("0"));
     // `late` enters the send queue after 1 s, and has only the other second left.
-    assert!(late.wakes.take() > 0 && late.is_pending());
+    assert!(late.wakes.take_count() > 0 && late.is_pending());
     server.run_until_idle();
     server.advance(Duration::from_millis(999));
     assert!(late.is_pending());
@@ -229,7 +227,7 @@ fn the_time_limit_counts_the_wait_for_room() {
 #[test]
 fn a_call_that_waits_for_room_fails_when_the_session_ends() {
     let (mut server, client, pending) = with_full_send_queue();
-    let mut waiting = Task::pending(client.get_data("/waiting"));
+    let mut waiting = ManualTask::pending(client.get_data("/waiting"));
 
     server.expire();
 
@@ -238,6 +236,6 @@ fn a_call_that_waits_for_room_fails_when_the_session_ends() {
     assert_eq!(waiting.result(), Err(Error::Ended { end: End::Expired, sent: Sent::No }));
     drop(pending);
     server.connect(SessionId(0x99));
-    assert_eq!(server.paths(), ["/next"]);
+    assert_eq!(server.pending_paths(), ["/next"]);
     drop(next);
 }

@@ -3,7 +3,7 @@
 //! A worker that has returned the same item twice *offers* it: it waits briefly, so that another
 //! worker can claim it. A single worker must still make progress.
 //!
-//! Each test runs in a [`Scene`]: clients and an in-memory server, in virtual time.
+//! Each test runs in a [`TestEnv`]: clients and an in-memory server, in virtual time.
 
 use std::cell::Cell;
 
@@ -39,27 +39,31 @@ struct Tally {
     broken: Cell<Option<usize>>,
 }
 
+struct Counts {
+    /// The items that were finished after the warm-up.
+    done: usize,
+    /// How often the broken worker returned an item.
+    failures: usize,
+}
+
 /// Runs three workers, of which one breaks. They first finish five items, after which the worker
 /// that won the last item tends to win the next too. The worker that gets the sixth item returns
 /// every item from then on, by `give_back`.
-///
-/// Returns `(done, failures)`: how many of the `items` after the warm-up were finished, and how
-/// often the broken worker returned one.
 async fn with_a_broken_worker(
-    scene: &Scene,
+    env: &TestEnv,
     queue: impl Fn(&Client) -> WorkQueue,
     give_back: GiveBack,
     items: usize,
-) -> (usize, usize) {
+) -> Counts {
     const WARM_UP: usize = 5;
     let tally = Rc::new(Tally::default());
-    let work = async |worker, queue: WorkQueue, scene: Scene, tally: Rc<Tally>, give_back: GiveBack| {
+    let work = async |worker, queue: WorkQueue, env: TestEnv, tally: Rc<Tally>, give_back: GiveBack| {
         loop {
             let delivery = queue.take().await.unwrap();
             if tally.done.get() == WARM_UP && tally.broken.get().is_none() {
                 tally.broken.set(Some(worker));
             }
-            scene.sleep_ms(20).await;
+            env.sleep_ms(20).await;
             if tally.broken.get() == Some(worker) {
                 tally.failures.set(tally.failures.get() + 1);
                 give_back.apply(delivery).await;
@@ -70,15 +74,15 @@ async fn with_a_broken_worker(
         }
     };
     let _workers = [0, 1, 2]
-        .map(|worker| scene.spawn(work(worker, queue(&scene.new_client()), scene.clone(), tally.clone(), give_back)));
+        .map(|worker| env.spawn(work(worker, queue(&env.new_client()), env.clone(), tally.clone(), give_back)));
 
-    let producer = queue(&scene.other);
+    let producer = queue(&env.other_client);
     for _ in 0..WARM_UP + items {
-        scene.sleep_ms(800).await;
+        env.sleep_ms(800).await;
         assert_eq!(producer.put(b"job").await, Ok(Put::Done));
     }
-    scene.sleep_ms(2_000).await;
-    (tally.done.get() - WARM_UP, tally.failures.get())
+    env.sleep_ms(2_000).await;
+    Counts { done: tally.done.get() - WARM_UP, failures: tally.failures.get() }
 }
 
 fn queue_of(client: &Client) -> WorkQueue {
@@ -86,25 +90,24 @@ fn queue_of(client: &Client) -> WorkQueue {
 }
 
 /// Returns a queue of `items` whose only worker has had the first item twice.
-async fn after_two_failures(scene: &Scene, items: usize) -> WorkQueue {
-    let queue = queue_of(&scene.client);
+async fn queue_after_two_nacks(env: &TestEnv, items: usize) -> WorkQueue {
+    let queue = queue_of(&env.client);
     assert_eq!(queue.put_all(&vec![&b"job"[..]; items]).await, Ok(Put::Done));
     for _ in 0..2 {
-        assert_eq!(time_to_fail(scene, &queue).await, Duration::ZERO);
+        assert_eq!(time_take_and_nack(env, &queue).await, Duration::ZERO);
     }
     queue
 }
 
-/// Takes an item and gives it back. Returns how long that has taken.
-async fn time_to_fail(scene: &Scene, queue: &WorkQueue) -> Duration {
-    timed(scene, async { queue.take().await.unwrap().nack().await.unwrap() }).await
+async fn time_take_and_nack(env: &TestEnv, queue: &WorkQueue) -> Duration {
+    timed(env, async { queue.take().await.unwrap().nack().await.unwrap() }).await
 }
 
 #[test]
 fn a_broken_worker_gets_an_item_at_most_twice() {
     for give_back in GiveBack::ALL {
-        run(async |scene| {
-            let (done, failures) = with_a_broken_worker(&scene, queue_of, give_back, 1).await;
+        run(async |env| {
+            let Counts { done, failures } = with_a_broken_worker(&env, queue_of, give_back, 1).await;
 
             assert_eq!(done, 1, "{give_back:?}");
             assert!((1..=2).contains(&failures), "{give_back:?}: {failures} failures");
@@ -115,13 +118,13 @@ fn a_broken_worker_gets_an_item_at_most_twice() {
 /// With `divert_after(3)`, an item that was claimed three times moves to the dead-letter queue.
 #[test]
 fn a_broken_worker_makes_no_dead_letters_if_three_claims_are_allowed() {
-    run(async |scene| {
+    run(async |env| {
         let queue = |client: &Client| queue_of(client).divert_after(3);
 
-        let (done, _) = with_a_broken_worker(&scene, queue, GiveBack::Nack, 20).await;
+        let Counts { done, .. } = with_a_broken_worker(&env, queue, GiveBack::Nack, 20).await;
 
         assert_eq!(done, 20);
-        assert_eq!(queue(&scene.other).dead_letters().len().await, Ok(0));
+        assert_eq!(queue(&env.other_client).dead_letters().len().await, Ok(0));
     });
 }
 
@@ -129,50 +132,50 @@ fn a_broken_worker_makes_no_dead_letters_if_three_claims_are_allowed() {
 fn a_single_worker_offers_at_most_once_in_6_s() {
     // The client caches the child list of the longer queue.
     for items in [1, 150] {
-        run(async |scene| {
-            let queue = after_two_failures(&scene, items).await;
+        run(async |env| {
+            let queue = queue_after_two_nacks(&env, items).await;
 
-            assert_eq!(time_to_fail(&scene, &queue).await, LONGEST_OFFER);
+            assert_eq!(time_take_and_nack(&env, &queue).await, LONGEST_OFFER);
             for _ in 0..6 {
-                assert_eq!(time_to_fail(&scene, &queue).await, Duration::ZERO);
-                scene.sleep_ms(1_000).await;
+                assert_eq!(time_take_and_nack(&env, &queue).await, Duration::ZERO);
+                env.sleep_ms(1_000).await;
             }
-            assert_eq!(time_to_fail(&scene, &queue).await, LONGEST_OFFER);
+            assert_eq!(time_take_and_nack(&env, &queue).await, LONGEST_OFFER);
         });
     }
 }
 
 #[test]
 fn an_offer_ends_when_another_worker_claims_the_item() {
-    run(async |scene| {
-        let queue = after_two_failures(&scene, 2).await;
-        let began = scene.now();
+    run(async |env| {
+        let queue = queue_after_two_nacks(&env, 2).await;
+        let began = env.now();
         let other_worker = async {
-            scene.sleep_ms(100).await;
-            queue_of(&scene.other).take().await.unwrap()
+            env.sleep_ms(100).await;
+            queue_of(&env.other_client).take().await.unwrap()
         };
 
         let (ours, theirs) = zip(queue.take(), other_worker).await;
 
         // The other worker got the offered first item. Ours took the second at that moment.
         assert!(theirs.item().path() < ours.unwrap().item().path());
-        assert_eq!(scene.now().saturating_since(began), SECOND / 10);
+        assert_eq!(env.now().saturating_since(began), SECOND / 10);
     });
 }
 
 #[test]
 fn try_take_never_waits_and_take_timeout_for_half_its_limit() {
-    run(async |scene| {
-        let queue = after_two_failures(&scene, 1).await;
+    run(async |env| {
+        let queue = queue_after_two_nacks(&env, 1).await;
 
-        let took = timed(&scene, async { drop(queue.try_take().await.unwrap().unwrap()) }).await;
+        let took = timed(&env, async { drop(queue.try_take().await.unwrap().unwrap()) }).await;
 
         assert_eq!(took, Duration::ZERO);
     });
-    run(async |scene| {
-        let queue = after_two_failures(&scene, 1).await;
+    run(async |env| {
+        let queue = queue_after_two_nacks(&env, 1).await;
 
-        let took = timed(&scene, async { drop(queue.take_timeout(SECOND / 5).await.unwrap().unwrap()) }).await;
+        let took = timed(&env, async { drop(queue.take_timeout(SECOND / 5).await.unwrap().unwrap()) }).await;
 
         assert_eq!(took, SECOND / 10);
     });
@@ -180,19 +183,19 @@ fn try_take_never_waits_and_take_timeout_for_half_its_limit() {
 
 #[test]
 fn cancelling_a_take_does_not_restart_the_offer() {
-    run(async |scene| {
-        let queue = after_two_failures(&scene, 1).await;
+    run(async |env| {
+        let queue = queue_after_two_nacks(&env, 1).await;
 
-        let takes = async { while scene.client.timeout(SECOND / 5, queue.take()).await.is_err() {} };
+        let takes = async { while env.client.timeout(SECOND / 5, queue.take()).await.is_err() {} };
 
-        assert_eq!(timed(&scene, takes).await, LONGEST_OFFER);
+        assert_eq!(timed(&env, takes).await, LONGEST_OFFER);
     });
 }
 
 #[test]
 fn a_worker_that_postpones_several_items_in_turn_does_not_wait() {
-    run(async |scene| {
-        let queue = queue_of(&scene.client);
+    run(async |env| {
+        let queue = queue_of(&env.client);
         assert_eq!(queue.put_all(&[&b"job"[..]; 3]).await, Ok(Put::Done));
 
         let postpone = async {
@@ -201,7 +204,7 @@ fn a_worker_that_postpones_several_items_in_turn_does_not_wait() {
             }
         };
 
-        assert_eq!(timed(&scene, postpone).await, Duration::ZERO);
+        assert_eq!(timed(&env, postpone).await, Duration::ZERO);
     });
 }
 
@@ -209,11 +212,11 @@ fn a_worker_that_postpones_several_items_in_turn_does_not_wait() {
 fn without_offers_a_worker_never_waits() {
     // The client caches the child list of the longer queue.
     for items in [1, 150] {
-        run(async |scene| {
-            let queue = after_two_failures(&scene, items).await.without_offers();
+        run(async |env| {
+            let queue = queue_after_two_nacks(&env, items).await.without_offers();
 
             for _ in 0..5 {
-                assert_eq!(time_to_fail(&scene, &queue).await, Duration::ZERO);
+                assert_eq!(time_take_and_nack(&env, &queue).await, Duration::ZERO);
             }
         });
     }
@@ -222,35 +225,35 @@ fn without_offers_a_worker_never_waits() {
 /// Returns how long two workers need for 100 items, of which every tenth is bad. A good item takes
 /// one of them 20 ms, and the other 500 ms.
 fn time_for_unequal_workers(configure: fn(WorkQueue) -> WorkQueue) -> Duration {
-    run(async |scene| {
-        let producer = queue_of(&scene.other);
+    run(async |env| {
+        let producer = queue_of(&env.other_client);
         for number in 0..100 {
             let item = if number % 10 == 0 { "bad" } else { "good" };
             assert_eq!(producer.put(item.as_bytes()).await, Ok(Put::Done));
         }
-        let work = |scene: Scene, millis| async move {
-            let queue = configure(queue_of(&scene.new_client()).divert_after(3));
+        let work = |env: TestEnv, millis| async move {
+            let queue = configure(queue_of(&env.new_client()).divert_after(3));
             while let Ok(delivery) = queue.take().await {
                 if delivery.item().data() == "bad" {
                     delivery.nack().await.unwrap();
                 } else {
-                    scene.sleep_ms(millis).await;
+                    env.sleep_ms(millis).await;
                     assert_eq!(delivery.ack().await, Ok(Settled::Done));
                 }
             }
         };
-        let _workers = [20, 500].map(|millis| scene.spawn(work(scene.clone(), millis)));
+        let _workers = [20, 500].map(|millis| env.spawn(work(env.clone(), millis)));
 
-        let took = timed(&scene, drained(&scene)).await;
+        let took = timed(&env, drained(&env)).await;
 
         assert_eq!(producer.dead_letters().len().await, Ok(10));
         took
     })
 }
 
-async fn drained(scene: &Scene) {
-    while !scene.children("/q/entries").is_empty() {
-        scene.sleep_ms(10).await;
+async fn drained(env: &TestEnv) {
+    while !env.children("/q/entries").is_empty() {
+        env.sleep_ms(10).await;
     }
 }
 
@@ -267,24 +270,24 @@ fn without_offers_bad_items_do_not_idle_a_fast_worker() {
 /// Returns how many of 20 good items become dead letters, if two workers need 2 s for an item, and
 /// a third fails each item and then pauses.
 fn dead_letters_beside_slow_workers(pause_millis: u64) -> usize {
-    run(async |scene| {
-        let producer = queue_of(&scene.other);
+    run(async |env| {
+        let producer = queue_of(&env.other_client);
         assert_eq!(producer.put_all(&[&b"job"[..]; 20]).await, Ok(Put::Done));
-        let work = |scene: Scene, is_broken| async move {
-            let queue = queue_of(&scene.new_client()).divert_after(3);
+        let work = |env: TestEnv, is_broken| async move {
+            let queue = queue_of(&env.new_client()).divert_after(3);
             while let Ok(delivery) = queue.take().await {
                 if is_broken {
                     delivery.nack().await.unwrap();
-                    scene.sleep_ms(pause_millis).await;
+                    env.sleep_ms(pause_millis).await;
                 } else {
-                    scene.sleep_ms(2_000).await;
+                    env.sleep_ms(2_000).await;
                     assert_eq!(delivery.ack().await, Ok(Settled::Done));
                 }
             }
         };
-        let _workers = [true, false, false].map(|is_broken| scene.spawn(work(scene.clone(), is_broken)));
+        let _workers = [true, false, false].map(|is_broken| env.spawn(work(env.clone(), is_broken)));
 
-        drained(&scene).await;
+        drained(&env).await;
         producer.dead_letters().len().await.unwrap()
     })
 }

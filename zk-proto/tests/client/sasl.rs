@@ -33,7 +33,7 @@ impl Mechanism for Deferring {
 fn the_application_answers_a_deferred_sasl_step_through_the_client() {
     let builder = Builder::from_config(config()).sasl(Arc::new(Deferring));
     let (mut server, client) = ScriptedServer::with_builder(builder);
-    let mut challenge = Task::pending(client.next_challenge());
+    let mut challenge = ManualTask::pending(client.next_challenge());
     server.connect(SESSION);
 
     let challenge = challenge.result().unwrap();
@@ -41,7 +41,7 @@ fn the_application_answers_a_deferred_sasl_step_through_the_client() {
     client.answer_sasl(challenge.link, Step::Send("token".into()));
     server.run_until_idle();
 
-    assert_eq!(server.ops(), [OpCode::Sasl]);
+    assert_eq!(server.pending_ops(), [OpCode::Sasl]);
     server.answer(&zk_proto::record::SetSaslResponse { token: b"done".to_vec().into() });
     assert!(matches!(client.state(), State::Connected { .. }));
 }
@@ -92,16 +92,16 @@ impl Mechanism for Slow {
 #[test]
 fn a_mechanism_that_takes_time_is_awaited_by_the_driver() {
     let (mut server, client, steps) = with_slow_steps();
-    assert_eq!(server.ops(), []);
+    assert_eq!(server.pending_ops(), []);
 
     steps.try_send(Step::Send("first".into())).unwrap();
     server.run_until_idle();
-    assert_eq!(server.ops(), [OpCode::Sasl]);
+    assert_eq!(server.pending_ops(), [OpCode::Sasl]);
     server.answer(&zk_proto::record::SetSaslResponse { token: b"go on".to_vec().into() });
     server.run_until_idle();
     steps.try_send(Step::SendLast("last".into())).unwrap();
     server.run_until_idle();
-    assert_eq!(server.ops(), [OpCode::Sasl]);
+    assert_eq!(server.pending_ops(), [OpCode::Sasl]);
     server.answer(&zk_proto::record::SetSaslResponse::default());
 
     assert!(matches!(client.state(), State::Connected { .. }), "{:?}", client.state());

@@ -23,8 +23,8 @@ use zk_proto::{
     wire::{Decoder, Encoder, Jute},
 };
 
-use crate::network::Link;
 pub(crate) use crate::network::io::TIMEOUT;
+use crate::network::{Frame, Link};
 
 /// A request as the server sees it.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -36,6 +36,16 @@ pub(crate) struct ReceivedRequest {
     pub(crate) body: Bytes,
 }
 
+impl ReceivedRequest {
+    fn decode(frame: &Bytes) -> Self {
+        let RequestHeader { xid, op } = Decoder::new(frame.clone()).get().unwrap();
+        // The header has 8 bytes: the xid and the opcode.
+        let body = frame.slice(8..);
+        let path = Decoder::new(body.clone()).text().ok().flatten().map(String::from).unwrap_or_default();
+        Self { xid, op, path, body }
+    }
+}
+
 /// The server's end of one client's connection. It also runs that client's driver, in virtual time.
 ///
 /// The test sees each request, and chooses its reply.
@@ -44,7 +54,6 @@ pub(crate) struct ScriptedServer {
     pub(crate) now: Instant,
     /// The waker of the driver's task.
     pub(crate) driver_wakes: Arc<WakeCounter>,
-    /// The in-memory connection. Its `follow_wants` opens or closes it, as the driver asks.
     link: Link,
     /// The connect request, while it is unanswered.
     pub(crate) handshake: Option<ConnectRequest>,
@@ -126,7 +135,7 @@ impl ScriptedServer {
     /// Drives the client until nothing is left to do.
     pub(crate) fn run_until_idle(&mut self) {
         for _ in 0..1000 {
-            self.link.follow_wants(&mut self.driver, self.now);
+            self.link.open_or_close_as_wanted(&mut self.driver, self.now);
             self.link.transmit(&mut self.driver, self.now);
             self.receive_requests();
             if self.driver.poll_timeout().is_some_and(|deadline| deadline <= self.now) {
@@ -136,7 +145,7 @@ impl ScriptedServer {
             }
             let waker = Waker::from(self.driver_wakes.clone());
             if self.driver.poll_work(&mut Context::from_waker(&waker), self.now).is_pending() {
-                self.link.follow_wants(&mut self.driver, self.now);
+                self.link.open_or_close_as_wanted(&mut self.driver, self.now);
                 return;
             }
         }
@@ -144,8 +153,8 @@ impl ScriptedServer {
     }
 
     /// Polls `future` once, asserts that it is pending, and drives the client.
-    pub(crate) fn start<F: IntoFuture>(&mut self, future: F) -> Task<F::IntoFuture> {
-        let task = Task::pending(future);
+    pub(crate) fn start<F: IntoFuture>(&mut self, future: F) -> ManualTask<F::IntoFuture> {
+        let task = ManualTask::pending(future);
         self.run_until_idle();
         task
     }
@@ -159,16 +168,11 @@ impl ScriptedServer {
 
     /// Decodes the requests that have arrived at the server.
     fn receive_requests(&mut self) {
-        while let Some((frame, is_request)) = self.link.connection.receive() {
-            if !is_request {
-                self.handshake = Some(Decoder::new(frame).get().unwrap());
-                continue;
+        while let Some(frame) = self.link.connection.receive() {
+            match frame {
+                Frame::Handshake(body) => self.handshake = Some(Decoder::new(body).get().unwrap()),
+                Frame::Request(body) => self.requests.push_back(ReceivedRequest::decode(&body)),
             }
-            let RequestHeader { xid, op } = Decoder::new(frame.clone()).get().unwrap();
-            // The header has 8 bytes: the xid and the opcode.
-            let body = frame.slice(8..);
-            let path = Decoder::new(body.clone()).text().ok().flatten().map(String::from).unwrap_or_default();
-            self.requests.push_back(ReceivedRequest { xid, op, path, body });
         }
     }
 
@@ -207,7 +211,7 @@ impl ScriptedServer {
     }
 
     /// Sends a watch event.
-    pub(crate) fn fire(&mut self, event_type: EventType, path: &str) {
+    pub(crate) fn fire_watch(&mut self, event_type: EventType, path: &str) {
         self.write_event(event_type, path);
         self.deliver();
         self.run_until_idle();
@@ -238,12 +242,12 @@ impl ScriptedServer {
     }
 
     /// Returns the paths of the unanswered requests.
-    pub(crate) fn paths(&self) -> Vec<&str> {
+    pub(crate) fn pending_paths(&self) -> Vec<&str> {
         self.requests.iter().map(|request| request.path.as_str()).collect()
     }
 
     /// Returns the operations of the unanswered requests.
-    pub(crate) fn ops(&self) -> Vec<OpCode> {
+    pub(crate) fn pending_ops(&self) -> Vec<OpCode> {
         self.requests.iter().map(|request| request.op).collect()
     }
 }
@@ -253,7 +257,7 @@ impl ScriptedServer {
 pub(crate) struct ManualRuntime(Rc<RefCell<Option<Driver>>>);
 
 impl ManualRuntime {
-    pub(crate) fn take(&self) -> Driver {
+    pub(crate) fn take_driver(&self) -> Driver {
         self.0.take().expect("the client has been built")
     }
 }
@@ -268,7 +272,6 @@ impl Runtime for ManualRuntime {
     }
 }
 
-/// An empty record.
 pub(crate) struct EmptyRecord;
 
 impl Jute for EmptyRecord {
@@ -282,7 +285,7 @@ impl Jute for EmptyRecord {
 }
 
 /// Returns a `getData` reply with these bytes.
-pub(crate) fn data(bytes: &'static str) -> GetDataResponse {
+pub(crate) fn data_reply(bytes: &'static str) -> GetDataResponse {
     GetDataResponse { data: Some(bytes.into()), stat: Stat::default() }
 }
 
@@ -298,18 +301,18 @@ impl Wake for WakeCounter {
 
 impl WakeCounter {
     /// Returns the number of wakes, and resets it to zero.
-    pub(crate) fn take(&self) -> usize {
+    pub(crate) fn take_count(&self) -> usize {
         self.0.swap(0, Ordering::SeqCst)
     }
 }
 
 /// A future as a task of its own. The test polls it, and sees when it was woken.
-pub(crate) struct Task<F: Future> {
+pub(crate) struct ManualTask<F: Future> {
     future: Pin<Box<F>>,
     pub(crate) wakes: Arc<WakeCounter>,
 }
 
-impl<F: Future> Task<F> {
+impl<F: Future> ManualTask<F> {
     pub(crate) fn new(future: impl IntoFuture<IntoFuture = F>) -> Self {
         Self { future: Box::pin(future.into_future()), wakes: Arc::default() }
     }
@@ -328,7 +331,7 @@ impl<F: Future> Task<F> {
 
     /// Polls a task that must be complete and must have been woken.
     pub(crate) fn result(&mut self) -> F::Output {
-        assert!(self.wakes.take() > 0, "the task was not woken");
+        assert!(self.wakes.take_count() > 0, "the task was not woken");
         match self.poll() {
             Poll::Ready(output) => output,
             Poll::Pending => panic!("the task was woken, but is still pending"),
@@ -343,7 +346,7 @@ impl<F: Future> Task<F> {
 
 /// Polls a future once; it must be complete.
 pub(crate) fn expect_ready<F: IntoFuture>(future: F) -> F::Output {
-    match Task::new(future).poll() {
+    match ManualTask::new(future).poll() {
         Poll::Ready(output) => output,
         Poll::Pending => panic!("not complete yet"),
     }

@@ -1,12 +1,8 @@
 //! How a client's sessions start, are renewed and end, and which cause it reports for a loss.
 //!
-//! Each test plays the server through a `ScriptedServer`, and polls futures by hand as `Task`s. The
-//! server grants a session timeout of 9 s (`TIMEOUT`). A granted timeout of zero tells the client
-//! that its session has expired.
-//!
-//! `server.start(call)` sends a request and leaves it unanswered. `expect_ready` returns the output
-//! of a future that must not be pending. A `ManualRuntime` hands the driver to the test (`take`)
-//! instead of running it.
+//! Each test plays the server through a `ScriptedServer`, and polls futures by hand as
+//! `ManualTask`s. The server grants a session timeout of 9 s (`TIMEOUT`). A granted timeout of zero
+//! tells the client that its session has expired.
 
 use zk_proto::{
     client::{DedicatedThread, Driver, Runtime},
@@ -31,7 +27,7 @@ fn a_slow_reader_of_states_sees_the_newest() {
     server.disconnect();
 
     let mut seen = Vec::new();
-    while let Poll::Ready(state) = Task::new(states.next()).poll() {
+    while let Poll::Ready(state) = ManualTask::new(states.next()).poll() {
         seen.push(state.unwrap());
     }
 
@@ -48,7 +44,7 @@ fn an_expired_session_is_followed_by_a_new_one() {
     let below = client.chroot("/below").unwrap();
     let mut sent = server.start(client.get_data("/sent").resend());
     server.disconnect();
-    let mut unsent = Task::pending(client.get_data("/unsent"));
+    let mut unsent = ManualTask::pending(client.get_data("/unsent"));
 
     server.dial();
     // The server answers that the session has expired.
@@ -56,10 +52,10 @@ fn an_expired_session_is_followed_by_a_new_one() {
 
     assert_eq!(sent.result(), Err(ended(End::Expired, Sent::Perhaps)));
     assert_eq!(unsent.result(), Err(ended(End::Expired, Sent::No)));
-    let mut later = Task::pending(below.get_data("/later"));
+    let mut later = ManualTask::pending(below.get_data("/later"));
     server.connect(NEXT_SESSION);
-    assert_eq!(server.paths(), ["/below/later"]);
-    server.answer(&data("x"));
+    assert_eq!(server.pending_paths(), ["/below/later"]);
+    server.answer(&data_reply("x"));
     assert!(later.result().is_ok());
 
     let reported: Vec<State> = (0..4).map(|_| expect_ready(states.next()).unwrap()).collect();
@@ -77,7 +73,7 @@ fn an_expired_session_is_followed_by_a_new_one() {
 #[test]
 fn accepted_credentials_complete_their_request() {
     let (mut server, client) = ScriptedServer::connected();
-    let mut added = Task::new(client.add_auth(AuthInfo::digest("user", "password")));
+    let mut added = ManualTask::new(client.add_auth(AuthInfo::digest("user", "password")));
     let dropped = client.add_auth(AuthInfo::new("other", b"x"));
     assert!(added.is_pending());
     server.run_until_idle();
@@ -112,12 +108,12 @@ fn the_last_handle_closes_the_session() {
     server.run_until_idle();
     assert!(server.requests.is_empty(), "there is another client");
     // Resets the count of the driver's wake-ups.
-    server.driver_wakes.take();
+    server.driver_wakes.take_count();
     drop(below);
-    assert_eq!(server.driver_wakes.take(), 1);
+    assert_eq!(server.driver_wakes.take_count(), 1);
     server.run_until_idle();
 
-    assert_eq!(server.ops(), [OpCode::CloseSession]);
+    assert_eq!(server.pending_ops(), [OpCode::CloseSession]);
     server.answer(&EmptyRecord);
     assert_eq!(expect_ready(states.next()), Some(State::Ended(End::Closed)));
     assert_eq!(expect_ready(states.next()), None);
@@ -126,12 +122,12 @@ fn the_last_handle_closes_the_session() {
 #[test]
 fn an_unfinished_request_or_a_watcher_keeps_the_session_open() {
     let (mut server, client) = ScriptedServer::connected();
-    let mut request = Task::pending(client.get_data("/a").watch().send());
+    let mut request = ManualTask::pending(client.get_data("/a").watch().send());
     drop(client);
     server.run_until_idle();
-    assert_eq!(server.ops(), [OpCode::GetData]);
+    assert_eq!(server.pending_ops(), [OpCode::GetData]);
 
-    server.answer(&data("x"));
+    server.answer(&data_reply("x"));
     let (_, _, watcher) = request.result().unwrap();
     drop(request);
     server.run_until_idle();
@@ -139,17 +135,17 @@ fn an_unfinished_request_or_a_watcher_keeps_the_session_open() {
     drop(watcher);
     server.run_until_idle();
 
-    assert_eq!(server.ops(), [OpCode::CloseSession]);
+    assert_eq!(server.pending_ops(), [OpCode::CloseSession]);
 }
 
 #[test]
 fn no_caller_waits_for_ever_after_the_driver_was_dropped() {
     let (mut server, client) = ScriptedServer::connected();
-    let mut request = Task::new(client.get_data("/a"));
-    let mut sleep = Task::new(client.sleep(Duration::from_secs(1)));
+    let mut request = ManualTask::new(client.get_data("/a"));
+    let mut sleep = ManualTask::new(client.sleep(Duration::from_secs(1)));
     let mut states = client.states();
     expect_ready(states.next());
-    let mut next = Task::new(states.next());
+    let mut next = ManualTask::new(states.next());
     assert!(request.is_pending() && sleep.is_pending() && next.is_pending());
     server.run_until_idle();
     let ScriptedServer { driver, .. } = server;
@@ -168,8 +164,8 @@ fn failing_to_connect_names_the_cause_for_each_server() {
     let mut config = Config::new("h1,h2,h3".parse().unwrap());
     config.link_timeout = Some(Duration::from_secs(100));
     let builder = Builder::from_config(config).with_runtime(runtime.clone()).connect_timeout(Duration::from_secs(5));
-    let mut connecting = Task::pending(builder.connect());
-    let mut driver = runtime.take();
+    let mut connecting = ManualTask::pending(builder.connect());
+    let mut driver = runtime.take_driver();
     let mut time = zk_proto::Instant::ORIGIN;
     let mut refused = Vec::new();
 
@@ -211,7 +207,7 @@ fn a_change_to_one_client_does_not_affect_others_of_the_same_builder() {
 
     let servers = [one, another].map(|client| client.server().map(|server| server.to_string()));
     assert_eq!(servers, [Some("other:2181".into()), Some("h1:2181".into())]);
-    assert!(other.ops().is_empty(), "the other client sends no credentials");
+    assert!(other.pending_ops().is_empty(), "the other client sends no credentials");
 }
 
 #[test]
@@ -304,9 +300,9 @@ fn a_client_that_was_detached_or_closed_has_lost_nothing() {
 #[test]
 fn connect_says_that_its_driver_has_stopped() {
     let runtime = ManualRuntime::default();
-    let mut connecting = Task::pending(Builder::from_config(config()).with_runtime(runtime.clone()).connect());
+    let mut connecting = ManualTask::pending(Builder::from_config(config()).with_runtime(runtime.clone()).connect());
 
-    drop(runtime.take());
+    drop(runtime.take_driver());
 
     let Err(Error::Connect(failure)) = connecting.result() else { panic!("it cannot connect") };
     assert!(failure.to_string().ends_with("cause: the program dropped the client's driver"), "{failure}");
@@ -331,8 +327,8 @@ fn a_runtime_that_offers_no_thread_still_gets_the_driver() {
     let builder = Builder::from_config(config()).with_runtime(WithThread).dedicated_thread();
 
     let runtime = ManualRuntime::default();
-    // Replacing the runtime discards `dedicated_thread`, so `take` finds the driver.
+    // Replacing the runtime discards `dedicated_thread`, so `take_driver` finds the driver.
     let _client = builder.with_runtime(runtime.clone()).connect_lazy();
 
-    drop(runtime.take());
+    drop(runtime.take_driver());
 }

@@ -3,8 +3,8 @@
 //! A cache's event stream works in *passes*. A pass reports each changed node before any node gets
 //! another turn, so no node can starve another.
 //!
-//! Each test runs in a [`Scene`]: clients and an in-memory server, in virtual time. `scene.client`
-//! is the client under test, and `scene.other` has a separate session.
+//! Each test runs in a [`TestEnv`]: clients and an in-memory server, in virtual time. `env.client`
+//! is the client under test, and `env.other_client` has a separate session.
 
 use crate::prelude::*;
 
@@ -13,25 +13,25 @@ fn a_busy_node_does_not_starve_the_events_of_others() {
     let set = vec![Op::set_data("/t/b", b"", None)];
     let replace = vec![Op::delete("/t/b", None), Op::create("/t/b", b"")];
     for change in [set, replace] {
-        run(async |scene| {
+        run(async |env| {
             let nodes = ["/t", "/t/a", "/t/b", "/t/c"].map(|path| Op::create(path, b""));
-            scene.other.multi().ops(nodes).await.unwrap();
-            let cache = ChildrenCache::new(&scene.client, "/t").unwrap();
+            env.other_client.multi().ops(nodes).await.unwrap();
+            let cache = ChildrenCache::new(&env.client, "/t").unwrap();
             cache.synced().await.unwrap();
             let mut events = cache.events();
             // Reads four events, and changes `/t/b` before each.
             let mut read_slowly = async || {
                 let mut read = Vec::new();
                 for _ in 0..4 {
-                    scene.other.multi().ops(change.clone()).await.unwrap();
-                    scene.sleep_ms(100).await;
+                    env.other_client.multi().ops(change.clone()).await.unwrap();
+                    env.sleep_ms(100).await;
                     read.extend(events.next().await);
                 }
                 read
             };
 
             let first = read_slowly().await;
-            scene.other.multi().delete("/t/a", None).set_data("/t/c", b"", None).await.unwrap();
+            env.other_client.multi().delete("/t/a", None).set_data("/t/c", b"", None).await.unwrap();
             let second = read_slowly().await;
 
             // The first pass reports the three children, and ends with `Synced`.
@@ -44,15 +44,15 @@ fn a_busy_node_does_not_starve_the_events_of_others() {
 
 #[test]
 fn an_event_has_data_that_was_set_during_its_pass() {
-    run(async |scene| {
-        scene.other.create("/t/a", b"old").parents().await.unwrap();
-        let cache = TreeCache::new(&scene.client, "/t").unwrap();
+    run(async |env| {
+        env.other_client.create("/t/a", b"old").parents().await.unwrap();
+        let cache = TreeCache::new(&env.client, "/t").unwrap();
         cache.synced().await.unwrap();
         let mut events = cache.events();
         events.next().await;
 
-        scene.other.set_data("/t/a", b"new").await.unwrap();
-        scene.settle().await;
+        env.other_client.set_data("/t/a", b"new").await.unwrap();
+        env.wait_for_retries().await;
 
         assert!(matches!(events.next().await, Some(CacheEvent::Added { node, .. }) if node.data == "new"));
         assert!(matches!(events.next().await, Some(CacheEvent::Synced { .. })));
@@ -62,15 +62,15 @@ fn an_event_has_data_that_was_set_during_its_pass() {
 
 #[test]
 fn a_stalled_reader_keeps_nothing_of_a_node_that_came_and_went() {
-    run(async |scene| {
-        let cache = TreeCache::new(&scene.client, "/t").unwrap();
+    run(async |env| {
+        let cache = TreeCache::new(&env.client, "/t").unwrap();
         let _stalled = cache.events();
         let mut events = cache.events();
         assert!(matches!(events.next().await, Some(CacheEvent::Synced { .. })));
 
-        scene.other.create("/t", b"").await.unwrap();
+        env.other_client.create("/t", b"").await.unwrap();
         let Some(CacheEvent::Added { path, node }) = events.next().await else { panic!("no addition") };
-        scene.other.delete("/t").await.unwrap();
+        env.other_client.delete("/t").await.unwrap();
         assert!(matches!(events.next().await, Some(CacheEvent::Removed { .. })));
 
         // Only this test still holds the path and the node: `_stalled` has no reference.
@@ -80,8 +80,8 @@ fn a_stalled_reader_keeps_nothing_of_a_node_that_came_and_went() {
 
 #[test]
 fn a_member_that_works_on_one_partition_at_a_time_gets_each_in_turn() {
-    run(async |scene| {
-        let share = Partitioner::new(&scene.client, "/p", ["a", "b", "c"]).unwrap().join("member").unwrap();
+    run(async |env| {
+        let share = Partitioner::new(&env.client, "/p", ["a", "b", "c"]).unwrap().join("member").unwrap();
         let mut names = Vec::new();
 
         for _ in 0..6 {
@@ -89,7 +89,7 @@ fn a_member_that_works_on_one_partition_at_a_time_gets_each_in_turn() {
             // `next`.
             let partition = share.next().await.unwrap();
             names.push(partition.name().to_owned());
-            scene.settle().await;
+            env.wait_for_retries().await;
         }
 
         names.sort();
@@ -99,14 +99,14 @@ fn a_member_that_works_on_one_partition_at_a_time_gets_each_in_turn() {
 
 #[test]
 fn a_pass_that_ends_without_a_connection_does_not_say_synced() {
-    run(async |scene| {
-        scene.other.create("/t", b"").await.unwrap();
-        let cache = TreeCache::new(&scene.client, "/t").unwrap();
+    run(async |env| {
+        env.other_client.create("/t", b"").await.unwrap();
+        let cache = TreeCache::new(&env.client, "/t").unwrap();
         cache.synced().await.unwrap();
         let mut events = cache.events();
         events.next().await;
 
-        assert_eq!(scene.offline(poll_once(events.next())).await, None);
+        assert_eq!(env.while_disconnected(poll_once(events.next())).await, None);
 
         assert!(matches!(events.next().await, Some(CacheEvent::Synced { .. })));
     });

@@ -1,24 +1,23 @@
 //! When new nodes replace old ones, a cache delays the removals until it has read the additions, so
 //! that no fresh view lacks both.
 //!
-//! Each test runs in a [`Scene`]: clients and an in-memory server, in virtual time. `scene.client`
-//! is the client under test, and `scene.other` has a separate session.
+//! Each test runs in a [`TestEnv`]: clients and an in-memory server, in virtual time. `env.client`
+//! is the client under test, and `env.other_client` has a separate session.
 //!
 //! A *view* is a snapshot of a cache, and is *fresh* if it is not `is_stale`.
 //! `limit_replies_per_second` slows the cache's reads, so that it learns of a removal before it has
 //! read the new nodes.
 
-use crate::{prelude::*, withheld::on_3_8_and_3_9};
+use crate::{hidden_nodes::run_on_3_8_and_3_9, prelude::*};
 
-/// Creates `/t/old` and the given number of siblings.
-async fn fill(scene: &Scene, siblings: usize) {
+async fn create_old_node_with_siblings(env: &TestEnv, siblings: usize) {
     let siblings = (0..siblings).map(|number| Op::create(format!("/t/other-{number}"), b""));
-    scene.other.multi().create("/t", b"").create("/t/old", b"").ops(siblings).await.unwrap();
+    env.other_client.multi().create("/t", b"").create("/t/old", b"").ops(siblings).await.unwrap();
 }
 
-async fn synced_children_cache(scene: &Scene, siblings: usize) -> (ChildrenCache, ChildrenView) {
-    fill(scene, siblings).await;
-    let cache = ChildrenCache::new(&scene.client, "/t").unwrap();
+async fn synced_children_cache(env: &TestEnv, siblings: usize) -> (ChildrenCache, ChildrenView) {
+    create_old_node_with_siblings(env, siblings).await;
+    let cache = ChildrenCache::new(&env.client, "/t").unwrap();
     let view = cache.synced().await.unwrap();
     (cache, view)
 }
@@ -26,11 +25,11 @@ async fn synced_children_cache(scene: &Scene, siblings: usize) -> (ChildrenCache
 #[test]
 fn a_children_cache_publishes_a_removal_with_the_known_additions() {
     for siblings in [0, 200] {
-        run(async |scene| {
-            let (cache, before) = synced_children_cache(&scene, siblings).await;
-            scene.limit_replies_per_second(50);
+        run(async |env| {
+            let (cache, before) = synced_children_cache(&env, siblings).await;
+            env.limit_replies_per_second(50);
 
-            scene.other.multi().delete("/t/old", None).create("/t/a", b"").create("/t/b", b"").await.unwrap();
+            env.other_client.multi().delete("/t/old", None).create("/t/a", b"").create("/t/b", b"").await.unwrap();
             let view = cache.changed(&before).await.unwrap();
 
             assert!(view.get("old").is_none());
@@ -44,14 +43,14 @@ fn a_children_cache_publishes_a_removal_with_the_known_additions() {
 #[test]
 fn no_view_of_a_tree_lacks_both_a_node_and_its_successor() {
     for configure in [|builder| builder, TreeCacheBuilder::watch_each_node] {
-        run(async |scene| {
-            fill(&scene, 0).await;
-            let cache = configure(TreeCache::builder(&scene.client, "/t").unwrap()).start();
+        run(async |env| {
+            create_old_node_with_siblings(&env, 0).await;
+            let cache = configure(TreeCache::builder(&env.client, "/t").unwrap()).start();
             let mut view = cache.synced().await.unwrap();
-            scene.limit_replies_per_second(50);
+            env.limit_replies_per_second(50);
 
-            scene.other.create("/t/zone/new", b"").parents().await.unwrap();
-            scene.other.delete("/t/old").await.unwrap();
+            env.other_client.create("/t/zone/new", b"").parents().await.unwrap();
+            env.other_client.delete("/t/old").await.unwrap();
             while view.get("/t/old").is_some() {
                 view = cache.changed(&view).await.unwrap();
             }
@@ -63,13 +62,13 @@ fn no_view_of_a_tree_lacks_both_a_node_and_its_successor() {
 
 #[test]
 fn an_unreadable_new_node_holds_back_no_removal() {
-    on_3_8_and_3_9(async |scene| {
-        let (cache, _) = synced_children_cache(scene, 0).await;
+    run_on_3_8_and_3_9(async |env| {
+        let (cache, _) = synced_children_cache(env, 0).await;
 
-        let new_node = scene.other.create("/t/new", b"").acl(&Acl::creator_all()).send();
-        scene.other.delete("/t/old").await.unwrap();
+        let new_node = env.other_client.create("/t/new", b"").acl(&Acl::creator_all()).send();
+        env.other_client.delete("/t/old").await.unwrap();
         new_node.await.unwrap();
-        scene.sleep_ms(100).await;
+        env.sleep_ms(100).await;
 
         let view = cache.snapshot();
         assert_eq!(view.len(), 0);
@@ -80,17 +79,17 @@ fn an_unreadable_new_node_holds_back_no_removal() {
 
 #[test]
 fn a_removal_waits_a_second_for_slow_new_nodes_and_then_the_view_is_stale() {
-    run(async |scene| {
-        let (cache, before) = synced_children_cache(&scene, 0).await;
-        scene.limit_replies_per_second(20);
-        let began = scene.now();
+    run(async |env| {
+        let (cache, before) = synced_children_cache(&env, 0).await;
+        env.limit_replies_per_second(20);
+        let began = env.now();
 
         // Reading 60 nodes at this rate takes 3 s.
         let new_nodes = (0..60).map(|number| Op::create(format!("/t/{number}"), b""));
-        scene.other.multi().ops(new_nodes).delete("/t/old", None).await.unwrap();
+        env.other_client.multi().ops(new_nodes).delete("/t/old", None).await.unwrap();
         let view = cache.changed(&before).await.unwrap();
 
-        assert_eq!(scene.now().saturating_since(began).as_secs(), 1);
+        assert_eq!(env.now().saturating_since(began).as_secs(), 1);
         assert!(view.get("old").is_none() && view.is_stale());
         assert_eq!(cache.synced().await.unwrap().len(), 60);
     });
@@ -101,19 +100,19 @@ fn steady_changes_neither_hold_back_a_removal_nor_make_the_view_stale() {
     // A node is created every `interval` ms, and deleted `lifetime` steps later. In the first case,
     // it is gone before the cache can read it.
     for (lifetime, interval) in [(1, 5), (20, 25)] {
-        run(async |scene| {
-            let (cache, _) = synced_children_cache(&scene, 0).await;
-            scene.limit_replies_per_second(200);
+        run(async |env| {
+            let (cache, _) = synced_children_cache(&env, 0).await;
+            env.limit_replies_per_second(200);
 
             for number in 0..300 {
-                scene.other.create(&format!("/t/{number}"), b"").await.unwrap();
+                env.other_client.create(&format!("/t/{number}"), b"").await.unwrap();
                 if number >= lifetime {
-                    scene.other.delete(&format!("/t/{}", number - lifetime)).await.unwrap();
+                    env.other_client.delete(&format!("/t/{}", number - lifetime)).await.unwrap();
                 }
                 if number == 100 {
-                    scene.other.delete("/t/old").await.unwrap();
+                    env.other_client.delete("/t/old").await.unwrap();
                 }
-                scene.sleep_ms(interval).await;
+                env.sleep_ms(interval).await;
 
                 assert!(!cache.snapshot().is_stale());
                 // The cache must show the deletion of `/t/old` within 30 iterations.

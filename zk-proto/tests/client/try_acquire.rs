@@ -1,7 +1,7 @@
 //! `try_acquire` and similar calls (*tries*), which take a lock or a lease only if it is free.
 //!
-//! Each test runs in a [`Scene`]: clients and an in-memory server, in virtual time. `scene.client`
-//! is the client under test, and `scene.other` has a separate session.
+//! Each test runs in a [`TestEnv`]: clients and an in-memory server, in virtual time. `env.client`
+//! is the client under test, and `env.other_client` has a separate session.
 //!
 //! Dropping a guard deletes its node in the background. A try must not fail just because its own
 //! client's deletion is still pending. Replies take no virtual time, so a duration of zero means
@@ -11,9 +11,9 @@ use crate::prelude::*;
 
 /// Asserts that each try succeeds at once, right after the previous guard was dropped.
 fn assert_repeated_tries_succeed<T>(try_acquire: impl AsyncFn(&Client) -> Option<T>) {
-    run_with_short_session(async |scene| {
+    run_with_short_session(async |env| {
         for attempt in 0..5 {
-            let took = timed(&scene, async { assert!(try_acquire(&scene.client).await.is_some(), "{attempt}") }).await;
+            let took = timed(&env, async { assert!(try_acquire(&env.client).await.is_some(), "{attempt}") }).await;
             assert_eq!(took, Duration::ZERO);
         }
     });
@@ -41,17 +41,17 @@ fn a_try_succeeds_right_after_its_client_dropped_the_guard() {
 
 #[test]
 fn a_try_waits_only_a_second_for_a_deletion_that_waits_for_a_late_write() {
-    run_with_short_session(async |scene| {
-        let lock = Lock::new(&scene.client, "/l").unwrap().node_prefix("n_").unwrap();
+    run_with_short_session(async |env| {
+        let lock = Lock::new(&env.client, "/l").unwrap().node_prefix("n_").unwrap();
         let held = lock.acquire().await.unwrap();
         // A stalled server keeps the guard's transaction, and may still apply it. So the client
         // delays the deletion of the lock node.
-        scene.lose_next(OpCode::Multi, Lost::RequestInStall);
+        env.disconnect_at_next(OpCode::Multi, Lost::RequestUntilStallEnds);
         assert_eq!(held.transaction().set_data("/", b"", None).await, Err(Error::Lost));
-        scene.client.connected().await.unwrap();
+        env.client.connected().await.unwrap();
         drop(held);
 
-        let took = timed(&scene, async { assert!(lock.try_acquire().await.unwrap().is_none()) }).await;
+        let took = timed(&env, async { assert!(lock.try_acquire().await.unwrap().is_none()) }).await;
 
         assert_eq!(took, SECOND);
     });
@@ -59,13 +59,13 @@ fn a_try_waits_only_a_second_for_a_deletion_that_waits_for_a_late_write() {
 
 #[test]
 fn a_try_does_not_wait_for_a_deletion_that_the_server_refuses() {
-    run_with_short_session(async |scene| {
-        let lock = Lock::new(&scene.client, "/l").unwrap();
+    run_with_short_session(async |env| {
+        let lock = Lock::new(&env.client, "/l").unwrap();
         let held = lock.acquire().await.unwrap();
-        scene.refuse_all(&[OpCode::Delete], ErrorCode::NoAuth);
+        env.refuse_all(&[OpCode::Delete], ErrorCode::NoAuth);
         drop(held);
 
-        let took = timed(&scene, async { assert!(lock.try_acquire().await.unwrap().is_none()) }).await;
+        let took = timed(&env, async { assert!(lock.try_acquire().await.unwrap().is_none()) }).await;
 
         assert_eq!(took, Duration::ZERO);
     });
@@ -74,12 +74,12 @@ fn a_try_does_not_wait_for_a_deletion_that_the_server_refuses() {
 #[test]
 fn simultaneous_tries_get_all_free_leases_and_no_more() {
     for (max, expected) in [(100, 20), (20, 20), (5, 5), (1, 1)] {
-        run_with_short_session(async |scene| {
+        run_with_short_session(async |env| {
             let start = |client| {
                 let semaphore = Semaphore::new(client, "/s", max).unwrap();
-                scene.spawn(async move { semaphore.try_acquire().await.unwrap() })
+                env.spawn(async move { semaphore.try_acquire().await.unwrap() })
             };
-            let tries: Vec<_> = [&scene.client, &scene.other].repeat(10).into_iter().map(start).collect();
+            let tries: Vec<_> = [&env.client, &env.other_client].repeat(10).into_iter().map(start).collect();
 
             let mut leases = Vec::new();
             for attempt in tries {
@@ -87,7 +87,7 @@ fn simultaneous_tries_get_all_free_leases_and_no_more() {
             }
 
             assert_eq!(leases.len(), expected, "of {max}");
-            assert_eq!(scene.ephemerals().len(), expected, "of {max}");
+            assert_eq!(env.ephemerals().len(), expected, "of {max}");
         });
     }
 }
@@ -96,21 +96,21 @@ fn simultaneous_tries_get_all_free_leases_and_no_more() {
 /// counted the rival's node, both would fail.
 #[test]
 fn a_try_for_several_leases_ignores_the_later_node_of_another_try() {
-    run_with_short_session(async |scene| {
-        ensure_path(&scene.other, "/s/leases", None).await.unwrap();
+    run_with_short_session(async |env| {
+        ensure_path(&env.other_client, "/s/leases", None).await.unwrap();
         // Throttle the second `getChildren2`, which the try sends after it has created its leases.
         let mut lists = 0;
-        scene.set_fault_filter(move |_, request| {
+        env.set_fault_filter(move |_, request| {
             let is_list = request.op == OpCode::GetChildren2 && request.path.as_deref() == Some("/s/leases");
             lists += u32::from(is_list);
             (is_list && lists == 2).then_some(Fault::Refuse(ErrorCode::ThrottledOp))
         });
-        let semaphore = Semaphore::new(&scene.client, "/s", 2).unwrap();
-        let trying = scene.spawn(async move { semaphore.try_acquire_many(2).await.unwrap() });
-        scene.sleep_ms(1).await;
-        assert!(scene.children("/s/leases").len() == 2 && !trying.is_finished());
+        let semaphore = Semaphore::new(&env.client, "/s", 2).unwrap();
+        let trying = env.spawn(async move { semaphore.try_acquire_many(2).await.unwrap() });
+        env.sleep_ms(1).await;
+        assert!(env.children("/s/leases").len() == 2 && !trying.is_finished());
 
-        scene.other.create("/s/leases/other-lease-", b"").ephemeral().sequential().await.unwrap();
+        env.other_client.create("/s/leases/other-lease-", b"").ephemeral().sequential().await.unwrap();
 
         assert_eq!(trying.await.map(|leases| leases.len()), Some(2));
     });
@@ -118,14 +118,14 @@ fn a_try_for_several_leases_ignores_the_later_node_of_another_try() {
 
 #[test]
 fn a_try_does_not_overtake_a_call_that_waits_for_leases() {
-    run_with_short_session(async |scene| {
+    run_with_short_session(async |env| {
         let semaphore = |client| Semaphore::new(client, "/s", 2).unwrap();
-        let held = semaphore(&scene.other).acquire().await.unwrap();
-        let waiter = semaphore(&scene.other);
-        let waiting = scene.spawn(async move { waiter.acquire_many(2).await.unwrap() });
-        scene.sleep_ms(1).await;
+        let held = semaphore(&env.other_client).acquire().await.unwrap();
+        let waiter = semaphore(&env.other_client);
+        let waiting = env.spawn(async move { waiter.acquire_many(2).await.unwrap() });
+        env.sleep_ms(1).await;
 
-        assert!(semaphore(&scene.client).try_acquire().await.unwrap().is_none());
+        assert!(semaphore(&env.client).try_acquire().await.unwrap().is_none());
 
         drop(held);
         assert_eq!(waiting.await.len(), 2);
@@ -134,23 +134,23 @@ fn a_try_does_not_overtake_a_call_that_waits_for_leases() {
 
 #[test]
 fn a_release_wakes_no_acquire_of_another_lock() {
-    run(async |scene| {
-        let _theirs = Lock::new(&scene.other, "/busy").unwrap().acquire().await.unwrap();
+    run(async |env| {
+        let _theirs = Lock::new(&env.other_client, "/busy").unwrap().acquire().await.unwrap();
         let polls = Rc::new(std::cell::Cell::new(0));
         let counted = polls.clone();
-        let busy = Lock::new(&scene.client, "/busy").unwrap();
+        let busy = Lock::new(&env.client, "/busy").unwrap();
         let mut acquire = Box::pin(async move { busy.acquire().await });
-        let _waiter = scene.spawn(std::future::poll_fn(move |cx| {
+        let _waiter = env.spawn(std::future::poll_fn(move |cx| {
             counted.set(counted.get() + 1);
             acquire.as_mut().poll(cx)
         }));
-        scene.sleep_ms(1).await;
+        env.sleep_ms(1).await;
         let before = polls.get();
 
-        let held = Lock::new(&scene.client, "/free").unwrap().acquire().await.unwrap();
-        scene.sleep_ms(1).await;
+        let held = Lock::new(&env.client, "/free").unwrap().acquire().await.unwrap();
+        env.sleep_ms(1).await;
         held.release().await.unwrap();
-        scene.sleep_ms(1).await;
+        env.sleep_ms(1).await;
 
         assert_eq!(polls.get(), before);
     });
@@ -160,11 +160,11 @@ fn a_release_wakes_no_acquire_of_another_lock() {
 #[track_caller]
 fn assert_only_winners_create<T>(winners: usize, try_acquire: impl AsyncFn(&Client) -> Option<T>) {
     let count_writes = |tries| {
-        run_with_short_session(async |scene| {
-            scene.other.multi().create("/l", b"").create("/l/leases", b"").create("/l/locks", b"").await.unwrap();
-            let guards = futures_util::future::join_all((0..tries).map(|_| try_acquire(&scene.client))).await;
+        run_with_short_session(async |env| {
+            env.other_client.multi().create("/l", b"").create("/l/leases", b"").create("/l/locks", b"").await.unwrap();
+            let guards = futures_util::future::join_all((0..tries).map(|_| try_acquire(&env.client))).await;
             assert_eq!(guards.iter().flatten().count(), winners.min(tries));
-            scene.requests().iter().filter(|request| request.op.is_write()).count()
+            env.requests().iter().filter(|request| request.op.is_write()).count()
         })
     };
     // Each winner writes as much as a lone try, which leaves no writes for the losers.
@@ -184,12 +184,12 @@ fn simultaneous_tries_of_one_client_create_no_node_that_cannot_win() {
 
 #[test]
 fn a_try_that_is_cancelled_while_it_creates_its_node_does_not_block_the_next() {
-    run_with_short_session(async |scene| {
-        let lock = Lock::new(&scene.client, "/l").unwrap();
+    run_with_short_session(async |env| {
+        let lock = Lock::new(&env.client, "/l").unwrap();
         let mut cancelled = Box::pin(lock.try_acquire());
-        while scene.ephemerals().is_empty() {
+        while env.ephemerals().is_empty() {
             assert!(poll_once(&mut cancelled).await.is_none());
-            scene.sleep_ms(1).await;
+            env.sleep_ms(1).await;
         }
 
         drop(cancelled);
@@ -200,14 +200,14 @@ fn a_try_that_is_cancelled_while_it_creates_its_node_does_not_block_the_next() {
 
 #[test]
 fn a_try_to_read_waits_for_the_removal_of_a_writer_but_not_of_a_reader() {
-    run_with_short_session(async |scene| {
-        let lock = RwLock::new(&scene.client, "/l").unwrap();
+    run_with_short_session(async |env| {
+        let lock = RwLock::new(&env.client, "/l").unwrap();
         drop(lock.write().await.unwrap());
         let reader = lock.try_read().await.unwrap().unwrap();
-        scene.refuse_all(&[OpCode::Delete], ErrorCode::ThrottledOp);
+        env.refuse_all(&[OpCode::Delete], ErrorCode::ThrottledOp);
         drop(reader);
 
-        let took = timed(&scene, async { assert!(lock.try_read().await.unwrap().is_some()) }).await;
+        let took = timed(&env, async { assert!(lock.try_read().await.unwrap().is_some()) }).await;
 
         assert_eq!(took, Duration::ZERO);
     });

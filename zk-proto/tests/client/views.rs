@@ -1,27 +1,21 @@
 //! Caches and the recipes built on them: what their snapshots (*views*) show, and how many reads
 //! they need, after reconnects, in bursts of changes, and without read permission.
 //!
-//! Each test runs in a [`Scene`]: clients and an in-memory server, in virtual time. `scene.client`
-//! is the client under test, and `scene.other` has a separate session.
-//!
-//! `scene.hide` denies `scene.client` access to a node, and `scene.show` restores it. A *resync* is
-//! how a cache catches up after a reconnect. A view is *fresh* if it is not `is_stale`.
-//!
-//! `scene.offline(future)` runs the future while `scene.client` is disconnected. `on_3_8_and_3_9`
-//! runs a test on both server versions, because only 3.9 checks the ACL for `exists`.
+//! Tests run against an in-memory server in virtual time. Faults affect only `env.client`. A resync
+//! is how a cache catches up after a reconnect.
 
-use crate::{prelude::*, withheld::on_3_8_and_3_9};
+use crate::{hidden_nodes::run_on_3_8_and_3_9, prelude::*};
 
 const NO_AUTH: Error = Error::Server(ErrorCode::NoAuth);
 
-fn paths(nodes: usize) -> impl Iterator<Item = String> {
+fn child_paths(nodes: usize) -> impl Iterator<Item = String> {
     (0..nodes).map(|number| format!("/t/{number}"))
 }
 
 /// Creates `/t` with `nodes` numbered children of `bytes` bytes each.
-async fn fill(scene: &Scene, nodes: usize, bytes: usize) {
-    let children = paths(nodes).map(|path| Op::create(path, vec![b'x'; bytes]));
-    scene.other.multi().create("/t", b"").ops(children).await.unwrap();
+async fn create_children(env: &TestEnv, nodes: usize, bytes: usize) {
+    let children = child_paths(nodes).map(|path| Op::create(path, vec![b'x'; bytes]));
+    env.other_client.multi().create("/t", b"").ops(children).await.unwrap();
 }
 
 #[derive(Debug, PartialEq)]
@@ -31,12 +25,12 @@ struct Reads {
 }
 
 /// Returns how many `getData` and `exists` a change causes.
-async fn count_reads(scene: &Scene, change: impl IntoFuture) -> Reads {
-    let data = scene.sent_count(OpCode::GetData);
-    let stats = scene.sent_count(OpCode::Exists);
+async fn count_reads(env: &TestEnv, change: impl IntoFuture) -> Reads {
+    let data = env.sent_count(OpCode::GetData);
+    let stats = env.sent_count(OpCode::Exists);
     change.await;
-    scene.sleep_ms(1_000).await;
-    Reads { get_data: scene.sent_count(OpCode::GetData) - data, exists: scene.sent_count(OpCode::Exists) - stats }
+    env.sleep_ms(1_000).await;
+    Reads { get_data: env.sent_count(OpCode::GetData) - data, exists: env.sent_count(OpCode::Exists) - stats }
 }
 
 #[test]
@@ -57,14 +51,15 @@ fn after_a_reconnect_a_cache_reads_the_data_that_differs_or_is_small() {
     for case in cases {
         println!("{case:?}");
         let Case { nodes, bytes, expected } = case;
-        run(async |scene| {
-            fill(&scene, nodes, bytes).await;
-            let cache = ChildrenCache::new(&scene.client, "/t").unwrap();
+        run(async |env| {
+            create_children(&env, nodes, bytes).await;
+            let cache = ChildrenCache::new(&env.client, "/t").unwrap();
             cache.synced().await.unwrap();
 
-            let counted = count_reads(&scene, scene.offline(scene.other.set_data("/t/1", vec![b'y'; bytes]))).await;
-            scene.other.set_data("/t/2", b"watched").await.unwrap();
-            scene.settle().await;
+            let counted =
+                count_reads(&env, env.while_disconnected(env.other_client.set_data("/t/1", vec![b'y'; bytes]))).await;
+            env.other_client.set_data("/t/2", b"watched").await.unwrap();
+            env.wait_for_retries().await;
 
             assert_eq!(counted, expected);
             let data = ["0", "1", "2"].map(|name| cache.get(name).unwrap().data.clone());
@@ -75,51 +70,51 @@ fn after_a_reconnect_a_cache_reads_the_data_that_differs_or_is_small() {
 
 #[test]
 fn reads_of_small_nodes_are_batched_after_a_reconnect() {
-    run(async |scene| {
-        fill(&scene, 200, 1_000).await;
-        let cache = TreeCache::new(&scene.client.with_small_nodes(1_000), "/t").unwrap();
+    run(async |env| {
+        create_children(&env, 200, 1_000).await;
+        let cache = TreeCache::new(&env.client.with_small_nodes(1_000), "/t").unwrap();
         cache.synced().await.unwrap();
-        let before = scene.requests().len();
+        let before = env.requests().len();
 
-        scene.drop_connection().await;
+        env.drop_connection().await;
         cache.synced().await.unwrap();
 
-        assert!(scene.requests().len() - before < 20, "{:?}", scene.requests());
+        assert!(env.requests().len() - before < 20, "{:?}", env.requests());
     });
 }
 
 #[test]
 fn a_node_cache_reads_large_data_again_only_if_it_differs() {
-    run(async |scene| {
-        fill(&scene, 1, 1_000).await;
-        let cache = NodeCache::new(&scene.client, "/t/0").unwrap();
+    run(async |env| {
+        create_children(&env, 1, 1_000).await;
+        let cache = NodeCache::new(&env.client, "/t/0").unwrap();
         let first = cache.when(|view| view.is_initialized().then(|| view.clone())).await.unwrap();
 
-        assert_eq!(count_reads(&scene, scene.drop_connection()).await, Reads { get_data: 0, exists: 1 });
+        assert_eq!(count_reads(&env, env.drop_connection()).await, Reads { get_data: 0, exists: 1 });
         assert_eq!(cache.current(), first);
-        count_reads(&scene, scene.offline(scene.other.set_data("/t/0", b"new"))).await;
+        count_reads(&env, env.while_disconnected(env.other_client.set_data("/t/0", b"new"))).await;
         assert_eq!(cache.current().data().unwrap(), "new");
     });
 }
 
 #[test]
 fn a_resync_notices_a_restore_that_uses_the_same_zxids_and_versions() {
-    run(async |scene| {
-        fill(&scene, 1, 1_000).await;
-        let tree = TreeCache::new(&scene.client, "/t").unwrap();
-        let node = NodeCache::new(&scene.client, "/t/0").unwrap();
-        let backup = scene.backup();
+    run(async |env| {
+        create_children(&env, 1, 1_000).await;
+        let tree = TreeCache::new(&env.client, "/t").unwrap();
+        let node = NodeCache::new(&env.client, "/t/0").unwrap();
+        let backup = env.backup();
         let first = vec![b'1'; 1_000];
         let second = vec![b'2'; 1_000];
-        let writer = scene.new_client();
+        let writer = env.new_client();
         let lost = writer.set_data("/t/0", first).await.unwrap();
-        scene.settle().await;
+        env.wait_for_retries().await;
 
-        // The restore keeps the existing clients out until `admit_all`.
-        scene.restore(backup);
-        let kept = scene.new_client().set_data("/t/0", second.clone()).await.unwrap();
-        scene.admit_all();
-        scene.sleep_ms(10_000).await;
+        // The restore keeps the existing clients out until `let_old_clients_reconnect`.
+        env.restore(backup);
+        let kept = env.new_client().set_data("/t/0", second.clone()).await.unwrap();
+        env.let_old_clients_reconnect();
+        env.sleep_ms(10_000).await;
 
         assert_eq!((lost.mzxid, lost.version), (kept.mzxid, kept.version));
         assert_eq!([&tree.get("/t/0").unwrap().data, node.current().data().unwrap()], [&second; 2]);
@@ -128,12 +123,12 @@ fn a_resync_notices_a_restore_that_uses_the_same_zxids_and_versions() {
 
 #[test]
 fn a_resync_notices_that_a_node_has_become_unreadable() {
-    on_3_8_and_3_9(async |scene| {
-        fill(scene, 1, 1_000).await;
-        let cache = TreeCache::new(&scene.client, "/t").unwrap();
+    run_on_3_8_and_3_9(async |env| {
+        create_children(env, 1, 1_000).await;
+        let cache = TreeCache::new(&env.client, "/t").unwrap();
         cache.synced().await.unwrap();
 
-        scene.offline(scene.hide("/t/0")).await;
+        env.while_disconnected(env.hide_by_acl("/t/0")).await;
 
         assert_eq!(cache.synced().await.unwrap().errors()["/t/0"], NO_AUTH);
     });
@@ -141,20 +136,20 @@ fn a_resync_notices_that_a_node_has_become_unreadable() {
 
 #[test]
 fn in_a_burst_a_change_costs_one_read_and_deletions_cost_at_most_one() {
-    run(async |scene| {
-        fill(&scene, 3_000, 1).await;
-        let tree = TreeCache::new(&scene.client, "/t").unwrap();
-        let children_cache = ChildrenCache::new(&scene.client, "/t").unwrap();
+    run(async |env| {
+        create_children(&env, 3_000, 1).await;
+        let tree = TreeCache::new(&env.client, "/t").unwrap();
+        let children_cache = ChildrenCache::new(&env.client, "/t").unwrap();
         // `cache.synced()` waits for a fresh view. That view's own `synced()` zxid changes if the
         // cache becomes stale and catches up again.
         let synced = (tree.synced().await.unwrap().synced(), children_cache.synced().await.unwrap().synced());
 
-        let sets = scene.other.multi().ops(paths(2_000).map(|path| Op::set_data(path, b"y", None)));
+        let sets = env.other_client.multi().ops(child_paths(2_000).map(|path| Op::set_data(path, b"y", None)));
         // Each of the two caches reads each changed node.
-        assert_eq!(count_reads(&scene, sets).await, Reads { get_data: 2 * 2_000, exists: 0 });
+        assert_eq!(count_reads(&env, sets).await, Reads { get_data: 2 * 2_000, exists: 0 });
         assert_eq!(tree.snapshot().iter().filter(|(_, node)| node.data == "y").count(), 2_000);
-        let deletes = scene.other.multi().ops(paths(2_000).map(|path| Op::delete(path, None)));
-        assert_eq!(count_reads(&scene, deletes).await, Reads { get_data: 1, exists: 0 });
+        let deletes = env.other_client.multi().ops(child_paths(2_000).map(|path| Op::delete(path, None)));
+        assert_eq!(count_reads(&env, deletes).await, Reads { get_data: 1, exists: 0 });
 
         assert_eq!(tree.snapshot().len(), 1_001);
         assert_eq!(children_cache.snapshot().len(), 1_000);
@@ -164,13 +159,13 @@ fn in_a_burst_a_change_costs_one_read_and_deletions_cost_at_most_one() {
 
 #[test]
 fn views_fail_until_they_may_read_their_root() {
-    on_3_8_and_3_9(async |scene| {
-        fill(scene, 3, 1).await;
-        scene.hide("/t").await;
-        let tree = TreeCache::new(&scene.client, "/t").unwrap();
-        let children_cache = ChildrenCache::new(&scene.client, "/t").unwrap();
-        let map = SharedMap::new(&scene.client, "/t", Utf8).unwrap();
-        let members = Group::new(&scene.client, "/t").unwrap().members().unwrap();
+    run_on_3_8_and_3_9(async |env| {
+        create_children(env, 3, 1).await;
+        env.hide_by_acl("/t").await;
+        let tree = TreeCache::new(&env.client, "/t").unwrap();
+        let children_cache = ChildrenCache::new(&env.client, "/t").unwrap();
+        let map = SharedMap::new(&env.client, "/t", Utf8).unwrap();
+        let members = Group::new(&env.client, "/t").unwrap().members().unwrap();
         let sizes = async || {
             [
                 // A tree view includes its root.
@@ -183,18 +178,18 @@ fn views_fail_until_they_may_read_their_root() {
 
         assert_eq!(sizes().await, [const { Err(NO_AUTH) }; 4]);
         assert!(map.current().is_stale() && !tree.snapshot().is_initialized());
-        scene.show("/t").await;
-        scene.sleep_ms(3_000).await;
+        env.unhide("/t").await;
+        env.sleep_ms(3_000).await;
         assert_eq!(sizes().await, [const { Ok(3) }; 4]);
 
-        scene.hide("/t").await;
-        scene.sleep_ms(60_000).await;
+        env.hide_by_acl("/t").await;
+        env.sleep_ms(60_000).await;
         // The map stays ready with its last entries, and only becomes stale.
         assert_eq!(sizes().await, [Err(NO_AUTH), Err(NO_AUTH), Ok(3), Err(NO_AUTH)]);
         assert!(map.current().is_stale() && children_cache.snapshot().len() == 3);
-        scene.other.create("/t/new", b"x").await.unwrap();
-        scene.show("/t").await;
-        scene.sleep_ms(70_000).await;
+        env.other_client.create("/t/new", b"x").await.unwrap();
+        env.unhide("/t").await;
+        env.sleep_ms(70_000).await;
         assert_eq!(sizes().await, [const { Ok(4) }; 4]);
     });
 }
@@ -202,14 +197,13 @@ fn views_fail_until_they_may_read_their_root() {
 #[test]
 fn a_member_that_one_transaction_replaces_never_leaves_a_group_of_any_size() {
     for size in [20, 150] {
-        run(async |scene| {
-            fill(&scene, size, 1).await;
-            let mut events = Group::new(&scene.client, "/t").unwrap().members().unwrap().events();
+        run(async |env| {
+            create_children(&env, size, 1).await;
+            let mut events = Group::new(&env.client, "/t").unwrap().members().unwrap().events();
             while events.next().await != Some(GroupEvent::Synced) {}
-            scene.limit_replies_per_second(100);
+            env.limit_replies_per_second(100);
 
-            scene
-                .other
+            env.other_client
                 .multi()
                 .ops([Op::delete("/t/1", None), Op::delete("/t/2", None)])
                 .create("/t/1", b"")
@@ -226,20 +220,20 @@ fn a_member_that_one_transaction_replaces_never_leaves_a_group_of_any_size() {
 /// The *pointer* is the node `current`, whose data names one of its siblings.
 #[test]
 fn a_fresh_view_shows_a_pointer_only_with_the_node_that_was_created_before_it() {
-    run(async |scene| {
+    run(async |env| {
         let apps = ["/t/a", "/t/b", "/t/c"];
         for app in apps {
-            scene.other.create(&format!("{app}/v1"), b"").parents().await.unwrap();
-            scene.other.create(&format!("{app}/current"), b"v1").await.unwrap();
+            env.other_client.create(&format!("{app}/v1"), b"").parents().await.unwrap();
+            env.other_client.create(&format!("{app}/current"), b"v1").await.unwrap();
         }
-        let cache = TreeCache::new(&scene.client, "/t").unwrap();
+        let cache = TreeCache::new(&env.client, "/t").unwrap();
         let mut view = cache.synced().await.unwrap();
-        scene.limit_replies_per_second(100);
+        env.limit_replies_per_second(100);
 
         for app in apps {
-            scene.other.create(&format!("{app}/v2"), b"").await.unwrap();
-            scene.other.set_data(&format!("{app}/current"), b"v2").await.unwrap();
-            scene.other.delete(&format!("{app}/v1")).await.unwrap();
+            env.other_client.create(&format!("{app}/v2"), b"").await.unwrap();
+            env.other_client.set_data(&format!("{app}/current"), b"v2").await.unwrap();
+            env.other_client.delete(&format!("{app}/v1")).await.unwrap();
         }
 
         while apps.iter().any(|app| view.get(&format!("{app}/v1")).is_some()) {
@@ -254,19 +248,19 @@ fn a_fresh_view_shows_a_pointer_only_with_the_node_that_was_created_before_it() 
 
 #[test]
 fn a_removal_that_waits_for_an_addition_is_not_applied_during_an_outage() {
-    run(async |scene| {
-        scene.other.create("/t/old", b"").parents().await.unwrap();
-        let cache = TreeCache::new(&scene.client, "/t").unwrap();
+    run(async |env| {
+        env.other_client.create("/t/old", b"").parents().await.unwrap();
+        let cache = TreeCache::new(&env.client, "/t").unwrap();
         cache.synced().await.unwrap();
         let shown = || ["/t/old", "/t/new"].map(|path| cache.get(path).is_some());
         // The cache reads the first new node, and gets no reply for the second.
-        scene.set_fault_filter(|_, request| (request.path.as_deref() == Some("/t/new")).then_some(Fault::Stall));
-        scene.other.multi().create("/t/first", b"").delete("/t/old", None).create("/t/new", b"").await.unwrap();
-        scene.sleep_ms(100).await;
+        env.set_fault_filter(|_, request| (request.path.as_deref() == Some("/t/new")).then_some(Fault::StopAnswering));
+        env.other_client.multi().create("/t/first", b"").delete("/t/old", None).create("/t/new", b"").await.unwrap();
+        env.sleep_ms(100).await;
 
-        let in_outage = scene.offline(async {
-            scene.sleep_ms(5_000).await;
-            scene.clear_fault_filter();
+        let in_outage = env.while_disconnected(async {
+            env.sleep_ms(5_000).await;
+            env.clear_fault_filter();
             shown()
         });
 
@@ -278,17 +272,21 @@ fn a_removal_that_waits_for_an_addition_is_not_applied_during_an_outage() {
 
 #[test]
 fn a_tree_that_one_transaction_replaces_is_read_once_and_its_list_stays_whole() {
-    run(async |scene| {
-        fill(&scene, 300, 1).await;
-        let tree = TreeCache::new(&scene.client, "/t").unwrap();
-        let children_cache = ChildrenCache::new(&scene.other, "/t").unwrap();
+    run(async |env| {
+        create_children(&env, 300, 1).await;
+        let tree = TreeCache::new(&env.client, "/t").unwrap();
+        let children_cache = ChildrenCache::new(&env.other_client, "/t").unwrap();
         tree.synced().await.unwrap();
         let mut view = children_cache.synced().await.unwrap();
-        let deletes = paths(300).chain(["/t".into()]).map(|path| Op::delete(path, None));
-        let swap =
-            scene.other.multi().ops(deletes).create("/t", b"").ops(paths(300).map(|path| Op::create(path, b"y")));
+        let deletes = child_paths(300).chain(["/t".into()]).map(|path| Op::delete(path, None));
+        let swap = env
+            .other_client
+            .multi()
+            .ops(deletes)
+            .create("/t", b"")
+            .ops(child_paths(300).map(|path| Op::create(path, b"y")));
 
-        let reads = count_reads(&scene, async {
+        let reads = count_reads(&env, async {
             swap.await.unwrap();
             while view.iter().any(|(_, node)| node.data != "y") {
                 view = children_cache.changed(&view).await.unwrap();
@@ -306,32 +304,32 @@ fn a_tree_that_one_transaction_replaces_is_read_once_and_its_list_stays_whole() 
 /// Above 100 children, the cache replaces its watch on each child with one recursive watch.
 #[test]
 fn a_children_cache_stays_fresh_when_it_switches_to_one_watch() {
-    run(async |scene| {
-        fill(&scene, 100, 1).await;
-        let cache = ChildrenCache::new(&scene.client, "/t").unwrap();
+    run(async |env| {
+        create_children(&env, 100, 1).await;
+        let cache = ChildrenCache::new(&env.client, "/t").unwrap();
         let synced = cache.synced().await.unwrap().synced();
 
-        scene.other.create("/t/new", b"").await.unwrap();
-        scene.settle().await;
+        env.other_client.create("/t/new", b"").await.unwrap();
+        env.wait_for_retries().await;
 
         assert_eq!((cache.snapshot().len(), cache.snapshot().synced()), (101, synced));
-        assert_eq!(scene.server().watches().len(), 1);
+        assert_eq!(env.server().watches().len(), 1);
     });
 }
 
 #[test]
 fn a_large_children_cache_watches_each_child_only_while_grandchildren_are_busy() {
-    run(async |scene| {
-        fill(&scene, 150, 1).await;
-        scene.other.create("/t/0/below", b"").await.unwrap();
-        let cache = ChildrenCache::new(&scene.client, "/t").unwrap();
+    run(async |env| {
+        create_children(&env, 150, 1).await;
+        env.other_client.create("/t/0/below", b"").await.unwrap();
+        let cache = ChildrenCache::new(&env.client, "/t").unwrap();
         cache.synced().await.unwrap();
         // Changes a grandchild `changes` times, waits, and counts the server's watches: 1 for a
         // recursive watch, or 151 for the parent and each child.
         let watches_after = async |changes, millis| {
-            scene.other.multi().ops((0..changes).map(|_| Op::set_data("/t/0/below", b"", None))).await.unwrap();
-            scene.sleep_ms(millis).await;
-            scene.server().watches().len()
+            env.other_client.multi().ops((0..changes).map(|_| Op::set_data("/t/0/below", b"", None))).await.unwrap();
+            env.sleep_ms(millis).await;
+            env.server().watches().len()
         };
 
         for _ in 0..5 {
@@ -348,20 +346,20 @@ fn a_large_children_cache_watches_each_child_only_while_grandchildren_are_busy()
 
 #[test]
 fn a_view_that_is_denied_a_child_checks_its_root() {
-    on_3_8_and_3_9(async |scene| {
-        fill(scene, 200, 1).await;
-        let map = SharedMap::new(&scene.client, "/t", Utf8).unwrap();
-        let children_cache = ChildrenCache::new(&scene.client, "/t").unwrap();
+    run_on_3_8_and_3_9(async |env| {
+        create_children(env, 200, 1).await;
+        let map = SharedMap::new(&env.client, "/t", Utf8).unwrap();
+        let children_cache = ChildrenCache::new(&env.client, "/t").unwrap();
         // An ACL change causes no event, so caches periodically check their nodes in turn. After
         // this wait, the root has had its turn, and only a denied child can prompt an early check
         // of it.
-        scene.sleep_ms(30_000).await;
+        env.sleep_ms(30_000).await;
         assert!(!map.current().is_stale() && !children_cache.snapshot().is_stale());
 
-        for path in paths(200).chain(["/t".to_owned()]) {
-            scene.hide(&path).await;
+        for path in child_paths(200).chain(["/t".to_owned()]) {
+            env.hide_by_acl(&path).await;
         }
-        scene.sleep_ms(15_000).await;
+        env.sleep_ms(15_000).await;
 
         assert!(map.current().is_stale() && children_cache.snapshot().is_stale());
     });

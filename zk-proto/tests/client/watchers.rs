@@ -2,9 +2,6 @@
 //!
 //! Each test plays the server through a `ScriptedServer`. A `Resync` event tells the caller that
 //! events may have been missed.
-//!
-//! `server.call` runs a request with the given reply, and `server.fire` sends a watch event.
-//! `Task::pending` polls a future once, and then counts its wakes.
 
 use futures_core::Stream;
 use zk_proto::{
@@ -15,7 +12,7 @@ use zk_proto::{
 use crate::prelude::*;
 
 fn one_shot(server: &mut ScriptedServer, client: &Client, path: &'static str) -> Watcher {
-    server.call(client.get_data(path).watch(), &data("x")).unwrap().2
+    server.call(client.get_data(path).watch(), &data_reply("x")).unwrap().2
 }
 
 fn persistent(server: &mut ScriptedServer, client: &Client, path: &'static str) -> Watcher {
@@ -43,10 +40,10 @@ fn drain(watcher: &mut Watcher) -> Vec<String> {
 fn a_one_shot_watch_delivers_one_event_also_after_a_cancelled_wait() {
     let (mut server, client) = ScriptedServer::connected();
     let mut watcher = one_shot(&mut server, &client, "/a");
-    let changed = Task::pending(watcher.changed());
+    let changed = ManualTask::pending(watcher.changed());
 
-    server.fire(EventType::NodeDataChanged, "/a");
-    assert_eq!(changed.wakes.take(), 1);
+    server.fire_watch(EventType::NodeDataChanged, "/a");
+    assert_eq!(changed.wakes.take_count(), 1);
     drop(changed);
 
     let event = expect_ready(watcher.next()).unwrap().unwrap();
@@ -64,7 +61,7 @@ fn an_event_that_arrives_before_the_watcher_is_polled_is_not_lost() {
     let mut task = server.start(client.get_data("/a").watch());
 
     let xid = server.requests.pop_front().unwrap().xid;
-    server.write_reply(xid, ErrorCode::Ok, &data("x"));
+    server.write_reply(xid, ErrorCode::Ok, &data_reply("x"));
     server.write_event(EventType::NodeDeleted, "/a");
     server.deliver();
 
@@ -86,23 +83,23 @@ fn a_watched_request_that_is_dropped_leaves_no_watch() {
     let in_flight = client.get_data("/in-flight").watch().send();
     server.run_until_idle();
     drop(in_flight);
-    server.answer(&data("x"));
-    assert_eq!((server.ops(), server.paths()), (vec![OpCode::RemoveWatches], vec!["/in-flight"]));
+    server.answer(&data_reply("x"));
+    assert_eq!((server.pending_ops(), server.pending_paths()), (vec![OpCode::RemoveWatches], vec!["/in-flight"]));
     server.answer(&EmptyRecord);
 
     // Dropped after the reply has arrived, but before the caller took it.
     let answered = server.start(client.get_data("/answered").watch());
-    server.answer(&data("x"));
+    server.answer(&data_reply("x"));
     drop(answered);
     server.run_until_idle();
-    assert_eq!((server.ops(), server.paths()), (vec![OpCode::RemoveWatches], vec!["/answered"]));
+    assert_eq!((server.pending_ops(), server.pending_paths()), (vec![OpCode::RemoveWatches], vec!["/answered"]));
     server.answer(&EmptyRecord);
 
     // Detached: the request is made, but the watch has no watcher.
     client.get_data("/detached").watch().send().detach();
     server.run_until_idle();
-    server.answer(&data("x"));
-    assert_eq!((server.ops(), server.paths()), (vec![OpCode::RemoveWatches], vec!["/detached"]));
+    server.answer(&data_reply("x"));
+    assert_eq!((server.pending_ops(), server.pending_paths()), (vec![OpCode::RemoveWatches], vec!["/detached"]));
 }
 
 #[test]
@@ -111,13 +108,13 @@ fn a_slow_watcher_gets_a_resync() {
     let mut watcher = persistent(&mut server, &client, "/a");
 
     for path in ["/a/1", "/a/2", "/a/3", "/a/4", "/a/5"] {
-        server.fire(EventType::NodeCreated, path);
+        server.fire_watch(EventType::NodeCreated, path);
     }
     // The fourth event overflowed the queue of three, so one `Resync` replaces the first four.
     assert_eq!(drain(&mut watcher), ["Resync /a", "NodeCreated /a/5"]);
 
     for path in ["/a/1", "/a/2", "/a/3"] {
-        server.fire(EventType::NodeDeleted, path);
+        server.fire_watch(EventType::NodeDeleted, path);
     }
     assert_eq!(drain(&mut watcher).len(), 3);
 }
@@ -138,11 +135,11 @@ fn resync_events_do_not_pile_up() {
 fn every_watch_ends_with_its_session() {
     let (mut server, client) = ScriptedServer::connected();
     let mut fired = one_shot(&mut server, &client, "/fired");
-    server.fire(EventType::NodeDeleted, "/fired");
+    server.fire_watch(EventType::NodeDeleted, "/fired");
     let mut waiting = one_shot(&mut server, &client, "/waiting");
     let mut tree = persistent(&mut server, &client, "/tree");
-    server.fire(EventType::NodeCreated, "/tree/a");
-    let mut changed = Task::pending(waiting.changed());
+    server.fire_watch(EventType::NodeCreated, "/tree/a");
+    let mut changed = ManualTask::pending(waiting.changed());
 
     server.expire();
 
@@ -166,7 +163,7 @@ fn an_old_server_ends_a_persistent_watch() {
     let mut watcher = persistent(&mut server, &client, "/a");
 
     server.reconnect();
-    assert_eq!(server.ops(), [OpCode::SetWatches2]);
+    assert_eq!(server.pending_ops(), [OpCode::SetWatches2]);
     server.refuse(ErrorCode::Unimplemented);
 
     let reported = drain(&mut watcher);
@@ -181,12 +178,12 @@ fn a_watch_above_the_limit_fails_at_once_and_blocks_no_other_call() {
     let (mut server, client) = ScriptedServer::connected_with(Builder::from_config(config));
     let first = client.exists("/first").watch().send();
 
-    let mut second = Task::new(client.exists("/second").watch());
+    let mut second = ManualTask::new(client.exists("/second").watch());
     assert_eq!(second.poll().map(|result| result.map(|_| ())), Poll::Ready(Err(Error::TooManyWatches { limit: 1 })));
     let third = client.get_data("/third").send();
     server.run_until_idle();
 
-    assert_eq!(server.paths(), ["/first", "/third"]);
+    assert_eq!(server.pending_paths(), ["/first", "/third"]);
     drop((first, third));
 }
 

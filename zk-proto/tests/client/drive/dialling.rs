@@ -5,15 +5,20 @@
 //! packets. Each address gets a *head start* of 250 ms before the next is dialled in parallel. Time
 //! is virtual, and a `TICK` is 50 ms.
 //!
-//! `driven` is a client on a simulated network. Its `connect` runs it until it has a connection,
-//! and returns the time that took. `config()` names one host, `h1`.
+//! `config()` names one host, `h1`.
 
 use std::{collections::BTreeMap, net::SocketAddr, task::Poll, time::Duration};
 
 use zk_proto::{Server, client::dial, session::State};
 
 use super::{ADDRESSES, DrivenClient, Listener, Network, TICK, address, one_host, three_hosts};
-use crate::scripted::{Task, config, expect_ready};
+use crate::scripted::{ManualTask, config, expect_ready};
+
+fn advance_in_steps(driven: &mut DrivenClient, total: Duration, step: Duration) {
+    for _ in 0..total.as_millis() / step.as_millis() {
+        driven.advance(step);
+    }
+}
 
 /// Lets the server close the socket with this `index`, after one request and one second.
 fn disconnect(driven: &mut DrivenClient, index: usize) {
@@ -30,7 +35,7 @@ fn clients_spread_evenly_over_the_addresses_of_a_name() {
     let mut counts = BTreeMap::new();
     for seed in 0..240 {
         let mut driven = DrivenClient::seeded(Network::new(&[("h1", &ADDRESSES)]), config(), seed);
-        driven.connect();
+        driven.run_until_connected();
         *counts.entry(driven.net.dialled().remove(0)).or_insert(0) += 1;
     }
     // An even share is 80 of the 240 clients.
@@ -43,12 +48,12 @@ fn a_silent_address_delays_only_one_connect_by_half_a_second() {
         let mut driven = DrivenClient::seeded(Network::new(&[("h1", &ADDRESSES[..2])]), config(), seed);
         driven.net.set_listener(&ADDRESSES[..1], Listener::Silent);
 
-        let took = driven.connect();
+        let took = driven.run_until_connected();
         assert!(took <= Duration::from_millis(650), "seed {seed}: {took:?}");
         for _ in 0..5 {
             let last = driven.net.dialled().len() - 1;
             disconnect(&mut driven, last);
-            driven.connect();
+            driven.run_until_connected();
         }
 
         let silent = driven.net.dialled().iter().filter(|address| *address == ADDRESSES[0]).count();
@@ -62,10 +67,10 @@ fn an_unreachable_address_delays_only_one_connect_by_a_quarter_second() {
         let mut driven = DrivenClient::seeded(Network::new(&[("h1", &ADDRESSES[..2])]), config(), seed);
         driven.net.set_listener(&ADDRESSES[..1], Listener::Unreachable);
 
-        let mut took = driven.connect();
+        let mut took = driven.run_until_connected();
         for index in 0..5 {
             disconnect(&mut driven, index);
-            took += driven.connect();
+            took += driven.run_until_connected();
         }
 
         assert!(took <= Duration::from_millis(300), "seed {seed}: {took:?}");
@@ -76,14 +81,14 @@ fn an_unreachable_address_delays_only_one_connect_by_a_quarter_second() {
 fn an_address_that_was_silent_is_used_where_there_is_no_other() {
     let mut driven = DrivenClient::new(Network::new(&[("h1", &ADDRESSES[..2])]), config());
     driven.net.set_listener(&ADDRESSES[..1], Listener::Silent);
-    driven.connect();
+    driven.run_until_connected();
 
     driven.net.set_listener(&ADDRESSES[..1], Listener::Answering);
     driven.net.set_listener(&ADDRESSES[1..2], Listener::Refusing);
     let last = driven.net.dialled().len() - 1;
     disconnect(&mut driven, last);
 
-    assert!(driven.connect() < Duration::from_secs(1));
+    assert!(driven.run_until_connected() < Duration::from_secs(1));
 }
 
 #[test]
@@ -95,13 +100,11 @@ fn short_attempts_reach_an_address_that_was_silent_before_and_answers_now() {
         let mut driven = DrivenClient::seeded(Network::new(&[("h1", &ADDRESSES[..2])]), config, seed);
         driven.net.set_listener(&ADDRESSES[..1], Listener::Silent);
         driven.net.set_listener(&ADDRESSES[1..2], Listener::Unreachable);
-        for _ in 0..40 {
-            driven.advance(TICK);
-        }
+        advance_in_steps(&mut driven, Duration::from_secs(2), TICK);
 
         driven.net.set_listener(&ADDRESSES[..1], Listener::Answering);
 
-        let took = driven.connect();
+        let took = driven.run_until_connected();
         assert!(took <= Duration::from_secs(10), "seed {seed}: {took:?}");
     }
 }
@@ -116,10 +119,10 @@ fn a_client_of_a_read_only_server_moves_to_a_writable_address_of_the_same_name()
         driven.net.state().rotates_addresses = seed % 2 == 0;
         driven.net.set_listener(&ADDRESSES[..1], Listener::WithoutQuorum);
         driven.net.set_listener(&ADDRESSES[1..], Listener::ReadOnly);
-        driven.connect();
+        driven.run_until_connected();
 
         driven.net.set_listener(&ADDRESSES[..1], Listener::Answering);
-        (0..100).for_each(|_| driven.advance(TICK));
+        advance_in_steps(&mut driven, Duration::from_secs(5), TICK);
 
         let state = driven.client.state();
         assert!(
@@ -138,10 +141,10 @@ fn a_client_of_a_read_only_server_finds_an_address_that_the_name_gets_later() {
     config.read_only = true;
     let mut driven = DrivenClient::new(one_host(), config);
     driven.net.set_listener(&ADDRESSES[..1], Listener::ReadOnly);
-    driven.connect();
+    driven.run_until_connected();
 
     driven.net.state().names.insert("h1".to_owned(), ADDRESSES.map(address).into());
-    (0..100).for_each(|_| driven.advance(TICK));
+    advance_in_steps(&mut driven, Duration::from_secs(5), TICK);
 
     assert!(matches!(driven.client.state(), State::Connected { read_only: false, .. }));
 }
@@ -152,17 +155,17 @@ fn a_session_is_rejected_only_when_all_addresses_of_the_name_are_behind() {
     for seed in 0..6 {
         let mut driven = DrivenClient::seeded(Network::new(&[("h1", &ADDRESSES)]), config(), seed);
         driven.net.state().rotates_addresses = seed % 2 == 0;
-        driven.connect();
+        driven.run_until_connected();
         let session = driven.client.session().unwrap();
         disconnect(&mut driven, 0);
 
         driven.net.set_listener(&ADDRESSES[..1], Listener::Behind);
         driven.net.set_listener(&ADDRESSES[1..], Listener::WithoutQuorum);
-        (0..500).for_each(|_| driven.advance(4 * TICK));
+        advance_in_steps(&mut driven, Duration::from_secs(100), 4 * TICK);
         assert_eq!(driven.client.session(), Some(session), "seed {seed}: two servers may still have the session");
 
         driven.net.set_listener(&ADDRESSES, Listener::Behind);
-        (0..500).for_each(|_| driven.advance(4 * TICK));
+        advance_in_steps(&mut driven, Duration::from_secs(100), 4 * TICK);
         assert_eq!(driven.client.session(), None, "seed {seed}");
     }
 }
@@ -174,7 +177,7 @@ fn a_lookup_that_takes_longer_than_an_attempt_is_not_thrown_away() {
         let mut driven = DrivenClient::new(one_host(), config());
         driven.net.slow_down_lookups(Duration::from_secs(seconds));
 
-        let took = driven.connect();
+        let took = driven.run_until_connected();
 
         assert!(took <= Duration::from_secs(seconds + 5), "a lookup of {seconds} s: {took:?}");
         assert_eq!(driven.net.state().lookups, 1, "one lookup is enough");
@@ -184,12 +187,12 @@ fn a_lookup_that_takes_longer_than_an_attempt_is_not_thrown_away() {
 #[test]
 fn a_session_survives_a_dns_outage() {
     let mut driven = DrivenClient::new(one_host(), config());
-    driven.connect();
+    driven.run_until_connected();
 
     driven.net.slow_down_lookups(Duration::from_secs(1_000));
     for index in 0..5 {
         disconnect(&mut driven, index);
-        assert!(driven.connect() <= Duration::from_millis(150), "the cached address is used");
+        assert!(driven.run_until_connected() <= Duration::from_millis(150), "the cached address is used");
     }
 
     assert_eq!(driven.net.state().lookups, 2, "the hanging lookup is not restarted");
@@ -201,12 +204,12 @@ fn a_new_session_does_not_use_the_addresses_found_earlier() {
     // Makes the client abandon its session right after the disconnect.
     config.give_up_after = Some(TICK);
     let mut driven = DrivenClient::new(one_host(), config);
-    driven.connect();
+    driven.run_until_connected();
 
     driven.net.slow_down_lookups(Duration::from_secs(5));
     disconnect(&mut driven, 0);
 
-    assert!(driven.connect() >= Duration::from_secs(5));
+    assert!(driven.run_until_connected() >= Duration::from_secs(5));
 }
 
 #[test]
@@ -216,23 +219,22 @@ fn a_server_that_answers_after_three_seconds_is_reached() {
         let mut driven = DrivenClient::new(net, config);
         driven.net.set_listener(&ADDRESSES, Listener::Silent);
         let mut known_dials = 0;
-        let mut dialled_at = 0;
-        let mut ticks = 0;
+        let mut dialled_at = Duration::ZERO;
+        let mut elapsed = Duration::ZERO;
         while !driven.is_connected() {
             driven.advance(TICK);
-            ticks += 1;
+            elapsed += TICK;
             let dials = driven.net.dialled().len();
             if dials != known_dials {
                 known_dials = dials;
-                dialled_at = ticks;
+                dialled_at = elapsed;
             }
-            // The server answers 60 ticks (3 s) after each dial.
-            if ticks - dialled_at == 60 {
+            if elapsed == dialled_at + Duration::from_secs(3) {
                 driven.net.set_listener(&ADDRESSES, Listener::Answering);
                 driven.run_until_idle();
                 driven.net.set_listener(&ADDRESSES, Listener::Silent);
             }
-            assert!(TICK * ticks < Duration::from_secs(30), "{list}: not reached within the default limit");
+            assert!(elapsed < Duration::from_secs(30), "{list}: not reached within the default limit");
         }
     }
 }
@@ -267,7 +269,7 @@ fn a_slow_address_gets_a_head_start_and_may_still_win() {
     let net = Network::new(&[("h1", &ADDRESSES)]);
     net.set_listener(&ADDRESSES, Listener::Unreachable);
     let server = Server::new("h1", 1);
-    let mut task = Task::new(dial(&net, &server));
+    let mut task = ManualTask::new(dial(&net, &server));
     // One more address is dialled after each head start, until all three dials are pending.
     for step in 1..=11 {
         assert!(task.is_pending());

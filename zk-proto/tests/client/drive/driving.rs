@@ -9,7 +9,7 @@ use std::time::Duration;
 use zk_proto::code::EventType;
 
 use super::{DrivenClient, Listener, one_host};
-use crate::scripted::{TIMEOUT, Task, config};
+use crate::scripted::{ManualTask, TIMEOUT, config};
 
 fn connected() -> DrivenClient {
     let mut driven = DrivenClient::new(one_host(), config());
@@ -40,18 +40,18 @@ fn many_answered_callers_send_their_next_requests_in_one_write() {
     config.limits.min_in_flight_requests = 100;
     let mut driven = DrivenClient::new(one_host(), config);
     driven.run_until_idle();
-    let mut reads: Vec<_> = (0..100).map(|_| Task::pending(driven.client.get_data("/").send())).collect();
+    let mut reads: Vec<_> = (0..100).map(|_| ManualTask::pending(driven.client.get_data("/").send())).collect();
     driven.poll();
     driven.net.serve();
     let before = driven.net.socket(0).borrow().writes;
 
     // The loop reads 100 replies, and yields so that all callers can queue their next request.
     let event_loop = &mut driven.event_loop;
-    assert!(event_loop.poll().is_pending() && event_loop.wakes.take() > 0, "the loop yields and wakes itself");
+    assert!(event_loop.poll().is_pending() && event_loop.wakes.take_count() > 0, "the loop yields and wakes itself");
     let client = &driven.client;
     let more: Vec<_> = reads.iter_mut().map(|read| read.result().map(|_| client.get_data("/").send())).collect();
     assert!(event_loop.poll().is_pending());
-    assert_eq!(event_loop.wakes.take(), 0, "no further wake-up is needed");
+    assert_eq!(event_loop.wakes.take_count(), 0, "no further wake-up is needed");
 
     assert_eq!(driven.net.socket(0).borrow().writes, before + 1);
     assert!(more.iter().all(Result::is_ok));
@@ -82,7 +82,7 @@ fn a_large_payload_is_written_at_once_and_its_reply_takes_few_reads() {
     driven.run_until_idle();
     let before = driven.net.socket(0).borrow().reads;
 
-    let mut read = Task::pending(driven.client.get_data("/").send());
+    let mut read = ManualTask::pending(driven.client.get_data("/").send());
     driven.run_until_idle();
 
     assert_eq!(read.result().unwrap().0.len(), 1_000_000);
@@ -96,7 +96,7 @@ fn a_busy_session_does_not_set_its_timer_anew_for_every_request() {
     let before = driven.net.state().deadlines.len();
 
     for _ in 0..100 {
-        let mut read = Task::pending(driven.client.get_data("/").send());
+        let mut read = ManualTask::pending(driven.client.get_data("/").send());
         driven.advance(Duration::from_millis(1));
         assert!(read.result().is_ok());
     }

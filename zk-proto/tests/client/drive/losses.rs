@@ -124,7 +124,7 @@ fn config() -> Config {
 }
 
 /// Closes the connection, lets a third of the session timeout pass, and returns the report.
-fn outage(driven: &mut DrivenClient) -> SessionReport {
+fn report_after_outage(driven: &mut DrivenClient) -> SessionReport {
     driven.net.socket(0).borrow_mut().is_closed_by_server = true;
     for _ in 0..TIMEOUT.as_millis() / 3 / STEP.as_millis() {
         driven.advance(STEP);
@@ -146,7 +146,7 @@ fn a_report_names_each_way_to_fail_and_its_error() {
         let mut driven = connected(config());
         driven.net.set_listener(&ADDRESSES, listener);
 
-        let report = outage(&mut driven);
+        let report = report_after_outage(&mut driven);
 
         assert_eq!((report.cause.name(), report.is_certain), (cause, is_certain), "{report:#}");
         assert!(report.to_string().contains(message), "{report}");
@@ -172,14 +172,14 @@ fn the_error_of_connect_names_each_way_to_fail_and_its_error() {
 fn a_load_balancer_that_closes_connections_is_not_reported_as_an_election() {
     let mut driven = connected(config());
     driven.net.set_listener(&ADDRESSES, Listener::Closing);
-    outage(&mut driven);
+    report_after_outage(&mut driven);
     // Extend the outage from 3 s to 7.4 s, which is still within the session timeout of 9 s.
     for _ in 0..220 {
         driven.advance(STEP);
     }
 
     driven.net.set_listener(&ADDRESSES, Listener::Answering);
-    driven.connect();
+    driven.run_until_connected();
 
     let report = driven.client.last_loss().unwrap();
     assert_eq!(report.cause.name(), "handshakes-closed", "{report:#}");
@@ -211,7 +211,7 @@ fn the_error_that_ends_a_connection_reaches_the_report() {
         driven.net.set_listener(&[&address], Listener::Failing(error));
 
         driven.advance(STEP);
-        driven.connect();
+        driven.run_until_connected();
 
         let report = driven.client.last_loss().unwrap();
         assert_eq!((report.cause.name(), report.is_certain), (cause, is_certain), "{report:#}");
@@ -234,7 +234,7 @@ fn a_failed_lookup_is_not_certain_where_the_known_addresses_fail_too() {
     driven.net.state().names.clear();
     driven.net.set_listener(&ADDRESSES, Listener::Refusing);
 
-    let report = outage(&mut driven);
+    let report = report_after_outage(&mut driven);
 
     assert_eq!(report.cause.name(), "lookup-failed");
     assert!(!report.is_certain);
@@ -265,7 +265,7 @@ fn a_session_that_the_client_gives_up_was_not_ended_by_a_server() {
     let mut driven = connected(config);
     driven.net.set_listener(&ADDRESSES, Listener::Refusing);
 
-    let report = outage(&mut driven);
+    let report = report_after_outage(&mut driven);
 
     assert_eq!((report.end, report.cause.name()), (Some(End::Expired), "servers-down"), "{report:#}");
 }

@@ -20,7 +20,7 @@ const ADDRESSES: [&str; 3] = ["10.0.0.1:1", "10.0.0.2:1", "10.0.0.3:1"];
 
 /// The time step of [`try_connect`] and of simulated outages.
 const STEP: Duration = Duration::from_millis(20);
-/// The time step of [`DrivenClient::connect`] and of the dialling tests.
+/// The time step of [`DrivenClient::run_until_connected`] and of the dialling tests.
 const TICK: Duration = Duration::from_millis(50);
 
 fn one_host() -> Network {
@@ -35,7 +35,7 @@ fn three_hosts() -> Network {
 struct DrivenClient {
     net: Network,
     client: Client,
-    event_loop: Task<Pin<Box<dyn Future<Output = End>>>>,
+    event_loop: ManualTask<Pin<Box<dyn Future<Output = End>>>>,
 }
 
 impl DrivenClient {
@@ -46,7 +46,7 @@ impl DrivenClient {
     fn seeded(net: Network, config: Config, seed: u8) -> Self {
         let (client, driver) = Builder::from_config(config).build([seed; 32]);
         let event_loop: Pin<Box<dyn Future<Output = End>>> = Box::pin(drive(driver, net.clone()));
-        Self { net, client, event_loop: Task::new(event_loop) }
+        Self { net, client, event_loop: ManualTask::new(event_loop) }
     }
 
     fn is_connected(&self) -> bool {
@@ -65,9 +65,8 @@ impl DrivenClient {
 
     /// Polls the event loop until it stops waking itself. The servers do not answer meanwhile.
     fn poll(&mut self) {
-        // `wakes.take()` returns and resets the number of wake-ups. `is_pending()` polls once.
-        self.event_loop.wakes.take();
-        while self.event_loop.is_pending() && self.event_loop.wakes.take() > 0 {}
+        self.event_loop.wakes.take_count();
+        while self.event_loop.is_pending() && self.event_loop.wakes.take_count() > 0 {}
     }
 
     fn advance(&mut self, duration: Duration) {
@@ -76,7 +75,7 @@ impl DrivenClient {
     }
 
     /// Lets time pass until the client is connected. Returns how long that took.
-    fn connect(&mut self) -> Duration {
+    fn run_until_connected(&mut self) -> Duration {
         for step in 0..2_000 {
             if self.is_connected() {
                 return TICK * step;
@@ -89,14 +88,14 @@ impl DrivenClient {
 
 /// Returns the result of `connect`, and how long it took. Polls it only when it was woken.
 fn try_connect(net: &Network, builder: Builder) -> (Result<Client, Error>, Duration) {
-    // This runtime spawns nothing: it stores the client's driver, for `take` below.
+    // This runtime spawns nothing: it stores the client's driver, for `take_driver` below.
     let runtime = ManualRuntime::default();
-    let mut connecting = Task::pending(builder.with_runtime(runtime.clone()).connect());
-    let mut event_loop = Task::new(drive(runtime.take(), net.clone()));
+    let mut connecting = ManualTask::pending(builder.with_runtime(runtime.clone()).connect());
+    let mut event_loop = ManualTask::new(drive(runtime.take_driver(), net.clone()));
     for step in 0..2_000 {
         _ = event_loop.poll();
         net.serve();
-        if connecting.wakes.take() > 0 {
+        if connecting.wakes.take_count() > 0 {
             if let Poll::Ready(result) = connecting.poll() {
                 return (result, STEP * step);
             }

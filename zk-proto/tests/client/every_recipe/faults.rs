@@ -1,50 +1,39 @@
 //! Runs each [kind of recipe](Recipe) with a fault at every one of its requests: a refusal, or a
 //! lost request, reply or session.
 //!
-//! `scene.client` is under test, and `scene.other` is a second client that no fault affects.
-//! `settle` lets 12 s of virtual time pass.
-//!
-//! `with_each_fault` reruns a script once for each request and fault. `with_each_stall` does so
-//! with one fault only, a *stall*: a server holds a write back, and applies it late.
-//! `ok_or_injected` turns an error that the fault explains into `None`, and panics on any other.
-//!
-//! The kinds of recipes are `Exclusive` (one holder, as of a lock), `Followed` (a view, such as a
-//! cache), `Kept` (keeps a node alive), `Waiting` (such as a barrier), `Calls` (one-shot calls),
-//! and `Counted` (calls whose writes can be counted on the server).
+//! Faults affect only `env.client`.
 
 use super::{
-    each_request::{with_each_fault, with_each_stall},
-    kinds::{Calls, Exclusive, Fallible, Followed, Keeper, Recipe, Unconfirmed, ViewState, Waiting},
+    fault_injection::{with_each_fault, with_each_write_applied_late},
+    kinds::{Calls, CountedWrite, Exclusive, Fallible, Keeper, Recipe, Unconfirmed, ViewState, Waiting, Watching},
 };
 use crate::prelude::*;
 
 /// Runs the scripts of a recipe with each fault. Also checks that by default it writes only at and
 /// below its own path, missing ancestors aside.
 pub(super) fn check(name: &str, recipe: &Recipe) {
-    // This recipe is exempt because its test setup (`block`) uses `ensure_path`. If that create is
-    // applied late, it may bring back the node that `unblock` has deleted.
+    // In this recipe's setup, a late `ensure_path` could bring back a deleted node.
     if name != "leaving_a_double_barrier" {
-        with_each_stall(async |scene| repeat_after_other_client(&scene, recipe).await);
+        with_each_write_applied_late(async |env| repeat_after_other_client(&env, recipe).await);
     }
-    let written = match recipe {
-        Recipe::Exclusive(recipe) => [
-            run_with_faults(async |scene| wait_and_lose(scene, recipe).await),
-            run_with_faults(async |scene| take_and_release(scene, recipe).await),
-        ]
-        .concat(),
-        Recipe::Followed(recipe) => run_with_faults(async |scene| follow(scene, recipe).await),
-        Recipe::Kept(keep) => [
-            run_with_faults(async |scene| keep_and_remove(scene, keep(&scene.client)).await),
-            run_with_faults(async |scene| keep_for_a_moment(scene, keep(&scene.client)).await),
-        ]
-        .concat(),
-        Recipe::Waiting(recipe) => run_with_faults(async |scene| wait(scene, recipe).await),
-        Recipe::Calls(new) => run_with_faults(async |scene| _ = effect_bounds(scene, new(&scene.client)().await)),
-        Recipe::Counted { new, effects, is_exact } => {
-            run_with_faults(async |scene| count(scene, name, *new, *effects, *is_exact).await)
-        }
-    };
 
+    let mut written = Vec::new();
+    match recipe {
+        Recipe::Exclusive(recipe) => {
+            written.extend(run_with_faults(async |env| wait_and_lose(env, recipe).await));
+            written.extend(run_with_faults(async |env| acquire_and_release(env, recipe).await));
+        }
+        Recipe::Watching(recipe) => written = run_with_faults(async |env| follow_changes(env, recipe).await),
+        Recipe::KeptNode(keep) => {
+            written.extend(run_with_faults(async |env| keep_and_remove(env, keep(&env.client)).await));
+            written.extend(run_with_faults(async |env| keep_for_a_moment(env, keep(&env.client)).await));
+        }
+        Recipe::Waiting(recipe) => written = run_with_faults(async |env| wait_until_unblocked(env, recipe).await),
+        Recipe::OneShot(new) => written = run_with_faults(async |env| call_once(env, *new).await),
+        Recipe::CountedWrite(recipe) => {
+            written = run_with_faults(async |env| check_write_count(env, name, recipe).await);
+        }
+    }
     assert_writes_match_allowed_roots(name, &written);
 }
 
@@ -58,12 +47,12 @@ fn assert_writes_match_allowed_roots(name: &str, written: &[String]) {
 }
 
 /// Runs a script with each fault. Returns the paths that it writes in a run without faults.
-fn run_with_faults(script: impl AsyncFn(&Scene)) -> Vec<String> {
-    with_each_fault(async |scene| script(&scene).await);
-    run(async |scene| {
-        let mut watcher = scene.new_client().add_watch("/", AddWatchMode::PersistentRecursive).await.unwrap();
-        script(&scene).await;
-        scene.settle().await;
+fn run_with_faults(script: impl AsyncFn(&TestEnv)) -> Vec<String> {
+    with_each_fault(async |env| script(&env).await);
+    run(async |env| {
+        let mut watcher = env.new_client().add_watch("/", AddWatchMode::PersistentRecursive).await.unwrap();
+        script(&env).await;
+        env.wait_for_retries().await;
         let mut written = Vec::new();
         while let Some(event) = poll_once(watcher.changed()).await {
             written.push(event.unwrap().path.to_string());
@@ -96,104 +85,117 @@ fn is_within(path: &str, top: &str) -> bool {
 }
 
 /// Repeats what the other client just did, so that a resent write finds that client's nodes.
-async fn repeat_after_other_client(scene: &Scene, recipe: &Recipe) {
+async fn repeat_after_other_client(env: &TestEnv, recipe: &Recipe) {
     match recipe {
-        // `wait_and_lose` covers this case for exclusive recipes, and followed ones do not write.
-        Recipe::Exclusive(_) | Recipe::Followed(_) => {}
-        Recipe::Kept(keep) => {
-            let theirs = keep(&scene.other);
-            scene.sleep_ms(1).await;
-            let ours = keep(&scene.client);
-            scene.sleep_ms(2_000).await;
-            theirs.remove().await.unwrap();
-            ours.remove().await.unwrap();
-            scene.settle().await;
-            // Both handles have removed their node, so none with their data, "mine", may remain.
-            let is_kept = |path: &&String| String::from_utf8_lossy(&scene.data(path).unwrap()).contains("mine");
-            assert_eq!(scene.nodes().iter().find(is_kept), None);
-        }
-        Recipe::Waiting(recipe) => {
-            (recipe.block)(&scene.other).await.unwrap();
-            let before = scene.nodes();
-            (recipe.block)(&scene.client).await.unwrap();
-            // A late write must not bring back a node that `unblock` deletes. This applies only if
-            // the second `block` changed nothing, as with a barrier. A queue gets a second item.
-            if scene.nodes() == before && !before.is_empty() {
-                (recipe.unblock)(&scene.other).await.unwrap();
-                let unblocked = scene.nodes();
-                scene.settle().await;
-                assert_eq!(scene.nodes().iter().find(|path| before.contains(path) && !unblocked.contains(path)), None);
-            }
-        }
-        Recipe::Calls(new) => {
-            new(&scene.other)().await.unwrap();
-            let result = new(&scene.client)().await;
-            let is_taken = |error: &Error| error.code() == Some(ErrorCode::NodeExists);
-            let found_their_node = result.as_ref().is_err_and(|error| error.downcast_ref().is_some_and(is_taken));
-            if !found_their_node {
-                effect_bounds(scene, result);
-            }
-        }
-        Recipe::Counted { new, effects, .. } => {
-            new(&scene.other)().await.unwrap();
-            let (min, max) = effect_bounds(scene, new(&scene.client)().await);
-            scene.settle().await;
-            // One effect is the other client's.
-            let own_effects = effects(scene) - 1;
-            assert!((min..=max).contains(&own_effects), "{} effects", effects(scene));
-        }
+        // `wait_and_lose` covers this case for exclusive recipes, and watching ones do not write.
+        Recipe::Exclusive(_) | Recipe::Watching(_) => {}
+        Recipe::KeptNode(keep) => keep_after_other_client(env, *keep).await,
+        Recipe::Waiting(recipe) => block_after_other_client(env, recipe).await,
+        Recipe::OneShot(new) => call_after_other_client(env, *new).await,
+        Recipe::CountedWrite(recipe) => write_after_other_client(env, recipe).await,
     }
 }
 
+async fn keep_after_other_client(env: &TestEnv, keep: fn(&Client) -> Box<dyn Keeper>) {
+    let theirs = keep(&env.other_client);
+    env.sleep_ms(1).await;
+    let ours = keep(&env.client);
+    env.sleep_ms(2_000).await;
+    theirs.remove().await.unwrap();
+    ours.remove().await.unwrap();
+    env.wait_for_retries().await;
+    // Both handles have removed their node, so none with their data, "mine", may remain.
+    let is_kept = |path: &&String| String::from_utf8_lossy(&env.data(path).unwrap()).contains("mine");
+    assert_eq!(env.recipe_nodes().iter().find(is_kept), None);
+}
+
+/// Checks that a late write does not bring back a node that `unblock` deletes.
+async fn block_after_other_client(env: &TestEnv, recipe: &Waiting) {
+    (recipe.block)(&env.other_client).await.unwrap();
+    let while_blocked = env.recipe_nodes();
+    (recipe.block)(&env.client).await.unwrap();
+    // True for a barrier, but not for a queue, which gets a second item.
+    let both_wrote_same_nodes = env.recipe_nodes() == while_blocked && !while_blocked.is_empty();
+    if !both_wrote_same_nodes {
+        return;
+    }
+
+    (recipe.unblock)(&env.other_client).await.unwrap();
+    let after_unblock = env.recipe_nodes();
+    env.wait_for_retries().await;
+
+    let was_deleted = |path: &String| while_blocked.contains(path) && !after_unblock.contains(path);
+    assert_eq!(env.recipe_nodes().into_iter().find(was_deleted), None);
+}
+
+async fn call_after_other_client(env: &TestEnv, new: fn(&Client) -> Calls) {
+    new(&env.other_client)().await.unwrap();
+    let result = new(&env.client)().await;
+    let client_error = result.as_ref().err().and_then(|error| error.downcast_ref::<Error>());
+    let found_their_node = client_error.is_some_and(|error| error.code() == Some(ErrorCode::NodeExists));
+    if !found_their_node {
+        check_outcome(env, result);
+    }
+}
+
+async fn write_after_other_client(env: &TestEnv, recipe: &CountedWrite) {
+    (recipe.new)(&env.other_client)().await.unwrap();
+    let theirs = Applied::Yes;
+    let ours = check_outcome(env, (recipe.new)(&env.client)().await);
+    env.wait_for_retries().await;
+    assert_count_matches((recipe.count_applied)(env), &[theirs, ours]);
+}
+
 /// Waits behind a rival, acquires, and must then notice that its node is deleted.
-async fn wait_and_lose(scene: &Scene, recipe: &Exclusive) {
-    (recipe.prepare)(&scene.other).await.unwrap();
-    let rival = (recipe.rival)(&scene.other).await.unwrap();
+async fn wait_and_lose(env: &TestEnv, recipe: &Exclusive) {
+    (recipe.prepare)(&env.other_client).await.unwrap();
+    let rival = (recipe.acquire_as_rival)(&env.other_client).await.unwrap();
     let node = rival.node();
     let take = async {
-        let holder = scene.retry_once(async || (recipe.take)(&scene.client).await).await;
-        assert!(holder.node() == node || scene.data(&node).is_none(), "there are two holders");
+        let holder = env.retry_once(async || (recipe.acquire)(&env.client).await).await;
+        let has_reused_path = holder.node() == node;
+        assert!(has_reused_path || env.data(&node).is_none(), "there are two holders");
         holder
     };
     let release = async {
-        scene.settle().await;
+        env.wait_for_retries().await;
         assert!(rival.reports_held());
         drop(rival);
     };
     let (holder, ()) = zip(take, release).await;
-    scene.evict(&holder.node()).await;
+    env.delete_holder_node(&holder.node()).await;
     assert!(!holder.reports_held());
-    scene.expect_soon(holder.wait_for_loss()).await;
+    env.expect_completes(holder.wait_for_loss()).await;
 }
 
 /// Acquires on a new path and releases. Then acquires again, and drops the guard.
-async fn take_and_release(scene: &Scene, recipe: &Exclusive) {
-    (recipe.prepare)(&scene.other).await.unwrap();
-    let take = async || scene.retry_once(async || (recipe.take)(&scene.client).await).await;
+async fn acquire_and_release(env: &TestEnv, recipe: &Exclusive) {
+    (recipe.prepare)(&env.other_client).await.unwrap();
+    let take = async || env.retry_once(async || (recipe.acquire)(&env.client).await).await;
     let holder = take().await;
     let node = holder.node();
     if let Some(release) = holder.release() {
-        if scene.ok_or_injected(release.await).is_some() {
-            assert!(scene.data(&node).is_none(), "{node} is left");
+        if env.none_if_injected_error(release.await).is_some() {
+            assert!(env.data(&node).is_none(), "{node} is left");
         }
     }
 
     let holder = take().await;
-    let rival = scene.contend(&recipe.rival, &scene.other);
-    scene.settle().await;
+    let rival = env.spawn_acquire(&recipe.acquire_as_rival, &env.other_client);
+    env.wait_for_retries().await;
     assert_ne!(holder.reports_held(), rival.is_finished(), "exactly one holds");
-    assert!(holder.reports_held() || scene.has_expired());
+    assert!(holder.reports_held() || env.has_lost_session());
     drop(holder);
-    scene.expect_soon(rival).await.unwrap();
+    env.expect_completes(rival).await.unwrap();
 }
 
 /// Checks that a view shows each change, including those around a reconnect.
-async fn follow(scene: &Scene, recipe: &Followed) {
-    let client = &scene.client;
-    let other = &scene.other;
+async fn follow_changes(env: &TestEnv, recipe: &Watching) {
+    let client = &env.client;
+    let other = &env.other_client;
     let view = (recipe.follow)(client);
     let expect = async |text: Option<&str>| {
-        scene.settle().await;
+        env.wait_for_retries().await;
         assert_eq!((view.state)(), ViewState::Fresh(text.map(String::from)));
     };
     expect(None).await;
@@ -201,10 +203,10 @@ async fn follow(scene: &Scene, recipe: &Followed) {
         (recipe.write)(other, text).await;
         expect(Some(text)).await;
     }
-    scene.offline((recipe.write)(other, "third")).await;
+    env.while_disconnected((recipe.write)(other, "third")).await;
     // This change falls between a refused request of the new connection and its retry.
     client.connected().await.unwrap();
-    scene.sleep_ms(1).await;
+    env.sleep_ms(1).await;
     (recipe.write)(other, "fourth").await;
     expect(Some("fourth")).await;
     delete_recursive(other, "/a").await.unwrap();
@@ -213,76 +215,96 @@ async fn follow(scene: &Scene, recipe: &Followed) {
 
 /// Checks that a kept node is restored after an overwrite and a deletion, is updated in place, and
 /// is gone after `remove`.
-async fn keep_and_remove(scene: &Scene, keeper: Box<dyn Keeper>) {
-    scene.other.set_data(&scene.expect_present(&*keeper).await, b"foreign").await.unwrap();
-    scene.other.delete(&scene.expect_present(&*keeper).await).await.unwrap();
-    let created = scene.czxid(&scene.expect_present(&*keeper).await);
+async fn keep_and_remove(env: &TestEnv, keeper: Box<dyn Keeper>) {
+    env.other_client.set_data(&env.expect_kept_node(&*keeper).await, b"foreign").await.unwrap();
+    env.other_client.delete(&env.expect_kept_node(&*keeper).await).await.unwrap();
+    let created = env.czxid(&env.expect_kept_node(&*keeper).await);
 
     keeper.set_text("mine too");
-    let path = scene.expect_present(&*keeper).await;
-    assert!(String::from_utf8_lossy(&scene.data(&path).unwrap()).contains("mine too"));
-    assert!(scene.czxid(&path) == created || scene.has_expired(), "it was replaced");
+    let path = env.expect_kept_node(&*keeper).await;
+    assert!(String::from_utf8_lossy(&env.data(&path).unwrap()).contains("mine too"));
+    assert!(env.czxid(&path) == created || env.has_lost_session(), "it was replaced");
 
-    if scene.ok_or_injected(keeper.remove().await).is_some() {
-        assert!(scene.data(&path).is_none(), "{path} is left");
+    if env.none_if_injected_error(keeper.remove().await).is_some() {
+        assert!(env.data(&path).is_none(), "{path} is left");
     }
 }
 
 /// Changes the data and drops the handle while a fault may still delay the node.
-async fn keep_for_a_moment(scene: &Scene, keeper: Box<dyn Keeper>) {
-    scene.sleep_ms(1).await;
+async fn keep_for_a_moment(env: &TestEnv, keeper: Box<dyn Keeper>) {
+    env.sleep_ms(1).await;
     keeper.set_text("mine too");
-    scene.sleep_ms(1).await;
+    env.sleep_ms(1).await;
 }
 
 /// Checks that `wait` does not succeed before the other client calls `unblock`.
-async fn wait(scene: &Scene, recipe: &Waiting) {
-    (recipe.block)(&scene.other).await.unwrap();
-    let waiter = scene.spawn((recipe.wait)(&scene.client));
-    scene.settle().await;
+async fn wait_until_unblocked(env: &TestEnv, recipe: &Waiting) {
+    (recipe.block)(&env.other_client).await.unwrap();
+    let waiter = env.spawn((recipe.wait)(&env.client));
+    env.wait_for_retries().await;
     let ended_while_blocked = waiter.is_finished();
-    (recipe.unblock)(&scene.other).await.unwrap();
-    if scene.ok_or_injected(waiter.await).is_some() {
-        assert!(!ended_while_blocked || scene.has_expired(), "it has not waited");
+    (recipe.unblock)(&env.other_client).await.unwrap();
+    if env.none_if_injected_error(waiter.await).is_some() {
+        assert!(!ended_while_blocked || env.has_lost_session(), "it has not waited");
     }
 }
 
-/// Checks that the number of effects on the server matches the reported outcomes. Makes two calls
-/// in sequence, and a third concurrently with a call of the other client.
-async fn count(scene: &Scene, name: &str, new: fn(&Client) -> Calls, effects: fn(&Scene) -> usize, is_exact: bool) {
-    let ours = new(&scene.client);
-    let theirs = new(&scene.other);
-    let first = effect_bounds(scene, ours().await);
-    let second = effect_bounds(scene, ours().await);
-    // An exact recipe can tell whether its write was applied. Check that if the only fault has
-    // broken the connection (`is_in_doubt`), and the session has survived.
-    if is_exact && scene.faults().len() == 1 && scene.is_in_doubt() && !scene.has_expired() {
-        // Each call must know that it was applied exactly once. The exception is the first call of
-        // `unique_updates` after a stall. That call is a create without a marker node, so nothing
-        // keeps it from being applied late, after a deletion.
-        let is_first_exempt = name == "unique_updates" && scene.has_stalled();
+async fn call_once(env: &TestEnv, new: fn(&Client) -> Calls) {
+    check_outcome(env, new(&env.client)().await);
+}
+
+/// Checks that the number of applied writes matches the reported outcomes. Makes two calls in
+/// sequence, and a third concurrently with a call of the other client.
+async fn check_write_count(env: &TestEnv, name: &str, recipe: &CountedWrite) {
+    let our_write = (recipe.new)(&env.client);
+    let their_write = (recipe.new)(&env.other_client);
+    let first = check_outcome(env, our_write().await);
+    let second = check_outcome(env, our_write().await);
+
+    let only_fault_is_disconnect = env.faults().len() == 1 && env.has_lost_connection() && !env.has_lost_session();
+    if recipe.is_exact && only_fault_is_disconnect {
+        // The first write of `unique_updates` is a plain create. A stalled server could still apply
+        // it after a deletion, so its outcome stays unknown.
+        let is_first_exempt = name == "unique_updates" && env.has_late_write();
         if !is_first_exempt {
-            assert_eq!(first, (1, 1), "the client can find out what was lost");
+            assert_eq!(first, Applied::Yes, "the client can find out what was lost");
         }
-        assert_eq!(second, (1, 1), "the client can find out what was lost");
+        assert_eq!(second, Applied::Yes, "the client can find out what was lost");
     }
-    let (rival, concurrent) = zip(theirs(), ours()).await;
-    rival.unwrap();
-    scene.settle().await;
 
-    let other_clients_call = (1, 1);
-    let all = [first, second, effect_bounds(scene, concurrent), other_clients_call];
-    let min: usize = all.iter().map(|(min, _)| min).sum();
-    let max: usize = all.iter().map(|(_, max)| max).sum();
-    assert!((min..=max).contains(&effects(scene)), "{} effects, not {min} to {max}", effects(scene));
+    let (their_result, our_result) = zip(their_write(), our_write()).await;
+    their_result.unwrap();
+    env.wait_for_retries().await;
+
+    let third = check_outcome(env, our_result);
+    let theirs = Applied::Yes;
+    assert_count_matches((recipe.count_applied)(env), &[first, second, third, theirs]);
 }
 
-/// Returns the minimum and maximum number of times that a call with this result was applied.
-/// Panics on an error that no injected fault explains.
-fn effect_bounds(scene: &Scene, result: Fallible) -> (usize, usize) {
-    match result.as_ref().err().and_then(|error| error.downcast_ref()) {
-        Some(Unconfirmed::Unknown) if scene.is_in_doubt() => (0, 1),
-        Some(Unconfirmed::NotApplied) if scene.is_in_doubt() => (0, 0),
-        _ => scene.ok_or_injected(result).map_or((0, 0), |()| (1, 1)),
+/// What a call reports about its write.
+#[derive(Clone, Copy, Debug, PartialEq)]
+enum Applied {
+    Yes,
+    No,
+    Unknown,
+}
+
+/// Classifies a result. Panics on an error that no injected fault explains.
+fn check_outcome(env: &TestEnv, result: Fallible) -> Applied {
+    let Err(error) = &result else { return Applied::Yes };
+    if env.has_lost_connection() {
+        match error.downcast_ref::<Unconfirmed>() {
+            Some(Unconfirmed::Unknown) => return Applied::Unknown,
+            Some(Unconfirmed::NotApplied) => return Applied::No,
+            None => {}
+        }
     }
+    assert!(env.none_if_injected_error(result).is_none());
+    Applied::No
+}
+
+fn assert_count_matches(applied_on_server: usize, reported: &[Applied]) {
+    let min = reported.iter().filter(|applied| **applied == Applied::Yes).count();
+    let max = reported.iter().filter(|applied| **applied != Applied::No).count();
+    assert!((min..=max).contains(&applied_on_server), "{applied_on_server} effects, not {min} to {max}");
 }

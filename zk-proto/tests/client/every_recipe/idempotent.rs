@@ -2,60 +2,57 @@
 //!
 //! A *late copy* is the original request, which a stalled server applies after the resent one.
 //!
-//! A `Scene` has an in-memory server, the client under test (`scene.client`), and a client without
-//! faults (`scene.other`). `Fault::Lose` breaks the connection, and its `Lost` says what is lost
-//! with it. `Lost::RequestInStall` causes a late copy. `with_each_fault` and `with_each_stall`
-//! rerun a test with the fault at one request after another.
+//! Tests run against an in-memory server in virtual time. Faults affect only `env.client`.
 
-use super::each_request::{with_each_fault, with_each_stall};
+use super::fault_injection::{with_each_fault, with_each_write_applied_late};
 use crate::prelude::*;
 
 /// Injects `loss` at one of the client's requests. Positions count from 0.
-fn lose_at_position(scene: &Scene, target: usize, loss: Lost) {
-    scene.set_fault_filter(move |position, _| (position == target).then_some(Fault::Lose(loss)));
+fn lose_at_position(env: &TestEnv, target: usize, loss: Lost) {
+    env.set_fault_filter(move |position, _| (position == target).then_some(Fault::Disconnect(loss)));
 }
 
 /// Checks the result of a write that changes the data of `/a/b`. Returns whether it has succeeded.
-async fn check_write<T>(scene: &Scene, data: Option<&str>, write: impl IntoFuture<Output = Result<T, Error>>) -> bool {
-    let before = scene.data("/a/b");
+async fn check_write<T>(env: &TestEnv, data: Option<&str>, write: impl IntoFuture<Output = Result<T, Error>>) -> bool {
+    let before = env.data("/a/b");
     let Err(error) = write.await else {
-        assert_eq!(scene.data("/a/b").as_deref(), data.map(str::as_bytes));
+        assert_eq!(env.data("/a/b").as_deref(), data.map(str::as_bytes));
         return true;
     };
-    let is_refused = scene.faults().iter().any(|fault| !matches!(fault, Fault::Lose(_)));
-    assert!(is_refused || scene.has_expired(), "{error}");
+    let is_refused = env.faults().iter().any(|fault| !matches!(fault, Fault::Disconnect(_)));
+    assert!(is_refused || env.has_lost_session(), "{error}");
     if error.is_certainly_not_applied() {
-        assert_eq!(scene.data("/a/b"), before, "{error}");
+        assert_eq!(env.data("/a/b"), before, "{error}");
     }
     false
 }
 
 #[test]
 fn each_write_succeeds_after_a_loss_and_no_late_copy_undoes_the_next() {
-    with_each_fault(async |scene| {
-        let client = &scene.client;
-        let has_succeeded = check_write(&scene, Some("0"), client.create("/a/b", b"0").parents().idempotent()).await
-            && check_write(&scene, Some("1"), client.set_data("/a/b", b"1").version(0).idempotent()).await
-            && check_write(&scene, Some("2"), client.set_data("/a/b", b"2").idempotent()).await
-            && check_write(&scene, None, client.delete("/a/b").idempotent()).await
-            && check_write(&scene, Some("3"), client.create("/a/b", b"3").idempotent()).await;
-        scene.settle().await;
+    with_each_fault(async |env| {
+        let client = &env.client;
+        let has_succeeded = check_write(&env, Some("0"), client.create("/a/b", b"0").parents().idempotent()).await
+            && check_write(&env, Some("1"), client.set_data("/a/b", b"1").version(0).idempotent()).await
+            && check_write(&env, Some("2"), client.set_data("/a/b", b"2").idempotent()).await
+            && check_write(&env, None, client.delete("/a/b").idempotent()).await
+            && check_write(&env, Some("3"), client.create("/a/b", b"3").idempotent()).await;
+        env.wait_for_retries().await;
 
         if has_succeeded {
-            assert_eq!(scene.data("/a/b").unwrap(), "3");
+            assert_eq!(env.data("/a/b").unwrap(), "3");
         }
     });
 }
 
 #[test]
 fn a_set_without_a_version_returns_the_version_that_its_late_copy_has_left() {
-    with_each_stall(async |scene| {
-        scene.other.create("/a", b"").await.unwrap();
+    with_each_write_applied_late(async |env| {
+        env.other_client.create("/a", b"").await.unwrap();
 
-        let stat = scene.client.set_data("/a", b"1").idempotent().await.unwrap();
+        let stat = env.client.set_data("/a", b"1").idempotent().await.unwrap();
 
-        assert_eq!(Some(stat), scene.other.exists("/a").await.unwrap());
-        assert_eq!(stat.version, if scene.has_stalled() { 2 } else { 1 });
+        assert_eq!(Some(stat), env.other_client.exists("/a").await.unwrap());
+        assert_eq!(stat.version, if env.has_late_write() { 2 } else { 1 });
     });
 }
 
@@ -64,15 +61,15 @@ fn an_outage_during_the_wait_for_a_stall_does_not_fail_a_confirmed_write() {
     // The resent write succeeds, and the call then waits until no late copy can arrive any more.
     // The outage begins during that wait, which ends after 13 s, or at the timeout of 12.5 s.
     for (limit, seconds) in [(Duration::MAX, 13), (SECOND * 25 / 2, 12)] {
-        run_with_short_session(async |scene| {
-            lose_at_position(&scene, 0, Lost::RequestInStall);
-            let write = scene.client.set_data("/", b"1").timeout(limit).idempotent().into_future();
+        run_with_short_session(async |env| {
+            lose_at_position(&env, 0, Lost::RequestUntilStallEnds);
+            let write = env.client.set_data("/", b"1").timeout(limit).idempotent().into_future();
             let outage = async {
-                scene.sleep_ms(11_000).await;
-                scene.set_cut_off(true);
+                env.sleep_ms(11_000).await;
+                env.cut_network();
             };
 
-            let took = timed(&scene, async { assert_eq!(zip(write, outage).await.0.unwrap().version, 1) }).await;
+            let took = timed(&env, async { assert_eq!(zip(write, outage).await.0.unwrap().version, 1) }).await;
 
             assert_eq!(took.as_secs(), seconds);
         });
@@ -82,33 +79,33 @@ fn an_outage_during_the_wait_for_a_stall_does_not_fail_a_confirmed_write() {
 #[test]
 fn a_node_that_another_client_has_created_first_stays_deleted() {
     for theirs in ["same", "other"] {
-        with_each_stall(async |scene| {
-            scene.other.create("/a", theirs).await.unwrap();
+        with_each_write_applied_late(async |env| {
+            env.other_client.create("/a", theirs).await.unwrap();
 
-            let created = scene.client.create("/a", "same").idempotent().await;
-            scene.other.delete("/a").await.unwrap();
-            scene.settle().await;
+            let created = env.client.create("/a", "same").idempotent().await;
+            env.other_client.delete("/a").await.unwrap();
+            env.wait_for_retries().await;
 
             // Only a resent create accepts an existing node, and only one with the same data.
-            let was_resent = scene.has_stalled();
+            let was_resent = env.has_late_write();
             if was_resent && theirs == "same" {
                 assert_eq!(created.err(), None);
             } else {
                 assert_eq!(created.err(), Some(Error::Server(ErrorCode::NodeExists)));
             }
-            assert_eq!(scene.data("/a"), None);
+            assert_eq!(env.data("/a"), None);
         });
     }
 }
 
 #[test]
 fn an_answered_write_costs_one_request_and_a_sequential_create_none() {
-    run(async |scene| {
-        let missing = scene.client.delete("/a").idempotent().detailed().await.unwrap_err();
-        let sequential = scene.client.create("/a", b"").sequential().parents().idempotent().await.unwrap_err();
+    run(async |env| {
+        let missing = env.client.delete("/a").idempotent().detailed().await.unwrap_err();
+        let sequential = env.client.create("/a", b"").sequential().parents().idempotent().await.unwrap_err();
 
         assert_eq!(missing.to_string().as_str(), "delete \"/a\": no such node");
-        assert_eq!(scene.requests().len(), 1);
+        assert_eq!(env.requests().len(), 1);
         assert!(sequential.to_string().contains("`KeptNode`") && !sequential.is_transient(), "{sequential}");
     });
 }
@@ -116,15 +113,15 @@ fn an_answered_write_costs_one_request_and_a_sequential_create_none() {
 #[test]
 fn a_conflict_is_reported_only_if_the_lost_write_was_not_applied() {
     for (loss, expected) in [(Lost::Request, Error::Server(ErrorCode::BadVersion)), (Lost::Reply, Error::Lost)] {
-        run(async |scene| {
-            scene.other.create("/a", b"").await.unwrap();
-            lose_at_position(&scene, 0, loss);
+        run(async |env| {
+            env.other_client.create("/a", b"").await.unwrap();
+            lose_at_position(&env, 0, loss);
 
-            let ours = scene.client.set_data("/a", b"ours").version(0).idempotent();
-            let (ours, _) = zip(ours.into_future(), scene.other.set_data("/a", b"theirs").into_future()).await;
+            let ours = env.client.set_data("/a", b"ours").version(0).idempotent();
+            let (ours, _) = zip(ours.into_future(), env.other_client.set_data("/a", b"theirs").into_future()).await;
 
             assert_eq!(ours, Err(expected));
-            assert_eq!(scene.data("/a").unwrap(), "theirs");
+            assert_eq!(env.data("/a").unwrap(), "theirs");
         });
     }
 }
@@ -133,13 +130,13 @@ fn a_conflict_is_reported_only_if_the_lost_write_was_not_applied() {
 fn a_lost_delete_reports_lost_if_the_node_was_recreated() {
     // The new node has a child, or another version.
     for obstacle in [Op::create("/a/child", b""), Op::set_data("/a", b"", None)] {
-        run(async |scene| {
-            scene.client.create("/a", b"").await.unwrap();
-            lose_at_position(&scene, 1, Lost::Reply);
+        run(async |env| {
+            env.client.create("/a", b"").await.unwrap();
+            lose_at_position(&env, 1, Lost::Reply);
 
-            let delete = scene.client.delete("/a").version(0).idempotent().into_future();
+            let delete = env.client.delete("/a").version(0).idempotent().into_future();
             let (deleted, created) =
-                zip(delete, scene.other.multi().create("/a", b"").op(obstacle).into_future()).await;
+                zip(delete, env.other_client.multi().create("/a", b"").op(obstacle).into_future()).await;
 
             assert_eq!((deleted, created.err()), (Err(Error::Lost), None));
         });
@@ -148,21 +145,21 @@ fn a_lost_delete_reports_lost_if_the_node_was_recreated() {
 
 #[test]
 fn a_lost_delete_of_a_known_node_with_children_is_refused() {
-    run(async |scene| {
-        scene.client.multi().create("/a", b"").create("/a/child", b"").await.unwrap();
-        lose_at_position(&scene, 1, Lost::Reply);
+    run(async |env| {
+        env.client.multi().create("/a", b"").create("/a/child", b"").await.unwrap();
+        lose_at_position(&env, 1, Lost::Reply);
 
-        assert_eq!(scene.client.delete("/a").idempotent().await, Err(Error::Server(ErrorCode::NotEmpty)));
+        assert_eq!(env.client.delete("/a").idempotent().await, Err(Error::Server(ErrorCode::NotEmpty)));
     });
 }
 
 #[test]
 fn an_equal_ephemeral_node_of_another_session_is_a_conflict() {
-    run(async |scene| {
-        scene.other.create("/a", b"").ephemeral().await.unwrap();
-        lose_at_position(&scene, 0, Lost::Reply);
+    run(async |env| {
+        env.other_client.create("/a", b"").ephemeral().await.unwrap();
+        lose_at_position(&env, 0, Lost::Reply);
 
-        let created = scene.client.create("/a", b"").ephemeral().idempotent().await;
+        let created = env.client.create("/a", b"").ephemeral().idempotent().await;
 
         assert_eq!(created, Err(Error::Server(ErrorCode::NodeExists)));
     });
@@ -175,32 +172,45 @@ fn retries_stop_at_the_timeout_at_expiry_or_after_four_disconnects() {
         loss: Lost,
         expected: Error,
         writes: usize,
+        is_transient: bool,
     }
     let cases = [
-        Case { loss: Lost::RequestInStall, expected: Error::TimedOut { sent: Sent::Perhaps }, writes: 1 },
+        Case {
+            loss: Lost::RequestUntilStallEnds,
+            expected: Error::TimedOut { sent: Sent::Perhaps },
+            writes: 1,
+            is_transient: true,
+        },
         Case {
             loss: Lost::RequestAndSession,
             expected: Error::Ended { end: End::Expired, sent: Sent::Perhaps },
             writes: 1,
+            is_transient: true,
         },
-        Case { loss: Lost::Request, expected: Error::LostRepeatedly { connections: 4 }, writes: 4 },
+        Case {
+            loss: Lost::Request,
+            expected: Error::LostRepeatedly { connections: 4 },
+            writes: 4,
+            is_transient: false,
+        },
     ];
     for case in cases {
         println!("{case:?}");
-        let Case { loss, expected, writes } = case;
+        let Case { loss, expected, writes, is_transient } = case;
         run_with(
             |builder| builder.link_timeout(20 * SECOND),
-            async |scene| {
-                scene.set_fault_filter(move |_, request| (request.op == OpCode::SetData).then_some(Fault::Lose(loss)));
-                let write = scene.client.set_data("/", b"").timeout(5 * SECOND).idempotent();
+            async |env| {
+                env.set_fault_filter(move |_, request| {
+                    (request.op == OpCode::SetData).then_some(Fault::Disconnect(loss))
+                });
+                let write = env.client.set_data("/", b"").timeout(5 * SECOND).idempotent();
 
-                let took = timed(&scene, async { assert_eq!(write.await.as_ref(), Err(&expected)) }).await;
-                scene.sleep_ms(30_000).await;
+                let took = timed(&env, async { assert_eq!(write.await.as_ref(), Err(&expected)) }).await;
+                env.sleep_ms(30_000).await;
 
                 assert!(took <= 5 * SECOND);
-                assert_eq!(scene.faults().len(), writes);
-                // Only `LostRepeatedly`, the case with several writes, is a permanent error.
-                assert_eq!(expected.is_transient(), writes == 1);
+                assert_eq!(env.faults().len(), writes);
+                assert_eq!(expected.is_transient(), is_transient);
             },
         );
     }
@@ -208,31 +218,31 @@ fn retries_stop_at_the_timeout_at_expiry_or_after_four_disconnects() {
 
 #[test]
 fn a_burst_on_a_slow_server_outlives_many_connections() {
-    run(async |scene| {
+    run(async |env| {
         let paths = Vec::from_iter((0..4_000).map(|number| format!("/t/{number}")));
-        scene.other.multi().create("/t", b"").ops(paths.iter().map(|path| Op::create(path, b""))).await.unwrap();
-        scene.limit_replies_per_second(250);
-        scene.set_fault_filter(|position, _| (position % 700 == 10).then_some(Fault::Lose(Lost::Reply)));
+        env.other_client.multi().create("/t", b"").ops(paths.iter().map(|path| Op::create(path, b""))).await.unwrap();
+        env.limit_replies_per_second(250);
+        env.set_fault_filter(|position, _| (position % 700 == 10).then_some(Fault::Disconnect(Lost::Reply)));
 
         let deletes = Vec::from_iter(paths.into_iter().map(|path| {
-            let client = scene.client.clone();
-            scene.spawn(async move { client.delete(&path).idempotent().await })
+            let client = env.client.clone();
+            env.spawn(async move { client.delete(&path).idempotent().await })
         }));
 
         for delete in deletes {
             assert_eq!(delete.await, Ok(()));
         }
-        assert!(scene.faults().len() > 4 && scene.children("/t").is_empty(), "{:?}", scene.faults());
+        assert!(env.faults().len() > 4 && env.children("/t").is_empty(), "{:?}", env.faults());
     });
 }
 
 #[test]
 fn a_write_that_always_disconnects_does_not_fail_the_next_write() {
-    run(async |scene| {
-        scene.set_fault_filter(|_, request| (request.op == OpCode::SetData).then_some(Fault::Lose(Lost::Request)));
+    run(async |env| {
+        env.set_fault_filter(|_, request| (request.op == OpCode::SetData).then_some(Fault::Disconnect(Lost::Request)));
 
-        let harmful = scene.client.set_data("/", b"").idempotent().into_future();
-        let (harmful, other) = zip(harmful, scene.client.create("/a", b"").idempotent().into_future()).await;
+        let harmful = env.client.set_data("/", b"").idempotent().into_future();
+        let (harmful, other) = zip(harmful, env.client.create("/a", b"").idempotent().into_future()).await;
 
         assert_eq!((harmful.err(), other.err()), (Some(Error::LostRepeatedly { connections: 4 }), None));
     });
@@ -240,14 +250,14 @@ fn a_write_that_always_disconnects_does_not_fail_the_next_write() {
 
 #[test]
 fn an_equal_write_from_before_the_call_is_a_conflict() {
-    run(async |scene| {
-        scene.other.multi().create("/a", b"").create("/b", b"").set_data("/b", b"1", None).await.unwrap();
-        scene.client.sync("/").await.unwrap();
-        let mut fault = Some(Fault::Lose(Lost::Reply));
-        scene.set_fault_filter(move |_, _| fault.take());
+    run(async |env| {
+        env.other_client.multi().create("/a", b"").create("/b", b"").set_data("/b", b"1", None).await.unwrap();
+        env.client.sync("/").await.unwrap();
+        let mut fault = Some(Fault::Disconnect(Lost::Reply));
+        env.set_fault_filter(move |_, _| fault.take());
 
-        let create = scene.client.create("/a", b"").idempotent().into_future();
-        let (created, set) = zip(create, scene.client.set_data("/b", b"1").version(0).idempotent().into_future()).await;
+        let create = env.client.create("/a", b"").idempotent().into_future();
+        let (created, set) = zip(create, env.client.set_data("/b", b"1").version(0).idempotent().into_future()).await;
 
         assert_eq!(created, Err(Error::Server(ErrorCode::NodeExists)));
         assert_eq!(set, Err(Error::Server(ErrorCode::BadVersion)));
@@ -256,17 +266,19 @@ fn an_equal_write_from_before_the_call_is_a_conflict() {
 
 #[test]
 fn losses_in_a_row_count_only_against_a_few_writes_of_a_burst() {
-    run(async |scene| {
-        scene.set_fault_filter(|position, _| (position < 3).then_some(Fault::Lose(Lost::Request)));
-        let write = |client: Client| scene.spawn(async move { client.set_data("/", b"").idempotent().await });
+    run(async |env| {
+        env.set_fault_filter(|position, _| (position < 3).then_some(Fault::Disconnect(Lost::Request)));
+        let write = |client: Client| env.spawn(async move { client.set_data("/", b"").idempotent().await });
 
-        for write in Vec::from_iter((0..300).map(|_| write(scene.client.clone()))) {
+        for write in Vec::from_iter((0..300).map(|_| write(env.client.clone()))) {
             write.await.unwrap();
         }
 
-        // A resent write that meets another disconnect may be its cause, and such a suspect sends a
-        // `sync`. A disconnect has at most 33 suspects: the 32 oldest resent writes and the largest
-        // one. The first of the three disconnects has none, because nothing was resent yet.
-        assert!(scene.sent_count(OpCode::Sync) <= 2 * 33, "{}", scene.sent_count(OpCode::Sync));
+        // A resent write that meets another disconnect may have caused it. The client suspects the
+        // 32 oldest of them and the largest one, and sends a `sync` for each.
+        let max_suspects = 32 + 1;
+        let disconnects_after_a_resend = 2;
+        let syncs = env.sent_count(OpCode::Sync);
+        assert!(syncs <= disconnects_after_a_resend * max_suspects, "{syncs}");
     });
 }

@@ -1,11 +1,7 @@
 //! Groups the recipes into kinds with a common interface, so that one suite can test them all.
 //!
 //! Every recipe under test keeps its nodes at and below `/a`.
-//!
-//! A `Scene` is an in-memory server with two clients, in virtual time: `client` is under test, and
-//! `other` prepares nodes and competes.
 
-use smol::{Task, future::FutureExt};
 use zk_proto::{recipes::discovery::ServiceRegistration, request::OpResult};
 
 use super::queries::Queries;
@@ -36,19 +32,21 @@ pub(super) fn action<T>(act: impl AsyncFn(Client) -> Fallible<T> + Copy + 'stati
 /// A recipe under test, by its kind.
 pub(super) enum Recipe {
     Exclusive(Exclusive),
-    Followed(Followed),
+    Watching(Watching),
     /// Starts a recipe that keeps a node alive below `/a`. The node's data contains "mine".
-    Kept(fn(&Client) -> Box<dyn Keeper>),
+    KeptNode(fn(&Client) -> Box<dyn Keeper>),
     Waiting(Waiting),
     /// A recipe with one-shot calls. The function creates its handle.
-    Calls(fn(&Client) -> Calls),
-    /// As `Calls`, for a write whose effects on the server can be counted.
-    Counted {
-        new: fn(&Client) -> Calls,
-        effects: fn(&Scene) -> usize,
-        /// Whether the recipe can tell if its write was applied, even after a lost connection.
-        is_exact: bool,
-    },
+    OneShot(fn(&Client) -> Calls),
+    CountedWrite(CountedWrite),
+}
+
+/// A recipe with one-shot writes whose effects on the server can be counted.
+pub(super) struct CountedWrite {
+    pub(super) new: fn(&Client) -> Calls,
+    pub(super) count_applied: fn(&TestEnv) -> usize,
+    /// Whether the recipe can tell if its write was applied, even after a lost connection.
+    pub(super) is_exact: bool,
 }
 
 /// Makes one call each time it is invoked, always on the same recipe handle.
@@ -56,18 +54,18 @@ pub(super) type Calls = Rc<dyn Fn() -> LocalFuture<'static, Fallible>>;
 
 /// A recipe with one holder at a time, such as a lock, a leadership or a work item.
 pub(super) struct Exclusive {
-    /// Creates what `take` needs, such as a queue item.
+    /// Creates what `acquire` needs, such as a queue item.
     pub(super) prepare: Action,
-    pub(super) take: Action<Box<dyn Holder>>,
-    /// Acquires in a mode that conflicts with `take`.
-    pub(super) rival: Action<Box<dyn Holder>>,
+    pub(super) acquire: Action<Box<dyn Holder>>,
+    /// Acquires in a mode that conflicts with `acquire`.
+    pub(super) acquire_as_rival: Action<Box<dyn Holder>>,
 }
 
-/// Stores the text that a `Followed` recipe is to observe.
+/// Stores the text that a `Watching` recipe is to observe.
 pub(super) type Write = Box<dyn Fn(&Client, &'static str) -> LocalFuture<'static>>;
 
 /// A recipe, such as a cache, with which one client follows a text that another writes.
-pub(super) struct Followed {
+pub(super) struct Watching {
     pub(super) write: Write,
     pub(super) follow: fn(&Client) -> View,
 }
@@ -101,10 +99,9 @@ pub(super) trait Holder: Queries {
 
 type Release = LocalFuture<'static, Result<(), Error>>;
 
-/// Implements `Holder`. Each row names the guard's path getter, its release method, and optionally
-/// another method that must return on a loss.
-macro_rules! guards {
-    ($($guard:ty: $node:ident, $release:ident $(, $also:ident)?;)*) => {$(
+/// `also_returns_on_loss` names a method besides `lost` and `changed` that a loss must end.
+macro_rules! impl_holder {
+    ($($guard:ty { node: $node:ident, release: $release:ident $(, also_returns_on_loss: $also:ident)? })*) => {$(
         impl Holder for $guard {
             fn node(&self) -> String {
                 self.$node().into()
@@ -134,11 +131,11 @@ macro_rules! guards {
     )*};
 }
 
-guards! {
-    LockGuard: path, release, revoked;
-    WriteGuard: path, release, revoked;
-    Lease: path, release;
-    Delivery: claim, nack;
+impl_holder! {
+    LockGuard { node: path, release: release, also_returns_on_loss: revoked }
+    WriteGuard { node: path, release: release, also_returns_on_loss: revoked }
+    Lease { node: path, release: release }
+    Delivery { node: claim, release: nack }
 }
 
 impl Holder for MultiLockGuard {
@@ -242,14 +239,14 @@ impl ViewState {
     }
 }
 
-/// The handle of a [`Followed`] recipe.
+/// The handle of a [`Watching`] recipe.
 pub(super) struct View {
     pub(super) state: Box<dyn Fn() -> ViewState>,
     /// Awaits every method of the handle that reports the end of the client.
     pub(super) wait_for_end: Box<dyn Fn() -> LocalFuture<'static>>,
 }
 
-/// The handle of a [`Recipe::Kept`].
+/// The handle of a [`Recipe::KeptNode`].
 pub(super) trait Keeper {
     fn state(&self) -> KeptState;
 
@@ -262,10 +259,8 @@ pub(super) trait Keeper {
     fn remove(self: Box<Self>) -> Release;
 }
 
-/// Implements `Keeper`. Each row has the method that waits for the node, the method that removes
-/// it, and a closure that changes its data.
-macro_rules! keepers {
-    ($($keeper:ty: $established:ident, $remove:ident, $set_text:expr;)*) => {$(
+macro_rules! impl_keeper {
+    ($($keeper:ty { wait_for_node: $established:ident, remove: $remove:ident, set_text: $set_text:expr })*) => {$(
         impl Keeper for $keeper {
             fn state(&self) -> KeptState {
                 self.state()
@@ -293,69 +288,12 @@ macro_rules! keepers {
     )*};
 }
 
-keepers! {
-    Kept: established, remove, |kept, text| kept.set_data(text);
-    Membership: joined, leave, |member, text| member.set_payload(text);
-    ServiceRegistration: registered, unregister, |kept, text| kept.update(|one| one.address = Some(text.into()));
-}
-
-/// Steps and assertions that the suites share.
-impl Scene {
-    /// Awaits `future`, and panics if it takes longer than `settle` (12 s of virtual time).
-    pub(super) async fn expect_soon<T>(&self, future: impl Future<Output = T>) -> T {
-        let timeout = async {
-            self.settle().await;
-            panic!("a future still waits");
-        };
-        future.or(timeout).await
-    }
-
-    /// Acquires a recipe that has no holder.
-    pub(super) async fn hold(&self, recipe: &Exclusive, client: &Client) -> Box<dyn Holder> {
-        (recipe.prepare)(&self.other).await.unwrap();
-        let holder = self.expect_soon((recipe.take)(client)).await.unwrap();
-        self.settle().await;
-        assert!(holder.reports_held());
-        holder
-    }
-
-    /// Starts to acquire in a task. Panics if that returns a guard without a node.
-    pub(super) fn contend(&self, take: &Action<Box<dyn Holder>>, client: &Client) -> Task<Fallible<Box<dyn Holder>>> {
-        let scene = self.clone();
-        let taking = take(client);
-        self.spawn(async move {
-            let holder = taking.await?;
-            assert!(scene.data(&holder.node()).is_some(), "the holder's node is gone");
-            Ok(holder)
-        })
-    }
-
-    /// Lets a task run, and checks that it waits.
-    pub(super) async fn expect_blocked<T>(&self, task: Task<T>) -> Task<T> {
-        self.settle().await;
-        assert!(!task.is_finished(), "it does not wait");
-        task
-    }
-
-    /// Checks that a holder knows of its loss, and cannot write.
-    pub(super) async fn expect_lost(&self, holder: &dyn Holder) {
-        assert!(!holder.reports_held());
-        self.expect_soon(holder.wait_for_loss()).await;
-        assert!(holder.write().await.is_err(), "a guarded write was applied");
-    }
-
-    /// Checks that a keeper has its node, and returns the path.
-    pub(super) async fn expect_present(&self, keeper: &dyn Keeper) -> String {
-        self.settle().await;
-        let KeptState::Present(presence) = keeper.state() else { panic!("{:?}", keeper.state()) };
-        assert!(presence.is_current);
-        assert!(String::from_utf8_lossy(&self.data(&presence.path).unwrap()).contains("mine"));
-        assert!(self.ephemerals().iter().all(|path| **path == *presence.path), "{:?}", self.ephemerals());
-        presence.path.to_string()
-    }
-
-    /// Returns the paths of the recipe's nodes.
-    pub(super) fn nodes(&self) -> Vec<String> {
-        self.acls().into_keys().filter(|path| path.starts_with("/a")).collect()
+impl_keeper! {
+    Kept { wait_for_node: established, remove: remove, set_text: |kept, text| kept.set_data(text) }
+    Membership { wait_for_node: joined, remove: leave, set_text: |member, text| member.set_payload(text) }
+    ServiceRegistration {
+        wait_for_node: registered,
+        remove: unregister,
+        set_text: |registration, text| registration.update(|instance| instance.address = Some(text.into()))
     }
 }

@@ -1,10 +1,5 @@
 //! The list of all recipes. Each entry of `recipes!` describes one as a [`Recipe`], and becomes a
 //! test that runs [`check`](super::check) on it.
-//!
-//! The helpers after the list build the entries. The main ones are `exclusive` for a recipe with
-//! one holder at a time, `view_of` for one that observes a node's data, `waiting` for one that
-//! blocks, and `counted` for a write. A `View` gives all observers one interface: the text that
-//! they show, and a wait for the end of the client.
 
 use std::{cell::Cell, num::NonZeroU32};
 
@@ -12,11 +7,10 @@ use smol::lock::Mutex;
 use zk_proto::recipes::discovery::*;
 
 use super::{
+    constructors::{calls, counted, counted_exactly, exclusive, waiting, watching, with_one_item, with_rival},
     data::settings,
-    kinds::{
-        Action, Calls, Exclusive, Fallible, Followed, Holder, Keeper, Recipe, Unconfirmed, View, ViewState, Waiting,
-        action,
-    },
+    kinds::{Calls, Fallible, Keeper, Recipe, Unconfirmed, View, ViewState},
+    view_macros::{EventReader, view_from_events, view_from_snapshots},
 };
 use crate::prelude::*;
 
@@ -29,69 +23,7 @@ macro_rules! recipes {
     )*};
 }
 
-/// Makes a [`View`] of a handle that has a `changed` method.
-///
-/// * `$current` is the method that returns the handle's snapshot, which is bound to `$view`.
-/// * `$is_doubtful` says whether the snapshot is unreliable, and `$text` extracts the observed
-///   text.
-/// * `$also` names another method that must return when the client ends.
-macro_rules! view {
-    ($handle:expr, $current:ident, |$view:ident| $is_doubtful:expr, $text:expr $(, $also:ident)?) => {{
-        let handle = Rc::new($handle);
-        let waiting = handle.clone();
-        View {
-            state: Box::new(move || {
-                let $view = handle.$current();
-                ViewState::new($is_doubtful, $text)
-            }),
-            wait_for_end: Box::new(move || {
-                let handle = waiting.clone();
-                Box::pin(async move {
-                    $(_ = handle.$also().await;)?
-                    let mut known = handle.$current();
-                    while let Ok(newer) = handle.changed(&known).await {
-                        known = newer;
-                    }
-                })
-            }),
-        }
-    }};
-}
-
-/// Makes a [`View`] from a handle's event stream. The match arms apply each event to `$text`, the
-/// observed text, and to `$is_stale`.
-macro_rules! events {
-    ($handle:expr, |$text:ident, $is_stale:ident| $($event:pat => $effect:expr),*) => {{
-        let handle = $handle;
-        // The event stream, the text, whether it is stale, and the handle, which must stay alive.
-        let state = Rc::new(Mutex::new((handle.events(), None, true, handle)));
-        let waiting = state.clone();
-        let apply = |event, $text: &mut Option<Bytes>, $is_stale: &mut bool| match event {
-            $($event => $effect,)*
-            _ => {}
-        };
-        View {
-            state: Box::new(move || {
-                let (events, text, is_stale, _) = &mut *state.try_lock().expect("the stream has ended");
-                while let Some(Some(event)) = smol::future::block_on(poll_once(events.next())) {
-                    apply(event, text, is_stale);
-                }
-                ViewState::new(*is_stale, text.as_ref())
-            }),
-            wait_for_end: Box::new(move || {
-                let state = waiting.clone();
-                Box::pin(async move {
-                    let (events, text, is_stale, _) = &mut *state.lock().await;
-                    while let Some(event) = events.next().await {
-                        apply(event, text, is_stale);
-                    }
-                })
-            }),
-        }
-    }};
-}
-
-/// Describes a queue as a [`Waiting`] recipe: `take` blocks until another client puts an item.
+/// Describes a queue as a waiting recipe: `take` blocks until another client puts an item.
 macro_rules! plain_queue {
     (|$client:ident| $queue:expr $(, $argument:expr)?) => {
         waiting(
@@ -126,13 +58,15 @@ recipes! {
     semaphore_of_kazoo: exclusive(async |client| {
         Ok(Semaphore::new(&client, "/a", 1)?.layout(SemaphoreLayout::Kazoo).acquire().await?)
     });
-    leader: exclusive(async |client| lead(LeaderLatch::new(&client, "/a")?).await);
-    leader_with_a_prefix: exclusive(async |client| lead(LeaderLatch::new(&client, "/a")?.node_prefix("n_")?).await);
+    leader: exclusive(async |client| become_leader(LeaderLatch::new(&client, "/a")?).await);
+    leader_with_a_prefix: exclusive(async |client| {
+        become_leader(LeaderLatch::new(&client, "/a")?.node_prefix("n_")?).await
+    });
     leader_of_kazoo: exclusive(async |client| {
-        lead(LeaderLatch::new(&client, "/a")?.layout(ElectionLayout::Kazoo)).await
+        become_leader(LeaderLatch::new(&client, "/a")?.layout(ElectionLayout::Kazoo)).await
     });
     leader_until_expired: exclusive(async |client| {
-        lead(LeaderLatch::new(&client, "/a")?.on_suspend(OnSuspend::UntilExpired)).await
+        become_leader(LeaderLatch::new(&client, "/a")?.on_suspend(OnSuspend::UntilExpired)).await
     });
     partition: with_rival(
         async |client| {
@@ -143,7 +77,7 @@ recipes! {
     );
     work_queue: work_queue_with(|queue| queue);
     work_queue_of_kazoo: work_queue_with(|queue| queue.layout(WorkLayout::Kazoo).keep_list_above(0));
-    id_queue: with_item(
+    id_queue: with_one_item(
         async |client| {
             let queue = IdQueue::new(&client, "/a")?;
             if queue.is_empty().await? {
@@ -155,73 +89,108 @@ recipes! {
     );
 
     // Recipes that observe a text which another client writes.
-    node_cache: view_of("/a/b", |client| {
-        view!(NodeCache::new(client, "/a/b").unwrap(), current, |view| view.is_stale, view.data())
+    node_cache: watching_data("/a/b", |client| {
+        view_from_snapshots!(NodeCache::new(client, "/a/b").unwrap(), current => view {
+            is_unreliable: view.is_stale,
+            text: view.data(),
+        })
     });
-    children_cache: view_of("/a/b", |client| {
+    children_cache: watching_data("/a/b", |client| {
         let cache = ChildrenCache::new(client, "/a").unwrap();
-        view!(cache, snapshot, |view| view.is_stale(), view.get("b").map(|node| &node.data), synced)
+        view_from_snapshots!(cache, snapshot => view {
+            is_unreliable: view.is_stale(),
+            text: view.get("b").map(|node| &node.data),
+            also_ends: synced,
+        })
     });
-    tree_cache: view_of("/a/b", |client| tree(TreeCache::new(client, "/a").unwrap()));
-    tree_cache_that_watches_each_node: view_of("/a/b", |client| {
-        tree(TreeCache::builder(client, "/a").unwrap().watch_each_node().start())
+    tree_cache: watching_data("/a/b", |client| tree_view(TreeCache::new(client, "/a").unwrap()));
+    tree_cache_that_watches_each_node: watching_data("/a/b", |client| {
+        tree_view(TreeCache::builder(client, "/a").unwrap().watch_each_node().start())
     });
-    cache_events: view_of("/a/b", |client| events!(ChildrenCache::new(client, "/a").unwrap(), |text, is_stale|
+    cache_events: watching_data("/a/b", |client| view_from_events!(
+        ChildrenCache::new(client, "/a").unwrap(), |text, is_stale|
         CacheEvent::Added { node, .. } | CacheEvent::Updated { node, .. } => *text = Some(node.data.clone()),
         CacheEvent::Removed { .. } => *text = None,
         CacheEvent::Synced { .. } => *is_stale = false,
         CacheEvent::Stale => *is_stale = true
     ));
-    shared_value: view_of("/a/b", |client| {
-        view!(SharedValue::new(client, "/a/b", Utf8).unwrap(), current, |view| view.is_stale(), view.value(), ready)
+    shared_value: watching_data("/a/b", |client| {
+        view_from_snapshots!(SharedValue::new(client, "/a/b", Utf8).unwrap(), current => view {
+            is_unreliable: view.is_stale(),
+            text: view.value(),
+            also_ends: ready,
+        })
     });
-    shared_map: view_of("/a/b", |client| {
-        view!(SharedMap::new(client, "/a", Utf8).unwrap(), current, |view| view.is_stale(), view.get("b"), ready)
+    shared_map: watching_data("/a/b", |client| {
+        view_from_snapshots!(SharedMap::new(client, "/a", Utf8).unwrap(), current => view {
+            is_unreliable: view.is_stale(),
+            text: view.get("b"),
+            also_ends: ready,
+        })
     });
-    members: view_of("/a/b", |client| {
+    members: watching_data("/a/b", |client| {
         let members = Group::new(client, "/a").unwrap().members().unwrap();
-        view!(members, snapshot, |view| view.is_stale(), view.iter().next().map(|member| &member.payload), synced)
+        view_from_snapshots!(members, snapshot => view {
+            is_unreliable: view.is_stale(),
+            text: view.iter().next().map(|member| &member.payload),
+            also_ends: synced,
+        })
     });
-    group_events: view_of("/a/b", |client| events!(
+    group_events: watching_data("/a/b", |client| view_from_events!(
         Group::new(client, "/a").unwrap().members().unwrap(), |text, is_stale|
         GroupEvent::Joined(one) | GroupEvent::Updated(one) | GroupEvent::Rejoined(one) => *text = Some(one.payload),
         GroupEvent::Left(_) => *text = None,
         GroupEvent::Synced => *is_stale = false,
         GroupEvent::Stale => *is_stale = true
     ));
-    service_directory: followed(register, |client| {
+    service_directory: watching(register, |client| {
         let directory = Discovery::new(client, "/a").unwrap().directory("db").unwrap();
-        view!(directory, snapshot, |view| view.is_stale(), view.iter().find_map(|one| one.address.as_ref()), synced)
+        view_from_snapshots!(directory, snapshot => view {
+            is_unreliable: view.is_stale(),
+            text: view.iter().find_map(|one| one.address.as_ref()),
+            also_ends: synced,
+        })
     });
-    service_provider: followed(register, |client| {
+    service_provider: watching(register, |client| {
         let directory = Discovery::new(client, "/a").unwrap().directory("db").unwrap();
         let provider = directory.provider(Strategy::Random);
-        view!(directory, snapshot, |view| view.is_stale(), provider.pick().and_then(|one| one.address.clone()))
+        view_from_snapshots!(directory, snapshot => view {
+            is_unreliable: view.is_stale(),
+            text: provider.pick().and_then(|one| one.address.clone()),
+        })
     });
-    followed_release: followed(
+    followed_release: watching(
         async |client, text| {
             let releases = ConfigReleases::new(&client, "/a", RawSettings).unwrap();
             releases.publish(&settings(text)).await.unwrap().applied().unwrap();
         },
         |client| {
             let release = ConfigReleases::new(client, "/a", RawSettings).unwrap().follow().unwrap();
-            let is_doubtful = |view: &ReleaseView<_>| view.is_stale() || view.rejected().is_some();
-            view!(release, current, |view| is_doubtful(&view), view.value().map(|all| &all["a"]), ready)
+            let is_unreliable = |view: &ReleaseView<_>| view.is_stale() || view.rejected().is_some();
+            view_from_snapshots!(release, current => view {
+                is_unreliable: is_unreliable(&view),
+                text: view.value().map(|all| &all["a"]),
+                also_ends: ready,
+            })
         },
     );
-    leader_observer: view_of("/a/latch-0000000000", observe);
+    leader_observer: watching_data("/a/latch-0000000000", leader_view);
 
     // Recipes that keep a node alive.
-    kept_node: Recipe::Kept(|client| Box::new(keep(client).keep()));
-    sequential_kept_node: Recipe::Kept(|client| Box::new(keep(client).mode(KeptMode::EphemeralSequential).keep()));
-    protected_kept_node: Recipe::Kept(|client| {
-        Box::new(keep(client).mode(KeptMode::EphemeralSequential).protected().keep())
+    kept_node: Recipe::KeptNode(|client| Box::new(kept_node_builder(client).keep()));
+    sequential_kept_node: Recipe::KeptNode(|client| {
+        Box::new(kept_node_builder(client).mode(KeptMode::EphemeralSequential).keep())
     });
-    persistent_kept_node: Recipe::Kept(|client| Box::new(keep(client).mode(KeptMode::Persistent).keep()));
-    membership: Recipe::Kept(|client| Box::new(Group::new(client, "/a").unwrap().join("us", "mine").unwrap()));
-    registration: Recipe::Kept(|client| registered(client, ServiceType::Dynamic));
-    sequential_registration: Recipe::Kept(|client| registered(client, ServiceType::DynamicSequential));
-    static_registration: Recipe::Kept(|client| registered(client, ServiceType::Static));
+    protected_kept_node: Recipe::KeptNode(|client| {
+        Box::new(kept_node_builder(client).mode(KeptMode::EphemeralSequential).protected().keep())
+    });
+    persistent_kept_node: Recipe::KeptNode(|client| {
+        Box::new(kept_node_builder(client).mode(KeptMode::Persistent).keep())
+    });
+    membership: Recipe::KeptNode(|client| Box::new(Group::new(client, "/a").unwrap().join("us", "mine").unwrap()));
+    registration: Recipe::KeptNode(|client| registered(client, ServiceType::Dynamic));
+    sequential_registration: Recipe::KeptNode(|client| registered(client, ServiceType::DynamicSequential));
+    static_registration: Recipe::KeptNode(|client| registered(client, ServiceType::Static));
 
     // Recipes that wait. The three closures block the recipe, wait on it, and unblock it.
     barrier: waiting(
@@ -281,91 +250,31 @@ recipes! {
     );
 
     // Other one-shot calls.
-    id_allocator: Recipe::Calls(|client| {
-        let ids = IdAllocator::new(AtomicNumber::new(client, "/a").unwrap(), NonZeroU32::MIN);
-        calls((Mutex::new(ids), Cell::new(-1)), async |(ids, last)| match ids.lock().await.take().await {
-            Ok(id) => {
-                let previous = last.replace(id);
-                assert!(id > previous, "{id} was given before");
-                Ok(())
-            }
-            // The correct answer after a suite has restored a backup or deleted the counter.
-            Err(NumberError::WentBack { .. }) => Ok(()),
-            Err(error) => Err(error.into()),
-        })
-    });
-    releases: Recipe::Calls(|client| {
+    id_allocator: Recipe::OneShot(increasing_id_calls);
+    releases: Recipe::OneShot(|client| {
         let releases = ConfigReleases::new(client, "/a", RawSettings).unwrap();
         calls(releases, async |releases| require_applied(releases.publish(&settings("text")).await?))
     });
-    time_lease: Recipe::Calls(|client| calls(TimeLease::new(client, "/a", "us", clock).unwrap(), async |lease| {
+    time_lease: Recipe::OneShot(|client| calls(TimeLease::new(client, "/a", "us", clock).unwrap(), async |lease| {
         discard_value(lease.try_obtain(Duration::from_secs(1)).await)
     }));
-    multi_time_lease: Recipe::Calls(|client| {
+    multi_time_lease: Recipe::OneShot(|client| {
         let leases = MultiTimeLease::new(client, "/a", 1, "us", clock).unwrap();
         calls(leases, async |leases| discard_value(leases.try_obtain(Duration::from_secs(1)).await))
     });
-    queue_with_a_kept_list: Recipe::Calls(|client| {
+    queue_with_a_kept_list: Recipe::OneShot(|client| {
         calls(Queue::new(client, "/a").unwrap().keep_list_above(0), async |queue| {
             _ = (queue.put(b"one").await?, queue.put(b"two").await?);
             discard_value(queue.take().await)
         })
     });
-    write_batcher: Recipe::Calls(|client| calls((WriteBatcher::new(client), Cell::new(0)), async |(batcher, count)| {
+    write_batcher: Recipe::OneShot(|client| calls((WriteBatcher::new(client), Cell::new(0)), async |(batcher, count)| {
         let number = count.get();
         count.set(number + 1);
         require_written(batcher.write(Op::create(format!("/a{number}"), b"")).await)
     }));
-    protected_create: Recipe::Calls(|client| calls(client.clone(), async |client| {
-        let path = match client.create("/a/n-", b"").ephemeral().sequential().parents().protected().await {
-            Err(Error::Lost) => return Err(Unconfirmed::Unknown.into()),
-            created => created?.0,
-        };
-        // The node is the caller's, so the caller retries a refused deletion.
-        match delete_recursive(client, &path).await {
-            Ok(_) => Ok(()),
-            Err(_) => discard_value(delete_recursive(client, &path).await),
-        }
-    }));
-    trees: Recipe::Calls(|client| calls(client.clone(), async |client| {
-        ensure_path(client, "/a/c", None).await?;
-        delete_recursive(client, "/a").await?;
-        ensure_path(client, "/a", None).await?;
-        require_written(BulkWrites::new(client, [Op::create("/a/b", b"")]).next().await.unwrap().result)?;
-        let mut walk = TreeWalk::new(client, "/a")?;
-        let mut count = 0;
-        while let Some(walked) = walk.next().await {
-            _ = walked?.node?;
-            count += 1;
-        }
-        assert_eq!(count, 2);
-        Ok(())
-    }));
-}
-
-/// Erases the types of an acquire function and of the guard that it returns.
-fn holders<H: Holder + 'static>(take: impl AsyncFn(Client) -> Fallible<H> + Copy + 'static) -> Action<Box<dyn Holder>> {
-    action(async move |client| Ok(Box::new(take(client).await?) as Box<dyn Holder>))
-}
-
-fn exclusive<H: Holder + 'static>(take: impl AsyncFn(Client) -> Fallible<H> + Copy + 'static) -> Recipe {
-    with_rival(take, take)
-}
-
-/// An exclusive recipe whose competitor acquires differently, such as a writer against a reader.
-fn with_rival<H: Holder + 'static, R: Holder + 'static>(
-    take: impl AsyncFn(Client) -> Fallible<H> + Copy + 'static,
-    rival: impl AsyncFn(Client) -> Fallible<R> + Copy + 'static,
-) -> Recipe {
-    Recipe::Exclusive(Exclusive { prepare: action(async |_| Ok(())), take: holders(take), rival: holders(rival) })
-}
-
-/// A queue as an exclusive recipe: workers compete for the one item that `prepare` puts.
-fn with_item(
-    prepare: impl AsyncFn(Client) -> Fallible + Copy + 'static,
-    take: impl AsyncFn(Client) -> Fallible<Delivery> + Copy + 'static,
-) -> Recipe {
-    Recipe::Exclusive(Exclusive { prepare: action(prepare), take: holders(take), rival: holders(take) })
+    protected_create: Recipe::OneShot(|client| calls(client.clone(), create_protected_and_delete));
+    trees: Recipe::OneShot(|client| calls(client.clone(), rebuild_and_walk_tree));
 }
 
 fn work_queue_with(configure: fn(WorkQueue) -> WorkQueue) -> Recipe {
@@ -376,55 +285,50 @@ fn work_queue_with(configure: fn(WorkQueue) -> WorkQueue) -> Recipe {
         }
         Ok(())
     };
-    with_item(prepare, async move |client| Ok(configure(WorkQueue::new(&client, "/a")?).take().await?))
+    with_one_item(prepare, async move |client| Ok(configure(WorkQueue::new(&client, "/a")?).take().await?))
 }
 
 async fn write_lock(client: Client) -> Fallible<WriteGuard> {
     Ok(RwLock::new(&client, "/a")?.write().await?)
 }
 
-async fn lead(latch: LeaderLatch) -> Fallible<(Candidate, Term)> {
+async fn become_leader(latch: LeaderLatch) -> Fallible<(Candidate, Term)> {
     let candidate = latch.campaign();
     let term = candidate.gained().await?;
     Ok((candidate, term))
 }
 
-/// An observing recipe: `write` publishes a text, and `follow` starts the observer.
-fn followed(write: impl AsyncFn(Client, &'static str) + Copy + 'static, follow: fn(&Client) -> View) -> Recipe {
-    let write = move |client: &Client, text| {
-        let client = client.clone();
-        Box::pin(async move { write(client, text).await }) as _
-    };
-    Recipe::Followed(Followed { write: Box::new(write), follow })
+/// An observing recipe whose text is the data of the node at `path`.
+fn watching_data(path: &'static str, follow: fn(&Client) -> View) -> Recipe {
+    watching(async move |client, text| create_or_set(&client, path, text.into()).await, follow)
 }
 
-/// A followed recipe whose text is the data of the node at `path`.
-fn view_of(path: &'static str, follow: fn(&Client) -> View) -> Recipe {
-    followed(async move |client, text| set(&client, path, text.into()).await, follow)
-}
-
-async fn set(client: &Client, path: &str, data: Vec<u8>) {
+async fn create_or_set(client: &Client, path: &str, data: Vec<u8>) {
     update(client, path, |_| Change::set(data.clone())).await.unwrap().applied().unwrap();
 }
 
 async fn register(client: Client, address: &'static str) {
-    set(&client, "/a/db/one", ServiceInstance::new("db", "one").address(address).to_json()).await;
+    create_or_set(&client, "/a/db/one", ServiceInstance::new("db", "one").address(address).to_json()).await;
 }
 
-fn tree(cache: TreeCache) -> View {
-    view!(cache, snapshot, |view| view.is_stale(), view.get("/a/b").map(|node| &node.data), synced)
+fn tree_view(cache: TreeCache) -> View {
+    view_from_snapshots!(cache, snapshot => view {
+        is_unreliable: view.is_stale(),
+        text: view.get("/a/b").map(|node| &node.data),
+        also_ends: synced,
+    })
 }
 
-fn observe(client: &Client) -> View {
+fn leader_view(client: &Client) -> View {
     let observation = Rc::new(LeaderObserver::new(client, "/a").unwrap().observe());
-    let waiting = observation.clone();
+    let for_waiter = observation.clone();
     let current_state = move || {
         let observed = observation.now();
-        let is_doubtful = !matches!(observed, Observed::Nobody | Observed::Leader(_));
-        ViewState::new(is_doubtful, observed.leader().map(|leader| &leader.data))
+        let is_unreliable = !matches!(observed, Observed::Nobody | Observed::Leader(_));
+        ViewState::new(is_unreliable, observed.leader().map(|leader| &leader.data))
     };
     let wait_for_end = move || {
-        let observation = waiting.clone();
+        let observation = for_waiter.clone();
         Box::pin(async move {
             while let known @ (Observed::Unknown | Observed::Nobody | Observed::Leader(_)) = observation.now() {
                 observation.changed(&known).await;
@@ -434,7 +338,7 @@ fn observe(client: &Client) -> View {
     View { state: Box::new(current_state), wait_for_end: Box::new(wait_for_end) }
 }
 
-fn keep(client: &Client) -> KeptNode {
+fn kept_node_builder(client: &Client) -> KeptNode {
     KeptNode::new(client, "/a/node").unwrap().data("mine")
 }
 
@@ -443,21 +347,45 @@ fn registered(client: &Client, service_type: ServiceType) -> Box<dyn Keeper> {
     Box::new(Discovery::new(client, "/a").unwrap().register(&instance).unwrap())
 }
 
-fn waiting(
-    block: impl AsyncFn(Client) -> Fallible + Copy + 'static,
-    wait: impl AsyncFn(Client) -> Fallible + Copy + 'static,
-    unblock: impl AsyncFn(Client) -> Fallible + Copy + 'static,
-) -> Recipe {
-    Recipe::Waiting(Waiting { block: action(block), wait: action(wait), unblock: action(unblock) })
+fn increasing_id_calls(client: &Client) -> Calls {
+    let ids = IdAllocator::new(AtomicNumber::new(client, "/a").unwrap(), NonZeroU32::MIN);
+    calls((Mutex::new(ids), Cell::new(-1)), async |(ids, last)| match ids.lock().await.take().await {
+        Ok(id) => {
+            let previous = last.replace(id);
+            assert!(id > previous, "{id} was given before");
+            Ok(())
+        }
+        // The correct answer after a suite has restored a backup or deleted the counter.
+        Err(NumberError::WentBack { .. }) => Ok(()),
+        Err(error) => Err(error.into()),
+    })
 }
 
-/// Returns a function that runs `call` each time it is invoked, always on the same `handle`.
-fn calls<H: 'static>(handle: H, call: impl AsyncFn(&H) -> Fallible + Copy + 'static) -> Calls {
-    let handle = Rc::new(handle);
-    Rc::new(move || {
-        let handle = handle.clone();
-        Box::pin(async move { call(&handle).await })
-    })
+async fn create_protected_and_delete(client: &Client) -> Fallible {
+    let path = match client.create("/a/n-", b"").ephemeral().sequential().parents().protected().await {
+        Err(Error::Lost) => return Err(Unconfirmed::Unknown.into()),
+        created => created?.0,
+    };
+    // The node is the caller's, so the caller retries a refused deletion.
+    match delete_recursive(client, &path).await {
+        Ok(_) => Ok(()),
+        Err(_) => discard_value(delete_recursive(client, &path).await),
+    }
+}
+
+async fn rebuild_and_walk_tree(client: &Client) -> Fallible {
+    ensure_path(client, "/a/c", None).await?;
+    delete_recursive(client, "/a").await?;
+    ensure_path(client, "/a", None).await?;
+    require_written(BulkWrites::new(client, [Op::create("/a/b", b"")]).next().await.unwrap().result)?;
+    let mut walk = TreeWalk::new(client, "/a")?;
+    let mut count = 0;
+    while let Some(walked) = walk.next().await {
+        _ = walked?.node?;
+        count += 1;
+    }
+    assert_eq!(count, 2);
+    Ok(())
 }
 
 fn discard_value<T>(result: Result<T, Error>) -> Fallible {
@@ -475,16 +403,6 @@ fn require_applied<T>(outcome: Outcome<T>) -> Fallible {
 /// Converts the result of a write that reports an unknown outcome as [`Error::Lost`].
 fn require_written<T>(result: Result<T, Error>) -> Fallible {
     if matches!(result, Err(Error::Lost)) { Err(Unconfirmed::Unknown.into()) } else { discard_value(result) }
-}
-
-/// A write. `effects` reads from the server how often it was applied.
-fn counted(new: fn(&Client) -> Calls, effects: fn(&Scene) -> usize) -> Recipe {
-    Recipe::Counted { new, effects, is_exact: false }
-}
-
-/// As `counted`, for a write that knows its outcome even after a lost connection.
-fn counted_exactly(new: fn(&Client) -> Calls, effects: fn(&Scene) -> usize) -> Recipe {
-    Recipe::Counted { new, effects, is_exact: true }
 }
 
 fn add_calls(client: &Client, effect: Effect) -> Calls {
@@ -518,16 +436,16 @@ fn put_calls(queue: Queue) -> Calls {
 }
 
 /// Returns the low byte of the big-endian `i64` at `/a`.
-fn number_at_a(scene: &Scene) -> usize {
-    scene.data("/a").unwrap()[7].into()
+fn number_at_a(env: &TestEnv) -> usize {
+    env.data("/a").unwrap()[7].into()
 }
 
-fn bytes_at_a(scene: &Scene) -> usize {
-    scene.data("/a").unwrap().len()
+fn bytes_at_a(env: &TestEnv) -> usize {
+    env.data("/a").unwrap().len()
 }
 
-fn children_of_a(scene: &Scene) -> usize {
-    scene.children("/a").len()
+fn children_of_a(env: &TestEnv) -> usize {
+    env.children("/a").len()
 }
 
 fn clock() -> SystemTime {

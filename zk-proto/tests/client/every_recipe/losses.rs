@@ -2,16 +2,16 @@
 //! that reports whether the guard is still held. The query must report the loss in time. Only
 //! `lost`, which releases the guard's node, may change anything on the server.
 //!
-//! A `Scene` has an in-memory server in virtual time. `scene.client` holds the guard, with a
-//! session timeout of 10 s, and `scene.other` has a separate session.
+//! Tests run against an in-memory server in virtual time. Faults affect only `env.client`. Its
+//! short session has a timeout of 10 s.
 
 use std::{cell::Cell, future::pending};
 
-use smol::future::FutureExt;
+use smol::future::or;
 use zk_testing::size::sized;
 
 use super::{
-    CaseLabel,
+    PrintOnPanic,
     kinds::{Exclusive, Recipe},
     queries::Query,
 };
@@ -19,14 +19,23 @@ use crate::prelude::*;
 
 #[derive(Clone, Copy, Debug, PartialEq)]
 enum Cause {
-    // The session survives these three.
     Outage,
     BlockedDriver,
     ThrottledSyncs,
-    // With these three, the guard's node is deleted.
     Removed,
     Expired,
     Closed,
+}
+
+impl Cause {
+    fn node_survives(self) -> bool {
+        matches!(self, Self::Outage | Self::BlockedDriver | Self::ThrottledSyncs)
+    }
+}
+
+struct QueryInfo {
+    name: &'static str,
+    releases_node: bool,
 }
 
 /// What the server has seen of a run.
@@ -42,116 +51,140 @@ pub(super) fn check(name: &str, recipe: &Recipe) {
     let Recipe::Exclusive(recipe) = recipe else { return };
     let causes =
         [Cause::Outage, Cause::BlockedDriver, Cause::ThrottledSyncs, Cause::Removed, Cause::Expired, Cause::Closed];
-    // Collect each query's name, and whether it gives up the node.
-    let queries = run_with_short_session(async |scene| {
-        let holder = scene.hold(recipe, &scene.client).await;
-        Vec::from_iter(holder.queries().iter().map(|(name, query)| (*name, matches!(query, Query::Lost(_)))))
-    });
+    let queries = list_queries(recipe);
     // A quick run tests two causes, and a full run all of them.
     for cause in causes.into_iter().take(sized(2, causes.len())) {
-        let node_survives = matches!(cause, Cause::Outage | Cause::BlockedDriver | Cause::ThrottledSyncs);
         // A leader with `OnSuspend::UntilExpired` leads for as long as its session exists.
-        let keeps_holding = node_survives && name == "leader_until_expired";
-        let run = |query| {
-            run_with_short_session(async |scene| lose_while_querying(&scene, recipe, cause, query, keeps_holding).await)
-        };
-        let without_query = run(None);
-        assert_eq!(without_query.has_node, node_survives, "{cause:?}");
+        let keeps_holding = cause.node_survives() && name == "leader_until_expired";
+        let case = Case { recipe, cause, keeps_holding };
 
-        for (index, (query, gives_up_node)) in queries.iter().enumerate() {
-            let _label = CaseLabel(format!("{cause:?}, {query}"));
-            let with_query = run(Some(index));
-            if *gives_up_node && node_survives {
-                assert!(!with_query.has_node);
+        let baseline = case.run(None);
+        assert_eq!(baseline.has_node, cause.node_survives(), "{cause:?}");
+
+        for (index, query) in queries.iter().enumerate() {
+            let _label = PrintOnPanic(format!("{cause:?}, {}", query.name));
+            let effects = case.run(Some(index));
+            if query.releases_node && cause.node_survives() {
+                assert!(!effects.has_node);
             } else {
-                assert_eq!(with_query, without_query);
+                assert_eq!(effects, baseline);
             }
         }
     }
 }
 
-/// Causes a loss while the query with index `query` runs continuously. `None` is the baseline
-/// without a query. `keeps_holding` says whether the query must still report the guard as held.
-async fn lose_while_querying(
-    scene: &Scene,
-    recipe: &Exclusive,
-    cause: Cause,
-    query: Option<usize>,
-    keeps_holding: bool,
-) -> Effects {
-    let holder = scene.hold(recipe, &scene.client).await;
-    let node = holder.node();
-    let created = scene.czxid(&holder.node());
-    // Queue a rival. Without one, an election candidate would lead again right after its loss.
-    let _successor = scene.expect_blocked(scene.spawn((recipe.rival)(&scene.other))).await;
-    let (getter, wait) = match query.map(|index| holder.queries().swap_remove(index).1) {
-        Some(Query::Getter(getter)) => (Some(getter), None),
-        Some(Query::Wait(wait) | Query::Lost(wait)) => (None, Some(wait)),
-        None => (None, None),
-    };
-    let has_returned = Cell::new(false);
-    let assert_query_reports = |expected: bool| {
-        if query.is_none() {
-            return;
+fn list_queries(recipe: &Exclusive) -> Vec<QueryInfo> {
+    run_with_short_session(async |env| {
+        let holder = env.acquire_uncontended(recipe, &env.client).await;
+        let mut queries = Vec::new();
+        for (name, query) in holder.queries() {
+            queries.push(QueryInfo { name, releases_node: matches!(query, Query::Lost(_)) });
         }
-        let reports_held = match &getter {
-            Some(getter) => getter(),
-            // A waiting query means "held" until it returns.
-            None => !has_returned.get(),
-        };
-        assert_eq!(reports_held, expected, "holds: {reports_held}");
-    };
-    let querying = async {
-        if let Some(wait) = wait {
-            wait.await;
-            has_returned.set(true);
-        }
-        while let Some(getter) = &getter {
-            getter();
-            scene.sleep_ms(250).await;
-        }
-        pending().await
-    };
-    let losing = async {
-        let is_held = true;
-        assert_query_reports(is_held);
-        cause_loss(scene, cause, &node).await;
-        // Only the driver can wake a waiting task.
-        if getter.is_none() {
-            scene.set_driver_blocked(false);
-            scene.sleep_ms(1).await;
-        }
-        assert_query_reports(keeps_holding);
+        queries
+    })
+}
 
-        // End the fault, and let the client recover before recording the effects.
-        scene.set_driver_blocked(false);
-        scene.set_cut_off(false);
-        scene.clear_fault_filter();
-        scene.sleep_ms(12_100).await;
-        let requests = scene.requests().iter().map(|request| request.op).collect();
-        Effects { requests, has_node: scene.czxid(&node) == created }
-    };
-    querying.or(losing).await
+struct Case<'a> {
+    recipe: &'a Exclusive,
+    cause: Cause,
+    /// Whether queries must report the guard as held in spite of `cause`.
+    keeps_holding: bool,
+}
+
+impl Case<'_> {
+    /// Acquires a guard, and loses it while the query with this index, if any, runs.
+    fn run(&self, query_index: Option<usize>) -> Effects {
+        run_with_short_session(async |env| {
+            let holder = env.acquire_uncontended(self.recipe, &env.client).await;
+            let node = holder.node();
+            let created = env.czxid(&node);
+            // Without a rival, an election candidate would lead again right after its loss.
+            let _rival = env.expect_blocked(env.spawn((self.recipe.acquire_as_rival)(&env.other_client))).await;
+
+            let query = query_index.map(|index| holder.queries().swap_remove(index).1);
+            match query {
+                None => self.lose_without_query(&env, &node).await,
+                Some(Query::Getter(is_held)) => self.lose_while_calling(&env, &node, &*is_held).await,
+                Some(Query::Wait(loss) | Query::Lost(loss)) => self.lose_while_awaiting(&env, &node, loss).await,
+            }
+
+            let requests = env.requests().iter().map(|request| request.op).collect();
+            Effects { requests, has_node: env.czxid(&node) == created }
+        })
+    }
+
+    async fn lose_without_query(&self, env: &TestEnv, node: &str) {
+        cause_loss(env, self.cause, node).await;
+        let_driver_run(env).await;
+        recover(env).await;
+    }
+
+    async fn lose_while_calling(&self, env: &TestEnv, node: &str, is_held: &dyn Fn() -> bool) {
+        let keep_calling = async {
+            loop {
+                is_held();
+                env.sleep_ms(250).await;
+            }
+        };
+        let lose = async {
+            assert!(is_held());
+            cause_loss(env, self.cause, node).await;
+            assert_eq!(is_held(), self.keeps_holding);
+            recover(env).await;
+        };
+        or(keep_calling, lose).await;
+    }
+
+    async fn lose_while_awaiting(&self, env: &TestEnv, node: &str, loss: impl Future<Output = ()>) {
+        let is_waiting = Cell::new(true);
+        let wait = async {
+            loss.await;
+            is_waiting.set(false);
+            pending::<()>().await;
+        };
+        let lose = async {
+            assert!(is_waiting.get());
+            cause_loss(env, self.cause, node).await;
+            // Only the driver can wake a waiting task.
+            let_driver_run(env).await;
+            assert_eq!(is_waiting.get(), self.keeps_holding);
+            recover(env).await;
+        };
+        or(wait, lose).await;
+    }
+}
+
+async fn let_driver_run(env: &TestEnv) {
+    env.unblock_driver();
+    env.sleep_ms(1).await;
+}
+
+/// Ends all faults, and waits out the client's back-off.
+async fn recover(env: &TestEnv) {
+    env.unblock_driver();
+    env.heal_network();
+    env.clear_fault_filter();
+    env.sleep_ms(12_100).await;
 }
 
 /// Returns at the first moment at which the holder must know of its loss.
-async fn cause_loss(scene: &Scene, cause: Cause, node: &str) {
+async fn cause_loss(env: &TestEnv, cause: Cause, node: &str) {
     match cause {
-        Cause::Outage => scene.set_cut_off(true),
-        Cause::BlockedDriver => scene.set_driver_blocked(true),
-        Cause::ThrottledSyncs => scene.refuse_all(&[OpCode::Sync], ErrorCode::ThrottledOp),
+        Cause::Outage => env.cut_network(),
+        Cause::BlockedDriver => env.block_driver(),
+        Cause::ThrottledSyncs => env.refuse_all(&[OpCode::Sync], ErrorCode::ThrottledOp),
         Cause::Removed => {
-            scene.other.delete(node).await.unwrap();
-            return scene.sleep_ms(1).await;
+            env.other_client.delete(node).await.unwrap();
+            return env.sleep_ms(1).await;
         }
         Cause::Expired => {
-            scene.expire(&scene.client);
-            return scene.sleep_ms(1_000).await;
+            env.expire(&env.client);
+            return env.sleep_ms(1_000).await;
         }
-        Cause::Closed => return scene.client.close().await,
+        Cause::Closed => return env.client.close().await,
     }
-    // With the first three causes, the guard is lost once the session could have expired.
-    while let Some(valid_until) = scene.client.valid_until().filter(|until| *until > scene.now()) {
-        scene.other.sleep_until(valid_until).await.unwrap();
+    // The node still exists, but the guard is lost once the session could have expired.
+    while let Some(valid_until) = env.client.valid_until().filter(|until| *until > env.now()) {
+        env.other_client.sleep_until(valid_until).await.unwrap();
     }
 }

@@ -2,16 +2,18 @@
 //! may wrongly report held, leading or fresh, and no future may hang.
 //!
 //! [`list`] describes each recipe as one of the [`kinds`], and generates a test for it. That test
-//! runs six suites: [`ends`], [`losses`], [`restores`], [`operators`], [`withheld_events`] and
-//! [`faults`].
+//! runs seven suites: [`validity`], [`ends`], [`losses`], [`restores`], [`operators`],
+//! [`withheld_events`] and [`faults`].
 //!
-//! [`each_request`] injects a fault into each request of a script. [`faults`] uses it, and so do
-//! the remaining modules, which test calls that only one recipe has.
+//! [`fault_injection`] injects a fault into each request of a script. [`faults`] uses it, and so do
+//! the remaining tests, which cover calls that only one recipe has.
 
+mod assertions;
+mod constructors;
 pub(crate) mod coordination;
 pub(crate) mod data;
-mod each_request;
 mod ends;
+mod fault_injection;
 mod faults;
 mod idempotent;
 mod kinds;
@@ -22,10 +24,13 @@ mod protected;
 mod queries;
 mod queues;
 mod restores;
+mod validity;
+mod view_macros;
 mod withheld_events;
 
 fn check(name: &str, recipe: &kinds::Recipe) {
     withheld_events::check(recipe);
+    validity::check(recipe);
     ends::check(recipe);
     losses::check(name, recipe);
     restores::check(recipe);
@@ -34,9 +39,9 @@ fn check(name: &str, recipe: &kinds::Recipe) {
 }
 
 /// Prints the name of the current case if the test panics.
-struct CaseLabel(String);
+struct PrintOnPanic(String);
 
-impl Drop for CaseLabel {
+impl Drop for PrintOnPanic {
     fn drop(&mut self) {
         if std::thread::panicking() {
             eprintln!("failed case: {}", self.0);

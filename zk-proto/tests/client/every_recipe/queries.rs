@@ -34,10 +34,9 @@ fn lost<'a>(future: impl Future + 'a) -> NamedQuery<'a> {
     ("lost", Query::Lost(Box::pin(async { _ = future.await })))
 }
 
-/// Implements [`Queries`] for lock-like guards. `$also` names another method that returns on a
-/// loss.
-macro_rules! guards {
-    ($($guard:ty $(: $also:ident)?;)*) => {$(
+/// Implements [`Queries`] for lock-like guards.
+macro_rules! impl_queries {
+    ($($guard:ty $(, also_returns_on_loss: $also:ident)?;)*) => {$(
         impl Queries for $guard {
             fn queries(&self) -> Vec<NamedQuery<'_>> {
                 let changes = async {
@@ -58,9 +57,9 @@ macro_rules! guards {
     )*};
 }
 
-guards! {
-    LockGuard: revoked;
-    WriteGuard: revoked;
+impl_queries! {
+    LockGuard, also_returns_on_loss: revoked;
+    WriteGuard, also_returns_on_loss: revoked;
     Lease;
     Delivery;
 }

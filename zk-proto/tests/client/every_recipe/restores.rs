@@ -1,14 +1,12 @@
 //! Each [kind of recipe](Recipe) adapts when the servers are restored from an older backup.
 //!
-//! A `Scene` has an in-memory server and two clients, `client` and `other`, in virtual time.
-//! `settle` lets 12 s pass. `expect_soon` asserts that a future ends within that time, and
-//! `expect_blocked` that a task keeps waiting.
+//! Tests run against an in-memory server in virtual time. Faults affect only `env.client`.
 
 use super::{
-    CaseLabel,
-    kinds::{Calls, Exclusive, Followed, Keeper, Recipe, ViewState, Waiting},
+    PrintOnPanic,
+    kinds::{Calls, CountedWrite, Exclusive, Keeper, Recipe, ViewState, Waiting, Watching},
 };
-use crate::{prelude::*, scene::Backup};
+use crate::{prelude::*, test_env::Backup};
 
 use zk_testing::size::sized;
 
@@ -20,7 +18,7 @@ struct Restore {
 }
 
 /// Runs a script with each kind of restore.
-fn with_each_restore(name: &str, script: impl AsyncFn(&Scene, Restore)) {
+fn with_each_restore(name: &str, script: impl AsyncFn(&TestEnv, Restore)) {
     let kinds = [
         Restore { is_ensemble: true, keeps_sessions: true },
         Restore { is_ensemble: true, keeps_sessions: false },
@@ -29,38 +27,38 @@ fn with_each_restore(name: &str, script: impl AsyncFn(&Scene, Restore)) {
     ];
     // Only the first kind runs unless `ZK_TEST_FULL` is set.
     for restore in kinds.into_iter().take(sized(1, kinds.len())) {
-        let _label = CaseLabel(format!("{name}, {restore:?}"));
-        run(async |scene| script(&scene, restore).await);
+        let _label = PrintOnPanic(format!("{name}, {restore:?}"));
+        run(async |env| script(&env, restore).await);
     }
 }
 
 impl Restore {
-    async fn apply(self, scene: &Scene, backup: Backup) {
-        self.apply_and_refill(scene, backup, async |_| {}).await;
+    async fn apply(self, env: &TestEnv, backup: Backup) {
+        self.apply_and_refill(env, backup, async |_| {}).await;
     }
 
     /// Restores a backup, and runs `refill` with a new client before the existing clients
     /// reconnect.
-    async fn apply_and_refill(self, scene: &Scene, backup: Backup, refill: impl AsyncFnOnce(&Client)) {
-        let session = scene.client.session();
-        let seen = scene.zxid();
-        scene.restore(backup);
+    async fn apply_and_refill(self, env: &TestEnv, backup: Backup, refill: impl AsyncFnOnce(&Client)) {
+        let session = env.client.session();
+        let seen = env.zxid();
+        env.restore(backup);
         if self.is_ensemble {
-            scene.server().begin_epoch();
+            env.server().begin_epoch();
         }
-        let operator = scene.new_client();
+        let operator = env.new_client();
         refill(&operator).await;
         if !self.keeps_sessions {
-            scene.expire(&scene.client);
-            scene.expire(&scene.other);
+            env.expire(&env.client);
+            env.expire(&env.other_client);
         }
         // A server refuses clients that have seen a higher zxid, so write until it has caught up.
-        while scene.zxid() < seen {
+        while env.zxid() < seen {
             operator.set_data("/", b"").await.unwrap();
         }
-        scene.admit_all();
-        scene.settle().await;
-        let has_same_session = scene.client.session() == session;
+        env.let_old_clients_reconnect();
+        env.wait_for_retries().await;
+        let has_same_session = env.client.session() == session;
         assert_eq!(has_same_session, self.keeps_sessions);
     }
 }
@@ -68,226 +66,231 @@ impl Restore {
 pub(super) fn check(recipe: &Recipe) {
     match recipe {
         Recipe::Exclusive(recipe) => check_exclusive(recipe),
-        Recipe::Followed(recipe) => check_followed(recipe),
-        Recipe::Kept(keep) => check_kept(*keep),
+        Recipe::Watching(recipe) => check_watching(recipe),
+        Recipe::KeptNode(keep) => check_kept(*keep),
         Recipe::Waiting(recipe) => check_waiting(recipe),
-        Recipe::Calls(new) | Recipe::Counted { new, .. } => check_calls(*new),
+        Recipe::OneShot(new) | Recipe::CountedWrite(CountedWrite { new, .. }) => check_calls(*new),
     }
 }
 
-/// Checks a recipe with one holder at a time. `hold` acquires it, and `contend` starts to acquire
-/// it in a task.
+/// Checks a recipe with one holder at a time.
 fn check_exclusive(recipe: &Exclusive) {
-    with_each_restore("the holder is in the backup", async |scene, restore| {
-        let holder = scene.hold(recipe, &scene.client).await;
+    with_each_restore("the holder is in the backup", async |env, restore| {
+        let holder = env.acquire_uncontended(recipe, &env.client).await;
         // An ephemeral node that the program created itself must not be cleaned up as an orphan.
         let own = format!("/own{}", holder.node().replace('/', "_"));
-        scene.client.create(&own, b"").ephemeral().await.unwrap();
-        let rival = scene.expect_blocked(scene.contend(&recipe.rival, &scene.other)).await;
-        restore.apply(scene, scene.backup()).await;
+        env.client.create(&own, b"").ephemeral().await.unwrap();
+        let rival = env.expect_blocked(env.spawn_acquire(&recipe.acquire_as_rival, &env.other_client)).await;
+        restore.apply(env, env.backup()).await;
         assert_eq!(holder.reports_held(), restore.keeps_sessions);
-        assert_eq!(scene.data(&own).is_some(), restore.keeps_sessions);
+        assert_eq!(env.data(&own).is_some(), restore.keeps_sessions);
         if holder.reports_held() {
             assert!(!rival.is_finished());
         }
         drop(holder);
-        scene.expect_soon(rival).await.unwrap();
+        env.expect_completes(rival).await.unwrap();
     });
-    with_each_restore("a released node comes back", async |scene, restore| {
-        let holder = scene.hold(recipe, &scene.client).await;
-        let backup = scene.backup();
+    with_each_restore("a released node comes back", async |env, restore| {
+        let holder = env.acquire_uncontended(recipe, &env.client).await;
+        let backup = env.backup();
         drop(holder);
-        drop(scene.hold(recipe, &scene.client).await);
-        scene.settle().await;
-        restore.apply(scene, backup).await;
-        assert_eq!(scene.ephemerals(), [""; 0]);
+        drop(env.acquire_uncontended(recipe, &env.client).await);
+        env.wait_for_retries().await;
+        restore.apply(env, backup).await;
+        assert_eq!(env.ephemerals(), [""; 0]);
     });
-    with_each_restore("the holder's node is missing", async |scene, restore| {
-        let backup = scene.backup();
-        let holder = scene.hold(recipe, &scene.client).await;
-        let waiter = scene.expect_blocked(scene.contend(&recipe.rival, &scene.other)).await;
-        restore.apply_and_refill(scene, backup, async |operator| (recipe.prepare)(operator).await.unwrap()).await;
-        scene.expect_lost(&*holder).await;
+    with_each_restore("the holder's node is missing", async |env, restore| {
+        let backup = env.backup();
+        let holder = env.acquire_uncontended(recipe, &env.client).await;
+        let waiter = env.expect_blocked(env.spawn_acquire(&recipe.acquire_as_rival, &env.other_client)).await;
+        restore.apply_and_refill(env, backup, async |operator| (recipe.prepare)(operator).await.unwrap()).await;
+        env.expect_lost(&*holder).await;
         drop(holder);
-        scene.expect_soon(waiter).await.unwrap();
+        env.expect_completes(waiter).await.unwrap();
     });
-    with_each_restore("an earlier holder comes back", async |scene, restore| {
-        let first = scene.hold(recipe, &scene.client).await;
-        let second = scene.expect_blocked(scene.contend(&recipe.rival, &scene.other)).await;
-        let backup = scene.backup();
-        scene.set_cut_off(true);
-        scene.sleep_ms(1).await;
+    with_each_restore("an earlier holder comes back", async |env, restore| {
+        let first = env.acquire_uncontended(recipe, &env.client).await;
+        let second = env.expect_blocked(env.spawn_acquire(&recipe.acquire_as_rival, &env.other_client)).await;
+        let backup = env.backup();
+        env.cut_network();
+        env.sleep_ms(1).await;
         // Pass the recipe on to `second`, while `first` is disconnected and cannot notice.
-        scene.other.delete(&first.node()).await.unwrap();
-        let second = scene.expect_soon(second).await.unwrap();
-        restore.apply(scene, backup).await;
-        scene.expect_lost(&*second).await;
+        env.other_client.delete(&first.node()).await.unwrap();
+        let second = env.expect_completes(second).await.unwrap();
+        restore.apply(env, backup).await;
+        env.expect_lost(&*second).await;
         assert_eq!(first.reports_held(), restore.keeps_sessions);
         assert_eq!(first.write().await.is_ok(), restore.keeps_sessions);
     });
 }
 
 /// Checks a recipe that observes a text which another client writes, such as a cache.
-fn check_followed(recipe: &Followed) {
-    // Write with a new client, as `apply_and_refill` does. A write after the restore then gets the
-    // same zxids as the one that was undone.
-    let write = async |scene: &Scene, text| {
-        (recipe.write)(&scene.new_client(), text).await;
-        scene.settle().await;
-    };
-    for is_deleted in [false, true] {
-        with_each_restore(if is_deleted { "a node comes back" } else { "data goes back" }, async |scene, restore| {
-            write(scene, "good").await;
-            let view = (recipe.follow)(&scene.client);
-            scene.settle().await;
-            let backup = scene.backup();
-            if is_deleted {
-                let nodes = scene.nodes().into_iter().filter(|path| scene.children(path).is_empty());
-                for leaf in nodes.collect::<Vec<_>>() {
-                    scene.other.delete(&leaf).await.unwrap();
-                }
-                scene.settle().await;
-            } else {
-                write(scene, "oops").await;
-            }
-            assert_ne!((view.state)(), ViewState::text("good"));
-            restore.apply(scene, backup).await;
-            assert_eq!((view.state)(), ViewState::text("good"));
-            write(scene, "next").await;
-            assert_eq!((view.state)(), ViewState::text("next"));
-        });
-    }
-    with_each_restore("emptied and refilled", async |scene, restore| {
-        let backup = scene.backup();
-        let view = (recipe.follow)(&scene.client);
-        write(scene, "old").await;
+fn check_watching(recipe: &Watching) {
+    with_each_restore("data goes back", async |env, restore| {
+        check_change_is_undone(env, recipe, restore, write_as_new_client(env, recipe, "oops")).await;
+    });
+    with_each_restore("a node comes back", async |env, restore| {
+        check_change_is_undone(env, recipe, restore, delete_leaves(env)).await;
+    });
+    with_each_restore("emptied and refilled", async |env, restore| {
+        let backup = env.backup();
+        let view = (recipe.follow)(&env.client);
+        write_as_new_client(env, recipe, "old").await;
         assert_eq!((view.state)(), ViewState::text("old"));
-        restore.apply_and_refill(scene, backup, async |operator| (recipe.write)(operator, "new").await).await;
+        restore.apply_and_refill(env, backup, async |operator| (recipe.write)(operator, "new").await).await;
         assert_eq!((view.state)(), ViewState::text("new"));
-        delete_recursive(&scene.other, "/a").await.unwrap();
-        scene.settle().await;
+        delete_recursive(&env.other_client, "/a").await.unwrap();
+        env.wait_for_retries().await;
         assert_eq!((view.state)(), ViewState::Fresh(None));
     });
 }
 
-/// Checks a recipe that keeps a node alive. `expect_present` asserts that the node exists, and
-/// returns its path.
+async fn check_change_is_undone(env: &TestEnv, recipe: &Watching, restore: Restore, change: impl Future<Output = ()>) {
+    write_as_new_client(env, recipe, "good").await;
+    let view = (recipe.follow)(&env.client);
+    env.wait_for_retries().await;
+    let backup = env.backup();
+    change.await;
+    assert_ne!((view.state)(), ViewState::text("good"));
+
+    restore.apply(env, backup).await;
+
+    assert_eq!((view.state)(), ViewState::text("good"));
+    write_as_new_client(env, recipe, "next").await;
+    assert_eq!((view.state)(), ViewState::text("next"));
+}
+
+/// `apply_and_refill` also uses a new client, so its write gets the same zxids as the undone one.
+async fn write_as_new_client(env: &TestEnv, recipe: &Watching, text: &'static str) {
+    (recipe.write)(&env.new_client(), text).await;
+    env.wait_for_retries().await;
+}
+
+async fn delete_leaves(env: &TestEnv) {
+    let mut leaves = env.recipe_nodes();
+    leaves.retain(|path| env.children(path).is_empty());
+    for leaf in leaves {
+        env.other_client.delete(&leaf).await.unwrap();
+    }
+    env.wait_for_retries().await;
+}
+
 fn check_kept(keep: fn(&Client) -> Box<dyn Keeper>) {
-    with_each_restore("the node is missing", async |scene, restore| {
-        let backup = scene.backup();
-        let keeper = keep(&scene.client);
-        scene.expect_present(&*keeper).await;
-        restore.apply(scene, backup).await;
-        scene.expect_present(&*keeper).await;
+    with_each_restore("the node is missing", async |env, restore| {
+        let backup = env.backup();
+        let keeper = keep(&env.client);
+        env.expect_kept_node(&*keeper).await;
+        restore.apply(env, backup).await;
+        env.expect_kept_node(&*keeper).await;
     });
-    with_each_restore("foreign data comes back", async |scene, restore| {
-        let keeper = keep(&scene.client);
-        let path = scene.expect_present(&*keeper).await;
-        scene.other.set_data(&path, b"foreign").await.unwrap();
-        let backup = scene.backup();
-        scene.expect_present(&*keeper).await;
-        restore.apply(scene, backup).await;
-        scene.expect_present(&*keeper).await;
+    with_each_restore("foreign data comes back", async |env, restore| {
+        let keeper = keep(&env.client);
+        let path = env.expect_kept_node(&*keeper).await;
+        env.other_client.set_data(&path, b"foreign").await.unwrap();
+        let backup = env.backup();
+        env.expect_kept_node(&*keeper).await;
+        restore.apply(env, backup).await;
+        env.expect_kept_node(&*keeper).await;
     });
-    with_each_restore("a node is kept again", async |scene, restore| {
-        let first = keep(&scene.client);
-        let path = scene.expect_present(&*first).await;
-        let backup = scene.backup();
-        let created = scene.czxid(&path);
+    with_each_restore("a node is kept again", async |env, restore| {
+        let first = keep(&env.client);
+        let path = env.expect_kept_node(&*first).await;
+        let backup = env.backup();
+        let created = env.czxid(&path);
         drop(first);
-        scene.settle().await;
-        let second = keep(&scene.client);
+        env.wait_for_retries().await;
+        let second = keep(&env.client);
         // If the second keeper has the same path, it must adopt the restored node, not replace it.
         // Sequential nodes are exempt: their name repeats (as number 0) only because the server
         // deleted the empty parent.
-        let has_same_path = scene.expect_present(&*second).await == path;
+        let has_same_path = env.expect_kept_node(&*second).await == path;
         let is_sequential = path.ends_with("0000000000");
-        restore.apply(scene, backup).await;
-        scene.expect_present(&*second).await;
+        restore.apply(env, backup).await;
+        env.expect_kept_node(&*second).await;
         if has_same_path && !is_sequential && restore.keeps_sessions {
-            assert_eq!(scene.czxid(&path), created, "it was replaced");
+            assert_eq!(env.czxid(&path), created, "it was replaced");
         }
     });
-    with_each_restore("a removed node comes back", async |scene, restore| {
-        let keeper = keep(&scene.client);
-        scene.expect_present(&*keeper).await;
-        let backup = scene.backup();
+    with_each_restore("a removed node comes back", async |env, restore| {
+        let keeper = keep(&env.client);
+        env.expect_kept_node(&*keeper).await;
+        let backup = env.backup();
         drop(keeper);
-        scene.settle().await;
-        restore.apply(scene, backup).await;
-        assert_eq!(scene.ephemerals(), [""; 0]);
+        env.wait_for_retries().await;
+        restore.apply(env, backup).await;
+        assert_eq!(env.ephemerals(), [""; 0]);
     });
 }
 
 fn check_waiting(recipe: &Waiting) {
-    with_each_restore("nothing blocks in the backup", async |scene, restore| {
-        (recipe.block)(&scene.other).await.unwrap();
-        (recipe.unblock)(&scene.other).await.unwrap();
-        let backup = scene.backup();
-        (recipe.block)(&scene.other).await.unwrap();
-        let waiter = scene.expect_blocked(scene.spawn((recipe.wait)(&scene.client))).await;
-        restore.apply(scene, backup).await;
-        scene.expect_soon(waiter).await.unwrap();
+    with_each_restore("nothing blocks in the backup", async |env, restore| {
+        (recipe.block)(&env.other_client).await.unwrap();
+        (recipe.unblock)(&env.other_client).await.unwrap();
+        let backup = env.backup();
+        (recipe.block)(&env.other_client).await.unwrap();
+        let waiter = env.expect_blocked(env.spawn((recipe.wait)(&env.client))).await;
+        restore.apply(env, backup).await;
+        env.expect_completes(waiter).await.unwrap();
     });
-    with_each_restore("emptied and refilled", async |scene, restore| {
-        let backup = scene.backup();
-        (recipe.block)(&scene.other).await.unwrap();
-        let waiter = scene.expect_blocked(scene.spawn((recipe.wait)(&scene.client))).await;
-        restore.apply_and_refill(scene, backup, async |operator| (recipe.block)(operator).await.unwrap()).await;
-        (recipe.unblock)(&scene.other).await.unwrap();
-        scene.expect_soon(waiter).await.unwrap();
+    with_each_restore("emptied and refilled", async |env, restore| {
+        let backup = env.backup();
+        (recipe.block)(&env.other_client).await.unwrap();
+        let waiter = env.expect_blocked(env.spawn((recipe.wait)(&env.client))).await;
+        restore.apply_and_refill(env, backup, async |operator| (recipe.block)(operator).await.unwrap()).await;
+        (recipe.unblock)(&env.other_client).await.unwrap();
+        env.expect_completes(waiter).await.unwrap();
     });
 }
 
 fn check_calls(new: fn(&Client) -> Calls) {
     for calls_before in [0, 1] {
-        with_each_restore("calls are undone", async |scene, restore| {
-            let call = new(&scene.client);
+        with_each_restore("calls are undone", async |env, restore| {
+            let call = new(&env.client);
             for _ in 0..calls_before {
                 call().await.unwrap();
             }
-            scene.settle().await;
-            let backup = scene.backup();
+            env.wait_for_retries().await;
+            let backup = env.backup();
             call().await.unwrap();
             call().await.unwrap();
-            restore.apply(scene, backup).await;
-            scene.expect_soon(call()).await.unwrap();
+            restore.apply(env, backup).await;
+            env.expect_completes(call()).await.unwrap();
         });
     }
 }
 
 #[test]
 fn a_lock_below_a_chroot_is_released_again() {
-    with_each_restore("", async |scene, restore| {
-        let client = scene.client.chroot("/root").unwrap();
+    with_each_restore("", async |env, restore| {
+        let client = env.client.chroot("/root").unwrap();
         let locks = [Lock::new(&client, "/").unwrap(), Lock::new(&client, "/a").unwrap().node_prefix("n_").unwrap()];
         let guards = [locks[0].acquire().await.unwrap(), locks[1].acquire().await.unwrap()];
-        let backup = scene.backup();
+        let backup = env.backup();
         drop(guards);
-        scene.settle().await;
+        env.wait_for_retries().await;
 
-        restore.apply(scene, backup).await;
+        restore.apply(env, backup).await;
 
-        assert_eq!(scene.ephemerals(), [""; 0]);
+        assert_eq!(env.ephemerals(), [""; 0]);
     });
 }
 
 /// Once the parent's sequence counter reaches `i32::MAX`, the numbers no longer order the nodes.
 #[test]
 fn at_the_end_of_the_counter_the_earlier_holder_keeps_the_lock() {
-    with_each_restore("", async |scene, restore| {
-        scene.other.create("/a", b"").await.unwrap();
-        scene.set_sequence("/a", i32::MAX);
-        let first = Lock::new(&scene.client, "/a").unwrap().acquire().await.unwrap();
-        let lock = Lock::new(&scene.other, "/a").unwrap();
-        let second = scene.expect_blocked(scene.spawn(async move { lock.acquire().await.unwrap() })).await;
-        let backup = scene.backup();
-        scene.set_cut_off(true);
-        scene.sleep_ms(1).await;
-        scene.other.delete(first.path()).await.unwrap();
+    with_each_restore("", async |env, restore| {
+        env.other_client.create("/a", b"").await.unwrap();
+        env.set_sequence("/a", i32::MAX);
+        let first = Lock::new(&env.client, "/a").unwrap().acquire().await.unwrap();
+        let lock = Lock::new(&env.other_client, "/a").unwrap();
+        let second = env.expect_blocked(env.spawn(async move { lock.acquire().await.unwrap() })).await;
+        let backup = env.backup();
+        env.cut_network();
+        env.sleep_ms(1).await;
+        env.other_client.delete(first.path()).await.unwrap();
         let second = second.await;
 
-        restore.apply(scene, backup).await;
+        restore.apply(env, backup).await;
 
         assert_eq!(first.status() == LockStatus::Held, restore.keeps_sessions);
         assert!(matches!(second.status(), LockStatus::Lost(_)));
@@ -298,22 +301,22 @@ fn at_the_end_of_the_counter_the_earlier_holder_keeps_the_lock() {
 fn a_lost_guard_is_not_confused_with_a_new_node_of_the_same_zxid() {
     run_with(
         |builder| builder.give_up_after(Duration::from_secs(5)),
-        async |scene| {
-            scene.other.create("/a", b"").await.unwrap();
-            let lock = Lock::new(&scene.client, "/a").unwrap().node_prefix("n_").unwrap();
-            let backup = scene.backup();
+        async |env| {
+            env.other_client.create("/a", b"").await.unwrap();
+            let lock = Lock::new(&env.client, "/a").unwrap().node_prefix("n_").unwrap();
+            let backup = env.backup();
             // Use up some zxids, so that the restored server starts well below the guard's zxid.
             for _ in 0..5 {
-                scene.other.set_data("/", b"").await.unwrap();
+                env.other_client.set_data("/", b"").await.unwrap();
             }
             let lost = lock.acquire().await.unwrap();
-            scene.restore(backup);
-            scene.admit_all();
+            env.restore(backup);
+            env.let_old_clients_reconnect();
             assert_ne!(lost.lost().await, Loss::Removed);
-            scene.client.connected().await.unwrap();
+            env.client.connected().await.unwrap();
             // Advance until the next node gets the lost guard's zxid, which is its fencing token.
-            while scene.zxid().0 + 1 < lost.fencing_token().0.try_into().unwrap() {
-                scene.client.set_data("/", b"").await.unwrap();
+            while env.zxid().0 + 1 < lost.fencing_token().0.try_into().unwrap() {
+                env.client.set_data("/", b"").await.unwrap();
             }
 
             let guard = lock.acquire_timeout(Duration::from_secs(1)).await.unwrap();
@@ -325,18 +328,18 @@ fn a_lost_guard_is_not_confused_with_a_new_node_of_the_same_zxid() {
 
 #[test]
 fn a_resumed_session_keeps_the_lock_that_it_has_inherited() {
-    run(async |scene| {
+    run(async |env| {
         let lock = |client| Lock::new(client, "/a").unwrap().node_prefix("n_").unwrap();
-        let guard = lock(&scene.client).acquire().await.unwrap();
-        let successor = scene.new_client_with(|builder| builder.resume(scene.client.detach().unwrap()));
+        let guard = lock(&env.client).acquire().await.unwrap();
+        let successor = env.new_client_with(|builder| builder.resume(env.client.detach().unwrap()));
         assert!(lock(&successor).acquire_timeout(Duration::from_secs(1)).await.unwrap().is_none());
-        scene.settle().await;
+        env.wait_for_retries().await;
 
-        scene.restore(scene.backup());
-        scene.server().begin_epoch();
-        scene.admit_all();
-        scene.settle().await;
+        env.restore(env.backup());
+        env.server().begin_epoch();
+        env.let_old_clients_reconnect();
+        env.wait_for_retries().await;
 
-        assert_eq!(scene.ephemerals(), [guard.path()]);
+        assert_eq!(env.ephemerals(), [guard.path()]);
     });
 }

@@ -22,28 +22,25 @@ use super::{Connection, server::JournaledServer};
 /// The session timeout that servers grant.
 pub(crate) const TIMEOUT: Duration = Duration::from_secs(9);
 
-/// What happens to connections to an address. In the variants, "they" are those connections.
+/// How an address treats connections.
 #[derive(Clone, Copy)]
 pub(crate) enum Listener {
-    /// They open, and requests are answered.
     Answering,
-    /// They open, but nothing is answered.
+    /// Accepts connections, but never answers.
     Silent,
-    /// They open, and the server is read-only.
     ReadOnly,
-    /// They are closed in the handshake, because the server has no quorum.
+    /// Closes the connection in the handshake.
     WithoutQuorum,
-    /// They are closed in the handshake, because the server has lost its transactions.
+    /// Has lost its transactions, and closes the connection in the handshake.
     Behind,
-    /// They are closed when anything arrives, as by a balancer without servers.
+    /// Closes the connection at the first input, like a load balancer without servers.
     Closing,
-    /// They get this text in response to anything, and are then closed.
+    /// Answers any input with this text, and closes the connection.
     Responding(&'static str),
-    /// Opening them fails with this error, and so does reading from open ones.
+    /// Makes connects and reads fail with this error.
     Failing(&'static str),
-    /// They are refused.
     Refusing,
-    /// No packet arrives.
+    /// Drops all packets.
     Unreachable,
 }
 
@@ -152,7 +149,7 @@ impl Network {
     pub(crate) fn serve(&self) -> bool {
         let now = self.now();
         let state = self.state();
-        let mut is_busy = false;
+        let mut server_got_input = false;
         for socket in &state.sockets {
             let Socket { address, connection, is_closed_by_server, .. } = &mut *socket.borrow_mut();
             let listener = state.listeners.get(&address.unwrap()).copied().unwrap_or(Listener::Answering);
@@ -165,7 +162,7 @@ impl Network {
                 *is_closed_by_server = true;
                 continue;
             }
-            is_busy = true;
+            server_got_input = true;
             let is_handshake = !connection.has_handshake;
             // The closure selects no fault for any request.
             let stays_open = self.server.borrow_mut().serve(connection, |_| None, now);
@@ -177,7 +174,7 @@ impl Network {
                 *connection.to_client.last_mut().unwrap() = 1;
             }
         }
-        is_busy
+        server_got_input
     }
 }
 
@@ -194,11 +191,12 @@ impl Io for Network {
         assert!(!socket.is_closed_by_client);
         // Fake TCP statistics: only an unreachable peer causes retransmissions and leaves bytes
         // unacknowledged.
-        let count = match self.state().listeners.get(&socket.address?)? {
+        let retransmissions = match self.state().listeners.get(&socket.address?)? {
             Listener::Unreachable => 3,
             _ => 0,
         };
-        Some(Delivery { unacknowledged: count * 12, retransmissions: count, last_acknowledged: TIMEOUT / 3 })
+        let ping_bytes = 12;
+        Some(Delivery { unacknowledged: retransmissions * ping_bytes, retransmissions, last_acknowledged: TIMEOUT / 3 })
     }
 
     async fn resolve(&self, host: &str, _: u16) -> io::Result<Vec<SocketAddr>> {

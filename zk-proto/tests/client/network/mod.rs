@@ -17,7 +17,6 @@ use zk_proto::{
     record::{ReplyHeader, WatcherEvent},
     wire::{Encoder, split_frame},
 };
-use zk_testing::server::ConnectionId;
 
 #[derive(Default)]
 pub(crate) struct Connection {
@@ -25,20 +24,25 @@ pub(crate) struct Connection {
     to_client: BytesMut,
     has_handshake: bool,
     /// Whether the in-memory server has stopped answering on this connection, as an injected fault.
-    is_stalled: bool,
-    /// The connection's id on the in-memory server, and how often that server had been restored
-    /// from a backup when it assigned the id. A further restore invalidates the id.
-    accepted: Option<(ConnectionId, usize)>,
+    is_server_silent: bool,
+    accepted: Option<server::Accepted>,
+}
+
+/// The body of a frame from the client.
+pub(crate) enum Frame {
+    Handshake(Bytes),
+    Request(Bytes),
 }
 
 impl Connection {
-    /// Returns `(frame, is_request)` for the client's next frame. `is_request` is false only for
-    /// the first frame, the handshake.
-    pub(crate) fn receive(&mut self) -> Option<(Bytes, bool)> {
-        let frame = split_frame(&mut self.to_server, usize::MAX).unwrap()?;
-        let is_request = self.has_handshake;
+    /// Returns the client's next frame.
+    pub(crate) fn receive(&mut self) -> Option<Frame> {
+        let body = split_frame(&mut self.to_server, usize::MAX).unwrap()?;
+        if self.has_handshake {
+            return Some(Frame::Request(body));
+        }
         self.has_handshake = true;
-        Some((frame, is_request))
+        Some(Frame::Handshake(body))
     }
 
     /// Sends a frame to the client.
@@ -74,7 +78,7 @@ pub(crate) struct Link {
 impl Link {
     /// Opens or closes the connection, as `driver.wants()` says. Returns the previous connection,
     /// or `None` if nothing changed.
-    pub(crate) fn follow_wants(&mut self, driver: &mut Driver, now: Instant) -> Option<Connection> {
+    pub(crate) fn open_or_close_as_wanted(&mut self, driver: &mut Driver, now: Instant) -> Option<Connection> {
         let wanted = match driver.wants() {
             Wants::Link { id, .. } => Some(id),
             Wants::Offline | Wants::Nothing(_) => None,

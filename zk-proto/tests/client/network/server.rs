@@ -14,7 +14,7 @@ use zk_proto::{
 };
 use zk_testing::server::{ConnectionId, Options, Server, SessionInfo};
 
-use super::{Connection, framed};
+use super::{Connection, Frame, framed};
 
 /// A request other than a heartbeat or the close.
 #[derive(Clone, Debug)]
@@ -28,22 +28,25 @@ pub(crate) struct Request {
 }
 
 impl Request {
+    /// Returns `None` for a heartbeat or the close, which never get a fault.
     fn decode(frame: &Bytes) -> Option<Self> {
         let mut decoder = Decoder::new(frame.clone());
         let RequestHeader { xid, op } = decoder.get().unwrap();
-        let multi = match op {
+        let mut request = Self { xid, op, entries: Vec::new(), path: None };
+        match op {
             OpCode::Ping | OpCode::CloseSession => return None,
-            OpCode::Multi => {
-                let multi = decoder.clone().get().unwrap();
-                // Skip to the path of the first operation.
-                decoder.get::<MultiHeader>().unwrap();
-                multi
+            OpCode::GetData | OpCode::GetChildren | OpCode::GetChildren2 => {
+                request.path = Some(decoder.required_text().unwrap().into());
             }
-            _ => MultiRequest::default(),
-        };
-        let has_path = matches!(op, OpCode::GetData | OpCode::GetChildren | OpCode::GetChildren2 | OpCode::Multi);
-        let path = has_path.then(|| decoder.required_text().unwrap().into());
-        Some(Self { xid, op, path, entries: multi.entries.iter().map(|entry| entry.header.op).collect() })
+            OpCode::Multi => {
+                let multi: MultiRequest = decoder.clone().get().unwrap();
+                request.entries = multi.entries.iter().map(|entry| entry.header.op).collect();
+                let _first_header: MultiHeader = decoder.get().unwrap();
+                request.path = Some(decoder.required_text().unwrap().into());
+            }
+            _ => {}
+        }
+        Some(request)
     }
 }
 
@@ -53,10 +56,9 @@ pub(crate) enum Fault {
     Refuse(ErrorCode),
     /// The multi's operation with this index fails.
     RefuseEntry(usize, ErrorCode),
-    /// The connection breaks.
-    Lose(Lost),
+    Disconnect(Lost),
     /// Neither this request nor any later message on the connection is answered.
-    Stall,
+    StopAnswering,
 }
 
 /// What is lost with a connection.
@@ -66,14 +68,15 @@ pub(crate) enum Lost {
     Reply,
     /// The reply is lost, and the client reconnects to a lagging server. That server shows the
     /// write only after the client syncs or writes.
-    ReplyOfLateCommit,
+    ReplyThenServerLags,
     RequestAndSession,
     ReplyAndSession,
     /// A stalled server keeps the request and the next handshake, until
     /// [`end_stall`](JournaledServer::end_stall).
-    RequestInStall,
-    /// As `RequestInStall`, but the request is applied first, and only the handshake is held.
-    ReplyInStall,
+    RequestUntilStallEnds,
+    /// As `RequestUntilStallEnds`, but the request is applied first, and only the handshake is
+    /// held.
+    ReplyOfStalledServer,
 }
 
 /// A recorded call of the server, which `restore` replays.
@@ -83,13 +86,18 @@ type Input = Box<dyn Fn(&mut Server)>;
 pub(crate) struct JournaledServer {
     server: Server,
     journal: Vec<Input>,
-    /// How often it was restored. A restore invalidates the ids of earlier connections.
     restores: usize,
-    /// The request that a stalled server holds. `Some` during a stall, and empty for
-    /// `ReplyInStall`.
+    /// `Some` during a stall: the bytes to apply when it ends. Empty if only a reply was lost.
     stalled_write: Option<BytesMut>,
     /// The first handshake that arrived during the stall.
     stalled_handshake: Option<BytesMut>,
+}
+
+/// A connection's id on the server, which is valid until the next restore.
+#[derive(Clone, Copy)]
+pub(super) struct Accepted {
+    id: ConnectionId,
+    restores_before: usize,
 }
 
 /// The server's state at one moment, as the length of the journal then.
@@ -108,58 +116,88 @@ impl JournaledServer {
     }
 
     /// Calls the server, and records the call in the journal.
-    pub(crate) fn apply<T>(&mut self, input: impl Fn(&mut Server) -> T + 'static) -> T {
+    pub(crate) fn call_journaled<T>(&mut self, input: impl Fn(&mut Server) -> T + 'static) -> T {
         let output = input(&mut self.server);
         self.journal.push(Box::new(move |server| drop(input(server))));
         output
     }
 
     /// Handles the requests that have arrived, each with the fault that `filter` chooses. Returns
-    /// false when the connection is to break.
+    /// whether the connection stays open.
     pub(crate) fn serve(
         &mut self,
         connection: &mut Connection,
         filter: impl Fn(&Request) -> Option<Fault>,
         now: Instant,
     ) -> bool {
-        // Accepts the connection on first use, with a made-up client address.
-        let connect = move |server: &mut Server| server.connect(([127, 0, 0, 1], 50_000).into(), now);
-        let (id, _) = *connection.accepted.get_or_insert_with(|| (self.apply(connect), self.restores));
+        let id = connection.accepted.get_or_insert_with(|| self.accept_connection(now)).id;
         loop {
             while let Some(output) = self.poll_transmit(id) {
                 connection.to_client.extend_from_slice(&output);
             }
-            let Some((frame, is_request)) = connection.receive() else { return !self.wants_close(id) };
-            // The client's first reconnect during a stall reaches the stalled server.
-            if !is_request && self.stalled_write.is_some() && self.stalled_handshake.is_none() {
-                self.stalled_handshake = Some(framed(&frame));
-                connection.is_stalled = true;
-            }
-            if connection.is_stalled {
+            let Some(frame) = connection.receive() else { return !self.wants_close(id) };
+            if connection.is_server_silent {
                 continue;
             }
-            let request = if is_request { Request::decode(&frame) } else { None };
-            let fault = request.as_ref().and_then(&filter);
-            let (Some(fault), Some(Request { xid, entries, .. })) = (fault, request) else {
-                self.handle_frame(id, framed(&frame), now);
-                continue;
-            };
-            let zxid = self.zxid();
-            match fault {
-                Fault::Lose(loss) => {
-                    self.lose(id, loss, &frame, now);
-                    return false;
-                }
-                Fault::Stall => connection.is_stalled = true,
-                Fault::Refuse(err) => connection.send(|out| out.put(&ReplyHeader { xid, zxid, err })),
-                Fault::RefuseEntry(failed, code) => {
-                    let header = ReplyHeader { xid, zxid, err: ErrorCode::Ok };
-                    send_failed_multi(connection, header, entries.len(), failed, code);
+            match frame {
+                Frame::Handshake(body) => self.serve_handshake(connection, id, &body, now),
+                Frame::Request(body) => {
+                    let stays_open = self.serve_request(connection, id, &body, &filter, now);
+                    if !stays_open {
+                        return false;
+                    }
                 }
             }
-            // On a real server, even a refused request keeps the session alive.
-            self.keep_session_alive(id, now);
         }
+    }
+
+    fn accept_connection(&mut self, now: Instant) -> Accepted {
+        let made_up_client_address = ([127, 0, 0, 1], 50_000);
+        let id = self.call_journaled(move |server| server.connect(made_up_client_address.into(), now));
+        Accepted { id, restores_before: self.restores }
+    }
+
+    fn serve_handshake(&mut self, connection: &mut Connection, id: ConnectionId, body: &[u8], now: Instant) {
+        // Only the first reconnect during a stall reaches the stalled server.
+        let reaches_stalled_server = self.stalled_write.is_some() && self.stalled_handshake.is_none();
+        if reaches_stalled_server {
+            self.stalled_handshake = Some(framed(body));
+            connection.is_server_silent = true;
+        } else {
+            self.handle_frame(id, framed(body), now);
+        }
+    }
+
+    /// Returns whether the connection stays open.
+    fn serve_request(
+        &mut self,
+        connection: &mut Connection,
+        id: ConnectionId,
+        body: &Bytes,
+        filter: impl Fn(&Request) -> Option<Fault>,
+        now: Instant,
+    ) -> bool {
+        let request = Request::decode(body);
+        let fault = request.as_ref().and_then(filter);
+        let (Some(request), Some(fault)) = (request, fault) else {
+            self.handle_frame(id, framed(body), now);
+            return true;
+        };
+        let header = ReplyHeader { xid: request.xid, zxid: self.zxid(), err: ErrorCode::Ok };
+        match fault {
+            Fault::Disconnect(loss) => {
+                self.apply_loss(id, loss, body, now);
+                return false;
+            }
+            Fault::StopAnswering => connection.is_server_silent = true,
+            Fault::Refuse(err) => connection.send(|out| out.put(&ReplyHeader { err, ..header })),
+            Fault::RefuseEntry(failed, code) => {
+                send_failed_multi(connection, header, request.entries.len(), failed, code)
+            }
+        }
+        // On a real server, even a refused request keeps the session alive.
+        self.keep_session_alive(id, now);
+        true
     }
 
     /// Sends the server a ping, and discards the reply.
@@ -172,44 +210,45 @@ impl JournaledServer {
     }
 
     /// Applies the server-side effects of `loss`, before the connection breaks.
-    fn lose(&mut self, id: ConnectionId, loss: Lost, request: &[u8], now: Instant) {
+    fn apply_loss(&mut self, id: ConnectionId, loss: Lost, request: &[u8], now: Instant) {
         let is_ours = |session: &SessionInfo| session.connection == Some(id);
         let session = self.sessions().into_iter().find(is_ours).unwrap().id;
-        let before = self.zxid();
-        if !matches!(loss, Lost::Request | Lost::RequestAndSession | Lost::RequestInStall) {
+        let zxid_before = self.zxid();
+        let is_request_lost = matches!(loss, Lost::Request | Lost::RequestAndSession | Lost::RequestUntilStallEnds);
+        if !is_request_lost {
             self.handle_frame(id, framed(request), now);
         }
         match loss {
             Lost::Request | Lost::Reply => {}
-            Lost::RequestInStall => self.stalled_write = Some(framed(request)),
-            Lost::ReplyInStall => self.stalled_write = Some(BytesMut::new()),
-            Lost::ReplyOfLateCommit => self.fall_behind(session, before),
+            Lost::RequestUntilStallEnds => self.stalled_write = Some(framed(request)),
+            Lost::ReplyOfStalledServer => self.stalled_write = Some(BytesMut::new()),
+            Lost::ReplyThenServerLags => self.fall_behind(session, zxid_before),
             Lost::RequestAndSession | Lost::ReplyAndSession => _ = self.expire(session),
         }
     }
 
     /// Handles the handshake that a stalled server has kept, and then the write.
     pub(crate) fn end_stall(&mut self, now: Instant) {
-        let id = self.apply(move |server| server.connect(([127, 0, 0, 1], 50_000).into(), now));
+        let id = self.accept_connection(now).id;
         for frame in [self.stalled_handshake.take(), self.stalled_write.take()] {
             self.handle_frame(id, frame.expect("the stall holds a handshake and a write"), now);
         }
-        self.apply(move |server| server.handle_disconnected(id));
+        self.call_journaled(move |server| server.handle_disconnected(id));
     }
 
     fn handle_frame(&mut self, connection: ConnectionId, frame: BytesMut, now: Instant) {
-        self.apply(move |server| server.handle_input(connection, &mut frame.clone(), now));
+        self.call_journaled(move |server| server.handle_input(connection, &mut frame.clone(), now));
     }
 
     pub(crate) fn close(&mut self, connection: Connection) {
-        let Some((id, restores_when_accepted)) = connection.accepted else { return };
-        if restores_when_accepted == self.restores {
-            self.apply(move |server| server.handle_disconnected(id));
+        let Some(Accepted { id, restores_before }) = connection.accepted else { return };
+        if restores_before == self.restores {
+            self.call_journaled(move |server| server.handle_disconnected(id));
         }
     }
 
     pub(crate) fn handle_timeout(&mut self, now: Instant) {
-        self.apply(move |server| server.handle_timeout(now));
+        self.call_journaled(move |server| server.handle_timeout(now));
     }
 
     pub(crate) fn backup(&self) -> Backup {
@@ -222,7 +261,7 @@ impl JournaledServer {
         self.restores += 1;
         self.journal.truncate(backup.0);
         self.journal.iter().for_each(|input| input(&mut self.server));
-        self.apply(move |server| {
+        self.call_journaled(move |server| {
             server.restart(now);
             server.connections().into_iter().for_each(|connection| server.handle_disconnected(connection));
         });

@@ -2,11 +2,9 @@
 //! work that outlives its guard.
 //!
 //! A guard is *in doubt* while its client is disconnected, and *stale* if it is lost or has been in
-//! doubt. `scene.client` has the chroot `/app`, which logged paths include.
+//! doubt. `env.client` has the chroot `/app`, which logged paths include.
 //!
-//! `record_recipes` runs a test against an in-memory server in virtual time, and `recorder`
-//! collects the log. `scene.other` is a second client without the chroot. `scene.offline(f)`
-//! disconnects `scene.client` while `f` runs, and `scene.settle()` lets 12 s pass.
+//! Tests run against an in-memory server in virtual time. Faults affect only `env.client`.
 
 use super::{SESSION_MILLIS, record_recipes};
 use crate::prelude::*;
@@ -19,20 +17,20 @@ fn own_guard_warning(path: &str) -> String {
 
 /// Acquires twice more behind a guard that was in doubt, and expects one warning about `path`.
 fn assert_warns_of_own_guard<T>(path: &str, acquire: impl AsyncFn(&Client) -> T) {
-    record_recipes(async |scene, recorder| {
-        let _held = acquire(&scene.client).await;
-        scene.offline(scene.sleep_ms(10)).await;
-        scene.settle().await;
+    record_recipes(async |env, recorder| {
+        let _held = acquire(&env.client).await;
+        env.while_disconnected(env.sleep_ms(10)).await;
+        env.wait_for_retries().await;
         let waits = async {
-            zip(acquire(&scene.client), acquire(&scene.client)).await;
+            zip(acquire(&env.client), acquire(&env.client)).await;
             panic!("the guard still holds");
         };
         let checks = async {
-            scene.sleep_ms(SESSION_MILLIS - 1).await;
+            env.sleep_ms(SESSION_MILLIS - 1).await;
             assert_eq!(recorder.take_matching("acquire waits"), [""; 0]);
-            scene.sleep_ms(2).await;
+            env.sleep_ms(2).await;
             assert_eq!(recorder.take_matching("acquire waits"), [own_guard_warning(path)]);
-            scene.sleep_ms(5 * SESSION_MILLIS).await;
+            env.sleep_ms(5 * SESSION_MILLIS).await;
             assert_eq!(recorder.take_matching("acquire waits"), [""; 0]);
         };
 
@@ -54,16 +52,16 @@ fn an_acquire_warns_once_after_a_session_timeout_behind_a_doubted_guard_of_its_c
 
 #[test]
 fn an_acquire_warns_when_the_guard_ahead_is_lost_during_the_wait() {
-    record_recipes(async |scene, recorder| {
-        let lock = Lock::new(&scene.client, "/a").unwrap();
+    record_recipes(async |env, recorder| {
+        let lock = Lock::new(&env.client, "/a").unwrap();
         let held = lock.acquire().await.unwrap();
-        let waiting = scene.spawn(async move { lock.acquire().await.unwrap() });
-        scene.sleep_ms(5 * SESSION_MILLIS).await;
+        let waiting = env.spawn(async move { lock.acquire().await.unwrap() });
+        env.sleep_ms(5 * SESSION_MILLIS).await;
         assert_eq!(recorder.take_matching("acquire waits"), [""; 0], "tasks may share a lock");
 
-        let mut states = scene.client.states();
-        scene.offline(async { while states.next().await != Some(State::PresumedLost) {} }).await;
-        scene.sleep_ms(2 * SESSION_MILLIS).await;
+        let mut states = env.client.states();
+        env.while_disconnected(async { while states.next().await != Some(State::PresumedLost) {} }).await;
+        env.sleep_ms(2 * SESSION_MILLIS).await;
 
         assert_eq!(recorder.take_matching("acquire waits"), [own_guard_warning("/app/a")]);
         drop(held);
@@ -73,14 +71,14 @@ fn an_acquire_warns_when_the_guard_ahead_is_lost_during_the_wait() {
 
 /// Runs `end` while the holder is offline, after which another client must get the lock. Then
 /// asserts that waiting behind that client logs no warning.
-fn assert_no_warning_after(end: impl AsyncFnOnce(&Scene, &mut Option<LockGuard>)) {
-    record_recipes(async |scene, recorder| {
-        let lock = Lock::new(&scene.client, "/a").unwrap();
+fn assert_no_warning_after(end: impl AsyncFnOnce(&TestEnv, &mut Option<LockGuard>)) {
+    record_recipes(async |env, recorder| {
+        let lock = Lock::new(&env.client, "/a").unwrap();
         let mut held = Some(lock.acquire().await.unwrap());
-        let rival = Lock::new(&scene.other, "/app/a").unwrap();
-        let _rival = scene.spawn(async move { rival.acquire().await.unwrap() });
-        scene.sleep_ms(1).await;
-        scene.offline(end(&scene, &mut held)).await;
+        let rival = Lock::new(&env.other_client, "/app/a").unwrap();
+        let _rival = env.spawn(async move { rival.acquire().await.unwrap() });
+        env.sleep_ms(1).await;
+        env.while_disconnected(end(&env, &mut held)).await;
 
         let waited = lock.acquire_timeout(Duration::from_millis(5 * SESSION_MILLIS)).await.unwrap();
 
@@ -94,25 +92,25 @@ fn an_acquire_does_not_warn_of_a_guard_whose_node_is_gone() {
     // The guard is dropped, is lost, or its session expires.
     assert_no_warning_after(async |_, held| *held = None);
     assert_no_warning_after(async |_, held| _ = held.as_ref().unwrap().lost().await);
-    assert_no_warning_after(async |scene, _| scene.sleep_ms(2 * SESSION_MILLIS).await);
+    assert_no_warning_after(async |env, _| env.sleep_ms(2 * SESSION_MILLIS).await);
 }
 
 #[test]
 fn work_that_outlives_its_term_is_traced() {
     for is_polled in [true, false] {
-        record_recipes(async |scene, recorder| {
-            let candidate = LeaderLatch::new(&scene.client, "/a").unwrap().campaign();
+        record_recipes(async |env, recorder| {
+            let candidate = LeaderLatch::new(&env.client, "/a").unwrap().campaign();
             let path = format!("/app{}", candidate.gained().await.unwrap().path());
             let mut leading = Box::pin(candidate.lead(|_| std::future::pending::<()>()));
             assert!(poll_once(&mut leading).await.is_none());
 
             // Deleting the leader's node ends its term. `lead` can drop its work only if it is
             // polled.
-            scene.other.delete(&path).await.unwrap();
+            env.other_client.delete(&path).await.unwrap();
             if is_polled {
                 assert_eq!((&mut leading).await, Ok(LeadOutcome::Lost(LeadershipLoss::Removed)));
             }
-            scene.settle().await;
+            env.wait_for_retries().await;
 
             let warning = format!("WARN `lead` cannot stop its work: it blocks, or is not polled path={path:?}");
             let expected = if is_polled { vec![] } else { vec![warning] };
@@ -128,23 +126,23 @@ fn late_work_warning(guard: &LockGuard) -> String {
 #[test]
 fn work_that_outlives_its_guard_is_traced() {
     for is_polled in [true, false] {
-        record_recipes(async |scene, recorder| {
-            let lock = Lock::new(&scene.client, "/a").unwrap().acquire().await.unwrap();
-            let locks = MultiLock::new(&scene.client, ["/b", "/c"]).unwrap().acquire().await.unwrap();
+        record_recipes(async |env, recorder| {
+            let lock = Lock::new(&env.client, "/a").unwrap().acquire().await.unwrap();
+            let locks = MultiLock::new(&env.client, ["/b", "/c"]).unwrap().acquire().await.unwrap();
             let mut running = Box::pin(lock.run(locks.run(std::future::pending::<()>())));
             assert!(poll_once(&mut running).await.is_none());
             // Other work that has ended does not hide the work that continues.
-            lock.run(scene.sleep_ms(1)).await.unwrap();
+            lock.run(env.sleep_ms(1)).await.unwrap();
 
             let lost = [&lock, locks.get("/c").unwrap()];
             for guard in lost {
-                scene.client.delete(guard.path()).await.unwrap();
-                scene.sleep_ms(1).await;
+                env.client.delete(guard.path()).await.unwrap();
+                env.sleep_ms(1).await;
             }
             if is_polled {
                 assert!((&mut running).await.is_err());
             }
-            scene.settle().await;
+            env.wait_for_retries().await;
 
             let expected = if is_polled { vec![] } else { lost.map(late_work_warning).to_vec() };
             assert_eq!(recorder.take_matching("`run`"), expected);
@@ -154,11 +152,11 @@ fn work_that_outlives_its_guard_is_traced() {
 
 #[test]
 fn work_that_blocks_the_driver_until_after_the_loss_is_traced_once_for_each_guard() {
-    record_recipes(async |scene, recorder| {
-        let lock = Lock::new(&scene.client, "/a").unwrap().acquire().await.unwrap();
-        let locks = MultiLock::new(&scene.client, ["/b"]).unwrap().acquire().await.unwrap();
+    record_recipes(async |env, recorder| {
+        let lock = Lock::new(&env.client, "/a").unwrap().acquire().await.unwrap();
+        let locks = MultiLock::new(&env.client, ["/b"]).unwrap().acquire().await.unwrap();
         // A whole session timeout passes while no task runs, so both guards are lost.
-        let work = async { scene.block_for(Duration::from_millis(SESSION_MILLIS)) };
+        let work = async { env.block_for(Duration::from_millis(SESSION_MILLIS)) };
 
         // `lock` wraps the work twice, but must warn only once.
         assert_eq!(locks.run(lock.run(lock.run(work))).await, Ok(Ok(Ok(()))));

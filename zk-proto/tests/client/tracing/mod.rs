@@ -1,6 +1,7 @@
 //! The events that a client and its recipes emit for `tracing`, and their counters.
 //!
-//! A `Scene` has two clients, `client` and `other`, and an in-memory server in virtual time.
+//! A `TestEnv` has two clients, `client` and `other_client`, and an in-memory server in virtual
+//! time.
 
 mod guard_warnings;
 mod recipes;
@@ -17,7 +18,7 @@ use tracing::{
 
 use crate::prelude::*;
 
-/// The session timeout of a [`Scene`], in milliseconds.
+/// The session timeout of a [`TestEnv`], in milliseconds.
 const SESSION_MILLIS: u64 = 60_000;
 
 /// Runs a test with a subscriber for its thread.
@@ -29,14 +30,14 @@ fn with_recorder(recorder: Recorder, test: impl FnOnce(&Recorder)) {
     tracing::subscriber::with_default(recorder.clone(), || test(&recorder));
 }
 
-/// Runs a script, and records the events of recipes. `scene.client` has the chroot `/app`.
-fn record_recipes(script: impl AsyncFnOnce(Scene, &Recorder)) {
+/// Runs a script, and records the events of recipes. `env.client` has the chroot `/app`.
+fn record_recipes(script: impl AsyncFnOnce(TestEnv, &Recorder)) {
     let recorder = Recorder { is_for_recipes: true, ..Recorder::default() };
-    let script = async |mut scene: Scene| {
-        scene.other.create("/app", b"").await.unwrap();
-        scene.client = scene.client.chroot("/app").unwrap();
-        *recorder.client.lock().unwrap() = Some(scene.client.clone());
-        script(scene, &recorder).await;
+    let script = async |mut env: TestEnv| {
+        env.other_client.create("/app", b"").await.unwrap();
+        env.client = env.client.chroot("/app").unwrap();
+        *recorder.client.lock().unwrap() = Some(env.client.clone());
+        script(env, &recorder).await;
         *recorder.client.lock().unwrap() = None;
     };
     with_recorder(recorder.clone(), |_| run(script));
@@ -65,8 +66,8 @@ impl Recorder {
     }
 
     /// Lets 12 s pass for pending retries, and returns the new events above the debug level.
-    async fn take_above_debug(&self, scene: &Scene) -> Vec<String> {
-        scene.settle().await;
+    async fn take_above_debug(&self, env: &TestEnv) -> Vec<String> {
+        env.wait_for_retries().await;
         self.take().into_iter().filter(|line| !line.starts_with("DEBUG")).collect()
     }
 

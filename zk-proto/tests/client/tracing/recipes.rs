@@ -1,49 +1,47 @@
 //! Log events and counters of locks, elections, kept nodes and shared values.
 //!
 //! A *kept node* is one that `KeptNode` recreates whenever it is lost. Service registrations and
-//! group members use one. `scene.client` has the chroot `/app`, and `scene.other` has none. Logged
-//! paths include the chroot.
+//! group members use one. `env.client` has the chroot `/app`, and `env.other_client` has none.
+//! Logged paths include the chroot.
 //!
-//! `scene` has two clients and an in-memory server, in virtual time. `offline(future)` awaits the
-//! future while `scene.client` is disconnected. `take_above_debug` lets 12 s pass, and returns the
-//! new log lines above the debug level.
+//! Tests run against an in-memory server in virtual time. Faults affect only `env.client`.
 
 use super::{SESSION_MILLIS, record_recipes};
 use crate::prelude::*;
 
 #[test]
 fn a_lock_is_traced_when_it_is_acquired_and_when_it_is_lost() {
-    record_recipes(async |scene, recorder| {
-        let held = Lock::new(&scene.client, "/a").unwrap().acquire().await.unwrap();
+    record_recipes(async |env, recorder| {
+        let held = Lock::new(&env.client, "/a").unwrap().acquire().await.unwrap();
         let path = format!("/app{}", held.path());
         let token = held.fencing_token().0;
         assert!(recorder.take().contains(&format!("DEBUG lock acquired path={path:?} token={token}")));
 
-        scene.other.delete(&path).await.unwrap();
+        env.other_client.delete(&path).await.unwrap();
 
-        assert_eq!(recorder.take_above_debug(&scene).await, [format!("WARN lock lost path={path:?} cause=Removed")]);
-        assert_eq!(scene.client.metrics().locks_lost, 1);
+        assert_eq!(recorder.take_above_debug(&env).await, [format!("WARN lock lost path={path:?} cause=Removed")]);
+        assert_eq!(env.client.metrics().locks_lost, 1);
     });
 }
 
 #[test]
 fn a_lock_that_outlasts_its_connection_is_lost_once() {
-    record_recipes(async |scene, recorder| {
-        let _held = Lock::new(&scene.client, "/a").unwrap().acquire().await.unwrap();
+    record_recipes(async |env, recorder| {
+        let _held = Lock::new(&env.client, "/a").unwrap().acquire().await.unwrap();
 
         // Longer than the session timeout.
-        scene.offline(scene.sleep_ms(100_000)).await;
+        env.while_disconnected(env.sleep_ms(100_000)).await;
 
-        let notices = recorder.take_above_debug(&scene).await;
+        let notices = recorder.take_above_debug(&env).await;
         assert!(matches!(&notices[..], [lost] if lost.ends_with("cause=Presumed")), "{notices:?}");
-        assert_eq!(scene.client.metrics().locks_lost, 1);
+        assert_eq!(env.client.metrics().locks_lost, 1);
     });
 }
 
 #[test]
 fn a_deliberate_release_is_not_traced_as_a_loss() {
-    record_recipes(async |scene, recorder| {
-        let client = &scene.client;
+    record_recipes(async |env, recorder| {
+        let client = &env.client;
         let queue = WorkQueue::new(client, "/queue").unwrap();
         _ = queue.put(b"").await.unwrap();
         let lock = async |path| Lock::new(client, path).unwrap().acquire().await.unwrap();
@@ -55,7 +53,7 @@ fn a_deliberate_release_is_not_traced_as_a_loss() {
         let lease = Semaphore::new(client, "/g", 1).unwrap().acquire().await.unwrap();
         let delivery = queue.take().await.unwrap();
         // By now each holder watches its node.
-        scene.settle().await;
+        env.wait_for_retries().await;
 
         released.release().await.unwrap();
         drop(dropped);
@@ -65,15 +63,15 @@ fn a_deliberate_release_is_not_traced_as_a_loss() {
         assert_eq!(delivery.ack().await, Ok(Settled::Done));
         client.close().await;
 
-        assert_eq!(recorder.take_above_debug(&scene).await, [""; 0]);
+        assert_eq!(recorder.take_above_debug(&env).await, [""; 0]);
         assert_eq!(client.metrics().locks_lost, 0);
     });
 }
 
 #[test]
 fn each_gain_and_end_of_leadership_is_traced() {
-    record_recipes(async |scene, recorder| {
-        let candidate = LeaderLatch::new(&scene.client, "/a").unwrap().campaign();
+    record_recipes(async |env, recorder| {
+        let candidate = LeaderLatch::new(&env.client, "/a").unwrap().campaign();
         // Waits for leadership. Returns the log fields that identify the term, and the term.
         let lead = async || {
             let term = candidate.gained().await.unwrap();
@@ -81,105 +79,105 @@ fn each_gain_and_end_of_leadership_is_traced() {
         };
         let gained = |fields| format!("INFO leadership gained {fields}");
         let (first, term) = lead().await;
-        assert_eq!(recorder.take_above_debug(&scene).await, [gained(&first)]);
+        assert_eq!(recorder.take_above_debug(&env).await, [gained(&first)]);
 
         // After a short outage, the candidate leads again with the same node.
-        scene.offline(scene.sleep_ms(10)).await;
+        env.while_disconnected(env.sleep_ms(10)).await;
         let lost = format!("WARN leadership lost {first} cause=Suspended");
-        assert_eq!(recorder.take_above_debug(&scene).await, [lost, gained(&first)]);
+        assert_eq!(recorder.take_above_debug(&env).await, [lost, gained(&first)]);
 
-        scene.other.delete(&format!("/app{}", term.path())).await.unwrap();
-        let notices = recorder.take_above_debug(&scene).await;
+        env.other_client.delete(&format!("/app{}", term.path())).await.unwrap();
+        let notices = recorder.take_above_debug(&env).await;
         let (second, term) = lead().await;
         assert_eq!(notices, [format!("WARN leadership lost {first} cause=Removed"), gained(&second)]);
 
         candidate.relinquish(&term);
-        let notices = recorder.take_above_debug(&scene).await;
+        let notices = recorder.take_above_debug(&env).await;
         let (third, _) = lead().await;
         assert_eq!(notices, [format!("INFO leadership given up {second}"), gained(&third)]);
 
         drop(candidate);
-        assert_eq!(recorder.take_above_debug(&scene).await, [format!("INFO leadership given up {third}")]);
-        let metrics = scene.client.metrics();
+        assert_eq!(recorder.take_above_debug(&env).await, [format!("INFO leadership given up {third}")]);
+        let metrics = env.client.metrics();
         assert_eq!((metrics.leaderships_lost, metrics.locks_lost), (2, 0));
     });
 }
 
 #[test]
 fn a_kept_node_that_fails_is_traced_once_and_again_when_it_recovers() {
-    record_recipes(async |scene, recorder| {
-        scene.other.set_acl("/app", &[Acl::anyone(Perms::READ | Perms::ADMIN)]).await.unwrap();
-        let kept = KeptNode::new(&scene.client, "/a").unwrap().keep();
+    record_recipes(async |env, recorder| {
+        env.other_client.set_acl("/app", &[Acl::anyone(Perms::READ | Perms::ADMIN)]).await.unwrap();
+        let kept = KeptNode::new(&env.client, "/a").unwrap().keep();
         let failed = r#"WARN kept node failed path="/app/a" error=permission missing"#;
-        assert_eq!(recorder.take_above_debug(&scene).await, [failed]);
+        assert_eq!(recorder.take_above_debug(&env).await, [failed]);
 
-        scene.other.set_acl("/app", &Acl::open()).await.unwrap();
-        scene.sleep_ms(60_000).await;
+        env.other_client.set_acl("/app", &Acl::open()).await.unwrap();
+        env.sleep_ms(60_000).await;
 
-        assert_eq!(recorder.take_above_debug(&scene).await, [r#"INFO kept node recovered path="/app/a""#]);
+        assert_eq!(recorder.take_above_debug(&env).await, [r#"INFO kept node recovered path="/app/a""#]);
         assert!(kept.presence().is_some());
-        assert_eq!(scene.client.metrics().kept_node_failures, 1);
+        assert_eq!(env.client.metrics().kept_node_failures, 1);
     });
 }
 
 #[test]
 fn a_duplicate_registration_is_traced_and_counted_once_after_two_session_timeouts() {
-    record_recipes(async |scene, recorder| {
+    record_recipes(async |env, recorder| {
         let instance = discovery::ServiceInstance::new("orders", "one");
         let register = |client, path| discovery::Discovery::new(client, path).unwrap().register(&instance).unwrap();
-        let first = register(&scene.other, "/app/services");
+        let first = register(&env.other_client, "/app/services");
         first.registered().await.unwrap();
-        let second = register(&scene.client, "/services");
-        let failures = || scene.client.metrics().kept_node_failures;
+        let second = register(&env.client, "/services");
+        let failures = || env.client.metrics().kept_node_failures;
 
-        scene.sleep_ms(2 * SESSION_MILLIS - 1).await;
+        env.sleep_ms(2 * SESSION_MILLIS - 1).await;
         assert_eq!(recorder.take_matching("kept node"), [""; 0]);
         assert_eq!(failures(), 0);
-        scene.sleep_ms(2).await;
+        env.sleep_ms(2).await;
         let path = "/app/services/orders/one";
-        let owner = scene.other.session().unwrap();
+        let owner = env.other_client.session().unwrap();
         let warning = format!("WARN kept node blocked by another client's node path={path:?} owner={owner}");
         assert_eq!(recorder.take_matching("kept node"), [warning]);
         assert_eq!(failures(), 1);
 
         // A new session that is still blocked does not warn again.
-        scene.expire(&scene.client);
-        scene.sleep_ms(5 * SESSION_MILLIS).await;
+        env.expire(&env.client);
+        env.sleep_ms(5 * SESSION_MILLIS).await;
         assert_eq!(recorder.take_matching("kept node"), [""; 0]);
         assert_eq!(failures(), 1);
         drop(first);
         second.registered().await.unwrap();
-        assert_eq!(recorder.take_above_debug(&scene).await, [format!("INFO kept node recovered path={path:?}")]);
+        assert_eq!(recorder.take_above_debug(&env).await, [format!("INFO kept node recovered path={path:?}")]);
     });
 }
 
 #[test]
 fn a_member_that_waits_for_the_session_of_its_predecessor_is_no_failure() {
-    record_recipes(async |scene, recorder| {
-        let predecessor = scene.new_client();
+    record_recipes(async |env, recorder| {
+        let predecessor = env.new_client();
         let old = Group::new(&predecessor, "/app/g").unwrap().join("me", b"").unwrap();
         old.joined().await.unwrap();
         // As after a crash, the session and its node stay until the session timeout.
         predecessor.detach().unwrap();
 
-        let member = Group::new(&scene.client, "/g").unwrap().join("me", b"").unwrap();
-        let took = timed(&scene, async { member.joined().await.unwrap() }).await;
-        scene.sleep_ms(5 * SESSION_MILLIS).await;
+        let member = Group::new(&env.client, "/g").unwrap().join("me", b"").unwrap();
+        let took = timed(&env, async { member.joined().await.unwrap() }).await;
+        env.sleep_ms(5 * SESSION_MILLIS).await;
 
         assert!(took >= Duration::from_millis(SESSION_MILLIS), "{took:?}");
         assert_eq!(recorder.take_matching("kept node"), [""; 0]);
-        assert_eq!(scene.client.metrics().kept_node_failures, 0);
+        assert_eq!(env.client.metrics().kept_node_failures, 0);
     });
 }
 
 #[test]
 fn a_refused_request_of_a_recipe_is_traced_with_operation_and_path() {
-    record_recipes(async |scene, recorder| {
-        scene.other.set_acl("/app", &Acl::read_only()).await.unwrap();
+    record_recipes(async |env, recorder| {
+        env.other_client.set_acl("/app", &Acl::read_only()).await.unwrap();
 
         // The caller's own request is not logged, but those of the recipe are.
-        scene.client.create("/own", b"").await.unwrap_err();
-        ensure_path(&scene.client, "/a/b", None).await.unwrap_err();
+        env.client.create("/own", b"").await.unwrap_err();
+        ensure_path(&env.client, "/a/b", None).await.unwrap_err();
 
         let expected = [
             r#"DEBUG request failed operation=create2 path="/app/a/b" error=no such node"#,
@@ -187,8 +185,8 @@ fn a_refused_request_of_a_recipe_is_traced_with_operation_and_path() {
         ];
         assert_eq!(recorder.take(), expected);
 
-        let _candidate = LeaderLatch::new(&scene.client, "/a").unwrap().campaign();
-        let notices = recorder.take_above_debug(&scene).await;
+        let _candidate = LeaderLatch::new(&env.client, "/a").unwrap().campaign();
+        let notices = recorder.take_above_debug(&env).await;
         let refused = r#"WARN candidate refused path="/app/a" error=permission missing"#;
         assert!(!notices.is_empty() && notices.iter().all(|line| line == refused), "{notices:?}");
     });
@@ -196,18 +194,18 @@ fn a_refused_request_of_a_recipe_is_traced_with_operation_and_path() {
 
 #[test]
 fn a_rejected_value_is_traced_once_and_without_its_data() {
-    record_recipes(async |scene, recorder| {
-        let _value = SharedValue::new(&scene.client, "/value", Count).unwrap();
-        let _map = SharedMap::new(&scene.client, "/map", Count).unwrap();
-        let _releases = ConfigReleases::new(&scene.client, "/releases", RawSettings).unwrap().follow().unwrap();
+    record_recipes(async |env, recorder| {
+        let _value = SharedValue::new(&env.client, "/value", Count).unwrap();
+        let _map = SharedMap::new(&env.client, "/map", Count).unwrap();
+        let _releases = ConfigReleases::new(&env.client, "/releases", RawSettings).unwrap().follow().unwrap();
 
         for path in ["/app/value", "/app/map/key", "/app/releases/current"] {
-            scene.other.create(path, b"swordfish").parents().await.unwrap();
-            scene.sleep_ms(60_000).await;
-            scene.drop_connection().await;
+            env.other_client.create(path, b"swordfish").parents().await.unwrap();
+            env.sleep_ms(60_000).await;
+            env.drop_connection().await;
 
             let rejected = format!("WARN value rejected; `rejected` of the view says why path={path:?}");
-            assert_eq!(recorder.take_above_debug(&scene).await, [rejected]);
+            assert_eq!(recorder.take_above_debug(&env).await, [rejected]);
         }
     });
 }

@@ -3,7 +3,7 @@
 //! `ScriptedServer` grants the session 0x77 (`SESSION`) with a timeout of 9 s (`TIMEOUT`).
 //!
 //! Most tests play the server by hand through it. Those with `run` use an in-memory server instead,
-//! whose client is `scene.client`. `recorder.take()` returns the log lines since its last call.
+//! whose client is `env.client`. `recorder.take()` returns the log lines since its last call.
 
 use super::{Recorder, SESSION_MILLIS, with_recorder};
 use crate::prelude::*;
@@ -39,7 +39,7 @@ fn each_change_of_a_session_is_traced_once_and_without_secrets() {
         // A slow reply is logged without its path or data.
         let mut read = server.start(client.get_data("/secret/path"));
         server.now = server.now + Duration::from_millis(1_500);
-        server.answer(&data("secret data"));
+        server.answer(&data_reply("secret data"));
         assert!(read.result().is_ok());
         drop(read);
         assert_eq!(recorder.take(), ["WARN slow reply session=0x77 op=getData took_ms=1500"]);
@@ -192,7 +192,7 @@ fn a_lost_connection_names_its_server_and_not_the_next_one() {
     with_recorder(Recorder::default(), |recorder| {
         let (mut server, client) = ScriptedServer::with_builder(Builder::new("h1,h2").unwrap());
         server.connect(SESSION);
-        server.call(client.get_data("/a"), &data("")).unwrap();
+        server.call(client.get_data("/a"), &data_reply("")).unwrap();
         server.advance(Duration::from_secs(2));
         let lost = client.metrics().server.unwrap();
 
@@ -246,10 +246,10 @@ fn a_healthy_client_logs_only_debug_events_between_connect_and_close() {
     // Checks the client's own log targets, and then `zk::recipes`.
     for is_for_recipes in [false, true] {
         with_recorder(Recorder { is_for_recipes, ..Recorder::default() }, |recorder| {
-            run(async |scene| {
-                let client = &scene.client;
-                let at_start = recorder.take_above_debug(&scene).await;
-                // A scene refuses the first connection.
+            run(async |env| {
+                let client = &env.client;
+                let at_start = recorder.take_above_debug(&env).await;
+                // A `TestEnv` refuses the first connection.
                 let mut since_connect = at_start.iter().skip_while(|line| line.contains("could not connect"));
                 assert!(since_connect.all(|line| line.starts_with("INFO connected")), "{at_start:?}");
 
@@ -260,10 +260,10 @@ fn a_healthy_client_logs_only_debug_events_between_connect_and_close() {
                 client.create("/a", b"").await.unwrap();
                 client.create("/a", b"").await.unwrap_err();
                 watcher.changed().await.unwrap();
-                scene.sleep_ms(10 * SESSION_MILLIS).await;
+                env.sleep_ms(10 * SESSION_MILLIS).await;
                 held.release().await.unwrap();
 
-                assert_eq!(recorder.take_above_debug(&scene).await, [""; 0]);
+                assert_eq!(recorder.take_above_debug(&env).await, [""; 0]);
             });
         });
     }
@@ -272,7 +272,7 @@ fn a_healthy_client_logs_only_debug_events_between_connect_and_close() {
 #[test]
 fn dial_and_slow_reply_warnings_are_limited_to_five_a_minute() {
     with_recorder(Recorder::default(), |recorder| {
-        run(async |scene| {
+        run(async |env| {
             // Returns how often `text` was logged as a warning, and how often at the debug level.
             let count = |text: &str| {
                 let lines = recorder.take();
@@ -281,15 +281,15 @@ fn dial_and_slow_reply_warnings_are_limited_to_five_a_minute() {
             };
 
             // Nearly two minutes allow ten warnings.
-            scene.offline(scene.sleep_ms(110_000)).await;
-            assert_eq!(count("could not connect"), [10, scene.client.metrics().links_failed as usize - 10]);
+            env.while_disconnected(env.sleep_ms(110_000)).await;
+            assert_eq!(count("could not connect"), [10, env.client.metrics().links_failed as usize - 10]);
 
-            scene.settle().await;
-            scene.limit_replies_per_second(10);
-            for read in Vec::from_iter((0..30).map(|_| scene.client.get_data("/").send())) {
+            env.wait_for_retries().await;
+            env.limit_replies_per_second(10);
+            for read in Vec::from_iter((0..30).map(|_| env.client.get_data("/").send())) {
                 read.await.unwrap();
             }
-            assert_eq!(count("slow reply"), [5, scene.client.metrics().slow as usize - 5]);
+            assert_eq!(count("slow reply"), [5, env.client.metrics().slow as usize - 5]);
         });
     });
 }

@@ -3,15 +3,14 @@
 //! Every write is tested with a lost reply, and with a stalled server that applies it late. The
 //! other faults are sampled, unless `ZK_TEST_FULL` is set.
 //!
-//! Each run has its own `Scene`: an in-memory server and clients, in virtual time. Faults hit
-//! `scene.client`, but not `scene.other`. A *refusal* is an error reply. `Fault::Lose` breaks the
-//! connection, and its `Lost` says what is lost with it.
+//! Tests run against an in-memory server in virtual time. Faults affect only `env.client`. A
+//! refusal is an error reply.
 
 use std::error::Error as StdError;
 
 use crate::{
     prelude::*,
-    scene::{Lost, Request},
+    test_env::{Lost, Request},
 };
 
 use zk_testing::size::sized;
@@ -20,8 +19,9 @@ use zk_testing::size::sized;
 /// reads with which the client finds out whether its write was applied.
 const REFUSALS_AFTER_LOSS: usize = 5;
 
-/// How long a stalled server holds a write. Well below the 12 s that `Scene::settle` waits.
-const STALL: Duration = Duration::from_secs(3);
+/// How long a stalled server holds a write. Well below the 12 s that `TestEnv::wait_for_retries`
+/// waits.
+const STALL_DURATION: Duration = Duration::from_secs(3);
 
 /// Runs the script once without a fault, to record its requests. Then reruns it for each request:
 ///
@@ -30,38 +30,47 @@ const STALL: Duration = Duration::from_secs(3);
 /// * for a write, with a lost reply plus a refusal of one of the next few requests.
 ///
 /// Every run must end and leave no ephemeral node.
-pub(super) fn with_each_fault<F: Future<Output = ()>>(script: impl Fn(Scene) -> F) {
-    // With `ReplyOfLateCommit`, the client reconnects to a server that still lacks the write.
-    let losses = |is_write| match is_write {
-        true => &[Lost::Request, Lost::ReplyOfLateCommit, Lost::RequestAndSession, Lost::ReplyAndSession][..],
-        false => &[Lost::Request, Lost::Reply, Lost::RequestAndSession],
+pub(super) fn with_each_fault<F: Future<Output = ()>>(script: impl Fn(TestEnv) -> F) {
+    let options = Options {
+        read_losses: &[Lost::Request, Lost::Reply, Lost::RequestAndSession],
+        write_losses: &[Lost::Request, Lost::ReplyThenServerLags, Lost::RequestAndSession, Lost::ReplyAndSession],
+        recheck_interval: None,
     };
-    each_request(None, losses, script);
+    inject_at_each_request(options, script);
 }
 
 /// As [`with_each_fault`], but never loses the session or a request. Besides refusals, it injects
 /// only lost replies to writes, and writes that are applied late.
-pub(super) fn with_each_refusal<F: Future<Output = ()>>(script: impl Fn(Scene) -> F) {
-    each_request(None, |_| &[], script);
+pub(super) fn with_each_refusal_or_write_fault<F: Future<Output = ()>>(script: impl Fn(TestEnv) -> F) {
+    inject_at_each_request(Options::default(), script);
+}
+
+/// As [`with_each_refusal_or_write_fault`], but recipes reread their nodes at this interval even
+/// without an event.
+pub(super) fn with_faults_and_rechecks<F: Future<Output = ()>>(interval: Duration, script: impl Fn(TestEnv) -> F) {
+    inject_at_each_request(Options { recheck_interval: Some(interval), ..Options::default() }, script);
 }
 
 /// As [`with_each_fault`], but the only fault is a stalled server that applies a write late.
-pub(super) fn with_each_stall<F: Future<Output = ()>>(script: impl Fn(Scene) -> F) {
+pub(super) fn with_each_write_applied_late<F: Future<Output = ()>>(script: impl Fn(TestEnv) -> F) {
     for (position, request) in run_plan(None, &script, Vec::new()).iter().enumerate() {
         if request.op.is_write() {
-            run_plan(None, &script, vec![(position, Fault::Lose(Lost::RequestInStall))]);
+            run_plan(None, &script, vec![(position, Fault::Disconnect(Lost::RequestUntilStallEnds))]);
         }
     }
 }
 
-/// Injects refusals, lost replies to writes, late writes, and the faults from `losses(is_write)`.
-/// `interval` is how often recipes reread their nodes without an event; `None` turns that off.
-pub(super) fn each_request<F: Future<Output = ()>>(
-    interval: Option<Duration>,
-    losses: fn(bool) -> &'static [Lost],
-    script: impl Fn(Scene) -> F,
-) {
-    let run = |plan| run_plan(interval, &script, plan);
+#[derive(Clone, Copy, Default)]
+struct Options {
+    /// The disconnects to inject at each read.
+    read_losses: &'static [Lost],
+    /// The disconnects to inject at each write, besides the lost reply and the late write.
+    write_losses: &'static [Lost],
+    recheck_interval: Option<Duration>,
+}
+
+fn inject_at_each_request<F: Future<Output = ()>>(options: Options, script: impl Fn(TestEnv) -> F) {
+    let run = |plan| run_plan(options.recheck_interval, &script, plan);
     let requests = run(Vec::new());
     assert!(!requests.is_empty());
     // A quick run tests every 23rd sampled plan, and a full run all. The stride is prime so that it
@@ -73,19 +82,24 @@ pub(super) fn each_request<F: Future<Output = ()>>(
         }
     };
     for (position, request) in requests.iter().enumerate() {
-        for fault in losses(request.op.is_write()).iter().copied().map(Fault::Lose).chain(refusals(request)) {
+        let losses = if request.op.is_write() { options.write_losses } else { options.read_losses };
+        for &loss in losses {
+            run_if_sampled(vec![(position, Fault::Disconnect(loss))]);
+        }
+        for fault in refusals(request) {
             run_if_sampled(vec![(position, fault)]);
         }
         if !request.op.is_write() {
             continue;
         }
-        run(vec![(position, Fault::Lose(Lost::RequestInStall))]);
-        let loss = (position, Fault::Lose(Lost::Reply));
-        let requests_with_loss = run(vec![loss]);
+        run(vec![(position, Fault::Disconnect(Lost::RequestUntilStallEnds))]);
+
+        let lost_reply = (position, Fault::Disconnect(Lost::Reply));
+        let requests_with_loss = run(vec![lost_reply]);
         let after_loss = requests_with_loss.iter().enumerate().skip(position + 1);
         for (later_position, later_request) in after_loss.take(REFUSALS_AFTER_LOSS) {
             for fault in refusals(later_request) {
-                run_if_sampled(vec![loss, (later_position, fault)]);
+                run_if_sampled(vec![lost_reply, (later_position, fault)]);
             }
         }
     }
@@ -94,47 +108,53 @@ pub(super) fn each_request<F: Future<Output = ()>>(
 /// Runs the script once, and returns its requests. `plan` lists the faults to inject, each with the
 /// index of its request.
 fn run_plan<F: Future<Output = ()>>(
-    interval: Option<Duration>,
-    script: &impl Fn(Scene) -> F,
+    recheck_interval: Option<Duration>,
+    script: &impl Fn(TestEnv) -> F,
     plan: Vec<(usize, Fault)>,
 ) -> Vec<Request> {
-    let checked = async |scene: Scene| {
+    let run_and_check_cleanup = async |env: TestEnv| {
         let planned = plan.len();
-        let session = scene.client.session();
-        let stall_begun = inject_faults(&scene, plan);
-        let _stall_timer = scene.spawn(end_stall(scene.clone(), stall_begun));
+        let session = env.client.session();
+        let stall_begun = inject_faults(&env, plan);
+        let _stall_timer = env.spawn(end_stall(env.clone(), stall_begun));
 
-        script(scene.clone()).await;
-        scene.settle().await;
-        if scene.has_stalled() {
+        script(env.clone()).await;
+        env.wait_for_retries().await;
+        if env.has_late_write() {
             // After a stall, recipes keep the ephemeral nodes that guard against a late write
             // (markers and receipts) for 40 s.
-            scene.sleep_ms(40_000).await;
+            env.sleep_ms(40_000).await;
         }
 
-        assert_eq!(scene.faults().len(), planned, "every planned fault was injected");
-        let has_new_session = scene.client.session() != session;
-        assert_eq!(has_new_session, scene.has_expired());
-        assert_eq!(scene.ephemerals(), [""; 0], "nodes are left");
-        assert_eq!(scene.client.metrics().undeleted_nodes, 0);
-        scene.requests()
+        assert_eq!(env.faults().len(), planned, "every planned fault was injected");
+        let has_new_session = env.client.session() != session;
+        assert_eq!(has_new_session, env.has_lost_session());
+        assert_eq!(env.ephemerals(), [""; 0], "nodes are left");
+        assert_eq!(env.client.metrics().undeleted_nodes, 0);
+        env.requests()
     };
+    // The client gives up on a stalled server early, but waits long enough for its late write.
     run_with(
-        |builder| builder.recheck_interval(interval).link_timeout(STALL / 3).late_write_wait(STALL + SECOND),
-        checked,
+        |builder| {
+            builder
+                .recheck_interval(recheck_interval)
+                .link_timeout(STALL_DURATION / 3)
+                .late_write_wait(STALL_DURATION + SECOND)
+        },
+        run_and_check_cleanup,
     )
 }
 
-/// Makes the scene inject the faults of `plan`. Returns a channel that reports when a stall begins.
-fn inject_faults(scene: &Scene, plan: Vec<(usize, Fault)>) -> smol::channel::Receiver<()> {
-    if let [(_, Fault::Lose(Lost::ReplyOfLateCommit))] = plan[..] {
+/// Makes `env` inject the faults of `plan`. Returns a channel that reports when a stall begins.
+fn inject_faults(env: &TestEnv, plan: Vec<(usize, Fault)>) -> smol::channel::Receiver<()> {
+    if let [(_, Fault::Disconnect(Lost::ReplyThenServerLags))] = plan[..] {
         // This fault makes the server answer reads from an earlier state.
-        scene.server().keep_history();
+        env.server().keep_history();
     }
     let (report_stall, stall_begun) = smol::channel::bounded(1);
-    scene.set_fault_filter(move |position, _| {
+    env.set_fault_filter(move |position, _| {
         let (_, fault) = plan.iter().find(|(at, _)| *at == position)?;
-        if let Fault::Lose(Lost::RequestInStall) = fault {
+        if let Fault::Disconnect(Lost::RequestUntilStallEnds) = fault {
             report_stall.try_send(()).unwrap();
         }
         Some(*fault)
@@ -142,12 +162,12 @@ fn inject_faults(scene: &Scene, plan: Vec<(usize, Fault)>) -> smol::channel::Rec
     stall_begun
 }
 
-/// Waits until a stall has `begun`, and ends it after `STALL`.
-async fn end_stall(scene: Scene, begun: smol::channel::Receiver<()>) {
+/// Waits until a stall has `begun`, and ends it after `STALL_DURATION`.
+async fn end_stall(env: TestEnv, begun: smol::channel::Receiver<()>) {
     if begun.recv().await.is_ok() {
-        scene.other.sleep(STALL).await.unwrap();
-        let now = scene.now();
-        scene.server().end_stall(now);
+        env.other_client.sleep(STALL_DURATION).await.unwrap();
+        let now = env.now();
+        env.server().end_stall(now);
     }
 }
 
@@ -188,11 +208,11 @@ fn client_error<'a>(error: &'a (dyn StdError + 'static)) -> Option<&'a Error> {
     error.downcast_ref()
 }
 
-impl Scene {
+impl TestEnv {
     /// Returns the value of a call, or `None` if an injected refusal or session expiry made it
     /// fail. Panics on any other error. That includes `ThrottledOp`, which recipes must retry.
     #[track_caller]
-    pub(super) fn ok_or_injected<T>(&self, result: Result<T, impl Into<Box<dyn StdError>>>) -> Option<T> {
+    pub(super) fn none_if_injected_error<T>(&self, result: Result<T, impl Into<Box<dyn StdError>>>) -> Option<T> {
         let error = match result {
             Ok(value) => return Some(value),
             Err(error) => error.into(),
@@ -201,8 +221,10 @@ impl Scene {
             self.faults().iter().any(|fault| match fault {
                 Fault::Refuse(ErrorCode::ThrottledOp) => false,
                 Fault::Refuse(code) | Fault::RefuseEntry(_, code) => error.code() == Some(*code),
-                Fault::Stall => false,
-                Fault::Lose(_) => self.has_expired() && matches!(error, Error::Ended { .. } | Error::SessionChanged),
+                Fault::StopAnswering => false,
+                Fault::Disconnect(_) => {
+                    self.has_lost_session() && matches!(error, Error::Ended { .. } | Error::SessionChanged)
+                }
             })
         };
         assert!(client_error(&*error).is_some_and(is_injected), "{error:?}");
@@ -212,12 +234,12 @@ impl Scene {
     /// Returns whether the client must be able to find out if its write was applied. That holds
     /// without faults, and after a single lost reply.
     pub(super) fn can_determine_outcome(&self) -> bool {
-        matches!(self.faults()[..], [] | [Fault::Lose(Lost::Reply)])
+        matches!(self.faults()[..], [] | [Fault::Disconnect(Lost::Reply)])
     }
 
     /// Returns whether a stalled server has kept a write.
-    pub(super) fn has_stalled(&self) -> bool {
-        matches!(self.faults()[..], [Fault::Lose(Lost::RequestInStall)])
+    pub(super) fn has_late_write(&self) -> bool {
+        matches!(self.faults()[..], [Fault::Disconnect(Lost::RequestUntilStallEnds)])
     }
 
     /// Makes a call, and once more if a fault has made it fail. The second must succeed.
@@ -225,7 +247,7 @@ impl Scene {
         &self,
         mut call: impl AsyncFnMut() -> Result<T, E>,
     ) -> T {
-        match self.ok_or_injected(call().await) {
+        match self.none_if_injected_error(call().await) {
             Some(value) => value,
             None => call().await.map_err(Into::into).expect("the fault happens only once"),
         }

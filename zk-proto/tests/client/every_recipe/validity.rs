@@ -1,0 +1,91 @@
+//! No guard claims to be valid for longer than its session may exist.
+//!
+//! The checks run for each recipe with one holder at a time, with a session timeout of 60 s.
+
+use zk_testing::size::sized;
+
+use super::kinds::{Exclusive, Recipe};
+use crate::prelude::*;
+
+pub(super) fn check(recipe: &Recipe) {
+    let Recipe::Exclusive(recipe) = recipe else { return };
+    // `sized(quick, full)` depends on `ZK_TEST_FULL`.
+    for polls in (1..8).step_by(sized(4, 1)) {
+        run(async |env| with_a_slow_caller(&env, recipe, polls).await);
+    }
+    for fault in [Fault::StopAnswering, Fault::Refuse(ErrorCode::ThrottledOp)] {
+        for step in 0..sized(1, 4) {
+            run(async |env| without_a_leader(&env, recipe, fault, step * 4_000).await);
+        }
+    }
+    run(async |env| with_throttled_syncs(&env, recipe).await);
+}
+
+/// Polls an acquire `polls` times, and then expires the session. The acquire may already have all
+/// its replies, and so return a guard. That guard must not claim to hold a deleted node.
+async fn with_a_slow_caller(env: &TestEnv, recipe: &Exclusive, polls: usize) {
+    (recipe.prepare)(&env.other_client).await.unwrap();
+    let mut acquiring = (recipe.acquire)(&env.client);
+    for _ in 0..polls {
+        if poll_once(&mut acquiring).await.is_some() {
+            return;
+        }
+        env.sleep_ms(1).await;
+    }
+    env.expire(&env.client);
+    env.wait_for_retries().await;
+
+    if let Some(Ok(holder)) = poll_once(&mut acquiring).await {
+        if holder.reports_held() {
+            assert!(env.ephemerals().contains(&holder.node()), "after {polls} polls");
+        }
+    }
+}
+
+/// Simulates a server that has lost its leader: it answers reads, but each `sync` gets `fault`. The
+/// leader may expire the session one timeout after the server last reported it as alive. So the
+/// holder's successful reads must not keep extending `valid_until`.
+async fn without_a_leader(env: &TestEnv, recipe: &Exclusive, fault: Fault, fault_delay_ms: u64) {
+    (recipe.prepare)(&env.other_client).await.unwrap();
+    let holder = (recipe.acquire)(&env.client).await.unwrap();
+    env.sleep_ms(fault_delay_ms).await;
+    // Replies to reads extend the validity only until the next `sync` is due.
+    let sync_interval = Duration::from_millis(7_500);
+    let validity_per_reply = 45 * SECOND;
+    let latest_valid_until = env.client.driver_time() + sync_interval + validity_per_reply;
+    env.set_fault_filter(move |_, request| (request.op == OpCode::Sync).then_some(fault));
+
+    for _ in 0..30 {
+        let _read = env.client.exists("/").send();
+        env.sleep_ms(1_000).await;
+    }
+
+    assert!(
+        holder.reports_held() && env.client.valid_until() <= Some(latest_valid_until),
+        "{fault:?} after {fault_delay_ms} ms"
+    );
+}
+
+/// Checks that a 60 s session stays valid through 29 s of throttled syncs, but not through 55 s.
+async fn with_throttled_syncs(env: &TestEnv, recipe: &Exclusive) {
+    (recipe.prepare)(&env.other_client).await.unwrap();
+    let holder = (recipe.acquire)(&env.client).await.unwrap();
+    let is_valid = || env.client.valid_until() > Some(env.client.driver_time());
+
+    throttle_syncs_for(env, 29_000).await;
+    assert!(is_valid());
+    env.sleep_ms(60_000).await;
+    assert!(is_valid(), "replies extend the validity again");
+    assert!(holder.reports_held());
+
+    throttle_syncs_for(env, 55_000).await;
+    assert!(!is_valid());
+    env.sleep_ms(60_000).await;
+    assert!(is_valid(), "replies extend the validity again");
+}
+
+async fn throttle_syncs_for(env: &TestEnv, millis: u64) {
+    env.refuse_all(&[OpCode::Sync], ErrorCode::ThrottledOp);
+    env.sleep_ms(millis).await;
+    env.clear_fault_filter();
+}

@@ -1,0 +1,78 @@
+//! Wraps the handle of a cache or a similar recipe in a [`View`](super::kinds::View), so that one
+//! suite can test them all. A `View` reports the text that the handle currently shows, and can wait
+//! for the end of its client.
+//!
+//! These are macros because the handles share method names, but no trait.
+
+use bytes::Bytes;
+
+/// Makes a `View` of a handle that has a `changed` method. `$current` is the method that returns
+/// its snapshot. `also_ends` names another method that must return when the client ends.
+macro_rules! view_from_snapshots {
+    ($handle:expr, $current:ident => $view:ident {
+        is_unreliable: $is_unreliable:expr,
+        text: $text:expr,
+        $(also_ends: $also:ident,)?
+    }) => {{
+        let handle = Rc::new($handle);
+        let for_waiter = handle.clone();
+        View {
+            state: Box::new(move || {
+                let $view = handle.$current();
+                ViewState::new($is_unreliable, $text)
+            }),
+            wait_for_end: Box::new(move || {
+                let handle = for_waiter.clone();
+                Box::pin(async move {
+                    $(_ = handle.$also().await;)?
+                    let mut known = handle.$current();
+                    while let Ok(newer) = handle.changed(&known).await {
+                        known = newer;
+                    }
+                })
+            }),
+        }
+    }};
+}
+
+pub(super) struct EventReader<Events, Handle> {
+    pub(super) events: Events,
+    pub(super) text: Option<Bytes>,
+    pub(super) is_stale: bool,
+    pub(super) _handle: Handle,
+}
+
+/// Makes a `View` from a handle's event stream. The match arms apply each event to `$text`, the
+/// observed text, and to `$is_stale`.
+macro_rules! view_from_events {
+    ($handle:expr, |$text:ident, $is_stale:ident| $($event:pat => $effect:expr),*) => {{
+        let handle = $handle;
+        let state = EventReader { events: handle.events(), text: None, is_stale: true, _handle: handle };
+        let state = Rc::new(Mutex::new(state));
+        let for_waiter = state.clone();
+        let apply = |event, $text: &mut Option<Bytes>, $is_stale: &mut bool| match event {
+            $($event => $effect,)*
+            _ => {}
+        };
+        View {
+            state: Box::new(move || {
+                let EventReader { events, text, is_stale, .. } = &mut *state.try_lock().expect("the stream has ended");
+                while let Some(Some(event)) = smol::future::block_on(poll_once(events.next())) {
+                    apply(event, text, is_stale);
+                }
+                ViewState::new(*is_stale, text.as_ref())
+            }),
+            wait_for_end: Box::new(move || {
+                let state = for_waiter.clone();
+                Box::pin(async move {
+                    let EventReader { events, text, is_stale, .. } = &mut *state.lock().await;
+                    while let Some(event) = events.next().await {
+                        apply(event, text, is_stale);
+                    }
+                })
+            }),
+        }
+    }};
+}
+
+pub(super) use {view_from_events, view_from_snapshots};
