@@ -62,7 +62,6 @@ impl Client {
         // The closure only borrows the `Option`, so a rejected future is dropped outside the lock.
         let mut future: Option<BoxedTask> = Some(Box::pin(work(background)));
         self.session_ref.shared.with(|state, wakes| {
-            // Accept the task unless the client has ended permanently.
             if state.permanent_end().is_none() {
                 state.task_queue.add(future.take().expect("it is added once"));
                 state.wake_driver(wakes);

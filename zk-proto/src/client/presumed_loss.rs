@@ -1,25 +1,26 @@
-//! Lets the background task of a lock guard wait for a *lapse*, and describe it.
+//! Tells the background task of a lock guard when, and why, to presume the lock lost.
 //!
-//! A session lapses when no reply has confirmed it for so long that it may have expired. Its locks
-//! and leaderships are then presumed lost.
+//! A client that is cut off cannot hear that its session has expired. It only knows when a reply
+//! last confirmed the session. Shortly before a timeout has passed since then, the session
+//! *lapses*: its locks and leaderships are presumed lost. With a 10 s timeout, a session that was
+//! confirmed at 100 s lapses at 107.5 s, and a server could expire it from 110 s on.
 //!
-//! [`validity`](super::validity) may have recorded the lapse long before the task runs, and the
-//! client may have reconnected since. So that record takes precedence over the session's present
-//! state. A record concerns a guard unless it predates the guard's first confirmation.
+//! The task may run only after the client has reconnected, when the session looks healthy again.
+//! So [`validity`](super::validity) records each lapse that it sees, for the task to look up.
 
 use super::{Client, Sleep, state::timers::When};
 use crate::{Instant, session::Lapse};
 
 impl Client {
-    /// Returns whether the latest confirmation was already too old at the driver's last run. A
-    /// guard asks this before it trusts a reply. It needs no clock, and records nothing.
+    /// Returns whether, at the driver's last run, the session was confirmed too long ago for a
+    /// guard to rely on it.
     pub(crate) fn is_confirmation_too_old(&self) -> bool {
         let state = self.session_ref.shared.lock();
         state.session.is_confirmation_too_old(state.now())
     }
 
-    /// Returns a timer that ends when the session lapses, or at once
-    /// if there is no session. Each confirmation postpones it.
+    /// Returns a timer that ends when the session lapses, or at once if there is no session.
+    /// Each reply that confirms the session postpones it.
     pub(crate) fn sleep_until_lapse(&self) -> Sleep {
         Sleep::new(&self.session_ref.shared, When::Lapse)
     }
@@ -34,22 +35,20 @@ impl Client {
         self.session_ref.shared.lock().recipes.lapses.cause
     }
 
-    /// Sets the cause that [`last_lapse`](Self::last_lapse) returns, when a guard's task publishes
-    /// a presumed loss.
-    pub(crate) fn record_lapse_cause(&self, first_confirmation: Instant) {
+    /// Sets [`last_lapse`](Self::last_lapse) from the session's present state, unless a lapse has
+    /// been recorded since the guard began.
+    pub(crate) fn record_lapse_cause(&self, guard_began: Instant) {
         let mut state = self.session_ref.shared.lock();
-        // A recorded lapse has its cause already.
-        if state.recipes.lapses.lapsed_confirmation_since(first_confirmation).is_none() {
+        if state.recipes.lapses.lapsed_confirmation_since(guard_began).is_none() {
             state.recipes.lapses.cause = Some(state.session.lapse_cause(state.now()));
         }
     }
 
-    /// Returns when a server could expire the session of a guard that is presumed lost: one session
-    /// timeout, without any margin, after the confirmation that has lapsed.
-    pub(crate) fn earliest_expiry(&self, first_confirmation: Instant) -> Instant {
+    /// Returns when a server could expire the session of a guard that is presumed lost.
+    pub(crate) fn earliest_expiry(&self, guard_began: Instant) -> Instant {
         let state = self.session_ref.shared.lock();
-        let recorded = state.recipes.lapses.lapsed_confirmation_since(first_confirmation);
-        match recorded.or(state.session.last_confirmed()) {
+        let confirmed_before_lapse = state.recipes.lapses.lapsed_confirmation_since(guard_began);
+        match confirmed_before_lapse.or(state.session.last_confirmed()) {
             Some(confirmed) => confirmed + state.session.timeout(),
             None => state.now(),
         }

@@ -13,14 +13,12 @@ use bytes::{Buf, BytesMut};
 
 use crate::{Instant, LinkId, Links, Machine, Transmit};
 
-/// How much is read at once.
 const READ_BYTES: usize = 16 * 1024;
 
 /// The maximum number of reads in one turn, so that the rest of the loop also makes progress.
 const MAX_READS_PER_TURN: usize = 8;
 
-/// A timer that is this late shows that the loop was paused. A turn then reads as much as a socket
-/// can hold, so that no request times out whose reply has arrived.
+/// A timer that is this late shows that the loop was paused.
 const PAUSE_THRESHOLD: Duration = Duration::from_millis(100);
 /// The maximum number of reads in a turn after such a pause: enough for 8 MiB.
 const READS_AFTER_PAUSE: usize = (8 << 20) / READ_BYTES;
@@ -38,9 +36,9 @@ pub(super) struct Transport<S> {
     pub(super) link: LinkId,
     pub(super) stream: S,
     is_connected: bool,
-    /// Whether the machine stopped taking input. Unprocessed bytes may be left in `input`, or in
-    /// the machine's TLS layer.
-    is_stalled: bool,
+    /// Set when the machine stops taking input, which may leave unprocessed bytes in `input` or in
+    /// its TLS layer.
+    is_backpressured: bool,
     input: BytesMut,
     /// The bytes that the stream has not accepted and flushed yet.
     pub(super) output: Option<Transmit>,
@@ -48,10 +46,9 @@ pub(super) struct Transport<S> {
 
 impl<S> Transport<S> {
     pub(super) fn new(link: LinkId, stream: S) -> Self {
-        Self { link, stream, is_connected: false, is_stalled: false, input: BytesMut::new(), output: None }
+        Self { link, stream, is_connected: false, is_backpressured: false, input: BytesMut::new(), output: None }
     }
 
-    /// Returns whether the loop must wait for the stream to become writable.
     pub(super) fn wants_writable(&self) -> bool {
         !self.is_connected || self.output.is_some()
     }
@@ -59,12 +56,12 @@ impl<S> Transport<S> {
 
 impl<S: Read + Write> Transport<S> {
     /// Reports a newly connected stream to the machine, and passes it the received bytes. Sets
-    /// `has_input` if the machine got input, even if a later read fails.
+    /// `has_delivered` if the machine got input, even if a later read fails.
     pub(super) fn receive<M: Machine + ?Sized>(
         &mut self,
         machine: &mut M,
         now: Instant,
-        has_input: &mut bool,
+        has_delivered: &mut bool,
     ) -> io::Result<()> {
         if !self.is_connected {
             if !self.check_connected()? {
@@ -73,10 +70,10 @@ impl<S: Read + Write> Transport<S> {
             self.is_connected = true;
             machine.handle_connected(self.link, now);
         }
-        *has_input |= self.deliver_buffered(machine, now);
-        self.read_available(machine, now, has_input)?;
-        if *has_input && !machine.wants_input() {
-            self.is_stalled = true;
+        *has_delivered |= self.deliver_buffered(machine, now);
+        self.read_available(machine, now, has_delivered)?;
+        if *has_delivered && !machine.wants_input() {
+            self.is_backpressured = true;
         }
         if self.input.is_empty() {
             // An idle link keeps no memory.
@@ -97,44 +94,37 @@ impl<S: Read + Write> Transport<S> {
     /// Passes in the frames that were left over when the machine stopped taking input. Returns
     /// whether the machine may have processed any.
     fn deliver_buffered<M: Machine + ?Sized>(&mut self, machine: &mut M, now: Instant) -> bool {
-        let was_stalled = self.is_stalled;
-        let may_have_buffered = was_stalled || !self.input.is_empty();
+        let was_backpressured = self.is_backpressured;
+        let may_have_buffered = was_backpressured || !self.input.is_empty();
         if !machine.wants_input() || !may_have_buffered {
             return false;
         }
         let bytes_before = self.input.len();
         machine.handle_input(self.link, &mut self.input, now);
-        self.is_stalled = false;
-        was_stalled || self.input.len() != bytes_before
+        self.is_backpressured = false;
+        was_backpressured || self.input.len() != bytes_before
     }
 
     /// Reads until the stream would block, the machine stops taking input, or the turn's limit is
-    /// reached. Sets `has_input` if it has read anything.
+    /// reached.
     fn read_available<M: Machine + ?Sized>(
         &mut self,
         machine: &mut M,
         now: Instant,
-        has_input: &mut bool,
+        has_delivered: &mut bool,
     ) -> io::Result<()> {
         let mut buffer = [0; READ_BYTES];
-        // Normally a turn ends after `MAX_READS_PER_TURN` reads. After a pause, it must empty the
-        // socket. A read that fills `buffer` is then part of the backlog, so only the shorter reads
-        // count towards the limit.
-        let mut short_reads = 0;
-        for reads in 0..READS_AFTER_PAUSE {
-            let was_paused = || machine.poll_timeout().is_some_and(|due| due + PAUSE_THRESHOLD <= now);
-            let may_read = reads < MAX_READS_PER_TURN || (short_reads < MAX_READS_PER_TURN && was_paused());
-            if !may_read || !machine.wants_input() {
-                break;
-            }
+        let mut reads = ReadCounts::default();
+        while reads.allow_another(&*machine, now) && machine.wants_input() {
+            reads.total += 1;
             match self.stream.read(&mut buffer) {
                 Ok(0) => return Err(io::Error::new(ErrorKind::UnexpectedEof, "connection closed")),
                 Ok(count) => {
                     if count < READ_BYTES {
-                        short_reads += 1;
+                        reads.short += 1;
                     }
                     self.deliver(machine, &buffer[..count], now);
-                    *has_input = true;
+                    *has_delivered = true;
                 }
                 Err(error) if is_would_block(&error) => break,
                 Err(error) if error.kind() == ErrorKind::Interrupted => {}
@@ -144,7 +134,6 @@ impl<S: Read + Write> Transport<S> {
         Ok(())
     }
 
-    /// Passes the bytes of one read to the machine.
     fn deliver<M: Machine + ?Sized>(&mut self, machine: &mut M, bytes: &[u8], now: Instant) {
         // If `input` holds part of a large frame, the machine has reserved room for the rest. Fill
         // that room first, and let the machine take the frame. Appending everything at once could
@@ -171,6 +160,26 @@ impl<S: Read + Write> Transport<S> {
             }
         }
         Ok(())
+    }
+}
+
+/// The reads of one turn.
+#[derive(Default)]
+struct ReadCounts {
+    total: usize,
+    /// Those that did not fill the buffer, and so found no backlog.
+    short: usize,
+}
+
+impl ReadCounts {
+    fn allow_another<M: Machine + ?Sized>(&self, machine: &M, now: Instant) -> bool {
+        if self.total < MAX_READS_PER_TURN {
+            return true;
+        }
+        // After a pause, empty the socket, so that no request times out whose reply has arrived.
+        let was_paused = || machine.poll_timeout().is_some_and(|due| due + PAUSE_THRESHOLD <= now);
+        let may_have_backlog = self.short < MAX_READS_PER_TURN && self.total < READS_AFTER_PAUSE;
+        may_have_backlog && was_paused()
     }
 }
 

@@ -1,10 +1,10 @@
 //! The driver: the half of the client that an event loop runs. It shares its state, behind one
-//! lock, with the other half: the `Client` handles. An *adapter* is a crate for one runtime.
+//! lock, with the other half: the `Client` handles.
 //!
 //! The loop itself is in `drive.rs`. Through `connections.rs`, it looks up servers (`dns_cache.rs`,
 //! `service.rs`) and opens connections (`dial.rs`). `pump_dialer.rs` does the same for other loops.
 //!
-//! A connection (`connection.rs`) moves bytes between the adapter's [`Io`](super::Io) and a
+//! A connection (`connection.rs`) moves bytes between the runtime's [`Io`](super::Io) and a
 //! [`Machine`]. For a client, that is a [`Driver`]: [`DriverCore`] takes the lock and passes the
 //! calls to the session, and `Secured` around it adds TLS. `tasks.rs` polls the background tasks.
 

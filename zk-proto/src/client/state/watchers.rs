@@ -1,9 +1,7 @@
 //! The events that watchers have not read yet.
 //!
-//! The session keeps track of the watches that are set on servers. This table holds the events that
-//! a watcher has not read yet. A one-shot watch has one event. A persistent watch has any number,
-//! so its queue is bounded: past the limit, one `Resync` event replaces all of them, and tells the
-//! caller to read the nodes again.
+//! A one-shot watch has one event. A persistent watch has any number, so its queue is bounded: past
+//! the limit, one `Resync` event replaces them all, and tells the caller to read the nodes again.
 //!
 //! The table is behind the client's mutex. `DeferredWakes` collects wakers, to call or drop them
 //! once that is unlocked.

@@ -18,7 +18,7 @@
 
 use core::fmt;
 
-/// The sequence number of a sequential node.
+/// A sequence number.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Number {
     value: i32,
@@ -49,7 +49,7 @@ impl Number {
         i32::MAX.abs_diff(self.comparison_value())
     }
 
-    /// Returns the number for a node that replaces the holder's node, which has this number.
+    /// Returns the number for the node that replaces this one when a write lock is downgraded.
     ///
     /// That is normally the same number. But at `i32::MAX`, the waiters have that number too, and
     /// the newer node would be ordered behind them. So it gets a lower number.
@@ -87,6 +87,7 @@ pub(crate) struct Contender<'a> {
     pub(crate) number: Number,
 }
 
+/// Parses any name that ends with a sequence number.
 pub(crate) fn parse_sequential(name: &str) -> Option<Contender<'_>> {
     let suffix_number = |length: usize| name.get(name.len().checked_sub(length)?..).and_then(Number::parse);
     // In Curator's names, the prefix ends with a known marker, whose hyphen is not a sign.

@@ -62,11 +62,12 @@ impl UriSpec {
     pub fn build(&self, instance: Option<&ServiceInstance>, variable: impl Fn(&str) -> Option<String>) -> String {
         let mut uri = String::new();
         let mut parts = self.parts().iter().peekable();
-        while let Some(UriPart { value: name, variable: is_variable }) = parts.next() {
-            if !is_variable {
-                uri += name;
+        while let Some(part) = parts.next() {
+            if !part.variable {
+                uri += &part.value;
                 continue;
             }
+            let name = part.value.as_str();
             let value = variable(name).or_else(|| builtin_variable(name, instance)).unwrap_or_default();
             let has_port = parts.peek().is_some_and(|next| next.value.starts_with(':'));
             let is_host = name == "address" && (has_port || uri.ends_with("//") || uri.ends_with('@'));
@@ -86,7 +87,6 @@ fn as_host(address: String) -> String {
 /// Returns the value of a predefined variable, or of one that the instance has.
 fn builtin_variable(variable: &str, instance: Option<&ServiceInstance>) -> Option<String> {
     match variable {
-        // `{[}` and `{]}` are the template's escapes for literal braces.
         "[" => return Some("{".to_string()),
         "]" => return Some("}".to_string()),
         "scheme" => {

@@ -297,8 +297,7 @@ impl KeptNode {
     #[doc = burst_docs!(holds_node)]
     pub fn keep(self) -> Kept {
         let Self { client, mut spec, data } = self;
-        // The UUID depends on the session, so a `ProvisionalName` is provisional until there is
-        // one.
+        // The UUID depends on the session, so the name is final only once there is one.
         if spec.is_protected {
             let name = ProvisionalName::new(&client, path::name(&spec.path), |name, guid| {
                 format!("_c_{}-{name}", guid.dashed())

@@ -3,8 +3,7 @@
 //! When the queue is full, each take wakes every waiting producer. If they all listed the queue
 //! again, that would be expensive. So they set a persistent watch, which needs no child list, and
 //! read the number of children from the `Stat` of the queue's node. They list the queue only to
-//! count its *foreign* children, those that are not entries (the nodes of items), which rarely
-//! change.
+//! count its *foreign* children: those that are not queue entries. That count rarely changes.
 
 use core::time::Duration;
 use std::sync::PoisonError;

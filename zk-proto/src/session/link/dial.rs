@@ -1,12 +1,14 @@
-//! Dialling: which server is next, how long the attempt may take, and how long to wait after it.
+//! Starts each attempt to connect, and chooses its time limit and the back-off after it.
 //!
-//! An *attempt* is one try to connect, and a *round* is one attempt at each server. A server is
-//! *silent* if its last attempt got no answer at all.
+//! The client dials its servers in rounds, one attempt at each. A silent server, whose last attempt
+//! got no answer, may be dead or only slow. Waiting long for a dead one lets the session expire,
+//! but short attempts never reach a slow one. So the limit depends on the session:
 //!
-//! [`timing`] computes the *ordinary* time limits. They grow over a *cycle* of four rounds, and
-//! then start again. [`time_left`] shortens them while a reconnect can still save the session from
-//! expiring. After that, one *favoured* server in each round gets more time than the others.
-//! [`timeout_fractions`](super::timeout_fractions) has an example.
+//! | session | time limit of an attempt |
+//! |---|---|
+//! | none yet | the ordinary one of [`timing`], which varies in a cycle of four rounds |
+//! | may be alive | at most a share of its [`time_left`] |
+//! | has probably expired | long for one server in each round, and short for the others |
 
 use alloc::boxed::Box;
 use core::time::Duration;
@@ -27,17 +29,19 @@ impl<T, W: Clone> Session<T, W> {
     /// Starts an attempt at the next server.
     pub(in crate::session) fn dial(&mut self) {
         if self.is_round_over(self.rotation.len()) {
-            self.skip_short_rounds();
+            if self.has_session_just_timed_out() && self.rotation.silent_count() == self.rotation.len() {
+                // The attempts were kept short to save the session, but the servers may be slow.
+                self.skip_to_long_round();
+            }
             self.round_began = self.now;
         }
-        // Cancel a probe that has asked a server for its status during the back-off. It has its own
-        // connection, and simple IO loops support only one at a time.
+        // Cancel a status probe, because simple IO loops support only one connection at a time.
         self.probe.take_if(|probe| probe.question == Question::IsServing);
         self.dials = self.dials.saturating_add(1);
         self.stats.dials += 1;
         self.stats.note_outage_start(self.now);
         // A session to resume counts as disconnected until a server accepts it.
-        if self.identity.is_some() {
+        if self.has_session_id() {
             self.liveness.handle_disconnected(self.now, Lapse::Disconnected);
         }
         let mut server = self.rotation.next(&mut self.rng);
@@ -49,24 +53,24 @@ impl<T, W: Clone> Session<T, W> {
         self.enter(Phase::Dialing(Box::new(attempt)));
     }
 
-    /// Advances the dial count to a round with long time limits, if the session's time has run out
-    /// during the last round and all servers are silent.
-    ///
-    /// The attempts so far were short, to save the session. But the servers may only be slow, and a
-    /// new client would be giving them more time by now.
-    fn skip_short_rounds(&mut self) {
-        let could_save = |at| self.liveness.time_left(at).is_some();
-        let has_run_out = self.identity.is_some() && could_save(self.round_began) && !could_save(self.now);
+    fn has_session_id(&self) -> bool {
+        self.identity.is_some()
+    }
+
+    /// Returns whether the session's time has run out during the last round.
+    fn has_session_just_timed_out(&self) -> bool {
+        let has_time_at = |at| self.liveness.time_left(at).is_some();
+        self.has_session_id() && has_time_at(self.round_began) && !has_time_at(self.now)
+    }
+
+    /// Advances `dials`, from which the time limits follow, to a round in which the first server
+    /// gets a long attempt. With three servers, those are rounds 1, 13, 25 and so on.
+    fn skip_to_long_round(&mut self) {
         let servers = self.rotation.len();
-        let silent = self.rotation.silent_count();
-        if has_run_out && silent == servers {
-            // Servers take turns at being favoured, one cycle each. Go to the first server's next
-            // cycle, and there to the first long round.
-            let rounds_so_far = self.dials as usize / servers;
-            let cycle_start = rounds_so_far.next_multiple_of(ROUNDS_PER_CYCLE * servers);
-            let rounds = cycle_start + timing::long_round(servers);
-            self.dials = u32::try_from(rounds.saturating_mul(servers)).unwrap_or(self.dials);
-        }
+        let current_round = self.dials as usize / servers;
+        let first_servers_turn = current_round.next_multiple_of(ROUNDS_PER_CYCLE * servers);
+        let long_round = first_servers_turn + timing::long_round(servers);
+        self.dials = u32::try_from(long_round.saturating_mul(servers)).unwrap_or(self.dials);
     }
 
     /// Returns whether all `targets` (servers or addresses) were dialled equally often since the
@@ -78,10 +82,12 @@ impl<T, W: Clone> Session<T, W> {
     fn attempt_timeout(&self) -> Duration {
         let rounds = self.completed_rounds();
         if self.config.link_timeout.is_some() {
+            // The program has set a fixed limit.
             return self.ordinary_attempt_timeout(rounds);
         }
         let Some(identity) = &self.identity else {
             // A server that was slow to report an expiry will be as slow to begin the next session.
+            // Allow 50 % more than it took.
             let minimum = (self.liveness.connect_time() * 3 / 2).min(self.timeout());
             return self.ordinary_attempt_timeout(rounds).max(minimum);
         };
@@ -102,9 +108,8 @@ impl<T, W: Clone> Session<T, W> {
 
     /// Returns the time limit after this many rounds, regardless of when the session expires.
     fn ordinary_attempt_timeout(&self, rounds: usize) -> Duration {
-        // Only a server that was silent gets more time. One that has just been restarted may miss
-        // some of the connections that all of its clients open at once, and it is better to open
-        // another one soon.
+        // Only a silent server gets more time. A restarted one may miss a connection when all its
+        // clients dial at once, so it is better to dial again soon.
         let rounds = if self.rotation.is_current_silent() { rounds } else { 0 };
         timing::link_timeout(&self.config, self.timeout(), self.rotation.len(), rounds)
     }
@@ -128,26 +133,28 @@ impl<T, W: Clone> Session<T, W> {
     fn attempt_timeout_after_expiry(&self, session_timeout: Duration) -> Duration {
         let servers = self.rotation.len();
         let rounds = self.completed_rounds();
-        let position = self.earlier_dials() % servers.max(1);
-        let cycle = rounds / ROUNDS_PER_CYCLE;
-        let favoured_position = cycle % servers.max(1);
-        let is_silent = self.rotation.is_current_silent();
-        let is_only_silent_server = is_silent && self.rotation.silent_count() == 1;
-        let is_favoured = position == favoured_position || is_only_silent_server;
-        if is_favoured && is_silent && timing::is_longest_round(rounds) {
+        let is_long_attempt = self.is_turn_for_long_attempt();
+        if is_long_attempt && self.rotation.is_current_silent() && timing::is_longest_round(rounds) {
             // Allow as much time as a new client gets, at the risk of reaching a restarted
             // ensemble too late to resume the session.
             return timing::link_timeout(&self.config, self.config.session_timeout, servers, rounds);
         }
-        let limit = time_left::attempt_after_expiry(session_timeout, servers, is_favoured);
+        let limit = time_left::attempt_after_expiry(session_timeout, servers, is_long_attempt);
         limit.min(self.ordinary_attempt_timeout(rounds))
     }
 
-    /// Returns the time that a session without a link has left, if a server may still have the
-    /// session.
+    /// The servers take turns, one cycle each. If only one is silent, it need not wait its turn.
+    fn is_turn_for_long_attempt(&self) -> bool {
+        let servers = self.rotation.len().max(1);
+        let position_in_round = self.earlier_dials() % servers;
+        let cycle = self.completed_rounds() / ROUNDS_PER_CYCLE;
+        let is_only_silent_server = self.rotation.is_current_silent() && self.rotation.silent_count() == 1;
+        position_in_round == cycle % servers || is_only_silent_server
+    }
+
+    /// Returns `None` if there is no session, or its time has run out.
     fn time_left(&self) -> Option<TimeLeft> {
-        let has_session = self.identity.is_some();
-        if has_session { self.liveness.time_left(self.now) } else { None }
+        if self.has_session_id() { self.liveness.time_left(self.now) } else { None }
     }
 
     pub(in crate::session) fn backoff(&mut self) -> Duration {
@@ -157,7 +164,7 @@ impl<T, W: Clone> Session<T, W> {
     /// Returns how long to wait before the next dial, if a round consists of this many dials.
     pub(super) fn backoff_among(&mut self, targets: usize) -> Duration {
         let mut ordinary = self.config.backoff.delay(self.dials, targets, &mut self.rng);
-        // Keep back-offs short, so that several attempts are possible within the close timeout.
+        // Leave time for about eight attempts within the close timeout.
         if self.closing.is_some() {
             ordinary = time_left::cap_with_jitter(ordinary, self.config.close_wait() / 8, &mut self.rng);
         }

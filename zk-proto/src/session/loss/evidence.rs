@@ -1,4 +1,7 @@
-//! Queries on the facts that were recorded around a disconnect.
+//! Finds the evidence for a report on why a connection was lost.
+//!
+//! The session records each failed dial, and each answer to `srvr`, as a [`Fact`]. An [`Obstacle`]
+//! is the way in which a dial failed: for example, it was refused, or got no answer.
 
 use alloc::{boxed::Box, string::ToString};
 use core::time::Duration;
@@ -52,25 +55,29 @@ pub(super) fn last_probe(facts: &[Fact]) -> Option<ProbeResult<'_>> {
     })
 }
 
-/// Returns the latest error that is evidence for the cause, if it says more than the cause does.
+/// Returns the error to quote beside `cause`, such as "Connection refused" for `ServersDown`: that
+/// of the latest dial that points to the cause, or else that of the disconnect.
 pub(super) fn supporting_error(facts: &[Fact], lost: &LostLink, cause: &LossCause) -> Option<Box<str>> {
-    let supports_cause = |obstacle, server: &Server| match (obstacle, cause) {
-        (Obstacle::Error(culprit), cause) => culprit.cause(server) == *cause,
+    let dials = FailedAttempts::since(facts, lost).filter(|dial| points_to(cause, dial.obstacle, dial.server));
+    if let Some(latest) = dials.max_by_key(|dial| dial.at) {
+        return text_if_informative(latest.reason);
+    }
+    let is_disconnect_evidence = matches!(cause, LossCause::ServerClosed { .. })
+        || points_to(cause, obstacle::of_connection(&lost.server, &lost.reason).obstacle, &lost.server);
+    if is_disconnect_evidence { text_if_informative(&lost.reason) } else { None }
+}
+
+fn points_to(cause: &LossCause, obstacle: Obstacle, server: &Server) -> bool {
+    match (obstacle, cause) {
+        (Obstacle::Error(error), _) => error.cause(server) == *cause,
         (Obstacle::Refused, LossCause::ServersDown)
         | (Obstacle::Unreachable, LossCause::NetworkLost | LossCause::ServerUnreachable { .. })
         | (Obstacle::Closed, LossCause::HandshakesClosed) => true,
         _ => false,
-    };
-    let evidence =
-        FailedAttempts::since(facts, lost).filter(|attempts| supports_cause(attempts.obstacle, attempts.server));
-    let latest = evidence.max_by_key(|attempts| attempts.at).map(|attempts| attempts.reason);
-    let is_disconnect_evidence = matches!(cause, LossCause::ServerClosed { .. })
-        || supports_cause(obstacle::of_connection(&lost.server, &lost.reason).obstacle, &lost.server);
-    let reason = match latest {
-        Some(reason) => reason,
-        None if is_disconnect_evidence => &lost.reason,
-        None => return None,
-    };
+    }
+}
+
+fn text_if_informative(reason: &DisconnectReason) -> Option<Box<str>> {
     match reason {
         DisconnectReason::Hangup | DisconnectReason::Silence => None,
         DisconnectReason::Transport(text) if &**text == "connection closed" => None,

@@ -1,6 +1,7 @@
 //! Rewrites requests for a server that does not support them.
 //!
-//! A create2 becomes a create, and the client fills in the `Stat` that its reply lacks.
+//! ZooKeeper 3.4 has no create2. So the client sends a create, also within a multi. For a single
+//! create, it adds the `Stat` that the reply lacks. No other operation has a substitute.
 
 use alloc::vec::Vec;
 
@@ -29,7 +30,7 @@ pub(super) fn may_need_adapting(unsupported: OpSet, op: OpCode) -> bool {
     unsupported != OpSet::EMPTY && (unsupported.contains(op) || unsupported.overlaps(related_ops))
 }
 
-/// Rewrites a frame so that the server understands it. Returns `None` if that is impossible.
+/// Rewrites a frame for which [`may_need_adapting`] is true. Returns `None` if that is impossible.
 pub(super) fn adapt(unsupported: OpSet, op: OpCode, frame: Vec<Bytes>) -> Option<Adapted> {
     match op {
         OpCode::Create2 => {
@@ -49,6 +50,7 @@ pub(super) fn adapt(unsupported: OpSet, op: OpCode, frame: Vec<Bytes>) -> Option
 fn adapt_multi(unsupported: OpSet, frame: BytesMut) -> Option<Bytes> {
     let frame = frame.freeze();
     let Ok(mut request) = Decoder::new(frame.slice(HEAD_BYTES.min(frame.len())..)).get::<MultiRequest>() else {
+        // Leave a malformed multi for the server to reject.
         return Some(frame);
     };
     for entry in &mut request.entries {
@@ -81,7 +83,6 @@ fn into_create(mut frame: BytesMut) -> Bytes {
     frame.freeze()
 }
 
-/// A frame for a server that does not support everything.
 #[derive(Debug)]
 pub(in crate::session) struct Adapted {
     pub(in crate::session) op: OpCode,

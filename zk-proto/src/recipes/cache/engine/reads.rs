@@ -5,14 +5,14 @@
 //!
 //! # Reads that cause disconnects
 //!
-//! A read can itself cause disconnects, for example if its reply is too large for the network. The
-//! session detects that by counting how often it has resent a request, and the engine then
-//! suspends the read in its [`Quarantine`](super::Quarantine).
+//! A reply that is too large for the network breaks the connection each time. To end that loop:
 //!
-//! By default, however, the client does not resend a read that sets a watch. The read fails, and
-//! the mirror queues a new one, whose count starts at zero. The session would never detect such a
-//! read. So after one is lost, the engine sets `resend_watched_reads` until the mirror has
-//! caught up with the server.
+//! 1. When a read is lost, the engine sets `resend_watched_reads`. The session then resends lost
+//!    reads even if they set a watch, and so can count how often each is lost. This lasts until the
+//!    mirror has caught up.
+//! 2. The session fails a read that is lost too often.
+//! 3. The engine puts that read in [`Quarantine`](super::Quarantine). For a while, it only probes
+//!    the node with `exists`, to see whether it has shrunk.
 
 use core::task::{Context, Poll};
 
@@ -28,17 +28,15 @@ use crate::{
     },
 };
 
-/// The maximum number of replies that are applied in one step.
 const MAX_REPLIES_PER_STEP: usize = 1024;
 
 /// A read that was sent, and whose reply the engine has not taken yet.
 pub(super) struct ReadInFlight {
+    /// The mirror's record of what is being read.
     pending: PendingRead,
     /// The number of the connection on which the read was sent.
     connection_number: u32,
-    read: Read,
-    /// Whether the request is a *probe*: an `exists` that replaces a read in quarantine, to see
-    /// whether the node has shrunk.
+    response: Read,
     is_probe: bool,
 }
 
@@ -64,10 +62,9 @@ impl Engine {
             reads.map(|pending| (mirror.read_mode(&pending), mirror.wants_data(&pending), pending)).collect()
         });
         for (read_mode, wants_data, pending) in reads {
-            // `ReadMode::Deleted` is answered locally, because an event has reported the deletion.
-            // It cannot cause a disconnect, so it needs no probe.
+            // The read of a node that is known to be deleted sends nothing, so it needs no probe.
             let is_probe = read_mode != ReadMode::Deleted && self.quarantine.is_suspended(&self.client, &pending);
-            let read = if is_probe {
+            let response = if is_probe {
                 Read::Stat(self.client.exists(&pending.path).send())
             } else {
                 Read::send(
@@ -79,27 +76,28 @@ impl Engine {
                     self.resend_watched_reads,
                 )
             };
-            self.reads.push_back(ReadInFlight { pending, connection_number: self.connection_number, read, is_probe });
+            self.reads.push_back(ReadInFlight {
+                pending,
+                connection_number: self.connection_number,
+                response,
+                is_probe,
+            });
         }
     }
 
     /// Moves the completed reads from `reads` to `replies`. If none has completed, the next reply
     /// wakes the task.
     pub(super) fn collect_replies(&mut self, cx: &mut Context<'_>) {
-        while let Some(ReadInFlight { read, .. }) = self.reads.front_mut() {
+        while let Some(ReadInFlight { response, .. }) = self.reads.front_mut() {
             if self.replies.len() == MAX_REPLIES_PER_STEP {
                 return;
             }
-            let Poll::Ready((mut answer, watcher)) = read.poll(cx) else { return };
+            let Poll::Ready((mut answer, watcher)) = response.poll(cx) else { return };
             let Some(ReadInFlight { pending, connection_number, is_probe, .. }) = self.reads.pop_front() else {
                 return;
             };
             if is_probe {
-                let outcome = self.quarantine.handle_probe(&pending.path, answer);
-                answer = outcome.answer;
-                if outcome.should_retry {
-                    self.shared.with(|state| state.mirror.queue_read(&pending.path, pending.read_kind));
-                }
+                answer = self.handle_probe_answer(&pending, answer);
             } else {
                 self.quarantine.handle_answer(&self.client, &pending, &answer);
             }
@@ -108,5 +106,14 @@ impl Engine {
             }
             self.replies.push(Reply { pending, connection_number, answer, watcher });
         }
+    }
+
+    /// Queues the real read if it may succeed now. Returns the answer for the mirror.
+    fn handle_probe_answer(&mut self, pending: &PendingRead, answer: Answer) -> Answer {
+        let outcome = self.quarantine.handle_probe(&pending.path, answer);
+        if outcome.should_retry {
+            self.shared.with(|state| state.mirror.queue_read(&pending.path, pending.read_kind));
+        }
+        outcome.answer
     }
 }

@@ -143,7 +143,7 @@ impl Store {
     }
 
     /// Applies the events that have arrived while the list was being started, but leaves them out
-    /// of `expected_cversion`.
+    /// of `expected_cversion`, which each event normally increments.
     ///
     /// The watch was set before the listing, so each of these events may be older or newer than the
     /// listing. Applying an older event does no harm. But `listed_cversion` already includes it,
@@ -154,7 +154,6 @@ impl Store {
         self.list_cache.with_list(|list| list.expected_cversion = listed_cversion);
     }
 
-    /// Spawns the task that drops the cached list when it is unused or has missed an event.
     fn spawn_background_task(&self) {
         let list_cache = Arc::downgrade(&self.list_cache);
         let path = self.path.clone();
