@@ -131,7 +131,7 @@ impl Client {
     }
 
     /// Returns the connect request that resumes the session.
-    pub(crate) fn credentials(&self) -> ConnectRequest {
+    pub(crate) fn resume_request(&self) -> ConnectRequest {
         let passwd = self.session.passwd.clone();
         ConnectRequest { session_id: self.session.session_id, passwd, ..connect_request(self.session.timeout_ms) }
     }
@@ -165,11 +165,10 @@ impl Client {
 
     /// Creates a node that is open to all clients, and returns the error code.
     pub(crate) fn create(&mut self, path: &str, data: &str, mode: CreateMode) -> ErrorCode {
-        self.call(OpCode::Create, &create(path, data, mode)).header.err
+        self.call(OpCode::Create, &create_request(path, data, mode)).header.err
     }
 
-    /// Returns the pending watch events: sends a ping, and collects the frames before its reply.
-    pub(crate) fn events(&mut self) -> Vec<Frame> {
+    pub(crate) fn ping_and_collect_events(&mut self) -> Vec<Frame> {
         self.send(OpCode::Ping, &EMPTY_BODY);
         std::iter::repeat_with(|| self.receive()).take_while(|frame| frame.header.xid != PING_XID).collect()
     }
@@ -204,13 +203,17 @@ pub(crate) fn connect_request(timeout_ms: i32) -> ConnectRequest {
     ConnectRequest { timeout_ms, passwd, read_only: Some(false), ..ConnectRequest::default() }
 }
 
-pub(crate) fn create(path: &str, data: &str, mode: CreateMode) -> CreateRequest {
+pub(crate) fn create_request(path: &str, data: &str, mode: CreateMode) -> CreateRequest {
     let data = Some(Bytes::copy_from_slice(data.as_bytes()));
     CreateRequest { path: text(path), data, acl: Some(Acl::open()), mode }
 }
 
-pub(crate) fn read_request(path: &str, watch: bool) -> GetDataRequest {
-    GetDataRequest { path: text(path), watch }
+pub(crate) fn read_request(path: &str) -> GetDataRequest {
+    GetDataRequest { path: text(path), watch: false }
+}
+
+pub(crate) fn read_request_with_watch(path: &str) -> GetDataRequest {
+    GetDataRequest { path: text(path), watch: true }
 }
 
 pub(crate) fn text(text: &str) -> Option<Text> {

@@ -13,7 +13,7 @@ use zk_proto::{
 };
 use zk_testing::TestServer;
 
-use crate::memory_client::{Client, create, read_request, text};
+use crate::memory_client::{Client, create_request, read_request, read_request_with_watch, text};
 
 /// Longer than an undelayed reply takes, so that the delay can be measured.
 const REPLY_DELAY: Duration = Duration::from_millis(200);
@@ -27,8 +27,7 @@ fn connected() -> (TestServer, Client) {
 /// Asserts that the connection works: the next frame after a ping is its reply.
 #[track_caller]
 fn assert_answers_ping(client: &mut Client) {
-    // `events` sends a ping, and returns the frames that arrive before its reply.
-    assert!(client.events().is_empty());
+    assert!(client.ping_and_collect_events().is_empty());
 }
 
 #[test]
@@ -55,7 +54,7 @@ fn an_expired_session_is_refused_and_its_nodes_are_gone() {
     assert_eq!(server.sessions().len(), 0);
     assert_eq!(server.connections(), 0);
     assert!(client.is_closed_by_server());
-    let again = Client::handshake(server.address(), &client.credentials()).unwrap();
+    let again = Client::handshake(server.address(), &client.resume_request()).unwrap();
     // A timeout of zero tells the client that its session has expired.
     assert_eq!(again.session.timeout_ms, 0);
     assert!(!server.expire_session(client.session_id()), "it has already expired");
@@ -74,7 +73,7 @@ fn a_cut_connection_can_be_replaced() {
     server.cut_connections();
     assert!(two.is_closed_by_server());
 
-    let mut again = Client::handshake(server.address(), &two.credentials()).unwrap();
+    let mut again = Client::handshake(server.address(), &two.resume_request()).unwrap();
     assert_eq!(again.session_id(), two.session_id());
     assert_answers_ping(&mut again);
 }
@@ -111,7 +110,7 @@ fn delayed_replies_come_late_and_in_order() {
 
     let begin = Instant::now();
     for number in 0..10 {
-        client.send(OpCode::Create, &create(&format!("/n{number}"), "", CreateMode::Persistent));
+        client.send(OpCode::Create, &create_request(&format!("/n{number}"), "", CreateMode::Persistent));
     }
     let paths: Vec<_> = (0..10).map(|_| client.receive().decode::<CreateResponse>().path).collect();
 
@@ -125,7 +124,7 @@ fn delayed_replies_come_late_and_in_order() {
 fn a_cut_does_not_wait_for_delayed_replies() {
     let (server, mut client) = connected();
     server.delay_replies(Duration::from_secs(3600));
-    client.send(OpCode::Create, &create("/a", "", CreateMode::Persistent));
+    client.send(OpCode::Create, &create_request("/a", "", CreateMode::Persistent));
     while server.get("/a").is_none() {
         thread::yield_now();
     }
@@ -140,7 +139,7 @@ fn nodes_and_watches_can_be_inspected() {
     let (server, mut client) = connected();
     client.create("/a", "1", CreateMode::Persistent);
     client.create("/a/b", "2", CreateMode::Persistent);
-    client.call(OpCode::GetData, &read_request("/a", true));
+    client.call(OpCode::GetData, &read_request_with_watch("/a"));
 
     let (data, stat) = server.get("/a").unwrap();
     assert_eq!(data.as_deref(), Some(&b"1"[..]));
@@ -161,7 +160,7 @@ fn a_slow_reader_blocks_no_other_client_and_loses_no_reply() {
     let large = "x".repeat(500_000);
     other.create("/large", &large, CreateMode::Persistent);
     for _ in 0..READS {
-        slow.send(OpCode::GetData, &read_request("/large", false));
+        slow.send(OpCode::GetData, &read_request("/large"));
     }
 
     assert_answers_ping(&mut other);
@@ -176,13 +175,13 @@ fn an_event_reaches_hundreds_of_connections() {
     let server = TestServer::start().unwrap();
     let mut clients: Vec<_> = (0..500).map(|_| Client::connect(server.address())).collect();
     for client in &mut clients {
-        client.call(OpCode::Exists, &read_request("/all", true));
+        client.call(OpCode::Exists, &read_request_with_watch("/all"));
     }
 
     Client::connect(server.address()).create("/all", "", CreateMode::Persistent);
 
     for client in &mut clients {
-        assert_eq!(client.events().len(), 1);
+        assert_eq!(client.ping_and_collect_events().len(), 1);
     }
 }
 
@@ -194,7 +193,7 @@ fn inspection_works_while_the_server_is_busy() {
         let mut client = Client::connect(address);
         for _ in 0..200 {
             for _ in 0..100 {
-                client.send(OpCode::GetData, &read_request("/", false));
+                client.send(OpCode::GetData, &read_request("/"));
             }
             for _ in 0..100 {
                 client.receive();

@@ -14,7 +14,9 @@ use zk_testing::{
     sim::Rng,
 };
 
-use crate::memory_client::{EMPTY_BODY, connect_request, create, encoded, framed, read_request, request, text};
+use crate::memory_client::{
+    EMPTY_BODY, connect_request, create_request, encoded, framed, read_request, read_request_with_watch, request, text,
+};
 
 const VERSIONS: [Version; 5] = [Version::Keeper, Version::V3_4, Version::V3_5, Version::V3_8, Version::V3_9];
 
@@ -70,7 +72,7 @@ impl ClockedServer {
     fn still_serves(&mut self) -> bool {
         let connection = self.connect();
         // A successful reply has a header of 16 bytes and a `Stat` of 68. An error has no `Stat`.
-        let is_served = self.input(connection, &request(1, OpCode::GetData, &read_request("/", false))) > 80;
+        let is_served = self.input(connection, &request(1, OpCode::GetData, &read_request("/"))) > 80;
         self.input(connection, &request(1, OpCode::CloseSession, &EMPTY_BODY));
         is_served
     }
@@ -130,10 +132,10 @@ fn a_request_for_a_gigabyte_reply_closes_the_connection() {
     let mut fixture = ClockedServer::new(Version::V3_9);
     let connection = fixture.connect();
     let data = "x".repeat(100_000);
-    fixture.input(connection, &request(1, OpCode::Create, &create("/large", &data, CreateMode::Persistent)));
+    fixture.input(connection, &request(1, OpCode::Create, &create_request("/large", &data, CreateMode::Persistent)));
     let header = MultiHeader { op: OpCode::GetData, done: false, ..MultiHeader::END };
     // 10,000 reads of 100 kB each.
-    let entries = vec![MultiEntry { header, body: MultiOp::GetData(read_request("/large", false)) }; 10_000];
+    let entries = vec![MultiEntry { header, body: MultiOp::GetData(read_request("/large")) }; 10_000];
 
     fixture.input(connection, &request(1, OpCode::MultiRead, &MultiRequest { entries, end: MultiHeader::END }));
 
@@ -159,8 +161,8 @@ fn samples() -> Vec<Vec<u8>> {
         let entries = vec![MultiEntry { header, body }];
         MultiRequest { entries, end: MultiHeader::END }
     };
-    let node = create("/a", "data", CreateMode::Persistent);
-    let read = read_request("/a", true);
+    let node = create_request("/a", "data", CreateMode::Persistent);
+    let read = read_request_with_watch("/a");
     let paths = || Some(vec![text("/a"), text("/b")]);
     let watches = SetWatches2 {
         relative_zxid: zk_proto::Zxid(1),
@@ -174,8 +176,8 @@ fn samples() -> Vec<Vec<u8>> {
     let ttl = CreateTtlRequest { path, data, acl, mode: CreateMode::PersistentWithTtl, ttl: 1000 };
     vec![
         request(1, OpCode::Create, &node),
-        request(1, OpCode::Create2, &create("/a/x-", "", CreateMode::EphemeralSequential)),
-        request(1, OpCode::CreateContainer, &create("/c", "", CreateMode::Container)),
+        request(1, OpCode::Create2, &create_request("/a/x-", "", CreateMode::EphemeralSequential)),
+        request(1, OpCode::CreateContainer, &create_request("/c", "", CreateMode::Container)),
         request(1, OpCode::CreateTtl, &ttl),
         request(1, OpCode::Delete, &DeleteRequest { path: text("/a"), version: -1 }),
         request(1, OpCode::SetData, &SetDataRequest { path: text("/a"), data: None, version: -1 }),

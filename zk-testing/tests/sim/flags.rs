@@ -1,13 +1,13 @@
 //! Tests of the command-line flags of the `simulate` example.
 //!
 //! The example runs one simulation for each seed. `--trouble` is for how many seconds faults are
-//! injected. `is_default` says that no flag has changed the clients, servers or faults.
+//! injected.
 
 use std::time::Duration;
 
 use zk_testing::sim::Fault;
 
-use crate::args::{Args, HELP, flags};
+use crate::args::{Args, HELP, flags_for};
 
 /// Parses a command line. Returns `Ok(None)` for `--help`.
 fn parse(line: &str) -> Result<Option<Args>, String> {
@@ -20,7 +20,7 @@ fn the_default_is_ten_thousand_seeds() {
 
     assert_eq!(args.seeds, 0..10_000);
     assert_eq!(args.workload.as_str(), "mixed");
-    assert!(args.is_default);
+    assert!(args.has_default_config);
 }
 
 #[test]
@@ -29,7 +29,7 @@ fn each_flag_sets_its_option() {
     let args = parse(line).unwrap().unwrap();
 
     assert_eq!(args.seeds, 7..8);
-    assert!(!args.is_default);
+    assert!(!args.has_default_config);
     assert!(args.config.trace);
     assert!(args.prints_digests);
     assert_eq!(args.config.clients, 2..=2);
@@ -44,7 +44,7 @@ fn the_flags_printed_for_a_configuration_parse_to_it() {
     let line = "--clients 2..=2 --servers 1..=3 --trouble 2.5 --faults 4 --without cut,lag,quota";
     let args = parse(line).unwrap().unwrap();
 
-    assert_eq!(flags(&args.config).trim(), line);
+    assert_eq!(flags_for(&args.config).trim(), line);
 }
 
 #[test]

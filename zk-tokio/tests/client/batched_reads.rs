@@ -22,7 +22,7 @@ use zk_tokio::{
     recipes::{TreeCache, TreeWalk},
 };
 
-/// The number of paths that [`fill`] returns.
+/// The number of paths that [`create_mixed_nodes`] returns.
 const NODES: usize = 1000;
 
 /// The reply to a read of 5 MB: the data, its length (4), the header (16) and the `Stat` (68).
@@ -32,8 +32,7 @@ async fn connect(servers: &str) -> Client {
     zk_tokio::connect(servers).await.unwrap()
 }
 
-/// Reads all nodes at once.
-async fn read(client: &Client, paths: &[String]) -> Vec<Result<(Bytes, Stat), Error>> {
+async fn read_concurrently(client: &Client, paths: &[String]) -> Vec<Result<(Bytes, Stat), Error>> {
     let reads: Vec<_> = paths.iter().map(|path| client.get_data(path).send()).collect();
     let mut results = Vec::with_capacity(reads.len());
     for read in reads {
@@ -51,7 +50,7 @@ fn requests_received(server: &Server) -> io::Result<u64> {
 
 /// Creates nodes and returns their paths. Of every hundred, one is missing, one unreadable, one
 /// empty and one large.
-async fn fill(server: &Server) -> Vec<String> {
+async fn create_mixed_nodes(server: &Server) -> Vec<String> {
     let owner = connect(&server.connect_string()).await;
     owner.add_auth(AuthInfo::digest("owner", "secret")).await.unwrap();
     let secret = Acl::creator_all();
@@ -75,13 +74,13 @@ async fn a_real_server_gives_the_same_results_in_far_fewer_requests() {
         return;
     }
     let server = Server::start().unwrap();
-    let paths = fill(&server).await;
+    let paths = create_mixed_nodes(&server).await;
     let client = connect(&server.connect_string()).await;
 
     let before = requests_received(&server).unwrap();
-    let single = read(&client, &paths).await;
+    let single = read_concurrently(&client, &paths).await;
     let between = requests_received(&server).unwrap();
-    let batched = read(&client.with_small_nodes(20_000), &paths).await;
+    let batched = read_concurrently(&client.with_small_nodes(20_000), &paths).await;
     let after = requests_received(&server).unwrap();
 
     assert!(single == batched, "a caller can tell the difference");
@@ -90,7 +89,7 @@ async fn a_real_server_gives_the_same_results_in_far_fewer_requests() {
     assert!(between - before >= 1000 && after - between < 30, "{before}, {between}, {after}");
 }
 
-fn with_large_buffers() -> Cluster {
+fn cluster_with_large_buffers() -> Cluster {
     Cluster::from_builder(TestServer::builder().jute_max_buffer(8 << 20)).unwrap()
 }
 
@@ -101,12 +100,12 @@ async fn client_with_reply_limit(server: &Cluster, bytes: usize) -> Client {
     limits.receive_frame_bytes = bytes;
     let client = server.connect_with(zk_tokio::builder("cluster").unwrap().limits(limits)).await.unwrap();
     let client = client.with_small_nodes(100);
-    read(&client, &["/".to_owned(), "/zookeeper".to_owned()]).await;
+    read_concurrently(&client, &["/".to_owned(), "/zookeeper".to_owned()]).await;
     client
 }
 
 /// Creates a node of each size below `/t`, with a client that may write large ones.
-async fn create(server: &Cluster, sizes: &[usize]) -> Vec<String> {
+async fn create_with_sizes(server: &Cluster, sizes: &[usize]) -> Vec<String> {
     let mut limits = Limits::default();
     limits.send_frame_bytes = usize::MAX;
     let client = server.connect_with(zk_tokio::builder("cluster").unwrap().limits(limits)).await.unwrap();
@@ -127,10 +126,10 @@ fn sizes(results: &[Result<(Bytes, Stat), Error>]) -> Vec<Result<usize, Error>> 
 #[tokio::test(start_paused = true)]
 async fn a_reply_contains_a_large_node_only_once_however_often_it_is_read() {
     let server = Cluster::new();
-    let paths = create(&server, &[700_000]).await;
+    let paths = create_with_sizes(&server, &[700_000]).await;
     let client = server.connect().await.unwrap().with_small_nodes(100);
 
-    let results = read(&client, &vec![paths[0].clone(); 100]).await;
+    let results = read_concurrently(&client, &vec![paths[0].clone(); 100]).await;
 
     assert_eq!(sizes(&results), vec![Ok(700_000); 100]);
     assert!(server.peaks().reply_bytes < 701_000);
@@ -147,17 +146,22 @@ async fn a_leaf_costs_one_read_and_only_with_small_nodes_batches_reads() {
         get_children2: u64,
         multi_read: u64,
     }
+    #[derive(Debug)]
+    enum Reader {
+        Walk,
+        PathsOnlyWalk,
+        StatsOnlyWalk,
+        Cache,
+    }
     struct Case<'a> {
-        /// "cache" is a `TreeCache`. The others are a `TreeWalk`: with data, paths only, or stats
-        /// only.
-        reader: &'a str,
+        reader: Reader,
         client: &'a Client,
         expected: Reads,
     }
     // The root, 10 parents, and 30 leaves below each: 311 nodes, of which 11 have children.
     const TREE_NODES: usize = 1 + 10 + 10 * 30;
     let server = Cluster::new();
-    let parents = create(&server, &[4; 10]).await;
+    let parents = create_with_sizes(&server, &[4; 10]).await;
     let plain = server.connect().await.unwrap();
     for child in parents.iter().flat_map(|parent| (0..30).map(move |name| format!("{parent}/{name}"))) {
         plain.create(&child, b"data").await.unwrap();
@@ -171,37 +175,31 @@ async fn a_leaf_costs_one_read_and_only_with_small_nodes_batches_reads() {
     // The root's data and child list are read singly. The other 310 data reads and 10 child lists
     // share five `multiRead` requests.
     let batched = Reads { get_data: 1, get_children: 1, get_children2: 0, multi_read: 5 };
+    let unbatched = Reads { get_data: 311, get_children: 11, ..Reads::default() };
+    let child_lists_only = Reads { get_children2: 311, ..Reads::default() };
     let cases = [
-        Case {
-            reader: "walk",
-            client: &plain,
-            expected: Reads { get_data: 311, get_children: 11, ..Reads::default() },
-        },
-        Case {
-            reader: "cache",
-            client: &plain,
-            expected: Reads { get_data: 311, get_children: 11, ..Reads::default() },
-        },
-        Case { reader: "paths", client: &plain, expected: Reads { get_children2: 311, ..Reads::default() } },
-        Case { reader: "stats", client: &larger, expected: Reads { get_children2: 311, ..Reads::default() } },
-        Case { reader: "walk", client: &small, expected: batched },
-        Case { reader: "cache", client: &small, expected: batched },
-        Case { reader: "paths", client: &small, expected: batched },
-        Case { reader: "stats", client: &small, expected: batched },
+        Case { reader: Reader::Walk, client: &plain, expected: unbatched },
+        Case { reader: Reader::Cache, client: &plain, expected: unbatched },
+        Case { reader: Reader::PathsOnlyWalk, client: &plain, expected: child_lists_only },
+        Case { reader: Reader::StatsOnlyWalk, client: &larger, expected: child_lists_only },
+        Case { reader: Reader::Walk, client: &small, expected: batched },
+        Case { reader: Reader::Cache, client: &small, expected: batched },
+        Case { reader: Reader::PathsOnlyWalk, client: &small, expected: batched },
+        Case { reader: Reader::StatsOnlyWalk, client: &small, expected: batched },
     ];
     for Case { reader, client, expected } in cases {
         let before = reads();
         let walk = TreeWalk::new(client, "/t").unwrap();
         let nodes = match reader {
-            "walk" => count_nodes(walk).await,
-            "paths" => count_nodes(walk.paths_only()).await,
-            "stats" => count_nodes(walk.stats_only()).await,
-            _ => TreeCache::new(client, "/t").unwrap().synced().await.unwrap().len(),
+            Reader::Walk => count_nodes(walk).await,
+            Reader::PathsOnlyWalk => count_nodes(walk.paths_only()).await,
+            Reader::StatsOnlyWalk => count_nodes(walk.stats_only()).await,
+            Reader::Cache => TreeCache::new(client, "/t").unwrap().synced().await.unwrap().len(),
         };
         let requests: Vec<_> = reads().iter().zip(before).map(|(after, before)| after - before).collect();
-        assert_eq!(nodes, TREE_NODES, "{reader}");
+        assert_eq!(nodes, TREE_NODES, "{reader:?}");
         let Reads { get_data, get_children, get_children2, multi_read } = expected;
-        assert_eq!(requests, [get_data, get_children, get_children2, multi_read], "{reader}: {expected:?}");
+        assert_eq!(requests, [get_data, get_children, get_children2, multi_read], "{reader:?}: {expected:?}");
     }
 }
 
@@ -217,7 +215,7 @@ async fn count_nodes<N>(mut walk: TreeWalk<N>) -> usize {
 async fn long_child_lists_are_not_batched() {
     const NAMES: usize = 65;
     let server = Cluster::new();
-    let parents = create(&server, &[0; 3]).await;
+    let parents = create_with_sizes(&server, &[0; 3]).await;
     let client = server.connect().await.unwrap().with_small_nodes(0);
     // Each name is padded to 1,000 bytes.
     let children = parents.iter().flat_map(|parent| (0..NAMES).map(move |name| format!("{parent}/{name:01000}")));
@@ -238,14 +236,14 @@ async fn long_child_lists_are_not_batched() {
 #[tokio::test(start_paused = true)]
 async fn long_child_names_do_not_count_as_oversized_data() {
     let server = Cluster::new();
-    let paths = create(&server, &[0; 2]).await;
+    let paths = create_with_sizes(&server, &[0; 2]).await;
     let client = server.connect().await.unwrap().with_small_nodes(0);
     // A child whose name has 20,000 bytes.
     client.create(&format!("{}/{:020000}", paths[0], 1), b"").await.unwrap();
     count_nodes(TreeWalk::new(&client, "/t").unwrap()).await;
     let before = server.requests()[&OpCode::MultiRead];
 
-    read(&client, &paths).await;
+    read_concurrently(&client, &paths).await;
 
     // A node above the assumed size would have stopped the batching.
     assert_eq!(server.requests()[&OpCode::MultiRead] - before, 1);
@@ -264,8 +262,8 @@ async fn reads_come_before_later_deletes_whatever_the_size_of_their_replies() {
         (vec![1, 5_000_000, 2], vec![Ok(1), too_large, Ok(2)]),
     ];
     for (nodes, expected) in table {
-        let server = with_large_buffers();
-        let paths = create(&server, &nodes).await;
+        let server = cluster_with_large_buffers();
+        let paths = create_with_sizes(&server, &nodes).await;
         let client = client_with_reply_limit(&server, LIMIT).await;
 
         let reads: Vec<_> = paths.iter().map(|path| client.get_data(path).send()).collect();
@@ -284,11 +282,11 @@ async fn reads_come_before_later_deletes_whatever_the_size_of_their_replies() {
 #[tokio::test(start_paused = true)]
 async fn a_node_above_the_batch_reply_limit_fails_alone_if_nothing_follows() {
     const LIMIT: usize = 2 << 20;
-    let server = with_large_buffers();
-    let paths = create(&server, &[1, 5_000_000]).await;
+    let server = cluster_with_large_buffers();
+    let paths = create_with_sizes(&server, &[1, 5_000_000]).await;
     let client = client_with_reply_limit(&server, LIMIT).await;
 
-    let results = read(&client, &paths).await;
+    let results = read_concurrently(&client, &paths).await;
 
     assert_eq!(sizes(&results), [Ok(1), Err(Error::ReplyTooLarge { bytes: HUGE_REPLY_BYTES, limit: LIMIT })]);
 }

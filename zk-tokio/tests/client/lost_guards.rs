@@ -24,81 +24,32 @@ use zk_tokio::{
     },
 };
 
-use self::{Call::*, Notice::*, Outcome::*, Reaction::*, Recipe::*};
+use self::{AcquireMode::*, Detection::*, Outcome::*, Reaction::*, Recipe::*};
 
 const SECOND: Duration = Duration::from_secs(1);
-const JOB: Duration = Duration::from_secs(60);
+const JOB_TIME: Duration = Duration::from_secs(60);
 const PATH: &str = "/a";
-const SECOND_PATH: &str = "/b";
+const OTHER_PATH: &str = "/b";
 
-/// Detects overlaps. Each working holder adds its share to a common load, which must not exceed
-/// this value. An exclusive holder adds all of it, the holder of one of three leases a third, and a
-/// reader 1, so that many readers can work together but none beside a writer.
-const CAPACITY: u32 = 300;
-
-/// One row of the table: how the holder behaves, and the expected outcome.
+/// How the holder behaves.
 #[derive(Debug)]
 struct Program {
     recipe: Recipe,
-    notice: Notice,
+    detection: Detection,
     reaction: Reaction,
-    /// What other tasks of the holder's client call every 5 s.
-    others: Option<Call>,
-    outcome: Outcome,
+    /// How other tasks of the holder's client acquire the same recipe, every 5 s.
+    other_tasks: Option<AcquireMode>,
 }
 
-/// The enums below explain the columns. For example, in the second row a mutex holder never checks
-/// its guard and finishes its job, while other tasks of its client call `try_acquire`.
-const PROGRAMS: &[Program] = &[
-    // A holder that never checks its guard keeps its node, whatever its client does.
-    Program { recipe: Mutex, notice: Never, reaction: Finish, others: None, outcome: Fine },
-    Program { recipe: Mutex, notice: Never, reaction: Finish, others: Some(Try), outcome: Fine },
-    Program { recipe: Mutex, notice: Never, reaction: Finish, others: Some(Timed), outcome: Fine },
-    Program { recipe: Mutex, notice: Never, reaction: Finish, others: Some(Wait), outcome: Fine },
-    Program { recipe: Mutex, notice: StatusBetweenSteps, reaction: Release, others: Some(Wait), outcome: Fine },
-    Program { recipe: OneOfThreeLeases, notice: Never, reaction: Finish, others: Some(Wait), outcome: Fine },
-    Program { recipe: Reader, notice: Never, reaction: Finish, others: Some(Wait), outcome: Fine },
-    // A transaction waits through the outage and succeeds, so this holder finishes its job.
-    Program { recipe: Mutex, notice: TransactionFails, reaction: Acquire(Wait), others: None, outcome: Fine },
-    // A guard that only reports its loss deletes nothing.
-    Program { recipe: Mutex, notice: Status, reaction: Finish, others: None, outcome: Fine },
-    Program { recipe: Mutex, notice: Changed, reaction: Finish, others: None, outcome: Fine },
-    Program { recipe: Item, notice: Status, reaction: Finish, others: None, outcome: Fine },
-    // The holder keeps working after it has given up its node.
-    Program { recipe: Mutex, notice: Status, reaction: Finish, others: Some(Try), outcome: Overlap },
-    Program { recipe: Mutex, notice: Status, reaction: Finish, others: Some(Wait), outcome: Overlap },
-    Program { recipe: Mutex, notice: Changed, reaction: Finish, others: Some(Wait), outcome: Overlap },
-    Program { recipe: Mutex, notice: Lost, reaction: Finish, others: None, outcome: Overlap },
-    // `lost()` gives up the node.
-    Program { recipe: Mutex, notice: Lost, reaction: Release, others: Some(Wait), outcome: Fine },
-    Program { recipe: Mutex, notice: Lost, reaction: Acquire(Wait), others: None, outcome: Fine },
-    Program { recipe: Mutex, notice: Lost, reaction: Acquire(Try), others: None, outcome: Fine },
-    Program { recipe: Mutex, notice: Lost, reaction: KeepGuard, others: None, outcome: Fine },
-    // An acquire gives up the node too, if the guard has reported its loss.
-    Program { recipe: Mutex, notice: Status, reaction: Acquire(Wait), others: None, outcome: Fine },
-    Program { recipe: Mutex, notice: Status, reaction: Acquire(Try), others: None, outcome: Fine },
-    Program { recipe: Mutex, notice: Changed, reaction: Acquire(Wait), others: None, outcome: Fine },
-    Program { recipe: Mutex, notice: ValidUntil, reaction: Acquire(Wait), others: None, outcome: Fine },
-    Program { recipe: Mutex, notice: Revoked, reaction: Acquire(Wait), others: None, outcome: Fine },
-    Program { recipe: Downgraded, notice: Status, reaction: Acquire(Wait), others: None, outcome: Fine },
-    // If one call returned several guards, a loss reported by one of them counts for all.
-    Program { recipe: BothLeases, notice: Lost, reaction: Acquire(Wait), others: None, outcome: Fine },
-    Program { recipe: BothLeases, notice: Lost, reaction: AcquireAfterPause, others: None, outcome: Fine },
-    Program { recipe: BothLeases, notice: Lost, reaction: AcquireWhenConnected, others: None, outcome: Fine },
-    Program { recipe: BothLeases, notice: Status, reaction: ReleaseLeaseAndAcquire, others: None, outcome: Fine },
-    Program { recipe: Multi, notice: Lost, reaction: Acquire(Wait), others: None, outcome: Fine },
-    Program { recipe: Multi, notice: LostOfOneLock, reaction: Acquire(Wait), others: None, outcome: Fine },
-    Program { recipe: Multi, notice: ValidUntil, reaction: Acquire(Wait), others: None, outcome: Fine },
-    Program { recipe: Multi, notice: Status, reaction: Acquire(Wait), others: None, outcome: Fine },
-    // The holder has stopped, but keeps a guard that it has not given up.
-    Program { recipe: Mutex, notice: Status, reaction: KeepGuard, others: None, outcome: Hang },
-    Program { recipe: Item, notice: Status, reaction: Acquire(Wait), others: None, outcome: Hang },
-    Program { recipe: Mutex, notice: ClientState, reaction: Acquire(Wait), others: None, outcome: Hang },
-    Program { recipe: Mutex, notice: Doubt, reaction: Acquire(Wait), others: None, outcome: Hang },
-    Program { recipe: Mutex, notice: DeadlineOfDoubt, reaction: Acquire(Wait), others: None, outcome: Hang },
-    Program { recipe: Mutex, notice: TransactionTimesOut, reaction: Acquire(Wait), others: None, outcome: Hang },
-    Program { recipe: TwoLocks, notice: Lost, reaction: Acquire(Wait), others: None, outcome: Hang },
-];
+const fn program(recipe: Recipe, detection: Detection, reaction: Reaction) -> Program {
+    Program { recipe, detection, reaction, other_tasks: None }
+}
+
+impl Program {
+    const fn while_other_tasks_acquire(self, mode: AcquireMode) -> Self {
+        Self { other_tasks: Some(mode), ..self }
+    }
+}
 
 /// What the holder holds.
 #[derive(Clone, Copy, Debug, PartialEq)]
@@ -117,41 +68,40 @@ enum Recipe {
     /// Two locks, by two calls.
     TwoLocks,
     /// The only item of a work queue.
-    Item,
+    QueueItem,
 }
 
-/// How the holder notices its loss. Most variants name the guard's method that it polls or awaits.
-/// A holder of several guards checks only one.
+/// How the holder notices its loss. A holder of several guards checks only one.
 #[derive(Clone, Copy, Debug)]
-enum Notice {
-    Never,
-    Status,
+enum Detection {
+    NeverChecks,
+    PollsStatus,
     /// It calls `status()` every 30 s.
-    StatusBetweenSteps,
-    ValidUntil,
-    Changed,
-    Revoked,
-    Lost,
+    PollsStatusRarely,
+    PollsValidUntil,
+    AwaitsChanged,
+    AwaitsRevoked,
+    AwaitsLost,
     /// It awaits `lost()` of one lock within a `MultiLock`.
-    LostOfOneLock,
+    AwaitsLostOfOneLock,
     /// It stops at the first status other than held.
-    Doubt,
+    StopsWhenInDoubt,
     /// When the status becomes `InDoubt`, it sleeps until that status's `valid_until` deadline.
-    DeadlineOfDoubt,
+    AwaitsInDoubtDeadline,
     /// It waits for the client's `State::PresumedLost`, and never asks the guard.
-    ClientState,
+    AwaitsClientState,
     TransactionFails,
     TransactionTimesOut,
 }
 
-/// What the holder does once it has noticed the loss. `Finish` continues the job, and all other
-/// variants stop it. The variants that acquire again still own the old guard during that call.
+/// What the holder does once it has noticed the loss. All variants but `FinishJob` stop the job.
+/// Those that acquire again still own the old guard during that call.
 #[derive(Clone, Copy, Debug, PartialEq)]
 enum Reaction {
-    Finish,
+    FinishJob,
     Release,
     KeepGuard,
-    Acquire(Call),
+    Acquire(AcquireMode),
     AcquireAfterPause,
     AcquireWhenConnected,
     /// It first releases the lease that has reported the loss.
@@ -160,7 +110,7 @@ enum Reaction {
 
 /// How to acquire: `try_acquire`, `acquire_timeout` or `acquire`.
 #[derive(Clone, Copy, Debug, PartialEq)]
-enum Call {
+enum AcquireMode {
     Try,
     Timed,
     Wait,
@@ -168,46 +118,98 @@ enum Call {
 
 #[derive(Clone, Copy, Debug, PartialEq)]
 enum Outcome {
-    Fine,
+    /// The next holder works, and without an overlap.
+    HandsOver,
     /// Too many holders work at once.
     Overlap,
     /// No holder ever works again.
     Hang,
 }
 
+const EXPECTED_OUTCOMES: &[(Program, Outcome)] = &[
+    // A holder that never checks its guard keeps its node, whatever its client does.
+    (program(Mutex, NeverChecks, FinishJob), HandsOver),
+    (program(Mutex, NeverChecks, FinishJob).while_other_tasks_acquire(Try), HandsOver),
+    (program(Mutex, NeverChecks, FinishJob).while_other_tasks_acquire(Timed), HandsOver),
+    (program(Mutex, NeverChecks, FinishJob).while_other_tasks_acquire(Wait), HandsOver),
+    (program(Mutex, PollsStatusRarely, Release).while_other_tasks_acquire(Wait), HandsOver),
+    (program(OneOfThreeLeases, NeverChecks, FinishJob).while_other_tasks_acquire(Wait), HandsOver),
+    (program(Reader, NeverChecks, FinishJob).while_other_tasks_acquire(Wait), HandsOver),
+    // A transaction waits through the outage and succeeds, so this holder finishes its job.
+    (program(Mutex, TransactionFails, Acquire(Wait)), HandsOver),
+    // A guard that only reports its loss deletes nothing.
+    (program(Mutex, PollsStatus, FinishJob), HandsOver),
+    (program(Mutex, AwaitsChanged, FinishJob), HandsOver),
+    (program(QueueItem, PollsStatus, FinishJob), HandsOver),
+    // The holder keeps working after it has given up its node.
+    (program(Mutex, PollsStatus, FinishJob).while_other_tasks_acquire(Try), Overlap),
+    (program(Mutex, PollsStatus, FinishJob).while_other_tasks_acquire(Wait), Overlap),
+    (program(Mutex, AwaitsChanged, FinishJob).while_other_tasks_acquire(Wait), Overlap),
+    (program(Mutex, AwaitsLost, FinishJob), Overlap),
+    // `lost()` gives up the node.
+    (program(Mutex, AwaitsLost, Release).while_other_tasks_acquire(Wait), HandsOver),
+    (program(Mutex, AwaitsLost, Acquire(Wait)), HandsOver),
+    (program(Mutex, AwaitsLost, Acquire(Try)), HandsOver),
+    (program(Mutex, AwaitsLost, KeepGuard), HandsOver),
+    // An acquire gives up the node too, if the guard has reported its loss.
+    (program(Mutex, PollsStatus, Acquire(Wait)), HandsOver),
+    (program(Mutex, PollsStatus, Acquire(Try)), HandsOver),
+    (program(Mutex, AwaitsChanged, Acquire(Wait)), HandsOver),
+    (program(Mutex, PollsValidUntil, Acquire(Wait)), HandsOver),
+    (program(Mutex, AwaitsRevoked, Acquire(Wait)), HandsOver),
+    (program(Downgraded, PollsStatus, Acquire(Wait)), HandsOver),
+    // If one call returned several guards, a loss reported by one of them counts for all.
+    (program(BothLeases, AwaitsLost, Acquire(Wait)), HandsOver),
+    (program(BothLeases, AwaitsLost, AcquireAfterPause), HandsOver),
+    (program(BothLeases, AwaitsLost, AcquireWhenConnected), HandsOver),
+    (program(BothLeases, PollsStatus, ReleaseLeaseAndAcquire), HandsOver),
+    (program(Multi, AwaitsLost, Acquire(Wait)), HandsOver),
+    (program(Multi, AwaitsLostOfOneLock, Acquire(Wait)), HandsOver),
+    (program(Multi, PollsValidUntil, Acquire(Wait)), HandsOver),
+    (program(Multi, PollsStatus, Acquire(Wait)), HandsOver),
+    // The holder has stopped, but keeps a guard that it has not given up.
+    (program(Mutex, PollsStatus, KeepGuard), Hang),
+    (program(QueueItem, PollsStatus, Acquire(Wait)), Hang),
+    (program(Mutex, AwaitsClientState, Acquire(Wait)), Hang),
+    (program(Mutex, StopsWhenInDoubt, Acquire(Wait)), Hang),
+    (program(Mutex, AwaitsInDoubtDeadline, Acquire(Wait)), Hang),
+    (program(Mutex, TransactionTimesOut, Acquire(Wait)), Hang),
+    (program(TwoLocks, AwaitsLost, Acquire(Wait)), Hang),
+];
+
 #[tokio::test(start_paused = true)]
 async fn each_program_has_the_outcome_that_the_rule_gives_it() {
-    let mut wrong = Vec::new();
-    for program in PROGRAMS {
+    let mut mismatches = Vec::new();
+    for (program, expected) in EXPECTED_OUTCOMES {
         let outcome = LocalSet::new().run_until(run(program)).await;
-        if outcome != program.outcome {
-            wrong.push(format!("{program:?}: {outcome:?}"));
+        if outcome != *expected {
+            mismatches.push(format!("{program:?}: {outcome:?} instead of {expected:?}"));
         }
     }
 
-    assert!(wrong.is_empty(), "{wrong:#?}");
+    assert!(mismatches.is_empty(), "{mismatches:#?}");
 }
 
 async fn run(program: &Program) -> Outcome {
-    let Program { recipe, notice, reaction, others, .. } = *program;
+    let Program { recipe, detection, reaction, other_tasks } = *program;
     let cluster = Cluster::new();
     let load = Rc::new(Cell::new(0));
     let holder = Process { client: cluster.connect().await.unwrap(), recipe, is_rival: false, load: load.clone() };
     let rival = Process { client: cluster.connect().await.unwrap(), is_rival: true, ..holder.clone() };
     let session = holder.client.session();
-    if recipe == Item {
+    if recipe == QueueItem {
         _ = WorkQueue::new(&holder.client, PATH).unwrap().put(b"").await.unwrap();
     }
     let tasks = if recipe == OneOfThreeLeases { 3 } else { 1 };
     for _ in 0..tasks {
         let guard = holder.acquire(Wait).await.unwrap();
-        spawn_local(holder.clone().hold(guard, notice, reaction));
+        spawn_local(holder.clone().hold(guard, detection, reaction));
     }
     for _ in 0..tasks {
         spawn_local(rival.clone().compete());
     }
-    if let Some(call) = others {
-        spawn_local(holder.clone().start_tasks(call));
+    if let Some(mode) = other_tasks {
+        spawn_local(holder.clone().spawn_periodic_jobs(mode));
     }
 
     let (outcome, ()) = tokio::join!(observe(&load), outage(&cluster));
@@ -229,20 +231,31 @@ async fn outage(cluster: &Cluster) {
     cluster.refuse_connections(false);
 }
 
-/// Samples the load until well after the end of the job. The outcome is `Hang` unless some holder
-/// works after that end.
+/// Detects overlaps. Each working holder adds its share to a common load, which must not exceed
+/// this value. An exclusive holder adds all of it, the holder of one of three leases a third, and a
+/// reader 1, so that many readers can work together but none beside a writer.
+const CAPACITY: u32 = 300;
+
+/// Samples the load until well after the end of the first holder's job.
 async fn observe(load: &Cell<u32>) -> Outcome {
     let began = Instant::now();
-    let mut outcome = Hang;
-    while began.elapsed() < JOB + 25 * SECOND {
+    let mut peak_load = 0;
+    let mut has_work_continued = false;
+    while began.elapsed() < JOB_TIME + 25 * SECOND {
         sleep(SECOND / 4).await;
-        if load.get() > CAPACITY {
-            outcome = Overlap;
-        } else if outcome == Hang && load.get() > 0 && began.elapsed() > JOB + 5 * SECOND {
-            outcome = Fine;
+        peak_load = peak_load.max(load.get());
+        let is_job_over = began.elapsed() > JOB_TIME + 5 * SECOND;
+        if is_job_over && load.get() > 0 {
+            has_work_continued = true;
         }
     }
-    outcome
+    if peak_load > CAPACITY {
+        Overlap
+    } else if has_work_continued {
+        HandsOver
+    } else {
+        Hang
+    }
 }
 
 /// The first holder, or its rival: the other process, which waits for the same recipe.
@@ -257,30 +270,32 @@ struct Process {
 
 impl Process {
     /// Works on the job until it is done or the loss is noticed, and then carries out `reaction`.
-    async fn hold(self, mut guard: Guard, notice: Notice, reaction: Reaction) {
+    async fn hold(self, mut guard: Guard, detection: Detection, reaction: Reaction) {
         let stop = async {
-            guard.wait_for(notice, &self.client).await;
-            if reaction == Finish {
+            guard.detect_loss(detection, &self.client).await;
+            if reaction == FinishJob {
                 pending::<()>().await;
             }
         };
         tokio::select! {
             biased;
             () = stop => {}
-            () = self.work(JOB) => return,
+            () = self.work(JOB_TIME) => return,
         }
-        match (reaction, &mut guard) {
-            (Finish | Release, _) => return,
-            (KeepGuard, _) => pending().await,
-            (Acquire(_), _) => {}
-            (AcquireAfterPause, _) => sleep(5 * SECOND).await,
-            (AcquireWhenConnected, _) => self.client.connected().await.unwrap(),
-            (ReleaseLeaseAndAcquire, Guard::Leases(leases)) => leases.remove(0).release().await.unwrap(),
-            (ReleaseLeaseAndAcquire, _) => unreachable!("the recipe has no leases"),
+        match reaction {
+            FinishJob | Release => return,
+            KeepGuard => pending().await,
+            Acquire(_) => {}
+            AcquireAfterPause => sleep(5 * SECOND).await,
+            AcquireWhenConnected => self.client.connected().await.unwrap(),
+            ReleaseLeaseAndAcquire => {
+                let Guard::Leases(leases) = &mut guard else { unreachable!("the recipe has no leases") };
+                leases.remove(0).release().await.unwrap();
+            }
         }
-        let call = if let Acquire(call) = reaction { call } else { Wait };
+        let mode = if let Acquire(mode) = reaction { mode } else { Wait };
         loop {
-            if let Some(_next) = self.acquire(call).await {
+            if let Some(_next) = self.acquire(mode).await {
                 drop(guard);
                 return self.work(5 * SECOND).await;
             }
@@ -295,12 +310,12 @@ impl Process {
     }
 
     /// Starts a short job every 5 s, as a scheduler or a request handler does.
-    async fn start_tasks(self, call: Call) {
+    async fn spawn_periodic_jobs(self, mode: AcquireMode) {
         loop {
             sleep(5 * SECOND).await;
             let process = self.clone();
             spawn_local(async move {
-                if let Some(_guard) = process.acquire(call).await {
+                if let Some(_guard) = process.acquire(mode).await {
                     process.work(2 * SECOND).await;
                 }
             });
@@ -331,14 +346,14 @@ impl Process {
     }
 
     /// Returns `None` if a `Try` or `Timed` call does not get the lock. Only `Mutex` looks at
-    /// `call`.
-    async fn acquire(&self, call: Call) -> Option<Guard> {
+    /// `mode`.
+    async fn acquire(&self, mode: AcquireMode) -> Option<Guard> {
         let client = &self.client;
         let lock = |path| Lock::new(client, path).unwrap();
         let semaphore = |max: u32| Semaphore::new(client, PATH, max).unwrap();
         let rw_lock = RwLock::new(client, PATH).unwrap();
         Some(match self.recipe {
-            Mutex => Guard::Lock(match call {
+            Mutex => Guard::Lock(match mode {
                 Try => lock(PATH).try_acquire().await.unwrap()?,
                 Timed => lock(PATH).acquire_timeout(SECOND).await.unwrap()?,
                 Wait => lock(PATH).acquire().await.unwrap(),
@@ -348,9 +363,9 @@ impl Process {
             Reader | Downgraded if self.is_rival => Guard::Write(rw_lock.write().await.unwrap()),
             Reader => Guard::Lock(rw_lock.read().await.unwrap()),
             Downgraded => Guard::Lock(rw_lock.write().await.unwrap().downgrade().await.unwrap()),
-            Multi => Guard::Multi(MultiLock::new(client, [PATH, SECOND_PATH]).unwrap().acquire().await.unwrap()),
-            TwoLocks => Guard::Two(lock(PATH).acquire().await.unwrap(), lock(SECOND_PATH).acquire().await.unwrap()),
-            Item => Guard::Item(Box::new(WorkQueue::new(client, PATH).unwrap().take().await.unwrap())),
+            Multi => Guard::Multi(MultiLock::new(client, [PATH, OTHER_PATH]).unwrap().acquire().await.unwrap()),
+            TwoLocks => Guard::Two(lock(PATH).acquire().await.unwrap(), lock(OTHER_PATH).acquire().await.unwrap()),
+            QueueItem => Guard::QueueItem(Box::new(WorkQueue::new(client, PATH).unwrap().take().await.unwrap())),
         })
     }
 }
@@ -361,34 +376,34 @@ enum Guard {
     Leases(Vec<Lease>),
     Multi(MultiLockGuard),
     Two(LockGuard, LockGuard),
-    Item(Box<Delivery>),
+    QueueItem(Box<Delivery>),
 }
 
 impl Guard {
-    async fn wait_for(&self, notice: Notice, client: &Client) {
-        match notice {
-            Never => pending().await,
-            Status => poll_every(SECOND, || is_lost(self.status())).await,
-            StatusBetweenSteps => poll_every(30 * SECOND, || is_lost(self.status())).await,
-            Doubt => poll_every(SECOND, || self.status() != LockStatus::Held).await,
-            ValidUntil => match self {
+    async fn detect_loss(&self, detection: Detection, client: &Client) {
+        match detection {
+            NeverChecks => pending().await,
+            PollsStatus => poll_every(SECOND, || is_lost(self.status())).await,
+            PollsStatusRarely => poll_every(30 * SECOND, || is_lost(self.status())).await,
+            StopsWhenInDoubt => poll_every(SECOND, || self.status() != LockStatus::Held).await,
+            PollsValidUntil => match self {
                 Self::Multi(all) => poll_every(SECOND, || all.valid_until().is_none()).await,
                 _ => poll_every(SECOND, || self.lock().valid_until().is_none()).await,
             },
-            Changed => {
+            AwaitsChanged => {
                 let mut status = LockStatus::Held;
                 while !is_lost(status) {
                     status = self.lock().changed(status).await;
                 }
             }
-            Revoked => self.lock().revoked().await,
-            Lost => self.lost().await,
-            LostOfOneLock => _ = self.lock().lost().await,
-            DeadlineOfDoubt => match self.lock().changed(LockStatus::Held).await {
+            AwaitsRevoked => self.lock().revoked().await,
+            AwaitsLost => self.lost().await,
+            AwaitsLostOfOneLock => _ = self.lock().lost().await,
+            AwaitsInDoubtDeadline => match self.lock().changed(LockStatus::Held).await {
                 LockStatus::InDoubt { valid_until } => client.sleep_until(valid_until).await.unwrap(),
                 status => panic!("{status:?}"),
             },
-            ClientState => {
+            AwaitsClientState => {
                 let mut states = client.states();
                 while states.next().await != Some(State::PresumedLost) {}
             }
@@ -408,7 +423,7 @@ impl Guard {
     fn status(&self) -> LockStatus {
         match self {
             Self::Leases(leases) => leases[0].status(),
-            Self::Item(delivery) => delivery.status(),
+            Self::QueueItem(delivery) => delivery.status(),
             _ => self.lock().status(),
         }
     }
@@ -431,7 +446,7 @@ impl Guard {
             Self::Lock(guard) | Self::Two(guard, _) => guard,
             Self::Write(guard) => guard,
             Self::Multi(all) => all.get(PATH).unwrap(),
-            Self::Leases(_) | Self::Item(_) => unreachable!("the recipe has no lock"),
+            Self::Leases(_) | Self::QueueItem(_) => unreachable!("the recipe has no lock"),
         }
     }
 }

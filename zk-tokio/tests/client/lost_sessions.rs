@@ -15,9 +15,15 @@ use zk_tokio::{
 
 const ROUND_TRIP: Duration = Duration::from_millis(100);
 
-/// Appends a `+` to the node `/v`, with `transact` or with `SharedValue::update`.
-async fn append(client: &Client, is_transaction: bool) -> Outcome<()> {
-    if is_transaction {
+#[derive(Clone, Copy, PartialEq)]
+enum Recipe {
+    Transact,
+    SharedValue,
+}
+
+/// Appends a `+` to the node `/v`.
+async fn append(client: &Client, recipe: Recipe) -> Outcome<()> {
+    if recipe == Recipe::Transact {
         let write = async |nodes: &mut Transaction| {
             let old = nodes.read("/v").await?.unwrap();
             nodes.write("/v", [&old[..], b"+"].concat())
@@ -34,9 +40,9 @@ async fn writes_succeed_in_the_next_session() {
 
     cluster.expire_before(OpCode::Multi);
     assert!(SharedValue::new(&client, "/v", Utf8).unwrap().set(&"v".into()).await.unwrap().applied().is_some());
-    for is_transaction in [false, true] {
+    for recipe in [Recipe::SharedValue, Recipe::Transact] {
         cluster.expire_before(OpCode::Multi);
-        assert_eq!(append(&client, is_transaction).await, Outcome::Applied(()));
+        assert_eq!(append(&client, recipe).await, Outcome::Applied(()));
     }
     for effect in [Effect::AtMostOnce, Effect::ExactlyOnce] {
         cluster.expire_before(OpCode::Multi);
@@ -50,7 +56,7 @@ async fn writes_succeed_in_the_next_session() {
 
 #[tokio::test(start_paused = true)]
 async fn a_write_is_applied_once_whenever_its_first_transmission_arrives() {
-    for is_transaction in [false, true] {
+    for recipe in [Recipe::SharedValue, Recipe::Transact] {
         let mut outcomes = Vec::new();
         for step in 3..60 {
             let cluster = Cluster::new();
@@ -59,17 +65,17 @@ async fn a_write_is_applied_once_whenever_its_first_transmission_arrives() {
             cluster.delay_replies(ROUND_TRIP);
             // ClickHouse Keeper can still apply a write of an expired session. This client plays
             // that late write, half a round trip later in each step.
-            let former = cluster.connect().await.unwrap();
-            let delayed = async {
+            let late_writer = cluster.connect().await.unwrap();
+            let late_write = async {
                 sleep(ROUND_TRIP / 2 * step).await;
-                former.set_data("/v", b"+").version(0).await.is_ok()
+                late_writer.set_data("/v", b"+").version(0).await.is_ok()
             };
             cluster.expire_before(OpCode::Multi);
 
-            let (outcome, has_arrived_first) = tokio::join!(append(&client, is_transaction), delayed);
+            let (outcome, is_late_write_applied) = tokio::join!(append(&client, recipe), late_write);
 
             assert_eq!(cluster.get("/v").unwrap().0.unwrap(), "+", "{step}");
-            assert_eq!(outcome == Outcome::Unknown, has_arrived_first, "{step}");
+            assert_eq!(outcome == Outcome::Unknown, is_late_write_applied, "{step}");
             outcomes.push(outcome);
         }
         // If the late write comes before the retry, the client finds a changed node and cannot tell

@@ -53,15 +53,15 @@ fn assert_only_dedicated_client_survives(session_timeout: Duration, blocked: Dur
     let server = TestServer::builder().tick_time(Duration::from_millis(100)).start().unwrap();
     let runtime = runtime::Builder::new_multi_thread().worker_threads(WORKERS).enable_all().build().unwrap();
     runtime.block_on(async {
-        let dedicated = builder(&server, session_timeout).dedicated_thread().connect().await.unwrap();
-        let on_runtime = builder(&server, session_timeout).connect().await.unwrap();
-        let kept = Holdings::acquire(dedicated, "/kept").await;
-        let lost = Holdings::acquire(on_runtime, "/lost").await;
+        let dedicated_client = builder(&server, session_timeout).dedicated_thread().connect().await.unwrap();
+        let runtime_client = builder(&server, session_timeout).connect().await.unwrap();
+        let dedicated = Holdings::acquire(dedicated_client, "/dedicated").await;
+        let stalled = Holdings::acquire(runtime_client, "/stalled").await;
         let member_names = |root: &str| server.children(&format!("{root}/group")).unwrap();
-        let kept_entry = member_names("/kept");
-        let lost_entry = member_names("/lost");
-        assert_eq!(kept_entry.len(), 1);
-        assert_eq!(lost_entry.len(), 1);
+        let dedicated_members = member_names("/dedicated");
+        let stalled_members = member_names("/stalled");
+        assert_eq!(dedicated_members.len(), 1);
+        assert_eq!(stalled_members.len(), 1);
         let owner = |root: &str, entry: &[String]| {
             server.get(&format!("{root}/group/{}", entry[0])).map(|(_, stat)| stat.ephemeral_owner)
         };
@@ -69,22 +69,22 @@ fn assert_only_dedicated_client_survives(session_timeout: Duration, blocked: Dur
         block_all_workers(blocked).await;
 
         // The dedicated thread kept sending pings, so its client has lost nothing.
-        kept.client.sync("/").await.unwrap();
-        assert_eq!(kept.client.session(), kept.session);
-        assert_eq!(kept.lock.status(), LockStatus::Held);
-        assert_eq!(owner("/kept", &kept_entry), kept.session, "it is registered as before");
-        assert_eq!(kept.client.last_loss(), None);
-        assert_eq!(server.children("/kept/lock").unwrap().len(), 1);
+        dedicated.client.sync("/").await.unwrap();
+        assert_eq!(dedicated.client.session(), dedicated.session);
+        assert_eq!(dedicated.lock.status(), LockStatus::Held);
+        assert_eq!(owner("/dedicated", &dedicated_members), dedicated.session, "it is registered as before");
+        assert_eq!(dedicated.client.last_loss(), None);
+        assert_eq!(server.children("/dedicated/lock").unwrap().len(), 1);
 
         // The other client could send none. Its session has expired, and it reports the stall.
-        lost.lock.lost().await;
-        lost.client.connected().await.unwrap();
-        let why = lost.client.last_loss().unwrap();
-        assert!(matches!(why.cause, LossCause::ProgramStalled { late } if late >= blocked / 2), "{why:#}");
-        assert_ne!(lost.client.session(), lost.session, "the servers have let the old session expire");
-        assert_ne!(owner("/lost", &lost_entry), lost.session, "its old entry is gone");
-        assert_eq!(server.children("/lost/lock").unwrap_or_default().len(), 0);
-        drop((kept.membership, lost.membership));
+        stalled.lock.lost().await;
+        stalled.client.connected().await.unwrap();
+        let loss = stalled.client.last_loss().unwrap();
+        assert!(matches!(loss.cause, LossCause::ProgramStalled { late } if late >= blocked / 2), "{loss:#}");
+        assert_ne!(stalled.client.session(), stalled.session, "the servers have let the old session expire");
+        assert_ne!(owner("/stalled", &stalled_members), stalled.session, "its old entry is gone");
+        assert_eq!(server.children("/stalled/lock").unwrap_or_default().len(), 0);
+        drop((dedicated.membership, stalled.membership));
     });
 }
 

@@ -41,8 +41,7 @@ struct TestContext {
 struct Cost {
     requests: BTreeMap<OpCode, u64>,
     allocations: u64,
-    /// The allocated bytes.
-    bytes: u64,
+    allocated_bytes: u64,
 }
 
 impl TestContext {
@@ -56,7 +55,7 @@ impl TestContext {
     }
 
     /// Creates nodes with these names below a new node.
-    fn fill(&self, parent: &str, names: impl Iterator<Item = String>) {
+    fn create_children(&self, parent: &str, names: impl Iterator<Item = String>) {
         let paths: Vec<String> = names.map(|name| format!("{parent}/{name}")).collect();
         self.runtime.block_on(async {
             zk_tokio::recipes::ensure_path(&self.client, parent, None).await.unwrap();
@@ -68,7 +67,7 @@ impl TestContext {
     }
 
     /// Performs an operation a few times as a warm-up, then measures it.
-    fn cost<F: Future<Output = ()>>(&self, operation: impl Fn() -> F) -> Cost {
+    fn measure_cost<F: Future<Output = ()>>(&self, operation: impl Fn() -> F) -> Cost {
         let repeat = async |times| {
             for _ in 0..times {
                 operation().await;
@@ -86,7 +85,7 @@ impl TestContext {
         Cost {
             requests: requests.filter(|(_, count)| *count > 0).collect(),
             allocations: used.count_total / OPERATIONS,
-            bytes: used.bytes_total / OPERATIONS,
+            allocated_bytes: used.bytes_total / OPERATIONS,
         }
     }
 }
@@ -101,17 +100,17 @@ fn assert_constant_cost(
 ) -> BTreeMap<OpCode, u64> {
     let [few, many] = sized([300, 3_000], [1_000, 10_000]).map(|nodes| {
         let context = TestContext::new();
-        context.fill(parent, (0..nodes).map(name));
+        context.create_children(parent, (0..nodes).map(name));
         cost(&context)
     });
     println!("few: {few:?}\nmany: {many:?}");
     assert_eq!(few.requests, many.requests);
     assert!(many.allocations <= few.allocations * 3 / 2, "{few:?}, {many:?}");
-    assert!(many.bytes <= few.bytes * 3 / 2, "{few:?}, {many:?}");
+    assert!(many.allocated_bytes <= few.allocated_bytes * 3 / 2, "{few:?}, {many:?}");
     few.requests
 }
 
-fn numbered(number: usize) -> String {
+fn numbered_name(number: usize) -> String {
     format!("n{number}")
 }
 
@@ -120,7 +119,7 @@ fn taking_from_a_queue_costs_the_same_however_long_it_is() {
     let name = |number| format!("qn-{number:010}");
     let requests = assert_constant_cost("/a", name, |context| {
         let queue = Queue::new(&context.client, "/a").unwrap().layout(QueueLayout::Simple);
-        context.cost(|| async {
+        context.measure_cost(|| async {
             assert!(matches!(queue.take().await, Ok(Taken::Item(_))));
         })
     });
@@ -135,7 +134,7 @@ fn a_priority_queue_in_which_others_put_costs_the_same_however_long_it_is() {
     assert_constant_cost("/a", name, |context| {
         let queue = PriorityQueue::new(&context.client, "/a").unwrap();
         let other = PriorityQueue::new(&context.client, "/a").unwrap();
-        context.cost(|| async {
+        context.measure_cost(|| async {
             assert_eq!(other.put(-5, b"urgent").await, Ok(Put::Done));
             let item = queue.take().await.unwrap().into_item();
             assert_eq!(item.priority(), Some(-5));
@@ -150,27 +149,26 @@ fn taking_work_and_acknowledging_it_costs_the_same_however_much_there_is() {
     let name = |number| format!("e-100000000-{number:036}-{number:010}");
     assert_constant_cost("/a/entries", name, |context| {
         let queue = WorkQueue::new(&context.client, "/a").unwrap();
-        context.cost(|| async {
+        context.measure_cost(|| async {
             assert_eq!(queue.take().await.unwrap().ack().await, Ok(Settled::Done));
         })
     });
 }
 
-/// Returns different data at each call.
-fn next_data() -> String {
+fn unique_text() -> String {
     static NEXT: AtomicUsize = AtomicUsize::new(0);
     format!("{:06}", NEXT.fetch_add(1, Ordering::Relaxed))
 }
 
 #[test]
 fn a_changed_node_costs_a_tree_cache_the_same_in_a_large_tree() {
-    let requests = assert_constant_cost("/a", numbered, |context| {
+    let requests = assert_constant_cost("/a", numbered_name, |context| {
         let cache = TreeCache::new(&context.client, "/a").unwrap();
         context.runtime.block_on(cache.synced()).unwrap();
         // An arbitrary one of the children.
         let changed = "/a/n77";
-        context.cost(|| async {
-            let data = next_data();
+        context.measure_cost(|| async {
+            let data = unique_text();
             let mut view = cache.snapshot();
             context.client.set_data(changed, data.as_bytes()).await.unwrap();
             while view.get(changed).unwrap().data != data {
@@ -183,11 +181,11 @@ fn a_changed_node_costs_a_tree_cache_the_same_in_a_large_tree() {
 
 #[test]
 fn a_new_child_costs_a_children_cache_the_same_among_many() {
-    let requests = assert_constant_cost("/a", numbered, |context| {
+    let requests = assert_constant_cost("/a", numbered_name, |context| {
         let cache = ChildrenCache::new(&context.client, "/a").unwrap();
         context.runtime.block_on(cache.synced()).unwrap();
-        context.cost(|| async {
-            let name = next_data();
+        context.measure_cost(|| async {
+            let name = unique_text();
             let mut view = cache.snapshot();
             context.client.create(&format!("/a/{name}"), b"new").await.unwrap();
             while view.get(&name).is_none() {
@@ -200,11 +198,11 @@ fn a_new_child_costs_a_children_cache_the_same_among_many() {
 
 #[test]
 fn a_value_that_was_set_costs_a_map_the_same_among_many() {
-    assert_constant_cost("/a", numbered, |context| {
+    assert_constant_cost("/a", numbered_name, |context| {
         let map = SharedMap::new(&context.client, "/a", Utf8).unwrap();
         context.runtime.block_on(map.ready()).unwrap();
-        context.cost(|| async {
-            let data = next_data();
+        context.measure_cost(|| async {
+            let data = unique_text();
             let mut view = map.current();
             context.client.set_data("/a/n77", data.as_bytes()).await.unwrap();
             while view.get("n77") != Some(&data) {
@@ -216,11 +214,11 @@ fn a_value_that_was_set_costs_a_map_the_same_among_many() {
 
 #[test]
 fn a_new_member_costs_the_others_the_same_in_a_large_group() {
-    assert_constant_cost("/a", numbered, |context| {
+    assert_constant_cost("/a", numbered_name, |context| {
         let members = Group::new(&context.client, "/a").unwrap().members().unwrap();
         context.runtime.block_on(members.synced()).unwrap();
-        context.cost(|| async {
-            let id = next_data();
+        context.measure_cost(|| async {
+            let id = unique_text();
             let mut view = members.snapshot();
             context.client.create(&format!("/a/{id}"), b"new").await.unwrap();
             while view.by_id(&id).next().is_none() {
@@ -232,13 +230,13 @@ fn a_new_member_costs_the_others_the_same_in_a_large_group() {
 
 #[test]
 fn an_event_of_a_group_costs_the_same_in_a_large_one() {
-    assert_constant_cost("/a", numbered, |context| {
+    assert_constant_cost("/a", numbered_name, |context| {
         let members = Group::new(&context.client, "/a").unwrap().members().unwrap();
         context.runtime.block_on(members.synced()).unwrap();
         let events = tokio::sync::Mutex::new(members.events());
         context.runtime.block_on(async { while events.lock().await.next().await != Some(GroupEvent::Synced) {} });
-        context.cost(|| async {
-            let id = next_data();
+        context.measure_cost(|| async {
+            let id = unique_text();
             context.client.create(&format!("/a/{id}"), b"new").await.unwrap();
             let event = events.lock().await.next().await;
             assert!(matches!(event, Some(GroupEvent::Joined(member)) if member.id == id));
@@ -248,11 +246,11 @@ fn an_event_of_a_group_costs_the_same_in_a_large_one() {
 
 #[test]
 fn a_new_instance_costs_its_observers_the_same_in_a_large_service() {
-    assert_constant_cost("/a", numbered, |context| {
+    assert_constant_cost("/a", numbered_name, |context| {
         let directory = Discovery::new(&context.client, "/").unwrap().directory("a").unwrap();
         context.runtime.block_on(directory.synced()).unwrap();
-        context.cost(|| async {
-            let id = next_data();
+        context.measure_cost(|| async {
+            let id = unique_text();
             let mut view = directory.snapshot();
             let json = format!(r#"{{"name":"a","id":"{id}","address":"10.0.0.1","port":80}}"#);
             context.client.create(&format!("/a/{id}"), json.as_bytes()).await.unwrap();

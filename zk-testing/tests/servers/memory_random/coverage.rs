@@ -94,21 +94,23 @@ impl Coverage {
                     outcome_name(frame.header.err),
                 );
             }
-            Body::Multi(parts) if frame.header.err == ErrorCode::Ok => {
-                let results: Result<MultiResponse, _> = Decoder::new(frame.body.clone()).get();
-                let results = results.map(|results| results.entries).unwrap_or_default();
-                for ((part, _), result) in parts.iter().zip(results) {
-                    let err = match result.body {
-                        MultiResult::Error(error) => error.err,
-                        _ => ErrorCode::Ok,
-                    };
-                    // Operations that succeeded before another one failed are counted apart from
-                    // those that were applied.
-                    let is_undone = result.header.op == OpCode::Error && err == ErrorCode::Ok;
-                    self.count(MULTI_OPERATIONS, part, if is_undone { "undone".into() } else { outcome_name(err) });
-                }
-            }
+            Body::Multi(parts) if frame.header.err == ErrorCode::Ok => self.count_multi_results(parts, frame),
             _ => {}
+        }
+    }
+
+    fn count_multi_results(&mut self, parts: &[(OpCode, Body)], frame: &Frame) {
+        let results: Result<MultiResponse, _> = Decoder::new(frame.body.clone()).get();
+        let results = results.map(|results| results.entries).unwrap_or_default();
+        for ((part, _), result) in parts.iter().zip(results) {
+            let err = match result.body {
+                MultiResult::Error(error) => error.err,
+                _ => ErrorCode::Ok,
+            };
+            // Operations that succeeded before another one failed are counted apart from
+            // those that were applied.
+            let is_undone = result.header.op == OpCode::Error && err == ErrorCode::Ok;
+            self.count(MULTI_OPERATIONS, part, if is_undone { "undone".into() } else { outcome_name(err) });
         }
     }
 
@@ -145,9 +147,9 @@ fn fires(watch: &WatchInfo, event: EventType, path: &str) -> bool {
     }
 }
 
-fn is_below(path: &str, above: &str) -> bool {
-    let above = above.trim_end_matches('/');
-    path.strip_prefix(above).is_some_and(|rest| rest.starts_with('/'))
+fn is_below(path: &str, ancestor: &str) -> bool {
+    let ancestor = ancestor.trim_end_matches('/');
+    path.strip_prefix(ancestor).is_some_and(|rest| rest.starts_with('/'))
 }
 
 fn outcome_name(err: ErrorCode) -> String {
@@ -173,17 +175,17 @@ impl fmt::Display for Coverage {
 
 /// Outcomes with a lower count are reported as rare: with another seed, they might not occur at
 /// all.
-const RARE: u64 = 12;
+const RARE_BELOW: u64 = 12;
 
 /// Every outcome of every operation that a single server can return.
 ///
 /// Not included: reconfiguration and sessions that move, which need an ensemble; read-only servers,
 /// which have a run of their own; local sessions; and throttling.
-const OUTCOMES: [(&str, &[&str]); 28] = [
-    ("create", &CREATE),
-    ("create2", &CREATE),
-    ("createContainer", &CREATE),
-    ("createTTL", &CREATE),
+const REQUIRED_OUTCOMES: [(&str, &[&str]); 28] = [
+    ("create", &CREATE_OUTCOMES),
+    ("create2", &CREATE_OUTCOMES),
+    ("createContainer", &CREATE_OUTCOMES),
+    ("createTTL", &CREATE_OUTCOMES),
     ("delete", &["Ok", MALFORMED, "BadArguments", "NoNode", "NoAuth", "BadVersion", "NotEmpty", UNAUTHENTICATED]),
     ("setData", &["Ok", MALFORMED, "BadArguments", "NoNode", "NoAuth", "BadVersion", "QuotaExceeded", UNAUTHENTICATED]),
     ("setACL", &["Ok", MALFORMED, "BadArguments", "NoNode", "NoAuth", "BadVersion", "InvalidAcl", UNAUTHENTICATED]),
@@ -214,7 +216,7 @@ const MALFORMED: &str = "MarshallingError";
 /// The outcome for clients that have not authenticated as required.
 const UNAUTHENTICATED: &str = "SessionClosedRequireSaslAuth";
 
-const CREATE: [&str; 11] = [
+const CREATE_OUTCOMES: [&str; 11] = [
     "Ok",
     MALFORMED,
     "BadArguments",
@@ -230,9 +232,9 @@ const CREATE: [&str; 11] = [
 
 /// The outcomes of the operations inside a multi or a multiRead. "undone" means that the operation
 /// was rolled back because a later one failed.
-const PART_OUTCOMES: [(&str, &[&str]); 9] = [
-    ("create", &CREATE_PART),
-    ("create2", &CREATE_PART),
+const REQUIRED_MULTI_OUTCOMES: [(&str, &[&str]); 9] = [
+    ("create", &MULTI_CREATE_OUTCOMES),
+    ("create2", &MULTI_CREATE_OUTCOMES),
     ("createContainer", &["Ok", "BadArguments", "NoNode", "NoAuth", "NodeExists", "InvalidAcl", "undone", SKIPPED]),
     ("createTTL", &["Ok", "BadArguments", "NoNode", "NoAuth", "NodeExists", "InvalidAcl", "undone", SKIPPED]),
     ("delete", &["Ok", "BadArguments", "NoNode", "NoAuth", "BadVersion", "NotEmpty", "undone", SKIPPED]),
@@ -245,7 +247,7 @@ const PART_OUTCOMES: [(&str, &[&str]); 9] = [
 /// The outcome of the operations that follow the failed one in a multi.
 const SKIPPED: &str = "RuntimeInconsistency";
 
-const CREATE_PART: [&str; 9] = [
+const MULTI_CREATE_OUTCOMES: [&str; 9] = [
     "Ok",
     "BadArguments",
     "NoNode",
@@ -258,7 +260,7 @@ const CREATE_PART: [&str; 9] = [
 ];
 
 /// The events that each kind of watch can get.
-const WATCH_EVENTS: [(&str, &[&str]); 5] = [
+const REQUIRED_EVENTS: [(&str, &[&str]); 5] = [
     ("data", &["node created", "node deleted", "node data changed"]),
     ("children", &["node deleted", "node children changed"]),
     ("persistent", &["node created", "node deleted", "node data changed", "node children changed"]),
@@ -269,17 +271,19 @@ const WATCH_EVENTS: [(&str, &[&str]); 5] = [
 const WATCHER_TYPES: [&str; 6] = ["children", "data", "any", "persistent", "persistent recursive", "unknown"];
 
 /// Returns the outcomes and events that occurred rarely or never.
-pub(crate) fn rare(coverage: &Coverage, version: Version) -> Vec<(String, u64)> {
+pub(crate) fn rare_required_outcomes(coverage: &Coverage, version: Version) -> Vec<(String, u64)> {
     let mut rare = Vec::new();
     let mut require = |table: &str, row: &str, columns: &[&str]| {
         for column in columns {
             let count = coverage.count_of(table, row, column);
-            if count < RARE {
+            if count < RARE_BELOW {
                 rare.push((format!("{table}: {row}: {column}"), count));
             }
         }
     };
-    for (table, rows) in [(OPERATIONS, &OUTCOMES[..]), (MULTI_OPERATIONS, &PART_OUTCOMES), (EVENTS, &WATCH_EVENTS)] {
+    for (table, rows) in
+        [(OPERATIONS, &REQUIRED_OUTCOMES[..]), (MULTI_OPERATIONS, &REQUIRED_MULTI_OUTCOMES), (EVENTS, &REQUIRED_EVENTS)]
+    {
         for (row, columns) in rows {
             require(table, row, columns);
         }
@@ -306,7 +310,7 @@ pub(crate) fn rare(coverage: &Coverage, version: Version) -> Vec<(String, u64)> 
     for op in ["notification", "error", "unknown (99)"] {
         require(OPERATIONS, op, &["Unimplemented"]);
     }
-    for (op, _) in OUTCOMES {
+    for (op, _) in REQUIRED_OUTCOMES {
         let has_body = !matches!(op, "whoAmI" | "ping" | "closeSession");
         if has_body {
             require(DAMAGES, op, &["cut", "lengthened"]);

@@ -12,7 +12,7 @@ use zk_proto::{
 };
 
 use crate::{
-    memory_client::{create, read_request, text},
+    memory_client::{create_request, read_request, text},
     memory_random::{
         REPLY_TIMEOUT,
         server_pair::ServerPair,
@@ -39,20 +39,20 @@ fn edge_cases_have_the_same_outcome_as_on_a_real_server() {
     }
     let (_real, mut servers) = Settings::EdgeCases.start(REPLY_TIMEOUT);
 
-    paths(&mut servers);
-    modes(&mut servers);
-    sequence_numbers_in_a_multi(&mut servers);
-    credentials(&mut servers);
-    acls(&mut servers);
-    handshakes(&mut servers);
-    malformed_requests(&mut servers);
-    frames(&mut servers);
+    compare_paths(&mut servers);
+    compare_modes(&mut servers);
+    compare_sequence_numbers_in_a_multi(&mut servers);
+    compare_credentials(&mut servers);
+    compare_acls(&mut servers);
+    compare_handshakes(&mut servers);
+    compare_malformed_requests(&mut servers);
+    compare_frames(&mut servers);
 
-    servers.synchronize_all().expect("both servers have sent the same events");
+    servers.compare_all_pending().expect("both servers have sent the same events");
 }
 
 /// Sends every operation with the paths of a new server, and with unusual and invalid ones.
-fn paths(servers: &mut ServerPair) {
+fn compare_paths(servers: &mut ServerPair) {
     servers.compare_request(ALICE, OpCode::Create, create_body("/p", CreateMode::Persistent));
     servers.compare_request(ALICE, OpCode::Create, create_body("/p/e", CreateMode::Ephemeral));
     for path in sample_paths() {
@@ -63,12 +63,12 @@ fn paths(servers: &mut ServerPair) {
             servers.compare_request(ALICE, op, Body::Path(GetAclRequest { path: path.clone() }));
         }
         for mode in [CreateMode::Persistent, CreateMode::PersistentSequential] {
-            let request = CreateRequest { path: path.clone(), ..create("", "", mode) };
+            let request = CreateRequest { path: path.clone(), ..create_request("", "", mode) };
             servers.compare_request(ALICE, OpCode::Create, Body::Create(request));
         }
         servers.compare_request(ALICE, OpCode::SetData, Body::SetData(path.clone(), None, Version::Any));
         servers.compare_request(ALICE, OpCode::SetAcl, Body::SetAcl(path.clone(), Some(Acl::open()), Version::Any));
-        servers.compare_request(ALICE, OpCode::Delete, Body::Versioned(path, Version::Any));
+        servers.compare_request(ALICE, OpCode::Delete, Body::DeleteOrCheck(path, Version::Any));
     }
 }
 
@@ -96,7 +96,7 @@ fn sample_paths() -> Vec<Option<Text>> {
 }
 
 /// Creates nodes with every mode by every operation, alone and in a multi.
-fn modes(servers: &mut ServerPair) {
+fn compare_modes(servers: &mut ServerPair) {
     let mut creates = Vec::new();
     // Modes 0 to 6 are valid.
     for mode in [-1, 0, 1, 2, 3, 4, 5, 6, 7, 100].map(CreateMode::from) {
@@ -113,14 +113,14 @@ fn modes(servers: &mut ServerPair) {
     for part in creates {
         for (op, body) in [part.clone(), (OpCode::Multi, Body::Multi(vec![part]))] {
             servers.compare_request(ALICE, op, body);
-            servers.compare_request(ALICE, OpCode::Exists, Body::Read(read_request("/mode", false)));
+            servers.compare_request(ALICE, OpCode::Exists, Body::Read(read_request("/mode")));
             servers.compare_request(ALICE, OpCode::Multi, Body::Multi(vec![delete("/mode")]));
         }
     }
 }
 
 /// Later operations of a multi see the sequence numbers of earlier ones.
-fn sequence_numbers_in_a_multi(servers: &mut ServerPair) {
+fn compare_sequence_numbers_in_a_multi(servers: &mut ServerPair) {
     let child = || (OpCode::Create, create_body("/m/x-", CreateMode::PersistentSequential));
     let parts = vec![
         (OpCode::Create, create_body("/m", CreateMode::Persistent)),
@@ -136,7 +136,7 @@ fn sequence_numbers_in_a_multi(servers: &mut ServerPair) {
 }
 
 /// Sends repeated, unusual and invalid credentials, and compares the resulting identities.
-fn credentials(servers: &mut ServerPair) {
+fn compare_credentials(servers: &mut ServerPair) {
     let mut authenticate = |client, scheme: &str, secret: &str| {
         servers.compare_request(client, OpCode::Auth, Body::Auth(auth_packet(scheme, secret.as_bytes())));
         servers.compare_request(client, OpCode::WhoAmI, Body::Nothing);
@@ -152,16 +152,16 @@ fn credentials(servers: &mut ServerPair) {
 }
 
 /// Creates nodes with valid and invalid ids of each scheme, and reads them as each client.
-fn acls(servers: &mut ServerPair) {
+fn compare_acls(servers: &mut ServerPair) {
     for (number, acl) in sample_acls(servers).into_iter().enumerate() {
         let path = format!("/acl{number}");
         for client in [ANONYMOUS, ALICE] {
-            let request = CreateRequest { acl: Some(acl.clone()), ..create(&path, "", CreateMode::Persistent) };
+            let request = CreateRequest { acl: Some(acl.clone()), ..create_request(&path, "", CreateMode::Persistent) };
             servers.compare_request(client, OpCode::Create, Body::Create(request));
         }
         for client in [ALICE, ANONYMOUS, SUPER_USER] {
             servers.compare_request(client, OpCode::GetAcl, Body::Path(GetAclRequest { path: text(&path) }));
-            servers.compare_request(client, OpCode::GetData, Body::Read(read_request(&path, false)));
+            servers.compare_request(client, OpCode::GetData, Body::Read(read_request(&path)));
         }
     }
 }
@@ -206,7 +206,7 @@ fn sample_acls(servers: &ServerPair) -> Vec<Vec<Acl>> {
 }
 
 /// Asks for timeouts around the server's bounds, and for another version of the protocol.
-fn handshakes(servers: &mut ServerPair) {
+fn compare_handshakes(servers: &mut ServerPair) {
     // `Settings::EdgeCases` grants timeouts from 40,000 to 60,000,000 ms.
     let timeouts = [i32::MIN, -1, 0, 1, 39_999, 40_000, 40_001, 60_000_000, 60_000_001, i32::MAX];
     let timeouts = timeouts.map(|timeout_ms| Handshake { timeout_ms, ..Handshake::new_session() });
@@ -216,17 +216,24 @@ fn handshakes(servers: &mut ServerPair) {
     for handshake in timeouts.into_iter().chain([other_version]) {
         servers.compare_action(OFFENDER, Action::Connect(handshake));
         // Pipelines a read and the close, to check that the close does not overtake the read.
-        for (op, body) in
-            [(OpCode::Exists, Body::Read(read_request("/", false))), (OpCode::CloseSession, Body::Nothing)]
-        {
+        for (op, body) in [(OpCode::Exists, Body::Read(read_request("/"))), (OpCode::CloseSession, Body::Nothing)] {
             let action = Action::Call { op, body, damage: Damage::None };
             servers.perform(&Step { client: OFFENDER, action, runs_alone: false }).expect("nothing is sent yet");
         }
-        servers.synchronize_all().expect("both servers answer both requests");
+        servers.compare_all_pending().expect("both servers answer both requests");
     }
 }
 
-fn malformed_requests(servers: &mut ServerPair) {
+const MALFORMED_BODIES: [&[u8]; 6] = [
+    b"",
+    b"\0\0",                     // half a length
+    b"\0\0\0\x01",               // a length without its path
+    b"\0\0\0\x01/",              // only a path
+    b"\xFF\xFF\xFF\xFE\0\0\0\0", // the length -2
+    b"\x7F\xFF\xFF\xFF\0\0\0\0", // the length `i32::MAX`
+];
+
+fn compare_malformed_requests(servers: &mut ServerPair) {
     use OpCode::{Auth, Check, CloseSession, Create, CreateSession, DeleteContainer, Multi, MultiRead, Sasl};
     // Sends `bytes` as the whole body of `op`. Each request gets a new session, because the server
     // may close the connection.
@@ -244,11 +251,7 @@ fn malformed_requests(servers: &mut ServerPair) {
     // in-memory server deliberately refuses it.
     let special = [DeleteContainer, Auth, Sasl, CloseSession, Check, CreateSession];
     for op in OpCode::NAMED.iter().filter(|op| !special.contains(op)) {
-        // No body, half a length, a length without its path, only a path, and the lengths -2 and
-        // `i32::MAX`.
-        for body in
-            [&b""[..], b"\0\0", b"\0\0\0\x01", b"\0\0\0\x01/", b"\xFF\xFF\xFF\xFE\0\0\0\0", b"\x7F\xFF\xFF\xFF\0\0\0\0"]
-        {
+        for body in MALFORMED_BODIES {
             send(*op, body);
         }
     }
@@ -258,27 +261,24 @@ fn malformed_requests(servers: &mut ServerPair) {
     // A null secret, and a truncated packet.
     send(Auth, b"\0\0\0\0\0\0\0\x06digest\xFF\xFF\xFF\xFF");
     send(Auth, b"\0\0");
-    // A truncated operation header, the unknown opcode 99, and a `getData` without its body.
     for op in [Multi, MultiRead] {
-        for body in [&b"\0\0\0\x01\0\0\0"[..], b"\0\0\0\x63\0\0\0\0\0", b"\0\0\0\x04\0\xFF\xFF\xFF\xFF"] {
-            send(op, body);
-        }
+        send(op, b"\0\0\0\x01\0\0\0"); // a truncated operation header
+        send(op, b"\0\0\0\x63\0\0\0\0\0"); // the unknown opcode 99
+        send(op, b"\0\0\0\x04\0\xFF\xFF\xFF\xFF"); // a `getData` without its body
     }
 }
 
 /// Sends the longest frame, invalid frames, and four-letter words that are not allowed.
-fn frames(servers: &mut ServerPair) {
+fn compare_frames(servers: &mut ServerPair) {
     // Pads a request to exactly the limit. Its header (8), path (5) and watch flag (1) take 14
     // bytes.
     let damage = Damage::Append(vec![0; servers.memory.options().jute_max_buffer - 14]);
-    servers.compare_action(
-        ALICE,
-        Action::Call { op: OpCode::GetData, body: Body::Read(read_request("/", false)), damage },
-    );
+    servers.compare_action(ALICE, Action::Call { op: OpCode::GetData, body: Body::Read(read_request("/")), damage });
 
-    // A length of -1, a length just above the limit, half a request header, and four-letter words.
-    for bytes in [&b"\xFF\xFF\xFF\xFF"[..], b"\0\x10\0\0", b"\0\0\0\x04\0\0\0\x01", b"ruok", b"stat", b"isro", b"nono"]
-    {
+    let negative_length: &[u8] = b"\xFF\xFF\xFF\xFF";
+    let length_above_limit: &[u8] = b"\0\x10\0\0";
+    let half_a_header: &[u8] = b"\0\0\0\x04\0\0\0\x01";
+    for bytes in [negative_length, length_above_limit, half_a_header, b"ruok", b"stat", b"isro", b"nono"] {
         servers.compare_action(OFFENDER, Action::Connect(Handshake::new_session()));
         servers.compare_action(OFFENDER, Action::InvalidFrame(bytes.to_vec()));
         let [memory, real] = servers.answers_without_session(bytes);
@@ -287,9 +287,9 @@ fn frames(servers: &mut ServerPair) {
 }
 
 fn delete(path: &str) -> (OpCode, Body) {
-    (OpCode::Delete, Body::Versioned(text(path), Version::Any))
+    (OpCode::Delete, Body::DeleteOrCheck(text(path), Version::Any))
 }
 
 pub(super) fn create_body(path: &str, mode: CreateMode) -> Body {
-    Body::Create(create(path, "data", mode))
+    Body::Create(create_request(path, "data", mode))
 }

@@ -86,8 +86,7 @@ fn run(seed: u64, operations: usize) {
         version = server_version;
     }
     println!("{coverage}");
-    // The required outcomes and events that occurred rarely or never, with their counts.
-    let rare = coverage::rare(&coverage, version);
+    let rare = coverage::rare_required_outcomes(&coverage, version);
     println!("rare: {rare:#?}");
     if is_full_run {
         let missing: Vec<_> = rare.iter().filter(|(_, count)| *count == 0).collect();
@@ -107,23 +106,22 @@ fn compare_servers(settings: &Settings, seed: u64, operations: usize) -> (Covera
         outcome = servers.perform(&step);
         steps.push(step);
     }
-    let outcome = outcome.and_then(|()| servers.synchronize_all());
+    let outcome = outcome.and_then(|()| servers.compare_all_pending());
     if let Err(difference) = outcome {
         drop(real);
-        report(settings, seed, &steps, &difference);
+        shrink_and_panic(settings, seed, &steps, &difference);
     }
     (servers.coverage, servers.memory.options().version)
 }
 
-/// Panics with a description of a difference.
-fn report(settings: &Settings, seed: u64, steps: &[Step], difference: &Difference) -> ! {
+fn shrink_and_panic(settings: &Settings, seed: u64, steps: &[Step], difference: &Difference) -> ! {
     let Difference { client, op, memory, real } = difference;
     let step = steps.len();
     println!("{settings:?}, seed {seed}, step {step}, client {client}, {op:?}\nmemory: {memory}\nreal:   {real}");
     for Step { client, action, .. } in &steps[step.saturating_sub(PRINTED_STEPS)..] {
         println!("  client {client}: {action:?}");
     }
-    let (short, difference) = shrink::shorter(settings, steps, &difference.kind());
+    let (short, difference) = shrink::shrink(settings, steps, &difference.kind());
     println!("a sequence of {} steps that shows it:", short.len());
     for Step { client, action, runs_alone } in &short {
         println!("  client {client}{}: {action:?}", if *runs_alone { ", alone" } else { "" });

@@ -43,7 +43,7 @@ impl Normalizer {
     }
 
     /// Returns the next frame of a connection as a line.
-    pub(crate) fn next_line(&mut self, stream: &mut FrameStream, op: Option<OpCode>) -> String {
+    pub(crate) fn receive_line(&mut self, stream: &mut FrameStream, op: Option<OpCode>) -> String {
         match stream.receive() {
             Received::Frame(frame) => self.line(&Frame::parse(frame), op),
             Received::Closed => "hung up".into(),
@@ -60,16 +60,19 @@ impl Normalizer {
             EVENT_XID => format!("event {zxid} "),
             _ => format!("reply {xid} {zxid} {err:?} "),
         };
-        let record = match op {
-            _ if xid == EVENT_XID => Some("WatcherEvent"),
-            Some(op) if err == ErrorCode::Ok || !frame.body.is_empty() => op.response_record(),
-            Some(_) | None => None,
+        let is_bare_error = err != ErrorCode::Ok && frame.body.is_empty();
+        let record = if xid == EVENT_XID {
+            Some("WatcherEvent")
+        } else if is_bare_error {
+            None
+        } else {
+            op.and_then(OpCode::response_record)
         };
         if let Some(record) = record {
             let mut body = Decoder::new(frame.body.clone());
             let decoded = record_type(record).expect("there is such a record").decode(&mut body);
             if let Ok(value) = decoded {
-                self.print(&value, "", &mut line);
+                self.write_value(&value, "", &mut line);
                 _ = write!(line, " +{}", body.remaining());
                 return line;
             }
@@ -90,7 +93,7 @@ impl Normalizer {
     }
 
     /// Appends `value` to `line`. `field` is its name in the enclosing record, or empty.
-    fn print(&mut self, value: &Value, field: &str, line: &mut String) {
+    fn write_value(&mut self, value: &Value, field: &str, line: &mut String) {
         match value {
             Value::Number(id) if field == "ephemeralOwner" && *id != 0 => match self.session(*id) {
                 Some(number) => _ = write!(line, "session {number}"),
@@ -98,34 +101,34 @@ impl Normalizer {
             },
             Value::Number(zxid) if field.ends_with("zxid") => _ = write!(line, "{}", self.normalized_zxid(*zxid)),
             Value::Number(number) => _ = write!(line, "{number}"),
-            Value::Vector(items) => {
-                let mut items: Vec<_> = items
-                    .iter()
-                    .map(|item| {
-                        let mut line = String::new();
-                        self.print(item, "", &mut line);
-                        line
-                    })
-                    .collect();
-                match field {
-                    "children" | "ephemerals" | "clientInfo" => items.sort(),
-                    "acl" => sort_digests(&mut items),
-                    _ => {}
-                }
-                _ = write!(line, "[{}]", items.join(", "));
-            }
+            Value::Vector(items) => self.write_list(items, field, line),
             Value::Record(fields) => {
                 self.check_times(value, line);
                 line.push('{');
                 for (field, value) in fields.iter().filter(|(field, _)| !matches!(*field, "ctime" | "mtime")) {
                     _ = write!(line, "{field}: ");
-                    self.print(value, field, line);
+                    self.write_value(value, field, line);
                     line.push(' ');
                 }
                 line.push('}');
             }
             Value::Null | Value::Boolean(_) | Value::Text(_) | Value::Buffer(_) => _ = write!(line, "{value:?}"),
         }
+    }
+
+    fn write_list(&mut self, items: &[Value], field: &str, line: &mut String) {
+        let mut texts = Vec::new();
+        for item in items {
+            let mut text = String::new();
+            self.write_value(item, "", &mut text);
+            texts.push(text);
+        }
+        match field {
+            "children" | "ephemerals" | "clientInfo" => texts.sort(),
+            "acl" => sort_digests(&mut texts),
+            _ => {}
+        }
+        _ = write!(line, "[{}]", texts.join(", "));
     }
 
     /// Appends an error to the line if a `Stat` pairs a zxid with another time than an earlier

@@ -126,5 +126,5 @@ fn compare_random_steps(servers: &mut ServerPair, steps: usize) {
             );
         }
     }
-    servers.synchronize_all().expect("both servers have sent the same events");
+    servers.compare_all_pending().expect("both servers have sent the same events");
 }

@@ -79,8 +79,7 @@ pub(crate) enum Body {
     /// For `create`, `create2` and `createContainer`.
     Create(CreateRequest),
     CreateTtl(CreateTtlRequest),
-    /// For `delete` and `check`.
-    Versioned(Option<Text>, Version),
+    DeleteOrCheck(Option<Text>, Version),
     SetData(Option<Text>, Option<Bytes>, Version),
     SetAcl(Option<Text>, Option<Vec<Acl>>, Version),
     /// For `exists`, `getData`, `getChildren` and `getChildren2`.
@@ -152,7 +151,7 @@ impl Body {
             Self::Nothing => {}
             Self::Create(request) => out.put(request),
             Self::CreateTtl(request) => out.put(request),
-            Self::Versioned(path, wanted) => {
+            Self::DeleteOrCheck(path, wanted) => {
                 out.put(&DeleteRequest { path: path.clone(), version: version(path, wanted) });
             }
             Self::SetData(path, data, wanted) => {
@@ -189,7 +188,7 @@ impl Body {
         match self {
             Self::Create(request) => begins(&request.path),
             Self::CreateTtl(request) => begins(&request.path),
-            Self::Versioned(path, _) | Self::SetData(path, ..) | Self::SetAcl(path, ..) => begins(path),
+            Self::DeleteOrCheck(path, _) | Self::SetData(path, ..) | Self::SetAcl(path, ..) => begins(path),
             Self::Multi(parts) => parts.iter().any(|(_, part)| part.touches(prefix)),
             Self::Nothing | Self::Read(_) | Self::Path(_) | Self::AddWatch(_) | Self::Watches(_) => false,
             Self::SetWatches(_) | Self::SetWatches2(_) | Self::Reconfig(_) | Self::Auth(_) | Self::Sasl(_) => false,
@@ -225,7 +224,7 @@ impl Body {
         match self {
             Self::Create(request) => request.path.is_none(),
             Self::CreateTtl(request) => request.path.is_none(),
-            Self::Versioned(path, _) | Self::SetData(path, ..) | Self::SetAcl(path, ..) => path.is_none(),
+            Self::DeleteOrCheck(path, _) | Self::SetData(path, ..) | Self::SetAcl(path, ..) => path.is_none(),
             Self::Read(request) => request.path.is_none(),
             Self::Path(request) => request.path.is_none(),
             Self::Multi(parts) => parts.iter().any(|(_, part)| part.has_null_path()),

@@ -34,7 +34,7 @@ const HEADER_BYTES: usize = 8;
 const MAX_TTL_MS: i64 = (1 << 40) - 1;
 
 /// The requests of clients that have not authenticated, each equally likely.
-const WITHOUT_AUTH: [OpCode; 25] = [
+const UNAUTHENTICATED_OPS: [OpCode; 25] = [
     OpCode::Create,
     OpCode::Create2,
     OpCode::CreateContainer,
@@ -96,19 +96,20 @@ impl StepGenerator {
             }
             _ => {}
         }
-        let (op, body) = self.call(servers);
+        let (op, body) = self.request(servers);
         let damage = self.damage(op, &body);
-        let runs_alone = self.has_lost_quorum || runs_alone(op, &body, &damage, servers, client);
+        let runs_alone = self.has_lost_quorum || must_run_alone(op, &body, &damage, servers, client);
         Step { client, action: Action::Call { op, body, damage }, runs_alone }
     }
 
     fn handshake(&mut self, servers: &ServerPair) -> Handshake {
-        let any_earlier = RequestedSession::Existing { number: self.rng.below(servers.sessions()), has_password: true };
+        let session_count = servers.known_session_count();
+        let any_earlier = RequestedSession::Existing { number: self.rng.below(session_count), has_password: true };
         let session = match self.rng.below(100) {
             0..30 => any_earlier,
             // The newest session may still exist.
-            30..60 => RequestedSession::Existing { number: servers.sessions().saturating_sub(1), has_password: true },
-            60..64 => RequestedSession::Existing { number: self.rng.below(servers.sessions()), has_password: false },
+            30..60 => RequestedSession::Existing { number: session_count.saturating_sub(1), has_password: true },
+            60..64 => RequestedSession::Existing { number: self.rng.below(session_count), has_password: false },
             64..67 => RequestedSession::Unknown(self.rng.pick(&[1, -1, i64::MAX, 0x1234])),
             67..70 => RequestedSession::New(self.rng.pick(&[None, Some(vec![]), Some(vec![7; 40])])),
             _ => RequestedSession::New(Some(vec![0; 16])),
@@ -130,19 +131,19 @@ impl StepGenerator {
         [&len.to_be_bytes()[..], &body].concat()
     }
 
-    fn call(&mut self, servers: &ServerPair) -> (OpCode, Body) {
+    fn request(&mut self, servers: &ServerPair) -> (OpCode, Body) {
         let server = &servers.memory;
         let lacks_required_auth = !server.options().required_auth.is_empty() && !servers.has_auth(self.client);
         if lacks_required_auth && self.rng.chance(40) {
             return (OpCode::Auth, Body::Auth(auth_packet("digest", b"alice:secret")));
         }
-        let op = if lacks_required_auth { self.rng.pick(&WITHOUT_AUTH) } else { self.operation(server) };
+        let op = if lacks_required_auth { self.rng.pick(&UNAUTHENTICATED_OPS) } else { self.operation(server) };
         // Random ACLs lock clients out of nodes, so client 0 sometimes opens them again.
         if self.client == 0 && !lacks_required_auth && self.rng.chance(15) {
-            return self.repair_node(server);
+            return self.reset_acl(server);
         }
         if matches!(op, OpCode::CheckWatches | OpCode::RemoveWatches) {
-            return (op, self.watches(server, servers.session_id(self.client)));
+            return (op, self.check_or_remove_watches(server, servers.session_id(self.client)));
         }
         (op, self.body(op, server))
     }
@@ -190,17 +191,8 @@ impl StepGenerator {
         match op {
             OpCode::Create | OpCode::Create2 | OpCode::CreateContainer => Body::Create(self.create(op, server)),
             OpCode::CreateTtl => Body::CreateTtl(self.create_ttl(server)),
-            OpCode::Delete => {
-                let mut path =
-                    if self.rng.chance(60) { choices::leaf(&mut self.rng, server) } else { self.path(server) };
-                // Mostly spare the quota definitions, so that quotas last long enough to be
-                // exceeded.
-                if path.as_ref().is_some_and(|path| path.starts_with(choices::QUOTA)) && self.rng.chance(85) {
-                    path = Some(Text::from(choices::WITH_QUOTA));
-                }
-                Body::Versioned(path, self.version())
-            }
-            OpCode::Check => Body::Versioned(self.path(server), self.version()),
+            OpCode::Delete => self.delete(server),
+            OpCode::Check => Body::DeleteOrCheck(self.path(server), self.version()),
             OpCode::SetData => {
                 let path = self.path(server);
                 let data = self.data(&path);
@@ -217,17 +209,17 @@ impl StepGenerator {
                 // Only modes 0 and 1 are valid.
                 let mode = if self.rng.chance(95) { self.rng.below(2) } else { self.rng.below(5) + 2 };
                 let mode = AddWatchMode::from(i32::try_from(mode).unwrap_or_default());
-                Body::AddWatch(AddWatchRequest { path: self.path(server).or(valid_path()), mode })
+                Body::AddWatch(AddWatchRequest { path: self.path(server).or(substitute_for_null()), mode })
             }
-            OpCode::CheckWatches | OpCode::RemoveWatches => self.watches(server, None),
+            OpCode::CheckWatches | OpCode::RemoveWatches => self.check_or_remove_watches(server, None),
             OpCode::SetWatches => {
                 let SetWatches2 { relative_zxid, data_watches, exist_watches, child_watches, .. } =
                     self.set_watches(server);
                 Body::SetWatches(SetWatches { relative_zxid, data_watches, exist_watches, child_watches })
             }
             OpCode::SetWatches2 => Body::SetWatches2(self.set_watches(server)),
-            OpCode::Multi => Body::Multi(multi_writes(self, server)),
-            OpCode::MultiRead => Body::Multi(multi_reads(self, server)),
+            OpCode::Multi => Body::Multi(self.multi_writes(server)),
+            OpCode::MultiRead => Body::Multi(self.multi_reads(server)),
             OpCode::Reconfig => Body::Reconfig(ReconfigRequest::default()),
             OpCode::Auth => Body::Auth(self.auth()),
             OpCode::Sasl => {
@@ -236,6 +228,59 @@ impl StepGenerator {
             }
             _ => Body::Nothing,
         }
+    }
+
+    fn delete(&mut self, server: &Server) -> Body {
+        let mut path = if self.rng.chance(60) { choices::leaf(&mut self.rng, server) } else { self.path(server) };
+        // Mostly spare the quota definitions, so that quotas last long enough to be exceeded.
+        if path.as_ref().is_some_and(|path| path.starts_with(choices::QUOTA)) && self.rng.chance(85) {
+            path = Some(Text::from(choices::WITH_QUOTA));
+        }
+        Body::DeleteOrCheck(path, self.version())
+    }
+
+    /// Draws the writes of a multi, and rarely another operation among them.
+    fn multi_writes(&mut self, server: &Server) -> Vec<(OpCode, Body)> {
+        let weights = [
+            (20, OpCode::Create),
+            (20, OpCode::Create2),
+            (8, OpCode::CreateContainer),
+            (8, OpCode::CreateTtl),
+            (16, OpCode::Delete),
+            (20, OpCode::SetData),
+            (20, OpCode::Check),
+        ];
+        let invalid_ops = [OpCode::GetData, OpCode::SetAcl, OpCode::Exists, OpCode::Sync, OpCode::GetAcl];
+        let mut parts = self.multi_parts(server, &weights, &invalid_ops);
+        // 3.8 fails half-way at a null path, and leaves a gap in the transaction numbers.
+        if server.options().version == server::Version::V3_8 {
+            parts.retain(|(_, part)| !part.has_null_path());
+        }
+        // A real server is inconsistent about `createContainer` with an ephemeral mode: later
+        // operations of the multi see an ephemeral node, but the result is a container.
+        parts.retain(|(op, part)| !part.is_ephemeral_container(*op));
+        parts
+    }
+
+    /// Draws the reads of a multiRead, and rarely another operation among them.
+    fn multi_reads(&mut self, server: &Server) -> Vec<(OpCode, Body)> {
+        let weights = [(20, OpCode::GetData), (20, OpCode::GetChildren)];
+        self.multi_parts(server, &weights, &[OpCode::SetData, OpCode::GetChildren2, OpCode::Exists, OpCode::Check])
+    }
+
+    fn multi_parts(
+        &mut self,
+        server: &Server,
+        weights: &[(usize, OpCode)],
+        invalid_ops: &[OpCode],
+    ) -> Vec<(OpCode, Body)> {
+        let len = self.rng.weighted(&[(3, 0), (40, 1), (30, 2), (20, 3), (10, 5), (2, 9)]);
+        let mut parts = Vec::new();
+        for _ in 0..len {
+            let op = if self.rng.chance(1) { self.rng.pick(invalid_ops) } else { self.rng.weighted(weights) };
+            parts.push((op, self.body(op, server)));
+        }
+        parts
     }
 
     fn path(&mut self, server: &Server) -> Option<Text> {
@@ -340,8 +385,8 @@ impl StepGenerator {
         CreateTtlRequest { path, data, acl: choices::random_acl(&mut self.rng), mode, ttl }
     }
 
-    /// Draws a request to check or remove watches, mostly those of a session.
-    fn watches(&mut self, server: &Server, session: Option<SessionId>) -> Body {
+    /// Prefers the watches that `session` has.
+    fn check_or_remove_watches(&mut self, server: &Server, session: Option<SessionId>) -> Body {
         use WatcherType::*;
         let mut watches = server.watches();
         if self.rng.chance(60) {
@@ -373,9 +418,9 @@ impl StepGenerator {
     }
 
     fn set_watches(&mut self, server: &Server) -> SetWatches2 {
-        let transactions = self.rng.pick(&[0, 1, 3, 10, 30, 100, i64::MAX]);
+        let missed_transactions = self.rng.pick(&[0, 1, 3, 10, 30, 100, i64::MAX]);
         SetWatches2 {
-            relative_zxid: zxid_before(server, transactions),
+            relative_zxid: zxid_before(server, missed_transactions),
             data_watches: self.path_list(server),
             exist_watches: self.path_list(server),
             child_watches: self.path_list(server),
@@ -411,13 +456,12 @@ impl StepGenerator {
 
     /// Draws a request that opens a node to all clients again, or that gives the client the right
     /// to do so.
-    fn repair_node(&mut self, server: &Server) -> (OpCode, Body) {
+    fn reset_acl(&mut self, server: &Server) -> (OpCode, Body) {
         if self.rng.chance(20) {
             return (OpCode::Auth, Body::Auth(auth_packet("digest", b"super:test")));
         }
-        // Mostly a random existing node (`None`), sometimes the root.
-        let path = self.rng.weighted(&[(30, None), (5, Some(Text::from("/")))]);
-        let path = path.or_else(|| choices::existing(&mut self.rng, server));
+        let is_root = self.rng.weighted(&[(30, false), (5, true)]);
+        let path = if is_root { Some(Text::from("/")) } else { choices::existing(&mut self.rng, server) };
         (OpCode::SetAcl, Body::SetAcl(path, Some(Acl::open()), Version::Any))
     }
 
@@ -440,16 +484,16 @@ impl StepGenerator {
 
 /// Returns the path that replaces null in persistent watches. With such a watch on null, a real
 /// server can never remove the connection.
-fn valid_path() -> Option<Text> {
+fn substitute_for_null() -> Option<Text> {
     Some(Text::from("/a"))
 }
 
 fn without_null(list: Option<Vec<Option<Text>>>) -> Option<Vec<Option<Text>>> {
-    list.map(|list| list.into_iter().map(|path| path.or(valid_path())).collect())
+    list.map(|list| list.into_iter().map(|path| path.or(substitute_for_null())).collect())
 }
 
 /// Returns whether a request must not be in flight together with others.
-fn runs_alone(op: OpCode, body: &Body, damage: &Damage, servers: &ServerPair, client: usize) -> bool {
+fn must_run_alone(op: OpCode, body: &Body, damage: &Damage, servers: &ServerPair, client: usize) -> bool {
     use OpCode::*;
     let options = servers.memory.options();
     // Requests that end the connection, or are answered out of order.
@@ -469,48 +513,4 @@ fn runs_alone(op: OpCode, body: &Body, damage: &Damage, servers: &ServerPair, cl
 
 fn may_affect_quota(body: &Body, damage: &Damage) -> bool {
     body.touches(choices::QUOTA) || body.touches(choices::WITH_QUOTA) || !matches!(damage, Damage::None)
-}
-
-/// Draws the writes of a multi, and rarely another operation among them.
-fn multi_writes(generator: &mut StepGenerator, server: &Server) -> Vec<(OpCode, Body)> {
-    let weights = [
-        (20, OpCode::Create),
-        (20, OpCode::Create2),
-        (8, OpCode::CreateContainer),
-        (8, OpCode::CreateTtl),
-        (16, OpCode::Delete),
-        (20, OpCode::SetData),
-        (20, OpCode::Check),
-    ];
-    let invalid_ops = [OpCode::GetData, OpCode::SetAcl, OpCode::Exists, OpCode::Sync, OpCode::GetAcl];
-    let mut parts = parts(generator, server, &weights, &invalid_ops);
-    // 3.8 fails half-way at a null path, and leaves a gap in the transaction numbers.
-    if server.options().version == server::Version::V3_8 {
-        parts.retain(|(_, part)| !part.has_null_path());
-    }
-    // A real server is inconsistent about `createContainer` with an ephemeral mode: later
-    // operations of the multi see an ephemeral node, but the result is a container.
-    parts.retain(|(op, part)| !part.is_ephemeral_container(*op));
-    parts
-}
-
-/// Draws the reads of a multiRead, and rarely another operation among them.
-fn multi_reads(generator: &mut StepGenerator, server: &Server) -> Vec<(OpCode, Body)> {
-    let weights = [(20, OpCode::GetData), (20, OpCode::GetChildren)];
-    parts(generator, server, &weights, &[OpCode::SetData, OpCode::GetChildren2, OpCode::Exists, OpCode::Check])
-}
-
-fn parts(
-    generator: &mut StepGenerator,
-    server: &Server,
-    weights: &[(usize, OpCode)],
-    invalid_ops: &[OpCode],
-) -> Vec<(OpCode, Body)> {
-    let len = generator.rng.weighted(&[(3, 0), (40, 1), (30, 2), (20, 3), (10, 5), (2, 9)]);
-    let part = |generator: &mut StepGenerator| {
-        let op =
-            if generator.rng.chance(1) { generator.rng.pick(invalid_ops) } else { generator.rng.weighted(weights) };
-        (op, generator.body(op, server))
-    };
-    (0..len).map(|_| part(generator)).collect()
 }

@@ -2,7 +2,7 @@
 //! expiry of sessions, containers and TTL nodes, and four-letter words.
 //!
 //! `compare_request` sends a request to both servers as the client with that number, and panics if
-//! the answers differ. The flag of `read_request` sets a watch.
+//! the answers differ.
 
 use std::time::Duration;
 
@@ -12,7 +12,7 @@ use zk_proto::{
 };
 
 use crate::{
-    memory_client::{read_request, text},
+    memory_client::{read_request, read_request_with_watch, text},
     memory_random::{
         REPLY_TIMEOUT,
         edge_cases::create_body,
@@ -51,7 +51,7 @@ fn sessions_and_nodes_expire_as_on_a_real_server() {
         let child = format!("{path}/x");
         servers.compare_request(WATCHER, op, create_body(path, mode));
         servers.compare_request(WATCHER, OpCode::Create, create_body(&child, CreateMode::Persistent));
-        servers.compare_request(WATCHER, OpCode::Delete, Body::Versioned(text(&child), Version::Any));
+        servers.compare_request(WATCHER, OpCode::Delete, Body::DeleteOrCheck(text(&child), Version::Any));
         pass_time(&mut servers);
     };
     create_and_empty(OpCode::CreateContainer, CreateMode::Container, "/c");
@@ -66,7 +66,7 @@ fn sessions_and_nodes_expire_as_on_a_real_server() {
     servers.compare_request(WATCHER, OpCode::CreateTtl, Body::CreateTtl(request));
     pass_time(&mut servers);
 
-    servers.compare_request(WATCHER, OpCode::GetChildren2, Body::Read(read_request("/", false)));
+    servers.compare_request(WATCHER, OpCode::GetChildren2, Body::Read(read_request("/")));
     assert!(["/e", "/c", "/ttl"].iter().all(|path| servers.memory.node(path).is_none()));
 }
 
@@ -85,10 +85,10 @@ fn four_letter_words_are_answered_as_by_a_real_server() {
 
     let watch = AddWatchRequest { path: text("/e"), mode: AddWatchMode::Persistent };
     servers.compare_request(CLIENT, OpCode::Create, create_body("/e", CreateMode::Ephemeral));
-    servers.compare_request(CLIENT, OpCode::GetData, Body::Read(read_request("/e", true)));
+    servers.compare_request(CLIENT, OpCode::GetData, Body::Read(read_request_with_watch("/e")));
     servers.compare_request(CLIENT, OpCode::AddWatch, Body::AddWatch(watch));
-    servers.compare_request(CLIENT, OpCode::Exists, Body::Read(read_request("/none", true)));
-    servers.compare_request(CLIENT, OpCode::GetChildren, Body::Read(read_request("/", true)));
+    servers.compare_request(CLIENT, OpCode::Exists, Body::Read(read_request_with_watch("/none")));
+    servers.compare_request(CLIENT, OpCode::GetChildren, Body::Read(read_request_with_watch("/")));
     // Connections and watched paths are in the order of a hash table.
     for word in ["wchc", "wchp", "cons", "stat"] {
         compare(&mut servers, word, sorted_masked_lines);

@@ -18,9 +18,8 @@ use zk_tokio::{
 
 use crate::explore::{ROUND_TRIP, child_count, sleep_secs};
 
-/// The lengths of the warm-up and of the measurement, in round trips.
-const WARM_UP: u32 = 20;
-const MEASURED: u32 = 40;
+const WARM_UP_ROUND_TRIPS: u32 = 20;
+const MEASURED_ROUND_TRIPS: u32 = 40;
 
 #[derive(Clone)]
 enum Consumer {
@@ -28,7 +27,7 @@ enum Consumer {
     Work(WorkQueue),
 }
 
-fn plain(client: &Client) -> Consumer {
+fn plain_in_order(client: &Client) -> Consumer {
     Consumer::Plain(Queue::new(client, "/q").unwrap().keep_list_above(0))
 }
 
@@ -66,12 +65,12 @@ impl Consumer {
     async fn consume(&self) -> usize {
         match self {
             Self::Plain(queue) => match queue.take().await.unwrap() {
-                Taken::Item(item) => number(&item),
+                Taken::Item(item) => item_number(&item),
                 Taken::Unknown(item) => panic!("unknown: {item:?}"),
             },
             Self::Work(queue) => {
                 let delivery = queue.take().await.unwrap();
-                let number = number(delivery.item());
+                let number = item_number(delivery.item());
                 assert_eq!(delivery.ack().await, Ok(Settled::Done));
                 number
             }
@@ -79,40 +78,40 @@ impl Consumer {
     }
 }
 
-fn number(item: &Item) -> usize {
+fn item_number(item: &Item) -> usize {
     std::str::from_utf8(&item.data()).unwrap().parse().unwrap()
 }
 
 /// Starts a server that answers a create in a transaction without a `Stat`.
-fn cluster() -> Cluster {
+fn cluster_v3_8() -> Cluster {
     Cluster::from_builder(TestServer::builder().version(Version::V3_8)).unwrap()
 }
 
 #[derive(Debug)]
 struct Throughput {
-    /// Items consumed per round trip.
-    rate: f64,
-    /// Requests per item.
-    requests: f64,
+    items_per_round_trip: f64,
+    requests_per_item: f64,
     /// Whether each consumer got its items in their order.
     is_ordered: bool,
 }
 
 struct Load {
     sessions: usize,
-    /// Consumer tasks per session.
-    tasks: usize,
+    tasks_per_session: usize,
     /// The initial length of the queue.
     items: usize,
 }
 
 /// Measures consumers that do no work between their takes.
-async fn measure(new_consumer: fn(&Client) -> Consumer, Load { sessions, tasks, items }: Load) -> Throughput {
-    let cluster = cluster();
+async fn measure(
+    new_consumer: fn(&Client) -> Consumer,
+    Load { sessions, tasks_per_session, items }: Load,
+) -> Throughput {
+    let cluster = cluster_v3_8();
     new_consumer(&cluster.connect().await.unwrap()).fill(items).await;
     let mut consumers = Vec::new();
     for _ in 0..sessions {
-        consumers.extend(vec![new_consumer(&cluster.connect().await.unwrap()); tasks]);
+        consumers.extend(vec![new_consumer(&cluster.connect().await.unwrap()); tasks_per_session]);
     }
     cluster.delay_replies(ROUND_TRIP);
     let log = Arc::new(Mutex::new(Vec::new()));
@@ -133,9 +132,9 @@ async fn measure(new_consumer: fn(&Client) -> Consumer, Load { sessions, tasks, 
     };
 
     // The extra half round trip keeps the counts away from the instants at which replies arrive.
-    sleep(ROUND_TRIP * WARM_UP + ROUND_TRIP / 2).await;
+    sleep(ROUND_TRIP * WARM_UP_ROUND_TRIPS + ROUND_TRIP / 2).await;
     let (items_before, requests_before) = counts();
-    sleep(ROUND_TRIP * MEASURED).await;
+    sleep(ROUND_TRIP * MEASURED_ROUND_TRIPS).await;
     let (items_after, requests_after) = counts();
 
     assert!(running.try_join_next().is_none(), "a consumer has failed");
@@ -144,14 +143,14 @@ async fn measure(new_consumer: fn(&Client) -> Consumer, Load { sessions, tasks, 
     let is_ordered = is_ordered_per_consumer(&log);
     let distinct_items: BTreeSet<usize> = log.iter().map(|(_, number)| *number).collect();
     assert_eq!(distinct_items.len(), log.len(), "an item was consumed twice");
-    assert!(log.len() + sessions * tasks < items, "the queue ran empty");
+    assert!(log.len() + sessions * tasks_per_session < items, "the queue ran empty");
     let consumed = items_after - items_before;
     let throughput = Throughput {
-        rate: consumed / f64::from(MEASURED),
-        requests: (requests_after - requests_before) / consumed,
+        items_per_round_trip: consumed / f64::from(MEASURED_ROUND_TRIPS),
+        requests_per_item: (requests_after - requests_before) / consumed,
         is_ordered,
     };
-    println!("{sessions} sessions of {tasks} tasks: {throughput:?}");
+    println!("{sessions} sessions of {tasks_per_session} tasks: {throughput:?}");
     throughput
 }
 
@@ -165,48 +164,52 @@ fn is_ordered_per_consumer(log: &[(usize, usize)]) -> bool {
 
 #[tokio::test(start_paused = true)]
 async fn a_single_worker_needs_one_round_trip_to_take_and_one_to_acknowledge() {
-    let one = measure(worker_in_order, Load { sessions: 1, tasks: 1, items: 50 }).await;
+    let one = measure(worker_in_order, Load { sessions: 1, tasks_per_session: 1, items: 50 }).await;
 
-    // Two round trips per item are a rate of 0.5.
-    assert!(one.rate >= 0.5 && one.requests <= 5.0 && one.is_ordered, "{one:?}");
+    assert!(one.items_per_round_trip >= 0.5 && one.requests_per_item <= 5.0 && one.is_ordered, "{one:?}");
 }
 
 #[tokio::test(start_paused = true)]
 async fn more_workers_do_more_work_in_order() {
-    let five = measure(worker_in_order, Load { sessions: 5, tasks: 1, items: 150 }).await;
-    let twenty = measure(worker_in_order, Load { sessions: 20, tasks: 1, items: 350 }).await;
+    let five = measure(worker_in_order, Load { sessions: 5, tasks_per_session: 1, items: 150 }).await;
+    let twenty = measure(worker_in_order, Load { sessions: 20, tasks_per_session: 1, items: 350 }).await;
 
-    assert!(five.rate >= 1.0 && five.is_ordered, "{five:?}");
-    assert!(twenty.rate >= 3.6 && twenty.requests <= 18.0 && twenty.is_ordered, "{twenty:?}");
+    assert!(five.items_per_round_trip >= 1.0 && five.is_ordered, "{five:?}");
+    assert!(twenty.items_per_round_trip >= 3.6 && twenty.requests_per_item <= 18.0 && twenty.is_ordered, "{twenty:?}");
 }
 
 #[tokio::test(start_paused = true)]
 async fn workers_that_choose_at_random_rarely_need_a_third_round_trip() {
-    let five = measure(worker_among_64, Load { sessions: 5, tasks: 1, items: 250 }).await;
-    let twenty = measure(worker_among_64, Load { sessions: 20, tasks: 1, items: 650 }).await;
+    let five = measure(worker_among_64, Load { sessions: 5, tasks_per_session: 1, items: 250 }).await;
+    let twenty = measure(worker_among_64, Load { sessions: 20, tasks_per_session: 1, items: 650 }).await;
 
-    assert!(five.rate >= 2.1, "{five:?}");
-    assert!(twenty.rate >= 7.5 && twenty.requests <= 7.0, "{twenty:?}");
+    assert!(five.items_per_round_trip >= 2.1, "{five:?}");
+    assert!(twenty.items_per_round_trip >= 7.5 && twenty.requests_per_item <= 7.0, "{twenty:?}");
 }
 
 #[tokio::test(start_paused = true)]
 async fn more_consumers_take_more_if_they_choose_at_random() {
-    let one = measure(plain, Load { sessions: 1, tasks: 1, items: 50 }).await;
-    let ordered = measure(plain, Load { sessions: 20, tasks: 1, items: 100 }).await;
-    let at_random = measure(plain_among_8, Load { sessions: 20, tasks: 1, items: 350 }).await;
+    let one = measure(plain_in_order, Load { sessions: 1, tasks_per_session: 1, items: 50 }).await;
+    let ordered = measure(plain_in_order, Load { sessions: 20, tasks_per_session: 1, items: 100 }).await;
+    let at_random = measure(plain_among_8, Load { sessions: 20, tasks_per_session: 1, items: 350 }).await;
 
-    assert!(one.rate >= 0.5 && one.requests <= 2.0, "{one:?}");
-    assert!(ordered.rate >= one.rate && ordered.requests <= 40.0 && ordered.is_ordered, "{ordered:?}");
-    assert!(at_random.rate >= 3.0 && at_random.requests <= 7.0, "{at_random:?}");
+    assert!(one.items_per_round_trip >= 0.5 && one.requests_per_item <= 2.0, "{one:?}");
+    assert!(
+        ordered.items_per_round_trip >= one.items_per_round_trip
+            && ordered.requests_per_item <= 40.0
+            && ordered.is_ordered,
+        "{ordered:?}"
+    );
+    assert!(at_random.items_per_round_trip >= 3.0 && at_random.requests_per_item <= 7.0, "{at_random:?}");
 }
 
 #[tokio::test(start_paused = true)]
 async fn more_tasks_of_one_client_get_more_done() {
-    let consumers = measure(plain, Load { sessions: 1, tasks: 20, items: 700 }).await;
-    let workers = measure(worker_in_order, Load { sessions: 1, tasks: 20, items: 400 }).await;
+    let consumers = measure(plain_in_order, Load { sessions: 1, tasks_per_session: 20, items: 700 }).await;
+    let workers = measure(worker_in_order, Load { sessions: 1, tasks_per_session: 20, items: 400 }).await;
 
-    assert!(consumers.rate >= 10.0 && consumers.requests <= 2.0, "{consumers:?}");
-    assert!(workers.rate >= 2.0 && workers.is_ordered, "{workers:?}");
+    assert!(consumers.items_per_round_trip >= 10.0 && consumers.requests_per_item <= 2.0, "{consumers:?}");
+    assert!(workers.items_per_round_trip >= 2.0 && workers.is_ordered, "{workers:?}");
 }
 
 #[tokio::test(start_paused = true)]
@@ -215,19 +218,22 @@ async fn a_hundred_sessions_are_no_slower_than_twenty() {
     for (new_consumer, items) in
         [(worker_in_order as fn(&Client) -> Consumer, 600), (plain_among_8, 600), (worker_among_64, 2_000)]
     {
-        let twenty = measure(new_consumer, Load { sessions: 20, tasks: 1, items }).await;
-        let hundred = measure(new_consumer, Load { sessions: 100, tasks: 1, items }).await;
+        let twenty = measure(new_consumer, Load { sessions: 20, tasks_per_session: 1, items }).await;
+        let hundred = measure(new_consumer, Load { sessions: 100, tasks_per_session: 1, items }).await;
 
-        assert!(hundred.rate >= twenty.rate && hundred.requests <= 50.0, "{twenty:?}, {hundred:?}");
+        assert!(
+            hundred.items_per_round_trip >= twenty.items_per_round_trip && hundred.requests_per_item <= 50.0,
+            "{twenty:?}, {hundred:?}"
+        );
     }
 }
 
-/// Returns a worker of a filled queue that has consumed `done` items, and another client's queue.
-async fn worker(cluster: &Cluster, done: usize) -> (WorkQueue, WorkQueue) {
+/// Fills a queue with 20 items, and returns two workers for it, each with its own session.
+async fn two_workers(cluster: &Cluster, consumed_by_first: usize) -> (WorkQueue, WorkQueue) {
     let [ours, theirs] = [cluster.connect().await, cluster.connect().await].map(|client| work_queue(&client.unwrap()));
     let consumer = Consumer::Work(ours.clone());
     consumer.fill(20).await;
-    for _ in 0..done {
+    for _ in 0..consumed_by_first {
         consumer.consume().await;
     }
     (ours, theirs)
@@ -235,8 +241,8 @@ async fn worker(cluster: &Cluster, done: usize) -> (WorkQueue, WorkQueue) {
 
 #[tokio::test(start_paused = true)]
 async fn a_worker_takes_an_urgent_item_before_its_watch_event_arrives() {
-    let cluster = cluster();
-    let (ours, theirs) = worker(&cluster, 3).await;
+    let cluster = cluster_v3_8();
+    let (ours, theirs) = two_workers(&cluster, 3).await;
     cluster.delay_replies(ROUND_TRIP);
     let put = tokio::spawn(async move { theirs.put_with_priority(-1, b"999").await });
     sleep(ROUND_TRIP / 2).await;
@@ -245,15 +251,15 @@ async fn a_worker_takes_an_urgent_item_before_its_watch_event_arrives() {
 
     let delivery = ours.take().await.unwrap();
 
-    assert_eq!(number(delivery.item()), 999);
+    assert_eq!(item_number(delivery.item()), 999);
     assert_eq!(put.await.unwrap(), Ok(Put::Done));
     assert_eq!(child_count(&cluster, "/q/taken"), 1);
 }
 
 #[tokio::test(start_paused = true)]
 async fn a_throttled_claim_lets_no_later_item_overtake() {
-    let cluster = cluster();
-    let (first, second) = worker(&cluster, 0).await;
+    let cluster = cluster_v3_8();
+    let (first, second) = two_workers(&cluster, 0).await;
     cluster.delay_replies(ROUND_TRIP);
     // Both workers compete for item 0, and end up holding items 0 and 1. From then on, the loser
     // sends claims for several items at once. A temporary marker node lets only one of them

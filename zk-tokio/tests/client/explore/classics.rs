@@ -5,8 +5,7 @@
 //! that the given fault fails the buggy version with the given message, and that the corrected
 //! version survives all faults.
 //!
-//! `prepare` creates nodes with a client that gets no faults. `retry` retries a call for as long as
-//! its error comes from a fault (`is_fault`).
+//! `set_up_nodes` uses a client that gets no faults.
 
 use std::sync::{Arc, Mutex};
 
@@ -17,7 +16,10 @@ use zk_tokio::{
     recipes::{FencingToken, Lock},
 };
 
-use crate::explore::{Version, assert_fault_finds_bug, child_count, is_fault, node_text, prepare, retry, sleep_secs};
+use crate::explore::{
+    Version, assert_fault_finds_bug, child_count, is_caused_by_fault, node_text, retry_on_fault, set_up_nodes,
+    sleep_secs,
+};
 
 fn number(data: &[u8]) -> u32 {
     std::str::from_utf8(data).unwrap().parse().unwrap()
@@ -28,14 +30,14 @@ fn a_read_without_a_sync_submits_a_job_twice() {
     async fn submit(client: &Client, version: Version) -> Result<(), Error> {
         loop {
             match client.create("/jobs/order-17-", b"").sequential().await {
-                Err(error) if is_fault(&error) => {}
+                Err(error) if is_caused_by_fault(&error) => {}
                 created => return created.map(drop),
             }
             // The create may have been applied. Without a sync, the child list may not show it yet.
             if version == Version::Corrected {
-                retry(|| client.sync("/jobs")).await?;
+                retry_on_fault(|| client.sync("/jobs")).await?;
             }
-            let (jobs, _) = retry(|| client.get_children("/jobs")).await?;
+            let (jobs, _) = retry_on_fault(|| client.get_children("/jobs")).await?;
             if jobs.iter().any(|job| job.starts_with("order-17-")) {
                 return Ok(());
             }
@@ -43,7 +45,7 @@ fn a_read_without_a_sync_submits_a_job_twice() {
     }
 
     let test = async |cluster: Cluster, version| {
-        prepare(&cluster, &[("/jobs", "")]).await?;
+        set_up_nodes(&cluster, &[("/jobs", "")]).await?;
         submit(&cluster.connect().await?, version).await?;
         assert_eq!(child_count(&cluster, "/jobs"), 1, "one job");
         Ok(())
@@ -70,10 +72,12 @@ fn a_retried_addition_is_counted_twice() {
     }
 
     let test = async |cluster: Cluster, version| {
-        prepare(&cluster, &[("/count", "0")]).await?;
+        set_up_nodes(&cluster, &[("/count", "0")]).await?;
         let client = &cluster.connect().await?;
-        retry(|| async move { if version == Version::Buggy { buggy(client).await } else { corrected(client).await } })
-            .await?;
+        retry_on_fault(|| async move {
+            if version == Version::Buggy { buggy(client).await } else { corrected(client).await }
+        })
+        .await?;
         assert_eq!(node_text(&cluster, "/count").as_deref(), Some("1"), "one addition");
         Ok(())
     };
@@ -94,7 +98,7 @@ fn a_check_before_an_unfenced_write_loses_a_deposit() {
     async fn deposit(client: Client, account: Arc<Mutex<Account>>, version: Version) -> Result<(), Error> {
         let lock = Lock::new(&client, "/lock")?;
         loop {
-            let guard = retry(|| lock.acquire()).await?;
+            let guard = retry_on_fault(|| lock.acquire()).await?;
             let token = Some(guard.fencing_token());
             let balance = {
                 let mut account = account.lock().unwrap();
@@ -113,7 +117,7 @@ fn a_check_before_an_unfenced_write_loses_a_deposit() {
     }
 
     let test = async |cluster: Cluster, version| {
-        prepare(&cluster, &[("/lock", "")]).await?;
+        set_up_nodes(&cluster, &[("/lock", "")]).await?;
         let account = Arc::new(Mutex::new(Account::default()));
         let mut tellers = JoinSet::new();
         for client in [cluster.connect().await?, cluster.reliable().connect().await?] {
@@ -131,20 +135,20 @@ fn a_check_before_an_unfenced_write_loses_a_deposit() {
 fn an_ignored_resync_leaves_a_setting_stale() {
     async fn follow(client: Client, setting: watch::Sender<u32>, version: Version) -> Result<(), Error> {
         loop {
-            let mut watcher = retry(|| client.add_watch("/limit", AddWatchMode::Persistent)).await?;
-            setting.send_replace(number(&retry(|| client.get_data("/limit")).await?.0));
+            let mut watcher = retry_on_fault(|| client.add_watch("/limit", AddWatchMode::Persistent)).await?;
+            setting.send_replace(number(&retry_on_fault(|| client.get_data("/limit")).await?.0));
             while let Ok(event) = watcher.changed().await {
                 // After a reconnect, the watcher gets a resync event in place of the changes that
                 // it has missed. The buggy version ignores that event.
                 if version == Version::Corrected || event.kind == WatchedEventKind::NodeDataChanged {
-                    setting.send_replace(number(&retry(|| client.get_data("/limit")).await?.0));
+                    setting.send_replace(number(&retry_on_fault(|| client.get_data("/limit")).await?.0));
                 }
             }
         }
     }
 
     let test = async |cluster: Cluster, version| {
-        let operator = prepare(&cluster, &[("/limit", "1")]).await?;
+        let operator = set_up_nodes(&cluster, &[("/limit", "1")]).await?;
         let (sender, setting) = watch::channel(0);
         tokio::spawn(follow(cluster.connect().await?, sender, version));
         sleep_secs(120).await;
@@ -170,14 +174,14 @@ fn a_refused_read_is_taken_for_a_missing_node() {
     }
 
     async fn corrected(client: &Client) -> Result<u32, Error> {
-        match retry(|| client.get_data("/replicas")).await {
+        match retry_on_fault(|| client.get_data("/replicas")).await {
             Err(Error::Server(ErrorCode::NoNode)) => Ok(1),
             read => Ok(number(&read?.0)),
         }
     }
 
     let test = async |cluster: Cluster, version| {
-        prepare(&cluster, &[("/replicas", "3")]).await?;
+        set_up_nodes(&cluster, &[("/replicas", "3")]).await?;
         let client = cluster.connect().await?;
         let replicas = if version == Version::Buggy { buggy(&client).await? } else { corrected(&client).await? };
         assert_eq!(replicas, 3, "the configured number");

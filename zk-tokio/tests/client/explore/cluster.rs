@@ -15,7 +15,7 @@ use zk_tokio::{
     recipes::{LeaderLatch, NodeCache},
 };
 
-use crate::explore::{Outcome, child_count, connected, retry, sleep_secs};
+use crate::explore::{TestResult, child_count, cluster_and_client, retry_on_fault, sleep_secs};
 
 /// Creates a node below `/batches` each minute while it leads.
 async fn my_service(client: Client) -> Result<(), Error> {
@@ -32,8 +32,8 @@ async fn my_service(client: Client) -> Result<(), Error> {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_day_of_virtual_time_counts_heartbeats_without_sending_them() -> Outcome {
-    let (cluster, client) = connected().await;
+async fn a_day_of_virtual_time_counts_heartbeats_without_sending_them() -> TestResult {
+    let (cluster, client) = cluster_and_client().await;
     tokio::spawn(my_service(client.clone()));
 
     // A day of 1,440 minutes, and half a minute more.
@@ -50,8 +50,8 @@ async fn a_day_of_virtual_time_counts_heartbeats_without_sending_them() -> Outco
 }
 
 #[tokio::test(start_paused = true)]
-async fn the_time_of_an_idle_client_passes_as_if_it_sent_heartbeats() -> Outcome {
-    let (_cluster, client) = connected().await;
+async fn the_time_of_an_idle_client_passes_as_if_it_sent_heartbeats() -> TestResult {
+    let (_cluster, client) = cluster_and_client().await;
     let before = client.driver_time();
 
     sleep_secs(3601).await;
@@ -70,8 +70,8 @@ async fn the_time_of_an_idle_client_passes_as_if_it_sent_heartbeats() -> Outcome
 }
 
 #[tokio::test(start_paused = true)]
-async fn the_session_of_an_idle_client_expires_a_timeout_after_its_last_heartbeat() -> Outcome {
-    let (cluster, client) = connected().await;
+async fn the_session_of_an_idle_client_expires_a_timeout_after_its_last_heartbeat() -> TestResult {
+    let (cluster, client) = cluster_and_client().await;
     client.create("/worker", b"").ephemeral().await?;
     sleep_secs(3602).await;
 
@@ -88,8 +88,8 @@ async fn the_session_of_an_idle_client_expires_a_timeout_after_its_last_heartbea
 }
 
 #[tokio::test(start_paused = true)]
-async fn an_idle_client_notices_a_paused_server_and_comes_back() -> Outcome {
-    let (cluster, client) = connected().await;
+async fn an_idle_client_notices_a_paused_server_and_comes_back() -> TestResult {
+    let (cluster, client) = cluster_and_client().await;
     let first = client.session();
     sleep_secs(3600).await;
 
@@ -106,7 +106,7 @@ async fn an_idle_client_notices_a_paused_server_and_comes_back() -> Outcome {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_watcher_learns_when_the_session_of_a_crashed_client_expires() -> Outcome {
+async fn a_watcher_learns_when_the_session_of_a_crashed_client_expires() -> TestResult {
     let cluster = Cluster::new();
     let crashing = cluster.connect().await?;
     let observer = cluster.connect().await?;
@@ -125,8 +125,8 @@ async fn a_watcher_learns_when_the_session_of_a_crashed_client_expires() -> Outc
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_fault_can_be_injected_at_a_heartbeat() -> Outcome {
-    let (cluster, client) = connected().await;
+async fn a_fault_can_be_injected_at_a_heartbeat() -> TestResult {
+    let (cluster, client) = cluster_and_client().await;
     sleep_secs(100).await;
 
     cluster.expire_before(OpCode::Ping);
@@ -139,7 +139,7 @@ async fn a_fault_can_be_injected_at_a_heartbeat() -> Outcome {
 /// A server sends no watch event for a node that the client may not read, so recipes recheck their
 /// nodes periodically. A `Cluster` suppresses those checks until an ACL denies a read.
 #[tokio::test(start_paused = true)]
-async fn recipes_check_for_withheld_events_once_an_acl_denies_a_read() -> Outcome {
+async fn recipes_check_for_withheld_events_once_an_acl_denies_a_read() -> TestResult {
     let cluster = Cluster::new();
     let writer = cluster.connect().await?;
     let reader = cluster.connect().await?;
@@ -157,8 +157,8 @@ async fn recipes_check_for_withheld_events_once_an_acl_denies_a_read() -> Outcom
 }
 
 #[tokio::test(start_paused = true)]
-async fn empty_containers_and_ttl_nodes_are_deleted_on_time() -> Outcome {
-    let (_cluster, client) = connected().await;
+async fn empty_containers_and_ttl_nodes_are_deleted_on_time() -> TestResult {
+    let (_cluster, client) = cluster_and_client().await;
     client.create("/box", b"").container().await?;
     client.create("/box/item", b"").await?;
     sleep_secs(100).await;
@@ -177,7 +177,7 @@ async fn empty_containers_and_ttl_nodes_are_deleted_on_time() -> Outcome {
 }
 
 #[tokio::test(start_paused = true)]
-async fn only_delayed_replies_take_virtual_time_and_a_cut_loses_them() -> Outcome {
+async fn only_delayed_replies_take_virtual_time_and_a_cut_loses_them() -> TestResult {
     let cluster = Cluster::new();
     let start = Instant::now();
     let client = cluster.connect().await?;
@@ -198,7 +198,7 @@ async fn only_delayed_replies_take_virtual_time_and_a_cut_loses_them() -> Outcom
 }
 
 #[tokio::test(start_paused = true)]
-async fn time_passes_for_a_loop_that_polls() -> Outcome {
+async fn time_passes_for_a_loop_that_polls() -> TestResult {
     let cluster = Cluster::new();
     let client = cluster.connect().await?;
     let late = cluster.connect().await?;
@@ -216,7 +216,7 @@ async fn time_passes_for_a_loop_that_polls() -> Outcome {
 }
 
 #[tokio::test(start_paused = true)]
-async fn builders_configure_the_server_and_its_clients() -> Outcome {
+async fn builders_configure_the_server_and_its_clients() -> TestResult {
     let cluster = Cluster::from_builder(TestServer::builder().version(Version::V3_5))?;
     cluster.connect().await?.create("/app", b"").await?;
     let builder = zk_tokio::builder("zk1.invalid,zk2.invalid/app")?.session_timeout(Duration::from_secs(6));
@@ -232,7 +232,7 @@ async fn builders_configure_the_server_and_its_clients() -> Outcome {
 
 #[cfg(feature = "tls-ring")]
 #[tokio::test(start_paused = true)]
-async fn connecting_to_a_cluster_with_tls_is_an_error() -> Outcome {
+async fn connecting_to_a_cluster_with_tls_is_an_error() -> TestResult {
     let tls = zk_tokio::tls::Tls::builder().roots(zk_testing::Authority::new("test").pem()).build()?;
 
     let error = Cluster::new().connect_with(zk_tokio::builder("zk1.invalid")?.tls(tls)).await.unwrap_err();
@@ -242,7 +242,7 @@ async fn connecting_to_a_cluster_with_tls_is_an_error() -> Outcome {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_cluster_also_runs_on_threads_and_in_real_time() -> Outcome {
+async fn a_cluster_also_runs_on_threads_and_in_real_time() -> TestResult {
     let cluster = Cluster::new();
     let mut writers = tokio::task::JoinSet::new();
     for _ in 0..4 {
@@ -274,26 +274,26 @@ macro_rules! check_expiry_at_request {
         assert!(matches!(error, Error::Lost | Error::Ended { end: End::Expired, sent: Sent::Perhaps }), "{error}");
         assert!($server.get("/early").is_none());
 
-        retry(|| $client.exists("/")).await?;
+        retry_on_fault(|| $client.exists("/")).await?;
         $server.expire_after(OpCode::Multi);
         let ephemeral = zk_tokio::request::Create2::new("/mine", b"").mode(zk_tokio::CreateMode::Ephemeral);
         $client.multi().create("/late", b"").create_with(ephemeral).await?;
         assert!($server.get("/late").is_some() && $server.get("/mine").is_none());
 
-        retry(|| $client.exists("/")).await?;
+        retry_on_fault(|| $client.exists("/")).await?;
         assert_eq!($client.metrics().expired, 2);
     };
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_cluster_expires_a_session_before_or_after_a_request() -> Outcome {
-    let (cluster, client) = connected().await;
+async fn a_cluster_expires_a_session_before_or_after_a_request() -> TestResult {
+    let (cluster, client) = cluster_and_client().await;
     check_expiry_at_request!(cluster, client);
     Ok(())
 }
 
 #[tokio::test]
-async fn a_test_server_expires_a_session_before_or_after_a_request() -> Outcome {
+async fn a_test_server_expires_a_session_before_or_after_a_request() -> TestResult {
     let server = TestServer::start()?;
     let client = zk_tokio::connect(&server.connect_string()).await?;
     check_expiry_at_request!(server, client);
@@ -303,7 +303,7 @@ async fn a_test_server_expires_a_session_before_or_after_a_request() -> Outcome 
 // A follower of ClickHouse Keeper does not report reads to its leader, so they replace no
 // heartbeat.
 #[tokio::test(start_paused = true)]
-async fn a_session_that_only_reads_stays_alive_on_keeper() -> Outcome {
+async fn a_session_that_only_reads_stays_alive_on_keeper() -> TestResult {
     const TIMEOUT: Duration = Duration::from_secs(6);
     let cluster = Cluster::from_builder(TestServer::builder().version(Version::Keeper26))?;
     let client = cluster.connect_with(zk_tokio::builder("keeper")?.session_timeout(TIMEOUT)).await?;

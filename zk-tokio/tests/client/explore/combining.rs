@@ -1,12 +1,9 @@
-//! Features that combine the calls of many tasks give the results of plain calls, and take at most
-//! 1.2 times as long, in seeded runs with latency, jitter, timeouts and callers that fail.
+//! Compares the features that combine concurrent calls into one request with plain calls. They must
+//! give the same results, and take at most 1.2 times as long.
 //!
-//! Each feature under test is a [`Feature`]: a function that returns a plain or a combining
-//! [`Caller`].
-//!
-//! For example, `WriteBatcher` combines concurrent writes into one `multi`. Runs use an in-memory
-//! server (`Cluster`) in virtual time. `sized(a, b)` is `a` in a quick test run, and `b` if
-//! `ZK_TEST_FULL` is set.
+//! Each run draws latency, jitter, timeouts and failing calls from a seed. It uses an in-memory
+//! server (`Cluster`) in virtual time. `sized(a, b)` is `b` if `ZK_TEST_FULL` is set, and `a`
+//! otherwise.
 
 use std::{
     pin::Pin,
@@ -26,6 +23,33 @@ use zk_tokio::{
     request::{Create2, Op, OpResult},
 };
 
+#[tokio::test(start_paused = true)]
+async fn a_write_batcher_keeps_up_with_plain_calls() {
+    compare_with_plain_calls(write_batcher_caller).await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn additions_keep_up_with_plain_calls() {
+    compare_with_plain_calls(atomic_number_caller).await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn reads_of_small_nodes_keep_up_with_plain_calls() {
+    compare_with_plain_calls(batched_read_caller).await;
+}
+
+async fn compare_with_plain_calls(new_caller: NewCaller) {
+    for seed in 0..sized(4, 24) {
+        let (plain_time, plain) = run(new_caller, Mode::Plain, seed).await;
+        let (time, combined) = run(new_caller, Mode::Combined, seed).await;
+
+        assert_writes_in_call_order(&combined, seed);
+        assert_writes_in_call_order(&plain, seed);
+        assert_eq!(without_positions(combined), without_positions(plain), "seed {seed}");
+        assert!(time <= plain_time * 6 / 5, "seed {seed}: {time:?} instead of {plain_time:?}");
+    }
+}
+
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Mode {
     Plain,
@@ -34,7 +58,6 @@ enum Mode {
 
 #[derive(Clone, Copy, Debug)]
 struct Call {
-    /// Whether the call writes or reads.
     is_write: bool,
     /// Whether the call is built to fail, for example by naming a missing node.
     fails: bool,
@@ -42,17 +65,24 @@ struct Call {
     dropped_after: Option<Duration>,
 }
 
-/// `Ok(Some(n))` for an applied write, where `n` grows with the order in which writes took effect.
-/// `Ok(None)` for a read, or for an addition that is not known to be applied.
-type CallResult = Result<Option<i64>, String>;
+#[derive(Debug)]
+enum Success {
+    /// `position` grows with the order in which writes took effect.
+    Written { position: i64 },
+    /// A read, or an addition that is not known to be applied.
+    NoKnownWrite,
+}
+
+type CallResult = Result<Success, String>;
 
 /// Makes one call.
 type Caller = Arc<dyn Fn(Call) -> Pin<Box<dyn Future<Output = CallResult> + Send>> + Send + Sync>;
 
-type Feature = fn(Client, Mode) -> Caller;
+/// Sets up the feature under test, or its equivalent in plain calls.
+type NewCaller = fn(Client, Mode) -> Caller;
 
 /// Boxes `call` as a [`Caller`] that passes it a clone of `state` each time.
-fn caller<S: Clone + Send + Sync + 'static, F: Future<Output = CallResult> + Send + 'static>(
+fn boxed_caller<S: Clone + Send + Sync + 'static, F: Future<Output = CallResult> + Send + 'static>(
     state: S,
     call: impl Fn(S, Call) -> F + Send + Sync + 'static,
 ) -> Caller {
@@ -61,13 +91,13 @@ fn caller<S: Clone + Send + Sync + 'static, F: Future<Output = CallResult> + Sen
 
 async fn read(client: &Client, call: Call) -> CallResult {
     let path = if call.fails { "/missing" } else { "/number" };
-    client.get_data(path).await.map(|_| None).map_err(|error| error.to_string())
+    client.get_data(path).await.map(|_| Success::NoKnownWrite).map_err(|error| error.to_string())
 }
 
 /// Tests `WriteBatcher`. Each write creates a sequential node, whose number is the write's
 /// position.
-fn write_batcher(client: Client, mode: Mode) -> Caller {
-    caller((WriteBatcher::new(&client), client), move |(batcher, client), call| async move {
+fn write_batcher_caller(client: Client, mode: Mode) -> Caller {
+    boxed_caller((WriteBatcher::new(&client), client), move |(batcher, client), call| async move {
         if !call.is_write {
             return read(&client, call).await;
         }
@@ -82,23 +112,24 @@ fn write_batcher(client: Client, mode: Mode) -> Caller {
                 })
             }
         };
-        created.map(|created| Some(created[path.len()..].parse().unwrap())).map_err(|error| error.to_string())
+        let created = created.map_err(|error| error.to_string())?;
+        Ok(Success::Written { position: created[path.len()..].parse().unwrap() })
     })
 }
 
 /// Tests `AtomicNumber::add`.
-fn atomic_number(client: Client, mode: Mode) -> Caller {
+fn atomic_number_caller(client: Client, mode: Mode) -> Caller {
     let number = AtomicNumber::new(&client, "/number").unwrap().layout(NumberLayout::Decimal);
-    caller((number, client), move |(number, client), call| async move {
+    boxed_caller((number, client), move |(number, client), call| async move {
         if !call.is_write {
             return read(&client, call).await;
         }
         let delta = if call.fails { i64::MAX } else { 1 };
         let added = match mode {
-            Mode::Plain => add_with_plain_calls(&client, delta).await.map(Some),
+            Mode::Plain => add_with_plain_calls(&client, delta).await.map(|position| Success::Written { position }),
             Mode::Combined => number.add(delta).await.map(|outcome| match outcome {
-                Outcome::Applied(counted) => Some(counted.after),
-                Outcome::NotApplied(_) | Outcome::Unknown => None,
+                Outcome::Applied(counted) => Success::Written { position: counted.after },
+                Outcome::NotApplied(_) | Outcome::Unknown => Success::NoKnownWrite,
             }),
         };
         added.map_err(|error| error.to_string())
@@ -120,20 +151,24 @@ async fn add_with_plain_calls(client: &Client, delta: i64) -> Result<i64, Number
 }
 
 /// Tests batched reads. A read must show all earlier writes, and no later one.
-fn small_reads(client: Client, mode: Mode) -> Caller {
+fn batched_read_caller(client: Client, mode: Mode) -> Caller {
     let client = if mode == Mode::Combined { client.with_small_nodes(1) } else { client };
     let writes = Arc::new(AtomicI32::new(0));
-    caller((client, writes), |(client, writes), call| async move {
+    boxed_caller((client, writes), |(client, writes), call| async move {
         let path = if call.fails { "/missing" } else { "/number" };
         let changes_version = call.is_write && !call.fails;
         // The number of earlier writes, which is the version that a read must return.
         let before = writes.fetch_add(i32::from(changes_version), Ordering::Relaxed);
         if call.is_write {
-            let written = client.set_data(path, b"1").await;
-            return written.map(|stat| Some(stat.version.into())).map_err(|error| error.to_string());
+            let stat = client.set_data(path, b"1").await.map_err(|error| error.to_string())?;
+            return Ok(Success::Written { position: stat.version.into() });
         }
         let (_, stat) = client.get_data(path).await.map_err(|error| error.to_string())?;
-        if stat.version == before { Ok(None) } else { Err(format!("version {} after {before} writes", stat.version)) }
+        if stat.version == before {
+            Ok(Success::NoKnownWrite)
+        } else {
+            Err(format!("version {} after {before} writes", stat.version))
+        }
     })
 }
 
@@ -151,7 +186,7 @@ struct Conditions {
 }
 
 impl Conditions {
-    fn draw(seed: u64) -> Self {
+    fn random(seed: u64) -> Self {
         let mut rng = Rng::new(seed);
         let round_trip = Duration::from_millis(rng.choose(&[1, 2, 5, 20, 80]));
         let jitter = round_trip * rng.choose(&[0, 1, 4]) / 4;
@@ -174,9 +209,9 @@ impl Conditions {
     }
 }
 
-/// Makes all calls. Returns how long that took, and what the callers that waited have seen.
-async fn run(feature: Feature, mode: Mode, seed: u64) -> (Duration, Vec<CallResult>) {
-    let Conditions { round_trip, jitter, request_timeout, spacing, rounds } = Conditions::draw(seed);
+/// Makes all calls. Returns how long that took, and the results of the calls not dropped.
+async fn run(new_caller: NewCaller, mode: Mode, seed: u64) -> (Duration, Vec<CallResult>) {
+    let Conditions { round_trip, jitter, request_timeout, spacing, rounds } = Conditions::random(seed);
     let cluster = Cluster::new();
     let mut builder = zk_tokio::builder("cluster").unwrap();
     if let Some(limit) = request_timeout {
@@ -188,14 +223,14 @@ async fn run(feature: Feature, mode: Mode, seed: u64) -> (Duration, Vec<CallResu
     // The first `multiRead` probes for server support, and other requests wait for it.
     client.multi_read().get_data("/number").await.unwrap();
     let network = tokio::spawn(vary_latency(cluster.clone(), round_trip, jitter, Rng::new(seed)));
-    let caller = feature(client, mode);
+    let caller = new_caller(client, mode);
     let began = Instant::now();
-    let mut seen = Vec::new();
+    let mut results = Vec::new();
     for round in rounds {
-        seen.extend(run_round(&caller, round, spacing).await);
+        results.extend(run_round(&caller, round, spacing).await);
     }
     network.abort();
-    (began.elapsed(), seen)
+    (began.elapsed(), results)
 }
 
 /// Starts the calls `spacing` apart. Returns the results of those without `dropped_after`.
@@ -209,14 +244,14 @@ async fn run_round(caller: &Caller, round: Vec<Call>, spacing: Duration) -> Vec<
             sleep(spacing).await;
         }
     }
-    let mut seen = Vec::new();
+    let mut results = Vec::new();
     for (call, task) in tasks {
         let result = task.await.unwrap();
         if call.dropped_after.is_none() {
-            seen.push(result.expect("the call ends"));
+            results.push(result.expect("the call ends"));
         }
     }
-    seen
+    results
 }
 
 async fn vary_latency(cluster: Cluster, round_trip: Duration, jitter: Duration, mut rng: Rng) {
@@ -226,35 +261,19 @@ async fn vary_latency(cluster: Cluster, round_trip: Duration, jitter: Duration, 
     }
 }
 
-/// Asserts that writes took effect in the order of the calls. Reduces each success to whether it
-/// was an applied write, because the positions depend on which dropped writes were still applied.
-fn check_write_order(seen: Vec<CallResult>, seed: u64) -> Vec<Result<bool, String>> {
-    let positions: Vec<_> = seen.iter().flatten().flatten().collect();
-    assert!(positions.is_sorted_by(|earlier, later| earlier < later), "seed {seed}: {positions:?}");
-    seen.into_iter().map(|seen| seen.map(|position| position.is_some())).collect()
-}
-
-async fn compare_with_plain_calls(feature: Feature) {
-    for seed in 0..sized(4, 24) {
-        let (plain_time, plain) = run(feature, Mode::Plain, seed).await;
-        let (time, combined) = run(feature, Mode::Combined, seed).await;
-
-        assert_eq!(check_write_order(combined, seed), check_write_order(plain, seed), "seed {seed}");
-        assert!(time <= plain_time * 6 / 5, "seed {seed}: {time:?} instead of {plain_time:?}");
+fn assert_writes_in_call_order(results: &[CallResult], seed: u64) {
+    let mut positions = Vec::new();
+    for result in results {
+        if let Ok(Success::Written { position }) = result {
+            positions.push(*position);
+        }
     }
+    assert!(positions.is_sorted_by(|earlier, later| earlier < later), "seed {seed}: {positions:?}");
 }
 
-#[tokio::test(start_paused = true)]
-async fn a_write_batcher_keeps_up_with_plain_calls() {
-    compare_with_plain_calls(write_batcher).await;
-}
-
-#[tokio::test(start_paused = true)]
-async fn additions_keep_up_with_plain_calls() {
-    compare_with_plain_calls(atomic_number).await;
-}
-
-#[tokio::test(start_paused = true)]
-async fn reads_of_small_nodes_keep_up_with_plain_calls() {
-    compare_with_plain_calls(small_reads).await;
+/// Reduces each success to whether it is a write. Positions cannot be compared between runs: they
+/// depend on which dropped writes were still applied.
+fn without_positions(results: Vec<CallResult>) -> Vec<Result<bool, String>> {
+    let is_write = |success: Success| matches!(success, Success::Written { .. });
+    results.into_iter().map(|result| result.map(is_write)).collect()
 }

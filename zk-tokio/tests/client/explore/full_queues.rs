@@ -13,13 +13,13 @@ use zk_tokio::{
     record::Acl,
 };
 
-use crate::explore::{Outcome, ROUND_TRIP, child_count, connected, explore_some, sleep_secs};
+use crate::explore::{ROUND_TRIP, TestResult, child_count, cluster_and_client, explore_with_budget, sleep_secs};
 
-fn limited(client: &Client, limit: usize) -> WorkQueue {
+fn bounded_queue(client: &Client, limit: usize) -> WorkQueue {
     WorkQueue::new(client, "/q").unwrap().limit(limit, WhenFull::Wait)
 }
 
-async fn filled(client: &Client, items: usize) -> WorkQueue {
+async fn filled_queue(client: &Client, items: usize) -> WorkQueue {
     let queue = WorkQueue::new(client, "/q").unwrap();
     for part in vec![&b"x"[..]; items].chunks(500) {
         assert_eq!(queue.put_all(part).await, Ok(Put::Done));
@@ -33,15 +33,15 @@ async fn consume(queue: &WorkQueue) {
 
 #[tokio::test(start_paused = true)]
 async fn waiting_producers_do_not_list_the_queue_for_each_item() {
-    let mut costs = Vec::new();
+    let mut bytes_per_item = Vec::new();
     for limit in [100, 900, 5_000] {
-        let (cluster, client) = connected().await;
-        let queue = filled(&client, limit).await;
+        let (cluster, client) = cluster_and_client().await;
+        let queue = filled_queue(&client, limit).await;
         let mut clients = Vec::new();
         let mut producers = JoinSet::new();
         for _ in 0..10 {
             let client = cluster.connect().await.unwrap();
-            let queue = limited(&client, limit);
+            let queue = bounded_queue(&client, limit);
             producers.spawn(async move { while queue.put(b"x").await == Ok(Put::Done) {} });
             clients.push(client);
         }
@@ -57,11 +57,11 @@ async fn waiting_producers_do_not_list_the_queue_for_each_item() {
             assert!((limit..limit + 10).contains(&child_count(&cluster, "/q/entries")));
         }
 
-        costs.push((received() - before) / 20);
+        bytes_per_item.push((received() - before) / 20);
     }
-    println!("bytes for an item: {costs:?}");
+    println!("bytes for an item: {bytes_per_item:?}");
     // The bytes received per item stay below one bound, however long the child list is.
-    assert!(costs.iter().all(|bytes| *bytes < 4_000), "{costs:?}");
+    assert!(bytes_per_item.iter().all(|bytes| *bytes < 4_000), "{bytes_per_item:?}");
 }
 
 #[tokio::test(start_paused = true)]
@@ -69,8 +69,8 @@ async fn children_that_are_not_items_do_not_count_towards_the_limit() {
     for version in [Version::V3_5, Version::V3_8, Version::V3_9] {
         let cluster = Cluster::from_builder(TestServer::builder().version(version)).unwrap();
         let client = cluster.connect().await.unwrap();
-        let queue = filled(&client, 29).await;
-        let producer = limited(&client, 30);
+        let queue = filled_queue(&client, 29).await;
+        let producer = bounded_queue(&client, 30);
         // Returns `None` if the put is still waiting for room.
         let put = async || timeout(Duration::from_secs(70), producer.put(b"x")).await.ok();
 
@@ -86,9 +86,9 @@ async fn children_that_are_not_items_do_not_count_towards_the_limit() {
 
 #[tokio::test(start_paused = true)]
 async fn a_waiting_producer_finds_room_although_an_acl_hid_the_event() {
-    let (cluster, client) = connected().await;
-    filled(&client, 30).await;
-    let producer = limited(&client, 30);
+    let (cluster, client) = cluster_and_client().await;
+    filled_queue(&client, 30).await;
+    let producer = bounded_queue(&client, 30);
     let put = tokio::spawn(async move { producer.put(b"x").await });
     sleep_secs(1).await;
     let set_acl = async |acl| client.set_acl("/q/entries", &Acl::parse_list(acl).unwrap()).await.unwrap();
@@ -106,10 +106,10 @@ fn a_producer_waits_through_any_fault() {
     let max_runs = usize::MAX;
     // Reruns the test with a different injected fault each time. A `reliable` client gets no
     // faults.
-    explore_some(max_runs, async |cluster: Cluster| -> Outcome {
-        let queue = filled(&cluster.reliable().connect().await?, 30).await;
+    explore_with_budget(max_runs, async |cluster: Cluster| -> TestResult {
+        let queue = filled_queue(&cluster.reliable().connect().await?, 30).await;
         // `put_again` retries a put whose outcome a fault has left unknown.
-        let producer = limited(&cluster.connect().await?, 30).put_again();
+        let producer = bounded_queue(&cluster.connect().await?, 30).put_again();
         let put = tokio::spawn(async move { producer.put(b"x").await });
         sleep_secs(10).await;
         assert!(!put.is_finished());

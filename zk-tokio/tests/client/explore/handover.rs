@@ -1,170 +1,27 @@
-//! How a lock, a leadership and a lease pass to the next waiter: in how many round trips, for how
-//! many requests, and never to a waiter that is not the first. Waiters ask for the fast hand-over
-//! unless a test says otherwise.
+//! The fast hand-over of a lock or a leadership: how many round trips it takes, and that only the
+//! first waiter gets the lock.
 //!
 //! Normally, a waiter lists the queue after its predecessor's node is deleted. With the *fast
 //! hand-over*, it lists the queue and reads its own node beforehand, so the deletion event alone
 //! gives it the lock. It trusts that read for 20 round trips, and only on the same connection.
 //!
-//! A `Cluster` is an in-memory ensemble. In `distant_cluster()`, each reply and event takes one
-//! `ROUND_TRIP` of virtual time.
+//! A `Cluster` is an in-memory server. Here, each reply and event takes one `ROUND_TRIP`.
 
-use std::{
-    sync::{
-        Arc,
-        atomic::{AtomicU64, Ordering},
-    },
-    time::Duration,
-};
+use std::time::Duration;
 
 use tokio::{
-    task::{JoinHandle, JoinSet},
+    task::JoinHandle,
     time::{Instant, sleep},
 };
 use zk_testing::tokio::Cluster;
 use zk_tokio::{
     Client, Error,
     acl::Perms,
-    recipes::{AtomicNumber, LeaderLatch, Lock, LockGuard, LockStatus, Loss, Semaphore, revoke},
+    recipes::{LeaderLatch, Lock, LockGuard, LockStatus, Loss, revoke},
     record::Acl,
 };
 
-use crate::explore::{ROUND_TRIP, distant_cluster, request_count};
-
-/// The numbers of competing workers that each throughput test measures.
-const WORKERS: [usize; 4] = [1, 5, 20, 100];
-
-/// What workers get done in 60 round trips.
-#[derive(Clone, Copy, Debug)]
-struct Throughput {
-    operations: u64,
-    requests: u64,
-}
-
-/// Counts the operations of workers.
-#[derive(Clone, Default)]
-struct Tally(Arc<AtomicU64>);
-
-impl Tally {
-    fn increment(&self) {
-        self.0.fetch_add(1, Ordering::Relaxed);
-    }
-}
-
-#[derive(Clone, Copy, PartialEq)]
-enum Sessions {
-    PerWorker,
-    Shared,
-}
-
-/// Measures each number of [`WORKERS`], with a session for each or one for all.
-async fn throughputs<F>(sessions: Sessions, work: impl Fn(Client, Tally) -> F) -> Vec<Throughput>
-where
-    F: Future<Output = ()> + Send + 'static,
-{
-    let mut measured = Vec::new();
-    for workers in WORKERS {
-        let cluster = Cluster::new();
-        let tally = Tally::default();
-        let mut clients = vec![cluster.connect().await.unwrap()];
-        while clients.len() < workers {
-            clients.push(if sessions == Sessions::Shared {
-                clients[0].clone()
-            } else {
-                cluster.connect().await.unwrap()
-            });
-        }
-        cluster.delay_replies(ROUND_TRIP);
-        let _running: JoinSet<()> = clients.into_iter().map(|client| work(client, tally.clone())).collect();
-        // Warm up. The extra half round trip keeps the counts away from the instants of replies.
-        sleep(ROUND_TRIP * 40 + ROUND_TRIP / 2).await;
-        tally.0.store(0, Ordering::Relaxed);
-        let before = request_count(&cluster);
-        sleep(ROUND_TRIP * 60).await;
-        let operations = tally.0.load(Ordering::Relaxed);
-        measured.push(Throughput { operations, requests: request_count(&cluster) - before });
-    }
-    measured
-}
-
-/// Asserts the `operations` completed in 60 round trips for each entry of [`WORKERS`]: 60 means one
-/// round trip per operation, and 30 means two. An operation may average `max_requests` requests.
-#[track_caller]
-fn assert_throughputs(measured: &[Throughput], operations: [u64; 4], max_requests: u64) {
-    assert_eq!(measured.iter().map(|run| run.operations).collect::<Vec<_>>(), operations, "{measured:?}");
-    assert!(operations.is_sorted(), "more workers must not get less done");
-    assert!(measured.iter().all(|run| run.requests <= run.operations * max_requests), "{measured:?}");
-}
-
-#[tokio::test(start_paused = true)]
-async fn lock_handover_takes_two_round_trips_and_fast_handover_one() {
-    struct Case {
-        is_fast: bool,
-        operations: [u64; 4],
-        max_requests: u64,
-    }
-    for Case { is_fast, operations, max_requests } in [
-        Case { is_fast: false, operations: [30, 30, 30, 30], max_requests: 6 },
-        Case { is_fast: true, operations: [30, 60, 60, 60], max_requests: 7 },
-    ] {
-        let measured = throughputs(Sessions::PerWorker, |client, tally| async move {
-            let lock = Lock::new(&client, "/lock").unwrap();
-            let lock = if is_fast { lock.fast_handover() } else { lock };
-            loop {
-                let guard = lock.acquire().await.unwrap();
-                tally.increment();
-                guard.release().await.unwrap();
-            }
-        });
-
-        println!("fast hand-over: {is_fast}");
-        assert_throughputs(&measured.await, operations, max_requests);
-    }
-}
-
-#[tokio::test(start_paused = true)]
-async fn a_leadership_is_passed_on_in_one_round_trip_for_seven_requests() {
-    let measured = throughputs(Sessions::PerWorker, async |client, tally| {
-        let candidate = LeaderLatch::new(&client, "/election").unwrap().fast_handover().campaign();
-        loop {
-            let term = candidate.gained().await.unwrap();
-            tally.increment();
-            candidate.relinquish(&term);
-        }
-    });
-
-    assert_throughputs(&measured.await, [20, 60, 60, 60], 7);
-}
-
-#[tokio::test(start_paused = true)]
-async fn a_semaphore_grants_a_lease_in_two_round_trips() {
-    let measured = throughputs(Sessions::PerWorker, async |client, tally| {
-        let semaphore = Semaphore::new(&client, "/semaphore", 5).unwrap().fast_handover();
-        loop {
-            let lease = semaphore.acquire().await.unwrap();
-            tally.increment();
-            lease.release().await.unwrap();
-        }
-    });
-
-    assert_throughputs(&measured.await, [15, 30, 30, 30], 11);
-}
-
-#[tokio::test(start_paused = true)]
-async fn all_tasks_of_a_client_add_to_a_number_in_two_round_trips() {
-    let measured = throughputs(Sessions::Shared, async |client, tally| {
-        let number = AtomicNumber::new(&client, "/number").unwrap();
-        loop {
-            assert!(number.add(1).await.unwrap().applied().is_some());
-            tally.increment();
-        }
-    })
-    .await;
-
-    assert_throughputs(&measured, [30, 150, 600, 3_000], 2);
-    // The tasks share each read and each write, so there is one request per round trip.
-    assert!(measured.iter().all(|run| run.requests == 60), "{measured:?}");
-}
+use crate::explore::{ROUND_TRIP, cluster_with_latency, request_count};
 
 /// A waiter with a session of its own.
 struct Waiter {
@@ -199,7 +56,7 @@ impl Waiter {
 
 /// Returns a cluster, a client, and its guard of `/lock`.
 async fn held_lock() -> (Cluster, Client, LockGuard) {
-    let cluster = distant_cluster();
+    let cluster = cluster_with_latency();
     let client = cluster.connect().await.unwrap();
     let guard = Lock::new(&client, "/lock").unwrap().acquire().await.unwrap();
     (cluster, client, guard)
@@ -256,7 +113,7 @@ async fn the_next_holder_reads_its_node_again_after_a_reconnect() {
 
 #[tokio::test(start_paused = true)]
 async fn a_leader_after_a_long_term_leads_in_two_round_trips() {
-    let cluster = distant_cluster();
+    let cluster = cluster_with_latency();
     let campaign =
         async || LeaderLatch::new(&cluster.connect().await.unwrap(), "/election").unwrap().fast_handover().campaign();
     let leader = campaign().await;
@@ -273,13 +130,13 @@ async fn a_leader_after_a_long_term_leads_in_two_round_trips() {
 
 #[tokio::test(start_paused = true)]
 async fn a_waiter_whose_node_was_deleted_goes_to_the_end_of_the_queue() {
-    // With `is_hidden`, an ACL makes the server withhold the deletion event. The waiter must then
-    // notice by reading its node again, once its earlier read is too old to trust.
-    for is_hidden in [false, true] {
+    // Without the deletion event, the waiter must notice by reading its node again, once its
+    // earlier read is too old to trust.
+    for acl_hides_deletion in [false, true] {
         let (cluster, client, guard) = held_lock().await;
         let evicted = Waiter::join(&cluster).await;
         let behind = Waiter::join(&cluster).await;
-        if is_hidden {
+        if acl_hides_deletion {
             deny_reads(&client, &evicted.node).await;
             sleep(ROUND_TRIP * 20).await;
         }

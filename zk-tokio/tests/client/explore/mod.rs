@@ -5,7 +5,9 @@ mod busy_queues;
 mod classics;
 mod cluster;
 mod combining;
+mod contention;
 mod explorer;
+mod faults;
 mod full_queues;
 mod handover;
 mod outages;
@@ -15,6 +17,7 @@ mod reported;
 mod reports;
 mod shared_writes;
 mod waiting_workers;
+mod write_batcher;
 
 use std::{env, error::Error, time::Duration};
 
@@ -22,7 +25,7 @@ use zk_testing::size::sized;
 use zk_testing::tokio::{Cluster, Explorer, Fault};
 use zk_tokio::{Client, ErrorCode, code::OpCode};
 
-type Outcome<T = ()> = Result<T, Box<dyn Error>>;
+type TestResult<T = ()> = Result<T, Box<dyn Error>>;
 
 /// The reply delay in tests that count round trips.
 const ROUND_TRIP: Duration = Duration::from_millis(10);
@@ -43,7 +46,7 @@ fn explorer_with_only(fault: Fault) -> Explorer {
 
 /// Asserts that `fault` makes the buggy version fail with `message`, that the failure is
 /// reproducible, and that the corrected version passes with all faults.
-fn assert_fault_finds_bug<F: Future<Output = Outcome>>(
+fn assert_fault_finds_bug<F: Future<Output = TestResult>>(
     test: impl Fn(Cluster, Version) -> F,
     fault: Fault,
     message: &str,
@@ -56,13 +59,13 @@ fn assert_fault_finds_bug<F: Future<Output = Outcome>>(
     assert!(again.expect_err("the failure is reproducible").to_string().contains(message));
 
     let unlimited_runs = usize::MAX;
-    explore_some(unlimited_runs, |cluster| test(cluster, Version::Corrected));
+    explore_with_budget(unlimited_runs, |cluster| test(cluster, Version::Corrected));
 }
 
 /// Explores a test with at most `runs` runs, or a fifth of that unless `ZK_TEST_FULL` is set. The
 /// nightly run, which sets `ZK_TEST_ROTATION`, makes up to 1,000 runs and also injects pairs of
 /// faults.
-fn explore_some<F: Future<Output = Outcome>>(runs: usize, test: impl FnMut(Cluster) -> F) {
+fn explore_with_budget<F: Future<Output = TestResult>>(runs: usize, test: impl FnMut(Cluster) -> F) {
     match env::var_os("ZK_TEST_ROTATION") {
         Some(_) => Explorer::new().pairs().budget(1000).run(test),
         None => Explorer::new().budget(sized(runs / 5, runs)).run(test),
@@ -75,20 +78,19 @@ async fn sleep_secs(seconds: u64) {
 }
 
 /// Returns whether `error` is of a kind that injected faults cause, unlike `NoNode`, for example.
-fn is_fault(error: &zk_tokio::Error) -> bool {
+fn is_caused_by_fault(error: &zk_tokio::Error) -> bool {
     use zk_tokio::Error::{Ended, Lost, SessionChanged, TimedOut};
     matches!(error, Lost | Ended { .. } | SessionChanged | TimedOut { .. })
         || error.code() == Some(ErrorCode::ThrottledOp)
 }
 
-/// Retries a call for as long as it fails because of a fault.
-async fn retry<T, F>(mut call: impl FnMut() -> F) -> Result<T, zk_tokio::Error>
+async fn retry_on_fault<T, F>(mut call: impl FnMut() -> F) -> Result<T, zk_tokio::Error>
 where
     F: IntoFuture<Output = Result<T, zk_tokio::Error>>,
 {
     loop {
         match call().await {
-            Err(error) if is_fault(&error) => {}
+            Err(error) if is_caused_by_fault(&error) => {}
             result => return result,
         }
     }
@@ -100,19 +102,19 @@ async fn sync_and_list(client: &Client, path: &str) -> Result<Vec<String>, zk_to
         client.sync(path).await?;
         client.get_children(path).await
     };
-    Ok(retry(list).await?.0.iter().map(str::to_owned).collect())
+    Ok(retry_on_fault(list).await?.0.iter().map(str::to_owned).collect())
 }
 
 /// Creates a node unless it exists. Retries after faults.
 async fn ensure_node(client: &Client, path: &str) -> Result<(), zk_tokio::Error> {
-    match retry(|| client.create(path, b"")).await {
+    match retry_on_fault(|| client.create(path, b"")).await {
         Err(error) if error.code() != Some(ErrorCode::NodeExists) => Err(error),
         Ok(_) | Err(_) => Ok(()),
     }
 }
 
 /// Creates nodes with a client that gets no injected faults, and returns that client.
-async fn prepare(cluster: &Cluster, nodes: &[(&str, &str)]) -> Outcome<Client> {
+async fn set_up_nodes(cluster: &Cluster, nodes: &[(&str, &str)]) -> TestResult<Client> {
     let client = cluster.reliable().connect().await?;
     for (path, data) in nodes {
         client.create(path, data.as_bytes()).parents().await?;
@@ -129,14 +131,14 @@ fn child_count(cluster: &Cluster, path: &str) -> usize {
     cluster.children(path).map_or(0, |names| names.len())
 }
 
-async fn connected() -> (Cluster, Client) {
+async fn cluster_and_client() -> (Cluster, Client) {
     let cluster = Cluster::new();
     let client = cluster.connect().await.unwrap();
     (cluster, client)
 }
 
 /// Returns a cluster whose replies and events take a round trip.
-fn distant_cluster() -> Cluster {
+fn cluster_with_latency() -> Cluster {
     let cluster = Cluster::new();
     cluster.delay_replies(ROUND_TRIP);
     cluster

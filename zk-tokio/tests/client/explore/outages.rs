@@ -1,8 +1,7 @@
 //! Bugs that `explore` finds only with an outage of the whole ensemble.
 //!
 //! `explore` reruns a test in virtual time, with a fault injected at each request. Each test here
-//! has a buggy and a corrected `Version`. `prepare` creates nodes, and returns a client that gets
-//! no faults.
+//! has a buggy and a corrected `Version`. `set_up_nodes` returns a client that gets no faults.
 
 use std::time::Duration;
 
@@ -10,11 +9,11 @@ use tokio::time::timeout;
 use zk_testing::tokio::{Cluster, Explorer, Fault, explore};
 use zk_tokio::recipes::KeptNode;
 
-use crate::explore::{Outcome, Version, child_count, prepare, retry, sleep_secs};
+use crate::explore::{TestResult, Version, child_count, retry_on_fault, set_up_nodes, sleep_secs};
 
 /// Checks that only an outage exposes a bug, that the failure is reproducible, and that the
 /// corrected version passes. Returns the report.
-fn found_by_outage<F: Future<Output = Outcome>>(test: impl Fn(Cluster, Version) -> F) -> String {
+fn assert_only_an_outage_finds_bug<F: Future<Output = TestResult>>(test: impl Fn(Cluster, Version) -> F) -> String {
     let buggy = |cluster| test(cluster, Version::Buggy);
     let explorer = Explorer::new().with(Fault::Outage);
     // The default faults do not include an outage, so this passes.
@@ -29,13 +28,13 @@ fn found_by_outage<F: Future<Output = Outcome>>(test: impl Fn(Cluster, Version) 
 
 #[test]
 fn a_service_that_starts_without_servers_keeps_its_defaults() {
-    let report = found_by_outage(|cluster, version| async move {
-        prepare(&cluster, &[("/rate", "100")]).await?;
+    let report = assert_only_an_outage_finds_bug(|cluster, version| async move {
+        set_up_nodes(&cluster, &[("/rate", "100")]).await?;
         let limit = Duration::from_secs(if version == Version::Buggy { 5 } else { 60 });
         let rate = match timeout(limit, cluster.connect()).await {
             Ok(client) => {
                 let client = client?;
-                retry(|| client.get_data("/rate")).await?.0
+                retry_on_fault(|| client.get_data("/rate")).await?.0
             }
             Err(_) => "default".into(),
         };
@@ -43,14 +42,14 @@ fn a_service_that_starts_without_servers_keeps_its_defaults() {
         Ok(())
     });
 
-    // Client 1 is that of `prepare`. The report names the variable that replays the failing run.
+    // Client 1 is that of `set_up_nodes`. The report names the variable that replays the run.
     assert!(report.contains("before session 1 of client 2") && report.contains("ZK_EXPLORE=c2s1-outage"), "{report}");
 }
 
 #[test]
 fn a_balancer_divides_by_zero_when_all_sessions_have_expired() {
-    let report = found_by_outage(|cluster, version| async move {
-        let balancer = prepare(&cluster, &[("/members", "")]).await?;
+    let report = assert_only_an_outage_finds_bug(|cluster, version| async move {
+        let balancer = set_up_nodes(&cluster, &[("/members", "")]).await?;
         let session = balancer.session();
         let mut members = Vec::new();
         for name in ["/members/a", "/members/b"] {

@@ -1,17 +1,15 @@
 //! Twelve bugs that applications have reported on GitHub, each rebuilt as a small program with a
 //! corrected version.
 //!
-//! Each program's doc comment describes its bug. `assert_fault_finds_bug` injects the case's fault
-//! at each request: the `Buggy` version must fail with the case's message, and the `Corrected` one
-//! must survive all faults.
+//! Each program's doc comment describes its bug. The test below it injects one kind of fault at
+//! each request: the `Buggy` version must fail with the given message, and the `Corrected` one must
+//! survive all faults.
 //!
 //! `Cluster` is an in-memory server. `cluster.process` runs a task that a fault can crash and
-//! restart, and `cluster.reliable()` gives clients without faults. `prepare` creates nodes with
-//! such a client. `retry` retries a call for as long as a fault makes it fail.
+//! restart. Clients from `cluster.reliable()` and `set_up_nodes` get no faults.
 
 use std::{
     future::pending,
-    pin::Pin,
     sync::{Arc, Mutex},
     time::Duration,
 };
@@ -24,103 +22,11 @@ use zk_tokio::{
 };
 
 use crate::explore::{
-    Outcome,
+    TestResult,
     Version::{self, Buggy, Corrected},
-    assert_fault_finds_bug, ensure_node, is_fault, node_text, prepare, retry, sleep_secs, sync_and_list,
+    assert_fault_finds_bug, ensure_node, is_caused_by_fault, node_text, retry_on_fault, set_up_nodes, sleep_secs,
+    sync_and_list,
 };
-
-type Test = fn(Cluster, Version) -> Pin<Box<dyn Future<Output = Outcome>>>;
-
-#[test]
-fn a_single_fault_finds_each_bug_and_each_fix_passes() {
-    struct Case {
-        report: &'static str,
-        test: Test,
-        fault: Fault,
-        message: &'static str,
-    }
-    let cases = [
-        Case {
-            report: "pinterest/memq#55",
-            test: |cluster, version| Box::pin(registers_once(cluster, version)),
-            fault: Fault::Expired,
-            message: "not registered",
-        },
-        Case {
-            report: "apache/dubbo#5135",
-            test: |cluster, version| Box::pin(ignores_node_exists(cluster, version)),
-            // The session expires, but its ephemeral nodes stay for another session timeout.
-            fault: Fault::Leftover,
-            message: "not registered",
-        },
-        Case {
-            report: "apache/pulsar#913",
-            test: |cluster, version| Box::pin(trusts_its_old_node(cluster, version)),
-            fault: Fault::Crashed,
-            message: "not registered",
-        },
-        Case {
-            report: "apache/flink#15393",
-            test: |cluster, version| Box::pin(creates_and_then_fills(cluster, version)),
-            fault: Fault::Crashed,
-            message: "unreadable status",
-        },
-        Case {
-            report: "pravega/pravega#3985",
-            test: |cluster, version| Box::pin(sweeps_without_sync(cluster, version)),
-            fault: Fault::Lagging,
-            message: "a task is forgotten",
-        },
-        Case {
-            report: "line/armeria#839",
-            test: |cluster, version| Box::pin(reads_each_child(cluster, version)),
-            fault: Fault::Slow,
-            message: "no such node",
-        },
-        Case {
-            report: "TencentBlueKing/bk-bcs#227",
-            test: |cluster, version| Box::pin(checks_and_then_creates(cluster, version)),
-            fault: Fault::Slow,
-            message: "exists",
-        },
-        Case {
-            report: "yandex/pgconsul#22",
-            test: |cluster, version| Box::pin(ignores_a_timeout(cluster, version)),
-            fault: Fault::Slow,
-            message: "not stored",
-        },
-        Case {
-            report: "ClickHouse/ClickHouse#2939",
-            test: |cluster, version| Box::pin(undoes_a_lost_write(cluster, version)),
-            // The write is applied, but its reply is lost.
-            fault: Fault::Lost,
-            message: "part is missing",
-        },
-        Case {
-            report: "allegro/hermes#652",
-            test: |cluster, version| Box::pin(retries_twice(cluster, version)),
-            // The network drops the client's packets for four session timeouts.
-            fault: Fault::Isolated,
-            message: "no reply in time",
-        },
-        Case {
-            report: "apache/curator#980",
-            test: |cluster, version| Box::pin(counts_from_suspension(cluster, version)),
-            fault: Fault::Isolated,
-            message: "two leaders",
-        },
-        Case {
-            report: "apache/kafka#5101",
-            test: |cluster, version| Box::pin(writes_without_a_fence(cluster, version)),
-            fault: Fault::Paused,
-            message: "an old leader",
-        },
-    ];
-    for Case { report, test, fault, message } in cases {
-        println!("{report}");
-        assert_fault_finds_bug(test, fault, message);
-    }
-}
 
 /// The fix for the three registration bugs: `KeptNode` recreates the node whenever it is missing.
 async fn keep_registered(client: &Client) -> Result<(), Error> {
@@ -129,7 +35,10 @@ async fn keep_registered(client: &Client) -> Result<(), Error> {
 }
 
 /// Runs a broker, and checks that it has its node when all faults have ended.
-async fn check_broker<F>(cluster: Cluster, broker: impl FnOnce(Client) -> F + Copy + Send + 'static) -> Outcome
+async fn assert_broker_ends_up_registered<F>(
+    cluster: Cluster,
+    broker: impl FnOnce(Client) -> F + Copy + Send + 'static,
+) -> TestResult
 where
     F: Future<Output = Result<(), Error>> + Send,
 {
@@ -140,20 +49,26 @@ where
 }
 
 /// A broker creates its ephemeral node only when it starts.
-async fn registers_once(cluster: Cluster, version: Version) -> Outcome {
+async fn registers_once(cluster: Cluster, version: Version) -> TestResult {
     let broker = move |client: Client| async move {
         if version == Corrected {
             return keep_registered(&client).await;
         }
-        retry(|| client.create("/broker", b"").ephemeral()).await?;
+        retry_on_fault(|| client.create("/broker", b"").ephemeral()).await?;
         pending().await
     };
-    check_broker(cluster, broker).await
+    assert_broker_ends_up_registered(cluster, broker).await
+}
+
+/// Reported in pinterest/memq#55.
+#[test]
+fn an_expiry_unregisters_a_broker() {
+    assert_fault_finds_bug(registers_once, Fault::Expired, "not registered");
 }
 
 /// A broker registers after each reconnect, and ignores `NodeExists`. But the existing node belongs
 /// to its expired session, and is about to be deleted.
-async fn ignores_node_exists(cluster: Cluster, version: Version) -> Outcome {
+async fn ignores_node_exists(cluster: Cluster, version: Version) -> TestResult {
     let broker = move |client: Client| async move {
         if version == Corrected {
             return keep_registered(&client).await;
@@ -161,36 +76,49 @@ async fn ignores_node_exists(cluster: Cluster, version: Version) -> Outcome {
         let mut states = client.states();
         while let Some(state) = states.next().await {
             if matches!(state, State::Connected { .. }) {
-                _ = retry(|| client.create("/broker", b"").ephemeral()).await;
+                _ = retry_on_fault(|| client.create("/broker", b"").ephemeral()).await;
             }
         }
         Ok(())
     };
-    check_broker(cluster, broker).await
+    assert_broker_ends_up_registered(cluster, broker).await
+}
+
+/// Reported in apache/dubbo#5135.
+#[test]
+fn a_node_of_an_expired_session_prevents_registration() {
+    // The session expires, but its ephemeral nodes stay for another session timeout.
+    assert_fault_finds_bug(ignores_node_exists, Fault::Leftover, "not registered");
 }
 
 /// A broker that starts again finds its node, which belongs to the session before the crash.
-async fn trusts_its_old_node(cluster: Cluster, version: Version) -> Outcome {
+async fn trusts_its_old_node(cluster: Cluster, version: Version) -> TestResult {
     let broker = move |client: Client| async move {
-        if version == Buggy && retry(|| client.exists("/broker")).await?.is_some() {
+        if version == Buggy && retry_on_fault(|| client.exists("/broker")).await?.is_some() {
             return pending().await;
         }
         keep_registered(&client).await
     };
-    check_broker(cluster, broker).await
+    assert_broker_ends_up_registered(cluster, broker).await
+}
+
+/// Reported in apache/pulsar#913.
+#[test]
+fn a_node_from_before_a_crash_prevents_registration() {
+    assert_fault_finds_bug(trusts_its_old_node, Fault::Crashed, "not registered");
 }
 
 /// A job manager creates an empty node and then writes the status, which it reads at each start.
-async fn creates_and_then_fills(cluster: Cluster, version: Version) -> Outcome {
+async fn creates_and_then_fills(cluster: Cluster, version: Version) -> TestResult {
     let manager = cluster.process("manager", move |process| async move {
         let client = process.connect().await?;
-        if let Ok((status, _)) = retry(|| client.get_data("/job")).await {
+        if let Ok((status, _)) = retry_on_fault(|| client.get_data("/job")).await {
             assert_eq!(status, "running", "unreadable status");
         } else if version == Buggy {
             ensure_node(&client, "/job").await?;
-            retry(|| client.set_data("/job", b"running")).await?;
+            retry_on_fault(|| client.set_data("/job", b"running")).await?;
         } else {
-            _ = retry(|| client.create("/job", b"running")).await;
+            _ = retry_on_fault(|| client.create("/job", b"running")).await;
         }
         Ok::<_, Error>(())
     });
@@ -199,33 +127,45 @@ async fn creates_and_then_fills(cluster: Cluster, version: Version) -> Outcome {
     Ok(())
 }
 
+/// Reported in apache/flink#15393.
+#[test]
+fn a_crash_leaves_an_empty_status() {
+    assert_fault_finds_bug(creates_and_then_fills, Fault::Crashed, "unreadable status");
+}
+
 /// A controller takes over the tasks of a failed host, after it has learned of them outside
 /// ZooKeeper.
-async fn sweeps_without_sync(cluster: Cluster, version: Version) -> Outcome {
-    let host = prepare(&cluster, &[("/host", "")]).await?;
+async fn sweeps_without_sync(cluster: Cluster, version: Version) -> TestResult {
+    let host = set_up_nodes(&cluster, &[("/host", "")]).await?;
     let sweeper = cluster.connect().await?;
     host.create("/host/task", b"").await?;
 
     let tasks = match version {
-        Buggy => retry(|| sweeper.get_children("/host")).await?.0.len(),
+        Buggy => retry_on_fault(|| sweeper.get_children("/host")).await?.0.len(),
         Corrected => sync_and_list(&sweeper, "/host").await?.len(),
     };
     assert_eq!(tasks, 1, "a task is forgotten");
     Ok(())
 }
 
+/// Reported in pravega/pravega#3985.
+#[test]
+fn a_lagging_server_hides_a_task() {
+    assert_fault_finds_bug(sweeps_without_sync, Fault::Lagging, "a task is forgotten");
+}
+
 /// A client lists the endpoints and reads each, while one of them leaves.
-async fn reads_each_child(cluster: Cluster, version: Version) -> Outcome {
-    let endpoint = prepare(&cluster, &[("/web/a", "")]).await?;
+async fn reads_each_child(cluster: Cluster, version: Version) -> TestResult {
+    let endpoint = set_up_nodes(&cluster, &[("/web/a", "")]).await?;
     let client = cluster.connect().await?;
     tokio::spawn(async move {
         sleep_secs(1).await;
         endpoint.delete("/web/a").await
     });
 
-    for name in retry(|| client.get_children("/web")).await?.0.iter() {
+    for name in retry_on_fault(|| client.get_children("/web")).await?.0.iter() {
         let path = format!("/web/{name}");
-        match retry(|| client.get_data(&path)).await {
+        match retry_on_fault(|| client.get_data(&path)).await {
             Err(Error::Server(ErrorCode::NoNode)) if version == Corrected => {}
             read => _ = read?,
         }
@@ -233,12 +173,18 @@ async fn reads_each_child(cluster: Cluster, version: Version) -> Outcome {
     Ok(())
 }
 
+/// Reported in line/armeria#839.
+#[test]
+fn a_listed_child_is_deleted_before_it_is_read() {
+    assert_fault_finds_bug(reads_each_child, Fault::Slow, "no such node");
+}
+
 /// Two deployments create their namespace if it is missing.
-async fn checks_and_then_creates(cluster: Cluster, version: Version) -> Outcome {
+async fn checks_and_then_creates(cluster: Cluster, version: Version) -> TestResult {
     let deploy = async |delay| {
         let client = cluster.connect().await?;
         sleep_secs(delay).await;
-        match retry(|| client.exists("/namespace")).await? {
+        match retry_on_fault(|| client.exists("/namespace")).await? {
             Some(_) => Ok(()),
             None if version == Buggy => client.create("/namespace", b"").await.map(drop),
             None => ensure_node(&client, "/namespace").await,
@@ -248,12 +194,18 @@ async fn checks_and_then_creates(cluster: Cluster, version: Version) -> Outcome 
     Ok(())
 }
 
+/// Reported in TencentBlueKing/bk-bcs#227.
+#[test]
+fn a_node_appears_between_check_and_create() {
+    assert_fault_finds_bug(checks_and_then_creates, Fault::Slow, "exists");
+}
+
 /// A database manager waits a second for a write, and continues as if it had succeeded.
-async fn ignores_a_timeout(cluster: Cluster, version: Version) -> Outcome {
-    prepare(&cluster, &[("/timeline", "1")]).await?;
+async fn ignores_a_timeout(cluster: Cluster, version: Version) -> TestResult {
+    set_up_nodes(&cluster, &[("/timeline", "1")]).await?;
     let client = cluster.connect().await?;
 
-    while timeout(Duration::from_secs(1), retry(|| client.set_data("/timeline", b"2"))).await.is_err() {
+    while timeout(Duration::from_secs(1), retry_on_fault(|| client.set_data("/timeline", b"2"))).await.is_err() {
         if version == Buggy {
             break;
         }
@@ -262,9 +214,15 @@ async fn ignores_a_timeout(cluster: Cluster, version: Version) -> Outcome {
     Ok(())
 }
 
+/// Reported in yandex/pgconsul#22.
+#[test]
+fn a_timed_out_write_is_assumed_to_be_stored() {
+    assert_fault_finds_bug(ignores_a_timeout, Fault::Slow, "not stored");
+}
+
 /// A replica announces a part of a table, and deletes its files if that returns an error.
-async fn undoes_a_lost_write(cluster: Cluster, version: Version) -> Outcome {
-    prepare(&cluster, &[("/parts", "")]).await?;
+async fn undoes_a_lost_write(cluster: Cluster, version: Version) -> TestResult {
+    set_up_nodes(&cluster, &[("/parts", "")]).await?;
     let client = cluster.connect().await?;
 
     let has_files = match client.create("/parts/17", b"").await {
@@ -276,9 +234,16 @@ async fn undoes_a_lost_write(cluster: Cluster, version: Version) -> Outcome {
     Ok(())
 }
 
+/// Reported in ClickHouse/ClickHouse#2939.
+#[test]
+fn an_applied_write_is_assumed_to_have_failed() {
+    // The write is applied, but its reply is lost.
+    assert_fault_finds_bug(undoes_a_lost_write, Fault::Lost, "part is missing");
+}
+
 /// A consumer gives up for good after two retries.
-async fn retries_twice(cluster: Cluster, version: Version) -> Outcome {
-    prepare(&cluster, &[("/assignment", "")]).await?;
+async fn retries_twice(cluster: Cluster, version: Version) -> TestResult {
+    set_up_nodes(&cluster, &[("/assignment", "")]).await?;
     let client = cluster.connect().await?;
 
     for retries in 0.. {
@@ -291,8 +256,15 @@ async fn retries_twice(cluster: Cluster, version: Version) -> Outcome {
     Ok(())
 }
 
+/// Reported in allegro/hermes#652.
+#[test]
+fn a_partition_outlasts_all_retries() {
+    // The network drops the client's packets for four session timeouts.
+    assert_fault_finds_bug(retries_twice, Fault::Isolated, "no reply in time");
+}
+
 /// A leader works for a session timeout after it has noticed that its connection is lost.
-async fn counts_from_suspension(cluster: Cluster, version: Version) -> Outcome {
+async fn counts_from_suspension(cluster: Cluster, version: Version) -> TestResult {
     // A leader logs its fencing token for each second of work. If leaders overlap, an older token
     // follows a newer one.
     let work_log = Arc::new(Mutex::new(Vec::new()));
@@ -300,7 +272,7 @@ async fn counts_from_suspension(cluster: Cluster, version: Version) -> Outcome {
         let work_log = work_log.clone();
         async move {
             let lock = Lock::new(&client, "/leader")?;
-            let guard = retry(|| lock.acquire()).await?;
+            let guard = retry_on_fault(|| lock.acquire()).await?;
             let mut last_connected = Instant::now();
             for _ in 0..20 {
                 if matches!(client.state(), State::Connected { session, .. } if session == guard.session()) {
@@ -320,7 +292,7 @@ async fn counts_from_suspension(cluster: Cluster, version: Version) -> Outcome {
             Ok::<_, Error>(())
         }
     };
-    prepare(&cluster, &[("/leader", "")]).await?;
+    set_up_nodes(&cluster, &[("/leader", "")]).await?;
     let first = cluster.connect().await?;
     let second = cluster.reliable().connect().await?;
 
@@ -329,24 +301,30 @@ async fn counts_from_suspension(cluster: Cluster, version: Version) -> Outcome {
     Ok(())
 }
 
+/// Reported in apache/curator#980.
+#[test]
+fn a_partitioned_leader_overlaps_with_its_successor() {
+    assert_fault_finds_bug(counts_from_suspension, Fault::Isolated, "two leaders");
+}
+
 /// A controller writes its decision without a check that it is still the controller.
-async fn writes_without_a_fence(cluster: Cluster, version: Version) -> Outcome {
+async fn writes_without_a_fence(cluster: Cluster, version: Version) -> TestResult {
     // Writes the controller's fencing token to `/state`. Returns the token, or `None` if the write
     // fails.
     let control = async |client: Client| {
         let lock = Lock::new(&client, "/controller")?;
-        let guard = retry(|| lock.acquire()).await?;
+        let guard = retry_on_fault(|| lock.acquire()).await?;
         let token = guard.fencing_token();
         let transaction = if version == Buggy { client.multi() } else { guard.transaction() };
         // A pause injected at this read lets the other controller take over before the write.
-        retry(|| client.get_data("/state")).await?;
+        retry_on_fault(|| client.get_data("/state")).await?;
         if let Err(error) = transaction.set_data("/state", token.to_string(), None).await {
-            assert!(is_fault(&error) || error.code() == Some(ErrorCode::NoNode), "{error}");
+            assert!(is_caused_by_fault(&error) || error.code() == Some(ErrorCode::NoNode), "{error}");
             return Ok(None);
         }
         Ok::<_, Error>(Some(token))
     };
-    prepare(&cluster, &[("/controller", ""), ("/state", "0")]).await?;
+    set_up_nodes(&cluster, &[("/controller", ""), ("/state", "0")]).await?;
     let first = cluster.connect().await?;
     let second = cluster.reliable().connect().await?;
 
@@ -355,4 +333,10 @@ async fn writes_without_a_fence(cluster: Cluster, version: Version) -> Outcome {
     let newest: i64 = first_token.max(second_token).ok_or("the second controller writes")?.to_string().parse()?;
     assert!(written >= newest, "an old leader has written behind a new one");
     Ok(())
+}
+
+/// Reported in apache/kafka#5101.
+#[test]
+fn a_paused_leader_overwrites_its_successor() {
+    assert_fault_finds_bug(writes_without_a_fence, Fault::Paused, "an old leader");
 }

@@ -14,23 +14,23 @@ use std::{
 };
 
 use tokio::time::{sleep, timeout};
-use zk_testing::tokio::{Cluster, Explorer, Outcome as TestOutcome, explore};
+use zk_testing::tokio::{Cluster, Explorer, Outcome, explore};
 use zk_tokio::{AuthInfo, recipes::Lock};
 
-use crate::explore::{Outcome, child_count, ensure_node, prepare, retry, sleep_secs};
+use crate::explore::{TestResult, child_count, ensure_node, retry_on_fault, set_up_nodes, sleep_secs};
 
 /// Explores a test that must fail, and returns the report.
-fn failure_report<F: Future<Output: TestOutcome>>(test: impl FnMut(Cluster) -> F) -> String {
+fn failure_report<F: Future<Output: Outcome>>(test: impl FnMut(Cluster) -> F) -> String {
     let report = Explorer::new().try_run(test).expect_err("a run fails").to_string();
     println!("{report}");
     report
 }
 
 /// A buggy test: it retries a sequential create, so a lost reply leaves two nodes.
-async fn submits_twice(cluster: Cluster) -> Outcome {
+async fn submits_twice(cluster: Cluster) -> TestResult {
     let client = cluster.connect().await?;
     ensure_node(&client, "/jobs").await?;
-    retry(|| client.create("/jobs/a", b"").sequential()).await?;
+    retry_on_fault(|| client.create("/jobs/a", b"").sequential()).await?;
     assert_eq!(child_count(&cluster, "/jobs"), 1);
     Ok(())
 }
@@ -245,7 +245,7 @@ fn runs_with_fewer_or_more_requests_than_the_first_are_reported() {
             async move {
                 let client = cluster.connect().await.unwrap();
                 for _ in 0..requests {
-                    retry(|| client.exists("/")).await.unwrap();
+                    retry_on_fault(|| client.exists("/")).await.unwrap();
                 }
             }
         });
@@ -262,15 +262,15 @@ fn data_may_differ_between_runs() {
         time_of_day += 1;
         async move {
             let client = cluster.connect().await?;
-            retry(|| client.set_data("/", time_of_day.to_string())).await
+            retry_on_fault(|| client.set_data("/", time_of_day.to_string())).await
         }
     });
 }
 
 #[test]
 fn a_long_report_is_cut_around_the_fault_and_has_no_secrets() {
-    let report = failure_report(async |cluster: Cluster| -> Outcome {
-        let client = prepare(&cluster, &[("/password", "hunter2")]).await?;
+    let report = failure_report(async |cluster: Cluster| -> TestResult {
+        let client = set_up_nodes(&cluster, &[("/password", "hunter2")]).await?;
         client.add_auth(AuthInfo::digest("anna", "hunter2")).await?;
         for _ in 0..100 {
             client.get_data("/password").await?;
@@ -301,7 +301,7 @@ fn the_report_says_how_long_to_wait_if_a_test_ends_during_its_fault() {
     ] {
         for waits_with_timeout in [true, false] {
             let run = |seconds| {
-                Explorer::new().only(&format!("c1r1-{name}")).try_run(async |cluster: Cluster| -> Outcome {
+                Explorer::new().only(&format!("c1r1-{name}")).try_run(async |cluster: Cluster| -> TestResult {
                     let worker = cluster.process("worker", |process| async move {
                         let client = process.connect().await.unwrap();
                         zk_tokio::recipes::ensure_path(&client, "/a/b", None).await.unwrap();

@@ -25,7 +25,7 @@ use zk_tokio::{
 use crate::explore::{ROUND_TRIP, child_count, request_count, sleep_secs};
 
 const SECOND: Duration = Duration::from_secs(1);
-/// As a job time or a timeout: longer than any test.
+/// Longer than any test.
 const HOUR: Duration = Duration::from_secs(3_600);
 
 /// The shortest time from a put to its delivery. It takes one round trip each for the watch event,
@@ -35,6 +35,19 @@ const MIN_LATENCY: Duration = ROUND_TRIP.saturating_mul(4);
 /// The longest that a worker waits before it claims an item.
 const MAX_BACKOFF: Duration = Duration::from_millis(500);
 
+/// The timing of a worker's loop: take an item, work on it, and acknowledge it.
+#[derive(Clone, Copy)]
+struct Worker {
+    job_time: Duration,
+    take_timeout: Duration,
+}
+
+impl Worker {
+    const INSTANT_JOBS: Self = Self { job_time: Duration::ZERO, take_timeout: HOUR };
+    const ENDLESS_JOBS: Self = Self { job_time: HOUR, take_timeout: HOUR };
+    const POLLING: Self = Self { job_time: Duration::ZERO, take_timeout: SECOND };
+}
+
 /// Sets the queue options that a test uses.
 type Configure = fn(WorkQueue) -> WorkQueue;
 
@@ -42,29 +55,35 @@ type Configure = fn(WorkQueue) -> WorkQueue;
 struct Fleet {
     cluster: Cluster,
     configure: Configure,
-    /// The producer's client.
-    admin: Client,
+    producer: Client,
     /// An item's data is the time of its put, in milliseconds since this instant.
     origin: Instant,
     /// For each delivered item, the time since its put began.
-    waits: Arc<Mutex<Vec<Duration>>>,
+    latencies: Arc<Mutex<Vec<Duration>>>,
     workers: JoinSet<()>,
 }
 
 impl Fleet {
     async fn new(cluster: Cluster, configure: Configure) -> Self {
-        let admin = cluster.connect().await.unwrap();
+        let producer = cluster.connect().await.unwrap();
         cluster.delay_replies(ROUND_TRIP);
-        Self { cluster, configure, admin, origin: Instant::now(), waits: Arc::default(), workers: JoinSet::new() }
+        Self {
+            cluster,
+            configure,
+            producer,
+            origin: Instant::now(),
+            latencies: Arc::default(),
+            workers: JoinSet::new(),
+        }
     }
 
     async fn without_workers() -> Self {
-        Self::with_workers(0, Duration::ZERO).await
+        Self::with_workers(0, Worker::INSTANT_JOBS).await
     }
 
-    async fn with_workers(workers: usize, job_time: Duration) -> Self {
+    async fn with_workers(count: usize, worker: Worker) -> Self {
         let mut fleet = Self::new(Cluster::new(), |queue| queue).await;
-        fleet.add_workers(workers, job_time, HOUR).await;
+        fleet.add_workers(count, worker).await;
         fleet
     }
 
@@ -73,37 +92,36 @@ impl Fleet {
     }
 
     /// Starts workers with sessions of their own, and lets a second pass.
-    async fn add_workers(&mut self, workers: usize, job_time: Duration, take_timeout: Duration) -> Vec<Client> {
+    async fn add_workers(&mut self, count: usize, worker: Worker) -> Vec<Client> {
         let mut clients = Vec::new();
-        for _ in 0..workers {
+        for _ in 0..count {
             let client = self.cluster.connect().await.unwrap();
-            self.start_worker(self.queue(&client), job_time, take_timeout);
+            self.start_worker(self.queue(&client), worker);
             clients.push(client);
         }
         sleep_secs(1).await;
         clients
     }
 
-    /// Starts a loop that takes an item, works for `job_time`, and acknowledges the item.
-    fn start_worker(&mut self, queue: WorkQueue, job_time: Duration, take_timeout: Duration) {
-        let waits = self.waits.clone();
+    fn start_worker(&mut self, queue: WorkQueue, worker: Worker) {
+        let latencies = self.latencies.clone();
         let origin = self.origin;
         self.workers.spawn(async move {
-            while let Ok(taken) = queue.take_timeout(take_timeout).await {
+            while let Ok(taken) = queue.take_timeout(worker.take_timeout).await {
                 let Some(delivery) = taken else { continue };
                 let put_millis = std::str::from_utf8(&delivery.item().data()).unwrap().parse().unwrap();
-                waits.lock().unwrap().push(origin.elapsed() - Duration::from_millis(put_millis));
-                sleep(job_time).await;
+                latencies.lock().unwrap().push(origin.elapsed() - Duration::from_millis(put_millis));
+                sleep(worker.job_time).await;
                 assert_eq!(delivery.ack().await, Ok(Settled::Done));
             }
         });
     }
 
     /// Puts `items` items, one per `interval`. Returns the longest time from a put to its delivery.
-    async fn put_items(&self, items: usize, interval: Duration) -> Duration {
+    async fn put_and_measure_latency(&self, items: usize, interval: Duration) -> Duration {
         let mut puts = JoinSet::new();
         for _ in 0..items {
-            let queue = self.queue(&self.admin);
+            let queue = self.queue(&self.producer);
             let now = self.origin.elapsed().as_millis().to_string();
             puts.spawn(async move { queue.put(now.as_bytes()).await });
             sleep(interval).await;
@@ -111,15 +129,15 @@ impl Fleet {
         assert!(puts.join_all().await.iter().all(|put| *put == Ok(Put::Done)));
         // Give the last item at least 200 ms to be delivered.
         sleep((SECOND / 5).saturating_sub(interval)).await;
-        let waits = std::mem::take(&mut *self.waits.lock().unwrap());
-        assert_eq!(waits.len(), items, "delivered items");
-        waits.into_iter().max().unwrap()
+        let latencies = std::mem::take(&mut *self.latencies.lock().unwrap());
+        assert_eq!(latencies.len(), items, "delivered items");
+        latencies.into_iter().max().unwrap()
     }
 
     /// Puts single items, and returns the transactions for each: its claims and its ack.
     async fn transactions_per_item(&self, items: usize, interval: Duration) -> u64 {
         let before = self.cluster.requests()[&OpCode::Multi];
-        self.put_items(items, interval).await;
+        self.put_and_measure_latency(items, interval).await;
         (self.cluster.requests()[&OpCode::Multi] - before) / items as u64
     }
 }
@@ -129,9 +147,9 @@ async fn the_events_for_idle_workers_do_not_grow_with_a_batch() {
     // After a backlog, the workers have cached the child list for a while.
     for backlog in [1, 150] {
         let mut fleet = Fleet::without_workers().await;
-        let queue = fleet.queue(&fleet.admin);
+        let queue = fleet.queue(&fleet.producer);
         assert_eq!(queue.put_all(&vec![&b"0"[..]; backlog]).await, Ok(Put::Done));
-        let clients = fleet.add_workers(5, Duration::ZERO, HOUR).await;
+        let clients = fleet.add_workers(5, Worker::INSTANT_JOBS).await;
         sleep_secs(3).await;
         let events = || clients.iter().map(|client| client.metrics().watch_events).sum::<u64>();
         let before = events();
@@ -153,14 +171,14 @@ async fn the_acks_of_a_single_worker_do_not_delay_its_next_item() {
     while let Some(delivery) = queue.try_take().await.unwrap() {
         deliveries.push(delivery);
     }
-    fleet.start_worker(queue, HOUR, HOUR);
+    fleet.start_worker(queue, Worker::ENDLESS_JOBS);
 
     for delivery in deliveries.drain(1..) {
         assert_eq!(delivery.ack().await, Ok(Settled::Done));
         sleep_secs(1).await;
     }
 
-    assert_eq!(fleet.put_items(1, SECOND).await, MIN_LATENCY);
+    assert_eq!(fleet.put_and_measure_latency(1, SECOND).await, MIN_LATENCY);
 }
 
 #[tokio::test(start_paused = true)]
@@ -170,10 +188,10 @@ async fn no_item_waits_for_workers_that_end_without_close() {
 
     // A rolling deploy: every 5 s, one worker disappears without closing its session, and a new one
     // starts.
-    for old in fleet.add_workers(10, Duration::ZERO, HOUR).await {
-        longest = longest.max(fleet.put_items(24, SECOND * 5 / 24).await);
+    for old in fleet.add_workers(10, Worker::INSTANT_JOBS).await {
+        longest = longest.max(fleet.put_and_measure_latency(24, SECOND * 5 / 24).await);
         assert!(old.detach().is_some());
-        fleet.start_worker(fleet.queue(&fleet.cluster.connect().await.unwrap()), Duration::ZERO, HOUR);
+        fleet.start_worker(fleet.queue(&fleet.cluster.connect().await.unwrap()), Worker::INSTANT_JOBS);
     }
 
     println!("the longest wait in a deploy: {longest:?}");
@@ -183,7 +201,7 @@ async fn no_item_waits_for_workers_that_end_without_close() {
 #[tokio::test(start_paused = true)]
 async fn idle_workers_that_poll_write_nothing() {
     let mut fleet = Fleet::without_workers().await;
-    fleet.add_workers(10, Duration::ZERO, SECOND).await;
+    fleet.add_workers(10, Worker::POLLING).await;
     let zxid_before = fleet.cluster.zxid();
     let requests_before = request_count(&fleet.cluster);
 
@@ -205,8 +223,8 @@ async fn few_of_many_idle_workers_claim_an_item() {
     ];
     for configure in configurations {
         let mut fleet = Fleet::new(Cluster::new(), configure).await;
-        fleet.add_workers(50, Duration::ZERO, HOUR).await;
-        fleet.put_items(1, SECOND).await;
+        fleet.add_workers(50, Worker::INSTANT_JOBS).await;
+        fleet.put_and_measure_latency(1, SECOND).await;
 
         // In the longest interval, the server deletes the empty containers.
         for interval in [SECOND / 10, SECOND * 5] {
@@ -221,20 +239,20 @@ async fn few_of_many_idle_workers_claim_an_item() {
 async fn tasks_of_one_queue_with_long_jobs_take_turns() {
     let mut fleet = Fleet::without_workers().await;
     let queue = fleet.queue(&fleet.cluster.connect().await.unwrap());
-    (0..30).for_each(|_| fleet.start_worker(queue.clone(), HOUR, HOUR));
+    (0..30).for_each(|_| fleet.start_worker(queue.clone(), Worker::ENDLESS_JOBS));
     sleep_secs(1).await;
 
-    fleet.put_items(1, SECOND).await;
+    fleet.put_and_measure_latency(1, SECOND).await;
 
     assert!(fleet.transactions_per_item(28, SECOND).await <= 4);
-    assert!(fleet.put_items(1, SECOND).await <= MAX_BACKOFF + MIN_LATENCY);
+    assert!(fleet.put_and_measure_latency(1, SECOND).await <= MAX_BACKOFF + MIN_LATENCY);
 }
 
 #[tokio::test(start_paused = true)]
 async fn polling_workers_keep_their_backoff() {
     let mut fleet = Fleet::without_workers().await;
-    fleet.add_workers(50, Duration::ZERO, SECOND).await;
-    fleet.put_items(2, SECOND * 2).await;
+    fleet.add_workers(50, Worker::POLLING).await;
+    fleet.put_and_measure_latency(2, SECOND * 2).await;
 
     let transactions = fleet.transactions_per_item(5, SECOND * 2).await;
 
@@ -244,24 +262,27 @@ async fn polling_workers_keep_their_backoff() {
 #[tokio::test(start_paused = true)]
 async fn the_last_winner_claims_at_once_and_the_others_after_a_pause() {
     for workers in 1..=5 {
-        let fleet = Fleet::with_workers(workers, SECOND * 5 / 2).await;
+        let fleet = Fleet::with_workers(workers, Worker { job_time: SECOND * 5 / 2, take_timeout: HOUR }).await;
 
-        assert_eq!(fleet.put_items(10, SECOND * 10).await, MIN_LATENCY, "{workers} workers");
-        assert!(fleet.put_items(workers, SECOND * 3 / 5).await <= MAX_BACKOFF + MIN_LATENCY, "{workers} workers");
+        assert_eq!(fleet.put_and_measure_latency(10, SECOND * 10).await, MIN_LATENCY, "{workers} workers");
+        assert!(
+            fleet.put_and_measure_latency(workers, SECOND * 3 / 5).await <= MAX_BACKOFF + MIN_LATENCY,
+            "{workers} workers"
+        );
     }
 }
 
 #[tokio::test(start_paused = true)]
 async fn no_item_waits_for_a_worker_that_is_not_polled() {
     let mut fleet = Fleet::without_workers().await;
-    let queue = fleet.queue(&fleet.admin);
+    let queue = fleet.queue(&fleet.producer);
     let mut hanging = pin!(queue.take());
     assert!(timeout(SECOND, hanging.as_mut()).await.is_err());
-    fleet.add_workers(1, HOUR, HOUR).await;
+    fleet.add_workers(1, Worker::ENDLESS_JOBS).await;
 
     // One extra round trip: a session sends nothing behind its first claim until the reply shows
     // what the server supports.
-    assert_eq!(fleet.put_items(1, SECOND).await, MIN_LATENCY + ROUND_TRIP);
+    assert_eq!(fleet.put_and_measure_latency(1, SECOND).await, MIN_LATENCY + ROUND_TRIP);
 
     assert_eq!(queue.put(b"last").await, Ok(Put::Done));
     assert_eq!(timeout(SECOND, hanging).await.unwrap().unwrap().item().data(), "last");
@@ -278,11 +299,18 @@ async fn the_waiting_nodes_of_an_earlier_release_are_left_alone() {
     ];
     for (configure, waiting_path) in cases {
         let mut fleet = Fleet::new(Cluster::new(), configure).await;
-        fleet.add_workers(2, Duration::ZERO, HOUR).await;
+        fleet.add_workers(2, Worker::INSTANT_JOBS).await;
 
         for waiting in 1..=3 {
-            fleet.admin.create(&format!("{waiting_path}/lock-"), b"").ephemeral().sequential().parents().await.unwrap();
-            assert_eq!(fleet.put_items(1, SECOND * 10).await, MIN_LATENCY);
+            fleet
+                .producer
+                .create(&format!("{waiting_path}/lock-"), b"")
+                .ephemeral()
+                .sequential()
+                .parents()
+                .await
+                .unwrap();
+            assert_eq!(fleet.put_and_measure_latency(1, SECOND * 10).await, MIN_LATENCY);
             assert_eq!(child_count(&fleet.cluster, waiting_path), waiting);
         }
     }
@@ -292,12 +320,12 @@ async fn the_waiting_nodes_of_an_earlier_release_are_left_alone() {
 async fn waiting_workers_take_no_room_below_a_quota() {
     let server = TestServer::builder().options(|options| options.enforce_quota = true);
     let mut fleet = Fleet::new(Cluster::from_builder(server).unwrap(), |queue| queue).await;
-    fleet.add_workers(20, Duration::ZERO, HOUR).await;
+    fleet.add_workers(20, Worker::INSTANT_JOBS).await;
     let limits = "count=-1,bytes=-1=;byteHardLimit=-1;countHardLimit=5";
-    fleet.admin.create("/zookeeper/quota/q/zookeeper_limits", limits).parents().await.unwrap();
-    fleet.admin.create("/zookeeper/quota/q/zookeeper_stats", b"").await.unwrap();
+    fleet.producer.create("/zookeeper/quota/q/zookeeper_limits", limits).parents().await.unwrap();
+    fleet.producer.create("/zookeeper/quota/q/zookeeper_stats", b"").await.unwrap();
 
-    assert_eq!(fleet.put_items(3, SECOND * 10).await, MIN_LATENCY);
+    assert_eq!(fleet.put_and_measure_latency(3, SECOND * 10).await, MIN_LATENCY);
     assert!(fleet.workers.try_join_next().is_none(), "a worker has failed");
 }
 
@@ -305,10 +333,10 @@ async fn waiting_workers_take_no_room_below_a_quota() {
 async fn workers_wait_on_servers_without_recursive_watches() {
     let cluster = Cluster::from_builder(TestServer::builder().version(Version::V3_5)).unwrap();
     let mut fleet = Fleet::new(cluster, |queue| queue).await;
-    fleet.add_workers(3, Duration::ZERO, HOUR).await;
+    fleet.add_workers(3, Worker::INSTANT_JOBS).await;
     sleep_secs(5).await;
 
-    assert_eq!(fleet.put_items(5, SECOND * 10).await, MIN_LATENCY);
+    assert_eq!(fleet.put_and_measure_latency(5, SECOND * 10).await, MIN_LATENCY);
 }
 
 #[tokio::test(start_paused = true)]
@@ -332,7 +360,7 @@ async fn only_the_winner_transfers_the_data_of_an_item() {
         }
         sleep_secs(1).await;
 
-        assert_eq!(fleet.queue(&fleet.admin).put(&[0; 100_000]).await, Ok(Put::Done));
+        assert_eq!(fleet.queue(&fleet.producer).put(&[0; 100_000]).await, Ok(Put::Done));
         let delivery = takes.join_next().await.unwrap().unwrap();
         sleep_secs(1).await;
 
@@ -345,12 +373,12 @@ async fn only_the_winner_transfers_the_data_of_an_item() {
 
 #[tokio::test(start_paused = true)]
 async fn periodic_checks_do_not_make_waiting_workers_list_the_queue() {
-    let fleet = Fleet::with_workers(10, HOUR).await;
+    let fleet = Fleet::with_workers(10, Worker::ENDLESS_JOBS).await;
     // Recipes periodically call `exists` to find changes whose events an ACL has hidden. A
     // `Cluster` suppresses these checks until an ACL denies a read.
     let unreadable = Acl::parse_list("world:anyone:a").unwrap();
-    fleet.admin.create("/secret", b"").acl(&unreadable).await.unwrap();
-    fleet.put_items(3, SECOND * 2).await;
+    fleet.producer.create("/secret", b"").acl(&unreadable).await.unwrap();
+    fleet.put_and_measure_latency(3, SECOND * 2).await;
     let before = fleet.cluster.requests()[&OpCode::GetChildren2];
 
     sleep_secs(30).await;

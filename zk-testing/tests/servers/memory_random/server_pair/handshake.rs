@@ -12,7 +12,7 @@ use zk_proto::{
 };
 use zk_testing::server::ConnectionId;
 
-use super::{Credentials, Difference, OpenConnection, ServerPair, Session, expect_same};
+use super::{Credentials, Difference, OpenConnection, ServerPair, Session, compare_lines};
 use crate::{
     memory_client::{FRAME_LIMIT, FrameStream, HEADER_BYTES, Received, encoded, framed},
     memory_random::{
@@ -26,9 +26,9 @@ impl ServerPair {
     pub(super) fn handshake(&mut self, client: usize, handshake: &Handshake) -> Result<(), Difference> {
         let (for_memory, for_real) = self.connect_frames(handshake);
         let (memory_id, mut stream) = self.dial(&for_memory, &for_real);
-        let memory =
-            split_frame(&mut self.memory_output(memory_id), FRAME_LIMIT).expect("a server sends no huge frames");
-        let real = match stream.receive() {
+        let memory_frame =
+            split_frame(&mut self.take_memory_output(memory_id), FRAME_LIMIT).expect("a server sends no huge frames");
+        let real_frame = match stream.receive() {
             Received::Frame(frame) => Some(frame),
             Received::Closed => None,
             Received::Timeout => {
@@ -36,24 +36,26 @@ impl ServerPair {
                 return Err(Difference { client, op: None, memory, real: "nothing".into() });
             }
         };
-        self.coverage.count_handshake(memory.as_ref());
-        self.number_new_session(memory.as_ref(), real.as_ref());
-        let memory_line = describe(memory.as_ref(), &self.memory_normalizer);
-        let real_line = describe(real.as_ref(), &self.real_normalizer);
-        expect_same(client, memory_line, real_line)?;
-        let accepted = memory.as_ref().and_then(decoded).filter(|answer| answer.session_id.0 != 0);
+
+        self.coverage.count_handshake(memory_frame.as_ref());
+        self.number_new_session(memory_frame.as_ref(), real_frame.as_ref());
+        let memory_line = response_line(memory_frame.as_ref(), &self.memory_normalizer);
+        let real_line = response_line(real_frame.as_ref(), &self.real_normalizer);
+        compare_lines(client, memory_line, real_line)?;
+
+        let accepted = memory_frame.as_ref().and_then(decode_response).filter(|answer| answer.session_id.0 != 0);
         if let Some(ConnectResponse { session_id, .. }) = accepted {
             self.clients[client].connection = Some(OpenConnection { memory_id, stream, session_id, has_auth: false });
         } else {
             self.memory.handle_disconnected(memory_id);
             // Wait until the real server has closed the refused connection. That close has a side
             // effect: the server also forgets the session's current connection.
-            if real.as_ref().and_then(decoded).is_some() {
-                expect_same(client, "hung up".into(), self.real_normalizer.next_line(&mut stream, None))?;
+            if real_frame.as_ref().and_then(decode_response).is_some() {
+                compare_lines(client, "hung up".into(), self.real_normalizer.receive_line(&mut stream, None))?;
             }
         }
         // If the session was resumed, both servers must close its previous connection.
-        self.collect_expected(client, None);
+        self.queue_expected_output(None);
         self.flush()
     }
 
@@ -100,7 +102,7 @@ impl ServerPair {
     /// answer before they close the connection.
     pub(crate) fn answers_without_session(&mut self, bytes: &[u8]) -> [String; 2] {
         let (memory_id, stream) = self.dial(bytes, bytes);
-        let memory = String::from_utf8_lossy(&self.memory_output(memory_id)).into_owned();
+        let memory = String::from_utf8_lossy(&self.take_memory_output(memory_id)).into_owned();
         assert!(self.memory.wants_close(memory_id), "the connection stays open after {bytes:02x?}");
         self.memory.handle_disconnected(memory_id);
         [memory, stream.receive_text()]
@@ -110,38 +112,39 @@ impl ServerPair {
     fn dial(&mut self, for_memory: &[u8], for_real: &[u8]) -> (ConnectionId, FrameStream) {
         let memory_id = self.memory.connect(([127, 0, 0, 1], 40_000).into(), self.now);
         self.memory.handle_input(memory_id, &mut BytesMut::from(for_memory), self.now);
-        let mut stream = FrameStream::connect(self.address, self.reply_timeout);
+        let mut stream = FrameStream::connect(self.real_address, self.reply_timeout);
         stream.send(for_real);
         (memory_id, stream)
     }
 
     /// If both responses open a new session, gives it one number by which it is compared.
     fn number_new_session(&mut self, memory: Option<&Bytes>, real: Option<&Bytes>) {
-        let (Some(memory), Some(real)) = (memory.and_then(decoded), real.and_then(decoded)) else { return };
-        let number = self.session_count;
+        let (Some(memory), Some(real)) = (memory.and_then(decode_response), real.and_then(decode_response)) else {
+            return;
+        };
+        let number = self.next_session_number;
         let is_new = self.memory_normalizer.session(memory.session_id.0).is_none()
             && self.real_normalizer.session(real.session_id.0).is_none();
         if is_new && memory.session_id.0 != 0 && real.session_id.0 != 0 {
             self.memory_normalizer.number_session(memory.session_id.0, number);
             self.real_normalizer.number_session(real.session_id.0, number);
             let credentials = |answer: ConnectResponse| Credentials { id: answer.session_id, passwd: answer.passwd };
-            self.session_count += 1;
+            self.next_session_number += 1;
             self.sessions.push(Session { memory: credentials(memory), real: credentials(real) });
         }
     }
 }
 
 /// Decodes a connect response, unless it is only the header of a refusal.
-fn decoded(answer: &Bytes) -> Option<ConnectResponse> {
+fn decode_response(answer: &Bytes) -> Option<ConnectResponse> {
     (answer.len() > HEADER_BYTES)
         .then(|| Decoder::new(answer.clone()).get().expect("the server answers with a connect response"))
 }
 
-/// Returns a connect response as a line.
-fn describe(answer: Option<&Bytes>, normalizer: &Normalizer) -> String {
+fn response_line(answer: Option<&Bytes>, normalizer: &Normalizer) -> String {
     let Some(answer) = answer else { return "handshake: hung up".into() };
     // A refusal is a reply header, whose error code begins at byte 12.
-    let Some(answer) = decoded(answer) else { return format!("handshake: {:02x?}", &answer[12..]) };
+    let Some(answer) = decode_response(answer) else { return format!("handshake: {:02x?}", &answer[12..]) };
     let ConnectResponse { protocol_version, timeout_ms, session_id, passwd, read_only } = answer;
     let session = normalizer.session(session_id.0);
     let has_password = passwd.as_bytes().iter().any(|byte| *byte != 0);

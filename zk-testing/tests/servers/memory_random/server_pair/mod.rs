@@ -49,16 +49,15 @@ const CLOCK_STEP: Duration = Duration::from_micros(100);
 pub(crate) struct ServerPair {
     pub(crate) memory: Server,
     now: Instant,
-    address: SocketAddr,
+    real_address: SocketAddr,
     reply_timeout: Duration,
     clients: [Client; CLIENTS],
     sessions: Vec<Session>,
-    /// The number of sessions so far.
-    session_count: usize,
+    next_session_number: usize,
     memory_normalizer: Normalizer,
     real_normalizer: Normalizer,
     batch: Batch,
-    steps: usize,
+    step_count: usize,
     pub(crate) coverage: Coverage,
 }
 
@@ -115,6 +114,14 @@ enum Expected {
     Closed,
 }
 
+/// A request that the in-memory server has just handled.
+#[derive(Clone, Copy)]
+struct SentRequest<'a> {
+    client: usize,
+    op: OpCode,
+    body: &'a Body,
+}
+
 /// Requests of one client that the next `flush` sends to the real server.
 #[derive(Default)]
 struct Batch {
@@ -149,21 +156,21 @@ impl Difference {
 }
 
 impl ServerPair {
-    /// Pairs `memory` with the real server at `address`, whose zxids are higher by `zxid_offset`. A
+    /// Pairs `memory` with the server at `real_address`, whose zxids are higher by `zxid_offset`. A
     /// reply of the real one that takes longer than `reply_timeout` counts as missing.
-    pub(crate) fn new(memory: Server, address: SocketAddr, zxid_offset: i64, reply_timeout: Duration) -> Self {
+    pub(crate) fn new(memory: Server, real_address: SocketAddr, zxid_offset: i64, reply_timeout: Duration) -> Self {
         Self {
             memory_normalizer: Normalizer::new(0),
             real_normalizer: Normalizer::new(zxid_offset),
             reply_timeout,
             memory,
             now: Instant::ORIGIN,
-            address,
+            real_address,
             clients: Default::default(),
             sessions: Vec::new(),
-            session_count: 0,
+            next_session_number: 0,
             batch: Batch::default(),
-            steps: 0,
+            step_count: 0,
             coverage: Coverage::default(),
         }
     }
@@ -182,14 +189,14 @@ impl ServerPair {
     }
 
     /// Returns the number of sessions that clients can try to resume, some of which have ended.
-    pub(crate) fn sessions(&self) -> usize {
+    pub(crate) fn known_session_count(&self) -> usize {
         self.sessions.len()
     }
 
     /// Performs a step. Skips it if it is impossible: a request without a connection, or a connect
     /// request with one.
     pub(crate) fn perform(&mut self, step: &Step) -> Result<(), Difference> {
-        self.steps += 1;
+        self.step_count += 1;
         self.now = self.now + CLOCK_STEP;
         if step.runs_alone || self.batch.client != step.client || self.batch.len == MAX_BATCH {
             self.flush()?;
@@ -197,27 +204,27 @@ impl ServerPair {
         let is_open = self.is_open(step.client);
         match &step.action {
             Action::Connect(handshake) if !is_open => {
-                self.synchronize_all()?;
+                self.compare_all_pending()?;
                 self.handshake(step.client, handshake)?;
             }
             Action::Call { op, body, damage } if is_open => {
                 if step.runs_alone {
-                    self.synchronize(step.client)?;
+                    self.compare_pending(step.client)?;
                 }
-                self.call(step.client, *op, body, damage);
+                self.send_request(step.client, *op, body, damage);
                 // A `check` outside a multi may get no reply. The ping ensures that the real server
                 // has handled it before another client sends.
                 if *op == OpCode::Check {
-                    self.synchronize(step.client)?;
+                    self.compare_pending(step.client)?;
                 }
             }
             Action::InvalidFrame(bytes) if is_open => {
-                self.synchronize(step.client)?;
+                self.compare_pending(step.client)?;
                 self.send(step.client, bytes, bytes);
-                self.collect_expected(step.client, None);
+                self.queue_expected_output(None);
             }
             Action::Disconnect if is_open => {
-                self.synchronize(step.client)?;
+                self.compare_pending(step.client)?;
                 self.disconnect(step.client)?;
             }
             Action::Connect(_) | Action::Call { .. } | Action::InvalidFrame(_) | Action::Disconnect => {}
@@ -242,7 +249,7 @@ impl ServerPair {
     pub(crate) fn pass_time(&mut self, time: Duration) -> Result<(), Difference> {
         self.now = self.now + time;
         self.memory.handle_timeout(self.now);
-        self.collect_expected(0, None);
+        self.queue_expected_output(None);
         (0..CLIENTS).try_for_each(|client| self.compare_expected(client))
     }
 
@@ -253,28 +260,27 @@ impl ServerPair {
         if kind == ReadOnly::LocalSessions {
             self.sessions.clear();
         }
-        self.collect_expected(0, None);
+        self.queue_expected_output(None);
         self.flush()
     }
 
-    /// Waits until all clients have received everything.
-    pub(crate) fn synchronize_all(&mut self) -> Result<(), Difference> {
-        (0..CLIENTS).try_for_each(|client| self.synchronize(client))
+    pub(crate) fn compare_all_pending(&mut self) -> Result<(), Difference> {
+        (0..CLIENTS).try_for_each(|client| self.compare_pending(client))
     }
 
-    /// Waits until a client has received everything, by a ping.
-    fn synchronize(&mut self, client: usize) -> Result<(), Difference> {
+    /// Sends a ping, and compares all frames that `client` receives up to its reply.
+    fn compare_pending(&mut self, client: usize) -> Result<(), Difference> {
         self.flush()?;
         // If the server requires authentication, a ping would disconnect a client without it. Such
         // a client has no watches, so it has no events to wait for.
         let may_ping = self.memory.options().required_auth.is_empty() || self.has_auth(client);
         if self.is_open(client) && may_ping {
-            self.call(client, OpCode::Ping, &Body::Nothing, &Damage::None);
+            self.send_request(client, OpCode::Ping, &Body::Nothing, &Damage::None);
         }
         self.flush()
     }
 
-    fn call(&mut self, client: usize, op: OpCode, body: &Body, damage: &Damage) {
+    fn send_request(&mut self, client: usize, op: OpCode, body: &Body, damage: &Damage) {
         self.clients[client].last_xid += 1;
         let xid = match op {
             OpCode::Ping => PING_XID,
@@ -293,7 +299,7 @@ impl ServerPair {
         let watches = if may_fire_watches(op) { self.memory.watches() } else { Vec::new() };
         self.send(client, &for_memory, &for_real);
         self.coverage.count_request(op, damage);
-        let events = self.collect_expected(client, Some((op, body)));
+        let events = self.queue_expected_output(Some(SentRequest { client, op, body }));
         self.count_events(op, &watches, &events);
     }
 
@@ -306,13 +312,12 @@ impl ServerPair {
         self.batch.bytes.extend_from_slice(for_real);
     }
 
-    /// Queues the in-memory server's output as the expected frames of each recipient. `call` is the
-    /// request that `client` has just sent; without one, `client` is ignored. Returns the watch
-    /// events, each with its recipient.
-    fn collect_expected(&mut self, client: usize, call: Option<(OpCode, &Body)>) -> Vec<(usize, Frame)> {
+    /// Queues the in-memory server's output as the expected frames of each recipient. Returns the
+    /// watch events, each with its recipient.
+    fn queue_expected_output(&mut self, request: Option<SentRequest<'_>>) -> Vec<(usize, Frame)> {
         // The events for the ephemeral nodes of a closed session come in no defined order.
-        let is_closing = matches!(call, Some((OpCode::CloseSession, _)));
-        let unordered_in_step = is_closing.then_some(self.steps);
+        let is_closing = request.is_some_and(|request| request.op == OpCode::CloseSession);
+        let unordered_in_step = is_closing.then_some(self.step_count);
         let mut events = Vec::new();
         while let Some(connection) = self.memory.poll_ready() {
             let owns_connection =
@@ -322,16 +327,16 @@ impl ServerPair {
                 self.memory.handle_disconnected(connection);
                 continue;
             };
-            let mut output = self.memory_output(connection);
+            let mut output = self.take_memory_output(connection);
             while let Some(frame) = split_frame(&mut output, FRAME_LIMIT).expect("a server sends no huge frames") {
                 let frame = Frame::parse(frame);
-                let is_reply = frame.header.xid != EVENT_XID && recipient == client;
-                match call {
-                    Some((op, body)) if is_reply => self.expect_reply(client, op, body, &frame),
-                    _ => {
-                        self.expect_event(recipient, &frame, unordered_in_step);
-                        events.push((recipient, frame));
-                    }
+                let is_reply = frame.header.xid != EVENT_XID;
+                let answered_request = request.filter(|request| is_reply && request.client == recipient);
+                if let Some(SentRequest { client, op, body }) = answered_request {
+                    self.queue_expected_reply(client, op, body, &frame);
+                } else {
+                    self.queue_expected_event(recipient, &frame, unordered_in_step);
+                    events.push((recipient, frame));
                 }
             }
             if self.memory.wants_close(connection) {
@@ -342,7 +347,7 @@ impl ServerPair {
         events
     }
 
-    fn expect_reply(&mut self, client: usize, op: OpCode, request: &Body, reply: &Frame) {
+    fn queue_expected_reply(&mut self, client: usize, op: OpCode, request: &Body, reply: &Frame) {
         let line = self.memory_normalizer.line(reply, Some(op));
         self.clients[client].expected.push_back(Expected::Frame { line, op: Some(op), unordered_in_step: None });
         self.coverage.count_reply(op, request, reply);
@@ -351,12 +356,12 @@ impl ServerPair {
         }
     }
 
-    fn expect_event(&mut self, client: usize, event: &Frame, unordered_in_step: Option<usize>) {
+    fn queue_expected_event(&mut self, client: usize, event: &Frame, unordered_in_step: Option<usize>) {
         let line = self.memory_normalizer.line(event, None);
         self.clients[client].expected.push_back(Expected::Frame { line, op: None, unordered_in_step });
     }
 
-    fn memory_output(&mut self, connection: ConnectionId) -> BytesMut {
+    fn take_memory_output(&mut self, connection: ConnectionId) -> BytesMut {
         let mut output = BytesMut::new();
         while let Some(bytes) = self.memory.poll_transmit(connection) {
             output.extend_from_slice(&bytes);
@@ -402,21 +407,21 @@ impl ServerPair {
         while let Some(expected) = self.clients[client].expected.pop_front() {
             match expected {
                 Expected::Closed => {
-                    let found = self.next_line(client, None);
+                    let found = self.receive_real_line(client, None);
                     self.clients[client].connection = None;
-                    expect_same(client, "hung up".into(), found)?;
+                    compare_lines(client, "hung up".into(), found)?;
                 }
                 Expected::Frame { line, op, unordered_in_step: None } => {
-                    let found = self.next_line(client, op);
-                    expect_same_reply(client, op, line, found)?;
+                    let found = self.receive_real_line(client, op);
+                    compare_reply_lines(client, op, line, found)?;
                 }
                 Expected::Frame { line, unordered_in_step: Some(step), .. } => {
                     let mut lines = vec![line];
                     lines.extend(self.clients[client].take_unordered_lines(step));
-                    let mut found: Vec<_> = lines.iter().map(|_| self.next_line(client, None)).collect();
+                    let mut found: Vec<_> = lines.iter().map(|_| self.receive_real_line(client, None)).collect();
                     lines.sort();
                     found.sort();
-                    expect_same(client, lines.join("\n"), found.join("\n"))?;
+                    compare_lines(client, lines.join("\n"), found.join("\n"))?;
                 }
             }
         }
@@ -424,9 +429,9 @@ impl ServerPair {
     }
 
     /// Returns the next frame of the real server for a client, as a line.
-    fn next_line(&mut self, client: usize, op: Option<OpCode>) -> String {
+    fn receive_real_line(&mut self, client: usize, op: Option<OpCode>) -> String {
         match &mut self.clients[client].connection {
-            Some(connection) => self.real_normalizer.next_line(&mut connection.stream, op),
+            Some(connection) => self.real_normalizer.receive_line(&mut connection.stream, op),
             None => "hung up before".into(),
         }
     }
@@ -437,15 +442,15 @@ impl ServerPair {
         connection.stream.finish();
         // Wait until the real server has closed its side, because only then are the watches
         // removed.
-        expect_same(client, "hung up".into(), self.real_normalizer.next_line(&mut connection.stream, None))
+        compare_lines(client, "hung up".into(), self.real_normalizer.receive_line(&mut connection.stream, None))
     }
 }
 
-fn expect_same(client: usize, memory: String, real: String) -> Result<(), Difference> {
-    expect_same_reply(client, None, memory, real)
+fn compare_lines(client: usize, memory: String, real: String) -> Result<(), Difference> {
+    compare_reply_lines(client, None, memory, real)
 }
 
-fn expect_same_reply(client: usize, op: Option<OpCode>, memory: String, real: String) -> Result<(), Difference> {
+fn compare_reply_lines(client: usize, op: Option<OpCode>, memory: String, real: String) -> Result<(), Difference> {
     if memory == real { Ok(()) } else { Err(Difference { client, op, memory, real }) }
 }
 

@@ -1,11 +1,9 @@
-//! The example programs under `explore`. Each test takes the place of a program's `main`, and
-//! checks what the program promises. A service must outlast every fault; a function may return the
-//! error of one, but must be safe to call again.
+//! Runs the example programs with injected faults. Each test takes the place of a program's `main`,
+//! and checks what the program promises. A long-running service must outlast every fault. A one-off
+//! function may fail, but must be safe to call again.
 //!
-//! `explore` reruns a test in virtual time, with a fault injected at each request. `explore_some`
-//! limits the number of runs. `prepare` creates nodes, and returns its client. That client gets no
-//! faults, nor do those of `cluster.reliable()`. `is_fault` recognizes the errors that faults
-//! cause, and `retry` retries a call after them.
+//! `explore` reruns a test in virtual time, with a fault injected at each request. Clients from
+//! `set_up_nodes` and `cluster.reliable()` get no faults.
 #![expect(dead_code, reason = "the `main` of each example")]
 
 mod outages;
@@ -42,23 +40,26 @@ use tokio::{
     task::JoinSet,
 };
 use zk_testing::tokio::{Cluster, explore};
-use zk_tokio::recipes::{Group, Lock, Put, WorkQueue};
+use zk_tokio::recipes::{FencingToken, Group, Lock, Put, WorkQueue};
 
-use crate::explore::{Outcome, child_count, explore_some, is_fault, node_text, prepare, retry, sleep_secs};
+use crate::explore::{
+    TestResult, child_count, explore_with_budget, is_caused_by_fault, node_text, retry_on_fault, set_up_nodes,
+    sleep_secs,
+};
 
 /// Long enough for any fault to end, and for the program to recover.
 const RECOVERY_SECS: u64 = 120;
 
 #[test]
 fn a_subtree_is_created_and_removed_completely() {
-    explore(async |cluster: Cluster| -> Outcome {
+    explore(async |cluster: Cluster| -> TestResult {
         let operator = cluster.connect().await?;
 
-        retry(|| subtree::prepare(&operator, "orders")).await?;
+        retry_on_fault(|| subtree::prepare(&operator, "orders")).await?;
         assert_eq!(child_count(&cluster, "/clusters/orders"), 3);
 
-        prepare(&cluster, &[("/clusters/orders/brokers/1", "")]).await?;
-        retry(|| subtree::remove(&operator, "orders")).await?;
+        set_up_nodes(&cluster, &[("/clusters/orders/brokers/1", "")]).await?;
+        retry_on_fault(|| subtree::remove(&operator, "orders")).await?;
         assert_eq!(child_count(&cluster, "/clusters"), 0);
         Ok(())
     });
@@ -66,13 +67,13 @@ fn a_subtree_is_created_and_removed_completely() {
 
 #[test]
 fn an_export_is_complete() {
-    explore(async |cluster: Cluster| -> Outcome {
-        prepare(&cluster, &[("/app/hosts/db", "10.0.0.7"), ("/app/name", "a\n")]).await?;
+    explore(async |cluster: Cluster| -> TestResult {
+        set_up_nodes(&cluster, &[("/app/hosts/db", "10.0.0.7"), ("/app/name", "a\n")]).await?;
         let mut exported = Vec::new();
 
         let client = cluster.connect().await?;
         while let Err(error) = export_tree::export(&client, "/app", &mut exported).await {
-            assert!(error.downcast_ref().is_some_and(is_fault), "{error}");
+            assert!(error.downcast_ref().is_some_and(is_caused_by_fault), "{error}");
         }
 
         assert_eq!(String::from_utf8(exported)?, "/app\t\n/app/hosts\t\n/app/hosts/db\t10.0.0.7\n/app/name\ta\\n\n");
@@ -82,14 +83,14 @@ fn an_export_is_complete() {
 
 #[test]
 fn sequential_ids_are_unique_and_increase() {
-    explore(async |cluster: Cluster| -> Outcome {
+    explore(async |cluster: Cluster| -> TestResult {
         let two_ids = async || {
             let client = cluster.connect().await.unwrap();
             let mut ids = Vec::new();
             while ids.len() < 2 {
                 match sequential_ids::next_id(&client).await {
                     Ok(id) => ids.push(id),
-                    Err(error) => assert!(error.downcast_ref().is_some_and(is_fault), "{error}"),
+                    Err(error) => assert!(error.downcast_ref().is_some_and(is_caused_by_fault), "{error}"),
                 }
             }
             assert!(ids.is_sorted());
@@ -106,11 +107,11 @@ fn sequential_ids_are_unique_and_increase() {
 #[cfg(feature = "json")]
 #[test]
 fn the_metadata_store_loses_no_change() {
-    explore(async |cluster: Cluster| -> Outcome {
-        let add = async |column: &str| -> Outcome {
+    explore(async |cluster: Cluster| -> TestResult {
+        let add = async |column: &str| -> TestResult {
             let store = metadata_store::MetadataStore::<Vec<String>>::new(&cluster.connect().await?);
             loop {
-                let (mut columns, version) = retry(|| store.get("orders")).await?.unzip();
+                let (mut columns, version) = retry_on_fault(|| store.get("orders")).await?.unzip();
                 let columns = columns.get_or_insert_default();
                 if columns.iter().any(|known| known == column) {
                     return Ok(());
@@ -120,7 +121,7 @@ fn the_metadata_store_loses_no_change() {
                     Ok(Some(_)) => return Ok(()),
                     // A write that reports a conflict must not have been applied.
                     Ok(None) => assert!(!node_text(&cluster, "/documents/orders").unwrap_or_default().contains(column)),
-                    Err(error) => assert!(is_fault(&error), "{error}"),
+                    Err(error) => assert!(is_caused_by_fault(&error), "{error}"),
                 }
             }
         };
@@ -133,42 +134,48 @@ fn the_metadata_store_loses_no_change() {
     });
 }
 
+struct Withdrawal {
+    /// Has two entries if the outcome is unknown.
+    possible_amounts: Vec<i64>,
+    token: FencingToken,
+}
+
 #[test]
 fn withdrawals_under_a_fenced_lock_do_not_overwrite_each_other() {
-    explore(async |cluster: Cluster| -> Outcome {
-        prepare(&cluster, &[("/balance", "100"), ("/lock", "")]).await?;
-        // Returns the two amounts that the call may have withdrawn, and its fencing token. The
-        // amounts differ only if the outcome is unknown.
-        let withdraw = async |amount| -> Outcome<_> {
+    explore(async |cluster: Cluster| -> TestResult {
+        set_up_nodes(&cluster, &[("/balance", "100"), ("/lock", "")]).await?;
+        let withdraw = async |amount| -> TestResult<Withdrawal> {
             let client = cluster.connect().await?;
             let lock = Lock::new(&client, "/lock")?;
-            let guard = retry(|| lock.acquire()).await?;
-            let (least, most) = match fenced_lock::withdraw(&client, &guard, amount).await {
-                Ok(()) => (amount, amount),
-                Err(error) if error.downcast_ref::<zk_tokio::Error>().unwrap().is_certainly_not_applied() => (0, 0),
-                Err(_) => (0, amount),
+            let guard = retry_on_fault(|| lock.acquire()).await?;
+            let possible_amounts = match fenced_lock::withdraw(&client, &guard, amount).await {
+                Ok(()) => vec![amount],
+                Err(error) if error.downcast_ref::<zk_tokio::Error>().unwrap().is_certainly_not_applied() => vec![0],
+                Err(_) => vec![0, amount],
             };
-            Ok(([least, most], guard.fencing_token()))
+            Ok(Withdrawal { possible_amounts, token: guard.fencing_token() })
         };
 
-        let ((first_amounts, first_token), (second_amounts, second_token)) =
-            tokio::try_join!(withdraw(30), withdraw(5))?;
+        let (first, second) = tokio::try_join!(withdraw(30), withdraw(5))?;
 
         let withdrawn = 100 - node_text(&cluster, "/balance").unwrap_or_default().parse::<i64>()?;
         // The total must be the sum of one possible amount from each call.
-        assert!(first_amounts.iter().any(|one| second_amounts.contains(&(withdrawn - one))), "{withdrawn}");
+        assert!(
+            first.possible_amounts.iter().any(|one| second.possible_amounts.contains(&(withdrawn - one))),
+            "{withdrawn}"
+        );
 
         // The tokens also fence an external resource: it refuses the earlier holder.
         let mut disk = fenced_lock::Disk::default();
-        disk.write("later", first_token.max(second_token))?;
-        assert!(disk.write("earlier", first_token.min(second_token)).is_err());
+        disk.write("later", first.token.max(second.token))?;
+        assert!(disk.write("earlier", first.token.min(second.token)).is_err());
         Ok(())
     });
 }
 
 #[test]
 fn exported_metrics_count_each_outcome_once() {
-    explore(async |cluster: Cluster| -> Outcome {
+    explore(async |cluster: Cluster| -> TestResult {
         let client = cluster.connect().await?;
         let mut succeeded = 0;
         for _ in 0..3 {
@@ -186,12 +193,12 @@ fn exported_metrics_count_each_outcome_once() {
 
 #[test]
 fn the_quick_start_ends_and_names_the_fault_or_leaves_nothing_behind() {
-    explore_some(120, async |cluster: Cluster| -> Outcome {
+    explore_with_budget(120, async |cluster: Cluster| -> TestResult {
         let client = cluster.connect().await?;
 
         match quickstart::visit(&client).await {
             Ok(()) => assert_eq!(cluster.children("/"), Some(vec!["zookeeper".to_owned()])),
-            Err(error) => assert!(is_fault(&error) || matches!(error, zk_tokio::Error::Watch(_)), "{error}"),
+            Err(error) => assert!(is_caused_by_fault(&error) || matches!(error, zk_tokio::Error::Watch(_)), "{error}"),
         }
         Ok(())
     });
@@ -199,8 +206,8 @@ fn the_quick_start_ends_and_names_the_fault_or_leaves_nothing_behind() {
 
 #[test]
 fn elected_workers_do_each_piece() {
-    explore_some(100, async |cluster: Cluster| -> Outcome {
-        prepare(&cluster, &[("/done", "")]).await?;
+    explore_with_budget(100, async |cluster: Cluster| -> TestResult {
+        set_up_nodes(&cluster, &[("/done", "")]).await?;
         let (done, _) = mpsc::channel(1);
         let anna = cluster.connect().await?;
         let bert = cluster.connect().await?;
@@ -217,8 +224,8 @@ fn elected_workers_do_each_piece() {
 fn live_settings_follow_each_change() {
     use live_config::{Settings, follow};
 
-    explore_some(100, async |cluster: Cluster| -> Outcome {
-        let operator = prepare(&cluster, &[("/search", "")]).await?;
+    explore_with_budget(100, async |cluster: Cluster| -> TestResult {
+        let operator = set_up_nodes(&cluster, &[("/search", "")]).await?;
         let client = cluster.connect().await?;
         let (sender, mut settings) = tokio::sync::watch::channel(Settings::default());
         tokio::spawn(async move { follow(&client, sender).await.unwrap() });
@@ -241,7 +248,7 @@ fn a_registry_lists_the_instances_that_are_registered() {
     use registry::{find, picked, register};
     use tokio::time::{Duration, Instant};
 
-    explore_some(100, async |cluster: Cluster| -> Outcome {
+    explore_with_budget(100, async |cluster: Cluster| -> TestResult {
         let north = cluster.connect().await?;
         let caller = cluster.connect().await?;
         let start = Instant::now();
@@ -264,10 +271,10 @@ fn a_registry_lists_the_instances_that_are_registered() {
 
 #[test]
 fn a_copy_in_another_ensemble_follows_its_source() {
-    explore_some(100, async |north: Cluster| -> Outcome {
+    explore_with_budget(100, async |north: Cluster| -> TestResult {
         let south = Cluster::new();
-        let writer = prepare(&north, &[("/app/hosts/db", "10.0.0.7")]).await?;
-        prepare(&south, &[("/app/old", "")]).await?;
+        let writer = set_up_nodes(&north, &[("/app/hosts/db", "10.0.0.7")]).await?;
+        set_up_nodes(&south, &[("/app/old", "")]).await?;
         let source = north.connect().await?;
         let target = south.connect().await?;
         tokio::spawn(async move { sync_ensembles::sync(&source, &target, "/app").await.unwrap() });
@@ -285,7 +292,7 @@ fn a_copy_in_another_ensemble_follows_its_source() {
 
 #[test]
 fn a_graceful_shutdown_answers_every_request() {
-    explore_some(100, async |cluster: Cluster| -> Outcome {
+    explore_with_budget(100, async |cluster: Cluster| -> TestResult {
         let (sender, requests) = mpsc::channel(16);
         let mut answers = Vec::new();
         for number in 1..=3 {
@@ -309,7 +316,7 @@ fn a_graceful_shutdown_answers_every_request() {
 
 #[test]
 fn workers_empty_a_work_queue() {
-    explore_some(100, async |cluster: Cluster| -> Outcome {
+    explore_with_budget(100, async |cluster: Cluster| -> TestResult {
         let queue = WorkQueue::new(&cluster.reliable().connect().await?, "/queues/orders")?;
         for number in 0..work_queue::ITEMS {
             assert_eq!(queue.put(format!("order {number}").as_bytes()).await?, Put::Done);
@@ -329,7 +336,7 @@ fn workers_empty_a_work_queue() {
 #[test]
 fn a_dashboard_sees_its_members_come_and_go() {
     // Few runs suffice, because most requests are the same load report.
-    explore_some(40, async |cluster: Cluster| -> Outcome {
+    explore_with_budget(40, async |cluster: Cluster| -> TestResult {
         let members = Group::new(&cluster.connect().await?, "/workers")?.members()?;
         let mut workers = JoinSet::new();
         for (number, name) in ["anna", "bert"].into_iter().enumerate() {
@@ -337,7 +344,7 @@ fn a_dashboard_sees_its_members_come_and_go() {
         }
 
         let mut errors = workers.join_all().await.into_iter().filter_map(Result::err);
-        assert!(errors.all(|error| is_fault(&error)));
+        assert!(errors.all(|error| is_caused_by_fault(&error)));
 
         sleep_secs(RECOVERY_SECS).await;
         assert!(members.synced().await?.is_empty());

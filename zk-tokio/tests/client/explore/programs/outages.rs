@@ -18,7 +18,7 @@ use zk_tokio::{
 };
 
 use super::examples::*;
-use crate::explore::{Outcome, child_count, connected, prepare, sleep_secs};
+use crate::explore::{TestResult, child_count, cluster_and_client, set_up_nodes, sleep_secs};
 
 /// How long each reply takes, so that an outage can begin between any two.
 const REPLY_DELAY: Duration = Duration::from_millis(10);
@@ -62,11 +62,14 @@ async fn connect(cluster: &Cluster, request_timeout: Option<Duration>) -> Client
 
 /// Runs a function with an outage before its first reply, then before its second, and so on, until
 /// it ends before the outage.
-async fn assert_ends(request_timeout: Option<Duration>, function: impl AsyncFn(&Client) -> Outcome) {
+async fn assert_returns_despite_outage(
+    request_timeout: Option<Duration>,
+    function: impl AsyncFn(&Client) -> TestResult,
+) {
     for outage in Outage::ALL {
         for replies in 0.. {
             let cluster = Cluster::new();
-            prepare(&cluster, &[("/app/hosts/db", "10.0.0.7"), ("/balance", "100")]).await.unwrap();
+            set_up_nodes(&cluster, &[("/app/hosts/db", "10.0.0.7"), ("/balance", "100")]).await.unwrap();
             let client = connect(&cluster, request_timeout).await;
             cluster.delay_replies(REPLY_DELAY);
             let mut running = pin!(function(&client));
@@ -87,11 +90,11 @@ async fn assert_ends(request_timeout: Option<Duration>, function: impl AsyncFn(&
 /// Asserts that a service keeps running through an outage of two minutes, which begins after 0 to 7
 /// replies. Then drops the service, as a program does on a signal, and asserts that the client
 /// closes in time.
-async fn assert_outlasts_and_stops(service: impl AsyncFn(&Client) -> Outcome) {
+async fn assert_survives_outage(service: impl AsyncFn(&Client) -> TestResult) {
     for outage in Outage::ALL {
         for replies in 0..8 {
             let cluster = Cluster::new();
-            let operator = prepare(&cluster, &[("/app/hosts/db", "10.0.0.7"), ("/done", "")]).await.unwrap();
+            let operator = set_up_nodes(&cluster, &[("/app/hosts/db", "10.0.0.7"), ("/done", "")]).await.unwrap();
             _ = WorkQueue::new(&operator, "/queues/orders").unwrap().put(b"order").await.unwrap();
             let client = connect(&cluster, None).await;
             cluster.delay_replies(REPLY_DELAY);
@@ -125,7 +128,7 @@ async fn graceful_shutdown_answers_and_stops_in_time() {
     for outage in Outage::ALL {
         // Before the service is registered, after that, and when the signal comes.
         for begin in [Duration::ZERO, Duration::from_secs(1), Duration::from_secs(60)] {
-            let (cluster, client) = connected().await;
+            let (cluster, client) = cluster_and_client().await;
             cluster.delay_replies(REPLY_DELAY);
             let (sender, requests) = mpsc::channel(1);
             let (stop, stopped) = oneshot::channel::<()>();
@@ -185,12 +188,12 @@ async fn dashboard_members_end() {
 
 #[tokio::test(start_paused = true)]
 async fn export_tree_ends() {
-    assert_ends(None, async |client| export_tree::export(client, "/app", Vec::new()).await).await;
+    assert_returns_despite_outage(None, async |client| export_tree::export(client, "/app", Vec::new()).await).await;
 }
 
 #[tokio::test(start_paused = true)]
 async fn fenced_lock_holders_end() {
-    assert_ends(Some(fenced_lock::TIMEOUT), async |client| {
+    assert_returns_despite_outage(Some(fenced_lock::TIMEOUT), async |client| {
         let guard = client.timeout(fenced_lock::TIMEOUT, Lock::new(client, "/lock")?.acquire()).await??;
         fenced_lock::withdraw(client, &guard, 30).await?;
         Ok(guard.release().await?)
@@ -203,7 +206,7 @@ async fn fenced_lock_holders_end() {
 async fn metadata_store_calls_end() {
     use super::metadata_store::{MetadataStore, TIMEOUT};
 
-    assert_ends(Some(TIMEOUT), async |client| {
+    assert_returns_despite_outage(Some(TIMEOUT), async |client| {
         let store = MetadataStore::<u32>::new(client);
         let version = store.put("orders", &1, None).await?;
         store.get("orders").await?;
@@ -216,8 +219,8 @@ async fn metadata_store_calls_end() {
 #[tokio::test(start_paused = true)]
 async fn shared_metrics_show_which_client_has_the_outage() {
     for outage in Outage::ALL {
-        let (cluster, cut_off) = connected().await;
-        let (_other_cluster, healthy) = connected().await;
+        let (cluster, cut_off) = cluster_and_client().await;
+        let (_other_cluster, healthy) = cluster_and_client().await;
 
         outage.begin(&cluster);
         sleep_secs(60).await;
@@ -233,7 +236,7 @@ async fn shared_metrics_show_which_client_has_the_outage() {
 #[tokio::test(start_paused = true)]
 async fn metrics_show_the_outage() {
     for outage in Outage::ALL {
-        let (cluster, client) = connected().await;
+        let (cluster, client) = cluster_and_client().await;
 
         outage.begin(&cluster);
         sleep_secs(60).await;
@@ -244,7 +247,7 @@ async fn metrics_show_the_outage() {
 
 #[tokio::test(start_paused = true)]
 async fn quickstart_ends() {
-    assert_ends(Some(quickstart::TIMEOUT), async |client| Ok(quickstart::visit(client).await?)).await;
+    assert_returns_despite_outage(Some(quickstart::TIMEOUT), async |client| Ok(quickstart::visit(client).await?)).await;
 }
 
 #[cfg(feature = "discovery")]
@@ -252,11 +255,11 @@ async fn quickstart_ends() {
 async fn registry_calls_end_and_a_provider_keeps_its_instances() {
     use super::registry::{find, picked, register};
 
-    assert_ends(None, async |client| register(client, "north", 9_001).await.map(drop)).await;
-    assert_ends(None, async |client| find(client).await.map(drop)).await;
+    assert_returns_despite_outage(None, async |client| register(client, "north", 9_001).await.map(drop)).await;
+    assert_returns_despite_outage(None, async |client| find(client).await.map(drop)).await;
 
     for outage in Outage::ALL {
-        let (cluster, client) = connected().await;
+        let (cluster, client) = cluster_and_client().await;
         let _registration = register(&client, "north", 9_001).await.unwrap();
         let provider = find(&client).await.unwrap();
 
@@ -269,7 +272,7 @@ async fn registry_calls_end_and_a_provider_keeps_its_instances() {
 
 #[tokio::test(start_paused = true)]
 async fn sequential_ids_calls_end() {
-    assert_ends(Some(sequential_ids::TIMEOUT), async |client| {
+    assert_returns_despite_outage(Some(sequential_ids::TIMEOUT), async |client| {
         sequential_ids::next_id(client).await.map(drop).map_err(|error| error as _)
     })
     .await;
@@ -277,7 +280,7 @@ async fn sequential_ids_calls_end() {
 
 #[tokio::test(start_paused = true)]
 async fn subtree_calls_end() {
-    assert_ends(Some(subtree::TIMEOUT), async |client| {
+    assert_returns_despite_outage(Some(subtree::TIMEOUT), async |client| {
         subtree::prepare(client, "orders").await?;
         subtree::remove(client, "orders").await?;
         Ok(())
@@ -287,7 +290,7 @@ async fn subtree_calls_end() {
 
 #[tokio::test(start_paused = true)]
 async fn leader_worker_outlasts_an_outage_and_stops() {
-    assert_outlasts_and_stops(async |client| Ok(leader_worker::work("anna", client, mpsc::channel(1).0).await?)).await;
+    assert_survives_outage(async |client| Ok(leader_worker::work("anna", client, mpsc::channel(1).0).await?)).await;
 }
 
 #[cfg(feature = "json")]
@@ -295,26 +298,26 @@ async fn leader_worker_outlasts_an_outage_and_stops() {
 async fn live_config_outlasts_an_outage_and_stops() {
     use super::live_config::{Settings, follow};
 
-    assert_outlasts_and_stops(async |client| {
-        Ok(follow(client, tokio::sync::watch::channel(Settings::default()).0).await?)
-    })
+    assert_survives_outage(
+        async |client| Ok(follow(client, tokio::sync::watch::channel(Settings::default()).0).await?),
+    )
     .await;
 }
 
 #[cfg(feature = "settings")]
 #[tokio::test(start_paused = true)]
 async fn service_outlasts_an_outage_and_stops() {
-    assert_outlasts_and_stops(async |client| Ok(service::campaign(client).await?)).await;
+    assert_survives_outage(async |client| Ok(service::campaign(client).await?)).await;
 }
 
 #[tokio::test(start_paused = true)]
 async fn sync_ensembles_outlasts_an_outage_of_either_side_and_stops() {
-    assert_outlasts_and_stops(async |source| {
+    assert_survives_outage(async |source| {
         Ok(sync_ensembles::sync(source, &Cluster::new().connect().await?, "/app").await?)
     })
     .await;
-    assert_outlasts_and_stops(async |target| {
-        let source = prepare(&Cluster::new(), &[("/app/hosts/cache", "10.0.0.9")]).await?;
+    assert_survives_outage(async |target| {
+        let source = set_up_nodes(&Cluster::new(), &[("/app/hosts/cache", "10.0.0.9")]).await?;
         Ok(sync_ensembles::sync(&source, target, "/app").await?)
     })
     .await;
@@ -322,7 +325,7 @@ async fn sync_ensembles_outlasts_an_outage_of_either_side_and_stops() {
 
 #[tokio::test(start_paused = true)]
 async fn work_queue_outlasts_an_outage_and_stops() {
-    assert_outlasts_and_stops(async |client| {
+    assert_survives_outage(async |client| {
         Ok(work_queue::work("bert", client.clone(), work_queue::Done::default()).await?)
     })
     .await;
@@ -331,5 +334,5 @@ async fn work_queue_outlasts_an_outage_and_stops() {
 #[cfg(all(feature = "discovery", feature = "json"))]
 #[tokio::test(start_paused = true)]
 async fn orders_outlasts_an_outage_and_stops() {
-    assert_outlasts_and_stops(async |client| Ok(crate::tutorial::first_test::service::run(client, 8001).await?)).await;
+    assert_survives_outage(async |client| Ok(crate::tutorial::first_test::service::run(client, 8001).await?)).await;
 }

@@ -1,0 +1,236 @@
+//! `WriteBatcher`, which sends queued writes as one transaction (`multi`): what that costs, and
+//! what each caller learns.
+//!
+//! A `Cluster` is an in-memory server, which here delays each reply by `ROUND_TRIP`. `cut_after`
+//! makes it apply the next request of a kind and disconnect without a reply. `throttle_request`
+//! makes it refuse that request with `ThrottledOp`.
+
+use std::{
+    pin::Pin,
+    task::{Context, Waker},
+    time::Duration,
+};
+
+use tokio::time::{Instant, sleep, timeout};
+use zk_testing::tokio::Cluster;
+use zk_tokio::{
+    Client, Error, ErrorCode,
+    code::OpCode,
+    recipes::WriteBatcher,
+    request::{Op, OpResult},
+};
+
+use crate::explore::{ROUND_TRIP, child_count, cluster_with_latency, sleep_secs};
+
+type WriteResult = Result<OpResult, Error>;
+
+async fn start_with_batcher() -> (Cluster, Client, WriteBatcher) {
+    let cluster = cluster_with_latency();
+    let client = cluster.connect().await.unwrap();
+    client.create("/a", b"").await.unwrap();
+    let batcher = WriteBatcher::new(&client);
+    (cluster, client, batcher)
+}
+
+/// Returns the number of `multi` requests. The batcher sends even a single write as one.
+fn transaction_count(cluster: &Cluster) -> u64 {
+    cluster.requests().get(&OpCode::Multi).copied().unwrap_or(0)
+}
+
+/// Polls a write once, which fixes its position in the order of writes.
+fn enqueue<'a>(batcher: &'a WriteBatcher, op: Op<'a>) -> Pin<Box<impl Future<Output = WriteResult> + 'a>> {
+    let mut write = Box::pin(batcher.write(op));
+    assert!(write.as_mut().poll(&mut Context::from_waker(Waker::noop())).is_pending());
+    write
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_lone_write_takes_one_round_trip() {
+    let (cluster, _client, batcher) = start_with_batcher().await;
+    let began = Instant::now();
+
+    for _ in 0..10 {
+        batcher.write(Op::set_data("/a", b"", None)).await.unwrap();
+    }
+
+    assert_eq!(began.elapsed(), ROUND_TRIP * 10);
+    assert_eq!(transaction_count(&cluster), 10);
+}
+
+#[tokio::test(start_paused = true)]
+async fn tasks_that_keep_writing_share_one_transaction_a_round_trip() {
+    let (cluster, _client, batcher) = start_with_batcher().await;
+    let began = Instant::now();
+
+    let write = |task| {
+        let batcher = batcher.clone();
+        tokio::spawn(async move {
+            for round in 0..10 {
+                let path = format!("/a/{task}-{round}");
+                let result = batcher.write(Op::create(&path, b"")).await;
+                assert!(matches!(result, Ok(OpResult::Created { path: created, .. }) if created == path));
+            }
+        })
+    };
+    for task in (0..500).map(write).collect::<Vec<_>>() {
+        task.await.unwrap();
+    }
+
+    assert_eq!(child_count(&cluster, "/a"), 5_000);
+    assert!(transaction_count(&cluster) <= 11, "{}", transaction_count(&cluster));
+    assert!(began.elapsed() <= ROUND_TRIP * 11, "{:?}", began.elapsed());
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_failure_reaches_only_its_caller_and_the_order_stays() {
+    let (cluster, _client, batcher) = start_with_batcher().await;
+    cluster.throttle_request(OpCode::Multi);
+
+    let path = |number| if number == 40 { "/missing" } else { "/a" };
+    let writes: Vec<_> = (0..100).map(|number| enqueue(&batcher, Op::set_data(path(number), b"", None))).collect();
+    let invalid = batcher.write(Op::delete("invalid", None)).await;
+    let mut versions = Vec::new();
+    for write in writes.into_iter().rev() {
+        match write.await {
+            Ok(OpResult::DataSet(stat)) => versions.push(stat.version),
+            other => assert_eq!(other.unwrap_err().code(), Some(ErrorCode::NoNode)),
+        }
+    }
+
+    assert!(matches!(invalid, Err(Error::Invalid(_))));
+    assert_eq!(versions, (1..100).rev().collect::<Vec<_>>());
+    // The throttled transaction, its resend that fails at `/missing`, and then each write singly.
+    assert_eq!(transaction_count(&cluster), 2 + 100);
+}
+
+#[tokio::test(start_paused = true)]
+async fn writes_whose_reply_is_lost_are_not_sent_again_and_the_others_follow() {
+    let (cluster, _client, batcher) = start_with_batcher().await;
+    cluster.delay_replies(Duration::ZERO);
+    cluster.cut_after(OpCode::Multi);
+
+    // A transaction has at most 1,000 operations, so the last two writes are not in the lost one.
+    let writes: Vec<_> = (0..1_002).map(|_| enqueue(&batcher, Op::set_data("/a", b"", None))).collect();
+    let mut lost = Vec::new();
+    for write in writes {
+        lost.push(write.await == Err(Error::Lost));
+    }
+
+    assert_eq!(lost, [vec![true; 1_000], vec![false; 2]].concat());
+    assert_eq!(cluster.get("/a").unwrap().1.version, 1_002);
+}
+
+#[tokio::test(start_paused = true)]
+async fn batching_pauses_after_a_failure_or_disconnect_and_then_resumes() {
+    let (cluster, _client, batcher) = start_with_batcher().await;
+    #[derive(Debug, PartialEq)]
+    struct Cost {
+        round_trips: u32,
+        requests: u64,
+    }
+    let write_100 = async |first_path: &str| {
+        let began = Instant::now();
+        let before = transaction_count(&cluster);
+        let paths = [first_path].into_iter().chain(["/a"; 99]);
+        for write in paths.map(|path| enqueue(&batcher, Op::set_data(path, b"", None))).collect::<Vec<_>>() {
+            _ = write.await;
+        }
+        let round_trips = began.elapsed().div_duration_f64(ROUND_TRIP).round() as u32;
+        Cost { round_trips, requests: transaction_count(&cluster) - before }
+    };
+
+    assert_eq!(
+        write_100("/missing").await,
+        Cost { round_trips: 2, requests: 101 },
+        "the transaction fails, and the single writes follow"
+    );
+    // Batching resumes after four rounds without a failure.
+    for _ in 0..4 {
+        assert_eq!(write_100("/a").await, Cost { round_trips: 1, requests: 100 });
+    }
+    assert_eq!(write_100("/a").await, Cost { round_trips: 1, requests: 1 });
+
+    cluster.cut_after(OpCode::Multi);
+    write_100("/a").await;
+    // After a disconnect, the batcher sends single writes for a minute. All 100 may be in flight at
+    // once, so they still take one round trip.
+    sleep_secs(10).await;
+    assert_eq!(write_100("/a").await, Cost { round_trips: 1, requests: 100 }, "the minimum window admits all of them");
+    sleep_secs(60).await;
+    assert_eq!(write_100("/a").await, Cost { round_trips: 1, requests: 1 });
+}
+
+#[tokio::test(start_paused = true)]
+async fn callers_that_drop_or_neglect_their_futures_hold_up_no_other() {
+    let (cluster, _client, batcher) = start_with_batcher().await;
+    let create = |name| Op::create(format!("/a/{name}"), b"");
+
+    let dropped_in_flight = enqueue(&batcher, create("1"));
+    let _neglected = enqueue(&batcher, create("2"));
+    sleep(ROUND_TRIP / 2).await;
+    let withdrawn = enqueue(&batcher, create("3"));
+    let last = enqueue(&batcher, create("4"));
+    drop((dropped_in_flight, withdrawn));
+
+    timeout(ROUND_TRIP * 2, last).await.unwrap().unwrap();
+    assert_eq!(cluster.children("/a").unwrap(), ["1", "2", "4"]);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_throttled_write_is_not_retried_after_its_caller_has_given_up() {
+    let (cluster, _client, batcher) = start_with_batcher().await;
+    (0..20).for_each(|_| cluster.throttle_request(OpCode::Multi));
+
+    timeout(ROUND_TRIP * 10, batcher.write(Op::create("/a/b", b""))).await.unwrap_err();
+    let sent = transaction_count(&cluster);
+    sleep_secs(60).await;
+
+    assert_eq!(transaction_count(&cluster), sent);
+}
+
+#[test]
+fn large_writes_wait_without_a_copy_and_go_in_small_transactions() {
+    let runtime = tokio::runtime::Builder::new_current_thread().enable_time().start_paused(true).build().unwrap();
+    let (cluster, _client, batcher) = runtime.block_on(start_with_batcher());
+    let data = vec![0; 200_000];
+    let op = || Op::SetData(zk_tokio::request::SetData { path: "/a", data: (&data[..]).into(), version: None.into() });
+
+    let mut writes = Vec::new();
+    let used = allocation_counter::measure(|| writes.extend((0..50).map(|_| enqueue(&batcher, op()))));
+
+    // Of the 10 MB, the batcher copies only 2 MiB into its queue. The other writes wait for room.
+    assert!(used.bytes_max < 2_300_000, "{used:?}");
+    // Cancel a write that still waits for room (20), and one that is already queued (0).
+    drop((writes.remove(20), writes.remove(0)));
+    for (version, write) in (1..).zip(writes) {
+        assert!(matches!(runtime.block_on(write), Ok(OpResult::DataSet(stat)) if stat.version == version));
+    }
+    assert!(cluster.peaks().transaction_bytes <= 512 << 10);
+}
+
+#[tokio::test(start_paused = true)]
+async fn closing_finishes_the_writes_that_have_begun_and_refuses_new_ones() {
+    let (cluster, client, batcher) = start_with_batcher().await;
+    let begun = enqueue(&batcher, Op::create("/a/begun", b""));
+
+    let closed = client.close();
+    let late = batcher.write(Op::create("/a/late", b"")).await;
+    closed.await;
+
+    assert!(begun.await.is_ok());
+    assert!(matches!(late, Err(error @ Error::Ended { .. }) if error.is_certainly_not_applied()));
+    assert_eq!(cluster.children("/a").unwrap(), ["begun"]);
+}
+
+#[tokio::test(start_paused = true)]
+async fn when_the_client_ends_each_caller_learns_whether_its_write_was_sent() {
+    let (_cluster, client, batcher) = start_with_batcher().await;
+    let sent = enqueue(&batcher, Op::create("/a/sent", b""));
+    sleep(ROUND_TRIP / 2).await;
+    let waiting = enqueue(&batcher, Op::create("/a/waiting", b""));
+
+    client.detach();
+
+    assert!(!sent.await.unwrap_err().is_certainly_not_applied());
+    assert!(waiting.await.unwrap_err().is_certainly_not_applied());
+}

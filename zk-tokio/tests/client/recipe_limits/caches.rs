@@ -1,0 +1,69 @@
+//! Caches and tree walks under load and concurrent changes, on an in-memory server.
+
+use std::time::Duration;
+
+use tokio::time::{sleep, timeout};
+use zk_tokio::{
+    Error, ErrorCode, Limits,
+    code::OpCode,
+    recipes::{ChildrenCache, TreeCache, TreeWalk},
+};
+
+use super::{SECOND, cluster_and_two_clients};
+
+#[tokio::test(start_paused = true)]
+async fn a_cache_is_complete_when_synced_although_the_send_queue_was_full() {
+    let (cluster, _, operator) = cluster_and_two_clients().await;
+    let mut limits = Limits::default();
+    limits.backlog_requests = 8;
+    limits.in_flight_requests = 4;
+    let client = cluster.connect_with(zk_tokio::builder("cluster").unwrap().limits(limits)).await.unwrap();
+    operator.multi().create("/members", b"").create("/members/a", b"").await.unwrap();
+    cluster.delay_replies(SECOND / 10);
+    let mut load = tokio::task::JoinSet::new();
+    for _ in 0..100 {
+        let client = client.clone();
+        load.spawn(async move { client.exists("/").await });
+    }
+    sleep(SECOND / 20).await;
+    assert_eq!(client.exists("/").send().await, Err(Error::Full));
+
+    let view = ChildrenCache::new(&client, "/members").unwrap().synced().await.unwrap();
+
+    assert_eq!(view.len(), 1);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_cache_gets_synced_while_nodes_with_children_are_added() {
+    let (cluster, client, operator) = cluster_and_two_clients().await;
+    operator.multi().create("/jobs", b"").create("/jobs/old", b"").create("/jobs/old/state", b"").await.unwrap();
+    cluster.delay_replies(SECOND / 20);
+    let cache = TreeCache::new(&client, "/jobs").unwrap();
+    let mut writes = Vec::new();
+
+    for job in 0..200 {
+        let path = format!("/jobs/{job}");
+        let state = format!("/jobs/{job}/state");
+        writes.push(operator.multi().create(&path, b"").create(&state, b"").set_data("/jobs/old", b"", None).send());
+        if let Ok(view) = timeout(SECOND / 100, cache.synced()).await {
+            assert!(view.unwrap().get("/jobs/old/state").is_some());
+            return;
+        }
+    }
+    panic!("not synced after 40 round trips");
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_walk_does_not_return_one_nodes_data_with_the_acl_of_its_successor() {
+    let (cluster, client, operator) = cluster_and_two_clients().await;
+    operator.create("/node", b"secret").await.unwrap();
+    // The walk reads the data, but has to retry the ACL. Meanwhile, the node is replaced.
+    cluster.throttle_request(OpCode::GetAcl);
+    let mut walk = TreeWalk::new(&client, "/node").unwrap().with_acl();
+    let replace = async {
+        sleep(Duration::from_millis(1)).await;
+        operator.multi().delete("/node", None).create("/node", b"public").await.unwrap();
+    };
+
+    assert!(matches!(tokio::join!(walk.next(), replace).0, Some(Err(Error::Server(ErrorCode::NoNode)))));
+}

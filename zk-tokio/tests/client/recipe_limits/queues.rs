@@ -1,0 +1,212 @@
+//! Edge cases of queues: lost claims, restrictive ACLs and interrupted takes.
+//!
+//! A claim is the node with which a worker reserves an item. An `exact` queue writes a receipt node
+//! with each operation, to learn its outcome after a lost reply.
+//!
+//! The tests run on an in-memory server. `cut_after(op)` makes it apply the next such request and
+//! disconnect without a reply. `expire_before(op)` expires the session instead of applying the
+//! request.
+
+use std::time::Duration;
+
+use tokio::time::{sleep, timeout};
+use zk_testing::tokio::Cluster;
+use zk_tokio::{
+    Acl, AuthInfo, Error, ErrorCode,
+    acl::Perms,
+    code::OpCode,
+    recipes::{IdQueue, LockStatus, Loss, Queue, Settled, Taken, WorkQueue},
+};
+
+use super::{MINUTE, SECOND, begin_outage, cluster_and_two_clients};
+
+#[tokio::test(start_paused = true)]
+async fn a_presumed_lost_delivery_cannot_ack_the_next_workers_claim() {
+    let (cluster, client, operator) = cluster_and_two_clients().await;
+    let queue = WorkQueue::new(&operator, "/queue").unwrap();
+    _ = queue.put(b"job").await.unwrap();
+    let old = WorkQueue::new(&client, "/queue").unwrap().take().await.unwrap();
+    begin_outage(&cluster);
+    assert_eq!(old.lost().await, Loss::Presumed);
+    cluster.refuse_connections(false);
+    client.connected().await.unwrap();
+    assert_eq!(client.session(), Some(old.session()));
+
+    operator.delete(old.claim()).await.unwrap();
+    let new = queue.take().await.unwrap();
+
+    assert_eq!(old.ack().await, Ok(Settled::ClaimLost));
+    assert_eq!(new.ack().await, Ok(Settled::Done));
+}
+
+/// With `divert_after`, each claim counts the delivery in the item's node, which changes its
+/// version.
+#[tokio::test(start_paused = true)]
+async fn a_counted_delivery_cannot_write_after_an_unnoticed_new_claim() {
+    let (cluster, client, operator) = cluster_and_two_clients().await;
+    let queue = |client| WorkQueue::new(client, "/queue").unwrap().divert_after(5);
+    _ = queue(&operator).put(b"job").await.unwrap();
+    let old = queue(&client).take().await.unwrap();
+    old.transaction().create("/held", b"").await.unwrap();
+    // The worker's events wait behind this reply.
+    cluster.delay_replies(SECOND);
+    assert!(timeout(SECOND / 10, client.exists("/")).await.is_err());
+    cluster.delay_replies(Duration::ZERO);
+
+    operator.delete(old.claim()).await.unwrap();
+    let _new = queue(&operator).take().await.unwrap();
+
+    assert_eq!(old.status(), LockStatus::Held);
+    assert_eq!(old.transaction().create("/stale", b"").await.unwrap_err().code(), Some(ErrorCode::BadVersion));
+}
+
+#[tokio::test(start_paused = true)]
+async fn receipts_that_a_producer_may_not_delete_do_not_pile_up() {
+    let (_cluster, client, _) = cluster_and_two_clients().await;
+    let queue = Queue::new(&client, "/queue").unwrap().exact().acl(&[Acl::anyone(Perms::READ | Perms::CREATE)]);
+    _ = queue.put(b"first").await.unwrap();
+    sleep(SECOND).await;
+
+    assert_eq!(queue.put(b"second").await.unwrap_err().code(), Some(ErrorCode::NoAuth));
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_worker_without_an_acl_keeps_moved_items_protected() {
+    let (_cluster, client, stranger) = cluster_and_two_clients().await;
+    client.add_auth(AuthInfo::digest("app", "secret")).await.unwrap();
+    let producer = WorkQueue::new(&client, "/queue").unwrap().acl(&Acl::creator_all());
+    _ = producer.put(b"private").await.unwrap();
+    // After one failed delivery, this worker moves an item to the dead-letter queue.
+    let worker = WorkQueue::new(&client, "/queue").unwrap().divert_after(1);
+
+    assert_eq!(worker.take().await.unwrap().requeue_at_tail().await, Ok(Settled::Done));
+    let requeued = worker.take().await.unwrap();
+    assert_eq!(stranger.get_data(requeued.item().path()).await, Err(Error::Server(ErrorCode::NoAuth)));
+    requeued.nack().await.unwrap();
+    assert!(worker.try_take().await.unwrap().is_none());
+
+    let dead_letters = WorkQueue::new(&stranger, "/queue").unwrap().dead_letters();
+    assert_eq!(dead_letters.try_take().await.unwrap_err().code(), Some(ErrorCode::NoAuth));
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_requeued_item_stays_read_only() {
+    let (_cluster, client, _) = cluster_and_two_clients().await;
+    let queue = WorkQueue::new(&client, "/queue").unwrap();
+    let acl = [Acl::anyone(Perms::READ)];
+    _ = queue.put(b"job").await.unwrap();
+    let delivery = queue.take().await.unwrap();
+    client.set_acl(delivery.item().path(), &acl).await.unwrap();
+
+    assert_eq!(delivery.requeue_at_tail().await, Ok(Settled::Done));
+
+    assert_eq!(client.get_acl(queue.take().await.unwrap().item().path()).await.unwrap().0, acl);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_take_is_unknown_if_its_former_sessions_delete_may_have_applied() {
+    let (cluster, client, operator) = cluster_and_two_clients().await;
+    let queue = Queue::new(&client, "/queue").unwrap();
+    _ = queue.put(b"job").await.unwrap();
+    let path = format!("/queue/{}", client.get_children("/queue").await.unwrap().0.iter().next().unwrap());
+    let first = client.session();
+    cluster.expire_before(OpCode::Delete);
+    cluster.delay_replies(SECOND);
+
+    // Simulates the first deletion. It arrives after the next session has found the item.
+    let late = async {
+        while client.session().is_none() || client.session() == first {
+            sleep(SECOND / 10).await;
+        }
+        sleep(SECOND / 2).await;
+        operator.delete(&path).await.unwrap();
+    };
+
+    assert!(matches!(tokio::join!(queue.try_take(), late).0, Ok(Some(Taken::Unknown(_)))));
+}
+
+#[tokio::test(start_paused = true)]
+async fn an_item_that_is_put_back_stays_protected() {
+    let (cluster, client, stranger) = cluster_and_two_clients().await;
+    client.add_auth(AuthInfo::digest("app", "secret")).await.unwrap();
+    client.create("/queue", b"").await.unwrap();
+    _ = Queue::new(&client, "/queue").unwrap().exact().acl(&Acl::creator_all()).put(b"private").await.unwrap();
+    let path = format!("/queue/{}", client.get_children("/queue").await.unwrap().0.iter().next().unwrap());
+    cluster.delay_replies(SECOND);
+    let queue = Queue::new(&client, "/queue").unwrap().exact();
+
+    let mut take = Box::pin(queue.take());
+    // Drop the take after its delete was applied but before the reply, so the queue puts the item
+    // back.
+    while cluster.get(&path).is_some() {
+        assert!(timeout(SECOND / 2, &mut take).await.is_err());
+    }
+    drop(take);
+    sleep(MINUTE).await;
+
+    assert_eq!(stranger.get_data(&path).await, Err(Error::Server(ErrorCode::NoAuth)));
+}
+
+#[tokio::test(start_paused = true)]
+async fn an_exact_take_whose_time_is_up_after_the_deletion_returns_the_item() {
+    let takes = exact_takes_with_growing_timeouts(|_| {}).await;
+
+    assert!(!takes.is_empty() && takes.iter().all(|taken| matches!(taken, Taken::Item(_))), "{takes:?}");
+}
+
+#[tokio::test(start_paused = true)]
+async fn an_exact_take_that_cannot_confirm_its_deletion_in_time_is_unknown() {
+    let takes = exact_takes_with_growing_timeouts(|cluster| {
+        cluster.refuse_connections(true);
+        cluster.cut_after(OpCode::Multi);
+    })
+    .await;
+
+    assert!(!takes.is_empty() && takes.iter().all(|taken| matches!(taken, Taken::Unknown(_))), "{takes:?}");
+}
+
+/// Takes the only item of a new queue, with timeouts of 1.5 to 5.5 round trips. Asserts that each
+/// take returns the item if and only if it has deleted it.
+async fn exact_takes_with_growing_timeouts(inject_fault: fn(&Cluster)) -> Vec<Taken> {
+    let mut takes = Vec::new();
+    for round_trips in 1..6 {
+        let (cluster, client, _) = cluster_and_two_clients().await;
+        client.multi().create("/queue", b"").create("/queue-receipts", b"").await.unwrap();
+        let queue = Queue::new(&client, "/queue").unwrap().exact();
+        _ = queue.put(b"payment").await.unwrap();
+        cluster.delay_replies(SECOND);
+        inject_fault(&cluster);
+
+        let taken = queue.take_timeout(SECOND * round_trips + SECOND / 2).await.unwrap();
+
+        assert_eq!(taken.is_some(), cluster.children("/queue").unwrap().is_empty(), "{round_trips}");
+        takes.extend(taken);
+    }
+    takes
+}
+
+#[tokio::test(start_paused = true)]
+async fn an_exact_take_ends_at_its_limit_when_the_client_has_given_its_session_up() {
+    let cluster = Cluster::new();
+    let client = cluster.connect_with(zk_tokio::builder("cluster").unwrap().give_up_after(SECOND)).await.unwrap();
+    let queue = Queue::new(&client, "/queue").unwrap().exact();
+    _ = queue.put(b"payment").await.unwrap();
+    cluster.refuse_connections(true);
+    cluster.cut_after(OpCode::Multi);
+
+    let taken = timeout(SECOND * 6, queue.take_timeout(SECOND * 5)).await;
+
+    assert!(matches!(taken, Ok(Ok(Some(Taken::Unknown(_))))), "{taken:?}");
+}
+
+#[tokio::test(start_paused = true)]
+async fn an_item_is_removed_by_its_id_although_the_first_claim_ends_with_the_session() {
+    let (cluster, client, _) = cluster_and_two_clients().await;
+    let queue = IdQueue::new(&client, "/queue").unwrap();
+    _ = queue.put("order", b"").await.unwrap();
+    client.create("/queue-claims", b"").await.unwrap();
+    // `remove` claims the item and then syncs, so the session expires right after the claim.
+    cluster.expire_before(OpCode::Sync);
+
+    assert_eq!(queue.remove("order").await, Ok(1));
+}

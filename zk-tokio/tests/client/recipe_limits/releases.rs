@@ -1,0 +1,98 @@
+//! Edge cases of `ConfigReleases`. A release is one version of the settings, and the pointer is the
+//! node that names the current release.
+//!
+//! The tests run on an in-memory server. `expire_before(op)` expires the session instead of
+//! applying the request.
+
+use tokio::time::{sleep, timeout};
+use zk_tokio::{
+    Acl, AuthInfo, Bytes, Error, ErrorCode,
+    code::OpCode,
+    recipes::{ConfigReleases, Outcome, RawSettings, Settings, SharedValue, Utf8},
+};
+
+use super::{MINUTE, SECOND, cluster_and_two_clients};
+
+#[tokio::test(start_paused = true)]
+async fn an_unreadable_value_reports_no_auth() {
+    let (cluster, client, operator) = cluster_and_two_clients().await;
+    operator.add_auth(AuthInfo::digest("operator", "password")).await.unwrap();
+    operator.create("/config", b"").await.unwrap();
+    operator.create("/config/current", b"").acl(&Acl::creator_all()).await.unwrap();
+
+    let value = SharedValue::new(&client, "/config/current", Utf8).unwrap();
+    let followed = ConfigReleases::new(&client, "/config", RawSettings).unwrap().follow().unwrap();
+
+    let refused = Ok(Err(Error::Server(ErrorCode::NoAuth)));
+    assert_eq!(timeout(SECOND, value.ready()).await.map(|view| view.map(drop)), refused);
+    assert_eq!(timeout(SECOND, followed.ready()).await.map(|view| view.map(drop)), refused);
+
+    // Now the pointer is readable, but the release that it names is not.
+    let releases = |client| ConfigReleases::new(client, "/open-pointer", RawSettings).unwrap();
+    let Outcome::Applied(name) = releases(&operator).publish(&settings()).await.unwrap() else { panic!() };
+    operator.set_acl(&format!("/open-pointer/releases/{name}"), &Acl::creator_all()).await.unwrap();
+    let followed = releases(&client).follow().unwrap();
+    assert_eq!(timeout(SECOND, followed.ready()).await.map(|view| view.map(drop)), refused);
+    cluster.cut_connections();
+    sleep(MINUTE).await;
+    assert_eq!(timeout(SECOND, followed.ready()).await.map(|view| view.map(drop)), refused);
+}
+
+fn settings() -> Settings {
+    Settings::from(["a", "b", "c"].map(|key| (key.to_string(), Bytes::from(key))))
+}
+
+#[tokio::test(start_paused = true)]
+async fn publishers_that_race_write_a_large_release_once_each() {
+    let (cluster, client, _) = cluster_and_two_clients().await;
+    cluster.delay_replies(SECOND / 100);
+    let releases = ConfigReleases::new(&client, "/config", RawSettings).unwrap().batch(1).keep(100);
+    let mut publishers = tokio::task::JoinSet::new();
+    for releases in std::iter::repeat_n(releases, 10) {
+        publishers.spawn(async move { releases.publish(&settings()).await });
+    }
+
+    assert!(publishers.join_all().await.iter().all(|outcome| matches!(outcome, Ok(Outcome::Applied(_)))));
+
+    let created = cluster.get("/config/releases").unwrap().1;
+    assert_eq!(created.num_children, 10);
+    // Ten child changes in all: no release was deleted and written again.
+    assert_eq!(created.cversion, 10);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_release_that_is_completed_after_its_pointer_is_followed() {
+    let (_cluster, client, operator) = cluster_and_two_clients().await;
+    let releases = ConfigReleases::new(&client, "/config", RawSettings).unwrap();
+    let Ok(Outcome::Applied(name)) = releases.publish(&settings()).await else { panic!("not published") };
+    let setting = format!("/config/releases/{name}/b");
+    operator.delete(&setting).await.unwrap();
+    let followed = releases.follow().unwrap();
+    assert!(followed.ready().await.unwrap().rejected().is_some());
+
+    operator.create(&setting, b"b").await.unwrap();
+    sleep(MINUTE).await;
+
+    assert_eq!(followed.current().value(), Some(&settings()));
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_damaged_release_cannot_be_made_current() {
+    let (_cluster, client, operator) = cluster_and_two_clients().await;
+    let releases = ConfigReleases::new(&client, "/config", RawSettings).unwrap();
+    let Ok(Outcome::Applied(old)) = releases.publish(&settings()).await else { panic!("not published") };
+    _ = releases.publish(&settings()).await.unwrap();
+    operator.delete(&format!("/config/releases/{old}/b")).await.unwrap();
+
+    assert!(matches!(releases.switch_to(&old).await, Ok(Outcome::NotApplied(_))));
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_release_that_lost_its_session_is_published_in_the_next() {
+    let (cluster, client, _) = cluster_and_two_clients().await;
+    client.create("/current", b"").await.unwrap();
+    let releases = ConfigReleases::new(&client, "/", RawSettings).unwrap();
+
+    cluster.expire_before(OpCode::Multi);
+    assert!(releases.publish(&settings()).await.unwrap().applied().is_some());
+}

@@ -1,0 +1,73 @@
+//! Edge cases of `multi` and `transact`.
+//!
+//! The tests run on an in-memory server. `cut_after(op)` makes it apply the next such request and
+//! disconnect without a reply.
+
+use tokio::time::{sleep, timeout};
+use zk_tokio::{
+    Acl, AuthInfo, Error,
+    code::OpCode,
+    recipes::{Outcome, RetryPolicy, SharedValue, Transaction, Utf8, transact},
+    request::Op,
+};
+
+use super::{MINUTE, SECOND, cluster_and_two_clients};
+
+#[tokio::test(start_paused = true)]
+async fn a_transaction_that_would_outgrow_the_servers_log_is_refused() {
+    let (_cluster, client, _) = cluster_and_two_clients().await;
+    client.add_auth(AuthInfo::digest("a-user-with-a-name-of-some-length", "secret")).await.unwrap();
+    let acl = Acl::creator_all();
+    let create =
+        |count| (0..count).fold(client.multi().acl(&acl), |multi, n| multi.op(Op::create(format!("/{n}"), b"")));
+
+    // The server expands `creator_all` to the user's id in each create, so the log record is much
+    // larger than the request. The limit is twice the default `jute.maxbuffer`.
+    assert!(matches!(create(10_000).await, Err(Error::TooLarge { limit: 2_097_150, .. })));
+    assert_eq!(create(4_000).await.unwrap().len(), 4_000);
+}
+
+#[tokio::test(start_paused = true)]
+async fn an_empty_transaction_does_not_reach_the_server() {
+    let (cluster, client, _) = cluster_and_two_clients().await;
+
+    assert_eq!(client.multi().await, Ok(Vec::new()));
+    assert!(!cluster.requests().contains_key(&OpCode::Multi));
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_transaction_whose_parent_appears_late_is_not_retried_after_a_lost_reply() {
+    let (cluster, client, operator) = cluster_and_two_clients().await;
+    cluster.delay_replies(SECOND);
+    cluster.cut_after(OpCode::Multi);
+    let append = transact(&client, RetryPolicy::default(), async |nodes: &mut Transaction| {
+        let before = nodes.read("/accounts/a").await?.unwrap_or_default();
+        nodes.write("/accounts/a", [&before[..], b"+1"].concat())
+    });
+    let create_parent = async {
+        sleep(SECOND * 3 / 2).await;
+        operator.create("/accounts", b"").await.unwrap();
+    };
+
+    assert_eq!(tokio::join!(append, create_parent).0, Ok(Outcome::Unknown));
+    assert_eq!(cluster.get("/accounts/a").unwrap().0.unwrap(), "+1");
+}
+
+#[tokio::test(start_paused = true)]
+async fn transactions_and_updates_fail_where_another_attempt_cannot_succeed() {
+    let (_cluster, client, _) = cluster_and_two_clients().await;
+    let policy = RetryPolicy::default();
+    let missing = client.chroot("/apps/missing").unwrap();
+    let mut calls = 0;
+
+    let failed = transact(&client, policy, async |_: &mut Transaction| {
+        calls += 1;
+        if calls == 1 { Err(Error::SessionChanged) } else { Ok(()) }
+    });
+    let read = transact(&missing, policy, async |nodes: &mut Transaction| nodes.read("/a").await);
+    let value = SharedValue::new(&missing, "/", Utf8).unwrap();
+
+    assert_eq!(failed.await, Err(Error::SessionChanged));
+    assert!(matches!(timeout(MINUTE, read).await, Ok(Err(Error::NoChroot(_)))));
+    assert!(matches!(timeout(MINUTE, value.set(&"a".into())).await, Ok(Err(Error::NoChroot(_)))));
+}
