@@ -21,6 +21,7 @@ impl<T, W: Clone> Machine for Session<T, W> {
         if let Phase::Dialing(attempt) = &self.phase {
             if attempt.id == link {
                 let mut attempt = attempt.clone();
+                // Limit the wait, so that there is time for the name's other addresses.
                 attempt.start_address_timer(self.now, self.dials);
                 self.enter(Phase::Handshake { attempt, sent: None });
             }
@@ -39,7 +40,7 @@ impl<T, W: Clone> Machine for Session<T, W> {
             Stage::Connect { addresses } => {
                 let before = self.rotation.servers_per_name();
                 self.rotation.note_addresses(addresses);
-                // Closed handshakes are recorded by address index, which depends on the count.
+                // Past handshake failures identify servers by address index, which may now differ.
                 if self.rotation.servers_per_name() != before {
                     self.closed_handshakes = None;
                 }

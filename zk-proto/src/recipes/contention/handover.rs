@@ -97,7 +97,6 @@ pub(crate) struct OwnWatch {
     pub(crate) watcher: Watcher,
     /// The client's state changes since the read was sent.
     pub(crate) states: States,
-    /// Until when the read counts as recent: see [`TRUSTED_ROUND_TRIPS`].
     trusted_until: Instant,
 }
 
@@ -154,6 +153,7 @@ pub(super) enum WaitOutcome<'a> {
     /// The waiter is known to be first, without another list.
     First(Box<OwnWatch>),
     ListAgain,
+    /// Step 2 of the fast handover.
     ListAndWatch {
         likely_holder: &'a str,
     },
@@ -226,7 +226,6 @@ impl ContenderQueue {
         }
     }
 
-    /// Waits until a node changes or is deleted.
     pub(super) async fn wait_for_change(&self, session: SessionId, name: &str) -> Result<(), Error> {
         match self.watch(session, name).await {
             Ok(None) => Ok(()),

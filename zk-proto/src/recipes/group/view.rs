@@ -97,7 +97,6 @@ impl Members {
             let updated = Some(node.stat.mzxid);
             let (id, payload) = self.layout.read(name, &node.data)?;
             let member = Member { id, payload, name: name.into(), joined, updated };
-            // Reuse the previous allocation if the member is unchanged.
             match known {
                 Some(known) if **known == member => Some(known.clone()),
                 _ => Some(Arc::new(member)),

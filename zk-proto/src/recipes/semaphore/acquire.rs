@@ -29,7 +29,7 @@ use crate::{
     client::Error,
     code::ErrorCode,
     recipes::{
-        contention::{HolderLimit, PendingTry, WhenBusy, always_blocking},
+        contention::{HolderLimit, PendingTry, WhenBusy, always_blocking as any_name},
         support::{
             cleanup::wait_for_removals,
             futures::{join, join_all},
@@ -99,7 +99,7 @@ impl Semaphore {
         }
         if when_busy == WhenBusy::Return {
             // Leases that this client has just dropped must not count as held.
-            wait_for_removals(&self.lock_queue.client, &self.leases_path, always_blocking).await;
+            wait_for_removals(&self.lock_queue.client, &self.leases_path, any_name).await;
             let snapshot = self.snapshot(session).await?;
             if !snapshot.has_room(count) {
                 return Ok(Attempt::Busy);
@@ -265,8 +265,6 @@ impl Semaphore {
         join_all(leases).await.into_iter().collect()
     }
 
-    /// Creates one ephemeral lease node with a unique name, and any missing parents. Dropping the
-    /// returned `OwnNode` deletes the node in the background.
     async fn create_lease(&self, session: SessionId) -> Result<OwnNode, Error> {
         let (prefix, mode) =
             self.layout.lease_name_and_mode(new_node_guid(&self.lock_queue.client, session, &self.leases_path));

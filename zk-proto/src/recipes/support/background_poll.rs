@@ -1,4 +1,7 @@
 //! Completes a future even while its caller is not being polled.
+//!
+//! For example, a lock must record its new node as soon as the create's reply arrives. The caller
+//! and a background task share the future: the task polls it, and the caller can drop it at once.
 
 use std::{
     future::poll_fn,
@@ -34,13 +37,13 @@ pub(super) async fn poll_in_background<T: Send + 'static>(
     caller.0.wait_for_or_end(|shared| shared.output.take()).await
 }
 
-/// State shared by the caller and the task.
 struct Progress<T> {
     /// `None` during a poll, and once the future has completed or was cancelled.
     future: Option<BoxFuture<'static, T>>,
     output: Option<T>,
 }
 
+// The channel requires this hook for the end of the task.
 impl<T> Status for Progress<T> {
     fn end(&mut self) {}
 }

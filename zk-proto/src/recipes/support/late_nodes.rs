@@ -18,14 +18,14 @@ use crate::{
 };
 
 impl LateWriteTracker {
-    /// Removes `node` whenever it appears, for as long as the write can land.
+    /// Removes `node` whenever it appears, for as long as the tracked write can arrive.
     pub(crate) fn remove_if_created_late(self, client: &Client, session: SessionId, node: &(impl Removable + Clone)) {
         self.check_during_stall(client, session, || RemoveIfPresent(node.clone()));
     }
 
     /// Removes the duplicates of a sequential node.
     ///
-    /// A resend has created the node at the path `own_path`. If the lost create lands late, it
+    /// A resend has created the node at the path `own_path`. If the lost create arrives late, it
     /// creates a second node with the same unique `prefix` and another number.
     pub(crate) fn remove_late_duplicates(self, client: &Client, session: SessionId, prefix: &str, own_path: &str) {
         self.check_during_stall(client, session, || {
@@ -37,7 +37,7 @@ impl LateWriteTracker {
         });
     }
 
-    /// Removes an ephemeral node as soon as the write can no longer land. Use it if the write would
+    /// Removes an ephemeral node as soon as the write can no longer arrive. Use it if that would
     /// create this same node: while the node exists, the late write fails with `NodeExists`.
     pub(crate) fn remove_after_longest_stall(self, client: &Client, session: SessionId, node: impl Removable) {
         self.after_longest_stall(client, move |client| remove_in_background(client, session, node));
@@ -62,7 +62,7 @@ impl<R: Removable + Clone> PeriodicCheck for RemoveIfPresent<R> {
 /// Removes a node, and removes it again if a late write recreates it.
 ///
 /// The order matters. The write may still be in flight when the removal begins, so the client knows
-/// only after the removal whether the write can land late.
+/// only after the removal whether the write can arrive late.
 pub(crate) struct RemoveWithLateCopy<R> {
     node: R,
     tracker: LateWriteTracker,

@@ -93,7 +93,7 @@ impl fmt::Debug for CheckedWatcher {
 }
 
 impl WatchedState {
-    /// Returns the event that the watch must have got if the node is now in this state.
+    /// Returns the event for the change from `self` to `now`, if any.
     fn event_for(self, now: Option<Stat>) -> Option<WatchedEventKind> {
         match (self, now) {
             (Self::Absent, now) => now.map(|_| WatchedEventKind::NodeCreated),
@@ -120,19 +120,20 @@ async fn poll_for_change(
 ) -> WatchedEvent {
     let mut denied_checks = 0;
     let kind = loop {
-        let check = async {
+        let periodic_check = async {
             wait_between_checks(&client).await;
             rate_limited_check(&client, &path, checker).await
         };
         let checked = first! {
-            () = reconnected(&client, &mut connections) => match client.exists(&path).send().await {
-                // The client or server is overloaded. A later check could make up for this one, but
-                // periodic checks may be turned off. So report `Resync`, which makes the recipe
-                // read the node itself, with its own retries.
-                Err(Error::Full | Error::Server(ErrorCode::ThrottledOp)) => break WatchedEventKind::Resync,
-                checked => checked,
+            () = reconnected(&client, &mut connections) => {
+                let checked = client.exists(&path).send().await;
+                if checked.as_ref().is_err_and(is_overload) {
+                    // Periodic checks may be turned off, so make the recipe read the node itself.
+                    break WatchedEventKind::Resync;
+                }
+                checked
             },
-            checked = check => checked,
+            checked = periodic_check => checked,
         };
         match checked {
             Ok(now) => match seen.event_for(now) {
@@ -148,6 +149,10 @@ async fn poll_for_change(
         }
     };
     WatchedEvent { kind, path, zxid: None }
+}
+
+fn is_overload(error: &Error) -> bool {
+    matches!(error, Error::Full | Error::Server(ErrorCode::ThrottledOp))
 }
 
 /// Waits until a check is due, and reads the node's `Stat`. Waits for ever if checks are turned
@@ -184,7 +189,8 @@ pub(crate) async fn wait_between_checks(client: &Client) {
 /// Reads the node's `Stat` as soon as the client's rate limit for checks allows it. Waits for ever
 /// if checks are turned off, or the client has ended.
 pub(crate) async fn rate_limited_check(client: &Client, path: &str, checker: Checker) -> Result<Option<Stat>, Error> {
-    while let Some(permit) = client.recheck_turn(checker == Checker::Cache) {
+    let is_cache = checker == Checker::Cache;
+    while let Some(permit) = client.recheck_turn(is_cache) {
         if permit.await.is_err() {
             break;
         }

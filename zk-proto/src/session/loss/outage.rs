@@ -1,5 +1,15 @@
-//! Finds the cause of an outage in the servers or the network, from how the connection ended and
-//! how the attempts to reconnect failed.
+//! Diagnoses an outage from how the connection ended, and how the dials since then have failed.
+//!
+//! | how dials fail (their [`Obstacle`]) | usual cause |
+//! |---|---|
+//! | with an error, such as from TLS or DNS | that error |
+//! | servers close the handshake | no leader |
+//! | servers refuse the connection | they are down |
+//! | hosts are unreachable | the network |
+//! | another step times out | that step, or a hung server |
+//!
+//! The first row that fits wins. A [`Verdict`] is *certain*, and an obstacle is *proven*, if the
+//! recorded [`Fact`]s allow no other explanation.
 
 use alloc::vec::Vec;
 use core::time::Duration;
@@ -15,10 +25,10 @@ use crate::{
     session::{DisconnectReason, End},
 };
 
-/// A lost connection, and the attempts to reconnect that have failed since.
 pub(super) struct Outage<'a> {
     lost: &'a LostLink,
-    attempts: Vec<FailedAttempts<'a>>,
+    /// The failed dials, grouped by server and by how they failed.
+    failures: Vec<FailedAttempts<'a>>,
     has_reconnected: bool,
     lasted: Duration,
     /// How long the client waited on the lost connection before it gave up.
@@ -28,10 +38,10 @@ pub(super) struct Outage<'a> {
 impl<'a> Outage<'a> {
     pub(super) fn new(facts: &'a [Fact], lost: &'a LostLink, end: Option<End>, until: Instant) -> Self {
         let is_failure =
-            |attempts: &FailedAttempts<'_>| !matches!(attempts.obstacle, Obstacle::UnknownSession | Obstacle::Left);
+            |dials: &FailedAttempts<'_>| !matches!(dials.obstacle, Obstacle::UnknownSession | Obstacle::Left);
         Self {
             lost,
-            attempts: FailedAttempts::since(facts, lost).filter(is_failure).collect(),
+            failures: FailedAttempts::since(facts, lost).filter(is_failure).collect(),
             has_reconnected: end.is_none() && lost.is_outage_over,
             lasted: until.saturating_since(lost.at),
             initial_silence: match lost.reason {
@@ -41,14 +51,13 @@ impl<'a> Outage<'a> {
         }
     }
 
-    /// Returns the first explanation that fits.
     pub(super) fn diagnose(&self, facts: &[Fact], until: Instant) -> Verdict {
-        if self.attempts.is_empty() || self.is_limited_to_lost_server() {
+        if self.failures.is_empty() || self.is_limited_to_lost_server() {
             return self.blame_lost_connection();
         }
         // A single closed handshake adds nothing: the fault that closed the lost connection may
         // have closed it too.
-        if self.has_reconnected && self.closed_count() == 1 && self.attempts.len() == 1 {
+        if self.has_reconnected && self.closed_count() == 1 && self.failures.len() == 1 {
             return Verdict::likely(self.blame_lost_connection().cause);
         }
         if !self.was_mostly_waiting() {
@@ -65,7 +74,7 @@ impl<'a> Outage<'a> {
 
     /// Returns whether only the lost server has failed, which proves nothing about the others.
     fn is_limited_to_lost_server(&self) -> bool {
-        let no_other_failed = self.attempts.iter().all(|attempts| attempts.server.same_place(&self.lost.server));
+        let no_other_failed = self.failures.iter().all(|dials| dials.server.same_place(&self.lost.server));
         self.has_reconnected && no_other_failed && self.lost.server_count > 1
     }
 
@@ -78,8 +87,8 @@ impl<'a> Outage<'a> {
 
     /// Applies if an explicit error, such as from TLS or DNS, is the most frequent failure.
     fn blame_explicit_error(&self) -> Option<Verdict> {
-        let errors = self.attempts.iter().filter(|attempts| matches!(attempts.obstacle, Obstacle::Error(_)));
-        let commonest = errors.max_by_key(|attempts| self.count(attempts.obstacle))?;
+        let errors = self.failures.iter().filter(|dials| matches!(dials.obstacle, Obstacle::Error(_)));
+        let commonest = errors.max_by_key(|dials| self.count(dials.obstacle))?;
         let Obstacle::Error(culprit) = commonest.obstacle else { return None };
         let closed_or_refused = self.closed_count() + self.count(Obstacle::Refused);
         // Servers are dialled in turn, so a lead of one attempt may only reflect their order.
@@ -93,7 +102,6 @@ impl<'a> Outage<'a> {
         Some(Verdict { cause: culprit.cause(commonest.server), is_certain: self.all_prove(commonest.obstacle) })
     }
 
-    /// Applies if servers close handshakes, as they do without a leader.
     fn blame_closed_handshakes(&self, facts: &[Fact]) -> Option<Verdict> {
         // With two of three servers down, each round of attempts has two refusals and one close.
         // Require about one close per round, because a single close may only be from a shutdown.
@@ -105,9 +113,10 @@ impl<'a> Outage<'a> {
         if !self.is_missing_leader_likely(facts) {
             return Some(Verdict::likely(LossCause::HandshakesClosed));
         }
+        // By default, a lock counts as lost after three quarters of the session timeout.
+        let has_outlasted_locks = self.lasted >= self.lost.timeout * 3 / 4;
         // Never certain: servers that this client does not reach or list may have a leader.
-        let default_guard_lifetime = self.lost.timeout * 3 / 4;
-        if self.has_reconnected && self.lasted >= default_guard_lifetime {
+        if self.has_reconnected && has_outlasted_locks {
             return Some(Verdict::likely(LossCause::ElectionTooLong { lasted: self.lasted }));
         }
         Some(Verdict::likely(LossCause::NoQuorum { lasted: self.lasted }))
@@ -117,6 +126,7 @@ impl<'a> Outage<'a> {
         if self.has(Obstacle::NoLeader) {
             return true;
         }
+        // A probe asks a server for its status, with `srvr`.
         let Some(probe) = last_probe(facts) else {
             // A connection that has worked rules out wrong settings.
             let was_connected = facts.iter().any(|fact| matches!(fact.kind, FactKind::Disconnected { .. }));
@@ -126,26 +136,24 @@ impl<'a> Outage<'a> {
             ServerStatus::NoLeader => true,
             ServerStatus::Closed => false,
             // The election may just have ended. Then the server closes no further connection.
-            ServerStatus::Serving | ServerStatus::Behind => !self.attempts.iter().any(|attempts| {
-                attempts.obstacle == Obstacle::Closed
-                    && attempts.server.same_place(probe.server)
-                    && attempts.at > probe.at
-            }),
+            ServerStatus::Serving | ServerStatus::Behind => {
+                let mut closed = self.failed_with(Obstacle::Closed);
+                !closed.any(|dials| dials.server.same_place(probe.server) && dials.at > probe.at)
+            }
         }
     }
 
-    /// Applies if any server refuses connections.
     fn blame_refused_connections(&self) -> Option<Verdict> {
         if self.count(Obstacle::Refused) == 0 {
             return None;
         }
-        let refused = self.attempts.iter().filter(|attempts| attempts.obstacle == Obstacle::Refused);
-        let servers_down = count_distinct(refused.map(|attempts| attempts.server));
+        let servers_down = count_distinct(self.failed_with(Obstacle::Refused).map(|dials| dials.server));
         if servers_down >= self.lost.server_count {
             return Some(Verdict { cause: LossCause::ServersDown, is_certain: self.all_prove(Obstacle::Refused) });
         }
         let is_majority_down = servers_down * 2 > self.lost.server_count;
-        if is_majority_down && self.lasted >= self.lost.timeout / 3 {
+        let is_brief = self.lasted < self.lost.timeout / 3;
+        if is_majority_down && !is_brief {
             return Some(Verdict::likely(LossCause::NoQuorum { lasted: self.lasted }));
         }
         if self.has_reconnected {
@@ -175,9 +183,8 @@ impl<'a> Outage<'a> {
     fn lost_packets_prove_network_loss(&self) -> bool {
         // Servers may be slow for a moment when the network works again.
         let is_slow_time_minor = self.slow_time() * 4 <= self.unreachable_time();
-        let proven =
-            self.attempts.iter().filter(|attempts| attempts.obstacle == Obstacle::Unreachable && attempts.is_proven);
-        let unreachable_servers = count_distinct(proven.map(|attempts| attempts.server).chain([&self.lost.server]));
+        let proven = self.failed_with(Obstacle::Unreachable).filter(|dials| dials.is_proven);
+        let unreachable_servers = count_distinct(proven.map(|dials| dials.server).chain([&self.lost.server]));
         let are_all_unreachable = unreachable_servers >= self.lost.server_count;
         self.has_lost_packets() && is_slow_time_minor && are_all_unreachable && unreachable_servers > 1
     }
@@ -186,8 +193,8 @@ impl<'a> Outage<'a> {
     fn blame_slow_step(&self, until: Instant) -> Verdict {
         let lost = self.lost;
         let began_with_silence = !self.initial_silence.is_zero();
-        let slow = self.attempts.iter().filter(|attempts| matches!(attempts.obstacle, Obstacle::Slow(_)));
-        let slowest = slow.max_by_key(|attempts| attempts.total_time);
+        let slow = self.failures.iter().filter(|dials| matches!(dials.obstacle, Obstacle::Slow(_)));
+        let slowest = slow.max_by_key(|dials| dials.total_time);
         let Some(&FailedAttempts { server, obstacle: Obstacle::Slow(stage), total_time, .. }) = slowest else {
             return Verdict::likely(if began_with_silence {
                 self.blame_lost_connection().cause
@@ -227,9 +234,8 @@ impl<'a> Outage<'a> {
 
     /// Distinguishes a hung server from an unreachable one.
     fn blame_silence(&self, server: Server, silent: Duration) -> Verdict {
-        let accepts_connections = self.attempts.iter().any(|attempts| {
-            attempts.obstacle == Obstacle::Slow(Stage::Handshake) && attempts.server.same_place(&server)
-        });
+        let accepts_connections =
+            self.failed_with(Obstacle::Slow(Stage::Handshake)).any(|dials| dials.server.same_place(&server));
         if self.has_lost_packets() && !accepts_connections {
             return Verdict::certain(LossCause::ServerUnreachable { server, silent });
         }
@@ -237,25 +243,29 @@ impl<'a> Outage<'a> {
         Verdict { cause: LossCause::ServerSilent { server, silent }, is_certain: accepts_connections || has_acked_all }
     }
 
+    /// Returns whether TCP failed to deliver bytes on the lost connection.
     fn has_lost_packets(&self) -> bool {
         self.lost.delivery.is_some_and(|delivery| delivery.is_cut_off())
     }
 
+    fn failed_with(&self, obstacle: Obstacle) -> impl Iterator<Item = &FailedAttempts<'a>> {
+        self.failures.iter().filter(move |dials| dials.obstacle == obstacle)
+    }
+
     fn has(&self, obstacle: Obstacle) -> bool {
-        self.attempts.iter().any(|attempts| attempts.obstacle == obstacle)
+        self.failures.iter().any(|dials| dials.obstacle == obstacle)
     }
 
     fn all_prove(&self, obstacle: Obstacle) -> bool {
-        self.attempts.iter().all(|attempts| attempts.obstacle == obstacle && attempts.is_proven)
+        self.failures.iter().all(|dials| dials.obstacle == obstacle && dials.is_proven)
     }
 
     fn has_tried_all_servers(&self) -> bool {
-        count_distinct(self.attempts.iter().map(|attempts| attempts.server)) >= self.lost.server_count
+        count_distinct(self.failures.iter().map(|dials| dials.server)) >= self.lost.server_count
     }
 
     fn count(&self, obstacle: Obstacle) -> usize {
-        let matching = self.attempts.iter().filter(|attempts| attempts.obstacle == obstacle);
-        matching.map(|attempts| attempts.times as usize).sum()
+        self.failed_with(obstacle).map(|dials| dials.times as usize).sum()
     }
 
     fn closed_count(&self) -> usize {
@@ -263,13 +273,12 @@ impl<'a> Outage<'a> {
     }
 
     fn slow_time(&self) -> Duration {
-        let slow = self.attempts.iter().filter(|attempts| matches!(attempts.obstacle, Obstacle::Slow(_)));
-        slow.map(|attempts| attempts.total_time).sum()
+        let slow = self.failures.iter().filter(|dials| matches!(dials.obstacle, Obstacle::Slow(_)));
+        slow.map(|dials| dials.total_time).sum()
     }
 
     fn unreachable_time(&self) -> Duration {
-        let unreachable = self.attempts.iter().filter(|attempts| attempts.obstacle == Obstacle::Unreachable);
-        unreachable.map(|attempts| attempts.total_time).sum()
+        self.failed_with(Obstacle::Unreachable).map(|dials| dials.total_time).sum()
     }
 }
 

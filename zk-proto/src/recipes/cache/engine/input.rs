@@ -137,7 +137,6 @@ fn is_ready(future: &mut (impl Future + Unpin), cx: &mut Context<'_>) -> bool {
     Pin::new(future).poll(cx).is_ready()
 }
 
-/// Polls the future in `slot`, if there is one. Removes it and returns true if it has completed.
 fn clear_if_ready(slot: &mut Option<impl Future + Unpin>, cx: &mut Context<'_>) -> bool {
     slot.take_if(|future| is_ready(future, cx)).is_some()
 }

@@ -1,7 +1,11 @@
-//! Handles a completed step of a [`KeptNode`](crate::recipes::KeptNode), and starts the next one.
+//! Chooses the next request that keeps a [`KeptNode`](crate::recipes::KeptNode) on the server, with
+//! the data that the caller desires.
 //!
-//! A step is a create, write or read, usually sent together with a check: a watched `exists`. The
-//! `generation` of the desired data increases whenever the caller sets new data.
+//! A *step* is a create, write or read, usually sent together with a *check*: a watched `exists`.
+//! The resulting `Stat` decides the next step. A *repair* is a step that restores a missing or
+//! changed node. Repairs back off, so that two clients cannot fight over a node at full speed.
+//!
+//! The `generation` of the desired data increases whenever the caller sets new data.
 
 use std::time::Duration;
 
@@ -51,6 +55,7 @@ impl Reconciler {
                 self.start_check();
             }
             Effect::Read { data, stat } => self.adopt_or_overwrite(data, stat),
+            // A touch is a write that keeps a TTL node from expiring.
             Effect::Touched => {
                 if let KeptMode::Ttl(ttl) = self.spec.mode {
                     self.next_touch = Some(self.client.sleep(ttl / 2));
@@ -79,9 +84,8 @@ impl Reconciler {
             generation,
             known: self.known_data,
         };
-        let action = next_action(self.last_stat.as_ref(), &view);
         let Some(stat) = self.last_stat else { return self.recreate() };
-        match action {
+        match next_action(Some(&stat), &view) {
             Action::Create => self.recreate(),
             Action::UpToDate => {
                 self.has_backed_off = false;
@@ -97,6 +101,7 @@ impl Reconciler {
                 self.publish_present(stat, None);
                 self.start_write(stat);
             }
+            // The remaining actions concern a node with the wrong owner.
             Action::TakeOver => self.repair_or_back_off(|reconciler| {
                 let desired = reconciler.take_desired_data();
                 reconciler.start(|context| context.take_over(stat, desired));
@@ -132,11 +137,11 @@ impl Reconciler {
         if differs {
             self.status.update(|status| {
                 // Data that the caller has set meanwhile takes precedence.
-                let is_same_generation = status.generation == desired.generation;
-                if is_same_generation {
+                let adopts = status.generation == desired.generation;
+                if adopts {
                     status.data = data;
                 }
-                is_same_generation
+                adopts // Wakes readers if true.
             });
         }
         self.act_on_last_stat();
@@ -172,7 +177,8 @@ impl Reconciler {
         self.start(|context| context.create_sequential(desired));
     }
 
-    /// Takes a step at once, or checks the node again after a delay when repairs come too often.
+    /// Runs `step`, unless repairs come too often. Then it sleeps and checks the node again. If the
+    /// repair is still needed, the next call finds `has_backed_off` set.
     pub(super) fn repair_or_back_off(&mut self, step: impl FnOnce(&mut Self)) {
         if self.has_backed_off {
             self.has_backed_off = false;

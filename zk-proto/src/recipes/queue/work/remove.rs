@@ -49,6 +49,7 @@ impl WorkQueue {
     /// Returns the names of the entries with this id, and the session in which they were listed.
     async fn names_with_id(&self, id: &str) -> Result<(SessionId, Vec<Arc<str>>), Error> {
         let store = &self.store;
+        // The child list is cached if the queue was long when it was last listed.
         if store.prepare_cached_list().await? {
             // A round trip brings the cached list up to date: the server sends the events of all
             // earlier changes before the reply.

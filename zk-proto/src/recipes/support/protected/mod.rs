@@ -1,18 +1,15 @@
-//! Creates an ephemeral node without ever losing track of it.
+//! Creates an ephemeral node without losing track of it, like Curator's protected mode.
 //!
-//! If the reply to a create is lost, the server may have created the node. Creating another one
-//! would leave the first behind: it would live as long as the session, ahead of all others in a
-//! queue (CURATOR-45). So the name contains a unique part, and after a lost reply the client looks
-//! for it. The [`OwnNode`] exists before the request is sent, so a caller that drops the future at
-//! any moment leaves nothing on the server.
+//! If the reply to a create is lost, the node may exist. A blind resend would leave it ahead of all
+//! others in a queue until the session ends (CURATOR-45). So the client searches first:
 //!
-//! A program can choose names without a unique part. After a lost reply, the client then cannot
-//! tell which of its callers has created a node, and it does not matter: each caller takes a node
-//! that no other one has reserved ([`NodeReservation`]). A node whose reply does arrive is
-//! [reserved at once](create_and_reserve), so no other caller takes or deletes it.
+//! * A **unique prefix**, such as a GUID, identifies the node.
+//! * A **common prefix**, such as `lock-`, may match the nodes of several callers in this session.
+//!   So each caller reserves its node in the client's memory ([`NodeReservation`]). After a lost
+//!   reply, it takes any unreserved node.
 //!
 //! A stalled server can deliver a lost create [late](super::lost_write), after the search. While
-//! that is possible, the client looks for such a node periodically, and deletes it.
+//! that is possible, the client looks for such a duplicate periodically, and deletes it.
 
 mod own_node;
 
@@ -20,7 +17,7 @@ use super::{
     background_poll::poll_in_background,
     cleanup::child,
     futures::join,
-    lost_write::{LateWriteTracker, with_late_write_tracker},
+    lost_write::LateWriteTracker,
     node_to_delete::NodeToDelete,
     parents::{ensure_container, ensure_nested_container, with_parents},
     search,
@@ -88,59 +85,78 @@ pub(crate) async fn create_followed_by(
     after_retry_queued: &(dyn Fn() + Sync),
 ) -> Result<OwnNode, Error> {
     let path = child(spec.parent, spec.prefix);
+    // The guard comes first, so that a cancelled call leaves no node. It gets its path later.
     let mut guard = OwnNode::before_create(client, session, String::new(), spec.node_to_delete());
-    // Cleans up if this call creates the parent but no child: servers keep a container that never
-    // had one.
     let container = UnusedContainer::new(client, spec.parent, spec.is_nested);
-    let create_parent = || async {
-        container.mark_missing();
-        if spec.is_nested {
-            ensure_nested_container(client, spec.parent, spec.acl).await
-        } else {
-            ensure_container(client, spec.parent, spec.acl).await
-        }
-    };
-
+    let creator = Creator { client, session, spec, path: &path, container };
     if spec.is_unique {
-        let create_child = || async {
-            let create = client.create(&path, spec.data).mode(spec.mode).optional_acl(spec.acl).in_session(session);
-            let pipeline_behind_retry = async {
-                if container.was_missing() {
-                    after_retry_queued();
-                }
-            };
-            // `join` polls the create first, which queues it.
-            let (created, ()) = join(create.into_future(), pipeline_behind_retry).await;
-            created
-        };
-        // After a lost reply, the unique prefix identifies the node.
-        let find = || search::find_own_ephemeral_with_stat(client, session, spec.parent, spec.prefix, |_| true);
-        let send = || async { with_parents(create_parent, create_child).await.map(Some) };
-        let remove_duplicates = |tracker: LateWriteTracker, created: Result<(String, Stat), Error>| async move {
-            // After an error, dropping `guard` cleans up instead.
-            let (path, stat) = created?;
-            if spec.mode.is_sequential() {
-                // A late copy of the create would add a node with another number.
-                tracker.remove_late_duplicates(client, session, spec.prefix, &path);
-            }
-            Ok::<_, Error>((path, stat))
-        };
-        let (path, stat) = with_late_write_tracker(client, || guard.create(send, find), remove_duplicates).await?;
-        guard.set_unique_path(path, stat.czxid);
+        creator.create_unique(&mut guard, after_retry_queued).await?;
     } else {
-        // After a lost reply, take any node with the prefix that no other caller has reserved.
-        let send = || with_parents(create_parent, || create_and_reserve(client, session, spec));
-        let find = || search::find_unreserved(client, session, spec.parent, spec.prefix);
-        let (path, reservation) = guard.create(send, find).await?;
-        guard.set_reserved_path(&child(spec.parent, spec.prefix), path, reservation);
-        // The reservation distinguishes this node from duplicates, so they can be removed now.
-        guard.remove_late_nodes();
+        creator.create_common(&mut guard).await?;
     }
-    container.mark_used();
+    creator.container.mark_used();
     Ok(guard)
 }
 
-/// Sends one create of a node whose name is not unique, and reserves the node when the reply
+struct Creator<'a> {
+    client: &'a Client,
+    session: SessionId,
+    spec: &'a NodeSpec<'a>,
+    path: &'a str,
+    /// Cleans up if the parent is created but no child: servers keep such a container.
+    container: UnusedContainer<'a>,
+}
+
+impl Creator<'_> {
+    async fn create_unique(&self, guard: &mut OwnNode, after_retry_queued: &(dyn Fn() + Sync)) -> Result<(), Error> {
+        let Self { client, session, spec, .. } = *self;
+        let send =
+            || async { with_parents(|| self.create_parent(), || self.send_unique(after_retry_queued)).await.map(Some) };
+        let find = || search::find_own_ephemeral_with_stat(client, session, spec.parent, spec.prefix, |_| true);
+        let tracker = LateWriteTracker::begin(client);
+        // After an error, dropping `guard` cleans up.
+        let (path, stat) = guard.create(send, find).await?;
+        if spec.mode.is_sequential() {
+            tracker.remove_late_duplicates(client, session, spec.prefix, &path);
+        }
+        guard.set_unique_path(path, stat.czxid);
+        Ok(())
+    }
+
+    async fn send_unique(&self, after_retry_queued: &(dyn Fn() + Sync)) -> Result<(String, Stat), Error> {
+        let create = self.client.create(self.path, self.spec.data).mode(self.spec.mode).optional_acl(self.spec.acl);
+        let pipeline_behind_retry = async {
+            if self.container.was_missing() {
+                after_retry_queued();
+            }
+        };
+        // `join` polls the create first, which queues it.
+        let (created, ()) = join(create.in_session(self.session).into_future(), pipeline_behind_retry).await;
+        created
+    }
+
+    async fn create_common(&self, guard: &mut OwnNode) -> Result<(), Error> {
+        let Self { client, session, spec, .. } = *self;
+        let send = || with_parents(|| self.create_parent(), || create_and_reserve(client, session, spec));
+        let find = || search::find_unreserved(client, session, spec.parent, spec.prefix);
+        let (path, reservation) = guard.create(send, find).await?;
+        guard.set_reserved_path(self.path, path, reservation);
+        // The reservation distinguishes this node from duplicates, so they can be removed now.
+        guard.remove_late_nodes();
+        Ok(())
+    }
+
+    async fn create_parent(&self) -> Result<(), Error> {
+        self.container.mark_missing();
+        if self.spec.is_nested {
+            ensure_nested_container(self.client, self.spec.parent, self.spec.acl).await
+        } else {
+            ensure_container(self.client, self.spec.parent, self.spec.acl).await
+        }
+    }
+}
+
+/// Sends one create of a node with a common prefix, and reserves the node when the reply
 /// arrives. Returns `None` if the caller has to search for its node.
 ///
 /// Searches and cleanups take any unreserved node for their own. So the reservation must not wait

@@ -1,7 +1,11 @@
 //! The guard of an ephemeral node: it deletes the node when it is dropped.
 //!
-//! The guard exists before the create is sent, so a cancelled call leaves no node. It also cleans
-//! up after a late create: one whose reply was lost, and that a stalled server delivers later.
+//! 1. The guard is made before the create is sent, so that a cancelled call leaves no node.
+//! 2. [`OwnNode::create`] sends the create. The caller then records the node's path or `czxid`.
+//! 3. Deleting or dropping the guard turns it into a [`ReleasedNode`], which is deleted.
+//!
+//! A *late create* is one whose reply was lost, and that a stalled server delivers later. It can
+//! bring the node back after step 3. While that is possible, the client keeps looking for the node.
 
 use crate::{
     SessionId, Zxid,
@@ -16,7 +20,9 @@ use crate::{
     },
 };
 
-/// An ephemeral node of this client. Dropping it deletes the node in the background.
+/// Tracks whether a create can arrive late, and how to find the node that it would make.
+type LateCreate = Box<(LateWriteTracker, NodeToDelete)>;
+
 #[derive(Debug)]
 pub(crate) struct OwnNode {
     client: Client,
@@ -24,9 +30,8 @@ pub(crate) struct OwnNode {
     /// How to find the node in order to delete it: by its path, name prefix, `czxid` or data.
     /// `None` when there is nothing to delete.
     to_delete: Option<NodeToDelete>,
-    /// The node's create, and the node that it would leave if it landed late. `None` once that is
-    /// ruled out.
-    late_create: Option<Box<(LateWriteTracker, NodeToDelete)>>,
+    /// `None` once a late create is ruled out.
+    late_create: Option<LateCreate>,
     /// Marks the node as in use. After a reconnect, the client deletes the nodes of its recipes
     /// that have no such mark, the [orphans].
     ownership: Option<Box<Ownership>>,
@@ -47,7 +52,6 @@ impl OwnNode {
         }
         let ownership = orphans::register_owner(client, &to_delete.path(), to_delete.name());
         let connections = client.connection_count();
-        // The guard stores the tracker, so that it outlives a cancelled call.
         let tracker = LateWriteTracker::begin(client);
         let late_create = Some(Box::new((tracker, to_delete.clone())));
         Self {
@@ -77,9 +81,7 @@ impl OwnNode {
         matches!(self.to_delete, Some(NodeToDelete::ByToken { .. } | NodeToDelete::ByZxid { .. }))
     }
 
-    /// Creates the node by [`write_once`]: calls `write`, and after a lost reply looks for the node
-    /// with `find` before it resends. If that fails because the node was not created or its session
-    /// has ended, there is nothing to delete.
+    /// Creates the node with `write`. After a lost reply, looks for it with `find` before resending.
     pub(crate) async fn create<T, W, F>(
         &mut self,
         mut write: impl FnMut() -> W,
@@ -110,7 +112,7 @@ impl OwnNode {
 
     /// Called when the node exists, after this many `attempts` to create it.
     fn forget_late_create_if_impossible(&mut self, attempts: usize) {
-        // With a common prefix, a search does not show whose create has made the node.
+        // After a lost reply, `find` may have returned another caller's node with the same prefix.
         let may_be_other_callers_node = matches!(self.to_delete, Some(NodeToDelete::ByCommonPrefix { .. }));
         if attempts == 1 && !may_be_other_callers_node {
             // The only copy of the create has arrived.
@@ -120,9 +122,8 @@ impl OwnNode {
         }
     }
 
-    /// Like [`create`](Self::create), for a node whose data the program has chosen. Such a create
-    /// may itself cause the disconnects, so this gives up after a few. `send` gets their number,
-    /// to pass to the session.
+    /// Like [`create`](Self::create), but gives up after a few disconnects, because the program's
+    /// data may be too large for the server. `send` gets the number of disconnects so far.
     ///
     /// # Errors
     ///
@@ -151,7 +152,7 @@ impl OwnNode {
         self.create(write, find).await
     }
 
-    /// Records that a node with a shared name was created. From now on the client recognizes it by
+    /// Records that a node with a reusable name was created. The client now recognizes it by
     /// its creation zxid, because other clients can change its data.
     pub(crate) fn identify_by_czxid(&mut self, created: Zxid) {
         self.created = created;
@@ -178,7 +179,6 @@ impl OwnNode {
         self.created
     }
 
-    /// Returns the client's [connection count](Client::connection_count) before the node was created.
     pub(crate) fn connection_count(&self) -> u64 {
         self.connections
     }
@@ -221,13 +221,12 @@ impl OwnNode {
         self.late_create.as_deref().map(|(tracker, _)| *tracker)
     }
 
-    /// As [`late_create`](Self::late_create), with the node that the late create would leave.
-    pub(crate) fn late_create_and_node(&self) -> Option<Box<(LateWriteTracker, NodeToDelete)>> {
+    pub(crate) fn late_create_and_node(&self) -> Option<LateCreate> {
         self.late_create.clone()
     }
 
-    /// Deletes the node in the background, after [waiting](LateWriteTracker::wait_out_stall) for a
-    /// late create. While the node exists, that create fails.
+    /// Deletes the node in the background once a typical server stall is over (12 s by default).
+    /// Until then, the node makes a late create fail with `NodeExists`.
     pub(crate) fn delete_after_stall(mut self) {
         // Without a late create, dropping `self` starts the delete at once.
         let Some(tracker) = self.late_create() else { return };
@@ -239,16 +238,14 @@ impl OwnNode {
         });
     }
 
-    /// As `delete_after_stall`, but waits for the longest possible stall: by default 40 s, not 12
-    /// s.
+    /// As `delete_after_stall`, but waits for the longest possible stall (40 s by default).
     pub(crate) fn delete_after_longest_stall(mut self, tracker: LateWriteTracker) {
         if let Some(to_delete) = self.release() {
             tracker.remove_after_longest_stall(&self.client, self.session, to_delete);
         }
     }
 
-    /// Moves the duty to delete the node out of this guard. Returns `None` if there is nothing to
-    /// delete.
+    /// Moves the duty to delete the node out of this guard.
     fn release(&mut self) -> Option<ReleasedNode> {
         Some(ReleasedNode {
             to_delete: self.to_delete.take()?,
@@ -269,7 +266,7 @@ impl OwnNode {
         self.created = created;
     }
 
-    /// Records a created node whose name is not unique. From now on its `czxid` identifies it, and
+    /// Records a created node with a common prefix. From now on its `czxid` identifies it, and
     /// the search for orphans covers its prefix.
     pub(super) fn set_reserved_path(&mut self, path_prefix: &str, path: String, reservation: NodeReservation) {
         self.created = reservation.created();
@@ -289,8 +286,10 @@ impl Drop for OwnNode {
     fn drop(&mut self) {
         if let Some(to_delete) = self.release() {
             cleanup::remove_in_background(&self.client, self.session, to_delete);
+        } else {
+            // There is no node now, but a late create may still make one.
+            self.remove_late_nodes();
         }
-        self.remove_late_nodes();
     }
 }
 
@@ -298,7 +297,7 @@ impl Drop for OwnNode {
 /// [orphan](orphans) and deleted twice.
 struct ReleasedNode {
     to_delete: NodeToDelete,
-    late_create: Option<Box<(LateWriteTracker, NodeToDelete)>>,
+    late_create: Option<LateCreate>,
     _ownership: Option<Box<Ownership>>,
 }
 
@@ -309,7 +308,7 @@ impl Removable for ReleasedNode {
 
     async fn try_remove(&mut self, client: &Client, session: SessionId) -> Result<(), Error> {
         self.to_delete.try_remove(client, session).await?;
-        // Only now is it known whether the create can be late: it may have been in flight before.
+        // Check this last: the create may still have been in flight when the removal began.
         if let Some((tracker, to_delete)) = self.late_create.as_deref() {
             tracker.remove_if_created_late(client, session, to_delete);
         }

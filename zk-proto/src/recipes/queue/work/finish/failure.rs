@@ -1,5 +1,5 @@
 //! Decides what to do after the [transaction](super::transaction) that finishes an item of a work
-//! queue has failed.
+//! queue has failed. An *entry* is the item's node.
 //!
 //! The position of the failed operation gives the reason. For example, the first operation checks
 //! the worker's claim on the item, so its failure means that the claim is lost.
