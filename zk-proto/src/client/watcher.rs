@@ -66,9 +66,8 @@ impl Watcher {
         poll_fn(|cx| self.poll_watchers(cx, Watchers::next)).await
     }
 
-    /// Use this only in a background task that consumes all events each time that it is polled. The
-    /// driver polls its tasks between reads from the socket, so the queue then holds only the
-    /// events from those reads.
+    /// Makes the event queue unbounded. Use this only in a background task that drains it at each
+    /// poll. The driver polls its tasks between socket reads, so the queue stays short.
     #[cfg(feature = "recipes")]
     pub(crate) fn remove_event_limit(&self) {
         self.session_ref.shared.lock().watchers.remove_event_limit(self.key);

@@ -1,10 +1,11 @@
-//! Bytes from the server: splits them into frames, and dispatches each frame according to the
-//! link's phase. A reply that exceeds the size limit is *skipped*: its request fails, and its bytes
-//! are discarded as they arrive.
+//! Splits the bytes from the server into frames, and dispatches each by the connection's phase.
 //!
-//! A large frame is counted in *parts* as it arrives, to detect a server that sends too slowly.
-//! [`oversize`] defines their size. A [bundle](super::requests::bundle) is a batch of reads that
-//! were sent as one `multiRead`.
+//! Large frames need two more rules:
+//!
+//! * A reply above the size limit is *skipped*: its request fails, and its bytes are discarded as
+//!   they arrive. The connection stays open.
+//! * A server that trickles bytes must still time out. So within a frame, the read timeout (kept by
+//!   [`Contact`]) restarts only after each whole *part*, which is 16 KiB or more.
 
 use alloc::{boxed::Box, vec::Vec};
 
@@ -31,16 +32,18 @@ use crate::{
     wire::{Decoder, FrameError, Jute, reserve_frame, split_frame},
 };
 
+const LENGTH_FIELD_BYTES: usize = 4;
+
 impl<T, W: Clone> Session<T, W> {
     /// Takes whole frames off the front of `input`, as long as there is room for their events.
     pub(super) fn handle_frames(&mut self, input: &mut BytesMut) {
         self.note_arrived_bytes(input);
         let Some((link, _)) = self.phase.link() else { return };
-        let mut has_taken = false;
+        let mut has_taken_frame = false;
         while self.has_event_room() && self.phase.is(link) {
             match self.split_next_frame(input) {
                 Ok(Some(frame)) => {
-                    has_taken = true;
+                    has_taken_frame = true;
                     self.handle_frame(frame);
                     if input.is_empty() {
                         break;
@@ -49,7 +52,7 @@ impl<T, W: Clone> Session<T, W> {
                 Ok(None) => break,
                 Err(FrameError::TooLong { len, limit }) if matches!(self.phase, Phase::Ready(_)) => {
                     match self.skip_reply(input, len, limit) {
-                        Ok(Skipped::Whole) => has_taken = true,
+                        Ok(Skipped::Whole) => has_taken_frame = true,
                         Ok(Skipped::Part) => break,
                         Err(violation) => self.drop_link(violation.into()),
                     }
@@ -57,7 +60,7 @@ impl<T, W: Clone> Session<T, W> {
                 Err(error) => self.drop_link(self.framing_violation(error, input).into()),
             }
         }
-        self.note_unparsed_input(input, has_taken);
+        self.note_unparsed_input(input, has_taken_frame);
         self.leave_if_idle();
     }
 
@@ -85,15 +88,15 @@ impl<T, W: Clone> Session<T, W> {
         let was_not_reading = ready.backpressured || contact.last_heard().plus_nanos(max_silence) <= now;
         contact.handle_bytes(now);
 
-        let arrived = if ready.skipping.is_none() {
+        let arrived_parts = if ready.skipping.is_none() {
             parts(input)
         } else {
             ready.continue_skipping(input, contact, &mut self.stats)
         };
         let is_new_frame = !contact.is_in_frame();
-        if is_new_frame || was_not_reading || arrived > ready.frame_parts {
+        if is_new_frame || was_not_reading || arrived_parts > ready.frame_parts {
             contact.handle_frame_progress(now);
-            ready.frame_parts = arrived;
+            ready.frame_parts = arrived_parts;
         }
     }
 
@@ -144,8 +147,7 @@ impl<T, W: Clone> Session<T, W> {
     }
 
     fn handle_frame(&mut self, mut frame: Bytes) {
-        // Count the length field too.
-        self.stats.bytes_received += frame.len() as u64 + 4;
+        self.stats.bytes_received += (LENGTH_FIELD_BYTES + frame.len()) as u64;
         let outcome = match &mut self.phase {
             Phase::Handshake { sent: Some(sent), .. } => {
                 let sent = *sent;
@@ -182,27 +184,28 @@ impl<T, W: Clone> Session<T, W> {
         if is_internal || !(ReplyHeader::MIN_BYTES..=oversize::MAX_PLAUSIBLE_BYTES).contains(&len) {
             return Err(too_long());
         }
-        // The reply header follows the 4-byte length field.
-        let Some(head) = input.get(4..oversize::HEAD_BYTES) else { return Ok(Skipped::Part) };
+        let Some(head) = input.get(LENGTH_FIELD_BYTES..oversize::HEAD_BYTES) else { return Ok(Skipped::Part) };
         let header: ReplyHeader = Decoder::new(Bytes::copy_from_slice(head)).get()?;
         if header.xid != oldest.xid {
             return Err(too_long());
         }
 
-        // The number of requests that this reply answers: 1, unless it is a bundle's.
+        // One reply answers several reads if the session has *bundled* them into a `multiRead`.
         let reads = usize::from(oldest.requests_in_frame);
         let op = oldest.op;
         let promised_size = oldest.promised_size;
         // The reads of a bundle are sent again one by one if nothing is in flight behind them.
         let is_resent = reads > 1 && ready.in_flight.len() == reads;
-        // If the header has an error, the body is irrelevant, and `handle_server_message` reports that error.
+        // An error in the header takes precedence: `handle_server_message` reports it.
         if header.err == ErrorCode::Ok && !is_resent {
             let abandoned: Vec<_> = ready.in_flight.iter_mut().take(reads).map(Entry::abandon).collect();
             abandoned.into_iter().for_each(|request| self.report_too_large(request, len));
         }
-        // `promised_size` is the caller's upper bound on the size of one result. Check it against the
-        // average size, since at least one result is that large.
-        self.check_promised_size(op, promised_size, len.saturating_sub(ReplyHeader::MIN_BYTES) / reads);
+
+        // The caller may have promised small results. At least one is as large as the average.
+        let average_size = len.saturating_sub(ReplyHeader::MIN_BYTES) / reads;
+        self.check_promised_size(op, promised_size, average_size);
+        // Process the header like that of any other reply.
         self.handle_server_message(&header, Bytes::new())?;
         if let Phase::Ready(ready) = &mut self.phase {
             ready.window.add_reply_bytes(len);
@@ -210,11 +213,9 @@ impl<T, W: Clone> Session<T, W> {
         Ok(self.begin_skipping(input, len))
     }
 
-    /// Fails a request because its reply of `bytes` bytes exceeds the limit.
     #[cold]
     pub(super) fn report_too_large(&mut self, request: Abandoned<T>, bytes: usize) {
-        // Removes a watch that the request may have set, as for a request that its caller has
-        // dropped.
+        // The server may have set the watch, but the caller will not get it.
         if let Some(watch) = request.watch {
             self.watches.get_or_create().give_up(watch);
         }
@@ -225,9 +226,9 @@ impl<T, W: Clone> Session<T, W> {
         }
     }
 
-    /// Starts discarding a frame: its 4-byte length field, and the `len` bytes after that.
     fn begin_skipping(&mut self, input: &mut BytesMut, len: usize) -> Skipped {
-        let mut skipping = Skipping { bytes: 4 + len, left: 4 + len };
+        let bytes = LENGTH_FIELD_BYTES + len;
+        let mut skipping = Skipping { bytes, left: bytes };
         let parts = skipping.skip(input, &mut self.stats);
         if skipping.left == 0 {
             return Skipped::Whole;

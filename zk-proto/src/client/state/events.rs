@@ -1,5 +1,5 @@
 //! Distributes the session's events: a reply to the slot of its request, a watch event to its
-//! watcher, a change of state to the log.
+//! watcher, a state change to its subscribers. `wakes` collects wakers to call after unlocking.
 //!
 //! This happens under the same lock under which the session handled the input, so no caller sees a
 //! reply before a watch event that precedes it.
@@ -105,15 +105,15 @@ impl ClientState {
         if matches!(state, State::Connected { .. }) {
             self.recipes.connection_count += 1;
         }
-        let Some(ledger) = &mut self.recipes.ledger else { return };
+        let Some(recipe_nodes) = &mut self.recipes.ledger else { return };
         match state {
             State::Connected { read_only: false, .. } => {
-                if let Some(task) = ledger.orphan_search_task(self.shared.clone()) {
+                if let Some(task) = recipe_nodes.orphan_search_task(self.shared.clone()) {
                     self.task_queue.add(task);
                     self.wake_driver(wakes);
                 }
             }
-            State::Ended(_) => ledger.end_session(),
+            State::Ended(_) => recipe_nodes.end_session(),
             State::Connected { .. } | State::Connecting | State::Suspended { .. } | State::PresumedLost => {}
         }
     }

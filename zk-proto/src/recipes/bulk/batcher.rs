@@ -121,7 +121,6 @@ impl WriteBatcher {
         result.map_err(|sent| self.ended_error(sent))?
     }
 
-    /// Changes the queue, and starts the sender if it has work now.
     fn update_and_start_sender<T>(&self, change: impl FnOnce(&mut WriteQueue) -> T) -> T {
         let (changed, must_start_sender) = self.queue.with(|queue| (change(queue), queue.try_start_sender()));
         if must_start_sender {
@@ -189,6 +188,7 @@ impl Sender {
     /// overtake the writes that the first has to send again.
     async fn run(mut self, client: &Client) {
         let writer = Writer { client: client.clone(), timeout: None };
+        // Completes when each caller of the batch has taken its result or dropped its future.
         let callers_gone = || poll_fn(|cx| self.queue.with(|queue| queue.poll_callers_gone(cx.waker())));
         loop {
             let mut batch = Batch::new(client);

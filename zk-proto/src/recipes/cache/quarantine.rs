@@ -32,7 +32,6 @@ struct SuspendedRead {
 }
 
 pub(super) struct ProbeOutcome {
-    /// The answer to the read that the probe replaced.
     pub(super) answer: Answer,
     /// Whether the node has shrunk or was replaced, so that the read may succeed now.
     pub(super) should_retry: bool,
@@ -79,6 +78,7 @@ impl Quarantine {
             .insert(pending.path.clone(), SuspendedRead { read_kind, error: error.clone(), backoff, until, min_size });
     }
 
+    /// Converts a probe's answer into one for the read that it replaced.
     pub(super) fn handle_probe(&mut self, path: &str, answer: Answer) -> ProbeOutcome {
         if let Answer::Absent = answer {
             self.0.remove(path);

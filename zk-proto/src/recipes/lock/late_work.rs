@@ -35,8 +35,8 @@ impl<'a> RunningWork<'a> {
             return;
         }
         let client = self.own.client();
-        // Not `LockGuard::status`: if the session may have expired, it declares the lock lost for
-        // good, although an unread reply may still confirm it.
+        // Avoid `LockGuard::status`, which has a side effect: if the session may have expired
+        // (`is_lapse_due`), it makes the loss final, although an unread reply may confirm the lock.
         let is_lost = self.shared.with(|shared| matches!(shared.status, LockStatus::Lost(_)));
         if (is_lost || client.is_lapse_due()) && !client.was_closed() {
             warn_once(client, self.shared, self.own.path());

@@ -23,7 +23,7 @@ type OfferedPartitions = VecDeque<(Arc<str>, PartitionLock)>;
 #[derive(Clone, Debug)]
 pub(super) struct SharedStatus {
     /// Works like a `watch` channel. `update` wakes the waiters if its closure returns true, and
-    /// `find` waits until its closure returns `Some`.
+    /// `wait_for` waits until its closure returns `Some`.
     published: Observable<Published>,
     /// Partitions that were acquired, and that [`Share::next`](super::Share::next) has not returned
     /// yet, oldest first. A partition that is released and acquired again goes to the back.

@@ -2,7 +2,7 @@
 
 /// Returns the path of a child.
 pub(crate) fn child(parent: &str, name: &str) -> String {
-    // Walks call this for every node. `concat` takes a tenth of the time of `format!`.
+    // Tree traversals call this for every node. `concat` is ten times as fast as `format!`.
     if parent == "/" { ["/", name].concat() } else { [parent, "/", name].concat() }
 }
 

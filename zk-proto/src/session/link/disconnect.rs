@@ -1,5 +1,7 @@
 //! Handles the end of a link (a connection to one server): fails or requeues the requests in
 //! flight, and schedules the next dial.
+//!
+//! A link either fails, or the session *leaves* it on purpose ([`DisconnectReason::Left`]).
 
 use alloc::{sync::Arc, vec::Vec};
 use core::time::Duration;
@@ -38,7 +40,8 @@ impl<T, W: Clone> Session<T, W> {
         self.reset_backoff_if_stable(&cause);
         self.record_silence(&cause);
         self.record_link_end(&cause);
-        let was_last_chance = self.has_return_to_last_server_failed(&cause);
+        // If a server does not know the session, the previous server is asked to confirm that.
+        let is_expiry_final = self.has_return_to_last_server_failed(&cause);
         self.update_last_server(&cause);
 
         let left_on_purpose = cause == DisconnectReason::Left;
@@ -48,16 +51,14 @@ impl<T, W: Clone> Session<T, W> {
         let until = if left_on_purpose { None } else { Some(self.now + backoff) };
         self.go_offline(until, &server, cause);
 
-        // A closing session normally ends with its link. But if it has left the link on purpose, as
-        // after an unsupported operation, it first sends the remaining requests on the next one.
-        let has_more_to_send = left_on_purpose && !self.send_queue.is_empty();
-        if self.closing.is_some() && !has_more_to_send && !self.reconnects_to_close() {
+        if self.is_done_closing(left_on_purpose) {
             return self.end(End::Closed);
         }
-        if was_last_chance {
+        if is_expiry_final {
             return self.end(End::Expired);
         }
 
+        // A run of these suggests that the servers have no quorum, or are behind the session.
         if closed_during_handshake {
             self.record_closed_handshake(server);
         } else {
@@ -71,6 +72,13 @@ impl<T, W: Clone> Session<T, W> {
         } else {
             self.probe_server_status();
         }
+    }
+
+    /// A closing session normally ends with its link. But if it has left the link on purpose, as
+    /// after an unsupported operation, it first sends the remaining requests on the next one.
+    fn is_done_closing(&self, left_on_purpose: bool) -> bool {
+        let has_more_to_send = left_on_purpose && !self.send_queue.is_empty();
+        self.closing.is_some() && !has_more_to_send && !self.reconnects_to_close()
     }
 
     /// Returns the delay before the next dial, and records whether all servers have now failed.
@@ -90,7 +98,6 @@ impl<T, W: Clone> Session<T, W> {
         }
     }
 
-    /// Enters the offline phase, and reports the lost link or the failed attempt.
     fn go_offline(&mut self, until: Option<Instant>, server: &Server, cause: DisconnectReason) {
         let old = self.enter(Phase::Offline { until });
         if let Phase::Ready(ready) = old {
@@ -130,7 +137,6 @@ impl<T, W: Clone> Session<T, W> {
         }
     }
 
-    /// Records whether the link is dropped because the server was silent, and in which step.
     fn record_silence(&mut self, cause: &DisconnectReason) {
         let is_silent = *cause == DisconnectReason::Silence;
         self.stalled_at = if is_silent { self.phase.stage() } else { None };
@@ -140,7 +146,6 @@ impl<T, W: Clone> Session<T, W> {
         self.rotation.note_silence(is_silent && !only_skips_address);
     }
 
-    /// Suspends the session after the loss of a link that was serving it.
     fn suspend(&mut self, mut ready: Ready<T>, cause: DisconnectReason) {
         // If watches were still being restored, the next `setWatches` must start from the same
         // zxid.
@@ -168,20 +173,22 @@ impl<T, W: Clone> Session<T, W> {
         let has_replied = ready.has_replied;
         let is_resent = |entry: &Entry<T>| should_resend(entry, refused_ops, has_replied);
         let (mut to_resend, lost): (Vec<_>, Vec<_>) = ready.in_flight.into_iter().partition(is_resent);
-        // Without the `resend` option, a request is resent only if it had no effect. So it counts
-        // as never sent.
+        // A request without the caller's `resend` option is here only because it had no effect. So
+        // it counts as never sent.
         to_resend.iter_mut().filter(|entry| !entry.resend).for_each(|entry| entry.sent = None);
+
         // The queued writes behind a lost one also fail with `Lost`. If they were reported as not
         // sent, their callers would resubmit them at once, without the lost write.
         let first_to_fail = self.first_write_to_fail(&lost);
         let follows_lost_write = |entry: &Entry<T>| {
             entry.is_write() && !entry.resend && first_to_fail.is_some_and(|first| entry.id >= first)
         };
-        let stale =
+        let unsendable =
             self.send_queue.remove_where(|entry| matches!(entry.owner, Owner::Session(_)) || follows_lost_write(entry));
+
         // In the send queue, the time limits of these requests still apply.
         to_resend.into_iter().rev().for_each(|entry| self.send_queue.put_back(entry));
-        for entry in lost.into_iter().chain(stale) {
+        for entry in lost.into_iter().chain(unsendable) {
             let error = entry.lost_repeatedly_error(has_replied).unwrap_or(RequestError::Lost);
             self.fail_entry(entry, error);
         }
@@ -253,5 +260,6 @@ fn should_resend<T>(entry: &Entry<T>, refused_ops: OpSet, server_has_replied: bo
     // only set a watch.
     let closed_after_refusal = refused_ops != OpSet::EMPTY;
     let is_harmless = refused_ops.contains(entry.op) || entry.watch().is_some();
-    closed_after_refusal && is_harmless && entry.keeps_frame()
+    let still_has_bytes = entry.keeps_frame();
+    closed_after_refusal && is_harmless && still_has_bytes
 }

@@ -2,13 +2,12 @@
 //!
 //! ZooKeeper answers an operation that it does not know with
 //! [`Unimplemented`](crate::code::ErrorCode::Unimplemented), ahead of all pending replies,
-//! and closes the connection. So the session asks an old server only once. Afterwards it does
-//! not send that operation, nor any that came with the same release or a later one, but refuses
-//! them itself with the same error. Some requests can be [adapted](super::adapt) instead.
+//! and closes the connection. To avoid more disconnects, the session then fails that operation
+//! locally with the same error, and likewise all operations of the same or a later release. Some
+//! requests can be [adapted](super::adapt) instead.
 //!
-//! What was learnt holds for one server, because the servers of an ensemble may differ. It is
-//! forgotten when the server could not be reached, or was not connected to for a while, because it
-//! may have been upgraded.
+//! The session remembers this per server, because versions may differ within an ensemble. It
+//! forgets a server that was unreachable or unused for a while, as it may have been upgraded.
 //!
 //! ClickHouse Keeper does not answer an unknown operation: it closes the connection, and because it
 //! never resumes a session, that ends the session. But its connect response identifies it, and it
@@ -22,7 +21,6 @@ use crate::{Instant, Server, code::OpCode};
 /// How long a server's capabilities are remembered after its link is gone.
 const CACHE_LIFETIME: Duration = Duration::from_secs(600);
 
-/// The session remembers the capabilities of at most this many servers.
 const MAX_CACHED_SERVERS: usize = 32;
 
 /// The node in which ClickHouse Keeper publishes its features.
@@ -69,7 +67,7 @@ impl OpSet {
     /// events at the watch's own path, whichever descendant changed.
     pub(super) const RECURSIVE: Self = Self(1 << OPTIONAL_OPS.len());
     const ALL_OPTIONAL: Self = Self((1 << OPTIONAL_OPS.len()) - 1);
-    const EVERYTHING: Self = Self((1 << (OPTIONAL_OPS.len() + 1)) - 1);
+    const ALL_WITH_RECURSIVE: Self = Self((1 << (OPTIONAL_OPS.len() + 1)) - 1);
 
     /// Returns the set with this operation. It is empty if all servers support the operation.
     #[inline]
@@ -92,7 +90,7 @@ impl OpSet {
     pub(super) fn unsupported_by_keeper(flags: &[u8]) -> Self {
         let is_set = |flag: usize| flags.get(flag / 8).is_some_and(|byte| byte & (0x80 >> (flag % 8)) != 0);
         let known = KEEPER_FLAGS.into_iter().filter(|(flag, _)| is_set(*flag)).flat_map(|(_, ops)| ops);
-        known.fold(Self::EVERYTHING, |unsupported, op| Self(unsupported.0 & !bit(*op)))
+        known.fold(Self::ALL_WITH_RECURSIVE, |unsupported, op| Self(unsupported.0 & !bit(*op)))
     }
 
     pub(in crate::session) fn contains(self, op: OpCode) -> bool {
@@ -112,7 +110,7 @@ impl OpSet {
         self.0 & other.0 != 0
     }
 
-    /// Adds all operations of the same releases or earlier ones.
+    /// Returns what a server that supports `self` must support: all operations up to that release.
     pub(super) fn and_older(self) -> Self {
         let Some((_, newest_release)) = OPTIONAL_OPS.into_iter().rfind(|(op, _)| self.contains(*op)) else {
             return self;
@@ -126,9 +124,11 @@ fn bit(op: OpCode) -> u16 {
     OPTIONAL_OPS.iter().position(|(optional_op, _)| *optional_op == op).map_or(0, |index| 1 << index)
 }
 
-/// Guesses which operations a server does not support, after it has failed to decode a multi.
-/// `newest` holds the multi's operation from the latest release. If that is create2, only create2
-/// is suspected. Replacing it with create is harmless, even if the multi failed for another reason.
+/// Guesses what a server does not support after it has failed to decode a multi. The error names
+/// no operation, so the suspect is `newest`, the multi's operation from the latest release.
+///
+/// The guess is that release, all later ones, and `create2`. But if the suspect is `create2`, the
+/// guess is only that: falling back to `create` is harmless even if the guess is wrong.
 pub(super) fn guess_unsupported(newest: OpSet) -> OpSet {
     match OPTIONAL_OPS.iter().find(|(op, _)| bit(*op) == newest.0) {
         Some((OpCode::Create2, _)) | None => newest,
@@ -139,15 +139,13 @@ pub(super) fn guess_unsupported(newest: OpSet) -> OpSet {
 /// What a connection has shown about its server's capabilities.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(in crate::session) struct Capabilities {
-    /// Operations that the server does not support.
     pub(in crate::session) unsupported: OpSet,
     /// Operations that the server may or may not support.
     pub(in crate::session) unproven: OpSet,
 }
 
 impl Capabilities {
-    /// What is known before the first request.
-    pub(in crate::session) const NOTHING: Self = Self { unsupported: OpSet::EMPTY, unproven: OpSet::ALL_OPTIONAL };
+    pub(in crate::session) const UNKNOWN: Self = Self { unsupported: OpSet::EMPTY, unproven: OpSet::ALL_OPTIONAL };
 }
 
 /// The capabilities of the servers that the session was connected to.
@@ -157,28 +155,27 @@ pub(in crate::session) struct CapabilityCache(Vec<CachedServer>);
 #[derive(Debug)]
 struct CachedServer {
     server: Server,
-    learnt: Capabilities,
+    capabilities: Capabilities,
     /// When the session was last connected to it.
     at: Instant,
 }
 
 impl CapabilityCache {
-    /// Returns what is known about the server of a new link.
     pub(in crate::session) fn recall(&self, server: &Server, now: Instant) -> Capabilities {
         let known = self.0.iter().find(|known| known.server.same_place(server));
         known
             .filter(|known| now.saturating_since(known.at) < CACHE_LIFETIME)
-            .map_or(Capabilities::NOTHING, |known| known.learnt)
+            .map_or(Capabilities::UNKNOWN, |known| known.capabilities)
     }
 
     /// Remembers the capabilities of a server when its link has ended.
-    pub(in crate::session) fn note(&mut self, server: &Server, learnt: Capabilities, now: Instant) {
+    pub(in crate::session) fn note(&mut self, server: &Server, capabilities: Capabilities, now: Instant) {
         self.forget(server);
-        if learnt != Capabilities::NOTHING {
+        if capabilities != Capabilities::UNKNOWN {
             if self.0.len() >= MAX_CACHED_SERVERS {
                 self.0.remove(0);
             }
-            self.0.push(CachedServer { server: server.clone(), learnt, at: now });
+            self.0.push(CachedServer { server: server.clone(), capabilities, at: now });
         }
     }
 
@@ -192,7 +189,7 @@ impl CapabilityCache {
 mod tests {
     use super::*;
 
-    const OLD: Capabilities = Capabilities { unsupported: OpSet::EVERYTHING, unproven: OpSet::EMPTY };
+    const OLD: Capabilities = Capabilities { unsupported: OpSet::ALL_WITH_RECURSIVE, unproven: OpSet::EMPTY };
 
     #[test]
     fn a_supported_operation_implies_all_earlier_ones() {
@@ -231,9 +228,9 @@ mod tests {
 
     #[test]
     fn the_first_flag_is_the_highest_bit_of_the_first_byte() {
-        assert_eq!(OpSet::unsupported_by_keeper(&[]), OpSet::EVERYTHING);
+        assert_eq!(OpSet::unsupported_by_keeper(&[]), OpSet::ALL_WITH_RECURSIVE);
         // Every flag is set except those in `KEEPER_FLAGS`.
-        assert_eq!(OpSet::unsupported_by_keeper(&[0b1011_1110, 0b0111_0011]), OpSet::EVERYTHING);
+        assert_eq!(OpSet::unsupported_by_keeper(&[0b1011_1110, 0b0111_0011]), OpSet::ALL_WITH_RECURSIVE);
 
         let multi_read = OpSet::unsupported_by_keeper(&[0b0100_0000]);
         assert!(!multi_read.contains(OpCode::MultiRead) && multi_read.contains(OpCode::AddWatch));
@@ -254,10 +251,10 @@ mod tests {
         cache.note(&old, OLD, at);
 
         assert_eq!(cache.recall(&old, at + (CACHE_LIFETIME - Duration::from_nanos(1))), OLD);
-        assert_eq!(cache.recall(&old, at + CACHE_LIFETIME), Capabilities::NOTHING);
-        assert_eq!(cache.recall(&other, at), Capabilities::NOTHING);
+        assert_eq!(cache.recall(&old, at + CACHE_LIFETIME), Capabilities::UNKNOWN);
+        assert_eq!(cache.recall(&other, at), Capabilities::UNKNOWN);
         cache.forget(&old);
-        assert_eq!(cache.recall(&old, at), Capabilities::NOTHING);
+        assert_eq!(cache.recall(&old, at), Capabilities::UNKNOWN);
     }
 
     #[test]

@@ -13,7 +13,7 @@
 //! |---|---|
 //! | 1 | resends the read together with other requests |
 //! | 2 to 5 | resends the read *alone*, with no other request in flight, to isolate the cause |
-//! | 6 or more | fails the read with `LostRepeatedly`, if the connection has answered anything else |
+//! | 6 or more | fails the read with `LostRepeatedly`, unless the lost connection never worked |
 //!
 //! Two cases escalate sooner. A `multiRead` of many nodes is sent alone after one loss. A request
 //! whose reply violates the protocol twice fails with `Lost`.
@@ -74,9 +74,8 @@ enum LossHistory {
 #[cold]
 pub(in crate::session) fn record_connection_loss<T>(in_flight: &mut VecDeque<Entry<T>>, cause: &DisconnectReason) {
     exempt_unlikely_writes(in_flight);
-    // The client has left the server on purpose, so this loss counts against no read. It still
-    // counts against a retried write in flight, because `lost_repeatedly_error` is not told why the
-    // connection ended.
+    // A deliberate disconnect counts against no read. (It does count against a retried write,
+    // because `lost_repeatedly_error` does not know the cause.)
     if *cause == DisconnectReason::Left {
         return;
     }
@@ -104,7 +103,6 @@ fn exempt_unlikely_writes<T>(in_flight: &mut VecDeque<Entry<T>>) {
     }
 }
 
-/// Increments the loss count of each resendable read among the oldest requests in flight.
 fn count_loss_for_oldest_reads<T>(in_flight: &mut VecDeque<Entry<T>>) {
     for entry in in_flight.iter_mut().take(MAX_POSSIBLE_CAUSES) {
         // Losses never count against a `sync`. It is too small to be the cause, and the reads
@@ -114,7 +112,7 @@ fn count_loss_for_oldest_reads<T>(in_flight: &mut VecDeque<Entry<T>>) {
         }
         entry.losses = entry.losses.saturating_add(1);
         if entry.must_be_sent_alone() {
-            // It must not share a `multiRead` either.
+            // Do not *bundle* it with other reads into one `multiRead` either.
             entry.never_bundle = true;
         }
     }
@@ -164,10 +162,8 @@ impl<T> Entry<T> {
         match self.loss_history() {
             LossHistory::Clean => false,
             LossHistory::RetriedWrite { losses } => losses >= WRITE_LOSSES_TO_SEND_ALONE,
-            // A `multiRead` of many nodes is sent alone after just one loss. The session *measures*
-            // it first, with an `exists` for each node, in case its reply would crash the server.
-            // A request that is sent alone waits until nothing is in flight, so those checks finish
-            // first.
+            // The reply to a lost `multiRead` of many nodes may have crashed the server. So the
+            // session measures the nodes with `exists`. Sending it alone makes it wait for that.
             LossHistory::ResentRead { losses } => losses >= READ_LOSSES_TO_SEND_ALONE || self.needs_measuring(),
         }
     }
@@ -201,7 +197,7 @@ impl<T> SendQueue<T> {
     /// connection, regardless of the requests. A reply to the `sync` rules that out, so the read
     /// can fail if the new connection is lost too.
     pub(in crate::session) fn needs_sync_before_resend(&self) -> bool {
-        // The session never resends prioritized requests.
+        // Skip requests that have jumped the queue: the session never resends those.
         let oldest = self.iter().filter(|entry| !entry.is_prioritized);
         oldest.take(MAX_POSSIBLE_CAUSES).any(|entry| entry.losses >= READ_LOSSES_TO_FAIL)
     }

@@ -5,8 +5,9 @@
 //! one-shot watch leaves the registry when it fires, *before* its event is queued, so setting it
 //! again from the event handler is an ordinary request.
 //!
-//! A server keeps at most one watch for each connection, path and [list](lists), however many
-//! watchers the client has. So the registry remembers the lists that each path should be on.
+//! A server has four watch [`lists`]: data, child, persistent and recursive. If three callers watch
+//! the data of `/a`, the registry has three watches, but `/a` is on the server's data list only
+//! once. So the registry also records which lists each path is on.
 //!
 //! * [`adding`] requests and confirms a watch, and [`removal`] removes unused ones from the server.
 //! * [`fire`] finds the watches that get an event.
@@ -18,6 +19,7 @@ mod child_tracking;
 mod fire;
 mod lists;
 mod paths;
+mod queued_requests;
 pub(super) mod removal;
 pub(super) mod replay;
 mod slots;
@@ -59,7 +61,6 @@ impl<W> Watches<W> {
         self.registry.as_deref_mut()
     }
 
-    /// Returns the registry, which the first call allocates.
     pub(super) fn get_or_create(&mut self) -> &mut Registry<W> {
         self.registry.get_or_insert_with(|| Box::new(Registry::new(self.hash_key)))
     }
@@ -74,25 +75,29 @@ impl<W> Deref for Watches<W> {
     }
 }
 
+/// `W` is the caller's handle for a watch, which is returned with each event.
 pub(super) struct Registry<W> {
+    /// The callers' watches, by `WatchId`.
     slots: Slots<W>,
+    /// For each path, its watches and the server's lists that it is on.
     paths: Paths,
     recursive: RecursiveWatches,
-    /// Whether this link's server is known to keep several modes for one path (since 3.9, and
-    /// ClickHouse Keeper).
+    /// Whether the server is known to keep both one-shot and persistent watches on one path (since
+    /// 3.9, and ClickHouse Keeper).
     server_keeps_all_modes: bool,
     /// Whether this link's server sends transaction ids in events (since 3.9).
     events_have_zxid: bool,
     /// Whether a server turned out not to support persistent watches (before 3.6).
     persistent_unsupported: bool,
-    /// The transaction from which a watch may have missed events before the last link was lost.
+    /// Set if the last connection broke before all watches were restored on it. They may have
+    /// missed the events after this zxid.
     unset_since: Option<Zxid>,
     /// The nodes whose child lists the session watches itself: see [`child_tracking`].
     child_trackers: BTreeMap<PathKey, ChildTracker>,
     last_tracker_generation: u32,
     trackers_to_check: Vec<TrackerId>,
-    /// The path for which the session derived a `NodeChildrenChanged` from the previous event. It
-    /// serves to recognize the server's own event for that change as a duplicate.
+    /// If the previous event was about a child, and the session derived a `NodeChildrenChanged`
+    /// from it, this is the parent. The server's own event for that change is then a duplicate.
     derived_event_path: Option<PathKey>,
 }
 
@@ -147,16 +152,15 @@ impl<W: Clone> Registry<W> {
         self.slots.get(id).map(|watch| watch.kind)
     }
 
-    /// Removes a watch because its request failed or was never sent. Returns the watch to remove
-    /// from the server: other watches of the path may have left while this one was pending.
+    /// Removes a watch whose request failed or was never sent. Returns a `Removal` to send if the
+    /// server has a watch on that path that no caller needs any more.
     pub(super) fn cancel(&mut self, id: WatchId) -> Option<Removal> {
         let path = self.slots.get(id)?.path;
         self.remove(id, path);
         self.release_unused(path)
     }
 
-    /// Gives up a watch for its caller. Returns the caller's handle, and the watch to remove from
-    /// the server.
+    /// Removes a watch that its caller no longer wants. Returns its handle, and any `Removal`.
     pub(super) fn give_up(&mut self, id: WatchId) -> Option<(W, Option<Removal>)> {
         let watch = self.slots.get(id)?;
         let path = watch.path;
@@ -184,8 +188,7 @@ impl<W: Clone> Registry<W> {
         self.unset_since.map_or(last_zxid, |since| since.min(last_zxid))
     }
 
-    /// Notes that the link is lost, and with it all watches on its server. `unset_since` is the
-    /// transaction from which some watch may not have been set.
+    /// Records a disconnect, with which the server has forgotten all watches.
     pub(super) fn link_lost(&mut self, unset_since: Option<Zxid>) {
         self.server_keeps_all_modes = false;
         self.events_have_zxid = false;

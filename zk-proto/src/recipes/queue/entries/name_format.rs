@@ -20,7 +20,7 @@ pub(crate) enum NameFormat {
     Native,
     /// `e-<priority>-<uuid>-`
     NativePriority,
-    /// `qn-`
+    /// `qn-`, as in ZooKeeper's own recipe
     Simple,
     /// `entry-<three digits>-`
     Kazoo,
@@ -28,9 +28,9 @@ pub(crate) enum NameFormat {
     Curator,
     /// `queue-<priority>`
     CuratorPriority,
-    /// `queue-|<milliseconds>|`
+    /// `queue-|<milliseconds>|`, as in Curator
     Delay,
-    /// `queue-|<id>|`
+    /// `queue-|<id>|`, as in Curator
     Id,
 }
 
@@ -166,9 +166,8 @@ impl Entry<'_> {
         self.number
     }
 
-    /// Returns the key by which entries are sorted: the rank, then the distance of the sequence
-    /// number from `reference`. `reference` may be the number of any entry of the queue, but must
-    /// be the same for all entries that are compared.
+    /// Returns the rank, then the sequence number. That can wrap, so it is given as a distance from
+    /// `reference`: any entry's number, but the same for all keys that are compared.
     pub(crate) fn sort_key(&self, reference: Option<Number>) -> (i64, i32) {
         (self.rank(), reference.map_or(0, |reference| self.number.offset_from(reference)))
     }

@@ -5,6 +5,9 @@
 //! receipt, a node with a unique name. The receipt is ephemeral, so the server deletes it even if
 //! the client dies.
 //!
+//! A stalled server may still deliver the lost transaction after the client has resent it. That
+//! *late copy* fails with `NodeExists` as long as the receipt exists.
+//!
 //! A [`Receipt`] value is a guard that deletes this node in the background. If a take is cancelled
 //! after it has deleted an *entry* (the node of an item), the guard also recreates the entry. This
 //! is called *putting it back*.
@@ -37,7 +40,6 @@ use crate::{
 /// How many occupied sequence numbers `put_back` skips before it gives up.
 const MAX_SKIPPED_NUMBERS: usize = 16;
 
-/// What happens when a receipt is dropped.
 #[derive(Debug)]
 pub(crate) enum OnDrop {
     /// Nothing: the receipt was not created, or was deleted with its session.
@@ -62,7 +64,6 @@ pub(crate) struct DeletedEntry {
     pub(crate) acl: Option<Arc<[Acl]>>,
 }
 
-/// A node that a transaction creates together with its other changes.
 #[derive(Debug)]
 pub(crate) struct Receipt {
     client: Client,
@@ -76,9 +77,7 @@ pub(crate) struct Receipt {
 impl Receipt {
     /// Prepares a receipt. Sends nothing.
     pub(crate) fn new(client: &Client, session: SessionId, parent: &str, guid: &str, on_drop: OnDrop) -> Self {
-        // The usual helper, `with_late_write_tracker`, provides the tracker only after the reply.
-        // The receipt's `Drop` needs it even if the caller's future is dropped while the
-        // transaction is in flight.
+        // Start tracking now: `Drop` needs the tracker even if the transaction is still in flight.
         let tracker = LateWriteTracker::begin(client);
         Self { client: client.clone(), session, path: child(parent, guid), tracker, on_drop }
     }
@@ -91,16 +90,16 @@ impl Receipt {
         &self.path
     }
 
-    /// Returns the operations that create the receipt. Normally that is one create. If receipts
-    /// could pile up, it is create, delete and create, which fails without permission to delete.
+    /// Returns the operations that create the receipt. They may include a test that the ACL lets
+    /// this client delete it again.
     pub(crate) fn ops(&self) -> Vec<Op<'_>> {
         create_removable(&self.client, Op::Create(Create2::new(&self.path, b"").mode(CreateMode::Ephemeral)))
     }
 
-    /// Returns whether a lost transaction with this receipt was applied. If the receipt is missing
-    /// but the transaction may still arrive, calls `resend`, so that the late copy fails.
-    /// `prepare_resend` gets the error of a failed resend, and returns whether to resend again. See
-    /// [`LateWriteTracker::resend_with_receipt`].
+    /// Returns whether the transaction was applied, after its reply was lost.
+    ///
+    /// A missing receipt proves nothing while a late copy may arrive, so this then calls `resend`.
+    /// If that fails, `remove_cause` gets the error, and returns whether another resend can work.
     ///
     /// # Errors
     ///
@@ -108,7 +107,7 @@ impl Receipt {
     pub(crate) async fn confirm_or_resend<S, P>(
         &self,
         resend: impl Fn() -> S,
-        prepare_resend: impl Fn(Error) -> P,
+        remove_cause: impl Fn(Error) -> P,
     ) -> Result<bool, Error>
     where
         S: Future<Output = Result<(), Error>>,
@@ -116,7 +115,7 @@ impl Receipt {
     {
         let receipt_exists =
             || async { Ok(exists_after_sync(&self.client, self.session, &self.path).await?.is_some()) };
-        Box::pin(self.tracker.resend_with_receipt(&self.client, receipt_exists, resend, prepare_resend)).await
+        Box::pin(self.tracker.resend_with_receipt(&self.client, receipt_exists, resend, remove_cause)).await
     }
 }
 
@@ -127,8 +126,7 @@ impl Drop for Receipt {
         match std::mem::replace(&mut self.on_drop, OnDrop::Nothing) {
             OnDrop::Nothing => {}
             OnDrop::Delete => {
-                // While the receipt exists, a late copy of the transaction fails with `NodeExists`.
-                // So delete it only when no stalled server can deliver such a copy any more.
+                // Keep the receipt until no late copy can arrive any more.
                 let receipt = NodeToDelete::AtPath { path: std::mem::take(&mut self.path) };
                 self.tracker.remove_after_longest_stall(
                     client,
@@ -146,9 +144,8 @@ impl Drop for Receipt {
     }
 }
 
-/// A cleanup job that recreates `entry` and deletes `receipt` in one transaction. It needs the
-/// receipt's session: once that has ended, the client cannot find out whether the entry was
-/// deleted.
+/// A background job that removes `receipt`, and recreates `entry` in the same transaction. It ends
+/// with the session: without the receipt, the client cannot tell whether it deleted the entry.
 #[derive(Clone)]
 struct PutBack {
     receipt: String,
@@ -170,6 +167,7 @@ impl Removable for PutBack {
 async fn put_back(client: &Client, session: SessionId, receipt: &str, entry: &DeletedEntry) -> Result<(), Error> {
     let mut name = Name::Original;
     let queue = path::parent(&entry.path).unwrap_or("/");
+    // Creating and deleting this child advances the queue's sequence counter.
     let temporary_child = format!("{}-placeholder", entry.path);
     let mut acl: Option<Vec<_>> = entry.acl.as_ref().map(|acl| acl.iter().map(replace_masked_digest).collect());
     while exists_after_sync_once(client, session, receipt).await?.is_some() {

@@ -4,7 +4,7 @@
 //!
 //! 1. Check that the worker's *claim*, the ephemeral node that reserves the item, still exists.
 //! 2. Delete the item's *entry*, the node that stores it.
-//! 3. For a move, create the new entry.
+//! 3. If the item is *moved* (to the tail, or to the dead letters), create its new entry.
 //! 4. Delete the claim.
 
 use std::sync::Arc;
@@ -35,7 +35,6 @@ pub(super) struct NewEntry {
     acl: Option<Arc<[Acl]>>,
 }
 
-/// The result of one attempt at the transaction.
 pub(super) enum SendOutcome {
     Finished(Settled),
     /// The transaction has failed, and was certainly not applied.
@@ -75,8 +74,8 @@ impl ClaimedItem<'_> {
     pub(super) async fn send_once(&self, new_entry: Option<&NewEntry>) -> Result<SendOutcome, Error> {
         let Self { store, claim, item, counts_claims, offers } = *self;
         // If the queue's node was recreated, a new entry may have this name, and must survive.
-        // Counted claims raise the entry's version, so a version check tells the two apart.
-        // Otherwise `entry_exists` has to compare their creation zxids.
+        // A queue that counts claims rewrites the entry for each, so the version tells the two
+        // apart. Otherwise `entry_exists` has to compare their creation zxids.
         let version = if counts_claims { item.version() } else { Version::Any };
         let may_name_be_reused = !counts_claims && !store.name_format.has_uuid();
         if may_name_be_reused && !store.entry_exists(item).await? {
@@ -111,20 +110,15 @@ impl ClaimedItem<'_> {
     /// When the server refuses to show the claim.
     async fn begin_transaction(&self) -> Result<Option<Call<'_, Multi<'_>, Vec<OpResult>>>, Error> {
         let Self { store, claim, .. } = *self;
-        // `claim` is a lock guard. It is *presumed lost* once no server has answered for so long
-        // that the session may have expired.
-        //
-        // `fenced_multi` starts a transaction with a check of the claim's node. For a lost guard, that
-        // check always fails, because another worker's claim would have the same path.
-        //
-        // Call `fenced_multi` before `status`. In the other order, the guard could be presumed lost
-        // between the two calls, and the check would fail for a claim that has survived.
+        // `claim` is a lock guard, and `fenced_multi` adds the check of its node. For a lost guard,
+        // it adds a check that always fails, since another worker's claim has the same path. So
+        // read the status second, to catch a loss between the two calls.
         let fenced = claim.fenced_multi();
         if claim.status() != LockStatus::Lost(Loss::Presumed) {
             return Ok(Some(fenced));
         }
-        // The guard presumes that the session has expired, but the claim may have survived. So ask
-        // the server, and check the node directly.
+        // No server has answered for so long that the session may have expired. But the claim may
+        // have survived, so ask the server, and build the check without the guard.
         match self.read_claim().await {
             ClaimState::Held => Ok(Some(store.client.multi().check(claim.path(), None).in_session(claim.session()))),
             ClaimState::Refused(error) => Err(error),

@@ -1,0 +1,57 @@
+//! Keeps requests that were queued before a reconnect from replacing a persistent watch.
+//!
+//! Before 3.9, a server keeps only the last watch mode set on a path (ZOOKEEPER-4466). So a
+//! `getData` on a path with a persistent watch omits its watch flag, and the persistent watch
+//! *carries* its event. The session decides that when it queues and encodes the request. After a
+//! reconnect, the watches or the server's version may differ, so it decides again.
+
+use alloc::collections::BTreeMap;
+
+use super::{
+    Registry, WireMode,
+    lists::{KindSet, persistent_kinds},
+};
+use crate::{code::OpCode, session::requests::send_queue::SendQueue};
+
+impl<W: Clone> Registry<W> {
+    /// Patches the queued requests that would replace a watch. Call it after restoring all watches,
+    /// and before sending any request.
+    ///
+    /// Only the last byte changes: a read ends with its watch flag, an `addWatch` with its mode.
+    #[cold]
+    pub(in crate::session) fn rewrite_queued_requests<T>(&mut self, send_queue: &mut SendQueue<T>) {
+        // For each path, the persistent kinds that earlier requests in the queue will set.
+        let mut queued_kinds = BTreeMap::new();
+        send_queue.change_last_bytes(|entry| {
+            let id = entry.watch()?;
+            let watch = self.slots.get(id)?;
+            let path = watch.path;
+            let kind = watch.kind;
+            let queued = queued_kinds.get(&path).copied().unwrap_or(KindSet::EMPTY);
+            let existing = persistent_kinds(self.paths.get(path).on_server).union(queued);
+
+            let patch =
+                if watch.carried { None } else { last_byte_for(self.wire_mode_beside(existing, kind), entry.op) };
+            if patch.is_some() {
+                self.change(id, path, |watch| watch.carried = true);
+            }
+            if kind.is_persistent() {
+                queued_kinds.insert(path, queued.with(self.slots.get(id)?.requested_kind()));
+            }
+            patch
+        });
+    }
+}
+
+/// Returns `None` if the request can stay as it is.
+fn last_byte_for(wire_mode: WireMode, op: OpCode) -> Option<u8> {
+    const NO_WATCH: u8 = 0;
+    const MODE_RECURSIVE: u8 = 1;
+    match (wire_mode, op) {
+        (WireMode::WithoutFlag, OpCode::Exists | OpCode::GetData | OpCode::GetChildren | OpCode::GetChildren2) => {
+            Some(NO_WATCH)
+        }
+        (WireMode::Recursive, OpCode::AddWatch) => Some(MODE_RECURSIVE),
+        _ => None,
+    }
+}
