@@ -427,6 +427,7 @@ impl<R: Runtime> Builder<R> {
             // Wait for the server's first reply: a handshake alone does not show that the server
             // accepts this client's requests.
             let mut first_reply = pin!(client.check_access());
+            // With `fail_fast`, stop waiting once every server has failed.
             poll_fn(|cx| match first_reply.as_mut().poll(cx) {
                 // Ignore the result. An error means that the session has ended, and `connected`
                 // below reports why.
@@ -457,7 +458,8 @@ impl<R: Runtime> Builder<R> {
     pub fn connect_lazy(self) -> Client {
         let Self { runtime, start, options } = self;
         let (client, driver) = Builder { runtime: (), start: None, options }.build(runtime.seed());
-        start.unwrap_or(R::start)(&runtime, driver);
+        let start = start.unwrap_or(R::start);
+        start(&runtime, driver);
         client
     }
 }

@@ -1,14 +1,14 @@
 //! Records which ephemeral nodes of a session belong to recipes, and which of them are in use.
 //!
-//! Restoring the servers from a backup can bring back a node that a recipe has already released,
-//! such as that of a lock. No guard owns this *orphan*, so it would block other clients until the
-//! session ends. After each reconnect, a background task uses the ledger to find and
-//! delete orphans. It recognizes the nodes of recipes in two ways:
+//! Suppose that a client releases a lock, and the servers are then restored from an older backup.
+//! The lock's node is back, but no guard owns it. This *orphan* would block other clients until the
+//! session ends. So after each reconnect, a background task deletes the session's nodes that a
+//! recipe has created and that are not in use. The ledger answers both questions:
 //!
-//! * Most have a *tagged* name, which ends with a keyed hash of the parent's path. Such a node is
-//!   in use while its [`Ownership`] exists.
-//! * For the others, the ledger records a [`Place`] and a range of creation zxids. A caller marks
-//!   such a node as in use with a `NodeReservation`.
+//! | node | a recipe has created it if | it is in use while it has |
+//! |---|---|---|
+//! | with a GUID | the GUID ends with a *tag*, a keyed hash of the parent's path | an [`Ownership`] |
+//! | without | its [`Place`] and `czxid` match a record | a [`NodeReservation`] |
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -42,7 +42,7 @@ pub(crate) enum Released {
 }
 
 impl Released {
-    fn add(&mut self, parent: String) {
+    fn add_parent(&mut self, parent: String) {
         match self {
             Self::Nowhere => *self = Self::Below(vec![parent]),
             Self::Below(parents) if parents.contains(&parent) => {}
@@ -55,9 +55,11 @@ impl Released {
 /// Where a recipe has created nodes without a tagged name. Paths include the chroot.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Place {
+    /// One node, at this path.
     Node(String),
+    /// Sequential nodes, at this path plus a number.
     SequentialPrefix(String),
-    /// Children of this node whose data is a unique name that identifies their creator.
+    /// A work queue's claims below this path. Their GUID is in their data.
     ClaimsBelow(String),
 }
 
@@ -65,13 +67,14 @@ pub(crate) enum Place {
 pub(crate) struct NodeLedger {
     /// The secret key of the hash in tagged names.
     pub(crate) tag_key: Option<HashKey>,
-    /// The tagged names that have an [`Ownership`], without what follows the tag.
+    /// The tagged names that have an [`Ownership`], cut off after the tag.
     pub(crate) owned_names: BTreeSet<String>,
     pub(crate) released: Released,
     /// For each place, the range of zxids in which a recipe may have created a node there.
     pub(crate) places: BTreeMap<Place, RangeInclusive<Zxid>>,
     /// The task to start after each reconnect, once a recipe has used the session.
     pub(crate) orphan_search: Option<fn(Background) -> BoxedTask>,
+    /// The server does not support `getEphemerals`.
     pub(crate) lacks_get_ephemerals: bool,
 }
 
@@ -105,15 +108,13 @@ impl NodeLedger {
         }
     }
 
-    /// Forgets what held only for the session that has ended.
     pub(super) fn end_session(&mut self) {
         self.places.clear();
         self.orphan_search = None;
         self.lacks_get_ephemerals = false;
     }
 
-    /// Returns the task that searches for orphans after a reconnect. Returns `None` if there can be
-    /// no orphans, or the servers cannot list them.
+    /// Returns the task to run after a reconnect, if a search is needed and possible.
     pub(super) fn orphan_search_task(&self, shared: Weak<Shared>) -> Option<BoxedTask> {
         let may_have_orphans = !matches!(self.released, Released::Nowhere);
         if !may_have_orphans || self.lacks_get_ephemerals {
@@ -128,7 +129,7 @@ impl NodeLedger {
     }
 }
 
-/// Shows that a tagged name has an owner, until it is dropped. Does not keep the session open.
+/// Marks a tagged name as in use, until it is dropped. Does not keep the session open.
 #[derive(Debug)]
 pub(crate) struct Ownership {
     shared: Arc<Shared>,
@@ -148,7 +149,7 @@ impl Drop for Ownership {
         let mut state = self.shared.lock();
         let ledger = state.recipes.ledger.get_or_insert_default();
         ledger.owned_names.remove(&self.name);
-        ledger.released.add(std::mem::take(&mut self.parent));
+        ledger.released.add_parent(std::mem::take(&mut self.parent));
     }
 }
 
@@ -178,7 +179,7 @@ impl NodeReservation {
         is_free.then(|| Self { shared: shared.clone(), session, created })
     }
 
-    /// Returns the transaction that created the node.
+    /// Returns the node's `czxid`.
     pub(crate) fn created(&self) -> Zxid {
         self.created
     }

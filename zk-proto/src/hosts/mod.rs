@@ -43,8 +43,8 @@ pub struct Server {
     /// A random number of the client, which spreads clients over the addresses of a name. Ignored
     /// by equality.
     spread: u32,
-    /// Whether this dial is for a new session rather than a resumed one. Any ensemble would grant a
-    /// new session, even the wrong one. Ignored by equality.
+    /// Whether this dial is for a new session. It must then not use old addresses of the name:
+    /// even the wrong ensemble would grant the session. Ignored by equality.
     pub(crate) starts_session: bool,
 }
 

@@ -1,29 +1,31 @@
-//! The size of the read buffer: small while a connection is idle, large under load.
+//! Chooses how much spare capacity (*room*) the read buffer has before each read.
+//!
+//! Much room saves system calls under load. Little room keeps a thousand idle sessions cheap.
+//!
+//! | event | new target for the room |
+//! |---|---|
+//! | a read fills the room | 1 KiB if idle, otherwise four times as much, up to 256 KiB |
+//! | 16 reads in a row use at most a quarter of the target | a quarter, down to 1 KiB |
+//! | only heartbeats arrive between two of the driver's timeouts | 64 bytes (*idle*) |
 
 use bytes::BytesMut;
 
-/// Decides how much room to offer to a read: little to an idle connection, so that a thousand idle
-/// sessions cost next to nothing, and much under load, where each read is a system call.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct ReadBufferSizer {
-    /// The target for the buffer's spare capacity before a read.
     target_room: usize,
-    /// How many reads in a row have left most of the room unused.
-    small_reads: u32,
-    /// Whether to release memory that is larger than needed.
-    should_shrink: bool,
+    small_reads_in_a_row: u32,
+    should_free_excess: bool,
     /// Whether only replies to heartbeats have arrived since the last `shrink_if_quiet`.
     is_quiet: bool,
 }
 
 impl Default for ReadBufferSizer {
     fn default() -> Self {
-        Self { target_room: Self::IDLE_ROOM, small_reads: 0, should_shrink: false, is_quiet: false }
+        Self { target_room: Self::IDLE_ROOM, small_reads_in_a_row: 0, should_free_excess: false, is_quiet: false }
     }
 }
 
 impl ReadBufferSizer {
-    /// The smallest target of a connection that is not idle.
     const MIN_ROOM: usize = 1024;
     const MAX_ROOM: usize = 256 * 1024;
     const GROWTH_FACTOR: usize = 4;
@@ -36,8 +38,8 @@ impl ReadBufferSizer {
     #[inline]
     pub(super) fn make_room(&mut self, input: &mut BytesMut) -> usize {
         // Shrink only an empty buffer: the session may have reserved room for a partly read frame.
-        if self.should_shrink && input.is_empty() {
-            self.should_shrink = false;
+        if self.should_free_excess && input.is_empty() {
+            self.should_free_excess = false;
             if input.capacity() > Self::GROWTH_FACTOR * self.target_room {
                 *input = BytesMut::new();
             }
@@ -53,29 +55,43 @@ impl ReadBufferSizer {
         input.capacity() - input.len()
     }
 
-    /// Adapts the size after a read of `count` bytes into `spare` bytes of capacity. A read
-    /// that fills the buffer grows it, and a series of small reads shrinks it.
+    /// Adapts the target after a read of `count` bytes into `room` bytes of capacity.
     #[inline]
-    pub(super) fn record_read(&mut self, count: usize, spare: usize) {
-        // A read below 32 bytes is taken for a heartbeat reply, which has 20.
-        self.is_quiet &= count < Self::IDLE_ROOM / 2;
-        let is_filled = count >= spare;
-        if is_filled && self.target_room == Self::IDLE_ROOM {
-            self.target_room = Self::MIN_ROOM;
-        } else if is_filled {
-            self.target_room = (self.target_room * Self::GROWTH_FACTOR).min(Self::MAX_ROOM);
-            self.small_reads = 0;
-        } else if count > self.target_room / Self::GROWTH_FACTOR {
-            self.small_reads = 0;
-        } else {
-            self.small_reads += 1;
-            if self.small_reads >= Self::SMALL_READS_TO_SHRINK {
-                // Stop at `MIN_ROOM`, but do not raise a target that is already at `IDLE_ROOM`.
-                self.target_room = (self.target_room / Self::GROWTH_FACTOR).max(Self::MIN_ROOM.min(self.target_room));
-                self.small_reads = 0;
-                self.should_shrink = true;
-            }
+    pub(super) fn record_read(&mut self, count: usize, room: usize) {
+        let may_be_heartbeat = count < Self::IDLE_ROOM / 2;
+        if !may_be_heartbeat {
+            self.is_quiet = false;
         }
+        if count >= room {
+            self.grow();
+        } else if count <= self.target_room / Self::GROWTH_FACTOR {
+            self.record_small_read();
+        } else {
+            self.small_reads_in_a_row = 0;
+        }
+    }
+
+    #[inline]
+    fn grow(&mut self) {
+        if self.target_room == Self::IDLE_ROOM {
+            self.target_room = Self::MIN_ROOM;
+        } else {
+            self.target_room = (self.target_room * Self::GROWTH_FACTOR).min(Self::MAX_ROOM);
+            self.small_reads_in_a_row = 0;
+        }
+    }
+
+    #[inline]
+    fn record_small_read(&mut self) {
+        self.small_reads_in_a_row += 1;
+        if self.small_reads_in_a_row < Self::SMALL_READS_TO_SHRINK {
+            return;
+        }
+        if self.target_room != Self::IDLE_ROOM {
+            self.target_room = (self.target_room / Self::GROWTH_FACTOR).max(Self::MIN_ROOM);
+        }
+        self.small_reads_in_a_row = 0;
+        self.should_free_excess = true;
     }
 
     /// Called when a read would block. An idle connection keeps no buffer while it waits;
@@ -87,7 +103,7 @@ impl ReadBufferSizer {
         }
     }
 
-    /// Shrinks the buffer to the idle size if only heartbeats have arrived since the last call.
+    /// Called when the driver's timer fires.
     pub(super) fn shrink_if_quiet(&mut self, input: &mut BytesMut) {
         if self.is_quiet && input.is_empty() {
             self.target_room = Self::IDLE_ROOM;

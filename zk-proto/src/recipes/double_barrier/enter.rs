@@ -1,8 +1,11 @@
 //! How a member enters a double barrier.
 //!
-//! The barrier is open while its child `ready` exists. One such period is a *round*, identified by
-//! the zxid that created `ready`. Opening and closing also raise the version of the barrier's node,
-//! so that a transaction based on an outdated read fails.
+//! Each member creates an ephemeral child of the barrier's node, and waits for the child `ready`.
+//! A member that counts enough members creates `ready`, which opens the barrier. The time until
+//! `ready` is deleted is a *round*, identified by the `czxid` of `ready`.
+//!
+//! Opening and closing also raise the version of the barrier's node, so that a transaction based on
+//! an outdated read fails. The member then reads again.
 
 use super::{
     DoubleBarrier, DoubleBarrierGuard, is_race,
@@ -30,17 +33,18 @@ const MAX_RESTARTS: usize = 16;
 enum Attempt {
     Inside(OwnNode, Zxid),
     TimedOut,
-    Removed,
+    OwnNodeGone,
 }
 
 /// The result of acting on one [`Snapshot`].
 enum Step {
     Inside(Zxid),
-    Withdrawn,
-    Removed,
+    TimedOut,
+    OwnNodeGone,
     ReadAgain,
 }
 
+/// One read of the barrier's children and of `ready`.
 struct Snapshot {
     state: EntryState,
     names: Children,
@@ -49,6 +53,7 @@ struct Snapshot {
 }
 
 struct Deadline<'a> {
+    /// `None` if the caller waits without a limit.
     timer: &'a mut Option<Sleep>,
     has_passed: bool,
 }
@@ -72,8 +77,8 @@ impl DoubleBarrier {
                         return Ok(Some(DoubleBarrierGuard { barrier, own: Some(own), name, session, round }));
                     }
                     Ok(Attempt::TimedOut) => return Ok(None),
-                    Ok(Attempt::Removed) if restarts_left > 0 => restarts_left -= 1,
-                    Ok(Attempt::Removed) => return Err(Error::Server(ErrorCode::NoNode)),
+                    Ok(Attempt::OwnNodeGone) if restarts_left > 0 => restarts_left -= 1,
+                    Ok(Attempt::OwnNodeGone) => return Err(Error::Server(ErrorCode::NoNode)),
                     Err(error) if ErrorClass::of(&error) == ErrorClass::SessionOver => {}
                     Err(error) => return Err(error),
                 }
@@ -86,24 +91,24 @@ impl DoubleBarrier {
         // Dropping `own` deletes the node; `forget` skips that once the node is gone.
         let own = self.create_member_node(session).await?;
         loop {
-            let mut snapshot = match retry_in_session(&self.client, || self.read(session, &own)).await {
+            let mut snapshot = match retry_in_session(&self.client, || self.read_snapshot(session, &own)).await {
                 Ok(snapshot) => snapshot,
                 Err(Error::Server(ErrorCode::NoNode)) => {
                     own.forget();
-                    return Ok(Attempt::Removed);
+                    return Ok(Attempt::OwnNodeGone);
                 }
                 Err(error) => return Err(error),
             };
             let step = self.act_on(&mut snapshot, &own, deadline).await;
             match step {
                 Ok(Step::Inside(round)) => return Ok(Attempt::Inside(own, round)),
-                Ok(Step::Withdrawn) => {
+                Ok(Step::TimedOut) => {
                     own.forget();
                     return Ok(Attempt::TimedOut);
                 }
-                Ok(Step::Removed) => {
+                Ok(Step::OwnNodeGone) => {
                     own.forget();
-                    return Ok(Attempt::Removed);
+                    return Ok(Attempt::OwnNodeGone);
                 }
                 Ok(Step::ReadAgain) => {}
                 Err(error) if is_race(&error) => {}
@@ -115,21 +120,22 @@ impl DoubleBarrier {
     async fn act_on(&self, snapshot: &mut Snapshot, own: &OwnNode, deadline: &mut Deadline<'_>) -> Result<Step, Error> {
         let session = own.session();
         match snapshot.state {
-            EntryState::OwnNodeGone => return Ok(Step::Removed),
+            EntryState::OwnNodeGone => return Ok(Step::OwnNodeGone),
             EntryState::OpenedAfterArrival(round) => return Ok(Step::Inside(round)),
             EntryState::OpenedBeforeArrival(round) => {
-                if let Some(member) = self.find_inside(session, &snapshot.names, round).await? {
+                if let Some(member) = self.find_member_inside(session, &snapshot.names, round).await? {
                     self.enter_late(own, &member).await?;
                     return Ok(Step::Inside(round));
                 }
+                // All members of that round are gone, but have left `ready` behind.
                 self.close_abandoned_round(session, snapshot.barrier_version).await?;
             }
             EntryState::EnoughMembers => self.open(session, snapshot).await?,
             EntryState::TooFewMembers if deadline.has_passed => {
                 self.withdraw(session, own, snapshot.barrier_version).await?;
-                return Ok(Step::Withdrawn);
+                return Ok(Step::TimedOut);
             }
-            EntryState::TooFewMembers => self.wait(own, snapshot, deadline).await?,
+            EntryState::TooFewMembers => self.wait_for_change(own, snapshot, deadline).await?,
         }
         Ok(Step::ReadAgain)
     }
@@ -149,7 +155,12 @@ impl DoubleBarrier {
     }
 
     /// Waits until `ready` or the member's own node changes, or the deadline passes.
-    async fn wait(&self, own: &OwnNode, snapshot: &mut Snapshot, deadline: &mut Deadline<'_>) -> Result<(), Error> {
+    async fn wait_for_change(
+        &self,
+        own: &OwnNode,
+        snapshot: &mut Snapshot,
+        deadline: &mut Deadline<'_>,
+    ) -> Result<(), Error> {
         let (_, stat, watcher) = self.client.get_data(own.path()).watch().in_session(own.session()).resend().await?;
         let mut own_watcher = CheckedWatcher::of_data(&self.client, own.path(), Some(stat), watcher);
         let timer = deadline.timer.as_mut();
@@ -159,16 +170,15 @@ impl DoubleBarrier {
                 None => std::future::pending().await,
             }
         };
-        let has_timed_out = first! {
+        deadline.has_passed = first! {
             _ = snapshot.ready_watcher.changed() => false,
             _ = own_watcher.changed() => false,
             _ = time_up => true,
         };
-        deadline.has_passed = has_timed_out;
         Ok(())
     }
 
-    async fn read(&self, session: SessionId, own: &OwnNode) -> Result<Snapshot, Error> {
+    async fn read_snapshot(&self, session: SessionId, own: &OwnNode) -> Result<Snapshot, Error> {
         // List the members before reading `ready`. If the barrier opens or closes in between, the
         // version that came with the list is outdated, so a write based on this snapshot fails.
         let list = self.client.get_children(&self.path).in_session(session).resend();
@@ -184,7 +194,12 @@ impl DoubleBarrier {
 
     /// Returns the path of a member that is inside: it came before the barrier opened, or has
     /// [entered late](Self::enter_late).
-    async fn find_inside(&self, session: SessionId, names: &Children, round: Zxid) -> Result<Option<String>, Error> {
+    async fn find_member_inside(
+        &self,
+        session: SessionId,
+        names: &Children,
+        round: Zxid,
+    ) -> Result<Option<String>, Error> {
         for name in members(names.iter()) {
             let path = child(&self.path, name);
             let stat = self.client.exists(&path).in_session(session).resend().retry_throttled().await?;

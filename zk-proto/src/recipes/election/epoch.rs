@@ -1,11 +1,9 @@
-//! Epochs: consecutive numbers for the terms of an election.
+//! Epochs: consecutive numbers for the *terms* of an election, each one leader's time in office.
 //!
 //! [Fencing tokens](Term::fencing_token) increase, but are not consecutive. So a separate node
 //! stores the latest epoch and the token of its term, as text: `7 4294967301`. The token shows
 //! whether the epoch was already incremented for this term. A retry after a lost reply therefore
 //! does not increment it twice.
-//!
-//! A *term* is one candidate's period as leader.
 
 use super::{Candidate, Term};
 use crate::{
@@ -93,11 +91,10 @@ impl Candidate {
     /// * [`EpochError::Foreign`] or [`EpochError::Exhausted`] if the node's data cannot be
     ///   incremented.
     pub async fn epoch(&self, term: &Term, path: &str) -> Result<u64, EpochError> {
-        self.latch().contenders.client.with_request_timeout(self.epoch_unlimited(term, path)).await
+        self.latch().contenders.client.with_request_timeout(self.epoch_without_timeout(term, path)).await
     }
 
-    /// As `epoch`, without the client's request timeout.
-    async fn epoch_unlimited(&self, term: &Term, path: &str) -> Result<u64, EpochError> {
+    async fn epoch_without_timeout(&self, term: &Term, path: &str) -> Result<u64, EpochError> {
         let client = &self.latch().contenders.client;
         let session = term.session();
         loop {

@@ -274,8 +274,7 @@ async fn read_state(contenders: &ContenderQueue) -> Result<Option<WatchedState>,
         }
         Err(error) => return Err(error),
     }
-    // Only an election without participants needs a child watch. Otherwise the watch on the
-    // leader's node is enough.
+    // There is no leader whose node could be watched, so watch the child list.
     let (names, stat, watcher) = match client.get_children(&contenders.path).watch().resend().await {
         Err(Error::Server(ErrorCode::NoNode)) => return Ok(None),
         children => children?,

@@ -66,32 +66,30 @@ impl GroupEvents {
             if let Some(event) = self.pending.pop_front() {
                 return Some(event);
             }
-            let now = match &self.previous {
+            let after = match &self.previous {
                 None => self.members.server_snapshot(),
                 Some(previous) => self.members.next_server_snapshot(previous).await.ok()?,
             };
-            self.queue_member_events(&now);
-            self.queue_status_event(&now);
-            self.previous = Some(now);
+            self.queue_member_events(&after);
+            self.queue_status_event(&after);
+            self.previous = Some(after);
         }
     }
 
-    /// Queues an event for each member that differs between the previous view and `now`.
-    fn queue_member_events(&mut self, now: &GroupView) {
+    fn queue_member_events(&mut self, after: &GroupView) {
         // Compare only the changed nodes, or all nodes if the changes are not known.
-        let changed = self.previous.as_ref().and_then(|before| self.members.changes(before, now));
+        let changed = self.previous.as_ref().and_then(|before| self.members.changes(before, after));
         let nothing = Values::default();
         let before = self.previous.as_ref().map_or(&nothing, GroupView::members);
         let names: BTreeSet<&str> = match &changed {
             Some(names) => names.iter().map(|name| &**name).collect(),
-            None => before.keys().chain(now.members().keys()).map(|name| &**name).collect(),
+            None => before.keys().chain(after.members().keys()).map(|name| &**name).collect(),
         };
-        self.pending.extend(difference(before, now.members(), &names));
+        self.pending.extend(difference(before, after.members(), &names));
     }
 
-    /// Queues `Synced` or `Stale` if the status has changed.
-    fn queue_status_event(&mut self, now: &GroupView) {
-        let is_synced = !now.is_stale();
+    fn queue_status_event(&mut self, after: &GroupView) {
+        let is_synced = !after.is_stale();
         if self.is_synced != is_synced {
             self.is_synced = is_synced;
             self.pending.push_back(if self.is_synced { GroupEvent::Synced } else { GroupEvent::Stale });
@@ -100,12 +98,12 @@ impl GroupEvents {
 }
 
 /// Returns the events for the nodes in `names` between two views, with all `Left` events first.
-fn difference(before: &Values<Arc<Member>>, now: &Values<Arc<Member>>, names: &BTreeSet<&str>) -> Vec<GroupEvent> {
-    let left = names.iter().filter(|name| !now.contains_key(name)).filter_map(|name| before.get(name));
+fn difference(before: &Values<Arc<Member>>, after: &Values<Arc<Member>>, names: &BTreeSet<&str>) -> Vec<GroupEvent> {
+    let left = names.iter().filter(|name| !after.contains_key(name)).filter_map(|name| before.get(name));
     let left = left.map(|member| GroupEvent::Left((**member).clone()));
-    // The events of the members that are in the new view. `joined` is the node's `czxid`.
-    let others = names.iter().filter_map(|name| {
-        let member = now.get(name)?;
+    // `joined` is the node's `czxid`.
+    let present = names.iter().filter_map(|name| {
+        let member = after.get(name)?;
         let event = match before.get(name) {
             None => GroupEvent::Joined,
             Some(was) if was.joined != member.joined => GroupEvent::Rejoined,
@@ -114,7 +112,7 @@ fn difference(before: &Values<Arc<Member>>, now: &Values<Arc<Member>>, names: &B
         };
         Some(event((**member).clone()))
     });
-    left.chain(others).collect()
+    left.chain(present).collect()
 }
 
 #[cfg(test)]
@@ -143,36 +141,36 @@ mod tests {
     fn events_follow_from_the_czxid_and_mzxid_of_each_member() {
         struct Case {
             before: Vec<Member>,
-            now: Vec<Member>,
+            after: Vec<Member>,
             expected: Vec<GroupEvent>,
         }
         use GroupEvent::{Joined, Left, Rejoined, Updated};
         let ann = member("ann", 1, 1);
         let cases = [
-            Case { before: vec![], now: vec![ann.clone()], expected: vec![Joined(ann.clone())] },
-            Case { before: vec![ann.clone()], now: vec![], expected: vec![Left(ann.clone())] },
-            Case { before: vec![ann.clone()], now: vec![ann.clone()], expected: vec![] },
+            Case { before: vec![], after: vec![ann.clone()], expected: vec![Joined(ann.clone())] },
+            Case { before: vec![ann.clone()], after: vec![], expected: vec![Left(ann.clone())] },
+            Case { before: vec![ann.clone()], after: vec![ann.clone()], expected: vec![] },
             Case {
                 before: vec![ann.clone()],
-                now: vec![member("ann", 1, 2)],
+                after: vec![member("ann", 1, 2)],
                 expected: vec![Updated(member("ann", 1, 2))],
             },
             Case {
                 before: vec![ann.clone()],
-                now: vec![member("ann", 3, 3)],
+                after: vec![member("ann", 3, 3)],
                 expected: vec![Rejoined(member("ann", 3, 3))],
             },
             Case {
                 before: vec![ann.clone()],
-                now: vec![member("bob", 3, 3)],
+                after: vec![member("bob", 3, 3)],
                 expected: vec![Left(ann), Joined(member("bob", 3, 3))],
             },
         ];
-        for Case { before, now, expected } in cases {
+        for Case { before, after, expected } in cases {
             assert_eq!(
-                difference(&group(&before), &group(&now), &BTreeSet::from(["ann", "bob"])),
+                difference(&group(&before), &group(&after), &BTreeSet::from(["ann", "bob"])),
                 expected,
-                "{before:?}, {now:?}"
+                "{before:?}, {after:?}"
             );
         }
     }

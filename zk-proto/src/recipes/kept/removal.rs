@@ -1,7 +1,10 @@
-//! Deletes the node of a [`KeptNode`](super::KeptNode), even if earlier writes to it got no reply.
+//! Deletes a [`KeptNode`](super::KeptNode): a node that the client recreates if it is missing.
 //!
-//! A stalled server can still apply such a write after the client has moved to another connection.
-//! A [`LateWriteTracker`] knows for how long that is possible, for all requests since its creation.
+//! One `delete` is not always enough. If an earlier `create` got no reply, a stalled server can
+//! still apply it, and the node reappears. A [`LateWriteTracker`] knows how long that is possible.
+//!
+//! * For a persistent node, the call waits that long, and deletes the node again if necessary.
+//! * For an ephemeral node, `sweep_late_creates` leaves that to a background task.
 
 use super::{
     KeptMode, TOUCH,
@@ -29,6 +32,7 @@ const NO_OWNER: SessionId = SessionId(0);
 
 impl StepContext {
     /// Deletes the node if it is this client's: an ephemeral node only if this session owns it.
+    /// `is_path_known` is false for a sequential node whose number the client has not learned.
     ///
     /// # Errors
     ///
@@ -41,9 +45,9 @@ impl StepContext {
         }
         let client = self.client.clone();
         let session = self.session;
-        let kept_until = client.last_zxid();
+        let last_zxid = client.last_zxid();
         let tracker = LateWriteTracker::begin(&client);
-        let node = NodeToRemove { context: self, is_path_known, kept_until, tracker };
+        let node = NodeToRemove { context: self, is_path_known, last_zxid, tracker };
         cleanup::remove(&client, session, node).await
     }
 
@@ -53,16 +57,19 @@ impl StepContext {
         let tracker = lost_creates.oldest_tracker().unwrap_or_else(|| LateWriteTracker::begin(client));
         let remove = || async {
             let context = Self { session: wait_for_session(client).await?, ..self.clone() };
-            context.try_to_remove(tracker).await
+            context.delete_if_owned(tracker).await
         };
         retry_in_any_session(client, remove).await?;
 
-        // If the node was already missing, a lost create can still bring it back. Wait until that
-        // is no longer possible, and delete the node if it has such a create's data.
-        let may_have_reappeared = lost_creates.oldest_tracker().is_some() && tracker.wait_out_stall(client).await;
-        if !may_have_reappeared {
+        // If the node was already missing, nothing has waited for a lost create yet.
+        if lost_creates.oldest_tracker().is_none() {
             return Ok(());
         }
+        let has_waited = tracker.wait_out_stall(client).await;
+        if !has_waited {
+            return Ok(());
+        }
+        // A lost create may have been applied during the wait. Its data identifies the node.
         let found = retry_in_any_session(client, || Found::read_after_sync(client, &self.path)).await?;
         if found.is_some_and(|found| lost_creates.has_data(&found.data)) {
             retry_in_any_session(client, remove).await?;
@@ -72,7 +79,7 @@ impl StepContext {
 
     /// Deletes the node, but first waits while a write can land late. A late create would bring the
     /// node back, and a late delete would remove the next node at this path.
-    async fn try_to_remove(&self, tracker: LateWriteTracker) -> Result<(), Error> {
+    async fn delete_if_owned(&self, tracker: LateWriteTracker) -> Result<(), Error> {
         let owner = if self.spec.mode.is_ephemeral() { self.session } else { NO_OWNER };
         // This sees the effect of earlier requests: they are either ahead of the `sync`, or went
         // over a connection that the session has left.
@@ -105,11 +112,9 @@ impl StepContext {
 /// An ephemeral node that is no longer kept.
 struct NodeToRemove {
     context: StepContext,
-    /// False for a sequential node whose number the client has not learned.
     is_path_known: bool,
-    /// The last transaction that the client had seen when it stopped keeping the node.
-    kept_until: Zxid,
-    /// Tracks whether any attempt to delete the node can land late.
+    /// The client's last zxid when the removal began.
+    last_zxid: Zxid,
     tracker: LateWriteTracker,
 }
 
@@ -119,7 +124,7 @@ impl Drop for NodeToRemove {
     fn drop(&mut self) {
         let StepContext { client, session, path, .. } = &self.context;
         if self.is_path_known {
-            record_created_nodes(client, *session, Place::Node, path, Zxid(0)..=self.kept_until);
+            record_created_nodes(client, *session, Place::Node, path, Zxid(0)..=self.last_zxid);
         }
     }
 }
@@ -131,7 +136,7 @@ impl Removable for NodeToRemove {
 
     async fn try_remove(&mut self, _: &Client, _: SessionId) -> Result<(), Error> {
         if self.is_path_known {
-            self.context.try_to_remove(self.tracker).await?;
+            self.context.delete_if_owned(self.tracker).await?;
             self.context.sweep_late_creates(Naming::Fixed);
             return Ok(());
         }

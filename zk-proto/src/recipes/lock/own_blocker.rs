@@ -53,9 +53,13 @@ async fn warn_when_blocked(client: &Client, parent: &str) -> Result<(), Error> {
         // Start counting at the next connection: until then, the outage is what blocks the acquire.
         let Some(timeout) = session_timeout_once_connected(client).await else { return Ok(()) };
         client.sleep(timeout).await?;
-        let is_connected = client.record_lapse_and_snapshot().connection.is_some();
-        if is_connected && is_keeping_node(client, &guard) {
-            let has_warned = guard.shared.with(|shared| std::mem::replace(&mut shared.has_warned_of_blocking, true));
+        let has_quorum = client.record_lapse_and_snapshot().connection.is_some();
+        if has_quorum && is_keeping_node(client, &guard) {
+            let has_warned = guard.shared.with(|shared| {
+                let has_warned = shared.has_warned_of_blocking;
+                shared.has_warned_of_blocking = true;
+                has_warned
+            });
             if !has_warned {
                 Report::BlockedByOwnGuard.emit(client, parent);
             }

@@ -1,4 +1,4 @@
-//! The settings of a release, and their conversion to a value.
+//! Converts a *release*, a set of settings that are published together, to and from a value.
 
 use std::collections::BTreeMap;
 

@@ -61,7 +61,6 @@ impl<V> PersistentMap<V> {
         self.list.get(index).map(|(key, value)| (key, value))
     }
 
-    /// Returns all entries in the order of their keys.
     pub(crate) fn iter(&self) -> impl Iterator<Item = (&Arc<str>, &V)> {
         self.range((Bound::Unbounded, Bound::Unbounded))
     }
@@ -131,7 +130,6 @@ impl<V: Clone> PersistentMap<V> {
         self.merge_if_many_changes();
     }
 
-    /// Returns whether all entries are in the list, and sort before `key`.
     fn can_append(&self, key: &str) -> bool {
         if !self.changes.is_empty() {
             return false;

@@ -29,6 +29,7 @@ impl Wakers {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
+    /// Returns an empty registration. Call [`Wait::register`] on it in each poll.
     pub(crate) fn wait(self: &Arc<Self>) -> Wait {
         Wait { wakers: self.clone(), key: None }
     }

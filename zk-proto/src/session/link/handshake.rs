@@ -110,6 +110,7 @@ pub(in crate::session) fn response(
     }
     let to_resume = Identity::resumable(identity);
     let timeout_ms = u64::try_from(response.timeout_ms).unwrap_or(0);
+    // Servers refuse a session by sending zeros.
     if timeout_ms == 0 || response.session_id == SessionId(0) {
         return Ok(if to_resume.is_some() {
             HandshakeOutcome::Expired
@@ -134,7 +135,7 @@ pub(in crate::session) fn response(
             id: response.session_id,
             password: response.passwd.detach(),
             timeout,
-            // A read-only server may resume a session of the whole ensemble.
+            // Writable servers know the session unless a read-only server has created it.
             is_resumable: !read_only || to_resume.is_some(),
             is_local: false,
         },

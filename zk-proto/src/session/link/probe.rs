@@ -1,7 +1,8 @@
-//! A *probe* is a short-lived second connection (*link*) on which the session sends a server a
-//! four-letter word.
+//! Asks a server about its state with a four-letter word, such as `srvr`.
 //!
-//! There are three kinds of probes, one for each [`Question`].
+//! Servers accept these words only in place of a handshake. So each [`Question`] needs a
+//! short-lived connection of its own, a [`Probe`]. The session sends probes while it looks for a
+//! better server ([`Search`]), and while servers keep closing connections ([`ClosedHandshakes`]).
 
 use alloc::vec::Vec;
 use core::time::Duration;
@@ -10,9 +11,7 @@ use bytes::Bytes;
 
 use crate::{Instant, LinkId, Server, Zxid, session::loss::ServerStatus};
 
-/// How long a server may take to answer.
 pub(super) const PROBE_TIMEOUT: Duration = Duration::from_secs(1);
-/// The delay between the probes of a [`Search`] doubles from a first value up to the longest.
 const FIRST_PAUSE: Duration = Duration::from_millis(100);
 const FIRST_PAUSE_FOR_PREFERRED: Duration = Duration::from_secs(10);
 const LONGEST_PAUSE: Duration = Duration::from_secs(60);
@@ -21,12 +20,9 @@ const LONGEST_PAUSE: Duration = Duration::from_secs(60);
 pub(in crate::session) enum Question {
     /// Sends `isro`, to find a writable server while the session is on a read-only one.
     IsReadOnly,
-    /// Sends `srvr`, to learn a server's last transaction.
-    ///
-    /// A server closes a handshake without a response in two cases: it has no quorum, or it has not
-    /// reached the session's last zxid. Only the second can end the session. So when all servers
-    /// close, the session asks which case it is. It also asks a preferred server before it moves
-    /// there.
+    /// Sends `srvr`, to check a preferred server before the session moves there, or to learn why
+    /// all servers close the handshake. Either they have no quorum, or they are behind the
+    /// session's last zxid. Only the latter can end the session.
     LastZxid,
     /// Sends `srvr` early in an outage, to tell the program why a server closes connections.
     IsServing,
@@ -106,7 +102,7 @@ impl Probe {
         }
     }
 
-    /// Returns what it means that the connection has ended before the answer.
+    /// Returns the result of a probe whose connection has closed early.
     pub(in crate::session) fn answer_on_close(&self) -> Answer {
         if self.question == Question::IsServing && self.stage != Stage::Dialing {
             Answer::ServerStatus(ServerStatus::Closed)
@@ -135,7 +131,7 @@ fn parse_last_zxid(input: &[u8]) -> Option<Answer> {
     }
 }
 
-/// When to probe for a writable or preferred server next: soon at first, then less and less often.
+/// When to probe for a writable or preferred server next. The pause doubles with each probe.
 #[derive(Debug)]
 pub(in crate::session) struct Search {
     pub(in crate::session) due: Instant,
@@ -143,7 +139,7 @@ pub(in crate::session) struct Search {
 }
 
 impl Search {
-    pub(in crate::session) fn new(now: Instant) -> Self {
+    pub(in crate::session) fn for_writable(now: Instant) -> Self {
         Self { due: now + FIRST_PAUSE, pause: FIRST_PAUSE }
     }
 
@@ -153,18 +149,17 @@ impl Search {
         Self { due: now + FIRST_PAUSE_FOR_PREFERRED, pause: FIRST_PAUSE_FOR_PREFERRED }
     }
 
-    /// Notes that a server is asked now. The next one is asked after a pause of at most `longest`.
-    pub(in crate::session) fn schedule_next(&mut self, now: Instant, longest: Duration) {
-        self.pause = (self.pause * 2).min(LONGEST_PAUSE).min(longest);
+    pub(in crate::session) fn schedule_next(&mut self, now: Instant, caller_limit: Duration) {
+        self.pause = (self.pause * 2).min(LONGEST_PAUSE).min(caller_limit);
         self.due = now + self.pause;
     }
 }
 
-/// Links in a row that were closed during the handshake without a response.
+/// Counts consecutive connections that servers closed without answering the handshake.
 #[derive(Debug)]
 pub(in crate::session) struct ClosedHandshakes {
     pub(in crate::session) count: u32,
     pub(in crate::session) since: Instant,
-    /// Servers that have since reported a last transaction before the session's.
+    /// Servers whose last zxid, according to a probe, is lower than the session's.
     pub(in crate::session) behind: Vec<Server>,
 }

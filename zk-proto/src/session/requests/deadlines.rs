@@ -25,7 +25,7 @@ struct Queues {
     last_reply: Option<Instant>,
     /// A lower bound for the number of limits whose request has finished. A heap cannot remove them
     /// directly, so they stay until they reach the top, or until `prune_finished` compacts it.
-    stale: usize,
+    stale_count: usize,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -73,7 +73,7 @@ impl Deadlines {
         self.0.as_ref()?.running.peek().map(|Reverse((at, _))| *at)
     }
 
-    /// Returns a request after its time limit has passed.
+    /// Removes an expired limit, and returns its request.
     pub(in crate::session) fn pop_due(&mut self, now: Instant) -> Option<RequestId> {
         while self.next()? <= now {
             let queues = self.0.as_mut()?;
@@ -90,20 +90,20 @@ impl Deadlines {
     /// Notes that a request with a limit has finished. `is_finished` says which others have
     /// too, so that no stale limit stays at the top.
     pub(in crate::session) fn prune_finished(&mut self, is_finished: impl Fn(RequestId) -> bool) {
-        let Some(Queues { unstarted, running, stale, .. }) = self.0.as_deref_mut() else { return };
-        *stale += 1;
+        let Some(Queues { unstarted, running, stale_count, .. }) = self.0.as_deref_mut() else { return };
+        *stale_count += 1;
         while let Some(Reverse((_, limit))) = running.peek() {
             if !is_finished(limit.request) {
                 break;
             }
             running.pop();
-            *stale = stale.saturating_sub(1);
+            *stale_count = stale_count.saturating_sub(1);
         }
         // Compact only when most entries are stale, to keep the amortized cost constant.
-        if *stale > MAX_IGNORED_STALE && *stale > (running.len() + unstarted.len()) / 2 {
+        if *stale_count > MAX_IGNORED_STALE && *stale_count > (running.len() + unstarted.len()) / 2 {
             running.retain(|Reverse((_, limit))| !is_finished(limit.request));
             unstarted.retain(|(limit, _)| !is_finished(limit.request));
-            *stale = 0;
+            *stale_count = 0;
         }
     }
 

@@ -71,8 +71,8 @@ impl Engine {
         }
     }
 
-    /// Falls back to one-shot watches, and starts a resync whose reads set them. The view keeps its
-    /// status, so a caller that knows of missed events marks it stale first.
+    /// Falls back to one-shot watches, and starts a resync whose reads set them. A caller that
+    /// knows of missed events must mark the cache as stale first.
     pub(super) fn fall_back_to_per_node(&mut self, fallback_reason: FallbackReason) {
         self.fallback_reason = Some(fallback_reason);
         self.watch = Watch::PerNode(Watches::default());
@@ -81,7 +81,7 @@ impl Engine {
     }
 
     /// Switches to a new recursive watch. This replaces one-shot watches, or a recursive watch that
-    /// has ended. The view keeps its status, and a resync starts once the watch is set. If the
+    /// has ended. The cache keeps its status, and a resync starts once the watch is set. If the
     /// server does not support the watch, the engine falls back again.
     pub(super) fn start_new_recursive_watch(&mut self) {
         self.fallback_reason = None;
@@ -95,7 +95,7 @@ impl Engine {
 
     /// Queues the mirror's reads for the events of the recursive watch.
     pub(super) fn handle_events(&mut self, mut events: Vec<WatchedEvent>) {
-        let fallback_time = self.discard_irrelevant_events(&mut events);
+        let fallback_duration = self.discard_irrelevant_events(&mut events);
         for event in events {
             let path: &str = &event.path;
             match event.kind {
@@ -113,8 +113,8 @@ impl Engine {
                 WatchedEventKind::NodeChildrenChanged | WatchedEventKind::Unsupported => {}
             }
         }
-        if let Some(pause) = fallback_time {
-            self.fall_back_to_per_node(FallbackReason::IrrelevantEvents(self.client.sleep(pause)));
+        if let Some(duration) = fallback_duration {
+            self.fall_back_to_per_node(FallbackReason::IrrelevantEvents(self.client.sleep(duration)));
         }
     }
 

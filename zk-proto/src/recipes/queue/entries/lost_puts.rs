@@ -50,7 +50,6 @@ impl Store {
         let list = self.list_since_last_disconnect();
         // Other puts can find the request for as long as any put waits for it.
         let _registered = Registry::add(&self.client, &self.path, list.clone());
-        // Waits for the list. `None` if the task ends without one.
         let names = list.children.wait_for_or_end(|result| result.0.clone()).await;
         names.is_some_and(|names| names.iter().any(|name| name.starts_with(prefix)))
     }
@@ -58,8 +57,7 @@ impl Store {
     /// Returns the request that another put has made since the last disconnect, or starts one.
     fn list_since_last_disconnect(&self) -> SharedList {
         let session = self.client.session();
-        // The tracker serves only to detect a disconnect. Nothing is written here, so it does not
-        // come from `with_late_write_tracker`, the usual helper for writes.
+        // Nothing is written here: the tracker serves only to detect a disconnect.
         let disconnect_mark = LateWriteTracker::begin(&self.client);
         Registry::<SharedList>::at(&self.client, &self.path)
             .find(|list| list.session == session && list.disconnect_mark == disconnect_mark)
@@ -69,8 +67,6 @@ impl Store {
     /// Lists the entries after a `sync`, in a background task. If one of the puts made the request
     /// itself, the others would hang whenever its caller stopped polling it.
     fn spawn_list(&self) -> Subscription<ListResult> {
-        // The two ends of a watch channel. `unsubscribed` completes when the subscription is
-        // dropped, and `first!` is a biased `select!`.
         let (publisher, subscription) = status_channel(&self.client, ListResult(None));
         let path = self.path.clone();
         self.client.spawn(|client| async move {

@@ -44,7 +44,6 @@ pub(super) use wait_limit::WaitLimit;
 /// again, because the clock may have been set.
 const CLOCK_CHECK_INTERVAL: Duration = Duration::from_secs(60);
 
-/// A function that returns the wall-clock time.
 #[derive(Clone)]
 pub(super) struct WallClock(pub(super) Arc<dyn Fn() -> SystemTime + Send + Sync>);
 
@@ -70,10 +69,9 @@ impl TakeOptions {
         Self { among: 1, consumer_lock: None, clock: None }
     }
 
-    /// Returns the time until an entry is due.
     fn until_due(&self, entry: &Entry<'_>) -> Duration {
         match (&self.clock, entry.label) {
-            (Some(clock), Label::Rank(due)) => until(due, (clock.0)()),
+            (Some(clock), Label::Rank(due)) => time_until(due, (clock.0)()),
             (None, _) | (Some(_), Label::Nothing | Label::Id(_)) => Duration::ZERO,
         }
     }
@@ -85,17 +83,15 @@ pub(super) fn unix_millis(time: SystemTime) -> i64 {
     i64::try_from(since.as_millis()).unwrap_or(i64::MAX)
 }
 
-/// Returns the time from `now` to `due`, which is in milliseconds since 1970. Zero if it has
-/// passed.
-fn until(due: i64, now: SystemTime) -> Duration {
-    Duration::from_millis(u64::try_from(due.saturating_sub(unix_millis(now))).unwrap_or(0))
+fn time_until(due_unix_millis: i64, now: SystemTime) -> Duration {
+    Duration::from_millis(u64::try_from(due_unix_millis.saturating_sub(unix_millis(now))).unwrap_or(0))
 }
 
-/// The result of taking from a list of entries.
+/// The result of trying the entries of one list, without waiting for new ones.
 enum Search {
     Taken(Taken),
-    /// Other consumers were faster, or the session of the list has ended. List again.
-    Stale,
+    /// Other consumers were faster, or the session of the list has ended.
+    ListAgain,
     /// There is no entry, or none is due before `until_due` has passed.
     NoneDue {
         until_due: Option<Duration>,
@@ -121,17 +117,22 @@ impl Store {
         mut wait_limit: WaitLimit,
     ) -> BoxFuture<'a, Result<Option<Taken>, Error>> {
         Box::pin(async move {
+            // `timeout` yields `None` when time is up, and fails only if the driver is gone.
             let _lock_guard = match &options.consumer_lock {
                 Some(lock) => match wait_limit.timeout(lock.acquire()).await? {
+                    Some(Ok(guard)) => Some(guard),
                     Some(Err(error)) if may_skip_lock(&error) => None,
-                    Some(guard) => Some(guard?),
+                    Some(Err(error)) => return Err(error),
                     None => return Ok(None),
                 },
                 None => None,
             };
             loop {
-                let Some(is_cached) = wait_limit.timeout(self.prepare_cached_list()).await? else { return Ok(None) };
-                let next = if is_cached? {
+                let is_cached = match wait_limit.timeout(self.prepare_cached_list()).await? {
+                    Some(result) => result?,
+                    None => return Ok(None),
+                };
+                let next = if is_cached {
                     self.take_or_wait_cached(options, &mut wait_limit).await?
                 } else {
                     self.take_or_wait_uncached(options, &mut wait_limit).await?
@@ -150,7 +151,7 @@ impl Store {
         match self.take_from_cached_list(options, limit).await? {
             Search::Taken(taken) => Ok(NextStep::Return(taken)),
             Search::TimedOut => Ok(NextStep::TimeOut),
-            Search::Stale => Ok(NextStep::Retry),
+            Search::ListAgain => Ok(NextStep::Retry),
             Search::NoneDue { until_due, insertions } => {
                 self.wait_until_changed_or_due(self.list_cache.wait_for_insertion(insertions), until_due, limit).await
             }
@@ -165,7 +166,7 @@ impl Store {
         let until_due = match self.take_from_child_list(session, names.iter(), options, limit).await? {
             Search::Taken(taken) => return Ok(NextStep::Return(taken)),
             Search::TimedOut => return Ok(NextStep::TimeOut),
-            Search::Stale => return Ok(NextStep::Retry),
+            Search::ListAgain => return Ok(NextStep::Retry),
             Search::NoneDue { until_due, .. } => until_due,
         };
         self.wait_until_changed_or_due(watcher.changed(), until_due, limit).await
@@ -188,7 +189,7 @@ impl Store {
                 };
                 match search {
                     Search::Taken(taken) => return Ok(Some(taken)),
-                    Search::Stale => {}
+                    Search::ListAgain => {}
                     Search::NoneDue { .. } => return Ok(None),
                     Search::TimedOut => return Err(TIMED_OUT_UNAPPLIED),
                 }
@@ -219,23 +220,23 @@ impl Store {
                 Ok(TakeOutcome::Taken(item)) => return Ok(Search::Taken(Taken::Item(item))),
                 Ok(TakeOutcome::Unknown(item)) => return Ok(Search::Taken(Taken::Unknown(item))),
                 // The queue has changed, so a more urgent entry may have been put.
-                Ok(TakeOutcome::Gone) if self.name_format.is_ranked() => return Ok(Search::Stale),
+                Ok(TakeOutcome::Gone) if self.name_format.is_ranked() => return Ok(Search::ListAgain),
                 // Switch to a cached list. Working through this outdated list, the consumer would
                 // never catch up with the other consumers.
-                Ok(TakeOutcome::Gone) if self.list_cache.will_start_caching(session) => return Ok(Search::Stale),
+                Ok(TakeOutcome::Gone) if self.list_cache.will_start_caching(session) => return Ok(Search::ListAgain),
                 Ok(TakeOutcome::Gone | TakeOutcome::Overtaken) => {}
                 Ok(TakeOutcome::TimedOut) => return Ok(Search::TimedOut),
-                Err(error) if ErrorClass::of(&error) == ErrorClass::SessionOver => return Ok(Search::Stale),
+                Err(error) if ErrorClass::of(&error) == ErrorClass::SessionOver => return Ok(Search::ListAgain),
                 Err(error) => return Err(error),
             }
         }
-        Ok(Search::Stale)
+        Ok(Search::ListAgain)
     }
 
     async fn take_from_cached_list(&self, options: &TakeOptions, wait_limit: &mut WaitLimit) -> Result<Search, Error> {
-        // The event for an entry that was put just before this take may not have arrived yet. It
-        // arrives before the reply to the take's first read, so the first choice is checked again
-        // after that read. With `among`, the order is approximate, and no check is needed.
+        // The list may lack an entry that was put just before this take. Its event arrives while
+        // `take_entry` reads the chosen entry. If the new entry sorts first, it *overtakes* the
+        // choice, and the loop chooses again. With `among`, the order is only approximate anyway.
         let mut must_recheck = options.among <= 1;
         loop {
             let chosen = match self.choose_from_cached_list(options.among, |entry| options.until_due(entry)) {
@@ -243,7 +244,7 @@ impl Store {
                 Choice::NotDue { until_due, insertions } => {
                     return Ok(Search::NoneDue { until_due: Some(until_due), insertions });
                 }
-                Choice::NoList => return Ok(Search::Stale),
+                Choice::NoList => return Ok(Search::ListAgain),
             };
             let is_overtaken = || must_recheck && chosen.is_overtaken();
             match self.take_entry(chosen.session(), chosen.name(), wait_limit, is_overtaken).await {
@@ -257,7 +258,7 @@ impl Store {
                 Ok(TakeOutcome::TimedOut) => return Ok(Search::TimedOut),
                 Err(error) if ErrorClass::of(&error) == ErrorClass::SessionOver => {
                     self.list_cache.drop_cached_list();
-                    return Ok(Search::Stale);
+                    return Ok(Search::ListAgain);
                 }
                 Err(error) => return Err(error),
             }
@@ -276,8 +277,7 @@ impl Store {
             None => WaitLimit::unlimited(),
         };
         match caller_limit.timeout(due_limit.timeout(changed)).await? {
-            // Ignore the output of `changed`: if the session has ended, the next listing reports
-            // it.
+            // If the session has ended, the next listing reports it.
             Some(waited) => waited.map(|_| NextStep::Retry),
             None => Ok(NextStep::TimeOut),
         }
@@ -299,7 +299,7 @@ mod tests {
     fn an_entry_in_the_past_is_due_at_once() {
         let now = SystemTime::UNIX_EPOCH + Duration::from_millis(5_000);
         for (due, expected) in [(0, 0), (4_999, 0), (5_000, 0), (5_001, 1), (65_000, 60_000), (i64::MIN, 0)] {
-            assert_eq!(until(due, now), Duration::from_millis(expected), "{due}");
+            assert_eq!(time_until(due, now), Duration::from_millis(expected), "{due}");
         }
         assert_eq!(unix_millis(SystemTime::UNIX_EPOCH - Duration::from_secs(1)), 0, "times before 1970 become 0");
         assert_eq!(unix_millis(now), 5_000);

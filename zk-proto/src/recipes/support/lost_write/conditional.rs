@@ -15,12 +15,12 @@ use core::future::Future;
 
 use super::LateWriteTracker;
 use crate::{
+    SessionId,
     client::{Client, Error},
     recipes::support::retry::attempts::WriteAttempt,
     request::Op,
 };
 
-/// Which copy of a write is being sent.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(in crate::recipes) enum Transmission {
     First,
@@ -47,8 +47,9 @@ impl ResendEffect {
 /// Sends a conditional write, and resends it while a lost copy may still arrive.
 ///
 /// * `send` sends one copy. It returns [`WriteAttempt::Unknown`] if it gets no reply.
-/// * `check` reads the nodes after a `sync`. It returns [`WriteAttempt::Retry`] if they show that
-///   the write was not applied.
+/// * `check` reads the nodes after a `sync`, and returns what they show.
+///
+/// In all results, [`WriteAttempt::Retry`] means "not applied".
 ///
 /// A [reversible](ResendEffect::Reversible) write is not resent while it can land late, because a
 /// resend would not stop the late copy. Its result is then `Unknown`.
@@ -70,36 +71,43 @@ where
     let tracker = LateWriteTracker::begin(client);
     let mut transmission = Transmission::First;
     loop {
-        let resend_has_conflicted = match (send(transmission).await, transmission) {
-            (Ok(WriteAttempt::Unknown), _) => false,
-            (reply, Transmission::First) => return reply,
-            (applied @ Ok(WriteAttempt::Applied(_)), Transmission::Resend) => return applied,
-            (Ok(WriteAttempt::Retry), Transmission::Resend) => continue,
+        let resend_has_conflicted = match send(transmission).await {
+            // No reply.
+            Ok(WriteAttempt::Unknown) => false,
+            reply if transmission == Transmission::First => return reply,
+
+            // The remaining arms handle the result of a resend.
+            applied @ Ok(WriteAttempt::Applied(_)) => return applied,
+            Ok(WriteAttempt::Retry) => continue,
             // The lost copy may have caused this conflict, so `check` has to decide.
-            (Ok(WriteAttempt::Conflict), Transmission::Resend) => true,
-            (Ok(WriteAttempt::TimedOut) | Err(_), Transmission::Resend) => return Ok(WriteAttempt::Unknown),
+            Ok(WriteAttempt::Conflict) => true,
+            Ok(WriteAttempt::TimedOut) | Err(_) => return Ok(WriteAttempt::Unknown),
         };
 
         match check().await {
-            // No copy was applied so far.
             WriteAttempt::Retry => {}
             outcome => return Ok(outcome),
         }
-        if resend_effect == ResendEffect::Reversible && can_still_land(client, tracker) {
+
+        // No copy was applied so far. The caller may retry only if none ever will be.
+        if resend_effect == ResendEffect::Reversible && is_before_landing_deadline(client, tracker) {
             return Ok(WriteAttempt::Unknown);
         }
-        if resend_has_conflicted {
-            // The conditions no longer hold, so the lost copy fails too.
-            return Ok(WriteAttempt::Retry);
-        }
-        let is_same_session = session.is_some() && client.session() == session;
-        if is_same_session && !tracker.may_be_late(client) {
+        // After a conflict, the conditions no longer hold, so the lost copy fails too.
+        if resend_has_conflicted || !may_arrive_after_check(client, session, tracker) {
             return Ok(WriteAttempt::Retry);
         }
         transmission = Transmission::Resend;
     }
 }
 
-fn can_still_land(client: &Client, tracker: LateWriteTracker) -> bool {
+/// Tests for the two cases in the module docs. `session` is that of the first copy.
+fn may_arrive_after_check(client: &Client, session: Option<SessionId>, tracker: LateWriteTracker) -> bool {
+    let is_same_session = session.is_some() && client.session() == session;
+    !is_same_session || tracker.may_be_late(client)
+}
+
+/// Returns whether a server has stalled so recently that it can still deliver the write.
+fn is_before_landing_deadline(client: &Client, tracker: LateWriteTracker) -> bool {
     tracker.landing_deadline(client).is_some_and(|deadline| client.driver_time() < deadline)
 }
