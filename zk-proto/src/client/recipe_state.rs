@@ -26,12 +26,13 @@ pub(super) struct RecipeState {
     pub(super) undeleted_nodes: usize,
     /// When a transaction of combined writes was last lost with its connection.
     pub(super) batch_lost_at: Option<Instant>,
-    /// The bytes by which recent write batches have stayed below the allowed average size.
+    /// Recipes limit the average size of transactions. This is the unused allowance, in bytes.
     pub(super) write_credit: u32,
-    /// Each active cache load or other bulk job holds a clone.
+    /// Counts the active bulk jobs, such as cache loads: each holds a clone.
     pub(super) job_counter: Option<Arc<()>>,
     /// When and why locks last counted as lost, because the session might have expired.
     pub(super) lapses: Lapses,
     pub(super) failure_counts: FailureCounts,
+    /// Per-client singletons, by type.
     pub(super) shared_values: SharedValues,
 }

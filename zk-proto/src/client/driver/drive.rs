@@ -64,7 +64,6 @@ fn pass_wall_clock(machine: &mut impl Machine, io: &impl Io, now: Instant) {
     }
 }
 
-/// A machine and its connections.
 struct EventLoop<'a, M, I: Io, D: Dialer> {
     machine: &'a mut M,
     io: &'a I,
@@ -123,6 +122,7 @@ impl<M: Machine, I: Io, D: Dialer<Stream = I::Stream>> Future for EventLoop<'_, 
 impl<M, I: Io, D: Dialer> Unpin for EventLoop<'_, M, I, D> {}
 
 impl<M: Machine, I: Io, D: Dialer<Stream = I::Stream>> EventLoop<'_, M, I, D> {
+    /// Like `send`, returns whether the loop must take another turn.
     #[inline]
     fn receive(&mut self, cx: &mut Context<'_>, now: Instant) -> bool {
         let Connections { link, probe, silent_addresses, .. } = &mut self.connections;

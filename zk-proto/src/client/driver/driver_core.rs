@@ -40,6 +40,7 @@ impl DriverCore {
         let Self { shared, wakes, waker, .. } = self;
         let (result, has_ended_with_tasks) = {
             let mut state = shared.lock();
+            // The loop is awake, so callers need not wake it.
             state.reclaim_driver_waker(waker, wakes);
             let result = work(&mut state, wakes);
             state.distribute_events(wakes);
@@ -96,6 +97,7 @@ impl DriverCore {
         let _former = core::mem::replace(&mut self.shared.lock().recipes.lapses.clock, clock);
     }
 
+    /// Returns a function that counts the requests in flight.
     pub(crate) fn unanswered(&self) -> impl Fn() -> usize + Send + Sync + use<> {
         let shared = Arc::downgrade(&self.shared);
         move || shared.upgrade().map_or(0, |shared| shared.lock().session.in_flight_len())

@@ -3,7 +3,7 @@
 //!
 //! Writes pass these steps in the order of their ids:
 //!
-//! 1. The queue admits the write when it has room for a copy of the operation.
+//! 1. The queue admits the write when it has room for a copy of the operation. This bounds memory.
 //! 2. The caller stores that copy with `set_op`.
 //! 3. The sender, a background task, moves it into a batch, sends that, and stores the results.
 //!
@@ -31,7 +31,7 @@ const UNCOMBINED_BATCHES: u32 = 4;
 /// Increases with each write.
 pub(super) type WriteId = u64;
 
-/// State shared by callers and the task that sends.
+/// The ids mark the steps: `next_to_batch <= next_to_admit <= next_id`.
 #[derive(Default)]
 pub(super) struct WriteQueue {
     next_id: WriteId,
@@ -66,7 +66,6 @@ enum SenderState {
 }
 
 impl WriteQueue {
-    /// Adds a write of this size at the end.
     pub(super) fn push(&mut self, bytes: usize) -> WriteId {
         let id = self.next_id;
         self.next_id += 1;
@@ -75,7 +74,6 @@ impl WriteQueue {
         id
     }
 
-    /// Admits waiting writes in order, up to `MAX_ADMITTED_BYTES`, and wakes their callers.
     fn admit(&mut self) {
         for (id, write) in self.writes.range_mut(self.next_to_admit..) {
             if self.admitted_bytes > 0 && self.admitted_bytes + write.bytes > MAX_ADMITTED_BYTES {

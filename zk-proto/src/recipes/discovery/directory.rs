@@ -77,7 +77,7 @@ pub struct ServiceView {
 struct Node {
     /// The `Stat` fields that change when the node is written or recreated.
     revision: Revision,
-    read: Result<Arc<DiscoveredInstance>, InstanceError>,
+    instance: Result<Arc<DiscoveredInstance>, InstanceError>,
 }
 
 impl Node {
@@ -87,9 +87,9 @@ impl Node {
         if let Some(same) = known.filter(|known| known.revision == revision) {
             return same.clone();
         }
-        let read = ServiceInstance::from_json(&node.data);
+        let parsed = ServiceInstance::from_json(&node.data);
         let discovered = |instance| DiscoveredInstance { instance, node: name.to_string(), created: node.stat.czxid };
-        Arc::new(Self { revision, read: read.map(|instance| Arc::new(discovered(instance))) })
+        Arc::new(Self { revision, instance: parsed.map(|instance| Arc::new(discovered(instance))) })
     }
 }
 
@@ -137,7 +137,6 @@ impl ServiceDirectory {
         self.cache.changes(&from.children, &to.children)
     }
 
-    /// Decodes a snapshot of the children, reusing the results for unchanged nodes.
     fn view(&self, children: ChildrenView) -> ServiceView {
         let nodes =
             self.decoded.values(&self.cache, &children, |name, node, known| Some(Node::decode(name, node, known)));
@@ -148,12 +147,11 @@ impl ServiceDirectory {
 impl ServiceView {
     /// Returns all instances, including disabled ones, sorted by the names of their nodes.
     pub fn iter(&self) -> impl Iterator<Item = &Arc<DiscoveredInstance>> {
-        self.nodes.values().filter_map(|node| node.read.as_ref().ok())
+        self.nodes.values().filter_map(|node| node.instance.as_ref().ok())
     }
 
-    /// Returns the instance whose node has this name.
     pub(super) fn get(&self, node: &str) -> Option<&Arc<DiscoveredInstance>> {
-        self.nodes.get(node)?.read.as_ref().ok()
+        self.nodes.get(node)?.instance.as_ref().ok()
     }
 
     /// Returns all instances as [`iter`](Self::iter) does, but starts after the name `node`, and
@@ -161,7 +159,7 @@ impl ServiceView {
     pub(super) fn iter_after<'a>(&'a self, node: &str) -> impl Iterator<Item = &'a Arc<DiscoveredInstance>> {
         let after = self.nodes.range((Bound::Excluded(node), Bound::Unbounded));
         let up_to = self.nodes.range((Bound::Unbounded, Bound::Included(node)));
-        after.chain(up_to).filter_map(|(_, node)| node.read.as_ref().ok())
+        after.chain(up_to).filter_map(|(_, node)| node.instance.as_ref().ok())
     }
 
     pub(super) fn is_newer_than(&self, other: &Self) -> bool {
@@ -185,7 +183,7 @@ impl ServiceView {
         self.unreadable.get_or_init(|| {
             let mut errors = BTreeMap::<Arc<str>, InstanceError>::new();
             for (name, node) in self.nodes.iter() {
-                if let Err(error) = &node.read {
+                if let Err(error) = &node.instance {
                     errors.insert(self.children.path(name).into(), error.clone());
                 }
             }

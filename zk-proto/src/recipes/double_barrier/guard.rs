@@ -2,6 +2,9 @@
 //!
 //! The barrier is open while its child `ready` exists. A *round* lasts from the creation of that
 //! node until the last member to leave deletes it, which *clears* the barrier.
+//!
+//! As in ZooKeeper's recipe, the member with the lowest name leaves last. Of `a`, `b` and `c`, the
+//! last two delete their nodes and watch that of `a`. When both are gone, `a` clears the barrier.
 
 use super::{
     DoubleBarrier, is_race,
@@ -40,7 +43,7 @@ pub struct DoubleBarrierGuard {
 
 /// The result of one attempt to leave.
 enum Progress {
-    /// This member was the last one, and has cleared the barrier.
+    /// This member was the last one inside.
     Cleared,
     /// This round's `ready` node is deleted, and no other member is inside.
     RoundOver,
@@ -117,8 +120,7 @@ impl DoubleBarrierGuard {
         let inside = if is_round_open {
             names.iter().collect()
         } else {
-            // The last member to leave has deleted `ready`, or a kazoo member has begun to leave:
-            // it deletes `ready` first.
+            // Members may still be inside, because kazoo deletes `ready` when it begins to leave.
             self.members_from_before_opening(names).await?
         };
         if !is_round_open && inside.iter().all(|name| *name == self.name) {
@@ -186,6 +188,7 @@ impl DoubleBarrierGuard {
         let barrier = &self.barrier;
         let mut multi = barrier.client.multi().set_data(&barrier.path, b"", version);
         if !has_own_node {
+            // The child list shows that the node is gone. Deleting it would fail the transaction.
             self.own = None;
         }
         let own = self.own.take();
@@ -198,9 +201,10 @@ impl DoubleBarrierGuard {
             Err(error) => ErrorClass::of(error) == ErrorClass::SessionOver,
         };
         match own {
+            // Disarm the guard, which would delete the node on drop.
             Some(own) if is_own_node_gone => own.forget(),
             // Keep the node for another attempt.
-            own => self.own = own,
+            still_there => self.own = still_there,
         }
         result.map(|_| ())
     }

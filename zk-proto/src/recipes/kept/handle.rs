@@ -2,7 +2,7 @@
 //!
 //! A background task creates and repairs the node. Handle and task share one status, much like a
 //! `tokio::sync::watch` channel: `update` changes it and wakes the waiters if its closure returns
-//! true, and `find` waits until its closure returns `Some`.
+//! true, and `wait_for` waits until its closure returns `Some`.
 
 use std::sync::Arc;
 
@@ -45,7 +45,6 @@ impl KeptObserver {
         self.0.get().state
     }
 
-    /// Waits until the state differs from `known`.
     pub(in crate::recipes) async fn changed(&self, known: &KeptState) {
         self.0.wait_for(|status| (status.state != *known).then_some(())).await;
     }

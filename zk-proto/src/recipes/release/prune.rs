@@ -73,8 +73,6 @@ impl Store {
                 Ok(Some(())) => return Ok(deleted),
                 // The deadline of the retry policy has passed.
                 Ok(None) => return Err(Error::TimedOut { sent: Sent::Perhaps }),
-                // Wait for a reconnect or a throttling back-off. `wait_if_retryable` returns other
-                // errors.
                 Err(error) => _ = retries.within_deadline(wait_if_retryable(&self.client, error)).await?,
             }
         }
@@ -89,23 +87,19 @@ impl Store {
         let current_name = layout::parse_pointer(&pointer.data).unwrap_or_default();
         let mut published_seen = 0;
         // Newest first, so that the newest `self.keep` published releases stay.
-        for StoredRelease { name, found, .. } in releases.iter().rev() {
-            let is_current = name == current_name;
-            let must_delete = match ReleaseState::decode(&found.data) {
-                Some(ReleaseState::Published(_)) => {
-                    published_seen += 1;
-                    if is_current || published_seen <= self.keep {
-                        continue;
-                    }
-                    self.try_set_leaving(name, found, &pointer).await?
-                }
-                Some(_) if is_current => false,
-                Some(ReleaseState::Writing) => self.try_set_leaving(name, found, &pointer).await?,
-                Some(ReleaseState::Leaving) => true,
-                // The node was not written by this recipe.
-                None => false,
-            };
-            if must_delete {
+        for StoredRelease { name, found: node, .. } in releases.iter().rev() {
+            // Skip nodes that this recipe has not written.
+            let Some(state) = ReleaseState::decode(&node.data) else { continue };
+            let is_published = matches!(state, ReleaseState::Published(_));
+            if is_published {
+                published_seen += 1;
+            }
+            let is_recent = is_published && published_seen <= self.keep;
+            if is_recent || name == current_name {
+                continue;
+            }
+            let is_leaving = matches!(state, ReleaseState::Leaving);
+            if is_leaving || self.try_set_leaving(name, node, &pointer).await? {
                 delete_recursive(&self.client, &self.paths.release(name)).await?;
                 *deleted += 1;
             }
@@ -113,14 +107,14 @@ impl Store {
         Ok(())
     }
 
-    /// Returns false if the release is being written, or if it or the pointer has changed since
-    /// they were read as `found` and `pointer`.
-    async fn try_set_leaving(&self, name: &str, found: &Found, pointer: &Found) -> Result<bool, Error> {
-        let is_draft = matches!(ReleaseState::decode(&found.data), Some(ReleaseState::Writing));
+    /// Begins a release's deletion. Returns false if the release is being written, or if it or the
+    /// pointer has changed since they were read as `node` and `pointer`.
+    async fn try_set_leaving(&self, name: &str, node: &Found, pointer: &Found) -> Result<bool, Error> {
+        let is_draft = matches!(ReleaseState::decode(&node.data), Some(ReleaseState::Writing));
         let release = self.paths.release(name);
         let marker = self.paths.marker(name);
         let exactly = |found: &Found| Version::Exactly(found.stat.version);
-        let leaving = SetData { path: &release, data: ReleaseState::Leaving.encode().into(), version: exactly(found) };
+        let leaving = SetData { path: &release, data: ReleaseState::Leaving.encode().into(), version: exactly(node) };
         let mut ops = vec![Op::Check { path: &self.paths.current, version: exactly(pointer) }, Op::SetData(leaving)];
         if is_draft {
             // Prove that no client is writing it: creating the marker fails if there is one.
@@ -129,6 +123,7 @@ impl Store {
         }
         let mut result = self.send_transaction(&ops).await?;
         if result == TxnResult::MarkerParentMissing {
+            // The parent is a container, which the server deletes when it is empty.
             result = match ensure_container(&self.client, &self.paths.writing, self.acl.as_deref()).await {
                 Ok(()) => self.send_transaction(&ops).await?,
                 Err(error) if error.code() == Some(ErrorCode::QuotaExceeded) => TxnResult::MarkerOverQuota,
@@ -136,14 +131,15 @@ impl Store {
             };
         }
         if result == TxnResult::MarkerOverQuota {
-            // This very draft may fill the quota. A writer creates its marker only once, together
-            // with the draft, so a read can also prove that the writer is gone.
+            // The draft itself may have used up the quota, so read the marker instead of creating
+            // it. That is safe, because a writer creates its marker only once, with the draft.
             let is_writer_alive =
                 sync_then_read(self.client.sync(&marker), self.client.exists(&marker)).await?.is_some();
             if is_writer_alive {
                 return Ok(false);
             }
-            result = self.send_transaction(&ops[..CREATE_MARKER_INDEX]).await?;
+            let without_marker = &ops[..CREATE_MARKER_INDEX];
+            result = self.send_transaction(without_marker).await?;
         }
         Ok(result == TxnResult::Applied)
     }

@@ -5,6 +5,8 @@
 //! settings and their checksum.
 //!
 //! A small release takes one transaction. A large one is first written as a [`Draft`], in several.
+//! If another publisher sets the pointer first, the next attempt reuses that draft: writing it
+//! again after each lost race would fill the server's heap.
 
 use bytes::Bytes;
 
@@ -38,20 +40,20 @@ impl Store {
     ) -> Result<Outcome<String>, Error> {
         let mut retries = RetryLoop::begin(&self.client, self.retry).await?;
         let manifest = ReleaseState::Published(Manifest::of(settings)).encode();
-        // The draft of the last attempt, and the pointer state that it expected. It is reused,
-        // because writing a large release again after each lost race would fill the server's heap.
+        // The unpublished draft of the last attempt, and the pointer state that it expected.
         let mut last_draft: Option<(Draft<'_>, PriorState)> = None;
         loop {
             let pointer = match self.check_pointer(&retries, expected).await? {
                 PointerCheck::Passed(pointer) => pointer,
                 PointerCheck::Failed(reason) => return Ok(Outcome::NotApplied(reason)),
             };
-            // Reuse the draft only if the pointer has changed. Otherwise the draft itself has
-            // caused the conflict, for example because it was pruned, and a new one is needed.
+            // If the pointer is unchanged, the draft itself has caused the conflict, for example
+            // because it was pruned. A new one is needed then.
             let reused_draft = match last_draft.take() {
                 Some((draft, previous_pointer)) if pointer != Some(previous_pointer) => Some(draft),
                 Some(_) | None => None,
             };
+
             let name = match &reused_draft {
                 Some(draft) => draft.name.clone(),
                 None => match self.next_name(&retries).await? {
@@ -60,6 +62,7 @@ impl Store {
                 },
             };
             let batches = self.batches(&name, settings);
+
             let attempt = match pointer {
                 // The pointer's parent was deleted just now. The next attempt creates it again.
                 None => WriteAttempt::Conflict,
@@ -96,7 +99,7 @@ impl Store {
         layout::batches(&self.paths.release(name), settings, self.batch, budget.limit / 2, size)
     }
 
-    /// Also returns the draft if it was written, but setting the pointer met a conflict.
+    /// Writes and publishes a draft. Returns it for reuse if setting the pointer met a conflict.
     async fn publish_new_draft(
         &self,
         retries: &RetryLoop<'_>,
@@ -133,8 +136,7 @@ impl Store {
         let switch = Switch { before: pointer, name, release_write: ReleaseWrite::Publish, session: None };
         let attempt = self.switch(retries, &switch, &ops).await?;
         if let WriteAttempt::Applied(()) = attempt {
-            // Charge this one transaction to the budget that limits the average size of
-            // transactions.
+            // Servers keep recent transactions in memory, so follow a large one with tiny ones.
             let transactions = 1;
             WriteBudget::new(&self.client).send_padding_transactions(&ops, transactions);
         }

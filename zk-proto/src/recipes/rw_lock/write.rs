@@ -47,19 +47,19 @@ impl WriteGuard {
     /// * Any other error that the server returns.
     pub async fn downgrade(self) -> Result<LockGuard, Error> {
         let client = self.readers.client.clone();
-        client.with_request_timeout(self.downgrade_unlimited()).await
+        client.with_request_timeout(self.downgrade_without_timeout()).await
     }
 
-    /// Like `downgrade`, but without the client's request timeout.
-    async fn downgrade_unlimited(self) -> Result<LockGuard, Error> {
+    async fn downgrade_without_timeout(self) -> Result<LockGuard, Error> {
         let Self { guard, readers } = self;
         let number = guard.number();
-        // Both nodes are deleted on drop, that is, if this call fails or is cancelled.
+        // `write_node` and `read_node` delete their nodes if this call fails or is cancelled.
         let write_node = guard.into_own();
         // Name the reader's node: a reader's prefix with a unique id, then the writer's sequence
         // number. The create is not sequential, so the node keeps the writer's place in the queue.
         let prefix = (readers.naming.prefix)(new_node_guid(&readers.client, write_node.session(), &readers.path));
         let number = number.expect("it stands in line, so it has a number");
+        // `for_successor` changes the number only if it is `i32::MAX`.
         let read_node = write_node.replacement_at(child(&readers.path, &format!("{prefix}{}", number.for_successor())));
         loop {
             let mut create = Create2::new(read_node.path(), &*readers.data);

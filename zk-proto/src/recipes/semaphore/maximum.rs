@@ -30,7 +30,6 @@ impl From<u32> for Maximum {
 }
 
 impl Maximum {
-    /// Returns the current maximum.
     pub(super) async fn read(&self, client: &Client, session: SessionId) -> Result<u32, SemaphoreError> {
         let path = match self {
             Self::Fixed(max) => return Ok(*max),

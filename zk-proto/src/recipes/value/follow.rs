@@ -44,13 +44,12 @@ impl<T> Status for Published<T> {
 }
 
 impl<T> Observable<Published<T>> {
-    /// Returns the latest view.
     pub(in crate::recipes) fn view(&self) -> SharedView<T> {
         self.with(|published| published.observed.clone())
     }
 
     /// Waits until the node was read, and returns the view. Fails if the first read gets `NoAuth`
-    /// or `ReplyTooLarge`. Through `retry_trigger`, it can ask the task to retry first.
+    /// or `ReplyTooLarge`. An error from before this call is returned only after a retry or delay.
     pub(in crate::recipes) async fn ready(
         &self,
         client: &Client,
@@ -64,7 +63,6 @@ impl<T> Observable<Published<T>> {
         found.await
     }
 
-    /// Waits until `predicate` accepts the status, and returns the view.
     pub(in crate::recipes) async fn view_when(
         &self,
         client: &Client,
@@ -144,7 +142,8 @@ fn publish<C: ValueCodec>(
         observed.revision = revision;
         observed.is_stale = view.is_stale;
         published.is_initialized |= view.is_initialized();
-        published.read_error.clone_from(&view.trouble);
-        true
+        let NodeView { trouble: read_error, .. } = view;
+        published.read_error.clone_from(read_error);
+        true // Wake the handles.
     });
 }

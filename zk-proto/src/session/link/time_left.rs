@@ -1,14 +1,11 @@
-//! The time that a session has left after it lost its link (its connection to a server), and how
-//! the dials share it.
+//! Chooses connect timeouts and back-offs so that a disconnected client saves its session.
 //!
-//! A server expires a session one timeout after it last heard from the client. Until then, the
-//! client can save the session by connecting to any server. The less time is left, the sooner the
-//! next dial comes, so that a server that is reachable for only a tenth of the timeout is found.
-//! Clients have different amounts of time left, and each waits for a random part of its own, so
-//! that they do not all reconnect at the same moment.
+//! A server expires a session one timeout after it last heard from the client. [`TimeLeft`] divides
+//! the remaining time among the servers. For example, with 6 s to spend and three servers, each
+//! attempt gets 1.5 s, and 1.5 s are spare. The less time is left, the faster the client dials.
 //!
-//! Guards, such as held locks, expire before the session does. Until then, the dials share the
-//! guards' time in the same way.
+//! Guards, such as held locks, expire before the session does, and so shorten these times further.
+//! Once the session must have expired, the `*_after_expiry` functions set a fixed pace.
 //!
 //! An *attempt*, or *dial*, is one try to connect to one server, and a *round* is one attempt at
 //! each server. A server is *silent* if its last attempt got no answer at all.
@@ -31,13 +28,12 @@ const SHORTEST_ATTEMPT: Duration = Duration::from_millis(50);
 /// The least pause between dials, so that a long list of servers does not keep the client busy.
 const SHORTEST_BACKOFF: Duration = Duration::from_millis(10);
 
-/// The time that a session without a link has left.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(in crate::session) struct TimeLeft {
     timeout: Duration,
     /// For how long no server can expire the session. If `is_taken_over`, only an upper bound.
     left: Duration,
-    /// Whether another process had the session, so that it may end sooner.
+    /// Whether the client resumes another process's session, whose last contact is unknown.
     is_taken_over: bool,
     /// How long guards last, if there are any.
     guards_left: Option<Duration>,
@@ -112,13 +108,11 @@ impl TimeLeft {
         let for_session = (self.budget() / 2)
             .max(MIN_ROUND_INTERVAL.of(self.timeout))
             .min(self.takeover_limit(MAX_ROUND_INTERVAL_AFTER_TAKEOVER));
-        let for_guards = self
-            .guards_left
-            .map_or(Duration::MAX, |left| (left / 2).max(MIN_ROUND_INTERVAL_WITH_GUARDS.of(self.timeout)));
+        let Some(guards_left) = self.guards_left else { return for_session };
+        let for_guards = (guards_left / 2).max(MIN_ROUND_INTERVAL_WITH_GUARDS.of(self.timeout));
         for_session.min(for_guards)
     }
 
-    /// Returns `limit` if the session was taken over from another process, and no limit otherwise.
     fn takeover_limit(&self, limit: Fraction) -> Duration {
         if self.is_taken_over { limit.of(self.timeout) } else { Duration::MAX }
     }
@@ -132,6 +126,7 @@ impl TimeLeft {
     /// Returns how long an attempt may take, so that time is left for the other servers.
     /// `last_connect_time` is how long the last link took to become ready.
     pub(in crate::session) fn attempt_timeout(&self, candidate: Candidate, last_connect_time: Duration) -> Duration {
+        // On a slow network, a limit below the usual connect time would fail every attempt.
         let slow_connect = last_connect_time * 2;
         let minimum = slow_connect.min(MAX_EXTENDED_ATTEMPT.of(self.timeout));
         let for_session = if candidate.servers == 1 {
@@ -139,12 +134,13 @@ impl TimeLeft {
         } else {
             self.share_among_servers(candidate).max(minimum).max(SHORTEST_ATTEMPT)
         };
-        let Some(for_guards) = self.attempt_limit_for_guards(candidate) else { return for_session };
-        for_session.min(for_guards.max(slow_connect).max(SHORTEST_ATTEMPT))
+        let Some(limit) = self.attempt_limit_for_guards(candidate) else { return for_session };
+        let for_guards = limit.max(slow_connect).max(SHORTEST_ATTEMPT);
+        for_session.min(for_guards)
     }
 
-    /// A server may only be slow. So guards limit an attempt only to leave time for a second dial
-    /// of the only server, or to get from a silent server to one that is not silent.
+    /// Shortens an attempt only if the saved time has a better use: a second dial of the only
+    /// server, or a dial of a server that is not silent. Otherwise a slow server is worth the wait.
     fn attempt_limit_for_guards(&self, candidate: Candidate) -> Option<Duration> {
         let left = self.guards_left?;
         if candidate.servers == 1 {
@@ -158,7 +154,8 @@ impl TimeLeft {
         None
     }
 
-    /// Returns the time left, minus a reserve for three short dials because clocks differ.
+    /// The only server gets one long attempt, which leaves time for three short ones. That reserve
+    /// also allows for clock differences.
     fn share_of_only_server(&self, minimum: Duration) -> Duration {
         let short_dial = MIN_ATTEMPT.of(self.timeout).max(minimum);
         let longest = self.takeover_limit(MAX_SINGLE_SERVER_ATTEMPT_AFTER_TAKEOVER);
@@ -188,7 +185,6 @@ pub(super) fn attempt_after_expiry(timeout: Duration, servers: usize, is_favoure
     share.max(SHORTEST_ATTEMPT)
 }
 
-/// Returns how long to wait before the next dial after the latest possible expiry.
 pub(super) fn backoff_after_expiry(timeout: Duration, ordinary: Duration, round: Round, rng: &mut Rng) -> Duration {
     let longest = match round {
         Round::Open { targets } => ALL_BACKOFFS_IN_ROUND.of(timeout) / divisor(targets),

@@ -6,7 +6,8 @@
 //! in flight then lose their replies, although 3.4.14 applies those before that operation and the
 //! one right after it. The outcome of a write among them would be unknown.
 //!
-//! A request with an operation that the server may not support is a *trial*. The rules are:
+//! A request with an operation that the server may not support is a *trial*. Any request that
+//! must not be sent twice counts as a write. The rules are:
 //!
 //! * A write waits until the trials in flight are answered, and a trial waits for the writes.
 //! * Writes that are trials of the same operation may be in flight together. A server that refuses
@@ -16,6 +17,10 @@
 //! Any other reply to a trial *proves* that the server supports the operation and all older ones.
 //! The session remembers this per server, so it waits at most once for each ZooKeeper release whose
 //! operations it uses.
+//!
+//! For example, `setData`, the first `addWatch` and `delete` are queued. The [`Gate`] admits
+//! `setData`, and closes until its reply. It then admits `addWatch`, and `delete` waits for that
+//! reply. Requests are sent in order, so a closed gate holds back the whole send queue.
 
 use alloc::collections::VecDeque;
 
@@ -25,16 +30,13 @@ use super::{
 };
 use crate::code::OpCode;
 
-/// Decides when the next request may be sent on a connection.
 #[derive(Clone, Copy, Debug)]
 pub(in crate::session) struct Gate {
     /// Operations that the server may or may not support.
     unproven: OpSet,
-    /// The latest trial that was sent. It may have been answered since.
-    trial: Option<SentRequest>,
-    /// The latest request that was sent and must not be sent twice. It may have been answered
-    /// since.
-    write: Option<SentRequest>,
+    /// This and `last_write` may have been answered since the last `forget_answered`.
+    last_trial: Option<SentRequest>,
+    last_write: Option<SentRequest>,
     /// The gate is closed while this request or an older one is in flight.
     closed_until: Option<RequestId>,
 }
@@ -47,13 +49,6 @@ struct SentRequest {
     required_op: OpSet,
 }
 
-impl SentRequest {
-    /// Returns the id of `earlier` if it requires a different operation.
-    fn conflict_with(self, earlier: Option<Self>) -> Option<RequestId> {
-        earlier.filter(|earlier| earlier.required_op != self.required_op).map(|earlier| earlier.id)
-    }
-}
-
 impl<T> From<&Entry<T>> for SentRequest {
     fn from(entry: &Entry<T>) -> Self {
         Self { id: entry.id, required_op: entry.required_op }
@@ -62,7 +57,7 @@ impl<T> From<&Entry<T>> for SentRequest {
 
 impl Gate {
     pub(in crate::session) fn new(unproven: OpSet) -> Self {
-        Self { unproven, trial: None, write: None, closed_until: None }
+        Self { unproven, last_trial: None, last_write: None, closed_until: None }
     }
 
     pub(in crate::session) fn unproven(&self) -> OpSet {
@@ -73,7 +68,6 @@ impl Gate {
         self.unproven != OpSet::EMPTY
     }
 
-    /// Returns whether the reply to this request will show something new about the server.
     #[inline]
     pub(super) fn is_trial<T>(&self, entry: &Entry<T>) -> bool {
         self.unproven.overlaps(entry.required_op)
@@ -81,17 +75,17 @@ impl Gate {
 
     /// Returns whether the next request must wait for a reply. Replies come in the order of
     /// requests, so the oldest request in flight tells which ones are unanswered.
-    pub(in crate::session) fn is_closed(&self, oldest: Option<RequestId>) -> bool {
-        has_unanswered_up_to(self.closed_until, oldest)
+    pub(in crate::session) fn is_closed(&self, oldest_in_flight: Option<RequestId>) -> bool {
+        has_unanswered_up_to(self.closed_until, oldest_in_flight)
     }
 
-    pub(in crate::session) fn forget_answered(&mut self, oldest: Option<RequestId>) {
-        for sent in [&mut self.trial, &mut self.write] {
-            if !has_unanswered_up_to(sent.map(|sent| sent.id), oldest) {
+    pub(in crate::session) fn forget_answered(&mut self, oldest_in_flight: Option<RequestId>) {
+        for sent in [&mut self.last_trial, &mut self.last_write] {
+            if !has_unanswered_up_to(sent.map(|sent| sent.id), oldest_in_flight) {
                 *sent = None;
             }
         }
-        if !has_unanswered_up_to(self.closed_until, oldest) {
+        if !has_unanswered_up_to(self.closed_until, oldest_in_flight) {
             self.closed_until = None;
         }
     }
@@ -102,27 +96,58 @@ impl Gate {
         if self.closed_until.is_some() {
             return false;
         }
+        let request = SentRequest::from(entry);
         let is_trial = self.is_trial(entry);
-        let sent = SentRequest::from(entry);
-        // A multi is exempt from the rules for trials: a server that cannot decode it answers with
-        // an error and keeps the connection.
-        if is_trial && entry.op != OpCode::Multi {
-            return if is_repeatable(entry) { self.admit_trial(sent) } else { self.admit_trial_write(sent) };
+        // A server that cannot decode a multi answers with an error, but keeps the connection.
+        let may_disconnect = is_trial && entry.op != OpCode::Multi;
+        if !is_write(entry) {
+            return if may_disconnect { self.admit_trial(request) } else { true };
         }
-        if is_repeatable(entry) {
-            return true;
+        if may_disconnect {
+            return self.admit_trial_write(request);
         }
-        if let Some(trial) = self.trial {
+        // Any other write waits for the trials.
+        if let Some(trial) = self.last_trial {
             self.closed_until = Some(trial.id);
             return false;
         }
-        self.write = Some(sent);
+        self.last_write = Some(request);
         if is_trial {
-            // If the server cannot decode this multi, the session rewrites and resends it. Close
-            // the gate, so that no later request overtakes it.
+            // This is a multi that the session may have to rewrite and resend. No later request
+            // may overtake it.
             self.closed_until = Some(entry.id);
         }
         true
+    }
+
+    /// A trial waits for the writes.
+    fn admit_trial(&mut self, trial: SentRequest) -> bool {
+        if self.close_if_ops_differ(trial, self.last_write) {
+            return false;
+        }
+        self.last_trial = Some(trial);
+        true
+    }
+
+    /// A write that is itself a trial waits for both the writes and the trials.
+    fn admit_trial_write(&mut self, write: SentRequest) -> bool {
+        if self.close_if_ops_differ(write, self.last_write) || self.close_if_ops_differ(write, self.last_trial) {
+            return false;
+        }
+        self.last_trial = Some(write);
+        self.last_write = Some(write);
+        true
+    }
+
+    /// Makes `next` wait for the reply to `earlier`, unless both are trials of the same operation.
+    /// Returns whether it must wait.
+    fn close_if_ops_differ(&mut self, next: SentRequest, earlier: Option<SentRequest>) -> bool {
+        let Some(earlier) = earlier else { return false };
+        let must_wait = earlier.required_op != next.required_op;
+        if must_wait {
+            self.closed_until = Some(earlier.id);
+        }
+        must_wait
     }
 
     /// As [`admit`](Self::admit), for a request that must be the only one in flight.
@@ -152,29 +177,10 @@ impl Gate {
         is_admitted
     }
 
-    fn admit_trial(&mut self, trial: SentRequest) -> bool {
-        self.closed_until = trial.conflict_with(self.write);
-        if self.closed_until.is_some() {
-            return false;
-        }
-        self.trial = Some(trial);
-        true
-    }
-
-    fn admit_trial_write(&mut self, write: SentRequest) -> bool {
-        self.closed_until = write.conflict_with(self.write).or(write.conflict_with(self.trial));
-        if self.closed_until.is_some() {
-            return false;
-        }
-        self.trial = Some(write);
-        self.write = Some(write);
-        true
-    }
-
-    /// Notes that watches are set again by an operation that the server may not support.
+    /// Records the request that restores watches after a reconnect. `setWatches2` can be a trial.
     pub(in crate::session) fn note_replay(&mut self, op: OpCode) {
         if self.unproven.contains(op) {
-            self.trial = Some(SentRequest { id: RequestId::BEFORE_ALL, required_op: OpSet::of(op) });
+            self.last_trial = Some(SentRequest { id: RequestId::BEFORE_ALL, required_op: OpSet::of(op) });
         }
     }
 
@@ -182,7 +188,7 @@ impl Gate {
     pub(super) fn mark_supported<T>(&mut self, ops: OpSet, in_flight: &VecDeque<Entry<T>>) {
         self.unproven = self.unproven.without(ops.and_older());
         self.closed_until = None;
-        self.trial = in_flight.iter().rev().find(|entry| self.is_trial(entry)).map(SentRequest::from);
+        self.last_trial = in_flight.iter().rev().find(|entry| self.is_trial(entry)).map(SentRequest::from);
     }
 
     /// Notes that the server does not support these operations. They are no longer sent to it.
@@ -192,18 +198,18 @@ impl Gate {
     }
 }
 
-/// Returns whether `sent` or an older request is in flight, given the `oldest` request in flight.
-fn has_unanswered_up_to(sent: Option<RequestId>, oldest: Option<RequestId>) -> bool {
-    matches!((sent, oldest), (Some(sent), Some(oldest)) if oldest <= sent)
+/// Returns whether `sent` or an older request is in flight.
+fn has_unanswered_up_to(sent: Option<RequestId>, oldest_in_flight: Option<RequestId>) -> bool {
+    matches!((sent, oldest_in_flight), (Some(sent), Some(oldest)) if oldest <= sent)
 }
 
-/// Returns whether a request can be sent again, or is not needed on the next connection. A request
-/// that leaves a watch changes nothing else, and the watch ends with the connection.
-fn is_repeatable<T>(entry: &Entry<T>) -> bool {
+/// Returns whether a request must not be sent twice. Setting a watch is not a write, because the
+/// watch ends with the connection.
+fn is_write<T>(entry: &Entry<T>) -> bool {
     match &entry.owner {
         Owner::Caller { watch: None, .. } | Owner::Orphan { watch: None } | Owner::Session(Internal::Close) => {
-            entry.resend
+            !entry.resend
         }
-        Owner::Caller { .. } | Owner::Orphan { .. } | Owner::Session(_) => true,
+        Owner::Caller { .. } | Owner::Orphan { .. } | Owner::Session(_) => false,
     }
 }

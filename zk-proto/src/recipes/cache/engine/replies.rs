@@ -1,10 +1,9 @@
-//! Applies a batch of replies to a cache's [`Mirror`], and reacts to what they have shown.
+//! Applies a batch of replies to the [`Mirror`], a cache's copy of the tree.
 //!
-//! The mirror is the cache's copy of the tree, and a batch becomes one change of the view that
-//! callers see. Afterwards the [`Engine`] schedules retries for refused reads, including
-//! throttled ones, and may switch to the recursive watch.
+//! Callers see the batch as one change. Afterwards the [`Engine`] schedules retries for refused
+//! reads, and may replace its one-shot watches on each node with one recursive watch on the root.
 //!
-//! The mirror is complete once its latest resync, a reread of every node, has all its replies.
+//! The mirror is *complete* once its latest *resync*, a reread of every node, has all its replies.
 
 use super::{
     Engine,
@@ -26,18 +25,14 @@ use crate::{
     },
 };
 
-/// What one batch of replies has shown.
 struct ReplySummary {
     progress: Progress,
     is_throttled: bool,
-    /// Whether a reply lists more than [`LONG_LIST`] children.
     has_long_list: bool,
 }
 
-/// The state of the mirror after a batch of replies.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Progress {
-    /// The mirror is complete, and the view is synced.
     Complete,
     /// Replies are still missing, the root is unreadable, or the client is disconnected.
     Incomplete,
@@ -51,13 +46,13 @@ impl Engine {
         self.handle_failed_reads(&replies);
         let summary = self.apply_replies(replies);
         if summary.progress == Progress::Complete {
+            // Resending was turned on after a lost read, to detect one that causes disconnects.
             self.resend_watched_reads = false;
         }
         self.schedule_retries(&summary);
         self.adjust_watch(&summary);
     }
 
-    /// Handles the reads that were lost with the current connection, or failed with `NoAuth`.
     fn handle_failed_reads(&mut self, replies: &[Reply]) {
         for reply in replies {
             match &reply.answer {
@@ -85,7 +80,6 @@ impl Engine {
         });
     }
 
-    /// Applies replies to the mirror, and publishes the result as one change of the view.
     fn apply_replies(&mut self, replies: Vec<Reply>) -> ReplySummary {
         let has_long_list = replies.iter().any(Reply::is_long_list);
         let is_throttled = replies.iter().any(|reply| reply.answer.is_throttled());
@@ -128,7 +122,6 @@ impl Engine {
         }
     }
 
-    /// Switches to the recursive watch, or starts a resync, if the replies call for it.
     fn adjust_watch(&mut self, summary: &ReplySummary) {
         if self.should_try_recursive_watch(summary) {
             self.start_new_recursive_watch();
@@ -152,7 +145,7 @@ impl Engine {
             None => summary.has_long_list && self.is_children_cache() && self.is_connected,
             // The client can read the root again, so it may be allowed to watch the root too.
             Some(FallbackReason::Denied) => summary.progress == Progress::RootReadableAgain,
-            // A timer ends the fallback for too many irrelevant events.
+            // No reply ends these fallbacks to one-shot watches. A timer ends the second.
             Some(FallbackReason::Unsupported | FallbackReason::IrrelevantEvents(_)) => false,
         }
     }

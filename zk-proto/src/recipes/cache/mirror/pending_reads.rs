@@ -3,13 +3,14 @@
 //! There is at most one entry for each path and [`ReadKind`]. If the node changes while its read is
 //! in flight, the read is sent once more after the reply, however many events have arrived.
 //!
-//! Two things can wait for a read:
+//! Two things can wait for a read, which then *blocks* them:
 //!
 //! * A resync, which rereads the tree after events may have been missed.
 //! * The removal of a deleted node. It waits for earlier [`Additions`], the reads that may add a
 //!   node, so that callers do not lose a node before they see its replacement.
 //!
-//! The entries are stored in a slab, so that a reply finds its entry by index.
+//! A read passes through `queue_*`, `take_next` when it is sent, and `take_sent` at its reply. It
+//! ends with `requeue` or `remove_if_done`. A reply finds its entry by its index in a slab.
 
 use std::{collections::VecDeque, fmt, sync::Arc};
 
@@ -51,11 +52,9 @@ impl Expected {
     }
 }
 
-/// The reads that are queued or in flight. Each is in flight at most once at a time.
 pub(super) struct PendingReads {
     slots: Vec<Option<Entry>>,
-    /// Which of `slots` are not in use.
-    free: Vec<u32>,
+    free_slots: Vec<u32>,
     hash_key: HashKey,
     /// The indices of `slots`, by the hashes of their paths.
     indices: Table,
@@ -68,7 +67,6 @@ pub(super) struct PendingReads {
     pub(super) additions: Additions,
 }
 
-/// The slab entry of one read.
 struct Entry {
     path: Arc<str>,
     read_kind: ReadKind,
@@ -81,9 +79,16 @@ struct Entry {
     blocks_resync: bool,
     /// The read's registration in `additions`. `Some` if the read may add a node.
     addition: Option<Generation>,
-    sent: Option<SentRead>,
+    sent: Option<InFlight>,
 }
 
+#[derive(Clone, Copy)]
+struct InFlight {
+    resync_id: u32,
+    is_dirty: bool,
+}
+
+/// The state of a read when its reply arrives.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct SentRead {
     /// The latest resync when the read was sent.
@@ -100,7 +105,7 @@ impl PendingReads {
     pub(super) fn new(hash_key: HashKey) -> Self {
         Self {
             slots: Vec::new(),
-            free: Vec::new(),
+            free_slots: Vec::new(),
             hash_key,
             indices: Table::new(),
             queue: VecDeque::new(),
@@ -112,7 +117,7 @@ impl PendingReads {
     }
 
     fn len(&self) -> usize {
-        self.slots.len() - self.free.len()
+        self.slots.len() - self.free_slots.len()
     }
 
     pub(super) fn resync_id(&self) -> u32 {
@@ -154,8 +159,8 @@ impl PendingReads {
         let index = self.find_or_insert(path, read_kind);
         let Some(entry) = &mut self.slots[index as usize] else { return };
         entry.queue_or_mark_dirty(index, &mut self.queue);
-        // Move a queued deletion to the end of the queue. Deletions are queued children first, but
-        // if the nodes have been recreated, the parent has to be read first.
+        // Deletions are queued children first: `/a/b`, then `/a`. If both are recreated, `/a` must
+        // be read first. So a new event moves a queued deletion to the end of the queue.
         let was_deleted = entry.expected == Expected::Deleted;
         entry.expected = expected;
         if was_deleted && entry.is_queued {
@@ -233,9 +238,7 @@ impl PendingReads {
             expected => expected,
         };
         entry.is_queued = false;
-        // `take_sent` computes what the read blocks, once the reply has arrived.
-        entry.sent =
-            Some(SentRead { resync_id: self.resync_id, is_dirty: false, blocks_resync: false, blocks_removal: false });
+        entry.sent = Some(InFlight { resync_id: self.resync_id, is_dirty: false });
         if expected.needs_request() {
             self.in_flight += 1;
         }
@@ -245,18 +248,19 @@ impl PendingReads {
     /// Ends the in-flight state of a read whose reply has arrived, and returns that state.
     pub(super) fn take_sent(&mut self, pending: &PendingRead) -> Option<SentRead> {
         let entry = self.slots[pending.index as usize].as_mut()?;
-        let mut sent = entry.sent.take()?;
-        sent.blocks_removal = self.additions.is_awaited(entry.addition);
+        let InFlight { resync_id, is_dirty } = entry.sent.take()?;
+        let blocks_removal = self.additions.is_awaited(entry.addition);
         // A read for a watch event does not block the resync, which might otherwise never end.
-        // But it can overtake the resync's own read of this node or its parent. The resync then
-        // skips the work that is already done, so it must wait for this read's follow-ups.
-        sent.blocks_resync = entry.blocks_resync
+        // But suppose that such a read lists the children of `/a` before the resync has read `/a`
+        // or its parent. The resync will skip the work that is already done, so it has to wait for
+        // the reads of those children.
+        let blocks_resync = entry.blocks_resync
             || self.resync_waits_for(&pending.path)
             || path::parent(&pending.path).is_some_and(|parent| self.resync_waits_for(parent));
         if pending.expected.needs_request() {
             self.in_flight -= 1;
         }
-        Some(sent)
+        Some(SentRead { resync_id, is_dirty, blocks_resync, blocks_removal })
     }
 
     pub(super) fn stop_blocking_resync(&mut self, pending: &PendingRead) {
@@ -267,7 +271,6 @@ impl PendingReads {
         }
     }
 
-    /// Queues a read again after its reply.
     pub(super) fn requeue(&mut self, pending: &PendingRead) {
         if let Some(entry) = &mut self.slots[pending.index as usize] {
             entry.queue_or_mark_dirty(pending.index, &mut self.queue);
@@ -282,7 +285,7 @@ impl PendingReads {
         }
         self.indices.remove(entry.hash, index);
         self.slots[index as usize] = None;
-        self.free.push(index);
+        self.free_slots.push(index);
         if self.len() == 0 && self.slots.len() > MAX_IDLE_SLOTS {
             *self = Self { resync_id: self.resync_id, additions: self.additions, ..Self::new(self.hash_key) };
         }
@@ -325,7 +328,7 @@ impl PendingReads {
     }
 
     fn insert(&mut self, entry: Entry) -> u32 {
-        let index = self.free.pop().unwrap_or_else(|| {
+        let index = self.free_slots.pop().unwrap_or_else(|| {
             self.slots.push(None);
             u32::try_from(self.slots.len() - 1).expect("memory ends before four billion reads")
         });

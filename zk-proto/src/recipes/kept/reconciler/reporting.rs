@@ -1,5 +1,7 @@
 //! Publishes the state of a [`KeptNode`](crate::recipes::KeptNode) to its handle. Logs failures,
 //! recoveries, and when another client's node blocks the path for too long.
+//!
+//! Each problem is logged once: `logged_error` remembers it until the node has the desired data.
 
 use super::{KeptState, Reconciler};
 use crate::{
@@ -14,7 +16,7 @@ use crate::{
 /// crashed process disappears within that process's session timeout plus one server tick.
 const BLOCKED_TIMEOUTS: u32 = 2;
 
-/// The value of `status.logged_error` once the block has been reported.
+/// Stands for a blocked path in `logged_error`.
 const BLOCKED: Error = Error::Server(ErrorCode::NodeExists);
 
 impl Reconciler {
@@ -22,8 +24,8 @@ impl Reconciler {
         self.publish_and_log(state, None);
     }
 
-    /// `generation` says which of the caller's data the node has, or is `None` if that is not
-    /// known. `SharedStatus::publish` computes `is_current` from it.
+    /// The caller's data changes are numbered, and `generation` is the one that the node has, if
+    /// known. `SharedStatus::publish` sets `is_current` if that is the latest.
     pub(super) fn publish_present(&self, stat: Stat, generation: Option<u64>) {
         let Some(path) = self.path.clone() else { return };
         let presence = Presence { path, created: stat.czxid, is_current: false };
@@ -49,7 +51,7 @@ impl Reconciler {
         }
     }
 
-    /// Runs the timer while the node is blocked and that has not been reported.
+    /// Starts or stops the timer that leads to `report_blocked`.
     pub(super) fn update_blocked_timer(&mut self) {
         let is_unreported = self
             .status

@@ -16,7 +16,7 @@ use crate::{
 /// whose queue has no ACL of its own.
 ///
 /// Returns `None` if there is nothing to preserve: the client has a default ACL for `new`, `old` is
-/// gone, or the ACL of `old` gives all clients the `ADMIN` permission.
+/// gone, or the ACL of `old` gives all clients the `ADMIN` permission, and so protects nothing.
 ///
 /// # Errors
 ///
@@ -34,7 +34,8 @@ pub(crate) async fn acl_to_copy(
         Err(Error::Server(ErrorCode::NoNode)) => return Ok(None),
         read => read?.0,
     };
-    if acl.is_empty() || acl.iter().any(|entry| has_scheme(entry, "world") && entry.perms.contains(Perms::ADMIN)) {
+    let is_open = acl.iter().any(|entry| has_scheme(entry, "world") && entry.perms.contains(Perms::ADMIN));
+    if acl.is_empty() || is_open {
         return Ok(None);
     }
     Ok(Some(acl.into()))

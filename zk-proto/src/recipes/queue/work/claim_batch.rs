@@ -78,7 +78,6 @@ impl ClaimBatchSize {
     }
 }
 
-/// The result of a claim batch.
 pub(super) enum ClaimBatchOutcome {
     /// The transaction for the entry at `position` succeeded. `claimed` has the claim and the item,
     /// unless another client has deleted either of them since.
@@ -121,8 +120,8 @@ pub(super) async fn claim_first_free(targets: &[ClaimTarget<'_>]) -> Result<Clai
     let marker_path = child(claims_path, &format!("marker-{token}"));
     // Create the guards before sending, so that the marker and the claims are deleted even if this
     // future is dropped. `forget` disarms a guard whose node was not created.
-    let marker_leftover = NodeToDelete::AtPath { path: marker_path.clone() };
-    let marker_guard = OwnNode::before_create(&store.client, *session, marker_path.clone(), marker_leftover);
+    let to_delete = NodeToDelete::AtPath { path: marker_path.clone() };
+    let marker_guard = OwnNode::before_create(&store.client, *session, marker_path.clone(), to_delete);
     let claim_guards: Vec<_> = targets.iter().map(ClaimTarget::guard).collect();
 
     let mut create_marker = Create2::new(&marker_path, b"").mode(CreateMode::Ephemeral);

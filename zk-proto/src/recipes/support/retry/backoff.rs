@@ -52,7 +52,6 @@ impl Backoff {
         delay
     }
 
-    /// Restarts the delays after a success.
     pub(crate) fn reset(&mut self) {
         self.last = None;
     }
