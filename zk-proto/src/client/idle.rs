@@ -38,7 +38,7 @@ impl Idling {
         });
     }
 
-    /// Starts to record the paths of rechecks, and forgets those of an earlier connection.
+    /// Starts a new record of rechecks, so that the cluster can tell them from a test's reads.
     pub fn note_checks(&self) {
         if let Some(shared) = self.0.upgrade() {
             shared.lock().rechecks_in_flight = Some(Vec::new());

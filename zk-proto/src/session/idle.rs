@@ -1,4 +1,5 @@
-//! Accounts for heartbeats without sending them, for tests in virtual time.
+//! Lets a test in virtual time skip the heartbeats of an idle session, which are slow to simulate.
+//! The session updates its timers and statistics as if it had sent them.
 
 use super::{
     Session,
@@ -11,17 +12,15 @@ use crate::{Instant, code::ErrorCode};
 impl<T, W: Clone> Session<T, W> {
     /// Returns whether the link is ready, and has nothing to send and nothing in flight.
     pub(crate) fn is_idle(&self) -> bool {
-        let (Phase::Ready(ready), Some(contact)) = (&self.phase, self.liveness.contact()) else { return false };
-        !ready.has_unanswered() && contact.is_idle() && !self.has_output()
+        let (Phase::Ready(ready), Some(link_timers)) = (&self.phase, self.liveness.contact()) else { return false };
+        !ready.has_unanswered() && link_timers.is_idle() && !self.has_output()
     }
 
-    /// Suspends or resumes the periodic `sync` that the session sends while the client holds a lock
-    /// or a leadership.
+    /// Suspends or resumes the periodic `sync` of a lock holder or leader.
     pub(crate) fn skip_syncs(&mut self, skips: bool) {
         self.liveness.skips_syncs = skips;
     }
 
-    /// Returns whether the request in flight with this `xid` is a lock holder's periodic `sync`.
     pub(crate) fn is_holders_sync(&self, xid: i32) -> bool {
         let Phase::Ready(ready) = &self.phase else { return false };
         ready.in_flight.iter().any(|entry| entry.xid == xid && matches!(entry.owner, Owner::Session(Internal::Sync)))
@@ -30,17 +29,17 @@ impl<T, W: Clone> Session<T, W> {
     /// Behaves as if each heartbeat up to `until` had been sent in time and answered at once.
     /// Returns their number, and when the last message was sent.
     pub(crate) fn skip_heartbeats(&mut self, until: Instant) -> (u64, Instant) {
-        let (Some(next), Some(contact)) = (self.liveness.ping_at(), self.liveness.contact_mut()) else {
-            return (0, self.now);
-        };
-        let (count, last) = contact.skip_heartbeats(next, until);
+        let Some(next_ping) = self.liveness.ping_at() else { return (0, self.now) };
+        let Some(link_timers) = self.liveness.contact_mut() else { return (0, self.now) };
+        let (count, last_sent) = link_timers.skip_heartbeats(next_ping, until);
         if count > 0 {
-            self.now = self.now.max(last);
+            self.now = self.now.max(last_sent);
+            // Time has passed, so flow control must forget old replies.
             self.age_window();
-            self.confirm_alive(Message::Ping, ErrorCode::Ok, last);
+            self.confirm_alive(Message::Ping, ErrorCode::Ok, last_sent);
             // Each heartbeat has a round-trip time of zero.
             (0..count).for_each(|_| self.stats.heartbeats.record(0));
         }
-        (count, last)
+        (count, last_sent)
     }
 }

@@ -17,12 +17,10 @@ const REFRESH: Duration = Duration::from_secs(60);
 /// How old the records may be when a server is dialled. The servers may all have been replaced.
 const REFRESH_FOR_DIAL: Duration = Duration::from_secs(2);
 
-/// Looks up the servers of a service.
 pub(super) async fn look_up_service<I: Io>(io: &I, service: &Server) -> io::Result<Servers> {
     listed_servers(io.resolve_service(&service.host).await?)
 }
 
-/// Checks the servers that the records of a service list.
 pub(super) fn listed_servers(servers: Vec<Server>) -> io::Result<Servers> {
     if servers.is_empty() {
         return Err(io::Error::other("the name has no SRV records that list a server"));
@@ -56,8 +54,7 @@ impl<F: Future<Output = io::Result<Servers>> + Unpin> Service<F> {
 
     /// Makes a lookup due if the records are too old for a dial. The dial does not wait for it.
     pub(super) fn handle_dial(&mut self, now: Instant) {
-        // `due` is 60 s after the last lookup. If at most 58 s remain, the records are at least 2 s
-        // old.
+        // This is `last_lookup + REFRESH_FOR_DIAL <= now`, because `due = last_lookup + REFRESH`.
         let are_records_too_old = self.due <= now + (REFRESH - REFRESH_FOR_DIAL);
         if are_records_too_old {
             self.due = now;
@@ -69,7 +66,6 @@ impl<F: Future<Output = io::Result<Servers>> + Unpin> Service<F> {
         self.lookup.is_none().then_some(self.due)
     }
 
-    /// Returns the answer when it has arrived.
     pub(super) fn poll(&mut self, cx: &mut Context<'_>, now: Instant) -> Poll<io::Result<Servers>> {
         let Some(lookup) = &mut self.lookup else { return Poll::Pending };
         let polled = Pin::new(lookup).poll(cx);

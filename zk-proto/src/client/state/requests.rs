@@ -33,11 +33,13 @@ pub(crate) struct WatchTag(pub(crate) Key);
 /// How a request is submitted to the session: with a watch or without.
 #[derive(Debug)]
 pub(crate) enum Submission<R> {
-    /// The request sets no watch.
     Plain,
     /// The request sets a watch. Both functions need `R: Watched`. Storing them as pointers lets
     /// `ClientState::submit` work without that bound.
-    Watched { submit: SubmitWatched<R>, event_buffer: fn(&R) -> EventBuffer },
+    Watched {
+        submit: SubmitWatched<R>,
+        event_buffer: fn(&R) -> EventBuffer,
+    },
 }
 
 type SubmitWatched<R> =
@@ -124,7 +126,8 @@ impl Requests {
 
 impl ClientState {
     /// Queues a request. `max_node_bytes` is the limit from `Client::with_small_nodes`, which
-    /// allows the session to batch reads.
+    /// allows the session to batch reads. `submitter` tells users from background tasks, which may
+    /// still submit when the client begins to close.
     #[inline(always)]
     pub(crate) fn submit<R: Request>(
         &mut self,
@@ -160,7 +163,6 @@ impl ClientState {
         Ok(key)
     }
 
-    /// Queues credentials.
     pub(crate) fn add_auth(
         &mut self,
         submitter: RefKind,

@@ -1,8 +1,8 @@
 //! Keeps a client's concurrent tries from creating nodes that cannot win.
 //!
-//! A *try* is a call that does not wait for other contenders. It lists the queue, creates a node if
-//! there is room, and lists the queue again. Tries that start together, or queue up during a stall,
-//! all see room. If each created a node, each would then list the nodes of all earlier ones.
+//! A *try* is a call such as `try_acquire`. It lists the contenders, creates a node if the lock is
+//! free, and lists them again. Tries that start together, or queue up during a stall, all find it
+//! free. If each created a node, each would then list the nodes of all earlier ones.
 
 use crate::{
     SessionId,

@@ -1,8 +1,8 @@
 //! Group membership: processes join a group and see each other.
 //!
-//! A member is a [kept node](super::KeptNode), and the group a [cache](super::ChildrenCache) of all
-//! these nodes. This folder translates nodes into members ([`layout`], [`view`]) and the
-//! differences between two views into [`events`]. Begin reading at [`Group`].
+//! A member is an ephemeral node that its client [recreates](super::KeptNode) when it is missing.
+//! A [`ChildrenCache`] watches these nodes. This folder translates them into members ([`layout`],
+//! [`view`]), and their changes into [`events`]. Begin reading at [`Group`].
 
 mod events;
 mod layout;
@@ -106,7 +106,7 @@ struct OwnMembers(Mutex<Vec<OwnMember>>);
 #[derive(Clone, Debug)]
 struct OwnMember {
     id: String,
-    /// The name of the member's node. It can be provisional until the client has a session.
+    /// The name of the member's node. A UUID in it is final only once there is a session.
     name: ProvisionalName,
     /// Reads the state and data of the member's node.
     observer: KeptObserver,
@@ -184,11 +184,11 @@ impl Group {
         let name = ProvisionalName::new(&self.client, id, self.layout.name_format());
         path::validate_name(name.as_str())?;
         let path = child(&self.path, name.as_str());
-        let mut spec = KeptNode::new(&self.client, &path)?.in_container().data(self.layout.data(id, payload.as_ref()));
+        let mut node = KeptNode::new(&self.client, &path)?.in_container().data(self.layout.data(id, payload.as_ref()));
         if let Some(acl) = &self.acl {
-            spec = spec.acl(acl);
+            node = node.acl(acl);
         }
-        let kept = self.own.add(id, &name, spec).ok_or(Error::Server(ErrorCode::NodeExists))?;
+        let kept = self.own.add(id, &name, node).ok_or(Error::Server(ErrorCode::NodeExists))?;
         Ok(Membership::new(id, name, self.layout, kept))
     }
 

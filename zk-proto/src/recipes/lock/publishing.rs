@@ -3,11 +3,11 @@
 //! Each observation goes through the guard's [state machine](super::status). A change of the status
 //! also wakes the holder, and a loss is written to the client's log and metrics.
 //!
-//! The session *lapses* when no server has answered for so long that it may have expired. A guard
-//! is then presumed lost.
+//! A guard is *in doubt* while its node cannot be confirmed, and *presumed lost* once the session
+//! *lapses*: no server has answered for so long that it may have expired.
 //!
-//! Only the guard of an election's leader can recover from a presumed loss. It logs no losses,
-//! because the election does.
+//! Elections use the same guard, with two differences. A leader can recover from a presumed loss,
+//! and the election logs its own losses.
 
 use super::{
     late_work::warn_of_late_work,
@@ -33,9 +33,8 @@ pub(super) struct StatusPublisher {
     policy: AfterPresumedLoss,
     /// Whether a loss still has to be logged. Only the first one is.
     must_log_loss: bool,
-    /// Set while the server refuses to read the node. It is the session's `valid_until` (the time
-    /// before which it cannot expire) as of the first refusal. Later refusals do not extend it:
-    /// they do not show that the node exists.
+    /// Set while the server refuses to read the node: the session's `valid_until` at the first
+    /// refusal. Later refusals do not extend it, because they do not show that the node exists.
     refusal_deadline: Option<Instant>,
     /// Set after a presumed loss: the earliest time at which a server could expire the session.
     earliest_expiry: Option<Instant>,
@@ -59,7 +58,6 @@ impl StatusPublisher {
         self.policy == AfterPresumedLoss::Recover
     }
 
-    /// Returns whether a loss has been published.
     pub(super) fn is_lost(&self) -> bool {
         matches!(self.shared.get().status, LockStatus::Lost(_))
     }
@@ -68,7 +66,6 @@ impl StatusPublisher {
         self.earliest_expiry
     }
 
-    /// Returns the session's `valid_until`, or the current time if there is no session.
     pub(super) fn valid_until(&self) -> Instant {
         self.client.valid_until().unwrap_or(self.client.driver_time())
     }
@@ -79,14 +76,15 @@ impl StatusPublisher {
         self.client.record_lapse_and_snapshot().has_lapsed_since(self.shared.get().ignore_lapses_before)
     }
 
-    /// Publishes that a read on the current connection has confirmed the node. Unlike
-    /// [`publish`](Self::publish), this also records the connection, in the same step.
+    /// Publishes that a read on the current connection has found the node.
+    ///
+    /// A reconnect counts as doubt even if this task has not published `InDoubt`. The guard detects
+    /// a disconnect by itself, so the program may have seen that status and stopped its work.
     pub(super) fn publish_confirmed(&mut self) {
         self.refusal_deadline = None;
         let validity = self.client.record_lapse_and_snapshot();
         let mut was_in_doubt = false;
         self.shared.update(|shared| {
-            // After a reconnect, `LockGuard::status` returns `InDoubt` even if `Held` is published.
             let has_reconnected = shared.confirmed_connection != validity.connection;
             was_in_doubt = shared.status != LockStatus::Held || has_reconnected;
             // A leader has recovered, so the lapse that it has survived must no longer count.
@@ -95,11 +93,8 @@ impl StatusPublisher {
             }
             shared.confirmed_connection = validity.connection;
             shared.status = next_status(shared.status, Observation::Confirmed, self.policy);
-            // Wake the holder only if it sees a change.
             was_in_doubt
         });
-        // `LockGuard::status` may have returned `InDoubt` although this task never published it,
-        // and the program may have stopped its work because of that.
         if was_in_doubt {
             self.mark_ever_in_doubt();
         }
@@ -116,10 +111,12 @@ impl StatusPublisher {
         }
     }
 
+    /// Publishes that the guard is in doubt.
+    ///
+    /// A leader may keep working while in doubt. So it is presumed lost instead if the session has
+    /// already lapsed, or if reads have been refused for as long as a lapse would take.
     pub(super) fn publish_unconfirmed(&mut self, valid_until: Instant) {
         if self.is_election_guard() && (self.has_refusal_deadline_passed() || self.detect_lapse()) {
-            // A leader may keep working while `InDoubt`. Refused reads must not allow that for
-            // longer than an outage would, nor may a disconnect undo an earlier presumed loss.
             self.publish(Observation::Lapsed);
         } else {
             self.publish(Observation::Unconfirmed { valid_until });

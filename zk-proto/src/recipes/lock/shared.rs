@@ -29,7 +29,7 @@ pub(super) struct SharedState {
     pub(super) session: SessionId,
     /// The number of the connection on which a server last confirmed the node.
     pub(super) confirmed_connection: Option<u64>,
-    /// When a server last confirmed the session before the guard became held.
+    /// Lapses from before the guard became held do not affect it.
     pub(super) ignore_lapses_before: Instant,
     /// Whether another client has asked the holder to release the lock.
     pub(super) is_revoked: bool,
@@ -64,17 +64,17 @@ impl SharedState {
         if is_final(status, self.policy) {
             return status;
         }
-        let now = client.record_lapse_and_snapshot();
-        if now.has_lapsed_since(self.ignore_lapses_before) {
+        let validity = client.record_lapse_and_snapshot();
+        if validity.has_lapsed_since(self.ignore_lapses_before) {
             status = next_status(status, Observation::Lapsed, self.policy);
         }
-        if !now.is_open || now.session != Some(self.session) {
+        if !validity.is_open || validity.session != Some(self.session) {
             status = next_status(status, Observation::SessionEnded, self.policy);
         }
         // A confirmation holds only for its own connection: the node may have been deleted while
         // the client was disconnected.
-        if status == LockStatus::Held && now.connection != self.confirmed_connection {
-            status = next_status(status, Observation::Unconfirmed { valid_until: now.valid_until }, self.policy);
+        if status == LockStatus::Held && validity.connection != self.confirmed_connection {
+            status = next_status(status, Observation::Unconfirmed { valid_until: validity.valid_until }, self.policy);
         }
         status
     }

@@ -1,7 +1,8 @@
 //! The background task of a [`FollowedRelease`](super::FollowedRelease).
 //!
 //! It watches the *pointer*, the node that names the current release (see [`layout`]). Whenever the
-//! pointer changes, the task reads that release, decodes it, and publishes a new view.
+//! pointer changes, the task reads that release, decodes it, and publishes it to the subscribers.
+//! If the new release is unusable, they keep the previous one, and see the reason in `rejected`.
 
 use std::{pin::pin, sync::Arc};
 
@@ -28,6 +29,7 @@ use crate::{
 /// last handle is dropped.
 pub(super) struct Follower<C: ReleaseCodec> {
     pub(super) client: Background,
+    /// Watches the pointer.
     pub(super) cache: NodeCache,
     pub(super) paths: Arc<Paths>,
     pub(super) codec: Arc<C>,
@@ -35,7 +37,6 @@ pub(super) struct Follower<C: ReleaseCodec> {
     pub(super) publisher: Publisher<Published<NamedRelease<C::Value>>>,
 }
 
-/// The result of reading the release that the pointer names.
 enum ReadOutcome {
     Release(Arc<str>, Settings),
     /// The pointer is invalid, or a node is too large to read. The task schedules no retry.
@@ -50,7 +51,6 @@ enum ReadOutcome {
     Skipped,
 }
 
-/// How the subscribers' view changes.
 enum ViewChange<T> {
     Show(NamedRelease<T>),
     /// Keep the last release, and report why the current one is unusable.
@@ -63,12 +63,31 @@ enum ViewChange<T> {
     Superseded,
 }
 
+impl<T> ViewChange<T> {
+    fn apply(self, published: &mut Published<NamedRelease<T>>) {
+        let view = &mut published.observed;
+        match self {
+            Self::Show(release) => {
+                view.value = Some(Arc::new(release));
+                view.rejected = None;
+            }
+            Self::Reject(why) => view.rejected = Some(why),
+            Self::Clear => {
+                view.value = None;
+                view.rejected = None;
+            }
+            Self::Keep | Self::Superseded => {}
+        }
+    }
+}
+
 struct Backoffs {
     refused: Backoff,
     damaged: Backoff,
 }
 
 impl Backoffs {
+    // A damaged release is read again in full, so it gets the longer back-off.
     const FIRST: Self = Self { refused: Backoff::TASK, damaged: Backoff::TREE };
 
     /// Retries need a timer, because no watch reports that a release has become readable.
@@ -85,7 +104,6 @@ impl Backoffs {
 }
 
 impl<C: ReleaseCodec> Follower<C> {
-    /// Runs until all handles are dropped or the client has ended.
     pub(super) async fn run(self) {
         first! {
             () = self.publisher.unsubscribed() => {},
@@ -94,23 +112,26 @@ impl<C: ReleaseCodec> Follower<C> {
     }
 
     async fn watch_pointer(&self) -> Result<(), Error> {
-        let mut pointer_view = self.cache.current();
+        let mut pointer = self.cache.current();
         let mut backoffs = Backoffs::FIRST;
         loop {
-            let (outcome, newest) = match self.pointer_to_read(&pointer_view) {
-                Some(pointer) => self.read_while_watching(&pointer_view, pointer).await?,
-                None => (ReadOutcome::Skipped, pointer_view.clone()),
+            let (outcome, latest_pointer) = match self.pointer_to_read(&pointer) {
+                Some(data) => self.read_while_watching(&pointer, data).await?,
+                None => (ReadOutcome::Skipped, pointer.clone()),
             };
             let retry_timer = backoffs.retry_timer(&self.client, &outcome);
-            self.publish(&pointer_view, &newest, outcome);
+            self.publish(&pointer, &latest_pointer, outcome);
             if retry_timer.is_some() {
                 // Wake the callers of `ready` that wait for the result of this read.
                 self.cache.retry_trigger().report_failed_read();
             }
             let changed_during_read =
-                newest.revision() != pointer_view.revision() || newest.is_stale != pointer_view.is_stale;
-            pointer_view =
-                if changed_during_read { newest } else { self.next_change_or_retry(&newest, retry_timer).await? };
+                latest_pointer.revision() != pointer.revision() || latest_pointer.is_stale != pointer.is_stale;
+            pointer = if changed_during_read {
+                latest_pointer
+            } else {
+                self.next_change_or_retry(&latest_pointer, retry_timer).await?
+            };
         }
     }
 
@@ -126,58 +147,54 @@ impl<C: ReleaseCodec> Follower<C> {
     }
 
     /// Returns the pointer's data, if the release that it names must be read.
-    fn pointer_to_read<'a>(&self, pointer_view: &'a NodeView) -> Option<&'a [u8]> {
+    fn pointer_to_read<'a>(&self, pointer: &'a NodeView) -> Option<&'a [u8]> {
         let shown = self.publisher.view();
-        let has_pointer_changed = shown.revision != pointer_view.revision();
-        let retries_rejected = shown.rejected.is_some() && !pointer_view.is_stale;
-        let data: &[u8] = pointer_view.data()?;
+        let has_pointer_changed = shown.revision != pointer.revision();
+        let retries_rejected = shown.rejected.is_some() && !pointer.is_stale;
+        let data: &[u8] = pointer.data()?;
         (has_pointer_changed || retries_rejected).then_some(data)
     }
 
-    /// Reads the release, and also returns the newest view of the pointer. A change does not cancel
+    /// Reads the release, and also returns the pointer's latest state. A change does not cancel
     /// the read, so that subscribers see a release even if the pointer keeps changing.
-    async fn read_while_watching(
-        &self,
-        pointer_view: &NodeView,
-        pointer: &[u8],
-    ) -> Result<(ReadOutcome, NodeView), Error> {
-        let mut reading = pin!(self.read(pointer_view, pointer));
-        let mut newest = pointer_view.clone();
+    async fn read_while_watching(&self, pointer: &NodeView, data: &[u8]) -> Result<(ReadOutcome, NodeView), Error> {
+        let mut reading = pin!(self.read(pointer, data));
+        let mut latest_pointer = pointer.clone();
         loop {
             first! {
-                outcome = &mut reading => return Ok((outcome?, newest)),
-                newer = self.cache.changed(&newest) => newest = newer?,
+                outcome = &mut reading => return Ok((outcome?, latest_pointer)),
+                newer = self.cache.changed(&latest_pointer) => latest_pointer = newer?,
             }
-            self.publish_staleness(newest.is_stale);
+            self.publish_staleness(latest_pointer.is_stale);
         }
     }
 
-    async fn read(&self, pointer_view: &NodeView, pointer: &[u8]) -> Result<ReadOutcome, Error> {
-        let name = match layout::parse_pointer(pointer) {
+    async fn read(&self, pointer: &NodeView, data: &[u8]) -> Result<ReadOutcome, Error> {
+        let name = match layout::parse_pointer(data) {
             Ok(name) => name,
             Err(why) => return Ok(ReadOutcome::Unreadable(why)),
         };
-        match retry_in_any_session(&self.client, || self.read_once(pointer_view, name)).await {
+        match retry_in_any_session(&self.client, || self.read_once(pointer, name)).await {
             Err(Error::Server(code)) => Ok(ReadOutcome::Refused(code)),
             Err(error @ Error::ReplyTooLarge { .. }) => Ok(ReadOutcome::Unreadable(CodecError::new(error))),
             outcome => outcome,
         }
     }
 
-    async fn read_once(&self, pointer_view: &NodeView, name: &str) -> Result<ReadOutcome, Error> {
+    async fn read_once(&self, pointer: &NodeView, name: &str) -> Result<ReadOutcome, Error> {
         let why = match read::read_settings(&self.client, &self.paths.release(name)).await? {
             Ok(settings) => return Ok(ReadOutcome::Release(name.into(), settings)),
             Err(why) => why,
         };
         // The pointer may have changed since, and the release may have been deleted.
         match self.client.exists(&self.paths.current).resend().await {
-            Ok(Some(stat)) if Some(Revision::of(&stat)) == pointer_view.revision() => Ok(ReadOutcome::Damaged(why)),
+            Ok(Some(stat)) if Some(Revision::of(&stat)) == pointer.revision() => Ok(ReadOutcome::Damaged(why)),
             Ok(_) | Err(Error::Server(ErrorCode::NoNode)) => Ok(ReadOutcome::PointerChanged),
             Err(error) => Err(error),
         }
     }
 
-    fn decode(&self, pointer_view: &NodeView, outcome: ReadOutcome) -> ViewChange<C::Value> {
+    fn decode(&self, pointer: &NodeView, outcome: ReadOutcome) -> ViewChange<C::Value> {
         match outcome {
             ReadOutcome::Release(name, settings) => match self.codec.read(&settings) {
                 Ok(value) => ViewChange::Show(NamedRelease { name, value: Arc::new(value) }),
@@ -186,7 +203,7 @@ impl<C: ReleaseCodec> Follower<C> {
             ReadOutcome::Unreadable(why) | ReadOutcome::Damaged(why) => ViewChange::Reject(why),
             ReadOutcome::Refused(code) => ViewChange::Reject(CodecError::new(code)),
             ReadOutcome::PointerChanged => ViewChange::Superseded,
-            ReadOutcome::Skipped if pointer_view.revision().is_none() => ViewChange::Clear,
+            ReadOutcome::Skipped if pointer.revision().is_none() => ViewChange::Clear,
             ReadOutcome::Skipped => ViewChange::Keep,
         }
     }
@@ -199,38 +216,31 @@ impl<C: ReleaseCodec> Follower<C> {
         });
     }
 
-    /// Updates the subscribers' view. `pointer_view` and `newest` are the snapshots from before
-    /// and after the read.
-    fn publish(&self, pointer_view: &NodeView, newest: &NodeView, outcome: ReadOutcome) {
+    /// Publishes the result of a read. The pointer's states are from before and after that read.
+    fn publish(&self, pointer: &NodeView, latest_pointer: &NodeView, outcome: ReadOutcome) {
         let is_forbidden = matches!(outcome, ReadOutcome::Refused(ErrorCode::NoAuth));
-        let is_result_known = !matches!(outcome, ReadOutcome::Skipped) || pointer_view.revision().is_none();
         // Decode before `update`, so that the codec does not run under the publisher's mutex.
-        let change = self.decode(pointer_view, outcome);
+        let change = self.decode(pointer, outcome);
         // A damaged release is retried, so report it only once for each state of the pointer.
-        if matches!(change, ViewChange::Reject(_)) && self.publisher.view().revision != pointer_view.revision() {
+        if matches!(change, ViewChange::Reject(_)) && self.publisher.view().revision != pointer.revision() {
             Report::ValueRejected.emit(&self.client, &self.paths.current);
         }
         self.publisher.update(|published| {
-            let observed = &mut published.observed;
-            observed.is_stale = newest.is_stale || is_forbidden;
-            match change {
-                ViewChange::Superseded => return true,
-                ViewChange::Show(release) => {
-                    observed.value = Some(Arc::new(release));
-                    observed.rejected = None;
-                }
-                ViewChange::Reject(why) => observed.rejected = Some(why),
-                ViewChange::Clear => {
-                    observed.value = None;
-                    observed.rejected = None;
-                }
-                ViewChange::Keep => {}
+            published.observed.is_stale = latest_pointer.is_stale || is_forbidden;
+            if matches!(change, ViewChange::Superseded) {
+                return true;
             }
-            observed.revision = pointer_view.revision();
-            // `ready` waits for this flag. Any result of the first read sets it, except `NoAuth`.
-            published.is_initialized |= pointer_view.is_initialized() && is_result_known && !is_forbidden;
-            published.read_error =
-                if is_forbidden { Some(Error::Server(ErrorCode::NoAuth)) } else { newest.trouble.clone() };
+            let has_result = !matches!(change, ViewChange::Keep);
+            change.apply(published);
+            published.observed.revision = pointer.revision();
+
+            // `ready` waits for `is_initialized`. Any result sets it, except `NoAuth`.
+            if is_forbidden {
+                published.read_error = Some(Error::Server(ErrorCode::NoAuth));
+            } else {
+                published.is_initialized |= pointer.is_initialized() && has_result;
+                published.read_error.clone_from(&latest_pointer.trouble);
+            }
             true
         });
     }

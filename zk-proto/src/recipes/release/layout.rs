@@ -1,5 +1,5 @@
-//! The nodes in which [`ConfigReleases`](super::ConfigReleases) stores its releases. Paths are on
-//! the left, and their data on the right:
+//! The nodes in which [`ConfigReleases`](super::ConfigReleases) stores its *releases*, the
+//! immutable versions of a configuration. Paths are on the left, and their data on the right:
 //!
 //! ```text
 //! <path>/current                                   0000000007-<32 hex> <32 hex>
@@ -13,10 +13,8 @@
 //! `current` is the *pointer*. It contains the name of the current release, and a unique value for
 //! each time that it is set. A published release contains its *manifest*: the number of its
 //! settings and their checksum. It has a child for each setting. While a client writes a release,
-//! the release contains `writing`, and an ephemeral node below `writing` shows that this client is
-//! alive. A release with the data `leaving` will be deleted.
-//!
-//! A *release* is one immutable version of a configuration. Each `<32 hex>` is a UUID.
+//! its data is `writing`, and an ephemeral node below `<path>/writing` shows that this client is
+//! alive. A release with the data `leaving` will be deleted. Each `<32 hex>` is a UUID.
 
 use std::fmt::Write;
 
@@ -28,7 +26,6 @@ use crate::recipes::{
     value::CodecError,
 };
 
-/// The paths of the nodes.
 #[derive(Clone, Debug)]
 pub(super) struct Paths {
     pub(super) root: String,

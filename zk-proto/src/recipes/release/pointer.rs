@@ -2,6 +2,8 @@
 //!
 //! A *switch* sets it by compare-and-set, in one transaction with a write to the release's own
 //! node. After a lost reply, either node can show whether the switch was applied.
+//!
+//! Reads go through `retry_step`, which returns `None` when the call has timed out.
 
 use bytes::Bytes;
 
@@ -39,7 +41,7 @@ use crate::{
 #[derive(Clone, Copy, Debug)]
 pub(super) enum ExpectedPointer {
     Anything,
-    /// The transactions that created the pointer and last set it. `None` for no pointer.
+    /// `None` expects that there is no pointer.
     Exactly(Option<Revision>),
 }
 
@@ -53,7 +55,7 @@ impl ExpectedPointer {
 }
 
 pub(super) enum PointerCheck {
-    /// Contains `None` if the pointer's parent was deleted just now.
+    /// The pointer is as expected. Contains its state, or `None` if its parent was just deleted.
     Passed(Option<PriorState>),
     Failed(Reason),
 }
@@ -61,8 +63,24 @@ pub(super) enum PointerCheck {
 /// What a switch does to the release's own node.
 #[derive(Clone, Copy, Debug)]
 pub(super) enum ReleaseWrite {
+    /// Marks a new release as published.
     Publish,
+    /// Rewrites an existing release unchanged, which stops a client that is about to prune it.
     BumpVersion { from: i32 },
+}
+
+impl ReleaseWrite {
+    /// Returns whether this write was applied, if the release's node shows that.
+    fn verdict(self, release: &Found) -> Option<Verdict> {
+        match self {
+            Self::Publish => match ReleaseState::decode(&release.data)? {
+                ReleaseState::Published(_) => Some(Verdict::Applied(())),
+                ReleaseState::Writing => Some(Verdict::NotApplied),
+                ReleaseState::Leaving => None,
+            },
+            Self::BumpVersion { from } => (release.stat.version == from).then_some(Verdict::NotApplied),
+        }
+    }
 }
 
 pub(super) struct Switch<'a> {
@@ -84,6 +102,7 @@ impl Store {
                 PointerCheck::Passed(before) => before,
                 PointerCheck::Failed(reason) => return Ok(Outcome::NotApplied(reason)),
             };
+
             let path = self.paths.release(name);
             let Some(found) = retries.retry_step(|| Found::read_after_sync(&self.client, &path)).await? else {
                 return Ok(timed_out());
@@ -98,19 +117,15 @@ impl Store {
             if settings.is_err() {
                 return Ok(Outcome::NotApplied(Reason::Declined));
             }
-            // The new version stops a client that is about to prune this release.
+
             let bump_version =
                 Op::SetData(SetData { path: &path, data: data.into(), version: Version::Exactly(stat.version) });
             let attempt = match before {
                 // The pointer's parent was deleted just now. The next attempt creates it again.
                 None => WriteAttempt::Conflict,
                 Some(before) => {
-                    let switch = Switch {
-                        before,
-                        name,
-                        release_write: ReleaseWrite::BumpVersion { from: stat.version },
-                        session: None,
-                    };
+                    let release_write = ReleaseWrite::BumpVersion { from: stat.version };
+                    let switch = Switch { before, name, release_write, session: None };
                     self.switch(&retries, &switch, &[bump_version]).await?
                 }
             };
@@ -151,7 +166,7 @@ impl Store {
         Ok(PointerCheck::Passed(parent.map(|stat| PriorState::Absent(ChildListState::of(&stat)))))
     }
 
-    /// Sets the pointer and runs `ops` in one transaction.
+    /// Sets the pointer in one transaction with `ops`, which carry out the `release_write`.
     pub(super) async fn switch(
         &self,
         retries: &RetryLoop<'_>,
@@ -231,16 +246,8 @@ impl Store {
         let (current, release) = reads.await;
         let current = current?;
         let release = release?;
-        if let Some(release) = release {
-            // The release and the pointer were written in one transaction.
-            match (switch.release_write, ReleaseState::decode(&release.data)) {
-                (ReleaseWrite::Publish, Some(ReleaseState::Published(_))) => return Ok(Verdict::Applied(())),
-                (ReleaseWrite::Publish, Some(ReleaseState::Writing)) => return Ok(Verdict::NotApplied),
-                (ReleaseWrite::BumpVersion { from }, _) if release.stat.version == from => {
-                    return Ok(Verdict::NotApplied);
-                }
-                _ => {}
-            }
+        if let Some(verdict) = release.and_then(|release| switch.release_write.verdict(&release)) {
+            return Ok(verdict);
         }
         // The release's node proves nothing, so decide by the pointer, whose data is unique.
         let parent = match switch.before {

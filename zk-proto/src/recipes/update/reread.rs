@@ -1,5 +1,5 @@
 //! Validates a read-only [`Transaction`](super::Transaction) with reads alone, for when the server
-//! refuses the `multi` that would check its nodes.
+//! refuses the `multi` that would check its nodes. A read-only server refuses every `multi`.
 
 use crate::{
     SessionId, Zxid,

@@ -2,7 +2,7 @@
 //! time 0. Times are milliseconds.
 //!
 //! The default margin is 3 s, so the session is valid for 9 s after the last confirmed message. A
-//! *holder* is a client with a lock or another guard.
+//! *holder* is a client with a lock or another guard. The [`ProofRule`] says which replies count.
 
 use super::*;
 
@@ -10,8 +10,12 @@ fn at(millis: u64) -> Instant {
     Instant::ORIGIN + Duration::from_millis(millis)
 }
 
+fn connected(proof: ProofRule) -> Liveness {
+    connected_with(proof, None, 0)
+}
+
 /// Returns a connected session that has last heard from the server at `connect_time / 2`.
-fn connected(proof: ProofRule, margin: Option<u64>, connect_time: u64) -> Liveness {
+fn connected_with(proof: ProofRule, margin: Option<u64>, connect_time: u64) -> Liveness {
     let mut config = Config::new("a".parse().unwrap());
     config.session_timeout = Duration::from_secs(12);
     config.validity_margin = margin.map(Duration::from_millis);
@@ -34,24 +38,28 @@ fn a_reply_confirms_the_session_only_if_the_leader_hears_of_its_request() {
     }
     // The message is sent at 1 s, so a reply that confirms it extends the validity to 10 s.
     let table = [
+        // Normally every reply counts, unless it rejects the session.
         Case { before: Replies, message: Read, error: NoNode, valid_until: 10_000, after: Replies },
         Case { before: Replies, message: Write, error: SessionMoved, valid_until: 9_000, after: Replies },
         Case { before: Replies, message: Ping, error: SessionExpired, valid_until: 9_000, after: Replies },
         Case { before: Replies, message: Sync, error: ThrottledOp, valid_until: 10_000, after: Replies },
+        // After a throttled periodic `sync`, none counts until a `sync` or a write succeeds.
         Case { before: Replies, message: PeriodicSync, error: ThrottledOp, valid_until: 10_000, after: Throttled },
         Case { before: Throttled, message: PeriodicSync, error: ThrottledOp, valid_until: 9_000, after: Throttled },
         Case { before: Throttled, message: Ping, error: Ok, valid_until: 9_000, after: Throttled },
         Case { before: Throttled, message: Read, error: Ok, valid_until: 9_000, after: Throttled },
         Case { before: Throttled, message: Sync, error: Ok, valid_until: 10_000, after: Replies },
         Case { before: Throttled, message: Write, error: Ok, valid_until: 10_000, after: Replies },
+        // ClickHouse Keeper answers reads without telling its leader.
         Case { before: PingsAndWrites, message: Read, error: Ok, valid_until: 9_000, after: PingsAndWrites },
         Case { before: PingsAndWrites, message: Ping, error: Ok, valid_until: 10_000, after: PingsAndWrites },
         Case { before: PingsAndWrites, message: Write, error: Ok, valid_until: 10_000, after: PingsAndWrites },
+        // A read-only server can confirm only a session that is local to it.
         Case { before: ReadOnly, message: Ping, error: Ok, valid_until: 9_000, after: ReadOnly },
         Case { before: Local, message: Read, error: Ok, valid_until: 10_000, after: Local },
     ];
     for row @ Case { before, message, error, valid_until, after } in table {
-        let mut liveness = connected(before, None, 0);
+        let mut liveness = connected(before);
 
         liveness.handle_reply(message, error, at(1_000));
 
@@ -61,7 +69,7 @@ fn a_reply_confirms_the_session_only_if_the_leader_hears_of_its_request() {
 }
 
 #[test]
-fn a_holder_leaves_a_silent_server_in_time_for_the_move() {
+fn a_holder_leaves_a_silent_server_in_time_to_reconnect() {
     #[derive(Clone, Copy, Debug)]
     struct Case {
         has_guards: bool,
@@ -84,14 +92,14 @@ fn a_holder_leaves_a_silent_server_in_time_for_the_move() {
         Case { has_guards: false, margin: Some(11_000), connect_time: 0, leave_at: 5_000 },
     ];
     for row @ Case { has_guards, margin, connect_time, leave_at } in table {
-        let liveness = Liveness { has_guards, ..connected(ProofRule::Replies, margin, connect_time) };
+        let liveness = Liveness { has_guards, ..connected_with(ProofRule::Replies, margin, connect_time) };
 
         assert_eq!(liveness.leave_at(), Some(at(leave_at)), "{row:?}");
     }
 }
 
 #[test]
-fn a_sync_is_due_only_where_it_shows_something() {
+fn a_sync_is_due_only_for_a_holder_or_after_throttling() {
     #[derive(Clone, Copy, Debug)]
     struct Case {
         proof: ProofRule,
@@ -108,7 +116,7 @@ fn a_sync_is_due_only_where_it_shows_something() {
         Case { proof: ProofRule::ReadOnly, has_guards: true, sync_at: None, lapse: Lapse::ReadOnly },
     ];
     for row @ Case { proof, has_guards, sync_at, lapse } in table {
-        let liveness = Liveness { has_guards, ..connected(proof, None, 0) };
+        let liveness = Liveness { has_guards, ..connected(proof) };
 
         assert_eq!(liveness.sync_at(), sync_at.map(at), "{row:?}");
         assert_eq!(liveness.ping_at(), Some(at(3_000)), "{row:?}");
@@ -118,7 +126,7 @@ fn a_sync_is_due_only_where_it_shows_something() {
 
 #[test]
 fn an_outage_keeps_its_beginning_and_its_cause() {
-    let mut liveness = connected(ProofRule::Replies, None, 0);
+    let mut liveness = connected(ProofRule::Replies);
 
     liveness.handle_disconnected(at(8_000), Lapse::Stalled);
     liveness.handle_disconnected(at(8_500), Lapse::Disconnected);

@@ -1,5 +1,7 @@
 //! Classifies why one connection, or one attempt to connect, has failed.
 //!
+//! `Client::last_loss` explains an outage from these results, and says whether it is certain.
+//!
 //! Event loops pass in their transport errors as text. The phrases here are those of the standard
 //! library and of the systems' C libraries. Windows translates its messages, so its error numbers
 //! are listed here too. An unknown error is reported as it is, and blames no party.
@@ -54,7 +56,7 @@ pub(super) enum Obstacle {
     /// There was no answer.
     Unreachable,
     Refused,
-    /// This step timed out: the name lookup, or a step after the TCP connect.
+    /// This stage timed out: the name lookup, or one after the TCP connect.
     Slow(Stage),
     /// The error itself says what failed.
     Error(Culprit),
@@ -77,7 +79,6 @@ fn guessed(obstacle: Obstacle) -> Classified {
     Classified { obstacle, is_proven: false }
 }
 
-/// What has failed, according to an error.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Culprit {
     LocalMachine,
@@ -100,7 +101,6 @@ impl Culprit {
     }
 }
 
-/// Classifies an attempt that failed at `stage` after `took`.
 pub(super) fn of_attempt(
     server: &Server,
     stage: Option<Stage>,
@@ -110,17 +110,17 @@ pub(super) fn of_attempt(
     match reason {
         DisconnectReason::Silence => match stage {
             Some(Stage::Connect { .. }) => proven(Obstacle::Unreachable),
-            // This event loop reports no steps. Unless the host is an IP address, the name lookup
+            // This event loop reports no stages. Unless the host is an IP address, the name lookup
             // may have hung instead.
             None => Classified { obstacle: Obstacle::Unreachable, is_proven: server.host.parse::<IpAddr>().is_ok() },
             Some(stage) => proven(Obstacle::Slow(stage)),
         },
-        // There is no error text, so guess from the step and the time: a refusal comes quickly.
+        // There is no error text, so guess from the stage and the time: a refusal comes quickly.
         DisconnectReason::Hangup => match stage {
             Some(Stage::Lookup) => guessed(Obstacle::Error(Culprit::Lookup)),
             None | Some(Stage::Connect { .. }) if took < Duration::from_secs(1) => guessed(Obstacle::Refused),
             None | Some(Stage::Connect { .. }) => guessed(Obstacle::Unreachable),
-            Some(_) => guessed(closed_at(stage)),
+            Some(_) => guessed(closed_by_peer(stage).obstacle),
         },
         DisconnectReason::Transport(text) => of_error(text, stage),
         // ClickHouse Keeper answers with protocol version 42 while it has no leader.
@@ -153,17 +153,16 @@ fn of_error(text: &str, stage: Option<Stage>) -> Classified {
     let has = |phrases: &[&str]| phrases.iter().any(|phrase| text.contains(phrase));
     if text.starts_with("tls: ") {
         if has(&["has closed the connection"]) {
-            let is_proven = stage != Some(Stage::Tls);
-            return Classified { obstacle: closed_at(stage), is_proven };
+            return closed_by_peer(stage);
         }
         let culprit = if has(&["answer is http"]) { Culprit::Protocol } else { Culprit::Tls };
         return proven(Obstacle::Error(culprit));
     }
+    let may_be_about_proxy = text.starts_with("connector: ");
     // The text can have one error per address. A refusal outweighs a local error, which may only
     // mean that this machine cannot use the name's IPv6 addresses.
     if has(LOCAL) && !has(REFUSED) {
-        let is_proven = !text.starts_with("connector: ");
-        return Classified { obstacle: Obstacle::Error(Culprit::LocalMachine), is_proven };
+        return Classified { obstacle: Obstacle::Error(Culprit::LocalMachine), is_proven: !may_be_about_proxy };
     }
     if has(NO_NAME) {
         // After a failed lookup, the driver dials the addresses from an earlier one. A later
@@ -171,8 +170,7 @@ fn of_error(text: &str, stage: Option<Stage>) -> Classified {
         let is_proven = matches!(stage, None | Some(Stage::Lookup));
         return Classified { obstacle: Obstacle::Error(Culprit::Lookup), is_proven };
     }
-    // The error may be about a proxy, and say nothing of the server.
-    if text.starts_with("connector: ") {
+    if may_be_about_proxy {
         return proven(Obstacle::Error(Culprit::Other));
     }
     if has(REFUSED) {
@@ -182,17 +180,16 @@ fn of_error(text: &str, stage: Option<Stage>) -> Classified {
         return proven(Obstacle::Unreachable);
     }
     if has(CLOSED) {
-        let is_proven = stage != Some(Stage::Tls);
-        return Classified { obstacle: closed_at(stage), is_proven };
+        return closed_by_peer(stage);
     }
     proven(Obstacle::Error(Culprit::Other))
 }
 
-/// Returns the obstacle for a connection that the peer has closed in this step.
-fn closed_at(stage: Option<Stage>) -> Obstacle {
+fn closed_by_peer(stage: Option<Stage>) -> Classified {
     match stage {
-        Some(Stage::Tls) => Obstacle::Error(Culprit::Tls),
-        Some(Stage::Sasl | Stage::Auth) => Obstacle::Error(Culprit::Other),
-        None | Some(Stage::Lookup | Stage::Connect { .. } | Stage::Handshake) => Obstacle::Closed,
+        // The peer may have closed for a reason other than TLS.
+        Some(Stage::Tls) => guessed(Obstacle::Error(Culprit::Tls)),
+        Some(Stage::Sasl | Stage::Auth) => proven(Obstacle::Error(Culprit::Other)),
+        None | Some(Stage::Lookup | Stage::Connect { .. } | Stage::Handshake) => proven(Obstacle::Closed),
     }
 }

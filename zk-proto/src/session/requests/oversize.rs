@@ -1,23 +1,20 @@
-//! Replies that are larger than `Limits::receive_frame_bytes`, and the minimum transfer rate of
-//! large frames.
+//! Handles two problems of large replies.
 //!
-//! Servers do not limit the size of their replies, so a reply above the limit is not a violation of
-//! the protocol. The session throws it away as it arrives, fails its request, and keeps the link.
-//! The header of the reply says which request it belongs to. No other message may be that large.
+//! **Too large.** Servers do not limit their replies, so one above `Limits::receive_frame_bytes`
+//! violates no protocol rule. The session discards it as it arrives, fails the request that its
+//! header names, and keeps the link. No other message may be that large.
 //!
-//! The session leaves a server that is silent for too long. While a large frame arrives, that
-//! timeout restarts only after each whole *part*, which is at least 16 KiB.
+//! **Too slow.** The session leaves a server that is silent for too long. If every byte restarted
+//! that timeout, a trickle could keep a useless connection open for ever. So a frame is counted in
+//! *parts*, and only a complete part restarts the timeout.
 
 use bytes::{Buf, BytesMut};
 
 use crate::{record::ReplyHeader, session::stats::SessionStats, wire::Jute};
 
-/// The minimum size of a part. If every byte counted as progress, a server that sends one now and
-/// then could keep a useless connection from ever timing out.
-const PROGRESS_BYTES: usize = 16 << 10;
+const MIN_PART_BYTES: usize = 16 << 10;
 
-/// Very large frames have larger parts, so that there are about this many. Each part restarts the
-/// timeout for a silent server, so this bounds the time that one frame may take.
+/// Parts grow with the frame, so that it can restart the timeout only about this often.
 const MAX_PARTS: usize = 256;
 
 /// A length field above this means that the peer does not speak ZooKeeper. The first four bytes of
@@ -55,21 +52,19 @@ impl Skipping {
 /// How much of a reply above the limit has arrived.
 pub(in crate::session) enum Skipped {
     Whole,
-    /// The rest has not arrived yet.
-    Part,
+    Incomplete,
 }
 
-/// Returns how many parts of the first frame in `input` have arrived. A server must keep sending
-/// them.
+/// Returns how many parts of the first frame in `input` have arrived.
 pub(in crate::session) fn parts(input: &BytesMut) -> usize {
-    if input.len() < PROGRESS_BYTES { 0 } else { parts_of_large(input) }
+    if input.len() < MIN_PART_BYTES { 0 } else { parts_by_length_field(input) }
 }
 
-fn parts_of_large(input: &BytesMut) -> usize {
+fn parts_by_length_field(input: &BytesMut) -> usize {
     let len = input.first_chunk().map_or(0, |field| u32::from_be_bytes(*field));
     input.len() / part_bytes(usize::try_from(len).unwrap_or(usize::MAX))
 }
 
 fn part_bytes(frame_bytes: usize) -> usize {
-    PROGRESS_BYTES.max(frame_bytes / MAX_PARTS)
+    MIN_PART_BYTES.max(frame_bytes / MAX_PARTS)
 }

@@ -1,18 +1,17 @@
-//! Watches in numbered slots, and the watches of each path in groups.
+//! Stores a session's watches, and finds those that receive an event.
 //!
-//! A group has the watches of a path that agree in kind, in stage, and in whether a persistent
-//! watch delivers their events. A path has few groups, however many watches it has. So a query
-//! looks at one watch of each group, and an event visits only the watches that get it.
+//! There may be a hundred thousand watches, many on one path. To avoid visiting them all, a path's
+//! watches are split into a few *groups* with equal `kind`, `stage` and `carried`. A query checks
+//! only the first watch of each group, its *head*.
 //!
-//! There may be a hundred thousand watches, so they are small: a watch stores only the length of
-//! its chroot, and a group is a doubly linked list without a record of its own.
-//!
-//! For example, a path with the groups `a` and `b` is linked like this:
+//! To save memory, the watches live in one `Vec`, and link to each other by index. A group is a
+//! doubly linked list. Its head has no predecessor, so it uses that field for the next group:
 //!
 //! ```text
-//! Chain -> a1 -> b1    a head's `prev_or_next_group` is the head of the next group
-//!          |     |
-//!          a2    b2    any other watch's is the watch above it
+//! Chain -> a1 <-> a2 <-> a3    right: `next`
+//!          |                   left and down: `prev_or_next_group`
+//!          v
+//!          b1 <-> b2
 //! ```
 
 use alloc::vec::Vec;
@@ -20,7 +19,7 @@ use core::{cmp::Reverse, iter::successors};
 
 use crate::{Chroot, request::WatchKind, wire::Text};
 
-/// The number of a path, as long as it is remembered.
+/// Identifies a watched path.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) struct PathKey(pub(super) u32);
 
@@ -58,7 +57,6 @@ pub(super) enum Stage {
 }
 
 impl<W> Watch<W> {
-    /// Creates a watch just before its request is queued.
     pub(super) fn new(
         path: PathKey,
         server_path: &str,
@@ -91,7 +89,7 @@ impl<W> Watch<W> {
         self.kind.is_persistent() && self.stage == Stage::Confirmed
     }
 
-    /// Returns whether its request is not answered yet and does not ask the server to set a watch.
+    /// Returns whether this is a pending one-shot watch that relies on a carrier.
     pub(super) fn needs_carrier(&self) -> bool {
         self.carried && !self.kind.is_persistent() && self.stage == Stage::Pending
     }
@@ -179,7 +177,6 @@ impl<W> Slots<W> {
         self.len
     }
 
-    /// Adds a watch to those of its path.
     pub(super) fn add(&mut self, chain: &mut Chain, watch: Watch<W>) -> WatchId {
         self.last_generation = self.last_generation.wrapping_add(1);
         self.len += 1;
@@ -217,25 +214,26 @@ impl<W> Slots<W> {
         receives: impl Fn(&Watch<W>) -> bool,
         mut notify: impl FnMut(&Watch<W>),
     ) {
-        // Most events have one receiver, which stays in `last` and needs no allocation.
+        // Most events have one receiver, so allocate only when a second one is found.
         let mut last = None;
-        let mut all = Vec::new();
-        for (head, _) in self.heads(*chain).filter(|(_, head)| head.stage == Stage::Confirmed && receives(head)) {
+        let mut several = Vec::new();
+        let groups = self.heads(*chain).filter(|(_, head)| head.stage == Stage::Confirmed && receives(head));
+        for (head, _) in groups {
             for index in successors(Some(head), |index| to_option(self.at(*index).next)) {
                 if let Some(previous) = last {
-                    all.push(previous);
+                    several.push(previous);
                 }
                 last = Some(index);
             }
         }
-        let receivers = if all.is_empty() {
+        let receivers = if several.is_empty() {
             last.as_slice()
         } else {
-            all.extend(last);
+            several.extend(last);
             let age = |index| self.last_generation.wrapping_sub(self.at(index).generation);
             // This is cheap: replies come in order, so each group is already a sorted run.
-            all.sort_by_key(|index| Reverse(age(*index)));
-            all.as_slice()
+            several.sort_by_key(|index| Reverse(age(*index)));
+            several.as_slice()
         };
         for &index in receivers {
             let watch = self.at(index);
@@ -257,13 +255,13 @@ impl<W> Slots<W> {
         let is_outdated = |head: &Watch<W>| {
             head.stage == Stage::Confirmed && is_carried(head.kind).is_some_and(|wanted| wanted != head.carried)
         };
+        // Each change moves a head to another group, and makes its successor the head.
         loop {
             let Some((index, _)) = self.heads(*chain).find(|(_, head)| is_outdated(head)) else { return };
             self.change_at(index, chain, |watch| watch.carried = !watch.carried);
         }
     }
 
-    /// Removes a watch. Its id becomes invalid.
     pub(super) fn remove(&mut self, id: WatchId, chain: &mut Chain) {
         self.remove_at(id.index, chain);
     }

@@ -1,8 +1,16 @@
-//! Keeps the server's watches in line with the session's [`Registry`].
+//! Keeps the server's watches in line with the session's own list of watches, the [`Registry`].
 //!
-//! This file passes watch events and replies to the registry, and queues the requests that result.
-//! It also resends the `setWatches` frames that an overloaded server has throttled. Most of those
-//! belong to the [`replay`], which restores all watches after a reconnect.
+//! This file passes watch events and replies to the registry. If the server lacks a watch, the
+//! session sends `setWatches` with a zxid, and the server reports a change since that zxid at once.
+//! There are three occasions:
+//!
+//! * `Internal::SetWatches`: after a reconnect, the [`replay`] restores all watches.
+//! * `Internal::SetWatch`: the server has lost a single one-shot watch. Before 3.9, for example, a
+//!   recursive watch replaces the other watches of its path.
+//! * `Internal::TrackerWatch`: a [child tracker](super::child_tracking) renews its watch. It stands
+//!   in for a persistent watch that was replaced in that way.
+//!
+//! An overloaded server can throttle a `setWatches`. The session then backs off and resends it.
 
 use alloc::{boxed::Box, collections::VecDeque};
 use core::time::Duration;
@@ -43,24 +51,22 @@ impl<T, W: Clone> Session<T, W> {
         };
         let zxid = (header.zxid.0 > 0).then_some(header.zxid);
         // An event that a `setWatches` triggers has no zxid, and arrives before the reply to it.
-        let may_be_replayed =
+        let may_be_past_change =
             zxid.is_none() && matches!(&self.phase, Phase::Ready(ready) if ready.awaits_single_watch_reply());
-        let events = &mut self.events;
-        let count = &mut self.stats.watch_events;
         let emit_event = |watch, event| {
-            *count += 1;
-            events.push_back(Event::Watch { watch, event });
+            self.stats.watch_events += 1;
+            self.events.push_back(Event::Watch { watch, event });
         };
-        for removal in self.watches.get_or_create().fire(kind, &path, zxid, may_be_replayed, emit_event) {
-            self.remove_from_server(removal);
+        let unused_watches = self.watches.get_or_create().fire(kind, &path, zxid, may_be_past_change, emit_event);
+        for unused in unused_watches {
+            self.remove_from_server(unused);
         }
         self.check_child_trackers();
         Ok(())
     }
 
-    /// Confirms or removes the watch of a request. Only the reply shows whether there is one, and
-    /// of which kind. `zxid_before` is the last transaction that the session had seen before the
-    /// reply.
+    /// Handles the reply to a request with a watch. Only the reply shows whether the server has set
+    /// the watch, and of which kind. `zxid_before` is the session's `last_zxid` before the reply.
     pub(in crate::session) fn complete_watch(
         &mut self,
         watch: WatchId,
@@ -74,15 +80,13 @@ impl<T, W: Clone> Session<T, W> {
             (_, ErrorCode::Ok) => self.watches.kind(watch),
             _ => None,
         };
-        let Confirmed { removal, missing } = match kind {
+        let Confirmed { removal: unused, missing: lost_by_server } = match kind {
             Some(kind) => self.watches.get_or_create().confirm(watch, kind, self.last_zxid),
             None => Confirmed { removal: self.watches.get_or_create().cancel(watch), missing: None },
         };
-        self.remove_from_server(removal);
-        if let Some((path, kind)) = missing {
-            // A one-shot watch on this path is not set on the server, for example because a server
-            // before 3.9 has just replaced it with a recursive one. Set it from `zxid_before`,
-            // because a change that it has missed may be older than the reply's zxid.
+        self.remove_from_server(unused);
+        if let Some((path, kind)) = lost_by_server {
+            // Start from `zxid_before`, because a missed change may be older than this reply.
             self.submit_internal(OpCode::SetWatches, Internal::SetWatch { since: zxid_before }, |out| {
                 replay::encode_single_watch(&path, kind, zxid_before, out);
             });
@@ -90,8 +94,7 @@ impl<T, W: Clone> Session<T, W> {
         self.check_child_trackers();
     }
 
-    /// Queues an `exists` for each [child tracker](super::child_tracking) that has to check its
-    /// node for missed changes.
+    /// Queues an `exists` for each child tracker that may have missed a change.
     #[inline]
     pub(in crate::session) fn check_child_trackers(&mut self) {
         if !self.watches.trackers_to_check.is_empty() {
@@ -120,15 +123,13 @@ impl<T, W: Clone> Session<T, W> {
         mut input: Decoder,
     ) -> Result<(), Violation> {
         let outcome = if error == ErrorCode::Ok { Ok(input.get()?) } else { Err(error) };
-        let events = &mut self.events;
-        let count = &mut self.stats.watch_events;
         let emit_event = |watch, event| {
-            *count += 1;
-            events.push_back(Event::Watch { watch, event });
+            self.stats.watch_events += 1;
+            self.events.push_back(Event::Watch { watch, event });
         };
-        if let Some((path, since)) =
-            self.watches.get_or_create().handle_tracker_stat(tracker, outcome, self.last_zxid, emit_event)
-        {
+        let watch_to_set =
+            self.watches.get_or_create().handle_tracker_stat(tracker, outcome, self.last_zxid, emit_event);
+        if let Some((path, since)) = watch_to_set {
             self.submit_internal(OpCode::SetWatches, Internal::TrackerWatch(tracker), |out| {
                 replay::encode_single_watch(&path, WatchKind::Child, since, out);
             });
@@ -152,7 +153,8 @@ impl<T, W: Clone> Session<T, W> {
         }
     }
 
-    /// Returns the resync event of the next persistent watch that may have missed something.
+    /// Returns the next `Resync` event, which tells a persistent watch that it may have missed
+    /// changes. `self.resync` is the position in the registry at which to continue.
     pub(in crate::session) fn next_resync(&mut self) -> Option<Event<T, W>> {
         let slot = self.resync.take()?;
         let (watch, path, next_slot) = self.watches.next_persistent(slot)?;
@@ -167,22 +169,19 @@ impl<T, W: Clone> Session<T, W> {
     /// Other replies may have advanced `last_zxid` while those watches were not set. The next
     /// replay has to start from the returned zxid, or they would miss the changes in between.
     pub(in crate::session) fn unset_since(&self, ready: &Ready<T>) -> Option<Zxid> {
-        let since = |internal| match internal {
-            Internal::SetWatches { .. } => Some(ready.replay_zxid),
-            Internal::SetWatch { since } => Some(since),
-            _ => None,
-        };
         let unanswered = ready.in_flight.iter().chain(self.send_queue.iter()).filter_map(|entry| match entry.owner {
-            Owner::Session(internal) => Some(internal),
+            Owner::Session(internal) => ready.zxid_if_set_watches(internal),
             Owner::Caller { .. } | Owner::Orphan { .. } => None,
         });
-        let to_resend = ready.replay.iter().flat_map(|replay| &replay.to_resend);
-        let throttled = ready.throttled_replay.iter().flat_map(|throttled| &throttled.frames).chain(to_resend);
-        let oldest_built = unanswered.chain(throttled.map(|frame| frame.internal)).filter_map(since).min();
 
-        let has_unbuilt_frames = ready.replay.as_ref().is_some_and(|replay| replay.scans_registry());
-        let oldest_unbuilt = has_unbuilt_frames.then_some(ready.replay_zxid);
-        [oldest_built, oldest_unbuilt].into_iter().flatten().min()
+        let backing_off = ready.throttled_replay.iter().flat_map(|throttled| &throttled.frames);
+        let to_resend = ready.replay.iter().flat_map(|replay| &replay.to_resend);
+        let throttled = backing_off.chain(to_resend).filter_map(|frame| ready.zxid_if_set_watches(frame.internal));
+
+        let has_more_to_replay = ready.replay.as_ref().is_some_and(|replay| replay.scans_registry());
+        let rest_of_replay = has_more_to_replay.then_some(ready.replay_zxid);
+
+        unanswered.chain(throttled).chain(rest_of_replay).min()
     }
 
     /// Schedules a throttled `setWatches` frame to be resent unchanged, and pauses all other
@@ -203,14 +202,16 @@ impl<T, W: Clone> Session<T, W> {
         let until = self.now + THROTTLE_BACKOFF;
         let throttled =
             ready.throttled_replay.get_or_insert_with(|| Box::new(Throttled { until, frames: VecDeque::new() }));
-        if matches!(internal, Internal::SetWatches { .. }) && !throttled.has_replay_frame() {
-            // This is the first throttled frame of the replay. Make `next_resync` start over.
+        let is_replay_frame = matches!(internal, Internal::SetWatches { .. });
+        if is_replay_frame && !throttled.has_replay_frame() {
+            // Make `next_resync` start over, once for each back-off.
             let first_slot = 0;
             let has_persistent_watch = self.watches.next_persistent(first_slot).is_some();
             self.resync = has_persistent_watch.then_some(first_slot);
         }
         throttled.until = until;
         throttled.frames.push_back(ReplayFrame { op: entry.op, internal, frame: entry.kept_frame().into() });
+        // Send nothing until the back-off is over and all requests in flight are answered.
         ready.send_state = SendState::PausedForBackoff;
         ready.pause_until_drained = true;
     }
@@ -226,7 +227,14 @@ impl<T, W: Clone> Session<T, W> {
 }
 
 impl<T> Ready<T> {
-    /// Returns whether the next reply is that to a request that sets a single watch again.
+    fn zxid_if_set_watches(&self, request: Internal) -> Option<Zxid> {
+        match request {
+            Internal::SetWatches { .. } => Some(self.replay_zxid),
+            Internal::SetWatch { since } => Some(since),
+            _ => None,
+        }
+    }
+
     fn awaits_single_watch_reply(&self) -> bool {
         let owner = self.in_flight.front().map(|entry| &entry.owner);
         matches!(owner, Some(Owner::Session(Internal::SetWatch { .. } | Internal::TrackerWatch(_))))

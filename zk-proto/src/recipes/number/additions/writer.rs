@@ -1,5 +1,8 @@
 //! The background task that writes the queued additions to an [`AtomicNumber`], in batches.
 //!
+//! Concurrent additions would conflict if each made its own compare-and-set. So one write applies
+//! them all: for +1 and +2 on 10, it stores 13, and the callers get 11 and 13.
+//!
 //! * Each attempt includes all queued additions. But if the retry policy limits the attempts, a
 //!   retry includes no new ones, so that each addition gets the full number of attempts.
 //! * The writer has no deadline. An addition that times out or is dropped leaves the queue, and is
@@ -35,13 +38,9 @@ impl Writer {
     pub(super) async fn run(mut self, number: AtomicNumber) {
         while self.begin_batch() {
             let Self { queues, path, batch, .. } = &mut self;
-            let sum = |found: Option<&Found>| batch.prepare_attempt(&mut queues.lock(), path, found);
-            let on_not_applied = || {
-                if let Some(queue) = queues.lock().queues.get_mut(path) {
-                    queue.maybe_applied_below_id = 0;
-                }
-            };
-            let update = number.update.run_without_deadline(sum, &on_not_applied);
+            let prepare = |found: Option<&Found>| batch.prepare_attempt(&mut queues.lock(), path, found);
+            let on_not_applied = || mark_all_unapplied(queues, path);
+            let update = number.update.run_without_deadline(prepare, &on_not_applied);
             let result = first! {
                 result = update => result,
                 // All callers have given up, so cancel the update.
@@ -59,8 +58,8 @@ impl Writer {
         let mut state = self.queues.lock();
         self.batch = Batch { end_id: state.next_id, ..Batch::default() };
         let has_additions = state.queues.get(&self.path).is_some_and(|queue| !queue.additions.is_empty());
-        self.has_removed_queue = !has_additions;
-        if self.has_removed_queue {
+        if !has_additions {
+            self.has_removed_queue = true;
             state.queues.remove(&self.path);
         }
         has_additions
@@ -74,7 +73,8 @@ impl Writer {
     }
 }
 
-/// The driver drops its tasks when the client ends.
+/// The driver drops its tasks when the client ends. The callers that still wait then need a reply.
+/// `NotBatched` tells a caller that nothing was added, and that it must make its own update.
 impl Drop for Writer {
     fn drop(&mut self) {
         if self.has_removed_queue {
@@ -105,13 +105,13 @@ impl Batch {
     fn prepare_attempt(&mut self, state: &mut State, path: &str, found: Option<&Found>) -> Change {
         let Some(queue) = state.queues.get_mut(path) else { return Change::None };
         let AtomicNumber { update, layout } = &queue.number;
-        // Extend the batch to all queued additions, except in a retry with limited attempts.
-        if !self.has_attempted || !update.has_attempt_limit() {
+        let accepts_new_additions = !self.has_attempted || !update.has_attempt_limit();
+        if accepts_new_additions {
             self.end_id = state.next_id;
         }
         self.has_attempted = true;
         self.results.clear();
-        // `change` writes the running total. A failed addition alters neither.
+
         let mut total = layout.decode_node(found);
         let mut change = Change::None;
         for (&id, addition) in queue.additions.range(..self.end_id) {
@@ -149,6 +149,12 @@ impl Addition {
     /// the queues meanwhile, because a waker may start another addition.
     fn send_reply(self, reply: Reply) {
         self.reply.with(|slot| *slot = Some(reply));
+    }
+}
+
+fn mark_all_unapplied(queues: &AdditionQueues, path: &str) {
+    if let Some(queue) = queues.lock().queues.get_mut(path) {
+        queue.maybe_applied_below_id = 0;
     }
 }
 

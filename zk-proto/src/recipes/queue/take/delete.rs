@@ -18,7 +18,6 @@ use crate::{
     },
 };
 
-/// The result of one attempt to delete an entry.
 pub(super) enum DeleteOutcome {
     /// This consumer has deleted the entry.
     Done,
@@ -34,7 +33,7 @@ pub(super) enum DeleteOutcome {
 }
 
 impl Store {
-    /// Deletes an entry with a plain `delete`.
+    /// Deletes an entry, and creates no receipt node that would prove who deleted it.
     pub(super) async fn delete_without_receipt(&self, session: SessionId, item: &Item) -> Result<DeleteOutcome, Error> {
         let send = || self.client.delete(item.path()).version(item.version()).in_session(session);
         // `with_late_write_tracker` runs `send`, and passes its result to the closure. The tracker
