@@ -30,7 +30,6 @@ const MAX_WRITES_PER_TURN: usize = 8;
 /// longer to resume a yielded task than the caller takes to wake it.
 const LARGE_READ_BYTES: usize = 1024;
 
-/// How many chunks one write takes at most.
 const MAX_CHUNKS_PER_WRITE: usize = 32;
 
 /// A connection in any stage. The machine calls it a *link*, and identifies it by a [`LinkId`].
@@ -52,7 +51,7 @@ pub(super) enum Stage<S, F> {
         lookup_error: Option<Box<DialError>>,
     },
     Open(Open<S>),
-    /// The stream to this address was passed to a [`Pump`](crate::Pump).
+    /// The stream to this address was passed to a [`Pump`](crate::Pump), which does its IO.
     InPump(SocketAddr),
     /// The connection failed, and the failure was reported to the machine.
     Failed,

@@ -28,7 +28,6 @@ const PARTY: &str = "__party__";
 
 impl GroupLayout {
     /// Returns the function that names a member's node, given the member's id and a unique `guid`.
-    /// `plain` formats that as 32 hexadecimal digits.
     pub(super) fn name_format(self) -> NameFormat {
         match self {
             Self::Curator => |id, _| id.to_string(),
@@ -37,7 +36,6 @@ impl GroupLayout {
         }
     }
 
-    /// Returns the data of a member's node.
     pub(super) fn data<'a>(self, id: &'a str, payload: &'a [u8]) -> &'a [u8] {
         match self {
             Self::Curator | Self::KazooShallowParty => payload,

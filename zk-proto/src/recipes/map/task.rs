@@ -48,16 +48,16 @@ pub(super) async fn run<C: ValueCodec>(
     let mut before: Option<Arc<CacheView>> = None;
     loop {
         // Clone the view, so that the codec runs without holding the mutex of `published`.
-        let known = published.with(|published| published.observed.clone());
+        let old_map = published.with(|published| published.observed.clone());
         let changed = before.and_then(|before| cache.changes(&before, &view));
         let on_rejected = |path: &str| Report::ValueRejected.emit(&client, path);
-        let next = known.updated(cache.path(), &view, changed.as_deref(), &*codec, on_rejected);
-        let has_changed = !next.is_same_as(&known);
+        let new_map = old_map.updated(cache.path(), &view, changed.as_deref(), &*codec, on_rejected);
+        let has_changed = !new_map.is_same_as(&old_map);
         // Returning true wakes the callers that wait for a new view.
         published.update(|published| {
             let is_new = has_changed || published.is_initialized != view.is_initialized();
             if is_new {
-                published.observed = next;
+                published.observed = new_map;
                 published.is_initialized = view.is_initialized();
             }
             is_new

@@ -1,5 +1,12 @@
 //! Commits a [`Transaction`](super::Transaction) as one `multi`, which fails if any node has
 //! changed since it was read.
+//!
+//! | node | only read | to write | to delete |
+//! |---|---|---|---|
+//! | present | `check` | `setData` | `delete` |
+//! | absent | absence check | `create` | absence check |
+//!
+//! ZooKeeper has no absence check, so the `multi` creates the node and deletes it again.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -66,12 +73,12 @@ impl State {
 
 struct Preconditions<'a> {
     must_stay_absent: BTreeSet<String>,
-    /// The nodes to change. Their states are compared after a lost reply.
+    /// The states to compare after a lost reply. For a new node, that of its parent's child list.
     prior_states: Vec<(&'a str, PriorState)>,
 }
 
 impl Commit {
-    /// Makes one attempt to commit.
+    /// Makes one attempt to commit. `retry_step` returns `None` when the time is up.
     pub(super) async fn run(mut self, retries: &RetryLoop<'_>) -> Result<WriteAttempt, Error> {
         // Nodes that were only written must be read too, to get their versions.
         let unread: Vec<String> =
@@ -88,24 +95,25 @@ impl Commit {
         else {
             return Ok(WriteAttempt::TimedOut);
         };
-        let (ops, checks) = self.ops(&must_stay_absent);
+        let (ops, check_count) = self.ops(&must_stay_absent);
         if ops.is_empty() {
             return Ok(WriteAttempt::Applied(()));
         }
-        let check = || async {
+        let on_lost_reply = || async {
             match retries.retry_step(|| self.check_after_lost_reply(&prior_states)).await {
                 Ok(Some(verdict)) => verdict.into_attempt(()),
                 Ok(None) | Err(_) => WriteAttempt::Unknown,
             }
         };
-        // Sends the `multi`, and runs `check` if the reply is lost. A stalled server may still
-        // deliver the lost copy. Then the `multi` is resent, if that makes the lost copy fail.
-        conditional::write(&client, ResendEffect::of(&ops), |_| self.send(retries, &ops, checks), check).await
+        // If a stalled server may still deliver a lost `multi`, this resends it, provided that the
+        // resend makes the lost copy fail.
+        conditional::write(&client, ResendEffect::of(&ops), |_| self.send(retries, &ops, check_count), on_lost_reply)
+            .await
     }
 
-    /// Sends the operations once. The first `checks` of them change nothing.
-    async fn send(&self, retries: &RetryLoop<'_>, ops: &[Op<'_>], checks: usize) -> Result<WriteAttempt, Error> {
-        let only_checks = ops.len() == checks;
+    /// Sends the operations once. The first `check_count` of them change nothing.
+    async fn send(&self, retries: &RetryLoop<'_>, ops: &[Op<'_>], check_count: usize) -> Result<WriteAttempt, Error> {
+        let is_read_only = ops.len() == check_count;
         let mut multi = self.client.multi().write_kind(WriteKind::AtMostOnce).ops(ops.iter().cloned());
         if let Some(limit) = retries.time_left() {
             multi = multi.timeout(limit);
@@ -115,14 +123,13 @@ impl Commit {
             Err(error) => error,
         };
         if !error.is_certainly_not_applied() {
-            // A transaction without writes can simply be retried.
-            return Ok(if only_checks { WriteAttempt::Retry } else { WriteAttempt::Unknown });
+            return Ok(if is_read_only { WriteAttempt::Retry } else { WriteAttempt::Unknown });
         }
-        if only_checks && is_refusal(&error) {
+        if is_read_only && is_refusal(&error) {
             return self.check_by_reading(retries).await;
         }
         let Error::Multi(failure) = error else { return wait_if_transient(retries, error).await };
-        let is_new_node = failure.index >= checks && matches!(ops.get(failure.index), Some(Op::Create(_)));
+        let is_new_node = failure.index >= check_count && matches!(ops.get(failure.index), Some(Op::Create(_)));
         match failure.error {
             // The new node's parent is missing, which a retry does not fix.
             ErrorCode::NoNode if is_new_node => Err(Error::Server(ErrorCode::NoNode)),
@@ -195,7 +202,6 @@ impl Commit {
     /// top down, then deletions from the bottom up.
     fn ops<'a>(&'a self, must_stay_absent: &'a BTreeSet<String>) -> (Vec<Op<'a>>, usize) {
         let mut ops = Vec::new();
-        // ZooKeeper has no check for absence, so create the node and delete it again.
         for path in must_stay_absent {
             ops.push(Op::Create(Create2::new(path, b"")));
             ops.push(Op::Delete(Delete { path, version: Version::Any }));
@@ -205,7 +211,7 @@ impl Commit {
                 ops.push(Op::Check { path, version: Version::Exactly(stat.version) });
             }
         }
-        let checks = ops.len();
+        let check_count = ops.len();
         for (path, node) in &self.nodes {
             let (Some(state), Intent::Write(data)) = (&node.read, &node.intent) else { continue };
             ops.push(match state {
@@ -220,7 +226,7 @@ impl Commit {
                 ops.push(Op::Delete(Delete { path, version: Version::Exactly(stat.version) }));
             }
         }
-        (ops, checks)
+        (ops, check_count)
     }
 
     /// Finds out after a lost reply whether the transaction was applied, by reading its nodes.

@@ -1,9 +1,12 @@
 //! Decides when to send a [`Probe`], a four-letter word on a second connection, and acts on the
 //! answer.
 //!
-//! A connected session probes for a better server: a writable or a preferred one. A disconnected
-//! session probes to learn why servers close its connections: they may have no leader, or be behind
-//! the session's last zxid.
+//! | situation | question | purpose |
+//! |---|---|---|
+//! | the server is read-only | `IsReadOnly` | move to a writable one |
+//! | the server is not a preferred one | `LastZxid` | move to a preferred one that is up to date |
+//! | a server keeps closing connections | `IsServing` | tell the program why |
+//! | all servers keep closing them | `LastZxid` | end the session if all are behind its last zxid |
 
 use alloc::{boxed::Box, vec::Vec};
 use core::time::Duration;
@@ -26,7 +29,6 @@ const MAX_STATUS_PROBES: u8 = 3;
 const REJECTED_ROUNDS_TO_PROBE: u32 = 3;
 
 impl<T, W: Clone> Session<T, W> {
-    /// Asks the next server whether it is writable, because the current one is not.
     pub(in crate::session) fn search_writable(&mut self) {
         let now = self.now;
         let longest_pause = self.max_probe_interval();
@@ -42,7 +44,6 @@ impl<T, W: Clone> Session<T, W> {
         self.probe = Some(Box::new(probe));
     }
 
-    /// Asks the next preferred server whether it serves. The present one is not preferred.
     pub(in crate::session) fn search_preferred(&mut self) {
         let now = self.now;
         let Phase::Ready(ready) = &mut self.phase else { return };
@@ -69,8 +70,8 @@ impl<T, W: Clone> Session<T, W> {
         if !identity.is_resumable || other_servers == 0 {
             return Duration::MAX;
         }
-        let last_heard = self.liveness.confirmed().unwrap_or_default();
-        match TimeLeft::new(identity.timeout, self.liveness.confirmed(), last_heard, self.now) {
+        let lost_quorum_at = self.liveness.confirmed().unwrap_or_default();
+        match TimeLeft::new(identity.timeout, self.liveness.confirmed(), lost_quorum_at, self.now) {
             Some(time_to_expiry) => time_to_expiry.max_probe_interval(other_servers),
             // The session has expired, unless the ensemble was down. A restarted ensemble keeps it
             // for one more timeout, so probe twice in that time.
@@ -79,23 +80,24 @@ impl<T, W: Clone> Session<T, W> {
     }
 
     /// Records that a server closed the connection during the handshake without a response. It may
-    /// lack a quorum, or be behind what this session has seen. When all servers have done so for
-    /// long enough, the session probes them to find out which is the case.
+    /// lack a quorum, or be behind what this session has seen. If this persists, a probe asks which.
     pub(super) fn record_closed_handshake(&mut self, server: Server) {
         // No server can be behind a session that has seen no transaction.
         if self.last_zxid.0 <= 0 {
             return;
         }
         let now = self.now;
+        let round_len = self.round_len();
         let closed = self
             .closed_handshakes
             .get_or_insert_with(|| Box::new(ClosedHandshakes { count: 0, since: now, behind: Vec::new() }));
         closed.count += 1;
-        let rounds = closed.count / u32::try_from(self.rotation.len()).unwrap_or(u32::MAX).max(1);
+        let rounds = closed.count / round_len;
         let addresses = self.rotation.servers_per_name();
-        let is_known_behind = closed.behind.iter().any(|behind| {
-            behind.same_place(&server) && behind.first_address(addresses) == server.first_address(addresses)
-        });
+        let is_same_address = |other: &Server| {
+            other.same_place(&server) && other.first_address(addresses) == server.first_address(addresses)
+        };
+        let is_known_behind = closed.behind.iter().any(is_same_address);
         let has_lasted_a_timeout = now.saturating_since(closed.since) >= self.timeout();
         if rounds >= REJECTED_ROUNDS_TO_PROBE && has_lasted_a_timeout && !is_known_behind && self.probe.is_none() {
             self.start_probe(server, Question::LastZxid);
@@ -118,11 +120,15 @@ impl<T, W: Clone> Session<T, W> {
     /// `record_closed_handshake` detects that only if all servers close connections. Otherwise,
     /// for example if one is down, the session asks again after 4, 8, 16, … rounds.
     fn is_status_recheck_due(&self) -> bool {
-        let servers = u32::try_from(self.rotation.len()).unwrap_or(u32::MAX).max(1);
+        let servers = self.round_len();
         let all_close = self.closed_handshakes.as_ref().is_some_and(|closed| closed.count >= servers);
         let rounds = self.dials / servers;
         let has_seen_transaction = self.last_zxid.0 > 0;
         has_seen_transaction && !all_close && rounds > 2 && rounds.is_power_of_two()
+    }
+
+    fn round_len(&self) -> u32 {
+        u32::try_from(self.rotation.len()).unwrap_or(u32::MAX).max(1)
     }
 
     fn start_probe(&mut self, server: Server, question: Question) {
@@ -164,7 +170,7 @@ impl<T, W: Clone> Session<T, W> {
         }
     }
 
-    /// Leaves the current server for a better one that a probe has found.
+    /// Moves to `server` as soon as no requests are in flight.
     fn move_to_probed(&mut self, server: &Server) {
         self.rotation.override_next(server);
         self.leave();

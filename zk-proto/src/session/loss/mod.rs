@@ -37,7 +37,7 @@ enum FactKind {
     DriverLate(Duration),
     /// The wall clock advanced more than the driver's clock, by this duration.
     ClockJumped(Duration),
-    /// A connection was lost that had served the session.
+    /// An established connection was lost, after the server had been `silent` for so long.
     Disconnected { server: Server, reason: DisconnectReason, silent: Duration },
     /// Several attempts to connect failed in the same way. `took` is the time of the last one.
     DialsFailed {

@@ -2,9 +2,9 @@
 //! recursive one.
 //!
 //! Before 3.9, a server keeps one mode for each path, and a recursive watch replaces a persistent
-//! one (ZOOKEEPER-4466). That can lose events. The recursive watch reports a created or deleted
-//! child only if the session may read that *child*. The persistent watch would have reported it if
-//! the session may read the *parent*.
+//! one (ZOOKEEPER-4466). The session then *derives* a `NodeChildrenChanged` for `/a` from the
+//! creation or deletion of `/a/b`. But it gets those events only if it may read `/a/b`, whereas the
+//! persistent watch needed only the permission to read `/a`.
 //!
 //! So a [`ChildTracker`] keeps a one-shot child watch on the parent. When that watch fires, it:
 //!
@@ -51,9 +51,8 @@ pub(super) struct ChildTracker {
 #[derive(Debug)]
 enum Baseline {
     /// The list as of this zxid. Used while the `cversion` is not known.
-    Transaction(Zxid),
-    /// The `cversion` of the parent.
-    Version(i32),
+    Zxid(Zxid),
+    Cversion(i32),
 }
 
 /// The state of the one-shot child watch.
@@ -77,9 +76,9 @@ pub(super) enum ForPersistent {
 }
 
 impl ChildTracker {
-    /// The node was created or deleted, so its list starts from the beginning.
+    /// The node was created or deleted, so its `cversion` restarts at 0.
     fn restart(&mut self) {
-        self.baseline = Baseline::Version(0);
+        self.baseline = Baseline::Cversion(0);
         self.reported_changes = 0;
     }
 }
@@ -98,7 +97,7 @@ impl<W: Clone> Registry<W> {
             return;
         }
         self.last_tracker_generation = self.last_tracker_generation.wrapping_add(1);
-        let baseline = Baseline::Transaction(baseline);
+        let baseline = Baseline::Zxid(baseline);
         let generation = self.last_tracker_generation;
         self.child_trackers.insert(
             path,
@@ -117,8 +116,8 @@ impl<W: Clone> Registry<W> {
         None
     }
 
-    /// Handles the reply to the `exists`. Returns the path, and the transaction from which to watch
-    /// its list again.
+    /// Handles the reply to the `exists`. Returns the path, and the zxid from which to set the
+    /// child watch again.
     pub(in crate::session) fn handle_tracker_stat(
         &mut self,
         id: TrackerId,
@@ -130,10 +129,10 @@ impl<W: Clone> Registry<W> {
         let (since, is_missed) = match outcome {
             Ok(stat) => {
                 let is_missed = match tracker.baseline {
-                    Baseline::Transaction(baseline) => stat.pzxid > baseline,
-                    Baseline::Version(version) => stat.cversion.wrapping_sub(version) != tracker.reported_changes,
+                    Baseline::Zxid(baseline) => stat.pzxid > baseline,
+                    Baseline::Cversion(version) => stat.cversion.wrapping_sub(version) != tracker.reported_changes,
                 };
-                tracker.baseline = Baseline::Version(stat.cversion);
+                tracker.baseline = Baseline::Cversion(stat.cversion);
                 (stat.pzxid, is_missed)
             }
             Err(ErrorCode::NoNode) => {
@@ -141,7 +140,6 @@ impl<W: Clone> Registry<W> {
                 tracker.child_watch = ChildWatch::NoNode;
                 return None;
             }
-            // The server is too busy: ask again.
             Err(ErrorCode::ThrottledOp) => {
                 self.trackers_to_check.push(id);
                 return None;
@@ -149,14 +147,13 @@ impl<W: Clone> Registry<W> {
             // A session that may not read the parent gets no events for its list until an ACL
             // allows it.
             Err(_) => {
-                tracker.baseline = Baseline::Transaction(last_zxid);
+                tracker.baseline = Baseline::Zxid(last_zxid);
                 (last_zxid, false)
             }
         };
         tracker.reported_changes = 0;
         tracker.child_watch = ChildWatch::Setting;
-        let record = self.paths.get_mut(id.path);
-        record.on_server.insert(List::Child);
+        self.paths.get_mut(id.path).on_server.insert(List::Child);
         let server_path: Arc<str> = self.paths.text(id.path).into();
         if is_missed {
             self.report_missed_change(id.path, &server_path, notify);
@@ -164,7 +161,6 @@ impl<W: Clone> Registry<W> {
         Some((server_path, since))
     }
 
-    /// Emits a `NodeChildrenChanged` to the persistent watches on a path.
     fn report_missed_change(&mut self, path: PathKey, server_path: &str, mut notify: impl FnMut(W, WatchedEvent)) {
         let text = Text::from(server_path);
         let is_persistent = |watch: &Watch<W>| watch.kind == WatchKind::Persistent;
@@ -174,7 +170,7 @@ impl<W: Clone> Registry<W> {
         });
     }
 
-    /// Notes that the watch on the list is set, unless it has fired already.
+    /// Notes that the child watch is set, unless it has fired already.
     pub(in crate::session) fn confirm_tracker_watch(&mut self, id: TrackerId) {
         let Some(tracker) = self.child_trackers.get_mut(&id.path) else { return };
         if tracker.generation == id.generation && tracker.child_watch == ChildWatch::Setting {
@@ -184,8 +180,7 @@ impl<W: Clone> Registry<W> {
 
     /// Updates the tracker of `path`, if any, for an event on that path.
     ///
-    /// `was_derived` says that the session has just derived a `NodeChildrenChanged` for this path
-    /// from an event of a child. The same event from the server is then a duplicate.
+    /// If a `NodeChildrenChanged` `was_derived` just now, the server's own event is a duplicate.
     pub(super) fn track_event(
         &mut self,
         kind: WatchedEventKind,
@@ -207,6 +202,10 @@ impl<W: Clone> Registry<W> {
             self.schedule_exists(path);
             return ForPersistent::Suppress;
         }
+        self.update_tracker(kind, path)
+    }
+
+    fn update_tracker(&mut self, kind: WatchedEventKind, path: PathKey) -> ForPersistent {
         let Some(tracker) = self.child_trackers.get_mut(&path) else { return ForPersistent::Deliver };
         match kind {
             WatchedEventKind::NodeChildrenChanged => {
@@ -233,13 +232,12 @@ impl<W: Clone> Registry<W> {
         ForPersistent::Deliver
     }
 
-    /// Notes that persistent watches got an event for the list, derived from a recursive watch's
-    /// event.
+    /// Counts a derived `NodeChildrenChanged` as reported.
     pub(super) fn track_derived_event(&mut self, path: PathKey) {
         self.derived_event_path = Some(path);
         if let Some(tracker) = self.child_trackers.get_mut(&path) {
             tracker.reported_changes = tracker.reported_changes.wrapping_add(1);
-            // The same change uses up the one-shot watch on the list.
+            // The same change uses up the child watch.
             self.schedule_exists(path);
         }
     }

@@ -44,14 +44,13 @@ pub(super) struct PathRecord {
     is_taken: bool,
 }
 
-/// No record.
+/// An index beyond all records.
 const NONE: u32 = u32::MAX;
 
 /// When the last path is forgotten, the memory is released if it has room for more paths than this.
-const KEPT_PATHS: usize = 64;
+const MAX_IDLE_CAPACITY: usize = 64;
 
-/// Holes of fewer bytes are not closed.
-const KEPT_HOLE_BYTES: usize = 4096;
+const TOLERATED_HOLE_BYTES: usize = 4096;
 
 impl Paths {
     pub(super) const fn new(hash_key: HashKey) -> Self {
@@ -128,9 +127,9 @@ impl Paths {
         self.free = path.0;
         self.hole_bytes += len;
         self.len -= 1;
-        if self.len == 0 && self.records.capacity() > KEPT_PATHS {
+        if self.len == 0 && self.records.capacity() > MAX_IDLE_CAPACITY {
             self.clear();
-        } else if self.hole_bytes > KEPT_HOLE_BYTES && self.hole_bytes > self.text.len() / 2 {
+        } else if self.hole_bytes > TOLERATED_HOLE_BYTES && self.hole_bytes > self.text.len() / 2 {
             self.close_holes();
         }
     }

@@ -1,4 +1,7 @@
 //! Removes watches that no watcher uses from the server, and retries throttled removals.
+//!
+//! A server has a [`List`] of watched paths for each type of watch: data, child, persistent and
+//! recursive. A `removeWatches` request takes a path off one list, or off all of them.
 
 use alloc::{boxed::Box, collections::BTreeMap, sync::Arc, vec::Vec};
 
@@ -26,13 +29,13 @@ use crate::{
 pub(in crate::session) struct Removal {
     path: Arc<str>,
     watcher_type: WatcherType,
-    /// The server's watch lists that it takes the path off.
     lists: ListSet,
 }
 
 impl<W: Clone> Registry<W> {
     /// Forgets a server-side watch of the path that no watcher uses, and returns its removal.
     pub(super) fn release_unused(&mut self, path: PathKey) -> Option<Removal> {
+        // A child tracker holds a child watch for persistent watches, so it ends with the last one.
         if !self.child_trackers.is_empty()
             && !self.distinct_watches(path).any(|watch| watch.kind == WatchKind::Persistent)
         {
@@ -60,20 +63,20 @@ impl<W: Clone> Registry<W> {
         if used.is_empty() {
             return Some(removal(WatcherType::Any, unused));
         }
-        let path_lists = used.union(unused);
+        let all_lists = used.union(unused);
         let list =
-            List::ALL.into_iter().find(|&list| unused.contains(list) && self.can_remove_singly(list, path_lists))?;
+            List::ALL.into_iter().find(|&list| unused.contains(list) && self.can_remove_singly(list, all_lists))?;
         Some(removal(list.watcher_type(), ListSet::of(list)))
     }
 
     /// Returns whether the server can take a path off `list` without affecting its other lists.
-    fn can_remove_singly(&self, list: List, path_lists: ListSet) -> bool {
-        if self.server_keeps_all_modes || !path_lists.overlaps(PERSISTENT_LISTS) {
+    fn can_remove_singly(&self, list: List, all_lists: ListSet) -> bool {
+        if self.server_keeps_all_modes || !all_lists.overlaps(PERSISTENT_LISTS) {
             return true;
         }
         // Before 3.9, removing a watch by type removes the persistent watches too. The exception is
         // a child watch beside a recursive one, which the server keeps among its data watches.
-        list == List::Child && !path_lists.contains(List::Persistent)
+        list == List::Child && !all_lists.contains(List::Persistent)
     }
 
     /// Returns the server's lists that the watches of a path use.
@@ -83,8 +86,7 @@ impl<W: Clone> Registry<W> {
         let mut used = if self.child_trackers.contains_key(&path) { ListSet::of(List::Child) } else { ListSet::EMPTY };
         for watch in self.slots.groups(record.watches) {
             used.insert(List::of(watch.kind));
-            // A carried watch gets its events through a persistent or recursive watch, which must
-            // stay.
+            // A carried watch has no server-side watch. Keep the one that brings its events.
             if watch.carried {
                 match watch.kind {
                     WatchKind::Persistent if has_separate_persistent => {}
@@ -123,7 +125,6 @@ pub(in crate::session) struct ThrottledRemovals {
 }
 
 impl<T, W: Clone> Session<T, W> {
-    /// Queues the removal of a watch that no watcher uses any more.
     #[inline]
     pub(in crate::session) fn remove_from_server(&mut self, removal: Option<Removal>) {
         if let Some(removal) = removal {
@@ -152,8 +153,10 @@ impl<T, W: Clone> Session<T, W> {
         // Recover the path from the sent frame, behind the 4-byte length and the header.
         let record = entry.kept_frame().iter().flatten().skip(4 + RequestHeader::MIN_BYTES).copied().collect();
         let Ok(RemoveWatchesRequest { path: Some(path), .. }) = Decoder::new(record).get() else { return };
-        let first = || Box::new(ThrottledRemovals { due: self.now + THROTTLE_BACKOFF, by_path: BTreeMap::new() });
-        let throttled = ready.throttled_removals.get_or_insert_with(first);
+        let due = self.now + THROTTLE_BACKOFF;
+        let throttled = ready
+            .throttled_removals
+            .get_or_insert_with(|| Box::new(ThrottledRemovals { due, by_path: BTreeMap::new() }));
         if throttled.by_path.len() < self.config.limits.watches {
             let pending = throttled.by_path.entry(Arc::from(&*path)).or_insert(ListSet::EMPTY);
             *pending = pending.union(lists);
@@ -178,7 +181,7 @@ impl<T, W: Clone> Session<T, W> {
         }
         let Some((path, lists)) = next else { return };
         for removal in self.watches.get_or_create().release_after_throttling(&path, lists) {
-            self.remove_from_server(Some(removal));
+            self.submit_removal(removal);
         }
     }
 }

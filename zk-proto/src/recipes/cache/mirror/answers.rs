@@ -5,6 +5,9 @@
 //!
 //! The tree is loaded from the top: a node's data leads to a read of its child list, and the list
 //! leads to a read of each new child. A resync repeats this after events may have been missed.
+//!
+//! If `/old` is deleted while `/new` is still being read, the mirror [delays](super::removals) the
+//! removal, so that callers see both changes at once. An answer can thus end a resync or a delay.
 
 use std::{collections::btree_map::Entry, sync::Arc};
 
@@ -20,23 +23,18 @@ use crate::{client::Error, path, recipes::support::retry::trigger::NO_AUTH, reco
 
 impl Mirror {
     /// Applies the result of a read, and then either forgets the read or queues it again.
-    ///
-    /// A read is dirty if its node may have changed while the read was in flight.
     pub(in crate::recipes::cache) fn handle_answer(&mut self, pending: PendingRead, answer: Answer) {
         let Some(sent) = self.pending_reads.take_sent(&pending) else { return };
         let is_conclusive = self.is_conclusive(&pending, &answer, &sent);
         if is_conclusive {
             self.apply_answer(&pending, answer, &sent);
-            // Delayed removals stop waiting for this read. If it is resent, it counts as a new one.
-            self.pending_reads.end_addition(&pending);
-            if sent.is_dirty && self.may_add_node(&pending.path, pending.read_kind) {
-                self.pending_reads.begin_addition(&pending);
-            }
+            self.update_removal_wait(&pending, &sent);
         } else if answer.is_throttled() {
             // The mirror is incomplete until the retry is answered.
             self.pending_reads.queue_for_resync(pending.path.clone(), pending.read_kind, Expected::Anything);
         }
 
+        // Removals that are delayed during a resync are part of that resync.
         if !self.pending_reads.has_all_resync_replies() {
             self.removals.block_resync_until_applied();
         }
@@ -45,10 +43,20 @@ impl Mirror {
         if is_conclusive && sent.resync_id == self.pending_reads.resync_id() {
             self.pending_reads.stop_blocking_resync(&pending);
         }
+        // A read is dirty if its node may have changed while the read was in flight.
         if !is_conclusive || sent.is_dirty {
             self.pending_reads.requeue(&pending);
         } else {
             self.pending_reads.remove_if_done(&pending);
+        }
+    }
+
+    /// Removals wait for *additions*, the reads that may add a node. This ends the wait for an
+    /// answered read. If the read must be resent, it counts as a new addition.
+    fn update_removal_wait(&mut self, pending: &PendingRead, sent: &SentRead) {
+        self.pending_reads.end_addition(pending);
+        if sent.is_dirty && self.may_add_node(&pending.path, pending.read_kind) {
+            self.pending_reads.begin_addition(pending);
         }
     }
 
@@ -134,39 +142,34 @@ impl Mirror {
             }
         };
 
-        // The node is stored. Now decide whether to read its child list.
         let resync_id = self.pending_reads.resync_id();
         if sent.resync_id != resync_id {
             // A newer resync reads this node again, and lists its children then.
             return;
         }
-        let is_list_watched = self.watch_mode == WatchMode::Recursive || stored.list.is_watched;
         let is_listed = stored.list.checked_in_resync == resync_id;
         if is_listed && self.watch_mode == WatchMode::Recursive {
             // Each child that was created since has an event of its own.
             return;
         }
-        // An empty list needs no request, unless that request has to set a watch.
-        let is_watched_leaf = stat.num_children == 0 && is_list_watched;
-        if is_watched_leaf && is_new {
+        match ChildList::of(stored, &stat, self.watch_mode, is_listed) {
             // Fast path: a new node has no stored children to remove.
-            if !sent.is_dirty {
-                stored.list.mark_applied(Some(&stat), resync_id);
+            ChildList::Empty if is_new => {
+                if !sent.is_dirty {
+                    stored.list.mark_applied(Some(&stat), resync_id);
+                }
             }
-            return;
-        }
-        if !self.scope.includes_children_of(path) {
-            return;
-        }
-        if is_watched_leaf {
-            self.apply_child_list(path, &Children::from_iter([]), Some(&stat), sent);
-        } else if !is_listed || !is_list_watched {
-            stored.list.mark_outdated(&stat);
-            self.pending_reads.queue_follow_up(path.clone(), ReadKind::Children, sent);
+            _ if !self.scope.includes_children_of(path) => {}
+            ChildList::Empty => self.apply_child_list(path, &Children::from_iter([]), Some(&stat), sent),
+            ChildList::NeedsRead => {
+                stored.list.mark_outdated(&stat);
+                self.pending_reads.queue_follow_up(path.clone(), ReadKind::Children, sent);
+            }
+            ChildList::UpToDate => {}
         }
     }
 
-    /// Applies the child list of `path`. `stat` is that node's, if the reply has one.
+    /// Applies the child list of `path`. `stat` is the parent's, if the reply has one.
     fn apply_child_list(&mut self, path: &Arc<str>, names: &Children, stat: Option<&Stat>, sent: &SentRead) {
         let resync_id = self.pending_reads.resync_id();
         let is_list_current = !sent.is_dirty && sent.resync_id == resync_id;
@@ -262,6 +265,28 @@ impl Mirror {
     fn clear_error(&mut self, path: &str) {
         if self.errors.remove(path).is_some() {
             self.errors_version += 1;
+        }
+    }
+}
+
+/// What the mirror knows of the children of a node whose data it has just read.
+enum ChildList {
+    /// They were listed in this resync, and a watch reports any change since.
+    UpToDate,
+    /// The `Stat` shows none, and no request is needed to set a watch.
+    Empty,
+    NeedsRead,
+}
+
+impl ChildList {
+    fn of(stored: &StoredNode, stat: &Stat, watch_mode: WatchMode, is_listed: bool) -> Self {
+        let is_watched = watch_mode == WatchMode::Recursive || stored.list.is_watched;
+        if is_watched && stat.num_children == 0 {
+            Self::Empty
+        } else if is_watched && is_listed {
+            Self::UpToDate
+        } else {
+            Self::NeedsRead
         }
     }
 }
