@@ -1,4 +1,14 @@
-//! One attempt of a contender: it creates a node, and waits until that node is first in the queue.
+//! One attempt to take a lock, by ZooKeeper's standard recipe:
+//!
+//! 1. Create an ephemeral sequential node, and list the queue.
+//! 2. If no blocking node is ahead, the lock is acquired.
+//! 3. Otherwise watch the nearest such node. When it changes, list again and go to step 2.
+//!
+//! With the optional [fast handover](super::handover), a waiter watches the second node ahead
+//! instead. It thus learns in advance that it is next, and needs no list when the holder leaves.
+//!
+//! Nodes can be *tied*: they get the same sequence number once the server's counter is exhausted.
+//! The node with the lower `czxid` is then ahead.
 
 use std::sync::OnceLock;
 
@@ -35,21 +45,21 @@ fn removed(own: OwnNode) -> JoinOutcome {
     JoinOutcome::Removed
 }
 
-/// Where the contender's node is, once ties between sequence numbers are resolved.
 enum Position<'a> {
     Missing,
     First,
     After(&'a str),
-    /// The node seems to be first, but a tied node was deleted after the list was read. That may be
-    /// a writer's downgrade, whose new node is ahead but not in the list.
+    /// The node seems to be first, but a tied node was deleted after the list was read. If that was
+    /// a write lock, its holder may have replaced it with a read lock that the list does not show.
     ListOutdated,
 }
 
-/// How to order nodes with the same sequence number, as when the server's counter is exhausted.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum TieBreak {
     ReadCzxids,
-    OwnIsOldest,
+    /// The previous reads found no older tied node. Reading again would cost another list for each
+    /// tied waiter that leaves.
+    AssumeOwnIsOldest,
 }
 
 impl ContenderQueue {
@@ -110,7 +120,6 @@ impl ContenderQueue {
         Ok((own, latest_list.ok().map(|(names, _)| names)))
     }
 
-    /// Waits for the node ahead and lists the queue again, until `own` is first.
     async fn wait_until_first(
         &self,
         own: OwnNode,
@@ -131,8 +140,7 @@ impl ContenderQueue {
                 Position::ListOutdated => {
                     let Some(listed) = self.list(session, &own).await? else { return Ok(removed(own)) };
                     names = listed;
-                    // Skip the reads next time, or each tied waiter that leaves costs another list.
-                    tie_break = TieBreak::OwnIsOldest;
+                    tie_break = TieBreak::AssumeOwnIsOldest;
                     continue;
                 }
             };
@@ -143,12 +151,15 @@ impl ContenderQueue {
             }
 
             let outcome = match self.ahead_for_fast_handover(&own, &names) {
+                // The standard recipe.
                 None => {
                     drop(handover_watches);
                     self.wait_for_change(session, predecessor).await?;
                     WaitOutcome::ListAgain
                 }
+                // Fast handover: only the holder is ahead, so its deletion can grant the lock.
                 Some(Ahead::Only(predecessor)) => self.wait_as_next(&own, predecessor, handover_watches).await?,
+                // Fast handover: once `second` is deleted, `predecessor` probably holds the lock.
                 Some(Ahead::Several { predecessor, second }) => {
                     drop(handover_watches);
                     self.wait_for_second(&own, predecessor, second).await?
@@ -160,9 +171,11 @@ impl ContenderQueue {
                 WaitOutcome::ListAndWatch { likely_holder } => Some(likely_holder),
             };
 
-            // The node that left may have been a waiter that gave up, with the holder still ahead.
-            let watch_if_any = async { Some(self.watch_as_next(&own, likely_holder?).await) };
-            let (listed, new_watches) = join(self.list(session, &own), watch_if_any).await;
+            // List again, because the deleted node may have been a waiter and not the holder. A
+            // fast handover sets its watches, on the likely holder and on `own`, in the same round
+            // trip.
+            let watch_holder = async { Some(self.watch_as_next(&own, likely_holder?).await) };
+            let (listed, new_watches) = join(self.list(session, &own), watch_holder).await;
             let Some(listed) = listed? else { return Ok(removed(own)) };
             names = listed;
             handover_watches = new_watches;
@@ -182,7 +195,7 @@ impl ContenderQueue {
             Place::After(predecessor) => return Ok(Position::After(predecessor)),
             Place::Tied(tied) => tied,
         };
-        if tie_break == TieBreak::OwnIsOldest {
+        if tie_break == TieBreak::AssumeOwnIsOldest {
             tied.clear();
         }
 
@@ -194,15 +207,15 @@ impl ContenderQueue {
                 czxids.push((name, stat.czxid.0));
             }
         }
-        let lower = (self.naming.parse)(own.name()).and_then(|own| order::nearest_lower(own.number, contenders));
-        if let Place::After(predecessor) = order::break_tie(own.created().0, &czxids, lower) {
+        let nearest_lower =
+            (self.naming.parse)(own.name()).and_then(|own| order::nearest_lower(own.number, contenders));
+        if let Place::After(predecessor) = order::break_tie(own.created().0, &czxids, nearest_lower) {
             return Ok(Position::After(predecessor));
         }
         let has_tied_node_left = czxids.len() < tied.len();
         Ok(if has_tied_node_left { Position::ListOutdated } else { Position::First })
     }
 
-    /// Returns `None` if the waiter cannot use the [fast handover](super::handover).
     fn ahead_for_fast_handover<'a>(&self, own: &OwnNode, names: &'a Children) -> Option<Ahead<'a>> {
         if !self.has_fast_handover || own.has_reusable_name() {
             return None;
@@ -238,7 +251,7 @@ impl ContenderQueue {
     }
 }
 
-/// A name without a unique id proves nothing: another node may have taken it.
+/// A reusable name, one without a GUID, proves nothing: it may be another client's node by now.
 fn proves_own_node_exists(names: &Children, own: &OwnNode) -> bool {
     !own.has_reusable_name() && names.iter().any(|name| name == own.name())
 }

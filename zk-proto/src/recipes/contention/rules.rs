@@ -25,7 +25,7 @@ pub(crate) struct HolderLimit {
 /// The blocking nodes that are, or may be, ahead of a contender.
 pub(crate) struct NodesAhead<'a> {
     pub(crate) lower_numbered: usize,
-    /// Nodes with the contender's own sequence number. Those created earlier are ahead.
+    /// Nodes with the same number, as when the counter is exhausted. The older ones are ahead.
     pub(crate) tied: Vec<&'a str>,
 }
 

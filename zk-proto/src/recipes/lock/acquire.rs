@@ -23,14 +23,15 @@ use crate::{
 };
 
 impl LockGuard {
-    /// Joins `queue`, waits until the new node holds the lock, and returns its guard. First
-    /// abandons the nodes of this client's guards that have reported a loss of this lock, because
-    /// they would block the new node.
+    /// Joins `queue`, waits until the new node holds the lock, and returns its guard.
     pub(crate) fn acquire(queue: &ContenderQueue) -> BoxFuture<'_, Result<Self, Error>> {
         Box::pin(async move {
+            // An earlier guard of this client may have reported this lock as lost, although its
+            // node has survived. Have that node deleted, or it would block the new one.
             abandon_lost_guards(&queue.client, &queue.path);
             let acquired = first! {
                 acquired = queue.acquire() => acquired?,
+                // Only logs, and never completes.
                 never = warn_if_blocked_by_own_guard(&queue.client, &queue.path) => never,
             };
             Ok(Self::new(acquired, queue.naming))
@@ -67,7 +68,7 @@ impl LockGuard {
     /// Guards the node of an election's leader. Unlike other guards, it can be held again after a
     /// presumed loss, and it starts in doubt unless a read has already confirmed the node.
     pub(crate) fn for_election(acquired: Acquired, naming: NamingRules) -> Self {
-        // The acquire gets a watch only from a read that has found the node in this session.
+        // If the candidate watches its own node, the read that set the watch has confirmed it.
         let status = match acquired.watch {
             Some(_) => LockStatus::Held,
             None => LockStatus::InDoubt { valid_until: acquired.own.client().driver_time() },
@@ -82,18 +83,19 @@ impl LockGuard {
         mut status: LockStatus,
         policy: AfterPresumedLoss,
     ) -> Self {
-        // The caller may have polled the acquire long after that reply arrived. By now the session
-        // may have ended, or have lost its connection, or have gone unconfirmed for so long that it
-        // may have expired.
+        // The caller may have polled the acquire long after that reply, so check the session again.
         let may_have_expired = own.client().is_confirmation_too_old();
         let validity = own.client().record_lapse_and_snapshot();
-        if validity.session != Some(own.session()) {
+        let has_session_ended = validity.session != Some(own.session());
+        let is_disconnected = validity.connection.is_none();
+        if has_session_ended {
             status = next_status(status, Observation::SessionEnded, policy);
         }
-        if validity.connection.is_none() || may_have_expired {
+        if is_disconnected || may_have_expired {
             status = next_status(status, Observation::Unconfirmed { valid_until: validity.valid_until }, policy);
         }
 
+        // The acquire may have read and watched its own node, which saves the task a read.
         let watch = watch.map(|watch| *watch);
         let is_revoked = watch.as_ref().is_some_and(|watch| watch.data == REVOKE_MARKER);
         // If the session may have expired, discard the watch. The task then starts by reading the

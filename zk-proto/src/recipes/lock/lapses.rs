@@ -1,4 +1,4 @@
-//! The two futures by which a guard's [task](super::tracking) waits for a lapse of the session.
+//! Tells a lock's background [task](super::tracking) when to presume that the lock is lost.
 //!
 //! The session *lapses* if no server answers for a session timeout minus a safety margin. With a
 //! 10 s timeout, counted from the last request whose reply confirmed the session:
@@ -7,6 +7,10 @@
 //! 0 s ─────────────── 7.5 s ─────────────── 10 s
 //! session confirmed   lapse (`valid_until`)  earliest expiry on the server
 //! ```
+//!
+//! The task selects over both futures below. [`timer`] wakes it at 7.5 s. But if the process was
+//! paused, a late reply can wake it first, when `LockGuard::status` has already reported the loss.
+//! So the task polls [`detect_on_poll`] before it looks at replies.
 //!
 //! Neither future completes for a guard that is already lost. An election's task keeps running
 //! after a lapse, and would otherwise handle it again and again.
@@ -19,8 +23,7 @@ use std::{
 use super::publishing::StatusPublisher;
 use crate::client::Error;
 
-/// Checks for a lapse each time that it is polled, as `LockGuard::status` does. Registers no waker,
-/// so it must be polled together with [`timer`].
+/// Checks the clock on each poll, and completes if the session has lapsed. Registers no waker.
 pub(super) async fn detect_on_poll(publisher: &StatusPublisher) {
     if publisher.is_lost() {
         return pending().await;
@@ -28,12 +31,7 @@ pub(super) async fn detect_on_poll(publisher: &StatusPublisher) {
     poll_fn(|_| if publisher.detect_lapse() { Poll::Ready(()) } else { Poll::Pending }).await;
 }
 
-/// Completes when the session lapses. Each confirmation of the session postpones that. Unlike
-/// [`detect_on_poll`], this also works if the client has no clock of its own to read.
-///
-/// # Errors
-///
-/// When the client has ended.
+/// Sleeps until the session lapses, on the driver's timer. Fails if the client has ended.
 pub(super) async fn timer(publisher: &StatusPublisher) -> Result<(), Error> {
     if publisher.is_lost() {
         return pending().await;

@@ -26,7 +26,6 @@ use crate::{
     },
 };
 
-/// What the task needs to watch the member list and compute this member's share.
 pub(super) struct ShareUpdater {
     pub(super) group_path: String,
     pub(super) id: String,
@@ -95,7 +94,6 @@ impl ShareUpdater {
         }
     }
 
-    /// Returns the partitions that `members[index]` should have.
     fn share_of(&self, members: &[Arc<str>], index: usize) -> Arc<[Arc<str>]> {
         let owners = divide(&self.partitions, members);
         let own = self.partitions.iter().zip(owners).filter(|(_, owner)| *owner == index);

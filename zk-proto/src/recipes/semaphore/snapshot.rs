@@ -26,7 +26,7 @@ pub(super) struct Snapshot {
 }
 
 /// Watchers for everything that ends a wait for room: a change of the lease nodes, of the maximum,
-/// or of the caller's node in the internal lock.
+/// or of the caller's node in the lock that serializes acquires.
 pub(super) struct Watchers {
     leases: Option<CheckedWatcher>,
     max: Option<CheckedWatcher>,
@@ -38,7 +38,6 @@ impl Snapshot {
         self.has_room(0)
     }
 
-    /// Returns whether `more` additional leases would fit within the maximum.
     pub(super) fn has_room(&self, more: usize) -> bool {
         u64::try_from(self.leases.len() + more).is_ok_and(|all| all <= u64::from(self.max))
     }
@@ -61,7 +60,6 @@ impl Snapshot {
 }
 
 impl Watchers {
-    /// Waits until any of the watchers fires.
     pub(super) async fn changed(&mut self) -> Result<(), Error> {
         async fn fired(watcher: Option<&mut CheckedWatcher>) -> Result<(), Error> {
             match watcher {

@@ -160,7 +160,6 @@ impl<T> Observable<T> {
         self.0.readers.wait()
     }
 
-    /// One poll of [`wait_for_or_end`](Self::wait_for_or_end).
     pub(crate) fn poll_wait_for_or_end<U>(
         &self,
         wait: &mut Wait,
@@ -174,7 +173,6 @@ impl<T> Observable<T> {
         })
     }
 
-    /// Waits until the status has ended.
     pub(crate) async fn ended(&self) {
         self.wait_for_or_end(|_| None::<()>).await;
     }
@@ -208,7 +206,6 @@ impl<T> Publisher<T> {
         poll_fn(|cx| self.poll_unsubscribed(cx)).await;
     }
 
-    /// One poll of [`unsubscribed`](Self::unsubscribed).
     pub(crate) fn poll_unsubscribed(&self, cx: &Context<'_>) -> Poll<()> {
         let mut slot = self.slot();
         if !slot.has_subscriber {

@@ -1,6 +1,6 @@
 //! Sends the reads of a [`TreeWalk`](super::TreeWalk), and collects their replies.
 //!
-//! A node can take several reads, one for each [`Part`]. Their results are gathered in the node's
+//! A node can take several [`Read`]s. Their results are gathered in the node's
 //! [`RequestedNode`], until the walk returns the node to the caller.
 
 use core::{
@@ -21,13 +21,12 @@ use crate::{
     request::{Children, GetChildren, GetData, NodeData, Request},
 };
 
-/// The node size up to which a batched `getData` is the cheaper way to get a `Stat`. A read of only
-/// the `Stat` cannot be batched, and costs a server about as much as sending this many bytes. The
-/// program enables batching by declaring a maximum node size (`small_nodes`).
+/// If the program declares nodes to be at most this large (`small_nodes`), the walk gets a `Stat`
+/// from a batched `getData`. An unbatched read costs a server about as much as these bytes.
 const MAX_BYTES_READ_FOR_STAT: usize = 4 << 10;
 
-/// How often a read is sent in all when the connection is lost before its reply. The client resends
-/// reads by itself, so this only happens when the reply itself breaks the connection.
+/// The attempts for a read that fails with `Error::Lost`. The client resends reads by itself, so
+/// that error means that the reply itself breaks the connection.
 const MAX_ATTEMPTS: u8 = 3;
 
 /// Each data reply shrinks `node_size_estimate` by one part in this many, so that the walk
@@ -46,12 +45,12 @@ pub(super) struct Reader {
     pub(super) max_depth: usize,
     pub(super) timeout: Option<Duration>,
     /// In the order in which they were sent, which is also that of the replies.
-    in_flight: VecDeque<(NodeKey, Part, ReplyFuture)>,
+    in_flight: VecDeque<(NodeKey, Read, ReplyFuture)>,
     /// Nodes for which the ACL was not requested yet. ACL requests are sent after a whole run of
     /// data requests, because only adjacent reads are batched.
     acls_to_request: Vec<NodeKey>,
     /// Reads that will be resent after `backoff`.
-    to_resend: Vec<(NodeKey, Part)>,
+    to_resend: Vec<(NodeKey, Read)>,
     backoff: Option<Sleep>,
     /// The requested nodes, indexed by `NodeKey`.
     nodes: Vec<RequestedNode>,
@@ -99,14 +98,13 @@ impl RequestedNode {
 
 /// One read of a node.
 #[derive(Clone, Copy)]
-enum Part {
+enum Read {
     Data,
     Acl,
     Children { expected_count: i32 },
     ChildrenAndStat,
 }
 
-/// The future of a `Part` that is in flight.
 enum ReplyFuture {
     Data(ResponseFuture<NodeData>),
     Acl(ResponseFuture<(Vec<Acl>, Stat)>),
@@ -114,7 +112,6 @@ enum ReplyFuture {
     ChildrenAndStat(ResponseFuture<(Children, Stat)>),
 }
 
-/// The result of reading a `Part`.
 enum Reply {
     Data(NodeData),
     Acl(Vec<Acl>, Stat),
@@ -183,7 +180,6 @@ impl Reader {
         limit.saturating_sub(self.in_flight.len()).div_ceil(requests_per_node)
     }
 
-    /// Removes a complete node.
     pub(super) fn remove(&mut self, key: NodeKey) -> RequestedNode {
         self.free_keys.push(key);
         let node = core::mem::take(&mut self.nodes[key]);
@@ -215,9 +211,9 @@ impl Reader {
         // to check that the first node exists.
         let needs_read = self.parts.stat || depth < self.max_depth || depth == 0;
         if self.parts.data || (needs_read && self.stat_via_get_data) {
-            self.request_part(key, Part::Data);
+            self.start_read(key, Read::Data);
         } else if needs_read {
-            self.request_part(key, Part::ChildrenAndStat);
+            self.start_read(key, Read::ChildrenAndStat);
         }
         if self.parts.acl {
             self.acls_to_request.push(key);
@@ -225,34 +221,33 @@ impl Reader {
         key
     }
 
-    /// Requests the ACLs of the nodes that were requested before.
     pub(super) fn request_acls(&mut self) {
         for key in core::mem::take(&mut self.acls_to_request) {
-            self.request_part(key, Part::Acl);
+            self.start_read(key, Read::Acl);
         }
     }
 
-    fn request_part(&mut self, key: NodeKey, part: Part) {
+    fn start_read(&mut self, key: NodeKey, read: Read) {
         self.nodes[key].pending_replies += 1;
-        if let Part::Data = part {
+        if let Read::Data = read {
             self.data_reads_in_flight += 1;
         }
-        self.send(key, part);
+        self.send(key, read);
     }
 
-    fn send(&mut self, key: NodeKey, part: Part) {
+    fn send(&mut self, key: NodeKey, read: Read) {
         let path = &self.nodes[key].path;
-        let pending = match part {
-            Part::Data => ReplyFuture::Data(self.send_with_timeout(self.client.request(GetData::new(path)))),
-            Part::Acl => ReplyFuture::Acl(self.send_with_timeout(self.client.get_acl(path))),
-            Part::Children { expected_count } => ReplyFuture::Children(self.send_with_timeout(
+        let pending = match read {
+            Read::Data => ReplyFuture::Data(self.send_with_timeout(self.client.request(GetData::new(path)))),
+            Read::Acl => ReplyFuture::Acl(self.send_with_timeout(self.client.get_acl(path))),
+            Read::Children { expected_count } => ReplyFuture::Children(self.send_with_timeout(
                 self.client.request(GetChildren::new(path)).batchable_if_few_children(expected_count),
             )),
-            Part::ChildrenAndStat => {
+            Read::ChildrenAndStat => {
                 ReplyFuture::ChildrenAndStat(self.send_with_timeout(self.client.get_children(path)))
             }
         };
-        self.in_flight.push_back((key, part, pending));
+        self.in_flight.push_back((key, read, pending));
     }
 
     fn send_with_timeout<R: Request, T>(&self, call: Call<'_, R, T>) -> ResponseFuture<T> {
@@ -281,14 +276,13 @@ impl Reader {
         }
     }
 
-    /// Resends the failed reads if the back-off is over.
     fn resend_after_backoff(&mut self, cx: &mut Context<'_>) -> Result<(), Error> {
         let Some(backoff) = &mut self.backoff else { return Ok(()) };
         let Poll::Ready(elapsed) = Pin::new(backoff).poll(cx) else { return Ok(()) };
         elapsed?;
         self.backoff = None;
-        for (key, part) in core::mem::take(&mut self.to_resend) {
-            self.send(key, part);
+        for (key, read) in core::mem::take(&mut self.to_resend) {
+            self.send(key, read);
         }
         Ok(())
     }
@@ -296,9 +290,9 @@ impl Reader {
     /// Applies each reply that has arrived, or queues its read for a resend. Returns how many.
     fn process_arrived(&mut self, cx: &mut Context<'_>) -> Result<usize, Error> {
         let mut count = 0;
-        while let Some((key, part, pending)) = self.in_flight.front_mut() {
+        while let Some((key, read, pending)) = self.in_flight.front_mut() {
             let key = *key;
-            let part = *part;
+            let read = *read;
             let Poll::Ready(reply) = pending.poll(cx) else { break };
             self.in_flight.pop_front();
             let data_bytes = if let Ok(Reply::Data(node)) = &reply { data_len(node) } else { 0 };
@@ -307,9 +301,9 @@ impl Reader {
                 self.nodes[key].lost_replies += 1;
             }
             if reply.as_ref().is_err_and(|error| self.should_resend(key, error)) {
-                self.to_resend.push((key, part));
+                self.to_resend.push((key, read));
             } else {
-                self.apply_reply(key, part, reply)?;
+                self.apply_reply(key, read, reply)?;
             }
             count += 1;
         }
@@ -324,8 +318,8 @@ impl Reader {
         }
     }
 
-    fn apply_reply(&mut self, key: NodeKey, part: Part, reply: Result<Reply, Error>) -> Result<(), Error> {
-        if let Part::Data = part {
+    fn apply_reply(&mut self, key: NodeKey, read: Read, reply: Result<Reply, Error>) -> Result<(), Error> {
+        if let Read::Data = read {
             self.data_reads_in_flight -= 1;
         }
         let node = &mut self.nodes[key];
@@ -342,8 +336,8 @@ impl Reader {
                 }
             }
             // The data is too large, but only the `Stat` was wanted. Get that from a listing.
-            Err(Error::ReplyTooLarge { .. }) if !self.parts.data && matches!(part, Part::Data) => {
-                self.request_part(key, Part::ChildrenAndStat);
+            Err(Error::ReplyTooLarge { .. }) if !self.parts.data && matches!(read, Read::Data) => {
+                self.start_read(key, Read::ChildrenAndStat);
             }
             Err(Error::Server(ErrorCode::NoNode)) if node.depth > 0 => node.is_deleted = true,
             Err(error) if affects_only_one_node(&error) => node.error = Some(error),
@@ -371,7 +365,7 @@ impl Reader {
             node.contents.stat = Some(data.stat);
         }
         if child_count > 0 && node.depth < self.max_depth {
-            self.request_part(key, Part::Children { expected_count: child_count });
+            self.start_read(key, Read::Children { expected_count: child_count });
         }
     }
 }

@@ -1,11 +1,12 @@
-//! Lets a session expire whose client can no longer log in.
+//! Lets the session expire if the client's SASL logins keep failing.
 //!
-//! The handshake comes before SASL, so each failed login renews the session. Its ephemeral nodes
-//! would block other clients forever, and this client could not delete them. So the session stops
-//! dialling until the servers have expired it.
+//! Suppose that a lock holder reconnects after its Kerberos ticket has expired. Each handshake
+//! renews the session, and the login after it fails. The client cannot delete its lock node, and
+//! the servers never expire it. So after a session timeout of failed logins, the client stops
+//! dialling until the servers have expired the session.
 //!
-//! The session does not declare the expiry itself. The client would start a new session at once,
-//! while the old session's ephemeral nodes still exist.
+//! The client does not declare the expiry itself, because it would then start a new session while
+//! the old one's ephemeral nodes still exist.
 
 use alloc::boxed::Box;
 use core::time::Duration;
@@ -26,19 +27,22 @@ impl<T, W: Clone> Session<T, W> {
     /// Records a link that ends because its login failed. Once the recorded failures span a session
     /// timeout, returns a pause that is long enough for the servers to expire the session.
     pub(super) fn backoff_after_failed_login(&mut self, cause: &DisconnectReason) -> Option<Duration> {
-        let Phase::Sasl { outcome, .. } = &self.phase else { return None };
+        let Phase::Sasl { outcome: handshake, .. } = &self.phase else { return None };
         let has_login_failed = matches!(cause, DisconnectReason::Sasl(_) | DisconnectReason::Deferred);
-        // Attempts are short while the client hurries to save the session. Ignore those failures: a
-        // slow login may succeed with more time.
-        let has_short_time_limit = self.liveness.time_left(self.now).is_some();
-        // A read-only server renews no session.
-        if !has_login_failed || has_short_time_limit || outcome.read_only || !self.may_block_others_forever() {
+        let has_renewed_session = !handshake.read_only;
+        if !has_login_failed || !has_renewed_session || !self.may_block_others_forever() {
             return None;
         }
+        // Early in an outage, the client divides the time left until expiry into short attempts.
+        // Their failures do not count, because a slow login may succeed with more time.
+        if self.liveness.time_left(self.now).is_some() {
+            return None;
+        }
+
         let timeout = self.timeout();
         // A gap of more than a session timeout between two logins was an outage, and begins a new
         // series.
-        let series = self.failed_logins.take().filter(|series| outcome.sent < series.last + timeout);
+        let series = self.failed_logins.take().filter(|series| handshake.sent < series.last + timeout);
         let first = series.map_or(self.now, |series| series.first);
         self.failed_logins = Some(Box::new(FailedLogins { first, last: self.now }));
         // Servers expire sessions only at the end of a tick, so wait for one tick more.

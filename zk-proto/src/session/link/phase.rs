@@ -1,7 +1,7 @@
-//! The phases of a session's link, and the transitions between them.
+//! The phases of a session's *link*: its connection to one server.
 //!
-//! A *link* is one connection to one server. The *loop* is the event loop that does the session's
-//! IO.
+//! A link goes through `Dialing`, `Handshake`, `Sasl` and `Auth` (if configured), and then is
+//! `Ready`. When it fails, the session is `Offline` until it dials again.
 
 use alloc::{boxed::Box, collections::VecDeque};
 
@@ -30,8 +30,7 @@ use crate::{
     wire::BufferPool,
 };
 
-/// The phase of the link. Each variant owns the state that only it needs. The larger ones are
-/// boxed, because most sessions need none of them.
+/// The phase of the link. The larger fields are boxed to keep the session small.
 pub(in crate::session) enum Phase<T> {
     /// There is no link until this time. `None` means as soon as the time is known.
     Offline { until: Option<Instant> },
@@ -57,17 +56,17 @@ pub(in crate::session) struct ConnectAttempt {
     pub(in crate::session) since: Instant,
     /// When the link must be ready.
     pub(in crate::session) deadline: Instant,
-    /// The step that the byte stream is in, if the loop reports it.
+    /// The step that the byte stream is in, if the driver reports it.
     pub(in crate::session) stage: Option<Stage>,
-    /// The number of addresses of the server's name, if the loop reports it.
+    /// The number of addresses of the server's name, if the driver reports it.
     pub(in crate::session) addresses: usize,
-    /// When the server must have answered, because its name has other addresses to try.
+    /// When to give up on a silent address, if the server's name has others to try.
     pub(in crate::session) address_deadline: Option<Instant>,
 }
 
 impl ConnectAttempt {
-    /// Limits the time in which a server that has just accepted the connection must answer, if its
-    /// name has other addresses. `dials` counts the attempts since a link last worked.
+    /// Sets `address_deadline` once the server has accepted the connection. `dials` counts the
+    /// attempts since a link last worked.
     pub(in crate::session) fn start_address_timer(&mut self, now: Instant, dials: u32) {
         self.address_deadline = timing::address_timeout(self.addresses, dials).map(|limit| now + limit);
     }
@@ -85,8 +84,8 @@ pub(in crate::session) struct Accepted {
 }
 
 impl Accepted {
-    /// Returns which replies prove that the session is alive. `is_resumable` says whether a
-    /// writable server knows the session.
+    /// Returns which replies prove that the session is alive. A read-only server cannot prove that
+    /// for a session that the quorum knows (`is_resumable`), only for one that is local to it.
     pub(super) fn proof(&self, is_resumable: bool) -> ProofRule {
         match self {
             Self { read_only: true, .. } if is_resumable => ProofRule::ReadOnly,
@@ -112,11 +111,9 @@ pub(in crate::session) struct Exchange {
 pub(in crate::session) enum SendState {
     /// The query for ClickHouse Keeper's feature flags has to be sent.
     FeatureQueryDue,
-    /// The query was sent and not answered yet.
     AwaitingFeatures,
     /// The server has throttled a `setWatches`, which has to be resent first, after a back-off.
     PausedForBackoff,
-    /// Nothing blocks requests.
     Running,
 }
 
@@ -223,14 +220,12 @@ impl<T> Ready<T> {
         Capabilities { unsupported: self.unsupported, unproven: self.gate.unproven() }
     }
 
-    /// Notes that the server has said that it does not support an operation.
     pub(in crate::session) fn note_unsupported(&mut self, op: OpCode) {
         self.refused_ops = self.refused_ops.union(OpSet::same_release_or_later(op));
         self.unsupported = self.unsupported.union(self.refused_ops);
         self.gate.mark_unsupported(self.unsupported);
     }
 
-    /// Returns whether what is in flight must be answered before anything else is sent.
     pub(in crate::session) fn is_draining(&self) -> bool {
         self.pause_until_drained && !self.in_flight.is_empty()
     }
@@ -259,7 +254,6 @@ impl<T> Ready<T> {
 }
 
 impl<T> Phase<T> {
-    /// Returns a caller's request if it is in flight.
     pub(in crate::session) fn in_flight_mut(&mut self, request: RequestId) -> Option<&mut Entry<T>> {
         let Self::Ready(ready) = self else { return None };
         ready.position(request).and_then(|index| ready.in_flight.get_mut(index))
@@ -272,7 +266,6 @@ impl<T> Phase<T> {
         }
     }
 
-    /// Returns the attempt to open a link, if there is one.
     // Cold, because the link is `Ready` in nearly every call.
     #[cold]
     pub(in crate::session) fn attempt(&self) -> Option<&ConnectAttempt> {
@@ -306,8 +299,7 @@ impl<T> Phase<T> {
         }
     }
 
-    /// Returns the number of addresses of the server's name, if the attempt has got as far as
-    /// choosing one of them. Otherwise returns 0.
+    /// Returns how many addresses the server's name has, or 0 until the TCP connection is open.
     pub(super) fn address_count(&self) -> usize {
         match self {
             Self::Dialing(attempt) if attempt.stage != Some(Stage::Tls) => 0,

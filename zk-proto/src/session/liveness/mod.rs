@@ -1,13 +1,12 @@
-//! Whether the session is certainly alive, and until when.
+//! Computes until when the session is certainly alive, and the deadlines that follow from that.
 //!
-//! If a message sent at time T is answered, the server heard from the client at T or later. So it
-//! keeps the session until at least T plus the session timeout. Heartbeats, the periodic `sync` of
-//! a *holder* (a client with a lock or another guard), leaving a silent server and the pace of
-//! dials all take their deadlines from here.
+//! If a message sent at time T is answered, the server heard from the client at T or later. The
+//! reply *confirms* the session: it lasts until at least T plus the session timeout. Guards, such
+//! as held locks, count as lost a safety *margin* before that.
 //!
-//! A follower that is cut off answers reads and heartbeats for `syncLimit` ticks, while the leader
-//! can expire the session. It cannot answer a `sync`, and replies keep their order. So after a
-//! `sync` it is silent, and [`Liveness::valid_until`] stops advancing.
+//! But only the leader expires sessions, and a follower that is cut off from it still answers reads
+//! and heartbeats for `syncLimit` ticks. So a client with guards sends a `sync` periodically. Such
+//! a follower cannot answer it, nor any later request, because replies keep their order.
 //!
 //! With a session timeout of 12 s and the default margin, the deadlines after the last answered
 //! message are:
@@ -15,7 +14,7 @@
 //! | time | deadline |
 //! |---|---|
 //! | 3 s | `ping_at`: send a heartbeat |
-//! | 8 s | `leave_at`: leave the silent server (a holder leaves at 7 s or earlier) |
+//! | 8 s | `leave_at`: leave the silent server (with guards, at 7 s or earlier) |
 //! | 9 s | `valid_until`: guards are lost |
 //! | 12 s | `earliest_expiry`: the leader may expire the session |
 //!
@@ -59,6 +58,7 @@ pub enum Lapse {
 enum State {
     /// No connection has served the session.
     Unconnected,
+    /// `Contact` records the traffic. Its [`ProofRule`] says which replies confirm the session.
     Connected(Contact),
     Suspended {
         since: Instant,
@@ -75,7 +75,7 @@ pub(super) struct Liveness {
     timeout: u64,
     /// How much earlier than `earliest_expiry` guards end. See [`Config::validity_margin`].
     margin: u64,
-    /// When the latest message was sent whose answer proves that the session was alive.
+    /// The send time of the latest message whose reply confirmed the session.
     confirmed: Option<Instant>,
     /// How long the last connection took to become ready.
     connect_time: u64,
@@ -97,13 +97,11 @@ impl Liveness {
             #[cfg(feature = "test-hooks")]
             skips_syncs: false,
         };
-        liveness
-            .set_timeout(config, config.credentials.as_ref().map_or(config.session_timeout, |ticket| ticket.timeout));
+        let timeout = config.credentials.as_ref().map_or(config.session_timeout, |ticket| ticket.timeout);
+        liveness.set_timeout(config, timeout);
         liveness
     }
 
-    /// Sets the session timeout and the margin.
-    ///
     /// A follower reports heartbeats to the leader only every half tick, and may fail before it has
     /// reported the last one. The leader then counts the timeout from the heartbeat before. So the
     /// default margin is one heartbeat interval: a quarter of the timeout.
@@ -132,13 +130,12 @@ impl Liveness {
 
     /// Returns whether the session is already confirmed as of `sent`, so that a successful reply
     /// can skip `handle_reply`. That is common, because all requests of a batch have the same
-    /// `sent`.
+    /// `sent`. After a throttled `sync`, `handle_reply` must see every reply.
     #[inline]
     pub(super) fn has_confirmed(&self, sent: Instant) -> bool {
         self.confirmed >= Some(sent) && self.contact().is_some_and(|contact| contact.proof != ProofRule::Throttled)
     }
 
-    /// Notes the answer to a message that was sent at `sent`.
     #[inline]
     pub(super) fn handle_reply(&mut self, message: Message, error: ErrorCode, sent: Instant) {
         let Some(contact) = self.contact_mut() else { return };
@@ -263,8 +260,12 @@ impl Liveness {
             return None;
         }
         let contact = self.contact()?;
-        let is_needed =
-            contact.proof == ProofRule::Throttled || (contact.proof == ProofRule::Replies && self.has_guards);
+        let is_needed = match contact.proof {
+            ProofRule::Replies => self.has_guards,
+            // The server has throttled the last `sync`, so retry it.
+            ProofRule::Throttled => true,
+            ProofRule::PingsAndWrites | ProofRule::ReadOnly | ProofRule::Local => false,
+        };
         is_needed.then(|| contact.last_leader_check.plus_nanos(self.timeout / 8))
     }
 
@@ -288,7 +289,8 @@ impl Liveness {
     }
 
     /// Returns when to leave a silent server in order to reach another one before guards are lost.
-    /// With a 12 s timeout and a connect time of 0.5 s, the move gets 3 s, and starts at 6 s.
+    /// With a 12 s timeout and a connect time of 0.5 s, it reserves 3 s, and so leaves at 6 s. It
+    /// never leaves before 4 s, so that the server can answer the heartbeat sent at 3 s.
     #[inline]
     fn leave_to_save_guards_at(&self, contact: &Contact) -> Option<Instant> {
         if !self.has_guards || !contact.has_other_address {
@@ -299,7 +301,6 @@ impl Liveness {
         Some((self.lapses_at()? - time_to_move).max(not_before))
     }
 
-    /// Returns the earliest deadline of the connection.
     #[inline]
     pub(super) fn poll_timeout(&self) -> Option<Instant> {
         let leave = self.leave_at()?;

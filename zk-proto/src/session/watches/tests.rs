@@ -6,8 +6,8 @@ use crate::{Chroot, session::WatchedEventKind};
 
 /// Adds a watch on `/a` whose request is not answered yet.
 fn add_unconfirmed(registry: &mut Registry<()>, kind: WatchKind) -> WatchId {
-    let (mode, found) = registry.wire_mode(kind, "/a");
-    registry.add_pending(kind, mode, "/a", found, &Chroot::default(), ())
+    let (mode, lookup) = registry.wire_mode(kind, "/a");
+    registry.add_pending(kind, mode, "/a", lookup, &Chroot::default(), ())
 }
 
 /// Adds a watch on `/a` that the server has set.

@@ -65,7 +65,7 @@ pub(super) struct ChildListState {
     is_applied: bool,
     /// Whether the list has set a watch that has not fired yet.
     pub(super) is_watched: bool,
-    /// The last resync of the tree in which the list was known to be complete.
+    /// The last resync (comparison of the whole tree with the server) that found the list complete.
     pub(super) checked_in_resync: u32,
 }
 
@@ -91,7 +91,6 @@ impl ChildListState {
         self.is_applied && self.counters == ChildCounters::of(stat)
     }
 
-    /// Returns how many children the node's last `Stat` has shown.
     pub(super) fn child_count(&self) -> i32 {
         self.counters.num_children
     }

@@ -89,11 +89,9 @@ pub(super) async fn run(
     let mut states = task.client.states();
     let mut waiting = Waiting::Connection;
     loop {
-        // After `NoAuth`, a caller or new credentials can trigger a retry during the back-off.
-        let is_reading = matches!(waiting, Waiting::Reply(_));
-        let is_denied = !is_reading && task.publisher.with(|view| view.trouble == Some(NO_AUTH));
+        let may_retry_early = task.may_retry_early(&waiting);
         let early_retry = async {
-            if task.is_connected && is_denied {
+            if may_retry_early {
                 // Boxed, because few caches ever need it.
                 Box::pin(task.retry_trigger.triggered(&task.client)).await;
             } else {
@@ -128,6 +126,13 @@ pub(super) async fn run(
 }
 
 impl Task {
+    /// After `NoAuth`, a caller or new credentials can cut the back-off short.
+    fn may_retry_early(&self, waiting: &Waiting) -> bool {
+        let is_reading = matches!(waiting, Waiting::Reply(_));
+        let is_denied = !is_reading && self.publisher.with(|view| view.trouble == Some(NO_AUTH));
+        self.is_connected && is_denied
+    }
+
     fn handle_connected(&mut self, waiting: Waiting) -> Waiting {
         self.is_connected = true;
         if self.lost_reads >= SUSPICIOUS_LOST_READS {
@@ -138,8 +143,8 @@ impl Task {
         }
         self.backoff.reset();
         // The session restores the watch, but the server may not accept it. So read anyway.
-        let expected = self.publisher.with(|view| view.trouble.is_none().then(|| view.node.clone()));
-        self.start_read(expected, waiting)
+        let cached = self.publisher.with(|view| view.trouble.is_none().then(|| view.node.clone()));
+        self.start_read(cached, waiting)
     }
 
     fn handle_reply(&mut self, read: NodeRead) -> Waiting {
@@ -168,8 +173,8 @@ impl Task {
     }
 
     /// Starts a new read. Drops the old watch only after the read has set a new one, so that the
-    /// node stays watched. `expected` is the state that the node probably still has.
-    fn start_read(&self, expected: Option<NodeState>, before: Waiting) -> Waiting {
+    /// node stays watched. After a reconnect, `cached` is the last known state.
+    fn start_read(&self, cached: Option<NodeState>, before: Waiting) -> Waiting {
         let client = self.client.clone();
         let path = self.path.clone();
         let watcher = match before {
@@ -177,7 +182,7 @@ impl Task {
             Waiting::Reply(_) | Waiting::Connection => None,
         };
         Waiting::Reply(Box::pin(async move {
-            let found = read(&client, &path, expected).await;
+            let found = read(&client, &path, cached).await;
             drop(watcher);
             found
         }))
@@ -201,7 +206,6 @@ impl Task {
     }
 }
 
-/// Waits for the next input. `Input::End` and session states take priority over the node's inputs.
 async fn next_input(publisher: &Publisher<NodeView>, states: &mut States, waiting: &mut Waiting) -> Input {
     let node = async {
         match waiting {
@@ -217,7 +221,6 @@ async fn next_input(publisher: &Publisher<NodeView>, states: &mut States, waitin
     }
 }
 
-/// Waits until the watch fires, or the delay before the next read is over.
 async fn wait_for_change(watcher: &mut Option<CheckedWatcher>, sleep: &mut Option<Sleep>) -> Input {
     let event = async {
         match watcher {
@@ -238,10 +241,11 @@ async fn wait_for_change(watcher: &mut Option<CheckedWatcher>, sleep: &mut Optio
 }
 
 /// Reads the node and sets a watch on it, whether or not it exists.
-async fn read(client: &Client, path: &str, expected: Option<NodeState>) -> Result<NodeRead, Error> {
-    // If the `expected` data is large, compare the `Stat` first, to avoid fetching the same data.
-    // If the `Stat` differs, keep the watch of that `exists` until the read below has set its own.
-    let _watcher = match expected {
+async fn read(client: &Client, path: &str, cached: Option<NodeState>) -> Result<NodeRead, Error> {
+    // If fetching the cached data again costs more bytes than an `exists`, compare the `Stat`
+    // first. If the `Stat` differs, keep the watch of that `exists` until the read below has set
+    // its own.
+    let _exists_watcher = match cached {
         Some(NodeState::Present { data, stat: known }) if data.len() > REQUEST_BYTES => {
             let (stat, watcher) = client.exists(path).watch().await?;
             let is_same = |stat: &Stat| Revision::of(stat) == Revision::of(&known) && stat.aversion == known.aversion;

@@ -1,6 +1,15 @@
-//! Decides what a [`KeptNode`](crate::recipes::KeptNode) does after a failed
-//! [step](crate::recipes::kept::steps): take another step, back off, or report a failure to the
-//! caller.
+//! Error handling for the task that keeps a [`KeptNode`](crate::recipes::KeptNode) in existence.
+//!
+//! The task works in [steps](crate::recipes::kept::steps). A step is a request such as a create,
+//! usually pipelined with a *check*: an `exists` whose result is stored in `last_stat`.
+//!
+//! | why the step failed | what the task does |
+//! |---|---|
+//! | the reply was lost, or the node has changed | chooses the next step from the node's `Stat` |
+//! | the session has ended | waits for a new one |
+//! | throttling | backs off |
+//! | a permanent error, such as an ephemeral parent | reports it, and stops trying |
+//! | any other error, such as an ACL or a quota | reports it, and backs off |
 
 use super::{KeptState, Phase, Reconciler, StepContext, StepKind};
 use crate::{
@@ -15,7 +24,7 @@ use crate::{
     },
 };
 
-/// Whether the failed step came with a successful `exists`, which has updated `last_stat`.
+/// `Fresh` if the failed step's check has succeeded.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum LastStat {
     Fresh,
@@ -48,7 +57,6 @@ impl Reconciler {
         }
     }
 
-    /// Handles an error that is not due to a lost connection, an ended session or throttling.
     fn handle_definite_error(&mut self, error: Error, step: StepKind, freshness: LastStat) {
         if self.is_due_to_changed_node(&error, step) {
             return self.act_or_recheck(freshness);
@@ -65,6 +73,7 @@ impl Reconciler {
                 Some(stat) => self.repair_or_back_off(|reconciler| reconciler.start_write(stat)),
                 None => self.start_check(),
             },
+            // `is_permanent` includes ACL and quota errors, but the task retries those.
             _ if is_refusal(&error) => self.handle_refusal(error, step, freshness),
             _ if is_permanent(&error) => self.fail(error),
             _ => self.fail_and_retry_later(error, Phase::BackingOff),
@@ -102,11 +111,10 @@ impl Reconciler {
     /// Fails because another client's node is at the path.
     pub(super) fn refuse_foreign_node(&mut self) {
         self.fail(Error::Server(ErrorCode::NodeExists));
-        // Usually the watch is dropped. It stays if a stalled server may still apply an earlier
-        // create whose reply was lost: the other client's node could be deleted, the old create
-        // could succeed, and this task would have to keep the resulting node.
+        // Drop the watch, unless a stalled server may still apply an earlier create of this task.
+        // That create succeeds if the other node is deleted first, and the task must notice it.
         match self.spec.lost_creates.oldest_tracker() {
-            Some(create) => create.drop_safeguard_if_unneeded(&self.client, &mut self.watcher),
+            Some(lost_create) => lost_create.drop_safeguard_if_unneeded(&self.client, &mut self.watcher),
             None => self.watcher = None,
         }
     }
@@ -118,10 +126,10 @@ impl Reconciler {
         self.phase = Phase::Watching;
     }
 
-    fn fail_and_retry_later(&mut self, error: Error, phase: fn(Sleep) -> Phase) {
+    fn fail_and_retry_later(&mut self, error: Error, waiting_phase: fn(Sleep) -> Phase) {
         self.publish(KeptState::Failed(error));
         let wait = self.backoff.wait(&self.client);
-        self.back_off(phase(wait));
+        self.back_off(waiting_phase(wait));
     }
 }
 

@@ -26,7 +26,6 @@ use crate::{
 
 use writer::Writer;
 
-/// The result of one addition.
 #[derive(Clone, Debug)]
 pub(super) enum Reply {
     Done(Result<Outcome<Counted>, NumberError>),
@@ -82,7 +81,7 @@ impl AdditionQueues {
 
 /// Adds `delta` together with the client's other additions.
 pub(super) async fn add(number: &AtomicNumber, delta: i64) -> Reply {
-    // Works like a one-shot channel: the writer sends through `publisher`, and `find` receives.
+    // Works like a one-shot channel: the writer sends through `publisher`, and `reply` receives.
     let (publisher, reply) = standalone_channel(None);
     let Some(queued) = QueueGuard::enqueue(number, Addition { delta, reply: publisher }) else {
         return Reply::NotBatched;

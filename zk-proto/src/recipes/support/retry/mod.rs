@@ -26,11 +26,11 @@ use core::time::Duration;
 /// let first = Duration::from_millis(10);
 /// let longest = Duration::from_secs(1);
 /// let policy = RetryPolicy::exponential(first, longest).attempts(8);
-/// let no_time = Duration::ZERO;
-/// let chance = u64::MAX / 2;
-/// assert_eq!(policy.pause(1, no_time, chance), Some(Duration::ZERO));
-/// assert!(policy.pause(7, no_time, chance).is_some());
-/// assert_eq!(policy.pause(8, no_time, chance), None);
+/// let elapsed = Duration::ZERO;
+/// let random = u64::MAX / 2;
+/// assert_eq!(policy.pause(1, elapsed, random), Some(Duration::ZERO));
+/// assert!(policy.pause(7, elapsed, random).is_some());
+/// assert_eq!(policy.pause(8, elapsed, random), None);
 /// ```
 ///
 /// Lost connections and throttled requests do not count as attempts.
