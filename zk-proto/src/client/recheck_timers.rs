@@ -14,19 +14,19 @@ use crate::{Config, session::State};
 /// The shortest interval, so that a mistaken setting does not flood the server.
 const MIN_INTERVAL: Duration = Duration::from_millis(100);
 
-/// How many nodes a client checks at most in an interval that the program has set.
+/// How many nodes a client rechecks at most in an interval that the program has set.
 const MAX_NODES_PER_INTERVAL: u32 = 32;
 
 struct Rate {
-    /// The longest pause of a recipe between its checks.
+    /// The longest pause of a recipe between its rechecks.
     max_pause: Duration,
-    /// The least time between two checks of the client.
+    /// The least time between two rechecks of the client.
     min_spacing: Duration,
 }
 
 impl Client {
-    /// Returns the pause before a recipe's next check, or `None` if checks are turned off. It is
-    /// random, so that clients which one event has woken do not check together.
+    /// Returns the pause before a recipe's next recheck, or `None` if rechecks are off. It is
+    /// random, so that clients which one event has woken do not all read at once.
     pub(crate) fn recheck_pause(&self) -> Option<Sleep> {
         let half = self.recheck_rate()?.max_pause / 2;
         let mut random = [0];
@@ -42,7 +42,7 @@ impl Client {
         Some(Sleep::new(shared, When::In(pause)))
     }
 
-    /// Returns the wait until a recipe may check a node, or `None` if checks are turned off.
+    /// Returns the wait until a recipe may recheck a node, or `None` if rechecks are off.
     /// Recipes get their turns in order, even if an earlier one is not polled. All caches share one
     /// place in that order, so that they delay a lock's holder or waiter by one turn at most.
     pub(crate) fn recheck_turn(&self, is_cache: bool) -> Option<Sleep> {
@@ -51,7 +51,7 @@ impl Client {
         Some(Sleep::new(&self.session_ref.shared, when))
     }
 
-    /// Tells a test cluster that the next read of this node's `Stat` is a check.
+    /// Tells a test cluster that the next read of this node's `Stat` is a recheck.
     #[cfg(feature = "test-hooks")]
     pub(crate) fn report_recheck_to_test_cluster(&self, path: &str) {
         if let Some(rechecks_in_flight) = &mut self.session_ref.shared.lock().rechecks_in_flight {
@@ -63,6 +63,7 @@ impl Client {
         let state = self.session_ref.shared.lock();
         let config = state.session.config();
         let interval = config.recheck_interval?;
+        // The default is a marker value, not a real interval.
         if interval != Config::RECHECK_BY_HEARTBEATS {
             let max_pause = interval.max(MIN_INTERVAL);
             return Some(Rate { max_pause, min_spacing: max_pause / MAX_NODES_PER_INTERVAL });
@@ -71,7 +72,7 @@ impl Client {
             State::Connected { timeout, .. } => *timeout,
             _ => config.session_timeout,
         };
-        // By default, rechecks replace the heartbeats. So spacing and pause add up to the heartbeat
+        // By default, rechecks take the place of pings. So spacing and pause add up to the ping
         // interval: 1/6 + 1/12 = 1/4 of the session timeout.
         let min_spacing = session_timeout / 6;
         Some(Rate { max_pause: min_spacing / 2, min_spacing })

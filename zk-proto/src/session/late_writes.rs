@@ -42,11 +42,11 @@ pub(crate) struct Stall {
     pub(crate) latest_end: Instant,
 }
 
-/// The links that were lost with writes in flight.
 #[derive(Debug)]
 pub(super) struct LateWrites {
+    /// The latest link that was lost with writes in flight.
     last: LostLink,
-    /// The most recent one that was followed by an abandoned handshake, so its writes may land.
+    /// The latest such link after which the client abandoned a handshake. Its writes may land.
     may_land: Option<LostLink>,
 }
 
@@ -80,17 +80,26 @@ impl<T, W: Clone> Session<T, W> {
     /// Records what the current link leaves unanswered, just before it is dropped.
     pub(super) fn track_late_writes(&mut self, cause: &DisconnectReason) {
         if matches!(&self.phase, Phase::Ready(ready) if ready.in_flight.iter().any(|entry| entry.is_write())) {
-            let last = LostLink { mark: self.write_mark(), at: self.now };
-            match &mut self.late_writes {
-                Some(late) => late.last = last,
-                None => self.late_writes = Some(Box::new(LateWrites { last, may_land: None })),
-            }
+            self.record_lost_writes();
         } else if self.abandons_handshake(cause) {
-            let longest_stall = self.longest_stall();
-            let Some(late) = &mut self.late_writes else { return };
-            if self.now < late.last.at + longest_stall {
-                late.may_land = Some(late.last);
-            }
+            self.record_abandoned_handshake();
+        }
+    }
+
+    fn record_lost_writes(&mut self) {
+        let last = LostLink { mark: self.write_mark(), at: self.now };
+        match &mut self.late_writes {
+            Some(late) => late.last = last,
+            None => self.late_writes = Some(Box::new(LateWrites { last, may_land: None })),
+        }
+    }
+
+    fn record_abandoned_handshake(&mut self) {
+        let longest_stall = self.longest_stall();
+        let Some(late) = &mut self.late_writes else { return };
+        let may_still_be_stalled = self.now < late.last.at + longest_stall;
+        if may_still_be_stalled {
+            late.may_land = Some(late.last);
         }
     }
 
@@ -98,6 +107,7 @@ impl<T, W: Clone> Session<T, W> {
     fn abandons_handshake(&self, cause: &DisconnectReason) -> bool {
         let Phase::Handshake { sent: Some(sent), .. } = self.phase else { return false };
         match cause {
+            // The client has closed the connection.
             DisconnectReason::Silence | DisconnectReason::Left => true,
             DisconnectReason::Hangup | DisconnectReason::Transport(_) => sent + MAX_REJECTION_DELAY <= self.now,
             _ => false,

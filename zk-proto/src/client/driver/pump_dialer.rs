@@ -1,5 +1,7 @@
-//! Resolves and dials servers for an event loop that uses a [`Pump`], by the same rules as
-//! [`drive`](super::drive()).
+//! Resolves and dials servers for a program's own event loop, as [`drive`](super::drive()) does.
+//!
+//! In each *turn* of such a loop, a [`Pump`] moves bytes between open streams and the sans-IO
+//! client, the [`Machine`]. The pump cannot open streams, so a [`PumpDialer`] does that for it.
 //!
 //! Not part of the API: the `Dialer` of `zk-blocking` adds threads and sockets to this.
 
@@ -82,14 +84,16 @@ impl<N: Network> PumpDialer<N> {
     ) -> Next {
         let next = pump.turn_reporting_input(machine, now, |link| self.mark_address_answered(link));
         self.connections.dialer.clock.begin_turn(now, &next);
+
         // Start no link while the pump has work, because it must close the old stream first.
-        let mut is_busy = matches!(next, Next::Work) || self.start_wanted_links(machine, now);
-        is_busy |= self.refuse_plain_text(machine, now);
+        let mut has_work = matches!(next, Next::Work) || self.start_wanted_links(machine, now);
+        has_work |= self.refuse_plain_text(machine, now);
         let lookups = self.connections.poll_lookups(machine, &mut Context::from_waker(pump.waker()), now);
-        is_busy |= lookups.is_busy;
-        is_busy |= self.poll_dials(pump, machine, now, prepare);
+        has_work |= lookups.is_busy;
+        has_work |= self.poll_dials(pump, machine, now, prepare);
+
         match next {
-            Next::Wait { timeout, read, write } if !is_busy => {
+            Next::Wait { timeout, read, write } if !has_work => {
                 let until_deadline = self.next_deadline(lookups.deadline).map(|due| due.saturating_since(now));
                 // Without a waker, the loop must poll to notice that a lookup or dial has ended.
                 let polling_interval = if self.is_opening() { pump.links().polling_interval() } else { None };
@@ -177,7 +181,8 @@ impl<N: Network> PumpDialer<N> {
     }
 }
 
-/// The loop's time, shared with the futures that dial.
+/// Stands in for a runtime's timers: the dial futures read the loop's time here, and leave their
+/// next deadline.
 #[derive(Clone, Default)]
 struct Clock(Arc<Mutex<Times>>);
 
@@ -220,7 +225,6 @@ impl Clock {
     }
 }
 
-/// Adapts a `Network` to the `Dialer` that `Connections` needs.
 #[derive(Clone)]
 struct NetworkDialer<N> {
     network: N,

@@ -1,8 +1,9 @@
-//! Decides when the driver may sleep, without missing a change that another thread has made.
+//! Decides when the driver, the client's event loop, may sleep.
 //!
-//! A change, such as a new request, can affect the wanted connections (links), the deadline or the
-//! output. The driver checks these one by one, and releases the lock in between. So changes are
-//! counted, and the checks record which count they have seen.
+//! Before it sleeps, the driver checks which connections (links) are wanted, and its next deadline.
+//! It releases the lock after each check. If a caller then submits a request with an earlier
+//! deadline, the driver would oversleep. So such changes are counted, and each check records the
+//! count that it has seen.
 
 use core::task::Waker;
 
@@ -15,6 +16,7 @@ pub(super) struct DriverSleep {
     waker: Option<Waker>,
     /// Counts the calls of `wake_driver` that found the driver awake.
     changes: u64,
+    // The value of `changes` when the driver last took each of these steps.
     changes_at_sleep_attempt: u64,
     changes_at_link_check: u64,
     changes_at_deadline_check: u64,
@@ -53,17 +55,18 @@ impl ClientState {
         }
     }
 
-    /// Stores the driver's waker and returns true if the driver may sleep. Returns false if a task
-    /// is due, or if the driver may have missed a change by another thread.
+    /// Returns whether the driver may sleep, and if so stores its waker.
     #[inline]
     pub(crate) fn try_park_driver(&mut self, waker: &mut Option<Waker>) -> bool {
         let driver = &mut self.driver;
         let has_changed = driver.changes_at_sleep_attempt != driver.changes;
         driver.changes_at_sleep_attempt = driver.changes;
-        let is_seen =
-            driver.changes_at_link_check == driver.changes && driver.changes_at_deadline_check == driver.changes;
-        let has_unhandled_change = has_changed && (!is_seen || self.session.has_output());
-        if has_unhandled_change || self.task_queue.has_runnable() {
+        let are_checks_outdated =
+            driver.changes_at_link_check != driver.changes || driver.changes_at_deadline_check != driver.changes;
+        if has_changed && (are_checks_outdated || self.session.has_output()) {
+            return false;
+        }
+        if self.task_queue.has_runnable() {
             return false;
         }
         core::mem::swap(&mut self.driver.waker, waker);

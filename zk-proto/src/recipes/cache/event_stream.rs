@@ -31,14 +31,13 @@ use crate::recipes::support::wakers::Wait;
 /// * A node that is created and deleted between two passes produces no event and uses no memory.
 /// * A node that is deleted during a pass is reported as removed in the next pass.
 /// * In the middle of a pass, a consumer may have seen the removal of an old node but not yet the
-///   addition of its successor. Use a view if you must always see one of the two.
+///   addition of its successor. Use `snapshot` if you must always see one of the two.
 #[derive(Debug)]
 #[must_use = "streams do nothing unless polled"]
 pub struct CacheEvents {
     shared: Shared,
     /// The id under which `shared` tracks the events that this stream has yet to report.
     reader: u64,
-    /// The registration of this stream's waker.
     wait: Wait,
 }
 

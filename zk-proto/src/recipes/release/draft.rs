@@ -1,5 +1,5 @@
-//! Writes a release of [`ConfigReleases`](super::ConfigReleases) that is too large for one
-//! transaction. Until it is complete, such a release is a *draft*.
+//! Writes a *release* (one version of a configuration, with a child node for each setting) that is
+//! too large for one transaction. Until it is complete, such a release is a *draft*.
 //!
 //! An ephemeral *marker* node shows that the draft's writer is alive. It keeps the writer from
 //! racing with a client that [prunes](super::prune) abandoned drafts:
@@ -60,7 +60,7 @@ impl<'a> Draft<'a> {
         Self { store, name: name.into(), path: store.paths.release(name), marker }
     }
 
-    /// Writes all of the release except its manifest.
+    /// Writes all of the release except its manifest. `Applied` means that it can be published.
     pub(super) async fn write(
         &self,
         retries: &RetryLoop<'_>,
@@ -81,15 +81,15 @@ impl<'a> Draft<'a> {
         before: PriorState,
         manifest: Bytes,
     ) -> Result<(WriteAttempt, Option<Self>), Error> {
-        let set = SetData { path: &self.path, data: manifest.into(), version: UNFLAGGED_VERSION };
-        let ops = [Op::SetData(set), Op::Delete(Delete { path: self.marker.path(), version: Version::Any })];
-        let switch = Switch {
+        let set_manifest = SetData { path: &self.path, data: manifest.into(), version: UNFLAGGED_VERSION };
+        let ops = [Op::SetData(set_manifest), Op::Delete(Delete { path: self.marker.path(), version: Version::Any })];
+        let pointer_update = Switch {
             before,
             name: &self.name,
             release_write: ReleaseWrite::Publish,
             session: Some(self.marker.session()),
         };
-        let switched = self.store.switch(retries, &switch, &ops).await;
+        let switched = self.store.switch(retries, &pointer_update, &ops).await;
         let attempt = switched.inspect_err(|error| self.discard_if_refused(error))?;
         match attempt {
             WriteAttempt::Conflict => return Ok((attempt, Some(self))),
@@ -120,8 +120,6 @@ impl<'a> Draft<'a> {
         }
     }
 
-    /// Creates the marker and the release's node, and then writes each batch of settings in one
-    /// transaction.
     async fn create_nodes(&self, batches: &[Vec<SettingNode<'_>>]) -> Result<(), Error> {
         let store = self.store;
         let first_ops = || {
@@ -153,7 +151,7 @@ impl<'a> Draft<'a> {
         };
         let find = || async { Ok(exists_after_sync(client, session, created_path).await?.map(|_| ())) };
         write_once(client, write, find).await?;
-        // Charge this one transaction to the budget that limits the average size of transactions.
+        // Servers keep their last 500 transactions in memory, so follow a large one with tiny ones.
         let transactions = 1;
         WriteBudget::new(client).send_padding_transactions(&ops, transactions);
         Ok(())

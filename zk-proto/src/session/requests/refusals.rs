@@ -1,8 +1,13 @@
-//! Learns from replies which operations the server supports, and resends a refused request if it
-//! has a substitute.
+//! Learns from replies which operations the server supports.
 //!
-//! A request that the server may not support is a *trial*. The [gate](super::gate) may hold back
-//! other requests until it learns the outcome.
+//! | reply | the server lacks | the request |
+//! |---|---|---|
+//! | `Unimplemented` with zxid -1 | the operation | fails, but `create2` is resent as `create` |
+//! | `MarshallingError` to a trial `multi` | probably an operation in it | is adapted and resent |
+//! | `MarshallingError` to `addWatch` | persistent watches | fails with `Unimplemented` |
+//!
+//! A *trial* is a request that the server may not support. The [gate](super::gate) holds back other
+//! requests until it learns the outcome.
 
 use bytes::Bytes;
 
@@ -24,7 +29,6 @@ use crate::{
 
 enum NextStep {
     Complete,
-    /// Resend the request without the unsupported operation.
     ResendAdapted,
 }
 
@@ -43,6 +47,7 @@ impl<T, W: Clone> Session<T, W> {
             Owner::Session(Internal::SetWatches { .. } | Internal::SetWatch { .. } | Internal::TrackerWatch(_))
         );
         if restores_watches && header.err == ErrorCode::ThrottledOp {
+            // The server is only overloaded. Set the watches again after a back-off.
             ready.gate.mark_supported(entry.required_op, &ready.in_flight);
             self.send_queue.release_kept_frame(&entry);
             self.handle_throttled_replay(&entry);
@@ -70,11 +75,8 @@ impl<T, W: Clone> Session<T, W> {
         result
     }
 
-    /// Drops the link to a server that does not support an operation, and dials the same server
-    /// again.
-    ///
-    /// The server is about to close the link. Replies that still arrive belong to later requests,
-    /// and do not show their effect.
+    /// Redials the server, which closes the connection after an unknown operation. Until then it
+    /// may answer later requests, but those replies do not say whether they were applied.
     pub(super) fn reconnect_after_refusal(&mut self) {
         if let Some((_, server)) = self.phase.link() {
             let server = server.clone();
@@ -96,21 +98,21 @@ impl<T, W: Clone> Session<T, W> {
 fn update_capabilities<T>(ready: &mut Ready<T>, entry: &Entry<T>, header: &ReplyHeader) -> NextStep {
     if refuses_unknown_op(header) {
         ready.note_unsupported(entry.op);
-        // Only a create2 has a substitute: it is resent as a create.
         return if entry.op == OpCode::Create2 { NextStep::ResendAdapted } else { NextStep::Complete };
     }
     let is_trial = ready.gate.is_trial(entry);
     if is_trial && entry.op == OpCode::Multi && header.err == ErrorCode::MarshallingError {
-        // The server probably does not know an operation inside the multi.
         ready.unsupported = ready.unsupported.union(capabilities::guess_unsupported(entry.required_op));
         ready.gate.mark_unsupported(ready.unsupported);
         return NextStep::ResendAdapted;
     }
+    // A server that demands SASL refuses any request, which proves nothing about the operation.
+    let proves_support = header.err != ErrorCode::SessionClosedRequireSaslAuth;
     if refuses_persistent_watch(entry.op, header.err) {
         // The server's release has the operation; only its watch manager lacks it.
         ready.gate.mark_supported(entry.required_op, &ready.in_flight);
         ready.unsupported = ready.unsupported.union(OpSet::PERSISTENT_WATCHES);
-    } else if is_trial && header.err != ErrorCode::SessionClosedRequireSaslAuth {
+    } else if is_trial && proves_support {
         ready.gate.mark_supported(entry.required_op, &ready.in_flight);
     }
     NextStep::Complete

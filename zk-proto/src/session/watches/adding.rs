@@ -1,10 +1,18 @@
 //! Adds a watch: chooses how to request it, and confirms it when the reply arrives.
 //!
 //! Before 3.9, a server keeps only one watch mode for each path, the last one set (ZOOKEEPER-4466).
-//! So a one-shot watch would replace a persistent watch on its path. But the persistent watch gets
-//! every event that the one-shot watch could get. So the client does not set the one-shot watch, on
-//! servers of any version: the persistent watch *carries* it. In the same way, a recursive watch
-//! carries a persistent one, because an event of a child implies a change of the child list.
+//! If `/a` has a persistent watch, a `getData /a` with a watch would replace it. So the client
+//! sends the read without the watch flag, and fires the one-shot watch itself from the persistent
+//! watch's events. The persistent watch *carries* the one-shot watch.
+//!
+//! | new watch | its carrier | the request asks for |
+//! |---|---|---|
+//! | data, exists | persistent or recursive | no watch |
+//! | child | persistent, if there is no recursive one | no watch |
+//! | persistent, before 3.9 | recursive | the recursive watch again |
+//!
+//! A watch is `Pending` until the reply, and then `Confirmed`. If its caller drops it before the
+//! reply, it is `Abandoned`, but the server still sets it.
 
 use alloc::sync::Arc;
 
@@ -16,14 +24,11 @@ use super::{
 };
 use crate::{Chroot, Zxid, request::WatchKind};
 
-/// How a new watch is requested.
+/// How a new watch is requested: unchanged, or as in the table above.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(in crate::session) enum WireMode {
-    /// As its request says.
     AsRequested,
-    /// Without telling the server: another watch carries it.
     WithoutFlag,
-    /// As a recursive watch, which already exists and carries it.
     Recursive,
 }
 
@@ -32,22 +37,23 @@ pub(in crate::session) enum WireMode {
 pub(super) struct Confirmed {
     /// The watch to remove from the server, because no watcher uses it.
     pub(super) removal: Option<Removal>,
-    /// A watch that the server lacks: the path, and the kind of watch to set on it.
-    pub(super) missing: Option<(Arc<str>, WatchKind)>,
+    pub(super) missing: Option<MissingWatch>,
 }
+
+/// The path and kind of a watch that the server lacks, and that the session must now set.
+type MissingWatch = (Arc<str>, WatchKind);
 
 impl<W: Clone> Registry<W> {
     /// Returns how to request a watch, and the path lookup to pass to `add_pending`.
     ///
-    /// The lookup depends on the hash key. So call this on `Watches::get_or_create`, not on the
-    /// empty placeholder that `Deref` returns.
+    /// Get `self` from `Watches::get_or_create`, so that the lookup uses the session's hash key.
     pub(in crate::session) fn wire_mode(&mut self, kind: WatchKind, server_path: &str) -> (WireMode, PathLookup) {
         let lookup = self.paths.locate(server_path);
         let Some(path) = lookup.key else { return (WireMode::AsRequested, lookup) };
         // The kinds of watches that the path has, or is about to have.
         let mut kinds = KindSet::EMPTY;
         for watch in self.distinct_watches(path) {
-            // The server has set a persistent watch even if its caller dropped it before the reply.
+            // An abandoned persistent watch can still be a carrier.
             if watch.stage != Stage::Abandoned || watch.kind.is_persistent() {
                 kinds.insert(watch.requested_kind());
             }
@@ -102,46 +108,44 @@ impl<W: Clone> Registry<W> {
             }
         });
 
-        let missing_kind = if kind.is_persistent() {
+        let mut missing = None;
+        if kind.is_persistent() {
             self.paths.get_mut(path).on_server.insert(List::of(requested));
             self.persistent_unsupported = false;
             // Before 3.9, even an abandoned watch has replaced the path's other watches.
-            let becomes_carrier = has_watcher || !self.server_keeps_all_modes;
-            if becomes_carrier { self.start_carrying(path, requested) } else { None }
+            if has_watcher || !self.server_keeps_all_modes {
+                missing = self.start_carrying(path, requested);
+            }
+            self.track_children_if_replaced(path, last_zxid);
         } else if !carried {
+            // An ordinary one-shot watch.
             self.paths.get_mut(path).on_server.insert(List::of(kind));
-            None
         } else if has_watcher && !self.has_carrier(path, kind) {
             // The request had no watch flag, and the carrier is gone by now.
             self.change(id, path, |watch| watch.carried = false);
-            Some(kind)
-        } else {
-            None
-        };
+            missing = Some(self.plan_to_set(path, kind));
+        }
 
-        let mut missing = None;
-        if let Some(missing_kind) = missing_kind {
-            self.paths.get_mut(path).on_server.insert(List::of(missing_kind));
-            missing = Some((Arc::from(self.paths.text(path)), missing_kind));
-        }
-        if kind.is_persistent() {
-            self.track_children_if_replaced(path, last_zxid);
-        }
         if has_watcher {
             return Confirmed { removal: None, missing };
         }
-        // The caller dropped the watch before the reply.
         self.remove(id, path);
         Confirmed { removal: self.release_unused(path), missing }
     }
 
-    /// Lets a persistent watch that was requested as `carrier` carry the other watches of its path.
-    /// On servers before 3.9, it has replaced them. Returns the kind of a replaced watch that it
-    /// cannot carry, and that must be set again.
-    fn start_carrying(&mut self, path: PathKey, carrier: WatchKind) -> Option<WatchKind> {
+    /// Records a missing watch as set, ahead of the request that sets it.
+    fn plan_to_set(&mut self, path: PathKey, kind: WatchKind) -> MissingWatch {
+        self.paths.get_mut(path).on_server.insert(List::of(kind));
+        (Arc::from(self.paths.text(path)), kind)
+    }
+
+    /// Lets a new persistent or recursive watch carry the confirmed watches of its path.
+    ///
+    /// Before 3.9, a recursive watch also replaces a child watch, which it cannot carry. That child
+    /// watch is returned.
+    fn start_carrying(&mut self, path: PathKey, carrier: WatchKind) -> Option<MissingWatch> {
         let replaced_child_watch = List::of(carrier) == List::Recursive && !self.server_keeps_all_modes;
-        // This changes only watches that are set. The request of a pending one is already encoded.
-        // `None` leaves a `carried` flag as it is.
+        // `None` leaves a watch unchanged. Pending ones are skipped: their requests are encoded.
         self.slots.set_carried(&mut self.paths.get_mut(path).watches, |kind| match kind {
             WatchKind::Child if replaced_child_watch => Some(false),
             _ if can_carry(KindSet::of(carrier), kind) => Some(true),
@@ -149,11 +153,10 @@ impl<W: Clone> Registry<W> {
         });
         let is_set_child_watch = |watch: &Watch<W>| watch.kind == WatchKind::Child && watch.stage == Stage::Confirmed;
         let lacks_child_watch = replaced_child_watch && self.distinct_watches(path).any(is_set_child_watch);
-        lacks_child_watch.then_some(WatchKind::Child)
+        lacks_child_watch.then(|| self.plan_to_set(path, WatchKind::Child))
     }
 
     /// Returns whether the server has, or is about to set, a watch that can carry one of `kind`.
-    /// Abandoned watches count too, because the server still sets them.
     fn has_carrier(&self, path: PathKey, kind: WatchKind) -> bool {
         let is_pending_carrier =
             |watch: &Watch<W>| watch.stage != Stage::Confirmed && can_carry(KindSet::of(watch.requested_kind()), kind);
@@ -162,19 +165,19 @@ impl<W: Clone> Registry<W> {
     }
 
     /// Returns whether the request for the pending watch `id` must be sent even if its caller
-    /// withdraws it. There are two such cases:
-    ///
-    /// * The watch has to carry another pending watch.
-    /// * The watch is recursive, and without it a pending child watch would replace a persistent
-    ///   one.
+    /// withdraws it.
     pub(in crate::session) fn is_needed_by_other_watches(&self, id: WatchId) -> bool {
         let Some(watch) = self.slots.get(id) else { return false };
-        let protects_persistent = watch.requested_kind() == WatchKind::PersistentRecursive
-            && self.will_be_set(watch.path, WatchKind::Child)
-            && (self.paths.get(watch.path).on_server.contains(List::Persistent)
-                || self.will_be_set(watch.path, WatchKind::Persistent));
-        let carries = watch.kind.is_persistent() && self.distinct_watches(watch.path).any(Watch::needs_carrier);
-        carries || protects_persistent
+        let is_carrier = watch.kind.is_persistent() && self.distinct_watches(watch.path).any(Watch::needs_carrier);
+        // A recursive watch would carry the replaced persistent watch.
+        let is_recursive = watch.requested_kind() == WatchKind::PersistentRecursive;
+        is_carrier || (is_recursive && self.child_watch_would_replace_persistent(watch.path))
+    }
+
+    fn child_watch_would_replace_persistent(&self, path: PathKey) -> bool {
+        self.will_be_set(path, WatchKind::Child)
+            && (self.paths.get(path).on_server.contains(List::Persistent)
+                || self.will_be_set(path, WatchKind::Persistent))
     }
 
     /// Returns whether an unanswered request asks the server for a watch of this kind.

@@ -1,17 +1,18 @@
 //! Counts a cache's *additions*: the pending reads that may add a node.
 //!
-//! The [removal](super::removals) of a node waits for earlier additions, but not for later ones. If
-//! reads A and B are pending when the wait begins, and C is queued later, only A and B are awaited.
+//! If `/new` replaces `/old`, callers must not see a cache with neither. So the
+//! [removal](super::removals) of `/old` waits for the additions that are pending, such as the read
+//! of `/new`. These are *awaited*; additions that are queued later are not.
 //!
 //! To begin a wait without visiting each read, every addition stores a [`Generation`]. A wait
 //! advances the current generation, and all reads of older generations are awaited.
 
-/// The numbers of pending and awaited additions.
 #[derive(Clone, Copy, Debug, Default)]
 pub(super) struct Additions {
     pending: usize,
     awaited: usize,
     current: Generation,
+    /// Changes with each wait, so that the cache restarts its timeout.
     wait_id: u32,
     /// Whether the current wait has had its one [extension](Self::extend_wait).
     is_extended: bool,
@@ -42,7 +43,6 @@ impl Additions {
         self.wait_id
     }
 
-    /// Begins a new wait, which covers all pending additions.
     pub(super) fn begin_wait(&mut self) {
         self.wait_id = self.wait_id.wrapping_add(1);
         self.is_extended = false;
@@ -79,7 +79,6 @@ impl Additions {
         self.awaited += 1;
     }
 
-    /// Stops counting a read, and clears its generation.
     pub(super) fn remove(&mut self, generation: &mut Option<Generation>) {
         if self.is_awaited(*generation) {
             self.awaited -= 1;

@@ -1,5 +1,8 @@
-//! Deletes the node of a [`KeptNode`](crate::recipes::KeptNode) when the caller removes it, even if
-//! a create or write is still in flight.
+//! Deletes the node of a [`KeptNode`](crate::recipes::KeptNode) when the caller removes it.
+//!
+//! The [`Reconciler`] is the task that keeps the node in existence. It may be in the middle of a
+//! *step*, such as a create, so the node may exist although its path is not known yet. Even if
+//! there is no node, a stalled server may still apply a create whose reply was lost.
 
 use super::{Effect, Phase, Reconciler, StepKind};
 use crate::{
@@ -48,18 +51,16 @@ impl Reconciler {
         }
     }
 
-    /// Deletes the node in `session`. A sequential node has no known path until it is created.
     async fn remove_in(&mut self, session: SessionId) -> Result<(), Error> {
         let is_path_known = self.path.is_some();
-        let may_exist = is_path_known || self.may_exist_at_unknown_path;
-        if !may_exist {
-            self.delete_if_created_late(session);
-            return Ok(());
+        if is_path_known || self.may_exist_at_unknown_path {
+            return self.context(session).remove(is_path_known).await;
         }
-        self.context(session).remove(is_path_known).await
+        // The node is sequential, and has not been created.
+        self.delete_if_created_late(session);
+        Ok(())
     }
 
-    /// Deletes the node in the background, should a create whose reply was lost still produce it.
     fn delete_if_created_late(&self, session: SessionId) {
         let naming = if self.path.is_some() { Naming::Fixed } else { Naming::Sequential { except: None } };
         self.context(session).sweep_late_creates(naming);

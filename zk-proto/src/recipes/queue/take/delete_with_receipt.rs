@@ -96,9 +96,7 @@ impl Store {
     ) -> Result<DeleteOutcome, Error> {
         match result {
             Ok(()) => {
-                // The caller gets the item, so only the receipt node is left to delete. If the
-                // session has many ephemeral nodes, try that at once. The guard still deletes it
-                // too, because that attempt is not retried.
+                // Keeps receipts from piling up. This is best effort, so the guard deletes it too.
                 self.client.delete_receipt_early(receipt.path());
                 receipt.on_drop = OnDrop::Delete;
                 Ok(DeleteOutcome::Done)
@@ -119,7 +117,6 @@ impl Store {
         multi.write_kind(WriteKind::WithKeptReceipt).in_session(receipt.session()).await.map(|_| ())
     }
 
-    /// Handles an error after which the transaction was certainly not applied.
     async fn handle_failed_transaction(&self, error: Error, receipts_path: &str) -> Result<DeleteOutcome, Error> {
         match failed_operation(&error) {
             Some((DELETE_ENTRY, ErrorCode::NoNode)) => Ok(DeleteOutcome::Gone),
@@ -133,7 +130,6 @@ impl Store {
         }
     }
 
-    /// Decides the result of a lost transaction by whether its receipt exists.
     async fn resolve_by_receipt(
         &self,
         tracker: LateWriteTracker,
@@ -179,7 +175,6 @@ impl Store {
     }
 }
 
-/// Returns the position and the error of the operation that made a transaction fail.
 fn failed_operation(error: &Error) -> Option<(usize, ErrorCode)> {
     match error {
         Error::Multi(failure) => Some((failure.index, failure.error)),
