@@ -323,7 +323,6 @@ fn reject_unknown_workloads(plans: &[&Plan], options: &Options) -> Result<()> {
     Ok(())
 }
 
-/// Returns a workload by its name.
 pub(crate) fn find(name: &str) -> Option<&'static Plan> {
     PLANS.iter().find(|plan| plan.name == name)
 }

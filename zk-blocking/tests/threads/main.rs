@@ -22,8 +22,7 @@ use std::{
 use zk_blocking::{Backoff, Builder, Client, Wait};
 use zk_testing::TestServer;
 
-/// The timeout of every wait: less than the time to the next heartbeat, which would wake all
-/// threads.
+/// The timeout of every wait: at most the heartbeat interval.
 const TIMEOUT: Duration = Duration::from_secs(15);
 
 /// The time between heartbeats is a quarter of this.

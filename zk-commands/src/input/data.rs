@@ -48,7 +48,6 @@ impl Data {
         self.file.as_ref().filter(is_pipe).map(|file| file.display().to_string())
     }
 
-    /// Returns whether the data comes from standard input.
     pub(crate) fn is_standard_input(&self) -> bool {
         self.argument.as_ref().is_some_and(|argument| argument == "-")
             || self.file.as_ref().is_some_and(|file| file.as_os_str() == "-")

@@ -115,6 +115,7 @@ pub(crate) fn serve(client: Client, driver: Driver, listener: TcpListener) -> Re
                 is_updating = false;
             }
         }
+        // True if the visitors need another pass without waiting.
         let is_busy = greeter.serve(&greeting.borrow());
         let timeout = match zookeeper.turn(poll.registry()) {
             Next::End(end) => return Ok(end),
@@ -141,8 +142,9 @@ async fn update_greeting(client: Client, greeting: &RefCell<Bytes>) -> Result<()
             }
             Err(error) if error.code() == Some(ErrorCode::NoNode) => {
                 match client.create("/greeting", b"hello").ephemeral().await {
-                    Err(error) if error.code() != Some(ErrorCode::NodeExists) => return Err(error),
-                    Ok(_) | Err(_) => {}
+                    Ok(_) => {}
+                    Err(error) if error.code() == Some(ErrorCode::NodeExists) => {}
+                    Err(error) => return Err(error),
                 }
             }
             Err(ClientError::Ended { end: End::Closed, .. }) => return Ok(()),

@@ -231,9 +231,9 @@ impl SnapshotDecoder {
             State::Acls { left } => {
                 let acls_left = *left - 1;
                 let Some(count) = int_at(input, ACL_KEY_BYTES) else { return Ok(Step::NeedMoreInput) };
-                let left = self.check_length("ACL", count)?;
+                let count = self.check_length("ACL", count)?;
                 let key = self.take(input, ACL_HEADER_BYTES).long().map_err(|error| self.error(error.into()))?;
-                self.state = State::AclEntries { acls_left, key, left, entries: Vec::new() };
+                self.state = State::AclEntries { acls_left, key, left: count, entries: Vec::new() };
             }
             State::AclEntries { acls_left, key, left: 0, entries } => {
                 self.acls.insert(*key, entries.as_slice().into());

@@ -30,7 +30,6 @@ const ENCRYPT_BATCH_BYTES: usize = 4 * MAX_FRAGMENT_BYTES;
 /// The most capacity to reserve at once for an empty plaintext buffer.
 const PLAINTEXT_BUFFER_BYTES: usize = 4 * MAX_FRAGMENT_BYTES;
 
-/// TLS on one connection.
 pub(super) struct Channel {
     connection: UnbufferedClientConnection,
     /// Ciphertext that rustls has not consumed: a partial record, or the first records of a
@@ -81,11 +80,11 @@ impl Channel {
             encrypt_buffer: Bytes::new(),
             is_established: false,
         };
+        // Queues the `ClientHello`.
         channel.process_or_queue_alert(&mut |_| {})?;
         Ok(channel)
     }
 
-    /// Returns whether the handshake is over.
     pub(super) fn is_established(&self) -> bool {
         self.is_established
     }
@@ -216,26 +215,23 @@ impl Channel {
         let mut out = mem::take(&mut self.encrypt_buffer).try_into_mut().unwrap_or_default();
         // Each chunk of the `Transmit` can end in a partial record. Allow for three chunks: a large
         // payload, and the bytes before and after it.
-        let room = left + (left / MAX_FRAGMENT_BYTES + 3) * MAX_RECORD_OVERHEAD;
-        if out.len() < room {
-            out.resize(room, 0);
+        let estimate = left + (left / MAX_FRAGMENT_BYTES + 3) * MAX_RECORD_OVERHEAD;
+        if out.len() < estimate {
+            out.resize(estimate, 0);
         }
         let mut written = 0;
         while left > 0 {
             let chunk = &queued.chunk()[..left.min(queued.chunk().len())];
-            match connection.process_tls_records(incoming).state.map_err(ChannelError::Rustls)? {
-                ConnectionState::WriteTraffic(mut traffic) => {
-                    written = write_growing(&mut out, written, |room| match traffic.encrypt(chunk, room) {
-                        Err(EncryptError::InsufficientSize(size)) => Err(WriteError::BufferTooSmall(size)),
-                        Err(EncryptError::EncryptExhausted) => Err(WriteError::Fatal),
-                        Ok(written) => Ok(written),
-                    })?;
-                }
-                state => {
-                    let what = format!("cannot write in state {state:?}, {} bytes are left", queued.remaining());
-                    return Err(ChannelError::Rustls(rustls::Error::General(what)));
-                }
-            }
+            let state = connection.process_tls_records(incoming).state.map_err(ChannelError::Rustls)?;
+            let ConnectionState::WriteTraffic(mut traffic) = state else {
+                let what = format!("cannot write in state {state:?}, {} bytes are left", queued.remaining());
+                return Err(ChannelError::Rustls(rustls::Error::General(what)));
+            };
+            written = write_growing(&mut out, written, |room| match traffic.encrypt(chunk, room) {
+                Err(EncryptError::InsufficientSize(size)) => Err(WriteError::BufferTooSmall(size)),
+                Err(EncryptError::EncryptExhausted) => Err(WriteError::Fatal),
+                Ok(written) => Ok(written),
+            })?;
             let count = chunk.len();
             queued.advance(count);
             left -= count;

@@ -94,8 +94,8 @@ fn describe_bad_key(key: &PrivateKeyDer<'_>) -> String {
 
 const EC_PUBLIC_KEY: &str = "1.2.840.10045.2.1";
 
-/// The fields of an `ECPrivateKey` without a public key. That is optional (RFC 5915): Java leaves
-/// it out, and `ring` requires it.
+/// The fields of an `ECPrivateKey` without a public key. RFC 5915 allows that, and Java leaves
+/// it out, but `ring` requires it.
 struct PartialEcKey<'a>(&'a [u8]);
 
 impl<'a> PartialEcKey<'a> {
@@ -122,7 +122,7 @@ impl<'a> PartialEcKey<'a> {
         rest.is_empty().then_some(Self(fields))
     }
 
-    /// The provider checks that the two keys belong together when it loads the result.
+    /// Completes the key. The provider refuses the result if the two halves do not match.
     fn with_public_key_of(&self, certificate: &[u8]) -> Option<PrivateKeyDer<'static>> {
         let bits = encode(Tag::BitString, Certificate::parse(certificate).ok()?.public_key)?;
         let public_key = encode(Tag::ContextSpecific { constructed: true, number: TagNumber::N1 }, &bits)?;

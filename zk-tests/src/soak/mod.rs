@@ -23,7 +23,6 @@ use crate::parse_in_range;
 
 const USAGE: &str = "usage: soak [--minutes N | --seconds N] [--round SECONDS] [--real] [--leak memory|client]";
 
-/// The parsed flags.
 struct Args {
     duration: Duration,
     /// How long clients come and go between two quiet points.
@@ -47,13 +46,13 @@ impl Args {
         let mut words = env::args().skip(1).peekable();
         let mut args =
             Self { duration: Duration::from_secs(30 * 60), round: Duration::from_secs(5), real: false, leak: None };
-        let seconds = |value: &str| parse_in_range(value, 1, 1_000_000).map(Duration::from_secs);
+        let number = |value: &str| parse_in_range(value, 1_u64, 1_000_000);
         while let Some(flag) = words.next() {
             let value = words.next_if(|word| !word.starts_with("--")).unwrap_or_default();
             match (flag.as_str(), value.as_str()) {
-                ("--minutes", value) => args.duration = seconds(value)? * 60,
-                ("--seconds", value) => args.duration = seconds(value)?,
-                ("--round", value) => args.round = seconds(value)?,
+                ("--minutes", value) => args.duration = Duration::from_secs(number(value)? * 60),
+                ("--seconds", value) => args.duration = Duration::from_secs(number(value)?),
+                ("--round", value) => args.round = Duration::from_secs(number(value)?),
                 ("--real", "") => args.real = true,
                 ("--leak", "memory") => args.leak = Some(Leak::Memory),
                 ("--leak", "client") => args.leak = Some(Leak::Client),
@@ -74,7 +73,6 @@ pub fn main(allocated: fn() -> usize) -> ExitCode {
             return ExitCode::from(2);
         }
     };
-    // Runs all rounds, and then computes for each resource whether its use has grown.
     let trends = trend::trends(&rounds::run(&args, allocated));
     trends.iter().for_each(|trend| println!("{trend}"));
     if trends.iter().all(|trend| trend.is_flat()) { ExitCode::SUCCESS } else { ExitCode::FAILURE }

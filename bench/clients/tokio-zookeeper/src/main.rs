@@ -11,6 +11,7 @@ use tokio_zookeeper::{WatchedEvent, ZooKeeper, ZooKeeperBuilder};
 struct Peer(ZooKeeper);
 
 impl bench_harness::Client for Peer {
+    // A call is sent only when it is awaited.
     const EAGER: bool = false;
     type Data = Vec<u8>;
     type Watcher = oneshot::Receiver<WatchedEvent>;

@@ -20,6 +20,7 @@ pub(crate) async fn bundles(client: &Client, args: &Args) {
     // Warms up the server's JIT compiler.
     read_each(&batching, &paths).await;
 
+    // Both results are rates, so the slower single reads can use fewer nodes.
     let single = read_each(client, first_half).await;
     let batched = read_each(&batching, &paths).await;
     print_metric("single_per_s", single);

@@ -61,5 +61,6 @@ fn main() {
     if args.workload == Workload::Growth {
         return runtime.block_on(zk_client::growth::run::<Tokio>(args));
     }
+    // Only a spawned task runs on the workers.
     runtime.block_on(async { tokio::spawn(zk_client::run::<Tokio>(args)).await }).expect("the workload does not panic");
 }

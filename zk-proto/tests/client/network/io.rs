@@ -136,7 +136,6 @@ impl Network {
         self.state().lookup_time = time;
     }
 
-    /// Returns the addresses that the client has dialled.
     pub(crate) fn dialled(&self) -> Vec<String> {
         self.state().dialled.iter().map(ToString::to_string).collect()
     }

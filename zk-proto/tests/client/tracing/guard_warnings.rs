@@ -1,10 +1,10 @@
-//! Warnings about misused guards: an acquire that waits behind its own client's stale guard, and
-//! work that outlives its guard.
+//! Warnings about two misuses of lock guards:
 //!
-//! A guard is *in doubt* while its client is disconnected, and *stale* if it is lost or has been in
-//! doubt. `env.client` has the chroot `/app`, which logged paths include.
+//! * After a disconnect, a program acquires a lock again but keeps the old guard, so it waits for
+//!   itself. The warning calls a guard that has been through a disconnect "doubted".
+//! * Work continues after its guard is lost, because it blocks or is not polled.
 //!
-//! Tests run against an in-memory server in virtual time. Faults affect only `env.client`.
+//! Tests run in virtual time. Faults affect only `env.client`, whose chroot `/app` shows in logs.
 
 use super::{SESSION_MILLIS, record_recipes};
 use crate::prelude::*;
@@ -15,7 +15,8 @@ fn own_guard_warning(path: &str) -> String {
     )
 }
 
-/// Acquires twice more behind a guard that was in doubt, and expects one warning about `path`.
+/// Keeps a guard through a disconnect, and acquires twice more. Expects a single warning about
+/// `path`, after one session timeout.
 fn assert_warns_of_own_guard<T>(path: &str, acquire: impl AsyncFn(&Client) -> T) {
     record_recipes(async |env, recorder| {
         let _held = acquire(&env.client).await;
@@ -69,16 +70,16 @@ fn an_acquire_warns_when_the_guard_ahead_is_lost_during_the_wait() {
     });
 }
 
-/// Runs `end` while the holder is offline, after which another client must get the lock. Then
+/// Runs `end_guard` while the holder is offline, after which another client must get the lock. Then
 /// asserts that waiting behind that client logs no warning.
-fn assert_no_warning_after(end: impl AsyncFnOnce(&TestEnv, &mut Option<LockGuard>)) {
+fn assert_no_warning_after(end_guard: impl AsyncFnOnce(&TestEnv, &mut Option<LockGuard>)) {
     record_recipes(async |env, recorder| {
         let lock = Lock::new(&env.client, "/a").unwrap();
         let mut held = Some(lock.acquire().await.unwrap());
         let rival = Lock::new(&env.other_client, "/app/a").unwrap();
         let _rival = env.spawn(async move { rival.acquire().await.unwrap() });
         env.sleep_ms(1).await;
-        env.while_disconnected(end(&env, &mut held)).await;
+        env.while_disconnected(end_guard(&env, &mut held)).await;
 
         let waited = lock.acquire_timeout(Duration::from_millis(5 * SESSION_MILLIS)).await.unwrap();
 

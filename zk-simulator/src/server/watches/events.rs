@@ -47,16 +47,15 @@ impl Server {
     /// Sends `NodeDeleted` for the data watches and the child watches on a node. If a connection
     /// has both, ZooKeeper sends it one event, and ClickHouse Keeper one per watch.
     pub(crate) fn fire_deleted(&mut self, path: &str, acl: &AclList, zxid: Zxid) {
-        if self.options.version == Version::Keeper26 {
-            self.fire(WatchList::Data, path, EventType::NodeDeleted, acl, zxid);
-            return self.fire(WatchList::Children, path, EventType::NodeDeleted, acl, zxid);
-        }
-        let mut watchers = self.watches.fire(WatchList::Data, path, EventType::NodeDeleted);
+        let event = EventType::NodeDeleted;
         if self.options.version.is_keeper() {
-            self.notify_watchers(core::mem::take(&mut watchers), path, EventType::NodeDeleted, acl, zxid);
+            self.fire(WatchList::Data, path, event, acl, zxid);
+            self.fire(WatchList::Children, path, event, acl, zxid);
+        } else {
+            let mut watchers = self.watches.fire(WatchList::Data, path, event);
+            watchers.extend(self.watches.fire(WatchList::Children, path, event));
+            self.notify_watchers(watchers, path, event, acl, zxid);
         }
-        watchers.extend(self.watches.fire(WatchList::Children, path, EventType::NodeDeleted));
-        self.notify_watchers(watchers, path, EventType::NodeDeleted, acl, zxid);
     }
 
     fn notify_watchers(

@@ -43,30 +43,34 @@ pub(crate) struct Expired {
     pub(crate) is_taken_over: bool,
 }
 
+impl Expired {
+    /// Returns how long the client may take to dial a server that has become reachable.
+    fn allowed_dial_delay(&self) -> Duration {
+        let timeout = self.timeout;
+        // A session survives such a long silence only if the ensemble was restarted, so the client
+        // dials less often by then.
+        if self.silent_for > timeout * 14 / 10 {
+            let time_to_dial_all_servers = timeout * 9 / 10;
+            // That includes half a timeout for one unanswered dial. On every fourth pass over the
+            // servers, the client waits longer for an answer.
+            let extra_dial_time = self.longest_dial.saturating_sub(timeout / 2);
+            return time_to_dial_all_servers + extra_dial_time;
+        }
+        if self.is_taken_over {
+            // The client cannot know when the session ends.
+            return timeout / 2;
+        }
+        // A client that knows that the expiry is near must dial often.
+        timeout / 10
+    }
+}
+
 /// Checks that a client did not lose a session that it could have saved by reconnecting.
-///
-/// With a 10 s timeout, the check fails if a server was reachable for over 1 s before the expiry. A
-/// client that took the session over from another process gets 5 s, because it cannot know when the
-/// session ends.
 pub(crate) fn check_expiry_was_unavoidable(process: u32, expired: Expired) -> Result<(), Violation> {
     /// The time of a dial and the handshake.
     const LATENCY: Duration = Duration::from_millis(50);
-    let Expired { session, timeout, silent_for, reachable_for, longest_dial, is_taken_over } = expired;
-    // After a silence of 1.4 timeouts, the session can only have survived if the ensemble was
-    // restarted. So the client dials less often.
-    let dials_less_often = silent_for > timeout * 14 / 10;
-    let time_to_reconnect = if dials_less_often {
-        // With a 10 s timeout, dialling every server once then takes up to 9 s, including 5 s for
-        // the longest dial. Every fourth round allows a longer dial: one of 7 s adds 2 s.
-        let dial_round = timeout * 9 / 10;
-        let extra_dial_time = longest_dial.saturating_sub(timeout / 2);
-        dial_round + extra_dial_time
-    } else if is_taken_over {
-        timeout / 2
-    } else {
-        timeout / 10
-    };
-    ensure(reachable_for <= time_to_reconnect + LATENCY, "saved", || {
+    let Expired { session, reachable_for, .. } = expired;
+    ensure(reachable_for <= expired.allowed_dial_delay() + LATENCY, "saved", || {
         format!("client P{process} let {session} expire, and could reach a server for the last {reachable_for:?}")
     })
 }

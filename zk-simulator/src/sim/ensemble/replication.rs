@@ -58,7 +58,6 @@ impl Log {
         self.entries.get(usize::try_from(position.checked_sub(self.first)?).ok()?)
     }
 
-    /// Removes all transactions before a position.
     pub(super) fn forget_before(&mut self, position: Position) {
         while self.first < position && self.entries.pop_front().is_some() {
             self.first += 1;
@@ -119,10 +118,12 @@ impl Ensemble {
         let can_commit = self.can_commit();
         let members = self.members.iter().filter(|member| !member.is_isolated && member.is_serving());
         let arrivals = members.flat_map(|member| {
-            let to = member.to_leader.next_arrival().filter(|_| can_commit);
-            let to = to.map(|due| (due, Arrival::ToLeader { from: member.index }));
-            let from = member.from_leader.next_arrival().map(|due| (due, Arrival::FromLeader { to: member.index }));
-            [to, from]
+            let to_leader = member.to_leader.next_arrival().filter(|_| can_commit);
+            let from_leader = member.from_leader.next_arrival();
+            [
+                to_leader.map(|due| (due, Arrival::ToLeader { from: member.index })),
+                from_leader.map(|due| (due, Arrival::FromLeader { to: member.index })),
+            ]
         });
         arrivals.flatten().min()
     }
@@ -197,8 +198,9 @@ impl Ensemble {
             },
             Request::Sync => LeaderReply::Synced,
             Request::Write(write) => {
+                // A write fails with `SessionMoved` unless it comes from the session's server. A
+                // new leader learns that server from the first write.
                 if self.committed.has_session(session) {
-                    // A new leader takes the first server that forwards a write as the owner.
                     self.session_owners.entry(session).or_insert(from);
                 }
                 let has_moved = self.session_owners.get(&session).is_some_and(|owner| *owner != from);
@@ -237,7 +239,6 @@ impl Ensemble {
         member.from_leader.send(self.now + delay, message);
     }
 
-    /// Ends the sessions that have expired.
     pub(super) fn expire_overdue(&mut self) {
         while self.can_commit() {
             let Some(txn) = self.committed.propose_expiry(self.now) else { return };

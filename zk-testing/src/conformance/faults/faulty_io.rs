@@ -79,6 +79,7 @@ impl<I: Io> Io for FaultyIo<I> {
         match self.fault {
             IoFault::Addresses(_) => self.io.poll_read(stream, cx, input),
             IoFault::SingleBytes => {
+                // The capacity limits the read.
                 let mut byte = BytesMut::with_capacity(1);
                 assert_eq!(byte.capacity(), 1, "an adapter reads as much as fits");
                 let count = ready!(self.io.poll_read(stream, cx, &mut byte))?;

@@ -10,11 +10,7 @@
 
 use zk_blocking::{
     Client, Wait,
-    recipes::{
-        Lock, LockGuard,
-        LockLayout::{self, Curator as CuratorNames, GoZookeeper as GoNames, Kazoo as KazooNames},
-        revoke,
-    },
+    recipes::{Lock, LockGuard, LockLayout, revoke},
 };
 
 use super::prelude::*;
@@ -23,7 +19,6 @@ fn lock(client: &Client, layout: LockLayout) -> Lock {
     Lock::new(client, "/lock").unwrap().layout(layout)
 }
 
-/// Begins to acquire a lock.
 fn start_acquire(client: &Client, layout: LockLayout) -> PolledFuture<LockGuard> {
     let lock = lock(client, layout);
     PolledFuture::new(client, async move { lock.acquire().await.unwrap() })
@@ -118,6 +113,7 @@ fn an_election_of_another_library_is_a_lock() {
     kazoo.request("election stand /lock kazoo");
     let wait_for_contenders = |count| while contenders(&client).len() < count {};
     wait_for_contenders(2);
+    // `leads` answers at once, whereas `lead` waits for the leadership.
     assert_eq!(kazoo.request("election leads /lock"), "no");
     held.release().wait().unwrap();
     assert_eq!(kazoo.request("election lead /lock"), "leads");
@@ -163,7 +159,6 @@ fn other_nodes_below_a_lock_only_block_curator() {
     assert_eq!(kazoo.request("lock acquire /lock"), "held");
 }
 
-/// Returns the layout that is compatible with a library.
 fn compatible_layout(library: Library) -> LockLayout {
     match library {
         Library::Curator => LockLayout::Curator,
@@ -201,6 +196,10 @@ fn a_peer_gets_the_lock_of_our_expired_session() {
     });
 }
 
+fn wait_until_two_contenders_remain(client: &Client) {
+    while contenders(client).len() > 2 {}
+}
+
 #[test]
 fn a_killed_waiter_lets_no_waiter_overtake() {
     run_in_parallel(&Library::ALL, |library, context, client| {
@@ -213,7 +212,7 @@ fn a_killed_waiter_lets_no_waiter_overtake() {
         last.assert_waiting();
 
         killable_peer.kill();
-        while contenders(&client).len() > 2 {}
+        wait_until_two_contenders_remain(&client);
         last.assert_waiting();
         held.release().wait().unwrap();
         assert_eq!(last.answer(), "held");
@@ -232,7 +231,7 @@ fn our_cancelled_waiter_lets_no_waiter_overtake() {
         waiting.assert_waiting();
 
         drop(middle);
-        while contenders(&client).len() > 2 {}
+        wait_until_two_contenders_remain(&client);
         waiting.assert_waiting();
         first.request("lock release /lock");
         assert_eq!(waiting.answer(), "held");
@@ -263,15 +262,25 @@ enum ContenderKind {
 
 use ContenderKind::{Curator, Kazoo, KazooAsCurator, KazooWithPattern, Ours};
 
-const KINDS: [ContenderKind; 7] =
-    [Ours(CuratorNames), Ours(KazooNames), Ours(GoNames), Curator, Kazoo, KazooWithPattern, KazooAsCurator];
+const KINDS: [ContenderKind; 7] = [
+    Ours(LockLayout::Curator),
+    Ours(LockLayout::Kazoo),
+    Ours(LockLayout::GoZookeeper),
+    Curator,
+    Kazoo,
+    KazooWithPattern,
+    KazooAsCurator,
+];
 
-/// Returns whether `challenger` waits while `holder` holds the lock.
+/// Returns whether `challenger` waits while `holder` holds the lock. It does if it recognizes the
+/// name of the holder's node.
 fn waits_for(challenger: ContenderKind, holder: ContenderKind) -> bool {
     match challenger {
         Ours(_) | KazooWithPattern => true,
-        Curator | KazooAsCurator => matches!(holder, Curator | KazooAsCurator | Ours(CuratorNames | GoNames)),
-        Kazoo => matches!(holder, Kazoo | KazooWithPattern | Ours(KazooNames)),
+        Curator | KazooAsCurator => {
+            matches!(holder, Curator | KazooAsCurator | Ours(LockLayout::Curator | LockLayout::GoZookeeper))
+        }
+        Kazoo => matches!(holder, Kazoo | KazooWithPattern | Ours(LockLayout::Kazoo)),
     }
 }
 

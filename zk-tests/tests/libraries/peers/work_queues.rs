@@ -21,7 +21,6 @@ fn curator_work_queue(client: &Client) -> WorkQueue {
     WorkQueue::new(client, "/queue").unwrap().layout(WorkLayout::Curator).claims_below("/claims").unwrap()
 }
 
-/// Returns the text of the item.
 fn item_text(delivery: &Delivery) -> String {
     String::from_utf8(delivery.item().data().to_vec()).unwrap()
 }

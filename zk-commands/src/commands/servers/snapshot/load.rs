@@ -1,4 +1,5 @@
-//! Loads a tree from a server's snapshots and logs, and verifies its digest.
+//! Loads a tree from a server's snapshots and logs, and verifies its digest: the checksum of all
+//! nodes that servers write since 3.6.
 
 use std::path::{Path, PathBuf};
 
@@ -26,7 +27,6 @@ pub(super) enum DigestCheck {
     NotChecked,
 }
 
-/// A tree, with its last transaction.
 pub(super) struct LoadedTree {
     pub(super) tree: Tree,
     /// The last transaction that the tree contains.
@@ -51,17 +51,20 @@ impl LoadedTree {
             }
         }
         let files = Files::find(paths)?;
-        if let (false, Some(at @ Moment::Time(_))) = (files.has_logs(), at) {
-            return Err(Failure::new(Exit::Other, NO_LOGS).about(at));
+        if let Some(time @ Moment::Time(_)) = at {
+            if !files.has_logs() {
+                return Err(Failure::new(Exit::Other, NO_LOGS).about(time));
+            }
         }
         let replayed = Replay::from_newest_snapshot(options, &files, at)?.run(|_, _| Ok(()))?;
         let last = replayed.last;
+        // If the logs end too early, the older tree can stand in for the latest, but not for `at`.
         match replayed.missing_end {
-            Some(failure) if at.is_some() => return Err(failure),
-            // The caller returns this failure after it has printed the tree.
-            Some(_) => {}
             None => check_moment_reached(&files, at, last)?,
+            Some(failure) if at.is_some() => return Err(failure),
+            Some(_) => {}
         }
+
         let digest = match matches_digest(&replayed.tree, replayed.digest) {
             Some(true) => DigestCheck::Matches,
             Some(false) => DigestCheck::Differs,
@@ -73,12 +76,7 @@ impl LoadedTree {
             replayed.print_possible_gaps();
         }
         if digest == DigestCheck::Differs {
-            if !ignores_digest {
-                return Err(Failure::new(Exit::Other, WRONG_DIGEST)
-                    .with_note("--ignore-digest reads it anyway")
-                    .about(last));
-            }
-            note(format_args!("zk: {last}: {WRONG_DIGEST}"));
+            report_wrong_digest(last, ignores_digest)?;
         }
         Ok(Self { tree: replayed.tree, last, digest, incomplete_log_failure: replayed.missing_end })
     }
@@ -124,6 +122,14 @@ impl LoadedTree {
             output.line(format_args!("{name} {}", value.as_str().map_or_else(|| value.to_string(), str::to_owned)))
         })
     }
+}
+
+fn report_wrong_digest(last: Zxid, ignores_digest: bool) -> Result<(), Failure> {
+    if !ignores_digest {
+        return Err(Failure::new(Exit::Other, WRONG_DIGEST).with_note("--ignore-digest reads it anyway").about(last));
+    }
+    note(format_args!("zk: {last}: {WRONG_DIGEST}"));
+    Ok(())
 }
 
 /// Fails or warns if a replay that ended at `last` may not have reached the requested moment.

@@ -137,6 +137,7 @@ impl Snapshot {
             self.export(&mut output, &loaded.tree)
         } else if let Some(path) = &self.mode.get {
             let Some(node) = loaded.tree.get(path) else {
+                // With incomplete logs, the node may well have existed.
                 let missing = || Failure::new(Exit::NoNode, "the node did not exist").about(path);
                 return Err(loaded.incomplete_log_failure.unwrap_or_else(missing));
             };
@@ -156,7 +157,6 @@ impl Snapshot {
         })
     }
 
-    /// Runs `--diff`: loads two trees and prints the nodes that differ.
     fn diff(&self, options: &Options, output: &mut Output, at: Option<Moment>) -> Result<(), Failure> {
         let [old, new] = self.files.as_slice() else {
             return Err(Failure::usage("--diff takes two snapshots, or two folders"));
@@ -180,7 +180,7 @@ impl Snapshot {
         output.flush()
     }
 
-    /// Returns the selected nodes, parents first.
+    /// Returns the subtree of `--below`, parents first.
     fn nodes<'a>(&self, tree: &'a Tree) -> impl Iterator<Item = (&'a std::sync::Arc<str>, &'a Node)> {
         tree.nodes().filter(|(path, _)| relative_path(path, &self.below).is_some())
     }

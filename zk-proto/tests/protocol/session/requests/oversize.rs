@@ -13,6 +13,9 @@ use zk_proto::session::RequestError;
 
 use crate::session::support::*;
 
+const ZXID: i64 = 200;
+const OLD_ZXID: i64 = 7;
+
 /// Returns a session that accepts replies of up to 100 bytes.
 fn with_small_limit() -> Pair {
     Pair::connected_with(config_with(|config| config.limits.receive_frame_bytes = 100))
@@ -57,7 +60,7 @@ fn a_reply_of_exactly_the_limit_is_taken() {
 fn a_reply_that_is_discarded_takes_no_memory_and_its_request_fails_at_once() {
     let mut pair = with_small_limit();
     let sent = pair.send_read("/large", 'l');
-    let large = reply(sent.xid, 200, ErrorCode::Ok, &data_body(&[7; 100_000]));
+    let large = reply(sent.xid, ZXID, ErrorCode::Ok, &data_body(&[7; 100_000]));
 
     // The length and the reply header take 20 bytes.
     pair.deliver(&large[..19]);
@@ -77,7 +80,7 @@ fn a_reply_that_is_discarded_takes_no_memory_and_its_request_fails_at_once() {
 fn heartbeats_continue_while_a_reply_is_discarded() {
     let mut pair = with_small_limit();
     let sent = pair.send_read("/large", 'l');
-    let large = reply(sent.xid, 200, ErrorCode::Ok, &data_body(&[7; 200_000]));
+    let large = reply(sent.xid, ZXID, ErrorCode::Ok, &data_body(&[7; 200_000]));
     for piece in large.chunks(20_000) {
         pair.deliver(piece);
         // A slow network that still makes progress.
@@ -94,7 +97,7 @@ fn heartbeats_continue_while_a_reply_is_discarded() {
 fn the_link_stays_after_the_last_piece_of_a_reply_that_was_discarded() {
     let mut pair = with_small_limit();
     let sent = pair.send_read("/large", 'l');
-    let large = reply(sent.xid, 200, ErrorCode::Ok, &data_body(&[7; 5000]));
+    let large = reply(sent.xid, ZXID, ErrorCode::Ok, &data_body(&[7; 5000]));
     large.chunks(1000).for_each(|piece| pair.deliver(piece));
 
     pair.advance_answering_pings(100 * SECOND);
@@ -114,7 +117,7 @@ fn a_reply_that_makes_no_progress_causes_a_disconnect() {
     for Case { frame_bytes, piece_bytes } in [below_16_kib, below_a_256th] {
         let mut pair = with_small_limit();
         let sent = pair.send_read("/large", 'l');
-        let mut head = reply(sent.xid, 200, ErrorCode::Ok, &[0; 4]).to_vec();
+        let mut head = reply(sent.xid, ZXID, ErrorCode::Ok, &[0; 4]).to_vec();
         head[..4].copy_from_slice(&frame_bytes.to_be_bytes());
         pair.deliver(&head);
         pair.take_events();
@@ -138,10 +141,10 @@ fn a_reply_that_makes_no_progress_causes_a_disconnect() {
 
 #[test]
 fn a_large_frame_that_is_not_a_reply_breaks_the_protocol() {
-    let notification = event_frame(EventType::NodeDataChanged, &format!("/{}", "x".repeat(100)), 7);
-    let ping = reply(PING_XID, 7, ErrorCode::Ok, &[0; 100]);
+    let notification = event_frame(EventType::NodeDataChanged, &format!("/{}", "x".repeat(100)), OLD_ZXID);
+    let ping = reply(PING_XID, OLD_ZXID, ErrorCode::Ok, &[0; 100]);
     // No request has the xid 77.
-    let other = reply(77, 7, ErrorCode::Ok, &[0; 100]);
+    let other = reply(77, OLD_ZXID, ErrorCode::Ok, &[0; 100]);
     // The last three are text, a TLS record and a huge number. As length fields, they are too large
     // for any reply, so the session disconnects without waiting for a header.
     for frame in [&notification[..], &ping, &other, b"HTTP", &[22, 3, 3, 0], &i32::MAX.to_be_bytes()] {
@@ -168,7 +171,7 @@ fn an_oversized_reply_to_set_watches_is_a_protocol_violation() {
     pair.reconnect();
     assert_eq!(pair.take_ops(), [OpCode::SetWatches]);
 
-    pair.deliver(&reply(SET_WATCHES_XID, 7, ErrorCode::Ok, &[0; 100]));
+    pair.deliver(&reply(SET_WATCHES_XID, OLD_ZXID, ErrorCode::Ok, &[0; 100]));
 
     assert!(pair.take_events().last().is_some_and(|reported| reported.contains("TooLong")));
 }
@@ -177,7 +180,7 @@ fn an_oversized_reply_to_set_watches_is_a_protocol_violation() {
 fn an_error_with_a_large_body_is_that_error() {
     let mut pair = with_small_limit();
     let sent = pair.send_read("/a", 'a');
-    pair.deliver(&reply(sent.xid, 7, ErrorCode::NoAuth, &[0; 5000]));
+    pair.deliver(&reply(sent.xid, OLD_ZXID, ErrorCode::NoAuth, &[0; 5000]));
     assert_eq!(pair.take_events(), ["a: Server(NoAuth)"]);
     assert_eq!(pair.unread_bytes(), 0);
 }
@@ -195,7 +198,7 @@ fn the_watch_of_a_read_with_too_large_a_reply_is_removed() {
     let record: RemoveWatchesRequest = removal.record();
     assert_eq!((record.path.as_deref(), record.watcher_type), (Some("/large"), WatcherType::Any));
     pair.answer(&removal, &[]);
-    pair.deliver(&event_frame(EventType::NodeChildrenChanged, "/large", 7));
+    pair.deliver(&event_frame(EventType::NodeChildrenChanged, "/large", OLD_ZXID));
     pair.assert_no_events();
 }
 
@@ -220,7 +223,7 @@ fn a_link_lost_while_a_reply_is_discarded_reports_its_request_once() {
     pair.submit_with(&GetData::new("/large"), 'l', with_resend()).unwrap();
     pair.submit(&SetData { path: "/a", data: Default::default(), version: Version::Any }, 's');
     let sent = pair.take_requests();
-    let large = reply(sent[0].xid, 200, ErrorCode::Ok, &data_body(&[7; 5000]));
+    let large = reply(sent[0].xid, ZXID, ErrorCode::Ok, &data_body(&[7; 5000]));
     pair.deliver(&large[..3000]);
 
     pair.reconnect();
@@ -244,9 +247,9 @@ fn no_event_is_lost_where_there_is_room_for_one_at_a_time() {
     pair.submit(&GetData::new("/large"), 'l');
     pair.submit(&GetData::new("/a"), 'a');
     let sent = pair.take_requests();
-    let large = reply(sent[0].xid, 200, ErrorCode::Ok, &data_body(&[7; 5000]));
-    let last = reply(sent[1].xid, 201, ErrorCode::Ok, &data_body(b""));
-    let all = [&event_frame(EventType::NodeDataChanged, "/w", 7)[..], &large, &last].concat();
+    let large = reply(sent[0].xid, ZXID, ErrorCode::Ok, &data_body(&[7; 5000]));
+    let last = reply(sent[1].xid, ZXID + 1, ErrorCode::Ok, &data_body(b""));
+    let all = [&event_frame(EventType::NodeDataChanged, "/w", OLD_ZXID)[..], &large, &last].concat();
 
     pair.deliver(&all);
     let mut reported = pair.take_events();

@@ -1,5 +1,8 @@
 //! Watches: which of them get an event, and what a lost connection means for them.
 //!
+//! Through a `Pair`, a test plays both the application and the server of a session. It tags each
+//! request with a character, and each watch with a string.
+//!
 //! Begin with `events`, and read `replay` next.
 
 pub(crate) mod events;
@@ -50,9 +53,9 @@ fn connected_to(release: Release) -> Pair {
     pair
 }
 
-/// Sets a watch and fetches the reply.
-fn set_watch(pair: &mut Pair, request: &impl Watched, watch: &'static str) -> WatchId {
-    let id = pair.watch(request, 'a', watch);
+/// Sets a watch, answers its request, and asserts that the reply is the only event.
+fn set_watch(pair: &mut Pair, request: &impl Watched, tag: &'static str) -> WatchId {
+    let id = pair.watch(request, 'a', tag);
     answer_all(pair);
     assert_eq!(pair.take_events(), ["a: Ok"]);
     id
@@ -75,7 +78,7 @@ fn assert_removes(sent: &ReceivedRequest, path: &str, watcher_type: WatcherType)
     assert_eq!((request.path.as_deref(), request.watcher_type), (Some(path), watcher_type));
 }
 
-/// Sets a watch with the tag "w", and discards the events.
+/// Sets a watch with the tag "w". Unlike `set_watch`, discards all events unchecked.
 fn register_watch(pair: &mut Pair, request: &impl Watched) {
     register_with_reply(pair, request, |pair, sent| pair.answer(sent, &stat_body()));
 }

@@ -55,8 +55,8 @@ pub(crate) struct Watch {
     pub(crate) kind: WatchKind,
     /// Whether its request has succeeded.
     is_set: bool,
-    /// The nodes as the caller has last read them. An event must precede any other state.
-    known: BTreeMap<String, NodeState>,
+    /// The watch must fire before a reply shows one of these nodes in another state.
+    last_read: BTreeMap<String, NodeState>,
 }
 
 impl Watch {
@@ -101,7 +101,7 @@ pub(crate) struct Ledger {
     pub(crate) overdue_watches: BTreeSet<u32>,
     /// Ids of watches that have fired, were removed, or ended with their session.
     pub(crate) ended_watches: Vec<WatchId>,
-    /// Requests that were withdrawn too late. They may be lost without a disconnect.
+    /// Requests that were already sent when withdrawn. They may be lost without a disconnect.
     pub(crate) withdrawn_too_late: BTreeSet<u32>,
 }
 
@@ -115,7 +115,7 @@ impl Ledger {
     }
 
     pub(crate) fn on_watch(&mut self, watch: u32, id: WatchId, path: String, kind: WatchKind) {
-        self.watches.insert(watch, Watch { id, path, kind, is_set: false, known: BTreeMap::new() });
+        self.watches.insert(watch, Watch { id, path, kind, is_set: false, last_read: BTreeMap::new() });
     }
 
     /// Notes that a request was withdrawn, and its watch with it.
@@ -186,7 +186,7 @@ impl Ledger {
         for (tag, watch) in &mut self.watches {
             if watch.is_set && watch.kind.is_persistent() {
                 // Persistent watches get no events for changes during the outage.
-                watch.known.clear();
+                watch.last_read.clear();
                 self.awaiting_resync.insert(*tag);
             }
         }
@@ -225,6 +225,7 @@ impl Ledger {
     fn check_reply_order(&mut self, pending: &PendingRequest, result: &Result<Reply, RequestError>) {
         let Some(id) = pending.id else { return };
         let is_answered = matches!(result, Ok(_) | Err(RequestError::Server(_)));
+        // A server refuses an unknown operation ahead of its pending replies.
         let may_overtake = matches!(result, Err(RequestError::Server(ErrorCode::Unimplemented)));
         if !is_answered || may_overtake {
             return;
@@ -251,15 +252,15 @@ impl Ledger {
             self.watches.remove(&tag);
         } else if let Some(watch) = self.watches.get_mut(&tag) {
             watch.is_set = true;
-            watch.known.extend(shown);
+            watch.last_read.extend(shown);
         }
     }
 
     /// Asserts that every change that a reply shows was reported to the node's watchers.
     fn assert_nothing_was_missed(&mut self, path: &str, state: NodeState) {
         for (tag, watch) in self.watches.iter_mut().filter(|(_, watch)| watch.covers(path)) {
-            let Some(known) = watch.known.get(path).copied() else {
-                watch.known.insert(path.to_owned(), state);
+            let Some(known) = watch.last_read.get(path).copied() else {
+                watch.last_read.insert(path.to_owned(), state);
                 continue;
             };
             let known = watch.watched_part(known);
@@ -286,20 +287,21 @@ impl Ledger {
         assert!(watch.is_set, "{tag} fired before its reply");
         self.overdue_watches.remove(&tag);
         let needs_resync = self.awaiting_resync.remove(&tag);
-        // A watch that ends because the server cannot set it needs no resync.
-        if self.servers_are_honest || kind != WatchedEventKind::Unsupported {
+        // A hostile server may refuse to restore a watch, which then ends without a resync.
+        let is_refused = kind == WatchedEventKind::Unsupported;
+        let may_skip_resync = is_refused && !self.servers_are_honest;
+        if !may_skip_resync {
             assert_eq!(needs_resync, kind == WatchedEventKind::Resync, "{tag} got {kind:?}");
         }
-        if !watch.kind.is_persistent() || kind == WatchedEventKind::Unsupported {
+        if !watch.kind.is_persistent() || is_refused {
             self.ended_watches.extend(self.watches.remove(&tag).map(|watch| watch.id));
         } else {
             // Forget the node's state, because its change is now reported. The event's path lacks
             // the chroot, so match by suffix.
-            watch.known.retain(|path, _| !path.ends_with(event.path.trim_end_matches('/')));
+            watch.last_read.retain(|path, _| !path.ends_with(event.path.trim_end_matches('/')));
         }
     }
 
-    /// Returns the paths with watches that are set.
     pub(crate) fn watched(&self) -> BTreeSet<&str> {
         self.watches.values().filter(|watch| watch.is_set).map(|watch| watch.path.as_str()).collect()
     }

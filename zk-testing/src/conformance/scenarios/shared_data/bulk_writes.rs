@@ -115,7 +115,7 @@ pub async fn failures_cost_only_their_own_transaction(context: TestContext) {
 pub async fn a_time_limit_ends_a_request_and_the_rest_follows(context: TestContext) {
     const LIMIT: Duration = Duration::from_millis(500);
     let (server, client) = context.test_server_and_client().await;
-    // Delays the reply to the first transaction, of 1,000 operations, beyond the timeout.
+    // Only the first transaction times out, because the loop below ends the delay.
     server.delay_replies(LIMIT * 5 / 4);
 
     let ops = (0..1_500).map(|number| Op::create(format!("/{number}"), b""));
@@ -183,23 +183,28 @@ pub async fn throttled_writes_are_sent_again_in_their_order(context: TestContext
     let written = write_all(&client, vec![Op::create("/a", b""), Op::create("/a/b", b"")]).await;
     assert!(written.iter().all(|(_, result)| result.is_ok()), "{written:?}");
 
-    // With an invalid path in the batch, the client sends each write in a multi of its own. The
-    // server throttles the first two. The write to `/c` is retried. The first write to `/a` is not,
-    // because it would overwrite "last".
+    // These batches contain an invalid path, so the client sends each write in its own multi.
+    assert_retry_undoes_no_later_write(&server, &client).await;
+    assert_child_is_retried_after_throttled_parent(&server, &client).await;
+}
+
+/// The first two writes are throttled. Only the one to `/c` may be retried.
+async fn assert_retry_undoes_no_later_write(server: &TestServer, client: &Client) {
     server.throttle_request(OpCode::Multi);
     server.throttle_request(OpCode::Multi);
 
     let ops = [("/a", "first"), ("/c", "other"), ("/a", "last"), ("invalid", "")];
     client.create("/c", b"").await.unwrap();
-    let written = write_all(&client, ops.map(|(path, data)| Op::set_data(path, data, None)).into()).await;
+    let written = write_all(client, ops.map(|(path, data)| Op::set_data(path, data, None)).into()).await;
 
     assert_eq!(written[0].1, Err(Error::Server(ErrorCode::ThrottledOp)), "it would undo a later write");
     assert!(written[1..3].iter().all(|(_, result)| result.is_ok()), "{written:?}");
     assert_eq!(client.get_data("/a").await.unwrap().0, "last");
+}
 
+async fn assert_child_is_retried_after_throttled_parent(server: &TestServer, client: &Client) {
     server.throttle_request(OpCode::Multi);
-    // The create of `/d` is throttled, so `/d/e` lacks its parent at first. Both must be retried.
-    let written = write_all(&client, ["/d", "/d/e", "invalid"].map(|path| Op::create(path, b"")).into()).await;
+    let written = write_all(client, ["/d", "/d/e", "invalid"].map(|path| Op::create(path, b"")).into()).await;
     assert!(written[..2].iter().all(|(_, result)| result.is_ok()), "the child follows its parent: {written:?}");
 }
 

@@ -2,6 +2,9 @@
 //!
 //! A case runs one `zk` command on random trees. `source` and `target` are its paths, on one server
 //! or two. `source_before` and `target_before` have all nodes of these servers before the command.
+//!
+//! A command may give a node a temporary ACL between its old and its final one. The command can be
+//! interrupted at any point, so that ACL must be safe too.
 
 use std::os::unix::fs::MetadataExt;
 
@@ -153,7 +156,7 @@ impl Case {
     /// `perms`, and ignores entries for the command's own credentials.
     fn grants_no_more(&self, acl: &[Acl], other: &[Acl], perms: Perms) -> bool {
         let own = self.entry_for_credentials(Perms::ALL).map(|entry| entry.id);
-        // The super user may have run the command again.
+        // The test reruns an interrupted command as the super user.
         let is_own = |entry: &&Acl| Some(&entry.id) == own.as_ref() || entry_text(entry).starts_with("digest:super:");
         acl.iter().filter(|entry| !is_own(entry)).all(|entry| {
             let compared = Perms(entry.perms.0 & perms.0);
@@ -188,12 +191,12 @@ impl Case {
 }
 
 fn has_only_skipped_unreadable_nodes(outcome: &Outcome) -> bool {
-    const UNREADABLE_NODE: &str = "permission missing (";
-    const MASKED_ACL_HASHES: &str = "these users (server";
+    const UNREADABLE_NODE_ERROR: &str = "permission missing (";
+    const END_OF_UNREADABLE_ACL_ERROR: &str = "these users (server";
     // Errors name their server; warnings do not.
     let mut errors = outcome.stderr.lines().filter(|line| line.contains("(server "));
     outcome.code == Some(exit::NO_AUTH)
-        && errors.all(|line| line.contains(UNREADABLE_NODE) || line.contains(MASKED_ACL_HASHES))
+        && errors.all(|line| line.contains(UNREADABLE_NODE_ERROR) || line.contains(END_OF_UNREADABLE_ACL_ERROR))
 }
 
 /// Returns whether a node was not recreated, and neither its data nor its ACL was written.

@@ -73,7 +73,6 @@ impl Case {
         }
     }
 
-    /// Returns whether the command copies without `--overwrite`.
     fn copies_without_overwrite(&self) -> bool {
         use Command::{Copy, Import, Upload};
         match self.command {

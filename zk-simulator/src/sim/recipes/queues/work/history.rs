@@ -9,7 +9,6 @@
 //! nodes without using the recipe.
 //!
 //! The `Oracle` holds the committed history, and `oracle.deed(zxid)` returns one transaction of it.
-//! `History` holds only the clients' reports.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -20,7 +19,6 @@ use crate::sim::recipes::queues::{FOREIGN_CHILD, check_put, item_text};
 use crate::sim::recipes::script::check_none_left;
 use crate::sim::{Change, Oracle, Violation, report::ensure};
 
-/// What is known of an item.
 #[derive(Default)]
 pub(super) struct ItemRecord {
     pub(super) queue: &'static str,
@@ -100,8 +98,8 @@ impl History {
         let Some(paths) = script.paths.iter().find(is_parent) else { return Ok(()) };
         let zxid_before = Zxid(change.zxid.0 - 1);
         let entry = format!("{}/{}", paths.entries, path::name(&change.path));
-        let is_entry = self.items.contains_key(&item_text(oracle.data_at(&entry, zxid_before)));
-        if !is_entry {
+        let has_known_item = self.items.contains_key(&item_text(oracle.data_at(&entry, zxid_before)));
+        if !has_known_item {
             return Ok(());
         }
         let Some(transaction) = oracle.deed(change.zxid) else { return Ok(()) };
@@ -109,9 +107,9 @@ impl History {
         let owner = oracle.node_at(&claim_path, zxid_before).map(|claim| claim.owner);
         // After an operator has deleted a claim, its former holder may mistake the next worker's
         // claim for its own. Only counted claims prevent that.
-        let is_operators_delete = self.operator_deletes.contains(&*change.path)
-            || (script.max_claims.is_none() && self.operator_deletes.contains(&claim_path));
-        let is_valid = owner == Some(transaction.session) || is_operators_delete;
+        let may_be_former_holder = script.max_claims.is_none() && self.operator_deletes.contains(&claim_path);
+        let may_be_operator = self.operator_deletes.contains(&*change.path);
+        let is_valid = owner == Some(transaction.session) || may_be_operator || may_be_former_holder;
         ensure(is_valid, "without a claim", || {
             format!("{} deletes {}, claimed by {owner:?}", transaction.session, change.path)
         })
@@ -132,8 +130,11 @@ impl History {
             check_none_left(claims, "no client works")?;
             for (text, item) in self.items.iter().filter(|(_, item)| item.queue == queue) {
                 let is_removed = item.id.is_some_and(|id| self.removed_ids.contains(id));
-                let is_done = item.was_delivered || item.was_diverted || is_removed || entries.contains_key(text);
-                ensure(item.times_put == 0 || is_done, "lost", || format!("{text} was put, but never delivered"))?;
+                let is_accounted_for =
+                    item.was_delivered || item.was_diverted || is_removed || entries.contains_key(text);
+                ensure(item.times_put == 0 || is_accounted_for, "lost", || {
+                    format!("{text} was put, but never delivered")
+                })?;
                 check_put(text, item.outcome.as_ref(), item.may_duplicate, item.times_put)?;
             }
         }
