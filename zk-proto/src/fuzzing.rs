@@ -70,7 +70,7 @@ enum Kind {
     CheckWatches(Path, WatcherType),
     RemoveWatches(Path, WatcherType),
     GetConfig,
-    /// The joining, leaving and new members, and the expected version of the configuration.
+    /// The joining, leaving and new members, and the expected version.
     Reconfig([Option<String>; 3], Option<i64>),
     WhoAmI,
     Multi(Vec<MultiKind>),
@@ -78,7 +78,6 @@ enum Kind {
     MultiRead(Vec<(Path, bool)>),
 }
 
-/// An operation of a multi.
 #[derive(Clone, Debug, Arbitrary)]
 enum MultiKind {
     Create(Node),
@@ -87,7 +86,6 @@ enum MultiKind {
     Check(Path, AnyVersion),
 }
 
-/// A node to create.
 #[derive(Clone, Debug, Arbitrary)]
 struct Node {
     path: Path,

@@ -1,4 +1,8 @@
 //! Tests when `MioIo` reads its sockets, on loopback connections.
+//!
+//! To save system calls, `MioIo` does not read an empty socket again until mio reports an event,
+//! or 10 ms pass between two polls of the driver (*turns*). On Linux, it can also *read ahead*:
+//! block briefly in a read instead of polling, and keep the result for the next turn.
 
 use std::{
     io::Write,
@@ -11,7 +15,6 @@ use mio::Events;
 
 use super::*;
 
-/// Sockets with a poll that the test calls, and a listener to connect to.
 struct Harness {
     io: MioIo,
     poll: mio::Poll,
@@ -21,27 +24,27 @@ struct Harness {
 impl Harness {
     fn new() -> Self {
         let poll = mio::Poll::new().unwrap();
-        let reactor = Reactor::new(poll.registry().try_clone().unwrap(), 1..2);
+        let mio_tokens = 1..2;
+        let reactor = Reactor::new(poll.registry().try_clone().unwrap(), mio_tokens);
         let io = MioIo::new(Arc::new(reactor), None);
         Self { io, poll, listener: TcpListener::bind("127.0.0.1:0").unwrap() }
     }
 
     /// Opens a connection without anything to read. Returns both ends.
     fn connect(&mut self) -> (Connection, net::TcpStream) {
-        let io = MioIo::<false>::new(self.io.reactor.clone(), None);
+        let io: MioIo = MioIo::new(self.io.reactor.clone(), None);
         let mut connecting = pin!(io.connect(self.listener.local_addr().unwrap()));
         let mut connection = loop {
             match connecting.as_mut().poll(&mut Context::from_waker(Waker::noop())) {
                 Poll::Ready(connection) => break connection.unwrap(),
-                Poll::Pending => self.poll(),
+                Poll::Pending => self.wait_for_events(),
             }
         };
         assert_eq!(self.read_at(&mut connection, 0), None);
         (connection, self.listener.accept().unwrap().0)
     }
 
-    /// Waits for events, and passes them to the reactor.
-    fn poll(&mut self) {
+    fn wait_for_events(&mut self) {
         let mut events = Events::with_capacity(8);
         self.poll.poll(&mut events, Some(Duration::from_secs(10))).unwrap();
         assert!(!events.is_empty(), "there are events");
@@ -88,7 +91,7 @@ fn the_end_of_a_stream_is_not_missed_when_it_comes_with_the_last_bytes() {
 
     let mut read = Vec::new();
     loop {
-        harness.poll();
+        harness.wait_for_events();
         while let Some(bytes) = harness.read_at(&mut connection, 1) {
             if bytes.is_empty() {
                 assert_eq!(read, b"bytes");
@@ -167,11 +170,11 @@ fn a_read_ahead_does_not_take_the_error_of_an_attempt_to_connect() {
     let refusing = rustix::net::socket(AddressFamily::INET, SocketType::STREAM, None).unwrap();
     rustix::net::bind(&refusing, &SocketAddr::from(([127, 0, 0, 1], 0))).unwrap();
     let address = rustix::net::getsockname(&refusing).unwrap().try_into().unwrap();
-    let io = MioIo::<false>::new(harness.io.reactor.clone(), None);
+    let io: MioIo = MioIo::new(harness.io.reactor.clone(), None);
     let mut connecting = pin!(io.connect(address));
     let mut cx = Context::from_waker(Waker::noop());
     assert!(connecting.as_mut().poll(&mut cx).is_pending());
-    harness.poll();
+    harness.wait_for_events();
 
     assert!(!harness.io.reactor.read_ahead());
 

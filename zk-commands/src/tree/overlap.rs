@@ -21,12 +21,16 @@ const ATTEMPTS: usize = 4;
 pub(crate) fn overlap(first: TreeRoot<'_>, second: TreeRoot<'_>) -> Result<bool, Failure> {
     let one = first.session.client.root().to_server(first.path);
     let other = second.session.client.root().to_server(second.path);
-    if relative_path(&one, &other).is_none() && relative_path(&other, &one).is_none() {
-        return Ok(false);
-    }
-    // Separate ensembles count zxids independently. After several transactions in a row on one, a
-    // switch to the other sees a lower zxid. Writes of other clients can hide that by chance. This
-    // function then wrongly reports an overlap, which is the safe mistake.
+    let are_paths_nested = relative_path(&one, &other).is_some() || relative_path(&other, &one).is_some();
+    Ok(are_paths_nested && is_same_ensemble(first, second)?)
+}
+
+/// Returns whether both sessions draw their zxids from one counter.
+///
+/// With two counters, a switch to the one that is behind shows a lower zxid. Each side commits
+/// three times in a row, so that counters that began level drift apart. Writes of other clients
+/// can hide this by chance. The result is then wrongly true, which is the safe mistake.
+fn is_same_ensemble(first: TreeRoot<'_>, second: TreeRoot<'_>) -> Result<bool, Failure> {
     let mut last = Zxid(0);
     for tree in [first, second, second, second, first, first, first, second] {
         let zxid =

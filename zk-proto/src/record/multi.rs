@@ -1,11 +1,18 @@
 //! multi and multiRead: several operations in one message, and several results in one reply.
 //!
 //! Both are a sequence of entries, each a [`MultiHeader`] and the record for its type, and end with
-//! a header in which `done` is true. The type of a result is not always that of its operation.
-//! Before 3.9.0, the result of a create2 has type 1 (create). In all versions, every result of a
-//! failed multi has type −1 (error). ClickHouse Keeper writes a failed read as a header with the
-//! read's own type and the error, without a record. It is decoded as [`MultiResult::Error`], and
-//! encoded again as it was.
+//! a header in which `done` is true. The type of a result is not always that of its operation:
+//!
+//! | result of | type in the header | record |
+//! |---|---|---|
+//! | a create2, before 3.9.0 | 1 (create) | that of a create |
+//! | any operation of a failed multi | −1 (error) | the error code |
+//! | a failed read on ClickHouse Keeper | the read's own | none: a *bare error* |
+//!
+//! A bare error is decoded as [`MultiResult::Error`], and encoded again as it was.
+//!
+//! Requests and replies share their code through two macros: `multi!` defines the sequence, and
+//! `bodies!` the records in it. Both also convert to [`Value`], the untyped form for tools.
 
 use alloc::vec::Vec;
 
@@ -80,8 +87,8 @@ macro_rules! multi {
             fn encode(&self, out: &mut Encoder<'_>) {
                 for entry in &self.entries {
                     entry.header.encode(out);
-                    // Skip a body that the header alone expresses, as in Keeper's failed reads.
-                    if $body::without_record(&entry.header).as_ref() != Some(&entry.body) {
+                    let is_bare_error = $body::from_bare_error(&entry.header).as_ref() == Some(&entry.body);
+                    if !is_bare_error {
                         entry.body.encode(out);
                     }
                 }
@@ -95,7 +102,7 @@ macro_rules! multi {
                     if header.done {
                         return Ok(Self { entries, end: header });
                     }
-                    let body = match $body::without_record(&header) {
+                    let body = match $body::from_bare_error(&header) {
                         Some(body) => body,
                         None => $body::decode(header.op, input).map_err(|error| error.in_field($wire_name, "entries"))?,
                     };
@@ -117,20 +124,20 @@ macro_rules! multi {
                 };
                 let (end, values) = values.split_last().ok_or_else(|| FromValueError::expected("a last entry"))?;
                 // Decoders stop at `done`, so only the last header may have it.
-                let header = |value: &Value, done: bool| {
+                let parse_header = |value: &Value, done: bool| {
                     let header = MultiHeader::from_field(value.get("header"))?;
                     let expected = "`done` in the last header, and only there";
                     if header.done == done { Ok(header) } else { Err(FromValueError::expected(expected).within("entries")) }
                 };
                 let entry = |value: &Value| {
-                    let header = header(value, false)?;
-                    let body = match $body::without_record(&header) {
+                    let header = parse_header(value, false)?;
+                    let body = match $body::from_bare_error(&header) {
                         Some(body) => body,
                         None => $body::from_value(header.op, value.get("body"))?,
                     };
                     Ok(MultiEntry { header, body })
                 };
-                Ok(Self { entries: values.iter().map(entry).collect::<Result<_, _>>()?, end: header(end, true)? })
+                Ok(Self { entries: values.iter().map(entry).collect::<Result<_, _>>()?, end: parse_header(end, true)? })
             }
         }
     };
@@ -204,7 +211,7 @@ macro_rules! bodies {
                 const OPS: &[OpCode] = &[$( $(OpCode::$op,)+ )* $( $(OpCode::$empty_op,)+ )?];
                 let err = if u.arbitrary()? { u.arbitrary()? } else { ErrorCode::Ok };
                 let header = MultiHeader { op: *u.choose(OPS)?, done: false, err };
-                if let Some(body) = $name::without_record(&header) {
+                if let Some(body) = $name::from_bare_error(&header) {
                     return Ok(Self { header, body });
                 }
                 let body = match header.op {
@@ -273,15 +280,14 @@ bodies! {
 }
 
 impl MultiOp {
-    /// Returns `None`, because every operation has a record.
-    fn without_record(_: &MultiHeader) -> Option<Self> {
+    /// Returns `None`, because only results can be errors.
+    fn from_bare_error(_: &MultiHeader) -> Option<Self> {
         None
     }
 }
 
 impl MultiResult {
-    /// Returns the result of a header that no record follows.
-    fn without_record(header: &MultiHeader) -> Option<Self> {
+    fn from_bare_error(header: &MultiHeader) -> Option<Self> {
         header.is_bare_error().then_some(Self::Error(ErrorResponse { err: header.err }))
     }
 }

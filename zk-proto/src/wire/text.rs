@@ -65,26 +65,21 @@ impl Text {
 fn decode_cesu8_lossy(mut raw: &[u8]) -> String {
     let mut text = String::with_capacity(raw.len());
     loop {
-        match str::from_utf8(raw) {
+        let error = match str::from_utf8(raw) {
             Ok(rest) => {
                 text.push_str(rest);
                 return text;
             }
-            Err(error) => {
-                let (valid, rest) = raw.split_at(error.valid_up_to());
-                text.push_str(str::from_utf8(valid).unwrap_or_default());
-                raw = match surrogate_pair(rest) {
-                    Some(character) => {
-                        text.push(character);
-                        &rest[6..]
-                    }
-                    None => {
-                        text.push(char::REPLACEMENT_CHARACTER);
-                        &rest[error.error_len().unwrap_or(rest.len())..]
-                    }
-                };
-            }
-        }
+            Err(error) => error,
+        };
+        let (valid, rest) = raw.split_at(error.valid_up_to());
+        text.push_str(str::from_utf8(valid).unwrap_or_default());
+        let (character, len) = match surrogate_pair(rest) {
+            Some(character) => (character, 6),
+            None => (char::REPLACEMENT_CHARACTER, error.error_len().unwrap_or(rest.len())),
+        };
+        text.push(character);
+        raw = &rest[len..];
     }
 }
 

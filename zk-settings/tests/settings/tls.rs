@@ -40,7 +40,7 @@ fn properties_check_names_as_java_does() {
         Settings::from_properties(text.as_bytes()).unwrap()
     };
 
-    assert!(connect(&settings("")).is_err());
+    assert!(connect(&settings("")).is_err(), "the certificate names another host");
     assert!(connect(&toml("tls.name = 'elsewhere'").or(settings(""))).is_ok());
     assert!(connect(&settings("zookeeper.ssl.hostnameVerification=false")).is_ok());
 }

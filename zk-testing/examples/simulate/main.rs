@@ -61,7 +61,6 @@ fn print_digests(args: &Args) -> ExitCode {
     exit_code
 }
 
-/// Runs the seeds, and then reports either a failure or the coverage.
 fn simulate(args: &Args) -> ExitCode {
     let workload = sim::workload(&args.workload).expect("`Args::parse` checked the name");
     let started = Instant::now();
@@ -139,7 +138,6 @@ impl Totals {
     }
 }
 
-/// Compares the cases that occurred with `sim::expected`, and prints the missing ones.
 fn check_coverage(coverage: &Coverage, workload: &'static dyn Workload, needs_full_coverage: bool) -> ExitCode {
     let missing = coverage.missing(sim::expected(workload));
     for (class, name) in &missing {
@@ -151,7 +149,6 @@ fn check_coverage(coverage: &Coverage, workload: &'static dyn Workload, needs_fu
     if saw_unclassified_case || missed_required_case { ExitCode::FAILURE } else { ExitCode::SUCCESS }
 }
 
-/// Shows the progress on stderr until all workers have finished.
 fn wait_with_progress(workers: &[thread::ScopedJoinHandle<'_, ()>], seed_count: u64, finished_runs: impl Fn() -> u64) {
     let is_terminal = std::io::stderr().is_terminal();
     let interval = if is_terminal { Duration::from_millis(200) } else { Duration::from_secs(10) };
@@ -181,7 +178,6 @@ fn show_progress(done: u64, count: u64, elapsed: Duration, is_terminal: bool) {
     } else {
         eprintln!("{done}/{count} seeds, {speed:.0}/s, {left:.0} s left");
     }
-    // An error about a progress bar would not help the user.
     _ = std::io::stderr().flush();
 }
 

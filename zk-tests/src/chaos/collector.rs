@@ -11,7 +11,6 @@ use std::{io, thread};
 
 use super::history::{History, Record};
 
-/// The history so far, and the sockets to the client processes.
 pub(crate) struct Collector {
     address: SocketAddr,
     history: Mutex<History>,
@@ -19,7 +18,6 @@ pub(crate) struct Collector {
     changed: Condvar,
 }
 
-/// The state of a client process.
 #[derive(Default)]
 struct ProcessState {
     /// The socket for commands; `None` while the process is not connected.

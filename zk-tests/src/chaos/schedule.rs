@@ -54,7 +54,6 @@ impl FaultSchedule {
         self.changed.notify_all();
     }
 
-    /// Records that a thread that causes faults has failed.
     pub(crate) fn mark_failed(&self) {
         self.has_failed.store(true, Ordering::Relaxed);
     }
@@ -86,7 +85,6 @@ impl FaultSchedule {
         outcome
     }
 
-    /// Causes server faults until the end.
     pub(crate) fn cause_server_faults(&self, testbed: &Testbed, seed: u64) -> io::Result<()> {
         let mut rng = Rng::new(seed);
         let mut deck = Vec::new();
@@ -106,15 +104,19 @@ impl FaultSchedule {
         Ok(())
     }
 
-    /// Causes client faults until the end.
-    pub(crate) fn cause_client_faults(&self, testbed: &Testbed, timeout: Duration, seed: u64) -> io::Result<()> {
+    pub(crate) fn cause_client_faults(
+        &self,
+        testbed: &Testbed,
+        session_timeout: Duration,
+        seed: u64,
+    ) -> io::Result<()> {
         let mut rng = Rng::new(seed);
         let mut deck = Vec::new();
         while self.sleep_unless_ended(rng.millis(500, 3_000)) {
             let fault = draw(&mut deck, &Fault::CLIENT_FAULTS, &mut rng);
             let process = rng.below(testbed.processes.len());
             let sleep = |span| _ = self.sleep_unless_ended(span);
-            let cause = || inject_client_fault(testbed, fault, process, timeout, &mut rng, sleep);
+            let cause = || inject_client_fault(testbed, fault, process, session_timeout, &mut rng, sleep);
             self.record_period(fault, testbed.processes[process].adapter.name(), cause)?;
         }
         Ok(())
@@ -128,7 +130,6 @@ impl FaultSchedule {
     }
 }
 
-/// Takes a random fault from a deck, which it first fills with `all` if it is empty.
 fn draw(deck: &mut Vec<Fault>, all: &[Fault], rng: &mut Rng) -> Fault {
     if deck.is_empty() {
         deck.extend(all);

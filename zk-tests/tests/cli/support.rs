@@ -170,12 +170,10 @@ impl ClosedPort {
     }
 }
 
-/// Parses one JSON value from each line.
 pub(crate) fn json_lines(lines: &str) -> Vec<Value> {
     lines.lines().map(|line| serde_json::from_str(line).unwrap_or_else(|error| panic!("{error}: {line}"))).collect()
 }
 
-/// The result of a command.
 pub(crate) struct Outcome {
     pub(crate) code: Option<i32>,
     pub(crate) stdout: Vec<u8>,
@@ -259,12 +257,10 @@ impl Running {
         }
     }
 
-    /// Waits for the next line of standard output.
     pub(crate) fn stdout_line(&mut self) -> String {
         next_line(self.stdout.as_mut().unwrap())
     }
 
-    /// Waits for the next line of standard error.
     pub(crate) fn stderr_line(&mut self) -> String {
         next_line(self.stderr.as_mut().unwrap())
     }

@@ -91,36 +91,41 @@ impl Log {
         let addresses = Addresses::read(&self.server_log)?;
         let mut printer =
             Printer { output: Output::new(options), addresses: &addresses, zone: &self.zone, lines_printed: 0 };
+
         // The replay applies each transaction to an in-memory tree, and passes on the changed nodes
         // with their states before and after.
         let replay = Replay::new(options, &files, scope, until);
         let mut is_first = true;
-        let outcome = replay.run(|record, changes| {
+        let replay_result = replay.run(|record, changes| {
             if is_first {
                 is_first = false;
                 self.warn_if_logs_begin_after(record, since);
             }
             self.print_if_selected(&mut printer, record, &changes, since)
         });
-        let printed = printer.output.flush();
-        let outcome = outcome.and_then(|replayed| {
-            replayed.print_possible_gaps();
-            // `missing_end` is the failure to report if the newest transactions are missing.
-            replayed.missing_end.map_or(Ok(()), Err)
-        });
-        let has_printed = printer.lines_printed > 0;
-        if let Some(path) = &self.path {
-            if self.server_log.is_empty() && !options.json && has_printed {
-                note("zk: transaction logs contain no addresses; --server-log FILE reads them from a server's own log");
+        let flush_result = printer.output.flush();
+        let replay_failure = match replay_result {
+            Ok(replayed) => {
+                replayed.print_possible_gaps();
+                // A failure if the newest transactions are missing from the files.
+                replayed.missing_end
             }
-            if outcome.is_ok() && !has_printed {
-                return Err(
-                    Failure::new(Exit::NoNode, "no transaction in these files has changed this node").about(path)
-                );
-            }
+            Err(failure) => Some(failure),
+        };
+
+        if printer.lines_printed > 0 {
+            self.suggest_server_log(options);
+        } else if let (Some(path), None) = (&self.path, &replay_failure) {
+            return Err(Failure::new(Exit::NoNode, "no transaction in these files has changed this node").about(path));
         }
         // A closed output pipe must not hide a failure of the replay.
-        result_after_printing(printed, outcome.err())
+        result_after_printing(flush_result, replay_failure)
+    }
+
+    fn suggest_server_log(&self, options: &Options) {
+        if self.path.is_some() && self.server_log.is_empty() && !options.json {
+            note("zk: transaction logs contain no addresses; --server-log FILE reads them from a server's own log");
+        }
     }
 
     /// Returns the nodes that `--path` and `--recursive` select.
@@ -179,24 +184,31 @@ struct Printer<'a> {
 }
 
 impl Printer<'_> {
-    /// Prints a transaction that changes no nodes.
     fn print_non_node_txn(&mut self, record: &LogRecord, with_refused: bool) -> Result<(), Failure> {
-        let (operation, detail) = match &record.txn {
-            Txn::CreateSession(txn) => ("createSession", Some(("timeout", json!(txn.timeout_ms)))),
-            Txn::CloseSession(_) => ("closeSession", None),
-            Txn::Unknown(_) => ("unknown", Some(("type", json!(record.header.op.code())))),
+        match &record.txn {
+            Txn::CreateSession(txn) => self.print_with_field(record, "createSession", "timeout", json!(txn.timeout_ms)),
+            Txn::CloseSession(_) => self.print(record, self.common_fields(record, "closeSession"), "closeSession"),
+            Txn::Unknown(_) => self.print_with_field(record, "unknown", "type", json!(record.header.op.code())),
             _ => match record.error() {
-                Some(error) if with_refused => ("refused", Some(("error", json!(error.to_string())))),
-                _ => return Ok(()),
+                Some(error) if with_refused => {
+                    self.print_with_field(record, "refused", "error", json!(error.to_string()))
+                }
+                _ => Ok(()),
             },
-        };
-        let mut object = self.common_fields(record, operation);
-        let mut text = operation.to_string();
-        if let Some((name, value)) = detail {
-            text = format!("{text}, {name} {}", value.as_str().map_or_else(|| value.to_string(), str::to_owned));
-            object.insert(name.into(), value);
         }
-        self.print(record, object, &text)
+    }
+
+    fn print_with_field(
+        &mut self,
+        record: &LogRecord,
+        operation: &str,
+        name: &str,
+        value: Value,
+    ) -> Result<(), Failure> {
+        let unquoted = value.as_str().map_or_else(|| value.to_string(), str::to_owned);
+        let mut object = self.common_fields(record, operation);
+        object.insert(name.into(), value);
+        self.print(record, object, &format!("{operation}, {name} {unquoted}"))
     }
 
     /// Prints a change of one node. Builds both forms side by side: `object` for JSON, and `text`.
@@ -238,7 +250,6 @@ impl Printer<'_> {
         self.print(record, object, &text)
     }
 
-    /// Returns the fields that all lines have.
     fn common_fields(&self, record: &LogRecord, operation: &str) -> Map<String, Value> {
         let header = &record.header;
         let fields = [

@@ -2,7 +2,7 @@
 
 use clap::Args;
 use serde_json::json;
-use zk_proto::record::Stat;
+use zk_proto::{path::name, record::Stat};
 
 use crate::{
     failure::{About, Failure, ReadError},
@@ -112,10 +112,6 @@ impl Ls {
     }
 }
 
-fn name(path: &str) -> &str {
-    zk_proto::path::name(path)
-}
-
 /// Formats a line of `ls -l`.
 pub(crate) fn long(label: &str, stat: &Stat) -> String {
     let kind = if crate::tree::is_ephemeral(stat) { 'e' } else { '-' };
@@ -141,8 +137,7 @@ impl Tree {
             let mut progress = Progress::of_printing_walk("reading", session, &self.path);
             let walk = walk_tree(&session.client, session, &self.path)?.stats_only();
             let walk = walk.max_depth(self.depth.unwrap_or(usize::MAX));
-            // For each level above the current node: whether further siblings follow.
-            let mut branches: Vec<bool> = Vec::new();
+            let mut has_next_sibling_by_level: Vec<bool> = Vec::new();
             for walked in walked_nodes(walk, &self.path) {
                 let (Position { path, depth, is_last }, stat) = walked?;
                 let (children, failure) = match stat {
@@ -151,10 +146,11 @@ impl Tree {
                     Err(failure) => (None, Some(failure)),
                 };
                 progress.step();
-                branches.truncate(depth);
-                // The root has no siblings, so `branches[0]` gets no column.
-                let line = if depth == 0 { path.clone() } else { draw(&branches[1..], is_last, name(&path)) };
-                branches.push(!is_last);
+                has_next_sibling_by_level.truncate(depth);
+                // The root has no siblings, so level 0 gets no column.
+                let line =
+                    if depth == 0 { path.clone() } else { draw(&has_next_sibling_by_level[1..], is_last, name(&path)) };
+                has_next_sibling_by_level.push(!is_last);
                 let value = || json!({ "path": path, "depth": depth, "children": children });
                 session.output.print_json_or_text(value, || line)?;
                 if let Some(failure) = failure {
@@ -166,9 +162,9 @@ impl Tree {
     }
 }
 
-fn draw(branches: &[bool], is_last: bool, name: &str) -> String {
+fn draw(levels: &[bool], is_last: bool, name: &str) -> String {
     let mut line: String =
-        branches.iter().map(|has_more_siblings| if *has_more_siblings { "│   " } else { "    " }).collect();
+        levels.iter().map(|has_more_siblings| if *has_more_siblings { "│   " } else { "    " }).collect();
     line.push_str(if is_last { "└── " } else { "├── " });
     line.push_str(name);
     line

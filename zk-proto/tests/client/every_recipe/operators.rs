@@ -1,6 +1,7 @@
 //! Each [kind of recipe](Recipe) recovers when an operator deletes or overwrites its nodes by hand.
 //!
-//! Tests run against an in-memory server in virtual time. Faults affect only `env.client`.
+//! Tests run against an in-memory server in virtual time. Every recipe keeps its nodes at and below
+//! `/a`. How many it has is unknown, so each check returns whether the node to damage existed.
 
 use super::{
     PrintOnPanic,
@@ -65,14 +66,15 @@ pub(super) fn check(recipe: &Recipe) {
     }
 }
 
-/// Damages a running recipe, and checks its reaction. Returns false if it has no such node.
 async fn check_recovery(env: &TestEnv, recipe: &Recipe, damage: Damage) -> bool {
     match recipe {
         Recipe::Exclusive(recipe) => check_exclusive(env, recipe, damage).await,
         Recipe::Watching(recipe) => check_watching(env, recipe, damage).await,
-        Recipe::KeptNode(keep) => check_kept(env, *keep, damage).await,
-        Recipe::Waiting(recipe) => check_waiting(env, recipe, damage).await,
-        Recipe::OneShot(new) | Recipe::CountedWrite(CountedWrite { new, .. }) => check_calls(env, *new, damage).await,
+        Recipe::KeptNode(keep) => check_node_is_kept(env, *keep, damage).await,
+        Recipe::Waiting(recipe) => check_waiter_is_released(env, recipe, damage).await,
+        Recipe::OneShot(new) | Recipe::CountedWrite(CountedWrite { new, .. }) => {
+            check_next_call_succeeds(env, *new, damage).await
+        }
     }
 }
 
@@ -92,11 +94,13 @@ async fn check_exclusive(env: &TestEnv, recipe: &Exclusive, damage: Damage) -> b
         env.expect_lost(&*holder).await;
     }
     drop(holder);
+    // Recreate what the waiter needs, such as a queue item.
     (recipe.prepare)(&env.other_client).await.unwrap();
     assert!(env.expect_completes(waiter).await.unwrap().reports_held());
     node_existed
 }
 
+/// Checks that a cache or subscriber follows both the damage and a later write.
 async fn check_watching(env: &TestEnv, recipe: &Watching, damage: Damage) -> bool {
     (recipe.write)(&env.other_client, "good").await;
     let view = (recipe.follow)(&env.client);
@@ -107,10 +111,10 @@ async fn check_watching(env: &TestEnv, recipe: &Watching, damage: Damage) -> boo
     // The running view must agree with a new one. The exception is a `ConfigReleases`
     // subscriber, which reads each release only once: it still shows "good" where a new
     // subscriber finds the release damaged.
-    let state = (view.state)();
-    let found = (fresh_view.state)();
-    let kept_earlier_release = state == ViewState::text("good") && found == ViewState::Unreliable;
-    assert!(state == found || kept_earlier_release, "{state:?}, {found:?}");
+    let running = (view.state)();
+    let fresh = (fresh_view.state)();
+    let kept_earlier_release = running == ViewState::text("good") && fresh == ViewState::Unreliable;
+    assert!(running == fresh || kept_earlier_release, "{running:?}, {fresh:?}");
     delete_recursive(&env.other_client, "/a").await.unwrap();
     (recipe.write)(&env.other_client, "next").await;
     env.wait_for_retries().await;
@@ -118,7 +122,7 @@ async fn check_watching(env: &TestEnv, recipe: &Watching, damage: Damage) -> boo
     node_existed
 }
 
-async fn check_kept(env: &TestEnv, keep: fn(&Client) -> Box<dyn Keeper>, damage: Damage) -> bool {
+async fn check_node_is_kept(env: &TestEnv, keep: fn(&Client) -> Box<dyn Keeper>, damage: Damage) -> bool {
     let keeper = keep(&env.client);
     env.expect_kept_node(&*keeper).await;
     let node_existed = damage.apply(env).await;
@@ -126,7 +130,7 @@ async fn check_kept(env: &TestEnv, keep: fn(&Client) -> Box<dyn Keeper>, damage:
     node_existed
 }
 
-async fn check_waiting(env: &TestEnv, recipe: &Waiting, damage: Damage) -> bool {
+async fn check_waiter_is_released(env: &TestEnv, recipe: &Waiting, damage: Damage) -> bool {
     (recipe.block)(&env.other_client).await.unwrap();
     let waiter = env.expect_blocked(env.spawn((recipe.wait)(&env.client))).await;
     let node_existed = damage.apply(env).await;
@@ -138,7 +142,7 @@ async fn check_waiting(env: &TestEnv, recipe: &Waiting, damage: Damage) -> bool 
     node_existed
 }
 
-async fn check_calls(env: &TestEnv, new: fn(&Client) -> Calls, damage: Damage) -> bool {
+async fn check_next_call_succeeds(env: &TestEnv, new: fn(&Client) -> Calls, damage: Damage) -> bool {
     let call = new(&env.client);
     call().await.unwrap();
     env.wait_for_retries().await;

@@ -1,29 +1,33 @@
 //! No guard claims to be valid for longer than its session may exist.
 //!
-//! The checks run for each recipe with one holder at a time, with a session timeout of 60 s.
+//! `Client::valid_until` is the time before which the session cannot have expired, and replies
+//! extend it. The checks run for each recipe with one holder at a time, such as a lock.
 
 use zk_testing::size::sized;
 
 use super::kinds::{Exclusive, Recipe};
 use crate::prelude::*;
 
+/// The session timeout of `env.client`.
+const TIMEOUT: Duration = Duration::from_secs(60);
+
 pub(super) fn check(recipe: &Recipe) {
     let Recipe::Exclusive(recipe) = recipe else { return };
-    // `sized(quick, full)` depends on `ZK_TEST_FULL`.
+    // `sized` returns its second argument in a full test run, and otherwise its first.
     for polls in (1..8).step_by(sized(4, 1)) {
-        run(async |env| with_a_slow_caller(&env, recipe, polls).await);
+        run(async |env| check_expiry_during_acquire(&env, recipe, polls).await);
     }
     for fault in [Fault::StopAnswering, Fault::Refuse(ErrorCode::ThrottledOp)] {
         for step in 0..sized(1, 4) {
-            run(async |env| without_a_leader(&env, recipe, fault, step * 4_000).await);
+            run(async |env| check_server_without_leader(&env, recipe, fault, step * 4_000).await);
         }
     }
-    run(async |env| with_throttled_syncs(&env, recipe).await);
+    run(async |env| check_throttled_syncs(&env, recipe).await);
 }
 
 /// Polls an acquire `polls` times, and then expires the session. The acquire may already have all
 /// its replies, and so return a guard. That guard must not claim to hold a deleted node.
-async fn with_a_slow_caller(env: &TestEnv, recipe: &Exclusive, polls: usize) {
+async fn check_expiry_during_acquire(env: &TestEnv, recipe: &Exclusive, polls: usize) {
     (recipe.prepare)(&env.other_client).await.unwrap();
     let mut acquiring = (recipe.acquire)(&env.client);
     for _ in 0..polls {
@@ -45,13 +49,14 @@ async fn with_a_slow_caller(env: &TestEnv, recipe: &Exclusive, polls: usize) {
 /// Simulates a server that has lost its leader: it answers reads, but each `sync` gets `fault`. The
 /// leader may expire the session one timeout after the server last reported it as alive. So the
 /// holder's successful reads must not keep extending `valid_until`.
-async fn without_a_leader(env: &TestEnv, recipe: &Exclusive, fault: Fault, fault_delay_ms: u64) {
+async fn check_server_without_leader(env: &TestEnv, recipe: &Exclusive, fault: Fault, fault_delay_ms: u64) {
     (recipe.prepare)(&env.other_client).await.unwrap();
     let holder = (recipe.acquire)(&env.client).await.unwrap();
     env.sleep_ms(fault_delay_ms).await;
-    // Replies to reads extend the validity only until the next `sync` is due.
-    let sync_interval = Duration::from_millis(7_500);
-    let validity_per_reply = 45 * SECOND;
+    // A holder's client tests for a leader with a periodic `sync`. Only the reads before the next
+    // one may extend the validity.
+    let sync_interval = TIMEOUT / 8;
+    let validity_per_reply = TIMEOUT * 3 / 4;
     let latest_valid_until = env.client.driver_time() + sync_interval + validity_per_reply;
     env.set_fault_filter(move |_, request| (request.op == OpCode::Sync).then_some(fault));
 
@@ -67,7 +72,7 @@ async fn without_a_leader(env: &TestEnv, recipe: &Exclusive, fault: Fault, fault
 }
 
 /// Checks that a 60 s session stays valid through 29 s of throttled syncs, but not through 55 s.
-async fn with_throttled_syncs(env: &TestEnv, recipe: &Exclusive) {
+async fn check_throttled_syncs(env: &TestEnv, recipe: &Exclusive) {
     (recipe.prepare)(&env.other_client).await.unwrap();
     let holder = (recipe.acquire)(&env.client).await.unwrap();
     let is_valid = || env.client.valid_until() > Some(env.client.driver_time());

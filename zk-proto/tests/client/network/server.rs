@@ -1,4 +1,7 @@
 //! Wraps the in-memory server, to inject faults into single requests and to restore backups.
+//!
+//! The server is deterministic, so a backup is just a position in a journal of its inputs. To
+//! restore it, a new server replays the journal up to there.
 
 use std::{
     cmp::Ordering,
@@ -15,6 +18,8 @@ use zk_proto::{
 use zk_testing::server::{ConnectionId, Options, Server, SessionInfo};
 
 use super::{Connection, Frame, framed};
+
+const SEED: u64 = 1;
 
 /// A request other than a heartbeat or the close.
 #[derive(Clone, Debug)]
@@ -82,15 +87,21 @@ pub(crate) enum Lost {
 /// A recorded call of the server, which `restore` replays.
 type Input = Box<dyn Fn(&mut Server)>;
 
-/// The in-memory server with a journal of its inputs, from which a backup can be restored.
 pub(crate) struct JournaledServer {
     server: Server,
     journal: Vec<Input>,
     restores: usize,
-    /// `Some` during a stall: the bytes to apply when it ends. Empty if only a reply was lost.
-    stalled_write: Option<BytesMut>,
-    /// The first handshake that arrived during the stall.
-    stalled_handshake: Option<BytesMut>,
+    stall: Option<Stall>,
+}
+
+/// The frames that a frozen server has received, and handles only when it continues. By then, the
+/// client has moved on to another server.
+#[derive(Default)]
+struct Stall {
+    /// Empty if the write was applied before the stall.
+    write: BytesMut,
+    /// The client's first attempt to reconnect. Later ones count as reaching another server.
+    handshake: Option<BytesMut>,
 }
 
 /// A connection's id on the server, which is valid until the next restore.
@@ -100,22 +111,14 @@ pub(super) struct Accepted {
     restores_before: usize,
 }
 
-/// The server's state at one moment, as the length of the journal then.
 #[derive(Clone, Copy)]
 pub(crate) struct Backup(usize);
 
 impl JournaledServer {
     pub(crate) fn new(options: Options) -> Self {
-        Self {
-            server: Server::new(options, 1),
-            journal: Vec::new(),
-            restores: 0,
-            stalled_write: None,
-            stalled_handshake: None,
-        }
+        Self { server: Server::new(options, SEED), journal: Vec::new(), restores: 0, stall: None }
     }
 
-    /// Calls the server, and records the call in the journal.
     pub(crate) fn call_journaled<T>(&mut self, input: impl Fn(&mut Server) -> T + 'static) -> T {
         let output = input(&mut self.server);
         self.journal.push(Box::new(move |server| drop(input(server))));
@@ -158,13 +161,12 @@ impl JournaledServer {
     }
 
     fn serve_handshake(&mut self, connection: &mut Connection, id: ConnectionId, body: &[u8], now: Instant) {
-        // Only the first reconnect during a stall reaches the stalled server.
-        let reaches_stalled_server = self.stalled_write.is_some() && self.stalled_handshake.is_none();
-        if reaches_stalled_server {
-            self.stalled_handshake = Some(framed(body));
-            connection.is_server_silent = true;
-        } else {
-            self.handle_frame(id, framed(body), now);
+        match &mut self.stall {
+            Some(stall) if stall.handshake.is_none() => {
+                stall.handshake = Some(framed(body));
+                connection.is_server_silent = true;
+            }
+            _ => self.handle_frame(id, framed(body), now),
         }
     }
 
@@ -220,8 +222,8 @@ impl JournaledServer {
         }
         match loss {
             Lost::Request | Lost::Reply => {}
-            Lost::RequestUntilStallEnds => self.stalled_write = Some(framed(request)),
-            Lost::ReplyOfStalledServer => self.stalled_write = Some(BytesMut::new()),
+            Lost::RequestUntilStallEnds => self.stall.get_or_insert_default().write = framed(request),
+            Lost::ReplyOfStalledServer => self.stall.get_or_insert_default().write = BytesMut::new(),
             Lost::ReplyThenServerLags => self.fall_behind(session, zxid_before),
             Lost::RequestAndSession | Lost::ReplyAndSession => _ = self.expire(session),
         }
@@ -230,9 +232,9 @@ impl JournaledServer {
     /// Handles the handshake that a stalled server has kept, and then the write.
     pub(crate) fn end_stall(&mut self, now: Instant) {
         let id = self.accept_connection(now).id;
-        for frame in [self.stalled_handshake.take(), self.stalled_write.take()] {
-            self.handle_frame(id, frame.expect("the stall holds a handshake and a write"), now);
-        }
+        let stall = self.stall.take().expect("the server is stalled");
+        self.handle_frame(id, stall.handshake.expect("the client has tried to reconnect"), now);
+        self.handle_frame(id, stall.write, now);
         self.call_journaled(move |server| server.handle_disconnected(id));
     }
 
@@ -255,9 +257,8 @@ impl JournaledServer {
         Backup(self.journal.len())
     }
 
-    /// Replaces the server by one that has got only the inputs before the backup, and restarts it.
     pub(crate) fn restore(&mut self, backup: Backup, now: Instant) {
-        self.server = Server::new(self.server.options().clone(), 1);
+        self.server = Server::new(self.server.options().clone(), SEED);
         self.restores += 1;
         self.journal.truncate(backup.0);
         self.journal.iter().for_each(|input| input(&mut self.server));

@@ -2,8 +2,8 @@
 //!
 //! A real leader queues forwarded writes, but handles the handshake of a session at once
 //! (`LearnerHandler`). So a handshake can overtake an earlier write from the same follower. Even if
-//! the session has moved on, the handshake makes that follower its owner again. The leader then
-//! accepts the old write instead of refusing it with `SessionMoved`.
+//! the session has moved on, the handshake makes that follower the session's server again. The
+//! leader then accepts the old write instead of refusing it with `SessionMoved`.
 //!
 //! A message is a `ForwardedRequest`: a request that a server forwards for the leader to decide.
 
@@ -48,12 +48,10 @@ impl Ensemble {
         self.members[server].stall = Some(Stall { session, held: Vec::new() });
     }
 
-    /// Returns whether a server holds back a write.
     pub(crate) fn holds_write(&self, server: usize) -> bool {
         self.members[server].stall.as_ref().is_some_and(|stall| !stall.held.is_empty())
     }
 
-    /// Returns whether the handshake of a connection is held back.
     pub(crate) fn holds_handshake(&self, at: Endpoint) -> bool {
         let mut held = self.members[at.server].stall.iter().flat_map(|stall| &stall.held);
         held.any(|forwarded| forwarded.connection == at.connection && is_handshake(forwarded))

@@ -34,7 +34,6 @@ pub(crate) struct Pipe {
 }
 
 impl Pipe {
-    /// Returns how many bytes are in transit.
     pub(crate) fn len(&self) -> usize {
         self.len
     }

@@ -1,7 +1,7 @@
-//! Steps that the workloads of shared values, maps and releases have in common.
+//! Checks for the recipes that publish state: shared values, shared maps and `ConfigReleases`.
 //!
-//! Subscribers of these recipes see *views*: `current()` returns the latest one, and
-//! `changed(&view)` waits for another. The [`Oracle`], the committed history, shows if it is right.
+//! A subscriber has a *view*, its local copy of that state. These checks compare views and
+//! compare-and-set writes with the [`Oracle`], the ensemble's committed history.
 
 use std::time::Duration;
 
@@ -12,11 +12,12 @@ use crate::sim::Oracle;
 use crate::sim::check::exceptions::CallScope;
 
 impl Task {
-    /// Checks up to `max_changes` changes of a recipe's view. If faults have ended by then, waits
-    /// until the view `is_newest`.
+    /// Acts as a subscriber for up to `max_changes` changes.
     ///
-    /// `check` gets the previous view and the new one. `scope` names the subtrees in use, so that
-    /// an error can be matched with a server's refusal.
+    /// * `current` and `changed` are the recipe's methods that get the view and wait for the next.
+    /// * `check` verifies each change, given the old view and the new one.
+    /// * `is_newest` must eventually hold if the simulation has stopped injecting faults.
+    /// * `scope` names the recipe's subtrees, where a quota or ACL may justify an error.
     pub(super) async fn follow_views<V>(
         &self,
         scope: &CallScope,
@@ -29,9 +30,9 @@ impl Task {
         let mut previous = current();
         for _ in 0..self.between(1, max_changes) {
             match self.timeout_up_to_ms(3_000, changed(&previous)).await.and_then(|result| result) {
-                Ok(seen) => {
-                    check(&previous, &seen);
-                    previous = seen;
+                Ok(view) => {
+                    check(&previous, &view);
+                    previous = view;
                 }
                 Err(Error::TimedOut { .. }) => {}
                 Err(error) => {
@@ -60,11 +61,12 @@ impl Task {
             return;
         }
         let _hang_guard = self.detect_hang("to see the newest view");
-        let mut seen = current();
-        while !self.oracle(|oracle| is_newest(&seen, oracle)) {
-            let Some(newer) = self.check_result(scope, changed(&seen).await) else { return };
-            seen = newer;
+        let mut view = current();
+        while !self.oracle(|oracle| is_newest(&view, oracle)) {
+            let Some(newer) = self.check_result(scope, changed(&view).await) else { return };
+            view = newer;
         }
+        // For the coverage report.
         self.count("newest at rest");
     }
 }

@@ -3,6 +3,9 @@
 //! Calm periods alternate with bursts, in which faults follow each other quickly. A fault may
 //! schedule a [`FaultStep`] for its end or its next stage, which [`recovery`](super::recovery)
 //! handles. In traces, `P1` is a process, `S1` a server and `C1` a connection.
+//!
+//! Server faults call `record_unreachable_for_all`, so that no check blames a client for being
+//! disconnected then.
 
 use zk_proto::SessionId;
 
@@ -13,11 +16,29 @@ use crate::sim::{
 };
 
 impl Simulation {
-    /// Injects the next fault, and schedules the one after it.
     pub(super) fn inject_next_fault(&mut self) {
         if self.have_faults_ended {
             return;
         }
+        self.schedule_next_fault();
+        // A workload that tests late commits replaces most faults with server stalls. These count
+        // as `StallUp`, like any delay on the way from a client to the leader.
+        let is_server_stall = self.draw_extra_stall();
+        let fault = if is_server_stall { Fault::StallUp } else { self.rng.choose(&Fault::ALL) };
+        // The fault draws from a fork of the generator. So the main generator yields the same
+        // numbers afterwards, even if this kind of fault is switched off.
+        let fault_rng = self.rng.fork();
+        let main_rng = std::mem::replace(&mut self.rng, fault_rng);
+        if self.config.faults.contains(fault) && !self.is_at_fault_limit() {
+            let is_injected = if is_server_stall { self.stall_random_server() } else { self.inject(fault) };
+            if is_injected {
+                self.net.borrow_mut().fault_count += 1;
+            }
+        }
+        self.rng = main_rng;
+    }
+
+    fn schedule_next_fault(&mut self) {
         let now = self.now();
         let delay = if now < self.burst_until {
             self.rng.millis(5, 700)
@@ -26,20 +47,6 @@ impl Simulation {
             self.rng.millis(500, 6_000)
         };
         self.schedule(delay, SimEvent::NextFault);
-        // Some workloads ask for server stalls in place of most other faults.
-        let is_extra_stall = self.draw_extra_stall();
-        let fault = if is_extra_stall { Fault::StallUp } else { self.rng.choose(&Fault::ALL) };
-        // The fault draws from a fork of the generator. So the main generator yields the same
-        // numbers afterwards, even if this kind of fault is switched off.
-        let fault_rng = self.rng.fork();
-        let main_rng = std::mem::replace(&mut self.rng, fault_rng);
-        if self.config.faults.contains(fault) && !self.is_at_fault_limit() {
-            let is_injected = if is_extra_stall { self.stall_server() } else { self.inject(fault) };
-            if is_injected {
-                self.net.borrow_mut().fault_count += 1;
-            }
-        }
-        self.rng = main_rng;
     }
 
     pub(super) fn is_at_fault_limit(&self) -> bool {
@@ -53,8 +60,8 @@ impl Simulation {
             Fault::Reset => self.on_random_connection(fault, |sim, id| sim.net.borrow_mut().cut(id, Close::Reset)),
             Fault::CutBehindRequest => self.cut_after_next_request(),
             Fault::Swallow => self.drop_next_reply(),
-            Fault::StallUp => self.on_random_connection(fault, |sim, id| sim.stall(id, Direction::ToServer)),
-            Fault::StallDown => self.on_random_connection(fault, |sim, id| sim.stall(id, Direction::ToClient)),
+            Fault::StallUp => self.on_random_connection(fault, |sim, id| sim.hold_traffic(id, Direction::ToServer)),
+            Fault::StallDown => self.on_random_connection(fault, |sim, id| sim.hold_traffic(id, Direction::ToClient)),
             Fault::DeafServer => {
                 self.on_random_connection(fault, |sim, id| sim.net.borrow_mut().black_hole(id, Direction::ToServer))
             }
@@ -161,7 +168,7 @@ impl Simulation {
 
     /// Holds back a connection's bytes. Half of the stalls towards the server try to stall the
     /// server itself instead.
-    fn stall(&mut self, id: u32, direction: Direction) {
+    fn hold_traffic(&mut self, id: u32, direction: Direction) {
         let until = self.now() + self.rng.millis(50, 9_000);
         let prefers_server_stall = matches!(direction, Direction::ToServer) && self.rng.once_in(2);
         if prefers_server_stall && self.try_begin_server_stall(id) {
@@ -172,7 +179,7 @@ impl Simulation {
 
     /// Makes a server hold back a session's requests to the leader, so that they can commit after
     /// the client has reconnected.
-    fn stall_server(&mut self) -> bool {
+    fn stall_random_server(&mut self) -> bool {
         if self.server_stall.is_some() {
             return false;
         }
@@ -307,7 +314,6 @@ impl Simulation {
         true
     }
 
-    /// Returns whether it has expired a session.
     fn expire_random_session(&mut self) -> bool {
         let sessions: Vec<SessionId> = self.ensemble.sessions().iter().map(|session| session.id).collect();
         if sessions.is_empty() {

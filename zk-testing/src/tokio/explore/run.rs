@@ -2,8 +2,8 @@
 //! run.
 //!
 //! `explore` takes a run that has passed, the [`Baseline`], and repeats it with a fault at some
-//! point, such as request 3 of client 1. That works only if both runs send the same requests up to
-//! that point.
+//! *fault point*, such as request 3 of client 1. That works only if both runs send the same
+//! requests up to that point.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -87,9 +87,9 @@ impl Run {
 
     /// Returns whether a client that is subject to faults has done more than close its session.
     pub(super) fn has_fault_targets(&self) -> bool {
-        self.steps.iter().any(|step| match step.kind() {
-            None | Some(PointKind::FirstConnect) => false,
-            Some(_) => !step.context.is_fault_exempt && !step.context.is_closing,
+        self.steps.iter().any(|step| {
+            let uses_session = matches!(step.kind(), Some(PointKind::Request | PointKind::Event | PointKind::Idle));
+            uses_session && !step.context.is_closing && !step.context.is_fault_exempt
         })
     }
 
@@ -138,7 +138,7 @@ pub(super) struct Baseline {
     /// fault points.
     pub(super) next_faults: Vec<Injection>,
     /// The operation and path at each fault point, by which runs are compared.
-    keys: BTreeMap<FaultPoint, String>,
+    operations: BTreeMap<FaultPoint, String>,
 }
 
 /// The first fault point at which a run differs from its baseline.
@@ -152,36 +152,39 @@ pub(super) struct Difference {
 
 impl Baseline {
     pub(super) fn new(run: Run, is_wanted: impl Fn(&Injection) -> bool) -> Self {
-        let later = run.steps[run.steps_to_last_fault()..].iter().filter_map(|step| Some((step.point?, step.context)));
-        let candidates = later.flat_map(|(point, context)| Injection::all(point, context));
-        let next_faults = candidates.filter(is_wanted).collect();
-        let keys = run.steps.into_iter().filter_map(|step| Some((step.point?, step.description.key))).collect();
-        Self { plan: run.plan, next_faults, keys }
+        let mut next_faults = Vec::new();
+        for step in &run.steps[run.steps_to_last_fault()..] {
+            let Some(point) = step.point else { continue };
+            let possible_faults = Injection::all(point, step.context);
+            next_faults.extend(possible_faults.filter(&is_wanted));
+        }
+        let operations = run.steps.into_iter().filter_map(|step| Some((step.point?, step.description.key))).collect();
+        Self { plan: run.plan, next_faults, operations }
     }
 
     /// Returns where `run` first deviates from this baseline. Each client is compared on its own,
     /// so clients may interleave differently.
     pub(super) fn difference(&self, run: &Run) -> Option<Difference> {
-        let missed = run.unreached_fault();
-        let has_additional_fault = missed.is_none() && run.plan != self.plan;
-        if has_additional_fault {
-            // The run may differ after that fault.
+        let unreached_fault = run.unreached_fault();
+        let has_injected_new_fault = unreached_fault.is_none() && run.plan != self.plan;
+        if has_injected_new_fault {
+            // The new fault changes what follows, so compare only up to it.
             return self.first_mismatch(&run.steps[..run.steps_to_last_fault()]);
         }
         if let Some(difference) = self.first_mismatch(&run.steps) {
             return Some(difference);
         }
         // All steps of the run match. It still differs if it ended too early.
-        let missed_point = missed.map(|injection| injection.point);
-        let point = self.first_unreached(&run.steps).or(missed_point)?;
-        Some(Difference { point, before: self.keys.get(&point).cloned(), now: None })
+        let planned_point = unreached_fault.map(|injection| injection.point);
+        let point = self.first_unreached(&run.steps).or(planned_point)?;
+        Some(Difference { point, before: self.operations.get(&point).cloned(), now: None })
     }
 
     /// Finds the first of `steps` whose operation or path differs from the baseline's.
     fn first_mismatch(&self, steps: &[Step]) -> Option<Difference> {
         for step in steps {
             let Some(point) = step.point else { continue };
-            let before = self.keys.get(&point);
+            let before = self.operations.get(&point);
             if before != Some(&step.description.key) {
                 return Some(Difference { point, before: before.cloned(), now: Some(step.description.key.clone()) });
             }
@@ -192,6 +195,6 @@ impl Baseline {
     /// Returns the first fault point of the baseline that is not among `steps`.
     fn first_unreached(&self, steps: &[Step]) -> Option<FaultPoint> {
         let reached: BTreeSet<FaultPoint> = steps.iter().filter_map(|step| step.point).collect();
-        self.keys.keys().copied().find(|point| !reached.contains(point))
+        self.operations.keys().copied().find(|point| !reached.contains(point))
     }
 }

@@ -21,12 +21,12 @@ impl TerminalShell {
 
     fn start(zk: &Zk, line: &str) -> Self {
         let mut command = terminal_command(line);
+        // Copies `PATH`, `ZK_SERVERS` and `HOME`. This `sh` never runs.
         command.envs(zk.external_command("sh").get_envs().filter_map(|(name, value)| Some((name, value?))));
         command.env("TERM", "xterm");
         Self { terminal: Running::of(command) }
     }
 
-    /// Waits until the terminal shows a text.
     pub(super) fn wait_for(&mut self, expected: &str) {
         let mut seen = Vec::new();
         while !seen.ends_with(expected.as_bytes()) {

@@ -19,7 +19,7 @@ use super::{
     frame_loop, no_std, one_thread,
 };
 
-/// Returns a session that watches [`BUSY`].
+/// Returns a session that watches [`BUSY`], a node that another client keeps changing.
 fn watching_session<T>(server: &TestServer, tag: T) -> Session<T, ()> {
     let config = Config::from(server.connect_string().parse::<ConnectString>().unwrap());
     let mut session = Session::new(config, [7; 32]);

@@ -1,5 +1,6 @@
 //! Requests and replies that take many TLS records.
 //!
+//! A `pair` is a session and its server, and `run` moves bytes between them.
 //! All reads and writes address one node, and each has a number that identifies its result.
 
 use allocation_counter::measure;

@@ -4,6 +4,9 @@
 //! stays, the session requests a later persistent watch as recursive too. That mode has no
 //! `NodeChildrenChanged` events, so the session derives them from the events of the children.
 //!
+//! The server sends no events for children that the session may not read. To notice those too, the
+//! session sets a one-shot child watch, and reads the parent's `cversion` with `exists`.
+//!
 //! Through a [`Pair`], each test plays both the application and the server of a session. Requests
 //! are tagged with characters and watches with strings. `take_events` returns `<tag>: <outcome>`.
 
@@ -91,15 +94,15 @@ fn a_persistent_watch_that_is_set_as_recursive_also_serves_an_earlier_one() {
 
 #[test]
 fn a_persistent_watch_that_is_set_as_recursive_reports_a_child_once_since_3_9() {
-    // Until an event has a zxid, the session assumes a server before 3.9.
+    // Events have zxids since 3.9. Until the session sees one, it assumes an older server.
     let mut pair = Pair::connected();
     set_watch(&mut pair, &recursive("/a"), "tree");
-    set_watch(&mut pair, &persistent("/a"), "list");
+    set_watch(&mut pair, &persistent("/a"), "node");
 
     pair.deliver(&event_frame(EventType::NodeCreated, "/a/b", EVENT_ZXID));
     pair.deliver(&event_frame(EventType::NodeChildrenChanged, "/a", EVENT_ZXID));
 
-    assert_eq!(pair.take_events(), ["tree: NodeCreated /a/b", "list: NodeChildrenChanged /a"]);
+    assert_eq!(pair.take_events(), ["tree: NodeCreated /a/b", "node: NodeChildrenChanged /a"]);
 }
 
 #[test]
@@ -111,8 +114,6 @@ fn before_3_9_a_persistent_watch_beside_a_recursive_one_reports_unreadable_child
         for (request, tag) in watches {
             set_watch(&mut pair, &request, tag);
         }
-        // The recursive watch misses children that the session may not read. So the session reads
-        // `cversion`, which counts the changes of the child list, and sets a one-shot child watch.
         answer_with_cversion(&mut pair, 7);
         assert_eq!(pair.take_events(), [] as [&str; 0], "nothing has changed since");
 

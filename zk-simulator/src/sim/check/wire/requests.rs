@@ -40,23 +40,34 @@ impl ConnectionChecker {
     ) -> Result<(), Violation> {
         let request: ConnectRequest = self.decode(&mut Decoder::new(frame))?;
         let session = request.session_id;
-        let seen = request.last_zxid_seen;
-        recorder.trace_line(|| format!("{self} > connect request {session}, seen {seen}"));
+        let claimed = request.last_zxid_seen;
+        recorder.trace_line(|| format!("{self} > connect request {session}, seen {claimed}"));
         self.stage = Stage::Connecting(session);
-        self.connect_request_zxid = seen;
+        self.connect_request_zxid = claimed;
         self.connect_requested_at = recorder.now;
         self.requested_timeout = Duration::from_millis(request.timeout_ms.unsigned_abs().into());
-        // After a reconnect, the client normally restores its watches from `seen`. If a disconnect
+        // After a reconnect, the client normally restores watches from `claimed`. If a disconnect
         // interrupted the previous `setWatches`, the client may use that one's older zxid again.
         let interrupted_set_watches = clients.interrupted_set_watches.get(&self.process).copied();
-        self.min_set_watches_zxid = interrupted_set_watches.unwrap_or(seen).min(seen);
-        // `seen` must be the last zxid in the session's replies. The exception is a client that
-        // comes from a local session on a read-only server: it asks for a new session, but keeps
-        // the zxid that it saw there.
-        let follows_local_session = session == SessionId(0) && seen == self.read_only_zxid;
-        let known = clients.last_reply_zxid_of(session);
-        if seen != known && !follows_local_session {
-            return Err(self.violation(format!("connects to {session} with zxid {seen}, the replies showed {known}")));
+        self.min_set_watches_zxid = interrupted_set_watches.unwrap_or(claimed).min(claimed);
+        self.check_last_zxid_seen(session, claimed, clients)
+    }
+
+    /// Checks that a connect request has the last zxid from the session's replies.
+    fn check_last_zxid_seen(
+        &self,
+        session: SessionId,
+        claimed: Zxid,
+        clients: &ClientRecords,
+    ) -> Result<(), Violation> {
+        // A client that leaves its local session on a read-only server asks for a new session
+        // (id 0), but keeps the zxid that it saw there.
+        let follows_local_session = session == SessionId(0) && claimed == self.read_only_zxid;
+        let received = clients.last_reply_zxid_of(session);
+        if claimed != received && !follows_local_session {
+            return Err(
+                self.violation(format!("connects to {session} with zxid {claimed}, the replies showed {received}"))
+            );
         }
         Ok(())
     }
@@ -101,11 +112,12 @@ impl ConnectionChecker {
     }
 
     /// Checks `since`, the zxid in a `setWatches` request. It must not be newer than what the
-    /// client has seen. Before the application's first request, it must not be too old either.
+    /// client has seen. Before the application's first request, it must not be too old either,
+    /// or the server would report changes again.
     fn check_set_watches(&self, since: Zxid, last_reply_zxid: Zxid) -> Result<(), Violation> {
-        let known = last_reply_zxid.max(self.connect_request_zxid);
-        if since > known {
-            return Err(self.violation(format!("sets watches again from {since}, the replies showed {known}")));
+        let received = last_reply_zxid.max(self.connect_request_zxid);
+        if since > received {
+            return Err(self.violation(format!("sets watches again from {since}, the replies showed {received}")));
         }
         if !self.has_sent_application_request && since < self.min_set_watches_zxid {
             return Err(

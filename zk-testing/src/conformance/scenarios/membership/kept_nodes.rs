@@ -21,12 +21,10 @@ use crate::{
     ensemble::Direction,
 };
 
-/// Waits until a kept node exists.
 async fn wait_until_present(kept: &Kept) -> Presence {
     with_timeout(kept.established()).await.unwrap()
 }
 
-/// Waits until the state meets a condition.
 async fn wait_for_kept_state(kept: &Kept, is_met: impl Fn(&KeptState) -> bool) -> KeptState {
     wait_for_snapshot(kept.state(), async |state| kept.changed(state).await, is_met).await
 }

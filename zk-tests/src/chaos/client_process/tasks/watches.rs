@@ -1,4 +1,5 @@
-//! Tasks that record watch events together with reads of the watched node, for `check::watches`.
+//! Tasks that watch a node and also read it. They record both events and reads, so that
+//! `check::watches` can find a change without an event, or an event without a change.
 
 use std::future::Future;
 use std::pin::pin;
@@ -26,16 +27,13 @@ pub(super) async fn watch_persistently(client: Arc<RecordedClient>, mut rng: Rng
         let watched = if recursive { "/chaos/reg" } else { path.as_str() };
         let mode = if recursive { AddWatchMode::PersistentRecursive } else { AddWatchMode::Persistent };
         match client.zk.add_watch(watched, mode).in_session(session).timeout(REQUEST_TIMEOUT).await {
-            Ok(mut watcher) => {
-                let rounds = rng.between(20, 200);
-                count_events(&client, session, &path, recursive, &mut watcher, rounds, &mut rng).await;
-            }
+            Ok(mut watcher) => count_events(&client, session, &path, recursive, &mut watcher, &mut rng).await,
             Err(_) => client.pause(rng.millis(100, 500)).await,
         }
     }
 }
 
-/// Reads `path` up to `rounds` times, and records how many changes `watcher` has reported before
+/// Reads `path` repeatedly, and records how many changes `watcher` has reported before
 /// and after each read. The checker compares these counts with the rise of the node's version.
 async fn count_events(
     client: &RecordedClient,
@@ -43,13 +41,10 @@ async fn count_events(
     path: &str,
     recursive: bool,
     watcher: &mut Watcher,
-    rounds: usize,
     rng: &mut Rng,
 ) {
-    // A successful read starts the count, and each later one records it.
-    // It is `None` at first, and after a failed read or a gap in the events.
     let mut count: Option<EventCount> = None;
-    for _ in 0..rounds {
+    for _ in 0..rng.between(20, 200) {
         // The read must reflect every change whose event has arrived before it.
         let before_read = take_buffered(watcher, path);
         let reading = client.get(session, path).await;
@@ -63,25 +58,28 @@ async fn count_events(
             client.pause(rng.millis(50, 200)).await;
             continue;
         };
-        if before_read.has_gap || during_read.has_gap {
-            count = None;
-        } else if let Some(count) = &mut count {
-            let events_before_read = count.events + before_read.changes;
-            count.events = events_before_read + during_read.changes;
-            client.record_observation(Observation::PersistentWatch {
-                client_id: client.client_id,
-                at: now(),
-                session: session.0,
-                path: path.to_owned(),
-                recursive,
-                from: count.since_version,
-                to: revision.version,
-                before: events_before_read,
-                events: count.events,
-            });
-        } else if during_read.changes == 0 {
-            // No event arrived during the read, so every later event is newer than this version.
-            count = Some(EventCount { since_version: revision.version, events: 0 });
+        let has_missed_events = before_read.has_gap || during_read.has_gap;
+        match &mut count {
+            _ if has_missed_events => count = None,
+            // An event during the read may be older or newer than the version that was read, so
+            // counting cannot start yet.
+            None if during_read.changes > 0 => {}
+            None => count = Some(EventCount { since_version: revision.version, events: 0 }),
+            Some(count) => {
+                let events_before_read = count.events + before_read.changes;
+                count.events = events_before_read + during_read.changes;
+                client.record_observation(Observation::PersistentWatch {
+                    client_id: client.client_id,
+                    at: now(),
+                    session: session.0,
+                    path: path.to_owned(),
+                    recursive,
+                    from: count.since_version,
+                    to: revision.version,
+                    before: events_before_read,
+                    events: count.events,
+                });
+            }
         }
         if has_watch_ended || !client.is_workload_running() {
             return;
@@ -96,7 +94,6 @@ struct EventCount {
     events: i32,
 }
 
-/// The events that a watcher had buffered.
 #[derive(Default)]
 struct BufferedEvents {
     /// The number of `NodeDataChanged` events for the path, since the last gap.
@@ -108,22 +105,22 @@ struct BufferedEvents {
 
 /// Takes the buffered events of a watcher, without waiting.
 fn take_buffered(watcher: &mut Watcher, path: &str) -> BufferedEvents {
-    let mut drained = BufferedEvents::default();
+    let mut buffered = BufferedEvents::default();
     while let Some(next) = now_or_never(watcher.next()) {
         let Some(Ok(event)) = next else {
-            drained.has_watch_ended = true;
+            buffered.has_watch_ended = true;
             break;
         };
         match event.kind {
-            WatchedEventKind::NodeDataChanged if event.path.as_str() == path => drained.changes += 1,
+            WatchedEventKind::NodeDataChanged if event.path.as_str() == path => buffered.changes += 1,
             WatchedEventKind::Resync => {
-                drained.changes = 0;
-                drained.has_gap = true;
+                buffered.changes = 0;
+                buffered.has_gap = true;
             }
             _ => {}
         }
     }
-    drained
+    buffered
 }
 
 /// Sets one-shot watches, and records whether each has fired and whether its node has changed.
@@ -174,7 +171,6 @@ fn random_watch_target(rng: &mut Rng) -> (String, WatchKind) {
     }
 }
 
-/// The kind of a one-shot watch.
 #[derive(Clone, Copy, Debug)]
 enum WatchKind {
     Data,
@@ -182,7 +178,6 @@ enum WatchKind {
     Children,
 }
 
-/// Returns the result of `future` if it is ready at the first poll.
 fn now_or_never<F: Future>(future: F) -> Option<F::Output> {
     let future = pin!(future);
     match future.poll(&mut Context::from_waker(Waker::noop())) {
