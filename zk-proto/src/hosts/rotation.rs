@@ -98,8 +98,6 @@ impl Rotation {
         self.servers[index].start_dial()
     }
 
-    /// Returns the current server: the one that is being dialled or connected, or was so last.
-    /// `None` before the first dial, and after a new list that requires a move.
     #[cfg(test)]
     pub(crate) fn current(&self) -> Option<&Server> {
         self.current.map(|index| &self.servers[index].server)
@@ -155,19 +153,18 @@ impl Rotation {
         self.servers.len()
     }
 
-    /// Makes `next` return this server once. `Server::attempt` selects among a name's addresses, so
-    /// it is repeated too: the client dials the same address as before, such as the one that
-    /// answered a probe. Returns false if the server is no longer in the list.
+    /// Makes `next` return this server once. Returns false if it is no longer in the list.
     pub(crate) fn override_next(&mut self, server: &Server) -> bool {
         self.next_override = self.find(server);
         if let Some(index) = self.next_override {
+            // The attempt number selects one of the name's addresses. Reuse it for the same one.
             self.servers[index].dials = server.attempt;
         }
         self.next_override.is_some()
     }
 
     /// Makes `next` return the first preferred server, if there is one. A new session starts there,
-    /// because it may be unable to change its server later.
+    /// because a local session (`localSessionsEnabled`) cannot move later.
     pub(crate) fn begin_with_preferred(&mut self) {
         if self.preferred_count > 0 {
             self.next_override = Some(0);
@@ -202,25 +199,28 @@ impl Rotation {
 
         let new = Self::new(list, rng).with_preference(self.preference.clone());
         let old = core::mem::replace(self, new);
-        let ListChange { kept, added } = self.inherit_dial_history(&old);
-        // New servers restart the back-off: the count drops to 1. It must not drop to
-        // 0, which means "connected".
-        self.dials_since_connect =
-            if added.is_empty() { old.dials_since_connect } else { old.dials_since_connect.min(1) };
+        let change = self.inherit_dial_history(&old);
 
         let Some(old_index) = old_index else { return false };
+        self.stay_or_move(&old, old_index, change, rng)
+    }
+
+    /// Decides whether the client keeps the server at `old_index`. Returns true if it must move.
+    fn stay_or_move(&mut self, old: &Self, old_index: usize, change: ListChange, rng: &mut Rng) -> bool {
+        let ListChange { kept, added } = change;
         let lists = ListSizes { old: old.len(), new: self.len(), kept: kept.len() };
         let new_index = self.find(&old.servers[old_index].server);
-        let decision = match new_index {
-            // Preferred servers are more important than an even load. Without a migration, the
-            // order begins with them.
-            Some(new_index) if self.preferred_count > 0 => Decision::Stay(new_index),
-            None if self.preferred_count > 0 => return true,
-            _ => lists.decide(new_index, rng),
+        let decision = if self.preferred_count == 0 {
+            lists.decide(new_index, rng)
+        } else {
+            // A preference outranks an even load, so there is no migration. A client whose server
+            // was removed starts again with the preferred servers.
+            let Some(new_index) = new_index else { return true };
+            Decision::Stay(new_index)
         };
         match decision {
             Decision::Stay(index) => {
-                self.stay_with(index, &old);
+                self.stay_with(index, old);
                 false
             }
             Decision::Move { odds_of_added } => {
@@ -240,7 +240,7 @@ impl Rotation {
         self.next_override = old.next_override.and_then(|old_index| self.find(&old.servers[old_index].server));
     }
 
-    /// Copies what `old` knows of the servers that are in both lists.
+    /// Copies the dial count, and what `old` knows of the servers that are in both lists.
     fn inherit_dial_history(&mut self, old: &Self) -> ListChange {
         let mut kept = Vec::new();
         let mut added = Vec::new();
@@ -256,6 +256,9 @@ impl Rotation {
                 None => added.push(index),
             }
         }
+        // New servers restart the back-off. The count drops to 1, because 0 means "connected".
+        self.dials_since_connect =
+            if added.is_empty() { old.dials_since_connect } else { old.dials_since_connect.min(1) };
         ListChange { kept, added }
     }
 

@@ -3,9 +3,16 @@
 //! The client reads no clock. A timer is made with a duration, which starts when the driver next
 //! passes in the time; until then, the driver's deadline is immediate.
 //!
-//! Recipes periodically recheck the nodes that they watch. To limit the rate of rechecks, their
-//! timers wait in a queue, and run one after another. Only one cache at a time is in that queue, so
-//! a lock that comes after 100 caches waits for one of them, not for all.
+//! An ACL can make a server withhold a watch event, so recipes periodically *recheck* the nodes
+//! that they watch. To limit the rate of these reads, their timers run one after another, from
+//! `recheck_queue`. Caches first wait in `cache_queue`, which admits one of them at a time. So a
+//! lock that comes after 100 caches waits for one of them, not for all.
+//!
+//! ```text
+//! cache_queue ──► recheck_queue ──► unstarted ──► running ──► fired
+//!      ▲               ▲                ▲            ▲
+//! CacheRecheck      Recheck             In           At
+//! ```
 
 use core::{task::Waker, time::Duration};
 use std::collections::{BTreeMap, BTreeSet};
@@ -45,7 +52,7 @@ struct Timer {
     waker: Option<Waker>,
 }
 
-/// When a timer fires.
+/// When a timer fires. As the timer advances, this changes to `In`, then `At`, then `Fired`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum When {
     /// This long after the driver next passes in the time.
@@ -62,7 +69,7 @@ pub(crate) enum When {
         expect(dead_code, reason = "only test clusters hold rechecks")
     )]
     Suspended(Duration),
-    /// When no reply has confirmed the session for so long that held locks count as lost.
+    /// When held locks *lapse*: they count as lost, as no reply has confirmed the session in time.
     #[cfg_attr(not(feature = "recipes"), expect(dead_code, reason = "only guards of recipes wait for it"))]
     Lapse,
     At(Instant),

@@ -108,13 +108,13 @@ impl<'a> RetriedCall<'a> {
             let result = operation.send(None).await;
             (start, result)
         };
-        let handle_result = |tracker: LateWriteTracker, (start, result)| async move {
+        let recover_if_lost = |tracker: LateWriteTracker, (start, result)| async move {
             match result {
                 Err(Error::Lost) => self.recover_within_limit(operation, tracker, start).await,
                 result => result,
             }
         };
-        with_late_write_tracker(self.client, first_attempt, handle_result).await
+        with_late_write_tracker(self.client, first_attempt, recover_if_lost).await
     }
 
     /// Recovers from the loss of the first attempt, within the call's time limit.
@@ -173,7 +173,7 @@ impl<'a> RetriedCall<'a> {
         }
     }
 
-    /// Resends the write until a server answers, or the write has caused too many disconnects.
+    /// Step 1: resends the write until a server answers, or it has caused too many disconnects.
     ///
     /// It does not read the node first. If a burst of calls is lost together, their resends would
     /// wait behind all those reads.
@@ -213,7 +213,7 @@ impl<'a> RetriedCall<'a> {
         }
     }
 
-    /// Decides the result of a call whose resend has failed with `error`. The call still succeeds
+    /// Steps 2 to 4 for a call whose resend has failed with `error`. The call still succeeds
     /// if the node shows that a lost attempt was applied.
     async fn resolve_failed_resend<O: Operation>(
         self,

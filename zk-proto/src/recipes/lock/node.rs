@@ -31,11 +31,16 @@ pub(super) struct GuardedNode {
     pub(super) path: String,
     /// The transaction that created the node.
     created: Zxid,
-    /// Set if the path is not unique, so that the session could own another node there later.
-    ///
-    /// A stalled server can deliver one of the holder's writes late, and that write must not hit
-    /// the later node. So this node is kept until the tracker rules out such a write.
-    late_writes: Option<LateWriteTracker>,
+    name: NodeName,
+}
+
+#[derive(Clone, Copy)]
+enum NodeName {
+    Unique,
+    /// The session could own another node at this path later. A stalled server can deliver one of
+    /// the holder's writes late, and that write must not hit the later node. So this node is kept
+    /// until the tracker rules out such a write.
+    Reusable(LateWriteTracker),
 }
 
 /// The result of reading the guarded node.
@@ -53,14 +58,13 @@ pub(super) enum NodeState {
 
 impl GuardedNode {
     pub(super) fn of(own: &OwnNode) -> Self {
-        Self {
-            session: own.session(),
-            path: own.path().to_string(),
-            created: own.created(),
-            // No `with_late_write_tracker`: that helper tracks a single call, but this tracker
-            // covers all writes that the program sends during the guard's life.
-            late_writes: own.has_reusable_name().then(|| LateWriteTracker::begin(own.client())),
-        }
+        let name = if own.has_reusable_name() {
+            // This tracker outlives any one call: it covers all writes during the guard's life.
+            NodeName::Reusable(LateWriteTracker::begin(own.client()))
+        } else {
+            NodeName::Unique
+        };
+        Self { session: own.session(), path: own.path().to_string(), created: own.created(), name }
     }
 
     /// Returns whether `stat` belongs to this node, and not to another one at the same path.
@@ -70,17 +74,18 @@ impl GuardedNode {
     }
 
     fn has_unique_name(&self) -> bool {
-        self.late_writes.is_none()
+        matches!(self.name, NodeName::Unique)
     }
 
     fn parent(&self) -> &str {
         path::parent(&self.path).unwrap_or("/")
     }
 
-    /// Reads the node, and sets a watch on it.
+    /// Reads the node, and sets a watch on it. If that is refused, looks for the node in the list
+    /// of the session's ephemeral nodes, which needs no permission or watch.
     pub(super) async fn read(&self, client: &Background) -> Result<NodeState, Error> {
         // `with_lock_holder_priority` lets the read overtake the client's send queue.
-        let error = match client
+        let refusal = match client
             .with_lock_holder_priority()
             .get_data(&self.path)
             .watch()
@@ -97,13 +102,13 @@ impl GuardedNode {
             Err(error @ (Error::Server(ErrorCode::NoAuth) | Error::TooManyWatches { .. })) => error,
             Err(error) => return Err(error),
         };
-        // Fall back to listing the session's ephemeral nodes, which needs no permission or watch.
+
         let is_exact_name = |suffix: &str| suffix.is_empty();
         match find_own_ephemeral(client, self.session, self.parent(), path::name(&self.path), &is_exact_name).await? {
             None => Ok(NodeState::Removed),
             Some(_) if self.has_unique_name() => Ok(NodeState::Unwatched),
             // The list has only paths, so it cannot tell this node from a later one at its path.
-            Some(_) => Err(error),
+            Some(_) => Err(refusal),
         }
     }
 
@@ -153,9 +158,13 @@ impl Removable for GuardedNode {
 
     /// Deletes the node, unless the node at its path is another one by now.
     async fn try_remove(&mut self, client: &Client, session: SessionId) -> Result<(), Error> {
-        let is_own = match self.late_writes {
-            Some(tracker) => wait_until_deletable(client, session, &self.path, self.created, tracker).await?,
-            None => exists_after_sync_once(client, session, &self.path).await?.is_some_and(|stat| self.matches(&stat)),
+        let is_own = match self.name {
+            NodeName::Reusable(tracker) => {
+                wait_until_deletable(client, session, &self.path, self.created, tracker).await?
+            }
+            NodeName::Unique => {
+                exists_after_sync_once(client, session, &self.path).await?.is_some_and(|stat| self.matches(&stat))
+            }
         };
         if !is_own {
             return Ok(());

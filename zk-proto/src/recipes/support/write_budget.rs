@@ -65,8 +65,8 @@ impl WriteBudget {
             let max_padding = ops.len() - transactions;
             // A padding transaction counts as empty, so it offsets `AVERAGE_BYTES`.
             let padding_count = excess.div_ceil(AVERAGE_BYTES).min(max_padding);
-            // Save the unused allowance, up to the size of one full transaction.
-            *credit = (allowed + padding_count * AVERAGE_BYTES).saturating_sub(bytes).min(TRANSACTION_BYTES) as u32;
+            let unused = (allowed + padding_count * AVERAGE_BYTES).saturating_sub(bytes);
+            *credit = unused.min(TRANSACTION_BYTES) as u32;
             padding_count
         });
         for _ in 0..padding_count {

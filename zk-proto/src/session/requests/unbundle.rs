@@ -5,7 +5,7 @@
 //! Otherwise they fail.
 //!
 //! The first bundle for a server is a *trial*, because the server may not support `multiRead`. The
-//! `gate` holds back later requests until the reply, so these reads can always be resent.
+//! session holds back later requests until the reply (`gate`), so a trial can always be resent.
 
 use alloc::vec::Vec;
 
@@ -86,40 +86,43 @@ impl<T, W: Clone> Session<T, W> {
         zxid_before: Zxid,
         mut reply: Bytes,
     ) -> Result<(), Violation> {
-        let reads = usize::from(first.requests_in_frame);
-        let mut results = Vec::with_capacity(reads);
-        let mut next = Some(first);
-        for later_reads in (0..reads).rev() {
-            let Some(mut read) = next.take() else { break };
+        let mut later_reads = usize::from(first.requests_in_frame) - 1;
+        let mut results = Vec::with_capacity(1 + later_reads);
+        let mut read = first;
+        loop {
             let result = match header.err {
                 ErrorCode::Ok => result_of(&read, &mut results, &mut reply),
                 err => Some((err, Bytes::new())),
             };
-            // The reply is malformed. Stop bundling, and resend the remaining reads if possible.
-            if let (None, Phase::Ready(ready)) = (&result, &mut self.phase) {
+            let is_malformed = result.is_none();
+            if is_malformed {
+                let Phase::Ready(ready) = &mut self.phase else { break };
                 ready.bundles_reads = false;
                 let is_last_in_flight = ready.in_flight.len() == later_reads;
                 if is_last_in_flight {
                     self.requeue_singly(read, later_reads);
-                    return Ok(());
+                    break;
                 }
                 reply.clear();
             }
-            // Without a result, the caller gets a reply that cannot be decoded.
+            // Without a result, the read gets an empty body, which its caller fails to decode.
             let (err, body) = result.unwrap_or((ErrorCode::Ok, Bytes::new()));
             let bytes = ReplyHeader::MIN_BYTES + body.len();
             if bytes > self.config.limits.receive_frame_bytes {
+                // The caller gets an error now, and `complete` only does the bookkeeping.
                 let abandoned = read.abandon();
                 self.report_too_large(abandoned, bytes);
             }
             self.complete(read, &ReplyHeader { err, ..*header }, zxid_before, body)?;
+
             if later_reads == 0 {
                 break;
             }
             // After a protocol error, the link and the requests in flight are gone.
-            if let Phase::Ready(ready) = &mut self.phase {
-                next = ready.in_flight.pop_front();
-            }
+            let Phase::Ready(ready) = &mut self.phase else { break };
+            let Some(next) = ready.in_flight.pop_front() else { break };
+            read = next;
+            later_reads -= 1;
         }
         Ok(())
     }

@@ -1,10 +1,14 @@
 //! Decides which watches get an event.
 //!
-//! One event can reach the watches on its own path, recursive watches on ancestors, and child
-//! watches on the parent.
+//! For example, a `NodeDeleted` for `/a/b` goes to:
 //!
-//! Before 3.9, a recursive watch replaces a persistent one on the same path. It then *carries* the
-//! persistent watch: the session derives the events of that watch from those of the recursive one.
+//! 1. the one-shot and persistent watches on `/a/b`;
+//! 2. the recursive watches on `/a/b`, `/a` and `/`;
+//! 3. watches on `/a`, as a *derived* `NodeChildrenChanged`, if `/a` has a recursive watch.
+//!
+//! Step 3 exists because, before 3.9, a recursive watch replaces a persistent one on the same path.
+//! The server then sends no `NodeChildrenChanged` for the persistent watch, which is marked as
+//! `carried` by the recursive one.
 
 use super::{
     Registry, Removal,
@@ -37,27 +41,29 @@ impl<W: Clone> Registry<W> {
         // Only servers from 3.9 on send a zxid, and those also keep several modes per path.
         self.server_keeps_all_modes |= zxid.is_some();
         self.events_have_zxid |= zxid.is_some();
-        // When `/a/b` is created, `notify_parent` may derive a `NodeChildrenChanged` for `/a`, and
-        // remember that path here. If the server's own event for `/a` comes next, persistent
-        // watches must not get it a second time.
+
+        // 1. The path itself. If step 3 of the previous call has already derived this event,
+        // persistent watches must not get it a second time.
         let notified_parent = self.derived_event_path.take();
         let mut removal = None;
-        if let Some(path) = self.paths.find(server_path) {
+        if let Some(key) = self.paths.find(server_path) {
             if !may_be_replayed {
-                self.paths.get_mut(path).on_server.remove_all(fired_lists(kind));
+                self.paths.get_mut(key).on_server.remove_all(fired_lists(kind));
             }
-            let was_derived = notified_parent == Some(path);
-            let notifies_persistent = self.track_event(kind, path, zxid, was_derived) == ForPersistent::Deliver;
+            let was_derived = notified_parent == Some(key);
+            let notifies_persistent = self.track_event(kind, key, zxid, was_derived) == ForPersistent::Deliver;
             let gets_event = |watch: &Watch<W>| {
                 receives(watch.kind, kind) && (notifies_persistent || watch.kind != WatchKind::Persistent)
             };
-            removal = self.notify_path(kind, path, server_path, zxid, gets_event, &mut notify);
+            removal = self.notify_path(kind, key, server_path, zxid, gets_event, &mut notify);
         }
-        // A child watch on a descendant may cause a `NodeChildrenChanged` event. Recursive watches
-        // do not get those.
+
+        // 2. Recursive watches never get a `NodeChildrenChanged`.
         if self.recursive.count > 0 && kind != WatchedEventKind::NodeChildrenChanged {
-            self.notify_ancestors(kind, server_path, zxid, &mut notify);
+            self.notify_recursive_watches(kind, server_path, zxid, &mut notify);
         }
+
+        // 3. The parent.
         let parent = match kind {
             WatchedEventKind::NodeCreated | WatchedEventKind::NodeDeleted => path::parent(server_path),
             _ => None,
@@ -66,8 +72,7 @@ impl<W: Clone> Registry<W> {
         [removal, parent_removal]
     }
 
-    /// Passes an event to the recursive watches on the path and on its ancestors.
-    fn notify_ancestors(
+    fn notify_recursive_watches(
         &mut self,
         kind: WatchedEventKind,
         server_path: &Text,
@@ -78,9 +83,9 @@ impl<W: Clone> Registry<W> {
         // quadratic in its length.
         let is_too_long = |ancestor: &&str| ancestor.len() > self.recursive.max_path_len;
         for ancestor in path::ancestors(server_path).skip_while(is_too_long) {
-            let Some(path) = self.paths.find(ancestor) else { continue };
+            let Some(key) = self.paths.find(ancestor) else { continue };
             let is_recursive = |watch: &Watch<W>| watch.kind == WatchKind::PersistentRecursive;
-            self.slots.fire(&mut self.paths.get_mut(path).watches, is_recursive, |watch| {
+            self.slots.fire(&mut self.paths.get_mut(key).watches, is_recursive, |watch| {
                 notify(watch.handle.clone(), WatchedEvent { kind, path: watch.strip_chroot(server_path), zxid });
             });
         }
@@ -98,8 +103,8 @@ impl<W: Clone> Registry<W> {
         zxid: Option<Zxid>,
         mut notify: impl FnMut(W, WatchedEvent),
     ) -> Option<Removal> {
-        let path = self.paths.find(server_path)?;
-        let record = self.paths.get_mut(path);
+        let key = self.paths.find(server_path)?;
+        let record = self.paths.get_mut(key);
         let on_server = record.on_server;
         if !on_server.contains(List::Recursive) {
             return None;
@@ -108,33 +113,33 @@ impl<W: Clone> Registry<W> {
         record.on_server.remove(List::Child);
         let server_notifies_persistent = self.server_keeps_all_modes && on_server.contains(List::Persistent);
         let kind = WatchedEventKind::NodeChildrenChanged;
-        let receives = |watch: &Watch<W>| match watch.kind {
+        let gets_event = |watch: &Watch<W>| match watch.kind {
             WatchKind::Child => true,
             WatchKind::Persistent => watch.carried && !server_notifies_persistent,
             WatchKind::Data | WatchKind::Exist | WatchKind::PersistentRecursive => false,
         };
         if !server_notifies_persistent {
-            self.track_derived_event(path);
+            self.track_derived_event(key);
         }
-        self.notify_path(kind, path, &Text::from(server_path), zxid, receives, &mut notify)
+        self.notify_path(kind, key, &Text::from(server_path), zxid, gets_event, &mut notify)
     }
 
-    /// Passes an event to the confirmed watches of a path that `receives` selects, and drops the
+    /// Passes an event to the active watches of a path that `gets_event` selects, and drops the
     /// one-shot ones. Returns the watch to remove from the server.
     ///
     /// Takes the `PathKey` to save a second lookup: a server may send 100,000 events at once.
     fn notify_path(
         &mut self,
         kind: WatchedEventKind,
-        path: PathKey,
+        key: PathKey,
         server_path: &Text,
         zxid: Option<Zxid>,
-        receives: impl Fn(&Watch<W>) -> bool,
+        gets_event: impl Fn(&Watch<W>) -> bool,
         notify: &mut impl FnMut(W, WatchedEvent),
     ) -> Option<Removal> {
-        self.slots.fire(&mut self.paths.get_mut(path).watches, receives, |watch| {
+        self.slots.fire(&mut self.paths.get_mut(key).watches, gets_event, |watch| {
             notify(watch.handle.clone(), WatchedEvent { kind, path: watch.strip_chroot(server_path), zxid });
         });
-        self.release_unused(path)
+        self.release_unused(key)
     }
 }

@@ -5,6 +5,9 @@
 //! unique token, by which a worker recognizes its own claim after a lost reply. The node's session
 //! is not enough for that, because several workers may share a client.
 //!
+//! Once the claim exists, its guard recognizes it by its `czxid`, because other clients can change
+//! the data. Old servers omit that zxid from a transaction's reply, so the claim is *read back*.
+//!
 //! If the queue limits deliveries (`divert_after`), claims are *counted*: each one rewrites the
 //! entry's data unchanged, so the entry's version is the number of its claims.
 
@@ -33,7 +36,6 @@ use crate::{
 const CHECK_ENTRY: usize = 0;
 const CREATE_CLAIM: usize = 1;
 
-/// The result of claiming an entry.
 #[derive(Debug)]
 pub(super) enum ClaimOutcome {
     /// Holds the guard of the claim, and the item as of that claim.
@@ -54,9 +56,6 @@ enum Created {
 }
 
 impl Created {
-    /// Makes [`OwnNode::create`] search for the claim, because no reply has shown its zxid.
-    const SEARCH_FOR_ZXID: Option<Self> = None;
-
     /// For a claim that a search has found by its token, for example after a lost reply.
     fn found(czxid: Zxid) -> Self {
         Self::Yes { czxid, item: None }
@@ -77,8 +76,8 @@ pub(super) enum Strategy {
     /// Sends the read right behind the claim. That saves a round trip, but the read is wasted if
     /// the claim fails. Does not count.
     PipelineRead,
-    /// For a contested claim, which will probably fail. The winner can count it afterwards, with
-    /// [`ClaimTarget::count_won_claim`].
+    /// For a *contested* entry, which many workers claim at once. Only the winner reads it, and can
+    /// then count its claim with [`ClaimTarget::count_won_claim`].
     ReadAfterWinning,
     /// The caller has read this item, and the transaction rewrites its data.
     ReadFirstAndCount(Box<Item>),
@@ -145,8 +144,8 @@ impl<'a> ClaimTarget<'a> {
     pub(super) fn guard(&self) -> OwnNode {
         // The node at this path may be another worker's claim, so the guard deletes it only if its
         // data is this token.
-        let leftover = NodeToDelete::ByToken { path: self.claim_path.clone(), token: self.token.clone() };
-        OwnNode::before_create(&self.store.client, self.session, self.claim_path.clone(), leftover)
+        let to_delete = NodeToDelete::ByToken { path: self.claim_path.clone(), token: self.token.clone() };
+        OwnNode::before_create(&self.store.client, self.session, self.claim_path.clone(), to_delete)
     }
 
     /// Returns the transaction that creates the claim. Its first operation fails if the entry is
@@ -165,7 +164,8 @@ impl<'a> ClaimTarget<'a> {
         self.store.client.multi().op(condition).create_with(create).in_session(self.session)
     }
 
-    /// Makes one attempt to create the claim.
+    /// Makes one attempt to create the claim. Returns `None` if no reply shows its `czxid`. The
+    /// caller then searches for the claim, as after a lost reply.
     async fn try_create(&self) -> Result<Option<Created>, Error> {
         let (written, read_back) = join(self.transaction().into_future(), self.read_back()).await;
         let results = match written {
@@ -175,7 +175,7 @@ impl<'a> ClaimTarget<'a> {
                 return Ok(Some(Created::No(reason)));
             }
         };
-        let Some(czxid) = zxid_of(&results).or(read_back.czxid) else { return Ok(Created::SEARCH_FOR_ZXID) };
+        let Some(czxid) = zxid_of(&results).or(read_back.czxid) else { return Ok(None) };
         Ok(Some(Created::Yes { czxid, item: read_back.item }))
     }
 
@@ -221,10 +221,6 @@ impl<'a> ClaimTarget<'a> {
     }
 
     /// Finishes a claim whose [`transaction`](Self::transaction) has succeeded in a batch.
-    ///
-    /// # Errors
-    ///
-    /// As [`claim`](Self::claim).
     pub(super) async fn finish_batched_claim(
         &self,
         guard: OwnNode,
@@ -247,10 +243,6 @@ impl<'a> ClaimTarget<'a> {
 
     /// Counts a contested claim after this worker has won it. If counting were part of the claim,
     /// every competing worker would have to read and send the item's data.
-    ///
-    /// # Errors
-    ///
-    /// As [`claim`](Self::claim).
     pub(super) async fn count_won_claim(&self, guard: OwnNode, item: Item) -> Result<ClaimOutcome, Error> {
         let client = &self.store.client;
         let session = self.session;
@@ -263,19 +255,24 @@ impl<'a> ClaimTarget<'a> {
             let claim = retry_in_session(client, || client.exists(&self.claim_path).in_session(session)).await?;
             Ok::<_, Error>(claim.is_some_and(|claim| claim.czxid == guard.created()))
         };
+        let (rewritten, is_held) = join(retry_in_session(client, rewrite_entry), still_holds_claim()).await;
         // `None` if the claim or the entry is gone.
-        let updated_item = match join(retry_in_session(client, rewrite_entry), still_holds_claim()).await {
-            (Ok(_), Ok(true)) => Some(item.with_next_version()),
-            (Ok(_), Ok(false)) => None,
-            (Ok(_), Err(error)) => return Err(error),
+        let updated_item = match rewritten {
+            Ok(_) => {
+                if is_held? {
+                    Some(item.with_next_version())
+                } else {
+                    None
+                }
+            }
             // An earlier attempt of this write may have been applied, and its reply lost.
-            (Err(Error::Server(ErrorCode::BadVersion)), _) => {
+            Err(Error::Server(ErrorCode::BadVersion)) => {
                 let current =
                     self.store.read_entry(session, self.name()).await?.filter(|current| current.id() == item.id());
                 if still_holds_claim().await? { current } else { None }
             }
-            (Err(Error::Server(ErrorCode::NoNode)), _) => None,
-            (Err(error), _) => return Err(error),
+            Err(Error::Server(ErrorCode::NoNode)) => None,
+            Err(error) => return Err(error),
         };
         match updated_item {
             Some(item) => Ok(ClaimOutcome::Won(guard, Box::new(item))),
