@@ -105,7 +105,6 @@ fn check_roundtrip<T: Jute + PartialEq + Debug>(name: &str, record: &T, cut: u16
 }
 
 fn check_generic_codec(name: &str, record: &impl Debug, bytes: &Bytes) -> Value {
-    // The generic codec looks a record type up by name, and represents its fields as a `Value`.
     let by_name = record_type(name).expect("every name is in the table");
     let value = by_name.decode(&mut Decoder::new(bytes.clone())).expect("the typed decoder accepted these bytes");
     let mut out = BytesMut::new();

@@ -11,7 +11,6 @@ use crate::{
 
 const EMPTY_CELL: &str = "–";
 
-/// Returns all results in Markdown.
 pub(crate) fn render(results: &Results) -> String {
     let mut text = format!("Measured on {}. Medians, with the least and the most in brackets.\n", results.machine);
     for missing in &results.missing {

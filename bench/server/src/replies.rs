@@ -37,7 +37,6 @@ mod op {
     pub(super) const CLOSE: i32 = -11;
 }
 
-/// The action that follows a reply.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Next {
     Continue,
@@ -64,7 +63,6 @@ impl<'a> Responder<'a> {
         Self { state, has_session: false, watches: Vec::new(), stat }
     }
 
-    /// Answers one frame.
     pub(crate) fn answer(&mut self, frame: &[u8], output: &mut Vec<u8>) -> Next {
         if !self.has_session {
             self.has_session = true;

@@ -66,13 +66,13 @@ impl Connections {
 
     /// Sends `bytes` on the connection that `control` selects, and opens it first if necessary.
     fn send(&mut self, control: u8, bytes: &[u8]) {
-        let (id, mut input) = self.slots[usize::from(control % 4)].take().unwrap_or_else(|| {
+        let (id, mut input) = self.slots[slot_index(control)].take().unwrap_or_else(|| {
             if control & SKIP_HANDSHAKE == 0 { self.connect_with_session() } else { self.connect() }
         });
         input.extend_from_slice(bytes);
         self.exchange(id, &mut input);
         if self.server.connections().contains(&id) {
-            self.slots[usize::from(control % 4)] = Some((id, input));
+            self.slots[slot_index(control)] = Some((id, input));
         }
     }
 
@@ -89,7 +89,7 @@ impl Connections {
     }
 
     fn disconnect(&mut self, control: u8) {
-        if let Some((id, _)) = self.slots[usize::from(control % 4)].take() {
+        if let Some((id, _)) = self.slots[slot_index(control)].take() {
             self.server.handle_disconnected(id);
         }
     }
@@ -151,6 +151,10 @@ impl Connections {
         assert_eq!((header.xid, header.err), (1, ErrorCode::Ok), "a well-behaved client is not served");
         reply.get::<GetDataResponse>().expect("a reply");
     }
+}
+
+fn slot_index(control: u8) -> usize {
+    usize::from(control % 4)
 }
 
 fn connect_request() -> Bytes {

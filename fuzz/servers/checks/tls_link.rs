@@ -62,7 +62,6 @@ pub fn check(data: &[u8]) {
 
 /// A session behind TLS, and the server's end of its connection.
 struct TlsPair {
-    /// A sans-IO session inside its TLS layer.
     client: Secured<Session<u32>>,
     /// Whether the server has a certificate and speaks TLS.
     has_certificate: bool,
@@ -75,7 +74,6 @@ struct TlsPair {
     has_ever_connected: bool,
 }
 
-/// The open connection.
 struct Link {
     id: LinkId,
     /// `None` if the server has no certificate.

@@ -1,7 +1,11 @@
 //! The driver's [`Io`] on mio: sockets, the system's resolver, and a timer that the loop waits for.
 //!
-//! The loop polls the driver with [`MioDriver::turn`](crate::MioDriver::turn) after every mio
-//! event, so the `poll_*` methods register no wakers.
+//! After every mio event, the loop polls the driver once, which is called a
+//! [turn](crate::MioDriver::turn). So the `poll_*` methods register no wakers.
+//!
+//! Reading an empty socket in each turn would waste a system call. So the [`Reactor`] increases
+//! its `generation` whenever new input may have arrived. A [`Connection`] that finds its socket
+//! empty stores the generation, and does not read again until it has changed.
 
 use std::{
     future::poll_fn,
@@ -50,8 +54,7 @@ pub(crate) struct Reactor {
 
 #[derive(Debug, Default)]
 struct State {
-    /// Increases whenever the sockets may have become readable: at a mio event, after a long pause,
-    /// and when `read_ahead` leaves input behind.
+    /// Increases at a mio event, after a long pause, and when `read_ahead` leaves input behind.
     generation: u64,
     /// The value of `generation` when mio last reported a closed or failed stream. mio reports that
     /// only once, perhaps in the same event as the last bytes.
@@ -79,7 +82,6 @@ impl Reactor {
         Instant::ORIGIN + self.origin.elapsed()
     }
 
-    /// Begins a turn of the driver at this time.
     fn begin_turn(&self, now: Instant) {
         let mut state = self.state();
         if state.now + LONG_PAUSE <= now {
@@ -135,20 +137,47 @@ impl Reactor {
 pub(crate) struct Connection {
     reactor: Arc<Reactor>,
     socket: Arc<Socket>,
-    /// [`State::generation`] when the socket was last found empty. It is not read again in that
-    /// generation.
+    /// [`State::generation`] when the socket was last found empty.
     drained_generation: u64,
-    /// Whether the last read filled a large buffer. If that completed a frame, the session has made
-    /// room for another one of this size.
-    has_filled_buffer: bool,
+    /// Whether the last read left no spare capacity in a large input buffer.
+    has_filled_large_buffer: bool,
 }
 
 impl Connection {
+    /// Reads the socket, unless it is known to be empty.
+    fn poll_read_socket(&mut self, input: &mut BytesMut) -> Poll<io::Result<usize>> {
+        let State { generation, close_generation, .. } = *self.reactor.state();
+        if self.drained_generation == generation {
+            return Poll::Pending;
+        }
+
+        let room = self.read_size(input);
+        let polled = pending_if_would_block(self.socket.read(input, room));
+        if polled.is_ready() {
+            self.has_filled_large_buffer = input.len() > SMALL_READ_BYTES && input.len() == input.capacity();
+        }
+
+        let is_drained = match polled {
+            Poll::Ready(Ok(count)) => {
+                // No event follows a close event, so reading must continue to the stream's end.
+                let may_be_closed = close_generation > self.drained_generation;
+                SHORT_READ_DRAINS_SOCKET && count < room && !may_be_closed
+            }
+            Poll::Ready(Err(_)) => false,
+            Poll::Pending => true,
+        };
+        if is_drained {
+            self.drained_generation = generation;
+        }
+        polled
+    }
+
     /// Returns how many bytes to read. A large frame gets all spare capacity, which `Socket::read`
     /// can fill on Unix without zeroing it.
     fn read_size(&self, input: &BytesMut) -> usize {
         let is_inside_large_frame = input.len() >= SMALL_READ_BYTES;
-        let follows_large_frame = input.is_empty() && self.has_filled_buffer;
+        // After consuming a large frame, the session makes room for another one of that size.
+        let follows_large_frame = input.is_empty() && self.has_filled_large_buffer;
         let is_large = cfg!(unix) && (is_inside_large_frame || follows_large_frame);
         let spare = input.capacity() - input.len();
         if is_large { spare } else { spare.min(SMALL_READ_BYTES) }
@@ -200,7 +229,7 @@ impl<const BY_NAME: bool> MioIo<BY_NAME> {
         let socket = Arc::new(Socket::new(stream));
         self.reactor.state().sockets.push(socket.clone());
         let connection =
-            Connection { reactor: self.reactor.clone(), socket, drained_generation, has_filled_buffer: false };
+            Connection { reactor: self.reactor.clone(), socket, drained_generation, has_filled_large_buffer: false };
         poll_fn(|_| {
             // The socket is checked only after the first event since its registration.
             if self.reactor.state().generation == drained_generation {
@@ -284,31 +313,7 @@ impl<const BY_NAME: bool> Io for MioIo<BY_NAME> {
         if let Some(read) = connection.socket.take_buffered(input) {
             return Poll::Ready(read);
         }
-        let State { generation, close_generation, .. } = *self.reactor.state();
-        // Nothing has happened since the socket was last found empty.
-        if connection.drained_generation == generation {
-            return Poll::Pending;
-        }
-
-        let room = connection.read_size(input);
-        let polled = pending_if_would_block(connection.socket.read(input, room));
-        if polled.is_ready() {
-            connection.has_filled_buffer = input.len() > SMALL_READ_BYTES && input.len() == input.capacity();
-        }
-
-        let is_drained = match polled {
-            Poll::Ready(Ok(count)) => {
-                // No event follows a close event, so reading must continue to the stream's end.
-                let may_be_closed = close_generation > connection.drained_generation;
-                SHORT_READ_DRAINS_SOCKET && count < room && !may_be_closed
-            }
-            Poll::Ready(Err(_)) => false,
-            Poll::Pending => true,
-        };
-        if is_drained {
-            connection.drained_generation = generation;
-        }
-        polled
+        connection.poll_read_socket(input)
     }
 
     fn poll_write(

@@ -23,7 +23,6 @@ use crate::{
     session,
 };
 
-/// The number of measured reads, syncs and writes.
 const READS: usize = 10;
 const SYNCS: usize = 3;
 const WRITES: usize = 3;
@@ -47,7 +46,6 @@ pub(crate) struct ServerReport {
     /// The number of connections from the same address as this one. If several machines share an
     /// address, this includes all of them.
     pub(crate) connections_from_here: Option<usize>,
-    /// The server's clock.
     pub(crate) clock: Option<ClockOffset>,
     /// The four-letter words that the server did not answer, and why.
     pub(crate) unanswered: Vec<(Word, String)>,
@@ -73,7 +71,6 @@ pub(crate) struct SessionReport {
     pub(crate) leader_clock: Option<ClockOffset>,
 }
 
-/// The durations of a request, or why it failed.
 pub(crate) type Measurement = Result<Latencies, FailedRequest>;
 
 #[derive(Clone, Copy, Debug)]
@@ -82,7 +79,6 @@ pub(crate) struct Latencies {
     pub(crate) longest: Duration,
 }
 
-/// Why a request failed, and after which time.
 #[derive(Clone, Debug)]
 pub(crate) struct FailedRequest {
     pub(crate) error: Error,
@@ -186,7 +182,6 @@ pub(crate) fn probe(
 }
 
 impl ServerReport {
-    /// Sends a four-letter word whose answer consists of key-value pairs.
     fn query_pairs(&mut self, word: Word, tls: Option<&Tls>, timeout: Duration) -> Option<Pairs> {
         let answer = query(&self.server, word, tls, timeout);
         match self.answer_or_record_why(word, answer)? {
@@ -235,7 +230,6 @@ pub(super) fn open_session(server: &Server, options: &Options) -> Result<(Client
     Ok((client, start.elapsed()))
 }
 
-/// Measures requests of each kind.
 fn measure_session(
     without_chroot: &Client,
     root: &Chroot,
@@ -244,7 +238,7 @@ fn measure_session(
     connect_time: Duration,
 ) -> SessionReport {
     let request_timeout = options.timeout();
-    let (timeout, is_read_only) = match without_chroot.state() {
+    let (session_timeout, is_read_only) = match without_chroot.state() {
         State::Connected { timeout, read_only, .. } => (timeout, read_only),
         _ => (options.session_timeout(), false),
     };
@@ -264,7 +258,16 @@ fn measure_session(
     }
     let ensemble_config = without_chroot.get_config().timeout(request_timeout).wait().ok();
     let ensemble_config = ensemble_config.map(|(data, _)| String::from_utf8_lossy(&data).into_owned());
-    SessionReport { connect_time, timeout, is_read_only, ensemble_config, read, sync, write, leader_clock }
+    SessionReport {
+        connect_time,
+        timeout: session_timeout,
+        is_read_only,
+        ensemble_config,
+        read,
+        sync,
+        write,
+        leader_clock,
+    }
 }
 
 /// The node on which writes are measured. It is ephemeral, so the server deletes it even if this

@@ -1,7 +1,13 @@
 //! Merges the sources of client settings.
 //!
-//! Command-line options override environment variables, which override the Java client's files
-//! (`--client-config`, `--jaas`). In `zk shell`, a line's options override those of the shell.
+//! Each source overrides those below it:
+//!
+//! 1. in `zk shell`, the options on the current line, and then that line's `--client-config` file;
+//! 2. the options of the process;
+//! 3. environment variables;
+//! 4. the Java client's files (`--client-config`, `--jaas`).
+//!
+//! `option_settings` holds sources 1 and 2. `merged_settings` adds the others.
 
 use zk_settings::Settings;
 
@@ -12,22 +18,29 @@ impl Options {
     /// Completes the parsed options. Reads `--auth-file`, and the Java client's files if an option
     /// or environment variable names any.
     pub(crate) fn load(mut self) -> Result<Self, Failure> {
-        let mut own = self.command_line_settings()?;
+        let mut from_command_line = self.command_line_settings()?;
         if self.is_shell_line_with_client_config() {
-            // Read the line's `--client-config` now, so that it overrides the shell's options and
-            // the variables. With `is_tls_decided`, the file may have `zookeeper.ssl.*` keys
-            // without saying whether TLS is on.
-            let is_tls_decided = true;
-            own = own.over_client_config(is_tls_decided)?;
-            self.servers = self.servers.or(own.servers.as_ref().map(ToString::to_string));
-            self.option_settings.client_config = None;
+            from_command_line = self.add_client_config_of_shell_line(from_command_line)?;
         }
-        // A shell line's own settings override those that it has inherited from the shell.
-        self.option_settings = own.or(self.option_settings);
+        // So far, `option_settings` has only what a shell line inherits from the shell.
+        self.option_settings = from_command_line.or(self.option_settings);
+        // Java's files may be pipes, which can be read only once.
         if self.cached_settings.is_none() && self.has_java_files() {
             self.cached_settings = Some(self.merge_all_sources()?);
         }
         Ok(self)
+    }
+
+    /// Completes a line's settings from its `--client-config` file, which replaces the shell's.
+    fn add_client_config_of_shell_line(&mut self, line: Settings) -> Result<Settings, Failure> {
+        // The file may have `zookeeper.ssl.*` keys without saying whether TLS is on.
+        let is_tls_decided = true;
+        let line = line.over_client_config(is_tls_decided)?;
+        if self.servers.is_none() {
+            self.servers = line.servers.as_ref().map(ToString::to_string);
+        }
+        self.option_settings.client_config = None;
+        Ok(line)
     }
 
     /// Completes the options of a shell line, `self`, with those that `zk shell` was started with.
@@ -38,14 +51,14 @@ impl Options {
             has_credentials || self.client_config.is_some() || self.tls_options.settings().is_enabled();
         let mut option_settings = shell.option_settings.clone();
         if has_credentials {
+            // The line's credentials replace all of the shell's, even those of another kind.
             option_settings.auth.clear();
             option_settings.sasl = None;
             option_settings.jaas = None;
         }
+        let turns_on_containers = self.container_ancestors && !shell.container_ancestors;
         let options = Self {
-            has_own_session: has_own_settings
-                || self.servers.is_some()
-                || (self.container_ancestors && !shell.container_ancestors),
+            has_own_session: has_own_settings || self.servers.is_some() || turns_on_containers,
             container_ancestors: self.container_ancestors || shell.container_ancestors,
             option_settings,
             cached_settings: if has_own_settings { None } else { shell.cached_settings.clone() },
@@ -59,6 +72,7 @@ impl Options {
             ..self
         };
         let mut options = options.load()?;
+        // This follows `load`, which may find servers in the line's `--client-config`.
         options.servers = options.servers.or_else(|| shell.servers.clone());
         Ok(options)
     }
@@ -85,22 +99,16 @@ impl Options {
             || env_variable("ZK_JAAS").or_else(|| env_variable("ZK_CLIENT_CONFIG")).is_some()
     }
 
-    /// Returns whether these are the options of a shell line with its own `--client-config`.
     fn is_shell_line_with_client_config(&self) -> bool {
+        // Only `inherit_from` sets `has_own_session`.
         self.has_own_session && self.client_config.is_some()
     }
 
     /// Merges options, environment variables and Java's files, in this order of priority.
     fn merge_all_sources(&self) -> Result<Settings, Failure> {
-        let has_sasl = self.option_settings.sasl.is_some() || self.option_settings.jaas.is_some();
-        // Skip variables that an option overrides, so that an invalid value in them is no error.
-        // `ZK_SERVERS` is parsed leniently below: a command reports invalid servers itself.
-        let is_skipped = |name: &str| {
-            name == "ZK_SERVERS"
-                || (name == "ZK_CLIENT_CONFIG" && self.is_shell_line_with_client_config())
-                || (name.starts_with("ZK_SASL") && has_sasl)
-                || (name.starts_with("ZK_AUTH") && !self.option_settings.auth.is_empty())
-        };
+        // `from_variables` fails on an invalid value. That is wrong for an overridden variable,
+        // and for the servers, which each command validates itself.
+        let is_skipped = |name: &str| name == "ZK_SERVERS" || self.overrides_variable(name);
         let mut variables = Settings::from_variables(|name| if is_skipped(name) { None } else { env_variable(name) })?;
         variables.servers = env_variable("ZK_SERVERS").and_then(|servers| servers.to_str()?.parse().ok());
         // `resolve` reads the Java client's files, which fill in what is still unset.
@@ -109,7 +117,13 @@ impl Options {
         Ok(settings)
     }
 
-    /// Like `merge_all_sources`, but uses the cached result if there is one.
+    fn overrides_variable(&self, name: &str) -> bool {
+        let has_sasl = self.option_settings.sasl.is_some() || self.option_settings.jaas.is_some();
+        (name == "ZK_CLIENT_CONFIG" && self.is_shell_line_with_client_config())
+            || (name.starts_with("ZK_SASL") && has_sasl)
+            || (name.starts_with("ZK_AUTH") && !self.option_settings.auth.is_empty())
+    }
+
     pub(super) fn merged_settings(&self) -> Result<Settings, Failure> {
         match &self.cached_settings {
             Some(settings) => Ok(settings.clone()),

@@ -18,7 +18,7 @@ pub(super) struct ServerFile {
     pub(super) path: PathBuf,
 }
 
-/// The logs and snapshots in the command line and its folders, sorted by zxid.
+/// A server's transaction logs and snapshots, sorted by zxid.
 #[derive(Debug, Default)]
 pub(crate) struct Files {
     pub(super) logs: Vec<ServerFile>,
@@ -34,7 +34,7 @@ impl Files {
             if fs::metadata(path).about(path.display())?.is_dir() {
                 files.add_folder(path)?;
             } else {
-                files.add(path.clone())?;
+                files.add_by_contents(path.clone())?;
             }
         }
         files.logs.sort();
@@ -65,7 +65,6 @@ impl Files {
         Ok(files)
     }
 
-    /// Returns whether there is any transaction log.
     pub(crate) fn has_logs(&self) -> bool {
         !self.logs.is_empty()
     }
@@ -93,15 +92,9 @@ impl Files {
         let folder = version_folder(folder);
         let before = self.logs.len() + self.snapshots.len();
         for path in entries(&folder)? {
-            // A damaged file must not hide the others. It is reported when it is needed.
             match zxid_in_name(&path) {
                 Some(zxid) if has_prefix(&path, "snapshot") => self.snapshots.push(ServerFile { zxid, path }),
-                Some(zxid) if has_prefix(&path, "log") => {
-                    let added = self.add(path.clone());
-                    if added.is_err() {
-                        self.logs.push(ServerFile { zxid, path });
-                    }
-                }
+                Some(zxid) if has_prefix(&path, "log") => self.add_log(path, zxid),
                 _ => {}
             }
         }
@@ -112,7 +105,15 @@ impl Files {
         Ok(())
     }
 
-    fn add(&mut self, path: PathBuf) -> Result<(), Failure> {
+    /// Falls back to the zxid in the name if the log cannot be read, so that one damaged file does
+    /// not hide the others. The damage is reported when the log is needed.
+    fn add_log(&mut self, path: PathBuf, zxid_in_name: Zxid) {
+        if self.add_by_contents(path.clone()).is_err() {
+            self.logs.push(ServerFile { zxid: zxid_in_name, path });
+        }
+    }
+
+    fn add_by_contents(&mut self, path: PathBuf) -> Result<(), Failure> {
         match kind(&path)? {
             Kind::Empty => {}
             Kind::Log => {

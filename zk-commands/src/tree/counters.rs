@@ -157,7 +157,6 @@ struct PendingParent {
     copy: Option<Counter>,
     /// The number of children that the copy lacks. Creating each will advance its counter by one.
     missing_children: u32,
-    /// See [`LaggingCounter::highest_child_number`].
     highest_child_number: Option<u32>,
 }
 

@@ -27,13 +27,11 @@ pub(crate) struct Progress {
 }
 
 impl Progress {
-    /// Starts without a known total.
     pub(crate) fn new(verb: &'static str) -> Self {
         let next_print = io::stderr().is_terminal().then(|| Instant::now() + DELAY);
         Self { verb, done: 0, total: None, next_print, is_shown: false }
     }
 
-    /// Starts with a known total.
     pub(crate) fn with_total(verb: &'static str, total: u64) -> Self {
         let mut progress = Self::new(verb);
         progress.total = Some(total);
@@ -61,12 +59,10 @@ impl Progress {
         progress
     }
 
-    /// Counts a finished step.
     pub(crate) fn step(&mut self) {
         self.advance(1);
     }
 
-    /// Counts finished steps.
     pub(crate) fn advance(&mut self, steps: u64) {
         self.done += steps;
         let Some(next_print) = self.next_print else { return };

@@ -5,7 +5,8 @@
 //! `exists`. These tests cover special cases and the cost of those checks;
 //! `every_recipe::withheld_events` has the basic case for each recipe.
 //!
-//! Nodes are hidden only from `env.client`, the client under test.
+//! Nodes are hidden only from `env.client`, the client under test. `assert_notices` changes hidden
+//! nodes while a call waits, and asserts that the call still completes.
 
 use crate::{
     hidden_nodes::{CHECK_INTERVAL_MS, DELIVERY_MS, MAX_DETECTION_MS, default_builder, run_on, run_on_3_8_and_3_9},

@@ -17,11 +17,9 @@ const FRAMES: &str = include_str!("../data/vectors/frames.json");
 pub(crate) struct Sample {
     /// The vector that contains it.
     pub(crate) vector: String,
-    /// The type of the record.
     pub(crate) record: &'static RecordType,
     /// The bytes of the record alone.
     pub(crate) bytes: Bytes,
-    /// The decoded value.
     pub(crate) value: Value,
 }
 
@@ -83,7 +81,6 @@ pub(crate) struct CapturedFrame {
     pub(crate) records: Vec<&'static RecordType>,
 }
 
-/// Returns all test vectors.
 pub(crate) fn frames() -> Vec<CapturedFrame> {
     let file: Json = serde_json::from_str(FRAMES).expect("vectors are JSON");
     let frame = |json: &Json| {

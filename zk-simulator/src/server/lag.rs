@@ -164,7 +164,6 @@ impl Server {
     }
 }
 
-/// Moves all watches of the connection in `slot`.
 fn move_watches(slot: ConnectionSlot, from: &mut Watches, to: &mut Watches) {
     for Watch { path, list, mode, .. } in from.all().into_iter().filter(|watch| watch.connection == slot) {
         to.add(list, &path, slot, mode);

@@ -315,7 +315,7 @@ impl fmt::Debug for AdapterRuntime {
 
 /// Returns the in-memory server that all scenarios of the process share.
 fn shared_memory_server(version: Version) -> &'static TestServer {
-    // One server for each imitated version, started on first use.
+    // One server for each imitated version up to 3.9, started on first use.
     static SHARED: [OnceLock<TestServer>; 5] = [const { OnceLock::new() }; 5];
     SHARED[version as usize].get_or_init(|| TestServer::builder().version(version).start().unwrap())
 }

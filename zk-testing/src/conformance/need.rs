@@ -4,34 +4,26 @@
 use super::{Setting, setting::ServerKind};
 use crate::{ensemble, server::Version};
 
-/// A requirement of a scenario.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Need {
-    /// `addWatch`, which came with 3.6. ClickHouse Keeper has it behind a flag.
+    /// `addWatch`. ClickHouse Keeper has it behind a flag.
     PersistentWatches,
-    /// `multiRead`, `getEphemerals`, `getAllChildrenNumber` or `whoAmI`, which came with 3.6 and
-    /// 3.7.
+    /// `multiRead`, `getEphemerals`, `getAllChildrenNumber` or `whoAmI`.
     ReadOpsSince36,
-    /// Containers and nodes with a TTL, which came with 3.5.
     ContainersAndTtls,
-    /// `removeWatches`, which came with 3.5.
     WatchRemoval,
-    /// A `Stat` in the reply to a create, which came with 3.5. Without it the time of creation is
-    /// unknown.
+    /// A `Stat` in the reply to a create. Without it the time of creation is unknown.
     StatInCreateReply,
-    /// The node `/zookeeper/config`, which came with 3.5.
+    /// The node `/zookeeper/config`.
     ConfigurationNode,
-    /// TLS, which came with 3.5.
     Tls,
-    /// The number of sessions among the server's metrics, which came with 3.6.
     SessionCountMetric,
-    /// A server that refuses clients without authentication, which came with 3.6 and 3.7.
+    /// A server that refuses clients without authentication.
     RequiredAuthentication,
     /// A read-only server that refuses to resume a session created by the quorum, as since 3.7.
     ReadOnlyRefusesQuorumSessions,
-    /// Quotas that the server enforces, which came with 3.7.
     EnforcedQuotas,
-    /// A real server that throttles requests under load, which came with 3.7.
+    /// A real server that throttles requests under load.
     Throttling,
     /// A server that supports every operation that the client sends. An unsupported one causes a
     /// disconnect, and the outcome of other requests in flight is unknown. Scenarios that count
@@ -43,7 +35,6 @@ pub(super) enum Need {
     NullData,
     /// Access control lists that are stored as given. ClickHouse Keeper drops entries.
     UnmodifiedAcls,
-    /// Several servers that elect a leader.
     Ensemble,
     /// An in-memory server, which injects faults on request.
     InMemoryServer,

@@ -1,4 +1,4 @@
-//! The faults, and how to cause each of them.
+//! The faults that chaos tests inject into real servers and client processes.
 //!
 //! `inject_server_fault` causes a fault and ends it. Servers may still be recovering then, so its
 //! caller waits for a quorum. At most one server fault is therefore active at a time, and a
@@ -12,7 +12,6 @@ use zk_testing::sim::Rng;
 
 use super::testbed::Testbed;
 
-/// The kinds of faults.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Fault {
     LeaderKilled,
@@ -121,18 +120,18 @@ pub(super) fn inject_server_fault(
         ensemble.server(member).resume()
     };
     let cut_off = |member: usize, partition: Partition| {
-        let Some(peers) = ensemble.peers() else { return Ok(()) };
+        let Some(peer_proxies) = ensemble.peers() else { return Ok(()) };
         for other in (0..server_count).filter(|other| *other != member) {
             match partition {
-                Partition::ConnectionsClosed => peers.sever(member, other),
+                Partition::ConnectionsClosed => peer_proxies.sever(member, other),
                 Partition::ConnectionsSilent => {
-                    peers.silence(member, other);
-                    peers.silence(other, member);
+                    peer_proxies.silence(member, other);
+                    peer_proxies.silence(other, member);
                 }
             }
         }
         sleep(duration);
-        peers.heal()
+        peer_proxies.heal()
     };
     match fault {
         Fault::LeaderKilled => restart(leader),
@@ -151,13 +150,13 @@ pub(super) fn inject_server_fault(
         }
         Fault::FollowerCutOff => cut_off(follower, Partition::random(rng)),
         Fault::OneWayBetweenServers => {
-            let Some(peers) = ensemble.peers() else { return Ok(()) };
+            let Some(peer_proxies) = ensemble.peers() else { return Ok(()) };
             let (from, to) = if rng.once_in(2) { (leader, follower) } else { (follower, leader) };
             if from != to {
-                peers.silence(from, to);
+                peer_proxies.silence(from, to);
             }
             sleep(duration);
-            peers.heal()
+            peer_proxies.heal()
         }
         Fault::QuorumLost => {
             // The smallest majority, including the leader.

@@ -1,8 +1,10 @@
 //! Collects the writes of a tree command in a [`WritePlan`], without changing anything.
 //!
-//! Added nodes are *pending* until their target paths have been read, which happens in batches.
-//! Each then becomes a [`NodeWrite`], or fails as a conflict. Commands pass client paths; the plan
-//! stores server paths, which include the chroot.
+//! A command such as `zk import` should find conflicts before its first write. So for each node
+//! that it adds, the plan reads what the target tree has at that path. The node then becomes a
+//! [`NodeWrite`], or fails as a conflict. Nodes wait in `pending`, so that the reads are batched.
+//!
+//! Commands pass client paths; the plan stores server paths, which include the chroot.
 
 use std::{collections::HashMap, mem, rc::Rc};
 
@@ -68,7 +70,6 @@ pub(crate) struct WritePlan<'a> {
     has_noted_reserved: bool,
     /// Nodes whose target paths have not been read yet.
     pending: Vec<Node>,
-    /// The total size of their data.
     pending_bytes: usize,
 }
 
@@ -171,21 +172,25 @@ impl<'a> WritePlan<'a> {
     pub(crate) fn add(&mut self, node: Node) -> Result<(), Failure> {
         // `/` always exists, so it is skipped and not treated as a conflict.
         if node.path == "/" && !self.options.overwrite {
-            let is_protected = node.acl.is_some_and(|acl| !self.options.no_acl && !grants_anyone(&acl, Perms::ALL));
-            if is_protected || node.data.is_some_and(|data| !data.is_empty()) {
-                note("zk: /: the root keeps its data and its access control list (--overwrite replaces them)");
-            }
+            self.note_ignored_root(node);
             return Ok(());
         }
         let node = self.to_server_node(node)?;
-        // Resolve the target's root at once: if it is new, no node below it has to be read.
-        let is_root = node.path == self.root;
+        // Plan the tree's top node at once: if it is new, no node below it has to be read.
+        let is_top_of_tree = node.path == self.root;
         self.pending_bytes += node.data.as_ref().map_or(0, |data| data.len());
         self.pending.push(node);
-        if is_root || self.pending.len() >= bulk::BATCH_OPERATIONS || self.pending_bytes >= MAX_PENDING_BYTES {
+        if is_top_of_tree || self.pending.len() >= bulk::BATCH_OPERATIONS || self.pending_bytes >= MAX_PENDING_BYTES {
             self.plan_pending_nodes().map_err(with_nothing_changed_note)?;
         }
         Ok(())
+    }
+
+    fn note_ignored_root(&self, node: Node) {
+        let is_protected = node.acl.is_some_and(|acl| !self.options.no_acl && !grants_anyone(&acl, Perms::ALL));
+        if is_protected || node.data.is_some_and(|data| !data.is_empty()) {
+            note("zk: /: the root keeps its data and its access control list (--overwrite replaces them)");
+        }
     }
 
     /// Like [`add`](Self::add), but leaves out the servers' own nodes, which other programs export
@@ -280,14 +285,16 @@ impl<'a> WritePlan<'a> {
         let mut found: Vec<Option<ExistingNode>> = nodes.iter().map(|_| None).collect();
         // A node cannot exist yet if the plan creates its parent.
         let may_exist = |node: &Node| !path::parent(&node.path).is_some_and(|parent| self.is_new(parent));
+        let needs_get_data = nodes.iter().enumerate().filter(|(_, node)| may_exist(node));
         let mut needs_get_acl = Vec::new();
 
         // First find out which nodes exist. The client can batch `getData`, but not `exists`.
         let get_data =
             |(_, node): &(_, &Node)| client.request(GetData::new(&node.path)).resend().timeout(*timeout).send();
-        for ((index, node), read) in pipelined(nodes.iter().enumerate().filter(|(_, node)| may_exist(node)), get_data) {
-            // An overwrite needs the `Stat`. If `getData` fails, `getACL` has to supply it.
-            let lacks_stat = read.is_err() && !node.keeps_data;
+        for ((index, node), read) in pipelined(needs_get_data, get_data) {
+            // Replacing data needs the `Stat`. If `getData` fails, `getACL` has to supply it.
+            let replaces_data = !node.keeps_data;
+            let lacks_stat = replaces_data && read.is_err();
             found[index] = ExistingNode::from_data_reply(node, read).map_err(|error| fail(node, error))?;
             let is_overwritten = self.options.overwrite && found[index].is_some();
             if is_overwritten && (node.acl.is_some() || lacks_stat) {
@@ -332,8 +339,8 @@ impl<'a> WritePlan<'a> {
     fn plan_write(&mut self, node: Node, existing: Option<ExistingNode>) -> Result<(), Failure> {
         let is_planned = self.write_index_by_path.contains_key(&*node.path);
         if existing.is_some() || is_planned {
-            let changes_nothing = node.keeps_data && node.acl.is_none();
-            if changes_nothing {
+            let only_has_to_exist = node.keeps_data && node.acl.is_none();
+            if only_has_to_exist {
                 return Ok(());
             }
             self.check_replaceable(&node.path, existing.as_ref())?;
@@ -396,7 +403,6 @@ impl<'a> WritePlan<'a> {
     }
 }
 
-/// Adds the note "nothing was changed" to a failure that comes before the first write.
 pub(super) fn with_nothing_changed_note(failure: Failure) -> Failure {
     failure.with_note(UNCHANGED)
 }

@@ -2,6 +2,7 @@
 //! must match the server's state.
 //!
 //! Each script is rerun many times, with a fault at another request of `env.client` each time.
+//! `retry_once` repeats a call only if that fault has made it fail.
 
 use super::fault_injection::{with_each_fault, with_each_refusal_or_write_fault};
 use crate::prelude::*;

@@ -11,7 +11,7 @@ fn create_slot(client: &Client) -> ProtectedCreate<'_> {
 }
 
 /// As [`TestEnv::none_if_injected_error`], but also accepts `Error::Lost` if the create's reply was
-/// lost and the server then refused the search for the node.
+/// lost and the server then refused the search for the node. A throttled search must be retried.
 fn none_if_injected_or_unknown<T>(env: &TestEnv, result: Result<T, Error>) -> Option<T> {
     match (result, &env.faults()[..]) {
         (Err(Error::Lost), [Fault::Disconnect(_), Fault::Refuse(code)]) if *code != ErrorCode::ThrottledOp => None,
@@ -47,7 +47,9 @@ fn a_call_continues_in_the_next_session_unless_it_is_bound_to_one() {
     for is_bound in [false, true] {
         run(async |env| {
             let first = env.client.session().unwrap();
-            env.set_fault_filter(|position, _| (position == 0).then_some(Fault::Disconnect(Lost::ReplyAndSession)));
+            env.set_fault_filter(|request_index, _| {
+                (request_index == 0).then_some(Fault::Disconnect(Lost::ReplyAndSession))
+            });
             let call = env.client.create("/slot-", b"").ephemeral().sequential();
 
             let call = if is_bound { call.in_session(first) } else { call };
@@ -91,7 +93,7 @@ fn a_call_that_is_dropped_at_any_poll_leaves_no_node() {
 #[test]
 fn the_time_limit_covers_an_outage_and_leaves_no_node() {
     run(async |env| {
-        env.set_fault_filter(|position, _| (position == 0).then_some(Fault::Disconnect(Lost::Reply)));
+        env.set_fault_filter(|request_index, _| (request_index == 0).then_some(Fault::Disconnect(Lost::Reply)));
         let call = env.client.create("/slot-", b"").ephemeral().sequential().timeout(SECOND).protected();
         let cut_off = async {
             env.sleep_ms(1).await;

@@ -27,7 +27,6 @@ use crate::server::{
     },
 };
 
-/// A requested write.
 pub(crate) enum Operation {
     Create(Create),
     Delete(DeleteRequest),
@@ -85,7 +84,6 @@ pub(crate) enum Change {
     Check,
 }
 
-/// The state of a node that checks need.
 #[derive(Clone)]
 struct NodeState {
     version: i32,
@@ -130,7 +128,6 @@ impl<'a> WriteValidator<'a> {
         }
     }
 
-    /// Records a change for the checks of later operations.
     pub(crate) fn record_pending(&mut self, change: &Change) {
         match change {
             Change::Create { path, data, acl, owner, parent_cversion, .. } => {
@@ -219,8 +216,8 @@ impl<'a> WriteValidator<'a> {
             return Err(ErrorCode::BadArguments);
         }
         let parent = parent(&path).ok_or(ErrorCode::BadArguments)?;
-        let acl = acls::to_stored(create.acl.as_deref(), self.identities, self.options);
-        self.refuse_invalid_acl_early(&acl)?;
+        let acl_or_error = acls::to_stored(create.acl.as_deref(), self.identities, self.options);
+        self.refuse_invalid_acl_early(&acl_or_error)?;
         let parent_node = self.lookup(parent)?;
         self.check_permission(&parent_node, Perms::CREATE)?;
         if create.mode.is_sequential() {
@@ -249,7 +246,7 @@ impl<'a> WriteValidator<'a> {
             kind: create.kind,
             path,
             data: create.data.clone(),
-            acl: acl?.into(),
+            acl: acl_or_error?.into(),
             owner,
             parent_cversion,
         })
@@ -284,7 +281,7 @@ impl<'a> WriteValidator<'a> {
         let parent_node = self.lookup(parent)?;
         self.check_permission(&parent_node, Perms::DELETE)?;
         let node = self.lookup(&path)?;
-        next_version(node.version, request.version)?;
+        check_and_bump_version(node.version, request.version)?;
         if node.children > 0 {
             return Err(ErrorCode::NotEmpty);
         }
@@ -297,25 +294,25 @@ impl<'a> WriteValidator<'a> {
         self.check_permission(&node, Perms::WRITE)?;
         let len = request.data.as_ref().map_or(0, Bytes::len);
         self.check_quota(&path, signed(len) - signed(node.data_len), 0)?;
-        let version = next_version(node.version, request.version)?;
+        let version = check_and_bump_version(node.version, request.version)?;
         Ok(Change::SetData { path: path.into_owned(), data: request.data.clone(), version })
     }
 
     fn set_acl(&self, request: &SetAclRequest) -> Result<Change, ErrorCode> {
         let path = valid_path(request.path.as_ref())?;
-        let acl = acls::to_stored(request.acl.as_deref(), self.identities, self.options);
-        self.refuse_invalid_acl_early(&acl)?;
+        let acl_or_error = acls::to_stored(request.acl.as_deref(), self.identities, self.options);
+        self.refuse_invalid_acl_early(&acl_or_error)?;
         let node = self.lookup(&path)?;
         self.check_permission(&node, Perms::ADMIN)?;
-        let version = next_version(node.aversion, request.version)?;
-        Ok(Change::SetAcl { path: path.into_owned(), acl: acl?.into(), version })
+        let version = check_and_bump_version(node.aversion, request.version)?;
+        Ok(Change::SetAcl { path: path.into_owned(), acl: acl_or_error?.into(), version })
     }
 
     fn check(&self, request: &CheckVersionRequest) -> Result<Change, ErrorCode> {
         let path = valid_path(request.path.as_ref())?;
         let node = self.lookup(&path)?;
         self.check_permission(&node, Perms::READ)?;
-        next_version(node.version, request.version).map(|_| Change::Check)
+        check_and_bump_version(node.version, request.version).map(|_| Change::Check)
     }
 
     fn check_quota(&self, path: &str, added_bytes: i64, added_nodes: i64) -> Result<(), ErrorCode> {
@@ -341,7 +338,7 @@ fn validate(path: &str) -> Result<(), ErrorCode> {
 
 /// Returns the version after the change. An `expected` version of −1 matches any version, any other
 /// must be equal.
-fn next_version(current: i32, expected: i32) -> Result<i32, ErrorCode> {
+fn check_and_bump_version(current: i32, expected: i32) -> Result<i32, ErrorCode> {
     if expected == -1 || expected == current { Ok(current.wrapping_add(1)) } else { Err(ErrorCode::BadVersion) }
 }
 

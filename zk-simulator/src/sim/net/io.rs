@@ -25,7 +25,6 @@ pub(crate) struct SimIo {
     pub(crate) clock: Clock,
 }
 
-/// An open connection; dropping it closes it.
 pub(crate) struct Stream {
     net: Rc<RefCell<Net>>,
     connection: u32,
@@ -37,7 +36,6 @@ impl Drop for Stream {
     }
 }
 
-/// A timer; dropping it cancels it.
 pub(crate) struct SimTimer {
     net: Rc<RefCell<Net>>,
     timer: u32,
@@ -64,7 +62,6 @@ impl SimIo {
     }
 }
 
-/// A dial in progress; dropping it cancels it.
 struct Dialing {
     net: Rc<RefCell<Net>>,
     dial: u32,

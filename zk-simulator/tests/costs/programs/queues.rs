@@ -51,7 +51,7 @@ fn record_taken(run: &Run, item: &Item, taken: &Cell<usize>) -> Fallible {
     Ok(())
 }
 
-/// A work queue that the unmetered client fills.
+/// A work queue whose producer does not count towards the costs.
 struct Jobs<'a> {
     run: &'a Run,
     queue: WorkQueue,

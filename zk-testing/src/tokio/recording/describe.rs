@@ -10,10 +10,8 @@ use zk_proto::{
     wire::{DecodeError, Decoder, Text},
 };
 
-/// How many operations of a multi are shown.
 const OPERATIONS_SHOWN: usize = 3;
 
-/// The description of a request or an event.
 #[derive(Default, Clone)]
 pub(crate) struct Description {
     /// What a report shows.

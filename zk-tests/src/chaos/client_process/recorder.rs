@@ -8,7 +8,6 @@ use std::sync::{Mutex, PoisonError};
 use super::ProcessConfig;
 use crate::chaos::history::{OpId, Record};
 
-/// Writes records to the socket of the main process.
 pub(super) struct Recorder {
     stream: Mutex<TcpStream>,
     next_op_id: AtomicU64,

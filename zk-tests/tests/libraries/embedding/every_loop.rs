@@ -34,7 +34,6 @@ use super::{
     toy_executor::{executor::Executor, io::ToyIo},
 };
 
-/// The limit for every awaited event.
 const TIMEOUT: Duration = Duration::from_secs(30);
 
 /// The node that changes all the time.

@@ -117,7 +117,6 @@ fn write_batcher_caller(client: Client, mode: Mode) -> Caller {
     })
 }
 
-/// Tests `AtomicNumber::add`.
 fn atomic_number_caller(client: Client, mode: Mode) -> Caller {
     let number = AtomicNumber::new(&client, "/number").unwrap().layout(NumberLayout::Decimal);
     boxed_caller((number, client), move |(number, client), call| async move {

@@ -90,6 +90,7 @@ async fn a_failure_reaches_only_its_caller_and_the_order_stays() {
     let writes: Vec<_> = (0..100).map(|number| enqueue(&batcher, Op::set_data(path(number), b"", None))).collect();
     let invalid = batcher.write(Op::delete("invalid", None)).await;
     let mut versions = Vec::new();
+    // Awaiting the writes in reverse must not reorder them.
     for write in writes.into_iter().rev() {
         match write.await {
             Ok(OpResult::DataSet(stat)) => versions.push(stat.version),

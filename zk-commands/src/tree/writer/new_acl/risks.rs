@@ -22,14 +22,12 @@ use crate::{
 
 /// What the user should know before an ACL is set.
 pub(crate) struct Risks {
-    /// One message for each risk.
     pub(crate) messages: Vec<String>,
     /// Whether one of the risks is that all clients gain access to protected nodes.
     pub(crate) may_open_nodes: bool,
 }
 
 impl Risks {
-    /// Prints each risk as a warning.
     pub(crate) fn warn(&self) {
         for message in &self.messages {
             note(format_args!("zk: warning: {message}"));

@@ -32,7 +32,6 @@ fn refuse_elsewhere(pair: &mut Pair, home: &Server) {
     pair.connect(&Handshake::session_expired());
 }
 
-/// Returns the reported cause of the last lost connection, if any.
 fn loss_cause(pair: &Pair) -> Option<&'static str> {
     pair.session().last_loss().map(|loss| loss.cause.name())
 }
@@ -127,6 +126,7 @@ fn a_slow_move_is_reported_as_a_lost_connection() {
     assert_eq!(pair.session().metrics().losses.len(), 1);
 }
 
+/// A move is slow if it takes over a third of the session timeout, which is 9 s here.
 fn after_move_that_took(handshake_time: Duration) -> Pair {
     let mut pair = Pair::new(config_with(|config| {
         config.servers = servers("a,b");

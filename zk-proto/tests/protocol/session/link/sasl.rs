@@ -357,7 +357,6 @@ pub(super) fn with_sasl(steps: &[Step]) -> Config {
     config_with(|config| config.sasl = Some(Arc::new(Script(steps.to_vec()))))
 }
 
-/// A mechanism that follows a script.
 #[derive(Clone)]
 struct Script(Vec<Step>);
 

@@ -30,7 +30,6 @@ const STEPS: usize = 500;
 const MAX_ITERATIONS_UNTIL_IDLE: usize = 2_000;
 const MAX_ITERATIONS_UNTIL_CLOSED: usize = 200;
 
-/// A run ends when the session has only sent pings for this long.
 const IDLE_TIME: Duration = Duration::from_secs(4);
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -58,14 +57,22 @@ impl RandomRun {
     pub(crate) fn new(mut rng: Rng, behaviour: ServerBehaviour) -> Self {
         let config = config(&mut rng);
         let session = Session::new(config, rng.seed());
-        let ensemble = Ensemble::new(rng.once_in(2));
+        let is_before_3_9 = rng.once_in(2);
+        let ensemble = Ensemble::new(is_before_3_9);
         let ledger = Ledger::new(behaviour == ServerBehaviour::Honest);
         // The transcript takes most of a run's time, and a fuzzer does not need it.
         let transcript = (!rng.is_fuzzed).then(String::new);
-        let links = BTreeMap::new();
-        let now = Instant::ORIGIN;
-        let next_tag = 0;
-        Self { rng, behaviour, session, ensemble, links, ledger, now, next_tag, transcript }
+        Self {
+            rng,
+            behaviour,
+            session,
+            ensemble,
+            links: BTreeMap::new(),
+            ledger,
+            now: Instant::ORIGIN,
+            next_tag: 0,
+            transcript,
+        }
     }
 
     /// Takes random steps, lets the session become idle, and closes it. Returns the transcript.
@@ -158,6 +165,7 @@ impl RandomRun {
             2 => self.ensemble.create(connection, &path, b"other"),
             3 => self.ensemble.delete(connection, &path),
             4 => {
+                // Two changes in one transaction.
                 let _ = self.ensemble.set_data(connection, &path, b"both");
                 self.ensemble.reuse_last_zxid();
                 self.ensemble.set_data(connection, &other, b"both")
@@ -173,26 +181,27 @@ impl RandomRun {
         };
     }
 
-    /// Makes calls at the wrong time, or for the wrong link.
+    /// Makes a call with an outdated time, link or watch. If the drawn call does not apply, the
+    /// link gets garbage instead, unless it is the current link to an honest server.
     fn make_stale_call(&mut self) {
         let known: Vec<_> = self.links.keys().copied().collect();
         if known.is_empty() {
             return;
         }
         let id = self.rng.choose(&known);
-        let is_stale = self.wanted_link() != Some(id);
-        let earlier = Instant::from_nanos(self.now.as_nanos() / 2);
+        let is_old_link = self.wanted_link() != Some(id);
+        let past_time = Instant::from_nanos(self.now.as_nanos() / 2);
         let ended_watches = self.ledger.ended_watches.clone();
         match self.rng.below(6) {
-            0 => self.session.handle_timeout(earlier),
-            1 if is_stale => self.session.handle_connected(id, earlier),
-            2 if is_stale => self.session.handle_disconnected(id, earlier),
-            3 if is_stale => assert!(self.session.poll_transmit(id, earlier).is_none(), "bytes for an old link"),
+            0 => self.session.handle_timeout(past_time),
+            1 if is_old_link => self.session.handle_connected(id, past_time),
+            2 if is_old_link => self.session.handle_disconnected(id, past_time),
+            3 if is_old_link => assert!(self.session.poll_transmit(id, past_time).is_none(), "bytes for an old link"),
             5 if !ended_watches.is_empty() => assert!(
                 self.session.unwatch(self.rng.choose(&ended_watches)).is_none(),
                 "removed a watch that had ended"
             ),
-            _ if is_stale || self.behaviour == ServerBehaviour::Hostile => self.receive_garbage(id, earlier),
+            _ if is_old_link || self.behaviour == ServerBehaviour::Hostile => self.receive_garbage(id, past_time),
             _ => {}
         }
     }
@@ -282,7 +291,7 @@ impl RandomRun {
         self.run_timers();
     }
 
-    /// Runs without faults until the session is idle, up to a limit.
+    /// Runs without faults until the session has been idle on one link for `IDLE_TIME`.
     fn run_until_idle(&mut self) {
         if self.behaviour == ServerBehaviour::Hostile {
             self.break_link();
@@ -295,7 +304,6 @@ impl RandomRun {
                 return;
             }
             let idle_link = if self.is_idle() { self.wanted_link() } else { None };
-            // Any activity or reconnect restarts the idle time.
             if idle_link != last_idle_link {
                 last_idle_link = idle_link;
                 idle_since = self.now;

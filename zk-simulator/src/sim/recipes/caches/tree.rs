@@ -71,10 +71,14 @@ workload! {
 }
 
 struct Caches {
-    /// Whether clients use tree caches rather than children caches.
     uses_tree_caches: bool,
-    /// The caches that exist at the end, with the tree that results from their events.
-    final_caches: Registry<(Cache, RefCell<Replay>)>,
+    final_caches: Registry<FinalCache>,
+}
+
+/// A cache that still exists when faults end.
+struct FinalCache {
+    cache: Cache,
+    replay: RefCell<Replay>,
 }
 
 impl Script for Caches {
@@ -88,14 +92,14 @@ impl Script for Caches {
         if worker.shared.uses_tree_caches {
             worker.spawn(edit_randomly(worker.task.clone(), &[ROOT], &["a", "b", "c"], DEPTH));
         } else {
-            // Changes reach below the children, which the cache must ignore.
+            // A depth of 2 also changes grandchildren, which the cache must ignore.
             worker.spawn(edit_randomly(worker.task.clone(), &[PARENT], &["a", "b", "c", "d", "e"], 2));
         }
     }
 
     fn check_at_rest(&self, oracle: &Oracle) -> Result<(), Violation> {
         for entry in self.final_caches.of_live_clients() {
-            let (cache, replay) = &entry.value;
+            let FinalCache { cache, replay } = &entry.value;
             let checked = cache.check_at_rest(oracle).and_then(|()| replay.borrow().check_at_rest(oracle));
             checked.map_err(|what| entry.violation(Self::CHECK, format!("at rest: {what}")))?;
             cache.compare_with(&replay.borrow())?;
@@ -140,6 +144,15 @@ impl Cache {
     }
 }
 
+enum Call<'a> {
+    TakeEvent,
+    TakeEventOrCancel,
+    Sleep,
+    WaitUntilSynced,
+    WaitUntilSettled(&'a ChildrenCache),
+    CompareWithSnapshot,
+}
+
 impl Worker<Caches> {
     /// Starts a cache, makes some random calls on it, drops it, and starts over.
     async fn use_caches(self) {
@@ -160,7 +173,7 @@ impl Worker<Caches> {
             self.count("dropped");
             drop(cache);
             // Check the remaining events, until the stream of the dropped cache ends.
-            while let Some(Some(event)) = until_phase(&self, Phase::Leaving, events.next()).await {
+            while let Some(event) = until_phase(&self, Phase::Leaving, events.next()).await.flatten() {
                 replay.apply(&self, event);
             }
         }
@@ -170,9 +183,9 @@ impl Worker<Caches> {
     /// Registers a cache for `check_at_rest`, and keeps checking its events.
     async fn keep_until_the_end(&self, cache: Cache, events: &mut CacheEvents, replay: Replay) {
         self.count("kept until the end");
-        let entry = self.shared.final_caches.add(self, (cache, RefCell::new(replay)));
-        let (_, replay) = &entry.value;
-        while let Some(Some(event)) = until_phase(self, Phase::Leaving, events.next()).await {
+        let entry = self.shared.final_caches.add(self, FinalCache { cache, replay: RefCell::new(replay) });
+        let replay = &entry.value.replay;
+        while let Some(event) = until_phase(self, Phase::Leaving, events.next()).await.flatten() {
             replay.borrow_mut().apply(self, event);
         }
     }
@@ -207,28 +220,47 @@ impl Worker<Caches> {
 
     /// Makes one random call on a cache. Breaks if the client or the event stream has ended.
     async fn make_random_call(&self, cache: &Cache, events: &mut CacheEvents, replay: &mut Replay) -> ControlFlow<()> {
-        let choices = if self.shared.uses_tree_caches { 12 } else { 14 };
-        match (self.below(choices), cache) {
-            (0, _) => {
+        match self.choose_call(cache) {
+            Call::TakeEvent => self.take_event(events, replay, NO_POLL_LIMIT).await?,
+            Call::TakeEventOrCancel => {
                 let max_polls = self.below(3);
                 self.take_event(events, replay, max_polls).await?;
             }
             // A slow reader: many changes happen meanwhile.
-            (1, _) => {
+            Call::Sleep => {
                 if let Err(ClientEnded) = self.sleep_up_to_ms(5_000).await {
                     return ControlFlow::Break(());
                 }
             }
-            (2, _) => self.wait_until_synced(cache).await,
-            (3, Cache::Children(cache)) => self.wait_until_settled(cache).await,
-            (3, Cache::Tree(_)) | (4, Cache::Children(_)) => {
+            Call::WaitUntilSynced => self.wait_until_synced(cache).await,
+            Call::WaitUntilSettled(cache) => self.wait_until_settled(cache).await,
+            Call::CompareWithSnapshot => {
                 self.take_ready_events(events, replay)?;
                 self.count("compared with the snapshot");
                 self.expect(cache.compare_with(replay));
             }
-            _ => self.take_event(events, replay, NO_POLL_LIMIT).await?,
         }
         ControlFlow::Continue(())
+    }
+
+    fn choose_call<'a>(&self, cache: &'a Cache) -> Call<'a> {
+        match cache {
+            Cache::Tree(_) => match self.below(12) {
+                0 => Call::TakeEventOrCancel,
+                1 => Call::Sleep,
+                2 => Call::WaitUntilSynced,
+                3 => Call::CompareWithSnapshot,
+                _ => Call::TakeEvent,
+            },
+            Cache::Children(cache) => match self.below(14) {
+                0 => Call::TakeEventOrCancel,
+                1 => Call::Sleep,
+                2 => Call::WaitUntilSynced,
+                3 => Call::WaitUntilSettled(cache),
+                4 => Call::CompareWithSnapshot,
+                _ => Call::TakeEvent,
+            },
+        }
     }
 
     /// Waits for one event, and cancels the wait after `max_polls`. Breaks if the stream has ended.
@@ -237,11 +269,12 @@ impl Worker<Caches> {
         let Some(unless_cancelled) = until_phase(self, Phase::Settling, next_event).await else {
             return ControlFlow::Continue(());
         };
-        match unless_cancelled {
-            Some(Some(event)) => replay.apply(self, event),
-            Some(None) => return ControlFlow::Break(()),
-            None => self.count("events given up"),
-        }
+        let Some(next) = unless_cancelled else {
+            self.count("events given up");
+            return ControlFlow::Continue(());
+        };
+        let Some(event) = next else { return ControlFlow::Break(()) };
+        replay.apply(self, event);
         ControlFlow::Continue(())
     }
 

@@ -26,14 +26,12 @@ use crate::sim::recipes::script::{Script, Worker};
 use crate::sim::recipes::task::{ClientEnded, RELEASE_MODES, ReleaseSpec};
 use crate::sim::{Change, NodeState, Oracle, Phase, Violation, report::ensure};
 
-/// The groups, and the layout of each.
 const GROUPS: [(&str, GroupLayout); 3] = [
     ("/groups/curator", GroupLayout::Curator),
     ("/groups/party", GroupLayout::KazooParty),
     ("/groups/shallow", GroupLayout::KazooShallowParty),
 ];
 
-/// An id that several processes use.
 const COMMON_ID: &str = "common";
 
 const LEAVE: ReleaseSpec = ReleaseSpec { max_polls_before_cancel: 6, drop_counter: "dropped", success_counter: "left" };
@@ -63,16 +61,16 @@ workload! {
 }
 
 struct ActiveMember {
-    number: u64,
-    group: usize,
+    unique_number: u64,
+    group_index: usize,
     membership: Membership,
     payload: RefCell<String>,
 }
 
 /// A client that follows the members of a group.
 struct Observer {
-    number: u64,
-    group: usize,
+    unique_number: u64,
+    group_index: usize,
     members: Members,
     /// The members according to the events.
     reported: RefCell<BTreeMap<String, Member>>,
@@ -122,7 +120,7 @@ fn event_counter(event: &GroupEvent) -> &'static str {
 #[derive(Default)]
 struct Memberships {
     ledger: RefCell<DeletionLedger>,
-    joined: Registry<ActiveMember>,
+    active_members: Registry<ActiveMember>,
     observers: Registry<Observer>,
 }
 
@@ -130,12 +128,12 @@ impl Script for Memberships {
     const CHECK: &'static str = "group";
 
     fn start(worker: Worker<Self>) {
-        let index = worker.below(GROUPS.len());
-        let (path, layout) = GROUPS[index];
+        let group_index = worker.below(GROUPS.len());
+        let (path, layout) = GROUPS[group_index];
         let group = Group::new(&worker.client, path).expect("the path is valid").layout(layout);
-        worker.spawn(worker.clone().observe(group.clone(), index));
+        worker.spawn(worker.clone().observe(group.clone(), group_index));
         for _ in 0..worker.between(1, 3) {
-            worker.spawn(worker.clone().join_and_leave(group.clone(), index));
+            worker.spawn(worker.clone().join_and_leave(group.clone(), group_index));
         }
     }
 
@@ -145,50 +143,50 @@ impl Script for Memberships {
     }
 
     fn check_at_rest(&self, oracle: &Oracle) -> Result<(), Violation> {
-        let mut wanted = [0; GROUPS.len()];
-        for joined in self.joined.of_live_clients() {
-            let has_node = check_member(&joined, oracle)?;
+        // The number of member nodes in each group.
+        let mut expected = [0; GROUPS.len()];
+        for member in self.active_members.of_live_clients() {
+            let has_node = check_member(&member, oracle)?;
             if has_node {
-                wanted[joined.group] += 1;
+                expected[member.group_index] += 1;
             }
         }
-        for ((path, _), wanted) in GROUPS.into_iter().zip(wanted) {
+        for ((path, _), expected) in GROUPS.into_iter().zip(expected) {
             let nodes = oracle.children(path).count();
-            ensure(wanted == nodes, Self::CHECK, || {
-                format!("{path} has {nodes} members, and {wanted} want to be one")
+            ensure(expected == nodes, Self::CHECK, || {
+                format!("{path} has {nodes} members, and {expected} want to be one")
             })?;
         }
         self.observers.of_live_clients().iter().try_for_each(|observer| check_observer(observer, oracle))
     }
 }
 
-/// Checks a membership at rest. Returns whether it has a node.
-fn check_member(joined: &Entry<ActiveMember>, oracle: &Oracle) -> Result<bool, Violation> {
-    let id = joined.membership.id();
-    let state = joined.membership.state();
-    let payload = joined.payload.borrow();
-    let session = joined.task.client.session().unwrap_or_default();
+/// Checks that a member either owns its node (true), or waits for `COMMON_ID` to be free (false).
+fn check_member(member: &Entry<ActiveMember>, oracle: &Oracle) -> Result<bool, Violation> {
+    let id = member.membership.id();
+    let state = member.membership.state();
+    let payload = member.payload.borrow();
+    let session = member.task.client.session().unwrap_or_default();
     // Kazoo's `Party` stores the id in the node's data, and has no payload.
-    let data = if GROUPS[joined.group].1 == GroupLayout::KazooParty { id } else { payload.as_str() };
+    let data = if GROUPS[member.group_index].1 == GroupLayout::KazooParty { id } else { payload.as_str() };
     let is_own = |node: &NodeState| node.owner == session && node.data.as_deref() == Some(data.as_bytes());
     match &state {
         KeptState::Present(presence) if presence.is_current && oracle.node(&presence.path).is_some_and(is_own) => {
             Ok(true)
         }
-        // Another process has the node for the contested id.
         KeptState::Blocked { owner } if *owner != session && id == COMMON_ID => Ok(false),
-        _ => Err(joined.violation("group", format!("of {session} is {id} with {data:?}: {state:?}"))),
+        _ => Err(member.violation("group", format!("of {session} is {id} with {data:?}: {state:?}"))),
     }
 }
 
 /// Checks the view and the events of a group at rest.
 fn check_observer(observer: &Entry<Observer>, oracle: &Oracle) -> Result<(), Violation> {
-    let (path, layout) = GROUPS[observer.group];
+    let (path, layout) = GROUPS[observer.group_index];
     let is_valid = |(name, member): (&String, &Member)| {
         oracle.node(&format!("{path}/{name}")).is_some_and(|node| matches_node(member, name, node, layout))
     };
     let violation =
-        |what: &str| Err(observer.violation("group", format!("watches {path} as {}: {what}", observer.number)));
+        |what: &str| Err(observer.violation("group", format!("watches {path} as {}: {what}", observer.unique_number)));
     let view = observer.members.snapshot();
     if view.is_stale() || !observer.is_synced.get() {
         return violation("it is not up to date at rest");
@@ -220,12 +218,12 @@ fn matches_node(member: &Member, name: &str, node: &NodeState, layout: GroupLayo
 
 impl Worker<Memberships> {
     /// Follows all events, and checks that they come in a possible order.
-    async fn observe(self, group: Group, index: usize) {
+    async fn observe(self, group: Group, group_index: usize) {
         let Ok(members) = group.members() else { return };
         let mut events = members.events();
-        let number = self.shared.ledger.borrow_mut().next_number();
+        let unique_number = self.shared.ledger.borrow_mut().next_number();
         let observer =
-            Observer { number, group: index, members, reported: RefCell::default(), is_synced: false.into() };
+            Observer { unique_number, group_index, members, reported: RefCell::default(), is_synced: false.into() };
         let observer = self.shared.observers.add(&self, observer);
         let listening = async {
             while let Some(event) = events.next().await {
@@ -238,22 +236,17 @@ impl Worker<Memberships> {
         self.wait_for_shutdown().await;
     }
 
-    /// Joins and leaves the group again and again.
-    async fn join_and_leave(self, group: Group, index: usize) {
+    async fn join_and_leave(self, group: Group, group_index: usize) {
         while self.is_active() {
-            if let Some(joined) = self.join(&group, index) {
-                self.act_as_member(&joined).await;
-                let stays_until_shutdown = self.have_faults_ended();
-                if stays_until_shutdown {
+            if let Some(member) = self.join(&group, group_index) {
+                self.act_as_member(&member).await;
+                if self.have_faults_ended() {
                     self.count("member at rest");
                     self.wait_for_shutdown().await;
-                }
-                let membership = joined.into_value().membership;
-                let node = format!("{}/{}", group.path(), membership.name());
-                self.shared.ledger.borrow_mut().allow_deletion_by_owner(&self, &node);
-                if stays_until_shutdown {
+                    drop(self.prepare_to_leave(&group, member));
                     return;
                 }
+                let membership = self.prepare_to_leave(&group, member);
                 self.release(&[group.path()], membership, self.choose(&RELEASE_MODES), LEAVE, Membership::leave).await;
             }
             if let Err(ClientEnded) = self.sleep_up_to_ms(700).await {
@@ -263,14 +256,23 @@ impl Worker<Memberships> {
         self.wait_for_shutdown().await;
     }
 
-    /// Joins `GROUPS[index]`, and checks that the process's own view shows the new member at once.
-    fn join(&self, group: &Group, index: usize) -> Option<Rc<Entry<ActiveMember>>> {
-        let Memberships { ledger, joined, observers } = &*self.shared;
-        let number = ledger.borrow_mut().next_number();
-        let id = if self.once_in(3) { COMMON_ID.to_string() } else { format!("member-{number}") };
-        let is_taken = joined.all().iter().any(|own| own.task.number() == self.number() && own.membership.id() == id);
-        let needs_unique_ids = GROUPS[index].1 == GroupLayout::Curator;
-        let payload = format!("first of {number}");
+    /// Unregisters a member, and tells the ledger to expect the deletion of its node.
+    fn prepare_to_leave(&self, group: &Group, member: Rc<Entry<ActiveMember>>) -> Membership {
+        let membership = member.into_value().membership;
+        let node = format!("{}/{}", group.path(), membership.name());
+        self.shared.ledger.borrow_mut().allow_deletion_by_owner(self, &node);
+        membership
+    }
+
+    /// Joins, and checks that the process's own view shows the new member at once.
+    fn join(&self, group: &Group, group_index: usize) -> Option<Rc<Entry<ActiveMember>>> {
+        let Memberships { ledger, active_members, observers } = &*self.shared;
+        let unique_number = ledger.borrow_mut().next_number();
+        let id = if self.once_in(3) { COMMON_ID.to_string() } else { format!("member-{unique_number}") };
+        let has_joined_with_id =
+            active_members.all().iter().any(|own| own.task.number() == self.number() && own.membership.id() == id);
+        let needs_unique_ids = GROUPS[group_index].1 == GroupLayout::Curator;
+        let payload = format!("first of {unique_number}");
         let membership = match group.join(&id, &payload) {
             Ok(membership) => membership,
             Err(Error::Server(ErrorCode::NodeExists)) if needs_unique_ids => {
@@ -282,7 +284,7 @@ impl Worker<Memberships> {
                 return None;
             }
         };
-        self.require(!(is_taken && needs_unique_ids), || format!("{id} has joined twice"));
+        self.require(!(has_joined_with_id && needs_unique_ids), || format!("{id} has joined twice"));
         self.note(|| format!("joins {} as {id}", group.path()));
         self.count("joined");
         if let Some(observer) = observers.all().iter().find(|observer| observer.task.number() == self.number()) {
@@ -292,28 +294,27 @@ impl Worker<Memberships> {
                 format!("{id} is not shown: {:?}", membership.state())
             });
         }
-        Some(joined.add(self, ActiveMember { number, group: index, membership, payload: payload.into() }))
+        Some(active_members.add(self, ActiveMember { unique_number, group_index, membership, payload: payload.into() }))
     }
 
-    /// Acts as a member, while operators interfere.
-    async fn act_as_member(&self, ActiveMember { number, membership, payload, .. }: &ActiveMember) {
+    /// Randomly sets the payload, or deletes the node of another process's member.
+    async fn act_as_member(&self, ActiveMember { unique_number, membership, payload, .. }: &ActiveMember) {
         for round in 0..self.between(0, 8) {
             if self.have_faults_ended() {
                 return;
             }
             match self.below(6) {
                 0 | 1 => {
-                    payload.replace(format!("{round} of {number}"));
+                    payload.replace(format!("{round} of {unique_number}"));
                     membership.set_payload(&*payload.borrow());
                     self.count("payload set");
                 }
-                // Acts as an operator, and deletes the node of another process's member.
                 2 => {
                     let path = |other: &ActiveMember| {
                         let state = other.membership.state();
                         if other.membership.id() == COMMON_ID { None } else { path_if_present(state) }
                     };
-                    if let Some(path) = self.pick_node_of_other_process(&self.shared.joined, path) {
+                    if let Some(path) = self.pick_node_of_other_process(&self.shared.active_members, path) {
                         self.record_and_delete_as_operator(&self.shared.ledger, &path, "disturbed").await;
                     }
                 }

@@ -23,7 +23,6 @@ fn map(client: &Client, path: &str) -> Strings {
     SharedMap::new(client, path, Utf8).unwrap()
 }
 
-/// Waits until the map shows a view that meets a condition.
 async fn wait_for_view(map: &Strings, is_met: impl FnMut(&View) -> bool) -> View {
     wait_for_snapshot(map.current(), async |view| map.changed(view).await.unwrap(), is_met).await
 }

@@ -16,7 +16,6 @@ use zk_proto::{
 
 use crate::conformance::{TestContext, losing_replies, wait_for_snapshot, wait_until, with_timeout};
 
-/// Waits until a condition holds for the shown release.
 async fn wait_for_release<T: Send + Sync + 'static>(
     subscriber: &FollowedRelease<T>,
     is_met: impl FnMut(&ReleaseView<T>) -> bool,

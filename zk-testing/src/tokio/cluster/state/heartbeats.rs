@@ -16,7 +16,7 @@ use crate::{
 /// Whether a client must send its heartbeats.
 pub(in crate::tokio::cluster) enum Heartbeats {
     Required,
-    /// The client may sleep until this deadline, which is not for a heartbeat.
+    /// The client may sleep until its next other timer is due.
     SkippedUntil(Instant),
     SkippedIndefinitely,
 }
@@ -30,7 +30,7 @@ impl ClusterState {
     ) -> Heartbeats {
         let Some(client) = self.clients.get_mut(&peer.number) else { return Heartbeats::Required };
         let is_healthy = !self.is_paused && !peer.lifecycle.is_halted() && self.delay.is_zero();
-        // `explore` injects faults at the first heartbeat after a request.
+        // `explore` injects faults at the first heartbeat after a request, so that one is needed.
         let is_fault_point =
             self.recording.as_ref().is_some_and(|recording| recording.wants_next_heartbeat(peer.number));
         let is_idle = self.connections.get(&client.connection).is_some_and(|connection| connection.link.is_idle());
@@ -38,14 +38,14 @@ impl ClusterState {
             return Heartbeats::Required;
         }
 
-        // The client and the server may each refuse.
-        let Some(other_deadline) = peer.idling.skip_heartbeats(clock) else { return Heartbeats::Required };
+        // Ask the client first, which refuses if it is busy. If the server then refuses, undo that.
+        let Some(next_other_timer) = peer.idling.skip_heartbeats(clock) else { return Heartbeats::Required };
         if !self.server.skip_heartbeats(client.connection) {
             peer.idling.resume_heartbeats(self.clock.now());
             return Heartbeats::Required;
         }
         client.is_skipping_heartbeats = true;
-        other_deadline.map_or(Heartbeats::SkippedIndefinitely, Heartbeats::SkippedUntil)
+        next_other_timer.map_or(Heartbeats::SkippedIndefinitely, Heartbeats::SkippedUntil)
     }
 
     /// Stops skipping a client's heartbeats, and accounts for the skipped ones in client and
@@ -56,7 +56,7 @@ impl ClusterState {
         client.resume_heartbeats(&mut self.server, link, self.clock.now());
     }
 
-    /// Makes all clients send their heartbeats, because the server may stop answering them.
+    /// Wakes all clients to send heartbeats, because the server may stop answering them.
     pub(in crate::tokio::cluster) fn resume_all_heartbeats(&mut self, now: Instant) {
         for client in self.clients.values_mut().filter(|client| client.is_skipping_heartbeats) {
             let mut link = self.connections.get_mut(&client.connection).map(|connection| &mut connection.link);
@@ -67,8 +67,8 @@ impl ClusterState {
         }
     }
 
-    /// Resumes a connection's heartbeats if its tap may inject a fault, as at a watch event for an
-    /// idle client. A session cannot expire while its heartbeats are skipped.
+    /// Resumes heartbeats on a connection with a `Tap`, through which `explore` injects faults. A
+    /// fault may have to expire the session, which is impossible while heartbeats are skipped.
     pub(super) fn resume_heartbeats_if_tapped(&mut self, id: ConnectionId, now: Instant) {
         let Some(Connection { link, tap: Some(tap) }) = self.connections.get_mut(&id) else { return };
         let Some(client) = self.clients.get_mut(&tap.peer.number) else { return };

@@ -21,23 +21,24 @@ fn remove_watches_is_not_sent_to_a_server_without_it() {
 #[test]
 fn one_shot_watches_are_replayed_with_set_watches_after_unsupported_operations() {
     let mut pair = Pair::connected_with(config_with(|config| config.servers = servers("a,b")));
-    // One of the two servers is old. The session gets `Unimplemented` for whoAmI, and then for
-    // addWatch. Each such reply ends the connection.
+    // The session learns of two unsupported operations. Each refusal ends the connection.
     pair.submit(&WhoAmI, 'w');
     pair.refuse_next_as_unimplemented();
     pair.reconnect();
     pair.submit(&AddWatch { path: "/a", mode: AddWatchMode::Persistent }, 'p');
     pair.refuse_next_as_unimplemented();
     pair.reconnect();
+
+    // On a later connection, it sets a one-shot watch.
     pair.reconnect();
     pair.take_events();
     pair.watch(&GetData::new("/once"), 'a', "once");
     pair.answer_next(&data_body(b""));
     pair.take_events();
 
-    // A server that lacks whoAmI may support the rest.
     pair.reconnect();
 
+    // Unlike `setWatches2`, every server supports this.
     assert_eq!(pair.take_ops(), [OpCode::SetWatches]);
 }
 

@@ -1,14 +1,11 @@
 //! The checks of the plain queue workload. They compare what clients report to have put and taken
 //! with the committed history: no item may be lost, duplicated or taken out of order.
 //!
-//! An *item* is what a client puts, and an *entry* is a node that holds it. With the `exact`
-//! option, a take also creates a *receipt* node, which shows after a lost reply whether it has
-//! deleted the entry. If such a take is cancelled, the client *puts the item back*: it recreates
-//! the entry at the same path.
+//! A put stores an item in a node, its *entry*, and a take deletes that node. So each reported take
+//! must match a deletion in the committed history (the `Oracle`), and each deletion needs a cause.
 //!
-//! The `Oracle` is the committed history: `deed(zxid)` returns a transaction, and
-//! `states(path, from, to)` the states of a node between two zxids. `Item::id` is the `czxid` of
-//! the item's entry. *Operators* delete entries directly, without the queue's API.
+//! With the `exact` option, a take also creates a receipt node, to learn its outcome after a lost
+//! reply. If such a take is cancelled, the client puts the item back at the same path.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -39,7 +36,6 @@ pub(super) struct ItemRecord {
     pub(super) outcome: Option<Result<Put, Error>>,
     /// How many sessions the process had had when it put the item.
     pub(super) session_count: usize,
-    /// The nodes that were created for it.
     pub(super) paths: BTreeSet<Arc<str>>,
     /// How often it was put. Putting it back does not count.
     pub(super) times_put: usize,
@@ -58,6 +54,17 @@ impl Entry {
     pub(super) fn of(item: &Item) -> Self {
         Self { path: item.path().into(), czxid: item.id() }
     }
+
+    /// Returns whether this is the entry that a take has `read`, or a later one at its path. The
+    /// item may have been put back between the take's read and its delete.
+    fn is_same_or_recreated(&self, read: &Self) -> bool {
+        self.path == read.path && self.czxid >= read.czxid
+    }
+
+    fn was_put_back(&self, oracle: &Oracle) -> bool {
+        let later_states = oracle.states(&self.path, self.czxid, oracle.last());
+        later_states.into_iter().flatten().any(|state| state.czxid > self.czxid)
+    }
 }
 
 /// What a cancelled take does with an item whose entry it has already deleted.
@@ -72,7 +79,6 @@ pub(super) enum CancelledTake {
 pub(super) struct TakeStart {
     pub(super) last_committed: Zxid,
     pub(super) last_seen_by_client: Zxid,
-    /// How many sessions the process had had.
     pub(super) session_count: usize,
 }
 
@@ -80,16 +86,14 @@ pub(super) struct TakeStart {
 pub(super) struct History {
     /// The items by their data.
     pub(super) items: BTreeMap<String, ItemRecord>,
-    /// The session that deleted each entry.
     deleted_by: BTreeMap<Entry, SessionId>,
     /// The process that reports to have taken each entry.
     pub(super) taken_by: BTreeMap<Entry, u32>,
     /// Entries for which a take reported an unknown outcome.
     pub(super) maybe_taken: BTreeSet<Entry>,
-    /// Entries that operators tried to delete.
+    /// Entries that a process tried to delete directly, without the queue's API.
     pub(super) operator_deletes: BTreeSet<String>,
 
-    /// The sessions in which a take was cancelled.
     pub(super) cancelled_takes: BTreeSet<(SessionId, CancelledTake)>,
     pub(super) killed: BTreeSet<u32>,
 }
@@ -160,8 +164,8 @@ impl History {
             ensure(is_deleted, "taken", || format!("P{process} has taken {entry:?}, which it has not deleted"))?;
         }
         for (entry, session) in &self.deleted_by {
-            let is_known = self.is_deletion_explained(clients, entry, *session, oracle);
-            ensure(is_known, "lost", || format!("{entry:?} was deleted in {session}, and no process has it"))?;
+            let is_explained = self.is_deletion_explained(clients, entry, *session, oracle);
+            ensure(is_explained, "lost", || format!("{entry:?} was deleted in {session}, and no process has it"))?;
         }
         Ok(())
     }
@@ -186,31 +190,28 @@ impl History {
             .taken_by
             .iter()
             .any(|(taken, process)| take_explains_deletion(clients, taken, *process, entry, session));
-        let is_same_or_older = |other: &Entry| other.path == entry.path && other.czxid <= entry.czxid;
-        let is_maybe_taken = self.maybe_taken.iter().any(is_same_or_older);
-        if is_taken || is_maybe_taken || self.operator_deletes.contains(&*entry.path) {
-            return true;
-        }
-        let later_states = oracle.states(&entry.path, entry.czxid, oracle.last());
-        let was_put_back = later_states.into_iter().flatten().any(|state| state.czxid > entry.czxid);
-        was_put_back || self.may_lose_items(clients, session, oracle)
+        is_taken
+            || self.maybe_taken.iter().any(|taken| entry.is_same_or_recreated(taken))
+            || self.operator_deletes.contains(&*entry.path)
+            || entry.was_put_back(oracle)
+            || self.may_lose_items(clients, session, oracle)
     }
 
     /// Returns whether a kill or a cancelled take excuses the loss of an item in `session`.
     fn may_lose_items(&self, clients: &Clients, session: SessionId, oracle: &Oracle) -> bool {
         let sessions_by_process = clients.sessions.borrow();
         let mut owners = sessions_by_process.iter().filter(|(_, sessions)| sessions.contains(&session));
-        let was_killed = owners.all(|(process, _)| self.killed.contains(process));
+        let was_owner_killed = owners.all(|(process, _)| self.killed.contains(process));
         let has_cancelled = |take: CancelledTake| self.cancelled_takes.contains(&(session, take));
         let could_not_put_back = has_cancelled(CancelledTake::PutsItemBack) && !oracle.is_alive(session);
-        was_killed || has_cancelled(CancelledTake::MayLoseItem) || could_not_put_back
+        was_owner_killed || has_cancelled(CancelledTake::MayLoseItem) || could_not_put_back
     }
 }
 
 /// Returns whether the deletion of `deleted` in session `deleter` can be the take of `entry` that
-/// `process` has reported. `deleted` may be newer, if the item was put back after it was read.
+/// `process` has reported.
 fn take_explains_deletion(clients: &Clients, entry: &Entry, process: u32, deleted: &Entry, deleter: SessionId) -> bool {
-    entry.path == deleted.path && entry.czxid <= deleted.czxid && clients.sessions_of(process).contains(&deleter)
+    deleted.is_same_or_recreated(entry) && clients.sessions_of(process).contains(&deleter)
 }
 
 pub(super) fn to_millis(at: Instant) -> i64 {
@@ -225,6 +226,7 @@ impl Worker<PlainScript> {
         let mut history = self.shared.history.borrow_mut();
         history.taken_by.insert(Entry::of(item), self.number());
         let text = item_text(&item.data());
+
         let Some(record) = history.items.get_mut(&text).filter(|record| record.queue == queue) else {
             return self.fail("content", format!("{} has {text:?}, which no process has put there", item.path()));
         };
@@ -234,17 +236,19 @@ impl Worker<PlainScript> {
         });
         let is_due = queue != DELAY || record.rank <= to_millis(self.now());
         self.ensure(is_due, "due", || format!("{} is taken before its time, {}", item.path(), record.rank));
-        let was_there_before = |oracle: &Oracle| {
+
+        let was_put_back = |oracle: &Oracle| {
             let Some(first_path) = record.paths.first() else { return false };
             oracle.states(first_path, Zxid(0), item.id()).into_iter().flatten().any(|state| state.czxid < item.id())
         };
-        self.count_if(self.oracle(was_there_before), "put back");
+        self.count_if(self.oracle(was_put_back), "put back");
     }
 
     /// Checks that the take of `item` skipped no more urgent item that the same client had put, and
     /// that existed throughout the take.
     pub(super) fn check_priority_order(&self, item: &Item, start: TakeStart) {
         let Some(priority) = item.priority() else { return };
+        // A client is certain to see its own writes only within one session.
         if self.session_count() != start.session_count {
             return;
         }
