@@ -45,7 +45,7 @@ impl Client {
     /// Returns the wait until a recipe may recheck a node, or `None` if rechecks are off.
     /// Recipes get their turns in order, even if an earlier one is not polled. All caches share one
     /// place in that order, so that they delay a lock's holder or waiter by one turn at most.
-    pub(crate) fn recheck_turn(&self, is_cache: bool) -> Option<Sleep> {
+    pub(crate) fn recheck_permit(&self, is_cache: bool) -> Option<Sleep> {
         let spacing = self.recheck_rate()?.min_spacing;
         let when = if is_cache { When::CacheRecheck(spacing) } else { When::Recheck(spacing) };
         Some(Sleep::new(&self.session_ref.shared, when))

@@ -53,7 +53,7 @@ impl<T, W: Clone> Session<T, W> {
                 Err(FrameError::TooLong { len, limit }) if matches!(self.phase, Phase::Ready(_)) => {
                     match self.skip_reply(input, len, limit) {
                         Ok(Skipped::Whole) => has_taken_frame = true,
-                        Ok(Skipped::Part) => break,
+                        Ok(Skipped::Incomplete) => break,
                         Err(violation) => self.drop_link(violation.into()),
                     }
                 }
@@ -177,14 +177,14 @@ impl<T, W: Clone> Session<T, W> {
     /// When the frame is not the reply to a caller's request.
     #[cold]
     pub(super) fn skip_reply(&mut self, input: &mut BytesMut, len: usize, limit: usize) -> Result<Skipped, Violation> {
-        let Phase::Ready(ready) = &mut self.phase else { return Ok(Skipped::Part) };
+        let Phase::Ready(ready) = &mut self.phase else { return Ok(Skipped::Incomplete) };
         let too_long = || Violation::from(FrameError::TooLong { len, limit });
         let oldest = ready.in_flight.front().ok_or_else(too_long)?;
         let is_internal = matches!(oldest.owner, Owner::Session(_));
         if is_internal || !(ReplyHeader::MIN_BYTES..=oversize::MAX_PLAUSIBLE_BYTES).contains(&len) {
             return Err(too_long());
         }
-        let Some(head) = input.get(LENGTH_FIELD_BYTES..oversize::HEAD_BYTES) else { return Ok(Skipped::Part) };
+        let Some(head) = input.get(LENGTH_FIELD_BYTES..oversize::HEAD_BYTES) else { return Ok(Skipped::Incomplete) };
         let header: ReplyHeader = Decoder::new(Bytes::copy_from_slice(head)).get()?;
         if header.xid != oldest.xid {
             return Err(too_long());
@@ -238,7 +238,7 @@ impl<T, W: Clone> Session<T, W> {
             ready.frame_parts = parts;
             ready.skipping = Some(Box::new(skipping));
         }
-        Skipped::Part
+        Skipped::Incomplete
     }
 }
 

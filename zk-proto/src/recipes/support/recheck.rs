@@ -190,7 +190,7 @@ pub(crate) async fn wait_between_checks(client: &Client) {
 /// if checks are turned off, or the client has ended.
 pub(crate) async fn rate_limited_check(client: &Client, path: &str, checker: Checker) -> Result<Option<Stat>, Error> {
     let is_cache = checker == Checker::Cache;
-    while let Some(permit) = client.recheck_turn(is_cache) {
+    while let Some(permit) = client.recheck_permit(is_cache) {
         if permit.await.is_err() {
             break;
         }

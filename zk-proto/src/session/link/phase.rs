@@ -206,7 +206,7 @@ impl<T> Ready<T> {
             pause_until_drained: false,
             send_state: if outcome.is_keeper_like { SendState::FeatureQueryDue } else { SendState::Running },
             has_replied: false,
-            writable_search: outcome.read_only.then(|| Box::new(Search::new(now))),
+            writable_search: outcome.read_only.then(|| Box::new(Search::for_writable(now))),
             preferred_search: None,
         }
     }

@@ -27,7 +27,7 @@ impl Additions {
         self.pending == 0
     }
 
-    pub(super) fn has_awaited(&self) -> bool {
+    pub(super) fn is_any_awaited(&self) -> bool {
         self.awaited > 0
     }
 

@@ -114,7 +114,7 @@ impl Reconciler {
         // Drop the watch, unless a stalled server may still apply an earlier create of this task.
         // That create succeeds if the other node is deleted first, and the task must notice it.
         match self.spec.lost_creates.oldest_tracker() {
-            Some(lost_create) => lost_create.drop_safeguard_if_unneeded(&self.client, &mut self.watcher),
+            Some(lost_create) => lost_create.clear_unless_may_be_late(&self.client, &mut self.watcher),
             None => self.watcher = None,
         }
     }

@@ -188,7 +188,7 @@ impl LateWriteTracker {
     }
 
     /// Drops a safeguard against a late write, such as a watch, unless the write may be late.
-    pub(crate) fn drop_safeguard_if_unneeded<T>(self, client: &Client, safeguard: &mut Option<T>) {
+    pub(crate) fn clear_unless_may_be_late<T>(self, client: &Client, safeguard: &mut Option<T>) {
         if !self.may_be_late(client) {
             *safeguard = None;
         }

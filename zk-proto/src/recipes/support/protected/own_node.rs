@@ -118,7 +118,7 @@ impl OwnNode {
             // The only copy of the create has arrived.
             self.late_create = None;
         } else if let Some(tracker) = self.late_create() {
-            tracker.drop_safeguard_if_unneeded(&self.client, &mut self.late_create);
+            tracker.clear_unless_may_be_late(&self.client, &mut self.late_create);
         }
     }
 
