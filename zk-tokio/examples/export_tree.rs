@@ -1,7 +1,6 @@
 //! Prints a node and all nodes below it, one line for each node.
 //!
-//! The view's `errors` are the nodes that this client may not read; an export without them should
-//! fail or warn.
+//! Fails if this client may not read one of them, because the export would be incomplete.
 //!
 //! ```text
 //! cargo run -q -p zk-tokio --example export_tree

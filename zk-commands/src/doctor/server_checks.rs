@@ -19,7 +19,6 @@ const SLOW_WRITE: Duration = Duration::from_secs(1);
 const SLOW_CONNECT_STEP: Duration = Duration::from_secs(1);
 /// From this lag behind the leader on, reads return noticeably old data.
 const NOTICEABLE_LAG: Duration = Duration::from_millis(250);
-/// The percentage of a limit at which it counts as nearly reached.
 const NEAR_LIMIT_PERCENT: i64 = 80;
 const LONG_PAUSE_MS: i64 = 1_000;
 
@@ -36,7 +35,6 @@ pub(super) fn check_server(report: &ServerReport, client: &ClientFacts, findings
     check_history(report, client, findings);
 }
 
-/// Checks the granted session timeout, and the latencies of reads, syncs and writes.
 fn check_session(report: &ServerReport, session: &SessionReport, client: &ClientFacts, findings: &mut Vec<Finding>) {
     check_granted_timeout(report, session, client, findings);
     check_read_latency(report, session, findings);

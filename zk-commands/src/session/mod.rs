@@ -9,7 +9,7 @@ mod pair;
 use std::{cell::RefCell, pin::pin, time::Duration};
 
 use zk_proto::{
-    AuthInfo, Chroot, ConnectString, Security, Server,
+    AuthInfo, Chroot, ConnectString, Security,
     client::{Call, Client, Error, Idempotent, OnExpiry},
     recipes::Lapse,
     request::Request,
@@ -60,7 +60,7 @@ pub(crate) fn run_with(
     outcome
 }
 
-/// Runs a command in an open session, and returns the session, without the chroot, and the result.
+/// Runs a command in an open session. Hands `without_chroot` back, for the caller to close.
 fn run_connected(
     options: &Options,
     without_chroot: Client,
@@ -68,6 +68,7 @@ fn run_connected(
     chroot: &Chroot,
     work: impl FnOnce(&mut Session) -> Result<(), Failure>,
 ) -> (Client, Result<(), Failure>) {
+    // Enables batched reads if `--small-nodes` is set.
     let without_chroot = small_nodes::configure(without_chroot, options);
     let client = match without_chroot.chroot(chroot.as_str()) {
         Ok(client) => client,
@@ -120,8 +121,7 @@ impl Session {
         }
     }
 
-    /// Sets the *side*: in a command with two trees, the label that error messages give this
-    /// session's tree, such as "source" or "target".
+    /// Labels this session's errors as "source" or "target", say, in a command with two trees.
     pub(crate) fn on_side(mut self, side: &'static str) -> Self {
         self.failures.side = Some(side);
         self
@@ -132,7 +132,7 @@ impl Session {
         self.failures.add_context(failure)
     }
 
-    /// Begins to open another session with the same servers, credentials and chroot.
+    /// Starts connecting another session with the same servers, credentials and chroot.
     pub(crate) fn open_another(&self) -> Result<Client, Error> {
         self.builder.clone().connect_lazy().pipelined().chroot(self.client.root().as_str())
     }
@@ -142,7 +142,6 @@ impl Session {
         let servers = parse(servers)?;
         let connected = connect(options, &servers, OnExpiry::Renew);
         let (without_chroot, builder) = connected.map_err(|failure| failure.at_server(&servers.servers))?;
-        // Enables batched reads if `--small-nodes` is set.
         let without_chroot = small_nodes::configure(without_chroot, options);
         let client = without_chroot.chroot(servers.root.as_str())?;
         let failures = self.failures.for_client(client.clone());
@@ -196,7 +195,6 @@ pub(crate) fn is_shared() -> bool {
     SHELL_SESSION.with_borrow(Option::is_some)
 }
 
-/// Parses a connect string.
 pub(crate) fn parse(servers: &str) -> Result<ConnectString, Failure> {
     servers.parse().map_err(|error| Error::from(error).into())
 }
@@ -233,10 +231,9 @@ const MAX_UNREAD_EVENTS: usize = 65_536;
 pub(crate) fn builder(options: &Options, servers: &ConnectString, on_expiry: OnExpiry) -> Result<Builder, Failure> {
     let servers = &servers.servers;
     let mut settings = options.settings()?;
-    let requires_tls = |server: &&Server| server.security == Security::Tls;
-    let only_tls = servers.iter().all(|server| requires_tls(&server));
-    if only_tls && !settings.tls.is_enabled() {
-        if let Some(server) = servers.iter().find(requires_tls) {
+    let all_require_tls = servers.iter().all(|server| server.security == Security::Tls);
+    if all_require_tls && !settings.tls.is_enabled() {
+        if let Some(server) = servers.iter().next() {
             let message = "this server requires TLS, and zk is not configured for it: add --tls, which trusts \
                        the platform's authorities, or --tls-ca FILE";
             return Err(Failure::new(Exit::Connection, message).about(server));

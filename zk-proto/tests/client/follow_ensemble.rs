@@ -1,11 +1,16 @@
 //! `Client::follow_ensemble`, which updates the client's server list from the ensemble's
 //! configuration node.
 //!
-//! Each test plays the server through a `ScriptedServer`.
+//! Each test plays the server through a `ScriptedServer`. The client reads the node twice at first:
+//! in the call itself, and then in the background task that watches it.
 
 use zk_proto::{Zxid, path::CONFIG_NODE, record::GetDataResponse};
 
 use crate::prelude::*;
+
+fn connected_to(hosts: &str) -> (ScriptedServer, Client) {
+    ScriptedServer::connected_with(Builder::from_config(Config::new(hosts.parse().unwrap())))
+}
 
 /// Returns the reply to a read of the ensemble's configuration node, which lists `hosts`.
 fn config_reply(mzxid: i64, hosts: &[&str]) -> GetDataResponse {
@@ -17,8 +22,7 @@ fn config_reply(mzxid: i64, hosts: &[&str]) -> GetDataResponse {
 
 #[test]
 fn a_client_follows_the_configuration_until_it_is_closed() {
-    let (mut server, client) =
-        ScriptedServer::connected_with(Builder::from_config(Config::new("a,b,c".parse().unwrap())));
+    let (mut server, client) = connected_to("a,b,c");
     let current_host = client.server().unwrap().host;
     let other_hosts: Vec<&str> = ["a", "b", "c"].into_iter().filter(|host| *host != &*current_host).collect();
     let mut followed = server.start(client.follow_ensemble());
@@ -48,8 +52,7 @@ fn a_client_follows_the_configuration_until_it_is_closed() {
 
 #[test]
 fn a_following_client_returns_to_its_connect_string_when_its_session_is_presumed_lost() {
-    let (mut server, client) =
-        ScriptedServer::connected_with(Builder::from_config(Config::new("a,b".parse().unwrap())));
+    let (mut server, client) = connected_to("a,b");
     let current_host = client.server().unwrap().host;
     let mut followed = server.start(client.follow_ensemble());
     server.answer(&config_reply(1, &["a", "b"]));
@@ -67,7 +70,7 @@ fn a_following_client_returns_to_its_connect_string_when_its_session_is_presumed
 
 #[test]
 fn set_servers_stops_following_the_ensemble() {
-    let (mut server, client) = ScriptedServer::connected_with(Builder::from_config(Config::new("a".parse().unwrap())));
+    let (mut server, client) = connected_to("a");
     let mut followed = server.start(client.follow_ensemble());
     server.answer(&config_reply(1, &["a"]));
     assert_eq!(followed.result(), Ok(()));

@@ -9,12 +9,13 @@ use zk_testing::server::Version;
 
 use crate::test_env::{Fault, run, run_unconnected};
 
+/// Newer servers close the connection after this error. Old ones leave that to the client.
 #[test]
 fn session_moved_inside_a_multi_causes_a_reconnect() {
-    for index in [0, 1] {
+    for failing_op_index in [0, 1] {
         run(async |env| {
             let guard = Lock::new(&env.client, "/lock").unwrap().acquire().await.unwrap();
-            let moved = Fault::RefuseEntry(index, ErrorCode::SessionMoved);
+            let moved = Fault::RefuseEntry(failing_op_index, ErrorCode::SessionMoved);
             env.set_fault_filter(move |_, request| (request.op == OpCode::Multi).then_some(moved));
 
             let written = guard.transaction().set_data("/lock", b"", None).await;
@@ -25,6 +26,8 @@ fn session_moved_inside_a_multi_causes_a_reconnect() {
     }
 }
 
+/// After a reconnect, a client that has released a lock checks whether the node is back. It must
+/// not use `getEphemerals` for that, because an old server would close the connection.
 #[test]
 fn a_holder_sends_no_unsupported_request_to_an_old_server() {
     run_unconnected(

@@ -67,7 +67,6 @@ impl Sessions {
         self.next_id = self.next_id.max(first);
     }
 
-    /// Returns a new, unique id.
     pub(super) fn take_id(&mut self) -> SessionId {
         let id = SessionId(self.next_id as i64);
         self.next_id += 1;
@@ -137,7 +136,6 @@ impl Sessions {
         Some(session)
     }
 
-    /// Removes a session from the set of those that expire at `expires_ms`.
     fn unschedule_expiry(&mut self, expires_ms: u64, id: SessionId) {
         if let Some(ids) = self.ticks.get_mut(&expires_ms) {
             ids.remove(&id);
@@ -184,7 +182,6 @@ impl Sessions {
         }
     }
 
-    /// Returns the sessions that expire at each tick.
     pub(super) fn ticks(&self) -> &BTreeMap<u64, BTreeSet<SessionId>> {
         &self.ticks
     }

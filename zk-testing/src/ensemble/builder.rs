@@ -19,8 +19,7 @@ use super::{
     server::Server,
 };
 
-/// How often a start is tried on other ports when another process has taken one.
-const PORT_TRIES: usize = 5;
+const MAX_START_TRIES: usize = 5;
 
 /// Settings for a [`Server`] or an [`Ensemble`].
 ///
@@ -259,7 +258,7 @@ fn on_free_ports<T>(mut start: impl FnMut() -> io::Result<T>) -> io::Result<T> {
     let mut tries = 1;
     loop {
         match start() {
-            Err(error) if error.kind() == io::ErrorKind::AddrInUse && tries < PORT_TRIES => tries += 1,
+            Err(error) if error.kind() == io::ErrorKind::AddrInUse && tries < MAX_START_TRIES => tries += 1,
             outcome => return outcome,
         }
     }

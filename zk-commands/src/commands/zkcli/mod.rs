@@ -173,10 +173,12 @@ impl Line {
             return session.output.value(&object.into());
         }
         let data = node.data.unwrap_or_default();
-        let data = match (self.has_option("b"), self.has_option("x")) {
-            (true, _) => BASE64_STANDARD.encode(data).into(),
-            (_, true) => data.iter().map(|byte| format!("{byte:02x}")).collect::<String>().into(),
-            _ => data,
+        let data = if self.has_option("b") {
+            BASE64_STANDARD.encode(data).into()
+        } else if self.has_option("x") {
+            data.iter().map(|byte| format!("{byte:02x}")).collect::<String>().into()
+        } else {
+            data
         };
         session.output.data(&data)?;
         self.finish_data(&mut session.output, &data, &node.stat)

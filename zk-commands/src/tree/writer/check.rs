@@ -1,5 +1,5 @@
-//! Checks a [`WritePlan`] before its first write: parents, quotas, permissions, ACLs and request
-//! sizes.
+//! Checks a [`WritePlan`] before its first write, so that a command such as `zk import` does not
+//! fail halfway: parents, quotas, permissions, ACLs and request sizes.
 //!
 //! Permissions are tested with [`trial`]s: transactions that always fail, and so change nothing,
 //! but show which operation the server would refuse.
@@ -18,7 +18,7 @@ use crate::{
     tree::{acl_entries::grants_anyone, quotas::Growth},
 };
 
-/// How a plan changes the children and the [counter](crate::tree::counters) of one node.
+/// How a plan changes the children and the [sequence counter](crate::tree::counters) of a node.
 #[derive(Default)]
 pub(super) struct ChildChanges {
     pub(super) created: u32,
@@ -36,7 +36,6 @@ pub(super) struct ChildChanges {
 pub(super) type ChangesByParent = BTreeMap<String, ChildChanges>;
 
 impl ChildChanges {
-    /// Returns the permissions that the command needs on the node for these writes.
     pub(super) fn needed_perms(&self) -> Perms {
         let create = if self.created > 0 || self.advances_counter { Perms::CREATE } else { Perms::NONE };
         let delete = if self.deleted > 0 || self.advances_counter { Perms::DELETE } else { Perms::NONE };
@@ -55,6 +54,7 @@ impl<'a> WritePlan<'a> {
         let mut parents = self.changes_by_parent()?;
         let counter_gaps = self.counter_gaps(&mut parents, max_counter_steps)?;
         self.check_quotas(&parents)?;
+        // A denial need not be fatal: `schedule_acls` may grant the permission temporarily.
         let denied = self.find_denied_nodes(&parents)?;
         self.assign_default_acls(&parents)?;
         let acls = self.schedule_acls(&parents, &denied)?;
@@ -137,20 +137,22 @@ impl<'a> WritePlan<'a> {
         self.options.is_mirror && !self.quotas.is_empty()
     }
 
-    /// Returns the permissions that the command needs on a node.
     pub(super) fn needed_perms(&self, path: &str, parents: &ChangesByParent) -> Perms {
         let own = if self.write_at(path).is_some_and(NodeWrite::replaces_data) { Perms::WRITE } else { Perms::NONE };
         own | parents.get(path).map_or(Perms::NONE, ChildChanges::needed_perms)
     }
 
-    /// Returns the existing nodes whose ACLs deny the command what it needs. Refuses parents that
-    /// cannot have children.
+    /// Returns the existing nodes whose ACLs deny the command what it needs. Fails if the parent
+    /// of a new node is missing or ephemeral.
     fn find_denied_nodes(&self, parents: &ChangesByParent) -> Result<BTreeSet<String>, Failure> {
         let candidates = self.paths_needing_trial(parents);
-        // A batch deletes no existing child, because `NotEmpty` would abort all of it.
+        // First test many nodes in each trial. These trials delete only a temporary child, because
+        // an existing one could fail the whole batch with `NotEmpty`.
         let suspects = trial::items_of_refused_batches(self.session, &candidates, |path| {
             trial_ops(path, self.needed_perms(path, parents), None)
         })?;
+
+        // Then test each node of the refused batches on its own.
         let node_ops = |path: &str| {
             let deleted_child = parents.get(path).and_then(|changes| changes.first_deleted.clone());
             trial_ops(path, self.needed_perms(path, parents), deleted_child)
@@ -179,10 +181,12 @@ impl<'a> WritePlan<'a> {
     fn paths_needing_trial<'p>(&'p self, parents: &'p ChangesByParent) -> Vec<&'p str> {
         let replaced = self.writes.iter().filter(|write| write.replaces_data()).map(|write| &*write.path);
         let mut paths: BTreeSet<&str> = replaced.chain(parents.keys().map(String::as_str)).collect();
-        paths.retain(|path| {
-            let Some(write) = self.write_at(path) else { return true };
-            let Some(old) = &write.existing else { return false };
-            !grants_anyone(&old.acl, self.needed_perms(path, parents))
+        paths.retain(|path| match self.write_at(path) {
+            Some(write) => {
+                write.existing.as_ref().is_some_and(|old| !grants_anyone(&old.acl, self.needed_perms(path, parents)))
+            }
+            // A parent outside the plan, whose ACL is unknown.
+            None => true,
         });
         Vec::from_iter(paths)
     }

@@ -19,6 +19,7 @@ use core::{
     time::Duration,
 };
 
+// This example's library.
 use no_std::{Target, drive};
 use zk_proto::{
     Config, ConnectString, Instant, Server, Session,

@@ -31,7 +31,6 @@ pub(super) fn check(vector: &Map<String, Json>) -> Vec<String> {
     }
 }
 
-/// A vector whose frame has been decoded.
 struct DecodedVector<'a> {
     /// The expected values.
     fields: &'a Map<String, Json>,
@@ -57,7 +56,6 @@ impl<'a> DecodedVector<'a> {
         Ok(Self { fields, frame, types, values, json_paths, trailing_bytes })
     }
 
-    /// Returns every difference between the decoded frame and the expected fields.
     fn compare_with_fields(&self) -> Vec<String> {
         let mut failures = Vec::new();
         compare_length(self.fields, self.frame.len(), &mut failures);

@@ -15,13 +15,11 @@ fn config() -> Config {
     format!("dns-srv://{NAME}/app").parse::<ConnectString>().unwrap().into()
 }
 
-/// Sets the servers that the records list.
 fn set_records(driven: &DrivenClient, servers: &str) {
     let servers = servers.split_whitespace().map(|server| server.parse().unwrap());
     driven.net.state().services.insert(NAME.to_owned(), servers.collect());
 }
 
-/// Starts a client while the records list these servers.
 fn start_with_records(servers: &str) -> DrivenClient {
     let mut driven = DrivenClient::new(three_hosts(), config());
     set_records(&driven, servers);
@@ -29,7 +27,6 @@ fn start_with_records(servers: &str) -> DrivenClient {
     driven
 }
 
-/// Advances the time in steps of 100 ms.
 fn advance_secs(driven: &mut DrivenClient, seconds: u32) {
     for _ in 0..seconds * 10 {
         driven.advance(Duration::from_millis(100));

@@ -1,5 +1,8 @@
 //! Each [kind of recipe](Recipe) adapts when the servers are restored from an older backup.
 //!
+//! A restore fires no watch, and the sessions in the backup may survive it. So recipes must notice
+//! lost nodes and older data by themselves, and delete released nodes that have come back.
+//!
 //! Tests run against an in-memory server in virtual time. Faults affect only `env.client`.
 
 use super::{
@@ -17,7 +20,6 @@ struct Restore {
     keeps_sessions: bool,
 }
 
-/// Runs a script with each kind of restore.
 fn with_each_restore(name: &str, script: impl AsyncFn(&TestEnv, Restore)) {
     let kinds = [
         Restore { is_ensemble: true, keeps_sessions: true },
@@ -69,7 +71,7 @@ pub(super) fn check(recipe: &Recipe) {
         Recipe::Watching(recipe) => check_watching(recipe),
         Recipe::KeptNode(keep) => check_kept(*keep),
         Recipe::Waiting(recipe) => check_waiting(recipe),
-        Recipe::OneShot(new) | Recipe::CountedWrite(CountedWrite { new, .. }) => check_calls(*new),
+        Recipe::OneShot(new) | Recipe::CountedWrite(CountedWrite { new, .. }) => check_handle_stays_usable(*new),
     }
 }
 
@@ -77,7 +79,8 @@ pub(super) fn check(recipe: &Recipe) {
 fn check_exclusive(recipe: &Exclusive) {
     with_each_restore("the holder is in the backup", async |env, restore| {
         let holder = env.acquire_uncontended(recipe, &env.client).await;
-        // An ephemeral node that the program created itself must not be cleaned up as an orphan.
+        // An ephemeral node that the program created itself must stay, even if named like the
+        // holder's.
         let own = format!("/own{}", holder.node().replace('/', "_"));
         env.client.create(&own, b"").ephemeral().await.unwrap();
         let rival = env.expect_blocked(env.spawn_acquire(&recipe.acquire_as_rival, &env.other_client)).await;
@@ -114,7 +117,7 @@ fn check_exclusive(recipe: &Exclusive) {
         let backup = env.backup();
         env.cut_network();
         env.sleep_ms(1).await;
-        // Pass the recipe on to `second`, while `first` is disconnected and cannot notice.
+        // Make `second` the holder, while `first` is disconnected and cannot notice.
         env.other_client.delete(&first.node()).await.unwrap();
         let second = env.expect_completes(second).await.unwrap();
         restore.apply(env, backup).await;
@@ -160,7 +163,7 @@ async fn check_change_is_undone(env: &TestEnv, recipe: &Watching, restore: Resto
     assert_eq!((view.state)(), ViewState::text("next"));
 }
 
-/// `apply_and_refill` also uses a new client, so its write gets the same zxids as the undone one.
+/// Uses a new client, as `apply_and_refill` does, so that a refill can repeat the same zxids.
 async fn write_as_new_client(env: &TestEnv, recipe: &Watching, text: &'static str) {
     (recipe.write)(&env.new_client(), text).await;
     env.wait_for_retries().await;
@@ -175,6 +178,7 @@ async fn delete_leaves(env: &TestEnv) {
     env.wait_for_retries().await;
 }
 
+/// Checks a recipe that keeps a node and its data in place until the `Keeper` is dropped.
 fn check_kept(keep: fn(&Client) -> Box<dyn Keeper>) {
     with_each_restore("the node is missing", async |env, restore| {
         let backup = env.backup();
@@ -222,6 +226,7 @@ fn check_kept(keep: fn(&Client) -> Box<dyn Keeper>) {
     });
 }
 
+/// Checks a recipe such as a barrier.
 fn check_waiting(recipe: &Waiting) {
     with_each_restore("nothing blocks in the backup", async |env, restore| {
         (recipe.block)(&env.other_client).await.unwrap();
@@ -242,10 +247,10 @@ fn check_waiting(recipe: &Waiting) {
     });
 }
 
-fn check_calls(new: fn(&Client) -> Calls) {
+fn check_handle_stays_usable(new_handle: fn(&Client) -> Calls) {
     for calls_before in [0, 1] {
         with_each_restore("calls are undone", async |env, restore| {
-            let call = new(&env.client);
+            let call = new_handle(&env.client);
             for _ in 0..calls_before {
                 call().await.unwrap();
             }

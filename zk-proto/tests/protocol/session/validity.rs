@@ -112,8 +112,8 @@ fn the_margin_can_be_chosen() {
         valid_secs: u32,
         disconnects_after_ms: u32,
     }
-    // The session is valid for 30 s minus the margin. A larger margin also makes it leave a silent
-    // server sooner, but that effect stops growing at a margin of 15 s.
+    // The session is valid for 30 s minus the margin. It leaves a silent server after 20 s, less
+    // the part of the margin between 7.5 s (the default) and 15 s.
     let cases = [
         Case { margin_secs: 0, valid_secs: 30, disconnects_after_ms: 20_000 },
         Case { margin_secs: 10, valid_secs: 20, disconnects_after_ms: 17_500 },
@@ -148,9 +148,7 @@ fn a_session_is_suspended_then_presumed_lost_and_yet_may_be_resumed() {
             &State::Suspended { cause: zk_proto::session::DisconnectReason::Hangup, valid_until }
         );
         pair.advance(SECOND);
-        if pair.link().is_some() {
-            pair.disconnect();
-        }
+        fail_pending_dial(&mut pair);
     }
     assert_eq!(pair.session().state(), &State::PresumedLost);
     pair.take_events();
@@ -183,9 +181,7 @@ fn give_up_after_ends_the_session_during_an_outage() {
     let lost = pair.now;
     while pair.session().state() != &State::Ended(End::Expired) {
         assert!(pair.now < lost + 40 * SECOND);
-        if pair.link().is_some() {
-            pair.disconnect();
-        }
+        fail_pending_dial(&mut pair);
         let due = pair.session().poll_timeout().unwrap();
         pair.now = due;
         pair.run_timers();
@@ -199,9 +195,7 @@ fn an_outage_that_is_over_in_time_does_not_count_for_the_next() {
     for _ in 0..5 {
         pair.disconnect();
         pair.advance(25 * SECOND);
-        if pair.link().is_some() {
-            pair.disconnect();
-        }
+        fail_pending_dial(&mut pair);
         pair.connect(&Handshake::default());
     }
     assert!(matches!(pair.session().state(), State::Connected { .. }));
@@ -230,6 +224,12 @@ fn validity_uses_the_negotiated_timeout() {
     let mut pair = Pair::new(config_with(|config| config.session_timeout = 300 * SECOND));
     pair.connect(&Handshake { timeout_ms: 4_000, ..Handshake::default() });
     assert_eq!(validity_of(&pair), pair.now + 3 * SECOND);
+}
+
+fn fail_pending_dial(pair: &mut Pair) {
+    if pair.link().is_some() {
+        pair.disconnect();
+    }
 }
 
 fn validity_of(pair: &Pair) -> Instant {

@@ -1,5 +1,5 @@
 //! Faults in the simulated ensemble: crashes, isolation, overload, an operator's writes and leader
-//! changes.
+//! changes. `advance(now)` updates `self.now`, which never goes back.
 
 use bytes::BytesMut;
 use zk_proto::{

@@ -10,6 +10,7 @@ use zk_proto::{Zxid, client::Error, code::ErrorCode, record::Stat};
 
 use super::script::{Script, Worker};
 use super::task::{ClientEnded, Pause};
+use crate::sim::check::exceptions::CallScope;
 use crate::sim::workload::LateWrites;
 
 const ROOT: &str = "/idempotent";
@@ -73,7 +74,6 @@ impl Worker<IdempotentWrites> {
         }
     }
 
-    /// Makes a call, and checks its result against the committed state.
     async fn write_and_check(&self, path: &str, step: Step) -> Result<Option<Stat>, Error> {
         let _hang_guard = self.detect_hang(format!("for {step:?} of {path}"));
         let scope = self.call_scope(&[path]);
@@ -90,24 +90,30 @@ impl Worker<IdempotentWrites> {
                 self.count(step.counter());
                 self.count_if(self.client.metrics().links_lost > disconnects, "succeeded across a reconnect");
             }
-            Err(error) if error.is_certainly_not_applied() => {
-                self.check_unchanged(path, zxid_at_call);
-                // `is_injected_refusal` accepts an error that the simulation made a server return to this
-                // call. That includes throttling of the first attempt, as for a plain call.
-                // `check_error` would fail the run for throttling, because recipes retry it.
-                if !self.is_injected_refusal(&scope, error) {
-                    self.check_error(&scope, error);
-                }
-            }
-            // The server has refused the resent write, or the read that would show the outcome.
-            Err(Error::Lost) if self.is_injected_refusal(&scope, &Error::Server(ErrorCode::NoAuth)) => {}
-            Err(Error::Lost) if self.is_injected_refusal(&scope, &Error::Server(ErrorCode::QuotaExceeded)) => {}
-            Err(error) => self.check_error(&scope, error),
+            Err(error) => self.check_failed_write(&scope, path, zxid_at_call, error),
         }
         result
     }
 
-    /// Makes the write. Returns the node's `Stat`, or `None` after a deletion.
+    /// Fails the run unless an injected fault or the end of the client explains `error`.
+    fn check_failed_write(&self, scope: &CallScope, path: &str, zxid_at_call: Zxid, error: &Error) {
+        let is_expected = if error.is_certainly_not_applied() {
+            self.check_unchanged(path, zxid_at_call);
+            // Unlike a recipe, this call may also fail because its first attempt was throttled.
+            self.is_injected_refusal(scope, error)
+        } else {
+            // The outcome stays unknown if the server refuses the resent write, or the read that
+            // would show whether it was applied.
+            let was_refused_with = |code| self.is_injected_refusal(scope, &Error::Server(code));
+            matches!(error, Error::Lost)
+                && (was_refused_with(ErrorCode::NoAuth) || was_refused_with(ErrorCode::QuotaExceeded))
+        };
+        if !is_expected {
+            self.check_error(scope, error);
+        }
+    }
+
+    /// Returns the node's `Stat`, or `None` after a deletion.
     async fn write(&self, path: &str, step: Step, data: &[u8]) -> Result<Option<Stat>, Error> {
         let client = &self.client;
         match step {

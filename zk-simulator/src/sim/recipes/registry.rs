@@ -9,8 +9,8 @@ use std::rc::{Rc, Weak};
 use super::task::Task;
 use crate::sim::{Oracle, Violation};
 
-/// Values that tasks own and checks inspect. An entry is listed until its task drops it, which also
-/// happens when the process is killed. Cheap to clone.
+/// Values that tasks own and checks inspect. An entry is listed until its task drops it.
+/// Cheap to clone.
 pub(super) struct Registry<T>(Rc<RefCell<Vec<Weak<Entry<T>>>>>);
 
 /// A value in a [`Registry`], with its owner.

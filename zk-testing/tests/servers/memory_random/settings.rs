@@ -42,7 +42,7 @@ pub(crate) enum Settings {
 
 impl Settings {
     /// Returns the settings of the random comparison, one for each pair of servers. `EdgeCases` and
-    /// `Timers` have tests of their own.
+    /// `Timers` have tests of their own. `Default` runs twice, with different seeds.
     pub(crate) fn all() -> Vec<Self> {
         vec![Self::Default, Self::Quotas, Self::SmallRequests, Self::RequiredAuth, Self::Default]
     }

@@ -1,7 +1,8 @@
 //! What an export and its import preserve: sequence counters, but no data versions or quotas.
 //!
 //! A node's *counter* is the number that its next sequential child gets. `import` advances it in
-//! *steps*, each of which creates and deletes a child.
+//! *steps*, each of which creates and deletes a child. It skips counters that would exceed
+//! `--max-counter-steps`, and advises a second run with `--overwrite` to finish them.
 //!
 //! `in_memory` returns a server and `zk`, which runs command lines against it. `ok` asserts success
 //! and returns stdout. `fails` asserts an exit code and parts of stderr.
@@ -52,10 +53,8 @@ fn an_export_keeps_the_counter_of_a_drained_queue_or_says_that_it_is_lost() {
         let plain = zk.run("export /t");
         zk.run_with_stdin("import /u", zk.run("export --counters /t").ok_with_version_note()).ok();
 
-        assert!(
-            !plain.stdout_text().contains("counter")
-                && plain.stdout_text() == zk.run("export --no-counters /t").stdout_text()
-        );
+        assert!(!plain.stdout_text().contains("counter"));
+        assert_eq!(plain.stdout_text(), zk.run("export --no-counters /t").stdout_text());
         assert!(plain.stderr.contains("/t/phones: an import skips this counter"), "{plain}");
         assert!(stderr_of_success(plain).starts_with("zk: 1 counter is lost, that of /t/q: "));
         // Each counter is the number of children ever created under the original node.
@@ -129,7 +128,7 @@ fn every_command_warns_if_a_counter_stays_below_a_childs_number() {
         ("mirror /t /u --no-counters", 0),
         ("mv /t /u --no-counters", 0),
     ] {
-        zk.run(line).fails(code, &["/u/q: ", "stays below the number of a child"]);
+        zk.run(line).exits_with(code, "", &["/u/q: ", "stays below the number of a child"]);
         zk.ok("rm -r /u");
     }
 }
@@ -175,6 +174,7 @@ fn a_backup_names_the_versions_and_quotas_that_it_lacks() {
             assert!(stderr.contains("1 other node\nzk: /t/brokers: an import does not restore the quota"), "{stderr}");
         }
         assert_eq!(zk.run("export --acl --counters /t").stdout_text(), unchanged);
+        // A plain export prints no such note.
         zk.ok("export /t");
         assert!(
             !stderr_of_success(zk.run("export --acl /t/brokers/seqid")).contains("quota"),
@@ -204,6 +204,7 @@ fn import_as_eve_skipping_counter(server: &TestServer, zk: &Zk, export: &str) ->
     outcome.stderr
 }
 
+/// Once the first run has set these ACLs, Eve lacks a permission on `/log` or `/other`.
 #[test]
 fn import_warns_early_if_a_second_run_needs_other_credentials() {
     let bob = full_access_for("bob");

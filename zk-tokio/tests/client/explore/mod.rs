@@ -37,7 +37,6 @@ enum Version {
     Corrected,
 }
 
-/// Returns an explorer that injects only this fault.
 fn explorer_with_only(fault: Fault) -> Explorer {
     use Fault::{Crashed, Cut, Expired, Isolated, Lagging, LateCommit, Leftover, Lost, Paused, Slow, Throttled};
     let all = [Cut, Lost, Expired, Paused, Throttled, Isolated, Slow, LateCommit, Lagging, Leftover, Crashed];
@@ -122,7 +121,6 @@ async fn set_up_nodes(cluster: &Cluster, nodes: &[(&str, &str)]) -> TestResult<C
     Ok(client)
 }
 
-/// Returns the data of a node as text.
 fn node_text(cluster: &Cluster, path: &str) -> Option<String> {
     cluster.get(path).map(|(data, _)| String::from_utf8_lossy(&data.unwrap_or_default()).into_owned())
 }

@@ -46,6 +46,7 @@ fn settings() -> Settings {
 async fn publishers_that_race_write_a_large_release_once_each() {
     let (cluster, client, _) = cluster_and_two_clients().await;
     cluster.delay_replies(SECOND / 100);
+    // One setting per transaction, and no old release is deleted.
     let releases = ConfigReleases::new(&client, "/config", RawSettings).unwrap().batch(1).keep(100);
     let mut publishers = tokio::task::JoinSet::new();
     for releases in std::iter::repeat_n(releases, 10) {

@@ -12,7 +12,7 @@ use bytes::BytesMut;
 use crate::session::support::*;
 use crate::size::sized;
 
-/// How a server behaves when it is dialled during the outage.
+/// How a server behaves when it is dialled. Only the first kind recovers when the outage ends.
 #[derive(Clone, Copy, Debug, PartialEq)]
 enum Behavior {
     RefusesDuringOutage,
@@ -20,6 +20,12 @@ enum Behavior {
     Silent,
     /// Never answers a packet.
     Unreachable,
+}
+
+#[derive(Clone, Copy, PartialEq)]
+enum Phase {
+    Outage,
+    Recovered,
 }
 
 /// An outage of all servers that could serve the session.
@@ -30,13 +36,12 @@ struct Outage {
     behaviors: BTreeMap<&'static str, Behavior>,
     /// The session timeout.
     timeout: Duration,
-    /// Adjusts each client's configuration.
-    config: fn(&mut Config),
+    configure: fn(&mut Config),
 }
 
 impl Outage {
     fn new(list: &'static str, timeout_ms: u64) -> Self {
-        Self { list, behaviors: BTreeMap::new(), timeout: Duration::from_millis(timeout_ms), config: |_| {} }
+        Self { list, behaviors: BTreeMap::new(), timeout: Duration::from_millis(timeout_ms), configure: |_| {} }
     }
 
     fn with(mut self, name: &'static str, behavior: Behavior) -> Self {
@@ -53,31 +58,26 @@ impl Outage {
     fn connected(&self, seed: u32) -> Client<'_> {
         let mut config = Config::new(servers(self.list));
         config.session_timeout = self.timeout;
-        (self.config)(&mut config);
+        (self.configure)(&mut config);
         let mut bytes = [0; 32];
         bytes[..4].copy_from_slice(&seed.to_le_bytes());
         let mut client =
             Client { outage: self, session: Session::new(config, bytes), now: Instant::ORIGIN, link: None };
-        while !matches!(client.session.state(), State::Connected { .. }) {
-            client.step(Some(Instant::ORIGIN));
-        }
+        client.run_until_connected(Instant::ORIGIN);
         client
     }
 
     /// Returns when a client is connected again. All three times count from its last heartbeat.
     fn reconnect_time(&self, seed: u32, disconnected_at: Duration, outage_end: Duration) -> Duration {
         let mut client = self.connected(seed);
-        let last_confirmed = client.now;
-        client.now = last_confirmed + disconnected_at;
+        let last_heartbeat = client.now;
+        client.now = last_heartbeat + disconnected_at;
         client.disconnect();
-        while !matches!(client.session.state(), State::Connected { .. }) {
-            client.step(Some(last_confirmed + outage_end));
-        }
-        client.now.saturating_since(last_confirmed)
+        client.run_until_connected(last_heartbeat + outage_end);
+        client.now.saturating_since(last_heartbeat)
     }
 }
 
-/// A session that is driven through an [`Outage`].
 struct Client<'a> {
     outage: &'a Outage,
     session: Session<(), ()>,
@@ -91,18 +91,19 @@ impl Client<'_> {
         self.session.handle_disconnected(self.link.expect("it is connected"), self.now);
     }
 
-    fn step_during_outage(&mut self) {
-        self.step(None);
+    fn run_until_connected(&mut self, outage_end: Instant) {
+        while !matches!(self.session.state(), State::Connected { .. }) {
+            self.step(if self.now < outage_end { Phase::Outage } else { Phase::Recovered });
+        }
     }
 
-    /// Dials if the session wants a new connection, and otherwise advances to the session's next
-    /// deadline. The outage ends at `outage_end`, or never if that is `None`.
-    fn step(&mut self, outage_end: Option<Instant>) {
+    /// Dials if the session wants a new connection, and otherwise advances to its next deadline.
+    fn step(&mut self, phase: Phase) {
         while self.session.poll_event().is_some() {}
         if let Wants::Link { id, server } = self.session.wants() {
             if self.link != Some(id) {
                 self.link = Some(id);
-                return self.dial(id, &server, outage_end.is_some_and(|outage_end| outage_end <= self.now));
+                return self.dial(id, &server, phase);
             }
         }
         let due = self.session.poll_timeout().expect("the session has a deadline");
@@ -119,16 +120,16 @@ impl Client<'_> {
                     self.link = Some(id);
                     return id;
                 }
-                _ => self.step_during_outage(),
+                _ => self.step(Phase::Outage),
             }
         }
     }
 
-    fn dial(&mut self, link: LinkId, server: &Server, is_outage_over: bool) {
+    fn dial(&mut self, link: LinkId, server: &Server, phase: Phase) {
         match self.outage.behavior(server) {
             Behavior::Unreachable => {}
             Behavior::Silent => self.accept(link),
-            Behavior::RefusesDuringOutage if is_outage_over => {
+            Behavior::RefusesDuringOutage if phase == Phase::Recovered => {
                 self.accept(link);
                 self.answer_handshake(link);
             }
@@ -201,7 +202,8 @@ fn a_connection_that_hangs_after_refused_ones_is_soon_replaced() {
     // its clients open at once.
     let outage = Outage::new("a", 30_000);
     for refused in 0..8 {
-        let mut client = outage.connected(refused);
+        let seed = refused;
+        let mut client = outage.connected(seed);
         client.disconnect();
         for _ in 0..refused {
             let link = client.wait_for_dial();
@@ -223,8 +225,8 @@ fn thousands_of_clients_do_not_reconnect_at_the_same_moment() {
     // Each row has the length of the outage, and how soon after it all clients must be back. The
     // first three outages end within the session timeout of 10 s. After the last, only a restarted
     // ensemble would still have the session.
-    for (seconds, window_ms) in [(1, 1_000), (4, 2_000), (7, 1_300), (60, 2_000)] {
-        let outage_end = Duration::from_secs(seconds);
+    for (outage_secs, window_ms) in [(1, 1_000), (4, 2_000), (7, 1_300), (60, 2_000)] {
+        let outage_end = Duration::from_secs(outage_secs);
         // How many clients reconnect in each tenth of `window_ms`.
         let mut arrivals = [0; 10];
         let clients = sized(400, 4_000);
@@ -248,7 +250,7 @@ fn dials_become_rare_when_the_session_cannot_be_alive_any_more() {
     let begin = client.now;
     while client.now < begin + Duration::from_secs(60) {
         let before = client.link;
-        client.step_during_outage();
+        client.step(Phase::Outage);
         if client.link != before {
             dial_times_secs.push(client.now.saturating_since(begin).as_secs());
         }
@@ -265,7 +267,7 @@ fn a_restarted_ensemble_finds_the_session_within_its_timeout() {
     // The ensemble keeps old sessions for one timeout, however long it was down.
     for timeout_ms in [2_000, 4_000, 10_000] {
         let mut outage = Outage::new("a,b,c", timeout_ms);
-        outage.config = |config| config.backoff = Backoff { max: Duration::from_secs(60), ..Backoff::default() };
+        outage.configure = |config| config.backoff = Backoff { max: Duration::from_secs(60), ..Backoff::default() };
         for seed in 0..sized(10, 100) {
             let outage_end = Duration::from_secs(300);
             let reconnected_at = outage.reconnect_time(seed, Duration::ZERO, outage_end);
@@ -280,19 +282,19 @@ fn a_restarted_ensemble_finds_the_session_within_its_timeout() {
 #[test]
 fn a_configured_back_off_of_zero_is_respected() {
     let mut outage = Outage::new("a", 10_000);
-    outage.config = |config| config.backoff = Backoff { initial: Duration::ZERO, ..Backoff::default() };
+    outage.configure = |config| config.backoff = Backoff { initial: Duration::ZERO, ..Backoff::default() };
     let outage_end = Duration::from_secs(3);
 
     // Without a back-off, a refused client dials again at once, so the clock never advances.
     let mut client = outage.connected(1);
     client.disconnect();
     for _ in 0..100 {
-        client.step_during_outage();
+        client.step(Phase::Outage);
     }
 
     assert_eq!(client.now, Instant::ORIGIN);
     client.now = Instant::ORIGIN + outage_end;
-    client.step(Some(Instant::ORIGIN + outage_end));
+    client.step(Phase::Recovered);
 }
 
 #[test]

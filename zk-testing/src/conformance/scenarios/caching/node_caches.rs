@@ -16,7 +16,6 @@ use zk_proto::{
 
 use crate::conformance::{TestContext, wait_until, with_timeout};
 
-/// Waits for a view that is not stale.
 async fn wait_for_fresh_view(cache: &NodeCache) -> NodeView {
     with_timeout(cache.when(|view| (!view.is_stale).then(|| view.clone()))).await.unwrap()
 }

@@ -125,7 +125,6 @@ fn assert_constant_cost(costs: &[Traffic]) {
     assert!(costs.len() >= 2 * MEASURED_HANDOVERS, "{} hand-overs", costs.len());
 }
 
-/// Waits until the next waiter holds the lock.
 async fn next_holder(waiters: &mut Vec<Waiter>) -> LockGuard {
     let acquired = poll_fn(|cx| {
         for index in 0..waiters.len() {

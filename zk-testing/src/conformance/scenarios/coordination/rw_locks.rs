@@ -8,7 +8,6 @@ use crate::conformance::{TestContext, with_timeout};
 
 const LAYOUTS: [RwLockLayout; 2] = [RwLockLayout::Curator, RwLockLayout::Kazoo];
 
-/// Waits until there are this many contenders.
 async fn wait_for_contenders(lock: &RwLock, count: usize) {
     while with_timeout(lock.contenders()).await.unwrap().len() != count {}
 }

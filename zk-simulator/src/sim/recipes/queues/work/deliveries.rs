@@ -1,9 +1,11 @@
-//! The checks that a work queue's consumer makes after each take and acknowledgement: items come in
-//! order, no two live workers hold the same one, and an acknowledged one is gone.
+//! Checks each take and acknowledgement of a work queue against the oracle, which knows all
+//! committed transactions.
 //!
-//! An *entry* is the node of an item, and `Item::id` is its `czxid`. A *claim* is the ephemeral
-//! node that reserves an entry. With `divert_after`, claims are *counted* in the entry's version.
-//! An *operator* deletes nodes without using the recipe. The oracle is the committed history.
+//! Each item is stored in a sequential node, its entry, whose `czxid` is the `Item::id`. A worker
+//! takes the item by creating an ephemeral claim node, and acknowledges it by deleting both nodes.
+//!
+//! Items must come in order, no two live workers may hold the same one, and an acknowledged one
+//! must be gone. The checks allow for a simulated operator, who deletes nodes by hand.
 
 use zk_proto::{
     SessionId, Zxid, path,
@@ -15,30 +17,14 @@ use crate::sim::recipes::queues::{SEQUENCE_DIGITS, item_text};
 use crate::sim::recipes::script::Worker;
 
 impl Worker<WorkScript> {
-    /// Returns the path and `czxid` of each entry that existed at transaction `seen_zxid`, and has
-    /// been unclaimed ever since.
-    fn entries_unclaimed_since(&self, paths: &QueuePaths, seen_zxid: Zxid) -> Vec<(String, Zxid)> {
-        let history = self.shared.history.borrow();
-        self.oracle(|oracle| {
-            let if_free = |entry: &str| {
-                let node = oracle.node(entry).filter(|node| node.czxid <= seen_zxid)?;
-                let is_entry = history.items.contains_key(&item_text(oracle.data(entry)));
-                let has_existed = oracle.states(entry, seen_zxid, oracle.last()).iter().all(Option::is_some);
-                let claims = oracle.states(&paths.claim(entry), seen_zxid, oracle.last());
-                let was_never_claimed = claims.iter().all(Option::is_none);
-                (is_entry && has_existed && was_never_claimed).then(|| (entry.to_owned(), node.czxid))
-            };
-            oracle.children(&paths.entries).filter_map(if_free).collect()
-        })
-    }
-
-    /// Checks that no earlier item of the same priority was free all the time.
-    pub(super) fn check_order(&self, paths: &QueuePaths, item: &Item, seen_zxid: Zxid) {
+    /// Checks that a take has not skipped an older, unclaimed item of the same priority.
+    /// `zxid_before_take` is the last zxid that the client had seen when the take began.
+    pub(super) fn check_order(&self, paths: &QueuePaths, item: &Item, zxid_before_take: Zxid) {
         let prefix_len = priority_prefix_len(path::name(item.path()));
         let has_same_priority =
             |entry: &str| path::name(entry).get(..prefix_len) == path::name(item.path()).get(..prefix_len);
         let skipped = self
-            .entries_unclaimed_since(paths, seen_zxid)
+            .entries_unclaimed_since(paths, zxid_before_take)
             .into_iter()
             .find(|(entry, created)| *created < item.id() && has_same_priority(entry));
         if let Some((skipped, _)) = skipped {
@@ -46,18 +32,35 @@ impl Worker<WorkScript> {
         }
     }
 
-    /// Checks that a take which found nothing was right: no item that the worker must have seen was
-    /// free all the time.
-    pub(super) fn check_nothing_was_free(&self, paths: &QueuePaths, seen_zxid: Zxid) {
-        if let Some((free, _)) = self.entries_unclaimed_since(paths, seen_zxid).first() {
+    /// Checks that a take which returned nothing has not overlooked an unclaimed item.
+    pub(super) fn check_nothing_was_free(&self, paths: &QueuePaths, zxid_before_take: Zxid) {
+        if let Some((free, _)) = self.entries_unclaimed_since(paths, zxid_before_take).first() {
             self.fail("gives up", format!("nothing is found, although {free} was free all the time"));
         }
+    }
+
+    /// Returns the path and `czxid` of each entry that has existed without a claim since `zxid`.
+    fn entries_unclaimed_since(&self, paths: &QueuePaths, zxid: Zxid) -> Vec<(String, Zxid)> {
+        let history = self.shared.history.borrow();
+        let mut unclaimed = Vec::new();
+        self.oracle(|oracle| {
+            for entry in oracle.children(&paths.entries) {
+                let Some(node) = oracle.node(entry).filter(|node| node.czxid <= zxid) else { continue };
+                let holds_item = history.items.contains_key(&item_text(oracle.data(entry)));
+                let always_existed = oracle.states(entry, zxid, oracle.last()).iter().all(Option::is_some);
+                let never_claimed = oracle.states(&paths.claim(entry), zxid, oracle.last()).iter().all(Option::is_none);
+                if holds_item && always_existed && never_claimed {
+                    unclaimed.push((entry.to_owned(), node.czxid));
+                }
+            }
+        });
+        unclaimed
     }
 
     /// Records a delivery, and checks that no other worker holds or has finished the same item.
     pub(super) fn check_delivery(&self, paths: &QueuePaths, delivery: &Delivery) {
         self.count("delivered");
-        self.count_if(self.was_created_with_marker(delivery.claim()), "claimed with a marker");
+        self.count_if(self.was_claimed_in_batch(delivery.claim()), "claimed with a marker");
         // The worker may have lost its session without having learned of that yet.
         if self.oracle(|oracle| oracle.is_alive(delivery.session())) {
             self.check_not_acked_before(delivery);
@@ -66,8 +69,9 @@ impl Worker<WorkScript> {
         self.record_delivered_item(paths, delivery.item());
     }
 
-    /// Returns whether the transaction that created `claim` also changed a `marker-` node.
-    fn was_created_with_marker(&self, claim: &str) -> bool {
+    /// Returns whether the worker tried several claims at once. Each such transaction also creates
+    /// the same `marker-` node, so that only one succeeds.
+    fn was_claimed_in_batch(&self, claim: &str) -> bool {
         self.oracle(|oracle| {
             let transaction = oracle.node(claim).and_then(|node| oracle.deed(node.czxid));
             transaction.is_some_and(|transaction| transaction.paths.iter().any(|path| path.contains("/marker-")))
@@ -77,15 +81,15 @@ impl Worker<WorkScript> {
     fn check_not_acked_before(&self, delivery: &Delivery) {
         let history = self.shared.history.borrow();
         let entry = delivery.item().path();
-        let is_counted = delivery.count().is_some();
-        // An acknowledged entry must not be delivered again, with two exceptions. First, if an
-        // operator deleted an uncounted claim, its former holder can still acknowledge the entry
-        // while this worker claims it.
-        let former_holder_can_ack = !is_counted && history.operator_deletes.contains(delivery.claim());
-        // Second, with counted claims, a new entry that reuses a name may get the data of the old
-        // one. The worker then holds the new entry.
-        let is_new_entry = is_counted && self.czxid_of(entry).is_some_and(|id| id != delivery.item().id());
         let is_acked = history.acked.contains(&(entry.to_owned(), delivery.item().id()));
+
+        // With `divert_after`, the queue counts claims in the entry's version.
+        let counts_claims = delivery.count().is_some();
+        // Without that count, a worker whose claim the operator has deleted can still acknowledge
+        // the entry while this worker claims it.
+        let former_holder_can_ack = !counts_claims && history.operator_deletes.contains(delivery.claim());
+        // With it, a new entry that reuses a name may be delivered with the data of the old one.
+        let is_new_entry = counts_claims && self.czxid_of(entry).is_some_and(|id| id != delivery.item().id());
         if is_acked && !former_holder_can_ack && !is_new_entry {
             self.fail("delivered again", format!("{entry} was acked"));
         }
@@ -96,7 +100,8 @@ impl Worker<WorkScript> {
         let entry = delivery.item().path();
         let session = delivery.session();
         let is_alive = |session| self.oracle(|oracle| oracle.is_alive(session));
-        let other = self.shared.unsettled.all().into_iter().find(|other| {
+        let held_deliveries = self.shared.unsettled.all();
+        let other = held_deliveries.into_iter().find(|other| {
             other.item().path() == entry && is_alive(other.session()) && !matches!(other.status(), LockStatus::Lost(_))
         });
         let Some(other) = other else { return };
@@ -105,7 +110,7 @@ impl Worker<WorkScript> {
         }
     }
 
-    /// Marks an item as delivered. It must be one that was put into this queue.
+    /// Marks an item as delivered. It must have been put into this queue, and with this key if any.
     fn record_delivered_item(&self, paths: &QueuePaths, item: &Item) {
         let mut history = self.shared.history.borrow_mut();
         let entry = item.path();
@@ -117,6 +122,7 @@ impl Worker<WorkScript> {
             }
             _ => self.fail("content", format!("{entry} has {text:?}, which no process has put there")),
         }
+        // Counts puts and deliveries.
         history.serial += 1;
     }
 
@@ -128,8 +134,8 @@ impl Worker<WorkScript> {
     }
 
     /// Checks that an acknowledgement was refused for a reason: the session has ended, or an
-    /// operator interfered. The phase of the run does not matter: the session may have ended
-    /// earlier, without the client knowing.
+    /// operator interfered. This can happen even after the faults have stopped, because the session
+    /// may have ended earlier without the client knowing.
     pub(super) fn check_refusal(&self, refused: &Settled, entry: &str, czxid: Zxid, claim: &str, session: SessionId) {
         let history = self.shared.history.borrow();
         let has_session_ended = !self.oracle(|oracle| oracle.is_alive(session));
@@ -154,9 +160,9 @@ impl Worker<WorkScript> {
     }
 }
 
-/// Returns the length of the name prefix that entries of one priority share. In the native layout
-/// (`e-`), a unique id follows that prefix. In the others, the sequence number does.
+/// Returns the length of the name prefix that entries of one priority share. A native name is
+/// `e-<priority>-<GUID>-<sequence>`. In other layouts, only the sequence number follows the prefix.
 fn priority_prefix_len(name: &str) -> usize {
-    const NATIVE_PREFIX_LEN: usize = 12;
+    const NATIVE_PREFIX_LEN: usize = "e-100000005-".len();
     if name.starts_with("e-") { NATIVE_PREFIX_LEN } else { name.len() - SEQUENCE_DIGITS }
 }
