@@ -1,4 +1,4 @@
-//! An operator that creates the nodes of a new cluster, and deletes them with the cluster.
+//! A program that creates the nodes of a new cluster, and deletes them with the cluster.
 //!
 //! A multi creates all nodes or none, so `NodeExists` is no failure. `delete_recursive` also
 //! deletes nodes that others create meanwhile, and succeeds when there are none.
@@ -22,7 +22,7 @@ pub(crate) const TIMEOUT: Duration = Duration::from_secs(30);
 /// Each cluster has these nodes.
 const DIRECTORIES: [&str; 3] = ["brokers", "config", "locks"];
 
-/// Creates the nodes of a cluster, all or none. Returns whether they were missing, so the operator
+/// Creates the nodes of a cluster, all or none. Returns whether they were missing, so the program
 /// can call this repeatedly.
 pub(crate) async fn prepare(client: &Client, cluster: &str) -> Result<bool, zk_tokio::Error> {
     ensure_path(client, "/clusters", None).await?;

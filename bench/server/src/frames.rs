@@ -26,9 +26,9 @@ impl Frames {
             self.start = 0;
         }
         if self.end == self.buffer.len() {
-            let new_len =
-                (self.buffer.len() * 4).clamp(MIN_BUFFER_BYTES, MAX_BUFFER_BYTES).max(self.end + MIN_BUFFER_BYTES);
-            self.buffer.resize(new_len, 0);
+            let grown_len = (self.buffer.len() * 4).min(MAX_BUFFER_BYTES);
+            let needed_len = self.end + MIN_BUFFER_BYTES;
+            self.buffer.resize(grown_len.max(needed_len), 0);
         }
         let count = stream.read(&mut self.buffer[self.end..])?;
         self.end += count;

@@ -10,7 +10,6 @@ use zk_proto::{
 
 use crate::{failure::Failure, note::warn_once, session::Session};
 
-/// The message about access control lists with hidden hashes.
 pub(crate) const MASKED_ACL: &str = "the server hides hashes of passwords in the access control list without the \
                                      permission \"a\": a copy would grant nothing to these users";
 
@@ -57,11 +56,11 @@ fn warn_of_unmatchable_subjects(acl: &[Acl], arguments: &[String]) {
             "a subject keeps the spaces after its commas, so it matches no client: \"zk x509 FILE\" prints the id",
         );
     }
-    // OpenSSL prints a subject's parts in the reverse of the servers' order. Version 3.0 writes
-    // `CN = app` with spaces, by which the parser has recognized it and corrected the order.
-    let is_order_known =
-        arguments.iter().any(|typed| typed.contains("CN = ")) && !arguments.iter().any(|typed| typed.contains("CN="));
-    if !is_order_known && subjects().any(looks_reversed) {
+    // OpenSSL prints a subject's parts in the reverse of the servers' order. The parser corrects
+    // that only for OpenSSL 3.0, which it recognizes by the spaces in `CN = app`.
+    let was_typed = |text: &str| arguments.iter().any(|argument| argument.contains(text));
+    let is_order_corrected = was_typed("CN = ") && !was_typed("CN=");
+    if !is_order_corrected && subjects().any(looks_reversed) {
         warn_once(
             "a subject has CN after C, DC or O. If OpenSSL has printed it, the order is the reverse of the one that \
              servers compare, and it matches no client: \"zk x509 FILE\" prints the id",
@@ -81,8 +80,8 @@ fn looks_reversed(subject: &str) -> bool {
 /// single entry whose id may contain commas.
 pub(crate) fn parse_searched(text: &str) -> Result<Vec<Vec<Acl>>, Failure> {
     // Servers store no entry of the scheme `auth`.
-    let stored = text.trim().parse().ok().filter(|entry| !has_scheme(entry, "auth"));
-    match (parse(&[text.to_owned()]), stored) {
+    let single_entry = text.trim().parse().ok().filter(|entry| !has_scheme(entry, "auth"));
+    match (parse(&[text.to_owned()]), single_entry) {
         (Ok(list), Some(entry)) => Ok(vec![list, vec![entry]]),
         (Err(_), Some(entry)) => {
             warn_once("--acl is not a valid list, so it is taken for a single entry");
@@ -119,7 +118,6 @@ pub(crate) fn is_open(acl: &[Acl]) -> bool {
     acl.iter().all(|entry| *entry == Acl::anyone(Perms::ALL))
 }
 
-/// Returns whether an ACL grants these permissions to all clients.
 pub(crate) fn grants_anyone(acl: &[Acl], perms: Perms) -> bool {
     acl.iter().any(|entry| has_scheme(entry, "world") && entry.perms.contains(perms))
 }
@@ -131,38 +129,43 @@ pub(crate) fn has_scheme(entry: &Acl, scheme: &str) -> bool {
 /// Returns whether some client can read a node under `acl` but not under `other`. `ADMIN` counts
 /// too, because it lets a client grant itself `READ`.
 pub(crate) fn reveals_more(acl: &[Acl], other: &[Acl]) -> bool {
+    if grants_anyone(other, Perms::READ) {
+        return false;
+    }
     let has_extra_grant = |perms: Perms| {
         let is_in_other = |entry: &Acl| other.iter().any(|grant| grant.id == entry.id && grant.perms.contains(perms));
         !grants_anyone(other, perms) && acl.iter().any(|entry| entry.perms.contains(perms) && !is_in_other(entry))
     };
-    !grants_anyone(other, Perms::READ) && (has_extra_grant(Perms::READ) || has_extra_grant(Perms::ADMIN))
+    has_extra_grant(Perms::READ) || has_extra_grant(Perms::ADMIN)
 }
 
-/// Returns whether an ACL contains users without the hashes of their passwords. Servers hide the
-/// hashes from clients without the permission `a`. Such an entry grants nothing.
 pub(crate) fn has_masked_users(acl: &[Acl]) -> bool {
     acl.iter().any(is_masked)
 }
 
-/// Returns whether the server may have masked hashes in an ACL that this session has read. An id
-/// such as `bob:x` can also be stored literally. That is certain if the session has `ADMIN`: all
-/// clients have it, another hash is visible, or the session is the super user.
+/// Returns whether the server may have masked hashes in an ACL that this session has read.
 pub(crate) fn hides_hashes(session: &Session, acl: &[Acl]) -> bool {
-    let shows_a_hash = || acl.iter().any(|entry| has_scheme(entry, "digest") && !is_masked(entry));
-    let is_super_user = || {
-        let known = session.read(session.client.who_am_i()).unwrap_or_default();
-        known.iter().any(|info| info.auth_scheme.as_deref() == Some("super"))
-    };
-    has_masked_users(acl) && !grants_anyone(acl, Perms::ADMIN) && !shows_a_hash() && !is_super_user()
+    // If a session with `ADMIN` sees `bob:x`, the server really stores that id.
+    has_masked_users(acl) && !certainly_has_admin(session, acl)
 }
 
-/// Returns an ACL in which hidden hashes are replaced by those of the same users in `known`.
+fn certainly_has_admin(session: &Session, acl: &[Acl]) -> bool {
+    let sees_a_hash = acl.iter().any(|entry| has_scheme(entry, "digest") && !is_masked(entry));
+    sees_a_hash || grants_anyone(acl, Perms::ADMIN) || is_super_user(session)
+}
+
+fn is_super_user(session: &Session) -> bool {
+    let identities = session.read(session.client.who_am_i()).unwrap_or_default();
+    identities.iter().any(|info| info.auth_scheme.as_deref() == Some("super"))
+}
+
+/// Returns an ACL in which masked hashes are replaced by those of the same users in `known`.
 pub(crate) fn with_known_hashes(acl: &[Acl], known: &[Acl]) -> Vec<Acl> {
     // A user may have several entries, each with another password.
     let mut unused: Vec<_> = known.iter().collect();
     let mut restored = acl.to_vec();
     for entry in restored.iter_mut().filter(|entry| is_masked(entry)) {
-        if let Some(position) = unused.iter().position(|known| user(known) == user(entry)) {
+        if let Some(position) = unused.iter().position(|known| digest_user(known) == digest_user(entry)) {
             entry.id = unused.remove(position).id.clone();
         }
     }
@@ -173,8 +176,7 @@ fn is_masked(entry: &Acl) -> bool {
     has_scheme(entry, "digest") && entry.id.id.as_deref().is_some_and(|id| id.ends_with(":x"))
 }
 
-/// Returns the user of an entry of the scheme `digest`.
-fn user(entry: &Acl) -> Option<&str> {
+fn digest_user(entry: &Acl) -> Option<&str> {
     if !has_scheme(entry, "digest") {
         return None;
     }

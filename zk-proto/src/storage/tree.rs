@@ -1,7 +1,11 @@
-//! The tree of nodes, from a snapshot and the transactions of logs.
+//! Rebuilds a server's nodes by replaying its transaction logs, usually on top of a snapshot.
 //!
-//! A server keeps applying transactions while it writes a snapshot. So a snapshot may already
-//! contain the effects of some transactions that are applied to it here.
+//! A node's state before a transaction can be unknown for two reasons:
+//!
+//! * Snapshots are fuzzy: the server keeps applying transactions while it writes one. The snapshot
+//!   may have `/a` at version 7, while the replay begins with the write of version 6.
+//! * Without a snapshot, a log may change a node that was created before the log began. The tree
+//!   then adds a placeholder, which has only the fields that the log sets.
 
 use alloc::{
     collections::{BTreeMap, BTreeSet},
@@ -32,7 +36,7 @@ use crate::{
 #[derive(Clone, Debug)]
 pub struct Tree {
     scope: Scope,
-    is_whole: bool,
+    knows_all_in_scope: bool,
     nodes: BTreeMap<Arc<str>, Node>,
     ephemerals: BTreeMap<SessionId, BTreeSet<Arc<str>>>,
     /// The open sessions, with their timeouts in milliseconds.
@@ -108,11 +112,11 @@ impl Scope {
 }
 
 impl Tree {
-    /// Creates a tree without any knowledge: a missing node may exist.
+    /// Creates a tree for logs without a snapshot. A node that it lacks may exist on the server.
     pub fn unknown(scope: Scope) -> Self {
         Self {
             scope,
-            is_whole: false,
+            knows_all_in_scope: false,
             nodes: BTreeMap::new(),
             ephemerals: BTreeMap::new(),
             sessions: BTreeMap::new(),
@@ -122,7 +126,7 @@ impl Tree {
 
     /// Creates an empty tree. [Add](Self::add) all items of a snapshot to it.
     pub fn of_snapshot(scope: Scope) -> Self {
-        Self { is_whole: true, ..Self::unknown(scope) }
+        Self { knows_all_in_scope: true, ..Self::unknown(scope) }
     }
 
     /// Creates the tree of a new server, before its first transaction.
@@ -184,11 +188,11 @@ impl Tree {
 
     /// Returns whether all nodes of the [`Scope`] are known, so that a missing one does not exist.
     pub fn is_whole(&self) -> bool {
-        self.is_whole
+        self.knows_all_in_scope
     }
 
     pub(super) fn has_all_nodes(&self) -> bool {
-        self.is_whole && self.scope == Scope::All
+        self.knows_all_in_scope && self.scope == Scope::All
     }
 
     /// Applies a transaction, and returns the changes of the tree's nodes, in order.
@@ -263,7 +267,7 @@ impl Tree {
         match self.nodes.get_mut(parent) {
             Some(parent) => parent.handle_child_created(zxid, parent_cversion, exists),
             // The parent is known not to exist.
-            None if self.is_whole && self.scope.contains(parent) => return None,
+            None if self.knows_all_in_scope && self.scope.contains(parent) => return None,
             None => {}
         }
         if !self.scope.contains(path) {
@@ -330,19 +334,20 @@ impl Tree {
 
     fn set_acl(&mut self, path: &str, acl: Option<AclList>, version: i32) -> Option<Change> {
         let node = self.node_or_placeholder(path)?;
-        let directly_follows = node.stat.aversion.wrapping_add(1) == version && node.acl.is_some();
-        let before = if directly_follows { Before::Node(node.clone()) } else { Before::Unknown };
+        let directly_follows = node.stat.aversion.wrapping_add(1) == version;
+        let is_old_acl_known = node.acl.is_some();
+        let before = if directly_follows && is_old_acl_known { Before::Node(node.clone()) } else { Before::Unknown };
         node.acl = acl;
         node.stat.aversion = version;
         self.change(path, ChangeKind::AclSet, before)
     }
 
-    /// Adds a placeholder only if the tree is incomplete, so that the node may exist.
+    /// Returns `None` if the node is out of scope, or known not to exist.
     fn node_or_placeholder(&mut self, path: &str) -> Option<&mut Node> {
         if !self.scope.contains(path) {
             return None;
         }
-        if !self.is_whole && !self.nodes.contains_key(path) {
+        if !self.knows_all_in_scope && !self.nodes.contains_key(path) {
             self.insert(path.into(), Node { data: None, acl: None, stat: StatPersisted::default(), children: 0 });
         }
         self.nodes.get_mut(path)

@@ -17,8 +17,9 @@ const BEGIN: &[u8] = b"-----BEGIN";
 const END: &[u8] = b"-----END";
 const DASHES: &[u8] = b"-----";
 
+/// `-----BEGIN` in Base64.
 pub(super) const BASE64_PEM_PREFIX: &[u8] = b"LS0tLS1CRUdJTi";
-
+/// The magic number of a Java key store in Base64.
 pub(super) const BASE64_JKS_PREFIX: &[u8] = b"/u3+7Q";
 
 const ENCRYPTED: &str = if cfg!(feature = "tls-stores") {
@@ -272,7 +273,6 @@ fn parse_object(text: &[u8]) -> Option<(Object<'_>, &[u8])> {
     Some((object, rest))
 }
 
-/// Returns the text before and after the first `delimiter`.
 fn split_once<'a>(text: &'a [u8], delimiter: &[u8]) -> Option<(&'a [u8], &'a [u8])> {
     let start = find(text, delimiter)?;
     Some((&text[..start], &text[start + delimiter.len()..]))

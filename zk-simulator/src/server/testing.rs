@@ -33,7 +33,6 @@ impl Frame {
         Decoder::new(self.body.clone()).get().unwrap()
     }
 
-    /// Decodes the frame as a watch event.
     pub(crate) fn event(&self) -> (EventType, String) {
         assert_eq!(self.header.xid, -1, "no event: {self:?}");
         let event: WatcherEvent = self.decode();
@@ -72,7 +71,6 @@ impl Harness {
         self.connect_with(&connect_request()).0
     }
 
-    /// Opens a connection with this connect request, and returns the response.
     pub(super) fn connect_with(&mut self, request: &ConnectRequest) -> (ConnectionId, Option<ConnectResponse>) {
         let connection = self.dial();
         self.input(connection, &frame(|out| out.put(request)));
@@ -80,7 +78,6 @@ impl Harness {
         (connection, answer.first().map(|body| Decoder::new(body.clone()).get().unwrap()))
     }
 
-    /// Resumes the session of an earlier connect response.
     pub(super) fn resume_session(&mut self, response: &ConnectResponse) -> (ConnectionId, Option<ConnectResponse>) {
         let passwd = response.passwd.clone();
         self.connect_with(&ConnectRequest { session_id: response.session_id, passwd, ..connect_request() })
@@ -130,7 +127,6 @@ impl Harness {
         self.exchange(connection, op, request).pop().expect("a request is answered")
     }
 
-    /// Sends a request without a body, and returns the reply.
     pub(super) fn call_without_body(&mut self, connection: ConnectionId, op: OpCode) -> Frame {
         self.call(connection, op, &NO_BODY)
     }
@@ -176,7 +172,6 @@ pub(crate) fn frame(write: impl FnOnce(&mut Encoder<'_>)) -> BytesMut {
     frame
 }
 
-/// Returns the request for a new session with a timeout of 10 s.
 pub(crate) fn connect_request() -> ConnectRequest {
     let passwd = Secret::from(vec![0; 16]);
     ConnectRequest { timeout_ms: 10_000, passwd, read_only: Some(false), ..ConnectRequest::default() }

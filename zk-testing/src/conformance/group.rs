@@ -1,4 +1,7 @@
 //! The types and the macro behind the scenario table in `table.rs`.
+//!
+//! The table is needed in two forms: as the constant `GROUPS`, to select scenarios at run time, and
+//! as the macro `conformance_groups!`, to generate a `#[test]` for each in an adapter's crate.
 
 use std::{future::Future, pin::Pin};
 
@@ -47,7 +50,6 @@ macro_rules! define_scenarios {
             $($name:ident $(needs [$($need:ident),+])?,)+
         }
     )+) => {
-        /// All scenarios.
         pub(super) const GROUPS: &[Group] = &[$(Group {
             name: stringify!($group),
             layer: Layer::$layer,
@@ -59,8 +61,11 @@ macro_rules! define_scenarios {
             }),+],
         }),+];
 
-        /// Calls `callback` once for each group, as `callback! { arguments group [Layer Need…] {
-        /// scenario [Need…] … } }`.
+        /// `conformance_groups!([callback] [arguments])` expands to this for each group:
+        ///
+        /// ```text
+        /// callback! { [arguments] group_name [Layer Need…] { scenario_name [Need…] … } }
+        /// ```
         #[doc(hidden)]
         #[macro_export]
         macro_rules! conformance_groups {

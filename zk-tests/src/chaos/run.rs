@@ -50,6 +50,7 @@ pub(crate) fn run(plan: &Plan) -> io::Result<bool> {
 
     // A violation may be the reason why the run has failed, so its history is checked too.
     let mut history = testbed.collector.history();
+    // In these periods, a deposed leader may still have answered.
     history.old_leader_periods = schedule.old_leader_periods();
     history.session_timeout = plan.session_timeout.as_nanos().try_into().map_err(io::Error::other)?;
     let (found, checked) = check(&history);
@@ -67,7 +68,9 @@ pub(crate) fn run(plan: &Plan) -> io::Result<bool> {
     );
     if !violations.is_empty() {
         eprintln!("saving the history and the servers' logs in {}", plan.out.display());
-        if let Err(error) = save(&plan.out, &history, &faults, &testbed.ensemble).and(outcome) {
+        let saved = save(&plan.out, &history, &faults, &testbed.ensemble);
+        // The violations decide the result, so an error is only printed.
+        if let Err(error) = saved.and(outcome) {
             eprintln!("chaos: {error}");
         }
         return Ok(false);
@@ -86,7 +89,6 @@ fn print_checks_and_violations(checked: &[(&str, usize)], violations: &[Violatio
     }
 }
 
-/// Fails if a guarantee was not checked even once.
 fn ensure_conclusive(checked: &[(&str, usize)]) -> io::Result<()> {
     for &(guarantee, compared) in checked {
         // `sync` cannot be checked during leader changes, which may take up the whole run.
@@ -99,6 +101,9 @@ fn ensure_conclusive(checked: &[(&str, usize)]) -> io::Result<()> {
 }
 
 /// Lets the clients work under faults until the time is up, and then finish.
+///
+/// One thread starts the client processes and injects their faults. Another waits for that start,
+/// and injects server faults. The calling thread ends all faults before it calls `finish`.
 fn run_clients(
     plan: &Plan,
     testbed: &Testbed,
@@ -117,9 +122,7 @@ fn run_clients(
                 // `^ 1` gives the client faults another seed than the server faults.
                 outcome = schedule.cause_client_faults(testbed, plan.session_timeout, plan.seed ^ 1);
             }
-            if outcome.is_err() {
-                schedule.mark_failed();
-            }
+            let outcome = outcome.inspect_err(|_| schedule.mark_failed());
             _ = faults_ended_sender.send(());
             // Client processes die with the thread that started them, so it must stay alive.
             _ = run_done.recv();
@@ -127,27 +130,26 @@ fn run_clients(
         });
         let server_faults = scope.spawn(move || {
             _ = clients_started.recv();
-            let outcome =
-                if plan.has_server_faults { schedule.cause_server_faults(testbed, plan.seed) } else { Ok(()) };
-            if outcome.is_err() {
-                schedule.mark_failed();
+            if !plan.has_server_faults {
+                return Ok(());
             }
-            outcome
+            schedule.cause_server_faults(testbed, plan.seed).inspect_err(|_| schedule.mark_failed())
         });
 
-        violations.extend(monitor(plan, testbed, schedule));
+        violations.extend(wait_for_end_of_run(plan, testbed, schedule));
         schedule.end();
-        let outcome = server_faults.join().expect("it does not panic");
+        let server_outcome = server_faults.join().expect("it does not panic");
         _ = client_faults_ended.recv();
 
-        let ended = outcome.and_then(|()| finish(plan, testbed, admin, violations));
+        let finished = server_outcome.and_then(|()| finish(plan, testbed, admin, violations));
         drop(done_sender);
-        client_faults.join().expect("it does not panic").and(ended)
+        let client_outcome = client_faults.join().expect("it does not panic");
+        client_outcome.and(finished)
     })
 }
 
 /// Waits until the time is up, a fault cannot be ended, or a client process ends by itself.
-fn monitor(plan: &Plan, testbed: &Testbed, schedule: &FaultSchedule) -> Option<Violation> {
+fn wait_for_end_of_run(plan: &Plan, testbed: &Testbed, schedule: &FaultSchedule) -> Option<Violation> {
     let end = Instant::now() + plan.duration;
     while Instant::now() < end && !schedule.has_failed() {
         thread::sleep(Duration::from_millis(100));
@@ -168,9 +170,9 @@ fn finish(plan: &Plan, testbed: &Testbed, admin: &Admin, violations: &mut Vec<Vi
     testbed.restore_servers(RECOVERY_TIMEOUT)?;
     thread::sleep(QUIET_TIME);
     // The clients first finish their operations, and then report their caches for comparison.
-    for (command, phases_done) in [(FINISH, 1), (COMPARE, 2)] {
+    for (command, phase_number) in [(FINISH, 1), (COMPARE, 2)] {
         testbed.collector.send_command(command);
-        let unfinished = testbed.collector.wait_phase_done(phases_done, FINISH_TIMEOUT);
+        let unfinished = testbed.collector.wait_phase_done(phase_number, FINISH_TIMEOUT);
         for process in unfinished {
             let what = format!(
                 "the clients on {} have not finished within {FINISH_TIMEOUT:?} although all is well ({command})",

@@ -32,12 +32,10 @@ type Result<T = (), E = Box<dyn Error + Send + Sync>> = std::result::Result<T, E
 
 static OPERATIONS: AtomicU64 = AtomicU64::new(0);
 
-/// Counts finished operations.
 fn count_operations(operations: usize) {
     OPERATIONS.fetch_add(operations as u64, Ordering::Relaxed);
 }
 
-/// One of the workers of a run.
 struct Worker {
     client: Client,
     /// The node that the runner has prepared.
@@ -86,7 +84,6 @@ async fn main() -> Result {
     std::future::pending().await
 }
 
-/// Returns a client for each worker: with a session of its own, or with one for all.
 async fn connect(server: &str, workers: usize, shares_session: bool) -> Result<Vec<Client>> {
     if shares_session {
         return Ok(vec![zk_tokio::connect(server).await?; workers]);
@@ -96,7 +93,6 @@ async fn connect(server: &str, workers: usize, shares_session: bool) -> Result<V
     Ok(connecting.join_all().await.into_iter().collect::<Result<_, _>>()?)
 }
 
-/// Prints the number of operations for each line of stdin, and exits when stdin closes.
 fn report() {
     println!("ready");
     for _ in io::stdin().lines().map_while(Result::ok) {

@@ -49,9 +49,10 @@ impl Edit {
                 return Err(Failure::new(Exit::Other, message).about(&self.path));
             }
             let draft = Draft::new(&self.path, &data)?;
-            run_editor(&draft.0)?;
+            run_editor(&draft.path)?;
             // Read the file back, up to a size limit. On failure, keep it so that no edit is lost.
-            let mut edited = match file::open_regular(&draft.0).and_then(|file| self.gzip.limit(options).read(file)) {
+            let mut edited = match file::open_regular(&draft.path).and_then(|file| self.gzip.limit(options).read(file))
+            {
                 Ok(edited) => edited,
                 Err(error) => {
                     return Err(Failure::from(error).with_note("the file stays").about(draft.keep().display()));
@@ -125,7 +126,9 @@ fn editor() -> Result<Command, Failure> {
 }
 
 /// A file for the editor. Dropping it deletes it.
-struct Draft(PathBuf);
+struct Draft {
+    path: PathBuf,
+}
 
 impl Draft {
     fn new(node: &str, data: &[u8]) -> Result<Self, Failure> {
@@ -134,19 +137,19 @@ impl Draft {
         let is_plain = |character: &char| character.is_ascii_alphanumeric() || ".-_".contains(*character);
         let name: String = path::name(node).chars().filter(is_plain).take(MAX_NAME_CHARS).collect();
         let (path, mut created) = file::temporary(&name).about(env::temp_dir().display())?;
-        let draft = Self(path);
-        created.write_all(data).about(draft.0.display())?;
+        let draft = Self { path };
+        created.write_all(data).about(draft.path.display())?;
         Ok(draft)
     }
 
     /// Keeps the file and returns its path. `Drop` then sees an empty path and deletes nothing.
     fn keep(mut self) -> PathBuf {
-        std::mem::take(&mut self.0)
+        std::mem::take(&mut self.path)
     }
 }
 
 impl Drop for Draft {
     fn drop(&mut self) {
-        _ = fs::remove_file(&self.0);
+        _ = fs::remove_file(&self.path);
     }
 }

@@ -68,6 +68,7 @@ impl Set {
                 return Err(Failure::new(Exit::Other, message).about(pipe));
             }
         }
+        // In `--acl A B`, clap takes `B` for the data.
         warn_if_data_is_entry(&acl, &data);
         let acl = (!acl.is_empty()).then_some(&acl[..]);
         let data = self.gzip.pack(data)?;
@@ -100,6 +101,7 @@ fn set_or_create(
             Err(error) if error.code() == Some(ErrorCode::NoNode) => {}
             outcome => return outcome.about(path),
         }
+        // Kafka's default ACL is too open for nodes that hold secrets.
         let stricter_acl = stricter_default_acl(session, options, path)?;
         match try_create(session, &Create2 { acl: acl.or(stricter_acl.as_deref()), ..Create2::new(path, data) }) {
             Err(Error::Server(ErrorCode::NodeExists)) => {}

@@ -115,6 +115,7 @@ impl Admin {
         let mut printed = Ok(());
         for (server, answer) in servers.iter().zip(answers) {
             match answer {
+                // After an output error, only collect the failures.
                 Ok(text) => printed = printed.and_then(|()| self.print(&mut output, server, prefix_with_server, &text)),
                 // Print each failure except the last, which is returned for the caller to print.
                 Err(failure) => {

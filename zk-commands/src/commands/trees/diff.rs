@@ -73,7 +73,7 @@ impl Diff {
         differs: &mut bool,
     ) -> Result<(), Failure> {
         let mut progress = Progress::of_printing_walk("comparing", first.session, first.path);
-        // Finds the sequence counters that are behind in the second tree.
+        // Finds the nodes whose next sequential child would get a lower number in the second tree.
         let mut counter_lags = LagFinder::new(first.session, second.session)?;
         compare(first, Some(second), !self.no_acl, |compared| {
             progress.step();

@@ -241,7 +241,6 @@ fn contains(data: &[u8], searched: &[u8]) -> bool {
     searched.is_empty() || data.windows(searched.len()).any(|window| window == searched)
 }
 
-/// Returns whether `entry` has the id of `searched`, and at least its permissions.
 fn grants(entry: &Acl, searched: &Acl) -> bool {
     entry.id == searched.id && entry.perms.contains(searched.perms)
 }

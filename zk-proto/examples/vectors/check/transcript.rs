@@ -30,7 +30,6 @@ const REPLY_HEADER_BYTES: usize = 16;
 const NOTIFICATION_XID: i32 = -1;
 const PING_XID: i32 = -2;
 
-/// Returns all errors of a transcript.
 pub(super) fn check(transcript: &Map<String, Json>) -> Vec<String> {
     let entries = match read_field(transcript, "frames", "a list", Json::as_array) {
         Ok(entries) => entries,
@@ -179,7 +178,6 @@ fn is_answered_in_order(op: OpCode) -> bool {
     !matches!(op, OpCode::Auth | OpCode::Sasl | OpCode::Check | OpCode::Unknown(_))
 }
 
-/// Returns the names of a frame's records: the header, and the body if the operation has one.
 fn record_names(header: &'static str, body: Option<&'static str>) -> Vec<&'static str> {
     [Some(header), body].into_iter().flatten().collect()
 }

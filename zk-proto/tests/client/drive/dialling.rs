@@ -229,6 +229,7 @@ fn a_server_that_answers_after_three_seconds_is_reached() {
                 known_dials = dials;
                 dialled_at = elapsed;
             }
+            // The servers answer only for an instant, 3 s after the latest dial.
             if elapsed == dialled_at + Duration::from_secs(3) {
                 driven.net.set_listener(&ADDRESSES, Listener::Answering);
                 driven.run_until_idle();

@@ -91,7 +91,6 @@ pub struct Deed {
 /// Everything that was committed in a run: the source of truth for all checks.
 #[derive(Debug, Default)]
 pub struct Oracle {
-    /// The transactions of late writes.
     late_writes: BTreeSet<Zxid>,
     /// The session whose writes a stalled server holds back.
     pub(crate) stalled_session: Option<SessionId>,
@@ -127,7 +126,6 @@ impl Oracle {
         self.tells_zxid
     }
 
-    /// Adds a node that existed from the beginning.
     pub(crate) fn add_initial_node(&mut self, at: &str, data: Option<Bytes>, stat: &Stat) {
         let state = NodeState {
             data,
@@ -187,10 +185,8 @@ impl Oracle {
 
     /// Returns the paths of all nodes.
     pub fn paths(&self) -> impl Iterator<Item = &str> {
-        let exists = |(_, states): &(&Arc<str>, &Vec<(Zxid, Option<NodeState>)>)| {
-            states.last().is_some_and(|(_, state)| state.is_some())
-        };
-        self.nodes.iter().filter(exists).map(|(path, _)| path.as_ref())
+        let existing = self.nodes.iter().filter(|(_, states)| matches!(states.last(), Some((_, Some(_)))));
+        existing.map(|(path, _)| path.as_ref())
     }
 
     /// Returns the paths of a node's children.
@@ -203,7 +199,6 @@ impl Oracle {
         self.sessions.get(&session)
     }
 
-    /// Returns whether a session has begun and not ended.
     pub(crate) fn is_alive(&self, session: SessionId) -> bool {
         self.session(session).is_some_and(|life| life.ended.is_none())
     }
@@ -223,7 +218,6 @@ impl Oracle {
         self.transactions.get(&zxid)
     }
 
-    /// Returns whether a stalled server has delivered a transaction late.
     pub(crate) fn is_late_write(&self, zxid: Zxid) -> bool {
         self.late_writes.contains(&zxid)
     }

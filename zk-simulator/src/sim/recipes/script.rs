@@ -55,7 +55,6 @@ pub(super) trait Script: Sized + 'static {
 
     fn killed(&self, _process: u32) {}
 
-    /// Returns the application that runs this script.
     fn into_application(self) -> Box<dyn Application> {
         let script = Rc::new(self);
         Box::new(ScriptRunner {

@@ -2,6 +2,9 @@
 //!
 //! `explore` runs a test many times, each time with different faults. The run's in-memory servers
 //! report each frame here, and get back the fault to inject, if any.
+//!
+//! A step at which a fault can be injected is a *fault point*, such as "request 3 of client 1".
+//! The run's [`FaultPlan`] says which points get which fault.
 
 mod describe;
 mod fault;
@@ -31,7 +34,6 @@ thread_local! {
     static CURRENT: RefCell<Option<Arc<Recording>>> = const { RefCell::new(None) };
 }
 
-/// Why a run failed.
 #[derive(Clone)]
 pub(super) enum FailureCause {
     Panic {
@@ -56,7 +58,6 @@ pub(super) struct Step {
     pub(super) point: Option<FaultPoint>,
     /// The facts that decide which faults can be injected here.
     pub(super) context: FaultContext,
-    /// The fault that was injected here.
     pub(super) fault: Option<Injection>,
     pub(super) description: Description,
     pub(super) outcome: String,
@@ -68,7 +69,8 @@ impl Step {
     }
 }
 
-/// A fault that takes time. Both times count from the start of the run.
+/// A fault that takes time, kept to tell whether the test ended before its client had recovered.
+/// Both times count from the start of the run.
 #[derive(Clone, Copy)]
 pub(super) struct LastingFault {
     pub(super) fault: Fault,
@@ -80,7 +82,6 @@ pub(super) struct LastingFault {
 #[derive(Clone, Copy)]
 pub(super) struct StepId(usize);
 
-/// A new step, and the fault to inject there.
 pub(super) struct Recorded {
     pub(super) step: StepId,
     pub(super) fault: Option<Injection>,
@@ -147,9 +148,14 @@ impl ClientLog {
 }
 
 impl Recording {
-    pub(super) fn new(plan: FaultPlan, has_outages: bool, fault_point_limit: usize, prints_panics: bool) -> Arc<Self> {
+    pub(super) fn new(
+        plan: FaultPlan,
+        explores_outages: bool,
+        fault_point_limit: usize,
+        prints_panics: bool,
+    ) -> Arc<Self> {
         Arc::new(Self {
-            records_first_connects: has_outages
+            records_first_connects: explores_outages
                 || plan.injections.iter().any(|injection| injection.fault == Fault::Outage),
             plan,
             fault_point_limit,
@@ -195,7 +201,7 @@ impl Recording {
         self.cause.get()
     }
 
-    /// Returns how many steps there were.
+    /// The watchdog polls this count to detect a stalled run.
     pub(super) fn step_count(&self) -> u64 {
         self.step_count.load(Ordering::Relaxed)
     }
@@ -230,7 +236,6 @@ impl Recording {
         self.log().processes.push(name.to_owned());
     }
 
-    /// Returns the name of a process that has started no client.
     pub(super) fn clientless_process(&self) -> Option<String> {
         let log = self.log();
         let has_client = |name: &String| log.clients.iter().any(|client| client.process.as_ref() == Some(name));
@@ -343,9 +348,7 @@ impl Recording {
         context: FaultContext,
         description: Description,
     ) -> Option<Recorded> {
-        let is_waiting_for_recovery = context.is_repeated_read && self.elapsed() < log.recovery_deadline;
-        let is_test_setup = context.is_fault_exempt && self.plan.injections.is_empty();
-        if !is_waiting_for_recovery && !is_test_setup {
+        if self.counts_toward_limit(log, context) {
             log.counted_points += 1;
         }
         let number = log.client_mut(client).count_point(kind);
@@ -361,6 +364,14 @@ impl Recording {
             outcome: String::new(),
         };
         Some(Recorded { step: self.push(log, step)?, fault })
+    }
+
+    /// The limit is meant to catch endless retries. So it ignores clients that poll until a fault
+    /// has healed, and the test's fault-exempt clients in a run without faults.
+    fn counts_toward_limit(&self, log: &Log, context: FaultContext) -> bool {
+        let is_waiting_for_recovery = context.is_repeated_read && self.elapsed() < log.recovery_deadline;
+        let is_test_setup = context.is_fault_exempt && self.plan.injections.is_empty();
+        !is_waiting_for_recovery && !is_test_setup
     }
 
     fn planned_fault(&self, point: FaultPoint, context: FaultContext) -> Option<Injection> {

@@ -81,7 +81,6 @@ fn read_cli_docs() -> String {
     fs::read_to_string(concat!(env!("CARGO_MANIFEST_DIR"), "/../docs/cli.md")).unwrap()
 }
 
-/// Returns the names of the commands that the help lists.
 fn listed_commands(help: &str) -> Vec<&str> {
     let lines = help.lines().skip_while(|line| *line != "Commands:").skip(1).take_while(|line| !line.is_empty());
     let names: Vec<&str> = lines.filter_map(|line| line.split_whitespace().next()).collect();

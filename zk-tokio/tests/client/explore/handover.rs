@@ -72,6 +72,7 @@ async fn the_next_holder_reads_its_node_again_only_after_a_long_wait() {
     struct Case {
         wait: Duration,
         round_trips: u128,
+        /// The holder's delete, and the waiter's read if it needs one.
         requests: u64,
     }
     for case in [

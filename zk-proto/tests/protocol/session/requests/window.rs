@@ -103,6 +103,7 @@ fn large_replies_lower_the_minimum_while_they_are_recent() {
         pair.take_requests().len()
     };
 
+    // The moving average of the reply size has risen to about twice the assumed 16 KiB.
     assert_eq!(in_flight_after(SECOND), 32 / 2 + 32, "half of the minimum, and what was answered");
     assert_eq!(in_flight_after(3 * SECOND), 32, "the whole minimum");
 }

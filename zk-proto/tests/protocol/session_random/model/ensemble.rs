@@ -30,7 +30,6 @@ const RECURSIVE: u8 = 4;
 /// The watch modes that are set on each path.
 type WatchTable = BTreeMap<String, u8>;
 
-/// The body of a reply, or an error.
 pub(crate) type Answer = Result<Bytes, ErrorCode>;
 
 pub(crate) struct Ensemble {
@@ -68,7 +67,6 @@ pub(crate) struct Connection {
 }
 
 impl Connection {
-    /// Returns the paths that are watched.
     pub(crate) fn watched(&self) -> BTreeSet<&str> {
         self.data_watches.keys().chain(self.child_watches.keys()).map(String::as_str).collect()
     }
@@ -133,12 +131,10 @@ impl Ensemble {
         self.zxid -= 1;
     }
 
-    /// Lets every session expire.
     pub(crate) fn expire(&mut self) {
         self.sessions.clear();
     }
 
-    /// Handles one frame from the client.
     pub(crate) fn handle_frame(&mut self, connection: &mut Connection, frame: Bytes) {
         if connection.closed {
             return;

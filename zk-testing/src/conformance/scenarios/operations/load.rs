@@ -154,7 +154,6 @@ pub async fn a_full_session_delays_awaited_calls_and_refuses_others(context: Tes
 
 const REPLY_LIMIT_BYTES: usize = 10_000;
 
-/// Returns limits that allow replies of at most [`REPLY_LIMIT_BYTES`].
 pub(crate) fn small_reply_limits() -> Limits {
     let mut limits = Limits::default();
     limits.receive_frame_bytes = REPLY_LIMIT_BYTES;
@@ -231,7 +230,6 @@ fn operation_metrics(metrics: &Metrics, op: OpCode) -> OperationMetrics {
     found.unwrap_or_else(|| panic!("no metrics for {op}: {metrics:?}")).clone()
 }
 
-/// The number of requests with each outcome.
 #[derive(Debug, Default, PartialEq)]
 struct Outcomes {
     ok: u64,

@@ -3,6 +3,9 @@
 //! A [`Tap`] sits between a client's [`Link`] and the server. It reports each frame to the run's
 //! [`Recording`], which returns the fault that is planned for that frame, if any. [`inject`]
 //! applies that fault.
+//!
+//! The tap also detects a client that polls, such as one that calls `exists` in a loop until a
+//! fault ends. The link delays that client's replies, so that the run stays short.
 
 mod inject;
 
@@ -10,7 +13,7 @@ use std::{collections::VecDeque, sync::Arc, time::Duration};
 
 use bytes::{Buf, Bytes, BytesMut};
 use zk_proto::{
-    Instant, SessionId,
+    Instant, SessionId, Zxid,
     code::OpCode,
     record::{ConnectRequest, ConnectResponse, RequestHeader},
     wire::Decoder,
@@ -22,7 +25,6 @@ use crate::{
     tokio::recording::{FaultContext, Injection, Recording, StepId},
 };
 
-/// The length field of a frame.
 const LENGTH_BYTES: usize = 4;
 
 /// Where the password begins in the frame of a connect request: after the protocol version (4
@@ -51,6 +53,7 @@ struct GrantedSession {
 
 pub(super) struct Tap {
     recording: Arc<Recording>,
+    /// The client's state, which outlives this connection.
     pub(super) peer: Arc<Peer>,
     id: ConnectionId,
     /// The session that the client has asked for, once it has.
@@ -64,8 +67,7 @@ pub(super) struct Tap {
     slow_request: Option<(Instant, BytesMut)>,
     /// The last requests, without their xids.
     recent_requests: VecDeque<Bytes>,
-    /// The beginning of the server's next frame.
-    output: BytesMut,
+    partial_server_frame: BytesMut,
     /// Whether a fault has ended the connection, so that the server's frames are lost.
     pub(super) is_cut: bool,
     /// When a newly injected `Fault::Outage` ends. The cluster takes this value, and disconnects
@@ -87,7 +89,7 @@ impl Tap {
             pending: None,
             slow_request: None,
             recent_requests: VecDeque::new(),
-            output: BytesMut::new(),
+            partial_server_frame: BytesMut::new(),
             is_cut: false,
             outage_until: None,
         }
@@ -117,8 +119,7 @@ impl Tap {
             Some(injection) => self.inject_at_request(injection, frame, server, link, now),
             None => server.handle_input(self.id, &mut frame, now),
         }
-        // `news` lists the changes to nodes since a zxid.
-        let has_changed_nodes = server.news(zxid_before).next().is_some();
+        let has_changed_nodes = count_changes(server, zxid_before, 1) > 0;
         let is_polling = is_repeated && !has_changed_nodes;
         link.repeated_requests = if is_polling { link.repeated_requests.saturating_add(1) } else { 0 };
         true
@@ -145,10 +146,10 @@ impl Tap {
         delay: Duration,
         now: Instant,
     ) -> Option<Instant> {
-        self.output.extend_from_slice(bytes);
+        self.partial_server_frame.extend_from_slice(bytes);
         let mut forwarded = BytesMut::new();
         let mut last_arrival = None;
-        while let Some(frame) = take_frame(&mut self.output) {
+        while let Some(frame) = take_frame(&mut self.partial_server_frame) {
             let frame = frame.freeze();
             if let Some(injection) = self.record_output(server, frame.slice(LENGTH_BYTES..), now) {
                 // The fault must not affect the frames before this one.
@@ -172,7 +173,6 @@ impl Tap {
         }
     }
 
-    /// As `client_context`, with the facts about a request.
     fn request_context(&self, server: &Server, op: OpCode, is_repeated: bool) -> FaultContext {
         let is_write = op.is_write();
         let is_read = !is_write && !matches!(op, OpCode::Ping | OpCode::Sync);
@@ -182,7 +182,7 @@ impl Tap {
             is_write,
             is_repeated_read: is_repeated && !is_write,
             // `Fault::Lagging` only distinguishes none, one and several.
-            unseen_changes: if is_read { server.news(last_seen).take(2).count() } else { 0 },
+            unseen_changes: if is_read { count_changes(server, last_seen, 2) } else { 0 },
             ..self.client_context(server)
         }
     }
@@ -228,7 +228,7 @@ impl Tap {
     }
 
     /// Returns whether the library sends this request on a timer: a lock holder's `sync`, or a
-    /// recipe's periodic `exists`. Call it only once for each request.
+    /// recipe's periodic `exists`. A second call for the same `exists` does not detect it.
     ///
     /// Such requests are recorded as heartbeats. They continue until the test ends, so a fault at
     /// the last one would leave the test no time to recover.
@@ -266,18 +266,27 @@ impl Tap {
             SessionId(0) => "the session has expired",
             session if Some(session) == self.requested_session => "the session continues",
             _ => {
-                let mut fault_state = self.peer.fault_state();
-                // Creating a session is a transaction, so the client cannot see an older state
-                // afterwards.
-                fault_state.last_seen_zxid = server.zxid();
-                if let Some(former) = fault_state.unresumable_session.take() {
-                    server.renew_session(former, now);
-                }
+                self.handle_new_session(server, now);
                 "a new session"
             }
         };
         self.recording.record_handshake(self.peer.number, outcome);
     }
+
+    fn handle_new_session(&self, server: &mut Server, now: Instant) {
+        let mut fault_state = self.peer.fault_state();
+        // Creating a session is a transaction, so the client cannot see an older state afterwards.
+        fault_state.last_seen_zxid = server.zxid();
+        if let Some(former) = fault_state.unresumable_session.take() {
+            // `Fault::Leftover`: the old session's ephemeral nodes stay for one more timeout.
+            server.renew_session(former, now);
+        }
+    }
+}
+
+/// Counts the changes to nodes after the transaction `since`, up to `limit`.
+fn count_changes(server: &Server, since: Zxid, limit: usize) -> usize {
+    server.news(since).take(limit).count()
 }
 
 /// Removes the first frame with its length field, if it is complete.
