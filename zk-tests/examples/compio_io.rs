@@ -97,7 +97,7 @@ struct Stream {
 
 impl Io for CompioIo {
     type Stream = Stream;
-    /// A deadline, and the sleep that ends at it.
+    /// A deadline (`.0`), and the sleep that ends at it (`.1`).
     type Timer = (Instant, Pin<Box<dyn Future<Output = ()>>>);
 
     fn now(&self) -> Instant {

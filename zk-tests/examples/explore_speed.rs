@@ -39,7 +39,6 @@ async fn create(cluster: Cluster, nodes: usize) -> Result<(), Box<dyn Error>> {
     Ok(())
 }
 
-/// Runs [`lead`] for a day of virtual time, and returns the number of its batches.
 async fn lead_for_a_day() -> Result<usize, Box<dyn Error>> {
     let cluster = Cluster::new();
     tokio::spawn(lead(cluster.connect().await?));
@@ -48,7 +47,6 @@ async fn lead_for_a_day() -> Result<usize, Box<dyn Error>> {
     Ok(cluster.children("/batches").map_or(0, |names| names.len()))
 }
 
-/// Becomes the leader, and then creates one batch node a minute.
 async fn lead(client: Client) -> Result<(), zk_proto::client::Error> {
     let candidate = LeaderLatch::new(&client, "/leader")?.campaign();
     candidate.gained().await?;

@@ -312,7 +312,7 @@ impl TlsBuilder {
             return self.platform_verifier(provider);
         }
         let mut store = RootCertStore::empty();
-        let mut authorities = Vec::new();
+        let mut ca_certificates = Vec::new();
         // The certificates that a server may present directly, whoever issued them.
         let mut pinned = Vec::new();
         for roots in &self.roots {
@@ -321,7 +321,7 @@ impl TlsBuilder {
                 // Add only CAs, because webpki would let any root sign other certificates.
                 if is_authority.map_err(|error| roots.invalid(&bad_encoding(error)))? {
                     store.add(root.clone()).map_err(|error| roots.invalid(&error))?;
-                    authorities.push(root.clone());
+                    ca_certificates.push(root.clone());
                 }
                 pinned.push(root);
             }
@@ -335,7 +335,7 @@ impl TlsBuilder {
             provider: provider.clone(),
             common_names: self.accepts_common_name.then(|| CommonNames::new(&store)),
             authorities: Arc::new(store),
-            revocations: Revocations::new(lists, authorities),
+            revocations: Revocations::new(lists, ca_certificates),
             webpki: None,
             pinned,
             accepts_any_name: self.accepts_any_name,

@@ -1,6 +1,13 @@
 //! Recipes stay correct with *late writes*: a stalled server holds a request, the client reconnects
 //! and continues, and only then is the request applied.
 //!
+//! For example, a holder's delete of `/l/n_0000000000` stalls. If the holder simply resent it, the
+//! next holder could get the same name, and the late delete would remove that holder's node. So a
+//! recipe must make the late write fail, clean up after it, or wait until it can no longer arrive.
+//!
+//! With the fault `Lost::RequestUntilStallEnds`, the write is late. With
+//! `Lost::ReplyOfStalledServer`, the client sees the same stall, but the write is already applied.
+//!
 //! Tests run against an in-memory server in virtual time. Faults affect only `env.client`. Its
 //! short session has a timeout of 10 s.
 
@@ -8,7 +15,7 @@ use smol::future::FutureExt;
 
 use crate::prelude::*;
 
-/// Runs `work`, whose first request of this operation is applied 10 s late.
+/// Runs `work`, whose first `op` request is applied 10 s late. Then allows a minute for cleanup.
 async fn with_late_write<T>(env: &TestEnv, op: OpCode, work: impl Future<Output = T>) -> T {
     env.disconnect_at_next(op, Lost::RequestUntilStallEnds);
     let stall = async {
@@ -136,21 +143,21 @@ fn a_late_write_does_not_undo_the_next_change_of_a_barrier() {
 
 #[test]
 fn a_member_that_has_left_does_not_count_in_the_next_round_of_a_double_barrier() {
-    for is_dropped in [false, true] {
+    for drops_guard in [false, true] {
         run_with_short_session(async |env| {
             env.other_client.create("/b", b"").await.unwrap();
             let [ours, theirs] =
                 [&env.client, &env.other_client].map(|client| DoubleBarrier::new(client, "/b", 2).unwrap());
-            let pass = async |barrier: &DoubleBarrier| {
-                let inside = barrier.enter_timeout(SECOND * 5).await.unwrap().unwrap();
-                if !is_dropped {
-                    inside.leave().await.unwrap();
+            let enter_and_leave = async |barrier: &DoubleBarrier| {
+                let guard = barrier.enter_timeout(SECOND * 5).await.unwrap().unwrap();
+                if !drops_guard {
+                    guard.leave().await.unwrap();
                 }
             };
             let stall_end = env.now() + SECOND * 10;
 
             let entered_alone = with_late_write(&env, OpCode::Create2, async {
-                zip(pass(&ours), pass(&theirs)).await;
+                zip(enter_and_leave(&ours), enter_and_leave(&theirs)).await;
                 let first_round_end = env.zxid();
                 env.other_client.sleep_until(stall_end).await.unwrap();
                 // Wait until the first round's member nodes are gone, or `theirs` would join that
@@ -165,7 +172,7 @@ fn a_member_that_has_left_does_not_count_in_the_next_round_of_a_double_barrier()
             .await;
 
             // The late create must not count as the second member.
-            assert!(entered_alone.is_none(), "dropped: {is_dropped}");
+            assert!(entered_alone.is_none(), "dropped: {drops_guard}");
         });
     }
 }
@@ -247,21 +254,22 @@ fn an_exact_update_does_not_bring_a_deleted_node_back() {
 
 #[test]
 fn an_exact_update_is_applied_once_whichever_write_creates_its_marker() {
-    // An exact update creates a *marker* node with its write. After the stall, the client sends a
-    // second create for that marker, which gets `fault`. If it is throttled, the late write creates
-    // the marker. If only its reply is lost, the second create does.
+    // An exactly-once update creates a marker node in the same transaction as its write. To make a
+    // stalled transaction fail, the client creates that marker itself. This create gets `fault`:
+    // * If it is throttled, the late transaction succeeds, and must not be retried.
+    // * If only its reply is lost, the late transaction fails, and must be retried.
     for fault in [Fault::Refuse(ErrorCode::ThrottledOp), Fault::Disconnect(Lost::Reply)] {
         run_with_short_session(async |env| {
             env.other_client.create("/n-ops", b"").await.unwrap();
             let number = AtomicNumber::new(&env.client, "/n").unwrap().effect(Effect::ExactlyOnce);
-            let fail_second_create = async {
+            let fail_marker_create = async {
                 env.sleep_ms(1_000).await;
                 env.set_fault_filter(move |_, request| (request.op == OpCode::Create2).then_some(fault));
                 env.sleep_ms(9_500).await;
                 env.clear_fault_filter();
             };
 
-            let (added, ()) = with_late_write(&env, OpCode::Multi, zip(number.add(1), fail_second_create)).await;
+            let (added, ()) = with_late_write(&env, OpCode::Multi, zip(number.add(1), fail_marker_create)).await;
 
             assert_eq!(added.unwrap().map(|counted| counted.after), Outcome::Applied(1), "{fault:?}");
             assert_eq!(number.get().await.unwrap(), 1, "{fault:?}");
@@ -362,6 +370,7 @@ fn a_late_removal_of_a_kept_node_spares_its_successor() {
     }
 }
 
+/// `set` waits for its late create. The barrier is set by then, so a timeout is no failure.
 #[test]
 fn setting_a_barrier_succeeds_if_the_request_timeout_ends_the_wait() {
     run_with(
@@ -380,15 +389,16 @@ fn setting_a_barrier_succeeds_if_the_request_timeout_ends_the_wait() {
 
 #[test]
 fn cleanup_of_a_late_join_spares_the_clients_next_node() {
-    // The next `/g/me` comes from a plain `create` or from a second `join`.
+    // After a cancelled join, the client keeps looking for a late `/g/me` to delete. Meanwhile, it
+    // creates that node on purpose, with a plain `create` or a second `join`.
     for is_plain_create in [false, true] {
         run_with_short_session(async |env| {
             env.other_client.create("/g", b"").await.unwrap();
             let join = || Group::new(&env.client, "/g").unwrap().join("me", "address").unwrap();
             env.disconnect_at_next(OpCode::Create2, Lost::ReplyOfStalledServer);
-            let given_up = join();
+            let cancelled_join = join();
             env.sleep_ms(100).await;
-            drop(given_up);
+            drop(cancelled_join);
             let _next = (!is_plain_create).then(join);
             env.sleep_ms(8_000).await;
             if is_plain_create {

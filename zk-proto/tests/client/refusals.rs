@@ -36,7 +36,6 @@ impl TestEnv {
         self.forbid(path, Perms(0)).await;
     }
 
-    /// Returns how many requests `self.client` makes in this time.
     async fn requests_in(&self, millis: u64) -> usize {
         let before = self.requests().len();
         self.sleep_ms(millis).await;
@@ -156,6 +155,7 @@ fn an_ack_whose_reply_is_lost_reports_an_unreadable_claim() {
         env.forbid(delivery.claim(), Perms::READ).await;
         env.set_fault_filter(|_, request| (request.op == OpCode::Multi).then_some(Fault::Disconnect(Lost::Reply)));
 
+        // The ack's check of the claim needs read permission, so the item stays in the queue.
         assert_eq!(delivery.ack().await, Err(Error::Server(ErrorCode::NoAuth)));
         assert_eq!(queue.len().await, Ok(1));
     });

@@ -26,7 +26,6 @@ use zk_proto::{
 pub(crate) use crate::network::io::TIMEOUT;
 use crate::network::{Frame, Link};
 
-/// A request as the server sees it.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct ReceivedRequest {
     pub(crate) xid: i32,
@@ -87,7 +86,6 @@ impl ScriptedServer {
         (server, client)
     }
 
-    /// Makes a client with a connected session.
     pub(crate) fn connected() -> (Self, Client) {
         Self::connected_with(Builder::from_config(config()))
     }
@@ -132,7 +130,6 @@ impl ScriptedServer {
         self.run_until_idle();
     }
 
-    /// Drives the client until nothing is left to do.
     pub(crate) fn run_until_idle(&mut self) {
         for _ in 0..1000 {
             self.link.open_or_close_as_wanted(&mut self.driver, self.now);
@@ -166,7 +163,6 @@ impl ScriptedServer {
         task.result()
     }
 
-    /// Decodes the requests that have arrived at the server.
     fn receive_requests(&mut self) {
         while let Some(frame) = self.link.connection.receive() {
             match frame {
@@ -210,14 +206,12 @@ impl ScriptedServer {
         self.link.connection.send_event(event_type, path);
     }
 
-    /// Sends a watch event.
     pub(crate) fn fire_watch(&mut self, event_type: EventType, path: &str) {
         self.write_event(event_type, path);
         self.deliver();
         self.run_until_idle();
     }
 
-    /// Closes the connection.
     pub(crate) fn disconnect(&mut self) {
         self.requests.clear();
         self.link.cut(&mut self.driver, self.now);
@@ -241,12 +235,10 @@ impl ScriptedServer {
         self.run_until_idle();
     }
 
-    /// Returns the paths of the unanswered requests.
     pub(crate) fn pending_paths(&self) -> Vec<&str> {
         self.requests.iter().map(|request| request.path.as_str()).collect()
     }
 
-    /// Returns the operations of the unanswered requests.
     pub(crate) fn pending_ops(&self) -> Vec<OpCode> {
         self.requests.iter().map(|request| request.op).collect()
     }
@@ -284,12 +276,10 @@ impl Jute for EmptyRecord {
     }
 }
 
-/// Returns a `getData` reply with these bytes.
 pub(crate) fn data_reply(bytes: &'static str) -> GetDataResponse {
     GetDataResponse { data: Some(bytes.into()), stat: Stat::default() }
 }
 
-/// A waker that counts its calls.
 #[derive(Debug, Default)]
 pub(crate) struct WakeCounter(AtomicUsize);
 
@@ -300,7 +290,6 @@ impl Wake for WakeCounter {
 }
 
 impl WakeCounter {
-    /// Returns the number of wakes, and resets it to zero.
     pub(crate) fn take_count(&self) -> usize {
         self.0.swap(0, Ordering::SeqCst)
     }
@@ -344,7 +333,6 @@ impl<F: Future> ManualTask<F> {
     }
 }
 
-/// Polls a future once; it must be complete.
 pub(crate) fn expect_ready<F: IntoFuture>(future: F) -> F::Output {
     match ManualTask::new(future).poll() {
         Poll::Ready(output) => output,

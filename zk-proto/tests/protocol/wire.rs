@@ -201,7 +201,6 @@ fn len_field(frame: &Bytes) -> [u8; 4] {
     i32::try_from(frame.len()).expect("a short frame").to_be_bytes()
 }
 
-/// Asserts that a value can be encoded, and that decoding the bytes returns it.
 fn assert_roundtrip(record: &RecordType, value: &Value) {
     let bytes = encode(record, value);
     let mut input = Decoder::new(bytes.clone());
@@ -228,12 +227,10 @@ fn assert_decodes_safely(sample: &Sample, bytes: &Bytes) {
     }
 }
 
-/// Returns the most memory that was allocated at any time while a record was decoded.
 fn peak_bytes_decoding<T: Jute>(bytes: &Bytes) -> u64 {
     measure(|| drop(Decoder::new(bytes.clone()).get::<T>())).bytes_max
 }
 
-/// Asserts that decoding fails without allocating, and returns the kind of error.
 fn error_without_allocation<T: Jute + Debug>(bytes: &Bytes) -> DecodeErrorKind {
     let mut input = Decoder::new(bytes.clone());
     let mut outcome = None;

@@ -22,7 +22,7 @@ use zk_proto::{
     session::{End, State},
 };
 
-use super::{Adapter, TestContext, context, is_suspended, pause, wait_for_state, with_timeout, within};
+use super::{Adapter, TestContext, context, is_suspended, pause as sleep, wait_for_state, with_timeout, within};
 
 /// Its value is `<task> <connect string> <session timeout in ms>`. Only the task `hold` uses the
 /// timeout.
@@ -90,12 +90,10 @@ impl Process {
         }
     }
 
-    /// Pauses the whole process.
     pub(super) fn pause(&self) {
         self.set_running(false);
     }
 
-    /// Resumes the process.
     pub(super) fn resume(&self) {
         self.set_running(true);
     }
@@ -120,7 +118,6 @@ impl Drop for Process {
     }
 }
 
-/// Returns whether this process was started to run [`main`].
 pub(super) fn is_child_process() -> bool {
     env::var_os(TASK_VARIABLE).is_some()
 }
@@ -179,7 +176,6 @@ async fn print_states(client: &Client) {
     }
 }
 
-/// The resources that clients use in their process.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 struct ResourceCounts {
     sockets: usize,
@@ -212,7 +208,7 @@ async fn create_and_drop_clients(context: &TestContext, servers: &str) {
     // The first client creates the permanent resources: the threads of the runtime and the timer
     // thread.
     let first = context.connect(servers).await;
-    pause(Duration::from_millis(1)).await;
+    sleep(Duration::from_millis(1)).await;
     with_timeout(first.close()).await;
     drop(first);
     wait_for_resources(context, |counts| counts.sockets == runtime_sockets && counts.tasks == 0).await;
@@ -262,11 +258,10 @@ async fn drop_clients_in_every_state(
     drop((connected, disconnected, connecting, pending, watcher, closing, close));
 }
 
-/// Waits until the resources meet a condition.
 async fn wait_for_resources(context: &TestContext, is_met: impl Fn(ResourceCounts) -> bool) {
     let settled = async {
         while !is_met(ResourceCounts::now(context)) {
-            pause(Duration::from_millis(20)).await;
+            sleep(Duration::from_millis(20)).await;
         }
     };
     // Gives up before the scenario's time limit, so that the message can name the resources.

@@ -28,7 +28,6 @@ use super::{
 /// Of the scenarios that do not always run, a default run samples one in this many.
 const SAMPLE_ONE_IN: u64 = 50;
 
-/// How an adapter runs a scenario.
 type ScenarioRunner<A> = fn(A, Setting, fn(TestContext) -> ScenarioFuture);
 
 /// The suite for one adapter, as a test binary with `harness = false` in its manifest:
@@ -152,7 +151,6 @@ impl<A: Adapter> Suite<A> {
         (trials, skipped)
     }
 
-    /// Returns whether a scenario runs when no argument selects any.
     fn runs_by_default(&self, setting: Setting, group: &Group, scenario: &Scenario) -> bool {
         let needs = |need| group.needs.contains(&need) || scenario.needs.contains(&need);
         if needs(Need::OptInForCpuTime) || (needs(Need::OptInOnRealServers) && setting.kind() == ServerKind::Real) {
@@ -195,7 +193,6 @@ fn test_name(setting: Setting, group: &Group, scenario: &Scenario) -> String {
     format!("{}::{}::{}", setting.name(), group.name, scenario.name)
 }
 
-/// Returns the reason if the servers of a setting do not support a scenario.
 fn unsupported_reason(setting: Setting, group: &Group, scenario: &Scenario) -> Option<&'static str> {
     group.needs.iter().chain(scenario.needs).find_map(|need| need.unsupported_reason(setting))
 }
@@ -291,7 +288,6 @@ fn sample_hash(name: &str, seed: u64) -> u64 {
     name.bytes().chain(seed.to_le_bytes()).fold(FNV_OFFSET_BASIS, step) >> 7
 }
 
-/// How long scenarios took.
 #[derive(Clone, Default)]
 struct ScenarioTimes(Arc<Mutex<Vec<(Duration, String)>>>);
 
@@ -300,7 +296,6 @@ impl ScenarioTimes {
         self.0.lock().unwrap_or_else(PoisonError::into_inner).push((time, name));
     }
 
-    /// Prints the times if `ZK_TESTING_TIMES` is set, the longest first.
     fn print(&self) {
         if env::var_os("ZK_TESTING_TIMES").is_none() {
             return;

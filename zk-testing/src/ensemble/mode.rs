@@ -19,7 +19,6 @@ pub enum Mode {
     ReadOnly,
 }
 
-/// The answer of a server that was asked for its mode.
 #[derive(Debug)]
 pub(super) enum ModeReply {
     /// The server did not answer, or its answer was invalid.

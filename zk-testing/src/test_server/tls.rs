@@ -25,7 +25,6 @@ pub(super) struct ClientAuth {
     pub(super) is_required: bool,
 }
 
-/// The TLS configuration of a server.
 #[derive(Clone, Debug)]
 pub(super) struct TlsAcceptor(Arc<ServerConfig>);
 
@@ -67,7 +66,6 @@ impl TlsAcceptor {
     }
 }
 
-/// The TLS state of one connection.
 pub(super) struct TlsConnection {
     connection: Box<ServerConnection>,
     is_certificate_reported: bool,
@@ -109,7 +107,6 @@ impl TlsConnection {
         self.connection.wants_write()
     }
 
-    /// Writes encrypted bytes.
     pub(super) fn write(&mut self, stream: &mut impl Write) -> io::Result<usize> {
         self.connection.write_tls(stream)
     }

@@ -4,8 +4,10 @@
 //! A *workload* is what the simulated clients do. A run's [`Coverage`] counts what occurred, by
 //! class and name. `sized(quick, full)` selects `full` if `ZK_TEST_FULL` is set, as in CI.
 //!
-//! `Mixed` is the workload that makes every kind of call. A run's *digest* is a hash that changes
-//! with the bytes and the timing of its requests.
+//! `Mixed` makes every kind of call, and `Sizes` reads and writes nodes of all sizes. `Holders`
+//! holds locks through faults, and `Load` holds them during bursts of requests.
+//!
+//! A run's *digest* is a hash that changes with the bytes and the timing of its requests.
 
 use std::{collections::BTreeSet, ops::Range, time::Duration};
 
@@ -41,7 +43,7 @@ fn the_rotating_seed_range_passes() {
         return println!("skipped: ZK_TEST_ROTATION is not set");
     };
     println!("ZK_TEST_ROTATION={rotation}");
-    // Each rotation has its own block of seeds, far above the fixed range.
+    // Each value of the variable selects its own block of seeds, far above the fixed range.
     let base = 1_000_000 + rotation.parse::<u64>().expect("a number") * 1_000;
 
     run_all(base..base + 600, &Config::default(), &Mixed);
@@ -200,7 +202,6 @@ impl Application for Reconfigured<Box<dyn Application>> {
     }
 }
 
-/// Returns the names of the simulator's checks that fail for any of these seeds.
 fn failed_checks(seeds: Range<u64>, workload: &dyn Workload) -> BTreeSet<&'static str> {
     let failures = seeds.filter_map(|seed| sim::run(seed, &Config::default(), workload).err());
     failures.map(|failure| failure.violation.check).collect()
@@ -226,8 +227,8 @@ fn the_load_workload_fails_without_an_in_flight_limit() {
 
 #[test]
 fn a_holder_whose_writes_fill_the_socket_keeps_its_lock() {
-    let seed = 886;
-    let coverage = run_all(seed..seed + 1, &Config::default(), sim::workload("load").unwrap());
+    let seed_that_fills_the_socket = 886..887;
+    let coverage = run_all(seed_that_fills_the_socket, &Config::default(), sim::workload("load").unwrap());
 
     // "held throughout" counts the clients that kept their lock until the end of the run.
     assert!(coverage.missing([("workload", "held throughout")]).is_empty(), "{coverage}");

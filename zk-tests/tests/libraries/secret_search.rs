@@ -16,7 +16,6 @@ impl Printed {
         self.text.push_str(&format!("{value:?}\n{value:#?}\n"));
     }
 
-    /// Prints an error with all its sources.
     pub(crate) fn add_error(&mut self, error: &dyn Error) {
         let mut next = Some(error);
         while let Some(error) = next {
@@ -26,7 +25,6 @@ impl Printed {
         }
     }
 
-    /// Prints the error of a call that must fail.
     #[track_caller]
     pub(crate) fn add_expected_error<T>(&mut self, result: Result<T, impl Error>) {
         match result {

@@ -71,7 +71,6 @@ impl Member {
         self.view_digest.load(Relaxed)
     }
 
-    /// Returns the XOR of the hashes of all nodes in the cache.
     pub(crate) fn cache_digest(&self) -> u64 {
         self.cache.snapshot().iter().fold(0, |digest, (path, node)| digest ^ hash(path, &node.data))
     }
@@ -103,7 +102,6 @@ impl Member {
         }
     }
 
-    /// Holds the lock, and acquires it again after each loss.
     async fn hold_lock(self: Arc<Self>, lock: Lock) {
         loop {
             let Ok(guard) = lock.acquire().await else {
@@ -118,7 +116,6 @@ impl Member {
         }
     }
 
-    /// Alternates between reading and writing `path`.
     async fn call_each_second(self: Arc<Self>, client: Client, path: String) {
         let start = Instant::now();
         for is_write in [false, true].into_iter().cycle() {

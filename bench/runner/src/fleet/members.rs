@@ -70,7 +70,6 @@ impl Fleet {
         Ok(fleet)
     }
 
-    /// Starts another client, and waits until its cache is filled.
     fn add_client(&mut self) -> Result<()> {
         self.process.ask("add")?;
         self.size += 1;
@@ -80,7 +79,7 @@ impl Fleet {
         Ok(())
     }
 
-    /// Causes an event, and counts until the fleet has recovered.
+    /// Causes an event, and counts traffic and failures until the fleet has recovered.
     pub(super) fn measure(&mut self, event: fn(&mut Self) -> Result<CacheRecovery>) -> Result<Figures> {
         // Reading the counters resets them.
         self.process.ask("counts")?;

@@ -225,7 +225,6 @@ fn unmatchable_entry() -> Acl {
     Acl::digest(Perms::ALL, "zk-trial:none")
 }
 
-/// Returns `scheme:id`.
 fn id_key(entry: &Acl) -> String {
     let scheme = entry.id.scheme.as_deref().unwrap_or_default();
     let id = entry.id.id.as_deref().unwrap_or_default();

@@ -12,6 +12,8 @@ use zk_proto::{record::Value, wire::Text};
 
 use super::bytes::{hex, unhex};
 
+const UNICODE_ESCAPE_LEN: usize = r"\uXXXX".len();
+
 /// Parses JSON. Reads half a surrogate pair, such as `\ud83d`, as U+FFFD.
 pub(super) fn parse(text: &[u8]) -> Result<Json, String> {
     let text = str::from_utf8(text).map_err(|error| format!("not UTF-8: {error}"))?;
@@ -26,22 +28,23 @@ fn replace_lone_surrogates(text: &str) -> String {
     while let Some(at) = rest.find('\\') {
         let (before, escape) = rest.split_at(at);
         replaced.push_str(before);
-        let len = match (surrogate(escape), escape.get(6..).and_then(surrogate)) {
-            // A high and a low surrogate form a complete pair: two escapes of six characters each.
-            (Some(0xD800..0xDC00), Some(0xDC00..)) => 12,
-            (Some(_), _) => {
-                replaced.push_str("\\ufffd");
-                rest = &escape[6..];
-                continue;
-            }
-            // Any other escape: copy the backslash and the next character. That character may be a
-            // second backslash, or, in malformed JSON, take several bytes.
-            (None, _) => escape.chars().take(2).map(char::len_utf8).sum(),
-        };
-        replaced.push_str(&escape[..len]);
+        let len = escape_len(escape);
+        let is_lone_surrogate = len == UNICODE_ESCAPE_LEN && surrogate(escape).is_some();
+        replaced.push_str(if is_lone_surrogate { "\\ufffd" } else { &escape[..len] });
         rest = &escape[len..];
     }
     replaced + rest
+}
+
+/// Returns how many bytes to consume at a backslash. A complete surrogate pair is consumed at once.
+fn escape_len(text: &str) -> usize {
+    match (surrogate(text), text.get(UNICODE_ESCAPE_LEN..).and_then(surrogate)) {
+        // A high surrogate, followed by a low one.
+        (Some(0xD800..0xDC00), Some(0xDC00..)) => 2 * UNICODE_ESCAPE_LEN,
+        (Some(_), _) => UNICODE_ESCAPE_LEN,
+        // The backslash and the next character, which may be a backslash or take several bytes.
+        (None, _) => text.chars().take(2).map(char::len_utf8).sum(),
+    }
 }
 
 /// Parses the escape at the beginning of a text, if it is half a surrogate pair.
@@ -104,7 +107,6 @@ fn is_malformed(wire: &Text) -> bool {
     str::from_utf8(wire.as_wire()).is_err()
 }
 
-/// Replaces several U+FFFD in a row by one.
 fn dedup_replacements(text: &str) -> String {
     let mut characters: Vec<char> = text.chars().collect();
     characters.dedup_by(|next, previous| next == previous && *next == char::REPLACEMENT_CHARACTER);
@@ -136,7 +138,6 @@ pub(super) fn to_value(json: &Json, template: &Value) -> Option<Value> {
     })
 }
 
-/// Converts a record to the JSON of a vector.
 pub(super) fn to_json(value: &Value) -> Json {
     match value {
         Value::Null => Json::Null,
@@ -149,7 +150,6 @@ pub(super) fn to_json(value: &Value) -> Json {
     }
 }
 
-/// Formats JSON, and shortens it if it is long.
 pub(super) fn excerpt(json: &Json) -> String {
     const SHOWN: usize = 80;
     let text = json.to_string();

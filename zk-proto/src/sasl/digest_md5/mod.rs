@@ -133,7 +133,6 @@ impl Mechanism for Exchange {
 }
 
 impl Exchange {
-    /// Answers the server's challenge.
     fn respond(&self, token: &[u8]) -> Result<(Step, State), Reason> {
         let challenge = Challenge::parse(token)?;
         let Some(configured_realm) = &self.login.realm else {
@@ -154,6 +153,7 @@ impl Exchange {
         let login = &self.login;
         let cnonce = hex(&self.nonce);
         let uri = format!("{}/{}", login.service, login.host);
+        // `encode` gives the bytes to hash, and `encode_wire` the bytes to send.
         let proof = Proof {
             user: &encode(&login.user, challenge.is_utf8).ok_or(NOT_LATIN_1)?,
             realm: &recode_for_hash(realm.unwrap_or_default(), challenge.is_utf8),
@@ -298,7 +298,6 @@ mod tests {
         DigestMd5::new("bob", "bobsecret")
     }
 
-    /// Returns the response to a challenge.
     fn response(login: &DigestMd5, challenge: &str) -> String {
         match begin(login).step(Some(Bytes::copy_from_slice(challenge.as_bytes()))) {
             Step::Send(token) => String::from_utf8(token.to_vec()).unwrap(),
@@ -306,7 +305,6 @@ mod tests {
         }
     }
 
-    /// Returns why a challenge was not answered.
     fn failure(login: &DigestMd5, challenge: &[u8]) -> String {
         match begin(login).step(Some(Bytes::copy_from_slice(challenge))) {
             Step::Fail(SaslFailure(text)) => text,

@@ -33,7 +33,6 @@ pub(super) fn with_one_item(
     })
 }
 
-/// Erases the types of an acquire function and of the guard that it returns.
 fn boxed_acquire<H: Holder + 'static>(
     acquire: impl AsyncFn(Client) -> Fallible<H> + Copy + 'static,
 ) -> Action<Box<dyn Holder>> {

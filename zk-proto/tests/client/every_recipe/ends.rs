@@ -98,7 +98,6 @@ fn configure(builder: Builder) -> Builder {
     builder.on_expiry(OnExpiry::End).auth(AuthInfo::digest("user", "word")).give_up_after(Duration::from_secs(50))
 }
 
-/// Ends `env.client` by `cause`, and waits until it reports `Ended`.
 async fn end_client(env: &TestEnv, cause: Cause) {
     let client = &env.client;
     match cause {

@@ -53,7 +53,6 @@ pub(crate) fn run_with_short_session<F: Future>(script: impl FnOnce(TestEnv) -> 
     run_with(|builder| builder.session_timeout(Duration::from_secs(10)), script)
 }
 
-/// Returns how long a future takes.
 pub(crate) async fn timed(env: &TestEnv, future: impl IntoFuture) -> Duration {
     let began = env.now();
     future.await;
@@ -140,12 +139,10 @@ impl TestEnv {
         *self.shared.filter.borrow_mut() = Box::new(filter);
     }
 
-    /// Refuses all requests of these operations, and no others.
     pub(crate) fn refuse_all(&self, ops: &'static [OpCode], code: ErrorCode) {
         self.set_fault_filter(move |_, request| ops.contains(&request.op).then_some(Fault::Refuse(code)));
     }
 
-    /// Breaks the connection at the next request of this operation.
     pub(crate) fn disconnect_at_next(&self, op: OpCode, loss: Lost) {
         let mut fault = Some(Fault::Disconnect(loss));
         self.set_fault_filter(move |_, request| fault.take_if(|_| request.op == op));
@@ -160,12 +157,10 @@ impl TestEnv {
         self.shared.requests.borrow().clone()
     }
 
-    /// Returns how many requests of this operation the first client has sent.
     pub(crate) fn sent_count(&self, op: OpCode) -> usize {
         self.requests().iter().filter(|request| request.op == op).count()
     }
 
-    /// Returns the faults so far.
     pub(crate) fn faults(&self) -> Vec<Fault> {
         self.shared.faults.borrow().iter().map(|(_, fault)| *fault).collect()
     }
@@ -175,7 +170,6 @@ impl TestEnv {
         self.faults().iter().any(|fault| matches!(fault, Fault::Disconnect(_)))
     }
 
-    /// Returns whether a fault has ended a session.
     pub(crate) fn has_lost_session(&self) -> bool {
         self.faults()
             .iter()
@@ -282,7 +276,6 @@ impl TestEnv {
         self.shared.first_admitted_client.set(self.shared.processes.borrow().len());
     }
 
-    /// Lets all clients reach the server again.
     pub(crate) fn let_old_clients_reconnect(&self) {
         self.shared.first_admitted_client.set(0);
         self.shared.is_cut_off.set(false);
@@ -297,7 +290,6 @@ impl TestEnv {
         self.server().zxid()
     }
 
-    /// Returns the transaction that created a node, as the server has it.
     pub(crate) fn czxid(&self, path: &str) -> Option<Zxid> {
         self.server().node(path).map(|node| node.stat.czxid)
     }
@@ -314,18 +306,15 @@ impl TestEnv {
         self.server().set_read_only(None, self.shared.now.get());
     }
 
-    /// Lets the first client connect, and waits for that.
     pub(crate) async fn connect(&self) {
         self.shared.is_cut_off.set(false);
         self.client.connected().await.unwrap();
     }
 
-    /// Returns the names of a node's children, as the server has them.
     pub(crate) fn children(&self, path: &str) -> Vec<String> {
         self.server().children(path).unwrap_or_default()
     }
 
-    /// Returns a node's data, as the server has it.
     pub(crate) fn data(&self, path: &str) -> Option<Bytes> {
         self.server().node(path).map(|node| node.data.unwrap_or_default())
     }
@@ -345,13 +334,11 @@ impl TestEnv {
         self.wait_for_retries().await;
     }
 
-    /// Returns the paths of all ephemeral nodes.
     pub(crate) fn ephemerals(&self) -> Vec<String> {
         self.server().sessions().into_iter().flat_map(|session| session.ephemerals).collect()
     }
 }
 
-/// Prints the faults and requests of a run that panics.
 struct ReportOnPanic(Rc<Shared>);
 
 impl Drop for ReportOnPanic {

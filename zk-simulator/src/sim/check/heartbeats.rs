@@ -35,7 +35,6 @@ struct Heartbeat {
     is_lost: bool,
 }
 
-/// The last heartbeats of all sessions.
 #[derive(Debug, Default)]
 pub(crate) struct Heartbeats {
     by_session: BTreeMap<SessionId, Heartbeat>,
@@ -51,7 +50,6 @@ impl Heartbeats {
         self.by_session.insert(session, heartbeat);
     }
 
-    /// Records that a server has received a heartbeat of a session.
     pub(crate) fn record_heartbeat(&mut self, session: SessionId, server: usize, at: Instant) {
         // A server that is cut off cannot report this heartbeat to the leader.
         let is_lost = self.cut_off.contains(&server);
@@ -77,7 +75,6 @@ impl Heartbeats {
         }
     }
 
-    /// Records that a server can reach the others again.
     pub(crate) fn record_server_rejoined(&mut self, server: usize) {
         self.cut_off.remove(&server);
     }

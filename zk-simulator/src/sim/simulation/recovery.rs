@@ -6,6 +6,9 @@ use std::time::Duration;
 use super::Simulation;
 use crate::sim::net::{Close, Direction, FaultStep};
 
+/// The latency between a server and the leader after a lag fault has ended.
+const HEALTHY_LAG: Duration = Duration::from_millis(2);
+
 impl Simulation {
     /// Ends a fault, or begins its next stage.
     pub(super) fn apply_fault_step(&mut self, step: FaultStep) {
@@ -26,14 +29,15 @@ impl Simulation {
                 }
             }
             FaultStep::EndLag(server) => {
-                self.ensemble.set_lag(server, Duration::from_millis(2));
-                self.net.borrow_mut().record_unreachable_for_all();
+                self.ensemble.set_lag(server, HEALTHY_LAG);
+                self.count_servers_as_unreachable_until_now();
             }
             FaultStep::ResumeProcess(process) => {
                 self.net.borrow_mut().trace_line(|| format!("P{process} goes on"));
                 self.resume(process);
             }
             FaultStep::BlackHoleToServer(id) => {
+                // This stage starts to drop bytes, so it must not begin after the fault phase.
                 if !self.have_faults_ended {
                     self.net.borrow_mut().black_hole(id, Direction::ToServer);
                 }
@@ -44,6 +48,13 @@ impl Simulation {
         }
     }
 
+    /// The checks blame a client for a loss only if it could reach a server for long enough. That
+    /// time starts when a fault ends.
+    fn count_servers_as_unreachable_until_now(&mut self) {
+        self.net.borrow_mut().record_unreachable_for_all();
+    }
+
+    /// Tells the checker that a server reports heartbeats again, unless it has another fault.
     fn record_if_rejoined(&mut self, server: usize) {
         if !self.crashed.contains(&server) && !self.isolated.contains(&server) {
             self.net.borrow_mut().checker.heartbeats.record_server_rejoined(server);
@@ -56,7 +67,7 @@ impl Simulation {
         self.end_server_stall();
         self.net.borrow_mut().restore_network();
         self.net.borrow_mut().conditions.restore();
-        self.net.borrow_mut().record_unreachable_for_all();
+        self.count_servers_as_unreachable_until_now();
         self.net.borrow_mut().reset_latencies();
         for server in 0..self.ensemble.len() {
             for step in [FaultStep::RestartServer(server), FaultStep::EndIsolation(server), FaultStep::EndLag(server)] {
@@ -74,12 +85,12 @@ impl Simulation {
         let mut net = self.net.borrow_mut();
         let ids: Vec<u32> = net.connections.keys().copied().collect();
         for id in ids {
-            let is_broken = net.connections.get(&id).is_some_and(|connection| {
+            let is_lossy = net.connections.get(&id).is_some_and(|connection| {
                 connection.to_server.is_black_hole()
                     || connection.to_client.is_black_hole()
                     || connection.drops_next_reply
             });
-            if is_broken {
+            if is_lossy {
                 net.cut(id, Close::Reset);
             }
         }

@@ -346,7 +346,6 @@ enum Panics {
     OnlyRecord,
 }
 
-/// An exploration in progress.
 struct Exploration<'a, 'f> {
     options: &'a Explorer,
     test: &'a mut Test<'a, 'f>,
@@ -391,6 +390,7 @@ impl Exploration<'_, '_> {
         let repeats_first_run = self.options.budget.is_none_or(|budget| budget > 2);
         self.total += usize::from(repeats_first_run);
         let single_fault_runs = self.run_single_faults(&fault_free)?;
+        // Pairs: add a second fault to each of those runs.
         for (baseline, injection) in self.sample_next_faults(&single_fault_runs) {
             self.run_and_check(baseline.plan.with_fault(injection), Some(baseline))?;
         }
@@ -435,6 +435,7 @@ impl Exploration<'_, '_> {
         sample
     }
 
+    /// Keeps a run that has passed. Runs with one more fault must repeat it up to that fault.
     fn baseline(&self, run: Run) -> Baseline {
         Baseline::new(run, |injection: &Injection| !self.options.without.contains(&injection.fault))
     }

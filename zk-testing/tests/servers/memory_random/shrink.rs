@@ -4,7 +4,6 @@ use std::time::{Duration, Instant};
 
 use crate::memory_random::{server_pair::Difference, settings::Settings, step::Step};
 
-/// How long shrinking may take.
 const TIME_LIMIT: Duration = Duration::from_secs(60);
 
 /// How long to wait for a reply. A reply that is only late may count as missing here.

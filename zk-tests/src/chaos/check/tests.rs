@@ -1,13 +1,20 @@
 //! Tests each checker of chaos runs with small histories that keep or break its guarantee.
 //!
-//! Times are ranges of seconds. For example, `write(1, 2..3, "/a", 10, 4)` is operation
-//! 1, which runs from second 2 to 3, and sets `/a` with zxid 10 and version 4. Each table row
-//! begins with the number of violations that the checker must find.
+//! A history is a list of steps. Most are operations, whose times are in seconds:
+//!
+//! * `op(1, 7, 2..3, call, outcome)`: operation 1, of session 7, runs from second 2 to 3.
+//! * `write(1, 2..3, "/a", 10, 4)`: operation 1 sets `/a`, with zxid 10 and version 4.
+//! * `read(2, 7, 5, "/a", revision(10, 4, 1))`: operation 2, of session 7, reads that write at
+//!   second 5.
+//!
+//! Each table row begins with the number of violations that the checker must find.
 
 use std::ops::Range;
 
 use super::*;
 use crate::chaos::history::*;
+
+const SECOND: Time = 1_000_000_000;
 
 /// Adds something to a history.
 type Step = Box<dyn FnOnce(&mut History)>;
@@ -45,24 +52,19 @@ fn observed(observation: Observation) -> Step {
     Box::new(|history| history.observations.push(observation))
 }
 
-/// Edits the state at the end of the run.
 fn edit_final_state<T>(change: impl FnOnce(&mut FinalState) -> T + 'static) -> Step {
     Box::new(|history| {
         change(history.final_state.get_or_insert_default());
     })
 }
 
-/// A node that exists at the end.
 fn final_node(path: &'static str, revision: NodeRevision) -> Step {
     edit_final_state(move |state| state.nodes.insert(path.into(), revision))
 }
 
-/// The children of a node at the end.
 fn final_children(path: &'static str, names: &'static [&str]) -> Step {
     edit_final_state(move |state| state.children.insert(path.into(), names.iter().map(ToString::to_string).collect()))
 }
-
-const SECOND: Time = 1_000_000_000;
 
 /// The state of a node whose data the operation `value` has written.
 fn revision(mzxid: i64, version: i32, value: OpId) -> NodeRevision {
@@ -119,10 +121,10 @@ fn all_checkers_accept_a_good_history_and_pass_on_what_clients_report() {
 #[test]
 fn a_cache_that_lacks_or_confuses_or_keeps_a_node_is_noticed() {
     // The cached children with their mzxids: correct, missing, stale, and one too many.
-    for (violations, below) in
+    for (violations, children) in
         [(0, &[("/t/a", 5)][..]), (1, &[]), (1, &[("/t/a", 4)]), (1, &[("/t/a", 5), ("/t/b", 6)])]
     {
-        let nodes = below.iter().chain(&[("/t", 1)]).map(|(path, mzxid)| (path.to_string(), (1, *mzxid))).collect();
+        let nodes = children.iter().chain(&[("/t", 1)]).map(|(path, mzxid)| (path.to_string(), (1, *mzxid))).collect();
         let cache = observed(Observation::CacheContents { client_id: 1, cache: "/t".into(), nodes });
         // `/ts` shares a prefix with `/t`, but is outside the cached tree.
         let tree = [("/t", 1), ("/t/a", 5), ("/ts", 9)].map(|(path, mzxid)| final_node(path, revision(mzxid, 0, 0)));
@@ -243,15 +245,14 @@ fn sequential_nodes_that_are_lost_duplicate_refused_or_out_of_order_are_noticed(
     let create_sequential =
         |id: u64, outcome| op(id, 1, consecutive_times(id), create("/log/", NodeKind::Numbered), outcome);
     // Names are `<operation id>-<sequence number>`. Creates 1 and 3 succeeded, 2 has an unknown
-    // outcome, and 4 was refused. The bad rows: 3 is lost, 2 exists twice, 4 exists, 3 is
-    // renumbered.
+    // outcome, and 4 was refused.
     for (violations, names) in [
         (0, &["1-00", "3-02"][..]),
         (0, &["1-00", "2-01", "3-02"]),
-        (1, &["1-00"]),
-        (1, &["1-00", "2-01", "2-03", "3-02"]),
-        (1, &["1-00", "3-02", "4-01"]),
-        (1, &["1-00", "3-07"]),
+        (1, &["1-00"]),                         // 3 is lost
+        (1, &["1-00", "2-01", "2-03", "3-02"]), // 2 exists twice
+        (1, &["1-00", "3-02", "4-01"]),         // 4 exists
+        (1, &["1-00", "3-07"]),                 // 3 is renumbered
     ] {
         let outcomes = [created("/log/1-00", 10), unknown(), created("/log/3-02", 30), refused()];
         let creates = (1..).zip(outcomes).map(|(id, outcome)| create_sequential(id, outcome));
@@ -356,15 +357,19 @@ fn data_is_written_once_and_is_not_lost() {
     let first = || write(1, 1..2, "/a", 10, 1);
     let failed = |id: u64, outcome| op(id, 1, consecutive_times(id), set("/a"), outcome);
     let written = revision(10, 1, 1);
-    let again = revision(20, 2, 1);
+    let written_again = revision(20, 2, 1);
 
     // A write in doubt may be there, and an acknowledged one must be.
     let steps = [first(), failed(2, unknown()), write(3, 5..6, "/a", 30, 3), read(4, 2, 4, "/a", revision(20, 2, 2))];
     assert_violations(0, check, steps.into_iter().chain([final_node("/a", revision(30, 3, 3))]));
     assert_violations(1, check, [first(), write(2, 3..4, "/a", 20, 2), final_node("/a", written)]);
     // A write was applied twice.
-    assert_violations(1, check, [write(1, 1..2, "/a", 20, 2), final_node("/a", again)]);
-    assert_violations(1, check, [failed(1, unknown()), read(2, 2, 3, "/a", written), read(3, 2, 5, "/a", again)]);
+    assert_violations(1, check, [write(1, 1..2, "/a", 20, 2), final_node("/a", written_again)]);
+    assert_violations(
+        1,
+        check,
+        [failed(1, unknown()), read(2, 2, 3, "/a", written), read(3, 2, 5, "/a", written_again)],
+    );
     // The data was refused, belongs to another node, or has no writer.
     assert_violations(1, check, [failed(1, refused()), read(2, 2, 3, "/a", written)]);
     assert_violations(1, check, [first(), read(2, 2, 3, "/b", written)]);
@@ -413,7 +418,8 @@ fn a_watch_that_misses_a_change_or_repeats_one_is_noticed() {
     ] {
         let path = "/a".into();
         let what = "data".into();
-        let seen = Observation::OneShotWatch { client_id, at, session, path, what, left: (1, 1), read, fired };
+        let when_set = (1, 1);
+        let seen = Observation::OneShotWatch { client_id, at, session, path, what, left: when_set, read, fired };
         assert_violations(violations, watches::check, [observed(seen)]);
     }
 }

@@ -147,7 +147,6 @@ fn check_against_writer(
     violations.push(Violation::new("values", format!("{path}, {revision:?}: {what}"), [writer, op]));
 }
 
-/// Returns the nodes to which an operation writes data.
 fn written_paths(call: &Call) -> Vec<&str> {
     match call {
         Call::Set(sets) => sets.iter().map(|set| set.path.as_str()).collect(),

@@ -51,6 +51,7 @@ fn stall_after_first_write(line: &str, timeout: &str) -> StalledCommand {
         if server.dump("/") == before {
             return ReplyAction::Forward;
         }
+        // The first write is applied. Hold its reply until the test drops `outage_trigger`.
         let (outage_trigger, trigger_dropped) = mpsc::channel::<()>();
         first_write_sender.send(outage_trigger).unwrap();
         _ = trigger_dropped.recv();

@@ -128,6 +128,7 @@ fn curator_recreates_the_node_when_our_session_ends() {
     let ours = client.get_data("/node").wait().unwrap().1.ephemeral_owner;
     curator.request("node keep /node theirs");
     proxied_client.disconnect_until_expiry();
+    // Wait until another session owns the node.
     loop {
         let (stat, mut watcher) = client.exists("/node").watch().wait().unwrap();
         match stat {

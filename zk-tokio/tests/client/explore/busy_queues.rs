@@ -82,7 +82,8 @@ fn item_number(item: &Item) -> usize {
     std::str::from_utf8(&item.data()).unwrap().parse().unwrap()
 }
 
-/// Starts a server that answers a create in a transaction without a `Stat`.
+/// Starts a server that answers a create in a transaction without a `Stat`, so that a worker does
+/// not learn the zxid of its claim from the reply (ZOOKEEPER-4026).
 fn cluster_v3_8() -> Cluster {
     Cluster::from_builder(TestServer::builder().version(Version::V3_8)).unwrap()
 }

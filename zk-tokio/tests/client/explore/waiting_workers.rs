@@ -48,7 +48,6 @@ impl Worker {
     const POLLING: Self = Self { job_time: Duration::ZERO, take_timeout: SECOND };
 }
 
-/// Sets the queue options that a test uses.
 type Configure = fn(WorkQueue) -> WorkQueue;
 
 /// A producer and workers, which are a round trip away from the server.
@@ -134,7 +133,12 @@ impl Fleet {
         latencies.into_iter().max().unwrap()
     }
 
-    /// Puts single items, and returns the transactions for each: its claims and its ack.
+    /// Puts a first item, for which all workers compete. Afterwards, the losers back off.
+    async fn establish_winner(&self) {
+        self.put_and_measure_latency(1, SECOND).await;
+    }
+
+    /// Puts items one by one. Returns the average number of claims and acks for an item.
     async fn transactions_per_item(&self, items: usize, interval: Duration) -> u64 {
         let before = self.cluster.requests()[&OpCode::Multi];
         self.put_and_measure_latency(items, interval).await;
@@ -173,6 +177,7 @@ async fn the_acks_of_a_single_worker_do_not_delay_its_next_item() {
     }
     fleet.start_worker(queue, Worker::ENDLESS_JOBS);
 
+    // Acknowledge all items but one, while the worker waits for a new item.
     for delivery in deliveries.drain(1..) {
         assert_eq!(delivery.ack().await, Ok(Settled::Done));
         sleep_secs(1).await;
@@ -208,8 +213,9 @@ async fn idle_workers_that_poll_write_nothing() {
     sleep_secs(60).await;
 
     assert_eq!(fleet.cluster.zxid(), zxid_before);
-    // Ten workers have each made 60 calls of `take_timeout`, which cost six requests each.
-    assert_eq!((request_count(&fleet.cluster) - requests_before) / 600, 6, "requests for a wait");
+    // Each of the ten workers has called `take_timeout` once a second.
+    let calls = 10 * 60;
+    assert_eq!((request_count(&fleet.cluster) - requests_before) / calls, 6, "requests for a wait");
 }
 
 #[tokio::test(start_paused = true)]
@@ -224,7 +230,7 @@ async fn few_of_many_idle_workers_claim_an_item() {
     for configure in configurations {
         let mut fleet = Fleet::new(Cluster::new(), configure).await;
         fleet.add_workers(50, Worker::INSTANT_JOBS).await;
-        fleet.put_and_measure_latency(1, SECOND).await;
+        fleet.establish_winner().await;
 
         // In the longest interval, the server deletes the empty containers.
         for interval in [SECOND / 10, SECOND * 5] {
@@ -242,7 +248,7 @@ async fn tasks_of_one_queue_with_long_jobs_take_turns() {
     (0..30).for_each(|_| fleet.start_worker(queue.clone(), Worker::ENDLESS_JOBS));
     sleep_secs(1).await;
 
-    fleet.put_and_measure_latency(1, SECOND).await;
+    fleet.establish_winner().await;
 
     assert!(fleet.transactions_per_item(28, SECOND).await <= 4);
     assert!(fleet.put_and_measure_latency(1, SECOND).await <= MAX_BACKOFF + MIN_LATENCY);
@@ -349,6 +355,7 @@ async fn only_the_winner_transfers_the_data_of_an_item() {
     }
     let cases = [
         Case { configure: |queue| queue, delivery_count: None, data_transfers: 1 },
+        // `divert_after` counts each delivery by writing the item back.
         Case { configure: |queue| queue.divert_after(3), delivery_count: Some(1), data_transfers: 2 },
     ];
     for Case { configure, delivery_count, data_transfers } in cases {

@@ -18,8 +18,8 @@ use crate::{
 };
 
 impl Snapshot {
-    /// Runs `--export`: prints the nodes as a JSON array, then warns about what an import of that
-    /// array would lose or reject.
+    /// Runs `--export`: prints the subtree at the path `self.below` as a JSON array, then warns
+    /// about what an import of that array would lose or reject.
     pub(super) fn export(&self, output: &mut Output, tree: &Tree) -> Result<(), Failure> {
         if tree.get(&self.below).is_none() {
             return Err(Failure::new(Exit::NoNode, "the node did not exist").about(&self.below));
@@ -30,6 +30,7 @@ impl Snapshot {
         let flushed = output.flush();
         let failure = report.missing_acl_failure();
         self.print_export_warnings(report);
+        // An output error takes priority over `failure`, unless it is a closed pipe.
         result_after_printing(flushed, failure)
     }
 
@@ -84,7 +85,8 @@ impl Snapshot {
         }
         let omitted_counters = if self.counters { None } else { Some(find_lagging_counters(report.exported)) };
         report.import_problems.warn(omitted_counters);
-        if !self.no_acl || self.counters {
+        let looks_like_backup = !self.no_acl || self.counters;
+        if looks_like_backup {
             report.versions_and_quotas.warn();
         }
         if containers_and_ttls > 0 {
@@ -142,11 +144,11 @@ impl<'a> ExportReport<'a> {
 fn find_lagging_counters(mut nodes: Vec<(&str, &Node)>) -> LagFinder {
     // `LagFinder` needs the nodes in depth-first order.
     nodes.sort_by(|(one, _), (other, _)| one.split('/').cmp(other.split('/')));
-    // The `None` arguments say that the source is not ClickHouse Keeper, and that no copy exists
-    // yet.
-    let mut finder = LagFinder::of_source(None);
+    let clickhouse_keeper = None;
+    let mut finder = LagFinder::of_source(clickhouse_keeper);
     for (path, node) in nodes {
-        finder.visit(path, &node.client_stat(), None);
+        let existing_copy = None;
+        finder.visit(path, &node.client_stat(), existing_copy);
     }
     finder
 }

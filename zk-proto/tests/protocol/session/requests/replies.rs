@@ -262,7 +262,6 @@ fn a_server_that_requires_authentication_ends_the_session() {
     assert_eq!(pair.take_events(), ["LinkFailed a:2181 AuthFailed(Required)", "Ended(AuthFailed)"]);
 }
 
-/// Encodes a multi reply with one minimal result of each given type.
 fn multi_reply(results: &[OpCode]) -> Vec<u8> {
     let mut body: Vec<u8> = Vec::new();
     for &op in results {

@@ -1,5 +1,8 @@
 //! How the session splits its watches into setWatches frames after a reconnect.
 //!
+//! A server closes the connection if a frame is too large for it. So the session limits these
+//! frames, and makes them smaller each time that a connection ends before they are answered.
+//!
 //! Through a [`Pair`], each test plays both the application and the server of a session.
 
 use super::{persistent, recursive, register_watch, register_watch_on_missing_node};
@@ -7,14 +10,14 @@ use crate::session::support::*;
 use crate::size::sized;
 
 /// The default maximum size of a setWatches frame.
-const CHUNK_BYTES: usize = 128 << 10;
+const MAX_FRAME_BYTES: usize = 128 << 10;
 /// The length field and the request header.
 const HEADER_BYTES: usize = 4 + 8;
 
 #[test]
 fn every_frame_of_watches_names_the_same_transaction_and_keeps_to_the_limit() {
-    // The last size is 512 KiB, or 10 MiB if `ZK_TEST_FULL` is set.
-    for total_bytes in [0, 1, CHUNK_BYTES, sized(512 << 10, 10 << 20)] {
+    // No watch, only `/`, about one frame, and 512 KiB (10 MiB if `ZK_TEST_FULL` is set).
+    for total_bytes in [0, 1, MAX_FRAME_BYTES, sized(512 << 10, 10 << 20)] {
         let paths = paths_totalling(total_bytes);
         let mut pair = with_three_kinds_of_watches(&paths);
         let seen = pair.session().last_zxid();
@@ -25,7 +28,7 @@ fn every_frame_of_watches_names_the_same_transaction_and_keeps_to_the_limit() {
         let frames: Vec<_> = std::iter::from_fn(|| pair.next_frame()).collect();
         let mut replayed = WatchPaths::default();
         for frame in &frames {
-            assert!(frame.len() + 4 <= CHUNK_BYTES, "{} bytes", frame.len() + 4);
+            assert!(frame.len() + 4 <= MAX_FRAME_BYTES, "{} bytes", frame.len() + 4);
             let request = ReceivedRequest::read(frame.clone());
             assert_eq!(request.relative_zxid(), seen);
             append(&mut replayed, request.watch_paths());
@@ -33,7 +36,7 @@ fn every_frame_of_watches_names_the_same_transaction_and_keeps_to_the_limit() {
         assert_each_path_is_in_its_list(replayed, &paths);
 
         // The frames are well filled: there are only a few more than the paths alone need.
-        let min_frames = total_bytes / CHUNK_BYTES;
+        let min_frames = total_bytes / MAX_FRAME_BYTES;
         assert!((min_frames..=min_frames + min_frames / 8 + 2).contains(&frames.len()), "{} frames", frames.len());
 
         // All frames have the same xid, so replies are matched by order. Their zxid does not
@@ -51,21 +54,23 @@ fn every_frame_of_watches_names_the_same_transaction_and_keeps_to_the_limit() {
 fn a_long_path_that_is_watched_in_every_way_is_spread_over_frames() {
     let path = format!("/{}", "x".repeat(60_000));
     let mut pair = Pair::connected();
-    let earlier = pair.watch(&GetData::new("/leaves-a-gap"), 'a', "w");
+    // This watch is removed below, so the replay must skip it.
+    let removed = pair.watch(&GetData::new("/leaves-a-gap"), 'a', "w");
     pair.take_requests().iter().for_each(|request| pair.answer(request, &stat_body()));
     register_watch(&mut pair, &GetData::new(&path));
     register_watch_on_missing_node(&mut pair, &path);
     register_watch(&mut pair, &GetChildren::new(&path));
     register_watch(&mut pair, &persistent(&path));
     register_watch(&mut pair, &recursive(&path));
-    pair.with_session(|session| session.unwatch(earlier));
+    pair.with_session(|session| session.unwatch(removed));
 
     pair.reconnect();
 
     let mut replayed = WatchPaths::default();
     let sent = pair.take_requests();
+    // Restoring a persistent watch may also send an `exists`.
     for request in sent.iter().filter(|request| request.op != OpCode::Exists) {
-        assert!(request.body.len() + HEADER_BYTES <= CHUNK_BYTES, "{} bytes", request.body.len());
+        assert!(request.body.len() + HEADER_BYTES <= MAX_FRAME_BYTES, "{} bytes", request.body.len());
         append(&mut replayed, request.watch_paths());
     }
     assert_eq!(replayed.into_lists().map(|list| list.len()), [1; 5], "once in each list");

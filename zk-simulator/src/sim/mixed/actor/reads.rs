@@ -102,7 +102,6 @@ impl Actor {
         }
     }
 
-    /// Drops the oldest watches until there is room for another.
     fn make_room(&self) {
         while self.watch_set.borrow().len() >= MAX_WATCHES {
             self.unwatch();
@@ -115,7 +114,6 @@ impl Actor {
         drop(watcher);
     }
 
-    /// Reads a node in one of three ways, and leaves a watch on it.
     pub(super) async fn watch(&self, path: &str) {
         self.make_room();
         let kind = self.process.below(3);

@@ -2,6 +2,10 @@
 //! A client that cannot confirm its session in time *presumes* its lock lost (`Loss::Presumed`).
 //! That is allowed only if it had no chance to reach a server.
 //!
+//! The session may survive a presumed loss, and the holder may still be working. So the client must
+//! keep the lock's node until the holder gives it up, as it does by dropping the guard or awaiting
+//! `LockGuard::lost`.
+//!
 //! The status of some guards is also read after each simulator event, as another thread of the
 //! program might do. These reads continue while the client's driver is paused. The guard must then
 //! detect its loss from the clock alone.
@@ -108,8 +112,9 @@ impl Worker<Holding> {
         let _monitored = self.once_in(2).then(|| self.shared.monitored.add(self, monitored));
         let reaction = self.choose(&[Reaction::DropGuard, Reaction::FinishWork, Reaction::AcquireAgain]);
 
-        let loss =
-            async { if reaction == Reaction::FinishWork { loss_by_status(&guard).await } else { guard.lost().await } };
+        let loss = async {
+            if reaction == Reaction::FinishWork { wait_for_loss_keeping_node(&guard).await } else { guard.lost().await }
+        };
         let Some(loss) = until_phase(&self.process, Phase::Leaving, loss).await else {
             return self.count("held to the end");
         };
@@ -133,22 +138,24 @@ impl Worker<Holding> {
             let Some(Some(second)) = self.checked_call(&[lock.path()], lock.try_acquire()).await else { continue };
             return self.require(second.session() != guard.session(), || format!("holds {} twice", lock.path()));
         }
-        let has_survived = guard.status() == LockStatus::Lost(Loss::Presumed) && self.czxid_of(guard.path()).is_some();
-        self.count_if(has_survived, "kept its node beside tries");
+        let node_outlived_loss =
+            guard.status() == LockStatus::Lost(Loss::Presumed) && self.czxid_of(guard.path()).is_some();
+        self.count_if(node_outlived_loss, "kept its node beside tries");
     }
 
-    /// Checks that a holder could not have prevented a presumed loss.
     fn check_loss_was_unavoidable(&self, guard: &LockGuard, session_timeout: Duration) {
         // The holder confirms its session with a `sync`. A throttled one proves no quorum, so the
         // loss is justified even though the server was reachable.
-        if !self.net.borrow().checker.refusal_log().has_throttled(guard.session(), self.now() - session_timeout) {
-            // For how long this process has been able to reach a server with a quorum.
-            let quorum_reachable_for = self.net.borrow().quorum_reachable_for(self.number());
-            self.expect(check_presumed_loss(quorum_reachable_for, session_timeout));
+        let since = self.now() - session_timeout;
+        let was_throttled = self.net.borrow().checker.refusal_log().has_throttled(guard.session(), since);
+        if was_throttled {
+            return;
         }
+        let quorum_reachable_for = self.net.borrow().quorum_reachable_for(self.number());
+        self.expect(check_presumed_loss(quorum_reachable_for, session_timeout));
     }
 
-    /// Works on for a session timeout, and checks that the client has kept the node meanwhile.
+    /// Keeps working for a session timeout, and checks that the client has kept the node meanwhile.
     async fn finish_work(&self, guard: &LockGuard, session_timeout: Duration) {
         if self.sleep(session_timeout).await.is_ok() && self.oracle(|oracle| oracle.is_alive(guard.session())) {
             self.require(self.czxid_of(guard.path()).is_some(), || {
@@ -169,7 +176,7 @@ impl Worker<Holding> {
 
 /// Waits for the loss of a guard by watching its status. Unlike `LockGuard::lost`, this does not
 /// let the client delete the guard's node.
-async fn loss_by_status(guard: &LockGuard) -> Loss {
+async fn wait_for_loss_keeping_node(guard: &LockGuard) -> Loss {
     let mut status = guard.status();
     loop {
         match status {

@@ -1,9 +1,12 @@
 //! The workload of read-modify-write recipes: [`AtomicNumber`], [`IdAllocator`], [`Update`] and
 //! [`transact`].
 //!
-//! Each process makes one change at a time. So the committed history shows how often each change
-//! was carried out, and that is compared with what the client reported. Only one number gets
-//! several additions of a process at once.
+//! After a lost reply, these recipes must find out whether their write was applied. Each process
+//! makes one change at a time, and its [`Audit`] compares the outcome that the recipe [`Reported`]
+//! with the number of writes that the servers committed.
+//!
+//! The exception is `/numbers/shared`, to which several tasks of a process add at once. There, the
+//! workload checks only the sum and the values that the additions return.
 //!
 //! [`script`](crate::sim::recipes::script) explains the structure and the terms of a workload.
 
@@ -56,7 +59,7 @@ const CONCURRENT_INDEX: usize = NUMBERS.len() - 1;
 /// The node from which blocks of ids are allocated.
 const IDS: &str = "/numbers/ids";
 
-/// A node that is changed in every way, and deleted.
+/// A node to which [`Update`] appends lines. It is also deleted and created again.
 const LOG: &str = "/logs/log";
 
 /// Two accounts with transfers between them. Their sum is always 0.
@@ -84,9 +87,9 @@ workload! {
         "not added: declined",
         "unknown, and added",
         "unknown, and not added",
-        "unknown, of what was to be once",
+        "unknown, of what was to be once", // with `Effect::ExactlyOnce`
         "change dropped",
-        "added beside others",
+        "added beside others", // by `add_concurrently`
         "unknown beside others",
         "id taken",
         "transferred",
@@ -94,7 +97,7 @@ workload! {
         "unknown, and transferred",
         "unknown, and not transferred",
         "logged",
-        "logged by a telling write",
+        "logged by a telling write", // with `Update::unique_writes`
         "log deleted",
         "not logged: gave up",
         "not logged: declined",
@@ -103,15 +106,15 @@ workload! {
     ],
 }
 
-/// What is known about one number.
 #[derive(Default)]
 struct NumberRecord {
     /// The sum of the additions that were reported as applied.
     applied: i64,
     /// The sum of additions that are under way, or have an unknown outcome.
     maybe_applied: i64,
-    /// The values that additions have reported. Each may be reported only once.
-    results: BTreeSet<i64>,
+    /// Values that only one addition may claim: its result, or for a concurrent addition, all of
+    /// `before..after`.
+    claimed_values: BTreeSet<i64>,
 }
 
 impl NumberRecord {
@@ -175,10 +178,10 @@ impl Worker<NumberScript> {
                 self.spawn_concurrent_adds();
             }
             match self.below(9) {
-                8 => self.transfer(&mut audit).await,
                 0 => self.take_id(&mut ids).await,
                 1..=3 => self.change_log(&mut audit).await,
-                _ => self.add(&mut audit).await,
+                4..=7 => self.add(&mut audit).await,
+                _ => self.transfer(&mut audit).await,
             }
             drop(hang_guard);
             if let Err(ClientEnded) = self.sleep_up_to_ms(self.choose(&[0, 20, 400])).await {
@@ -199,7 +202,7 @@ impl Worker<NumberScript> {
         }
     }
 
-    /// Adds to a random number before `CONCURRENT_INDEX`, and checks the reported outcome.
+    /// Adds to one of the numbers without concurrent additions, and checks the reported outcome.
     async fn add(&self, audit: &mut Audit) {
         let index = self.below(CONCURRENT_INDEX);
         let NumberSpec { path, layout, is_at_least_once } = NUMBERS[index];
@@ -229,7 +232,7 @@ impl Worker<NumberScript> {
             self.check_unknown_is_allowed(path, retry, &scope, session);
         }
         if let Some(Ok(Outcome::Applied(counted))) = outcome {
-            let is_new = record.borrow_mut().results.insert(counted.after);
+            let is_new = record.borrow_mut().claimed_values.insert(counted.after);
             let is_valid = is_new && counted.after == counted.before + delta;
             self.require(is_valid, || {
                 format!("adding {delta} to {path} gives {counted:?}, which another client has got")
@@ -286,7 +289,8 @@ impl Worker<NumberScript> {
         match outcome {
             Some(Ok(Outcome::Applied(counted))) => {
                 self.count("added beside others");
-                let is_new = (counted.before..counted.after).all(|step| record.borrow_mut().results.insert(step));
+                let is_new =
+                    (counted.before..counted.after).all(|step| record.borrow_mut().claimed_values.insert(step));
                 let is_valid = is_new && counted.after == counted.before + delta;
                 self.require(is_valid, || format!("adding {delta} beside others gives {counted:?}"));
             }
@@ -308,7 +312,6 @@ impl Worker<NumberScript> {
         }
     }
 
-    /// Transfers an amount from one account to the other.
     async fn transfer(&self, audit: &mut Audit) {
         let [from, to] = ACCOUNTS;
         let retry = self.rng(random_policy);
@@ -344,7 +347,7 @@ impl Worker<NumberScript> {
         }
     }
 
-    /// Changes the log in a random way.
+    /// Appends a line to the log. Sometimes deletes the log instead, or declines to change it.
     async fn change_log(&self, audit: &mut Audit) {
         let is_unique = self.once_in(2);
         let line = if is_unique { format!("{}.{}\n", self.number(), self.rng(Rng::number)) } else { "x\n".into() };
@@ -382,7 +385,6 @@ impl Worker<NumberScript> {
     }
 }
 
-/// Decodes the data of a number's node.
 fn decode_number(layout: NumberLayout, data: &[u8]) -> Option<i64> {
     match layout {
         _ if data.is_empty() => Some(0),

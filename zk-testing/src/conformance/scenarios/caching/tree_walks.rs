@@ -24,7 +24,6 @@ async fn create_tree(client: &Client) {
     }
 }
 
-/// Returns all remaining nodes of a walk.
 async fn collect<N>(mut walk: TreeWalk<N>) -> Vec<WalkedNode<N>> {
     let mut walked = Vec::new();
     while let Some(node) = with_timeout(walk.next()).await {

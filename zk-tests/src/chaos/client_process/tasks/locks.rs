@@ -1,7 +1,7 @@
 //! A task that contends for locks, and writes to the node that each lock guards.
 //!
 //! A `RecordedClient` wraps the real client (`zk`), and records operations in the history that is
-//! checked after the run.
+//! checked after the run. Acquires and releases are recorded without a session (`None`).
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -20,7 +20,6 @@ use crate::chaos::history::{Call, NodeRevision, Observation, Outcome, Returned, 
 /// A leftover lock node is a violation if this many checks, 250 ms apart, all find one.
 const MAX_CHECKS: usize = 40;
 
-/// Acquires locks, writes to the guarded nodes, and releases or drops the locks.
 pub(super) async fn acquire_and_release(client: Arc<RecordedClient>, mut rng: Rng) {
     while client.session_while_running().await.is_some() {
         let (path, guarded) = rng.choose(&LOCKS);
