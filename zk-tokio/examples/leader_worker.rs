@@ -1,5 +1,5 @@
-//! Several workers, of which only the leader works. When it crashes, the next one continues. Its
-//! writes fail when another worker leads, so no piece of work is done twice.
+//! Several workers, of which only the leader works. When it crashes, the next one continues. A
+//! former leader's writes fail, so no piece of work is done twice.
 //!
 //! ```text
 //! cargo run -q -p zk-tokio --example leader_worker
@@ -27,7 +27,7 @@ pub(crate) async fn work(name: &str, client: &Client, done: mpsc::Sender<Session
             LeadOutcome::Done(Ok(())) => return Ok(()),
             LeadOutcome::Done(Err(error)) => {
                 println!("{name}  fails: {error}");
-                // Each term costs two writes, and the work may fail again at once.
+                // Back off: the work may fail again, and each term costs two writes.
                 time::sleep(Duration::from_secs(1)).await;
             }
             LeadOutcome::Lost(reason) => println!("{name}  no longer leads: {reason:?}"),

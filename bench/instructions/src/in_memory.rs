@@ -28,7 +28,6 @@ pub(crate) const SEED: [u8; 32] = [7; 32];
 /// The number of requests in flight.
 const WINDOW: usize = 1000;
 
-/// The position of the xid in a frame.
 const XID: std::ops::Range<usize> = 4..8;
 
 pub(crate) fn session_one_by_one(iterations: usize) {

@@ -20,14 +20,12 @@ pub(crate) enum Speed {
     Slow,
 }
 
-/// The number of threads that a client uses.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Threads {
     One,
     Many,
 }
 
-/// A client that can be run.
 pub(crate) struct Client {
     pub(crate) name: String,
     /// The command that starts it.
@@ -36,12 +34,10 @@ pub(crate) struct Client {
     pub(crate) flavour: &'static str,
     pub(crate) speed: Speed,
     pub(crate) threads: Threads,
-    /// The workloads that it supports.
     workloads: &'static [Workload],
 }
 
 impl Client {
-    /// Returns whether it supports a workload.
     pub(crate) fn supports(&self, workload: Workload) -> bool {
         self.workloads.contains(&workload)
     }
@@ -59,7 +55,6 @@ pub(crate) struct Clients {
 const ALL: &[Workload] = Workload::ALL;
 /// The number of workloads that need a real server. They come last in [`ALL`].
 const REAL_SERVER_WORKLOADS: usize = 5;
-/// All workloads except those that need a real server.
 const WITHOUT_REAL_SERVER: &[Workload] = ALL.split_at(ALL.len() - REAL_SERVER_WORKLOADS).0;
 /// The workloads that need neither TLS nor a real server.
 const BASIC: &[Workload] = &[OneByOne, Reads, Writes, Tasks, LargeReads, LargeWrites, Watches, Idle, Rewatch];

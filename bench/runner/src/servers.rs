@@ -58,8 +58,8 @@ impl Server {
         let paths = NODES.iter().cloned().chain(tree_paths(tree_nodes));
         write_in_bulk(&client, paths.map(|path| Op::create(path, &SMALL_DATA)))?;
         // Warms up the server's JIT compiler, with single and then with batched reads.
-        walk(&client)?;
-        walk(&client.with_small_nodes(4096))?;
+        read_whole_tree(&client)?;
+        read_whole_tree(&client.with_small_nodes(4096))?;
         client.close().wait();
         let proxy = delay.map(|delay| proxy::start(server.address(), delay, Default::default())).transpose()?;
         Ok(Self::Real(Box::new(server), proxy))
@@ -111,8 +111,7 @@ pub(crate) fn write_in_bulk<'a>(client: &Client, ops: impl Iterator<Item = Op<'a
     Ok(())
 }
 
-/// Reads the whole tree.
-fn walk(client: &Client) -> Result<()> {
+fn read_whole_tree(client: &Client) -> Result<()> {
     let mut walk = TreeWalk::new(client, TREE)?;
     while let Some(walked) = walk.next().wait() {
         walked?;
@@ -142,7 +141,6 @@ pub(crate) fn certificate() -> Result<(PathBuf, PathBuf)> {
     Ok((certificate, key))
 }
 
-/// Removes the files that were created for the servers.
 pub(crate) fn remove_temp_files() {
     _ = fs::remove_dir_all(temp_folder());
 }

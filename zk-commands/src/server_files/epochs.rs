@@ -1,4 +1,6 @@
 //! Checks the files `currentEpoch` and `acceptedEpoch` in a backup, for `zk snapshot --check`.
+//!
+//! A server needs: epoch of the last transaction ≤ `currentEpoch` ≤ `acceptedEpoch`.
 
 use std::{
     io::{self, Read},
@@ -22,7 +24,7 @@ pub(super) fn check(snapshot: &Path, last: Zxid) -> Result<(), Failure> {
     let current_file = snapshot.with_file_name("currentEpoch");
     let mut current = read(&current_file)?.unwrap_or(epoch(last));
     if current < epoch(last) {
-        // A crash may have interrupted the update of the file.
+        // After a crash during an update, the new epoch is still in `currentEpoch.tmp`.
         current = read(&current_file.with_extension("tmp"))?.ok_or_else(|| {
             refusal(&current_file, &format!("the epoch {current} is older than the transaction {last}"))
         })?;

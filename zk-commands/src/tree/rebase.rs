@@ -1,4 +1,6 @@
 //! Translates paths when a tree is copied.
+//!
+//! A relative path begins with a slash too: `/app/db` relative to `/app` is `/db`.
 
 /// Returns the absolute path of a node, from its path relative to `root`.
 pub(crate) fn join_path(root: &str, relative: &str) -> String {

@@ -36,7 +36,6 @@ impl<L, T> Window<L, T> {
         self.push_sized(label, 0, request);
     }
 
-    /// Adds a request with `bytes` bytes of data.
     fn push_sized(&mut self, label: L, bytes: usize, request: ResponseFuture<T>) {
         self.bytes += bytes;
         self.pending.push_back(InFlight { label, bytes, request });

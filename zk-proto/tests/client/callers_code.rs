@@ -53,6 +53,11 @@ impl Wake for RequestOwningWaker {
     fn wake(self: Arc<Self>) {}
 }
 
+fn waker_owning_read(client: &Client, path: &str) -> Waker {
+    let read = client.get_data(path).send();
+    Waker::from(Arc::new(RequestOwningWaker(Mutex::new(read))))
+}
+
 #[test]
 fn a_waker_may_own_a_request_and_be_dropped_by_the_client() {
     let (mut server, client) = ScriptedServer::connected();
@@ -60,8 +65,8 @@ fn a_waker_may_own_a_request_and_be_dropped_by_the_client() {
     let mut poll_with = |waker: &Waker| request.as_mut().poll(&mut Context::from_waker(waker)).is_pending();
 
     // The client drops the owner of "/1" when the next poll replaces that waker. That cancels "/1".
-    assert!(poll_with(&Waker::from(Arc::new(RequestOwningWaker(Mutex::new(client.get_data("/1").send()))))));
-    assert!(poll_with(&Waker::from(Arc::new(RequestOwningWaker(Mutex::new(client.get_data("/2").send()))))));
+    assert!(poll_with(&waker_owning_read(&client, "/1")));
+    assert!(poll_with(&waker_owning_read(&client, "/2")));
     server.run_until_idle();
     assert_eq!(server.pending_paths(), ["/a", "/2"]);
 
@@ -70,7 +75,7 @@ fn a_waker_may_own_a_request_and_be_dropped_by_the_client() {
 
     // The owner of "/3" is dropped together with the request "/b", so neither is sent.
     let mut other = Box::pin(client.get_data("/b").into_future());
-    let waker = Waker::from(Arc::new(RequestOwningWaker(Mutex::new(client.get_data("/3").send()))));
+    let waker = waker_owning_read(&client, "/3");
     assert!(other.as_mut().poll(&mut Context::from_waker(&waker)).is_pending());
     drop(waker);
     drop(other);
@@ -79,7 +84,6 @@ fn a_waker_may_own_a_request_and_be_dropped_by_the_client() {
     assert_eq!(server.pending_paths(), ["/2"]);
 }
 
-/// A request that panics in its own code.
 #[derive(Clone, Copy)]
 enum PanickingRequest {
     InPath,

@@ -47,7 +47,6 @@ impl TestEnv {
         self.other_client.set_acl(path, &Acl::creator_all()).await.unwrap();
     }
 
-    /// Undoes `hide_by_acl`.
     pub(crate) async fn unhide(&self, path: &str) {
         self.other_client.set_acl(path, &Acl::open()).await.unwrap();
     }

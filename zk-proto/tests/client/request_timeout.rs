@@ -11,7 +11,6 @@ fn with_request_timeout(builder: Builder) -> Builder {
     builder.request_timeout(LIMIT)
 }
 
-/// Awaits `call`, and asserts that it takes exactly `expected`.
 async fn assert_takes<T>(env: &TestEnv, expected: Duration, call: impl IntoFuture<Output = T>) -> T {
     // Sleeping for no time lets the driver run, which updates `driver_time`.
     env.sleep_ms(0).await;
@@ -33,7 +32,7 @@ fn calls_time_out_by_default_unless_they_have_a_limit_of_their_own() {
             assert_eq!(assert_takes(&env, LIMIT, client.create("/a/b", b"").parents()).await, Err(NOT_SENT));
             assert_eq!(assert_takes(&env, LIMIT, chrooted.exists("/").send()).await, Err(NOT_SENT));
             assert_eq!(assert_takes(&env, LIMIT * 3, client.exists("/").timeout(LIMIT * 3)).await, Err(NOT_SENT));
-            // Hand out the pending request, to await it after the outage.
+            // Return the request without awaiting it: it completes only after the outage.
             Some(unlimited)
         });
 
@@ -76,7 +75,8 @@ fn writes_and_walks_of_recipes_time_out_by_default() {
     });
 }
 
-/// Asserts that each call fails with `TimedOut`, exactly at the limit.
+/// Asserts that each call fails with `TimedOut`, exactly at the limit. These calls report
+/// `Sent::Perhaps` even while disconnected.
 macro_rules! assert_time_out {
     ($env:expr, $($call:expr),+ $(,)?) => {$(
         let error = assert_takes($env, LIMIT, Box::pin($call)).await.err().map(|error| error.to_string());

@@ -1,5 +1,12 @@
-//! Detects a Java property that has ended up in another one's value. A security setting there
-//! would be ignored, and a password could appear in an error message.
+//! Refuses a Java properties file in which one property has ended up in another one's value:
+//!
+//! ```text
+//! zookeeper.request.timeout=5000 \
+//! zookeeper.client.secure=true
+//! ```
+//!
+//! The backslash joins both lines, so TLS would stay off. A password that is joined in this way
+//! could appear in an error message about the first property.
 
 use super::{
     properties::{self, Property},
@@ -22,12 +29,12 @@ pub(super) fn refuse_joined_properties(file: &str, properties: &[Property]) -> R
     Ok(())
 }
 
-/// Detects a stray trailing backslash, as in lines copied from a `java` command. If `property`
-/// belongs to another program, only a joined security setting counts.
+/// Detects a stray trailing backslash, as in lines copied from a `java` command. The file may also
+/// configure other programs: their properties are refused only if they hide a security setting.
 fn continues_into_next_property(property: &Property) -> bool {
     property.continuations.iter().any(|line| {
         let Some(joined_key) = apparent_key(line) else { return false };
-        is_client_key(&property.key) || is_security_setting(joined_key)
+        configures_zookeeper_client(&property.key) || is_security_setting(joined_key)
     })
 }
 
@@ -54,7 +61,7 @@ fn has_property_in_value(property: &Property) -> bool {
 
 /// Error messages may quote the values of client properties, except for passwords.
 fn may_appear_in_errors(property: &Property) -> bool {
-    is_client_key(&property.key) && !property.key.to_ascii_lowercase().ends_with("password")
+    configures_zookeeper_client(&property.key) && !property.key.to_ascii_lowercase().ends_with("password")
 }
 
 /// Detects `password=…`, `password: …` and `x.password …`.
@@ -83,6 +90,6 @@ fn has_further_assignment(property: &Property) -> bool {
     })
 }
 
-fn is_client_key(key: &str) -> bool {
+fn configures_zookeeper_client(key: &str) -> bool {
     ["zookeeper.", "java.", "jute."].iter().any(|prefix| key.starts_with(prefix))
 }

@@ -24,6 +24,7 @@ impl TlsSettings {
         self.build_with_pipe_timeout(None)
     }
 
+    /// `timeout` limits the wait for a file that is a pipe.
     pub(crate) fn build_with_pipe_timeout(&self, timeout: Option<Duration>) -> Result<Option<Tls>, SettingsError> {
         if !self.is_enabled() {
             return Ok(None);
@@ -69,7 +70,6 @@ impl TlsSettings {
         Ok(())
     }
 
-    /// Adds the client's certificate and key to `builder`.
     fn with_identity_files(&self, builder: TlsBuilder) -> Result<TlsBuilder, SettingsError> {
         match (&self.cert, &self.key, &self.key_store) {
             (None, None, _) => Ok(builder),

@@ -80,7 +80,6 @@ impl SmallestFailure<'_> {
         }
     }
 
-    /// Switches off all kinds of faults that are not needed.
     fn disable_unneeded_faults(&mut self) {
         if self.try_change(|config| config.faults = Faults::NONE) {
             return;

@@ -285,7 +285,6 @@ impl Server {
         }
     }
 
-    /// Returns an error of this server with the end of its log.
     pub(super) fn error_with_log(&self, kind: io::ErrorKind, what: &str) -> io::Error {
         io::Error::new(
             kind,

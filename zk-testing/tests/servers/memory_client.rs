@@ -22,10 +22,8 @@ const TIME_LIMIT: Duration = Duration::from_secs(20);
 /// Larger than any reply in these tests.
 pub(crate) const FRAME_LIMIT: usize = 64 << 20;
 
-/// The length of a reply's header.
 pub(crate) const HEADER_BYTES: usize = 16;
 
-/// The xid of pings and their replies.
 pub(crate) const PING_XID: i32 = -2;
 
 /// A frame that follows the connect response.
@@ -46,13 +44,11 @@ impl Frame {
     }
 }
 
-/// A connection to a server.
 pub(crate) struct FrameStream {
     socket: TcpStream,
     received: BytesMut,
 }
 
-/// The next input of a connection.
 pub(crate) enum Received {
     Frame(Bytes),
     Closed,
@@ -130,7 +126,6 @@ impl Client {
         Some(client)
     }
 
-    /// Returns the connect request that resumes the session.
     pub(crate) fn resume_request(&self) -> ConnectRequest {
         let passwd = self.session.passwd.clone();
         ConnectRequest { session_id: self.session.session_id, passwd, ..connect_request(self.session.timeout_ms) }
@@ -188,7 +183,6 @@ pub(crate) fn encoded(record: &impl Jute) -> BytesMut {
     bytes
 }
 
-/// Returns these bytes as a frame.
 pub(crate) fn framed(body: &[u8]) -> Vec<u8> {
     [&u32::try_from(body.len()).expect("frames of tests are small").to_be_bytes(), body].concat()
 }

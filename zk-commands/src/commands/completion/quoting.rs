@@ -2,7 +2,6 @@
 //!
 //! The line is still being typed, so a quote may be open, as in `zk get "/my no`.
 
-/// The last word of a line.
 #[derive(Default)]
 pub(super) struct LastWord {
     /// The word's byte offset in the line.

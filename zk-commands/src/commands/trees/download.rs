@@ -58,10 +58,15 @@ pub(crate) struct Download {
 
 /// The parts of a node that its file stores.
 #[derive(Clone, Copy)]
-struct Contents<'a> {
+struct FileContents<'a> {
     data: &'a [u8],
     /// Whether some clients may not read the node.
     is_private: bool,
+}
+
+struct WrittenNode {
+    node_path: String,
+    file: PathBuf,
 }
 
 impl Download {
@@ -79,7 +84,8 @@ impl Download {
         })
     }
 
-    /// Walks the tree depth-first, writes each node, and counts it in `written`.
+    /// Walks the tree depth-first, writes each node, and counts it in `written`. Fails if it cannot
+    /// write the root. If another write fails, reports that and skips the subtree.
     fn copy(&self, session: &mut Session, options: &Options, written: &CompletedCount) -> Result<(), Failure> {
         let mut progress = Progress::of_walk("downloading", session, &self.path);
         let walk = walk_tree(&session.client, session, &self.path)?;
@@ -88,77 +94,81 @@ impl Download {
         let reader = session.clone_for_reading(options);
         let with_acl = true;
         let mut nodes = skip_unreadable(self.acls.contents(&reader, walk, &self.path, with_acl), session).peekable();
-        // The nodes above the current one, with their directories.
-        let mut ancestors: Vec<(String, PathBuf)> = Vec::new();
+        // The current node's ancestors, indexed by depth.
+        let mut ancestors: Vec<WrittenNode> = Vec::new();
         let mut ephemeral = 0_u64;
         let mut protected = 0_u64;
         while let Some(found) = nodes.next() {
-            let (Position { path, depth, .. }, content) = found?;
+            let (Position { path, depth, .. }, source) = found?;
             progress.step();
             ancestors.truncate(depth);
             if ancestors.len() < depth {
                 // An ancestor could not be written, which has been reported.
                 continue;
             }
-            if content.is_ephemeral() && depth > 0 {
+            if source.is_ephemeral() && depth > 0 {
                 ephemeral += 1;
                 continue;
             }
-            let is_private = content.acl.as_deref().is_some_and(|acl| !grants_anyone(acl, Perms::READ));
-            let contents = Contents { data: content.node.data.as_deref().unwrap_or_default(), is_private };
+            let is_private = source.acl.as_deref().is_some_and(|acl| !grants_anyone(acl, Perms::READ));
+            let contents = FileContents { data: source.node.data.as_deref().unwrap_or_default(), is_private };
             // Peek at the next node too: a child may have been created after the stat was read.
             let is_directory =
-                content.node.stat.num_children > 0 || matches!(nodes.peek(), Some(Ok((next, _))) if next.depth > depth);
-            let outcome = match ancestors.last() {
-                None => {
-                    // A failure at the root ends the command, whereas others are only reported.
-                    self.write_root(contents)?;
-                    Ok(self.directory.clone())
+                source.node.stat.num_children > 0 || matches!(nodes.peek(), Some(Ok((next, _))) if next.depth > depth);
+            let file = if let Some(parent) = ancestors.last() {
+                match self.write_child(parent, &path, contents, is_directory) {
+                    Ok(file) => file,
+                    Err(failure) => {
+                        report_skipped(session, failure, is_directory);
+                        continue;
+                    }
                 }
-                Some((parent, directory)) => file_for_node(&path, parent, directory)
-                    .and_then(|file| self.write_node(&file, contents, is_directory).map(|()| file)),
+            } else {
+                self.write_root(contents)?;
+                self.directory.clone()
             };
-            match outcome {
-                Ok(file) => {
-                    written.add_one();
-                    protected += u64::from(is_private);
-                    ancestors.push((path, file));
-                }
-                Err(failure) if is_directory => {
-                    session.failures.report(failure.with_note("the nodes below it are left out too"));
-                }
-                Err(failure) => session.failures.report(failure),
-            }
+            written.add_one();
+            protected += u64::from(is_private);
+            ancestors.push(WrittenNode { node_path: path, file });
         }
         drop(progress);
         print_notes(ephemeral, protected);
         session.output.print_if_json(|| json!({ "path": &*self.path, "written": written.count() }))
     }
 
-    fn write_root(&self, contents: Contents<'_>) -> Result<(), Failure> {
+    fn write_root(&self, contents: FileContents<'_>) -> Result<(), Failure> {
         if !self.directory.is_dir() {
             let created = self.directory.parent().map_or(Ok(()), fs::create_dir_all);
             created.and_then(|()| create_directory(&self.directory, contents)).about(self.directory.display())?;
         }
-        self.write_own_data(&self.directory, contents)
+        self.write_data_file(&self.directory, contents)
     }
 
-    fn write_node(&self, file: &Path, contents: Contents<'_>, is_directory: bool) -> Result<(), Failure> {
-        let is_existing_directory = fs::symlink_metadata(file).is_ok_and(|existing| existing.is_dir());
-        // Keep an existing directory even if the node has no children, because `zk upload` turns an
-        // empty directory into such a node.
+    /// Writes a node into its parent's directory, and returns its file or directory.
+    fn write_child(
+        &self,
+        parent: &WrittenNode,
+        path: &str,
+        contents: FileContents<'_>,
+        is_directory: bool,
+    ) -> Result<PathBuf, Failure> {
+        let file = file_for_node(path, &parent.node_path, &parent.file)?;
+        let is_existing_directory = fs::symlink_metadata(&file).is_ok_and(|existing| existing.is_dir());
         if is_existing_directory && self.overwrite {
-            return self.write_own_data(file, contents);
+            // Keep the directory even if the node has no children, because `zk upload` turns an
+            // empty directory into such a node.
+            self.write_data_file(&file, contents)?;
+        } else if is_directory {
+            create_directory(&file, contents).map_err(|error| file_failure(error, &file))?;
+            self.write_data_file(&file, contents)?;
+        } else {
+            self.write_file(&file, contents)?;
         }
-        if !is_directory {
-            return self.write_file(file, contents);
-        }
-        create_directory(file, contents).map_err(|error| file_failure(error, file))?;
-        self.write_own_data(file, contents)
+        Ok(file)
     }
 
     /// Writes a directory node's data to [`DATA_FILE`]. Creates no new file for empty data.
-    fn write_own_data(&self, directory: &Path, contents: Contents<'_>) -> Result<(), Failure> {
+    fn write_data_file(&self, directory: &Path, contents: FileContents<'_>) -> Result<(), Failure> {
         let file = directory.join(DATA_FILE);
         if contents.data.is_empty() && fs::symlink_metadata(&file).is_err() {
             Ok(())
@@ -169,13 +179,18 @@ impl Download {
 
     /// Writes a file without following a link. An existing file is replaced as a whole, and keeps
     /// its owner and permissions.
-    fn write_file(&self, file: &Path, contents: Contents<'_>) -> Result<(), Failure> {
+    fn write_file(&self, file: &Path, contents: FileContents<'_>) -> Result<(), Failure> {
         let written = match fs::symlink_metadata(file) {
             Ok(existing) if self.overwrite && existing.is_file() => replace_file(file, &existing, contents.data),
             _ => create_file(file, contents),
         };
         written.map_err(|error| file_failure(error, file))
     }
+}
+
+fn report_skipped(session: &Session, failure: Failure, is_directory: bool) {
+    let failure = if is_directory { failure.with_note("the nodes below it are left out too") } else { failure };
+    session.failures.report(failure);
 }
 
 fn print_notes(ephemeral: u64, protected: u64) {
@@ -190,7 +205,7 @@ fn print_notes(ephemeral: u64, protected: u64) {
     }
 }
 
-fn create_file(file: &Path, contents: Contents<'_>) -> io::Result<()> {
+fn create_file(file: &Path, contents: FileContents<'_>) -> io::Result<()> {
     let mut new = if contents.is_private { platform::private_file(file)? } else { File::create_new(file)? };
     new.write_all(contents.data)
 }
@@ -207,7 +222,7 @@ fn replace_file(file: &Path, existing: &fs::Metadata, data: &[u8]) -> io::Result
     written.and_then(|()| fs::rename(&temporary, file)).inspect_err(|_| _ = fs::remove_file(&temporary))
 }
 
-fn create_directory(directory: &Path, contents: Contents<'_>) -> io::Result<()> {
+fn create_directory(directory: &Path, contents: FileContents<'_>) -> io::Result<()> {
     if contents.is_private { platform::private_directory(directory) } else { fs::create_dir(directory) }
 }
 

@@ -30,8 +30,8 @@ use crate::{
 
 /// The target size of a transaction in the servers' log. A transaction has at least one step.
 const TRANSACTION_BYTES: usize = 32 << 10;
-/// Limits the full transactions in flight to eight. `pipelined_by_size` allows 4 MiB in flight, and
-/// with this factor, a full transaction counts as 512 KiB.
+/// `pipelined_by_size` allows 4 MiB in flight. Overstating each size by this factor lowers that to
+/// eight full transactions.
 const WINDOW_WEIGHT: usize = 16;
 /// From so many steps on, other clients notice the load, so the command announces it.
 const MANY_STEPS: u64 = 100_000;
@@ -43,7 +43,7 @@ pub(super) struct CounterGap {
 }
 
 impl CounterGap {
-    /// Returns a create and a delete for each number.
+    /// Creates and deletes a temporary child for each number.
     pub(super) fn ops(&self) -> impl Iterator<Item = Op<'_>> {
         let children =
             self.numbers.clone().map(move |number| path::join(&self.server_path, &format!("zk-skip-{number}")));
@@ -156,7 +156,6 @@ fn total_steps(counter_gaps: &[CounterGap]) -> u64 {
     counter_gaps.iter().map(|gap| gap.numbers.len() as u64).sum()
 }
 
-/// Takes the steps for all gaps, in pipelined transactions.
 pub(super) fn advance_counters(session: &Session, counter_gaps: &[CounterGap]) -> Result<(), Failure> {
     let transactions = counter_gaps.iter().flat_map(CounterGap::split_into_transactions);
     let send = |gap: &CounterGap| {

@@ -12,10 +12,8 @@ mod transcript;
 
 use self::json::Json;
 
-/// The result of checking a folder.
 #[derive(Debug, Default)]
 pub(crate) struct Report {
-    /// The number of correct vectors.
     pub(crate) passed: usize,
     /// The file and the errors of each vector that is wrong, unreadable or malformed.
     pub(crate) failed: Vec<(PathBuf, String)>,
@@ -23,10 +21,8 @@ pub(crate) struct Report {
     pub(crate) others: Vec<PathBuf>,
 }
 
-/// The result of checking a vector.
 #[derive(Debug, PartialEq, Eq)]
 pub(crate) enum Outcome {
-    /// A correct vector.
     Passed,
     /// A wrong vector, with all errors in one line.
     Failed(String),

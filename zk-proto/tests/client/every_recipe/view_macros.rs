@@ -6,25 +6,32 @@
 
 use bytes::Bytes;
 
-/// Makes a `View` of a handle that has a `changed` method. `$current` is the method that returns
-/// its snapshot. `also_ends` names another method that must return when the client ends.
+/// Makes a `View` of a handle that has a `changed` method.
+///
+/// ```text
+/// view_from_snapshots!(value, current => snapshot { // let snapshot = value.current();
+///     is_unreliable: snapshot.is_stale(),
+///     text: snapshot.value(),
+///     also_ends: ready, // optional: `value.ready()` must also return when the client ends
+/// })
+/// ```
 macro_rules! view_from_snapshots {
-    ($handle:expr, $current:ident => $view:ident {
+    ($handle:expr, $current:ident => $snapshot:ident {
         is_unreliable: $is_unreliable:expr,
         text: $text:expr,
-        $(also_ends: $also:ident,)?
+        $(also_ends: $other_wait:ident,)?
     }) => {{
         let handle = Rc::new($handle);
         let for_waiter = handle.clone();
         View {
             state: Box::new(move || {
-                let $view = handle.$current();
+                let $snapshot = handle.$current();
                 ViewState::new($is_unreliable, $text)
             }),
             wait_for_end: Box::new(move || {
                 let handle = for_waiter.clone();
                 Box::pin(async move {
-                    $(_ = handle.$also().await;)?
+                    $(_ = handle.$other_wait().await;)?
                     let mut known = handle.$current();
                     while let Ok(newer) = handle.changed(&known).await {
                         known = newer;
@@ -35,6 +42,7 @@ macro_rules! view_from_snapshots {
     }};
 }
 
+/// An event stream, and the state that its events have produced so far.
 pub(super) struct EventReader<Events, Handle> {
     pub(super) events: Events,
     pub(super) text: Option<Bytes>,
@@ -47,25 +55,26 @@ pub(super) struct EventReader<Events, Handle> {
 macro_rules! view_from_events {
     ($handle:expr, |$text:ident, $is_stale:ident| $($event:pat => $effect:expr),*) => {{
         let handle = $handle;
-        let state = EventReader { events: handle.events(), text: None, is_stale: true, _handle: handle };
-        let state = Rc::new(Mutex::new(state));
-        let for_waiter = state.clone();
+        let reader = EventReader { events: handle.events(), text: None, is_stale: true, _handle: handle };
+        let reader = Rc::new(Mutex::new(reader));
+        let for_waiter = reader.clone();
         let apply = |event, $text: &mut Option<Bytes>, $is_stale: &mut bool| match event {
             $($event => $effect,)*
             _ => {}
         };
         View {
             state: Box::new(move || {
-                let EventReader { events, text, is_stale, .. } = &mut *state.try_lock().expect("the stream has ended");
+                // Apply the queued events. `wait_for_end` holds the lock until the stream ends.
+                let EventReader { events, text, is_stale, .. } = &mut *reader.try_lock().expect("the stream has ended");
                 while let Some(Some(event)) = smol::future::block_on(poll_once(events.next())) {
                     apply(event, text, is_stale);
                 }
                 ViewState::new(*is_stale, text.as_ref())
             }),
             wait_for_end: Box::new(move || {
-                let state = for_waiter.clone();
+                let reader = for_waiter.clone();
                 Box::pin(async move {
-                    let EventReader { events, text, is_stale, .. } = &mut *state.lock().await;
+                    let EventReader { events, text, is_stale, .. } = &mut *reader.lock().await;
                     while let Some(event) = events.next().await {
                         apply(event, text, is_stale);
                     }

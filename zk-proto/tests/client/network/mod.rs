@@ -25,6 +25,7 @@ pub(crate) struct Connection {
     has_handshake: bool,
     /// Whether the in-memory server has stopped answering on this connection, as an injected fault.
     is_server_silent: bool,
+    /// The connection's id on the in-memory server.
     accepted: Option<server::Accepted>,
 }
 
@@ -126,7 +127,6 @@ impl Link {
         !self.connection.to_client.is_empty()
     }
 
-    /// Ends the connection, and returns it.
     pub(crate) fn cut(&mut self, driver: &mut Driver, now: Instant) -> Connection {
         driver.handle_disconnected(self.id.take().expect("there is a link to cut"), now);
         mem::take(&mut self.connection)

@@ -1,5 +1,10 @@
 //! Drives an idle session through a schedule of faults in virtual time, until it reports why it
 //! lost its connection. The tests in `verdicts.rs` compare that report with the faults.
+//!
+//! Faults and servers follow the wall clock. The session's timers follow the monotonic clock, which
+//! stops while the machine is suspended.
+
+use std::ops::Range;
 
 use bytes::{Buf, BytesMut};
 use zk_proto::{Delivery, session::SessionReport, wire::split_frame};
@@ -7,7 +12,6 @@ use zk_proto::{Delivery, session::SessionReport, wire::split_frame};
 use crate::session::support::*;
 use crate::session_random::model::Rng;
 
-/// Something that goes wrong.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Fault {
     /// The program does not run the client.
@@ -43,7 +47,7 @@ impl Fault {
         Self::Closed,
     ];
 
-    /// Returns the names of the causes that are right.
+    /// Returns the causes that a `SessionReport` may name for this fault.
     pub(super) fn correct_causes(self) -> &'static [&'static str] {
         match self {
             Self::Stall => &["program-stalled"],
@@ -72,7 +76,6 @@ pub(super) struct FaultySession {
     session: Session<(), ()>,
     timeout: Duration,
     periods: Vec<FaultPeriod>,
-    /// Wall-clock time since the start. Unlike the monotonic `now()`, it includes suspensions.
     wall_time: Duration,
     time_suspended: Duration,
     link: Option<Link>,
@@ -85,12 +88,11 @@ pub(super) struct FaultySession {
     pub(super) retransmissions: u32,
 }
 
-/// The current connection.
 struct Link {
     id: LinkId,
     is_open: bool,
     is_handshake_done: bool,
-    sent: BytesMut,
+    to_server: BytesMut,
 }
 
 impl FaultySession {
@@ -100,13 +102,13 @@ impl FaultySession {
         let mut config = Config::new(servers(rng.choose(&["a,b", "a,b,c", "a,b,c,d,e"])));
         config.session_timeout = timeout;
         // The first fault begins after 1 to 2 session timeouts. Each lasts 1.1 to 3 timeouts.
-        let mut from = timeout + timeout * u32::try_from(rng.below(100)).unwrap() / 100;
+        let mut from = timeout + random_percent_of(timeout, 0..100, &mut rng);
         let mut periods = Vec::new();
         for fault in faults {
-            let length = timeout * u32::try_from(110 + rng.below(190)).unwrap() / 100;
+            let length = random_percent_of(timeout, 110..300, &mut rng);
             periods.push(FaultPeriod { fault: *fault, from, to: from + length });
-            // The next one begins in the middle of this one, or when it is over.
-            from += length * u32::try_from(50 + rng.below(51)).unwrap() / 100;
+            // The next one begins in the second half of this one, or at its end.
+            from += random_percent_of(length, 50..101, &mut rng);
         }
         let mut bytes = [0; 32];
         bytes[..8].copy_from_slice(&seed.to_le_bytes());
@@ -213,8 +215,7 @@ impl FaultySession {
             self.close_from_server();
         }
         if let Some(Link { id, is_open: true, .. }) = self.link {
-            // What was sent meanwhile is answered now.
-            self.serve(id, self.now());
+            self.answer_requests(id, self.now());
         }
     }
 
@@ -232,7 +233,6 @@ impl FaultySession {
         }
     }
 
-    /// Runs one iteration of the event loop.
     fn run_once(&mut self) {
         loop {
             let now = self.now();
@@ -244,14 +244,14 @@ impl FaultySession {
             let Wants::Link { id, .. } = self.session.wants() else { return };
             let is_dialed = self.link.as_ref().is_some_and(|link| link.id == id);
             if !is_dialed {
-                self.link = Some(Link { id, is_open: false, is_handshake_done: false, sent: BytesMut::new() });
+                self.link = Some(Link { id, is_open: false, is_handshake_done: false, to_server: BytesMut::new() });
                 self.session.handle_wall_clock(self.wall_time, now);
                 self.dial(id, now);
             }
             let Some(mut bytes) = self.session.poll_transmit(id, now) else { return };
             let Some(link) = &mut self.link else { return };
-            link.sent.extend_from_slice(&bytes.copy_to_bytes(bytes.remaining()));
-            self.serve(id, now);
+            link.to_server.extend_from_slice(&bytes.copy_to_bytes(bytes.remaining()));
+            self.answer_requests(id, now);
         }
     }
 
@@ -262,9 +262,9 @@ impl FaultySession {
         if is_wanted || !self.reports_tcp_acks {
             return;
         }
-        // Without a network, TCP keeps retransmitting pings. 36 bytes are three of them.
+        // Without a network, TCP keeps retransmitting pings. A ping has 12 bytes.
         let (unacknowledged, retransmissions) =
-            if self.is_active(Fault::NoNetwork) { (36, self.retransmissions) } else { (0, 0) };
+            if self.is_active(Fault::NoNetwork) { (3 * 12, self.retransmissions) } else { (0, 0) };
         let last_acknowledged = self.timeout / 3;
         self.session.handle_delivery(id, Delivery { unacknowledged, retransmissions, last_acknowledged });
     }
@@ -287,8 +287,7 @@ impl FaultySession {
         self.link.as_mut().unwrap().is_open = true;
     }
 
-    /// The server reads what has arrived.
-    fn serve(&mut self, id: LinkId, now: Instant) {
+    fn answer_requests(&mut self, id: LinkId, now: Instant) {
         let is_expired = self.is_expired();
         if !self.is_server_responsive() {
             return;
@@ -297,7 +296,7 @@ impl FaultySession {
             return self.session.handle_disconnected(id, now);
         }
         while let Some(link) = &mut self.link {
-            let Ok(Some(_)) = split_frame(&mut link.sent, usize::MAX) else { return };
+            let Ok(Some(_)) = split_frame(&mut link.to_server, usize::MAX) else { return };
             let handshake = if is_expired && self.session.id().is_some() {
                 Handshake::session_expired()
             } else {
@@ -311,4 +310,9 @@ impl FaultySession {
             self.session.handle_input(id, &mut BytesMut::from(&answer[..]), now);
         }
     }
+}
+
+fn random_percent_of(whole: Duration, percents: Range<usize>, rng: &mut Rng) -> Duration {
+    let percent = percents.start + rng.below(percents.len());
+    whole * u32::try_from(percent).unwrap() / 100
 }

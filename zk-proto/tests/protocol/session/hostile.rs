@@ -115,41 +115,41 @@ fn debug_output_contains_no_secrets() {
     let mut config = default_config();
     config.auth.push(AuthInfo::digest("bob", "hidden"));
     let mut pair = Pair::new(config.clone());
-    let mut shown = vec![format!("{config:?}"), format!("{:?}", pair.session())];
+    let mut debug_lines = vec![format!("{config:?}"), format!("{:?}", pair.session())];
     pair.wait_for_dial();
     pair.open();
     let link = pair.link_id();
     let now = pair.now;
     // Format the output and the session during the handshake, during authentication, and later.
     for response in [Some(Handshake::default().frame()), Some(reply(AUTH_XID, 0, ErrorCode::Ok, &[])), None] {
-        shown.push(pair.with_session(|session| format!("{:?}", session.poll_transmit(link, now).map(log_line))));
+        debug_lines.push(pair.with_session(|session| format!("{:?}", session.poll_transmit(link, now).map(log_line))));
         if let Some(response) = response {
             pair.deliver(&response);
         }
-        shown.push(format!("{:?} {:?}", pair.session(), pair.session().state()));
+        debug_lines.push(format!("{:?} {:?}", pair.session(), pair.session().state()));
     }
-    shown.push(format!("{:?}", pair.session().session_ticket().expect("there is a session")));
-    shown.push(format!("{:?}", config_with(|config| config.credentials = pair.session().session_ticket())));
+    debug_lines.push(format!("{:?}", pair.session().session_ticket().expect("there is a session")));
+    debug_lines.push(format!("{:?}", config_with(|config| config.credentials = pair.session().session_ticket())));
 
     // On a reconnect, the connect request contains the session password.
     pair.disconnect();
     pair.wait_for_dial();
     pair.open();
     let link = pair.link_id();
-    shown.push(pair.with_session(|session| format!("{:?}", session.poll_transmit(link, now).map(log_line))));
+    debug_lines.push(pair.with_session(|session| format!("{:?}", session.poll_transmit(link, now).map(log_line))));
     pair.disconnect();
-    shown.push(format!("{:?}", pair.start_handshake()));
+    debug_lines.push(format!("{:?}", pair.start_handshake()));
     pair.deliver(&Handshake::default().frame());
-    shown.push(format!("{:?}", pair.take_request().record::<AuthPacket>()));
-    shown.push(format!("{:?}", zk_proto::sasl::Step::Send("hidden".into())));
-    shown.push(format!("{:?}", zk_proto::sasl::Step::SendLast("hidden".into())));
+    debug_lines.push(format!("{:?}", pair.take_request().record::<AuthPacket>()));
 
-    for line in shown {
+    debug_lines.push(format!("{:?}", zk_proto::sasl::Step::Send("hidden".into())));
+    debug_lines.push(format!("{:?}", zk_proto::sasl::Step::SendLast("hidden".into())));
+
+    for line in debug_lines {
         assert!(secrets.iter().all(|secret| !line.contains(secret)), "{line}");
     }
 }
 
-/// Formats a transmit as a log would.
 fn log_line(transmit: zk_proto::Transmit) -> String {
     format!("{transmit:?} of {} bytes", transmit.remaining())
 }

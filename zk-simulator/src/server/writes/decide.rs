@@ -20,6 +20,9 @@ use super::{
 };
 use crate::server::{Server, connections::identities::Identity, options::Version};
 
+/// The action of a malformed request that still takes a zxid.
+const MALFORMED: Action = Action::Failure(ErrorCode::MarshallingError);
+
 impl Server {
     /// Decides on a write of a session.
     ///
@@ -43,7 +46,6 @@ impl Server {
         Ok(self.next_txn(session, action))
     }
 
-    /// Returns the transaction that creates a session.
     pub(crate) fn create_session_txn(&self, session: SessionId, timeout_ms: i32) -> Txn {
         self.next_txn(session, Action::CreateSession { timeout_ms })
     }
@@ -53,6 +55,7 @@ impl Server {
     pub(crate) fn close_session_txn(&mut self, session: SessionId) -> Option<Txn> {
         let found = self.sessions.get(session).filter(|session| !session.is_local)?;
         let mut ephemerals: Vec<_> = found.ephemerals.iter().cloned().collect();
+        // Real servers delete them in no particular order.
         self.shuffle.apply(&mut ephemerals);
         Some(self.next_txn(session, Action::CloseSession { ephemerals }))
     }
@@ -62,7 +65,6 @@ impl Server {
         self.next_txn(SessionId(0), Action::Change(Change::Delete { path: path.as_ref().to_owned() }))
     }
 
-    /// Wraps an action in a transaction with the next zxid.
     pub(crate) fn next_txn(&self, session: SessionId, action: Action) -> Txn {
         Txn { zxid: Zxid(self.zxid.0.wrapping_add(1)), wall_ms: self.wall_ms(), session, action }
     }
@@ -107,9 +109,6 @@ impl Server {
         Ok(Action::Multi(changes))
     }
 }
-
-/// The action of a malformed request that still takes a zxid.
-const MALFORMED: Action = Action::Failure(ErrorCode::MarshallingError);
 
 fn decode(op: OpCode, body: Bytes) -> Result<Operation, DecodeError> {
     let mut body = Decoder::new(body);

@@ -29,11 +29,12 @@ use crate::sim::check::exceptions::CallScope;
 use crate::sim::futures::cancel_after_polls;
 use crate::sim::{Change, Oracle, Phase, Process, Violation, report::ensure};
 
-/// An election, the node that its leader writes to, and the node that counts its terms.
 #[derive(Clone, Copy)]
 struct Election {
     path: &'static str,
+    /// The node to which leaders write their fencing tokens.
     guarded: &'static str,
+    /// The node in which `Candidate::epoch` numbers the terms: 1, 2, 3 and so on.
     epoch: &'static str,
     /// The node layouts from which each participant picks one.
     layouts: [ElectionLayout; 2],
@@ -54,6 +55,7 @@ const ELECTIONS: [Election; 2] = [
     },
 ];
 
+/// `GiveUpNow` is drawn twice as often as the others.
 const POLICIES: [OnSuspend; 4] =
     [OnSuspend::GiveUpNow, OnSuspend::GiveUpNow, OnSuspend::UntilPresumedLost, OnSuspend::UntilExpired];
 
@@ -96,8 +98,13 @@ workload! {
 struct Participants {
     /// The candidates and observers that remain once faults have ended.
     remaining: RefCell<Vec<Participant>>,
-    /// The last epoch of each election, with the token of its term.
-    epochs: [Cell<(u64, u64)>; ELECTIONS.len()],
+    last_epochs: [Cell<Epoch>; ELECTIONS.len()],
+}
+
+#[derive(Clone, Copy, Default)]
+struct Epoch {
+    number: u64,
+    token: u64,
 }
 
 struct Participant {
@@ -140,9 +147,9 @@ impl Script for Participants {
         let mut numbers = text.split(' ').map(|number| number.parse().unwrap_or(0));
         let epoch = numbers.next().unwrap_or(0);
         let token = numbers.next().unwrap_or(0);
-        let (last_epoch, last_token) = self.epochs[index].replace((epoch, token));
-        let is_next = epoch == last_epoch + 1 && token > last_token;
-        ensure(is_next, "epoch", || format!("epoch {epoch} of {token} follows epoch {last_epoch} of {last_token}"))
+        let last = self.last_epochs[index].replace(Epoch { number: epoch, token });
+        let is_next = epoch == last.number + 1 && token > last.token;
+        ensure(is_next, "epoch", || format!("epoch {epoch} of {token} follows epoch {} of {}", last.number, last.token))
     }
 
     fn check_at_rest(&self, oracle: &Oracle) -> Result<(), Violation> {
@@ -185,7 +192,8 @@ impl Participants {
         if queue.len() != candidates {
             return violation(format!("{candidates} stand, and the nodes are {queue:?}"));
         }
-        if leading != first.as_slice() {
+        let only_first_leads = leading == first.as_slice();
+        if !only_first_leads {
             return violation(format!("the first is {first:?}, and these lead: {leading:?}"));
         }
         Ok(())
@@ -422,7 +430,7 @@ impl Worker<Participants> {
                 Ok(Ok(LeadOutcome::Lost(_))) => self.count("work cut short"),
                 Ok(Err(error)) if self.has_client_ended() || self.is_expected_error(campaign, &error) => return,
                 Ok(Err(error)) => self.report_violation(error.to_string()),
-                Err(_) => self.count("work given up"),
+                Err(_timed_out) => self.count("work given up"),
             }
             if self.have_faults_ended() {
                 return;
@@ -434,11 +442,11 @@ impl Worker<Participants> {
     async fn lead_and_cancel(&self, campaign: &Campaign) {
         let led = cancel_after_polls(campaign.candidate.lead(|_| async {}), self.below(12));
         let led = self.client.timeout(self.millis(1, 3_000), led).await;
-        self.count_if(matches!(led, Ok(None)), "withdrawn at once");
+        let was_cancelled = matches!(led, Ok(None));
+        self.count_if(was_cancelled, "withdrawn at once");
     }
 }
 
-/// Deletes an election with all its candidates.
 async fn delete_election(client: &Client, path: &str) {
     let Ok((names, _)) = client.get_children(path).await else { return };
     let nodes: Vec<String> = names.iter().map(|name| format!("{path}/{name}")).collect();

@@ -27,10 +27,8 @@ use crate::memory_random::{
     step::{Action, Body, Damage, Handshake, RequestedSession, Step, Version, auth_packet, zxid_before},
 };
 
-/// The length of a request's header.
 const HEADER_BYTES: usize = 8;
 
-/// The longest TTL.
 const MAX_TTL_MS: i64 = (1 << 40) - 1;
 
 /// The requests of clients that have not authenticated, each equally likely.
@@ -62,26 +60,25 @@ const UNAUTHENTICATED_OPS: [OpCode; 25] = [
     OpCode::CloseSession,
 ];
 
-/// Draws steps for a pair of servers.
 pub(crate) struct StepGenerator {
     rng: Rng,
     /// Whether the real server is an ensemble member without a quorum. Its refusals overtake other
     /// replies, so no requests are pipelined. Its `/zookeeper/config` lists the ensemble, so `path`
     /// avoids that node.
     pub(crate) has_lost_quorum: bool,
-    client: usize,
+    current_client: usize,
 }
 
 impl StepGenerator {
     pub(crate) fn new(seed: u64) -> Self {
-        Self { rng: Rng::new(seed), has_lost_quorum: false, client: 0 }
+        Self { rng: Rng::new(seed), has_lost_quorum: false, current_client: 0 }
     }
 
     pub(crate) fn step(&mut self, servers: &ServerPair) -> Step {
         if self.rng.chance(15) {
-            self.client = self.rng.below(CLIENTS);
+            self.current_client = self.rng.below(CLIENTS);
         }
-        let client = self.client;
+        let client = self.current_client;
         if !servers.is_open(client) {
             return Step { client, action: Action::Connect(self.handshake(servers)), runs_alone: true };
         }
@@ -118,6 +115,7 @@ impl StepGenerator {
         let timeout_ms =
             if self.rng.chance(70) { LONG_TIMEOUT_MS } else { self.rng.pick(&[40_000_000, 59_999_999, i32::MAX]) };
         let read_only = self.rng.pick(&[None, Some(false), Some(true)]);
+        // How far the client's `lastZxidSeen` is ahead of the server.
         let zxids_ahead = self.rng.weighted(&[(80, None), (15, Some(0)), (5, Some(1))]);
         Handshake { protocol_version: 0, session, timeout_ms, read_only, zxids_ahead }
     }
@@ -133,17 +131,17 @@ impl StepGenerator {
 
     fn request(&mut self, servers: &ServerPair) -> (OpCode, Body) {
         let server = &servers.memory;
-        let lacks_required_auth = !server.options().required_auth.is_empty() && !servers.has_auth(self.client);
+        let lacks_required_auth = !server.options().required_auth.is_empty() && !servers.has_auth(self.current_client);
         if lacks_required_auth && self.rng.chance(40) {
             return (OpCode::Auth, Body::Auth(auth_packet("digest", b"alice:secret")));
         }
         let op = if lacks_required_auth { self.rng.pick(&UNAUTHENTICATED_OPS) } else { self.operation(server) };
         // Random ACLs lock clients out of nodes, so client 0 sometimes opens them again.
-        if self.client == 0 && !lacks_required_auth && self.rng.chance(15) {
+        if self.current_client == 0 && !lacks_required_auth && self.rng.chance(15) {
             return self.reset_acl(server);
         }
         if matches!(op, OpCode::CheckWatches | OpCode::RemoveWatches) {
-            return (op, self.check_or_remove_watches(server, servers.session_id(self.client)));
+            return (op, self.check_or_remove_watches(server, servers.session_id(self.current_client)));
         }
         (op, self.body(op, server))
     }

@@ -69,7 +69,6 @@ impl Report {
             .collect()
     }
 
-    /// Returns the finding of this name about this server.
     #[track_caller]
     fn finding_about(&self, name: &str, server: &str) -> &Value {
         let found = self.findings().find(|finding| finding["name"] == name && finding["server"] == server);

@@ -3,7 +3,8 @@
 //! If an ACL would keep `zk` from finishing a copy, it adds a temporary entry for its own
 //! credentials, and removes that entry at the end.
 //!
-//! A reply hook runs after the server has applied a request, before `zk` gets the reply.
+//! A reply hook runs after the server has applied a request, before `zk` gets the reply. `ok`
+//! asserts that a command succeeds without a warning.
 
 use super::{
     AUTH_AS_BOB, AUTH_AS_EVE, AUTH_AS_SUPER, ReplyAction, acl_of, connect_as, full_access_for, proxy_with_reply_hook,

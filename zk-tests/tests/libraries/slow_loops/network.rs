@@ -34,7 +34,6 @@ use zk_testing::{
 use super::Conditions;
 use crate::tls::pair::{ServerProtocol, tls_server};
 
-/// The node that the program watches, and the node that it writes.
 pub(super) const WATCHED_PATH: &str = "/watched";
 pub(super) const WRITTEN_PATH: &str = "/written";
 
@@ -128,7 +127,6 @@ impl Network {
         Some(socket)
     }
 
-    /// Counts a dial, and returns the client's stream.
     pub(super) fn dial(&self) -> Self {
         self.state.borrow_mut().dials += 1;
         self.clone()

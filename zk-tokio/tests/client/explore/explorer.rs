@@ -19,7 +19,7 @@ use zk_tokio::{
 
 use crate::explore::{TestResult, child_count, ensure_node, explorer_with_only, set_up_nodes, sleep_secs};
 
-/// The first run, and its repetition.
+/// `explore` makes the run without faults twice, to check that the test is deterministic.
 const FAULT_FREE_RUNS: usize = 2;
 
 async fn create_nodes(cluster: Cluster, nodes: usize) -> TestResult {

@@ -38,6 +38,8 @@ async fn an_empty_transaction_does_not_reach_the_server() {
 #[tokio::test(start_paused = true)]
 async fn a_transaction_whose_parent_appears_late_is_not_retried_after_a_lost_reply() {
     let (cluster, client, operator) = cluster_and_two_clients().await;
+    // The parent is missing when `transact` begins to read, but exists when it writes. The write
+    // is applied, and its reply is lost. A retry would append "+1" a second time.
     cluster.delay_replies(SECOND);
     cluster.cut_after(OpCode::Multi);
     let append = transact(&client, RetryPolicy::default(), async |nodes: &mut Transaction| {
@@ -57,15 +59,16 @@ async fn a_transaction_whose_parent_appears_late_is_not_retried_after_a_lost_rep
 async fn transactions_and_updates_fail_where_another_attempt_cannot_succeed() {
     let (_cluster, client, _) = cluster_and_two_clients().await;
     let policy = RetryPolicy::default();
-    let missing = client.chroot("/apps/missing").unwrap();
+    let missing_chroot = client.chroot("/apps/missing").unwrap();
     let mut calls = 0;
 
+    // The closure's own error is final, although a second call would succeed.
     let failed = transact(&client, policy, async |_: &mut Transaction| {
         calls += 1;
         if calls == 1 { Err(Error::SessionChanged) } else { Ok(()) }
     });
-    let read = transact(&missing, policy, async |nodes: &mut Transaction| nodes.read("/a").await);
-    let value = SharedValue::new(&missing, "/", Utf8).unwrap();
+    let read = transact(&missing_chroot, policy, async |nodes: &mut Transaction| nodes.read("/a").await);
+    let value = SharedValue::new(&missing_chroot, "/", Utf8).unwrap();
 
     assert_eq!(failed.await, Err(Error::SessionChanged));
     assert!(matches!(timeout(MINUTE, read).await, Ok(Err(Error::NoChroot(_)))));

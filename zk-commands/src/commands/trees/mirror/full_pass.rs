@@ -56,7 +56,6 @@ impl MirroredTrees<'_> {
         result_after_printing(output.flush(), self.check(plan, &comparison).err())
     }
 
-    /// Compares all nodes, and writes or deletes those that differ.
     pub(super) fn copy_differences(&self) -> Result<(), Failure> {
         let progress = Progress::of_walk("comparing", self.source.session, self.source.path);
         let (plan, comparison) = self.plan(progress, |_| Ok(()))?;
@@ -90,16 +89,16 @@ impl MirroredTrees<'_> {
 
     /// Compares the trees, and passes each node's result to `on_node`. Calls `sync` on both sides
     /// first, so that the comparison sees all earlier writes.
-    fn compare(&self, on_node: impl FnMut(Compared) -> Result<(), Failure>) -> Result<(), Failure> {
-        let stat = |TreeRoot { session, path }| {
+    fn sync_and_compare(&self, on_node: impl FnMut(Compared) -> Result<(), Failure>) -> Result<(), Failure> {
+        let sync_and_stat = |TreeRoot { session, path }| {
             let read = session.read(session.client.sync(path)).and_then(|()| session.read(session.client.exists(path)));
             read.about(path).map_err(|failure| session.add_context(failure))
         };
-        if stat(self.source)?.is_some_and(|stat| crate::tree::is_ephemeral(&stat)) {
+        if sync_and_stat(self.source)?.is_some_and(|stat| crate::tree::is_ephemeral(&stat)) {
             let failure = Failure::new(Exit::Conflict, "the node is ephemeral, so there is nothing to copy");
             return Err(self.source.session.add_context(failure.about(self.source.path)));
         }
-        let target_exists = stat(self.target)?.is_some();
+        let target_exists = sync_and_stat(self.target)?.is_some();
         let with_acls = !self.args.no_acl;
         compare(self.source, target_exists.then_some(self.target), with_acls, on_node)
     }
@@ -120,7 +119,7 @@ impl MirroredTrees<'_> {
         let in_target = |path: &str| join_path(self.target.path, path);
         let mut lag_finder = LagFinder::new(self.source.session, self.target.session)?;
         let earlier_failures = self.source.session.failures.count();
-        self.compare(|compared| {
+        self.sync_and_compare(|compared| {
             progress.step();
             lag_finder.visit_compared(&compared);
             on_node(&compared)?;
@@ -188,6 +187,9 @@ impl MirroredTrees<'_> {
     }
 
     /// Asks at a terminal before most of the target is deleted, as when the trees are swapped.
+    ///
+    /// If no user can be asked, the deletions are allowed, unless a subtree would replace a whole
+    /// ensemble, as in `zk mirror /app /$UNSET`. `--max-deletes` turns off both safeguards.
     fn confirm_deletions(&self, comparison: &Comparison) -> Result<(), Failure> {
         let deletes_majority = comparison.deletions * 2 > comparison.nodes_below_target_root();
         if !deletes_majority || self.args.max_deletes.is_some() {
@@ -197,22 +199,21 @@ impl MirroredTrees<'_> {
             format!("{}{}", session.client.servers(), session.client.root().to_server(path))
         });
         let facts = format!("the source is {source}, the target {target}: {}", comparison.describe_deletions());
-        // A subtree is about to replace the whole target ensemble, as in `zk mirror /app /$UNSET`.
         let replaces_ensemble =
             self.source.path != "/" && self.target.session.client.root().to_server(self.target.path) == "/";
         // A redirected standard error suggests an unattended script, which is asked only if the
         // target is `/`.
         let should_ask = io::stderr().is_terminal() || self.target.path == "/";
         let answer = if should_ask { self.prompt.confirm(&facts, Answer::No)? } else { None };
-        // `None` means that no question was asked.
-        match answer {
-            None if replaces_ensemble => {
-                let why = "an empty variable may have left this path (--max-deletes allows the deletions)";
-                Err(Failure::usage(facts).with_note(why).with_note(UNCHANGED).about("/"))
-            }
-            Some(Answer::No) => Err(self.refusal("the deletions were not confirmed")),
-            Some(Answer::Yes) | None => Ok(()),
+        if answer == Some(Answer::No) {
+            return Err(self.refusal("the deletions were not confirmed"));
         }
+        let was_asked = answer.is_some();
+        if replaces_ensemble && !was_asked {
+            let why = "an empty variable may have left this path (--max-deletes allows the deletions)";
+            return Err(Failure::usage(facts).with_note(why).with_note(UNCHANGED).about("/"));
+        }
+        Ok(())
     }
 }
 

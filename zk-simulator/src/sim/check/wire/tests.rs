@@ -19,6 +19,7 @@ use super::{AUTH_XID, Recorder, SET_WATCHES_XID, WireChecker};
 use crate::server::testing::frame;
 use crate::sim::{oracle::Oracle, report::Violation};
 
+const CLIENT_PROCESS: u32 = 1;
 const NO_SESSION: SessionId = SessionId(0);
 const SESSION: SessionId = SessionId(7);
 
@@ -52,7 +53,7 @@ impl Harness {
     fn send_connect_request(&mut self, session: SessionId, seen: i64) -> Result<(), Violation> {
         self.checker.close(self.connection, self.now);
         self.connection += 1;
-        self.checker.open(self.connection, 1);
+        self.checker.open(self.connection, CLIENT_PROCESS);
         let request = ConnectRequest { session_id: session, last_zxid_seen: Zxid(seen), ..ConnectRequest::default() };
         self.client_writes(&frame(|out| out.put(&request)))
     }

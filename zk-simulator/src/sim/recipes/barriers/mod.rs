@@ -150,7 +150,7 @@ impl Script for BarrierScript {
         worker.spawn(worker.clone().set_and_remove_barriers());
         worker.spawn(worker.clone().wait_at_barriers());
         for room in 0..ROOMS.len() {
-            worker.spawn(worker.clone().visit(room));
+            worker.spawn(worker.clone().enter_and_leave_repeatedly(room));
         }
     }
 
@@ -169,6 +169,7 @@ impl Script for BarrierScript {
         Ok(())
     }
 
+    /// Checks that enough members were present at each new opening.
     fn check(&self, _: &Oracle) -> Result<(), Violation> {
         for (room, RoomSpec { path, required }) in self.rooms.borrow_mut().iter_mut().zip(ROOMS) {
             for opening in &room.openings[room.checked_openings..] {
@@ -192,8 +193,7 @@ impl Script for BarrierScript {
 }
 
 impl Worker<BarrierScript> {
-    /// Enters and leaves a room again and again.
-    async fn visit(self, room: usize) {
+    async fn enter_and_leave_repeatedly(self, room: usize) {
         let RoomSpec { path, required } = ROOMS[room];
         let visit = async || {
             let barrier = DoubleBarrier::new(&self.client, path, required).expect("the path is valid");
@@ -211,15 +211,18 @@ impl Worker<BarrierScript> {
     }
 
     /// Tries to enter a room with a call that is cancelled, has a timeout, or waits without limit.
+    /// Returns `None` if it does not get in, at the latest when the run ends (`Phase::Leaving`).
     async fn enter(&self, room: usize, barrier: &DoubleBarrier) -> Option<DoubleBarrierGuard> {
         let zxid_before = self.last_committed();
         let session = self.client.session();
         let entering = self.shared.entering.add(self, ROOMS[room].path);
         let scope = self.call_scope(&[ROOMS[room].path]);
+        // `Ok(None)` means that the call has timed out.
         let entered = match self.below(6) {
             0 => {
                 let call = self.cancel_within_polls(MAX_POLLS, barrier.enter());
-                let Some(result) = until_phase(self, Phase::Leaving, call).await? else {
+                let result_unless_cancelled = until_phase(self, Phase::Leaving, call).await?;
+                let Some(result) = result_unless_cancelled else {
                     self.count("gave up entering");
                     return None;
                 };
@@ -251,7 +254,8 @@ impl Worker<BarrierScript> {
         });
 
         // The rest only counts which case the run has covered.
-        let is_latecomer = open_states.iter().all(|state| member.is_some_and(|member| member.since >= state.opened_by));
+        let joined_after = |opening: Zxid| member.is_some_and(|member| member.since >= opening);
+        let is_latecomer = open_states.iter().all(|state| joined_after(state.opened_by));
         self.count(if is_latecomer { "entered late" } else { "entered" });
         let was_already_open = open_states.first().is_some_and(|state| state.at == zxid_before);
         self.count_if(was_already_open && !is_latecomer, "entered behind an earlier round");

@@ -1,9 +1,13 @@
 //! The workloads of nodes that a client keeps in existence across sessions: plain `KeptNode`s,
 //! group members and service instances. Begin with `nodes`.
 //!
-//! A kept node must exist until its owner releases it. So every committed deletion needs a reason
-//! in the [`DeletionLedger`]. One such reason is an *operator*: a task that deletes the node of
-//! another process on purpose.
+//! A kept node must exist until its owner releases it. [`DeletionLedger`] allows a deletion if:
+//!
+//! * the owner has released the node, or its session has ended;
+//! * the same transaction recreates the node;
+//! * an *operator*, a task that interferes on purpose, has announced the deletion;
+//! * the node is a duplicate, because a stalled server delivered a create after its retry;
+//! * the delete was meant for an earlier node at that path: see [`raced_with_replacement`].
 //!
 //! The `Oracle` holds all committed transactions, and `deed` looks one up by its zxid.
 
@@ -31,13 +35,11 @@ struct DeletionLedger {
     /// A unique part of each sequential node's name, such as `seq-7-`. At most one node with that
     /// part may exist at a time.
     sequential_tags: BTreeSet<String>,
-    /// The paths that their owners have released, with the owner's session. For a sequential node,
-    /// this has its entry in `sequential_tags` instead of the path.
+    /// The released nodes, each by its path or its sequential tag, with the releasing session.
     released: BTreeSet<(String, SessionId)>,
     /// Nodes that operators have deleted, or are about to delete.
     operator_deletes: BTreeSet<String>,
-    /// Duplicate nodes from late creates, which a stalled server delivered after the client had
-    /// retried. Their owners must delete them.
+    /// The paths of duplicate nodes, which their owners must delete.
     late_duplicates: BTreeSet<String>,
     /// Set when one transaction deletes and recreates a node. A task clears it, and counts the
     /// event for coverage.
@@ -45,18 +47,15 @@ struct DeletionLedger {
 }
 
 impl DeletionLedger {
-    /// Allocates a number that no other node has.
     fn next_number(&mut self) -> u64 {
         self.last_number += 1;
         self.last_number
     }
 
-    /// Records that the owner releases a node.
     fn allow_deletion_by_owner(&mut self, task: &Task, node: &str) {
         self.released.insert((node.to_owned(), task.client.session().unwrap_or_default()));
     }
 
-    /// Checks a change of a kept node.
     fn check(&mut self, change: &Change, oracle: &Oracle) -> Result<(), Violation> {
         match change.kind {
             WatchedEventKind::NodeDeleted => self.check_deletion(change, oracle),
@@ -69,17 +68,16 @@ impl DeletionLedger {
         let siblings = oracle.children(path::parent(&change.path).unwrap_or_default());
         let copies: Vec<&str> = siblings.filter(|path| path.contains(tag)).collect();
         if copies.len() > 1 && are_late_duplicates(&copies, oracle) {
-            let last_by_name = copies.into_iter().max();
-            self.late_duplicates.extend(last_by_name.map(str::to_owned));
+            let duplicate = copies.into_iter().max();
+            self.late_duplicates.extend(duplicate.map(str::to_owned));
             return Ok(());
         }
         ensure(copies.len() <= 1, "registration", || format!("there are two of one: {copies:?}"))
     }
 
-    /// Checks that a deletion has a reason.
     fn check_deletion(&mut self, change: &Change, oracle: &Oracle) -> Result<(), Violation> {
-        let earlier = Zxid(change.zxid.0 - 1);
-        let Some(node) = oracle.node_at(&change.path, earlier) else { return Ok(()) };
+        let before_deletion = Zxid(change.zxid.0 - 1);
+        let Some(node) = oracle.node_at(&change.path, before_deletion) else { return Ok(()) };
         if oracle.node_at(&change.path, change.zxid).is_some() {
             self.saw_atomic_replace = true;
             return Ok(());
@@ -94,7 +92,6 @@ impl DeletionLedger {
         Err(Violation::new("registration", what))
     }
 
-    /// Returns whether `deleter` had a reason to delete `node` in this change.
     fn may_delete(&self, deleter: SessionId, node: &NodeState, change: &Change, oracle: &Oracle) -> bool {
         let path: &str = &change.path;
         // The keeper of a persistent node deletes it in its current session, whichever that is.
@@ -132,7 +129,6 @@ fn are_late_duplicates(paths: &[&str], oracle: &Oracle) -> bool {
     owners.len() == 1 && nodes.filter(|node| !oracle.is_late_write(node.czxid)).count() <= 1
 }
 
-/// Returns the path of a node that exists.
 fn path_if_present(state: KeptState) -> Option<String> {
     match state {
         KeptState::Present(presence) => Some(presence.path.to_string()),
@@ -142,7 +138,6 @@ fn path_if_present(state: KeptState) -> Option<String> {
 
 /// # Operators of kept nodes
 impl Task {
-    /// Returns the path of a random node of another process.
     fn pick_node_of_other_process<T>(
         &self,
         nodes: &Registry<T>,
@@ -152,7 +147,7 @@ impl Task {
         self.pick(others.filter_map(|node| path(&node.value)).collect())
     }
 
-    /// Deletes a node of another process.
+    /// `counter` names the coverage counter for this deletion.
     async fn record_and_delete_as_operator(&self, ledger: &RefCell<DeletionLedger>, path: &str, counter: &'static str) {
         ledger.borrow_mut().operator_deletes.insert(path.to_owned());
         self.delete_as_operator(path, counter).await;

@@ -28,7 +28,6 @@ fn join(client: &Client, id: &str) -> Share {
     partitioner(client, &PARTITIONS).join(id).unwrap()
 }
 
-/// Waits until a share meets a condition.
 async fn wait_for_share(share: &Share, is_met: impl Fn(&ShareState) -> bool) -> ShareState {
     wait_for_snapshot(share.state(), async |state| share.changed(state).await.unwrap(), is_met).await
 }

@@ -25,14 +25,12 @@ use crate::{
     ensemble::{Direction, Pieces},
 };
 
-/// The names of the servers in these scenarios.
 const LOCAL_NAMES: [&str; 2] = ["127.0.0.1", "localhost"];
 
 fn start_server(context: &TestContext, clients: Clients) -> SecureServer {
     context.secure_server(clients, |authority| authority.issue(LOCAL_NAMES))
 }
 
-/// Tries to connect, and returns the reason for the failure.
 async fn connect_error(context: &TestContext, servers: &str, tls: Option<Tls>) -> String {
     loop {
         let mut builder = context.builder(servers).connect_timeout(Duration::from_millis(700));

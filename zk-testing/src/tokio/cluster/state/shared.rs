@@ -3,7 +3,7 @@
 use std::{
     future::poll_fn,
     pin::{Pin, pin},
-    sync::{Arc, Mutex, MutexGuard, PoisonError},
+    sync::{Arc, Mutex, MutexGuard, PoisonError, Weak},
     task::{Context, Poll, ready},
     time::Duration,
 };
@@ -27,6 +27,7 @@ impl Clock {
         Instant::ORIGIN + self.0.elapsed()
     }
 
+    /// Sets `timer` to `deadline`, and polls it.
     pub(in crate::tokio::cluster) fn poll_until(
         self,
         mut timer: Pin<&mut Sleep>,
@@ -51,23 +52,26 @@ impl Shared {
     pub(in crate::tokio::cluster) fn start(server: Server, recording: Option<Arc<Recording>>) -> Arc<Self> {
         let clock = Clock(tokio::time::Instant::now());
         let shared = Arc::new(Self { clock, state: Mutex::new(ClusterState::new(server, clock, recording)) });
-        let weak = Arc::downgrade(&shared);
         let timer = sleep(Duration::ZERO);
-        tokio::spawn(async move {
-            let mut timer = pin!(timer);
-            poll_fn(|cx| {
-                while let Some(shared) = weak.upgrade() {
-                    let Some(deadline) = shared.lock().handle_timer(cx.waker()) else { return Poll::Pending };
-                    ready!(clock.poll_until(timer.as_mut(), cx, deadline));
-                }
-                Poll::Ready(())
-            })
-            .await;
-        });
+        tokio::spawn(handle_timeouts(Arc::downgrade(&shared), clock, timer));
         shared
     }
 
     pub(in crate::tokio::cluster) fn lock(&self) -> MutexGuard<'_, ClusterState> {
         self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
+}
+
+/// Calls `handle_timer` at each deadline, until the cluster is dropped.
+async fn handle_timeouts(cluster: Weak<Shared>, clock: Clock, timer: Sleep) {
+    let mut timer = pin!(timer);
+    poll_fn(|cx| {
+        while let Some(shared) = cluster.upgrade() {
+            // The state keeps the waker, to wake this task for a new or earlier deadline.
+            let Some(deadline) = shared.lock().handle_timer(cx.waker()) else { return Poll::Pending };
+            ready!(clock.poll_until(timer.as_mut(), cx, deadline));
+        }
+        Poll::Ready(())
+    })
+    .await;
 }

@@ -24,7 +24,6 @@ const ITEM_TIMEOUT: Duration = Duration::from_secs(3);
 /// A consumer chooses among this many of the oldest items.
 const CANDIDATES: usize = 4;
 
-/// Puts items into both queues.
 pub(super) async fn put(client: Arc<RecordedClient>, mut rng: Rng) {
     let (Ok(fifo), Ok(work)) = (Queue::new(&client.zk, QUEUE), WorkQueue::new(&client.zk, WORK_QUEUE)) else { return };
     let fifo = maybe_with_receipts(&client, fifo).limit(MAX_ITEMS, WhenFull::Refuse);
@@ -47,7 +46,6 @@ pub(super) async fn put(client: Arc<RecordedClient>, mut rng: Rng) {
     }
 }
 
-/// Takes items from the plain queue.
 pub(super) async fn take(client: Arc<RecordedClient>, mut rng: Rng) {
     let Ok(queue) = Queue::new(&client.zk, QUEUE) else { return };
     let queue = maybe_with_receipts(&client, queue).among(CANDIDATES);

@@ -81,7 +81,6 @@ impl Acquisition {
         }
     }
 
-    /// Waits until it is acquired.
     #[track_caller]
     pub(crate) fn wait_for_guard(self) -> Guard {
         match self {
