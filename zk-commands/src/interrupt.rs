@@ -66,8 +66,9 @@ pub(crate) fn close_on_signal(client: &Client, json: bool) -> Result<ExitTaskGua
 
 fn handle_interrupt(interrupt: Interrupt, json: bool) {
     let ends_only_command = interrupt.is_ctrl_c() && state().ctrl_c_ends_only_command;
+    let ends_process = !ends_only_command;
     // If a child process takes the signal, `zk` keeps running until that child ends.
-    if child::try_forward(interrupt, !ends_only_command) {
+    if child::try_forward(interrupt, ends_process) {
         return;
     }
     if ends_only_command {

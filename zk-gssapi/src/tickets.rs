@@ -2,9 +2,7 @@
 //! explains failures. The settings decide where the tickets are stored:
 //!
 //! * With a named ticket cache, in that cache.
-//!
 //! * With only a named keytab, in a `MemoryCache` that this crate owns.
-//!
 //! * With neither, in the user's default cache.
 //!
 //! `CredentialStore` has the library's functions that open a keytab or cache by name. They are
@@ -12,7 +10,7 @@
 
 use std::{
     env,
-    ffi::{CStr, OsString},
+    ffi::{CStr, CString, OsString},
     fs::File,
     io::Read,
     sync::{
@@ -34,8 +32,7 @@ use crate::{
     store::{MemoryCache, StoreName},
 };
 
-/// The minor status code `KRB5_FCC_NOFILE`. The library reports an empty cache with this code,
-/// also when the cause is that the keytab cannot fill it.
+/// The minor status `KRB5_FCC_NOFILE`: the cache is empty, and no keytab could fill it.
 const NO_CACHE: i32 = -1_765_328_189;
 
 /// The client's principal, and the source of its tickets.
@@ -45,7 +42,7 @@ pub(crate) struct Tickets {
     pub(crate) keytab: Option<StoreName>,
     pub(crate) cache: Option<StoreName>,
     /// The cache for a keytab without a named cache. It belongs to one keytab and one principal.
-    /// Clones share the mutex. Existing `Credentials` keep a discarded cache alive.
+    /// Clones share the outer `Arc`. `Credentials` hold the inner one, which `discard_cache` swaps.
     pub(crate) memory: Arc<Mutex<Arc<MemoryCache>>>,
     /// Held while the library may fill a cache, so that two threads do not overwrite each other's
     /// tickets.
@@ -82,25 +79,16 @@ impl Tickets {
         if self.keytab.is_none() && self.cache.is_none() {
             return self.acquire_default();
         }
-        let keytab = self
-            .keytab
-            .as_ref()
-            .map(|name| name.to_c_string().ok_or(Failure::Other("the keytab's name contains NUL")))
-            .transpose()?;
-        let cache = self
-            .cache
-            .as_ref()
-            .map(|name| name.to_c_string().ok_or(Failure::Other("the ticket cache's name contains NUL")))
-            .transpose()?;
-        let outcome = match CredentialStore::get() {
-            Some(store) => match &cache {
-                Some(cache) => {
-                    self.acquire_in_cache(store, keytab.as_deref(), cache).map(Credentials::from_users_cache)
-                }
-                None => self.acquire_in_memory(store, keytab.as_deref()),
-            },
-            // This library cannot open a keytab or cache by name, so its defaults must be the same.
-            None => self.check_variables(|name| env::var_os(name)).and_then(|()| self.acquire_default()),
+        let keytab = c_name(self.keytab.as_ref(), "the keytab's name contains NUL")?;
+        let cache = c_name(self.cache.as_ref(), "the ticket cache's name contains NUL")?;
+        let keytab = keytab.as_deref();
+        let outcome = match (CredentialStore::get(), &cache) {
+            (Some(store), Some(cache)) => {
+                self.acquire_in_cache(store, keytab, cache).map(Credentials::from_users_cache)
+            }
+            (Some(store), None) => self.acquire_in_memory(store, keytab),
+            // This library can use only the keytab and cache that the environment names.
+            (None, _) => self.check_environment(|name| env::var_os(name)).and_then(|()| self.acquire_default()),
         };
         outcome.map_err(|failure| self.with_keytab_name(failure))
     }
@@ -149,7 +137,7 @@ impl Tickets {
 
     /// Checks that the environment variables name the configured keytab and cache. `variable` reads
     /// one variable.
-    fn check_variables(&self, variable: impl Fn(&str) -> Option<OsString>) -> Result<(), Failure> {
+    fn check_environment(&self, variable: impl Fn(&str) -> Option<OsString>) -> Result<(), Failure> {
         let mut missing = Vec::new();
         // Heimdal 7 reads only `KRB5_KTNAME`; statically linked MIT only `KRB5_CLIENT_KTNAME`.
         let needed = [("KRB5_KTNAME", &self.keytab), ("KRB5_CLIENT_KTNAME", &self.keytab), ("KRB5CCNAME", &self.cache)];
@@ -203,11 +191,15 @@ impl Tickets {
     }
 }
 
+fn c_name(name: Option<&StoreName>, nul_message: &'static str) -> Result<Option<CString>, Failure> {
+    name.map(|name| name.to_c_string().ok_or(Failure::Other(nul_message))).transpose()
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
 
-    /// The integration tests do not reach `check_variables`, because they use MIT Kerberos.
+    /// The integration tests do not reach `check_environment`, because they use MIT Kerberos.
     #[test]
     fn without_acquire_cred_from_the_variables_must_name_the_same_files() {
         let file = concat!(env!("CARGO_MANIFEST_DIR"), "/Cargo.toml");
@@ -218,7 +210,7 @@ mod tests {
         // error asks for, or `None` if the check passes.
         let advice = |keytab: Option<&str>, cache: Option<&str>| {
             let variable = |key: &str| if key == "KRB5CCNAME" { cache } else { keytab }.map(OsString::from);
-            let text = tickets.check_variables(variable).err()?.to_string();
+            let text = tickets.check_environment(variable).err()?.to_string();
             Some(text.split_once("start the program with ").unwrap().1.to_owned())
         };
 

@@ -40,7 +40,6 @@ impl Instant {
         self.0.get().saturating_sub(earlier.0.get())
     }
 
-    /// Returns the point in time so many nanoseconds later.
     pub(crate) const fn plus_nanos(self, nanos: u64) -> Self {
         Self(self.0.saturating_add(nanos))
     }

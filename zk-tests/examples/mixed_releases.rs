@@ -27,6 +27,7 @@ fn main() {
         let put = match recipe.as_str() {
             "queue" => Queue::new(&clients[0], "/queue").unwrap().put(item.as_bytes()).wait(),
             "work" => WorkQueue::new(&clients[0], "/work").unwrap().put(item.as_bytes()).wait(),
+            // A lock needs no items.
             _ => break,
         };
         assert_eq!(put.unwrap(), Put::Done);

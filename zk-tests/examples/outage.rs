@@ -19,10 +19,8 @@ use zk_testing::{
     ensemble::{Proxy, read_frame},
 };
 
-/// The proxy that clients connect to. It relays to a second proxy, which counts the frames.
-///
-/// Unlike the second, it keeps its port reserved while it refuses connections, so that a client
-/// never finds another server there.
+/// Clients connect through `FRONT`, and then `counting_proxy`. Only `FRONT` keeps its port reserved
+/// while it refuses connections, so that a client never finds another server there.
 static FRONT: OnceLock<Proxy> = OnceLock::new();
 
 fn main() -> Result<(), Box<dyn Error>> {

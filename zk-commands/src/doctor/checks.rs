@@ -84,7 +84,6 @@ pub(super) fn finding(
     Finding { severity, name, server: server.cloned(), text: text.into(), advice }
 }
 
-/// Reports servers that accept no session.
 fn check_servers_down(reports: &[ServerReport], findings: &mut Vec<Finding>) {
     let serving = reports.iter().filter(|report| report.session.is_ok()).count();
     let members = Members::of(reports);
@@ -185,9 +184,9 @@ fn check_sync_limit(reports: &[ServerReport], client: &ClientFacts, findings: &m
 fn check_clocks(reports: &[ServerReport], findings: &mut Vec<Finding>) {
     let of_server = |report: &ServerReport| Some((report.server.to_string(), report.clock?));
     let leader = |report: &ServerReport| Some(("the leader".to_string(), report.session.as_ref().ok()?.leader_clock?));
-    let clocks = reports.iter().filter_map(of_server).chain(reports.iter().find_map(leader));
-    let own = ("this machine".to_string(), ClockOffset { ahead_ms: 0, error_ms: 0 });
-    let clocks: Vec<_> = clocks.chain([own]).collect();
+    let mut clocks: Vec<_> = reports.iter().filter_map(of_server).collect();
+    clocks.extend(reports.iter().find_map(leader));
+    clocks.push(("this machine".to_string(), ClockOffset { ahead_ms: 0, error_ms: 0 }));
     let Some((earliest_name, earliest)) = clocks.iter().min_by_key(|(_, clock)| clock.ahead_ms) else { return };
     let Some((latest_name, latest)) = clocks.iter().max_by_key(|(_, clock)| clock.ahead_ms) else { return };
     let apart = latest.ahead_ms - earliest.ahead_ms;

@@ -6,10 +6,12 @@ use zk_proto::record::Stat;
 
 /// Adds data to an object: text or null in the field `data`, binary data in `base64`.
 pub(crate) fn put_data(object: &mut Map<String, Value>, data: Option<&[u8]>) {
-    let (name, value) = match data.map(|data| (data, std::str::from_utf8(data))) {
+    let (name, value) = match data {
         None => ("data", Value::Null),
-        Some((_, Ok(text))) => ("data", text.into()),
-        Some((data, Err(_))) => ("base64", BASE64_STANDARD.encode(data).into()),
+        Some(data) => match std::str::from_utf8(data) {
+            Ok(text) => ("data", text.into()),
+            Err(_) => ("base64", BASE64_STANDARD.encode(data).into()),
+        },
     };
     object.insert(name.into(), value);
 }

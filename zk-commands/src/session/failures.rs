@@ -38,13 +38,11 @@ impl NonFatalFailures {
         self.print(failure);
     }
 
-    /// Returns how many failures were reported.
     pub(crate) fn count(&self) -> usize {
         self.count.get()
     }
 
-    /// Returns the error that stops a command before its first write, because it could not read all
-    /// nodes.
+    /// Always fails. Stops a command before its first write, because some nodes were unreadable.
     pub(crate) fn refuse_incomplete(&self) -> Result<(), Failure> {
         let exit = if self.first_exit_code.get() == Exit::NoAuth as u8 { Exit::NoAuth } else { Exit::Other };
         Err(Failure::new(exit, "not all nodes and lists can be read; nothing was changed"))

@@ -1,4 +1,4 @@
-//! Caches keep working when every read of one node causes a disconnect.
+//! Caches keep working when every read of one node causes a disconnect, as an oversized node may.
 //!
 //! Each test runs in a [`TestEnv`]: clients and an in-memory server, in virtual time.
 //!

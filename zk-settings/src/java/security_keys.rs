@@ -1,4 +1,5 @@
-//! Recognizes the keys of Java security properties, even if they are misspelled.
+//! Recognizes the keys of Java security properties, even if they are misspelled. An unknown
+//! security setting must be refused, because ignoring it could leave a connection unprotected.
 
 /// TLS properties that only servers read.
 const SERVER_ONLY: [&str; 4] = [

@@ -1,7 +1,7 @@
-//! A row of the burst table. It runs a pair of bursts of one call, the second [`FACTOR`] times as
-//! large, and checks that the cost grows as the row declares.
+//! Checks how the traffic of a call grows when it is started many times at once, in a *burst*.
 //!
-//! A *burst* starts the same call many times at once. Its *cost* is its requests and bytes.
+//! Each [`Row`] of the test's table names a call and its expected [`Growth`]. In a linear row, for
+//! example, 200 calls may cost at most 12 times the requests and bytes of 20 calls.
 
 use crate::burst::{Burst, Cost, Fallible, Paths, Setup};
 
@@ -29,7 +29,7 @@ const TINY: Size = Size { calls: 60, ..SMALL };
 /// such as extra requests to delete temporary nodes early.
 const LARGE: Size = Size { calls: 30_000, max_ratio: 20, ..SMALL };
 /// For `NodePerCall` rows with `--large`. `LARGE` would take minutes, because the client scans its
-/// send queue for each new guard.
+/// send queue for each new guard. The byte limit is scaled down with the calls.
 const MEDIUM: Size = Size { calls: LARGE.calls / FACTOR, max_ephemeral_bytes: MAX_EPHEMERAL_BYTES / FACTOR, ..LARGE };
 
 /// How the cost of a burst grows. Unless it is `Linear`, the method's docs state a bound.
@@ -52,15 +52,17 @@ pub(crate) struct Row {
 impl Row {
     /// Prints the row's costs. Fails if they grow faster or slower than the row says.
     pub(crate) fn check(&self, is_large: bool) -> Fallible {
-        let large_size = match self.growth {
-            Growth::Superlinear => return self.check_growth(TINY, Growth::Superlinear),
-            Growth::NodePerCall => MEDIUM,
-            Growth::Linear => LARGE,
-        };
+        if self.growth == Growth::Superlinear {
+            return self.check_growth(TINY, Growth::Superlinear);
+        }
         // The small size goes first, because a large superlinear burst would not end. It has too
         // few nodes to reach `max_ephemeral_bytes`, so `NodePerCall` rows measure as `Linear` too.
         self.check_growth(SMALL, Growth::Linear)?;
-        if is_large { self.check_growth(large_size, self.growth) } else { Ok(()) }
+        if !is_large {
+            return Ok(());
+        }
+        let size = if self.growth == Growth::NodePerCall { MEDIUM } else { LARGE };
+        self.check_growth(size, self.growth)
     }
 
     fn check_growth(&self, size: Size, expected: Growth) -> Fallible {

@@ -62,11 +62,7 @@ pub(crate) struct Bench {
 }
 
 impl Bench {
-    /// Starts the server and the proxy.
-    ///
-    /// # Errors
-    ///
-    /// When no selected client takes part, or the server does not start.
+    /// Fails if no selected client takes part, or the server does not start.
     pub(crate) fn start(options: &Options) -> Result<Self> {
         // Having no variant to run is an error only if the command line names this workload.
         let is_requested_by_name = !options.workloads.is_empty();
@@ -156,7 +152,7 @@ impl Bench {
         Ok(program)
     }
 
-    /// Warms up `count` workers, and measures them for `time`.
+    /// Warms up `count` workers, and measures them for `time`. Only queues have a `queue_len`.
     fn run(&self, command: &mut Command, count: usize, queue_len: Option<u64>, time: Duration) -> Result<Throughput> {
         let mut workers = Workers::start(command)?;
         self.wait(&mut workers, START_TIMEOUT, Some(count as u64))?;

@@ -38,8 +38,7 @@ impl Failure {
         })
     }
 
-    /// Turns `WrongPassword` into `NoPassword` if the user gave none, so that the empty one was
-    /// tried.
+    /// Turns `WrongPassword` into `NoPassword` if the user gave none.
     pub(super) fn or_missing_password(self, password: Option<&str>) -> Self {
         match self {
             Self::WrongPassword if password.is_none() => Self::NoPassword,

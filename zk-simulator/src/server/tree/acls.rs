@@ -1,4 +1,4 @@
-//! Access control lists: validation, the stored form, and permission checks.
+//! ACLs in the in-memory server: validation, the stored form, and permission checks.
 
 use zk_proto::{
     acl::Perms,
@@ -104,7 +104,6 @@ fn expand_auth(perms: Perms, identities: &[Identity]) -> Vec<Acl> {
     authenticated.map(|identity| entry(perms, identity.scheme, &identity.id)).collect()
 }
 
-/// Returns the entries without duplicates, in order.
 fn without_duplicates(list: &[Acl]) -> Result<Vec<&Acl>, ErrorCode> {
     let mut unique: Vec<&Acl> = Vec::with_capacity(list.len());
     for acl in list {

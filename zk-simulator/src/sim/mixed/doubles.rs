@@ -45,7 +45,7 @@ pub(super) enum Sasl {
     Slow,
     /// Requires an answer.
     Strict,
-    /// Fails.
+    /// Fails permanently.
     Fails,
     /// Fails temporarily two times out of three, and otherwise acts as `OneWay`.
     Aborts,
@@ -95,7 +95,6 @@ impl Mechanism for Exchange {
     }
 }
 
-/// Returns the step after a few polls.
 async fn after_a_few_polls(step: Step) -> Step {
     for _ in 0..3 {
         yield_once().await;

@@ -1,5 +1,5 @@
-//! The workload of [`TimeLease`]s, which end at a time of day: clients with different wall clocks
-//! obtain, renew and give up leases, and others take them over when they have expired.
+//! The [`TimeLease`] workload. Such a lease expires at a wall-clock time, and each client's clock
+//! is off by up to `MAX_SKEW`. So a client may take over a lease that much early, but no earlier.
 //!
 //! [`script`](crate::sim::recipes::script) explains the structure and the terms of a workload.
 //!
@@ -70,17 +70,17 @@ impl TrueTime {
 #[derive(Clone)]
 struct SkewedClock {
     time: TrueTime,
-    /// How far it is ahead of the slowest clock that is allowed.
-    ahead: Duration,
+    /// From zero to `2 * MAX_SKEW`. An exact clock has `MAX_SKEW`.
+    ahead_of_slowest: Duration,
 }
 
 impl SkewedClock {
     fn get(&self) -> SystemTime {
-        self.time.get() + self.ahead - MAX_SKEW
+        self.time.get() + self.ahead_of_slowest - MAX_SKEW
     }
 }
 
-/// A lease that a process believes it holds, until `clock` shows `until`.
+/// A lease that a process assumes it holds, until `clock` shows `until`.
 struct AssumedLease {
     until: SystemTime,
     clock: SkewedClock,
@@ -101,9 +101,11 @@ impl Script for Holders {
 
     fn start(worker: Worker<Self>) {
         worker.spawn(worker.clone().tick());
-        let ahead = worker.rng(|rng| rng.duration(Duration::ZERO, 2 * MAX_SKEW));
+        let ahead_of_slowest = worker.rng(|rng| rng.duration(Duration::ZERO, 2 * MAX_SKEW));
         for path in LEASES {
-            worker.spawn(worker.clone().use_lease(path, SkewedClock { time: worker.shared.time.clone(), ahead }));
+            worker.spawn(
+                worker.clone().use_lease(path, SkewedClock { time: worker.shared.time.clone(), ahead_of_slowest }),
+            );
             worker.spawn(worker.clone().delete_lock_nodes(path));
         }
     }
@@ -148,12 +150,14 @@ fn parse_holder(data: &[u8]) -> Option<(String, SystemTime)> {
     let text = std::str::from_utf8(data).ok()?;
     let field = |name: &str| Some(text.split_once(&format!("\"{name}\": \""))?.1.split_once('"')?.0);
     let time = field("end")?.split_once('T')?.1;
-    let since_midnight = time.split(':').try_fold(0, |sum, part| Some(sum * 60 + part.parse::<u64>().ok()?))?;
+    let (hours, rest) = time.split_once(':')?;
+    let (minutes, seconds) = rest.split_once(':')?;
+    let number = |text: &str| text.parse::<u64>().ok();
+    let since_midnight = number(hours)? * 3_600 + number(minutes)? * 60 + number(seconds)?;
     Some((field("holder")?.to_owned(), SystemTime::UNIX_EPOCH + MIDNIGHT + Duration::from_secs(since_midnight)))
 }
 
 impl Worker<Holders> {
-    /// Advances the time of day, and counts events.
     async fn tick(self) {
         while self.phase() < Phase::Leaving {
             self.shared.time.update(&self);
@@ -164,7 +168,6 @@ impl Worker<Holders> {
         }
     }
 
-    /// Obtains a lease again and again.
     async fn use_lease(self, path: &'static str, clock: SkewedClock) {
         let name = format!("P{}", self.number());
         let own_clock = clock.clone();
@@ -182,12 +185,12 @@ impl Worker<Holders> {
         let _hang_guard = self.detect_hang(format!("to obtain or give up {path}"));
         match self.below(6) {
             0 => {
-                self.stop_relying_on(path);
+                self.forget_assumed_lease(path);
                 let Some(was_ours) = self.checked_call(&[path], lease.give_up()).await else { return };
                 self.count(if was_ours { "given up" } else { "not given up: held by another client" });
             }
             1 => {
-                self.stop_relying_on(path);
+                self.forget_assumed_lease(path);
                 let attempt = lease.try_obtain(Duration::from_secs(1));
                 let was_cancelled = self.cancel_within_polls(20, attempt).await.is_none();
                 self.count_if(was_cancelled, "dropped");
@@ -202,7 +205,7 @@ impl Worker<Holders> {
         while !self.has_client_ended() {
             if self.obtain(lease, path, clock).await {
                 self.count("obtained at rest");
-                self.stop_relying_on(path);
+                self.forget_assumed_lease(path);
                 self.checked_call(&[path], lease.give_up()).await;
                 return;
             }
@@ -221,10 +224,10 @@ impl Worker<Holders> {
         // A renewal that shortens the lease takes effect before its reply arrives, so stop relying
         // on the old expiry now.
         if assumed_leases.borrow().get(&key).is_some_and(|old| clock.get() + duration < old.until) {
-            self.stop_relying_on(path);
+            self.forget_assumed_lease(path);
         }
         let leased = self.checked_call(&[path], lease.try_obtain(duration)).await;
-        let was_ours = self.stop_relying_on(path);
+        let was_ours = self.forget_assumed_lease(path);
         match leased {
             Some(Leased::Obtained { until }) => {
                 self.check_no_other_holder(path, until);
@@ -259,14 +262,17 @@ impl Worker<Holders> {
         }
     }
 
-    /// Returns whether the process relied on the lease.
-    fn stop_relying_on(&self, path: &'static str) -> bool {
+    /// Returns whether the process had one.
+    fn forget_assumed_lease(&self, path: &'static str) -> bool {
         self.shared.assumed_leases.borrow_mut().remove(&(path, self.number())).is_some()
     }
 
     /// Deletes nodes of the lease's lock, as an operator might, until the faults end.
     async fn delete_lock_nodes(self, path: &str) {
-        while !self.have_faults_ended() && self.sleep_up_to_ms(10_000).await.is_ok() && !self.have_faults_ended() {
+        while !self.have_faults_ended() {
+            if self.sleep_up_to_ms(10_000).await.is_err() || self.have_faults_ended() {
+                return;
+            }
             if let Some(found) = self.oracle(|oracle| lock_nodes(oracle, path).next().map(str::to_owned)) {
                 self.note(|| format!("deletes {found}"));
                 _ = self.client.delete(&found).await;

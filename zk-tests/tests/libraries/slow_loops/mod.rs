@@ -103,8 +103,8 @@ fn check<P: Program, L: EventLoop<P>>() {
             }
             println!("seed {seed}, TLS {has_tls}: {conditions:?}");
             let network = Network::new(conditions, has_tls.then_some(&identity));
-            let (program, machine) = P::new(&network, conditions, has_tls.then(|| tls.clone()));
-            run(L::new(machine, &network), program, &network, conditions, rng);
+            let (program, state_machine) = P::new(&network, conditions, has_tls.then(|| tls.clone()));
+            run(L::new(state_machine, &network), program, &network, conditions, rng);
         }
     }
 }
@@ -154,9 +154,9 @@ fn run<P: Program, L: EventLoop<P>>(
         if is_due || !conditions.sleeps_when_idle {
             next_step = event_loop.run_once(&mut program);
         }
+        // The program may have scheduled a call from another thread.
         network.run_concurrent_call();
 
-        // Check that nothing is overdue.
         let progress = program.progress();
         results.set_arrived(progress.results);
         events.set_arrived(progress.events);

@@ -116,7 +116,7 @@ async fn only_the_addition_that_is_out_of_range_fails() {
         [applied(1, 2), Err(NumberError::Overflow), applied(2, 3)]
     );
 
-    // The whole sum is in range, but not the value after the second addition.
+    // The two large deltas would cancel out, but each alone overflows an `i32`.
     let small = AtomicNumber::new(&client, "/small").unwrap().layout(NumberLayout::CuratorInt);
     let [a, b, c] = add_concurrently(&small, [1, 1 << 40, -(1 << 40)]).await;
     assert_eq!([a, b, c], [applied(0, 1), Err(NumberError::Overflow), Err(NumberError::Overflow)]);

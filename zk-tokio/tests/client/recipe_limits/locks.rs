@@ -1,8 +1,8 @@
 //! Edge cases of locks, elections, semaphores and barriers, and of the session deadline on which
 //! their holders rely.
 //!
-//! The tests run on an in-memory server. `expire_before(op)` expires the session instead of
-//! applying the request.
+//! After a *sequence overflow*, several lock nodes have the number `i32::MAX`, so their names no
+//! longer show which contender came first.
 
 use std::{
     pin::pin,
@@ -29,7 +29,7 @@ async fn holders_give_up_when_bytes_arrive_but_no_recent_request_is_answered() {
 
     let mut replies = Vec::new();
     // Replies keep arriving, so the connection stays up. But they answer ever older requests, so
-    // `valid_until` eventually passes.
+    // `valid_until` eventually passes, and the holders must presume that the session has expired.
     for step in 1..=60 {
         cluster.delay_replies(SECOND / 5 * step);
         replies.push(client.exists("/").send());
@@ -58,6 +58,7 @@ async fn members_leave_a_double_barrier_only_after_those_that_entered_late() {
         let mut leaving = pin!(first.leave());
         assert!(timeout(SECOND, &mut leaving).await.is_err());
 
+        // A third member comes and goes. `first` must still wait for `late`.
         drop(barrier.enter().await.unwrap());
 
         assert!(timeout(SECOND, &mut leaving).await.is_err(), "{round}");
@@ -133,19 +134,20 @@ async fn a_dropped_wait_keeps_no_waker() {
 #[tokio::test(start_paused = true)]
 async fn a_lost_partition_is_released_during_an_outage() {
     let (cluster, client, _) = cluster_and_two_clients().await;
-    let share = Partitioner::new(&client, "/partitions", ["p0", "p1"]).unwrap().join("a").unwrap();
-    let in_doubt = share.next().await.unwrap();
-    let lost = share.next().await.unwrap();
+    let member = Partitioner::new(&client, "/partitions", ["p0", "p1"]).unwrap().join("a").unwrap();
+    let first_partition = member.next().await.unwrap();
+    let second_partition = member.next().await.unwrap();
     begin_outage(&cluster);
 
-    assert_eq!(timeout(MINUTE, in_doubt.release()).await, Ok(Ok(())));
-    lost.ended().await;
-    assert_eq!(timeout(SECOND, lost.release()).await, Ok(Ok(())));
+    assert_eq!(timeout(MINUTE, first_partition.release()).await, Ok(Ok(())));
+    second_partition.ended().await;
+    assert_eq!(timeout(SECOND, second_partition.release()).await, Ok(Ok(())));
 }
 
 #[tokio::test(start_paused = true)]
 async fn a_lease_is_valid_although_the_session_expires_at_the_end_of_acquire() {
     let (cluster, client, _) = cluster_and_two_clients().await;
+    // The last step of `acquire` deletes the node of the semaphore's internal lock.
     cluster.expire_before(OpCode::Delete);
 
     let lease = Semaphore::new(&client, "/semaphore", 1).unwrap().acquire().await.unwrap();
@@ -161,6 +163,7 @@ async fn a_call_for_more_leases_than_the_maximum_lets_others_pass() {
         let semaphore = Semaphore::new(&client, "/semaphore", Maximum::Node("/max".into())).unwrap();
         let mut many = pin!(semaphore.acquire_many(3));
         assert!(timeout(SECOND, &mut many).await.is_err());
+        // The maximum is rewritten many times, but stays below 3.
         for max in [initial_max, 2].repeat(20) {
             operator.set_data("/max", &max.to_be_bytes()).await.unwrap();
             assert!(timeout(SECOND, &mut many).await.is_err());

@@ -42,7 +42,6 @@ impl ReceivedRequest {
         decode_set_watches(self).0
     }
 
-    /// Decodes the record.
     pub(crate) fn record<R: Jute>(&self) -> R {
         let mut input = Decoder::new(self.body.clone());
         let record = input.get().expect("the record fits the operation");
@@ -108,7 +107,6 @@ pub(crate) fn frame(body: &[u8]) -> Bytes {
     out.freeze()
 }
 
-/// Encodes a record.
 pub(crate) fn record<R: Jute>(record: &R) -> Bytes {
     let mut out = BytesMut::new();
     record.encode(&mut Encoder::new(&mut out));

@@ -1,8 +1,11 @@
 //! The workload of single [`Barrier`]s, which some clients set and remove while others wait.
 //!
-//! A barrier node must not reappear after its removal. So only a `set` in progress may create it,
-//! with one exception. If a `set` is abandoned (cancelled or failed), a stalled server may hold
-//! back its create, and deliver it after later requests of the session, as a *late write*.
+//! A barrier node must not reappear after its removal, so only a `set` in progress may create it.
+//! The one exception is a *late write*:
+//!
+//! 1. The create of a `set` is stuck in a stalled server.
+//! 2. The `set` is cancelled or fails, and the session makes further calls.
+//! 3. The server resumes, and the create is applied after those calls.
 //!
 //! [`script`](crate::sim::recipes::script) explains the structure and the terms of a workload.
 
@@ -22,14 +25,14 @@ const BARRIERS: [&str; 2] = ["/gates/a", "/gates/b"];
 
 const CANCEL_WAIT: CancelOdds = CancelOdds { once_in: 6, max_polls: 10 };
 
-/// The calls of one client that may still create one barrier.
+/// Tracks whether one client may still create one barrier. Its `Registry` entry adds the `task`.
 #[derive(Default)]
 pub(super) struct Setter {
     path: &'static str,
     /// Whether a `set` has begun, and neither it nor a later call has succeeded.
     has_unresolved_set: Cell<bool>,
-    /// The session whose server was stalled when a `set` was abandoned.
-    stalled_set_session: Cell<Option<SessionId>>,
+    /// The session that is allowed one late write.
+    late_write_session: Cell<Option<SessionId>>,
 }
 
 /// Checks that a `set` in progress, or the late write of a cancelled one, explains a new barrier.
@@ -38,9 +41,12 @@ pub(super) fn check_change(setters: &Registry<Setter>, change: &Change, oracle: 
     let session = author_of(oracle, *zxid);
     let mut setters = setters.all().into_iter().filter(|setter| setter.path == &**path);
     let Some(setter) = setters.find(|setter| setter.task.client.session() == session) else { return Ok(()) };
-    // An abandoned `set` excuses only one late write.
-    let is_late_write = oracle.is_late_write(*zxid) && setter.stalled_set_session.take() == session;
-    ensure(setter.has_unresolved_set.get() || is_late_write, BarrierScript::CHECK, || {
+    let mut is_allowed_late_write = false;
+    if oracle.is_late_write(*zxid) {
+        let allowed_session = setter.late_write_session.take();
+        is_allowed_late_write = allowed_session == session;
+    }
+    ensure(setter.has_unresolved_set.get() || is_allowed_late_write, BarrierScript::CHECK, || {
         format!("{path} comes back in {zxid}, after client P{} has finished setting it", setter.task.number())
     })
 }
@@ -81,25 +87,24 @@ impl Worker<BarrierScript> {
         }
     }
 
-    /// Sets a barrier, and cancels the call after `max_polls`.
     async fn set(&self, setter: &Setter, barrier: &Barrier, max_polls: usize) {
-        let was_previous_abandoned = setter.has_unresolved_set.get();
+        let had_unresolved_set = setter.has_unresolved_set.get();
         setter.has_unresolved_set.set(true);
         let outcome = cancel_after_polls(self.checked_call(&[setter.path], barrier.set()), max_polls).await;
         // The outer `None` means cancelled, and the inner one failed.
         let is_set = outcome.flatten().is_some();
-        if was_previous_abandoned || !is_set {
-            self.record_abandoned_set(setter);
+        // The create of an earlier `set`, or of this one, may still be in flight.
+        if had_unresolved_set || !is_set {
+            self.allow_late_write_if_stalled(setter);
         }
         setter.has_unresolved_set.set(!is_set);
         self.count_if(is_set, "barrier set");
     }
 
-    /// Records whether a stalled server may have the create of a `set` that was abandoned.
-    fn record_abandoned_set(&self, setter: &Setter) {
+    fn allow_late_write_if_stalled(&self, setter: &Setter) {
         let session = self.client.session();
         if self.oracle(|oracle| oracle.stalled_session) == session {
-            setter.stalled_set_session.set(session);
+            setter.late_write_session.set(session);
         }
     }
 
@@ -110,7 +115,7 @@ impl Worker<BarrierScript> {
         let Some(was_set) = self.checked_call(&[setter.path], barrier.remove()).await else { return };
         if setter.has_unresolved_set.get() {
             setter.has_unresolved_set.set(false);
-            self.record_abandoned_set(setter);
+            self.allow_late_write_if_stalled(setter);
         }
         let old_node_remains = self.czxid_of(setter.path).is_some_and(|created| created <= zxid_before);
         self.require(!old_node_remains, || format!("{} was removed, and is still there", setter.path));
@@ -164,7 +169,6 @@ impl Worker<BarrierScript> {
     }
 }
 
-/// Returns the session that made a transaction.
 fn author_of(oracle: &Oracle, zxid: Zxid) -> Option<SessionId> {
     oracle.deed(zxid).map(|transaction| transaction.session)
 }

@@ -123,9 +123,9 @@ impl Worker<Locks> {
         lock
     }
 
-    /// Releases the lock at once. With `fast_handover`, the next waiter then trusts its watches
-    /// instead of reading its own node again. Sometimes deletes that waiter's node just before,
-    /// which the waiter must notice.
+    /// Holds the lock for just one `sync`. With `fast_handover`, the next waiter then trusts its
+    /// watches instead of reading its own node again. Sometimes deletes that waiter's node before
+    /// the release, which the waiter must notice.
     async fn hand_over_quickly(&self, guard: LockGuard, lock: &str) {
         _ = self.client.sync(lock).await;
         let next = self.oracle(|oracle| {

@@ -10,7 +10,7 @@ use zk_proto::recipes::{Lock, LockGuard, LockStatus, MultiLock, MultiLockGuard};
 
 use super::{AcquirePlan, AttemptWeights, check_all_free, spawn_contenders};
 use crate::sim::recipes::script::{Script, Worker};
-use crate::sim::recipes::task::{Attempt, Pause};
+use crate::sim::recipes::task::{Attempt, Pause, Task};
 use crate::sim::{Oracle, Violation};
 
 const LOCKS: [&str; 4] = ["/locks/a", "/locks/b", "/locks/c", "/locks/d"];
@@ -19,6 +19,7 @@ const LOCKS: [&str; 4] = ["/locks/a", "/locks/b", "/locks/c", "/locks/d"];
 const GUARDED: [&str; LOCKS.len()] = ["/guarded-a", "/guarded-b", "/guarded-c", "/guarded-d"];
 
 const MAX_TASKS: usize = 3;
+/// How often an attempt waits without a limit. Interference means that a lock node is deleted.
 const ATTEMPT_WEIGHTS: AttemptWeights = AttemptWeights { waits: 3, waits_with_interference: 2 };
 const MAX_POLLS_BEFORE_CANCEL: usize = 20;
 
@@ -55,7 +56,6 @@ impl Script for MultiLocks {
 }
 
 impl Worker<MultiLocks> {
-    /// Acquires some locks in a random way, or a single one, and holds them.
     async fn lock_once(&self) {
         if self.once_in(4) {
             self.lock_single().await;
@@ -81,9 +81,8 @@ impl Worker<MultiLocks> {
         let locks = if stays_in_session { locks.stay_in_session() } else { locks };
         let AcquirePlan { attempt, operator_interferes } = self.draw_plan(ATTEMPT_WEIGHTS, MAX_POLLS_BEFORE_CANCEL);
         if operator_interferes {
-            self.spawn(
-                self.task.clone().delete_first_child_after(Pause { max_ms: 1_000 }, |task| vec![task.choose(&LOCKS)]),
-            );
+            let choose_lock = |task: &Task| vec![task.choose(&LOCKS)];
+            self.spawn(self.task.clone().delete_first_child_after(Pause { max_ms: 1_000 }, choose_lock));
         }
         let call = async {
             match attempt {
@@ -92,6 +91,7 @@ impl Worker<MultiLocks> {
                 Attempt::Cancel(_) | Attempt::Wait => locks.acquire().await.map(Some),
             }
         };
+        // Awaits the call, or drops it early for `Attempt::Cancel`.
         if let Some(guards) = self.acquire(&paths, attempt, stays_in_session, call).await {
             self.hold(&paths, guards).await;
         }

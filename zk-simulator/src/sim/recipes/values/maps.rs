@@ -1,6 +1,7 @@
-//! The [`SharedMap`] workload: all clients follow a map's entries, compare-and-set them, write data
-//! that the codec rejects, and delete them. Each view must be a committed state, and views never go
-//! backwards.
+//! The [`SharedMap`] workload: clients watch a map while they write, corrupt and delete its entries.
+//! Each view of the map must be a committed state, and views never go backwards.
+//!
+//! An entry is a node with non-empty data. Its `set_by` is that node's `mzxid`.
 //!
 //! [`script`](crate::sim::recipes::script) explains the structure and the terms of a workload.
 
@@ -56,32 +57,24 @@ impl Script for Maps {
     fn start(worker: Worker<Self>) {
         worker.spawn(worker.clone().watch());
         for _ in 0..2 {
-            worker.spawn(worker.clone().write());
+            worker.spawn(worker.clone().write_randomly());
         }
     }
 }
 
 impl Worker<Maps> {
-    /// Subscribes to the map, checks some views, and starts over.
+    /// Subscribes to the map, checks some views, and starts over. After the last fault, the view
+    /// must become up to date.
     async fn watch(self) {
-        let is_newest = |seen: &SharedMapView<u64>, oracle: &Oracle| {
-            let committed_entry = |key| {
-                let node = oracle.node(&format!("{MAP}/{key}"))?;
-                has_value(node).then_some((key, node.mzxid))
-            };
-            let entries = seen.entries().map(|(key, entry)| (key, entry.set_by()));
-            !seen.is_stale() && entries.eq(KEYS.into_iter().filter_map(committed_entry))
-        };
         while self.is_active() {
             let map = SharedMap::new(&self.client, MAP, Decimal).expect("the path is valid");
-            let check = |previous: &_, seen: &_| self.check_view(previous, seen);
             self.follow_views(
                 &self.call_scope(&[MAP]),
                 MAX_CHANGES,
                 || map.current(),
                 async |previous| map.changed(previous).await,
-                check,
-                is_newest,
+                |previous, seen| self.check_view(previous, seen),
+                is_up_to_date,
             )
             .await;
         }
@@ -104,8 +97,7 @@ impl Worker<Maps> {
         }
     }
 
-    /// Changes entries in random ways.
-    async fn write(self) {
+    async fn write_randomly(self) {
         let map = SharedMap::new(&self.client, MAP, Decimal).expect("the path is valid");
         let write = async || {
             let key = self.choose(&KEYS);
@@ -141,7 +133,7 @@ impl Worker<Maps> {
         };
         let path = format!("{MAP}/{key}");
         let expected = seen.entry(key).map(MapEntry::set_by);
-        let is_valid = self.oracle(|oracle| was_entry_swap_valid(oracle, &path, zxid, expected));
+        let is_valid = self.oracle(|oracle| was_compare_and_set_valid(oracle, &path, zxid, expected));
         self.require(is_valid, || format!("{zxid} has set {key}, which was not as of {expected:?}"));
     }
 
@@ -157,9 +149,18 @@ impl Worker<Maps> {
     }
 }
 
+fn is_up_to_date(view: &SharedMapView<u64>, oracle: &Oracle) -> bool {
+    let committed = KEYS.into_iter().filter_map(|key| {
+        let node = oracle.node(&format!("{MAP}/{key}"))?;
+        has_value(node).then_some((key, node.mzxid))
+    });
+    let viewed = view.entries().map(|(key, entry)| (key, entry.set_by()));
+    !view.is_stale() && viewed.eq(committed)
+}
+
 /// Returns whether the compare-and-set in transaction `replaced_by` was right to succeed. Just
 /// before it, the node must have had the `mzxid` in `expected`, or been absent or empty for `None`.
-fn was_entry_swap_valid(oracle: &Oracle, path: &str, replaced_by: Zxid, expected: Option<Zxid>) -> bool {
+fn was_compare_and_set_valid(oracle: &Oracle, path: &str, replaced_by: Zxid, expected: Option<Zxid>) -> bool {
     let before = Zxid(replaced_by.0 - 1);
     let Some(replaced) = oracle.node_at(path, before) else { return expected.is_none() };
     let is_expected = |node: &NodeState| has_value(node).then_some(node.mzxid) == expected;

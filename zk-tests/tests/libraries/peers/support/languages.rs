@@ -5,7 +5,7 @@ use std::{
     fs,
     hash::{Hash, Hasher},
     path::{Path, PathBuf},
-    process::{Command, id},
+    process::{self, Command},
     sync::{Arc, OnceLock},
 };
 
@@ -91,7 +91,7 @@ fn curator_classes() -> &'static Path {
 /// Compiles into a folder of this process and then renames it to `classes`, so that other test
 /// processes never see a partial result.
 fn compile(sources: &[PathBuf], classes: &Path) {
-    let staging = classes.with_extension(id().to_string());
+    let staging = classes.with_extension(process::id().to_string());
     let mut compiler = Command::new("javac");
     compiler.args(["-nowarn", "-proc:none", "-cp", &class_path(), "-d"]).arg(&staging).args(sources);
     let compiled = compiler.output().expect("javac is there: run .ci/install foreign");
