@@ -48,8 +48,10 @@ pub(crate) fn report_on_early_end<T>(
     describe: impl Fn(u64) -> String + Clone + Send + 'static,
     work: impl FnOnce() -> Result<T, Failure>,
 ) -> Result<T, Failure> {
-    let count = done.clone();
-    let progress_message = move || describe(count());
+    let progress_message = {
+        let done = done.clone();
+        move || describe(done())
+    };
     let signal_message = progress_message.clone();
     let _signal_guard =
         interrupt::on_fatal_signal(move |_| note(format_args!("zk: interrupted: {}", signal_message())));

@@ -6,14 +6,14 @@ use libgssapi::error::{Error, MajorFlags};
 
 /// The minor status codes `KRB5_REALM_CANT_RESOLVE`, `KRB5_KDC_UNREACH` and
 /// `KRB5KDC_ERR_SVC_UNAVAILABLE`.
-const OUTAGE: [i32; 3] = [-1_765_328_164, -1_765_328_228, -1_765_328_355];
+const KDC_OUTAGE: [i32; 3] = [-1_765_328_164, -1_765_328_228, -1_765_328_355];
 
 /// The minor status codes `KRB5KDC_ERR_C_PRINCIPAL_UNKNOWN`, `KRB5KDC_ERR_CLIENT_REVOKED`,
 /// `KRB5KDC_ERR_PREAUTH_FAILED` and `KRB5KRB_AP_ERR_BAD_INTEGRITY`.
-const REFUSED: [i32; 4] = [-1_765_328_378, -1_765_328_366, -1_765_328_360, -1_765_328_353];
+const KDC_REFUSAL: [i32; 4] = [-1_765_328_378, -1_765_328_366, -1_765_328_360, -1_765_328_353];
 
 /// The minor status code `KRB5KRB_AP_ERR_TKT_EXPIRED`.
-const EXPIRED: i32 = -1_765_328_352;
+const TICKET_EXPIRED: i32 = -1_765_328_352;
 
 pub(crate) enum Failure {
     /// An error of the library, and the failed operation.
@@ -40,18 +40,18 @@ impl Failure {
 
     /// Returns whether no KDC is available.
     pub(crate) fn is_kdc_outage(&self) -> bool {
-        matches!(self, Self::Library(_, error) if OUTAGE.contains(&(error.minor as i32)))
+        matches!(self, Self::Library(_, error) if KDC_OUTAGE.contains(&(error.minor as i32)))
     }
 
     /// Returns whether the KDC has refused the client's principal or key.
     pub(crate) fn is_kdc_refusal(&self) -> bool {
-        matches!(self, Self::Library(_, error) if REFUSED.contains(&(error.minor as i32)))
+        matches!(self, Self::Library(_, error) if KDC_REFUSAL.contains(&(error.minor as i32)))
     }
 
     /// Returns whether the client's tickets have expired.
     pub(crate) fn is_ticket_expiry(&self) -> bool {
         let Self::Library(_, error) = self else { return false };
-        error.major.bits() == MajorFlags::GSS_S_CREDENTIALS_EXPIRED.bits() || error.minor as i32 == EXPIRED
+        error.major.bits() == MajorFlags::GSS_S_CREDENTIALS_EXPIRED.bits() || error.minor as i32 == TICKET_EXPIRED
     }
 }
 

@@ -51,6 +51,7 @@ async fn main() -> Result<(), Box<dyn Error>> {
     println!("{} fails; requests go to {:?}", failing.id, picked(&provider));
     assert!(!picked(&provider).contains(&failing.id));
 
+    // If only failing instances are left, the provider picks them anyway.
     let mut view = provider.synced().await?;
     registration.unregister().await?;
     while view.len() > 1 {

@@ -84,7 +84,6 @@ pub(crate) fn split_frames(iterations: usize) {
     }
 }
 
-/// Returns a connect response.
 pub(crate) fn connect_response() -> Vec<u8> {
     framed(&[&body(&ConnectResponse {
         protocol_version: 0,
@@ -95,12 +94,10 @@ pub(crate) fn connect_response() -> Vec<u8> {
     })])
 }
 
-/// Returns a server's reply to a read.
 pub(crate) fn get_data_reply(xid: i32) -> Vec<u8> {
     framed(&[&header(xid), &body(&GetDataResponse { data: Some(DATA.to_vec().into()), stat: Stat::default() })])
 }
 
-/// Returns a server's reply to a write.
 pub(crate) fn set_data_reply(xid: i32) -> Vec<u8> {
     framed(&[&header(xid), &body(&Stat::default())])
 }

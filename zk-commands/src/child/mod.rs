@@ -1,8 +1,10 @@
 //! Runs a command of the user as a child process, and forwards signals to it.
 //!
-//! `zk` forwards termination signals to the command and its children. At a terminal, the
-//! command stays in the process group of `zk`, so that it can read from the terminal, and Ctrl-C
-//! and Ctrl-Z reach both. Otherwise it gets its own group.
+//! `zk` may hold a ZooKeeper lock for the command, and must not release it while the command runs.
+//! So on SIGINT or SIGTERM, `zk` forwards the signal and keeps running until the command ends.
+//!
+//! At a terminal, the command stays in the process group of `zk`, so that it can read from the
+//! terminal, and Ctrl-C and Ctrl-Z reach both. Otherwise it gets its own group.
 //!
 //! `zk` never signals a process after reaping it, because its id may have been reused.
 
@@ -60,6 +62,17 @@ fn lock_slot() -> MutexGuard<'static, CommandSlot> {
     CURRENT_COMMAND.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
+/// Never returns if a signal is about to end this process.
+fn lock_slot_unless_interrupted() -> MutexGuard<'static, CommandSlot> {
+    let mut slot = lock_slot();
+    while let CommandSlot::Interrupted = *slot {
+        drop(slot);
+        thread::park();
+        slot = lock_slot();
+    }
+    slot
+}
+
 /// Sends a signal to the command. Returns false if the command has ended.
 fn signal_command(signal: StopSignal) -> bool {
     let slot = lock_slot();
@@ -74,7 +87,6 @@ pub(crate) fn last_forwarded_signal() -> Option<Interrupt> {
     *FORWARDED.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
-/// Sets what [`last_forwarded_signal`] returns.
 pub(crate) fn set_forwarded(interrupt: Option<Interrupt>) {
     *FORWARDED.lock().unwrap_or_else(PoisonError::into_inner) = interrupt;
 }
@@ -84,8 +96,8 @@ pub(crate) fn set_forwarded(interrupt: Option<Interrupt>) {
 pub(crate) fn try_forward(interrupt: Interrupt, ends_process: bool) -> bool {
     let mut slot = lock_slot();
     match *slot {
-        // The command does not get this signal, so it keeps running. `zk` exits without closing the
-        // session, because closing it would pass the lock on at once.
+        // A signal other than SIGINT and SIGTERM ends only `zk`. The command keeps running, so `zk`
+        // exits without closing the session, which would release the lock at once.
         CommandSlot::Running(_) | CommandSlot::Exited if !interrupt.is_forwarded() => {
             interrupt.end_process();
             true
@@ -108,7 +120,6 @@ pub(crate) fn try_forward(interrupt: Interrupt, ends_process: bool) -> bool {
     }
 }
 
-/// A running command.
 struct RunningCommand {
     /// Where signals go: the command's process, or its process group if it has its own.
     target: Target,
@@ -134,13 +145,7 @@ impl RunningCommand {
                 reap_on_exit(child, &for_thread);
             }
         })?;
-        let mut slot = lock_slot();
-        // Blocks until the signal ends this process.
-        while let CommandSlot::Interrupted = *slot {
-            drop(slot);
-            thread::park();
-            slot = lock_slot();
-        }
+        let mut slot = lock_slot_unless_interrupted();
         let child = command.spawn()?;
         let target = Target::new(&child, has_own_group);
         *slot = CommandSlot::Running(target);
@@ -153,7 +158,6 @@ impl RunningCommand {
         self.exit_state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Waits until the command has ended.
     async fn exited(&self) {
         poll_fn(|cx| {
             let mut exit_state = self.exit_state();
@@ -166,8 +170,7 @@ impl RunningCommand {
         .await;
     }
 
-    /// Waits until the command has ended, or `other` has completed. Returns the output of `other`
-    /// in the second case, also if both have happened.
+    /// Returns the output of `other`, or `None` if the command ends first. `other` wins a tie.
     async fn exited_or<T>(&self, other: impl Future<Output = T>) -> Option<T> {
         let mut exited = pin!(self.exited());
         let mut other = pin!(other);
@@ -178,7 +181,6 @@ impl RunningCommand {
         .await
     }
 
-    /// Waits until the command has ended, and returns its exit status.
     fn exit_status(&self) -> Result<ExitStatus, Failure> {
         self.exited().wait();
         let status = self.exit_state().status.unwrap_or(Err(io::ErrorKind::Other));

@@ -10,8 +10,8 @@ use zk_proto::SessionId;
 /// Parses `10s`, `500ms`, `1.5s`, `2m`, `1h` or `7d`. A number without a unit means seconds.
 pub(crate) fn duration(text: &str) -> Result<Duration, String> {
     const EXPECTED: &str = "expected a time such as 10s, 500ms or 2m";
-    let digits = text.find(|character: char| !character.is_ascii_digit() && character != '.').unwrap_or(text.len());
-    let (number, unit) = text.split_at(digits);
+    let unit_start = text.find(|character: char| !character.is_ascii_digit() && character != '.').unwrap_or(text.len());
+    let (number, unit) = text.split_at(unit_start);
     let seconds_per_unit = match unit {
         "ms" => 0.001,
         "" | "s" => 1.0,

@@ -19,7 +19,6 @@ use crate::{
     session::Session,
 };
 
-/// The root of a tree, and its session.
 #[derive(Clone, Copy)]
 pub(crate) struct TreeRoot<'a> {
     pub(crate) session: &'a Session,
@@ -73,16 +72,14 @@ pub(crate) fn compare(
     let mut walk =
         ParallelWalk { first: first_nodes.peekable(), second: second_nodes.into_iter().flatten().peekable() };
     while let Some(NodePair { path, first, second }) = walk.next()? {
-        let first = match first {
-            Some(first) if !first.is_ephemeral() => first,
-            ephemeral_or_missing => {
-                if let Some(second) = second.filter(|second| !second.is_ephemeral()) {
-                    on_node(Compared::OnlyInSecond { path, second })?;
-                } else if ephemeral_or_missing.is_some() {
-                    on_node(Compared::Ephemeral)?;
-                }
-                continue;
+        let is_in_first = first.is_some();
+        let Some(first) = first.filter(is_persistent) else {
+            if let Some(second) = second.filter(is_persistent) {
+                on_node(Compared::OnlyInSecond { path, second })?;
+            } else if is_in_first {
+                on_node(Compared::Ephemeral)?;
             }
+            continue;
         };
         // Password hashes that the server has masked cannot be compared.
         if first.acl.as_deref().is_some_and(|acl| hides_hashes(first_root.session, acl)) {
@@ -91,7 +88,9 @@ pub(crate) fn compare(
         let compared = match second {
             Some(second) if second.is_ephemeral() => {
                 let message = "the node is ephemeral in the second tree, but not in the first";
-                second_root.unwrap_or(first_root).report(Exit::Conflict, message, &path);
+                if let Some(root) = second_root {
+                    root.report(Exit::Conflict, message, &path);
+                }
                 skip_below(&mut walk.first, &path)?;
                 Compared::Occupied
             }
@@ -101,6 +100,10 @@ pub(crate) fn compare(
         on_node(compared)?;
     }
     Ok(())
+}
+
+fn is_persistent(content: &Content) -> bool {
+    !content.is_ephemeral()
 }
 
 fn differs(first: &Content, second: &Content) -> bool {
@@ -159,13 +162,15 @@ struct Node {
     content: Option<Content>,
 }
 
-/// Reads a tree, in the order of names.
+/// Reads a tree, in the order of names. An unreadable root is an error; other unreadable nodes are
+/// only reported.
 fn tree_nodes(tree: TreeRoot<'_>, with_acl: bool) -> Result<impl Iterator<Item = Result<Node, Failure>>, Failure> {
     let TreeRoot { session, path: root } = tree;
-    // The walk skips the servers' own nodes.
-    let start = || Ok(walk_tree(&session.client, session, root)?.filter(Reserved::in_tree(session, root)?.filter()));
-    let walk = start().map_err(|failure| session.add_context(failure))?;
-    let node = move |walked: Walked<Content>| {
+    let add_context = move |failure: Failure| session.add_context(failure);
+    let walk = walk_tree(&session.client, session, root).map_err(add_context)?;
+    let skip_system_nodes = Reserved::in_tree(session, root).map_err(add_context)?.filter();
+    let walk = walk.filter(skip_system_nodes);
+    let to_node = move |walked: Walked<Content>| {
         let (position, content) = walked?;
         let content = match content {
             Ok(content) => Some(content),
@@ -180,7 +185,7 @@ fn tree_nodes(tree: TreeRoot<'_>, with_acl: bool) -> Result<impl Iterator<Item =
     };
     // Reads each node's data, and its ACL if `with_acl` is set, without opening more connections.
     let nodes = AclOptions::ONE_CONNECTION.contents(session, walk, root, with_acl);
-    Ok(nodes.map(move |walked| node(walked).map_err(|failure| session.add_context(failure))))
+    Ok(nodes.map(move |walked| to_node(walked).map_err(add_context)))
 }
 
 /// A relative path, with the node of each tree.
@@ -204,6 +209,7 @@ where
     /// Returns the next path that exists in one of the trees, with the node of each.
     fn next(&mut self) -> Result<Option<NodePair>, Failure> {
         loop {
+            // As in a merge, `Less` advances the first walk, `Greater` the second, and `Equal` both.
             let order = match (self.first.peek(), self.second.peek()) {
                 (None, None) => return Ok(None),
                 (Some(Ok(first)), Some(Ok(second))) => walk_order(&first.path, &second.path),

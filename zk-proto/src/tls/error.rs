@@ -67,6 +67,7 @@ pub enum TlsError {
     Other(Box<dyn core::error::Error + Send + Sync>),
 }
 
+/// Displays an error, and how to fix it if that is known.
 pub(super) struct WithAdvice<'a>(pub(super) &'a rustls::Error);
 
 impl fmt::Display for WithAdvice<'_> {

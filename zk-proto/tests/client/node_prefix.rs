@@ -10,7 +10,8 @@ use crate::{late_writes::prefixed_lock, prelude::*};
 
 type Acquire = Pin<Box<dyn Future<Output = LockGuard>>>;
 
-/// Starts an acquire, and does not poll it after it has sent its create.
+/// Starts an acquire, and stops polling it once it has sent its create. Its node then exists, but
+/// the acquire has not seen the reply that names it.
 async fn start_acquire(env: &TestEnv) -> Acquire {
     ensure_path(&env.other_client, "/l", None).await.unwrap();
     let lock = prefixed_lock(&env.client);
@@ -20,7 +21,7 @@ async fn start_acquire(env: &TestEnv) -> Acquire {
     acquire
 }
 
-/// Asserts that `acquire` gets the lock with the node of this number, and no other node is left.
+/// Asserts that `acquire` gets the lock with this sequence number, and no other node is left.
 async fn assert_keeps_node(env: &TestEnv, acquire: Acquire, number: u32) {
     let path = format!("/l/n_{number:010}");
     env.wait_for_retries().await;
@@ -31,13 +32,13 @@ async fn assert_keeps_node(env: &TestEnv, acquire: Acquire, number: u32) {
 #[test]
 fn a_cancelled_acquire_spares_the_node_of_an_unpolled_one() {
     for version in [Version::V3_4, Version::V3_5, Version::V3_9] {
-        for is_answered in [false, true] {
+        for is_reply_lost in [true, false] {
             let script = async |env: TestEnv| {
                 env.connect().await;
                 // The client learns which kind of create the server supports.
                 env.client.create("/l", b"").await.unwrap();
                 let unpolled = start_acquire(&env).await;
-                if !is_answered {
+                if is_reply_lost {
                     env.disconnect_at_next(OpCode::Create2, Lost::Reply);
                 }
 

@@ -41,7 +41,7 @@ fn an_expired_session_is_followed_by_a_new_one() {
     let (mut server, client) = ScriptedServer::connected();
     let mut states = client.states();
     expect_ready(states.next());
-    let below = client.chroot("/below").unwrap();
+    let chrooted = client.chroot("/below").unwrap();
     let mut sent = server.start(client.get_data("/sent").resend());
     server.disconnect();
     let mut unsent = ManualTask::pending(client.get_data("/unsent"));
@@ -52,7 +52,7 @@ fn an_expired_session_is_followed_by_a_new_one() {
 
     assert_eq!(sent.result(), Err(ended(End::Expired, Sent::Perhaps)));
     assert_eq!(unsent.result(), Err(ended(End::Expired, Sent::No)));
-    let mut later = ManualTask::pending(below.get_data("/later"));
+    let mut later = ManualTask::pending(chrooted.get_data("/later"));
     server.connect(NEXT_SESSION);
     assert_eq!(server.pending_paths(), ["/below/later"]);
     server.answer(&data_reply("x"));
@@ -100,7 +100,7 @@ fn a_session_that_is_being_closed_is_not_renewed() {
 #[test]
 fn the_last_handle_closes_the_session() {
     let (mut server, client) = ScriptedServer::connected();
-    let below = client.chroot("/below").unwrap();
+    let chrooted = client.chroot("/below").unwrap();
     let mut states = client.states();
     expect_ready(states.next());
 
@@ -109,7 +109,7 @@ fn the_last_handle_closes_the_session() {
     assert!(server.requests.is_empty(), "there is another client");
     // Resets the count of the driver's wake-ups.
     server.driver_wakes.take_count();
-    drop(below);
+    drop(chrooted);
     assert_eq!(server.driver_wakes.take_count(), 1);
     server.run_until_idle();
 

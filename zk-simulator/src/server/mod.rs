@@ -282,13 +282,12 @@ impl Server {
         connection.phase == Phase::Closed
     }
 
-    /// Returns the next timeout other than the check for overdue nodes.
+    /// Returns the next timeout other than the check for empty containers and expired TTL nodes.
     fn next_deadline(&self) -> Option<Instant> {
         let deadline = earlier(self.sessions.next_expiry_ms().map(from_ms), self.connections.next_deadline());
         earlier(deadline, self.next_end_of_lag().map(|(due, _)| due))
     }
 
-    /// Advances the time, which never goes back.
     fn advance_clock(&mut self, now: Instant) {
         self.now = self.now.max(now);
     }

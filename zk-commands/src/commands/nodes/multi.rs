@@ -103,8 +103,7 @@ impl Multi {
             for ((_, operation), acl) in lines.iter().zip(&acls) {
                 multi = multi.op(operation.as_op(acl.as_deref()));
             }
-            // If a signal interrupts the wait, `transaction` tells the user that a `multi` is
-            // atomic.
+            // On a signal, tells the user that a `multi` is atomic.
             let results =
                 unfinished::transaction(|| multi.wait()).map_err(|error| describe_error(error, &lines, &source))?;
             for (result, (number, operation)) in results.iter().zip(&lines) {

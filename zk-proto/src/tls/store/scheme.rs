@@ -70,9 +70,9 @@ fn decrypt_pbes2(
     password: &str,
     budget: &mut IterationBudget,
 ) -> Result<Vec<u8>, Failure> {
-    let [function, cipher]: [AlgorithmIdentifierRef<'_>; 2] = parameters.decode_as()?;
-    if function.oid != pbes2::PBKDF2_OID {
-        return Err(Failure::unsupported(function.oid));
+    let [kdf, cipher]: [AlgorithmIdentifierRef<'_>; 2] = parameters.decode_as()?;
+    if kdf.oid != pbes2::PBKDF2_OID {
+        return Err(Failure::unsupported(kdf.oid));
     }
     let block_bytes = match cipher.oid {
         pbes2::AES_128_CBC_OID | pbes2::AES_192_CBC_OID | pbes2::AES_256_CBC_OID => 16,
@@ -84,7 +84,7 @@ fn decrypt_pbes2(
     if iv.value().len() != block_bytes {
         return Err(Failure::Damaged);
     }
-    let derivation = pbkdf2_parameters(function.parameters.ok_or(Failure::Damaged)?)?;
+    let derivation = pbkdf2_parameters(kdf.parameters.ok_or(Failure::Damaged)?)?;
     budget.spend(derivation.iteration_count)?;
     let scheme = pbes2::Parameters { kdf: derivation.into(), encryption: cipher.try_into()? };
     cipher::decrypt_sequence(data, block_bytes, || scheme.decrypt(password, data).ok())

@@ -7,7 +7,7 @@ use super::kinds::{Action, Exclusive, Fallible, Holder, Keeper};
 use crate::prelude::*;
 
 impl TestEnv {
-    /// Awaits `future`, and panics if it takes longer than 12 s of virtual time.
+    /// Awaits `future`, and panics if it outlasts `wait_for_retries`: 12 s of virtual time.
     pub(super) async fn expect_completes<T>(&self, future: impl Future<Output = T>) -> T {
         let timeout = async {
             self.wait_for_retries().await;
@@ -54,7 +54,7 @@ impl TestEnv {
         assert!(holder.write().await.is_err(), "a guarded write was applied");
     }
 
-    /// Checks that a keeper has its node, with its own text "mine", and returns the path.
+    /// Checks that a `KeptNode` recipe has its node, with the text "mine", and returns the path.
     pub(super) async fn expect_kept_node(&self, keeper: &dyn Keeper) -> String {
         self.wait_for_retries().await;
         let KeptState::Present(presence) = keeper.state() else { panic!("{:?}", keeper.state()) };
@@ -64,7 +64,6 @@ impl TestEnv {
         presence.path.to_string()
     }
 
-    /// Returns the paths of the recipe's nodes.
     pub(super) fn recipe_nodes(&self) -> Vec<String> {
         self.acls_by_path().into_keys().filter(|path| path.starts_with("/a")).collect()
     }

@@ -32,7 +32,6 @@ use crate::server::{
     writes::multi::is_sub_operation,
 };
 
-/// The state that reads use.
 pub(crate) struct Reader<'a, 'b> {
     pub(crate) tree: &'a Tree,
     pub(crate) options: &'b Options,

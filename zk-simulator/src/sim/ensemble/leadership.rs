@@ -13,7 +13,6 @@ use zk_proto::Instant;
 use super::{Ensemble, member::State};
 use crate::server::ServerRole;
 
-/// The state of the leadership.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Leadership {
     /// While the leader has no majority, it commits nothing, and it steps down at `sync_deadline`.
@@ -32,7 +31,6 @@ impl Leadership {
         }
     }
 
-    /// Returns the current leader, or else the most recent one.
     fn last_leader(self) -> Option<usize> {
         match self {
             Self::Established { leader, .. } => Some(leader),
@@ -65,7 +63,6 @@ impl Ensemble {
         members.chain([leader]).flatten().min()
     }
 
-    /// Applies the changes of leadership and of servers that are due.
     pub(super) fn apply_due_state_changes(&mut self, now: Instant) {
         match self.leadership {
             Leadership::Established { sync_deadline: Some(at), .. } if at <= now => self.step_down(now),
@@ -108,6 +105,7 @@ impl Ensemble {
         }
         let was_without_quorum = sync_deadline.is_some();
         if was_without_quorum {
+            // This is read only while there is a quorum, so it may be set before that is back.
             self.can_commit_since = now;
         }
         let has_quorum = self.members[leader].is_connected() && self.is_majority(|member| member.is_connected());

@@ -26,7 +26,7 @@ pub(super) enum KnownState {
     Missing(Zxid),
     /// A node's children, identified by its `czxid` and `pzxid`.
     Children(Zxid, Zxid),
-    /// All changes, for a persistent watch.
+    /// All changes, for a persistent watch. The `Stream` checks its sequence of events.
     Everything(Stream),
 }
 
@@ -42,7 +42,6 @@ impl KnownState {
     }
 }
 
-/// A watch that has not ended.
 struct ActiveWatch {
     watcher: Watcher,
     root: Chroot,
@@ -70,7 +69,6 @@ enum WatchStatus {
     Ended,
 }
 
-/// All watches of a process.
 #[derive(Default)]
 pub(super) struct WatchSet {
     active: BTreeMap<u64, ActiveWatch>,
@@ -79,7 +77,6 @@ pub(super) struct WatchSet {
     pub(super) pending_resyncs: Vec<Resync>,
     /// Whether the watches are no longer polled.
     pub(super) is_closed: bool,
-    /// The id of the watch that was added last.
     last_id: u64,
 }
 
@@ -115,7 +112,6 @@ impl WatchSet {
         }
     }
 
-    /// Removes the oldest watch.
     pub(super) fn remove_oldest(&mut self) -> Option<Watcher> {
         self.active.pop_first().map(|(_, active)| active.watcher)
     }
@@ -133,7 +129,6 @@ impl WatchSet {
         self.take_all()
     }
 
-    /// Removes all watches.
     pub(super) fn take_all(&mut self) -> Vec<Watcher> {
         std::mem::take(&mut self.active).into_values().map(|active| active.watcher).collect()
     }
@@ -308,6 +303,7 @@ impl ActiveWatch {
         if path != self.server_path {
             return violation(format!("the watch on {} tells of {path}", self.server_path));
         }
+        // An event that the server sends while it restores watches has no zxid.
         let is_allowed_repeat = self.may_fire_for_known_change && event.zxid.is_none();
         if self.history_explains(event.kind, oracle) || is_allowed_repeat {
             return Ok(());

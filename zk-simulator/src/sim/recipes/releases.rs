@@ -4,11 +4,10 @@
 //! A release is a node below `RELEASES`, with one child per setting. While it is written, it also
 //! has a node below `WRITING`. The *pointer* node, `CURRENT`, names the current release.
 //!
-//! [`script`](crate::sim::recipes::script) explains the structure and the terms of a workload.
+//! After each change, the committed history (`Oracle`) must show a complete current release. What
+//! publishers report and what subscribers see must agree with that history.
 //!
-//! The `Oracle` holds all committed transactions. A *view* is what a subscriber sees, and its
-//! `set_by` is the zxid of the pointer's last write. A `CallScope` records a call's paths and start, to
-//! check whether an injected fault explains its error.
+//! [`script`](crate::sim::recipes::script) explains the structure and the terms of a workload.
 
 use std::cell::{Cell, RefCell};
 use std::collections::{BTreeMap, BTreeSet};
@@ -35,6 +34,9 @@ const WRITING: &str = "/config/writing";
 
 /// The `Version::number` that the codec rejects. All other numbers are lower.
 const INVALID_NUMBER: u64 = 13;
+
+/// The node name of the setting `db/0`, which every release has.
+const FIRST_SETTING: &str = "db%2F0";
 
 const SETTINGS_PER_BATCH: usize = 3;
 const MAX_VIEWS: usize = 30;
@@ -77,6 +79,8 @@ struct Version {
 #[derive(Clone, Copy, Debug)]
 struct VersionCodec;
 
+type Releases = ConfigReleases<VersionCodec>;
+
 impl ReleaseCodec for VersionCodec {
     type Value = Version;
 
@@ -100,7 +104,6 @@ impl ReleaseCodec for VersionCodec {
     }
 }
 
-/// Returns how many settings a version has.
 fn setting_count(number: u64) -> u64 {
     1 + number % 6
 }
@@ -119,9 +122,9 @@ impl Script for Publications {
 
     fn start(worker: Worker<Self>) {
         for _ in 0..2 {
-            worker.spawn(worker.clone().write());
+            worker.spawn(worker.clone().run_publisher());
         }
-        worker.spawn(worker.clone().watch());
+        worker.spawn(worker.clone().run_subscriber());
     }
 
     fn check_change(&self, change: &Change, oracle: &Oracle) -> Result<(), Violation> {
@@ -133,11 +136,15 @@ impl Script for Publications {
         if &*change.path == CURRENT {
             self.check_not_reported_as_failed(oracle, &name, change.zxid)?;
         }
-        if self.damaged.borrow().contains(&name) { Ok(()) } else { check_release_is_complete(oracle, &name) }
+        if self.is_damaged(&name) { Ok(()) } else { check_release_is_complete(oracle, &name) }
     }
 }
 
 impl Publications {
+    fn is_damaged(&self, name: &str) -> bool {
+        self.damaged.borrow().contains(name)
+    }
+
     /// Checks that the release that became current at `switched_at` was not reported as failed.
     fn check_not_reported_as_failed(&self, oracle: &Oracle, name: &str, switched_at: Zxid) -> Result<(), Violation> {
         let Some(version) = version_of(oracle, name) else { return Ok(()) };
@@ -179,13 +186,13 @@ fn check_release_is_complete(oracle: &Oracle, name: &str) -> Result<(), Violatio
 }
 
 impl Worker<Publications> {
-    fn releases(&self) -> ConfigReleases<VersionCodec> {
+    fn releases(&self) -> Releases {
         let releases = ConfigReleases::new(&self.client, PATH, VersionCodec).expect("the path is valid");
         releases.keep(self.between(1, 3)).batch(SETTINGS_PER_BATCH)
     }
 
     /// Subscribes to the current release, checks some views, and starts over.
-    async fn watch(self) {
+    async fn run_subscriber(self) {
         let is_newest = |seen: &ReleaseView<Version>, oracle: &Oracle| {
             seen.set_by() == oracle.node(CURRENT).map(|node| node.mzxid) && !seen.is_stale() && !is_read_denied(seen)
         };
@@ -199,7 +206,6 @@ impl Worker<Publications> {
         self.wait_for_shutdown().await;
     }
 
-    /// Checks a view against the committed history.
     fn check_view(
         &self,
         scope: &CallScope,
@@ -208,6 +214,7 @@ impl Worker<Publications> {
     ) -> Result<(), Violation> {
         let violation = |what: &str| Err(Violation::new("releases", format!("{what}: {seen:?} behind {previous:?}")));
         self.count_if(seen.is_stale(), "seen stale");
+        // `set_by` is the zxid of the write to the pointer that the view reflects.
         let Some(set_by) = seen.set_by() else {
             self.count("seen absent");
             let is_empty = seen.value().is_none() && seen.rejected().is_none();
@@ -223,13 +230,12 @@ impl Worker<Publications> {
         let (Some(name), Some(version)) = (name, version) else { return violation("a pointer to nothing") };
         let is_invalid = version.number == INVALID_NUMBER;
         if seen.rejected().is_some() {
-            if is_invalid || self.shared.damaged.borrow().contains(&name) {
+            if is_invalid || self.shared.is_damaged(&name) {
                 self.count_if(seen.value().is_some(), "seen rejected, with an older value");
-                return Ok(());
+            } else if !self.is_denied_by_fault(scope, seen) {
+                return violation("a good release that was rejected");
             }
-            let is_injected =
-                is_read_denied(seen) && self.is_injected_refusal(scope, &Error::Server(ErrorCode::NoAuth));
-            return if is_injected { Ok(()) } else { violation("a good release that was rejected") };
+            return Ok(());
         }
         if is_invalid {
             return violation("an unwanted release");
@@ -241,8 +247,13 @@ impl Worker<Publications> {
         Ok(())
     }
 
+    /// Returns whether an injected ACL on the paths of `scope` explains why the view is unreadable.
+    fn is_denied_by_fault(&self, scope: &CallScope, seen: &ReleaseView<Version>) -> bool {
+        is_read_denied(seen) && self.is_injected_refusal(scope, &Error::Server(ErrorCode::NoAuth))
+    }
+
     /// Publishes in random ways, rolls back, deletes, and damages releases.
-    async fn write(self) {
+    async fn run_publisher(self) {
         let followed = self.releases().follow().expect("the path is valid");
         let random_call = async || self.make_random_call(&followed).await;
         if let Err(ClientEnded) = self.repeat_while_active(Pause { max_ms: 2_000 }, random_call).await {
@@ -259,21 +270,27 @@ impl Worker<Publications> {
             0 => self.maybe_delete_setting(&followed.current()).await,
             1 => self.delete_as_operator(CURRENT, "pointer deleted").await,
             2..=5 => self.switch(&releases, followed).await,
-            6 | 7 => {
-                let pruned = self.checked_call(&[PATH], releases.prune()).await.unwrap_or(0);
-                self.count_if(pruned > 0, "pruned");
-            }
-            8 => {
-                let polls = self.below(12);
-                let version = self.next_version();
-                self.count_if(cancel_after_polls(releases.publish(&version), polls).await.is_none(), "dropped");
-            }
+            6 | 7 => self.prune(&releases).await,
+            8 => self.publish_and_cancel(&releases).await,
             9..=13 => self.publish_after(&releases, &followed.current()).await,
-            _ => {
-                let version = self.next_version();
-                self.check_outcome(&self.call_scope(&[PATH]), version, "published", releases.publish(&version).await);
-            }
+            _ => self.publish(&releases).await,
         }
+    }
+
+    async fn prune(&self, releases: &Releases) {
+        let pruned = self.checked_call(&[PATH], releases.prune()).await.unwrap_or(0);
+        self.count_if(pruned > 0, "pruned");
+    }
+
+    async fn publish_and_cancel(&self, releases: &Releases) {
+        let polls = self.below(12);
+        let version = self.next_version();
+        self.count_if(cancel_after_polls(releases.publish(&version), polls).await.is_none(), "dropped");
+    }
+
+    async fn publish(&self, releases: &Releases) {
+        let version = self.next_version();
+        self.check_outcome(&self.call_scope(&[PATH]), version, "published", releases.publish(&version).await);
     }
 
     /// Returns a version that was not published before.
@@ -283,8 +300,8 @@ impl Worker<Publications> {
         Version { publication, number: if self.once_in(8) { INVALID_NUMBER } else { self.below(12) as u64 } }
     }
 
-    /// Publishes, and checks that the expected release was current before.
-    async fn publish_after(&self, releases: &ConfigReleases<VersionCodec>, seen: &ReleaseView<Version>) {
+    /// Publishes only if `seen` is still current, and checks that a success did replace `seen`.
+    async fn publish_after(&self, releases: &Releases, seen: &ReleaseView<Version>) {
         let version = self.next_version();
         let scope = self.call_scope(&[PATH]);
         let outcome = releases.publish_after(seen, &version).await;
@@ -300,7 +317,7 @@ impl Worker<Publications> {
     }
 
     /// Makes a random existing release the current one.
-    async fn switch(&self, releases: &ConfigReleases<VersionCodec>, followed: &FollowedRelease<Version>) {
+    async fn switch(&self, releases: &Releases, followed: &FollowedRelease<Version>) {
         let Some(names) = self.checked_call(&[PATH], releases.list()).await.filter(|names| !names.is_empty()) else {
             return;
         };
@@ -330,10 +347,10 @@ impl Worker<Publications> {
             return;
         }
         self.shared.damaged.borrow_mut().insert(name.to_string());
-        self.delete_as_operator(&format!("{RELEASES}/{name}/db%2F0"), "damaged").await;
+        self.delete_as_operator(&format!("{RELEASES}/{name}/{FIRST_SETTING}"), "damaged").await;
     }
 
-    /// Checks that a publication became current if it was applied, and not if it was not.
+    /// Checks that a publication became current exactly if it was reported as applied.
     fn check_outcome(
         &self,
         scope: &CallScope,
@@ -359,7 +376,6 @@ impl Worker<Publications> {
     }
 }
 
-/// Returns the release that was current at a transaction.
 fn current_release_at(oracle: &Oracle, at: Zxid) -> Option<String> {
     let data = oracle.node_at(CURRENT, at)?.data.clone()?;
     std::str::from_utf8(&data).ok()?.split(' ').next().map(str::to_string)
@@ -378,13 +394,11 @@ fn pointer_writes(oracle: &Oracle) -> impl Iterator<Item = (Zxid, String)> {
 
 /// Returns the version that a release contains, or has contained.
 fn version_of(oracle: &Oracle, name: &str) -> Option<Version> {
-    // Every release has the setting `db/0`, whose slash is escaped in the node's name.
-    let setting = format!("{RELEASES}/{name}/db%2F0");
+    let setting = format!("{RELEASES}/{name}/{FIRST_SETTING}");
     let states = oracle.states(&setting, Zxid(0), oracle.last());
     states.into_iter().flatten().find_map(|state| parse_version(state.data.as_ref()?))
 }
 
-/// Returns whether a view says that the client may not read the release.
 fn is_read_denied(view: &ReleaseView<Version>) -> bool {
     view.rejected() == Some(&CodecError::new(ErrorCode::NoAuth))
 }

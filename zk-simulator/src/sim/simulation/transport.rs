@@ -25,13 +25,15 @@ impl Simulation {
 
     /// Passes the bytes that have arrived on a connection to its server.
     pub(super) fn arrive_at_server(&mut self, id: u32) {
-        if !self.net.borrow_mut().arrive_at_server(id) {
+        let has_anything_arrived = self.net.borrow_mut().arrive_at_server(id);
+        if !has_anything_arrived {
             return;
         }
         let mut net = self.net.borrow_mut();
         let now = net.now;
         let Some(connection) = net.connections.get_mut(&id) else { return };
         let Some(endpoint) = connection.endpoint else {
+            // The server has closed its side.
             connection.to_server.arrived.clear();
             return;
         };
@@ -41,11 +43,13 @@ impl Simulation {
         let is_closed_by_client = connection.to_server.closed.is_some();
         let should_cut = connection.cuts_after_request && has_input;
         drop(net);
+
         self.ensemble.handle_input(endpoint, &mut input, now);
         let mut net = self.net.borrow_mut();
         if let Some(connection) = net.connections.get_mut(&id) {
             connection.unconsumed_input = input;
         }
+
         if is_closed_by_client {
             self.ensemble.handle_disconnected(endpoint);
             net.close_by_server(id, Close::Fin);
@@ -64,6 +68,7 @@ impl Simulation {
         while let Some(endpoint) = self.ensemble.poll_ready() {
             self.serve(endpoint);
         }
+        // The budget limits the size of each reply and transaction.
         if let Some(peaks) = self.ensemble.peaks().find(|peaks| !peaks.is_within(self.config.budget)) {
             return Err(Violation::new("budget", format!("a server had to build too much at once: {peaks:?}")));
         }
@@ -86,12 +91,12 @@ impl Simulation {
         net.checker.oracle.commit(transaction)
     }
 
-    /// Sends a server's output on a connection, offers it pending input, and closes the connection
-    /// if the server asks for that.
+    /// Lets a server write and read on a connection, and closes it if the server asks for that.
     fn serve(&mut self, endpoint: Endpoint) {
         let Some(id) = self.net.borrow().by_endpoint.get(&endpoint).copied() else {
             return self.ensemble.handle_disconnected(endpoint);
         };
+        // A server stops reading while its output is full, so alternate between the two directions.
         loop {
             while let Some(bytes) = self.ensemble.poll_transmit(endpoint) {
                 self.net.borrow_mut().send_to_client(id, bytes);

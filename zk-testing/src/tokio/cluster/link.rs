@@ -3,7 +3,12 @@
 //!
 //! Replies normally arrive at once. But tokio's paused clock only advances while all tasks wait, so
 //! a client that sends requests in a loop would stop virtual time. A `Link` detects such a loop,
-//! and delays its replies.
+//! and delays its replies:
+//!
+//! | after more than 100 | replies take |
+//! |---|---|
+//! | writes in a row | [`BUSY_DELAY`] |
+//! | writes in a row that only repeat recent requests | [`POLLING_DELAY`] |
 
 use std::{
     collections::VecDeque,
@@ -18,16 +23,11 @@ use zk_proto::{Instant, SessionId, Zxid, client::Idling};
 
 use super::process::Lifecycle;
 
-/// How many writes in a row are answered without a delay.
 const MAX_UNDELAYED_WRITES: u32 = 100;
-
-/// The delay of replies after more than [`MAX_UNDELAYED_WRITES`] writes in a row.
 const BUSY_DELAY: Duration = Duration::from_millis(1);
 
-/// The longer delay of replies to a polling client: one that has repeated the same few requests
-/// more than [`MAX_UNDELAYED_WRITES`] times. It keeps the number of requests low while the client
-/// waits for a fault to end. It applies only under `explore`, the fault-injecting test runner,
-/// because nothing else counts `repeated_requests`.
+/// Keeps the number of requests low while a client polls for the end of a fault. It applies only
+/// under the fault-injecting runner `explore`, because nothing else counts `repeated_requests`.
 const POLLING_DELAY: Duration = Duration::from_millis(50);
 
 /// Writes count as "in a row" if each follows the previous reply within this time.
@@ -74,14 +74,13 @@ pub(super) struct Outage {
     pub(super) is_silent: bool,
 }
 
-/// The bytes between a client and the server.
+/// The bytes in transit. The client calls `write` and `read`. The server takes from `input`, and
+/// calls `send`.
 #[derive(Default)]
 pub(super) struct Link {
     /// Bytes of the client that the server has not taken.
     pub(super) input: BytesMut,
-    /// Whether the server has closed its side.
     pub(super) is_closed_by_server: bool,
-    /// Whether the client has closed its side.
     pub(super) is_closed_by_client: bool,
     /// Whether a close by the server is hidden from the client, as in a network partition.
     pub(super) is_silent: bool,
@@ -92,7 +91,7 @@ pub(super) struct Link {
     /// Bytes that the server sends from now on do not arrive before this time.
     pub(super) slow_until: Instant,
     /// Bytes of the server, and when they arrive.
-    outgoing: VecDeque<(Instant, Bytes)>,
+    to_client: VecDeque<(Instant, Bytes)>,
     reader: Option<Waker>,
     last_write: Option<Instant>,
     writes_in_a_row: u32,
@@ -122,7 +121,7 @@ impl Link {
         }
         let delay = delay.max(self.busy_delay()).max(self.polling_delay());
         let due = self.slow_until.max(now + delay);
-        self.outgoing.push_back((due, bytes));
+        self.to_client.push_back((due, bytes));
         self.last_received = due;
         if due == now {
             self.wake_reader();
@@ -149,14 +148,14 @@ impl Link {
     pub(super) fn read(
         &mut self,
         cx: &mut Context<'_>,
-        input: &mut BytesMut,
+        buffer: &mut BytesMut,
         now: impl FnOnce() -> Instant,
     ) -> Poll<usize> {
-        match self.outgoing.front() {
+        match self.to_client.front() {
             Some((due, bytes)) if *due <= now() => {
                 let count = bytes.len();
-                input.extend_from_slice(bytes);
-                self.outgoing.pop_front();
+                buffer.extend_from_slice(bytes);
+                self.to_client.pop_front();
                 Poll::Ready(count)
             }
             None if self.is_closed_by_server && !self.is_silent => Poll::Ready(0),
@@ -171,13 +170,13 @@ impl Link {
 
     /// Returns whether the connection is open, and no bytes are in flight.
     pub(super) fn is_idle(&self) -> bool {
-        !self.is_closed_by_server && self.input.is_empty() && self.outgoing.is_empty()
+        !self.is_closed_by_server && self.input.is_empty() && self.to_client.is_empty()
     }
 
     /// Discards the bytes that have not arrived yet.
     pub(super) fn discard_delayed(&mut self, now: Instant) {
-        let arrived = self.outgoing.iter().take_while(|(due, _)| *due <= now).count();
-        self.outgoing.truncate(arrived);
+        let arrived = self.to_client.iter().take_while(|(due, _)| *due <= now).count();
+        self.to_client.truncate(arrived);
     }
 
     /// Wakes the client's driver, if it waits in `read`.

@@ -40,7 +40,6 @@ impl Coverage {
         *row.entry(column).or_default() += count;
     }
 
-    /// Returns how often this occurred.
     pub(crate) fn count_of(&self, table: &str, row: &str, column: &str) -> u64 {
         let row = self.tables.get(table).and_then(|table| table.get(row));
         row.and_then(|row| row.get(column)).copied().unwrap_or_default()
@@ -57,7 +56,6 @@ impl Coverage {
         }
     }
 
-    /// Counts a connect request by its answer.
     pub(crate) fn count_handshake(&mut self, answer: Option<&Bytes>) {
         let outcome = match answer {
             None => "hung up",
@@ -82,7 +80,6 @@ impl Coverage {
         self.count(DAMAGES, op, damage);
     }
 
-    /// Counts a reply to a request.
     pub(crate) fn count_reply(&mut self, op: OpCode, body: &Body, frame: &Frame) {
         self.count(OPERATIONS, op, outcome_name(frame.header.err));
         match body {

@@ -15,7 +15,6 @@ use zk_proto::{
 
 use crate::memory_client::{Frame, FrameStream, Received};
 
-/// The xid of all events.
 pub(crate) const EVENT_XID: i32 = -1;
 
 #[derive(Default)]
@@ -42,7 +41,6 @@ impl Normalizer {
         self.sessions.get(&id).copied()
     }
 
-    /// Returns the next frame of a connection as a line.
     pub(crate) fn receive_line(&mut self, stream: &mut FrameStream, op: Option<OpCode>) -> String {
         match stream.receive() {
             Received::Frame(frame) => self.line(&Frame::parse(frame), op),

@@ -78,7 +78,6 @@ fn the_part_of_an_example_that_users_copy_stays_short() {
     }
 }
 
-/// Counts the lines without comments and blank ones.
 fn code_lines(text: &str) -> usize {
     text.lines().filter(|line| !line.trim().is_empty() && !line.trim_start().starts_with("//")).count()
 }
@@ -96,7 +95,6 @@ fn lines(text: &str) -> Vec<String> {
     text.lines().map(|line| line.trim().to_owned()).collect()
 }
 
-/// Returns the Rust snippets of a page.
 fn snippets(page: &str) -> Vec<Vec<String>> {
     let lines = lines(page);
     let begins = lines.iter().enumerate().filter(|(_, line)| *line == "```rust").map(|(index, _)| index + 1);

@@ -29,7 +29,8 @@ pub(super) fn report_outages(sides: [(&str, &Client); 2], ended: &Receiver<Infal
             match client.state() {
                 State::Connected { .. } if outage.is_some() => {
                     *outage = None;
-                    note(format_args!("zk: the {side}, {}, is reachable again{}", client.servers(), why_lost(client)));
+                    let outage_cause = why_lost(client);
+                    note(format_args!("zk: the {side}, {}, is reachable again{outage_cause}", client.servers()));
                 }
                 State::Connected { .. } | State::Ended(_) => {}
                 _ => {

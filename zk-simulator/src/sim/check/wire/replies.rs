@@ -1,4 +1,8 @@
-//! Checks what a client reads, against its requests and against the committed history.
+//! Checks each frame that a simulated client reads from a server.
+//!
+//! Replies must come in the order of their requests, their zxids must not decrease, and their
+//! contents must agree with the committed history (`Oracle`). Facts that outlast a connection go
+//! into `ClientRecords`, for later checks.
 
 use std::time::Duration;
 
@@ -17,7 +21,6 @@ use super::{
 use crate::sim::{check::exceptions::Refused, oracle::Oracle, report::Violation};
 
 impl ConnectionChecker {
-    /// Checks a frame that the client reads.
     pub(super) fn check_reply(
         &mut self,
         frame: Bytes,
@@ -56,7 +59,7 @@ impl ConnectionChecker {
         recorder.trace_line(|| format!("{self} < connect response {session}, {timeout_ms} ms"));
         self.is_read_only = response.read_only == Some(true);
         let is_refused = timeout_ms <= 0;
-        let name = if self.is_read_only {
+        let outcome = if self.is_read_only {
             "read-only"
         } else if is_refused {
             "refused"
@@ -65,12 +68,13 @@ impl ConnectionChecker {
         } else {
             "new"
         };
-        recorder.coverage.count("connect response", name);
+        recorder.coverage.count("connect response", outcome);
         if is_refused {
             self.stage = Stage::Refused;
             return Ok(());
         }
         self.stage = Stage::Open(session);
+        // The client restores its watches anew on this connection.
         clients.throttled_set_watches.remove(&self.process);
         self.timeout = Duration::from_millis(timeout_ms.unsigned_abs().into());
         if session != requested {
@@ -131,8 +135,7 @@ impl ConnectionChecker {
             }
             return Err(self.violation(format!("a reply to xid {xid} out of order")));
         };
-        // Records errors from injected throttling, quotas and ACLs, so that other checks accept
-        // them.
+        // Other checks must accept the errors that injected throttling, quotas and ACLs cause.
         for (path, code) in request.refusals(err, &frame.slice(ReplyHeader::MIN_BYTES..)) {
             clients.refusal_log.handle_refusal(Refused {
                 process: self.process,

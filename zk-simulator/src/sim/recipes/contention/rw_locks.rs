@@ -71,12 +71,16 @@ struct Holders {
     assumed_holds: AssumedHolds<Hold>,
 }
 
+struct HolderCount {
+    all: usize,
+    writers: usize,
+}
+
 impl Holders {
-    /// Returns how many clients hold a lock, and how many of them are writers.
-    fn count_holders(&self, lock: usize, oracle: &Oracle) -> (usize, usize) {
+    fn count_holders(&self, lock: usize, oracle: &Oracle) -> HolderCount {
         let holds = self.assumed_holds.with_existing_node(oracle);
         let of_lock = || holds.iter().filter(|hold| hold.lock == lock);
-        (of_lock().count(), of_lock().filter(|hold| hold.is_writer).count())
+        HolderCount { all: of_lock().count(), writers: of_lock().filter(|hold| hold.is_writer).count() }
     }
 }
 
@@ -89,7 +93,7 @@ impl Script for Holders {
 
     fn check(&self, oracle: &Oracle) -> Result<(), Violation> {
         LOCKS.iter().enumerate().try_for_each(|(lock, path)| {
-            let (all, writers) = self.count_holders(lock, oracle);
+            let HolderCount { all, writers } = self.count_holders(lock, oracle);
             ensure(writers == 0 || all == 1, "exclusion", || format!("{all} hold {path}, {writers} of them to write"))
         })
     }
@@ -99,7 +103,6 @@ impl Script for Holders {
     }
 }
 
-/// A lock that was acquired for reading or for writing.
 enum AnyGuard {
     Read(LockGuard),
     Write(WriteGuard),
@@ -133,20 +136,21 @@ impl Worker<Holders> {
         let call = async move {
             if is_writer { acquire_write(&lock, attempt).await } else { acquire_read(&lock, attempt).await }
         };
-        if let Some(holding) = self.acquire(&[LOCKS[index]], attempt, stays_in_session, call).await {
-            self.hold(index, holding).await;
+        if let Some(acquired) = self.acquire(&[LOCKS[index]], attempt, stays_in_session, call).await {
+            self.use_and_release(index, acquired).await;
         }
     }
 
-    /// Uses or downgrades the lock while operators interfere, and then releases it.
-    async fn hold(&self, lock: usize, mut holding: AnyGuard) {
+    /// Takes a few random actions under the lock, each followed by a wait, and then releases it.
+    async fn use_and_release(&self, lock: usize, mut acquired: AnyGuard) {
         let assumed_holds = &self.shared.assumed_holds;
-        let was_writer = matches!(holding, AnyGuard::Write(_));
-        self.note(|| format!("holds {} with token {}", holding.guard().path(), holding.guard().fencing_token()));
-        let mut listed_hold = assumed_holds.insert(holding.guard().path(), Hold { lock, is_writer: was_writer });
+        let was_writer = matches!(acquired, AnyGuard::Write(_));
+        self.note(|| format!("holds {} with token {}", acquired.guard().path(), acquired.guard().fencing_token()));
+        // The checks count this client as a holder until `registration` is dropped.
+        let mut registration = assumed_holds.insert(acquired.guard().path(), Hold { lock, is_writer: was_writer });
         self.count(if was_writer { "writes" } else { "reads" });
-        let (holders, _) = self.oracle(|oracle| self.shared.count_holders(lock, oracle));
-        self.count_if(holders > 1, "several read at once");
+        let holders = self.oracle(|oracle| self.shared.count_holders(lock, oracle));
+        self.count_if(holders.all > 1, "several read at once");
         for _ in 0..self.between(1, 4) {
             // Once faults have ended, holders release at once so that all waiters finish.
             if self.have_faults_ended() {
@@ -154,29 +158,28 @@ impl Worker<Holders> {
             }
             match self.below(10) {
                 // An operator deletes the holder's node.
-                0 => _ = self.client.delete(holding.guard().path()).await,
+                0 => _ = self.client.delete(acquired.guard().path()).await,
                 1..=3 => {
-                    if let AnyGuard::Write(write) = holding {
-                        // Whether the downgrade succeeds or not, the lock is no longer held for
-                        // writing.
-                        drop(listed_hold);
+                    if let AnyGuard::Write(write) = acquired {
+                        // Even a failed downgrade gives up the write lock.
+                        drop(registration);
                         let Some(read) = self.downgrade(write).await else { return };
-                        listed_hold = assumed_holds.insert(read.path(), Hold { lock, is_writer: false });
-                        holding = AnyGuard::Read(read);
+                        registration = assumed_holds.insert(read.path(), Hold { lock, is_writer: false });
+                        acquired = AnyGuard::Read(read);
                     }
                 }
-                _ if was_writer => self.write_fencing_token(holding.guard(), GUARDED[lock]).await,
+                _ if was_writer => self.write_fencing_token(acquired.guard(), GUARDED[lock]).await,
                 _ => {}
             }
-            if let Ok(loss) = self.timeout_up_to_ms(3_000, holding.guard().lost()).await {
+            if let Ok(loss) = self.timeout_up_to_ms(3_000, acquired.guard().lost()).await {
                 self.count_loss(loss);
             }
-            if matches!(holding.guard().status(), LockStatus::Lost(_)) {
+            if matches!(acquired.guard().status(), LockStatus::Lost(_)) {
                 break;
             }
         }
-        drop(listed_hold);
-        self.drop_or_release(&[LOCKS[lock]], holding, AnyGuard::release).await;
+        drop(registration);
+        self.drop_or_release(&[LOCKS[lock]], acquired, AnyGuard::release).await;
     }
 
     /// Writes in a transaction that fails if the lock's node is gone.

@@ -1,8 +1,13 @@
 //! Checks that a client's change was committed as often as its reported outcome says.
 //!
-//! A client makes one audited change at a time. So its commits since the previous check belong to
-//! this change, unless they are late writes: those of earlier calls with an unknown outcome, or one
-//! that a stalled server has held back.
+//! For example, `Applied` requires one commit, and `NotApplied` none. Only a change with
+//! [`Effect::AtLeastOnce`] may be committed several times.
+//!
+//! A client makes one change at a time, so its commits since the previous check normally belong to
+//! that change. But two kinds of earlier writes may be committed late, and are not held against it:
+//!
+//! * the write of a call that was cancelled, or whose outcome was unknown;
+//! * a write that a stalled server forwards only after the client has moved to another server.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -13,12 +18,11 @@ use zk_proto::{
     session::{State, WatchedEventKind},
 };
 
-use super::LOG;
+use super::LOG as RECREATED_NODE;
 use crate::sim::Oracle;
 use crate::sim::futures::now_or_never;
 use crate::sim::recipes::task::Task;
 
-/// Compares what a client reports of its changes with what the ensemble has committed.
 pub(super) struct Audit {
     states: States,
     /// All sessions that the client has had, according to `states`.
@@ -47,13 +51,14 @@ impl Audit {
         let kinds = self.take_committed_changes(task, path);
         let commits = kinds.len();
         let node = self.nodes.entry(path).or_default();
-        task.note(|| format!("{reported:?} of {path}, changed {commits} times, {} may be late", node.unresolved));
+        task.note(|| format!("{reported:?} of {path}, changed {commits} times, {} may be late", node.unknown_writes));
 
-        let is_consistent = (0..=node.max_late_writes(&kinds)).any(|late| reported.matches(commits - late, effect));
+        let min_commits = commits - node.max_late_writes(&kinds);
+        let is_consistent = (min_commits..=commits).any(|count| reported.allows_commits(count, effect));
         task.ensure(is_consistent, "outcome", || {
             format!("{reported:?} of {path}, which was carried out {commits} times")
         });
-        node.update_unresolved(reported, commits);
+        node.update_unknown_writes(reported, commits);
         commits
     }
 
@@ -84,19 +89,19 @@ impl Audit {
 
     /// Records that the client has left a stalled server during this change.
     ///
-    /// This matters only for `LOG`. A held-back write expects a version, which can only recur if
-    /// the node is deleted and recreated. No other node is ever deleted.
+    /// A write that the server holds back expects an old version, so it can only succeed on a node
+    /// that is deleted and recreated. The workload does that to just one node.
     fn record_stall(&mut self, path: &str, reported: Reported, effect: Effect) {
-        let log = self.nodes.entry(LOG).or_default();
-        let stalled_write = if log.unresolved > 0 {
+        let node = self.nodes.entry(RECREATED_NODE).or_default();
+        let stalled_write = if node.unknown_writes > 0 {
             // The held-back write may belong to an earlier call whose outcome is still open.
             StalledWrite::Anything
-        } else if path == LOG {
+        } else if path == RECREATED_NODE {
             StalledWrite::of_change(reported, effect)
         } else {
             StalledWrite::Nothing
         };
-        log.stalled_write = log.stalled_write.max(stalled_write);
+        node.stalled_write = node.stalled_write.max(stalled_write);
     }
 }
 
@@ -104,8 +109,8 @@ impl Audit {
 #[derive(Default)]
 struct NodeChanges {
     counted_until: Zxid,
-    /// How many may still be carried out, because the client did not wait for them.
-    unresolved: usize,
+    /// The number of writes with an unknown outcome that may still be committed.
+    unknown_writes: usize,
     stalled_write: StalledWrite,
 }
 
@@ -117,16 +122,16 @@ impl NodeChanges {
             StalledWrite::SetData => usize::from(commits.contains(&WatchedEventKind::NodeDataChanged)),
             StalledWrite::Anything => 1,
         };
-        (self.unresolved + held_back).min(commits.len())
+        (self.unknown_writes + held_back).min(commits.len())
     }
 
-    fn update_unresolved(&mut self, reported: Reported, commits: usize) {
-        self.unresolved = match reported {
+    fn update_unknown_writes(&mut self, reported: Reported, commits: usize) {
+        self.unknown_writes = match reported {
             // No earlier write is pending after a success: requests of one session keep their
             // order, and servers refuse those of an earlier session.
             Reported::Applied => 0,
-            Reported::NotApplied(_) | Reported::Failed => self.unresolved.saturating_sub(commits),
-            Reported::Unknown | Reported::Dropped => (self.unresolved + 1).saturating_sub(commits),
+            Reported::NotApplied(_) | Reported::Failed => self.unknown_writes.saturating_sub(commits),
+            Reported::Unknown | Reported::Dropped => (self.unknown_writes + 1).saturating_sub(commits),
         };
     }
 }
@@ -137,8 +142,7 @@ impl NodeChanges {
 enum StalledWrite {
     #[default]
     Nothing,
-    /// It may set the data of a recreated node that has the same version. Only the marker node of
-    /// an exactly-once change prevents that.
+    /// It may set the data of a recreated node that has the expected version again.
     SetData,
     /// It may make any change, because the client has promised nothing about its outcome.
     Anything,
@@ -152,6 +156,7 @@ impl StalledWrite {
         match effect {
             Effect::AtLeastOnce => Self::Anything,
             Effect::AtMostOnce => Self::SetData,
+            // An exactly-once change uses a marker node, which makes the late write fail.
             _ => Self::Nothing,
         }
     }
@@ -184,8 +189,7 @@ impl Reported {
         }
     }
 
-    /// Returns whether the report is right if the change was carried out `commits` times.
-    fn matches(self, commits: usize, effect: Effect) -> bool {
+    fn allows_commits(self, commits: usize, effect: Effect) -> bool {
         match self {
             Self::Applied => commits == 1 || (effect == Effect::AtLeastOnce && commits > 1),
             Self::NotApplied(_) | Self::Failed => commits == 0,

@@ -204,6 +204,7 @@ pub async fn a_raised_maximum_admits_waiters_and_a_lowered_one_binds_newcomers(c
         two.set_data(&max_path, encode(1)).await.unwrap();
         with_timeout(first.release()).await.unwrap();
         assert!(with_timeout(others.try_acquire()).await.unwrap().is_none(), "two leases are above the maximum");
+        // This guarded write would fail if the lease were gone.
         both[0].transaction().set_data(&max_path, encode(1), None).await.unwrap();
         release(both).await;
         release(vec![with_timeout(others.acquire()).await.unwrap()]).await;

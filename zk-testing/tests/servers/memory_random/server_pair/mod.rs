@@ -6,8 +6,8 @@
 //!
 //! For the real server, consecutive requests of one client are collected in a [`Batch`]. `flush`
 //! sends the batch and compares the replies before another client may send. So both servers handle
-//! requests in the same order. Watch events need no waiting, because they precede the connection's
-//! next reply.
+//! requests in the same order. A client's watch events are compared with its next reply, which they
+//! precede. A ping forces such a reply.
 
 mod handshake;
 
@@ -84,7 +84,6 @@ impl Client {
 }
 
 struct OpenConnection {
-    /// The connection to the in-memory server.
     memory_id: ConnectionId,
     /// The connection to the real server.
     stream: FrameStream,
@@ -130,7 +129,6 @@ struct Batch {
     bytes: BytesMut,
 }
 
-/// A difference between the servers.
 #[derive(Debug)]
 pub(crate) struct Difference {
     pub(crate) client: usize,
@@ -198,7 +196,8 @@ impl ServerPair {
     pub(crate) fn perform(&mut self, step: &Step) -> Result<(), Difference> {
         self.step_count += 1;
         self.now = self.now + CLOCK_STEP;
-        if step.runs_alone || self.batch.client != step.client || self.batch.len == MAX_BATCH {
+        let can_join_batch = !step.runs_alone && self.batch.client == step.client && self.batch.len != MAX_BATCH;
+        if !can_join_batch {
             self.flush()?;
         }
         let is_open = self.is_open(step.client);
@@ -209,22 +208,22 @@ impl ServerPair {
             }
             Action::Call { op, body, damage } if is_open => {
                 if step.runs_alone {
-                    self.compare_pending(step.client)?;
+                    self.ping_and_compare(step.client)?;
                 }
                 self.send_request(step.client, *op, body, damage);
                 // A `check` outside a multi may get no reply. The ping ensures that the real server
                 // has handled it before another client sends.
                 if *op == OpCode::Check {
-                    self.compare_pending(step.client)?;
+                    self.ping_and_compare(step.client)?;
                 }
             }
             Action::InvalidFrame(bytes) if is_open => {
-                self.compare_pending(step.client)?;
-                self.send(step.client, bytes, bytes);
+                self.ping_and_compare(step.client)?;
+                self.feed_memory_and_batch(step.client, bytes, bytes);
                 self.queue_expected_output(None);
             }
             Action::Disconnect if is_open => {
-                self.compare_pending(step.client)?;
+                self.ping_and_compare(step.client)?;
                 self.disconnect(step.client)?;
             }
             Action::Connect(_) | Action::Call { .. } | Action::InvalidFrame(_) | Action::Disconnect => {}
@@ -250,7 +249,7 @@ impl ServerPair {
         self.now = self.now + time;
         self.memory.handle_timeout(self.now);
         self.queue_expected_output(None);
-        (0..CLIENTS).try_for_each(|client| self.compare_expected(client))
+        (0..CLIENTS).try_for_each(|client| self.receive_and_compare(client))
     }
 
     /// Cuts the in-memory server off from its quorum, like the real one.
@@ -265,11 +264,11 @@ impl ServerPair {
     }
 
     pub(crate) fn compare_all_pending(&mut self) -> Result<(), Difference> {
-        (0..CLIENTS).try_for_each(|client| self.compare_pending(client))
+        (0..CLIENTS).try_for_each(|client| self.ping_and_compare(client))
     }
 
     /// Sends a ping, and compares all frames that `client` receives up to its reply.
-    fn compare_pending(&mut self, client: usize) -> Result<(), Difference> {
+    fn ping_and_compare(&mut self, client: usize) -> Result<(), Difference> {
         self.flush()?;
         // If the server requires authentication, a ping would disconnect a client without it. Such
         // a client has no watches, so it has no events to wait for.
@@ -287,24 +286,24 @@ impl ServerPair {
             OpCode::Auth => AUTH_XID,
             _ => self.clients[client].last_xid,
         };
-        let frame = |zxids_ahead| {
+        // A request may contain a zxid, which must be shifted for the real server.
+        let frame = |zxid_offset| {
             let mut frame = encoded(&RequestHeader { xid, op });
-            frame.unsplit(body.encoded(op, damage, &self.memory, zxids_ahead));
+            frame.unsplit(body.encoded(op, damage, &self.memory, zxid_offset));
             framed(&frame)
         };
         let for_memory = frame(0);
-        let real_zxids_ahead = self.real_normalizer.server_zxid(0);
-        let for_real = frame(real_zxids_ahead);
+        let real_zxid_offset = self.real_normalizer.server_zxid(0);
+        let for_real = frame(real_zxid_offset);
         // For the coverage table, note which watches exist before the request fires them.
         let watches = if may_fire_watches(op) { self.memory.watches() } else { Vec::new() };
-        self.send(client, &for_memory, &for_real);
+        self.feed_memory_and_batch(client, &for_memory, &for_real);
         self.coverage.count_request(op, damage);
         let events = self.queue_expected_output(Some(SentRequest { client, op, body }));
         self.count_events(op, &watches, &events);
     }
 
-    /// Passes bytes to the in-memory server, and stores those for the real one.
-    fn send(&mut self, client: usize, for_memory: &[u8], for_real: &[u8]) {
+    fn feed_memory_and_batch(&mut self, client: usize, for_memory: &[u8], for_real: &[u8]) {
         let Some(connection) = &self.clients[client].connection else { return };
         self.memory.handle_input(connection.memory_id, &mut BytesMut::from(for_memory), self.now);
         self.batch.client = client;
@@ -384,26 +383,25 @@ impl ServerPair {
         }
     }
 
-    /// Sends the stored requests, and compares the frames of the real server with the expected
-    /// ones.
+    /// Sends the batch to the real server, and compares its frames with the expected ones.
     fn flush(&mut self) -> Result<(), Difference> {
         let Batch { client, bytes, .. } = std::mem::take(&mut self.batch);
         if !bytes.is_empty() {
             if let Some(connection) = &mut self.clients[client].connection {
                 connection.stream.send(&bytes);
             }
-            self.compare_expected(client)?;
+            self.receive_and_compare(client)?;
         }
         // A connection that was closed gets no further reply, so compare its last frames now.
         for client in 0..CLIENTS {
             if matches!(self.clients[client].expected.back(), Some(Expected::Closed)) {
-                self.compare_expected(client)?;
+                self.receive_and_compare(client)?;
             }
         }
         Ok(())
     }
 
-    fn compare_expected(&mut self, client: usize) -> Result<(), Difference> {
+    fn receive_and_compare(&mut self, client: usize) -> Result<(), Difference> {
         while let Some(expected) = self.clients[client].expected.pop_front() {
             match expected {
                 Expected::Closed => {
@@ -428,7 +426,6 @@ impl ServerPair {
         Ok(())
     }
 
-    /// Returns the next frame of the real server for a client, as a line.
     fn receive_real_line(&mut self, client: usize, op: Option<OpCode>) -> String {
         match &mut self.clients[client].connection {
             Some(connection) => self.real_normalizer.receive_line(&mut connection.stream, op),
@@ -454,7 +451,6 @@ fn compare_reply_lines(client: usize, op: Option<OpCode>, memory: String, real: 
     if memory == real { Ok(()) } else { Err(Difference { client, op, memory, real }) }
 }
 
-/// Returns whether an operation can fire watches.
 fn may_fire_watches(op: OpCode) -> bool {
     use OpCode::*;
     matches!(op, Create | Create2 | CreateContainer | CreateTtl | Delete | SetData | Multi | CloseSession)
