@@ -38,7 +38,7 @@ use crate::{
 };
 
 const WAKER: Token = Token(0);
-const SOCKETS: std::ops::Range<usize> = 1..2;
+const SOCKET_TOKENS: std::ops::Range<usize> = 1..2;
 
 /// How long the background thread waits before it takes over from a caller.
 const TAKEOVER_DELAY: Duration = Duration::from_millis(2);
@@ -49,7 +49,7 @@ const TURNS_PER_POLL: u32 = 8;
 
 /// After sleeping this many times in a row without an interruption, a caller sleeps in a
 /// blocking socket read instead of the poll. That saves a system call, but cannot be interrupted.
-const UNDISTURBED_SLEEPS: u32 = 64;
+const SLEEPS_BEFORE_BLOCKING_READ: u32 = 64;
 
 /// The states of the thread that owns the event loop.
 mod state {
@@ -75,8 +75,8 @@ pub(crate) struct ClientThread {
     is_background_parked: AtomicBool,
     /// How many callers wait for the loop. Its owner releases it for them.
     waiting_callers: AtomicUsize,
-    /// Counts the sleeps of callers in the loop, up to `UNDISTURBED_SLEEPS`. Reset when another
-    /// thread wakes the owner, and when a blocking read times out.
+    /// How often callers have slept in the poll since another thread last woke the owner, or a
+    /// blocking read timed out.
     undisturbed_sleeps: AtomicU32,
     outstanding_replies: Box<dyn Fn() -> usize + Send + Sync>,
     poll_waker: mio::Waker,
@@ -137,7 +137,7 @@ impl ClientThread {
             background: OnceLock::new(),
         });
         let waker = Waker::from(client_thread.clone());
-        let driver = MioDriver::with_future(driver, poll.registry(), SOCKETS, waker, drive)?;
+        let driver = MioDriver::with_future(driver, poll.registry(), SOCKET_TOKENS, waker, drive)?;
         let event_loop = EventLoop { poll, events: Events::with_capacity(64), driver };
         thread::Builder::new().name("zk-client".into()).spawn(move || client_thread.run_background(event_loop))?;
         Ok(())
@@ -248,7 +248,7 @@ impl ClientThread {
                 *event_loop = None;
                 return;
             }
-            // A caller that is notified after this check finds the owner asleep, and wakes it.
+            // The state is already `ASLEEP`, so an `interrupt` after this check wakes the poll.
             let should_stop = is_done() || self.waiting_callers.load(SeqCst) > 0;
             if should_stop && self.try_release() {
                 return;
@@ -292,27 +292,20 @@ impl ClientThread {
         let is_caller = matches!(owner, Owner::Caller { .. });
         // The blocking read has its own fixed timeout, which must not overrun `timeout`.
         let has_time_for_read = timeout.unwrap_or(Duration::MAX) > LONGEST_READ_AHEAD;
-        if is_caller && has_time_for_read && self.count_undisturbed_sleep() {
-            let has_input = driver.read_ahead();
-            if !has_input {
-                // The next sleeps use the poll.
-                self.undisturbed_sleeps.store(0, Relaxed);
+        if is_caller && has_time_for_read {
+            if self.undisturbed_sleeps.load(Relaxed) >= SLEEPS_BEFORE_BLOCKING_READ {
+                let has_input = driver.read_ahead();
+                if !has_input {
+                    // The next sleeps use the poll.
+                    self.undisturbed_sleeps.store(0, Relaxed);
+                }
+                return;
             }
-            return;
+            self.undisturbed_sleeps.fetch_add(1, Relaxed);
         }
         // This only fails when a signal interrupts it. Then there are no events.
         _ = poll.poll(events, timeout);
         events.iter().for_each(|event| _ = driver.handle(event));
-    }
-
-    /// Counts a caller's sleep. Returns true once the count has reached `UNDISTURBED_SLEEPS`, when
-    /// another thread is unlikely to interrupt the sleep.
-    fn count_undisturbed_sleep(&self) -> bool {
-        let is_undisturbed = self.undisturbed_sleeps.load(Relaxed) >= UNDISTURBED_SLEEPS;
-        if !is_undisturbed {
-            self.undisturbed_sleeps.fetch_add(1, Relaxed);
-        }
-        is_undisturbed
     }
 
     /// Makes a thread run the driver: the owner, if there is one.

@@ -1,9 +1,11 @@
 //! Reuses the memory of large frames.
 //!
 //! When a frame of half a megabyte is dropped, the allocator usually returns its memory to the
-//! system, and the next frame causes page faults, which cost more than all copying. So the memory
-//! of large frames is kept for later ones, as soon as no slice of it is left. This matters only
-//! under load: the owner clears the pool after a while without frames.
+//! system, and the next frame causes page faults, which cost more than all copying.
+//!
+//! So the pool lends a buffer to the caller, by swapping it into the `input` that socket reads
+//! fill. Frames are slices of that buffer. The pool takes it back when it is used up, and lends it
+//! again once those frames are dropped. The caller clears the pool after a while without frames.
 
 use alloc::collections::VecDeque;
 
@@ -11,19 +13,17 @@ use bytes::{Bytes, BytesMut};
 
 use super::frame::{FrameError, cut_frame, missing_bytes};
 
-/// Smaller frames stay in the buffer that reads go to.
+/// Smaller frames need no pooled buffer.
 pub(crate) const LARGE_BYTES: usize = 128 * 1024;
 
-/// The most memory that is kept.
-const KEPT_BYTES: usize = 8 << 20;
+const MAX_POOL_BYTES: usize = 8 << 20;
 
-/// The large buffers that were used, oldest first.
 #[derive(Debug, Default)]
 pub(crate) struct BufferPool {
+    /// Oldest first.
     buffers: VecDeque<PooledBuffer>,
-    /// The buffer that `use_as_input` last installed as the caller's `input`. The caller may have
-    /// replaced it since.
-    current: Option<Extent>,
+    /// The buffer that was lent last. The caller may have replaced its `input` since.
+    lent: Option<Extent>,
     /// The pool was cleared, and nothing has arrived since.
     was_cleared: bool,
 }
@@ -31,8 +31,7 @@ pub(crate) struct BufferPool {
 #[derive(Debug)]
 struct PooledBuffer {
     buffer: BytesMut,
-    /// The size of the whole allocation.
-    bytes: usize,
+    total_bytes: usize,
 }
 
 /// Identifies a buffer's allocation, even after frames were cut off its front.
@@ -40,8 +39,7 @@ struct PooledBuffer {
 struct Extent {
     /// The address just past the allocation. Cutting off frames does not change it.
     end: usize,
-    /// The size of the whole allocation. `BytesMut` reports only the remaining capacity.
-    bytes: usize,
+    total_bytes: usize,
 }
 
 impl BufferPool {
@@ -60,15 +58,14 @@ impl BufferPool {
         Ok(frame)
     }
 
-    /// Keeps or releases the memory of the empty `input`, whose last frame had `bytes` bytes.
-    fn recycle(&mut self, input: &mut BytesMut, bytes: usize) {
-        if bytes >= LARGE_BYTES {
-            self.keep(core::mem::take(input));
-            if bytes <= KEPT_BYTES {
+    fn recycle(&mut self, input: &mut BytesMut, last_frame_bytes: usize) {
+        if last_frame_bytes >= LARGE_BYTES {
+            self.take_back(core::mem::take(input));
+            if last_frame_bytes <= MAX_POOL_BYTES {
                 // Expect another frame of this size, with its 4-byte length field. It can then be
                 // read without being moved.
-                let next = self.take(4 + bytes);
-                self.use_as_input(next, input);
+                let next = self.reuse_or_allocate(4 + last_frame_bytes);
+                self.lend(next, input);
             }
         } else if self.was_cleared {
             self.was_cleared = false;
@@ -82,23 +79,25 @@ impl BufferPool {
     /// As [`reserve_frame`](super::reserve_frame), but reuses memory for large frames.
     pub(crate) fn reserve_frame(&mut self, input: &mut BytesMut, limit_bytes: usize) -> Result<(), FrameError> {
         let missing = missing_bytes(input, limit_bytes)?;
-        let bytes = input.len() + missing;
-        if input.capacity() >= bytes || (bytes < LARGE_BYTES && !self.is_current(input)) {
-            input.reserve(missing);
+        let needed = input.len() + missing;
+        if input.capacity() >= needed {
             return Ok(());
         }
-        let used = core::mem::take(input);
-        if bytes < LARGE_BYTES {
-            // The pooled buffer is used up, and the frame is small or too little of it has arrived
+        if needed >= LARGE_BYTES {
+            let partial_frame = core::mem::take(input);
+            let mut large = self.reuse_or_allocate(needed);
+            large.buffer.extend_from_slice(&partial_frame);
+            self.take_back(partial_frame);
+            self.lend(large, input);
+        } else if self.is_lent(input) {
+            // The lent buffer is used up, and the frame is small or too little of it has arrived
             // to trust its length field. Continue in an ordinary buffer.
-            input.reserve(bytes);
-            input.extend_from_slice(&used);
-            self.keep(used);
+            let partial_frame = core::mem::take(input);
+            input.reserve(needed);
+            input.extend_from_slice(&partial_frame);
+            self.take_back(partial_frame);
         } else {
-            let mut large = self.take(bytes);
-            large.buffer.extend_from_slice(&used);
-            self.keep(used);
-            self.use_as_input(large, input);
+            input.reserve(missing);
         }
         Ok(())
     }
@@ -106,9 +105,10 @@ impl BufferPool {
     /// Returns the size of the pool's buffer that `part` is a slice of, if there is one.
     pub(crate) fn bytes_around(&self, part: &[u8]) -> Option<usize> {
         let address = part.as_ptr().addr();
-        let kept = self.buffers.iter().map(|large| Extent { end: end_address(&large.buffer), bytes: large.bytes });
-        let mut places = self.current.into_iter().chain(kept);
-        places.find(|place| address < place.end && place.end - address <= place.bytes).map(|place| place.bytes)
+        let pooled =
+            self.buffers.iter().map(|large| Extent { end: end_address(&large.buffer), total_bytes: large.total_bytes });
+        let contains_part = |extent: &Extent| address < extent.end && extent.end - address <= extent.total_bytes;
+        self.lent.into_iter().chain(pooled).find(contains_part).map(|extent| extent.total_bytes)
     }
 
     /// Releases the pooled buffers. A large input buffer is released after the next small frame.
@@ -116,29 +116,26 @@ impl BufferPool {
         *self = Self { was_cleared: true, ..Self::default() };
     }
 
-    /// Replaces `input` with `large`, so that further reads go there.
-    fn use_as_input(&mut self, large: PooledBuffer, input: &mut BytesMut) {
+    fn lend(&mut self, large: PooledBuffer, input: &mut BytesMut) {
         *input = large.buffer;
-        self.current = Some(Extent { end: end_address(input), bytes: large.bytes });
+        self.lent = Some(Extent { end: end_address(input), total_bytes: large.total_bytes });
         self.was_cleared = false;
     }
 
-    /// Returns whether `buffer` is `self.current`, or what remains of it.
-    fn is_current(&self, buffer: &BytesMut) -> bool {
-        self.current.as_ref().is_some_and(|current| current.end == end_address(buffer))
+    fn is_lent(&self, buffer: &BytesMut) -> bool {
+        self.lent.as_ref().is_some_and(|lent| lent.end == end_address(buffer))
     }
 
-    /// Returns `buffer` to the pool if it is `self.current`, and drops it otherwise. Evicts the
-    /// oldest buffers beyond `KEPT_BYTES`.
-    fn keep(&mut self, mut buffer: BytesMut) {
-        let is_current = self.is_current(&buffer);
-        let Some(Extent { bytes, .. }) = self.current.take() else { return };
-        if !is_current {
+    /// Returns `buffer` to the pool, or drops it if it is not the lent one.
+    fn take_back(&mut self, mut buffer: BytesMut) {
+        let is_lent = self.is_lent(&buffer);
+        let Some(Extent { total_bytes, .. }) = self.lent.take() else { return };
+        if !is_lent {
             return;
         }
         buffer.clear();
-        self.buffers.push_back(PooledBuffer { buffer, bytes });
-        while self.buffers.iter().map(|large| large.bytes).sum::<usize>() > KEPT_BYTES {
+        self.buffers.push_back(PooledBuffer { buffer, total_bytes });
+        while self.buffers.iter().map(|large| large.total_bytes).sum::<usize>() > MAX_POOL_BYTES {
             self.buffers.pop_front();
         }
     }
@@ -148,12 +145,14 @@ impl BufferPool {
     ///
     /// Skips buffers of more than twice the size: a payload would keep all of that memory alive,
     /// and a read would fill it with more frames than the cache holds.
-    fn take(&mut self, bytes: usize) -> PooledBuffer {
+    fn reuse_or_allocate(&mut self, bytes: usize) -> PooledBuffer {
         // `try_reclaim` fails while a frame still refers to the memory that is needed.
-        let index =
-            self.buffers.iter_mut().rposition(|large| large.bytes / 2 <= bytes && large.buffer.try_reclaim(bytes));
-        let used = index.and_then(|index| self.buffers.remove(index));
-        used.unwrap_or_else(|| PooledBuffer { buffer: BytesMut::with_capacity(bytes), bytes })
+        let index = self
+            .buffers
+            .iter_mut()
+            .rposition(|large| large.total_bytes / 2 <= bytes && large.buffer.try_reclaim(bytes));
+        let reused = index.and_then(|index| self.buffers.remove(index));
+        reused.unwrap_or_else(|| PooledBuffer { buffer: BytesMut::with_capacity(bytes), total_bytes: bytes })
     }
 }
 
@@ -320,7 +319,7 @@ mod tests {
         let mut input = BytesMut::new();
         let frames: Vec<Bytes> = (0..100).map(|_| receive(&mut buffer_pool, &mut input).0).collect();
         assert_eq!(frames.len(), 100);
-        assert!(buffer_pool.buffers.len() <= KEPT_BYTES / FRAME_BYTES);
+        assert!(buffer_pool.buffers.len() <= MAX_POOL_BYTES / FRAME_BYTES);
 
         buffer_pool.clear();
 

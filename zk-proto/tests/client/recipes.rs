@@ -1,7 +1,7 @@
 //! The exact requests that recipes send, and the node names that they choose.
 //!
 //! Each test plays the server through a `ScriptedServer`, which also runs the client's driver in
-//! virtual time. It answers the oldest pending request first.
+//! virtual time. It answers the oldest pending request first. `reconnect` loses pending ones.
 
 use zk_proto::{
     Zxid,

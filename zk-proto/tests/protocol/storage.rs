@@ -131,7 +131,8 @@ fn the_logs_repair_a_snapshot_whatever_happened_while_it_was_written() {
     let states = tree_states(&records);
     let expected: Vec<_> = states.last().unwrap().nodes().collect();
 
-    // A snapshot is named after one transaction, but the server may start to write it later.
+    // A snapshot is named after transaction `name_index`, where the replay begins. The server may
+    // start to write it later, at `start_index`.
     for name_index in 0..records.len() {
         for start_index in name_index..states.len() {
             for txns_per_node in 0..5 {

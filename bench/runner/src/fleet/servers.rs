@@ -28,8 +28,8 @@ pub(super) struct Servers {
 
 impl Servers {
     pub(super) fn start() -> Result<Self> {
-        // The times are those of ZooKeeper's sample configuration. Java's optimizing compiler stays
-        // off, because it would compete with the fleet for the cores after each restart.
+        // The times are from ZooKeeper's sample configuration. `Builder` turns Java's optimizing
+        // compiler off, so it does not compete with the fleet for the cores after each restart.
         let ensemble = Builder::new()
             .tick_time(Duration::from_secs(2))
             .property("initLimit", "10")

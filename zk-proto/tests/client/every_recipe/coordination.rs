@@ -1,6 +1,8 @@
 //! Fault injection for locks, semaphores, elections, partitioners, barriers, kept nodes and caches.
 //!
-//! Each script is rerun many times, with a fault at another request of `env.client` each time.
+//! Each test is rerun many times, with a fault at another request of `env.client` (`ours`) each
+//! time. `env.other_client` (`theirs`) gets no faults. `retry_once` retries a call that the fault
+//! made fail, and `wait_for_retries` sleeps for 12 s, which outlasts the client's back-off.
 
 use std::cell::Cell;
 
@@ -74,9 +76,9 @@ fn a_lock_with_a_fast_handover() {
         // start, so the count begins at 1.
         let holders = Cell::new(1);
         let first = theirs.acquire().await.unwrap();
-        let hold = async |guard: LockGuard, millis| {
+        let hold_briefly = async |guard: LockGuard| {
             assert_eq!(holders.replace(1), 0, "the lock has two holders");
-            env.sleep_ms(millis).await;
+            env.sleep_ms(1).await;
             holders.set(0);
             guard
         };
@@ -85,10 +87,14 @@ fn a_lock_with_a_fast_handover() {
             holders.set(0);
             first.release().await.unwrap();
         };
-        let second = async { hold(theirs.acquire().await.unwrap(), 1).await.release().await.unwrap() };
+        let second = async {
+            let guard = theirs.acquire().await.unwrap();
+            hold_briefly(guard).await.release().await.unwrap();
+        };
         let third = async {
             env.sleep_ms(100).await;
-            let guard = hold(env.retry_once(async || ours.acquire().await).await, 1).await;
+            let guard = env.retry_once(async || ours.acquire().await).await;
+            let guard = hold_briefly(guard).await;
             env.delete_holder_node(guard.path()).await;
             assert_eq!(guard.status(), LockStatus::Lost(Loss::Removed));
         };
@@ -271,7 +277,7 @@ fn a_double_barrier() {
 }
 
 /// Checks that the kept node is the only one below `/a`, and returns its path.
-async fn assert_only_kept_node(env: &TestEnv, kept: &Kept, data: &str) -> String {
+async fn wait_and_check_node(env: &TestEnv, kept: &Kept, data: &str) -> String {
     env.wait_for_retries().await;
     let presence = kept.presence().unwrap_or_else(|| panic!("{:?}", kept.state()));
     assert!(presence.is_current);
@@ -285,9 +291,9 @@ fn a_persistent_node_that_accepts_changes() {
     with_each_refusal_or_write_fault(async |env| {
         let node = KeptNode::new(&env.client, "/a/node").unwrap().mode(KeptMode::Persistent);
         let kept = node.on_change(OnChange::Accept).data("first").keep();
-        let path = assert_only_kept_node(&env, &kept, "first").await;
+        let path = wait_and_check_node(&env, &kept, "first").await;
         env.other_client.set_data(&path, b"foreign").await.unwrap();
-        assert_only_kept_node(&env, &kept, "foreign").await;
+        wait_and_check_node(&env, &kept, "foreign").await;
         if env.none_if_injected_error(kept.remove().await).is_some() {
             assert_eq!(env.data(&path), None);
         }
@@ -298,9 +304,9 @@ fn a_persistent_node_that_accepts_changes() {
 fn a_node_with_a_ttl() {
     with_each_refusal_or_write_fault(async |env| {
         let kept = KeptNode::new(&env.client, "/a/node").unwrap().ttl(Duration::from_secs(10)).data("first").keep();
-        assert_only_kept_node(&env, &kept, "first").await;
+        wait_and_check_node(&env, &kept, "first").await;
         let created = kept.presence().unwrap().created;
-        assert_only_kept_node(&env, &kept, "first").await;
+        wait_and_check_node(&env, &kept, "first").await;
         assert_eq!(kept.presence().unwrap().created, created, "it has not expired in between");
         if env.none_if_injected_error(kept.remove().await).is_some() {
             assert_eq!(env.data("/a/node"), None);

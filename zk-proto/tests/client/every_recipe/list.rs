@@ -1,5 +1,5 @@
 //! The list of all recipes. Each entry of `recipes!` describes one as a [`Recipe`], and becomes a
-//! test that runs [`check`](super::check) on it.
+//! test that runs [`check`](super::check) on it. The recipes keep their nodes at or below `/a`.
 
 use std::{cell::Cell, num::NonZeroU32};
 
@@ -24,7 +24,7 @@ macro_rules! recipes {
 }
 
 /// Describes a queue as a waiting recipe: `take` blocks until another client puts an item.
-macro_rules! plain_queue {
+macro_rules! waiting_for_item {
     (|$client:ident| $queue:expr $(, $argument:expr)?) => {
         waiting(
             async |$client| {
@@ -39,7 +39,10 @@ macro_rules! plain_queue {
 }
 
 recipes! {
-    // Recipes with one holder at a time. Each closure acquires one.
+    // Recipes with one holder at a time. Two clients compete:
+// * `exclusive(acquire)`: both acquire in the same way.
+// * `with_rival(acquire, acquire_as_rival)`: each has its own way.
+// * `with_one_item(put, take)`: both want a queue's only item.
     lock: exclusive(async |client| Ok(Lock::new(&client, "/a")?.acquire().await?));
     lock_with_a_prefix: exclusive(async |client| Ok(Lock::new(&client, "/a")?.node_prefix("n_")?.acquire().await?));
     lock_of_kazoo: exclusive(async |client| Ok(Lock::new(&client, "/a")?.layout(LockLayout::Kazoo).acquire().await?));
@@ -88,7 +91,11 @@ recipes! {
         async |client| Ok(IdQueue::new(&client, "/a")?.take().await?),
     );
 
-    // Recipes that observe a text which another client writes.
+    // Recipes that observe a text which another client writes: `watching(write, observe)`.
+//
+// `view_from_snapshots!(cache, current => view { … })` runs `let view = cache.current()`, and
+// then evaluates the fields. `also_ends` names a method that must return when the client ends.
+// `view_from_events!` instead applies its match arms to each of the recipe's events.
     node_cache: watching_data("/a/b", |client| {
         view_from_snapshots!(NodeCache::new(client, "/a/b").unwrap(), current => view {
             is_unreliable: view.is_stale,
@@ -215,11 +222,11 @@ recipes! {
         async |client| Ok(DoubleBarrier::new(&client, "/a", 2)?.enter().await?.leave().await?),
         async |client| discard_value(delete_recursive(&client, "/a/other").await),
     );
-    queue: plain_queue!(|client| Queue::new(&client, "/a")?);
-    exact_queue: plain_queue!(|client| Queue::new(&client, "/a")?.exact());
-    queue_in_turn: plain_queue!(|client| Queue::new(&client, "/a")?.in_turn());
-    priority_queue: plain_queue!(|client| PriorityQueue::new(&client, "/a")?, 1);
-    delay_queue: plain_queue!(|client| DelayQueue::new(&client, "/a", clock)?, clock());
+    queue: waiting_for_item!(|client| Queue::new(&client, "/a")?);
+    exact_queue: waiting_for_item!(|client| Queue::new(&client, "/a")?.exact());
+    queue_in_turn: waiting_for_item!(|client| Queue::new(&client, "/a")?.in_turn());
+    priority_queue: waiting_for_item!(|client| PriorityQueue::new(&client, "/a")?, 1);
+    delay_queue: waiting_for_item!(|client| DelayQueue::new(&client, "/a", clock)?, clock());
     full_queue: waiting(
         async |client| discard_value(Queue::new(&client, "/a")?.put(b"first").await),
         async |client| discard_value(Queue::new(&client, "/a")?.limit(1, WhenFull::Wait).put(b"second").await),
@@ -227,6 +234,7 @@ recipes! {
     );
 
     // Writes, each with a function that counts on the server how often it was applied.
+// With `counted_exactly`, the caller must learn the outcome even after a lost connection.
     number: counted(|client| add_calls(client, Effect::AtMostOnce), number_at_a);
     exact_number: counted_exactly(|client| add_calls(client, Effect::ExactlyOnce), number_at_a);
     updates: counted(|client| append_calls(Update::new(client, "/a").unwrap()), bytes_at_a);
@@ -249,7 +257,7 @@ recipes! {
         children_of_a,
     );
 
-    // Other one-shot calls.
+    // Other calls. With `calls(handle, call)`, each call of a test uses the same handle.
     id_allocator: Recipe::OneShot(increasing_id_calls);
     releases: Recipe::OneShot(|client| {
         let releases = ConfigReleases::new(client, "/a", RawSettings).unwrap();

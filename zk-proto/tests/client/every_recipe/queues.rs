@@ -4,7 +4,9 @@
 //! lost. `keep_list_above(0)` caches the child list between takes. `divert_after(n)` moves an item
 //! to the dead letters after `n` deliveries.
 //!
-//! Each script is rerun many times, with a fault at another request of `env.client` each time.
+//! Each test is rerun many times, with a fault at another request of `env.client` (`ours`) each
+//! time. `env.other_client` (`theirs`) gets no faults. `retry_once` retries a call that the fault
+//! made fail, and `wait_for_retries` sleeps for 12 s, which outlasts the client's back-off.
 
 use zk_proto::code::OpCode::{self, Check, Create2};
 
@@ -24,7 +26,7 @@ impl TestEnv {
         assert_eq!(self.children(path).len(), before + 1);
     }
 
-    /// Returns whether the first client has sent a transaction of these operations.
+    /// Returns whether `env.client` has sent a transaction of these operations.
     fn has_sent_multi(&self, ops: &[OpCode]) -> bool {
         self.requests().iter().any(|request| request.entries == ops)
     }
@@ -109,6 +111,7 @@ fn a_take_says_whether_it_has_the_item() {
 
             env.wait_for_retries().await;
             match taken {
+                // A receipt resolves a single fault, unless the session has expired.
                 Some(Taken::Unknown(_)) if is_exact => assert!(env.has_lost_session() || env.faults().len() > 1),
                 Some(Taken::Unknown(_)) => assert!(env.has_lost_connection()),
                 taken => assert_eq!(env.children("/a").is_empty(), taken.is_some()),
@@ -269,6 +272,7 @@ fn consumers_that_compete() {
         assert!(first.iter().all(|item| !second.contains(item)), "{first:?}, {second:?}");
         // Six of the ten items were taken.
         assert!(env.children("/a").len() == 4 || env.has_lost_connection());
+        // No helper node, such as `/a-receipts`, exists.
         assert!(env.acls_by_path().keys().all(|path| !path.starts_with("/a-")), "a node is beside the queue");
     });
 }

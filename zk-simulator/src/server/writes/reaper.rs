@@ -52,9 +52,10 @@ impl Server {
 /// for longer than the limit; or a TTL node without children that was not changed for its TTL.
 fn is_overdue(node: &Node, now: i64, never_used_limit: Option<i64>) -> bool {
     let unchanged_ms = now.saturating_sub(node.mtime);
+    let has_had_child = node.sequence_counter > 0;
     let has_expired = match node.owner {
         Owner::None | Owner::Session(_) => false,
-        Owner::Container => node.sequence_counter > 0 || never_used_limit.is_some_and(|limit| unchanged_ms > limit),
+        Owner::Container => has_had_child || never_used_limit.is_some_and(|limit| unchanged_ms > limit),
         Owner::Ttl(ttl) => unchanged_ms > ttl,
     };
     has_expired && node.children.is_empty()

@@ -1,8 +1,12 @@
 //! Checks that a persistent watch reports exactly the committed changes, in order.
 //!
-//! The expected events come from the [`Oracle`], the committed history. A `Resync` event interrupts
-//! the sequence: it asks the watch's owner to read the nodes again. That read *covers* all changes
-//! up to its zxid, so the watch only has to report the later ones.
+//! The [`Oracle`], which has the committed history, yields the list of expected events. A position
+//! in that list marks the event that is due next. The check tracks all possible positions, because
+//! events of servers before 3.9 have no zxid, and so may match more than one change. An event that
+//! matches at no position is a violation.
+//!
+//! After a reconnect, a `Resync` event tells the application to read the nodes again. From then on,
+//! the watch only has to report the changes that are newer than that read.
 
 use std::collections::BTreeSet;
 
@@ -10,7 +14,6 @@ use zk_proto::{Zxid, path, session::WatchedEventKind};
 
 use crate::sim::{Change, Oracle, Violation};
 
-/// An event that the watch must report.
 #[derive(Debug)]
 struct ExpectedEvent {
     zxid: Zxid,
@@ -18,51 +21,54 @@ struct ExpectedEvent {
     path: String,
 }
 
-/// The kind, path and zxid of an event that the watch has reported.
-type ReportedEvent = (WatchedEventKind, String, Option<Zxid>);
+#[derive(Debug)]
+struct ReportedEvent {
+    kind: WatchedEventKind,
+    path: String,
+    zxid: Option<Zxid>,
+}
+
+impl ReportedEvent {
+    fn matches(&self, expected: &ExpectedEvent) -> bool {
+        self.kind == expected.kind && self.path == expected.path && self.zxid.is_none_or(|zxid| zxid == expected.zxid)
+    }
+}
 
 /// The events of one persistent watch.
 #[derive(Debug)]
 pub(super) struct Stream {
     path: String,
     is_recursive: bool,
-    /// Every change after this transaction must be reported; `None` if the owner has to read again
-    /// first.
-    covered: Option<Zxid>,
-    /// The expected events, up to transaction `loaded_until`.
+    /// The zxid at which the application last read the nodes. `None` during a resync.
+    read_zxid: Option<Zxid>,
     expected: Vec<ExpectedEvent>,
     /// The last transaction that was taken from the oracle.
     loaded_until: Zxid,
-    /// The indices into `expected` at which the watch may be now. There can be several, because
-    /// events of servers before 3.9 have no zxid, and so may match more than one change.
-    next: Vec<usize>,
-    /// Events since the owner was asked to read again.
-    during_resync: Vec<ReportedEvent>,
-    /// Whether one extra `NodeChildrenChanged` is allowed, because the children changed without an
-    /// event before the owner read again. A client that compares the node's `cversion` may still
-    /// detect and report that change.
-    may_catch_up: bool,
-    /// How often the owner was asked to read again.
+    /// The indices into `expected` of the events that may be due next, in ascending order.
+    positions: Vec<usize>,
+    events_during_resync: Vec<ReportedEvent>,
+    /// Set if the children changed without an event before a resync ended. A client that compares
+    /// the node's `cversion` may still detect that change, and report it once.
+    allows_late_child_event: bool,
     pub(super) resyncs: u64,
 }
 
 impl Stream {
-    /// Creates the stream of a watch. Its owner knows all changes up to `covered`, and the watch
-    /// may have reported some of them too.
-    pub(super) fn new(path: &str, is_recursive: bool, covered: Zxid, oracle: &Oracle) -> Self {
+    /// The application has read all changes up to `read_zxid`. The watch may report those too.
+    pub(super) fn new(path: &str, is_recursive: bool, read_zxid: Zxid, oracle: &Oracle) -> Self {
         let mut stream = Self {
             path: path.to_owned(),
             is_recursive,
-            covered: Some(covered),
+            read_zxid: Some(read_zxid),
             expected: Vec::new(),
             loaded_until: Zxid(0),
-            next: Vec::new(),
-            during_resync: Vec::new(),
-            may_catch_up: false,
+            positions: Vec::new(),
+            events_during_resync: Vec::new(),
+            allows_late_child_event: false,
             resyncs: 0,
         };
         stream.load_changes(oracle);
-        stream.next = (0..=stream.first_after(covered)).collect();
+        stream.positions = (0..=stream.first_after(read_zxid)).collect();
         stream
     }
 
@@ -76,39 +82,38 @@ impl Stream {
     }
 
     pub(super) fn is_resyncing(&self) -> bool {
-        self.covered.is_none()
+        self.read_zxid.is_none()
     }
 
-    /// Records that the owner was asked to read again.
     pub(super) fn begin_resync(&mut self) {
-        self.covered = None;
-        self.during_resync.clear();
+        self.read_zxid = None;
+        self.events_during_resync.clear();
         self.resyncs += 1;
     }
 
-    /// Records that the owner has read again, and knows all changes up to `covered`.
-    pub(super) fn finish_resync(&mut self, covered: Zxid, oracle: &Oracle) {
+    /// Records that the application has read the nodes again.
+    pub(super) fn finish_resync(&mut self, read_zxid: Zxid, oracle: &Oracle) {
         self.load_changes(oracle);
-        self.covered = Some(covered);
-        let first_unread = self.first_after(covered);
-        self.may_catch_up = self.has_unreported_child_change(first_unread);
-        self.next = self.positions_after_resync(first_unread);
-        self.during_resync.clear();
+        self.read_zxid = Some(read_zxid);
+        let first_unread = self.first_after(read_zxid);
+        self.allows_late_child_event = self.has_unreported_child_change(first_unread);
+        self.positions = self.positions_after_resync(first_unread);
+        self.events_during_resync.clear();
     }
 
     /// Returns whether the watch may have skipped a `NodeChildrenChanged` before index `end`.
     fn has_unreported_child_change(&self, end: usize) -> bool {
-        let Some(&earliest_position) = self.next.first() else { return false };
+        let Some(&earliest_position) = self.positions.first() else { return false };
         let unreported = self.expected.get(earliest_position..end).unwrap_or_default();
         unreported.iter().any(|expected| expected.kind == WatchedEventKind::NodeChildrenChanged)
     }
 
-    /// Returns the positions at which the watch may continue after its owner's read.
+    /// Returns the positions at which the watch may continue after the application's read.
     ///
     /// The last events of the resync may be newer than the read. If the read covers change 3, and
     /// events 3 and 4 have arrived, the watch may continue at 5.
     fn positions_after_resync(&self, first_unread: usize) -> Vec<usize> {
-        let events = &self.during_resync;
+        let events = &self.events_during_resync;
         let mut positions = Vec::new();
         for newer_count in 0..=events.len() {
             let newer_events = &events[events.len() - newer_count..];
@@ -122,7 +127,7 @@ impl Stream {
     /// Returns whether `events` match the expected events that begin at index `first`.
     fn are_expected_from(&self, first: usize, events: &[ReportedEvent]) -> bool {
         let Some(expected) = self.expected.get(first..first + events.len()) else { return false };
-        events.iter().zip(expected).all(|((kind, path, zxid), expected)| is_match(expected, *kind, path, *zxid))
+        events.iter().zip(expected).all(|(event, expected)| event.matches(expected))
     }
 
     /// Checks an event. `path` is the server's path.
@@ -134,10 +139,11 @@ impl Stream {
         oracle: &Oracle,
     ) -> Result<(), Violation> {
         self.load_changes(oracle);
+        let event = ReportedEvent { kind, path: path.to_owned(), zxid };
         let is_in_scope =
             self.watches_path(path) && !(self.is_recursive && kind == WatchedEventKind::NodeChildrenChanged);
         if !is_in_scope {
-            return Err(self.unexpected_event(kind, path, zxid));
+            return Err(self.unexpected_event(&event));
         }
         // If servers send zxids, an event without one may be a delayed event of a one-shot watch.
         // All watches of the path get it, and it cannot be matched to a change.
@@ -146,31 +152,31 @@ impl Stream {
         }
         // During a resync the position is unknown, so the event only has to match some change.
         if self.is_resyncing() {
-            self.during_resync.push((kind, path.to_owned(), zxid));
-            let is_known = zxid.is_none() || self.expected.iter().any(|expected| is_match(expected, kind, path, zxid));
-            return if is_known { Ok(()) } else { Err(self.unexpected_event(kind, path, zxid)) };
+            let is_known = zxid.is_none() || self.expected.iter().any(|expected| event.matches(expected));
+            let result = if is_known { Ok(()) } else { Err(self.unexpected_event(&event)) };
+            self.events_during_resync.push(event);
+            return result;
         }
-        let positions = self.positions_after(kind, path, zxid);
+        let positions = self.positions_after(&event);
         if !positions.is_empty() {
-            self.next = positions;
+            self.positions = positions;
             return Ok(());
         }
-        if self.may_catch_up && kind == WatchedEventKind::NodeChildrenChanged && zxid.is_none() {
-            self.may_catch_up = false;
+        if self.allows_late_child_event && kind == WatchedEventKind::NodeChildrenChanged && zxid.is_none() {
+            self.allows_late_child_event = false;
             return Ok(());
         }
-        Err(self.unexpected_event(kind, path, zxid))
+        Err(self.unexpected_event(&event))
     }
 
     /// Returns the positions at which the watch may be after this event, in ascending order.
-    fn positions_after(&self, kind: WatchedEventKind, path: &str, zxid: Option<Zxid>) -> Vec<usize> {
-        let matches_at =
-            |index: usize| self.expected.get(index).is_some_and(|expected| is_match(expected, kind, path, zxid));
+    fn positions_after(&self, event: &ReportedEvent) -> Vec<usize> {
+        let matches_at = |index: usize| self.expected.get(index).is_some_and(|expected| event.matches(expected));
         // A change of a node's children may be reported twice if the server has both a recursive
         // watch and a watch on the node itself.
-        let may_be_duplicate = kind == WatchedEventKind::NodeChildrenChanged;
+        let may_be_duplicate = event.kind == WatchedEventKind::NodeChildrenChanged;
         let mut positions = BTreeSet::new();
-        for &position in &self.next {
+        for &position in &self.positions {
             if matches_at(position) {
                 positions.insert(position + 1);
             }
@@ -181,8 +187,9 @@ impl Stream {
         positions.into_iter().collect()
     }
 
-    fn unexpected_event(&self, kind: WatchedEventKind, path: &str, zxid: Option<Zxid>) -> Violation {
-        let expected = self.next.last().and_then(|next| self.expected.get(*next));
+    fn unexpected_event(&self, event: &ReportedEvent) -> Violation {
+        let ReportedEvent { kind, path, zxid } = event;
+        let expected = self.positions.last().and_then(|next| self.expected.get(*next));
         let what = format!("the watch on {} tells {kind:?} of {path} at {zxid:?}, due is {expected:?}", self.path);
         Violation::new("events", what)
     }
@@ -190,14 +197,14 @@ impl Stream {
     /// Checks that all changes up to `seen` were reported.
     pub(super) fn check_reported_up_to(&mut self, seen: Zxid, oracle: &Oracle) -> Result<(), Violation> {
         self.load_changes(oracle);
-        let Some(covered) = self.covered else { return Ok(()) };
-        let after = self.first_after(seen);
-        let were_read = after <= self.first_after(covered);
-        let were_reported = self.next.iter().any(|next| *next >= after);
+        let Some(read_zxid) = self.read_zxid else { return Ok(()) };
+        let required = self.first_after(seen);
+        let were_read = required <= self.first_after(read_zxid);
+        let were_reported = self.positions.iter().any(|position| *position >= required);
         if were_read || were_reported {
             return Ok(());
         }
-        let missing = self.next.last().and_then(|next| self.expected.get(*next));
+        let missing = self.positions.last().and_then(|next| self.expected.get(*next));
         Err(Violation::new("watches", format!("the watch on {} has not told {missing:?}", self.path)))
     }
 
@@ -231,11 +238,6 @@ impl Stream {
     }
 }
 
-/// Returns whether a reported event is the expected one. A missing zxid matches any.
-fn is_match(expected: &ExpectedEvent, kind: WatchedEventKind, path: &str, zxid: Option<Zxid>) -> bool {
-    expected.kind == kind && expected.path == path && zxid.is_none_or(|zxid| zxid == expected.zxid)
-}
-
 #[cfg(test)]
 mod tests {
     use WatchedEventKind::{NodeChildrenChanged, NodeCreated, NodeDataChanged, NodeDeleted};
@@ -245,7 +247,12 @@ mod tests {
     /// Transactions 1 to 5: `+` creates a node, `=` sets its data, and `-` deletes it.
     const HISTORY: &str = "+/a +/a/b =/a -/a/b -/a";
 
-    fn check_event(
+    fn empty_history() -> Oracle {
+        let events_have_zxids = true;
+        Oracle::new(events_have_zxids)
+    }
+
+    fn check_events(
         stream: &mut Stream,
         events: &[(WatchedEventKind, &str, i64)],
         oracle: &Oracle,
@@ -273,15 +280,15 @@ mod tests {
     fn a_watch_must_report_every_change() {
         let oracle = Oracle::with_history(HISTORY);
         for (is_recursive, events) in [(false, PERSISTENT), (true, RECURSIVE)] {
-            let stream = || Stream::new("/a", is_recursive, Zxid(0), &Oracle::new(true));
+            let stream = || Stream::new("/a", is_recursive, Zxid(0), &empty_history());
             let mut complete = stream();
-            check_event(&mut complete, &events, &oracle).unwrap();
+            check_events(&mut complete, &events, &oracle).unwrap();
             assert_eq!(complete.check_reported_up_to(Zxid(5), &oracle), Ok(()));
 
             for left_out in 0..events.len() {
                 let mut incomplete = stream();
                 let rest = [&events[..left_out], &events[left_out + 1..]].concat();
-                let reported = check_event(&mut incomplete, &rest, &oracle);
+                let reported = check_events(&mut incomplete, &rest, &oracle);
                 assert!(
                     reported.is_err() || incomplete.check_reported_up_to(Zxid(5), &oracle).is_err(),
                     "{is_recursive}: {left_out}"
@@ -294,8 +301,8 @@ mod tests {
     fn a_watch_must_not_report_a_change_that_did_not_happen() {
         let oracle = Oracle::with_history(HISTORY);
         for event in [(NodeDeleted, "/a", 1), (NodeCreated, "/b", 1), (NodeCreated, "/a", 2)] {
-            let mut stream = Stream::new("/a", false, Zxid(0), &Oracle::new(true));
-            assert_eq!(check_event(&mut stream, &[event], &oracle).unwrap_err().check, "events");
+            let mut stream = Stream::new("/a", false, Zxid(0), &empty_history());
+            assert_eq!(check_events(&mut stream, &[event], &oracle).unwrap_err().check, "events");
         }
     }
 
@@ -333,7 +340,7 @@ mod tests {
     fn after_a_resync_a_watch_must_report_unread_changes() {
         let oracle = Oracle::with_history(HISTORY);
         let resynced = || {
-            let mut stream = Stream::new("/a", false, Zxid(0), &Oracle::new(true));
+            let mut stream = Stream::new("/a", false, Zxid(0), &empty_history());
             stream.begin_resync();
             stream
         };
@@ -343,10 +350,10 @@ mod tests {
         assert_eq!(silent.check_reported_up_to(Zxid(5), &oracle).unwrap_err().check, "watches");
 
         let mut during_resync = resynced();
-        check_event(&mut during_resync, &PERSISTENT[2..4], &oracle).unwrap();
+        check_events(&mut during_resync, &PERSISTENT[2..4], &oracle).unwrap();
         during_resync.finish_resync(Zxid(3), &oracle);
         assert!(during_resync.check_reported_up_to(Zxid(5), &oracle).is_err());
-        check_event(&mut during_resync, &PERSISTENT[4..], &oracle).unwrap();
+        check_events(&mut during_resync, &PERSISTENT[4..], &oracle).unwrap();
         assert_eq!(during_resync.check_reported_up_to(Zxid(5), &oracle), Ok(()));
     }
 }

@@ -14,7 +14,6 @@ use zk_proto::Instant;
 use super::{Close, Net, SimEvent, capacity::Usage, pipe::Pipe};
 use crate::sim::{check::wire::Recorder, ensemble::Endpoint, faults::Fault};
 
-/// A direction of a connection.
 #[derive(Clone, Copy, Debug)]
 pub(crate) enum Direction {
     ToServer,
@@ -111,7 +110,6 @@ impl Net {
         Poll::Ready(Ok(count))
     }
 
-    /// Closes a connection on the side of the process.
     pub(super) fn close_by_client(&mut self, id: u32) {
         let now = self.now;
         let Some(connection) = self.connections.get_mut(&id) else { return };
@@ -148,7 +146,6 @@ impl Net {
         }
     }
 
-    /// Sends bytes from the server to the client.
     pub(crate) fn send_to_client(&mut self, id: u32, mut bytes: Bytes) {
         let now = self.now;
         let Some(connection) = self.connections.get_mut(&id) else { return };
@@ -163,7 +160,6 @@ impl Net {
         self.transmit_to_client(id, bytes);
     }
 
-    /// Closes a connection on the side of the server.
     pub(crate) fn close_by_server(&mut self, id: u32, close: Close) {
         let now = self.now;
         let Some(connection) = self.connections.get_mut(&id) else { return };
@@ -247,8 +243,9 @@ impl Net {
 
     /// Lowers the latency of old connections to that of new ones.
     pub(crate) fn reset_latencies(&mut self) {
+        let (_, max_latency) = self.conditions.latency;
         for connection in self.connections.values_mut() {
-            connection.latency = connection.latency.min(self.conditions.latency.1);
+            connection.latency = connection.latency.min(max_latency);
         }
     }
 

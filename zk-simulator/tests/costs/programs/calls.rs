@@ -1,6 +1,7 @@
 //! Programs for the cost table in which one client makes plain reads and writes.
 //!
 //! Each program times the run's fault, such as a server restart, to hit the middle of its work.
+//! `run.scaled` multiplies a count by the run's load factor. `unmetered_client` is not measured.
 
 use std::time::Duration;
 

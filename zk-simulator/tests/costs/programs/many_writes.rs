@@ -32,7 +32,7 @@ async fn make_calls(
 ) -> Fallible<usize> {
     let (interval_millis, fault_millis) = match pace {
         Pace::Burst => (0, first_write_millis),
-        Pace::Steady => (10, 1_007),
+        Pace::Steady => (10, 1_000 + FIRST_WRITE_MILLIS),
     };
     run.start_measuring_with_fault_at_ms(fault_millis).await;
     let timed_call = async |number| {

@@ -25,10 +25,12 @@ pub(crate) struct Step {
 
 #[derive(Clone, Debug)]
 pub(crate) enum Action {
-    /// Opens a connection.
     Connect(Handshake),
-    /// Sends a request.
-    Call { op: OpCode, body: Body, damage: Damage },
+    Call {
+        op: OpCode,
+        body: Body,
+        damage: Damage,
+    },
     /// Sends bytes that no server accepts as a request.
     InvalidFrame(Vec<u8>),
     /// Closes the connection, not the session.
@@ -105,13 +107,12 @@ pub(crate) enum Damage {
     Truncate(usize),
     /// XORs one byte with a mask. The first field is its position, in thousandths of the body.
     FlipBits(usize, u8),
-    /// Appends these bytes.
     Append(Vec<u8>),
 }
 
 impl Body {
     /// Encodes the body for a server in the same state as `server`, but with zxids that are higher
-    /// by `zxids_ahead`.
+    /// by `zxids_ahead`. Then applies `damage`.
     pub(crate) fn encoded(&self, op: OpCode, damage: &Damage, server: &Server, zxids_ahead: i64) -> BytesMut {
         let mut bytes = BytesMut::new();
         let out = &mut Encoder::new(&mut bytes);

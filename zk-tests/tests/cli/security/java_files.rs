@@ -6,7 +6,7 @@
 
 use crate::prelude::*;
 
-/// The start of a JAAS entry for DIGEST_LOGIN_MODULE-MD5.
+/// The start of a JAAS entry for DIGEST-MD5.
 pub(super) const DIGEST_LOGIN_MODULE: &str = "org.apache.zookeeper.server.auth.DigestLoginModule required";
 
 pub(super) fn run_with_env(zk: &Zk, line: &str, variables: &[(&str, &str)]) -> Outcome {
@@ -123,13 +123,13 @@ fn kerberos_uses_the_keytab_or_the_cache_of_jaas() {
     let by_keytab = jaas("keytab.jaas", format!("useKeyTab=true keyTab={keytab:?} principal=\"bob@EXAMPLE.COM\""));
     let by_cache = jaas("cache.jaas", format!("useTicketCache=true ticketCache={cache:?}"));
     let zk = Zk::on(format!("localhost:{}", server.port()));
-    let realm = kdc.configuration().display().to_string();
+    let krb5_conf = kdc.configuration().display().to_string();
     let as_user = |jaas: &str, properties: &str, cache: &str, command: &str| {
         let config = temp_file("kerberos.properties", properties.as_bytes());
         run_with_env(
             &zk,
             &format!("--jaas {jaas} --client-config {config} {command}"),
-            &[("KRB5_CONFIG", &realm), ("KRB5CCNAME", cache)],
+            &[("KRB5_CONFIG", &krb5_conf), ("KRB5CCNAME", cache)],
         )
     };
     let service = "zookeeper.sasl.client.username=zk";

@@ -134,7 +134,6 @@ impl<T: Clone + Debug, W: Clone + Debug> Harness<T, W> {
         self.with_session(submit).expect("the request is accepted")
     }
 
-    /// Fetches all events.
     pub(crate) fn take_raw_events(&mut self) -> Vec<Event<T, W>> {
         let mut events = Vec::new();
         while let Some(event) = self.next_event() {
@@ -143,7 +142,6 @@ impl<T: Clone + Debug, W: Clone + Debug> Harness<T, W> {
         events
     }
 
-    /// Fetches one event.
     pub(crate) fn next_event(&mut self) -> Option<Event<T, W>> {
         self.with_session(Session::poll_event)
     }
@@ -153,7 +151,6 @@ impl<T: Clone + Debug, W: Clone + Debug> Harness<T, W> {
         self.take_raw_events().iter().map(format_event).collect()
     }
 
-    /// Asserts that there are no events.
     pub(crate) fn assert_no_events(&mut self) {
         assert_eq!(self.take_events(), [""; 0]);
     }
@@ -340,7 +337,6 @@ impl<T: Clone + Debug, W: Clone + Debug> Harness<T, W> {
         self.answer(&request, &data_body(b""));
     }
 
-    /// Returns the operations of the requests.
     pub(crate) fn take_ops(&mut self) -> Vec<OpCode> {
         ops(&self.take_requests())
     }
@@ -380,7 +376,6 @@ impl<T: Clone + Debug, W: Clone + Debug> Harness<T, W> {
         self.refuse_as_unimplemented(&request);
     }
 
-    /// Answers a ping.
     pub(crate) fn answer_ping(&mut self) {
         self.deliver(&reply(PING_XID, self.zxid, ErrorCode::Ok, &[]));
     }
@@ -423,7 +418,6 @@ impl<T: Clone + Debug, W: Clone + Debug> Harness<T, W> {
         self.connect(&Handshake::session_expired());
     }
 
-    /// Asserts that both sessions are in the same state.
     fn assert_same_state(&self) {
         let view = |session: &Session<T, W>| {
             (
@@ -475,7 +469,6 @@ pub(crate) fn with_resend() -> SubmitOptions {
     SubmitOptions { resend: true, ..SubmitOptions::default() }
 }
 
-/// Returns the options of a request with a time limit.
 pub(crate) fn with_timeout(timeout: Duration) -> SubmitOptions {
     SubmitOptions { timeout: Some(timeout), ..SubmitOptions::default() }
 }

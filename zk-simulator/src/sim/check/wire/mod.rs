@@ -1,10 +1,10 @@
-//! A tap at the client's side of each connection, which checks everything that a client writes and
-//! reads.
+//! Checks that the bytes which simulated clients write and read obey ZooKeeper's protocol.
 //!
-//! It decodes the protocol by its records alone. `requests` checks requests against what the client
-//! has read before. `replies` checks replies against the requests, and `consistency` against what
-//! the ensemble has committed. Begin with [`WireChecker::check_written`] and
-//! [`WireChecker::check_read`].
+//! * [`WireChecker::check_written`] checks requests against what the client has read before. For
+//!   example, a connect request must carry the last zxid of the session's replies.
+//! * [`WireChecker::check_read`] checks replies against their requests and the committed history.
+//!
+//! Each simulated process is a client. In messages, `P1` is a process and `C1` a connection.
 
 mod consistency;
 mod refusals;
@@ -63,7 +63,6 @@ enum Stage {
     OutOfOrder,
 }
 
-/// The checker's state for one connection.
 #[derive(Debug, Default)]
 struct ConnectionChecker {
     id: u32,
@@ -78,9 +77,7 @@ struct ConnectionChecker {
     open_xids: BTreeSet<i32>,
     unanswered_pings: usize,
     unanswered_auths: usize,
-    /// When the connect request was written.
     connect_requested_at: Instant,
-    /// The session timeout that it asks for.
     requested_timeout: Duration,
     /// When the client last read something.
     read_at: Instant,
@@ -90,14 +87,12 @@ struct ConnectionChecker {
     required_credentials: BTreeSet<Bytes>,
     /// The credentials that the client has presented.
     credentials: BTreeSet<Bytes>,
-    /// Whether the client has written a request of the application.
     has_sent_application_request: bool,
     connect_request_zxid: Zxid,
     /// The lowest zxid from which `setWatches` may restore watches on this connection.
     min_set_watches_zxid: Zxid,
     /// The last transaction that the process has seen on read-only servers.
     read_only_zxid: Zxid,
-    /// Whether the server is read-only.
     is_read_only: bool,
     /// Whether a reply was dropped in transit, so that later ones do not match.
     has_dropped_reply: bool,
@@ -116,8 +111,12 @@ impl ConnectionChecker {
 
     /// Returns how long the client may keep this connection without reading anything.
     fn allowed_silence(&self) -> Duration {
-        let awaits_auth_reply = self.unanswered_auths > 0;
-        if awaits_auth_reply { self.requested_timeout.max(Duration::from_secs(5)) } else { self.timeout * 2 / 3 }
+        const MIN_HANDSHAKE_ALLOWANCE: Duration = Duration::from_secs(5);
+        if self.unanswered_auths > 0 {
+            return self.requested_timeout.max(MIN_HANDSHAKE_ALLOWANCE);
+        }
+        // ZooKeeper's usual read timeout.
+        self.timeout * 2 / 3
     }
 
     fn is_busy(&self, now: Instant) -> bool {
@@ -137,12 +136,22 @@ impl ConnectionChecker {
         }
     }
 
+    /// Once a process has presented credentials, it must present them first on each new connection.
+    fn check_and_record_credentials(&self, clients: &mut ClientRecords) -> Result<(), Violation> {
+        if self.has_sent_application_request && !self.required_credentials.is_subset(&self.credentials) {
+            return Err(self.violation("writes a request before all of its credentials"));
+        }
+        if !self.credentials.is_empty() {
+            clients.credentials.entry(self.process).or_default().extend(self.credentials.iter().cloned());
+        }
+        Ok(())
+    }
+
     fn decode<T: Jute>(&self, input: &mut Decoder) -> Result<T, Violation> {
         input.get().map_err(|error| self.violation(error))
     }
 }
 
-/// All connections, and what is known about each session and process.
 #[derive(Debug, Default)]
 pub(crate) struct WireChecker {
     connections: BTreeMap<u32, ConnectionChecker>,
@@ -164,8 +173,8 @@ struct ClientRecords {
     read_only_zxid: BTreeMap<u32, Zxid>,
     /// The sessions that a client has asked to close.
     closing: BTreeSet<SessionId>,
-    /// For each process whose last connection may have ended before its watches were restored: the
-    /// lowest zxid from which it may restore them on the next one.
+    /// `setWatches` normally carries the client's last zxid. If a disconnect may have interrupted
+    /// it, the client may send the same, older zxid again. This is that zxid, by process.
     interrupted_set_watches: BTreeMap<u32, Zxid>,
     /// The processes whose `setWatches` was throttled on their latest connection.
     throttled_set_watches: BTreeSet<u32>,
@@ -208,18 +217,7 @@ impl WireChecker {
             .map_err(|error| connection.violation(error))?
         {
             connection.check_request(frame, clients, &mut recorder)?;
-            if connection.has_sent_application_request
-                && !connection.required_credentials.is_subset(&connection.credentials)
-            {
-                return Err(connection.violation("writes a request before all of its credentials"));
-            }
-            if !connection.credentials.is_empty() {
-                clients
-                    .credentials
-                    .entry(connection.process)
-                    .or_default()
-                    .extend(connection.credentials.iter().cloned());
-            }
+            connection.check_and_record_credentials(clients)?;
         }
         Ok(())
     }
@@ -311,12 +309,10 @@ impl WireChecker {
         }
     }
 
-    /// Returns what servers have refused.
     pub(crate) fn refusal_log(&self) -> &RefusalLog {
         &self.clients.refusal_log
     }
 
-    /// Returns whether a client has asked to close a session.
     pub(crate) fn is_closing(&self, session: SessionId) -> bool {
         self.clients.closing.contains(&session)
     }

@@ -1,13 +1,17 @@
-//! The workload of [`KeptNode`], which recreates its node whenever that is lost. Processes (the
-//! *keepers*) keep nodes of every kind, change their data with and without a connection, and give
-//! them up in every way. Operators delete the nodes and write to them. When a process is killed,
-//! another one (its *successor*) takes over its paths.
+//! Simulates users of [`KeptNode`], which recreates its node whenever that is lost.
 //!
-//! Every committed deletion needs a reason: the end of the session, the keeper's request, an
-//! operator, or a successor in the same transaction. So the check catches a keeper that recreates
-//! its node after a reconnect without need, or deletes the node of another.
+//! Each task keeps a node of a random [`Kind`], changes its data, releases it, and starts over. It
+//! also plays an operator, who deletes or overwrites the nodes of other processes. When a process
+//! is killed, another one takes over its paths.
 //!
-//! [`script`](crate::sim::recipes::script) explains the structure and the terms of a workload.
+//! There are two checks against the [`Oracle`], the committed history:
+//!
+//! * Each deletion of an ephemeral node needs a reason: its session ended, its task released it, an
+//!   operator deleted it, or the same transaction recreated it. This catches a client that
+//!   needlessly recreates its node after a reconnect, or deletes the node of another.
+//! * At rest, after all faults have ended, each handle's state must match the tree.
+//!
+//! The `count` calls only record which situations a run has covered.
 
 use std::cell::RefCell;
 use std::collections::{BTreeMap, BTreeSet};
@@ -25,15 +29,13 @@ use crate::sim::recipes::task::{ClientEnded, Task};
 use crate::sim::workload::LateWrites;
 use crate::sim::{Change, NodeState, Oracle, Violation};
 
-/// The parents of the ephemeral and of the persistent nodes.
 const EPHEMERAL_PARENT: &str = "/kept";
 const PERSISTENT_PARENT: &str = "/lasting";
 
-/// The data that operators write.
 const OPERATOR_DATA: &[u8] = b"intruded";
 
 /// A path that several processes want.
-const SHARED: &str = "/kept/shared";
+const SHARED_PATH: &str = "/kept/shared";
 
 workload! {
     /// Kept nodes.
@@ -66,7 +68,7 @@ workload! {
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Kind {
-    /// A path of its own.
+    /// An ephemeral node whose path no other process wants.
     Own,
     /// The path that several processes want, and what to do if another session owns its node.
     Shared(OnForeign),
@@ -81,16 +83,25 @@ struct NodeChoice {
     predecessor: Option<SessionId>,
 }
 
-/// A node that is kept.
 struct Node {
     number: u64,
     kind: Kind,
     handle: Kept,
-    /// The path; for a sequential node, a part of the path.
+    /// The path; for a sequential node, only the unique part of its name, such as `seq-7-`.
     path: String,
     /// The data that the process set last.
     wanted_data: RefCell<String>,
     on_change: OnChange,
+}
+
+impl Node {
+    fn allows_data(&self, data: &[u8]) -> bool {
+        // The shared node may have another process's data: a delayed write of its former owner
+        // succeeds if the new node happens to have the expected version.
+        let may_be_foreign = data == OPERATOR_DATA || matches!(self.kind, Kind::Shared(_));
+        let is_accepted = self.on_change == OnChange::Accept && may_be_foreign;
+        data == self.wanted_data.borrow().as_bytes() || is_accepted
+    }
 }
 
 /// What the coverage counters need to know about the earlier states of a node.
@@ -107,9 +118,9 @@ struct Keepers {
     /// Records the reasons for deletions, and checks each committed deletion against them.
     ledger: RefCell<DeletionLedger>,
     nodes: Registry<Node>,
-    /// The keeper and the path of each current node of `Kind::Own`, by `Node::number`.
-    owners: RefCell<BTreeMap<u64, (Task, String)>>,
-    /// The paths from `owners` whose process was killed, with its last session.
+    /// The task and the path of each current node of `Kind::Own`, by `Node::number`.
+    own_paths: RefCell<BTreeMap<u64, (Task, String)>>,
+    /// The paths from `own_paths` whose process was killed, with its last session.
     orphans: RefCell<Vec<(String, Option<SessionId>)>>,
 }
 
@@ -141,10 +152,10 @@ impl Script for Keepers {
     }
 
     fn killed(&self, process: u32) {
-        self.owners.borrow_mut().retain(|_, (owner, path)| {
-            let is_killed = owner.number() == process;
+        self.own_paths.borrow_mut().retain(|_, (task, path)| {
+            let is_killed = task.number() == process;
             if is_killed {
-                self.orphans.borrow_mut().push((path.clone(), owner.client.session()));
+                self.orphans.borrow_mut().push((path.clone(), task.client.session()));
             }
             !is_killed
         });
@@ -152,8 +163,7 @@ impl Script for Keepers {
 }
 
 impl Entry<Node> {
-    /// Compares the keeper's state with the committed tree after all faults have ended. Checks the
-    /// node's owner and data, and returns its path if it exists.
+    /// Compares the handle's state with the committed tree. Returns the node's path if it exists.
     fn check_at_rest(&self, oracle: &Oracle) -> Result<Option<String>, Violation> {
         let state = self.handle.state();
         let session = self.task.client.session().unwrap_or_default();
@@ -170,12 +180,7 @@ impl Entry<Node> {
                     return violation("it is another one", node);
                 }
                 let data = found.data.clone().unwrap_or_default();
-                // The shared node may have another process's data: a delayed write of its former
-                // owner succeeds if the new node happens to have the expected version.
-                let may_be_foreign = data == OPERATOR_DATA || matches!(self.kind, Kind::Shared(_));
-                let is_accepted = self.on_change == OnChange::Accept && may_be_foreign;
-                let is_wanted = data == wanted_data.as_bytes() || is_accepted;
-                if !presence.is_current || data != self.handle.data() || !is_wanted {
+                if !presence.is_current || data != self.handle.data() || !self.allows_data(&data) {
                     return violation(&format!("it has other data, and was to have {wanted_data}"), node);
                 }
                 if !presence.path.contains(&self.path) {
@@ -194,7 +199,6 @@ impl Entry<Node> {
 }
 
 impl Worker<Keepers> {
-    /// Keeps one node after the other.
     async fn keep_nodes(self, competes_for_shared: bool) {
         while self.is_active() {
             let node = self.keep_random_node(competes_for_shared);
@@ -205,7 +209,7 @@ impl Worker<Keepers> {
                 self.count("kept at rest");
                 self.wait_for_shutdown().await;
             }
-            self.shared.owners.borrow_mut().remove(&node.number);
+            self.shared.own_paths.borrow_mut().remove(&node.number);
             self.shared.ledger.borrow_mut().allow_deletion_by_owner(&self, &node.path);
             if stays_until_shutdown {
                 return;
@@ -222,7 +226,7 @@ impl Worker<Keepers> {
         let fresh = |kind, path| NodeChoice { kind, path, predecessor: None };
         let policies = [OnForeign::Wait, OnForeign::Wait, OnForeign::Steal, OnForeign::Fail];
         match self.below(8) {
-            0 | 1 if competes_for_shared => fresh(Kind::Shared(self.choose(&policies)), SHARED.to_owned()),
+            0 | 1 if competes_for_shared => fresh(Kind::Shared(self.choose(&policies)), SHARED_PATH.to_owned()),
             2 | 3 => fresh(Kind::Sequential, format!("{EPHEMERAL_PARENT}/seq-{number}-")),
             4 => fresh(Kind::Persistent, format!("{PERSISTENT_PARENT}/{number}")),
             _ => match self.shared.orphans.borrow_mut().pop() {
@@ -232,10 +236,11 @@ impl Worker<Keepers> {
         }
     }
 
-    /// Begins to keep a node of a random kind.
     fn keep_random_node(&self, competes_for_shared: bool) -> Rc<Entry<Node>> {
         let mut ledger = self.shared.ledger.borrow_mut();
-        self.count_if(std::mem::take(&mut ledger.saw_atomic_replace), "replaced in one transaction");
+        self.count_if(ledger.saw_atomic_replace, "replaced in one transaction");
+        ledger.saw_atomic_replace = false;
+
         let number = ledger.next_number();
         let NodeChoice { kind, mut path, predecessor } = self.choose_node(number, competes_for_shared);
         let on_change = if self.once_in(3) { OnChange::Accept } else { OnChange::Restore };
@@ -243,8 +248,9 @@ impl Worker<Keepers> {
         let mut builder =
             KeptNode::new(&self.client, &path).expect("the path is valid").on_change(on_change).data(&wanted_data);
         self.note(|| format!("keeps {path}: {kind:?}, {on_change:?}"));
+
         match kind {
-            Kind::Own => _ = self.shared.owners.borrow_mut().insert(number, (self.task.clone(), path.clone())),
+            Kind::Own => _ = self.shared.own_paths.borrow_mut().insert(number, (self.task.clone(), path.clone())),
             Kind::Shared(policy) => builder = builder.on_foreign(policy),
             Kind::Sequential => {
                 self.count("sequential");
@@ -298,7 +304,6 @@ impl Worker<Keepers> {
         node.handle.set_data(&*node.wanted_data.borrow());
     }
 
-    /// Updates the coverage counters for a new `state` of `node`.
     fn count_state(&self, node: &Node, state: &KeptState, history: &mut StateHistory) {
         let kind = node.kind;
         match state {
@@ -326,7 +331,7 @@ impl Worker<Keepers> {
             KeptState::Pending | KeptState::Ended => {}
             other => self.report_violation(format!("an unknown state: {other:?}")),
         }
-        // The keeper's own data always ends with the node's number. Other data was accepted
+        // The task's own data always ends with the node's number. Other data was accepted
         // from another writer.
         let has_own_data = node.handle.data().ends_with(format!(" of {}", node.number).as_bytes());
         self.count_if(!has_own_data, "accepted");
@@ -336,8 +341,8 @@ impl Worker<Keepers> {
     async fn interfere_as_operator(&self) {
         let path =
             self.pick_node_of_other_process(&self.shared.nodes, |node| Some(node.handle.presence()?.path.to_string()));
-        // Skip `SHARED`: this process may own that node by the time the request arrives.
-        let Some(path) = path.filter(|path| path != SHARED) else { return };
+        // Skip `SHARED_PATH`: this process may own that node by the time the request arrives.
+        let Some(path) = path.filter(|path| path != SHARED_PATH) else { return };
         if self.once_in(2) {
             self.record_and_delete_as_operator(&self.shared.ledger, &path, "disturbed by deletion").await;
         } else if self.client.set_data(&path, OPERATOR_DATA).await.is_ok() {
@@ -345,7 +350,6 @@ impl Worker<Keepers> {
         }
     }
 
-    /// Gives up a node in a random way.
     async fn release_randomly(&self, Node { kind, handle, path, .. }: Node) {
         self.note(|| format!("lets go of {path} in {:?}", handle.state()));
         match self.below(4) {
@@ -358,9 +362,9 @@ impl Worker<Keepers> {
                 self.count_if(is_cancelled, "removal given up");
             }
             1 | 2 => {
-                let root = if kind == Kind::Sequential { EPHEMERAL_PARENT } else { &path };
-                let is_removed = self.call_and_count(&[root], "removed", handle.remove()).await;
-                // An operator's write may still arrive, but the keeper does not recreate the node.
+                let affected_path = if kind == Kind::Sequential { EPHEMERAL_PARENT } else { &path };
+                let is_removed = self.call_and_count(&[affected_path], "removed", handle.remove()).await;
+                // An operator's write may still arrive, but the client does not recreate the node.
                 if is_removed && kind == Kind::Persistent {
                     self.require(self.czxid_of(&path).is_none(), || format!("{path} was removed, and is there"));
                 }

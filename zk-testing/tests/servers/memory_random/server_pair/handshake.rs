@@ -38,19 +38,22 @@ impl ServerPair {
         };
 
         self.coverage.count_handshake(memory_frame.as_ref());
-        self.number_new_session(memory_frame.as_ref(), real_frame.as_ref());
+        let memory_response = memory_frame.as_ref().and_then(decode_response);
+        let real_response = real_frame.as_ref().and_then(decode_response);
+        if let (Some(memory), Some(real)) = (&memory_response, &real_response) {
+            self.number_new_session(memory, real);
+        }
         let memory_line = response_line(memory_frame.as_ref(), &self.memory_normalizer);
         let real_line = response_line(real_frame.as_ref(), &self.real_normalizer);
         compare_lines(client, memory_line, real_line)?;
 
-        let accepted = memory_frame.as_ref().and_then(decode_response).filter(|answer| answer.session_id.0 != 0);
-        if let Some(ConnectResponse { session_id, .. }) = accepted {
+        if let Some(ConnectResponse { session_id, .. }) = memory_response.filter(grants_session) {
             self.clients[client].connection = Some(OpenConnection { memory_id, stream, session_id, has_auth: false });
         } else {
             self.memory.handle_disconnected(memory_id);
             // Wait until the real server has closed the refused connection. That close has a side
             // effect: the server also forgets the session's current connection.
-            if real_frame.as_ref().and_then(decode_response).is_some() {
+            if real_response.is_some() {
                 compare_lines(client, "hung up".into(), self.real_normalizer.receive_line(&mut stream, None))?;
             }
         }
@@ -118,24 +121,26 @@ impl ServerPair {
     }
 
     /// If both responses open a new session, gives it one number by which it is compared.
-    fn number_new_session(&mut self, memory: Option<&Bytes>, real: Option<&Bytes>) {
-        let (Some(memory), Some(real)) = (memory.and_then(decode_response), real.and_then(decode_response)) else {
-            return;
-        };
+    fn number_new_session(&mut self, memory: &ConnectResponse, real: &ConnectResponse) {
         let number = self.next_session_number;
         let is_new = self.memory_normalizer.session(memory.session_id.0).is_none()
             && self.real_normalizer.session(real.session_id.0).is_none();
-        if is_new && memory.session_id.0 != 0 && real.session_id.0 != 0 {
+        if is_new && grants_session(memory) && grants_session(real) {
             self.memory_normalizer.number_session(memory.session_id.0, number);
             self.real_normalizer.number_session(real.session_id.0, number);
-            let credentials = |answer: ConnectResponse| Credentials { id: answer.session_id, passwd: answer.passwd };
+            let credentials =
+                |answer: &ConnectResponse| Credentials { id: answer.session_id, passwd: answer.passwd.clone() };
             self.next_session_number += 1;
             self.sessions.push(Session { memory: credentials(memory), real: credentials(real) });
         }
     }
 }
 
-/// Decodes a connect response, unless it is only the header of a refusal.
+fn grants_session(response: &ConnectResponse) -> bool {
+    response.session_id != SessionId(0)
+}
+
+/// Returns `None` if the server has sent only a reply header with an error code.
 fn decode_response(answer: &Bytes) -> Option<ConnectResponse> {
     (answer.len() > HEADER_BYTES)
         .then(|| Decoder::new(answer.clone()).get().expect("the server answers with a connect response"))
@@ -143,7 +148,7 @@ fn decode_response(answer: &Bytes) -> Option<ConnectResponse> {
 
 fn response_line(answer: Option<&Bytes>, normalizer: &Normalizer) -> String {
     let Some(answer) = answer else { return "handshake: hung up".into() };
-    // A refusal is a reply header, whose error code begins at byte 12.
+    // In a reply header, the error code begins at byte 12.
     let Some(answer) = decode_response(answer) else { return format!("handshake: {:02x?}", &answer[12..]) };
     let ConnectResponse { protocol_version, timeout_ms, session_id, passwd, read_only } = answer;
     let session = normalizer.session(session_id.0);

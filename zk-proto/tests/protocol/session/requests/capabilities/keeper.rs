@@ -99,19 +99,19 @@ fn on_keeper_reads_do_not_keep_the_session_alive() {
     let valid_until = |pair: &Pair| pair.session().valid_until().unwrap();
     let initial_validity = valid_until(&pair);
 
-    let mut pings = 0;
+    let mut unanswered_pings = 0;
     for _ in 0..30 {
         pair.advance(Duration::from_secs(1));
         pair.submit(&GetData::new("/a"), 'r');
         for request in pair.take_requests() {
             match request.op {
-                OpCode::Ping => pings += 1,
+                OpCode::Ping => unanswered_pings += 1,
                 _ => pair.answer(&request, &data_body(b"")),
             }
         }
         assert_eq!(valid_until(&pair), initial_validity);
     }
-    assert_eq!(pings, 3, "one in each third of the timeout");
+    assert_eq!(unanswered_pings, 3, "one in each third of the timeout");
 
     // A write does extend the validity, by the 30 s that have passed since the handshake.
     pair.submit(&SetData { path: "/a", data: b""[..].into(), version: Version::Any }, 's');
