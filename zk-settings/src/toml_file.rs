@@ -18,6 +18,7 @@ impl Settings {
     pub fn from_file(path: impl AsRef<Path>) -> Result<Self, SettingsError> {
         let (name, bytes) = file::read(path.as_ref(), None)?;
         let settings = parse(&name, &bytes)?;
+        // A file that sets nothing causes a warning, or an error if it is blank.
         if settings == Self::default() { Self::from_file_without_settings(path.as_ref(), &bytes) } else { Ok(settings) }
     }
 

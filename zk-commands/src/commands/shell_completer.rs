@@ -12,10 +12,8 @@ use crate::input::{
     words::{last_word, quoted},
 };
 
-/// The shell's own commands.
 const SHELL_COMMANDS: [&str; 3] = ["cd", "exit", "pwd"];
 
-/// Completes lines.
 pub(super) struct ShellCompleter {
     /// Builds the clap definition of all `zk` commands.
     pub(super) syntax: fn() -> Command,

@@ -22,7 +22,7 @@ use crate::{
 /// How often the tree is read again when other clients keep creating nodes.
 const MAX_ROUNDS: u32 = 16;
 
-/// Deletes a tree from the bottom up, in several rounds if necessary.
+/// Deletes a tree from the bottom up. A lost reply or a new child causes another round.
 pub(crate) struct Deletion<'a> {
     session: &'a Session,
     progress: &'a mut Progress,

@@ -41,7 +41,6 @@ use crate::{
     text::and_others,
 };
 
-/// The counters of the nodes in a file.
 #[derive(Default)]
 pub(crate) struct FileCounters {
     by_path: BTreeMap<String, NodeCounter>,

@@ -1,9 +1,11 @@
-//! Warns during an export about what an import with default options would not restore: [sequence
-//! counters](super::counters) that are omitted or too high, and nodes that exceed the request size
-//! limit.
+//! Warns during an export about what an import with default options would not restore.
 //!
-//! A node's *counter* is the number that its next sequential child gets. If an import leaves it
-//! lower than in the source, the server hands out the same numbers again.
+//! A node's [counter](super::counters) is the number that its next sequential child gets. An import
+//! raises it in *steps*, each of which creates and deletes a child. There are three warnings:
+//!
+//! * A counter is *lost*: the file omits it, so the server would hand out old numbers again.
+//! * A counter is *skipped*: restoring it would take more steps than an import allows.
+//! * A node exceeds the request size limit.
 
 use zk_proto::{Limits, record::Acl};
 
@@ -38,11 +40,15 @@ impl<'a> ImportForecast<'a> {
     /// Prints the warnings. The caller passes the source's counters as `omitted_counters` if the
     /// export left them out and the user should be warned of that.
     pub(crate) fn warn(mut self, omitted_counters: Option<LagFinder>) {
-        // An import raises a counter in steps of one, and by default takes at most `DEFAULT_STEPS`.
         self.counters.allot_steps(DEFAULT_STEPS);
         if let Some(omitted) = omitted_counters {
             self.warn_of_lost_counters(omitted);
         }
+        self.warn_of_skipped_counters();
+        self.warn_of_large_nodes();
+    }
+
+    fn warn_of_skipped_counters(&self) {
         let mut skipped = self.counters.skipped();
         if let Some((path, steps)) = skipped.next() {
             note(format_args!(
@@ -51,12 +57,16 @@ impl<'a> ImportForecast<'a> {
                 and_others(skipped.count())
             ));
         }
+    }
+
+    fn warn_of_large_nodes(&self) {
         if let [path, others @ ..] = &self.too_large[..] {
             note(format_args!("zk: {path}: an import of this node needs --max-size{}", and_others(others.len())));
         }
     }
 
     fn warn_of_lost_counters(&self, omitted: LagFinder) {
+        // Of the counters that would lag in a plain copy, keep those that the steps leave too low.
         let mut lost = omitted.finish();
         lost.retain(|lag| self.counters.final_value(&lag.path) < lag.in_source);
         if let Some(first) = lost.first() {

@@ -78,7 +78,7 @@ impl Greeter {
         if !self.greeting.is_empty() {
             self.visitors.retain(|_, visitor| {
                 let served = visitor.serve(&self.greeting);
-                is_busy |= served.as_ref().is_ok_and(|is_busy| *is_busy);
+                is_busy |= matches!(served, Ok(true));
                 served.is_ok()
             });
         }

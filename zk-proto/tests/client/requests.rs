@@ -157,10 +157,11 @@ fn waiting_callers_enter_the_send_queue_in_order() {
         ["/1", "/2", "/3"].into_iter().map(|path| ManualTask::pending(client.get_data(path))).collect();
 
     let mut order = Vec::new();
-    while order.len() < 5 {
+    while order.len() < pending.len() + waiting.len() {
         order.push(server.requests[0].path.clone());
         server.answer(&data_reply(""));
-        if order.len() < 3 {
+        let has_waiting_callers = order.len() < waiting.len();
+        if has_waiting_callers {
             // A new call must not overtake those that wait.
             assert_eq!(expect_ready(client.get_data("/newcomer").send()), Err(Error::Full));
         }

@@ -51,12 +51,10 @@ const NAMED_TRANSITIONS: &[(&str, &str, &str)] = named_transitions! {
     Ended to Offline,
 };
 
-/// Returns the name of a state transition.
 pub(crate) fn transition(from: &str, to: &str) -> &'static str {
     NAMED_TRANSITIONS.iter().find(|(a, b, _)| (*a, *b) == (from, to)).map_or(UNCLASSIFIED, |(_, _, name)| *name)
 }
 
-/// Returns the name of an operation that a client sends.
 pub(crate) fn operation(op: OpCode) -> &'static str {
     match op {
         OpCode::Create => "create",
@@ -95,7 +93,6 @@ pub(crate) fn operation(op: OpCode) -> &'static str {
     }
 }
 
-/// Returns the name of the error with which a call fails.
 pub(crate) fn error(error: &client::Error) -> &'static str {
     match error {
         client::Error::Server(_) => "Server",
@@ -122,7 +119,6 @@ pub(crate) fn error(error: &client::Error) -> &'static str {
     }
 }
 
-/// Returns the name of a server's error.
 pub(crate) fn code(code: ErrorCode) -> &'static str {
     match code {
         ErrorCode::NoNode => "NoNode",
@@ -141,7 +137,6 @@ pub(crate) fn code(code: ErrorCode) -> &'static str {
     }
 }
 
-/// Returns the name of the event of a watch.
 pub(crate) fn event(kind: WatchedEventKind) -> &'static str {
     match kind {
         WatchedEventKind::NodeCreated => "NodeCreated",
@@ -154,7 +149,6 @@ pub(crate) fn event(kind: WatchedEventKind) -> &'static str {
     }
 }
 
-/// Returns the name of the reason for which a session ends.
 pub(crate) fn end(end: End) -> &'static str {
     match end {
         End::Closed => "Closed",
@@ -169,7 +163,6 @@ pub(crate) fn end(end: End) -> &'static str {
 /// Only a workload that makes every call of the client ([`Workload::is_thorough`]) must hit all
 /// operations, errors, states and events.
 pub fn expected(workload: &dyn Workload) -> Vec<(&'static str, &'static str)> {
-    const SESSION_ENDED: &str = "its session is over";
     let mut expected = Vec::new();
     let mut expect =
         |class: &'static str, names: &[&'static str]| expected.extend(names.iter().map(|name| (class, *name)));
@@ -178,9 +171,14 @@ pub fn expected(workload: &dyn Workload) -> Vec<(&'static str, &'static str)> {
         expect("fault", &Refusal::ALL.iter().map(|refusal| refusal.name()).collect::<Vec<_>>());
     }
     expect("workload", workload.counters());
-    if !workload.is_thorough() {
-        return expected;
+    if workload.is_thorough() {
+        expect_protocol_coverage(&mut expect);
+        expect_watch_events(&mut expect);
     }
+    expected
+}
+
+fn expect_protocol_coverage(expect: &mut impl FnMut(&'static str, &[&'static str])) {
     expect("link", &NAMED_TRANSITIONS.iter().map(|(_, _, name)| *name).collect::<Vec<_>>());
     let operations: Vec<_> = OpCode::NAMED.iter().map(|op| operation(*op)).filter(|name| *name != NEVER_SENT).collect();
     expect("operation", &operations);
@@ -217,8 +215,11 @@ pub fn expected(workload: &dyn Workload) -> Vec<(&'static str, &'static str)> {
     );
     // Not `Rejected`: no ensemble loses what it has committed.
     expect("end", &["Closed", "Expired", "AuthFailed"]);
-    // The remaining classes are the kinds of watches, each with the events that it must report. Not
-    // `Unsupported`: all servers support persistent watches.
+}
+
+/// Each kind of watch is a class. None reports `Unsupported`: all servers have persistent watches.
+fn expect_watch_events(expect: &mut impl FnMut(&'static str, &[&'static str])) {
+    const SESSION_ENDED: &str = "its session is over";
     expect("data", &["NodeDataChanged", "NodeDeleted", SESSION_ENDED]);
     expect("exists", &["NodeCreated", SESSION_ENDED]);
     expect("children", &["NodeChildrenChanged", "NodeDeleted", SESSION_ENDED]);
@@ -226,7 +227,6 @@ pub fn expected(workload: &dyn Workload) -> Vec<(&'static str, &'static str)> {
     expect("persistent", &changes);
     expect("persistent", &["NodeChildrenChanged"]);
     expect("recursive", &changes);
-    expected
 }
 
 #[cfg(test)]

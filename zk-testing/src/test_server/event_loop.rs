@@ -149,7 +149,6 @@ impl EventLoop {
         self.flush();
     }
 
-    /// Serves the connections whose delayed output is due.
     fn serve_delayed(&mut self, now: Instant) {
         while let Some(&(due, index)) = self.delayed.first() {
             if due > now {

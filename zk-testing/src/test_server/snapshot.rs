@@ -31,16 +31,16 @@ fn read_from(path: &Path) -> io::Result<Tree> {
         }
         input.extend_from_slice(&piece[..read]);
         if decoder.offset() == 0 && (input.starts_with(GZIP_MAGIC) || input.starts_with(SNAPPY_MAGIC)) {
-            return Err(damaged("it is compressed; \"zk snapshot FILE --unpack\" makes a plain one of it"));
+            return Err(invalid_data("it is compressed; \"zk snapshot FILE --unpack\" makes a plain one of it"));
         }
-        while let Some(item) = decoder.decode(&mut input).map_err(damaged)? {
-            tree.add(item).map_err(damaged)?;
+        while let Some(item) = decoder.decode(&mut input).map_err(invalid_data)? {
+            tree.add(item).map_err(invalid_data)?;
         }
     }
-    decoder.finish(&input).map_err(damaged)?;
+    decoder.finish(&input).map_err(invalid_data)?;
     Ok(tree)
 }
 
-fn damaged(error: impl Into<Box<dyn std::error::Error + Send + Sync>>) -> io::Error {
+fn invalid_data(error: impl Into<Box<dyn std::error::Error + Send + Sync>>) -> io::Error {
     io::Error::new(io::ErrorKind::InvalidData, error)
 }

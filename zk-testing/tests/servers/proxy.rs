@@ -129,7 +129,6 @@ fn a_client_is_closed_when_the_server_is_down() -> io::Result<()> {
     Ok(())
 }
 
-/// Starts a server that sends everything back.
 fn echo() -> io::Result<SocketAddr> {
     let listener = TcpListener::bind((Ipv4Addr::LOCALHOST, 0))?;
     let address = listener.local_addr()?;

@@ -37,7 +37,6 @@ impl Holdings {
     }
 }
 
-/// Blocks every thread of the runtime.
 async fn block_all_workers(time: Duration) {
     let end = Instant::now() + time;
     let block = move || thread::sleep(end.saturating_duration_since(Instant::now()));

@@ -24,7 +24,7 @@ use crate::{
     tree::window::pipelined,
 };
 
-/// How often a harmless write is sent when the connection breaks or the server throttles it.
+/// The most attempts for a write that is safe to resend, if it is lost or throttled.
 pub(super) const ATTEMPTS: usize = 4;
 const ITEMS_PER_BATCH: usize = 250;
 
@@ -68,25 +68,35 @@ pub(crate) fn run_each<I>(
     for (item, mut result) in pipelined(items, send) {
         interrupt::check()?;
         for _ in 1..ATTEMPTS {
-            if matches!(result, Err(Error::Lost | Error::Server(ErrorCode::ThrottledOp))) {
-                result = send(&item).wait();
+            if !matches!(result, Err(Error::Lost | Error::Server(ErrorCode::ThrottledOp))) {
+                break;
             }
+            result = send(&item).wait();
         }
-        let ops = ops(&item);
-        let refused = match result {
-            Ok(_) => None,
-            // An index beyond `ops` is one of the version checks, so all of `ops` have passed.
-            Err(Error::Multi(failure)) if failure.index >= ops.len() => None,
-            Err(Error::Multi(failure)) => Some(RefusedOp { index: failure.index, error: failure.error }),
-            // The client has rejected the request unsent. Attribute that to the first operation.
-            Err(Error::TooLarge { .. } | Error::Invalid(_)) => {
-                Some(RefusedOp { index: 0, error: ErrorCode::BadArguments })
-            }
-            Err(error) => return Err(failure_at(session, ops.first().map_or("/", Op::path), ReadError(error))),
-        };
+        let refused = first_refused_op(session, &ops(&item), result)?;
         results.push((item, refused));
     }
     Ok(results)
+}
+
+/// Interprets the result of a trial. Returns `None` if the server would allow all `ops`.
+fn first_refused_op(
+    session: &Session,
+    ops: &[Op<'static>],
+    result: Result<Vec<OpResult>, Error>,
+) -> Result<Option<RefusedOp>, Failure> {
+    match result {
+        Err(Error::Multi(failure)) if failure.index < ops.len() => {
+            Ok(Some(RefusedOp { index: failure.index, error: failure.error }))
+        }
+        // At most the final version checks have failed.
+        Ok(_) | Err(Error::Multi(_)) => Ok(None),
+        // The client has rejected the request unsent. Attribute that to the first operation.
+        Err(Error::TooLarge { .. } | Error::Invalid(_)) => {
+            Ok(Some(RefusedOp { index: 0, error: ErrorCode::BadArguments }))
+        }
+        Err(error) => Err(failure_at(session, ops.first().map_or("/", Op::path), ReadError(error))),
+    }
 }
 
 /// Runs one trial for each batch of items, and returns all items of the refused batches. Only these

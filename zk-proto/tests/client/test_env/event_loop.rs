@@ -75,7 +75,8 @@ impl Shared {
         let mut server = self.server.borrow_mut();
         let now = self.now.get();
         let is_under_test = client_index == 0;
-        let is_cut_off = (is_under_test && self.is_cut_off.get()) || client_index < self.first_admitted_client.get();
+        let predates_restore = client_index < self.first_admitted_client.get();
+        let is_cut_off = (is_under_test && self.is_cut_off.get()) || predates_restore;
 
         let has_sent = link.transmit(driver, now);
 

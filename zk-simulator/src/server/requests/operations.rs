@@ -24,8 +24,7 @@ impl Options {
             // Outside of a multi.
             OpCode::Check => version < Version::V3_9 || version.is_keeper(),
             OpCode::AddWatch | OpCode::SetWatches2 => self.persistent_watches && version >= Version::V3_8,
-            // An internal operation, which real servers carry out for any client, or refuse as a
-            // bad argument.
+            // Internal, and not imitated. Real servers apply it or reply `BadArguments`.
             OpCode::DeleteContainer => false,
             // Supported auth and SASL packets are handled before this check.
             OpCode::Notification | OpCode::Error | OpCode::Auth | OpCode::Sasl | OpCode::Unknown(_) => false,

@@ -72,7 +72,6 @@ pub(super) struct Tree {
     is_keeper: bool,
 }
 
-/// A node to be created.
 pub(super) struct Creation {
     pub(super) path: Arc<str>,
     pub(super) data: Option<Bytes>,
@@ -140,7 +139,6 @@ impl Tree {
         self.nodes.len()
     }
 
-    /// Returns the number of ephemeral nodes.
     pub(super) fn ephemerals(&self) -> usize {
         self.ephemerals
     }
@@ -277,7 +275,6 @@ impl Tree {
         Some(node.stat())
     }
 
-    /// Returns the number of a node's descendants.
     pub(super) fn descendants(&self, path: &str) -> usize {
         match path {
             "/" => self.nodes.len() - 1,
@@ -302,7 +299,6 @@ impl Tree {
     }
 }
 
-/// Returns a path's key in `Tree::nodes`.
 fn key(path: &str) -> &str {
     if path.is_empty() { "/" } else { path }
 }

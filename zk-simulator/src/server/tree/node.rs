@@ -52,7 +52,6 @@ pub(crate) struct Node {
 }
 
 impl Node {
-    /// Returns a node right after its creation.
     pub(crate) fn new(data: Option<Box<[u8]>>, acl: AclList, owner: Owner, zxid: Zxid, time: i64) -> Self {
         Self {
             data,

@@ -1,30 +1,31 @@
-//! Records the requests that servers have refused because of an injected fault: throttling, a quota
-//! or an ACL change (see [`Refusal`](crate::sim::Refusal)). The checks use this log to tell an
-//! allowed exception to the guarantees from a bug.
+//! Tells the errors that injected faults cause from those that reveal a bug.
 //!
-//! For example, a lock on `/a` may fail with `NoAuth` only if a server sent that error to the same
-//! client, during that call, for a node that the lock uses. A client is identified by the number of
-//! its simulated `process`. For a long-lived recipe, such as an election candidate or a cached
-//! view, its whole life counts as one call.
+//! The simulator makes servers refuse requests, through throttling, a quota or an ACL change. A
+//! recipe may pass such an error on, but must not invent one. So [`RefusalLog`] records every
+//! refusal, and the checks search it when a call fails. For example, a lock on `/a` may fail with
+//! `NoAuth` only if a server sent that error to the same client, during that call, for a node that
+//! the lock uses.
 //!
-//! Some exceptions involve a *late write*. A stalled server can hold back a write, and leave a
-//! handshake of the same session unanswered. The write can then be committed after later requests.
+//! # Other allowed exceptions to the guarantees
 //!
-//! For reference, these are the other exceptions that the checks of the recipes allow:
-//! * Adding to a counter exactly once, or acknowledging a queue's item, may return `Unknown`. The
-//!   write's reply was lost and its resend was refused, so the original may still arrive late.
-//! * A `KeptNode`, which recreates its node whenever that is missing, may have two sequential
-//!   nodes. Both must come from one session, and one of them from a late write.
-//! * A client abandons a barrier's `set`, and the barrier's node appears afterwards. Once a later
-//!   call has succeeded, only one such late write is allowed.
-//! * A holder may consider its lock (or another guard) lost although a server was reachable in
-//!   time. A server must have throttled its session within the last session timeout.
+//! A holder may consider its guard lost although a server was reachable in time, if its session was
+//! throttled within the last session timeout.
+//!
+//! A stalled server can hold back a write, and leave a handshake of the same session unanswered.
+//! This *late write* can be committed after later requests. So the recipes' checks also allow:
+//!
+//! | recipe | exception | condition |
+//! |---|---|---|
+//! | exactly-once counter, work queue | an add or an ack returns `Unknown` | [`RefusalLog::has_refused_resend`] |
+//! | `KeptNode` | it has two sequential nodes | one session created both, one by a late write |
+//! | barrier | its node appears after an abandoned `set` | at most once after a later call has succeeded |
 
 use std::collections::BTreeMap;
 
 use zk_proto::{Instant, SessionId, code::ErrorCode, path};
 
-/// The client, the nodes and the start of a call.
+/// The client, the nodes and the start of a call. For a long-lived recipe, such as a cache, its
+/// whole life counts as one call.
 #[derive(Clone, Debug)]
 pub(crate) struct CallScope {
     pub(crate) process: u32,
@@ -84,12 +85,13 @@ impl RefusalLog {
     /// the call: a handshake goes unanswered, so that a late write is possible, and then a quota or
     /// an ACL refuses a request.
     pub(crate) fn has_refused_resend(&self, scope: &CallScope) -> bool {
-        self.since(scope.since).any(|refused| {
-            let mut handshakes = self.unanswered_handshakes.get(&refused.session).into_iter().flatten();
-            refused.code != ErrorCode::ThrottledOp
-                && scope.covers(refused)
-                && handshakes.any(|at| (scope.since..=refused.at).contains(at))
-        })
+        self.since(scope.since)
+            .filter(|refused| refused.code != ErrorCode::ThrottledOp && scope.covers(refused))
+            .any(|refused| self.has_unanswered_handshake(refused.session, scope.since, refused.at))
+    }
+
+    fn has_unanswered_handshake(&self, session: SessionId, from: Instant, to: Instant) -> bool {
+        self.unanswered_handshakes.get(&session).into_iter().flatten().any(|at| (from..=to).contains(at))
     }
 
     /// Returns whether a server has throttled any request of a session.

@@ -1,11 +1,12 @@
-//! The [`Partitioner`] workload: members join and leave, work on the partitions that they are
-//! assigned, and return them on request or without one, at once or slowly. In some runs members
-//! disagree about the set of partitions.
+//! The [`Partitioner`] workload: members join a group, work on the partitions that it assigns to
+//! them, release those, and leave. A lock protects each partition.
 //!
-//! A partition must not be assigned while a member holds it, not even to that member. Writes bear
-//! fencing tokens, which must never decrease. *At rest*, after all faults have ended, every
-//! partition has one holder, and the partitions are spread evenly. A member's *dissenters* are the
-//! members that are configured with another set.
+//! Two members must never hold the same partition, and the fencing tokens that holders write must
+//! never decrease. *At rest*, after all faults have ended, every partition must have one holder,
+//! and the partitions must be spread evenly.
+//!
+//! In some runs, members are configured with different sets of partitions. Each must then report
+//! those with the other set as its `dissenters`.
 //!
 //! [`script`](crate::sim::recipes::script) explains the structure and the terms of a workload.
 
@@ -28,7 +29,6 @@ use crate::sim::{Application, Oracle, Phase, Rng, Violation, Workload, report::e
 
 const PATH: &str = "/shared";
 
-/// All partitions.
 const PARTITIONS: [&str; 6] = ["p0", "p1", "p2", "p3", "p4", "p5"];
 
 /// The node that each partition guards.
@@ -40,7 +40,7 @@ const LEAVE: ReleaseSpec =
 const RELEASE: ReleaseSpec =
     ReleaseSpec { max_polls_before_cancel: 4, drop_counter: "dropped", success_counter: "released" };
 
-/// An id that several processes use.
+/// An id that several processes use. One gets its node, and the others are `Blocked`.
 const COMMON_ID: &str = "common";
 
 /// Partitions that the members of a group share.
@@ -111,8 +111,7 @@ struct Assignment {
 struct PartitionScript {
     /// How many different sets of partitions are in use: 2 if members disagree, otherwise 1.
     set_count: usize,
-    /// How many members have joined so far.
-    joins: Cell<u64>,
+    join_count: Cell<u64>,
     members: Registry<Member>,
     /// The partitions that were assigned and not returned.
     assigned: Registry<Assignment>,
@@ -126,7 +125,8 @@ impl Script for PartitionScript {
     fn start(worker: Worker<Self>) {
         let set = worker.below(worker.shared.set_count);
         let partitioner = Partitioner::new(&worker.client, PATH, PARTITION_SETS[set]).expect("the path is valid");
-        let partitioner = partitioner.settle(worker.millis(0, 1_500));
+        let rebalance_delay = worker.millis(0, 1_500);
+        let partitioner = partitioner.settle(rebalance_delay);
         for task in 0..worker.between(1, 2) {
             worker.spawn(worker.clone().join_and_leave(partitioner.clone(), set, task));
         }
@@ -156,6 +156,7 @@ impl PartitionScript {
     /// Exactly one of those contenders must hold it.
     fn check_holders(&self, oracle: &Oracle, active: &[&Member]) -> Result<(), Violation> {
         let assigned = self.assigned.all();
+        let held_with_lock_node = self.assumed_holds.with_existing_node(oracle);
         let sets_in_use: BTreeSet<usize> = active.iter().map(|member| member.set).collect();
         for (index, name) in PARTITIONS.iter().enumerate() {
             let expected_contenders = sets_in_use.iter().filter(|set| PARTITION_SETS[**set].contains(name)).count();
@@ -166,12 +167,7 @@ impl PartitionScript {
 
             let expected_holders = expected_contenders.min(1);
             let assignments = assigned.iter().filter(|assigned| assigned.partition == index).count();
-            let holders = self
-                .assumed_holds
-                .with_existing_node(oracle)
-                .into_iter()
-                .filter(|partition| *partition == index)
-                .count();
+            let holders = held_with_lock_node.iter().filter(|partition| **partition == index).count();
             ensure(assignments == expected_holders && holders == expected_holders, Self::CHECK, || {
                 format!("{name} is assigned {assignments} times, and rightly held by {holders}")
             })?;
@@ -208,9 +204,10 @@ fn check_member(member: &Entry<Member>, active: &[&Member]) -> Result<(), Violat
     let is_up_to_date = lists_exactly(&state.members, &agreeing)
         && lists_exactly(&state.dissenters, &dissenting)
         && state.refusal.is_none();
+    let expects_no_partitions = state.due.is_empty();
     match membership {
         KeptState::Present(_) if is_up_to_date => Ok(()),
-        KeptState::Blocked { .. } if is_up_to_date && state.due.is_empty() && member.id == COMMON_ID => Ok(()),
+        KeptState::Blocked { .. } if is_up_to_date && expects_no_partitions && member.id == COMMON_ID => Ok(()),
         _ => Err(member.violation("partitions", format!("as {} is {membership:?}, {state:?}", member.id))),
     }
 }
@@ -250,15 +247,17 @@ impl Worker<PartitionScript> {
     fn join(&self, partitioner: &Partitioner, set: usize, task: usize) -> Option<Rc<Entry<Member>>> {
         let is_common = self.once_in(5);
         let id = if is_common { COMMON_ID.to_string() } else { format!("host-{}-{task}", self.number()) };
-        let share = partitioner.join(&id).inspect_err(|error| {
-            self.count("refused to join twice");
-            self.require(is_common && error.code() == Some(ErrorCode::NodeExists), || {
-                format!("{id} cannot join: {error}")
-            });
-        });
-        let share = share.ok()?;
-        let number = self.shared.joins.get() + 1;
-        self.shared.joins.set(number);
+        let share = match partitioner.join(&id) {
+            Ok(share) => share,
+            Err(error) => {
+                self.count("refused to join twice");
+                let is_duplicate_id = is_common && error.code() == Some(ErrorCode::NodeExists);
+                self.require(is_duplicate_id, || format!("{id} cannot join: {error}"));
+                return None;
+            }
+        };
+        let number = self.shared.join_count.get() + 1;
+        self.shared.join_count.set(number);
         self.note(|| format!("joins as {id}, share {number}"));
         Some(self.shared.members.add(self, Member { number, id, set, share }))
     }
@@ -283,8 +282,9 @@ impl Worker<PartitionScript> {
         self.require(is_new, || format!("share {number} is handed {name} and has not given it back"));
         self.note(|| format!("share {number} is handed {name}: {}", partition.held().path()));
         self.count("handed out");
+        // The checks see these two entries until they are dropped.
         let assignment = self.shared.assigned.add(&self, assignment);
-        let listed_hold = self.shared.assumed_holds.insert(partition.held().path(), index);
+        let assumed_hold = self.shared.assumed_holds.insert(partition.held().path(), index);
 
         match self.use_partition(&partition, GUARDED[index]).await {
             Some(PartitionEnd::Reassigned) => self.count("asked for: Reassigned"),
@@ -299,7 +299,7 @@ impl Worker<PartitionScript> {
         if self.phase() < Phase::Leaving {
             _ = self.sleep(pause).await;
         }
-        drop((listed_hold, assignment));
+        drop((assumed_hold, assignment));
         self.release(&[PATH], partition, self.choose(&RELEASE_MODES), RELEASE, Partition::release).await;
     }
 

@@ -63,11 +63,12 @@ impl Simulation {
     /// Checks that no client stays without a connection once all faults have ended.
     pub(super) fn check_all_reconnected(&mut self) {
         let mut net = self.net.borrow_mut();
+        // If the workload changes the clients' timeouts, the time to reconnect has no known limit.
+        let must_be_connected = self.have_faults_ended && self.run_state.has_default_timing.get();
         for (process, running) in &mut self.running {
-            let must_be_connected = self.have_faults_ended && self.run_state.has_default_timing.get();
-            let is_reconnect_pending = must_be_connected
-                && !matches!(running.states.inspect().state, State::Connected { .. } | State::Ended(_));
-            if !is_reconnect_pending {
+            // The timer runs only while the client is disconnected without a reason.
+            if !must_be_connected || matches!(running.states.inspect().state, State::Connected { .. } | State::Ended(_))
+            {
                 running.reconnect_timer_start = net.now;
             }
             let elapsed = net.now.saturating_since(running.reconnect_timer_start);
@@ -77,7 +78,7 @@ impl Simulation {
         }
     }
 
-    /// Checks that load alone overwhelms no server, and causes no disconnect.
+    /// Checks that load alone causes neither a long backlog of replies nor a disconnect.
     pub(super) fn check_load(&self) -> Result<(), Violation> {
         self.net.borrow().check_held_replies()?;
         self.running.iter().try_for_each(|(process, running)| {

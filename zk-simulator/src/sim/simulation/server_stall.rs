@@ -1,4 +1,4 @@
-//! A form of [`Fault::StallUp`](crate::sim::Fault::StallUp) that lets a write land after a `sync`.
+//! Stalls a server, so that a write is committed after later requests of its session.
 //!
 //! 1. A server stalls and holds back a client's write. The connection breaks.
 //! 2. A simulated load balancer sends the client to that server until it abandons a handshake.

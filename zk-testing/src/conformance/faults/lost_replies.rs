@@ -22,14 +22,12 @@ use crate::{
     ensemble::{Proxy, read_frame},
 };
 
-/// The most writes that a scenario may make.
 const MAX_WRITES: usize = 100;
 
 /// A request's frame begins with its length, xid and opcode, of four bytes each.
 const XID_OFFSET: usize = 4;
 const OPCODE_OFFSET: usize = 8;
 
-/// The state of one run.
 #[derive(Default)]
 struct ProxiedRun {
     /// How many writes the proxy has forwarded.

@@ -38,13 +38,13 @@ impl<'a> QueueHistory<'a> {
 
 /// Checks all queues, and returns the number of puts.
 pub(super) fn check(history: &History, violations: &mut Vec<Violation>) -> usize {
-    let mut compared = 0;
+    let mut put_count = 0;
     for (queue, queue_ops) in group_by_queue(history) {
-        compared += queue_ops.puts.len();
+        put_count += queue_ops.puts.len();
         check_deliveries(history, queue, &queue_ops, violations);
         check_final_items(history, queue, &queue_ops, violations);
     }
-    compared
+    put_count
 }
 
 fn group_by_queue(history: &History) -> BTreeMap<&str, QueueHistory<'_>> {

@@ -33,7 +33,6 @@ use recorder::Recorder;
 /// runs the clients.
 pub(crate) const CONFIG_VARIABLE: &str = "ZK_CHAOS_ORDERS";
 
-/// The configuration of a client process.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub(crate) struct ProcessConfig {
     /// The address to which it sends its records.
@@ -139,7 +138,6 @@ impl TaskGroup {
     }
 }
 
-/// Reads commands in the background.
 fn read_commands(stream: TcpStream, phase: Arc<SharedPhase>) {
     thread::spawn(move || {
         for line in BufReader::new(stream).lines().map_while(Result::ok) {

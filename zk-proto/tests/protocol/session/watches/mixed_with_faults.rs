@@ -3,7 +3,8 @@
 //! A server before 3.9 keeps only the last watch mode set on a path. So the session does not send a
 //! one-shot watch where a persistent one exists or is pending. It fires the one-shot watch from the
 //! events of that *carrier*. If the carrier fails, the session sets the one-shot watch separately,
-//! with setWatches. The server then fires it at once if the node has changed since `relative_zxid`.
+//! with setWatches. The server then fires it at once if the node has changed since that request's
+//! `relative_zxid`. A recursive watch can carry a data watch, but not a child watch.
 //!
 //! Through a [`Pair`], each test plays both the application and the server of a session. Requests
 //! are tagged with characters and watches with strings. `take_events` returns `<tag>: <outcome>`.
@@ -154,6 +155,7 @@ fn on_a_server_before_3_6_no_watch_depends_on_a_persistent_one() {
 
     assert_eq!(pair.take_ops(), [OpCode::GetData]);
     pair.take_events();
+    // The resent read has kept its xid.
     pair.answer(&sent[1], &data_body(b""));
     assert_eq!(pair.take_events(), ["o: Ok"]);
     assert_eq!(pair.take_request().watch_paths().data, ["/a"], "it is set separately");
@@ -183,7 +185,7 @@ fn a_reconnect_replays_carried_watches_and_they_stay_carried() {
     sent.iter().for_each(|request| pair.answer(request, &[]));
     pair.take_events();
 
-    // The recursive watch stays on the server, because it still carries the other two.
+    // The recursive watch stays on the server, because it still carries the data watch.
     unwatch(&mut pair, tree).unwrap();
     assert_eq!(pair.take_ops(), []);
     pair.deliver(&event_frame(EventType::NodeDeleted, "/a/child", NO_ZXID));

@@ -65,7 +65,6 @@ const FOREIGN_CHILD: &str = "stranger";
 /// The length of the counter at the end of a sequential node's name.
 const SEQUENCE_DIGITS: usize = 10;
 
-/// The clients of the queues of a run.
 #[derive(Default)]
 struct Clients {
     /// Whether consumers let items pile up, and then all take at once.
@@ -165,16 +164,16 @@ impl Task {
         }
     }
 
-    /// Puts an item, and drops the future after a number of polls. Returns `None` if it was
-    /// dropped.
+    /// Awaits `put`, which uses the subtrees at `roots`. Returns `None` if it was cancelled: after
+    /// `max_polls` polls, or at the end of the run.
     async fn put(
         &self,
         roots: &[&str],
         put: impl Future<Output = Result<Put, Error>>,
-        polls: usize,
+        max_polls: usize,
     ) -> Option<Result<Put, Error>> {
         let scope = self.call_scope(roots);
-        let outcome = until_phase(self, Phase::Leaving, cancel_after_polls(put, polls)).await.flatten();
+        let outcome = until_phase(self, Phase::Leaving, cancel_after_polls(put, max_polls)).await.flatten();
         match &outcome {
             Some(Ok(Put::Done)) => self.count("put"),
             Some(Ok(Put::Unknown)) => self.count("put perhaps"),
@@ -208,7 +207,8 @@ impl Task {
     }
 }
 
-/// Checks what a put has reported. `nodes` is how many nodes were created for the item.
+/// Checks what a put has reported. `nodes` is how many nodes were created for the item. A put
+/// that `may_duplicate` can fail after an earlier attempt has created a node.
 fn check_put(
     text: &str,
     outcome: Option<&Result<Put, Error>>,

@@ -6,6 +6,9 @@
 //!
 //! Under `explore`, which reruns a test with injected faults, each connection also has a [`Tap`]
 //! that injects them.
+//!
+//! So that virtual time passes quickly, idle clients skip their `heartbeats`, and the server keeps
+//! their sessions alive. Heartbeats must resume before a client is disconnected.
 
 mod heartbeats;
 mod shared;
@@ -58,7 +61,7 @@ pub(super) struct ClusterState {
     timer_deadline: Option<Instant>,
     recording: Option<Arc<Recording>>,
     /// Recipes periodically recheck their nodes, in case the server has withheld a watch event
-    /// because of an ACL. These clients do not, until the server may withhold events.
+    /// because of an ACL. Each handle turns that off for one client, until such an ACL may exist.
     suspended_rechecks: Vec<Idling>,
     client_count: usize,
     last_seed: u64,
@@ -311,13 +314,13 @@ impl ClusterState {
     /// Closes a connection if a fault has cut it, or the server wants that.
     fn close_if_wanted(&mut self, id: ConnectionId, now: Instant) {
         let Some(connection) = self.connections.get_mut(&id) else { return };
-        if !connection.is_cut_by_fault() {
-            if !self.server.wants_close(id) {
-                return;
-            }
-            if self.server.wants_drop(id) {
-                connection.link.discard_delayed(now);
-            }
+        let is_cut = connection.is_cut_by_fault();
+        if !is_cut && !self.server.wants_close(id) {
+            return;
+        }
+        let is_aborted_by_server = !is_cut && self.server.wants_drop(id);
+        if is_aborted_by_server {
+            connection.link.discard_delayed(now);
         }
         // `Fault::Outage` begins on this connection, and then disconnects the other clients.
         let outage_until = connection.tap.as_mut().and_then(|tap| tap.outage_until.take());

@@ -1,7 +1,7 @@
 //! Applies an injected fault to an in-memory connection, its client and the server.
 //!
-//! [`Fault`] documents what each fault imitates. Most faults set `is_cut`. The connection's [`Tap`]
-//! then drops the server's frames, and the cluster closes the connection.
+//! A [`Tap`] sits between one connection and the server. Most faults set its `is_cut`: it then
+//! drops the server's frames, and the cluster closes the connection.
 
 use std::time::Duration;
 
@@ -43,8 +43,8 @@ impl Tap {
     ) {
         let zxid_before = server.zxid();
         self.inject(injection, server, link, now);
-        let delays_request = injection.fault == Fault::Slow && injection.variant == Variant::Basic;
-        if delays_request {
+        let begins_before_request = injection.variant == Variant::Basic;
+        if injection.fault == Fault::Slow && begins_before_request {
             self.slow_request = Some((link.slow_until, frame));
         } else if injection.forwards_request() {
             server.handle_input(self.id, &mut frame, now);
@@ -57,12 +57,10 @@ impl Tap {
 
     pub(super) fn inject(&mut self, injection: Injection, server: &mut Server, link: &mut Link, now: Instant) {
         let fault = injection.fault;
-        if fault == Fault::Outage {
-            return self.begin_outage(server, now);
-        }
-        // `Fault::Outage` is the only fault that can be injected before a session is granted.
-        let Some(GrantedSession { id: session, timeout }) = self.granted else {
-            return self.begin_outage(server, now);
+        let GrantedSession { id: session, timeout } = match self.granted {
+            Some(granted) if fault != Fault::Outage => granted,
+            // An outage affects all clients. It is the only fault that needs no session.
+            _ => return self.begin_outage(server, now),
         };
         let tick = server.options().tick_time;
         let expired_at = now + timeout + tick;
@@ -79,12 +77,14 @@ impl Tap {
             }
             Fault::Slow => link.slow_down(timeout.mul_f64(SLOW_FRACTION)),
             Fault::Lagging => self.hide_unseen_changes(injection.variant, session, server),
+            // These differ in what `inject_at_request` does with the request.
             Fault::Cut | Fault::Lost | Fault::LateCommit | Fault::Outage => self.is_cut = true,
             Fault::Expired => self.cut_off_client(Outage { until: expired_at, is_silent: false }),
             Fault::Isolated => {
                 self.cut_off_client(Outage { until: now + timeout * ISOLATION_IN_TIMEOUTS, is_silent: true });
                 link.is_silent = true;
             }
+            // The client loses its session, but the ephemeral nodes stay for a while.
             Fault::Leftover => {
                 self.cut_off_client(Outage { until: expired_at, is_silent: false });
                 self.peer.fault_state().unresumable_session = Some(session);
@@ -105,6 +105,7 @@ impl Tap {
         self.is_cut = true;
     }
 
+    /// Imitates a server that lags behind the leader.
     fn hide_unseen_changes(&self, variant: Variant, session: SessionId, server: &mut Server) {
         let last_seen = self.peer.fault_state().last_seen_zxid;
         // `news` lists the changes since a zxid, newest first.
@@ -113,16 +114,20 @@ impl Tap {
         server.fall_behind(session, visible_zxid);
     }
 
-    /// Begins `Fault::Outage`, which lasts long enough to expire the session with the longest
-    /// timeout.
+    /// Takes the ensemble down until all sessions have expired.
     fn begin_outage(&mut self, server: &Server, now: Instant) {
-        let requested = self.granted.is_none().then_some(self.requested_timeout_ms);
-        let longest = server.sessions().iter().map(|session| session.timeout_ms).chain(requested).max();
-        let timeout = Duration::from_millis(longest.and_then(|millis| u64::try_from(millis).ok()).unwrap_or(0));
+        let timeout = self.longest_session_timeout(server);
         self.recording.extend_recovery_deadline(timeout * RECOVERY_IN_TIMEOUTS);
         self.record_duration(Fault::Outage, timeout, server.options().tick_time, Duration::ZERO);
         self.outage_until = Some(now + timeout * PAUSE_IN_TIMEOUTS);
         self.is_cut = true;
+    }
+
+    /// Includes the timeout that this client has requested, if it has no session yet.
+    fn longest_session_timeout(&self, server: &Server) -> Duration {
+        let requested = self.granted.is_none().then_some(self.requested_timeout_ms);
+        let longest = server.sessions().iter().map(|session| session.timeout_ms).chain(requested).max();
+        Duration::from_millis(longest.and_then(|millis| u64::try_from(millis).ok()).unwrap_or(0))
     }
 
     /// Records how long a fault lasts, and how long the client then needs to recover, for the

@@ -1,11 +1,11 @@
 //! Random commands that write, on random trees, interrupted at any request.
 //!
-//! A proxy checks the nodes after each request, because a kill at that moment would leave
-//! them in that state. Then the case runs again with signals and lost connections. `SEED=0..500`
-//! chooses the cases, and interrupts each of them at every request.
+//! A `Case` is one `zk` command with a source and a target server, generated from a seed. After
+//! each request, a proxy checks that only the expected nodes have changed, and that no ACL exposes
+//! data. A kill at that moment would leave the nodes in that state.
 //!
-//! A `Case` is one `zk` command with a source and a target server, generated from a seed. The
-//! invariants: only the expected nodes change, and no ACL exposes data.
+//! Then the case runs again with signals and lost connections. `SEED=0..500` chooses the cases, and
+//! interrupts each of them at every request.
 
 mod case;
 mod checks;
@@ -42,7 +42,6 @@ struct Interruption {
     kind: InterruptionKind,
 }
 
-/// What the proxies of a run share.
 #[derive(Default)]
 struct ProxyState {
     requests: u64,
@@ -112,7 +111,6 @@ fn run_with_interruptions(seeds: Range<u64>, interrupt_at: InterruptAt) -> Vec<R
     results
 }
 
-/// Runs a case and checks it.
 fn run(seed: u64, interruption: Option<Interruption>) -> Run {
     let case = Arc::new(Case::new(seed));
     let state = Arc::new(Mutex::new(ProxyState::default()));
