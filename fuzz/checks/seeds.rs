@@ -144,12 +144,12 @@ fn add_storage_seeds(add: AddSeed<'_>) {
         add("storage", &format!("{index:02}"), fs::read(path).expect("the file is committed")[..len].to_vec());
     }
     // Two truncated files, in which a length prefix announces 64 MiB but only three bytes follow.
-    // Each starts with a header: magic, version 2 and database id. `one` fills the fields before
-    // that prefix: a checksum in the log, and counts in the snapshot.
-    let one = &1_u64.to_be_bytes()[..];
+    // Each starts with a header: magic, version 2 and database id.
+    let checksum = &1_u64.to_be_bytes()[..];
+    let counts = &1_u64.to_be_bytes().repeat(2)[..];
     let claim = &b"\x03\xff\xff\xffabc"[..];
-    add("storage", "log-claims-much", [b"ZKLG\0\0\0\x02".as_slice(), &[0; 8], one, claim].concat());
-    add("storage", "snapshot-claims-many", [b"ZKSN\0\0\0\x02".as_slice(), &[0xff; 8], one, one, claim].concat());
+    add("storage", "log-claims-much", [b"ZKLG\0\0\0\x02".as_slice(), &[0; 8], checksum, claim].concat());
+    add("storage", "snapshot-claims-many", [b"ZKSN\0\0\0\x02".as_slice(), &[0xff; 8], counts, claim].concat());
 }
 
 /// Adds seeds for the targets that use their input as a source of random choices.
@@ -426,7 +426,8 @@ fn server_seeds() -> Vec<(String, Vec<u8>)> {
     for (index, chunk) in requests.chunks(12).enumerate() {
         let pieces = chunk.iter().filter(|frame| frame.body.len() < 256);
         let pieces: Vec<u8> = pieces.flat_map(|frame| length_prefixed(&[FRAMED], &frame.body)).collect();
-        seeds.push((format!("captured-{index}"), [vec![index_byte(index)], pieces].concat()));
+        let version = index_byte(index);
+        seeds.push((format!("captured-{index}"), [vec![version], pieces].concat()));
     }
     let in_halves = [
         &[V3_9][..],
@@ -505,23 +506,20 @@ fn index_byte(index: usize) -> u8 {
     u8::try_from(index).expect("fewer than 256")
 }
 
-/// Returns reproducible pseudo-random bytes, from a linear congruential generator.
 fn random_bytes(seed: usize, len: usize) -> Vec<u8> {
-    let mut state = u32::try_from(seed).expect("a small number") + 1;
-    let byte = || {
-        state = state.wrapping_mul(1_664_525).wrapping_add(1_013_904_223);
-        state.to_be_bytes()[0]
-    };
-    std::iter::repeat_with(byte).take(len).collect()
+    random_words(seed).take(len).map(|word| word[0]).collect()
 }
 
-/// Like `random_bytes`, but biased to small values, for building arbitrary records.
+/// Like `random_bytes`, but biased to small values, because many become lengths in records.
 fn small_random_bytes(seed: usize, len: usize) -> Vec<u8> {
+    random_words(seed).take(len).map(|word| word[0] & word[1]).collect()
+}
+
+/// A linear congruential generator.
+fn random_words(seed: usize) -> impl Iterator<Item = [u8; 4]> {
     let mut state = u32::try_from(seed).expect("a small number") + 1;
-    let byte = || {
+    std::iter::repeat_with(move || {
         state = state.wrapping_mul(1_664_525).wrapping_add(1_013_904_223);
-        // Include many small numbers, because they become lengths.
-        state.to_be_bytes()[0] & state.to_be_bytes()[1]
-    };
-    std::iter::repeat_with(byte).take(len).collect()
+        state.to_be_bytes()
+    })
 }

@@ -101,7 +101,8 @@ impl MioDriver {
         let origin = reactor.origin;
         driver.set_origin(origin);
         driver.set_clock(move || zk_proto::Instant::ORIGIN + origin.elapsed());
-        let driving = drive(driver, MioIo::new(reactor.clone(), None));
+        let custom_connect = None;
+        let driving = drive(driver, MioIo::new(reactor.clone(), custom_connect));
         Ok(Self { reactor, driving: Some(driving), waker, end: None })
     }
 
@@ -126,6 +127,7 @@ impl MioDriver {
         // ends the clients. Later turns then find neither a future nor an `end`, and report
         // `Closed`.
         let Some(mut driving) = self.driving.take() else { return self.end.or(Some(End::Closed)) };
+        // Makes a `wait` inside the driver panic instead of deadlocking.
         let _role = ThreadRole::InDriver.enter();
         match driving.as_mut().poll(&mut Context::from_waker(&self.waker)) {
             Poll::Ready(end) => self.end = Some(end),

@@ -1,5 +1,9 @@
-//! Blocks a thread on a future. Meanwhile, the thread may drive the client itself, in place of
-//! the background thread.
+//! Blocks a thread on a future.
+//!
+//! Handing each request to the client's background thread would cost two thread switches. So a
+//! request that is queued inside `wait` does not wake that thread, and only records its client in a
+//! thread-local. The waiting thread must then either *drive* that client (do its socket IO), or
+//! notify the background thread.
 
 use std::{
     fmt,
@@ -198,9 +202,7 @@ impl Wake for Parker {
 fn block_on<F: Future>(future: F, deadline: Option<Instant>) -> Result<F::Output, Elapsed> {
     let is_driving = ThreadRole::current() == ThreadRole::InDriver;
     assert!(!is_driving, "a thread cannot wait for a client while it drives one: it would wait for itself");
-    // A request that is queued inside `wait` does not wake its client's background thread, because
-    // the waiting thread means to send it. If this call is nested in such a `wait`, our future may
-    // depend on that unsent request. So wake the background thread now.
+    // If this call is nested in another `wait`, our future may depend on its unsent requests.
     if let Some(client_thread) = take_woken_client() {
         client_thread.notify();
     }
@@ -218,16 +220,14 @@ fn block_on<F: Future>(future: F, deadline: Option<Instant>) -> Result<F::Output
             let _role = ThreadRole::InWait.enter();
             future.as_mut().poll(&mut Context::from_waker(&waker))
         };
-        // If the future has queued a request, this is its client. To get the request sent, this
-        // thread must either drive that client or notify it.
-        let woken = take_woken_client();
+        let client_to_drive = take_woken_client();
         if let Poll::Ready(output) = polled {
-            if let Some(client_thread) = woken {
+            if let Some(client_thread) = client_to_drive {
                 client_thread.notify();
             }
             return Ok(output);
         }
-        if let Some(client_thread) = woken {
+        if let Some(client_thread) = client_to_drive {
             parker.drive_client(client_thread, deadline);
         }
         // `park` does not check the deadline if the thread is already notified. Without this check,

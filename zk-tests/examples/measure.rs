@@ -224,7 +224,6 @@ fn processor_time(process: u32) -> Outcome<Duration> {
     Ok(TICK * fields.split_whitespace().skip(11).take(2).map(str::parse::<u32>).sum::<Result<u32, _>>()?)
 }
 
-/// The process of the server.
 struct ServerProcess {
     child: Child,
     address: String,

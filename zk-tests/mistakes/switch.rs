@@ -18,7 +18,7 @@ std::thread_local! {
 /// The mistake that every thread makes, where several threads drive one client.
 static SELECTED_EVERYWHERE: OnceLock<&'static str> = OnceLock::new();
 
-fn listed(name: &str) -> &'static str {
+fn static_name(name: &str) -> &'static str {
     let found = MISTAKES.iter().flat_map(|(_, names)| *names).find(|listed| **listed == name);
     found.unwrap_or_else(|| panic!("no mistake is called {name:?}"))
 }
@@ -29,7 +29,7 @@ fn listed(name: &str) -> &'static str {
 ///
 /// When there is no mistake of that name.
 pub fn set(name: Option<&str>) {
-    SELECTED.set(name.map(listed));
+    SELECTED.set(name.map(static_name));
     REACHED.set(false);
 }
 
@@ -39,7 +39,7 @@ pub fn set(name: Option<&str>) {
 ///
 /// When there is no mistake of that name, or another one was selected before.
 pub fn set_everywhere(name: &str) {
-    let name = listed(name);
+    let name = static_name(name);
     assert_eq!(*SELECTED_EVERYWHERE.get_or_init(|| name), name, "another mistake is selected already");
 }
 

@@ -22,6 +22,9 @@ use crate::model::{Ledger, PendingRequest, Read, Rng};
 
 const PATHS: [&str; 6] = ["/a", "/b", "/a/x", "/a/y", "/b/z", "/e"];
 
+/// Tells `submit_small` that the node may have any size, so the request is not batched.
+const ANY_SIZE: usize = usize::MAX;
+
 /// Checks one input.
 pub fn check(data: &[u8]) {
     run(data, SessionAndServer::step);
@@ -52,7 +55,7 @@ struct SessionAndServer {
     /// Records the requests and watches, and checks each event of the session against them.
     ledger: Ledger,
     now: Instant,
-    /// Numbers the requests. The session returns a request's tag with its reply and watch events.
+    /// A request and its watch share a tag, which the session returns with the reply and events.
     last_tag: u32,
 }
 
@@ -103,7 +106,7 @@ impl SessionAndServer {
             6 => self.send_session_output(),
             7 => self.deliver_to_server(),
             8 | 9 => self.deliver_to_client(),
-            10 => self.check_events(),
+            10 => self.drain_events(),
             11 | 12 => self.run_once(),
             13 => self.advance_randomly(),
             14 => self.write_as_other_client(),
@@ -138,7 +141,7 @@ impl SessionAndServer {
             }
             _ => {
                 self.run_once();
-                self.check_events();
+                self.drain_events();
             }
         }
         self.update_connection();
@@ -164,7 +167,7 @@ impl SessionAndServer {
 
     fn submit<R: Request>(&mut self, request: &R) {
         let tag = self.new_tag();
-        if let Ok(id) = self.session.submit_small(request, usize::MAX, tag, SubmitOptions::default()) {
+        if let Ok(id) = self.session.submit_small(request, ANY_SIZE, tag, SubmitOptions::default()) {
             self.ledger.on_submit(tag, PendingRequest { id: Some(id), read: None, watch: None });
         }
     }
@@ -176,7 +179,7 @@ impl SessionAndServer {
         // About half of the reads are resent after a disconnect. Those also declare their node
         // small, which lets the session batch them.
         let options = SubmitOptions { resend: tag % 2 == 0, ..SubmitOptions::default() };
-        let max_node_bytes = if options.resend { 100 } else { usize::MAX };
+        let max_node_bytes = if options.resend { 100 } else { ANY_SIZE };
         if let Ok(id) = self.session.submit_small(request, max_node_bytes, tag, options) {
             self.ledger.on_submit(tag, PendingRequest { id: Some(id), read, watch: None });
         }
@@ -294,7 +297,7 @@ impl SessionAndServer {
         self.session.handle_disconnected(link.id, self.now);
     }
 
-    fn check_events(&mut self) {
+    fn drain_events(&mut self) {
         while let Some(event) = self.session.poll_event() {
             if let Event::Reply { tag, result: Ok(reply) } = &event {
                 if let Some((Read::Data, path)) = &self.ledger.pending[tag].read {
@@ -338,7 +341,6 @@ impl SessionAndServer {
         self.advance(Duration::from_millis(20));
     }
 
-    /// Lets another client change a node.
     fn write_as_other_client(&mut self) {
         let path = self.rng.choose(&PATHS);
         self.write_as_other_client_to(path);
@@ -384,7 +386,7 @@ impl SessionAndServer {
                 }
             }
             _ => {
-                self.check_events();
+                self.drain_events();
                 self.session.renew();
             }
         }
@@ -395,23 +397,27 @@ impl SessionAndServer {
     fn run_until_idle(&mut self) {
         for _ in 0..5_000 {
             self.run_once();
-            self.check_events();
-            if let Wants::Nothing(_) = self.session.wants() {
-                // The session has ended. `renew` starts a new one in the same `Session`.
+            self.drain_events();
+            if self.has_ended() {
+                // `renew` starts a new session in the same `Session`.
                 assert!(self.session.renew(), "an expired session is renewed");
-                self.check_events();
+                self.drain_events();
             }
             // The ledger does not know the requests that the session sends by itself, such as the
             // removal of a watch, so the session's queues must be empty too.
             let is_idle = self.session.in_flight_len() + self.session.backlog_len() == 0;
-            if self.ledger.pending.is_empty() && is_idle && self.has_session() {
+            if self.ledger.pending.is_empty() && is_idle && self.is_connected() {
                 return;
             }
         }
         panic!("no reply to {:?} in {:?}", self.ledger.pending, self.session);
     }
 
-    fn has_session(&self) -> bool {
+    fn has_ended(&self) -> bool {
+        matches!(self.session.wants(), Wants::Nothing(_))
+    }
+
+    fn is_connected(&self) -> bool {
         matches!(self.session.state(), State::Connected { .. })
     }
 
@@ -437,8 +443,8 @@ impl SessionAndServer {
         self.session.close();
         for _ in 0..500 {
             self.run_once();
-            self.check_events();
-            if let Wants::Nothing(_) = self.session.wants() {
+            self.drain_events();
+            if self.has_ended() {
                 break;
             }
         }

@@ -119,8 +119,10 @@ fn parse_entry(object: &Map<String, Value>) -> Result<Entry, String> {
 }
 
 fn parse_counter(value: &Value) -> Result<u32, &'static str> {
-    let number = value.as_u64().and_then(|number| i32::try_from(number).ok());
-    number.map(i32::unsigned_abs).ok_or("\"counter\" must be a whole number from 0 to 2147483647")
+    let number = value.as_u64().and_then(|number| u32::try_from(number).ok());
+    number
+        .filter(|number| i32::try_from(*number).is_ok())
+        .ok_or("\"counter\" must be a whole number from 0 to 2147483647")
 }
 
 fn parse_acl(value: &Value) -> Result<Vec<Acl>, String> {

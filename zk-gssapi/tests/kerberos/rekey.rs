@@ -48,7 +48,7 @@ pub(crate) async fn a_refused_ticket_is_replaced_once_and_only_in_the_clients_ow
     running.exists("/").resend().timeout(MINUTE).await.unwrap();
     assert_eq!(running.metrics().sessions, 1);
     adapter.connect(&servers, reused).await.unwrap();
-    // The user's cache must not be changed, so this session ends.
+    // The user's cache must not be changed, so this session ends. `running` only lends its timer.
     running.timeout(MINUTE, wait_for_auth_failure(&with_default_cache)).await.unwrap();
     assert!(fs::read(realm.default_cache()).unwrap() == users_tickets);
 

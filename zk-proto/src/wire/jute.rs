@@ -39,9 +39,9 @@ pub trait Jute: Sized {
 }
 
 /// Implements `Jute` for each row: the type, its encoded size, and its method in `Encoder` and
-/// `Decoder`. Integers name their type again, which adds `take_numbers`.
+/// `Decoder`. A row with `number` also gets `take_numbers`.
 macro_rules! primitive {
-    ($($type:ty, $bytes:literal, $method:ident $(, $number:ty)?;)*) => {$(
+    ($($type:ty, $bytes:literal, $method:ident $(, number = $number:ty)?;)*) => {$(
         impl Jute for $type {
             const MIN_BYTES: usize = $bytes;
 
@@ -68,8 +68,8 @@ macro_rules! primitive {
 }
 
 primitive! {
-    i32, 4, int, i32;
-    i64, 8, long, i64;
+    i32, 4, int, number = i32;
+    i64, 8, long, number = i64;
     bool, 1, boolean;
 }
 

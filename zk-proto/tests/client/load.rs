@@ -144,6 +144,8 @@ fn a_walk_times_out_only_when_replies_stop() {
     });
 }
 
+/// A huge reply may itself cause a disconnect. So before the client resends a lost `multi_read`, it
+/// checks the sizes of the nodes.
 #[test]
 fn a_lost_multi_read_is_resent_unless_it_is_huge_or_detached() {
     run(async |env| {
@@ -255,7 +257,7 @@ fn low_limits_shed_the_load_that_a_server_cannot_take() {
 }
 
 #[test]
-fn combined_writes_cause_no_failed_transaction_for_a_user_who_may_only_create() {
+fn bulk_writes_cause_no_failed_transaction_for_a_user_who_may_only_create() {
     run(async |env| {
         env.other_client.set_acl("/", &["world:anyone:c".parse().unwrap()]).await.unwrap();
 
@@ -266,15 +268,15 @@ fn combined_writes_cause_no_failed_transaction_for_a_user_who_may_only_create() 
         }
 
         env.client.sync("/").await.unwrap();
-        // `BulkWrites` adds transactions of a single `check`, to lower the average transaction
-        // size. Repeat one, to show that it succeeds with only the create permission.
+        // Servers keep recent transactions in memory, so `BulkWrites` lowers their average size by
+        // sending single `check`s. Repeat one, to show that this user may do so.
         let padding = env.requests().into_iter().find(|request| request.entries == [OpCode::Check]).unwrap();
         env.client.multi().check(&padding.path.unwrap(), None).await.unwrap();
     });
 }
 
 #[test]
-fn combined_writes_average_64_kib_a_transaction() {
+fn bulk_writes_average_64_kib_a_transaction() {
     run(async |env| {
         env.client.create("/n", b"").await.unwrap();
         let before = env.zxid().0;

@@ -1,9 +1,10 @@
 //! Which writes of a burst fail when the connection is lost, and how `close` counts them.
 //!
-//! The *window* is the limit on requests in flight. It bounds how many outcomes become unknown.
+//! A disconnect leaves the outcome of all writes in flight unknown. So the client keeps their
+//! number (the *window*) low for writes that a recipe cannot retry, such as `Queue::put`. The queue
+//! options `exact` and `put_again` enable retries. A *plain* write is one that the caller composes.
 //!
 //! Tests run against an in-memory server in virtual time. Faults affect only `env.client`.
-//! `Queue::put` retries only with `exact` or `put_again`.
 
 use crate::prelude::*;
 
@@ -65,9 +66,9 @@ fn a_silent_server_fails_only_the_64_puts_in_flight() {
 
 #[test]
 fn puts_that_are_retried_use_the_whole_window_and_all_arrive() {
-    for setting in [Queue::exact, Queue::put_again] {
+    for with_retries in [Queue::exact, Queue::put_again] {
         run_with_short_session(async |env| {
-            let queue = setting(prepare_idle_queue(&env).await);
+            let queue = with_retries(prepare_idle_queue(&env).await);
             // An `exact` put also creates a node below this one, which proves that it was applied.
             env.other_client.create("/q-receipts", b"").await.unwrap();
             stop_answering_at_next_write(&env);
@@ -247,9 +248,9 @@ fn close_counts_the_writes_that_a_lost_connection_fails() {
 
 #[test]
 fn close_counts_lost_puts_that_it_leaves_no_time_to_retry() {
-    for configure in [WorkQueue::exact, WorkQueue::put_again] {
+    for with_retries in [WorkQueue::exact, WorkQueue::put_again] {
         run_with_short_session(async |env| {
-            let queue = configure(WorkQueue::new(&env.client, "/q").unwrap());
+            let queue = with_retries(WorkQueue::new(&env.client, "/q").unwrap());
             assert_eq!(queue.put(b"first").await, Ok(Put::Done));
             env.wait_for_retries().await;
             inject_at_next_write(&env, Fault::Disconnect(Lost::Request));

@@ -140,9 +140,10 @@ fn in_a_burst_a_change_costs_one_read_and_deletions_cost_at_most_one() {
         create_children(&env, 3_000, 1).await;
         let tree = TreeCache::new(&env.client, "/t").unwrap();
         let children_cache = ChildrenCache::new(&env.client, "/t").unwrap();
-        // `cache.synced()` waits for a fresh view. That view's own `synced()` zxid changes if the
-        // cache becomes stale and catches up again.
-        let synced = (tree.synced().await.unwrap().synced(), children_cache.synced().await.unwrap().synced());
+        let tree_view = tree.synced().await.unwrap();
+        let children_view = children_cache.synced().await.unwrap();
+        // These zxids change whenever a stale cache catches up.
+        let synced_at = (tree_view.synced(), children_view.synced());
 
         let sets = env.other_client.multi().ops(child_paths(2_000).map(|path| Op::set_data(path, b"y", None)));
         // Each of the two caches reads each changed node.
@@ -153,7 +154,7 @@ fn in_a_burst_a_change_costs_one_read_and_deletions_cost_at_most_one() {
 
         assert_eq!(tree.snapshot().len(), 1_001);
         assert_eq!(children_cache.snapshot().len(), 1_000);
-        assert_eq!((tree.snapshot().synced(), children_cache.snapshot().synced()), synced, "neither was stale");
+        assert_eq!((tree.snapshot().synced(), children_cache.snapshot().synced()), synced_at, "neither was stale");
     });
 }
 
@@ -246,6 +247,7 @@ fn a_fresh_view_shows_a_pointer_only_with_the_node_that_was_created_before_it() 
     });
 }
 
+/// A cache shows a deleted node until it has read the new nodes, which may replace it.
 #[test]
 fn a_removal_that_waits_for_an_addition_is_not_applied_during_an_outage() {
     run(async |env| {
@@ -307,12 +309,12 @@ fn a_children_cache_stays_fresh_when_it_switches_to_one_watch() {
     run(async |env| {
         create_children(&env, 100, 1).await;
         let cache = ChildrenCache::new(&env.client, "/t").unwrap();
-        let synced = cache.synced().await.unwrap().synced();
+        let before = cache.synced().await.unwrap();
 
         env.other_client.create("/t/new", b"").await.unwrap();
         env.wait_for_retries().await;
 
-        assert_eq!((cache.snapshot().len(), cache.snapshot().synced()), (101, synced));
+        assert_eq!((cache.snapshot().len(), cache.snapshot().synced()), (101, before.synced()));
         assert_eq!(env.server().watches().len(), 1);
     });
 }

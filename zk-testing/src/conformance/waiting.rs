@@ -73,7 +73,6 @@ pub(super) fn next_event(watcher: &mut Watcher) -> impl Future<Output = EventAnd
     with_timeout(async move { event_and_path(watcher.changed().await.unwrap()) })
 }
 
-/// Polls a future once.
 pub(super) fn poll_once<T>(future: impl Future<Output = T>) -> Poll<T> {
     pin!(future).poll(&mut Context::from_waker(Waker::noop()))
 }

@@ -1,5 +1,5 @@
-//! Checks that the conformance table lists every scenario, and that `conformance!` and `Suite`
-//! select the same ones from it.
+//! The macro `conformance_groups!` holds the table of all conformance scenarios. These tests check
+//! that it is complete, and that the two ways to run it, `conformance!` and `Suite`, agree.
 //!
 //! Not a unit test, because unit tests would compile all scenarios once more.
 #![cfg(all(target_os = "linux", feature = "conformance"))]
@@ -8,14 +8,13 @@ use std::{collections::BTreeSet, fs, path::Path};
 
 use zk_testing::conformance::{self, Setting};
 
-/// A callback for `conformance_groups!`, which calls it once for each group of scenarios. `$all` is
-/// what the whole group requires, and `$needs` what one scenario requires.
-///
-/// Inserts `group::name` into the set `$tests` for each scenario that `conformance!` runs in
-/// `$setting`.
+// `conformance_groups!([callback] [arguments])` expands to one call for each group:
+// `callback! { [arguments] group group_needs { scenario needs ... } }`.
+
+/// Inserts `group::name` into `$tests` for each scenario whose needs `$setting` meets.
 macro_rules! collect_for_setting {
-    ([$tests:ident $setting:ident] $group:ident $all:tt { $($name:ident $needs:tt)+ }) => {
-        $(zk_testing::conformance_if_for! { $setting $all $needs {
+    ([$tests:ident $setting:ident] $group:ident $group_needs:tt { $($name:ident $needs:tt)+ }) => {
+        $(zk_testing::conformance_if_for! { $setting $group_needs $needs {
             $tests.insert(concat!(stringify!($group), "::", stringify!($name)).to_owned());
         } })+
     };
@@ -23,7 +22,7 @@ macro_rules! collect_for_setting {
 
 /// Collects all scenarios of a group.
 macro_rules! collect_all {
-    ([$tests:ident] $group:ident $all:tt { $($name:ident $needs:tt)+ }) => {
+    ([$tests:ident] $group:ident $group_needs:tt { $($name:ident $needs:tt)+ }) => {
         $($tests.insert(concat!(stringify!($group), "::", stringify!($name)).to_owned());)+
     };
 }

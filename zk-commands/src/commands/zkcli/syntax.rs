@@ -10,7 +10,6 @@ use std::{
 
 use crate::failure::Failure;
 
-/// The syntax of a command.
 struct Syntax {
     name: &'static str,
     usage: &'static str,
@@ -94,7 +93,6 @@ pub(crate) fn replacement(name: &str) -> Option<&'static str> {
     })
 }
 
-/// Returns the help of all commands.
 pub(crate) fn help() -> String {
     let mut lines: Vec<_> = ZKCLI_ONLY.iter().chain(SHARED).map(|syntax| format!("  {}", syntax.usage())).collect();
     lines.sort_by_key(|line| line.to_lowercase());

@@ -1,8 +1,10 @@
 //! Writes with `.idempotent()`, which the client resends after a disconnect.
 //!
-//! A *late copy* is the original request, which a stalled server applies after the resent one.
+//! A stalled server may still apply the original request after the resent one. This *late copy*
+//! could undo the caller's next write, so the call returns only when none can arrive any more.
 //!
-//! Tests run against an in-memory server in virtual time. Faults affect only `env.client`.
+//! Tests run against an in-memory server in virtual time. Faults affect only `env.client`. The
+//! `with_each_*` functions rerun a test, with a fault at another request each time.
 
 use super::fault_injection::{with_each_fault, with_each_write_applied_late};
 use crate::prelude::*;
@@ -19,8 +21,8 @@ async fn check_write<T>(env: &TestEnv, data: Option<&str>, write: impl IntoFutur
         assert_eq!(env.data("/a/b").as_deref(), data.map(str::as_bytes));
         return true;
     };
-    let is_refused = env.faults().iter().any(|fault| !matches!(fault, Fault::Disconnect(_)));
-    assert!(is_refused || env.has_lost_session(), "{error}");
+    let was_refusal_injected = env.faults().iter().any(|fault| !matches!(fault, Fault::Disconnect(_)));
+    assert!(was_refusal_injected || env.has_lost_session(), "{error}");
     if error.is_certainly_not_applied() {
         assert_eq!(env.data("/a/b"), before, "{error}");
     }
@@ -58,8 +60,8 @@ fn a_set_without_a_version_returns_the_version_that_its_late_copy_has_left() {
 
 #[test]
 fn an_outage_during_the_wait_for_a_stall_does_not_fail_a_confirmed_write() {
-    // The resent write succeeds, and the call then waits until no late copy can arrive any more.
-    // The outage begins during that wait, which ends after 13 s, or at the timeout of 12.5 s.
+    // The outage begins after the resent write has succeeded, while a late copy can still arrive.
+    // The call returns when that risk ends (13 s), or at its timeout (12.5 s).
     for (limit, seconds) in [(Duration::MAX, 13), (SECOND * 25 / 2, 12)] {
         run_with_short_session(async |env| {
             lose_at_position(&env, 0, Lost::RequestUntilStallEnds);
@@ -144,7 +146,7 @@ fn a_lost_delete_reports_lost_if_the_node_was_recreated() {
 }
 
 #[test]
-fn a_lost_delete_of_a_known_node_with_children_is_refused() {
+fn a_lost_delete_of_a_node_with_children_was_refusal_injected() {
     run(async |env| {
         env.client.multi().create("/a", b"").create("/a/child", b"").await.unwrap();
         lose_at_position(&env, 1, Lost::Reply);
@@ -241,10 +243,10 @@ fn a_write_that_always_disconnects_does_not_fail_the_next_write() {
     run(async |env| {
         env.set_fault_filter(|_, request| (request.op == OpCode::SetData).then_some(Fault::Disconnect(Lost::Request)));
 
-        let harmful = env.client.set_data("/", b"").idempotent().into_future();
-        let (harmful, other) = zip(harmful, env.client.create("/a", b"").idempotent().into_future()).await;
+        let set = env.client.set_data("/", b"").idempotent().into_future();
+        let (set, created) = zip(set, env.client.create("/a", b"").idempotent().into_future()).await;
 
-        assert_eq!((harmful.err(), other.err()), (Some(Error::LostRepeatedly { connections: 4 }), None));
+        assert_eq!((set.err(), created.err()), (Some(Error::LostRepeatedly { connections: 4 }), None));
     });
 }
 

@@ -7,7 +7,6 @@ use zk_proto::record::{AuthPacket, ClientInfo};
 
 use crate::server::java;
 
-/// One of the identities of a connection.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Identity {
     pub(crate) scheme: &'static str,
@@ -121,7 +120,6 @@ fn is_distinguished_name(id: &str) -> bool {
     parts.all(is_attribute)
 }
 
-/// Returns whether a text has the form `type=value`.
 fn is_attribute(text: &str) -> bool {
     let Some((kind, _value)) = text.split_once('=') else { return false };
     let kind = kind.trim();

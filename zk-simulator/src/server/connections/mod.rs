@@ -190,7 +190,6 @@ impl Connections {
         }
     }
 
-    /// Returns the slot of a connection that still exists.
     pub(super) fn slot(&self, id: ConnectionId) -> Option<ConnectionSlot> {
         self.get(id.slot).filter(|connection| connection.id == id).map(|_| id.slot)
     }
@@ -241,7 +240,6 @@ impl Connections {
         self.mark_ready(slot);
     }
 
-    /// Records that a connection has output or is to be closed.
     pub(super) fn mark_ready(&mut self, slot: ConnectionSlot) {
         if let Some(connection) = self.get_mut(slot) {
             if !connection.is_ready {

@@ -16,7 +16,7 @@ pub(crate) enum ReplyBody<'a> {
     Empty,
     Stat(Stat),
     Data(&'a Node),
-    /// As `Data`, with null written as empty data.
+    /// As `Data`, but null is written as empty data, as in ClickHouse Keeper.
     NeverNullData(&'a Node),
     Acl(Vec<Acl>, Stat),
     Children(Vec<&'a str>, Option<Stat>),
@@ -105,7 +105,6 @@ impl ReplyBody<'_> {
     }
 }
 
-/// Writes the header of a reply.
 pub(crate) fn encode_header(out: &mut Encoder<'_>, xid: i32, zxid: Zxid, err: ErrorCode) {
     out.put(&ReplyHeader { xid, zxid, err });
 }

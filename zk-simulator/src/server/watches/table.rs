@@ -42,6 +42,7 @@ impl Modes {
 pub(super) struct Table {
     pub(super) by_path: DeterministicMap<Arc<str>, BTreeMap<ConnectionSlot, Modes>>,
     pub(super) by_connection: DeterministicMap<ConnectionSlot, BTreeSet<Arc<str>>>,
+    /// While there are no recursive watches, `fire` skips the ancestors.
     pub(super) recursive_count: usize,
 }
 
@@ -124,8 +125,8 @@ impl Table {
         recipients
     }
 
-    /// As [`fire`](Self::fire), but returns each mode separately, with the watched path: recursive
-    /// watches first, from the bottom up.
+    /// As [`fire`](Self::fire), for ClickHouse Keeper 26, which sends one event per matching watch.
+    /// Returns the watched paths too: recursive watches first, from the bottom up.
     pub(super) fn fire_per_mode(&mut self, path: &str, event: EventType) -> Vec<(String, ConnectionSlot)> {
         let mut matching = Vec::new();
         if event != EventType::NodeChildrenChanged {

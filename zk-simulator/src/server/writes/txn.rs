@@ -12,7 +12,6 @@ use crate::server::tree::node::Owner;
 /// The size of an encoded `int`: a length, a version, an error code or a set of permissions.
 const INT_BYTES: usize = 4;
 
-/// A transaction.
 #[derive(Clone, Debug)]
 pub(crate) struct Txn {
     pub(crate) zxid: Zxid,
@@ -24,7 +23,6 @@ pub(crate) struct Txn {
     pub(crate) action: Action,
 }
 
-/// The action of a transaction.
 #[derive(Clone, Debug)]
 pub(crate) enum Action {
     CreateSession {

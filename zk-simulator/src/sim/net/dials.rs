@@ -32,7 +32,7 @@ impl Net {
     pub(super) fn look_up(&mut self, process: u32, host: &str) -> (Instant, Result<Vec<SocketAddr>, ErrorKind>) {
         let rng = &mut self.rng;
         let soon = self.now + rng.millis(0, 3);
-        if let Some((fault, after)) = self.conditions.name_fault(rng) {
+        if let Some((fault, delay)) = self.conditions.name_fault(rng) {
             self.trace_line(|| format!("P{process} cannot look up {host}: {}", fault.name()));
             self.record_fault(fault);
             return match fault {
@@ -40,8 +40,8 @@ impl Net {
                 Fault::NoAddress => (soon, Ok(Vec::new())),
                 // `Fault::SlowName`: the answer is right, but late.
                 _ => {
-                    self.record_unreachable(process, self.now + after);
-                    (self.now + after, Ok(self.conditions.addresses(host)))
+                    self.record_unreachable(process, self.now + delay);
+                    (self.now + delay, Ok(self.conditions.addresses(host)))
                 }
             };
         }
@@ -104,39 +104,33 @@ impl Net {
         let connection_id = self.next_id();
         let Some(dial) = self.dials.get_mut(&id) else { return };
         let process = dial.process;
-        dial.outcome = Some(match endpoint {
-            None => Err(ErrorKind::ConnectionRefused),
-            Some(endpoint) => {
-                let connection = Connection {
-                    process,
-                    endpoint: Some(endpoint),
-                    to_server: Pipe::default(),
-                    to_client: Pipe::default(),
-                    is_open_at_client: true,
-                    unconsumed_input: BytesMut::new(),
-                    latency,
-                    usage: Usage::default(),
-                    chunk_size,
-                    cuts_after_request: false,
-                    drops_next_reply: false,
-                    reader: None,
-                    writer: None,
-                };
-                self.connections.insert(connection_id, connection);
-                self.by_endpoint.insert(endpoint, connection_id);
-                Ok(connection_id)
-            }
-        });
+        dial.outcome = Some(if endpoint.is_some() { Ok(connection_id) } else { Err(ErrorKind::ConnectionRefused) });
         if let Some(waker) = dial.waker.take() {
             waker.wake();
         }
-        if let Some(endpoint) = endpoint {
-            self.checker.open(connection_id, process);
-            self.trace_line(|| format!("P{process} is connected to S{} by C{connection_id}", endpoint.server));
-        }
+
+        let Some(endpoint) = endpoint else { return };
+        let connection = Connection {
+            process,
+            endpoint: Some(endpoint),
+            to_server: Pipe::default(),
+            to_client: Pipe::default(),
+            is_open_at_client: true,
+            unconsumed_input: BytesMut::new(),
+            latency,
+            usage: Usage::default(),
+            chunk_size,
+            cuts_after_request: false,
+            drops_next_reply: false,
+            reader: None,
+            writer: None,
+        };
+        self.connections.insert(connection_id, connection);
+        self.by_endpoint.insert(endpoint, connection_id);
+        self.checker.open(connection_id, process);
+        self.trace_line(|| format!("P{process} is connected to S{} by C{connection_id}", endpoint.server));
     }
 
-    /// Polls for the outcome of a dial.
     pub(super) fn poll_dial(&mut self, id: u32, waker: &Waker) -> Poll<io::Result<u32>> {
         let Some(dial) = self.dials.get_mut(&id) else { return Poll::Pending };
         match dial.outcome.take() {
@@ -151,7 +145,6 @@ impl Net {
         }
     }
 
-    /// Cancels a dial.
     pub(super) fn cancel_dial(&mut self, id: u32) {
         match self.dials.remove(&id) {
             Some(Dial { outcome: Some(Ok(connection)), .. }) => self.close_by_client(connection),

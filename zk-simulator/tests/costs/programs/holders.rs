@@ -1,7 +1,7 @@
-//! Programs for the cost table that take locks without waiting, with a timeout or from several
-//! tasks, or that revoke them.
+//! Simulated programs that try locks, wait for them with a timeout, or revoke them.
 //!
-//! An unsuccessful `try_acquire` counts as a failed call only if the lock was free.
+//! A [`Run`] measures a program's requests, waiting time and failed calls, which the test compares
+//! with `table.txt`. A `try_acquire` that misses a free lock counts as a failed call.
 
 use std::{cell::Cell, pin::pin, time::Duration};
 
@@ -38,7 +38,7 @@ pub(super) async fn tasks_share_a_lock(run: &Run, client: &Client) -> Fallible {
     let lock = Lock::new(client, "/lock")?;
     let is_held = Cell::new(false);
     run.start_measuring_with_fault_at_ms(FAULT_DELAY_MS).await;
-    let repeat = async |task: usize| {
+    let contend = async |task: usize| {
         for _ in 0..4 {
             let tried = if task % 2 == 0 { lock.try_acquire().await? } else { None };
             let guard = match tried {
@@ -52,7 +52,7 @@ pub(super) async fn tasks_share_a_lock(run: &Run, client: &Client) -> Fallible {
         }
         Ok(())
     };
-    run.measure_concurrently(0..run.scaled(10), repeat).await.map(drop)
+    run.measure_concurrently(0..run.scaled(10), contend).await.map(drop)
 }
 
 /// Calls `try_acquire` on an uncontended lock, each time right after dropping the previous guard.
@@ -81,7 +81,7 @@ pub(super) async fn revocation(run: &Run) -> Fallible {
         remaining.set(remaining.get() - 1);
         Ok(())
     };
-    let ask_holders = async {
+    let revoke_holders = async {
         while remaining.get() > 0 {
             run.sleep_ms(50).await;
             if lock.contenders().await?.is_empty() {
@@ -94,7 +94,7 @@ pub(super) async fn revocation(run: &Run) -> Fallible {
         }
         Ok(())
     };
-    try_join(run.measure_concurrently(&clients, hold), ask_holders).await.map(drop)
+    try_join(run.measure_concurrently(&clients, hold), revoke_holders).await.map(drop)
 }
 
 /// Each client waits only if its `try_*` call fails. Every fourth client takes the write lock, and

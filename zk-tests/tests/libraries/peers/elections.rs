@@ -1,6 +1,7 @@
 //! Elections: Curator's `LeaderLatch` and `LeaderSelector`, kazoo's `Election`.
 //!
-//! A peer is a Curator or kazoo client in another process, which takes requests as text.
+//! A peer is a Curator or kazoo client in another process, which takes requests as text. `lead`
+//! waits until it is elected, and `leads` asks whether it is.
 
 use zk_blocking::{
     Client,

@@ -17,10 +17,11 @@ use crate::{
 };
 
 impl MirroredTrees<'_> {
-    /// Checks that a quota can be copied, if this run will copy it.
+    /// Checks that `copy_quota` would succeed.
     pub(super) fn check_quota(&self, quota: &QuotaDifference) -> Result<(), Failure> {
         let exists_in_target = quota.second.is_some();
         if !exists_in_target && self.args.follow {
+            // `--follow` only updates existing quotas.
             return Ok(());
         }
         self.with_target_quota_nodes(quota, |nodes| {
@@ -54,7 +55,8 @@ impl MirroredTrees<'_> {
         })
     }
 
-    /// Returns the ACL that protects a quota of the source, if ACLs are copied.
+    /// Returns the ACL that protects a quota of the source, if ACLs are copied. Fails if the
+    /// server has masked its password hashes, as it does for readers without `ADMIN`.
     fn source_quota_acl(&self, server_path: &str) -> Result<Option<Vec<Acl>>, Failure> {
         let session = self.source.session;
         if self.args.no_acl {
@@ -68,7 +70,8 @@ impl MirroredTrees<'_> {
     }
 }
 
-/// Gives the plan the new limits of changed quotas, because those are copied before its writes.
+/// Makes `plan` check its writes against the source's limits, because the mirror updates the
+/// target's quotas before it writes nodes.
 pub(super) fn apply_new_limits(plan: &mut WritePlan<'_>, differences: &[QuotaDifference]) {
     for quota in &mut plan.quotas {
         for QuotaDifference { first: source, second: target, .. } in differences {

@@ -316,7 +316,7 @@ fn a_queue_that_was_full_once_does_not_hide_a_later_silence() {
 fn full_queue() -> Pair {
     let mut pair = Pair::connected_with(config_with(|config| config.limits.events = 4));
     pair.watch(&AddWatch { path: "/a", mode: Default::default() }, 'a', "w");
-    pair.answer_next(&[0; 4]);
+    pair.answer_next(&[0; 4]); // The body is the error code 0.
     assert_eq!(pair.take_events(), ["a: Ok"]);
     pair.deliver(&event_frame(EventType::NodeDataChanged, "/a", 9).repeat(10));
     pair

@@ -102,6 +102,7 @@ fn a_new_list_is_no_reason_to_leave_a_preferred_server() {
         pair.with_session(|session| session.set_servers(servers("b,c,d,a")));
         pair.disconnect();
 
+        // Had the session left by itself, this would be `Suspended(Left)`.
         assert_eq!(pair.take_events(), ["Suspended(Hangup)"]);
     }
 }

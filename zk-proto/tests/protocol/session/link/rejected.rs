@@ -1,8 +1,10 @@
 //! Ensembles in which every server closes the connection during the handshake without a response.
 //!
-//! Servers do so if they are behind the session's last zxid, and also if they lack a quorum. Only
-//! the former ends the session, so it probes each server with `srvr` to find out which it is.
-//! Before that, it sends one extra probe to find the cause for its *loss report* (`last_loss`).
+//! A server does so if it has no quorum, or if it is behind the session's last zxid, as after a
+//! restore from a backup. To tell these apart, the session probes servers with `srvr`:
+//!
+//! 1. It probes one server, to name a cause in its loss report (`last_loss`).
+//! 2. If handshakes keep failing, it probes each server. If all are behind, it ends as `Rejected`.
 //!
 //! Through a [`Pair`], each test plays both the application and the server of a session. A *link*
 //! is one connection to a server. `Handshake::default()` grants the session id `0x5E55`.
@@ -71,6 +73,7 @@ fn any_answer_of_a_server_resets_the_count() {
     for _ in 0..20 {
         let Outcome { end, .. } = close_each_handshake(&mut pair, 5, |_| Some(BEHIND));
         assert_eq!(end, None);
+        // With an unknown protocol version, this fails the link but does not end the session.
         pair.connect(&Handshake { protocol_version: 42, ..Handshake::session_expired() });
     }
 }

@@ -1,5 +1,8 @@
-//! The network of a [`RandomRun`]: moves bytes between the session and the model ensemble, whole or
-//! in random pieces. The ledger is the test oracle, and sees the server's replies too.
+//! The network steps of a [`RandomRun`], which move bytes between the session and a model ensemble.
+//!
+//! A request passes through `send_some_output` and `serve_some_frames`, and its reply through
+//! `receive_some_bytes`. Each moves a random amount. `open_link` and `serve_and_receive_all` inject
+//! no faults. The `ledger` sees the session's input too, to check the session's events against it.
 
 use bytes::{Buf, BytesMut};
 use zk_proto::{Instant, LinkId, Machine, Wants, wire::split_frame};
@@ -9,7 +12,6 @@ use super::{
     run::{RandomRun, ServerBehaviour},
 };
 
-/// One connection.
 #[derive(Default)]
 pub(crate) struct Link {
     is_open: bool,
@@ -36,18 +38,18 @@ impl RandomRun {
     }
 
     pub(crate) fn send_some_output(&mut self) {
-        let Some(link) = self.wanted_link() else { return };
+        let Some(id) = self.wanted_link() else { return };
         for _ in 0..self.rng.choose(&[1, 10]) {
-            let Some(mut written) = self.session.poll_transmit(link, self.now) else { break };
+            let Some(mut written) = self.session.poll_transmit(id, self.now) else { break };
             let bytes = written.copy_to_bytes(written.remaining());
-            self.add_to_transcript(format_args!("{link:?} {bytes:?}"));
-            self.links.entry(link).or_default().sent.extend_from_slice(&bytes);
+            self.add_to_transcript(format_args!("{id:?} {bytes:?}"));
+            self.links.entry(id).or_default().sent.extend_from_slice(&bytes);
         }
     }
 
     pub(crate) fn serve_some_frames(&mut self) {
-        let Some(link) = self.wanted_link() else { return };
-        let link = self.links.entry(link).or_default();
+        let Some(id) = self.wanted_link() else { return };
+        let link = self.links.entry(id).or_default();
         for _ in 0..self.rng.choose(&[1, 3, 100]) {
             let Some(frame) = split_frame(&mut link.sent, usize::MAX).expect("good lengths") else { break };
             self.ensemble.handle_frame(&mut link.connection, frame);
@@ -65,6 +67,7 @@ impl RandomRun {
         }
         link.input.extend_from_slice(&piece);
         self.ledger.on_input(&link.input);
+        // Sometimes ignore `wants_input`, as a careless driver would.
         if link.is_open && (self.session.wants_input() || self.rng.once_in(4)) {
             self.session.handle_input(id, &mut link.input, self.now);
         }
