@@ -6,9 +6,7 @@
 use bytes::BytesMut;
 use zk_proto::storage::{LogDecoder, LogItem, Scope, SnapshotDecoder, SnapshotEnd, SnapshotItem, StorageError, Tree};
 
-/// The items of a log, and the decoder's final result.
 type Log = (Vec<LogItem>, Result<(), StorageError>);
-/// The items of a snapshot, and the decoder's final result.
 type Snapshot = (Vec<SnapshotItem>, Result<SnapshotEnd, StorageError>);
 
 /// Checks one input, as a log and as a snapshot.

@@ -1,9 +1,9 @@
 //! The system calls on a connection's socket.
 //!
 //! Only [`Socket::read_ahead`] blocks: it waits briefly for bytes, and buffers them until the
-//! driver asks. To allow that, sockets on Linux are in blocking mode, and every other call passes
-//! `MSG_DONTWAIT`. Elsewhere, sockets stay non-blocking and nothing is read ahead, because not all
-//! systems honour that flag for writes.
+//! driver asks, which saves a poll. To allow that, sockets on Linux are in blocking mode, and every
+//! other call passes `MSG_DONTWAIT`. Elsewhere, sockets stay non-blocking and nothing is read
+//! ahead, because not all systems honour that flag for writes.
 
 use std::{
     io::{self, ErrorKind, IoSlice},

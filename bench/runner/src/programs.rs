@@ -41,7 +41,6 @@ pub(crate) fn find_rust(binary: &str) -> Result<Vec<String>, String> {
     Ok(vec![program.display().to_string()])
 }
 
-/// Builds the C client, and returns its command.
 pub(crate) fn build_c_client() -> Result<Vec<String>, String> {
     let program = binary_folder().join("client-c");
     let source = sources().join("c/client.c");

@@ -1,22 +1,22 @@
 //! Works out which value the [counter](super::counters) of one imported node should reach.
 //!
-//! The counter is the number that the node's next sequential child gets. The import file has it
-//! only if the tree was exported with `--counters`. Otherwise the import guesses it from the
-//! children whose names end with ten digits. Each such name has a [`NameKind`]:
+//! The counter is the number that the node's next sequential child gets. If an import creates only
+//! `job-0000000042`, the counter is 1, and a later sequential create collides with that child. So
+//! the import raises the counter to 43. Each *step* raises it by one, by creating and deleting a
+//! child. `--max-counter-steps` limits the steps of all counters, so [`Goal`]s have priorities.
+//!
+//! The goals come from the children whose names end with ten digits. Each has a [`NameKind`]:
 //!
 //! | example | kind | why |
 //! |---|---|---|
 //! | `job-0000000042` | `Sequential` | exactly ten digits, which do not look like a time |
-//! | `node10000000042` | `CheapGuess` | may be `node1` and 42 |
-//! | `node10005000000` | `CostlyGuess` | may be `node1` and 5,000,000, not below 10,000 |
+//! | `node10000000042` | `CheapGuess` | may be `node1` and 42, which takes few steps |
+//! | `node10005000000` | `CostlyGuess` | may be `node1` and 5,000,000, which takes many |
 //! | `backup-1700012345` | `TimestampOrHash` | looks like a Unix time |
 //!
-//! If the file has the counter, a number below it is `Sequential`. A number at or slightly above
-//! it is `CostlyGuess`, because the child may have been created during the export. A number far
-//! above it is `Unrelated`.
-//!
-//! These kinds give the counter a series of [`Goal`]s. Advancing the counter by one is a *step*: it
-//! creates and deletes a child. All counters share a budget, `--max-counter-steps`.
+//! A file from `export --counters` contains the counter, which then decides the kind. A number
+//! below it is `Sequential`. A number at or slightly above it is `CostlyGuess`, because the child
+//! may have been created during the export. A number far above it is `Unrelated`.
 
 use zk_proto::path;
 

@@ -25,8 +25,7 @@ pub struct Create2<'a> {
     pub data: Payload<'a>,
     /// The create mode.
     pub mode: CreateMode,
-    /// The access control list. `None` means the client's default ACL, or the open ACL if there is
-    /// no default.
+    /// The ACL. `None` means the client's default ACL, or the open ACL if there is no default.
     pub acl: Option<&'a [Acl]>,
     /// How long the node lives without a change and without children. Required for the modes with
     /// TTL, and only allowed for them.
@@ -81,6 +80,7 @@ impl Request for Create2<'_> {
 
     fn ephemeral_changes(&self, visit: &mut dyn FnMut(EphemeralChange<'_>)) {
         if self.mode.is_ephemeral() {
+            // Outside a `multi`, this is the only operation.
             visit(EphemeralChange::Create { index: 0 });
         }
     }

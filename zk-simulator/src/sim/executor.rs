@@ -11,7 +11,6 @@ use std::task::{Context, Poll, Wake, Waker};
 
 use super::Rng;
 
-/// A future of a process.
 pub(crate) type TaskFuture = Pin<Box<dyn Future<Output = ()>>>;
 
 /// Futures that wait to be started, each with its process.
@@ -100,12 +99,10 @@ impl Executor {
         }
     }
 
-    /// Pauses a process.
     pub(crate) fn pause(&mut self, process: u32) {
         self.paused.entry(process).or_default();
     }
 
-    /// Resumes a process.
     pub(crate) fn resume(&mut self, process: u32) {
         if let Some(woken) = self.paused.remove(&process) {
             self.queue.lock().unwrap_or_else(PoisonError::into_inner).extend(woken);

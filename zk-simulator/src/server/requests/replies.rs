@@ -13,7 +13,6 @@ use crate::server::{
     connections::{AnsweredRequest, ConnectionSlot},
 };
 
-/// The header fields and the body of a reply.
 pub(super) struct Reply<'a> {
     pub(super) xid: i32,
     pub(super) op: OpCode,
@@ -36,7 +35,7 @@ impl Reply<'_> {
 }
 
 impl Server {
-    /// Answers a write after its transaction.
+    /// Answers a write after its transaction. ClickHouse Keeper does not answer `closeSession`.
     pub(crate) fn answer_write(
         &mut self,
         slot: ConnectionSlot,

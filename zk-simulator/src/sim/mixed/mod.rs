@@ -21,12 +21,12 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::future::{Future, poll_fn};
 use std::pin::pin;
 use std::rc::Rc;
-use std::task::Poll;
+use std::task::{Context, Poll, ready};
 use std::time::Duration;
 
 use zk_proto::{
-    AuthInfo, Limits, SessionTicket,
-    client::{Builder, Client, OnExpiry},
+    AuthInfo, Limits, SessionId, SessionTicket,
+    client::{Builder, Client, OnExpiry, States},
     sasl::Step,
     session::State,
 };
@@ -60,6 +60,7 @@ impl Workload for Mixed {
         ]
     }
 
+    /// Every operation, error and event must occur with some seed.
     fn is_thorough(&self) -> bool {
         true
     }
@@ -164,6 +165,7 @@ impl Application for MixedApp {
 
     fn killed(&mut self, process: u32) {
         self.shared.borrow_mut().ledger.killed(process);
+        // Drop the watchers only after the borrow has ended.
         let watchers = self.watch_sets.remove(&process).map(|watch_set| watch_set.borrow_mut().take_all());
         drop(watchers);
     }
@@ -221,13 +223,8 @@ async fn poll_watches(actor: Actor) {
     let mut states = client.states();
     let mut leave = pin!(process.reached(Phase::Leaving));
     poll_fn(|cx| {
-        let session = client.session();
-        let checked = {
-            let mut watch_set = watch_set.borrow_mut();
-            watch_set.waker = Some(cx.waker().clone());
-            watch_set.poll_events(process, session)
-        };
-        process.expect(checked);
+        watch_set.borrow_mut().waker = Some(cx.waker().clone());
+        check_ready_events(process, watch_set, client.session());
         if watch_set.borrow().is_closed {
             return Poll::Ready(());
         }
@@ -236,26 +233,30 @@ async fn poll_watches(actor: Actor) {
         for resync in pending_resyncs {
             process.spawn(read_after_resync(actor.clone(), resync));
         }
-        while let Poll::Ready(next_state) = pin!(states.next()).poll(cx) {
-            // The states end when the client has ended.
-            let Some(state) = next_state else { return Poll::Ready(()) };
-            record_state(process, state);
+        let has_client_ended = poll_record_states(process, &mut states, cx).is_ready();
+        if has_client_ended {
+            return Poll::Ready(());
         }
         leave.as_mut().poll(cx)
     })
     .await;
-    let checked = watch_set.borrow_mut().poll_events(process, None);
-    process.expect(checked);
+
+    check_ready_events(process, watch_set, None);
     let watchers = watch_set.borrow_mut().close();
     drop(watchers);
+}
+
+fn check_ready_events(process: &Process, watch_set: &RefCell<WatchSet>, current_session: Option<SessionId>) {
+    let checked = watch_set.borrow_mut().poll_events(process, current_session);
+    process.expect(checked);
 }
 
 /// Reads the node of a persistent watch after a `Resync` event, so that the checks of its events
 /// can resume.
 async fn read_after_resync(Actor { process, client, shared, watch_set }: Actor, resync: Resync) {
     let path = watch_set.borrow().path(resync.watch);
-    let Some((root, path)) = path else { return };
-    let client = if root.is_none() { Ok(client) } else { client.chroot(root.as_str()) };
+    let Some((chroot, path)) = path else { return };
+    let client = if chroot.is_none() { Ok(client) } else { client.chroot(chroot.as_str()) };
     let Ok(client) = client else { return };
     let call = shared.borrow_mut().ledger.begin_call(process.number(), &format!("read {path} again"), process.now());
     let read = loop {
@@ -267,12 +268,19 @@ async fn read_after_resync(Actor { process, client, shared, watch_set }: Actor, 
     };
     shared.borrow_mut().ledger.end_call(call);
     if read.is_ok() {
-        let covered = client.last_zxid();
+        let read_zxid = client.last_zxid();
         // Check the events that preceded the reply first: they belong to the resync.
-        let events_checked = watch_set.borrow_mut().poll_events(&process, client.session());
-        process.expect(events_checked);
-        process.oracle(|oracle| watch_set.borrow_mut().finish_resync(resync, covered, oracle));
+        check_ready_events(&process, &watch_set, client.session());
+        process.oracle(|oracle| watch_set.borrow_mut().finish_resync(resync, read_zxid, oracle));
     }
+}
+
+/// Records each new state. Returns `Ready` when the client has ended.
+fn poll_record_states(process: &Process, states: &mut States, cx: &mut Context<'_>) -> Poll<()> {
+    while let Some(state) = ready!(pin!(states.next()).poll(cx)) {
+        record_state(process, state);
+    }
+    Poll::Ready(())
 }
 
 /// Adds a client's new state to the trace and the coverage.

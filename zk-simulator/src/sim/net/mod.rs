@@ -89,7 +89,7 @@ pub(crate) enum FaultStep {
     BlackHoleToServer(u32),
     /// A stalled server passes the write and the handshake that it has held back to the leader.
     EndServerStall,
-    /// Ends faults of names, dials and latencies.
+    /// Ends DNS faults, dial faults and high latency.
     RestoreNetwork,
 }
 
@@ -108,12 +108,10 @@ impl EventQueue {
         self.next += 1;
     }
 
-    /// Returns the time of the next event.
     pub(crate) fn next_at(&self) -> Option<Instant> {
         self.items.first_key_value().map(|((at, _), _)| *at)
     }
 
-    /// Takes the next event, if it is due.
     pub(crate) fn take_due(&mut self, now: Instant) -> Option<SimEvent> {
         if self.next_at()? > now {
             return None;
@@ -138,7 +136,6 @@ pub(crate) struct Net {
     pub(crate) event_queue: EventQueue,
     pub(crate) trace: Trace,
     pub(crate) coverage: Coverage,
-    /// The checker of all bytes that clients write and read.
     pub(crate) checker: WireChecker,
     pub(crate) violation: Option<Violation>,
     pub(crate) fault_count: usize,
@@ -158,7 +155,6 @@ pub(crate) struct Net {
     servers: BTreeMap<usize, Resource>,
     /// Since when a server with a quorum has served clients.
     pub(crate) available_since: Option<Instant>,
-    /// When faults last kept processes from reaching servers.
     unreachable_until: UnreachableUntil,
     pub(crate) connections: BTreeMap<u32, Connection>,
     /// The id of each connection, by its server's side.

@@ -35,7 +35,7 @@ impl Net {
         self.unreachable_until.all_processes = self.unreachable_until.all_processes.max(self.now);
     }
 
-    /// Ends the faults of names, dials and latencies.
+    /// Ends DNS faults, dial faults and high latency.
     pub(crate) fn restore_network(&mut self) {
         if self.conditions.is_degraded() {
             // A connection attempt that began in the slow network stays slow. It takes up to two
@@ -79,7 +79,8 @@ impl Net {
         since = since.max(self.unreachable_until.by_process.get(&process).copied().unwrap_or_default());
         for connection in self.connections.values().filter(|connection| connection.process == process) {
             if connection.is_open_at_client {
-                since = since.max(connection.unimpeded_since(self.now)?);
+                let unimpeded_since = connection.unimpeded_since(self.now)?;
+                since = since.max(unimpeded_since);
             }
         }
         (since <= self.now).then_some(since)

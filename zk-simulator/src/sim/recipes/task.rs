@@ -228,7 +228,6 @@ impl Task {
         self.count_if(self.client.delete(path).await.is_ok(), counter);
     }
 
-    /// Returns a random one of the items, if there are any.
     pub(super) fn pick<T>(&self, mut items: Vec<T>) -> Option<T> {
         (!items.is_empty()).then(|| items.swap_remove(self.below(items.len())))
     }
@@ -236,22 +235,20 @@ impl Task {
 
 /// # Checks and counters
 impl Task {
-    /// Returns the last committed transaction.
     pub(super) fn last_committed(&self) -> Zxid {
         self.oracle(Oracle::last)
     }
 
-    /// Returns the transaction that created a node, if the node exists.
     pub(super) fn czxid_of(&self, path: &str) -> Option<Zxid> {
         self.oracle(|oracle| oracle.node(path).map(|node| node.czxid))
     }
 
-    /// Reports a violation of the script's check.
+    /// Reports a violation of the workload's check.
     pub(super) fn report_violation(&self, what: impl Into<String>) {
         self.fail(self.check_name, what);
     }
 
-    /// Reports a violation of the script's check unless a condition holds.
+    /// Reports a violation of the workload's check unless a condition holds.
     pub(super) fn require(&self, holds: bool, what: impl FnOnce() -> String) {
         self.ensure(holds, self.check_name, what);
     }
@@ -298,7 +295,6 @@ impl Task {
         }
     }
 
-    /// Counts why a lock or lease was lost.
     pub(super) fn count_loss(&self, loss: Loss) {
         match loss {
             Loss::Presumed => self.count("lost: Presumed"),

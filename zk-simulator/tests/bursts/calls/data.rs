@@ -2,7 +2,9 @@
 //!
 //! Each `burst` starts one call many times at once. It states how the cost must grow with the
 //! number of calls, if they use one `Shared` path or `Separate` ones. Its closure gets the result
-//! of the `setup` before published, and a string that is unique per call.
+//! of the `setup` before it, and a string that is unique per call.
+//!
+//! `NodePerCall` means that the traffic is linear, but each call holds an ephemeral node.
 
 use std::num::NonZeroU32;
 

@@ -3,6 +3,9 @@
 //! Each `burst` starts one call many times at once. It states how the cost must grow with the
 //! number of calls, if they use one `Shared` path or `Separate` ones. Its closure gets the result
 //! of the `setup` before it, and a string that is unique per call.
+//!
+//! `NodePerCall` means that the traffic is linear, but each call holds an ephemeral node.
+//! `target.calls` is the number of calls that the queue will get.
 
 use zk_proto::recipes::queue::*;
 

@@ -9,7 +9,7 @@ use crate::run::{Fallible, Run, ensure, with_background};
 /// chosen so that the fault hits the middle of the work.
 const MID_WORK_MS: usize = 102;
 
-/// Each client wins the election, leads briefly, and leaves.
+/// Concurrent clients repeatedly win the election, lead briefly, and leave.
 pub(super) async fn latch(run: &Run) -> Fallible {
     repeat_on_contenders(run, async |client, _| {
         let candidate = LeaderLatch::new(client, "/election")?.campaign();
@@ -31,16 +31,13 @@ pub(super) async fn observers(run: &Run) -> Fallible {
     run.start_measuring_with_fault_at_ms(MID_WORK_MS).await;
     while !candidates.is_empty() {
         let former_leader = observations[0].leader();
-        // Drops the leader, which is the only candidate with a term.
+        // Only the leader has a term. Dropping it makes it leave the election.
         candidates.retain(|candidate| candidate.leadership().term().is_none());
         let has_successor = !candidates.is_empty();
         let all_see_the_change = || {
             observations.iter().all(|observation| {
                 let leader = observation.leader();
-                if leader == former_leader {
-                    return false;
-                }
-                if has_successor { leader.is_some() } else { leader.is_none() }
+                leader != former_leader && leader.is_some() == has_successor
             })
         };
         run.measure_wait(run.wait_until(all_see_the_change)).await;
@@ -75,6 +72,7 @@ pub(super) async fn terms(run: &Run) -> Fallible {
     let observe_changes = async {
         let observation = observer.observe();
         let mut last_seen = observation.now();
+        // List the participants after each change, until the candidates have finished.
         while observer.participants().await.is_ok() {
             last_seen = observation.changed(&last_seen).await;
         }

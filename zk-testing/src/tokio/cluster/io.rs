@@ -31,7 +31,7 @@ use crate::server::ConnectionId;
 /// tasks. So those tasks first act on what they knew before the pause.
 const DRIVER_RESUME_DELAY: Duration = Duration::from_millis(1);
 
-/// Drives a client, except while a fault has paused it.
+/// Drives the client `peer`, except while its process is *halted*: paused by a fault, or ended.
 ///
 /// An idle client skips its heartbeats while its driver sleeps, so that virtual time passes
 /// quickly. `poll_timer` starts the skipping, and every poll of the driver stops it.

@@ -28,6 +28,7 @@ impl RunbookStep {
         shell.args(["-euc", blocks[self as usize]]);
         shell.env("SERVER", server.connect_string());
         shell.env("DATA_DIR", server.data_directory()).env("LOG_DIR", log_dir(server));
+        // `ReplaceData` moves the old files to this folder.
         shell.env("OLD", empty_folder(&format!("old-{}", server.port())).join("old files"));
         let outcome = Outcome::of(shell.envs(variables.iter().copied()).output().unwrap());
         assert_eq!(outcome.code, Some(0), "{outcome}");

@@ -12,7 +12,7 @@ use rustls::{
     sign::{CertifiedKey, SingleCertAndKey},
 };
 use zk_proto::tls::{Tls, TlsBuilder};
-use zk_testing::{Authority, Identity, ensemble};
+use zk_testing::{Authority, ensemble};
 
 use crate::tls::{pair::*, support::*};
 
@@ -85,9 +85,10 @@ fn each_key_of_an_authority_has_its_own_crl() {
     let roots = || Tls::builder().roots(keys[0].pem()).roots(keys[1].pem());
 
     for (own, other) in [(&keys[0], &keys[1]), (&keys[1], &keys[0])] {
-        let [good, revoked, stranger] = [own, own, other].map(|key| key.issue(["zk1"]));
-        // webpki sees the longest CRL first. Two entries put the CRL of the wrong key in front.
-        let with_other_crl = || roots().revocations(other.revoke([&stranger, &good]));
+        let [good, revoked, of_other_key] = [own, own, other].map(|key| key.issue(["zk1"]));
+        // Of two equally new CRLs, the client tries the longer first. So the wrong key's CRL gets
+        // two entries.
+        let with_other_crl = || roots().revocations(other.revoke([&of_other_key, &good]));
         let with_both_crls = || with_other_crl().revocations(own.revoke([&revoked]));
 
         assert_eq!(connect("zk1", with_both_crls(), tls_server(&good, None)), Ok(()));
@@ -114,50 +115,27 @@ fn the_newest_crl_of_an_authority_counts_also_after_it_has_expired() {
 
 #[test]
 fn a_pinned_certificate_needs_no_issuer_but_is_still_validated() {
-    struct Case<'a> {
-        host: &'a str,
-        options: TlsBuilder,
-        presented: &'a Identity,
-        expected: &'a str,
-    }
     let authority = Authority::new("an authority");
     let [own, sibling, expired] =
         [authority.issue(["zk1"]), authority.issue(["zk1"]), authority.issue_expired(["zk1"])];
     let pinned = || Tls::builder().roots(&own.certificates).roots(&expired.certificates);
 
     assert_eq!(connect("zk1", pinned(), tls_server(&own, None)), Ok(()));
-    for Case { host, options, presented, expected } in [
-        Case { host: "zk2", options: pinned(), presented: &own, expected: "not valid for name" },
-        Case { host: "zk1", options: pinned(), presented: &sibling, expected: "UnknownIssuer" },
-        Case { host: "zk1", options: pinned(), presented: &expired, expected: "expired" },
-        Case {
-            host: "zk1",
-            options: pinned().revocations(authority.revoke([&own])),
-            presented: &own,
-            expected: "without revocation lists",
-        },
-        Case {
-            host: "zk1",
-            options: pinned().roots(authority.pem()).revocations(authority.revoke([&own])),
-            presented: &own,
-            expected: "Revoked",
-        },
-        Case {
-            host: "zk1",
-            options: Tls::builder().roots(authority.pem() + &authority.revoke([&own])),
-            presented: &own,
-            expected: "Revoked",
-        },
-        Case {
-            host: "zk1",
-            // The start of a DER file, where PEM is expected.
-            options: trusting_second_root().revocations([0x30, 0x82, 1, 0x0B, 0x30]),
-            presented: &own,
-            expected: "`openssl crl -inform DER`",
-        },
-    ] {
-        assert_fails(connect(host, options, tls_server(presented, None)), expected);
-    }
+    assert_fails(connect("zk2", pinned(), tls_server(&own, None)), "not valid for name");
+    assert_fails(connect("zk1", pinned(), tls_server(&sibling, None)), "UnknownIssuer");
+    assert_fails(connect("zk1", pinned(), tls_server(&expired, None)), "expired");
+
+    // A CRL can be checked only if its issuer is trusted too.
+    let connect_with = |options: TlsBuilder| connect("zk1", options, tls_server(&own, None));
+    let crl = || authority.revoke([&own]);
+    assert_fails(connect_with(pinned().revocations(crl())), "without revocation lists");
+    assert_fails(connect_with(pinned().roots(authority.pem()).revocations(crl())), "Revoked");
+
+    let root_and_crl = authority.pem() + &crl();
+    assert_fails(connect_with(Tls::builder().roots(root_and_crl)), "Revoked");
+
+    let with_der_instead_of_pem = trusting_second_root().revocations([0x30, 0x82, 1, 0x0B, 0x30]);
+    assert_fails(connect_with(with_der_instead_of_pem), "`openssl crl -inform DER`");
 }
 
 #[test]

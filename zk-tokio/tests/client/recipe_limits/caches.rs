@@ -41,6 +41,7 @@ async fn a_cache_gets_synced_while_nodes_with_children_are_added() {
     let cache = TreeCache::new(&client, "/jobs").unwrap();
     let mut writes = Vec::new();
 
+    // Add a job every 10 ms for 2 s, which is 40 round trips of 50 ms.
     for job in 0..200 {
         let path = format!("/jobs/{job}");
         let state = format!("/jobs/{job}/state");

@@ -6,7 +6,8 @@
 //! `Handshake::default()` grants the session id `0x5E55`.
 //!
 //! `Handshake` is the server's connect response. `reply(xid, zxid, error, body)` builds a reply
-//! frame. `Unasked(xid)` reports a reply that matches no request.
+//! frame. `Unasked(xid)` reports a reply that matches no request, `TurnedAway` a refused
+//! handshake, and `Hangup` a connection that was closed.
 
 use crate::session::support::*;
 

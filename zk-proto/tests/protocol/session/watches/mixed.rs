@@ -5,6 +5,9 @@
 //! therefore sends the read without its watch flag, and fires the one-shot watch from the events of
 //! the persistent one: the persistent watch *carries* it.
 //!
+//! A recursive watch cannot carry a child watch, because it gets no events for children that the
+//! session may not read.
+//!
 //! Through a [`Pair`], each test plays both the application and the server of a session. Requests
 //! are tagged with characters and watches with strings. `take_events` returns `<tag>: <outcome>`.
 
@@ -22,7 +25,6 @@ fn a_one_shot_watch_beside_a_persistent_one_is_not_set_on_the_server() {
     );
 }
 
-/// A recursive watch gets no events for children that the session may not read.
 #[test]
 fn beside_a_recursive_watch_only_a_child_watch_is_set_on_the_server() {
     assert_watch_flags_beside(
@@ -40,7 +42,8 @@ fn a_child_watch_does_not_replace_a_persistent_one_when_the_recursive_one_is_wit
 
     assert_eq!(pair.with_session(|session| session.withdraw(request)), Some('r'));
 
-    // The withdrawn addWatch is still sent, because the child watch was queued behind it.
+    // The queued getChildren has its watch flag, as is right beside a recursive watch. Sent alone,
+    // it would replace the persistent watch. So the withdrawn addWatch is still sent.
     assert_eq!(pair.take_ops(), [OpCode::AddWatch, OpCode::GetChildren]);
 }
 
@@ -117,7 +120,7 @@ fn an_unanswered_set_watches_keeps_its_zxid_across_reconnects() {
 
 /// Since 3.9, only the catch-up events that setWatches triggers for one-shot watches lack a zxid.
 #[test]
-fn since_3_9_a_persistent_watch_does_not_get_the_older_change_of_a_list_again() {
+fn since_3_9_a_persistent_watch_ignores_catch_up_child_events() {
     let mut pair = connected_to(Since3_9);
     set_watch(&mut pair, &persistent("/a"), "node");
 
@@ -186,6 +189,7 @@ fn removing_a_carried_watch_sends_nothing() {
     }
 }
 
+/// Such a server would remove the persistent watch together with the child watch.
 #[test]
 fn a_server_before_3_9_gets_no_removal_while_a_persistent_watch_is_pending() {
     let mut pair = connected_to(Before3_9);
@@ -202,7 +206,7 @@ fn a_persistent_watch_that_was_dropped_in_flight_carries_the_watches_that_it_rep
     let mut pair = connected_to(Before3_9);
     assert_eq!(pair.take_ops(), []);
     pair.watch(&GetChildren::new("/a"), 'c', "child");
-    let dropped = pair.watch(&recursive("/a"), 'r', "deep");
+    let dropped = pair.watch(&recursive("/a"), 'r', "tree");
     unwatch(&mut pair, dropped).unwrap();
     pair.watch(&GetData::new("/a"), 'd', "data");
 

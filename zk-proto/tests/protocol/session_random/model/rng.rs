@@ -31,6 +31,7 @@ impl Rng {
 
     /// Returns a number below `n`. Panics if `n` is 0.
     pub(crate) fn below(&mut self, n: usize) -> usize {
+        // A small range uses up less of the fuzzer's input.
         let byte_count = if n <= 1 << 8 { 1 } else { 3 };
         match self.input[self.used..].split_at_checked(byte_count) {
             Some((bytes, _)) => {
@@ -41,7 +42,6 @@ impl Rng {
         }
     }
 
-    /// Returns true once in `n` times.
     pub(crate) fn once_in(&mut self, n: usize) -> bool {
         self.below(n) == 0
     }

@@ -18,6 +18,7 @@ fn a_session_can_be_resumed_at_a_server_that_has_not_applied_its_creation() {
     let follower = harness.followers()[0];
     let (old, session) = harness.connect_with(leader, &connect_request());
     harness.ensemble.handle_disconnected(old);
+    // Only new messages get faster. Those in transit keep their latency.
     harness.ensemble.set_lag(follower, Duration::ZERO);
 
     let (new, answer) = harness.resume_session(follower, session.as_ref().unwrap());

@@ -31,7 +31,6 @@ pub(super) enum Style {
     Abandon(Duration),
 }
 
-/// How to make a call.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct CallMode {
     pub(super) style: Style,
@@ -54,10 +53,8 @@ impl CallMode {
     }
 }
 
-/// The outcome of a call.
 #[derive(Debug)]
 pub(super) enum CallOutcome<T> {
-    /// The call returned.
     Returned(Result<T, Error>),
     /// It was dropped before the driver could send it.
     Cancelled,
@@ -65,7 +62,6 @@ pub(super) enum CallOutcome<T> {
     Ignored,
 }
 
-/// Makes a call.
 async fn make_call<R: Request, T>(client: &Client, call: Call<'_, R, T>, mode: CallMode) -> CallOutcome<T> {
     let call = match mode.timeout {
         Some(timeout) => call.timeout(timeout),

@@ -30,7 +30,7 @@ impl Replay {
         Self { root, levels, has_data, nodes: BTreeMap::new(), is_synced: false }
     }
 
-    /// Applies an event.
+    /// Applies an event, and fails the run if the event is wrong.
     pub(super) fn apply(&mut self, process: &Process, event: CacheEvent) {
         process.note(|| format!("receives {event:?}"));
         process.count(match &event {
@@ -168,10 +168,10 @@ impl Replay {
         &self,
         view: impl Iterator<Item = (&'a str, &'a Arc<CachedNode>)>,
     ) -> Result<(), Violation> {
-        let reported = self.nodes.values().map(|node| &**node);
+        // Compare names, because the view of a `ChildrenCache` has no full paths.
         let view: Vec<(&str, &CachedNode)> = view.map(|(path, node)| (path::name(path), &**node)).collect();
-        let names = self.nodes.keys().map(|path| path::name(path));
-        if names.zip(reported).eq(view.iter().copied()) {
+        let replayed = self.nodes.iter().map(|(path, node)| (path::name(path), &**node));
+        if replayed.eq(view.iter().copied()) {
             return Ok(());
         }
         let what = format!("events make {:?}, and the cache has {view:?}", self.nodes);

@@ -103,7 +103,7 @@ pub async fn the_server_refuses_nodes_that_do_not_fit_the_tree(context: TestCont
 /// The client rejects an invalid argument itself, with an error that says which one it is.
 pub async fn invalid_arguments_are_refused_by_name_and_not_sent(context: TestContext) {
     let client = context.client().await;
-    let zxid = client.create("/before", b"").await.unwrap().1.czxid;
+    let before = client.create("/before", b"").await.unwrap().1.czxid;
     let invalid = |error: Error| match error {
         Error::Invalid(invalid) => *invalid,
         other => panic!("{other:?}"),
@@ -134,7 +134,7 @@ pub async fn invalid_arguments_are_refused_by_name_and_not_sent(context: TestCon
     assert_eq!(error, Error::Modes(CreateMode::Container, CreateMode::Ephemeral));
 
     let after = client.create("/after", b"").await.unwrap().1.czxid;
-    assert!(after > zxid);
+    assert!(after > before);
     assert_eq!(client.get_children("/").await.unwrap().0.to_sorted(), ["after", "before"]);
 }
 

@@ -33,7 +33,6 @@ impl Action {
     }
 }
 
-/// Reads, writes, compares and sets, syncs, and sets two registers at once.
 pub(super) async fn read_and_write(client: Arc<RecordedClient>, mut rng: Rng) {
     // The register that was read last, with its version.
     let mut last_read: Option<(String, i32)> = None;
@@ -87,7 +86,6 @@ async fn set_two(client: &RecordedClient, session: SessionId, first: &str, versi
     _ = client.run_recorded(id, Some(session), Call::Set(sets), multi.into_future(), to_outcome).await;
 }
 
-/// Returns the path of a random register.
 pub(super) fn random_register(rng: &mut Rng) -> String {
     format!("/chaos/reg/{}", rng.below(REGISTERS))
 }

@@ -44,38 +44,38 @@ impl Case {
             target = path::join(&target, "new");
         }
 
-        let overwrites = random.below(4) > 0;
+        // Several commands have two variants, of which the usual one gets three cases in four.
+        let is_usual_variant = random.below(4) > 0;
         let command = match kind {
             CommandKind::MirrorBetweenServers | CommandKind::MirrorWithChroots => {
                 let depths = ChrootDepths { source: random.below(3) as usize, target: random.below(3) as usize };
                 Command::Mirror { chroots: Some(depths) }
             }
             CommandKind::Mirror => Command::Mirror { chroots: None },
-            CommandKind::Copy => Command::Copy { is_recursive: random.below(5) > 0, overwrites },
+            CommandKind::Copy => Command::Copy { is_recursive: random.below(5) > 0, overwrites: is_usual_variant },
             CommandKind::Import => {
-                let paths: Vec<_> = source_before.keys().filter(|path| is_within(path, &source)).collect();
-                let acl_override =
-                    AclOverride { path: (*random.pick(&paths)).clone(), acl: random.possibly_invalid_acl() };
-                Command::Import {
-                    file: write_export_file(&source_before, &source, &acl_override),
-                    overwrites,
-                    acl_override,
-                }
+                let acl_override = draw_acl_override(random, &source_before, &source);
+                let file = write_export_file(&source_before, &source, &acl_override);
+                Command::Import { file, overwrites: is_usual_variant, acl_override }
             }
             CommandKind::Move => {
                 // `mv` refuses a tree with an ephemeral node, as most trees near the root are. So
                 // pick the source at any depth.
                 let candidates: Vec<_> = copyable_nodes(&source_before, "/").map(|(_, node)| node).collect();
                 source = random.pick(&candidates).path.clone();
-                // `mv` has no `--overwrite`. Reuse that draw to mostly choose an unused target.
-                if overwrites {
+                // `mv` has no `--overwrite`, so it needs an unused target to succeed.
+                if is_usual_variant {
                     target = "/new".into();
                 }
                 Command::Move
             }
             CommandKind::Upload => {
                 let acl = if random.below(3) == 0 { Vec::new() } else { random.possibly_invalid_acl() };
-                Command::Upload { directory: write_upload_directory(&source_before, &source), overwrites, acl }
+                Command::Upload {
+                    directory: write_upload_directory(&source_before, &source),
+                    overwrites: is_usual_variant,
+                    acl,
+                }
             }
             CommandKind::Download => {
                 let directory = empty_folder("random-download");
@@ -84,8 +84,7 @@ impl Case {
             }
             CommandKind::Remove => Command::Remove,
             CommandKind::SetAcls => Command::SetAcls(random.acl()),
-            // The draw for `overwrites` chooses between two commands.
-            CommandKind::CreateOrSet if overwrites => Command::Create(random.acl()),
+            CommandKind::CreateOrSet if is_usual_variant => Command::Create(random.acl()),
             CommandKind::CreateOrSet => Command::Set,
         };
 
@@ -182,7 +181,7 @@ enum CommandKind {
 /// Creates a random tree of up to `levels` levels. Every level uses the same names, so that a copy
 /// often meets existing nodes at its target.
 fn create_random_tree(client: &Client, random: &mut Random, parent: &str, levels: u32) {
-    // Each name is drawn with a chance of 1 in `one_in`.
+    // Each name is drawn with a chance of 1 in `one_in`, or a quarter less below the top level.
     for (name, one_in) in [("a", 1), ("b", 1), ("zookeeper", 8), ("n-", 4), ("n-", 4)] {
         let is_skipped = random.below(one_in) > 0 || (parent != "/" && random.below(4) == 0);
         let is_reserved = parent == "/" && name == "zookeeper";
@@ -212,6 +211,12 @@ fn pick_shallow_path(random: &mut Random, nodes: &Nodes) -> String {
     let depth = *random.pick(&[1, 1, 2]);
     let is_shallow = |path: &&String| path.matches('/').count() <= depth && !is_within(path, "/zookeeper");
     (*random.pick(&nodes.keys().filter(is_shallow).collect::<Vec<_>>())).clone()
+}
+
+/// Picks one node at or below `root`, and another ACL for it to have in the import file.
+fn draw_acl_override(random: &mut Random, nodes: &Nodes, root: &str) -> AclOverride {
+    let paths: Vec<_> = nodes.keys().filter(|path| is_within(path, root)).collect();
+    AclOverride { path: (*random.pick(&paths)).clone(), acl: random.possibly_invalid_acl() }
 }
 
 /// Returns whether a node has children that are copied.

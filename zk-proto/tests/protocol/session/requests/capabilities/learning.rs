@@ -14,7 +14,7 @@ use super::{create_reply, create2_reply, on_server_before_3_5, set_data};
 use crate::session::support::*;
 
 #[test]
-fn no_request_is_lost_beside_the_first_create_on_an_old_server() {
+fn no_request_is_lost_when_an_old_server_refuses_create2() {
     let mut pair = Pair::connected();
     pair.submit_resendable_read("/before", 'b');
     pair.submit(&Create2::new("/a", b""), 'a');
@@ -109,7 +109,7 @@ fn first_uses_of_operations_from_different_releases_do_not_overlap() {
 }
 
 #[test]
-fn no_request_is_lost_beside_the_removal_of_a_watch_on_an_old_server() {
+fn no_request_is_lost_when_an_old_server_refuses_to_remove_a_watch() {
     let mut pair = Pair::connected();
     let watch = pair.watch(&GetData::new("/a"), 'a', "w");
     pair.answer_next(&data_body(b""));
@@ -126,7 +126,7 @@ fn no_request_is_lost_beside_the_removal_of_a_watch_on_an_old_server() {
 }
 
 #[test]
-fn a_persistent_watch_that_is_set_again_on_an_old_server_costs_no_write() {
+fn no_write_is_lost_when_an_old_server_refuses_to_restore_a_persistent_watch() {
     let mut pair = Pair::connected();
     pair.watch(&AddWatch { path: "/a", mode: AddWatchMode::Persistent }, 'p', "w");
     pair.answer_next(&record(&ErrorCode::Ok));

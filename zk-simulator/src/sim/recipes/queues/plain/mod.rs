@@ -3,9 +3,12 @@
 //!
 //! [`script`](crate::sim::recipes::script) explains the structure and the terms of a workload.
 //!
-//! Calls draw these queue options: `exact` writes a *receipt* node, which shows the outcome after a
-//! lost reply; `put_again` retries a put whose outcome is unknown; `among(3)` takes any of the
-//! first three items; `in_turn` makes consumers wait at a lock.
+//! Each call uses a random choice of these queue options:
+//!
+//! * `exact` also writes a node that shows the outcome after a lost reply.
+//! * `put_again` retries a put whose outcome is unknown.
+//! * `among(3)` takes any of the first three items.
+//! * `in_turn` makes consumers wait at a lock.
 
 mod history;
 
@@ -68,6 +71,7 @@ impl Workload for Queues {
     }
 
     fn begin(&self, mut rng: Rng) -> Box<dyn Application> {
+        // In some runs, consumers let items pile up, and then all take at once.
         let clients = Clients { take_in_bursts: rng.once_in(6), ..Clients::default() };
         let layout = rng.choose(&LAYOUTS);
         let priority_layout = rng.choose(&PRIORITY_LAYOUTS);
@@ -77,12 +81,12 @@ impl Workload for Queues {
     }
 }
 
-/// The state that all processes of a run share.
 struct PlainScript {
     clients: Clients,
     history: RefCell<History>,
     layout: QueueLayout,
     priority_layout: PriorityLayout,
+    /// The queue length above which a consumer reuses its child list.
     keep_list_threshold: usize,
 }
 
@@ -98,6 +102,7 @@ impl Script for PlainScript {
         worker.spawn(async move { shared.clients.record_sessions(number, states).await });
         let wall_clock = WallClock::default();
         for name in QUEUES {
+            // The run can come to rest only if the servers stop deleting the empty queue.
             worker.spawn(worker.task.clone().prevent_container_deletion(name.to_owned()));
             if worker.once_in(2) {
                 worker.spawn(worker.clone().produce(name, worker.queue(name, wall_clock.clone())));
@@ -231,6 +236,7 @@ impl Worker<PlainScript> {
         wall_clock: &WallClock,
         order: &mut FifoOrder,
     ) {
+        // The delay queue reads `wall_clock`, so every poll sets it to the simulated time.
         let update_clock = || wall_clock.store(self.now().as_nanos(), Ordering::Relaxed);
         update_clock();
         let TakeOptions { queue, if_cancelled, is_ordered } = self.draw_take_options(base_queue);
@@ -269,6 +275,7 @@ impl Worker<PlainScript> {
                 self.count("taken perhaps");
                 self.shared.history.borrow_mut().maybe_taken.insert(Entry::of(&item));
             }
+            // A take that timed out or was dropped may already have deleted an item's node.
             None => match attempt {
                 Attempt::Try => {}
                 Attempt::Timeout(_) => self.record_cancelled_take(start, CancelledTake::PutsItemBack),
@@ -307,6 +314,7 @@ impl Worker<PlainScript> {
                     self.delete_as_operator(item.path(), "deleted by an operator").await;
                 }
             }
+            // A child that is not an item, which the queue must ignore.
             1 => _ = self.client.create(&format!("{name}/{FOREIGN_CHILD}"), b"").await,
             _ => {}
         }
