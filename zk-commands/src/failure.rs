@@ -44,9 +44,9 @@ pub(crate) struct Details {
     server: Option<String>,
     /// For commands with two trees: which one failed, such as "source".
     side: Option<&'static str>,
-    /// Whether it comes from the loss of a connection or a session.
+    /// Set after a lost connection or session, until [`Failure::explain_loss`] has run.
     needs_loss_cause: bool,
-    /// Whether [`Failure::explain_loss`] has appended the cause of the loss.
+    /// Whether `message` already says why it was lost.
     has_loss_cause: bool,
 }
 
@@ -116,7 +116,6 @@ impl Failure {
         self
     }
 
-    /// Marks a failure that was caused by a lost connection or session.
     fn caused_by_loss(mut self) -> Self {
         if let Self::Details(details) = &mut self {
             details.needs_loss_cause = true;
@@ -160,7 +159,6 @@ impl Failure {
         self
     }
 
-    /// Returns the exit code.
     pub(crate) fn code(&self) -> u8 {
         match self {
             Self::ClosedPipe => 0,
@@ -300,7 +298,6 @@ impl<T, E: Into<Failure>> About<T> for Result<T, E> {
     }
 }
 
-/// Returns the exit code for an error of the client.
 pub(crate) fn exit_for_error(error: &Error) -> Exit {
     match error {
         Error::Server(_) | Error::NoChroot(_) | Error::Multi(_) => error.code().map_or(Exit::Other, exit_for_code),

@@ -93,7 +93,6 @@ fn measure_contention(cases: Vec<&Case>, options: &Options, results: &mut Result
     Ok(())
 }
 
-/// Returns a line about the machine.
 fn describe_machine() -> String {
     let cpus = fs::read_to_string("/proc/cpuinfo").unwrap_or_default();
     let model =

@@ -1,5 +1,5 @@
-//! A recipe's calls terminate whatever nodes other programs have created under its path, and the
-//! client still works afterwards.
+//! Whatever nodes other programs have created under a recipe's path, its calls must return or be
+//! cancellable by a timeout, and the client must still work afterwards.
 //!
 //! A client and its driver run against the in-memory server, in virtual time. The first input byte
 //! selects the recipe. The rest supplies the nodes.
@@ -117,15 +117,14 @@ pub fn check(data: &[u8]) {
     assert!(served.is_ok(), "after recipe {choice}: {served:?}");
 }
 
-/// Runs the recipe that `choice` selects, and cancels it if it still waits after 30 s.
 async fn call_with_timeout(client: &Client, choice: u8) {
     let limit = Duration::from_secs(30);
     // Any result is acceptable, since the nodes are arbitrary.
     let _ = client.timeout(limit, call_recipe(client, choice)).await;
 }
 
-/// Calls those methods of a recipe that read nodes. `choice` selects the recipe, and also its
-/// layout: the node format, such as Curator's or kazoo's.
+/// Calls those methods of a recipe that read nodes. The recipes are numbered consecutively across
+/// the four functions below.
 async fn call_recipe(client: &Client, choice: u8) -> CallResult {
     match choice % RECIPE_COUNT {
         0..5 => call_coordination_recipe(client, choice).await,
@@ -261,6 +260,9 @@ async fn call_other_recipe(client: &Client, choice: u8) -> CallResult {
     Ok(())
 }
 
+// These select a variant of the recipe, such as Curator's or kazoo's node layout. `RECIPE_COUNT` is
+// divisible by 2 and 4, so `choice % 2` would always give a recipe the same one: use the high bits.
+
 fn one_of_two<T: Copy>(choice: u8, options: [T; 2]) -> T {
     options[usize::from(choice / 128)]
 }
@@ -313,9 +315,9 @@ impl ClientAndServer {
                 break;
             }
             let parent = *u.choose(PARENTS)?;
-            // Creates `parent` and its ancestors from the top down, skipping `/`.
-            let above: Vec<&str> = path::ancestors(parent).collect();
-            above.iter().rev().skip(1).for_each(|path| create(path, Vec::new(), CreateMode::Persistent));
+            // The root exists already.
+            let parent_to_root: Vec<&str> = path::ancestors(parent).collect();
+            parent_to_root.iter().rev().skip(1).for_each(|path| create(path, Vec::new(), CreateMode::Persistent));
             let mode = if u.ratio(1, 4)? { CreateMode::Ephemeral } else { CreateMode::Persistent };
             let path = format!("{parent}/{}", node_name(u)?);
             if path::validate(&path).is_ok() {

@@ -1,9 +1,8 @@
-//! Runs a command while a lock or a leadership is held.
+//! Runs the user's command for `zk lock` and `zk elect`, and stops it if the lock or leadership is
+//! lost. Here, a *loss* never means that of a connection.
 //!
-//! When `zk` ends the command, it also ends the command's [`Descendants`], before it releases the
-//! lock.
-//!
-//! A *loss* always means that of the lock or leadership, not of a connection.
+//! To stop a command, `zk` sends `--signal` to it and its [`Descendants`], waits for `--grace`, and
+//! kills what still runs. Only then does it release the lock.
 
 use std::{
     ffi::OsString,
@@ -110,10 +109,10 @@ impl GuardedCommand {
         let path = held_node.path;
 
         let mut lost = pin!(lost);
-        // `None` if the command has exited while the lock was still held.
-        let loss = running.exited_or(lost.as_mut()).wait().or_else(|| unreported_loss(client, lost));
+        let loss_before_exit = running.exited_or(lost.as_mut()).wait();
+        let loss = loss_before_exit.or_else(|| unreported_loss(client, lost));
         if let Some(reason) = loss {
-            if self.is_ended_by_loss() {
+            if self.on_loss == OnLoss::Kill {
                 note(format_args!("zk: {path}: {reason}; telling the command to end"));
                 self.stop_command(&running, &mut descendants, path);
                 return Ok(CommandOutcome::Lost(reason));
@@ -138,8 +137,8 @@ impl GuardedCommand {
 
     /// Stops the command and its descendants, and waits for them.
     fn stop_command(&self, running: &RunningCommand, descendants: &mut Descendants, path: &str) {
-        // Signals the descendants that a signal to the command would not reach. They come first,
-        // because its exit would hide which processes are its children.
+        // A signal to the command reaches at most its own process group. Signal the other
+        // descendants first: once the command has exited, they are no longer its children.
         descendants.send_outside_group(running.target, self.signal);
         let was_running = signal_command(self.signal);
         if !was_running {
@@ -186,15 +185,7 @@ impl GuardedCommand {
         } else if descendants.are_running(running.target) {
             note(format_args!("zk: {path}: processes that the command started have not ended; killing them"));
         }
-        // Repeated, because a process may start another one before the signal arrives.
-        let start = Instant::now();
-        while descendants.are_running(running.target) {
-            if start.elapsed() > KILL_TIMEOUT {
-                return note(format_args!("zk: {path}: processes of the command cannot be killed, and run on"));
-            }
-            descendants.kill(running.target);
-            thread::sleep(POLL_INTERVAL);
-        }
+        kill_descendants(running, descendants, path);
     }
 
     /// Leaves the command `--grace` to exit before another client can get the lock. Warns if the
@@ -205,7 +196,7 @@ impl GuardedCommand {
     /// adds `--grace` to it, up to another quarter.
     pub(crate) fn add_grace_to_validity_margin(&self, client: &Client, path: &str) {
         let State::Connected { timeout, .. } = client.state() else { return };
-        if !self.is_ended_by_loss() || self.signal == StopSignal::Kill {
+        if self.on_loss == OnLoss::Warn || self.signal == StopSignal::Kill {
             return;
         }
         let usual_margin = timeout / 4;
@@ -220,10 +211,17 @@ impl GuardedCommand {
             ));
         }
     }
+}
 
-    /// Returns whether a loss ends the command.
-    fn is_ended_by_loss(&self) -> bool {
-        self.on_loss == OnLoss::Kill
+/// Kills repeatedly, because a process may start another one before the signal arrives.
+fn kill_descendants(running: &RunningCommand, descendants: &mut Descendants, path: &str) {
+    let start = Instant::now();
+    while descendants.are_running(running.target) {
+        if start.elapsed() > KILL_TIMEOUT {
+            return note(format_args!("zk: {path}: processes of the command cannot be killed, and run on"));
+        }
+        descendants.kill(running.target);
+        thread::sleep(POLL_INTERVAL);
     }
 }
 
@@ -231,6 +229,6 @@ impl GuardedCommand {
 /// process resumes after a suspension, it may see the exit before the client's timer has fired.
 fn unreported_loss(client: &Client, lost: Pin<&mut impl Future<Output = String>>) -> Option<String> {
     let valid_until = client.valid_until().and_then(|time| client.to_clock::<Instant>(time));
-    let is_valid = valid_until.is_some_and(|time| time > Instant::now());
-    lost.wait_timeout(if is_valid { Duration::ZERO } else { LOSS_REPORT_TIMEOUT }).ok()
+    let is_session_valid = valid_until.is_some_and(|time| time > Instant::now());
+    lost.wait_timeout(if is_session_valid { Duration::ZERO } else { LOSS_REPORT_TIMEOUT }).ok()
 }

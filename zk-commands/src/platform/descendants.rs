@@ -38,7 +38,7 @@ pub(crate) struct Descendants {
 /// with its own Unix session becomes an orphan, and looks like a daemon. This set keeps it tracked.
 static KNOWN_BEFORE_SIGNAL: Mutex<BTreeSet<Identity>> = Mutex::new(BTreeSet::new());
 
-/// A process id with the time of the start, because ids are reused.
+/// A process id and its start time, because ids are reused.
 type Identity = (i32, u64);
 
 /// The contents of `/proc/PID/stat`.
@@ -71,7 +71,7 @@ impl Descendants {
         }
     }
 
-    /// Sends a signal to the descendants that [`Target::send`] does not reach.
+    /// Sends a signal to the descendants outside the command's own process group.
     pub(crate) fn send_outside_group(&mut self, command: Target, signal: StopSignal) {
         let group = command.own_group().map(Pid::as_raw_pid);
         let is_other = |process: &Process| process.id != command.id().as_raw_pid() && Some(process.group) != group;
@@ -105,12 +105,13 @@ impl Descendants {
         let all = processes();
         let own = *all.iter().find(|process| process.id == own_id())?;
         self.known.append(&mut KNOWN_BEFORE_SIGNAL.lock().unwrap_or_else(PoisonError::into_inner));
-        let is_root = |process: &Process| {
+        let belongs_to_command = |process: &Process| {
+            // The command itself, or an orphan that `zk` has adopted.
             let is_new_child = process.parent == own.id && !self.unrelated_children.contains(&process.identity());
             let is_daemon = process.session != own.session;
             (is_new_child && !is_daemon) || self.known.contains(&process.identity())
         };
-        let mut found = with_descendants(all, is_root);
+        let mut found = with_descendants(all, belongs_to_command);
         found.retain(|process| !process.has_ended);
         self.known = found.iter().map(Process::identity).collect();
         Some(found)
@@ -148,24 +149,30 @@ fn with_descendants(all: Vec<Process>, is_root: impl Fn(&Process) -> bool) -> Ve
 /// Waits until a process has ended, without reaping it. Reaps adopted orphans meanwhile.
 pub(crate) fn wait_until_exited(child: &mut Child) {
     let id = Pid::from_child(child);
-    let exit_without_reaping = WaitIdOptions::EXITED | WaitIdOptions::NOWAIT;
-    let is_running = || matches!(waitid(WaitId::Pid(id), exit_without_reaping | WaitIdOptions::NOHANG), Ok(None));
+    reap_orphans_while_running(id);
+    while matches!(waitid(WaitId::Pid(id), exit_without_reaping()), Err(Errno::INTR)) {}
+}
+
+/// Returns when `command` has exited, or earlier if an orphan cannot be reaped.
+fn reap_orphans_while_running(command: Pid) {
+    let is_running =
+        || matches!(waitid(WaitId::Pid(command), exit_without_reaping() | WaitIdOptions::NOHANG), Ok(None));
     loop {
-        match waitid(WaitId::All, exit_without_reaping) {
-            Err(Errno::INTR) => {}
-            // An orphan has exited, not `child`.
-            Ok(_) if is_running() => {
-                if !reap_children_except(id) {
-                    break;
-                }
-                // Reaping scans `/proc`. Limit that cost if the command leaves many orphans.
-                thread::sleep(Duration::from_millis(50));
-            }
-            _ => break,
+        let has_orphan_exited = match waitid(WaitId::All, exit_without_reaping()) {
+            Ok(_) => is_running(),
+            Err(Errno::INTR) => continue,
+            Err(_) => return,
+        };
+        if !has_orphan_exited || !reap_children_except(command) {
+            return;
         }
+        // Reaping scans `/proc`. Limit that cost if the command leaves many orphans.
+        thread::sleep(Duration::from_millis(50));
     }
-    // The loop also ends if it cannot reap an orphan, so `child` may still be running.
-    while matches!(waitid(WaitId::Pid(id), exit_without_reaping), Err(Errno::INTR)) {}
+}
+
+fn exit_without_reaping() -> WaitIdOptions {
+    WaitIdOptions::EXITED | WaitIdOptions::NOWAIT
 }
 
 /// Reaps the children of this process that have ended, except one. Returns whether there were any.

@@ -49,7 +49,7 @@ fn an_event_has_data_that_was_set_during_its_pass() {
         let cache = TreeCache::new(&env.client, "/t").unwrap();
         cache.synced().await.unwrap();
         let mut events = cache.events();
-        events.next().await;
+        events.next().await; // begins a pass
 
         env.other_client.set_data("/t/a", b"new").await.unwrap();
         env.wait_for_retries().await;
@@ -104,7 +104,7 @@ fn a_pass_that_ends_without_a_connection_does_not_say_synced() {
         let cache = TreeCache::new(&env.client, "/t").unwrap();
         cache.synced().await.unwrap();
         let mut events = cache.events();
-        events.next().await;
+        events.next().await; // begins a pass
 
         assert_eq!(env.while_disconnected(poll_once(events.next())).await, None);
 

@@ -55,8 +55,8 @@ fn an_invalid_variable_is_named() {
         assert_error_contains(from_variables(&[(name, value)]), &[name, "several lines"]);
     }
     assert_error_contains(from_variables(&[("ZK_AUTH", "digest:bob:")]), &["ZK_AUTH", "the password is empty"]);
-    // The last two have the length of a Base64 hash, but one lacks the padding and one is hex.
-    // All three must be refused: a digest ACL takes a hash, not a password.
+    // A digest ACL takes a Base64 hash, not a password. The last two passwords have the length of a
+    // hash, but one lacks the padding and one is hex.
     for password in ["secret".into(), "Zz".repeat(14), "0a".repeat(32)] {
         let with_password = from_variables(&[("ZK_DEFAULT_ACL", &format!("digest:bob:{password}:cdrwa"))]).unwrap();
         assert_error_contains(with_password.resolve(), &["ZK_DEFAULT_ACL", "not a password"]);

@@ -1,10 +1,9 @@
 //! Reruns a test script many times, each time with a fault at a different request.
 //!
-//! Every write is tested with a lost reply, and with a stalled server that applies it late. The
-//! other faults are sampled, unless `ZK_TEST_FULL` is set.
+//! Every write is tested with [`LOST_REPLY`] and [`LATE_WRITE`]. Other disconnects, and refusals
+//! (error replies), are only sampled, unless `ZK_TEST_FULL` is set.
 //!
-//! Tests run against an in-memory server in virtual time. Faults affect only `env.client`. A
-//! refusal is an error reply.
+//! Tests run against an in-memory server in virtual time. Faults affect only `env.client`.
 
 use std::error::Error as StdError;
 
@@ -14,6 +13,15 @@ use crate::{
 };
 
 use zk_testing::size::sized;
+
+/// The faults of one run, each with the position of its request.
+type FaultPlan = Vec<(usize, Fault)>;
+
+/// The server applies a write, and the connection breaks before the reply.
+const LOST_REPLY: Fault = Fault::Disconnect(Lost::Reply);
+
+/// The server stalls, and applies a write only after the client has given up the connection.
+const LATE_WRITE: Fault = Fault::Disconnect(Lost::RequestUntilStallEnds);
 
 /// How many of the requests that follow a lost reply are tested with a refusal. They include the
 /// reads with which the client finds out whether its write was applied.
@@ -40,7 +48,7 @@ pub(super) fn with_each_fault<F: Future<Output = ()>>(script: impl Fn(TestEnv) -
 }
 
 /// As [`with_each_fault`], but never loses the session or a request. Besides refusals, it injects
-/// only lost replies to writes, and writes that are applied late.
+/// only [`LOST_REPLY`] and [`LATE_WRITE`].
 pub(super) fn with_each_refusal_or_write_fault<F: Future<Output = ()>>(script: impl Fn(TestEnv) -> F) {
     inject_at_each_request(Options::default(), script);
 }
@@ -51,11 +59,11 @@ pub(super) fn with_faults_and_rechecks<F: Future<Output = ()>>(interval: Duratio
     inject_at_each_request(Options { recheck_interval: Some(interval), ..Options::default() }, script);
 }
 
-/// As [`with_each_fault`], but the only fault is a stalled server that applies a write late.
+/// As [`with_each_fault`], but the only fault is [`LATE_WRITE`].
 pub(super) fn with_each_write_applied_late<F: Future<Output = ()>>(script: impl Fn(TestEnv) -> F) {
     for (position, request) in run_plan(None, &script, Vec::new()).iter().enumerate() {
         if request.op.is_write() {
-            run_plan(None, &script, vec![(position, Fault::Disconnect(Lost::RequestUntilStallEnds))]);
+            run_plan(None, &script, vec![(position, LATE_WRITE)]);
         }
     }
 }
@@ -75,7 +83,8 @@ fn inject_at_each_request<F: Future<Output = ()>>(options: Options, script: impl
     assert!(!requests.is_empty());
     // A quick run tests every 23rd sampled plan, and a full run all. The stride is prime so that it
     // does not keep hitting the same kind of fault.
-    let mut sample_counter = (0..sized(23, 1)).cycle();
+    let stride = sized(23, 1);
+    let mut sample_counter = (0..stride).cycle();
     let mut run_if_sampled = |plan| {
         if sample_counter.next() == Some(0) {
             run(plan);
@@ -92,9 +101,9 @@ fn inject_at_each_request<F: Future<Output = ()>>(options: Options, script: impl
         if !request.op.is_write() {
             continue;
         }
-        run(vec![(position, Fault::Disconnect(Lost::RequestUntilStallEnds))]);
+        run(vec![(position, LATE_WRITE)]);
 
-        let lost_reply = (position, Fault::Disconnect(Lost::Reply));
+        let lost_reply = (position, LOST_REPLY);
         let requests_with_loss = run(vec![lost_reply]);
         let after_loss = requests_with_loss.iter().enumerate().skip(position + 1);
         for (later_position, later_request) in after_loss.take(REFUSALS_AFTER_LOSS) {
@@ -105,12 +114,11 @@ fn inject_at_each_request<F: Future<Output = ()>>(options: Options, script: impl
     }
 }
 
-/// Runs the script once, and returns its requests. `plan` lists the faults to inject, each with the
-/// index of its request.
+/// Runs the script once, and returns its requests.
 fn run_plan<F: Future<Output = ()>>(
     recheck_interval: Option<Duration>,
     script: &impl Fn(TestEnv) -> F,
-    plan: Vec<(usize, Fault)>,
+    plan: FaultPlan,
 ) -> Vec<Request> {
     let run_and_check_cleanup = async |env: TestEnv| {
         let planned = plan.len();
@@ -146,7 +154,7 @@ fn run_plan<F: Future<Output = ()>>(
 }
 
 /// Makes `env` inject the faults of `plan`. Returns a channel that reports when a stall begins.
-fn inject_faults(env: &TestEnv, plan: Vec<(usize, Fault)>) -> smol::channel::Receiver<()> {
+fn inject_faults(env: &TestEnv, plan: FaultPlan) -> smol::channel::Receiver<()> {
     if let [(_, Fault::Disconnect(Lost::ReplyThenServerLags))] = plan[..] {
         // This fault makes the server answer reads from an earlier state.
         env.server().keep_history();
@@ -162,7 +170,6 @@ fn inject_faults(env: &TestEnv, plan: Vec<(usize, Fault)>) -> smol::channel::Rec
     stall_begun
 }
 
-/// Waits until a stall has `begun`, and ends it after `STALL_DURATION`.
 async fn end_stall(env: TestEnv, begun: smol::channel::Receiver<()>) {
     if begun.recv().await.is_ok() {
         env.other_client.sleep(STALL_DURATION).await.unwrap();
@@ -194,7 +201,6 @@ fn node_refusals(op: OpCode) -> &'static [ErrorCode] {
     }
 }
 
-/// Extracts the client error from a recipe's error.
 fn client_error<'a>(error: &'a (dyn StdError + 'static)) -> Option<&'a Error> {
     if let Some(EpochError::Client(error)) = error.downcast_ref() {
         return Some(error);
@@ -237,7 +243,6 @@ impl TestEnv {
         matches!(self.faults()[..], [] | [Fault::Disconnect(Lost::Reply)])
     }
 
-    /// Returns whether a stalled server has kept a write.
     pub(super) fn has_late_write(&self) -> bool {
         matches!(self.faults()[..], [Fault::Disconnect(Lost::RequestUntilStallEnds)])
     }

@@ -26,7 +26,6 @@ use crate::server::{
 /// multiple of this, so it gets 10 to 20 s.
 const FIRST_MESSAGE_MS: u64 = 10_000;
 
-/// The length of a session's password.
 const PASSWORD_BYTES: usize = 16;
 
 impl Server {
@@ -67,7 +66,8 @@ impl Server {
             return self.stop_serving(slot, self.options.negotiate_timeout(request.timeout_ms));
         }
         let client_accepts_mode = !self.is_read_only() || request.read_only == Some(true);
-        if !client_accepts_mode || request.last_zxid_seen > self.zxid {
+        let is_client_ahead = request.last_zxid_seen > self.zxid;
+        if !client_accepts_mode || is_client_ahead {
             return self.close_connection(slot);
         }
         let timeout_ms = self.options.negotiate_timeout(request.timeout_ms);
@@ -85,7 +85,8 @@ impl Server {
         self.start_session(slot, None, self.options.negotiate_timeout(request.timeout_ms));
     }
 
-    /// Creates a session. A member of an ensemble first has to ask its leader.
+    /// Creates a session. A member of an ensemble first has to ask its leader. A read-only server
+    /// has none, so it can create only local sessions.
     fn start_session(&mut self, slot: ConnectionSlot, read_only_flag: Option<bool>, timeout_ms: i32) {
         let is_local = match self.read_only {
             None => false,

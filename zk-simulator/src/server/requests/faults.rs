@@ -6,7 +6,7 @@ use zk_proto::{Instant, code::OpCode};
 use crate::{rng::Rng, server::Server};
 
 /// For each fault, the operations whose next request triggers it. An operation that is listed twice
-/// triggers it twice.
+/// triggers it twice. Each `take_*` method uses up one pending fault, if there is one.
 #[derive(Default)]
 pub(crate) struct RequestFaults {
     swallowed: Vec<OpCode>,
@@ -39,17 +39,14 @@ impl RequestFaults {
         lists.iter().any(|list| list.contains(&OpCode::Ping))
     }
 
-    /// Uses up a pending `expire_before` for `op`. Returns whether there was one.
     pub(super) fn take_expiry_before(&mut self, op: OpCode) -> bool {
         take(&mut self.expire_before, op)
     }
 
-    /// Uses up a pending `expire_after` for `op`. Returns whether there was one.
     pub(super) fn take_expiry_after(&mut self, op: OpCode) -> bool {
         take(&mut self.expire_after, op)
     }
 
-    /// Takes the pending fault for the reply to a request.
     pub(super) fn take_for_reply(&mut self, op: OpCode) -> Option<ReplyFault> {
         if take(&mut self.cut_after, op) {
             return Some(ReplyFault::Cut);
@@ -57,7 +54,6 @@ impl RequestFaults {
         take(&mut self.swallowed, op).then_some(ReplyFault::Swallow)
     }
 
-    /// Uses up a pending `throttle_request` for `op`. Returns whether there was one.
     pub(super) fn take_throttling(&mut self, op: OpCode) -> bool {
         is_throttlable(op) && take(&mut self.throttled, op)
     }

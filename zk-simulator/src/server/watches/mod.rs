@@ -64,7 +64,6 @@ impl Watches {
         }
     }
 
-    /// Sets a watch in one of the tables.
     pub(super) fn add(&mut self, list: WatchList, path: &str, connection: ConnectionSlot, mode: WatchMode) {
         let replaces_modes = self.version < Version::V3_9;
         let table = self.table(list);
@@ -72,7 +71,6 @@ impl Watches {
         table.set_modes(path, connection, modes.with(mode));
     }
 
-    /// Sets a persistent watch in the tables that it belongs to.
     pub(super) fn add_persistent(&mut self, path: &str, connection: ConnectionSlot, mode: WatchMode) {
         self.add(WatchList::Data, path, connection, mode);
         if mode == WatchMode::Persistent || self.version < Version::V3_9 {
@@ -184,7 +182,6 @@ impl Watches {
         self.data.by_path.iter().map(|(path, watchers)| (&**path, watchers.keys().copied().collect())).collect()
     }
 
-    /// Returns all watches.
     pub(super) fn all(&self) -> Vec<Watch> {
         let mut all = Vec::new();
         for (list, table) in [(WatchList::Data, &self.data), (WatchList::Children, &self.children)] {

@@ -18,6 +18,8 @@ const TREES: [&str; 2] = ["/tree", "/tree/a"];
 /// Nodes with similar paths, which no client deletes.
 const UNRELATED: [&str; 2] = ["/tree-beside", "/tre"];
 
+const MAX_POLLS_BEFORE_CANCEL: usize = 12;
+
 workload! {
     /// Recursive deletions of trees.
     pub struct Deletions;
@@ -49,7 +51,7 @@ impl Worker<Deletions> {
             let tree = self.choose(&TREES);
             if self.once_in(6) {
                 let deletion = delete_recursive(&self.client, tree);
-                let was_cancelled = self.cancel_within_polls(12, deletion).await.is_none();
+                let was_cancelled = self.cancel_within_polls(MAX_POLLS_BEFORE_CANCEL, deletion).await.is_none();
                 self.count_if(was_cancelled, "dropped");
             } else {
                 self.delete_once(tree).await;
@@ -59,8 +61,9 @@ impl Worker<Deletions> {
             return;
         }
         // Writers may still create nodes for a while.
-        if self.sleep(Duration::from_secs(10)).await.is_ok() && self.delete_once(TREES[0]).await {
-            self.count("deleted at rest");
+        if self.sleep(Duration::from_secs(10)).await.is_ok() {
+            let was_deleted = self.delete_once(TREES[0]).await;
+            self.count_if(was_deleted, "deleted at rest");
         }
         self.wait_for_shutdown().await;
     }

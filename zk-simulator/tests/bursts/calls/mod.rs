@@ -74,13 +74,18 @@ impl<O: Copy + Send + Sync + 'static> Recipe<'_, O> {
     {
         let open = self.open;
         // Erase the types of the recipe and its result, so that all rows fit in one table.
-        let bind = move |recipe: Rc<R>| -> Call {
+        let boxed_call = move |recipe: Rc<R>| -> Call {
             Box::new(move |unique| {
                 let recipe = recipe.clone();
                 Box::pin(async move { call(&recipe, unique).await.map(drop).map_err(Into::into) })
             })
         };
-        let setup: Setup = Arc::new(move |target| Box::pin(async move { Ok(bind(Rc::new(open(target).await?))) }));
+        let setup: Setup = Arc::new(move |target| {
+            Box::pin(async move {
+                let recipe = Rc::new(open(target).await?);
+                Ok(boxed_call(recipe))
+            })
+        });
         for &expectation in expected {
             let (paths, growth) = match expectation {
                 Shared(growth) => (Paths::Shared, growth),

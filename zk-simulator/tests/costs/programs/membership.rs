@@ -17,12 +17,13 @@ use zk_proto::{
 use crate::run::{Fallible, Run, ensure, with_background};
 
 const MEMBERS: usize = 20;
+const MID_STARTUP_MS: usize = 22;
 
 /// Runs `start` concurrently for all members, each with its own client and name. Keeps the returned
 /// handles alive until every `start` has finished.
 async fn start_fleet<T>(run: &Run, start: impl AsyncFn(&Client, &str) -> Fallible<T>) -> Fallible {
     let clients = run.connect_clients(MEMBERS).await?;
-    run.start_measuring_with_fault_at_ms(22).await;
+    run.start_measuring_with_fault_at_ms(MID_STARTUP_MS).await;
     run.measure_concurrently(clients.iter().enumerate(), async |(number, client)| {
         start(client, &format!("m{number}")).await
     })
@@ -107,7 +108,7 @@ pub(super) async fn barrier(run: &Run) -> Fallible {
     let barrier = Barrier::new(&run.unmetered_client, "/barrier")?;
     barrier.set().await?;
     let clients = run.connect_clients(MEMBERS).await?;
-    run.start_measuring_with_fault_at_ms(22).await;
+    run.start_measuring_with_fault_at_ms(MID_STARTUP_MS).await;
     let open = async {
         run.sleep_ms(100).await;
         Ok(barrier.remove().await?)
@@ -143,7 +144,7 @@ pub(super) async fn partitioner(run: &Run) -> Fallible {
         // Each `hold` serves one partition at a time, and a member may be assigned all of them.
         try_join_all(partitions.iter().map(|_| hold(&share))).await
     };
-    run.start_measuring_with_fault_at_ms(22).await;
+    run.start_measuring_with_fault_at_ms(MID_STARTUP_MS).await;
     with_background(try_join_all(clients.iter().enumerate().map(member)), async {
         run.measure_wait(run.wait_until(|| held.get() == partitions.len())).await;
         Ok(())

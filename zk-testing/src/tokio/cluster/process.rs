@@ -54,12 +54,10 @@ impl Cluster {
                 let lifecycle = Arc::new(Lifecycle { name: Some(name.clone()), ..Lifecycle::default() });
                 let _exit = ExitGuard(&lifecycle);
                 let running = async { program(Self { process: Some(lifecycle.clone()), ..cluster.clone() }).await };
-                if let Some(output) =
-                    PROCESS.scope(lifecycle.clone(), lifecycle.run_unless_halted(running, Duration::ZERO)).await
-                {
+                let until_crash = lifecycle.run_unless_halted(running, Duration::ZERO);
+                if let Some(output) = PROCESS.scope(lifecycle.clone(), until_crash).await {
                     return output;
                 }
-                // The process has crashed.
                 sleep(RESTART_DELAY).await;
             }
         }))

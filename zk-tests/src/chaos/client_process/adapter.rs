@@ -12,16 +12,12 @@ use zk_proto::client::{Builder, Client};
 /// The adapter that drives the clients of a process.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) enum Adapter {
-    /// `zk-tokio`.
     Tokio,
-    /// `zk-async-std`.
     AsyncStd,
-    /// `zk-blocking`.
     Blocking,
 }
 
 impl Adapter {
-    /// All adapters.
     pub(crate) const ALL: [Self; 3] = [Self::Tokio, Self::AsyncStd, Self::Blocking];
 
     pub(crate) fn name(self) -> &'static str {
@@ -33,7 +29,6 @@ impl Adapter {
     }
 }
 
-/// A running runtime.
 pub(super) enum AdapterRuntime {
     Tokio(tokio::runtime::Runtime),
     AsyncStd,

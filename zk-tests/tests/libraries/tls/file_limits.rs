@@ -92,14 +92,14 @@ fn every_file_has_a_limit() {
 #[test]
 fn a_silent_pipe_times_out_and_an_empty_pipe_is_an_error() {
     for (number, FileOption { configure, .. }) in every_file_option().enumerate() {
-        let [silent, pipe] = ["silent", "empty"].map(|name| TempFile::new(&format!("{name}-{number}"), ""));
+        let [silent, empty] = ["silent", "empty"].map(|name| TempFile::new(&format!("{name}-{number}"), ""));
         replace_by_pipe(&silent);
-        replace_by_pipe(&pipe);
+        replace_by_pipe(&empty);
 
         assert_fails(build(configure(&silent.path).pipe_timeout(Duration::from_millis(1))), "did not end within 1ms");
         thread::scope(|scope| {
-            scope.spawn(|| pipe.write(""));
-            assert_fails(build(configure(&pipe.path).pipe_timeout(Duration::from_secs(600))), "the pipe is empty");
+            scope.spawn(|| empty.write(""));
+            assert_fails(build(configure(&empty.path).pipe_timeout(Duration::from_secs(600))), "the pipe is empty");
         });
     }
 }

@@ -48,7 +48,7 @@ async fn a_counted_delivery_cannot_write_after_an_unnoticed_new_claim() {
     _ = queue(&operator).put(b"job").await.unwrap();
     let old = queue(&client).take().await.unwrap();
     old.transaction().create("/held", b"").await.unwrap();
-    // The worker's events wait behind this reply.
+    // Events queue behind this delayed reply, so `old` does not notice that its claim is deleted.
     cluster.delay_replies(SECOND);
     assert!(timeout(SECOND / 10, client.exists("/")).await.is_err());
     cluster.delay_replies(Duration::ZERO);
@@ -67,6 +67,7 @@ async fn receipts_that_a_producer_may_not_delete_do_not_pile_up() {
     _ = queue.put(b"first").await.unwrap();
     sleep(SECOND).await;
 
+    // The first receipt could not be deleted, so the queue refuses to write another.
     assert_eq!(queue.put(b"second").await.unwrap_err().code(), Some(ErrorCode::NoAuth));
 }
 
@@ -109,20 +110,22 @@ async fn a_take_is_unknown_if_its_former_sessions_delete_may_have_applied() {
     let queue = Queue::new(&client, "/queue").unwrap();
     _ = queue.put(b"job").await.unwrap();
     let path = format!("/queue/{}", client.get_children("/queue").await.unwrap().0.iter().next().unwrap());
-    let first = client.session();
+    let first_session = client.session();
     cluster.expire_before(OpCode::Delete);
     cluster.delay_replies(SECOND);
 
-    // Simulates the first deletion. It arrives after the next session has found the item.
-    let late = async {
-        while client.session().is_none() || client.session() == first {
+    // The session expires at the take's delete, and the next session still finds the item. Then the
+    // operator deletes it, which the client cannot tell from its first delete being applied late.
+    let late_delete = async {
+        while client.session().is_none() || client.session() == first_session {
             sleep(SECOND / 10).await;
         }
         sleep(SECOND / 2).await;
         operator.delete(&path).await.unwrap();
     };
 
-    assert!(matches!(tokio::join!(queue.try_take(), late).0, Ok(Some(Taken::Unknown(_)))));
+    let (taken, ()) = tokio::join!(queue.try_take(), late_delete);
+    assert!(matches!(taken, Ok(Some(Taken::Unknown(_)))));
 }
 
 #[tokio::test(start_paused = true)]

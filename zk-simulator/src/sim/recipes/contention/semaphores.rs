@@ -88,23 +88,21 @@ workload! {
 /// A lease that a client holds.
 #[derive(Clone, Copy)]
 struct HeldLease {
-    /// The index of its semaphore in [`SEMAPHORES`].
-    index: usize,
+    spec_index: usize,
     /// The last transaction before the client asked for it.
     requested_after: Zxid,
 }
 
-/// Returns how many leases are held, and how many may be.
-fn held_and_limit(holds: &[HeldLease], index: usize, oracle: &Oracle) -> (u32, u32) {
-    let requested_after: Vec<Zxid> =
-        holds.iter().filter(|hold| hold.index == index).map(|hold| hold.requested_after).collect();
-    let oldest_request = requested_after.iter().min().copied().unwrap_or_default();
+/// Returns how many leases of a semaphore are held, and how many may be.
+fn held_and_limit(holds: &[HeldLease], spec_index: usize, oracle: &Oracle) -> (u32, u32) {
+    let of_semaphore = || holds.iter().filter(|hold| hold.spec_index == spec_index);
+    let oldest_request = of_semaphore().map(|hold| hold.requested_after).min().unwrap_or_default();
     // Lowering the limit revokes no lease, so an earlier, higher limit still counts.
-    let max = SEMAPHORES[index].max.unwrap_or_else(|| highest_limit_since(oldest_request, oracle));
-    (u32::try_from(requested_after.len()).unwrap_or(u32::MAX), max)
+    let max = SEMAPHORES[spec_index].max.unwrap_or_else(|| highest_limit_since(oldest_request, oracle));
+    (u32::try_from(of_semaphore().count()).unwrap_or(u32::MAX), max)
 }
 
-/// Returns the highest value that `LIMIT_NODE` has had from `since` on.
+/// Returns the highest value that `LIMIT_NODE` has had in the committed history from `since` on.
 fn highest_limit_since(since: Zxid, oracle: &Oracle) -> u32 {
     let states = oracle.states(LIMIT_NODE, since, oracle.last());
     let values = states.iter().flatten().filter_map(|state| state.data.as_deref());
@@ -130,15 +128,15 @@ impl Script for Holders {
 }
 
 impl Worker<Holders> {
-    fn draw_count(&self, most: u32) -> u32 {
-        u32::try_from(self.between(1, most as usize)).expect("it is at most a u32")
+    fn draw_count(&self, max: u32) -> u32 {
+        u32::try_from(self.between(1, max as usize)).expect("it is at most a u32")
     }
 
     /// Changes the number of leases, and sets it to [`MAX_LEASES`] once faults have ended.
     async fn change_limit(self) {
         let client = &self.client;
-        let most = MAX_LEASES.to_be_bytes();
-        _ = client.create(LIMIT_NODE, &most).await;
+        let max_leases = MAX_LEASES.to_be_bytes();
+        _ = client.create(LIMIT_NODE, &max_leases).await;
         while self.is_active() {
             if let Err(ClientEnded) = self.sleep(self.millis(500, 10_000)).await {
                 return;
@@ -147,9 +145,10 @@ impl Worker<Holders> {
             self.count_if(set.is_ok(), "changed how many there are");
         }
         self.reached(Phase::Settling).await;
+        // Retries until it succeeds. The first create may have failed.
         while !self.has_client_ended() {
-            let is_set = client.set_data(LIMIT_NODE, &most).await.is_ok();
-            if is_set || client.create(LIMIT_NODE, &most).await.is_ok() {
+            let is_set = client.set_data(LIMIT_NODE, &max_leases).await.is_ok();
+            if is_set || client.create(LIMIT_NODE, &max_leases).await.is_ok() {
                 break;
             }
         }
@@ -158,8 +157,8 @@ impl Worker<Holders> {
 
     /// Acquires leases of a random semaphore in a random way, and holds them.
     async fn acquire_once(&self) {
-        let index = self.below(SEMAPHORES.len());
-        let spec = &SEMAPHORES[index];
+        let spec_index = self.below(SEMAPHORES.len());
+        let spec = &SEMAPHORES[spec_index];
         let max = spec.max.map_or_else(|| Maximum::Node(LIMIT_NODE.into()), Maximum::Fixed);
         let semaphore = Semaphore::new(&self.client, spec.path, max).expect("the paths are valid").layout(spec.layout);
         let semaphore = if self.number() % 2 == 0 { semaphore.fast_handover() } else { semaphore };
@@ -180,35 +179,35 @@ impl Worker<Holders> {
         };
         if let Some(leases) = self.acquire(&[spec.path, LIMIT_NODE], attempt, stays_in_session, call).await {
             self.count(if leases.len() == 1 { "got one" } else { "got several" });
-            self.hold(index, requested_after, leases).await;
+            self.hold(spec_index, requested_after, leases).await;
         }
     }
 
     /// Checks the number of holders, then uses and releases each lease while operators interfere.
-    async fn hold(&self, index: usize, requested_after: Zxid, mut leases: Vec<Lease>) {
+    async fn hold(&self, spec_index: usize, requested_after: Zxid, mut leases: Vec<Lease>) {
         let assumed_holds = &self.shared.assumed_holds;
-        let path = SEMAPHORES[index].path;
+        let path = SEMAPHORES[spec_index].path;
         for lease in &leases {
             self.note(|| format!("holds {}", lease.path()));
         }
-        let mut listed_holds: Vec<_> = leases
+        let mut hold_guards: Vec<_> = leases
             .iter()
-            .map(|lease| assumed_holds.insert(lease.path(), HeldLease { index, requested_after }))
+            .map(|lease| assumed_holds.insert(lease.path(), HeldLease { spec_index, requested_after }))
             .collect();
-        self.check_limit(index);
+        self.check_limit(spec_index);
         while let Some(lease) = leases.pop() {
             self.use_lease(&lease).await;
-            // Unlist this lease before another client can acquire it.
-            listed_holds.pop();
+            // Removes this lease from `assumed_holds` before another client can acquire it.
+            hold_guards.pop();
             self.drop_or_release(&[path], lease, Lease::release).await;
         }
     }
 
-    fn check_limit(&self, index: usize) {
+    fn check_limit(&self, spec_index: usize) {
         let assumed_holds = &self.shared.assumed_holds;
-        let path = SEMAPHORES[index].path;
+        let path = SEMAPHORES[spec_index].path;
         let (count, max) =
-            self.oracle(|oracle| held_and_limit(&assumed_holds.with_existing_node(oracle), index, oracle));
+            self.oracle(|oracle| held_and_limit(&assumed_holds.with_existing_node(oracle), spec_index, oracle));
         self.count_if(count == max, "got the last one");
         self.ensure(count <= max, "too many", || format!("{count} leases of {path} are held, and there are {max}"));
     }

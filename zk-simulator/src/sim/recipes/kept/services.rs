@@ -1,9 +1,9 @@
 //! The [`Discovery`] workload: service instances of every type register, change and unregister.
 //! A [`ServiceDirectory`] caches the instances of a service, and its providers pick from them.
 //!
-//! Directories are checked against the committed history. At the end, each instance is registered
-//! as it was last set. No instance may be missing without a reason, and a sequential one exists
-//! once.
+//! An instance's node may only be deleted for a reason, such as an operator's request, and a
+//! sequential instance must not get two nodes. At the end, each node must contain its instance as
+//! it was last set, and each directory must match the committed nodes.
 //!
 //! [`script`](crate::sim::recipes::script) explains the structure and the terms of a workload.
 
@@ -12,7 +12,7 @@ use std::collections::BTreeSet;
 use std::rc::Rc;
 
 use zk_proto::{
-    path,
+    SessionId, path,
     recipes::{
         KeptState,
         discovery::{Discovery, ServiceDirectory, ServiceInstance, ServiceRegistration, ServiceType, Strategy},
@@ -29,7 +29,7 @@ const BASE: &str = "/services";
 const SERVICES: [&str; 2] = ["search", "store"];
 
 /// The name of a node with invalid JSON, which directories must report as unreadable.
-const GARBAGE: &str = "garbage";
+const INVALID_NODE: &str = "garbage";
 
 const UNREGISTER: ReleaseSpec =
     ReleaseSpec { max_polls_before_cancel: 6, drop_counter: "dropped", success_counter: "unregistered" };
@@ -58,6 +58,7 @@ workload! {
 
 /// A registration that has not ended.
 struct Registered {
+    /// `BASE/service/id`. The node of a sequential instance has a longer name.
     path: String,
     registration: ServiceRegistration,
     /// The instance as the process last set it.
@@ -67,7 +68,7 @@ struct Registered {
 #[derive(Default)]
 struct Registrations {
     /// Records which deletions were asked for, so that any other deletion is a violation.
-    ledger: RefCell<DeletionLedger>,
+    deletions: RefCell<DeletionLedger>,
     registered: Registry<Registered>,
     directories: Registry<(&'static str, ServiceDirectory)>,
 }
@@ -76,16 +77,16 @@ impl Script for Registrations {
     const CHECK: &'static str = "discovery";
 
     fn start(worker: Worker<Self>) {
-        worker.spawn(worker.clone().use_services());
+        worker.spawn(worker.clone().pick_instances());
         for _ in 0..worker.between(1, 3) {
-            worker.spawn(worker.clone().register_services());
+            worker.spawn(worker.clone().register_instances());
         }
     }
 
     fn check_change(&self, change: &Change, oracle: &Oracle) -> Result<(), Violation> {
         let is_in_service = path::parent(&change.path).and_then(path::parent) == Some(BASE);
-        let is_instance = is_in_service && path::name(&change.path) != GARBAGE;
-        if is_instance { self.ledger.borrow_mut().check(change, oracle) } else { Ok(()) }
+        let is_instance = is_in_service && path::name(&change.path) != INVALID_NODE;
+        if is_instance { self.deletions.borrow_mut().check(change, oracle) } else { Ok(()) }
     }
 
     fn check_at_rest(&self, oracle: &Oracle) -> Result<(), Violation> {
@@ -94,7 +95,7 @@ impl Script for Registrations {
             wanted.insert(check_registered(&entry, oracle)?);
         }
         let instances = oracle.children(BASE).flat_map(|service| oracle.children(service));
-        let ephemeral = instances.filter(|path| oracle.node(path).is_some_and(|node| node.owner.0 != 0));
+        let ephemeral = instances.filter(|path| oracle.node(path).is_some_and(|node| node.owner != SessionId(0)));
         check_none_left(ephemeral.filter(|path| !wanted.contains(*path)), "no process has registered it")?;
         self.directories.of_live_clients().iter().try_for_each(|entry| {
             let (service, directory) = &entry.value;
@@ -160,8 +161,7 @@ impl Worker<Registrations> {
         Discovery::new(&self.client, BASE).expect("the path is valid")
     }
 
-    /// Picks instances again and again.
-    async fn use_services(self) {
+    async fn pick_instances(self) {
         let service = self.choose(&SERVICES);
         let directory = self.discovery().directory(service).expect("the name is valid");
         let _entry = self.shared.directories.add(&self, (service, directory.clone()));
@@ -191,7 +191,7 @@ impl Worker<Registrations> {
                 }
             }
             if self.once_in(10) {
-                self.toggle_garbage(service).await;
+                self.toggle_invalid_node(service).await;
             }
             if let Err(ClientEnded) = self.sleep(self.millis(10, 1_500)).await {
                 break;
@@ -201,15 +201,14 @@ impl Worker<Registrations> {
     }
 
     /// Creates the unreadable node of a service, or deletes it if it exists.
-    async fn toggle_garbage(&self, service: &str) {
-        let garbage = format!("{BASE}/{service}/{GARBAGE}");
-        if self.client.create(&garbage, b"{").await.is_err() {
-            _ = self.client.delete(&garbage).await;
+    async fn toggle_invalid_node(&self, service: &str) {
+        let path = format!("{BASE}/{service}/{INVALID_NODE}");
+        if self.client.create(&path, b"{").await.is_err() {
+            _ = self.client.delete(&path).await;
         }
     }
 
-    /// Registers one instance after the other.
-    async fn register_services(self) {
+    async fn register_instances(self) {
         while self.is_active() {
             let entry = self.register();
             self.update_instance(&entry).await;
@@ -220,9 +219,9 @@ impl Worker<Registrations> {
             }
             let Registered { path, registration, wanted } = entry.into_value();
             let ServiceInstance { id, service_type, .. } = wanted.into_inner();
-            // The ledger knows a sequential node by its id.
+            // A sequential node's path varies, so its id identifies it.
             let node = if service_type == ServiceType::DynamicSequential { &id } else { &path };
-            self.shared.ledger.borrow_mut().allow_deletion_by_owner(&self, node);
+            self.shared.deletions.borrow_mut().allow_deletion_by_owner(&self, node);
             if stays_until_shutdown {
                 return;
             }
@@ -245,27 +244,27 @@ impl Worker<Registrations> {
         // A permanent instance outlives its session, so always wait until it is unregistered.
         let mode =
             self.choose(if service_type == ServiceType::Permanent { &[ReleaseMode::Await] } else { &RELEASE_MODES });
-        let root = match service_type {
+        let affected_tree = match service_type {
             ServiceType::DynamicSequential => path::parent(path).unwrap_or(BASE),
             _ => path,
         };
         let was_unregistered =
-            self.release(&[root], registration, mode, UNREGISTER, ServiceRegistration::unregister).await;
+            self.release(&[affected_tree], registration, mode, UNREGISTER, ServiceRegistration::unregister).await;
         if was_unregistered {
             self.require(self.czxid_of(path).is_none(), || format!("{id} was unregistered, and is there"));
         }
     }
 
     fn register(&self) -> Rc<Entry<Registered>> {
-        let mut ledger = self.shared.ledger.borrow_mut();
+        let mut ledger = self.shared.deletions.borrow_mut();
         let id = format!("instance-{}-", ledger.next_number());
         let service = self.choose(&SERVICES);
-        let (service_type, name) = match self.below(4) {
+        let (service_type, counter) = match self.below(4) {
             0 => (ServiceType::DynamicSequential, "type DynamicSequential"),
             1 => (ServiceType::Permanent, "type Permanent"),
             _ => (ServiceType::Dynamic, "type Dynamic"),
         };
-        self.count(name);
+        self.count(counter);
         self.note(|| format!("registers {id} of {service} as {service_type:?}"));
         if service_type == ServiceType::DynamicSequential {
             ledger.sequential_tags.insert(id.clone());
@@ -298,7 +297,7 @@ impl Worker<Registrations> {
                 2 => {
                     let path = |other: &Registered| path_if_present(other.registration.state());
                     if let Some(path) = self.pick_node_of_other_process(&self.shared.registered, path) {
-                        self.record_and_delete_as_operator(&self.shared.ledger, &path, "disturbed").await;
+                        self.record_and_delete_as_operator(&self.shared.deletions, &path, "disturbed").await;
                     }
                 }
                 _ => {}
