@@ -1,10 +1,9 @@
 //! The first step of a login, which gets the ticket for a server.
 //!
-//! Once tickets from a keytab have passed half of their lifetime, MIT Kerberos refreshes them
-//! whenever a program acquires a *handle* (a GSSAPI credential). That blocks while the key
-//! distribution centers (KDCs) do not answer. It does not refresh the tickets of a handle that the
-//! program already has. So a login reuses the handle of the previous one, and acquires a new handle
-//! in the background.
+//! A reconnect with a valid ticket must not wait for the key distribution centers (KDCs), which may
+//! be down. But acquiring a *handle* (a GSSAPI credential) makes MIT Kerberos refresh tickets from
+//! a keytab once half of their lifetime has passed. Using an existing handle does not. So a login
+//! reuses the previous handle, and acquires a new one in the background.
 //!
 //! Each server principal has its own handle and thread. The library locks a handle while it asks
 //! for a ticket. With a shared handle, waiting for one server's ticket would delay a login at
@@ -56,20 +55,20 @@ impl ServerPrincipal {
     }
 }
 
-/// The logins from one source of tickets, by server principal.
+/// The login states of one source of tickets, by server principal.
 #[derive(Default)]
-pub(crate) struct Logins(Mutex<HashMap<ServerPrincipal, Arc<Login>>>);
+pub(crate) struct Logins(Mutex<HashMap<ServerPrincipal, Arc<LoginState>>>);
 
 impl Logins {
-    /// Returns the login for a server, and forgets unused logins without valid tickets.
-    pub(crate) fn get_or_create(&self, target: ServerPrincipal, tickets: &Tickets) -> Arc<Login> {
+    /// Returns the state for a server, and forgets unused states without valid tickets.
+    pub(crate) fn get_or_create(&self, target: ServerPrincipal, tickets: &Tickets) -> Arc<LoginState> {
         let mut logins = lock(&self.0);
         logins.retain(|_, login| {
             let is_in_use = Arc::strong_count(login) > 1;
             is_in_use || login.valid_credentials().is_some()
         });
         let login = logins.entry(target.clone()).or_insert_with(|| {
-            Arc::new(Login { target, tickets: tickets.clone(), helper: Arc::default(), cached: Mutex::default() })
+            Arc::new(LoginState { target, tickets: tickets.clone(), helper: Arc::default(), cached: Mutex::default() })
         });
         login.clone()
     }
@@ -81,8 +80,8 @@ impl fmt::Debug for Logins {
     }
 }
 
-/// What all exchanges between one client principal and one server principal share.
-pub(crate) struct Login {
+/// What all logins of one client principal at one server principal share.
+pub(crate) struct LoginState {
     pub(crate) target: ServerPrincipal,
     /// The client's principal, and its keytab or ticket cache.
     pub(crate) tickets: Tickets,
@@ -113,7 +112,7 @@ pub(crate) struct FirstStep {
     pub(crate) credentials: Credentials,
 }
 
-impl Login {
+impl LoginState {
     /// Starts a security context. Blocks while KDCs are asked for a missing ticket.
     pub(crate) fn begin(self: &Arc<Self>) -> Result<FirstStep, Failure> {
         // The library would truncate a name at a NUL, and use another principal.
@@ -148,6 +147,7 @@ impl Login {
         }
     }
 
+    /// Returns unexpired credentials of an earlier login, marked as reused.
     fn valid_credentials(&self) -> Option<Credentials> {
         let cached = lock(&self.cached);
         let valid = cached.as_ref().filter(|cached| !cached.remaining().is_zero())?;

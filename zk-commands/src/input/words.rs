@@ -41,18 +41,17 @@ fn split(line: &str, dialect: Dialect) -> Result<Vec<OsString>, String> {
     let mut rest = line.trim_ascii();
     while !rest.is_empty() && !begins_comment(rest, &words) {
         let (word, after) = if let Some(quoted) = rest.strip_prefix('"') {
-            unquote(quoted)?
+            parse_double_quoted(quoted)?
         } else if let Some(quoted) = rest.strip_prefix('\'') {
             let (word, after) = quoted.split_once('\'').ok_or("a quote is not closed")?;
             (word.as_bytes().to_vec(), after)
         } else {
-            let end = rest.find(is_blank).unwrap_or(rest.len());
-            let word = &rest[..end];
+            let (word, after) = split_at_blank(rest);
             if word.contains(['"', '\'']) && !keeps_inner_quotes(word, &words, dialect) {
                 let quote = if word.contains('\'') { "double" } else { "single" };
                 return Err(format!("{word:?} has quotes in it: put all of the word into {quote} quotes"));
             }
-            (word.as_bytes().to_vec(), &rest[end..])
+            (word.as_bytes().to_vec(), after)
         };
         if !after.is_empty() && !after.starts_with(is_blank) {
             return Err("a quoted word must end where its quotes do".into());
@@ -82,6 +81,10 @@ fn keeps_inner_quotes(word: &str, earlier_words: &[OsString], dialect: Dialect) 
     is_json || is_secret
 }
 
+fn split_at_blank(text: &str) -> (&str, &str) {
+    text.split_at(text.find(is_blank).unwrap_or(text.len()))
+}
+
 /// Only ASCII whitespace separates words: a node's name may contain other spaces, such as U+00A0.
 fn is_blank(character: char) -> bool {
     character.is_ascii_whitespace()
@@ -93,18 +96,18 @@ fn expects_data(words: &[OsString]) -> bool {
     if words.last().is_some_and(|last| last == "--data") {
         return true;
     }
-    let is_command = |word: &OsString| word == "create" || word == "set" || word == "addauth";
-    let Some(command) = words.iter().position(is_command) else { return false };
-    // A line may begin with `zk` and options, as in `zk -s host set /a x`.
-    let first = words.iter().find(|word| *word != "zk").unwrap_or(&words[command]);
-    // In `rm set`, for example, `set` is a node's name.
-    let belongs_to_other_command = !is_command(first) && !is_option(first);
-    let is_acl_subcommand = words[..command].last().is_some_and(|word| word == "acl");
-    if belongs_to_other_command || is_acl_subcommand {
-        return false;
-    }
     // Data is the second positional argument.
-    count_positional_arguments(&words[command..]) == 1
+    find_data_command(words).is_some_and(|index| count_positional_arguments(&words[index..]) == 1)
+}
+
+/// Returns the index of the line's command, if that takes data. `zk` and options may come first:
+/// `set` is the command in `zk -s host set`, but not in `rm set` or `acl set`.
+fn find_data_command(words: &[OsString]) -> Option<usize> {
+    let index = words.iter().position(|word| word == "create" || word == "set" || word == "addauth")?;
+    let before = &words[..index];
+    let follows_other_command = before.iter().find(|word| *word != "zk").is_some_and(|first| !is_option(first));
+    let is_acl_subcommand = before.last().is_some_and(|word| word == "acl");
+    if follows_other_command || is_acl_subcommand { None } else { Some(index) }
 }
 
 /// Counts the positional arguments in `words`, which begin with the command's name.
@@ -127,7 +130,7 @@ fn is_option(word: &OsStr) -> bool {
 }
 
 /// Parses up to the closing quote. Returns the text before it, and the rest of the line.
-fn unquote(quoted: &str) -> Result<(Vec<u8>, &str), String> {
+fn parse_double_quoted(quoted: &str) -> Result<(Vec<u8>, &str), String> {
     let mut word = Vec::new();
     let mut characters = quoted.chars();
     while let Some(character) = characters.next() {
@@ -164,7 +167,7 @@ pub(crate) fn last_word(line: &str) -> (usize, &str) {
         let quote = rest.chars().next().filter(|first| matches!(first, '"' | '\''));
         let (word, after) = match quote {
             Some(quote) => rest[1..].split_once(quote).unwrap_or((&rest[1..], "")),
-            None => rest.split_at(rest.find(is_blank).unwrap_or(rest.len())),
+            None => split_at_blank(rest),
         };
         if after.is_empty() {
             return (start, word);

@@ -2,9 +2,6 @@
 //!
 //! If the session may not read a node, the walk yields an error for that node and continues. In the
 //! interactive shell, Ctrl-C ends the walk.
-//!
-//! `Content` is the data and the ACL of a node. `ContentRequest` reads it for a single node,
-//! without a walk.
 
 use std::iter;
 
@@ -28,7 +25,8 @@ use crate::{
     session::Session,
 };
 
-/// An item of a walk: a node, or why it cannot be read. The outer error ends the walk.
+/// An item of a walk: the inner error says why one node cannot be read, and the outer error ends
+/// the walk.
 pub(crate) type Walked<N> = Result<(Position, Result<N, Failure>), Failure>;
 
 /// The position of a node in a walk.
@@ -55,19 +53,18 @@ pub(crate) fn walked_nodes<N>(mut walk: TreeWalk<N>, path: &str) -> impl Iterato
         // A long walk suggests `--small-nodes` to the user, once.
         small_nodes::hint_if_long_walk(count);
         count += 1;
-        let walked = match interrupt::check().and_then(|()| interrupt::wait(walk.next())) {
-            Ok(Some(walked)) => walked,
-            Ok(None) => return None,
-            Err(interrupted) => return Some(Err(interrupted)),
-        };
-        match walked.map_err(ReadError).about(&root) {
-            Ok(WalkedNode { path, depth, is_last, node, .. }) => {
-                let node = node.map_err(ReadError).about(&path);
-                Some(Ok((Position { path, depth, is_last }, node)))
-            }
-            Err(failure) => Some(Err(failure)),
+        match interrupt::check().and_then(|()| interrupt::wait(walk.next())) {
+            Ok(Some(walked)) => Some(add_paths_to_errors(walked, &root)),
+            Ok(None) => None,
+            Err(interrupted) => Some(Err(interrupted)),
         }
     })
+}
+
+fn add_paths_to_errors<N>(walked: Result<WalkedNode<N>, Error>, root: &str) -> Walked<N> {
+    let WalkedNode { path, depth, is_last, node, .. } = walked.map_err(ReadError).about(root)?;
+    let node = node.map_err(ReadError).about(&path);
+    Ok((Position { path, depth, is_last }, node))
 }
 
 /// Reports nodes that cannot be read, and continues. Fails if the first node cannot be read.
@@ -86,7 +83,7 @@ pub(crate) fn skip_unreadable<N, I: Iterator<Item = Walked<N>>>(
     })
 }
 
-/// The contents of a node.
+/// The data and the ACL of a node.
 pub(crate) struct Content {
     pub(crate) node: NodeData,
     /// `None` if the ACL was not requested.
@@ -106,13 +103,13 @@ impl Content {
     }
 }
 
-/// Returns all nodes of a walk with their data, without their access control lists.
+/// Returns all nodes of a walk with their data, without their ACLs.
 pub(crate) fn contents(walk: TreeWalk, path: &str) -> Box<dyn Iterator<Item = Walked<Content>>> {
     let content = |node| Content { node, acl: None };
     Box::new(walked_nodes(walk, path).map(move |walked| walked.map(|(position, node)| (position, node.map(content)))))
 }
 
-/// Requests in flight for the contents of a single node.
+/// Requests in flight for the contents of a single node, read without a walk.
 pub(crate) struct ContentRequest {
     node: ResponseFuture<NodeData>,
     acl: Option<ResponseFuture<(Vec<Acl>, Stat)>>,
@@ -140,7 +137,7 @@ impl ContentRequest {
     }
 }
 
-/// Returns whether two reads have seen the same node with the same access control list.
+/// Returns whether two reads have seen the same node with the same ACL.
 pub(crate) fn has_same_acl(one: &Stat, other: &Stat) -> bool {
     one.czxid == other.czxid && one.aversion == other.aversion
 }

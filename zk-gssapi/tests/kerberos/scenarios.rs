@@ -4,8 +4,8 @@
 //! `main.rs` lists the scenarios, and gives each either an empty ticket cache or a default keytab.
 //! Tickets of the principal `short` expire after `SHORT_LIFETIME`.
 //!
-//! `adapter` is the runtime under test. `realm` has the address of a ZooKeeper server, and
-//! `realm.kinit` puts a user's tickets into the default cache.
+//! `adapter` is the runtime under test, and `realm.adapter` its name. `realm` has the address of a
+//! ZooKeeper server, and `realm.kinit` puts a user's tickets into the default cache.
 
 use std::{sync::Arc, time::Duration};
 

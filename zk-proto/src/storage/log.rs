@@ -97,6 +97,7 @@ impl LogDecoder {
         Err(self.error(StorageErrorKind::Truncated { inside }))
     }
 
+    /// Enters `State::Padding` at the end of the records.
     fn take_record(&mut self, input: &mut BytesMut) -> Result<Option<LogItem>, StorageError> {
         let Some(mut prefix) = input.get(..PREFIX_BYTES) else { return Ok(None) };
         let checksum = prefix.get_i64();
@@ -115,8 +116,7 @@ impl LogDecoder {
         }
         let len = usize::try_from(claimed_len).ok().filter(|len| *len <= LIMIT_BYTES);
         let len = len.ok_or_else(|| self.error(StorageErrorKind::Length { of: "record", length: claimed_len }))?;
-        // The last byte is the end mark.
-        let total = PREFIX_BYTES + len + 1;
+        let total = PREFIX_BYTES + len + size_of_val(&END_MARK);
         if input.len() < total {
             return Ok(None);
         }

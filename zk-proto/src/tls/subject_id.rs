@@ -53,11 +53,10 @@ fn attribute(oid: &str, mut value: Der<'_>) -> Result<String, Malformed> {
     if oid == UNREADABLE_OID {
         return Err(Malformed);
     }
-    let name = NAMED.iter().find(|(_, known)| *known == oid).map(|(name, _)| *name);
+    let short_name = NAMED.iter().find(|(_, known)| *known == oid).map(|(name, _)| *name);
     let is_text = value.0.first().is_some_and(|tag| TEXT_TAGS.contains(tag));
-    let has_name = name.is_some();
-    let name = name.unwrap_or(oid);
-    if has_name && is_text {
+    let name = short_name.unwrap_or(oid);
+    if short_name.is_some() && is_text {
         return Ok(format!("{name}={}", escape(&String::from_utf8_lossy(value.read_any()?))));
     }
     let digits: Vec<_> = value.read_with_header()?.iter().map(|byte| format!("{byte:02x}")).collect();

@@ -7,10 +7,9 @@ use super::{ConnectionId, Phase, Server};
 
 #[doc(hidden)]
 impl Server {
-    /// Like [`poll_timeout`](Self::poll_timeout), but omits the periodic check for expired
-    /// containers and TTL nodes if it cannot find any. Those checks are most timeouts of an idle
-    /// server. A caller that sleeps until this time must handle an elapsed timeout before any
-    /// input.
+    /// Like [`poll_timeout`](Self::poll_timeout), but skips the periodic check for expired
+    /// containers and TTL nodes while none can expire. That saves most wake-ups of an idle server.
+    /// In return, the caller must handle any elapsed timeout before it passes input.
     pub fn poll_next_change(&self) -> Option<Instant> {
         if self.may_have_overdue_nodes() { self.poll_timeout() } else { self.next_deadline() }
     }

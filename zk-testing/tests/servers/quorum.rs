@@ -66,7 +66,8 @@ fn a_follower_serves_again_after_a_partition_heals() -> io::Result<()> {
     let follower = (leader + 1) % 3;
     let other = (leader + 2) % 3;
 
-    // The name of each fault is also the path of the node that is written during it.
+    // `silence` stalls traffic, and `sever` closes connections. Each fault is named by the node
+    // that is written during it.
     for fault in ["/silenced", "/severed"] {
         if fault == "/silenced" {
             peers.silence(leader, follower);

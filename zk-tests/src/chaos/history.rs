@@ -97,7 +97,6 @@ pub(crate) struct Set {
     pub(crate) expected: Option<i32>,
 }
 
-/// The kind of a created node.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) enum NodeKind {
     Plain,
@@ -106,7 +105,6 @@ pub(crate) enum NodeKind {
     Numbered,
 }
 
-/// The outcome of an operation.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub(crate) enum Outcome {
     Done(Returned),
@@ -257,7 +255,6 @@ impl Op {
         }
     }
 
-    /// Returns when the operation was acknowledged.
     pub(crate) fn acked_at(&self) -> Option<Time> {
         match &self.end {
             Some((at, Outcome::Done(_))) => Some(*at),
@@ -328,7 +325,6 @@ pub(crate) fn client_id(incarnation: u32, process: u32, number: u32) -> u32 {
     incarnation * 10_000 + process * 100 + number
 }
 
-/// Returns a time as seconds.
 pub(crate) fn seconds(time: Time) -> f64 {
     time as f64 / 1e9
 }

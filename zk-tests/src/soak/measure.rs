@@ -28,7 +28,6 @@ pub(crate) struct ServerCounters {
     pub(crate) connections: u64,
 }
 
-/// Takes a sample.
 pub(crate) fn measure(at: Duration, allocated: usize, counters: ServerCounters) -> Sample {
     Sample {
         at: at.as_secs_f64(),

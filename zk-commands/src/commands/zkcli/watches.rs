@@ -65,16 +65,16 @@ impl Watches {
     pub(crate) fn print_events(&mut self, options: &Options) -> Result<(), Failure> {
         let mut events = Vec::new();
         self.all.retain_mut(|watch| {
-            let has_ended = loop {
+            // Keeps the watch unless its stream has ended.
+            loop {
                 // Takes only queued events and never waits, so it needs no real waker.
                 match pin!(watch.watcher.next()).poll(&mut Context::from_waker(Waker::noop())) {
-                    Poll::Pending => break false,
-                    Poll::Ready(None) => break true,
+                    Poll::Pending => return true,
+                    Poll::Ready(None) => return false,
                     Poll::Ready(Some(Ok(event))) => events.push(event),
                     Poll::Ready(Some(Err(end))) => note(format_args!("zk: {}: {end}", watch.path)),
                 }
-            };
-            !has_ended
+            }
         });
         let mut output = Output::new(options);
         if self.are_silent {

@@ -37,8 +37,8 @@ impl WritePlan<'_> {
     fn probe_server_size_limit(&self, largest: &NodeWrite, bytes: usize) -> Result<(), Failure> {
         // A server does not publish its limit, but disconnects after a larger request. So send a
         // request of this size. Its version, `i32::MIN`, matches no node, so it changes nothing.
-        let path = trial::child_of("/");
-        let op = Op::set_data(&*path, vec![0; bytes - MULTI_OVERHEAD_BYTES - path.len()], i32::MIN);
+        let unused_path = trial::child_of("/");
+        let op = Op::set_data(&*unused_path, vec![0; bytes - MULTI_OVERHEAD_BYTES - unused_path.len()], i32::MIN);
         match self.session.without_chroot.multi().op(op).timeout(self.session.request_timeout).wait() {
             Ok(_) | Err(Error::Multi(_)) => Ok(()),
             Err(Error::Lost) => {

@@ -16,9 +16,14 @@ const MEMORY_BYTES: usize = 64 << 20;
 /// The place of data in a [`Spool`].
 #[derive(Clone, Copy)]
 pub(super) struct Spooled {
-    start: u64,
+    start: Offset,
     pub(super) len: usize,
-    is_in_file: bool,
+}
+
+#[derive(Clone, Copy)]
+enum Offset {
+    Memory(usize),
+    File(u64),
 }
 
 #[derive(Default)]
@@ -34,10 +39,10 @@ impl Spool {
         let len = data.len();
         if start + len <= MEMORY_BYTES {
             self.memory.extend_from_slice(data);
-            return Ok(Spooled { start: start as u64, len, is_in_file: false });
+            return Ok(Spooled { start: Offset::Memory(start), len });
         }
         let start = self.append_to_file(data).map_err(failure)?;
-        Ok(Spooled { start, len, is_in_file: true })
+        Ok(Spooled { start: Offset::File(start), len })
     }
 
     /// Returns the offset at which `data` was written.
@@ -56,12 +61,12 @@ impl Spool {
         Ok(start)
     }
 
-    pub(super) fn get(&self, Spooled { start, len, is_in_file }: Spooled) -> Result<Bytes, Failure> {
-        match &self.file {
-            Some(file) if is_in_file => read_at(file, start, len).map_err(failure),
-            _ => {
-                let start = usize::try_from(start).unwrap_or(0);
-                Ok(Bytes::copy_from_slice(&self.memory[start..start + len]))
+    pub(super) fn get(&self, Spooled { start, len }: Spooled) -> Result<Bytes, Failure> {
+        match start {
+            Offset::Memory(start) => Ok(Bytes::copy_from_slice(&self.memory[start..start + len])),
+            Offset::File(start) => {
+                let file = self.file.as_ref().expect("`put` has created the file");
+                read_at(file, start, len).map_err(failure)
             }
         }
     }

@@ -10,15 +10,6 @@ use crate::prelude::*;
 pub(super) type LocalFuture<'a, T = ()> = Pin<Box<dyn Future<Output = T> + 'a>>;
 pub(super) type Fallible<T = ()> = Result<T, Box<dyn std::error::Error>>;
 
-/// A write that has no error, but is not known to be applied.
-#[derive(Debug, thiserror::Error)]
-pub(super) enum Unconfirmed {
-    #[error("the outcome is unknown")]
-    Unknown,
-    #[error("the write was not applied")]
-    NotApplied,
-}
-
 /// An async operation on a client.
 pub(super) type Action<T = ()> = Rc<dyn Fn(&Client) -> LocalFuture<'static, Fallible<T>>>;
 
@@ -52,22 +43,13 @@ pub(super) struct CountedWrite {
 /// Makes one call each time it is invoked, always on the same recipe handle.
 pub(super) type Calls = Rc<dyn Fn() -> LocalFuture<'static, Fallible>>;
 
-/// A recipe with one holder at a time, such as a lock, a leadership or a work item.
-pub(super) struct Exclusive {
-    /// Creates what `acquire` needs, such as a queue item.
-    pub(super) prepare: Action,
-    pub(super) acquire: Action<Box<dyn Holder>>,
-    /// Acquires in a mode that conflicts with `acquire`.
-    pub(super) acquire_as_rival: Action<Box<dyn Holder>>,
-}
-
-/// Stores the text that a `Watching` recipe is to observe.
-pub(super) type Write = Box<dyn Fn(&Client, &'static str) -> LocalFuture<'static>>;
-
-/// A recipe, such as a cache, with which one client follows a text that another writes.
-pub(super) struct Watching {
-    pub(super) write: Write,
-    pub(super) follow: fn(&Client) -> View,
+/// The error with which a call reports an outcome other than "applied".
+#[derive(Debug, thiserror::Error)]
+pub(super) enum Unconfirmed {
+    #[error("the outcome is unknown")]
+    Unknown,
+    #[error("the write was not applied")]
+    NotApplied,
 }
 
 /// A recipe, such as a barrier, whose `wait` blocks until another client calls `unblock`.
@@ -75,6 +57,15 @@ pub(super) struct Waiting {
     pub(super) block: Action,
     pub(super) wait: Action,
     pub(super) unblock: Action,
+}
+
+/// A recipe with one holder at a time, such as a lock, a leadership or a work item.
+pub(super) struct Exclusive {
+    /// Creates what `acquire` needs, such as a queue item.
+    pub(super) prepare: Action,
+    pub(super) acquire: Action<Box<dyn Holder>>,
+    /// Acquires in a mode that conflicts with `acquire`.
+    pub(super) acquire_as_rival: Action<Box<dyn Holder>>,
 }
 
 /// The guard of an [`Exclusive`] recipe.
@@ -188,8 +179,7 @@ impl Holder for (Candidate, Term) {
     }
 }
 
-/// The owner of a partition, with its membership (`Share`). `held` returns the partition's lock
-/// guard.
+/// An owned partition, and its owner's membership. Delegates to the partition's lock guard.
 impl Holder for (Partition, Share) {
     fn node(&self) -> String {
         self.0.held().node()
@@ -214,6 +204,15 @@ impl Holder for (Partition, Share) {
         let (partition, share) = *self;
         Some(Box::pin(async { share.leave().await.and(partition.release().await) }))
     }
+}
+
+/// Stores the text that a `Watching` recipe is to observe.
+pub(super) type Write = Box<dyn Fn(&Client, &'static str) -> LocalFuture<'static>>;
+
+/// A recipe, such as a cache, with which one client follows a text that another writes.
+pub(super) struct Watching {
+    pub(super) write: Write,
+    pub(super) follow: fn(&Client) -> View,
 }
 
 /// The state that a [`View`] reports.

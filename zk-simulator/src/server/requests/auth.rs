@@ -21,25 +21,23 @@ impl Server {
         let Some(connection) = self.connections.get_mut(slot) else { return };
         // ClickHouse Keeper supports only `digest`, and keeps the connection open after a refusal.
         let is_keeper = self.options.version.is_keeper();
-        let is_understood = !is_keeper || packet.scheme.as_deref() == Some("digest");
+        let is_supported = !is_keeper || packet.scheme.as_deref() == Some("digest");
         let known = &connection.identities;
         let peer = connection.peer.ip();
-        match authenticate(&packet, known, peer, self.options.super_digest.as_deref()) {
-            Some(identities) if is_understood => {
-                for identity in identities {
-                    if !connection.identities.contains(&identity) {
-                        connection.identities.push(identity);
-                    }
-                }
-                self.reply(slot, xid, OpCode::Auth, NO_ZXID, ErrorCode::Ok, &ReplyBody::Empty);
+        let proven = authenticate(&packet, known, peer, self.options.super_digest.as_deref());
+        let Some(identities) = proven.filter(|_| is_supported) else {
+            self.reply(slot, xid, OpCode::Auth, NO_ZXID, ErrorCode::AuthFailed, &ReplyBody::Empty);
+            if !is_keeper {
+                self.close_connection(slot);
             }
-            _ => {
-                self.reply(slot, xid, OpCode::Auth, NO_ZXID, ErrorCode::AuthFailed, &ReplyBody::Empty);
-                if !is_keeper {
-                    self.close_connection(slot);
-                }
+            return;
+        };
+        for identity in identities {
+            if !connection.identities.contains(&identity) {
+                connection.identities.push(identity);
             }
         }
+        self.reply(slot, xid, OpCode::Auth, NO_ZXID, ErrorCode::Ok, &ReplyBody::Empty);
     }
 
     /// Returns whether a connection has authenticated by one of the schemes that the server

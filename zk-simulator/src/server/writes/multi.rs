@@ -20,7 +20,9 @@ const NO_TTL: i64 = -1;
 /// A multi that is refused as a whole.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum MalformedMulti {
+    /// The server commits an error transaction, which advances its zxid.
     TakesZxid,
+    /// The server replies with an error, without a transaction.
     TakesNoZxid,
 }
 
@@ -37,11 +39,7 @@ fn is_read(op: &MultiOp) -> bool {
     matches!(op, MultiOp::GetData(_) | MultiOp::GetChildren(_))
 }
 
-/// Returns the operations of a multi.
-///
-/// # Errors
-///
-/// When a multi cannot contain one of them.
+/// Returns the operations of a multi, which must all be valid writes.
 pub(crate) fn parse_operations(request: MultiRequest, options: &Options) -> Result<Vec<Operation>, MalformedMulti> {
     if request.entries.first().is_some_and(|entry| is_read(&entry.body)) {
         // A read always makes the multi fail. But after leading reads, a real server still decodes
@@ -92,31 +90,33 @@ fn parse_operation(entry: MultiEntry<MultiOp>, options: &Options) -> Result<Oper
 
 /// Returns the meaning of a create, create2 or createContainer.
 fn parse_create(op: OpCode, request: CreateRequest, version: Version) -> Result<Create, MalformedMulti> {
-    let CreateRequest { path, data, acl, mode } = request;
     let kind = match version {
-        Version::Keeper | Version::V3_4 | Version::V3_5 | Version::V3_8 => match mode {
+        Version::Keeper | Version::V3_4 | Version::V3_5 | Version::V3_8 => match request.mode {
             CreateMode::Container => CreateKind::Container,
             _ => CreateKind::Plain,
         },
-        Version::V3_9 | Version::Keeper26 => {
-            // The checks are in the order of the real server.
-            if matches!(mode, CreateMode::Unknown(_)) {
-                return Err(MalformedMulti::TakesZxid);
-            }
-            if acl.is_none() {
-                return Err(MalformedMulti::TakesNoZxid);
-            }
-            if mode.has_ttl() {
-                return Err(MalformedMulti::TakesZxid);
-            }
-            match (mode, op) {
-                (CreateMode::Container, _) | (_, OpCode::CreateContainer) => CreateKind::Container,
-                (_, OpCode::Create2) => CreateKind::WithStat,
-                _ => CreateKind::Plain,
-            }
-        }
+        Version::V3_9 | Version::Keeper26 => create_kind_since_3_9(op, &request)?,
     };
+    let CreateRequest { path, data, acl, mode } = request;
     Ok(Create { kind, path, data, acl, mode, ttl: NO_TTL })
+}
+
+fn create_kind_since_3_9(op: OpCode, request: &CreateRequest) -> Result<CreateKind, MalformedMulti> {
+    // The checks are in the order of the real server.
+    if matches!(request.mode, CreateMode::Unknown(_)) {
+        return Err(MalformedMulti::TakesZxid);
+    }
+    if request.acl.is_none() {
+        return Err(MalformedMulti::TakesNoZxid);
+    }
+    if request.mode.has_ttl() {
+        return Err(MalformedMulti::TakesZxid);
+    }
+    match (request.mode, op) {
+        (CreateMode::Container, _) | (_, OpCode::CreateContainer) => Ok(CreateKind::Container),
+        (_, OpCode::Create2) => Ok(CreateKind::WithStat),
+        _ => Ok(CreateKind::Plain),
+    }
 }
 
 /// Returns the type of a change's result, which follows from the change and not from the request.

@@ -72,7 +72,6 @@ impl Ledger {
         call
     }
 
-    /// Records that a call has ended.
     pub(super) fn end_call(&mut self, call: u64) {
         self.pending_calls.remove(&call);
     }
@@ -108,7 +107,6 @@ impl Ledger {
         self.writes.iter().try_for_each(|(payload, write)| write.check(oracle.writes_of(payload).len()))
     }
 
-    /// Checks that every call has ended.
     pub(super) fn check_nothing_pending(&self) -> Result<(), Violation> {
         match self.pending_calls.values().next() {
             None => Ok(()),

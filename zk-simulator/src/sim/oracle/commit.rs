@@ -1,4 +1,7 @@
 //! Applies committed transactions to the [`Oracle`], and rejects those that contradict its history.
+//!
+//! The oracle is the committed history. It keeps every state of each node, a [`Life`] for each
+//! session, and a [`Deed`], the summary of its effects, for each transaction.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -13,11 +16,6 @@ use crate::sim::{
 };
 
 impl Oracle {
-    /// Applies a transaction.
-    ///
-    /// # Errors
-    ///
-    /// When the transaction contradicts the history.
     pub(crate) fn commit(&mut self, transaction: &Transaction) -> Result<(), Violation> {
         let Transaction { zxid, at, session, effects, is_late } = transaction;
         let zxid = *zxid;
@@ -26,6 +24,7 @@ impl Oracle {
             return Err(violation(zxid, format!("it comes behind {}", self.last)));
         }
         self.last = zxid;
+        // A write is late if a stalled server held it back while its session moved to another.
         if *is_late {
             self.late_writes.insert(zxid);
         }
@@ -165,18 +164,18 @@ impl Oracle {
         // A creation or deletion also triggers the child watches of the parent.
         if kind != WatchedEventKind::NodeDataChanged {
             if let Some(parent) = path::parent(path) {
-                self.withhold_if_hidden(zxid, parent);
+                self.withhold_if_unreadable(zxid, parent);
             }
         }
-        self.withhold_if_hidden(zxid, path);
+        self.withhold_if_unreadable(zxid, path);
         if kind == WatchedEventKind::NodeDeleted {
             self.set_hidden(path, false);
         }
         self.changes.push(Change { zxid, path: path.clone(), kind });
     }
 
-    /// Servers send no watch event for a node whose ACL lets no client read it.
-    fn withhold_if_hidden(&mut self, zxid: Zxid, path: &str) {
+    /// Servers send no watch event for a `hidden` node, whose ACL lets no client read it.
+    fn withhold_if_unreadable(&mut self, zxid: Zxid, path: &str) {
         if let Some(path) = self.hidden.get(path) {
             self.withheld_events.push((zxid, path.clone()));
         }

@@ -22,11 +22,10 @@ use crate::sim::{
 /// How often tasks may be polled without time passing.
 const MAX_POLLS_PER_INSTANT: u32 = 200_000;
 
-/// In one of this many runs, drivers get no clock, as in adapters that do not call
+/// In one of this many seeds, drivers get no clock, as in adapters that do not call
 /// [`set_clock`](zk_proto::client::Driver::set_clock).
 const WITHOUT_CLOCK_ONCE_IN: u64 = 7;
 
-/// A running process.
 pub(super) struct RunningProcess {
     pub(super) clock: Clock,
     pub(super) states: States,
@@ -142,6 +141,7 @@ impl Simulation {
         let mut net = self.net.borrow_mut();
         net.trace_line(|| format!("P{process} starts"));
         let now = net.now;
+        // The process could not reach any server before its start.
         net.record_unreachable(process, now);
         if self.config.faults.contains(Fault::Skew) {
             net.record_fault(Fault::Skew);
@@ -153,7 +153,6 @@ impl Simulation {
         self.net.borrow_mut().event_queue.add(at, SimEvent::StartProcess);
     }
 
-    /// Removes a process that has ended.
     fn remove_process(&mut self, process: u32) {
         let Some(running) = self.running.remove(&process) else { return };
         let mut net = self.net.borrow_mut();
@@ -191,12 +190,10 @@ impl Simulation {
         self.running.iter().filter(|(_, running)| running.is_paused).map(|(process, _)| *process).collect()
     }
 
-    /// Returns the running processes.
     pub(super) fn processes(&self) -> Vec<u32> {
         self.running.keys().copied().collect()
     }
 
-    /// Inspects the client of a process.
     pub(super) fn inspect(&self, process: u32) -> Option<Inspection> {
         self.running.get(&process).map(|running| running.states.inspect())
     }

@@ -178,6 +178,7 @@ impl Variant {
     }
 }
 
+/// Ends the name of any variant but `Basic`.
 const SECOND_VARIANT_SUFFIX: &str = "-after";
 
 impl Injection {
@@ -188,7 +189,6 @@ impl Injection {
         Fault::ALL.into_iter().flat_map(variants).filter(move |injection| injection.is_applicable(context))
     }
 
-    /// Returns whether this fault can be injected in this context.
     pub(super) fn is_applicable(self, context: FaultContext) -> bool {
         let is_request = self.point.kind == PointKind::Request;
         if context.is_fault_exempt {
@@ -298,7 +298,6 @@ impl FaultPlan {
         }
     }
 
-    /// Returns this plan with one more fault.
     pub(crate) fn with_fault(&self, injection: Injection) -> Self {
         Self { injections: self.injections.iter().copied().chain([injection]).collect() }
     }

@@ -77,8 +77,8 @@ fn run(kind: ReadOnly, steps: usize) -> ServerPair {
     let builder = builder.property("localSessionsEnabled", has_local_sessions.to_string());
     let ensemble = builder.start_ensemble(3).expect("an ensemble starts");
     let real = ensemble.server(0);
-    // Find out how far the real server's zxids are ahead. A failed write changes no node, but its
-    // reply has the current zxid.
+    // To compare replies, the pair must know how far the real server's zxids are ahead. A failed
+    // write changes no node, but its reply has the current zxid.
     let mut probe =
         Client::handshake(real.address(), &connect_request(LONG_TIMEOUT_MS)).expect("a server takes new sessions");
     let request = DeleteRequest { path: text("/none"), version: -1 };

@@ -1,12 +1,13 @@
 //! Checks that watches report every change, and before any reply that shows it.
 //!
-//! Between two reads of a node, a watch must have reported as many changes as the versions differ
-//! by, unless it said that it may have missed some. The next read must show each reported change.
+//! If two reads of a node show versions 4 and 7, a persistent watch must have reported at most 3
+//! changes when the second read began, and at least 3 when it ended. Periods in which the watch
+//! said that it may have missed changes are exempt.
 
 use super::Violation;
 use crate::chaos::history::{History, Observation};
 
-/// Compares the events of persistent, recursive and one-shot watches with the reads.
+/// Compares watch events with reads. Returns the number of comparisons.
 pub(super) fn check(history: &History, violations: &mut Vec<Violation>) -> usize {
     let mut compared = 0;
     for observation in &history.observations {
@@ -15,20 +16,20 @@ pub(super) fn check(history: &History, violations: &mut Vec<Violation>) -> usize
                 path,
                 from: old_version,
                 to: new_version,
-                before: events_before_read,
-                events: events_after_read,
+                before: events_at_start,
+                events: events_at_end,
                 ..
             } => {
                 compared += 1;
                 let changes = new_version.wrapping_sub(*old_version);
-                if *events_after_read < changes {
+                if *events_at_end < changes {
                     let what =
-                        format!("{path} has changed {changes} times, and the watch has reported {events_after_read}");
+                        format!("{path} has changed {changes} times, and the watch has reported {events_at_end}");
                     violations.push(Violation::of_observation("watches", what, observation));
                 }
-                if *events_before_read > changes {
+                if *events_at_start > changes {
                     let what = format!(
-                        "{path} has changed {changes} times, and the watch had reported {events_before_read} before"
+                        "{path} has changed {changes} times, and the watch had reported {events_at_start} before"
                     );
                     violations.push(Violation::of_observation("watches", what, observation));
                 }

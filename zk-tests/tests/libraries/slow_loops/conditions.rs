@@ -16,12 +16,12 @@ pub(super) struct Conditions {
     pub(super) pass_time: Duration,
     /// How often another session changes the watched node in each pass.
     pub(super) events_per_pass: usize,
-    /// The program makes a call in one of this many passes.
+    /// The program makes a call in one of this many passes. A run has `TRAFFIC_PASSES` with calls.
     pub(super) call_interval: usize,
     pub(super) request_timeout: Option<Duration>,
     /// Whether a client has a timer that is due in each pass.
     pub(super) has_ticker: bool,
-    /// Whether a client's calls come from another thread, in the middle of a turn.
+    /// Whether a client's calls come from another thread, in the middle of a pass.
     pub(super) calls_from_thread: bool,
     /// The most bytes that the stream accepts in one write.
     pub(super) max_bytes_per_write: usize,

@@ -31,7 +31,6 @@ pub(crate) enum ServerProtocol {
     FixedBytes(Vec<u8>),
 }
 
-/// Returns the cryptography provider of the tests.
 pub(crate) fn provider() -> Arc<CryptoProvider> {
     #[allow(deprecated, reason = "nothing here needs post-quantum algorithms")]
     Arc::new(ring::default_provider())
@@ -162,7 +161,6 @@ impl SessionAndServer {
         self.pending_writes.insert(number);
     }
 
-    /// Returns the current link.
     pub(crate) fn link(&self) -> LinkId {
         self.server_end.as_ref().expect("it is connected").link
     }

@@ -192,6 +192,7 @@ fn a_slow_event_causes_no_disconnect() {
         let writer = cluster.reliable().connect().await?;
         let client = cluster.connect().await?;
         let (_, mut watcher) = client.exists("/news").watch().await?;
+        // Stay idle for many heartbeats.
         sleep_secs(103).await;
 
         let start = Instant::now();
@@ -325,6 +326,7 @@ fn a_process_is_paused_and_crashed_with_its_tasks_and_clients() {
                 let log = log.clone();
                 let captured_cluster = captured_cluster.clone();
                 async move {
+                    // Both belong to the process, whichever handle connects them.
                     let clients = [process.connect().await?, captured_cluster.connect().await?];
                     let ticks = process.spawn(async move {
                         while log.send(start.elapsed().as_secs()).is_ok() {

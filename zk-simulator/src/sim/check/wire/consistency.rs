@@ -17,7 +17,7 @@ pub(super) struct Reply<'a> {
     pub(super) session: SessionId,
     pub(super) zxid: Zxid,
     pub(super) err: ErrorCode,
-    /// The committed history.
+    /// The committed history. `deed(zxid)` returns what a transaction did.
     pub(super) oracle: &'a Oracle,
 }
 

@@ -55,14 +55,14 @@ impl Actor {
                 let check = CheckWatches { path, watcher_type: WatcherType::Any };
                 _ = self.call("check watches", client.request(check), mode).await;
             }
-            // 6 and 7 use the older operations, whose replies have no `Stat`.
+            // Two older operations, whose replies have no `Stat`.
             6 => _ = self.call("list plainly", client.request(GetChildren::new(path)), mode).await,
             7 => {
                 let payload = self.unique_payload();
                 let create = Create(Create2::new(path, payload.clone()));
                 _ = self.checked_write(format!("create {path} plainly"), &payload, client.request(create), mode).await;
             }
-            // 8 to 10 are invalid: a relative path, conflicting modes, and 2 MiB of data.
+            // Three invalid calls: a relative path, conflicting modes, and 2 MiB of data.
             8 => _ = self.call("something invalid", client.get_data("no/path"), mode).await,
             9 => _ = self.call("two modes", client.create(path, "").container().ephemeral(), mode).await,
             10 => {

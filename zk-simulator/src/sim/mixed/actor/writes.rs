@@ -72,6 +72,7 @@ impl Actor {
         let kind = self.process.below(5);
         let version = self.process.below(3);
         let version = i32::try_from(version).unwrap_or_default();
+        // `checked_write` below records only the first payload in the ledger.
         let record_second_write = || self.record_write(&second_payload, "a part of a multi");
         let multi = self.client.multi();
         let call = match kind {
@@ -86,9 +87,10 @@ impl Actor {
                 multi.set_data(path, payload.clone(), None).create_with(create)
             }
             3 => multi.set_data(path, payload.clone(), None).delete(&child, None),
-            _ => multi
-                .op(Op::Create(Create2::new(&child, payload.clone()).mode(CreateMode::Container)))
-                .check(path, None),
+            _ => {
+                let create = Create2::new(&child, payload.clone()).mode(CreateMode::Container);
+                multi.op(Op::Create(create)).check(path, None)
+            }
         };
         let results =
             self.checked_write(format!("multi {kind} on {path}"), &payload, call, self.draw_call_mode()).await;
@@ -113,10 +115,10 @@ impl Actor {
             sent.push((payload.clone(), self.client.set_data(&path, payload).send()));
         }
         // Sometimes appends an unsupported operation, on which the server closes the connection.
-        let unknown = self.process.once_in(12).then(|| self.client.request(UnsupportedRequest).send());
+        let unsupported = self.process.once_in(12).then(|| self.client.request(UnsupportedRequest).send());
         self.check_reply_order(sent).await;
-        if let Some(unknown) = unknown {
-            if let Err(error) = unknown.await {
+        if let Some(unsupported) = unsupported {
+            if let Err(error) = unsupported.await {
                 self.count_error(&error);
             }
         }
@@ -128,7 +130,8 @@ impl Actor {
         // The index and the zxid of the nearest later write that has succeeded.
         let mut later_success: Option<(usize, Zxid)> = None;
         for (index, (payload, pending)) in sent.into_iter().enumerate().rev() {
-            let result = if later_success.is_none() { Some(pending.await) } else { now_or_never(pending) };
+            let must_be_ready = later_success.is_some();
+            let result = if must_be_ready { now_or_never(pending) } else { Some(pending.await) };
             let Some(result) = result else {
                 self.process.fail(
                     "order",

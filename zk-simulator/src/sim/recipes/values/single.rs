@@ -45,7 +45,7 @@ impl Script for Values {
     fn start(worker: Worker<Self>) {
         for path in VALUES {
             worker.spawn(worker.clone().watch(path));
-            worker.spawn(worker.clone().write(path));
+            worker.spawn(worker.clone().write_randomly(path));
         }
     }
 }
@@ -53,16 +53,9 @@ impl Script for Values {
 impl Worker<Values> {
     /// Subscribes to a value, checks some views, and starts over.
     async fn watch(self, path: &str) {
-        let check = |previous: &SharedView<u64>, seen: &SharedView<u64>| {
-            self.count_if(seen.is_stale(), "seen stale");
-            if let Some(seen) = Seen::of_value(seen) {
-                return self.check_viewed_value(path, Seen::of_value(previous), seen);
-            }
-            self.count("seen absent");
-            self.require(seen.value().is_none() && seen.rejected().is_none(), || format!("{path} is absent: {seen:?}"));
-        };
-        let is_newest = |seen: &SharedView<u64>, oracle: &Oracle| {
-            seen.set_by() == oracle.node(path).map(|node| node.mzxid) && !seen.is_stale()
+        let is_newest = |view: &SharedView<u64>, oracle: &Oracle| {
+            let committed_mzxid = oracle.node(path).map(|node| node.mzxid);
+            view.set_by() == committed_mzxid && !view.is_stale()
         };
         while self.is_active() {
             let value = SharedValue::new(&self.client, path, Decimal).expect("the path is valid");
@@ -71,7 +64,7 @@ impl Worker<Values> {
                 MAX_CHANGES,
                 || value.current(),
                 async |previous| value.changed(previous).await,
-                check,
+                |previous, view| self.check_value_view(path, previous, view),
                 is_newest,
             )
             .await;
@@ -79,11 +72,20 @@ impl Worker<Values> {
         self.wait_for_shutdown().await;
     }
 
-    /// Changes the value in random ways.
-    async fn write(self, path: &str) {
+    fn check_value_view(&self, path: &str, previous: &SharedView<u64>, view: &SharedView<u64>) {
+        self.count_if(view.is_stale(), "seen stale");
+        if let Some(existing_node) = Seen::of_value(view) {
+            self.check_viewed_value(path, Seen::of_value(previous), existing_node);
+        } else {
+            self.count("seen absent");
+            self.require(view.value().is_none() && view.rejected().is_none(), || format!("{path} is absent: {view:?}"));
+        }
+    }
+
+    async fn write_randomly(self, path: &str) {
         let value = SharedValue::new(&self.client, path, Decimal).expect("the path is valid");
-        let write = async || {
-            let seen = value.current();
+        let write_once = async || {
+            let view = value.current();
             let new = self.below(5) as u64;
             let _hang_guard = self.detect_hang(format!("to write {path}"));
             let scope = self.call_scope(&[path]);
@@ -97,13 +99,14 @@ impl Worker<Values> {
                     self.count_if(is_cancelled, "dropped");
                 }
                 _ => {
-                    let outcome = value.compare_and_set(&seen, &new).await;
+                    let outcome = value.compare_and_set(&view, &new).await;
                     let Some(zxid) = self.count_compare_and_set(&scope, outcome) else { return };
-                    let is_valid = self.oracle(|oracle| was_swap_valid(oracle, path, zxid, seen.set_by()));
-                    self.require(is_valid, || format!("{zxid} has set {path}, which was not {seen:?}"));
+                    // The write succeeded, so it must have replaced the state in `view`.
+                    let is_valid = self.oracle(|oracle| was_swap_valid(oracle, path, zxid, view.set_by()));
+                    self.require(is_valid, || format!("{zxid} has set {path}, which was not {view:?}"));
                 }
             }
         };
-        self.repeat_then_idle(Pause { max_ms: 800 }, write).await;
+        self.repeat_then_idle(Pause { max_ms: 800 }, write_once).await;
     }
 }
