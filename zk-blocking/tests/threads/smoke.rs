@@ -63,7 +63,7 @@ fn a_reply_near_the_size_limit_is_received() {
     let (_server, client) = server_and_client();
     wait_or_panic(client.create("/list", b"")).unwrap();
     let name = "n".repeat(200);
-    // The limit is 4 MiB. Each name also has a 10-digit sequence number and a 4-byte length.
+    // Just under 4 MiB. Each name also has a 10-digit sequence number and a 4-byte length.
     let children = 4_100_000 / (name.len() + 10 + 4);
     let created: Vec<_> =
         (0..children).map(|_| client.create(&format!("/list/{name}"), b"").sequential().send()).collect();

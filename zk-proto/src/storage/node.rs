@@ -14,9 +14,9 @@ use crate::{
 pub struct Node {
     /// Its data.
     pub data: Option<Bytes>,
-    /// The access control list. `None` when no file so far contains it.
+    /// The access control list. `None` if no snapshot or log read so far has it.
     pub acl: Option<AclList>,
-    /// The metadata. If no file so far contains the node's creation, only the fields about its data
+    /// The metadata. If no file read so far has the node's creation, only the fields about its data
     /// are known, and the others are zero.
     pub stat: StatPersisted,
     /// The number of children in this tree.

@@ -88,7 +88,7 @@ fn logical_lines(text: &str) -> Vec<(usize, Vec<String>)> {
         if backslashes % 2 == 0 {
             parts.push(line.into());
             lines.push((first, mem::take(&mut parts)));
-        } else if line.len() > 1 {
+        } else if line != "\\" {
             parts.push(line[..line.len() - 1].into());
         }
     }

@@ -1,7 +1,8 @@
 //! Runs each [kind of recipe](Recipe) with a fault at every one of its requests: a refusal, or a
 //! lost request, reply or session.
 //!
-//! Faults affect only `env.client`.
+//! Faults affect only `env.client`. In one of them, a stalled server applies a write *late*, after
+//! the client has left it. `none_if_injected_error` panics on errors that no fault explains.
 
 use super::{
     fault_injection::{with_each_fault, with_each_write_applied_late},
@@ -17,23 +18,22 @@ pub(super) fn check(name: &str, recipe: &Recipe) {
         with_each_write_applied_late(async |env| repeat_after_other_client(&env, recipe).await);
     }
 
-    let mut written = Vec::new();
-    match recipe {
-        Recipe::Exclusive(recipe) => {
-            written.extend(run_with_faults(async |env| wait_and_lose(env, recipe).await));
-            written.extend(run_with_faults(async |env| acquire_and_release(env, recipe).await));
-        }
-        Recipe::Watching(recipe) => written = run_with_faults(async |env| follow_changes(env, recipe).await),
-        Recipe::KeptNode(keep) => {
-            written.extend(run_with_faults(async |env| keep_and_remove(env, keep(&env.client)).await));
-            written.extend(run_with_faults(async |env| keep_for_a_moment(env, keep(&env.client)).await));
-        }
-        Recipe::Waiting(recipe) => written = run_with_faults(async |env| wait_until_unblocked(env, recipe).await),
-        Recipe::OneShot(new) => written = run_with_faults(async |env| call_once(env, *new).await),
-        Recipe::CountedWrite(recipe) => {
-            written = run_with_faults(async |env| check_write_count(env, name, recipe).await);
-        }
-    }
+    let written = match recipe {
+        Recipe::Exclusive(recipe) => [
+            run_with_faults(async |env| wait_and_lose(env, recipe).await),
+            run_with_faults(async |env| acquire_and_release(env, recipe).await),
+        ]
+        .concat(),
+        Recipe::Watching(recipe) => run_with_faults(async |env| follow_changes(env, recipe).await),
+        Recipe::KeptNode(keep) => [
+            run_with_faults(async |env| keep_and_remove(env, keep(&env.client)).await),
+            run_with_faults(async |env| keep_for_a_moment(env, keep(&env.client)).await),
+        ]
+        .concat(),
+        Recipe::Waiting(recipe) => run_with_faults(async |env| wait_until_unblocked(env, recipe).await),
+        Recipe::OneShot(make_call) => run_with_faults(async |env| call_once(env, *make_call).await),
+        Recipe::CountedWrite(recipe) => run_with_faults(async |env| check_write_count(env, name, recipe).await),
+    };
     assert_writes_match_allowed_roots(name, &written);
 }
 
@@ -91,7 +91,7 @@ async fn repeat_after_other_client(env: &TestEnv, recipe: &Recipe) {
         Recipe::Exclusive(_) | Recipe::Watching(_) => {}
         Recipe::KeptNode(keep) => keep_after_other_client(env, *keep).await,
         Recipe::Waiting(recipe) => block_after_other_client(env, recipe).await,
-        Recipe::OneShot(new) => call_after_other_client(env, *new).await,
+        Recipe::OneShot(make_call) => call_after_other_client(env, *make_call).await,
         Recipe::CountedWrite(recipe) => write_after_other_client(env, recipe).await,
     }
 }
@@ -104,7 +104,7 @@ async fn keep_after_other_client(env: &TestEnv, keep: fn(&Client) -> Box<dyn Kee
     theirs.remove().await.unwrap();
     ours.remove().await.unwrap();
     env.wait_for_retries().await;
-    // Both handles have removed their node, so none with their data, "mine", may remain.
+    // The data of a kept node contains "mine".
     let is_kept = |path: &&String| String::from_utf8_lossy(&env.data(path).unwrap()).contains("mine");
     assert_eq!(env.recipe_nodes().iter().find(is_kept), None);
 }
@@ -128,9 +128,9 @@ async fn block_after_other_client(env: &TestEnv, recipe: &Waiting) {
     assert_eq!(env.recipe_nodes().into_iter().find(was_deleted), None);
 }
 
-async fn call_after_other_client(env: &TestEnv, new: fn(&Client) -> Calls) {
-    new(&env.other_client)().await.unwrap();
-    let result = new(&env.client)().await;
+async fn call_after_other_client(env: &TestEnv, make_call: fn(&Client) -> Calls) {
+    make_call(&env.other_client)().await.unwrap();
+    let result = make_call(&env.client)().await;
     let client_error = result.as_ref().err().and_then(|error| error.downcast_ref::<Error>());
     let found_their_node = client_error.is_some_and(|error| error.code() == Some(ErrorCode::NodeExists));
     if !found_their_node {
@@ -249,8 +249,8 @@ async fn wait_until_unblocked(env: &TestEnv, recipe: &Waiting) {
     }
 }
 
-async fn call_once(env: &TestEnv, new: fn(&Client) -> Calls) {
-    check_outcome(env, new(&env.client)().await);
+async fn call_once(env: &TestEnv, make_call: fn(&Client) -> Calls) {
+    check_outcome(env, make_call(&env.client)().await);
 }
 
 /// Checks that the number of applied writes matches the reported outcomes. Makes two calls in

@@ -92,6 +92,7 @@ impl Queries for (Candidate, Term) {
 /// A partition has the methods of the lock guard that it holds, and `ended`.
 impl Queries for (Partition, Share) {
     fn queries(&self) -> Vec<NamedQuery<'_>> {
-        self.0.held().queries().into_iter().chain([wait("ended", self.0.ended())]).collect()
+        let (partition, _) = self;
+        partition.held().queries().into_iter().chain([wait("ended", partition.ended())]).collect()
     }
 }

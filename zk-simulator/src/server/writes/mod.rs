@@ -60,13 +60,13 @@ impl Server {
     }
 
     /// Applies a change that has passed all checks. It fails only if this server has a bug.
-    fn apply(&mut self, change: Change, zxid: Zxid, time: i64) -> Result<ReplyBody<'static>, ErrorCode> {
+    fn apply(&mut self, change: Change, zxid: Zxid, wall_ms: i64) -> Result<ReplyBody<'static>, ErrorCode> {
         let answer = match change {
             Change::Create { kind, path, data, acl, owner, parent_cversion } => {
                 let path: std::sync::Arc<str> = path.into();
                 let acl = self.tree.intern_acl(acl);
                 let creation = Creation { path: path.clone(), data, acl: acl.clone(), owner, parent_cversion };
-                let created = self.tree.create(creation, zxid, time);
+                let created = self.tree.create(creation, zxid, wall_ms);
                 let (stat, parent_acl) = created.ok_or(ErrorCode::DataInconsistency)?;
                 if let Owner::Session(session) = owner {
                     if let Some(session) = self.sessions.get_mut(session) {
@@ -85,7 +85,7 @@ impl Server {
                 ReplyBody::Empty
             }
             Change::SetData { path, data, version } => {
-                let changed = self.tree.set_data(&path, data, version, zxid, time);
+                let changed = self.tree.set_data(&path, data, version, zxid, wall_ms);
                 let (stat, acl) = changed.ok_or(ErrorCode::DataInconsistency)?;
                 self.fire(WatchList::Data, &path, EventType::NodeDataChanged, &acl, zxid);
                 ReplyBody::Stat(stat)

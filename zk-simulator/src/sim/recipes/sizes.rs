@@ -104,7 +104,8 @@ impl Script for Nodes {
             }
         }
         let mut limits = Limits::default();
-        limits.receive_frame_bytes = process.choose(&[4 << 20, limits.receive_frame_bytes]);
+        let low_reply_limit = 4 << 20;
+        limits.receive_frame_bytes = process.choose(&[low_reply_limit, limits.receive_frame_bytes]);
         builder.limits(limits)
     }
 
@@ -118,7 +119,7 @@ impl Script for Nodes {
     }
 }
 
-/// Returns whether this is the one process of the run that has `IDENTITIES` identities.
+/// One arbitrary process of the run has `IDENTITIES` identities.
 fn has_many_identities(process: &Process) -> bool {
     process.number() == 3
 }
@@ -155,7 +156,7 @@ impl Worker<Nodes> {
 
     async fn create_missing_nodes(&self) {
         // Only one process does this at a time. The creates of a second one would fail, but still
-        // transfer all their data. `pending_calls` lists the calls of all processes.
+        // transfer all their data. `detect_hang` adds the label to the shared `pending_calls`.
         const LABEL: &str = "to fill";
         if self.pending_calls.all().iter().any(|call| call.value == LABEL) {
             return;
@@ -213,22 +214,18 @@ impl Worker<Nodes> {
         self.check_batched(results);
     }
 
-    /// Checks the results of the writes, and their order.
+    /// Checks that each write was applied at most once, as its result says, and in call order.
     fn check_batched(&self, results: Vec<BatchedWrite>) {
         let mut last_zxid: Option<Zxid> = None;
         let mut last_version: Option<i32> = None;
         for BatchedWrite { data, result } in results {
             // The transactions in the committed history that wrote this data.
             let zxids = self.oracle(|oracle| oracle.writes_of(data.as_bytes()).to_vec());
+            self.count_if(matches!(result, Some(Ok(OpResult::DataSet(_)))), "batched");
             let is_consistent = match &result {
-                Some(Ok(OpResult::DataSet(stat))) => {
-                    self.count("batched");
-                    let is_written_once = zxids == [stat.mzxid];
-                    let is_old_version = last_version.is_some_and(|last| stat.version <= last);
-                    if is_written_once {
-                        last_version = Some(stat.version);
-                    }
-                    is_written_once && !is_old_version
+                Some(Ok(OpResult::DataSet(stat))) if zxids == [stat.mzxid] => {
+                    let previous_version = last_version.replace(stat.version);
+                    previous_version.is_none_or(|previous| previous < stat.version)
                 }
                 Some(Ok(_)) => false,
                 Some(Err(error)) if error.is_certainly_not_applied() => zxids.is_empty(),
@@ -291,7 +288,6 @@ impl Worker<Nodes> {
         }
     }
 
-    /// Sends a read for each node, and for some a second one.
     fn send_reads(&self, nodes: Range<usize>) -> Vec<ResponseFuture<(Bytes, Stat)>> {
         let read = |node| self.client.get_data(&path(node)).send();
         let read_once_or_twice = |node| {

@@ -48,6 +48,7 @@ const LEFTOVER_SESSION_LIMIT: Duration = Duration::from_secs(40);
 pub(super) struct Simulation {
     seed: u64,
     config: Config,
+    /// A load test has slow connections and servers instead of faults.
     is_load_test: bool,
     pub(super) net: Rc<RefCell<Net>>,
     ensemble: Ensemble,
@@ -78,7 +79,6 @@ impl Simulation {
     pub(super) fn new(seed: u64, config: &Config, workload: &dyn Workload) -> Self {
         let is_load_test = workload.is_load_test();
         let config = Config { faults: if is_load_test { Faults::NONE } else { config.faults }, ..config.clone() };
-        // Build the ensemble and the network.
         let mut rng = Rng::new(seed);
         let servers = rng.between(*config.servers.start(), *config.servers.end()).clamp(1, 200);
         let has_dead_address = |rng: &mut Rng| rng.once_in(4) && config.faults.contains(Fault::DeadAddress);
@@ -124,7 +124,6 @@ impl Simulation {
         }
     }
 
-    /// Runs the simulation to its end.
     pub(super) fn run(mut self) -> Result<Report, Failure> {
         match self.run_phases() {
             Ok(()) => {
@@ -285,7 +284,6 @@ fn draw_capacity(is_load_test: bool, seed: u64) -> Option<Capacity> {
     }
 }
 
-/// Draws the properties of the ensemble.
 fn draw_ensemble(servers: usize, rng: &mut Rng) -> EnsembleOptions {
     EnsembleOptions {
         servers,

@@ -2,7 +2,7 @@
 //! and how to repeat it.
 //!
 //! `explore` runs a test many times, with different faults. A step is one line of the report, such
-//! as a request or a watch event.
+//! as a request or a watch event. A point is a step at which a fault can be injected.
 
 use std::{error::Error, fmt, thread, time::Duration};
 
@@ -116,15 +116,15 @@ impl Report<'_> {
     fn hints(&self, cause: &FailureCause, difference: Option<&Difference>) -> Vec<String> {
         let injections = &self.run.plan.injections;
         let mut lines = Vec::new();
-        // The test may have checked its result before the client had recovered from a fault.
+        // Waiting for the client to recover would not help a test that loops or is stuck.
         let loops_or_is_stuck = matches!(cause, FailureCause::StepLimit(_) | FailureCause::Stalled(_));
-        let lasting_fault = if loops_or_is_stuck { None } else { self.run.unrecovered_fault };
+        let unrecovered_fault = if loops_or_is_stuck { None } else { self.run.unrecovered_fault };
         if let Some(difference) = difference {
             lines.push("the run also differs from an earlier one before its fault, so it may not repeat:".to_owned());
             lines.extend(describe_difference(difference));
         } else if self.run.client_processes.is_empty() {
             lines.push(format!("no client has connected to the cluster\n{HOW_TO_CONNECT}"));
-        } else if let Some(lasting) = lasting_fault {
+        } else if let Some(lasting) = unrecovered_fault {
             lines.push(advise_waiting(lasting, self.run.elapsed));
         } else if matches!(cause, FailureCause::Error(_)) && !injections.is_empty() {
             lines.push(
@@ -133,8 +133,9 @@ impl Report<'_> {
             );
         }
         let has_task_panicked = matches!(cause, FailureCause::Panic { is_in_task: true, .. });
-        let suspects_spawned_task = has_task_panicked || lasting_fault.is_none();
-        if suspects_spawned_task && injections.iter().any(|injection| self.halts_process(injection)) {
+        let may_have_checked_too_early = unrecovered_fault.is_some() && !has_task_panicked;
+        let has_halted_process = injections.iter().any(|injection| self.halts_process(injection));
+        if has_halted_process && !may_have_checked_too_early {
             lines.push("tasks of tokio::spawn do not stop with a process; those of process.spawn do".to_owned());
         }
         lines
@@ -144,7 +145,6 @@ impl Report<'_> {
         matches!(injection.fault, Fault::Paused | Fault::Crashed) && self.process_name(injection.point.client).is_some()
     }
 
-    /// Reports a run that has not ended.
     pub(super) fn stalled(&self, real: Duration, consequence: &str) -> Failure {
         let mut lines = vec![format!("explore: the run {} seems stuck: {}", self.run.plan.name(), self.faults())];
         lines.extend(self.steps());
@@ -153,7 +153,6 @@ impl Report<'_> {
         self.failure(&lines)
     }
 
-    /// Returns the hint on how to repeat this run.
     fn rerun_hint(&self) -> String {
         // The test harness names the thread of a test after it.
         let test = thread::current().name().filter(|name| *name != "main").map(|name| format!(" {name}"));
@@ -190,7 +189,6 @@ impl Report<'_> {
         self.failure(&lines)
     }
 
-    /// Describes the run's planned faults.
     pub(super) fn faults(&self) -> String {
         let faults =
             self.run.plan.injections.iter().map(|injection| injection.describe(&self.describe_point(injection.point)));
@@ -284,6 +282,7 @@ fn seconds(time: Duration) -> String {
 fn outcome(step: &Step) -> String {
     let Some(injection) = step.fault else { return step.outcome.clone() };
     let effect = match injection.fault {
+        // The recorded outcome already describes these.
         Fault::Lost | Fault::Throttled => return step.outcome.clone(),
         Fault::Slow if injection.variant == Variant::AfterRequest => "the reply is delayed",
         Fault::Slow => return "delayed".to_owned(),

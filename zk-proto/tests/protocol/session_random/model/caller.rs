@@ -68,7 +68,7 @@ impl RandomRun {
         let tag = self.new_tag();
         let options = self.options(read.is_some());
         let read = read.map(|(read, path)| (read, self.server_path(&options, path)));
-        // Reads with a small declared size may be batched.
+        // The session may batch reads whose caller declares a small maximum node size.
         let max_node_bytes =
             if options.resend { self.rng.choose(&[0, 1000, 1000, NEVER_BATCHED]) } else { NEVER_BATCHED };
         if let Ok(id) = self.session.submit_small(request, max_node_bytes, tag, options) {

@@ -13,7 +13,7 @@ use crate::sim::futures::{cancel_after_polls, until_phase};
 use crate::sim::recipes::registry::Registry;
 use crate::sim::recipes::script::{Script, Worker};
 use crate::sim::recipes::task::{CancelOdds, Task};
-use crate::sim::{Oracle, Phase, Violation};
+use crate::sim::{NodeState as CommittedNode, Oracle, Phase, Violation};
 
 /// The nodes that clients cache.
 const NODES: [&str; 3] = ["/followed", "/above/a", "/above/b"];
@@ -56,8 +56,9 @@ impl Script for NodeCaches {
         let task = worker.task.clone();
         worker.spawn(async move {
             task.create_empty_nodes(&["/above"]).await;
-            // At depth 0, this creates no children.
-            edit_randomly(task, &NODES, &["x", "y"], 0).await;
+            let child_names = ["x", "y"];
+            let child_depth = 0;
+            edit_randomly(task, &NODES, &child_names, child_depth).await;
         });
     }
 
@@ -82,8 +83,7 @@ impl Script for NodeCaches {
     }
 }
 
-/// Returns whether the cache's state, `view`, equals `node`, a state from the committed history.
-fn view_matches(node: Option<&crate::sim::NodeState>, view: &NodeState) -> bool {
+fn view_matches(node: Option<&CommittedNode>, view: &NodeState) -> bool {
     match (node, view) {
         (None, NodeState::Absent) => true,
         (Some(node), NodeState::Present { data, stat }) => {
@@ -117,11 +117,14 @@ impl Worker<NodeCaches> {
             if self.have_faults_ended() {
                 break;
             }
-            let changed =
-                cancel_after_polls(cache.changed(view), self.draw_poll_limit(CancelOdds { once_in: 4, max_polls: 4 }));
-            let Some(outcome) = until_phase(self, Phase::Settling, changed).await else { break };
-            match outcome {
-                Some(Ok(next)) => check_next_view(self, path, view, next),
+            let max_polls = self.draw_poll_limit(CancelOdds { once_in: 4, max_polls: 4 });
+            let changed = cancel_after_polls(cache.changed(view), max_polls);
+            let Some(result_unless_cancelled) = until_phase(self, Phase::Settling, changed).await else { break };
+            match result_unless_cancelled {
+                Some(Ok(next)) => {
+                    check_next_view(self, path, view, &next);
+                    *view = next;
+                }
                 Some(Err(error)) => {
                     self.require(self.has_client_ended(), || format!("the cache ends before its client: {error}"));
                     self.count("over with its client");
@@ -138,14 +141,15 @@ impl Worker<NodeCaches> {
         let entry = self.shared.final_caches.add(self, (cache, RefCell::new(view.clone())));
         let (cache, reported) = &entry.value;
         while let Some(Ok(next)) = until_phase(self, Phase::Leaving, cache.changed(&view)).await {
-            check_next_view(self, path, &mut view, next);
+            check_next_view(self, path, &view, &next);
+            view = next;
             reported.replace(view.clone());
         }
     }
 }
 
-/// Checks `next`, counts how it differs from `view`, and then stores it in `view`.
-fn check_next_view(task: &Task, path: &str, view: &mut NodeView, next: NodeView) {
+/// Checks that `next` is a committed state, and not older than `view`.
+fn check_next_view(task: &Task, path: &str, view: &NodeView, next: &NodeView) {
     let checked = task.oracle(|oracle| match &next.node {
         NodeState::Present { stat, .. } if !view_matches(oracle.node_at(path, stat.mzxid), &next.node) => {
             Err(Violation::new("node cache", format!("{path} was never so: {next:?}")))
@@ -154,6 +158,10 @@ fn check_next_view(task: &Task, path: &str, view: &mut NodeView, next: NodeView)
         NodeState::Unknown | NodeState::Absent | NodeState::Present { .. } => Ok(()),
     });
     task.expect(checked);
+    check_order_and_count_changes(task, path, view, next);
+}
+
+fn check_order_and_count_changes(task: &Task, path: &str, view: &NodeView, next: &NodeView) {
     match (&view.node, &next.node) {
         (NodeState::Present { stat: old, .. }, NodeState::Present { stat: new, .. }) => {
             if (new.czxid, new.mzxid) < (old.czxid, old.mzxid) {
@@ -173,5 +181,4 @@ fn check_next_view(task: &Task, path: &str, view: &mut NodeView, next: NodeView)
         (true, false) => task.count("not stale any more"),
         (false, false) | (true, true) => {}
     }
-    *view = next;
 }

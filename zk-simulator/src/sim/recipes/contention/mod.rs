@@ -34,7 +34,7 @@ struct AttemptWeights {
 
 struct AcquirePlan {
     attempt: Attempt,
-    /// Whether an operator deletes one of the recipe's nodes during the attempt.
+    /// Whether one of the recipe's nodes is deleted during the attempt, as if by hand.
     operator_interferes: bool,
 }
 
@@ -62,22 +62,23 @@ fn check_all_free(parents: &[&str], oracle: &Oracle) -> Result<(), Violation> {
 /// # Locks and semaphores
 impl Task {
     fn draw_plan(&self, weights: AttemptWeights, max_polls_before_cancel: usize) -> AcquirePlan {
-        const FIRST_WAIT: usize = 3;
-        let with_interference = FIRST_WAIT..FIRST_WAIT + weights.waits_with_interference;
-        let choice = self.below(with_interference.end + weights.waits);
-        let attempt = match choice {
+        let mut operator_interferes = false;
+        let attempt = match self.below(3 + weights.waits_with_interference + weights.waits) {
             0 => Attempt::Try,
             1 => Attempt::Timeout(self.millis(1, 3_000)),
             2 => Attempt::Cancel(self.below(max_polls_before_cancel)),
-            _ => Attempt::Wait,
+            choice => {
+                operator_interferes = choice < 3 + weights.waits_with_interference;
+                Attempt::Wait
+            }
         };
-        AcquirePlan { attempt, operator_interferes: with_interference.contains(&choice) }
+        AcquirePlan { attempt, operator_interferes }
     }
 
     /// Awaits `call`, or cancels it if `attempt` says so. Returns the guard if it succeeds.
     ///
-    /// `roots` are the subtrees that the call uses, and `stays_in_session` is whether the recipe
-    /// was built with `stay_in_session`. The errors of locks convert to `SemaphoreError` too.
+    /// An error must be explained by a fault, such as a refusal in the subtrees at `roots`. Lock
+    /// errors convert to `SemaphoreError`, so one match covers both recipes.
     async fn acquire<G, E: Into<SemaphoreError>>(
         &self,
         roots: &[&str],
@@ -106,7 +107,6 @@ impl Task {
         None
     }
 
-    /// Drops a guard or awaits its release, at random.
     async fn drop_or_release<G>(&self, roots: &[&str], guard: G, release: impl AsyncFnOnce(G) -> Result<(), Error>) {
         if self.once_in(2) {
             drop(guard);

@@ -1,5 +1,8 @@
 //! The codec and the checks that the workloads of [`single`] shared values and of [`maps`] both
 //! use. A *view* is what a subscriber sees. It must match the oracle, the committed history.
+//!
+//! Writers sometimes store invalid data. If a node goes from `7` to `?`, the view must report that
+//! the codec has rejected the data, and keep the value 7.
 
 mod maps;
 mod single;
@@ -60,14 +63,14 @@ impl Seen {
     }
 }
 
-/// Returns whether a node has a value. A map ignores empty nodes.
+/// To a map, an empty node is the same as a missing one.
 fn has_value(node: &NodeState) -> bool {
     node.data.as_ref().is_some_and(|data| !data.is_empty())
 }
 
 /// # Shared values and maps
 impl Task {
-    /// Checks a value against the committed history, and against the one that was known before.
+    /// Checks a view against the committed history and the previous view.
     fn check_viewed_value(&self, path: &str, previous: Option<Seen>, seen: Seen) {
         let require =
             |holds, what: &str| self.require(holds, || format!("{path}: {what}: {seen:?} behind {previous:?}"));
@@ -75,8 +78,7 @@ impl Task {
         require(data.is_some(), "a node that was not there");
         let is_invalid = data.as_deref() == Some(INVALID_DATA);
         require(seen.is_rejected == is_invalid, "nonsense, and only that, is to be rejected");
-        // Within a session reads never go back, and the next session begins where the last one
-        // ended.
+        // Reads never go backwards, even across sessions.
         if let Some(previous) = previous {
             require(previous.set_by <= seen.set_by, "an older value");
         }
@@ -84,15 +86,15 @@ impl Task {
             self.count("seen");
             require(seen.value.map(|value| Decimal.write(&value)) == data, "a value that was not there");
         } else if seen.value.is_some() {
-            // The previous value stays. It may not be the one that was seen before, because another
-            // one may have been read since.
+            // It may differ from `previous.value`, because a subscriber can skip views.
             self.count("seen rejected, with an older value");
         } else if let Some(previous) = previous.filter(|previous| previous.value.is_some()) {
             // The view may forget its last valid value only if the node was absent in between.
-            let is_absent = |node: Option<&NodeState>| !node.is_some_and(has_value);
-            let was_absent =
-                |oracle: &Oracle| oracle.states(path, previous.set_by, seen.set_by).into_iter().any(is_absent);
-            require(self.oracle(was_absent), "an older value that was lost");
+            let was_absent = self.oracle(|oracle| {
+                let states_between = oracle.states(path, previous.set_by, seen.set_by);
+                states_between.into_iter().any(|node| !node.is_some_and(has_value))
+            });
+            require(was_absent, "an older value that was lost");
         }
     }
 
@@ -114,7 +116,7 @@ impl Task {
         None
     }
 
-    /// Counts the outcome of a conditional write. Returns its transaction, if that is known.
+    /// Counts the outcome of a conditional write. Returns its zxid, if that is known.
     fn count_compare_and_set(&self, scope: &CallScope, outcome: Result<Outcome<Option<Stat>>, Error>) -> Option<Zxid> {
         self.count_if(matches!(outcome, Ok(Outcome::NotApplied(_))), "not set: it was not as expected");
         let stat_if_known = self.count_outcome(scope, "set as expected", outcome)?;

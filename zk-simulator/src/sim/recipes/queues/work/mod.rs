@@ -86,7 +86,6 @@ impl Workload for WorkQueues {
     }
 }
 
-/// The paths of the nodes of a queue.
 struct QueuePaths {
     queue: &'static str,
     entries: String,
@@ -96,10 +95,8 @@ struct QueuePaths {
 
 impl QueuePaths {
     fn new(queue: &'static str, layout: WorkLayout) -> Self {
-        let suffixes = match layout {
-            WorkLayout::Native | WorkLayout::Kazoo if queue == PLAIN => ["/entries", "/taken", "-dead/entries"],
-            _ => ["", "-claims", "-dead"],
-        };
+        let has_kazoo_paths = queue == PLAIN && matches!(layout, WorkLayout::Native | WorkLayout::Kazoo);
+        let suffixes = if has_kazoo_paths { ["/entries", "/taken", "-dead/entries"] } else { ["", "-claims", "-dead"] };
         let [entries, claims, dead_letters] = suffixes.map(|suffix| format!("{queue}{suffix}"));
         Self { queue, entries, claims, dead_letters }
     }
@@ -112,9 +109,11 @@ impl QueuePaths {
 struct WorkScript {
     clients: Clients,
     history: RefCell<History>,
+    /// The deliveries that consumers are working on.
     unsettled: Registry<Delivery>,
     paths: [QueuePaths; QUEUES.len()],
     layout: WorkLayout,
+    /// The queue length above which consumers cache the child list.
     keep_list_threshold: usize,
     /// How often an item is claimed before it is diverted to the dead letters.
     max_claims: Option<u32>,
@@ -129,18 +128,18 @@ impl Script for WorkScript {
         let number = worker.number();
         let states = worker.client.states();
         worker.spawn(async move { shared.clients.record_sessions(number, states).await });
-        for (index, paths) in worker.shared.paths.iter().enumerate() {
+        for (queue_index, paths) in worker.shared.paths.iter().enumerate() {
             for container in [&paths.entries, &paths.claims] {
                 worker.spawn(worker.task.clone().prevent_container_deletion(container.clone()));
             }
             let queue = worker.queue(paths.queue);
             if worker.once_in(2) {
-                worker.spawn(worker.clone().produce(index, queue.clone()));
+                worker.spawn(worker.clone().produce(queue_index, queue.clone()));
             }
             let min_consumers = usize::from(worker.shared.clients.take_in_bursts);
             let consumers = min_consumers + worker.below(3);
             for _ in 0..consumers {
-                worker.spawn(worker.clone().consume(index, queue.clone()));
+                worker.spawn(worker.clone().consume(queue_index, queue.clone()));
             }
         }
     }
@@ -172,28 +171,30 @@ impl Worker<WorkScript> {
         };
         let queue = map_queue!(queue, Plain | Ids, queue => queue.keep_list_above(self.shared.keep_list_threshold));
         match self.shared.max_claims {
-            Some(most) => map_queue!(queue, Plain | Ids, queue => queue.divert_after(most)),
+            Some(claims) => map_queue!(queue, Plain | Ids, queue => queue.divert_after(claims)),
             None => queue,
         }
     }
 
-    /// Puts items until no more faults happen, or the client has ended.
-    async fn produce(self, index: usize, queue: AnyQueue) {
+    async fn produce(self, queue_index: usize, queue: AnyQueue) {
         let max_pause_ms = if self.shared.clients.take_in_bursts { 400 } else { 1_000 };
-        _ = self.repeat_while_active(Pause { max_ms: max_pause_ms }, async || self.put_once(index, &queue).await).await;
+        _ = self
+            .repeat_while_active(Pause { max_ms: max_pause_ms }, async || self.put_once(queue_index, &queue).await)
+            .await;
         self.wait_for_shutdown().await;
     }
 
-    async fn put_once(&self, index: usize, queue: &AnyQueue) {
+    async fn put_once(&self, queue_index: usize, queue: &AnyQueue) {
         let mut queue = queue.clone();
-        if self.once_in(3) {
+        let resolves_lost_reply = self.once_in(3);
+        if resolves_lost_reply {
             queue = map_queue!(queue, Plain | Ids, queue => queue.exact());
         }
         let may_duplicate = self.once_in(5);
         if may_duplicate {
             queue = map_queue!(queue, Plain | Ids, queue => queue.put_again());
         }
-        let (texts, outcome) = self.put_to(&self.shared.paths[index], &queue, may_duplicate).await;
+        let (texts, outcome) = self.put_new_items(&self.shared.paths[queue_index], &queue, may_duplicate).await;
         for text in texts {
             if let Some(item) = self.shared.history.borrow_mut().items.get_mut(&text) {
                 item.outcome.clone_from(&outcome);
@@ -201,8 +202,8 @@ impl Worker<WorkScript> {
         }
     }
 
-    /// Puts one item or two. Returns their data, and the outcome.
-    async fn put_to(
+    /// Puts one item or two. Returns their data, and the outcome unless the put was cancelled.
+    async fn put_new_items(
         &self,
         paths: &QueuePaths,
         queue: &AnyQueue,
@@ -242,9 +243,10 @@ impl Worker<WorkScript> {
     }
 
     /// Works on items until all processes must leave, or the client has ended.
-    async fn consume(self, index: usize, queue: AnyQueue) {
-        let paths = &self.shared.paths[index];
+    async fn consume(self, queue_index: usize, queue: AnyQueue) {
+        let paths = &self.shared.paths[queue_index];
         let is_ordered = !self.once_in(4);
+        // An unordered consumer takes any of the first three items.
         let queue = if is_ordered { queue } else { map_queue!(queue, Plain | Ids, queue => queue.among(3)) };
         while self.should_keep_taking() {
             let was_delivered = self.take_and_process(paths, &queue, is_ordered).await;
@@ -279,9 +281,11 @@ impl Worker<WorkScript> {
             })
         };
         let scope = self.call_scope(&[paths.queue]);
-        match self.shared.clients.take(self, paths.queue, attempt, call, || {}).await {
+        let on_poll = || {};
+        match self.shared.clients.take(self, paths.queue, attempt, call, on_poll).await {
             Ok(Some(delivery)) => {
-                if is_ordered && session == Some(delivery.session()) {
+                let is_same_session = session == Some(delivery.session());
+                if is_ordered && is_same_session {
                     self.check_order(paths, delivery.item(), zxid_before);
                 }
                 self.process_delivery(paths, delivery).await;
