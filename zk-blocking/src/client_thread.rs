@@ -346,12 +346,12 @@ impl ClientThread {
 thread_local! {
     /// The client whose driver was woken while this thread polled a future in `wait`, for example
     /// because the future queued a request. This is how `wait` learns which client to drive.
-    static WOKEN_CLIENT: Cell<Option<Arc<ClientThread>>> = const { Cell::new(None) };
+    static CLIENT_TO_DRIVE: Cell<Option<Arc<ClientThread>>> = const { Cell::new(None) };
 }
 
-/// Takes `WOKEN_CLIENT`. The calling thread must then drive that client or notify it.
-pub(crate) fn take_woken_client() -> Option<Arc<ClientThread>> {
-    WOKEN_CLIENT.try_with(Cell::take).unwrap_or(None)
+/// Takes `CLIENT_TO_DRIVE`. The calling thread must then drive that client or notify it.
+pub(crate) fn take_client_to_drive() -> Option<Arc<ClientThread>> {
+    CLIENT_TO_DRIVE.try_with(Cell::take).unwrap_or(None)
 }
 
 impl Wake for ClientThread {
@@ -365,7 +365,7 @@ impl Wake for ClientThread {
         }
         if is_inside_wait {
             // A thread can drive only one client, so one that it woke earlier is notified instead.
-            let other = WOKEN_CLIENT.try_with(|woken| woken.replace(Some(self))).unwrap_or(None);
+            let other = CLIENT_TO_DRIVE.try_with(|woken| woken.replace(Some(self))).unwrap_or(None);
             if let Some(other) = other {
                 other.notify();
             }

@@ -24,7 +24,7 @@ use zk_proto::{
 };
 
 use crate::{
-    client_thread::{ClientThread, take_woken_client},
+    client_thread::{ClientThread, take_client_to_drive},
     role::ThreadRole,
 };
 
@@ -203,7 +203,7 @@ fn block_on<F: Future>(future: F, deadline: Option<Instant>) -> Result<F::Output
     let is_driving = ThreadRole::current() == ThreadRole::InDriver;
     assert!(!is_driving, "a thread cannot wait for a client while it drives one: it would wait for itself");
     // If this call is nested in another `wait`, our future may depend on its unsent requests.
-    if let Some(client_thread) = take_woken_client() {
+    if let Some(client_thread) = take_client_to_drive() {
         client_thread.notify();
     }
     let parker = Arc::new(Parker {
@@ -220,7 +220,7 @@ fn block_on<F: Future>(future: F, deadline: Option<Instant>) -> Result<F::Output
             let _role = ThreadRole::InWait.enter();
             future.as_mut().poll(&mut Context::from_waker(&waker))
         };
-        let client_to_drive = take_woken_client();
+        let client_to_drive = take_client_to_drive();
         if let Poll::Ready(output) = polled {
             if let Some(client_thread) = client_to_drive {
                 client_thread.notify();

@@ -17,7 +17,7 @@ use zk_proto::sasl::{Mechanism, SaslFailure, Step, Work};
 use crate::{
     failure::Failure,
     helper::{Helper, lock},
-    login::{FirstStep, Login},
+    login::{FirstStep, LoginState},
     tickets::Credentials,
 };
 
@@ -37,7 +37,7 @@ pub(crate) struct Exchange {
 }
 
 impl Exchange {
-    pub(crate) fn new(login: Arc<Login>) -> Self {
+    pub(crate) fn new(login: Arc<LoginState>) -> Self {
         let helper = login.helper.clone();
         let state = ExchangeState { stage: Stage::Initial, credentials: None, login, rounds: 0 };
         Self { state: Arc::new(Mutex::new(state)), helper, token: None }
@@ -76,7 +76,7 @@ struct ExchangeState {
     stage: Stage,
     /// The credentials of the context, after the first step.
     credentials: Option<Credentials>,
-    login: Arc<Login>,
+    login: Arc<LoginState>,
     rounds: u32,
 }
 
@@ -201,11 +201,11 @@ fn escaped(text: &str) -> String {
 }
 
 /// Formats the principals and a named ticket cache for the end of a message.
-struct LoginDetails<'a>(&'a Login);
+struct LoginDetails<'a>(&'a LoginState);
 
 impl fmt::Display for LoginDetails<'_> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let Login { target, tickets, .. } = self.0;
+        let LoginState { target, tickets, .. } = self.0;
         write!(f, " (as {}", tickets.principal.as_deref().unwrap_or("the default principal"))?;
         if let Some(cache) = &tickets.cache {
             write!(f, " from {cache}")?;

@@ -79,7 +79,7 @@ pub(super) struct Creation {
     pub(super) owner: Owner,
     /// The parent's sequence counter after the creation. It is ignored if it has wrapped around, so
     /// a counter at `i32::MAX` stays there.
-    pub(super) parent_cversion: i32,
+    pub(super) parent_sequence: i32,
 }
 
 /// What the caller needs to know of a deleted node to fire watches and update its session.
@@ -171,14 +171,14 @@ impl Tree {
     /// Creates a node. Returns its `Stat` and the parent's ACL, or `None` if the parent is missing
     /// or the node exists.
     pub(super) fn create(&mut self, creation: Creation, zxid: Zxid, time: i64) -> Option<(Stat, AclList)> {
-        let Creation { path, data, acl, owner, parent_cversion } = creation;
+        let Creation { path, data, acl, owner, parent_sequence } = creation;
         if self.get(&path).is_some() {
             return None;
         }
         let parent = self.get_mut(parent(&path)?)?;
         let parent_acl = parent.acl.clone();
-        if parent_cversion > parent.sequence_counter {
-            parent.sequence_counter = parent_cversion;
+        if parent_sequence > parent.sequence_counter {
+            parent.sequence_counter = parent_sequence;
             parent.pzxid = zxid;
         }
         let len = data.as_ref().map_or(0, Bytes::len);
@@ -360,9 +360,9 @@ mod tests {
         assert!(tree.interned_acls.len() < 100, "{} ACLs are kept", tree.interned_acls.len());
     }
 
-    fn create(tree: &mut Tree, path: &str, parent_cversion: i32, zxid: i64) {
+    fn create(tree: &mut Tree, path: &str, parent_sequence: i32, zxid: i64) {
         let acl = tree.intern_acl(Acl::open().into());
-        let creation = Creation { path: path.into(), data: None, acl, owner: Owner::None, parent_cversion };
+        let creation = Creation { path: path.into(), data: None, acl, owner: Owner::None, parent_sequence };
         assert!(tree.create(creation, Zxid(zxid), 0).is_some());
     }
 }

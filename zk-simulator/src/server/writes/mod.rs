@@ -62,10 +62,10 @@ impl Server {
     /// Applies a change that has passed all checks. It fails only if this server has a bug.
     fn apply(&mut self, change: Change, zxid: Zxid, wall_ms: i64) -> Result<ReplyBody<'static>, ErrorCode> {
         let answer = match change {
-            Change::Create { kind, path, data, acl, owner, parent_cversion } => {
+            Change::Create { kind, path, data, acl, owner, parent_sequence } => {
                 let path: std::sync::Arc<str> = path.into();
                 let acl = self.tree.intern_acl(acl);
-                let creation = Creation { path: path.clone(), data, acl: acl.clone(), owner, parent_cversion };
+                let creation = Creation { path: path.clone(), data, acl: acl.clone(), owner, parent_sequence };
                 let created = self.tree.create(creation, zxid, wall_ms);
                 let (stat, parent_acl) = created.ok_or(ErrorCode::DataInconsistency)?;
                 if let Owner::Session(session) = owner {

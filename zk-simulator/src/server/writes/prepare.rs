@@ -77,7 +77,7 @@ pub(crate) enum CreateKind {
 /// A change that is certain to succeed.
 #[derive(Clone, Debug)]
 pub(crate) enum Change {
-    Create { kind: CreateKind, path: String, data: Option<Bytes>, acl: AclList, owner: Owner, parent_cversion: i32 },
+    Create { kind: CreateKind, path: String, data: Option<Bytes>, acl: AclList, owner: Owner, parent_sequence: i32 },
     Delete { path: String },
     SetData { path: String, data: Option<Bytes>, version: i32 },
     SetAcl { path: String, acl: AclList, version: i32 },
@@ -130,10 +130,10 @@ impl<'a> WriteValidator<'a> {
 
     pub(crate) fn record_pending(&mut self, change: &Change) {
         match change {
-            Change::Create { path, data, acl, owner, parent_cversion, .. } => {
+            Change::Create { path, data, acl, owner, parent_sequence, .. } => {
                 self.update_pending_parent(path, |parent| {
                     parent.children += 1;
-                    parent.sequence_counter = *parent_cversion;
+                    parent.sequence_counter = *parent_sequence;
                 });
                 let node = NodeState {
                     version: 0,
@@ -241,14 +241,14 @@ impl<'a> WriteValidator<'a> {
             CreateKind::Plain | CreateKind::WithStat if create.mode.is_ephemeral() => Owner::Session(self.session),
             CreateKind::Plain | CreateKind::WithStat => Owner::None,
         };
-        let parent_cversion = parent_node.sequence_counter.wrapping_add(1);
+        let parent_sequence = parent_node.sequence_counter.wrapping_add(1);
         Ok(Change::Create {
             kind: create.kind,
             path,
             data: create.data.clone(),
             acl: acl_or_error?.into(),
             owner,
-            parent_cversion,
+            parent_sequence,
         })
     }
 

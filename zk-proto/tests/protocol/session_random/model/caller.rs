@@ -93,8 +93,8 @@ impl RandomRun {
     }
 
     pub(crate) fn new_tag(&mut self) -> u32 {
-        self.next_tag += 1;
-        self.next_tag
+        self.last_tag += 1;
+        self.last_tag
     }
 
     /// Cancels a random pending request, which succeeds only if it has not been sent.

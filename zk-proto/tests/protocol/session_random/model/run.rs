@@ -48,7 +48,7 @@ pub(crate) struct RandomRun {
     pub(crate) links: BTreeMap<LinkId, Link>,
     pub(crate) ledger: Ledger,
     pub(crate) now: Instant,
-    pub(crate) next_tag: u32,
+    pub(crate) last_tag: u32,
     /// Everything that the session has returned. `None` if no test compares it.
     transcript: Option<String>,
 }
@@ -70,7 +70,7 @@ impl RandomRun {
             links: BTreeMap::new(),
             ledger,
             now: Instant::ORIGIN,
-            next_tag: 0,
+            last_tag: 0,
             transcript,
         }
     }

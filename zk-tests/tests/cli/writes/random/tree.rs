@@ -13,7 +13,7 @@ pub(super) fn is_within(path: &str, root: &str) -> bool {
 }
 
 /// Returns the path below a root: empty for the root itself.
-pub(super) fn relative<'a>(path: &'a str, root: &str) -> Option<&'a str> {
+pub(super) fn relative_to<'a>(path: &'a str, root: &str) -> Option<&'a str> {
     let below = path.trim_end_matches('/').strip_prefix(root.trim_end_matches('/'))?;
     (below.is_empty() || below.starts_with('/')).then_some(below)
 }

@@ -33,7 +33,7 @@ pub(super) struct ItemRecord {
 }
 
 #[derive(Default)]
-pub(super) struct History {
+pub(super) struct ClientReports {
     /// The items by their data.
     pub(super) items: BTreeMap<String, ItemRecord>,
     /// Entries that were acknowledged with success.
@@ -45,7 +45,7 @@ pub(super) struct History {
     pub(super) serial: u64,
 }
 
-impl History {
+impl ClientReports {
     /// Records an item that a process is about to put. Returns its data.
     pub(super) fn add(&mut self, process: u32, item: ItemRecord) -> String {
         self.serial += 1;

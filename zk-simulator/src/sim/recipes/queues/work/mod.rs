@@ -22,7 +22,7 @@ use crate::sim::recipes::registry::Registry;
 use crate::sim::recipes::script::{Script, Worker};
 use crate::sim::recipes::task::{Attempt, CancelOdds, ClientEnded, Pause};
 use crate::sim::{Application, Change, Oracle, Rng, Violation, Workload};
-use history::{History, ItemRecord};
+use history::{ClientReports, ItemRecord};
 
 /// A plain work queue, and one with ids for its items.
 const PLAIN: &str = "/work/plain";
@@ -108,7 +108,7 @@ impl QueuePaths {
 
 struct WorkScript {
     clients: Clients,
-    history: RefCell<History>,
+    history: RefCell<ClientReports>,
     /// The deliveries that consumers are working on.
     unsettled: Registry<Delivery>,
     paths: [QueuePaths; QUEUES.len()],
