@@ -7,7 +7,10 @@ use alloc::vec::Vec;
 
 use bytes::{BufMut, Bytes, BytesMut};
 
-use super::capabilities::OpSet;
+use super::{
+    capabilities::OpSet,
+    layout::{BODY_OFFSET, LENGTH_BYTES, OP_OFFSET, int_at},
+};
 use crate::{
     SessionId, Zxid,
     code::{AddWatchMode, CreateMode, OpCode},
@@ -15,9 +18,7 @@ use crate::{
     wire::{Decoder, Encoder, Jute},
 };
 
-/// The length field and the header of a request.
-const HEAD_BYTES: usize = 12;
-
+/// A quick test that spares most requests the copy in [`adapt`].
 #[inline]
 pub(super) fn may_need_adapting(unsupported: OpSet, op: OpCode) -> bool {
     // A supported operation can still need something unsupported: a multi may contain a
@@ -30,7 +31,8 @@ pub(super) fn may_need_adapting(unsupported: OpSet, op: OpCode) -> bool {
     unsupported != OpSet::EMPTY && (unsupported.contains(op) || unsupported.overlaps(related_ops))
 }
 
-/// Rewrites a frame for which [`may_need_adapting`] is true. Returns `None` if that is impossible.
+/// Rewrites a frame for which [`may_need_adapting`] is true. Returns `None` if the request has
+/// no substitute, and must fail.
 pub(super) fn adapt(unsupported: OpSet, op: OpCode, frame: Vec<Bytes>) -> Option<Adapted> {
     match op {
         OpCode::Create2 => {
@@ -39,9 +41,15 @@ pub(super) fn adapt(unsupported: OpSet, op: OpCode, frame: Vec<Bytes>) -> Option
             Some(Adapted { op: OpCode::Create, frame: into_create(frame), stat_fields })
         }
         OpCode::Multi => Some(Adapted { op, frame: adapt_multi(unsupported, flatten(frame))?, stat_fields: None }),
-        op if unsupported.contains(op) => None,
-        OpCode::AddWatch if is_recursive(&flatten(frame.clone())) => None,
-        op => Some(Adapted { op, frame: flatten(frame).freeze(), stat_fields: None }),
+        _ => {
+            let is_unsupported =
+                unsupported.contains(op) || (op == OpCode::AddWatch && is_recursive(&flatten(frame.clone())));
+            if is_unsupported {
+                return None;
+            }
+            // The server lacks only recursive watches, so a plain `addWatch` stays as it is.
+            Some(Adapted { op, frame: flatten(frame).freeze(), stat_fields: None })
+        }
     }
 }
 
@@ -49,7 +57,7 @@ pub(super) fn adapt(unsupported: OpSet, op: OpCode, frame: Vec<Bytes>) -> Option
 /// unsupported operation.
 fn adapt_multi(unsupported: OpSet, frame: BytesMut) -> Option<Bytes> {
     let frame = frame.freeze();
-    let Ok(mut request) = Decoder::new(frame.slice(HEAD_BYTES.min(frame.len())..)).get::<MultiRequest>() else {
+    let Ok(mut request) = Decoder::new(frame.slice(BODY_OFFSET.min(frame.len())..)).get::<MultiRequest>() else {
         // Leave a malformed multi for the server to reject.
         return Some(frame);
     };
@@ -60,12 +68,12 @@ fn adapt_multi(unsupported: OpSet, frame: BytesMut) -> Option<Bytes> {
             _ => {}
         }
     }
-    let mut adapted = BytesMut::from(&frame[..HEAD_BYTES]);
+    let mut adapted = BytesMut::from(&frame[..BODY_OFFSET]);
     request.encode(&mut Encoder::new(&mut adapted));
     Some(adapted.freeze())
 }
 
-/// Returns whether an `addWatch` frame asks for a recursive watch. The mode is its last field.
+/// The watch mode is the last field of the frame.
 fn is_recursive(add_watch: &[u8]) -> bool {
     add_watch.last_chunk().copied().map(i32::from_be_bytes) == Some(AddWatchMode::PersistentRecursive.code())
 }
@@ -78,19 +86,18 @@ fn flatten(frame: Vec<Bytes>) -> BytesMut {
 
 /// Turns a create2 into a create: their records are the same.
 fn into_create(mut frame: BytesMut) -> Bytes {
-    // The operation follows the length field (4) and the xid (4).
-    frame[8..HEAD_BYTES].copy_from_slice(&OpCode::Create.code().to_be_bytes());
+    frame[OP_OFFSET..BODY_OFFSET].copy_from_slice(&OpCode::Create.code().to_be_bytes());
     frame.freeze()
 }
 
 #[derive(Debug)]
-pub(in crate::session) struct Adapted {
-    pub(in crate::session) op: OpCode,
-    pub(in crate::session) frame: Bytes,
+pub(super) struct Adapted {
+    pub(super) op: OpCode,
+    pub(super) frame: Bytes,
     pub(super) stat_fields: Option<StatFields>,
 }
 
-/// The fields that are known in advance when the server does not return the `Stat` of a new node.
+/// The fields of a new node's `Stat` that follow from the create request.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(in crate::session) struct StatFields {
     data_length: i32,
@@ -101,8 +108,8 @@ impl StatFields {
     /// Reads the fields from a create frame, which has the header, path, data, ACL and mode. Path
     /// and data each begin with a 4-byte length.
     fn of(frame: &[u8]) -> Option<Self> {
-        let path_len = usize::try_from(int_at(frame, HEAD_BYTES)?).ok()?;
-        let data_length = int_at(frame, HEAD_BYTES + 4 + path_len)?.max(0);
+        let path_len = usize::try_from(int_at(frame, BODY_OFFSET)?).ok()?;
+        let data_length = int_at(frame, BODY_OFFSET + LENGTH_BYTES + path_len)?.max(0);
         let mode = CreateMode::from(int_at(frame, frame.len().checked_sub(4)?)?);
         Some(Self { data_length, ephemeral: mode.is_ephemeral() })
     }
@@ -123,8 +130,4 @@ impl StatFields {
         stat.encode(&mut Encoder::new(&mut body));
         body.freeze()
     }
-}
-
-fn int_at(frame: &[u8], at: usize) -> Option<i32> {
-    frame.get(at..)?.first_chunk().copied().map(i32::from_be_bytes)
 }

@@ -1,17 +1,11 @@
 //! The operations that a server does not support.
 //!
-//! ZooKeeper answers an operation that it does not know with
-//! [`Unimplemented`](crate::code::ErrorCode::Unimplemented), ahead of all pending replies,
-//! and closes the connection. To avoid more disconnects, the session then fails that operation
-//! locally with the same error, and likewise all operations of the same or a later release. Some
-//! requests can be [adapted](super::adapt) instead.
+//! ZooKeeper answers an unknown operation with `Unimplemented`, and closes the connection. To avoid
+//! more disconnects, the session then fails all operations of that or a later release locally.
+//! Some requests can be [adapted](super::adapt) instead.
 //!
 //! The session remembers this per server, because versions may differ within an ensemble. It
 //! forgets a server that was unreachable or unused for a while, as it may have been upgraded.
-//!
-//! ClickHouse Keeper does not answer an unknown operation: it closes the connection, and because it
-//! never resumes a session, that ends the session. But its connect response identifies it, and it
-//! publishes its features in a node.
 
 use alloc::vec::Vec;
 use core::time::Duration;
@@ -23,12 +17,11 @@ const CACHE_LIFETIME: Duration = Duration::from_secs(600);
 
 const MAX_CACHED_SERVERS: usize = 32;
 
-/// The node in which ClickHouse Keeper publishes its features.
-pub(in crate::session) const FEATURE_FLAGS: &str = "/keeper/feature_flags";
+/// The minor and patch version: `(5, 1)` is ZooKeeper 3.5.1.
+type Release = (u8, u8);
 
-/// The operations that not every server supports, and the release (`(5, 1)` is ZooKeeper 3.5.1)
-/// that introduced each.
-const OPTIONAL_OPS: [(OpCode, (u8, u8)); 12] = [
+/// The operations that not every server supports, sorted by the release that introduced them.
+const OPTIONAL_OPS: [(OpCode, Release); 12] = [
     (OpCode::Create2, (5, 0)),
     (OpCode::Reconfig, (5, 0)),
     (OpCode::CheckWatches, (5, 0)),
@@ -41,16 +34,6 @@ const OPTIONAL_OPS: [(OpCode, (u8, u8)); 12] = [
     (OpCode::SetWatches2, (6, 0)),
     (OpCode::AddWatch, (6, 0)),
     (OpCode::WhoAmI, (7, 0)),
-];
-
-/// The feature flags of ClickHouse Keeper: the number of each flag, and the operations it stands
-/// for.
-const KEEPER_FLAGS: [(usize, &[OpCode]); 5] = [
-    (1, &[OpCode::MultiRead]),
-    (7, &[OpCode::AddWatch, OpCode::SetWatches2, OpCode::RemoveWatches, OpCode::CheckWatches]),
-    (8, &[OpCode::Create2]),
-    (12, &[OpCode::CreateTtl]),
-    (13, &[OpCode::CreateContainer]),
 ];
 
 /// A set of optional operations: bits in the order of [`OPTIONAL_OPS`], and
@@ -66,8 +49,8 @@ impl OpSet {
     /// Recursive watches. They count as unsupported on ClickHouse Keeper, which reports their
     /// events at the watch's own path, whichever descendant changed.
     pub(super) const RECURSIVE: Self = Self(1 << OPTIONAL_OPS.len());
-    const ALL_OPTIONAL: Self = Self((1 << OPTIONAL_OPS.len()) - 1);
-    const ALL_WITH_RECURSIVE: Self = Self((1 << (OPTIONAL_OPS.len() + 1)) - 1);
+    const ALL_OPTIONAL: Self = Self::oldest(OPTIONAL_OPS.len());
+    pub(super) const ALL_WITH_RECURSIVE: Self = Self((1 << (OPTIONAL_OPS.len() + 1)) - 1);
 
     /// Returns the set with this operation. It is empty if all servers support the operation.
     #[inline]
@@ -79,18 +62,10 @@ impl OpSet {
     /// Returns what a ZooKeeper server that does not know `op` cannot do: `op`, and all operations
     /// of the same or later releases.
     pub(in crate::session) fn same_release_or_later(op: OpCode) -> Self {
-        let Some((_, release)) = OPTIONAL_OPS.into_iter().find(|(optional_op, _)| *optional_op == op) else {
-            return Self::EMPTY;
-        };
+        let Some(index) = index_of(op) else { return Self::EMPTY };
+        let (_, release) = OPTIONAL_OPS[index];
         let same_or_later = OPTIONAL_OPS.into_iter().filter(|(_, since)| *since >= release);
         Self(same_or_later.fold(0, |bits, (op, _)| bits | bit(op)))
-    }
-
-    /// Returns what a ClickHouse Keeper with these feature flags cannot do.
-    pub(super) fn unsupported_by_keeper(flags: &[u8]) -> Self {
-        let is_set = |flag: usize| flags.get(flag / 8).is_some_and(|byte| byte & (0x80 >> (flag % 8)) != 0);
-        let known = KEEPER_FLAGS.into_iter().filter(|(flag, _)| is_set(*flag)).flat_map(|(_, ops)| ops);
-        known.fold(Self::ALL_WITH_RECURSIVE, |unsupported, op| Self(unsupported.0 & !bit(*op)))
     }
 
     pub(in crate::session) fn contains(self, op: OpCode) -> bool {
@@ -116,21 +91,28 @@ impl OpSet {
             return self;
         };
         let count = OPTIONAL_OPS.iter().take_while(|(_, since)| *since <= newest_release).count();
+        Self::oldest(count)
+    }
+
+    /// Returns the first `count` of [`OPTIONAL_OPS`].
+    const fn oldest(count: usize) -> Self {
         Self((1 << count) - 1)
     }
 }
 
+fn index_of(op: OpCode) -> Option<usize> {
+    OPTIONAL_OPS.iter().position(|(optional_op, _)| *optional_op == op)
+}
+
 fn bit(op: OpCode) -> u16 {
-    OPTIONAL_OPS.iter().position(|(optional_op, _)| *optional_op == op).map_or(0, |index| 1 << index)
+    index_of(op).map_or(0, |index| 1 << index)
 }
 
 /// Guesses what a server does not support after it has failed to decode a multi. The error names
 /// no operation, so the suspect is `newest`, the multi's operation from the latest release.
-///
-/// The guess is that release, all later ones, and `create2`. But if the suspect is `create2`, the
-/// guess is only that: falling back to `create` is harmless even if the guess is wrong.
 pub(super) fn guess_unsupported(newest: OpSet) -> OpSet {
     match OPTIONAL_OPS.iter().find(|(op, _)| bit(*op) == newest.0) {
+        // Rule out nothing else. Falling back to `create` is harmless even if the guess is wrong.
         Some((OpCode::Create2, _)) | None => newest,
         Some((op, _)) => OpSet::same_release_or_later(*op).union(OpSet::CREATE2),
     }
@@ -156,26 +138,24 @@ pub(in crate::session) struct CapabilityCache(Vec<CachedServer>);
 struct CachedServer {
     server: Server,
     capabilities: Capabilities,
-    /// When the session was last connected to it.
-    at: Instant,
+    last_connected: Instant,
 }
 
 impl CapabilityCache {
     pub(in crate::session) fn recall(&self, server: &Server, now: Instant) -> Capabilities {
         let known = self.0.iter().find(|known| known.server.same_place(server));
         known
-            .filter(|known| now.saturating_since(known.at) < CACHE_LIFETIME)
+            .filter(|known| now.saturating_since(known.last_connected) < CACHE_LIFETIME)
             .map_or(Capabilities::UNKNOWN, |known| known.capabilities)
     }
 
-    /// Remembers the capabilities of a server when its link has ended.
     pub(in crate::session) fn note(&mut self, server: &Server, capabilities: Capabilities, now: Instant) {
         self.forget(server);
         if capabilities != Capabilities::UNKNOWN {
             if self.0.len() >= MAX_CACHED_SERVERS {
                 self.0.remove(0);
             }
-            self.0.push(CachedServer { server: server.clone(), capabilities, at: now });
+            self.0.push(CachedServer { server: server.clone(), capabilities, last_connected: now });
         }
     }
 
@@ -224,22 +204,6 @@ mod tests {
     fn optional_operations_are_sorted_by_release_and_match_the_watch_mask() {
         assert!(OPTIONAL_OPS.is_sorted_by_key(|(_, since)| *since));
         assert_eq!(OpSet::PERSISTENT_WATCHES, OpSet(bit(OpCode::SetWatches2) | bit(OpCode::AddWatch)));
-    }
-
-    #[test]
-    fn the_first_flag_is_the_highest_bit_of_the_first_byte() {
-        assert_eq!(OpSet::unsupported_by_keeper(&[]), OpSet::ALL_WITH_RECURSIVE);
-        // Every flag is set except those in `KEEPER_FLAGS`.
-        assert_eq!(OpSet::unsupported_by_keeper(&[0b1011_1110, 0b0111_0011]), OpSet::ALL_WITH_RECURSIVE);
-
-        let multi_read = OpSet::unsupported_by_keeper(&[0b0100_0000]);
-        assert!(!multi_read.contains(OpCode::MultiRead) && multi_read.contains(OpCode::AddWatch));
-        let watches = OpSet::unsupported_by_keeper(&[1]);
-        assert!(!watches.contains(OpCode::AddWatch) && !watches.contains(OpCode::RemoveWatches));
-        let stats = OpSet::unsupported_by_keeper(&[0, 0x80]);
-        assert!(!stats.contains(OpCode::Create2) && stats.contains(OpCode::CreateTtl));
-        let ttl_and_container = OpSet::unsupported_by_keeper(&[0, 0b0000_1100]);
-        assert!(!ttl_and_container.contains(OpCode::CreateTtl) && !ttl_and_container.contains(OpCode::CreateContainer));
     }
 
     #[test]

@@ -6,15 +6,10 @@
 //! in flight then lose their replies, although 3.4.14 applies those before that operation and the
 //! one right after it. The outcome of a write among them would be unknown.
 //!
-//! A request with an operation that the server may not support is a *trial*. Any request that
-//! must not be sent twice counts as a write. The rules are:
+//! So a request that the server may not support, a *trial*, is kept apart from writes. [`Kind`]
+//! lists what each request waits for.
 //!
-//! * A write waits until the trials in flight are answered, and a trial waits for the writes.
-//! * Writes that are trials of the same operation may be in flight together. A server that refuses
-//!   the first has applied none of them.
-//! * Ordinary reads need not wait, because the session can resend them on the next connection.
-//!
-//! Any other reply to a trial *proves* that the server supports the operation and all older ones.
+//! A trial that is not refused *proves* that the server supports the operation and all older ones.
 //! The session remembers this per server, so it waits at most once for each ZooKeeper release whose
 //! operations it uses.
 //!
@@ -29,6 +24,22 @@ use super::{
     entry::{Entry, Internal, Owner, RequestId},
 };
 use crate::code::OpCode;
+
+/// The gate's view of a request. Any request that must not be sent twice counts as a write.
+#[derive(Clone, Copy)]
+enum Kind {
+    /// Waits for nothing, because the session can resend it on the next connection.
+    Read,
+    /// Waits for the trials in flight.
+    Write,
+    /// Waits for the writes in flight.
+    TrialRead,
+    /// Waits for both.
+    TrialWrite,
+    /// Waits like a `Write`, because a server that cannot decode a multi keeps the connection.
+    /// The session may have to rewrite and resend it, so all later requests wait for its reply.
+    TrialMulti,
+}
 
 #[derive(Clone, Copy, Debug)]
 pub(in crate::session) struct Gate {
@@ -93,61 +104,54 @@ impl Gate {
     /// Returns whether a request may be sent now, and if so counts it as sent.
     #[inline]
     pub(super) fn admit<T>(&mut self, entry: &Entry<T>) -> bool {
-        if self.closed_until.is_some() {
-            return false;
-        }
-        let request = SentRequest::from(entry);
-        let is_trial = self.is_trial(entry);
-        // A server that cannot decode a multi answers with an error, but keeps the connection.
-        let may_disconnect = is_trial && entry.op != OpCode::Multi;
-        if !is_write(entry) {
-            return if may_disconnect { self.admit_trial(request) } else { true };
-        }
-        if may_disconnect {
-            return self.admit_trial_write(request);
-        }
-        // Any other write waits for the trials.
-        if let Some(trial) = self.last_trial {
-            self.closed_until = Some(trial.id);
-            return false;
-        }
-        self.last_write = Some(request);
-        if is_trial {
-            // This is a multi that the session may have to rewrite and resend. No later request
-            // may overtake it.
-            self.closed_until = Some(entry.id);
-        }
-        true
+        self.closed_until.is_none() && self.admit_as(self.kind_of(entry), SentRequest::from(entry))
     }
 
-    /// A trial waits for the writes.
-    fn admit_trial(&mut self, trial: SentRequest) -> bool {
-        if self.close_if_ops_differ(trial, self.last_write) {
-            return false;
+    #[inline]
+    fn kind_of<T>(&self, entry: &Entry<T>) -> Kind {
+        let is_write = is_write(entry);
+        if !self.is_trial(entry) {
+            return if is_write { Kind::Write } else { Kind::Read };
         }
-        self.last_trial = Some(trial);
-        true
+        if entry.op == OpCode::Multi {
+            return if is_write { Kind::TrialMulti } else { Kind::Read };
+        }
+        if is_write { Kind::TrialWrite } else { Kind::TrialRead }
     }
 
-    /// A write that is itself a trial waits for both the writes and the trials.
-    fn admit_trial_write(&mut self, write: SentRequest) -> bool {
-        if self.close_if_ops_differ(write, self.last_write) || self.close_if_ops_differ(write, self.last_trial) {
-            return false;
-        }
-        self.last_trial = Some(write);
-        self.last_write = Some(write);
-        true
-    }
-
-    /// Makes `next` wait for the reply to `earlier`, unless both are trials of the same operation.
-    /// Returns whether it must wait.
-    fn close_if_ops_differ(&mut self, next: SentRequest, earlier: Option<SentRequest>) -> bool {
-        let Some(earlier) = earlier else { return false };
-        let must_wait = earlier.required_op != next.required_op;
-        if must_wait {
+    #[inline]
+    fn admit_as(&mut self, kind: Kind, request: SentRequest) -> bool {
+        if let Some(earlier) = self.request_to_wait_for(kind, request.required_op) {
             self.closed_until = Some(earlier.id);
+            return false;
         }
-        must_wait
+        match kind {
+            Kind::Read => {}
+            Kind::Write => self.last_write = Some(request),
+            Kind::TrialRead => self.last_trial = Some(request),
+            Kind::TrialWrite => {
+                self.last_trial = Some(request);
+                self.last_write = Some(request);
+            }
+            Kind::TrialMulti => {
+                self.last_write = Some(request);
+                self.closed_until = Some(request.id);
+            }
+        }
+        true
+    }
+
+    #[inline]
+    fn request_to_wait_for(&self, kind: Kind, required_op: OpSet) -> Option<SentRequest> {
+        // Trials of the same operation may be in flight together. A server that refuses the first
+        // has applied none of them.
+        let has_other_op = |earlier: &SentRequest| earlier.required_op != required_op;
+        match kind {
+            Kind::Read => None,
+            Kind::Write | Kind::TrialMulti => self.last_trial,
+            Kind::TrialRead => self.last_write.filter(has_other_op),
+            Kind::TrialWrite => self.last_write.filter(has_other_op).or(self.last_trial.filter(has_other_op)),
+        }
     }
 
     /// As [`admit`](Self::admit), for a request that must be the only one in flight.
@@ -159,8 +163,7 @@ impl Gate {
         is_admitted
     }
 
-    /// Returns whether the reads from `first` to `last` may be sent now as one `multiRead`, and
-    /// counts it as sent if they may.
+    /// As [`admit`](Self::admit), for the reads from `first` to `last` in one `multiRead`.
     pub(super) fn admit_bundle(&mut self, first: RequestId, last: RequestId) -> bool {
         if self.closed_until.is_some() {
             return false;
@@ -169,7 +172,7 @@ impl Gate {
         if !self.unproven.overlaps(sent.required_op) {
             return true;
         }
-        let is_admitted = self.admit_trial(sent);
+        let is_admitted = self.admit_as(Kind::TrialRead, sent);
         if is_admitted {
             // Its reads may have to be sent again one by one, before everything behind them.
             self.closed_until = Some(last);
@@ -198,13 +201,11 @@ impl Gate {
     }
 }
 
-/// Returns whether `sent` or an older request is in flight.
 fn has_unanswered_up_to(sent: Option<RequestId>, oldest_in_flight: Option<RequestId>) -> bool {
     matches!((sent, oldest_in_flight), (Some(sent), Some(oldest)) if oldest <= sent)
 }
 
-/// Returns whether a request must not be sent twice. Setting a watch is not a write, because the
-/// watch ends with the connection.
+/// Setting a watch is not a write, because the watch ends with the connection.
 fn is_write<T>(entry: &Entry<T>) -> bool {
     match &entry.owner {
         Owner::Caller { watch: None, .. } | Owner::Orphan { watch: None } | Owner::Session(Internal::Close) => {

@@ -1,12 +1,8 @@
-//! Handles two problems of large replies.
+//! Tracks a large reply while it arrives.
 //!
-//! **Too large.** Servers do not limit their replies, so one above `Limits::receive_frame_bytes`
-//! violates no protocol rule. The session discards it as it arrives, fails the request that its
-//! header names, and keeps the link. No other message may be that large.
-//!
-//! **Too slow.** The session leaves a server that is silent for too long. If every byte restarted
-//! that timeout, a trickle could keep a useless connection open for ever. So a frame is counted in
-//! *parts*, and only a complete part restarts the timeout.
+//! The session leaves a server that is silent for too long, but a large reply may need longer than
+//! that. If every byte restarted the timeout, a trickle could keep a useless connection open for
+//! ever. So only each complete *part* of a frame restarts it: 1 MiB has 64 parts of 16 KiB.
 
 use bytes::{Buf, BytesMut};
 
@@ -21,10 +17,27 @@ const MAX_PARTS: usize = 256;
 /// text or of a TLS record give such values.
 pub(in crate::session) const MAX_PLAUSIBLE_BYTES: usize = 1 << 28;
 
-/// The size of a frame's length field and a reply's header.
+/// The length field and the header.
 pub(in crate::session) const HEAD_BYTES: usize = 4 + ReplyHeader::MIN_BYTES;
 
-/// A reply that is being thrown away.
+/// Returns how many parts of the first frame in `input` have arrived.
+#[inline]
+pub(in crate::session) fn parts(input: &BytesMut) -> usize {
+    if input.len() < MIN_PART_BYTES {
+        return 0;
+    }
+    let len = input.first_chunk().map_or(0, |field| u32::from_be_bytes(*field));
+    input.len() / part_bytes(usize::try_from(len).unwrap_or(usize::MAX))
+}
+
+fn part_bytes(frame_bytes: usize) -> usize {
+    MIN_PART_BYTES.max(frame_bytes / MAX_PARTS)
+}
+
+/// A reply above `Limits::receive_frame_bytes`, which is discarded as it arrives.
+///
+/// Servers do not limit their replies, so it violates no protocol rule. The session fails its
+/// request, and keeps the connection. No other message may be that large.
 #[derive(Debug)]
 pub(in crate::session) struct Skipping {
     /// The size of the whole frame with its length field.
@@ -53,18 +66,4 @@ impl Skipping {
 pub(in crate::session) enum Skipped {
     Whole,
     Incomplete,
-}
-
-/// Returns how many parts of the first frame in `input` have arrived.
-pub(in crate::session) fn parts(input: &BytesMut) -> usize {
-    if input.len() < MIN_PART_BYTES { 0 } else { parts_by_length_field(input) }
-}
-
-fn parts_by_length_field(input: &BytesMut) -> usize {
-    let len = input.first_chunk().map_or(0, |field| u32::from_be_bytes(*field));
-    input.len() / part_bytes(usize::try_from(len).unwrap_or(usize::MAX))
-}
-
-fn part_bytes(frame_bytes: usize) -> usize {
-    MIN_PART_BYTES.max(frame_bytes / MAX_PARTS)
 }

@@ -1,13 +1,7 @@
 //! Learns from replies which operations the server supports.
 //!
-//! | reply | the server lacks | the request |
-//! |---|---|---|
-//! | `Unimplemented` with zxid -1 | the operation | fails, but `create2` is resent as `create` |
-//! | `MarshallingError` to a trial `multi` | probably an operation in it | is adapted and resent |
-//! | `MarshallingError` to `addWatch` | persistent watches | fails with `Unimplemented` |
-//!
 //! A *trial* is a request that the server may not support. The [gate](super::gate) holds back other
-//! requests until it learns the outcome.
+//! requests until the reply, which is either a [`Refusal`] or proves that the server supports it.
 
 use bytes::Bytes;
 
@@ -22,14 +16,44 @@ use crate::{
     session::{
         Session,
         error::{DisconnectReason, Violation},
-        link::phase::{Phase, Ready, SendState},
+        link::phase::{Phase, Ready},
     },
-    wire::Decoder,
 };
 
-enum NextStep {
-    Complete,
-    ResendAdapted,
+/// The ways in which a server says that it does not support a request.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Refusal {
+    /// The server is too old for the operation, and will close the connection.
+    UnknownOp,
+    /// The server is probably too old for one of the operations in a multi.
+    UndecodableMulti,
+    /// The server uses `WatchManagerOptimized`, which has no persistent watches.
+    PersistentWatch,
+}
+
+impl Refusal {
+    fn in_reply(header: &ReplyHeader, op: OpCode, is_trial: bool) -> Option<Self> {
+        if refuses_unknown_op(header) {
+            return Some(Self::UnknownOp);
+        }
+        if header.err != ErrorCode::MarshallingError {
+            return None;
+        }
+        match op {
+            OpCode::Multi if is_trial => Some(Self::UndecodableMulti),
+            OpCode::AddWatch | OpCode::SetWatches2 => Some(Self::PersistentWatch),
+            _ => None,
+        }
+    }
+
+    /// Returns whether the request may succeed if it is resent with `create` in place of `create2`.
+    fn has_fallback(self, op: OpCode) -> bool {
+        match self {
+            Self::UnknownOp => op == OpCode::Create2,
+            Self::UndecodableMulti => true,
+            Self::PersistentWatch => false,
+        }
+    }
 }
 
 impl<T, W: Clone> Session<T, W> {
@@ -54,22 +78,27 @@ impl<T, W: Clone> Session<T, W> {
             return Ok(());
         }
 
-        let can_resend = entry.keeps_frame() && matches!(entry.owner, Owner::Caller { .. });
-        let result = match update_capabilities(ready, &entry, header) {
-            NextStep::ResendAdapted if can_resend => {
-                entry.sent = None;
-                self.send_queue.put_back(entry);
-                Ok(())
+        let is_trial = ready.gate.is_trial(&entry);
+        let Some(refusal) = Refusal::in_reply(header, entry.op, is_trial) else {
+            // A server that demands SASL rejects any request, which proves nothing.
+            if is_trial && header.err != ErrorCode::SessionClosedRequireSaslAuth {
+                ready.gate.mark_supported(entry.required_op, &ready.in_flight);
             }
-            NextStep::ResendAdapted | NextStep::Complete => {
-                let mut header = header.clone();
-                if refuses_persistent_watch(entry.op, header.err) {
-                    header.err = ErrorCode::Unimplemented;
-                }
-                self.complete(entry, &header, zxid_before, body)
-            }
+            return self.complete(entry, header, zxid_before, body);
         };
-        if refuses_unknown_op(header) {
+        update_capabilities(ready, &entry, refusal);
+
+        let can_resend = entry.keeps_frame() && matches!(entry.owner, Owner::Caller { .. });
+        let result = if can_resend && refusal.has_fallback(entry.op) {
+            // The send queue rewrites the request when it sends it.
+            entry.sent = None;
+            self.send_queue.put_back(entry);
+            Ok(())
+        } else {
+            let err = if refusal == Refusal::PersistentWatch { ErrorCode::Unimplemented } else { header.err };
+            self.complete(entry, &ReplyHeader { err, ..*header }, zxid_before, body)
+        };
+        if refusal == Refusal::UnknownOp {
             self.reconnect_after_refusal();
         }
         result
@@ -84,47 +113,24 @@ impl<T, W: Clone> Session<T, W> {
         }
         self.drop_link(DisconnectReason::Left);
     }
+}
 
-    /// Handles the feature flags of a server that is not ZooKeeper, such as ClickHouse Keeper.
-    pub(super) fn handle_feature_reply(&mut self, error: ErrorCode, mut input: Decoder) {
-        let flags = if error == ErrorCode::Ok { input.buffer().ok().flatten() } else { None };
-        let Phase::Ready(ready) = &mut self.phase else { return };
-        ready.unsupported = OpSet::unsupported_by_keeper(&flags.unwrap_or_default());
-        ready.send_state = SendState::Running;
-        self.drop_unsupported_watches();
+fn update_capabilities<T>(ready: &mut Ready<T>, entry: &Entry<T>, refusal: Refusal) {
+    match refusal {
+        Refusal::UnknownOp => ready.note_unsupported(entry.op),
+        Refusal::UndecodableMulti => {
+            ready.unsupported = ready.unsupported.union(capabilities::guess_unsupported(entry.required_op));
+            ready.gate.mark_unsupported(ready.unsupported);
+        }
+        Refusal::PersistentWatch => {
+            // The server's release has the operation; only its watch manager lacks it.
+            ready.gate.mark_supported(entry.required_op, &ready.in_flight);
+            ready.unsupported = ready.unsupported.union(OpSet::PERSISTENT_WATCHES);
+        }
     }
 }
 
-fn update_capabilities<T>(ready: &mut Ready<T>, entry: &Entry<T>, header: &ReplyHeader) -> NextStep {
-    if refuses_unknown_op(header) {
-        ready.note_unsupported(entry.op);
-        return if entry.op == OpCode::Create2 { NextStep::ResendAdapted } else { NextStep::Complete };
-    }
-    let is_trial = ready.gate.is_trial(entry);
-    if is_trial && entry.op == OpCode::Multi && header.err == ErrorCode::MarshallingError {
-        ready.unsupported = ready.unsupported.union(capabilities::guess_unsupported(entry.required_op));
-        ready.gate.mark_unsupported(ready.unsupported);
-        return NextStep::ResendAdapted;
-    }
-    // A server that demands SASL refuses any request, which proves nothing about the operation.
-    let proves_support = header.err != ErrorCode::SessionClosedRequireSaslAuth;
-    if refuses_persistent_watch(entry.op, header.err) {
-        // The server's release has the operation; only its watch manager lacks it.
-        ready.gate.mark_supported(entry.required_op, &ready.in_flight);
-        ready.unsupported = ready.unsupported.union(OpSet::PERSISTENT_WATCHES);
-    } else if is_trial && proves_support {
-        ready.gate.mark_supported(entry.required_op, &ready.in_flight);
-    }
-    NextStep::Complete
-}
-
+/// The zxid -1 tells this refusal from an ordinary `Unimplemented` error.
 pub(super) fn refuses_unknown_op(header: &ReplyHeader) -> bool {
     header.err == ErrorCode::Unimplemented && header.zxid == Zxid(-1)
-}
-
-/// Returns whether the reply comes from a server that keeps its watches in bit sets
-/// (`WatchManagerOptimized`). It does not support persistent watches, and answers as if it could
-/// not decode the request.
-fn refuses_persistent_watch(op: OpCode, error: ErrorCode) -> bool {
-    matches!(op, OpCode::AddWatch | OpCode::SetWatches2) && error == ErrorCode::MarshallingError
 }

@@ -1,0 +1,107 @@
+//! Limits the size of a [bundle](super::bundle), a `multiRead` that combines queued reads.
+//!
+//! A huge reply can exhaust a server's heap, so callers *promise* a maximum size for each result.
+//! For example, tree walks and caches promise 16 KiB for a list that just had at most 64 children.
+//!
+//! * After a result that is larger than promised, the session ignores promises below that size.
+//! * A bundle that was in flight when the connection broke may have caused the disconnect. So its
+//!   reads are resent one by one, and the maximum size of a bundle restarts at one read.
+
+use core::num::NonZeroU32;
+
+use crate::{Limits, Session, code::OpCode, record::Stat, wire::Jute};
+
+/// The maximum promised size of a bundle's reply: the largest node of a default server.
+pub(super) const MAX_REPLY_BYTES: usize = 1 << 20;
+
+/// What the result of a read has besides the data: its length and the `Stat`.
+const RESULT_OVERHEAD: usize = 4 + Stat::MIN_BYTES;
+
+/// After a bundle was lost, the maximum bundle grows by one read each time this many are sent.
+const READS_PER_STEP_AFTER_LOSS: usize = 32;
+
+/// The promised size of a read's result, with its overhead.
+#[derive(Clone, Copy, Debug)]
+pub(in crate::session) struct PromisedSize(NonZeroU32);
+
+impl PromisedSize {
+    /// Returns `None` if two results of so many bytes do not fit a bundle.
+    #[inline]
+    pub(super) fn new(bytes: usize) -> Option<Self> {
+        let bytes = bytes.checked_add(RESULT_OVERHEAD).filter(|bytes| *bytes <= MAX_REPLY_BYTES / 2)?;
+        NonZeroU32::new(bytes.try_into().ok()?).map(Self)
+    }
+
+    pub(super) fn bytes(self) -> usize {
+        self.0.get() as usize
+    }
+}
+
+#[derive(Debug, Default)]
+pub(in crate::session) struct Bundling {
+    /// The size of the largest data that exceeded its promised size. Lower promises are ignored.
+    pub(in crate::session) oversized_bytes: usize,
+    /// As `oversized_bytes`, for child lists. These cause no warning, because their promises mostly
+    /// come from walks and caches, not from the program.
+    oversized_list_bytes: usize,
+    /// The value of `oversized_bytes` when the client last logged a warning.
+    #[cfg(all(feature = "tracing", feature = "client"))]
+    pub(in crate::session) warned_bytes: usize,
+    /// The number of new reads since a bundle was lost, if one was.
+    reads_since_loss: Option<usize>,
+}
+
+impl Bundling {
+    pub(super) fn max_reads(&self, limits: &Limits) -> usize {
+        let configured = limits.bundled_reads.min(usize::from(u16::MAX));
+        match self.reads_since_loss {
+            Some(reads) => configured.min(1 + reads / READS_PER_STEP_AFTER_LOSS),
+            None => configured,
+        }
+    }
+
+    pub(super) fn note_sent_reads(&mut self, reads: usize) {
+        if let Some(count) = &mut self.reads_since_loss {
+            *count = count.saturating_add(reads);
+        }
+    }
+
+    #[inline]
+    pub(super) fn trusts_promise(&mut self, op: OpCode, bytes: usize) -> bool {
+        bytes >= *self.oversized_bytes_mut(op)
+    }
+
+    fn oversized_bytes_mut(&mut self, op: OpCode) -> &mut usize {
+        if op == OpCode::GetChildren { &mut self.oversized_list_bytes } else { &mut self.oversized_bytes }
+    }
+
+    /// Notes that a bundle got no usable reply. Its size may have been the reason.
+    pub(in crate::session) fn note_lost_bundle(&mut self) {
+        self.reads_since_loss = Some(0);
+    }
+}
+
+impl<T, W: Clone> Session<T, W> {
+    /// Checks whether a result is larger than promised. If so, the session stops bundling all reads
+    /// of this `op`, queued or future, that promise less than `result_bytes`.
+    #[inline]
+    pub(in crate::session) fn check_promised_size(
+        &mut self,
+        op: OpCode,
+        promised_size: Option<PromisedSize>,
+        result_bytes: usize,
+    ) {
+        let is_broken = |size: Option<PromisedSize>| size.is_some_and(|size| size.bytes() < result_bytes);
+        if !is_broken(promised_size) {
+            return;
+        }
+        let data_bytes = result_bytes - RESULT_OVERHEAD;
+        let largest = self.bundling.oversized_bytes_mut(op);
+        if data_bytes > *largest {
+            *largest = data_bytes;
+            for entry in &mut self.send_queue.entries {
+                entry.never_bundle |= entry.op == op && is_broken(entry.promised_size);
+            }
+        }
+    }
+}

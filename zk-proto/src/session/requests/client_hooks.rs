@@ -1,0 +1,41 @@
+//! Controls that `Client` needs beyond the public `SubmitOptions`.
+//!
+//! The client submits a request, and calls a `*_last` method before it unlocks the session.
+
+use super::entry::{RequestId, WriteKind};
+use crate::session::{Session, link::phase::Phase};
+
+impl<T, W: Clone> Session<T, W> {
+    /// Sets whether the send queue accepts requests although it is full.
+    pub(crate) fn set_overfill(&mut self, may_overfill: bool) {
+        self.may_overfill = may_overfill;
+    }
+
+    /// Moves the read that was submitted last in front of the requests of callers. It must have no
+    /// time limit. It then cannot be withdrawn, and fails if its connection is lost.
+    pub(crate) fn prioritize_last(&mut self) {
+        self.send_queue.prioritize_last();
+    }
+
+    /// Keeps the request that was submitted last from timing out merely because it is pipelined
+    /// behind others. Its time limit restarts whenever an earlier request with a limit is answered.
+    pub(crate) fn exclude_queue_time_of_last(&mut self) {
+        self.deadlines.exclude_queue_time(RequestId(self.last_request_id));
+    }
+
+    /// Labels the write that was submitted last, for example as a recipe's instead of the
+    /// program's.
+    pub(crate) fn set_write_kind_of_last(&mut self, kind: WriteKind) {
+        if let Some(last) = self.send_queue.entries.back_mut() {
+            last.write_kind = kind;
+        }
+    }
+
+    /// Returns how many requests may be in flight.
+    pub(crate) fn window(&self) -> usize {
+        let limits = &self.config.limits;
+        let min_reads = limits.min_in_flight_requests;
+        let size = if let Phase::Ready(ready) = &self.phase { ready.window.size(min_reads) } else { min_reads };
+        size.min(limits.in_flight_requests)
+    }
+}

@@ -1,0 +1,164 @@
+//! Delivers a reply to the owner of its request: a caller, or the session itself.
+
+use alloc::boxed::Box;
+
+use bytes::Bytes;
+
+use super::{
+    bundle,
+    entry::{Entry, Extras, Internal, Owner, WriteKind},
+};
+use crate::{
+    Instant, Zxid,
+    code::{ErrorCode, OpCode},
+    record::ReplyHeader,
+    request::MultiFailure,
+    session::{
+        Session,
+        error::{End, RequestError, Violation},
+        event::{Event, Reply},
+        link::phase::Phase,
+    },
+    wire::Decoder,
+};
+
+impl<T, W: Clone> Session<T, W> {
+    /// Ends a request with its reply. `zxid_before` is the last transaction that the session had
+    /// seen before the reply.
+    // Inlined to avoid copying `entry`.
+    #[inline(always)]
+    pub(in crate::session) fn complete(
+        &mut self,
+        entry: Entry<T>,
+        header: &ReplyHeader,
+        zxid_before: Zxid,
+        body: Bytes,
+    ) -> Result<(), Violation> {
+        self.send_queue.release_kept_frame(&entry);
+        if entry.has_timeout {
+            self.deadlines.note_reply(self.now);
+            self.release_deadline(entry.has_timeout);
+        }
+        if let Some(watch) = entry.watch() {
+            self.complete_watch(watch, entry.op, header.err, zxid_before);
+        }
+        if let (Some(sent), Owner::Caller { .. } | Owner::Orphan { .. }) = (entry.sent, &entry.owner) {
+            self.update_reply_stats(&entry, header.err, &body, sent);
+            self.update_node_tracking(&entry, header, &body);
+        }
+        match entry.owner {
+            Owner::Session(internal) => return self.complete_internal(&entry, internal, header.err, body),
+            // The caller no longer waits.
+            Owner::Orphan { .. } => {}
+            Owner::Caller { tag, root, mut extras, .. } => {
+                let result = match header.err {
+                    ErrorCode::Ok => {
+                        let session = self.session_id();
+                        // A server without `create2` returns no `Stat`, so the client fills it in.
+                        let body = match extras.as_ref().and_then(|extras| extras.stat_fields) {
+                            Some(stat_fields) => stat_fields.complete(&body, header.zxid, session),
+                            None => body,
+                        };
+                        if body.len() >= Reply::LARGE_BYTES {
+                            self.record_buffer_size(&body, &mut extras);
+                        }
+                        Ok(Reply { zxid: header.zxid, session, body, root, extras })
+                    }
+                    // A body may follow an error; it has no meaning.
+                    error => Err(RequestError::Server(error)),
+                };
+                self.events.push_back(Event::Reply { tag, result });
+            }
+        }
+        self.check_auth_required(header.err);
+        Ok(())
+    }
+
+    #[inline(always)]
+    fn update_reply_stats(&mut self, entry: &Entry<T>, error: ErrorCode, body: &Bytes, sent: Instant) {
+        let is_waited_for = matches!(entry.owner, Owner::Caller { .. });
+        let is_ok = error == ErrorCode::Ok;
+        let took_nanos = self.now.nanos_since(sent);
+        self.stats.answered(entry.op, is_waited_for.then_some(is_ok), took_nanos);
+        if !is_ok {
+            self.stats.server_error(error);
+        } else if entry.op == OpCode::Multi {
+            // The header of a failed transaction reports success.
+            if let Some(failure) = MultiFailure::in_reply(body) {
+                self.stats.server_error(failure.error);
+            }
+        }
+    }
+
+    /// Tracks node sizes, which limit how reads are bundled, and the session's ephemeral nodes.
+    #[inline(always)]
+    fn update_node_tracking(&mut self, entry: &Entry<T>, header: &ReplyHeader, body: &Bytes) {
+        if bundle::fits_multi_read(entry.op) {
+            if header.err == ErrorCode::Ok {
+                self.check_promised_size(entry.op, entry.promised_size, body.len());
+            }
+            return;
+        }
+        self.ephemerals.note_reply(entry.id, entry.op, header, body, self.watches.hash_key);
+        if entry.write_kind == WriteKind::WithReceipt && matches!(entry.owner, Owner::Caller { .. }) {
+            // The write has created a *receipt* node, which is needed only if the reply is lost.
+            self.handle_receipt_reply(header.err, body);
+        }
+    }
+
+    /// Notes how much memory a slice of `body` keeps alive. After a larger reply, that can be much
+    /// more than the body.
+    #[cold]
+    fn record_buffer_size(&self, body: &[u8], extras: &mut Option<Box<Extras>>) {
+        let Phase::Ready(ready) = &self.phase else { return };
+        if let Some(bytes) = ready.buffer_pool.bytes_around(body) {
+            extras.get_or_insert_default().buffer_bytes = bytes;
+        }
+    }
+
+    fn complete_internal(
+        &mut self,
+        entry: &Entry<T>,
+        internal: Internal,
+        error: ErrorCode,
+        body: Bytes,
+    ) -> Result<(), Violation> {
+        match internal {
+            Internal::Close => self.end(End::Closed),
+            Internal::FeatureFlags => {
+                self.handle_feature_reply(error, Decoder::new(body));
+                self.check_auth_required(error);
+            }
+            Internal::Measure(node) => {
+                self.handle_node_size(node, body);
+                self.check_auth_required(error);
+            }
+            // A *tracker* detects child list changes that servers before 3.9 do not report.
+            Internal::TrackerStat(tracker) => self.handle_tracker_stat(tracker, error, Decoder::new(body))?,
+            _ if error == ErrorCode::SessionClosedRequireSaslAuth => self.check_auth_required(error),
+            Internal::SetWatches { persistent: true } if error == ErrorCode::Unimplemented => {
+                // Either the server is older than 3.6 and is about to close the connection, or it
+                // has set only the one-shot watches (`WatchManagerOptimized`).
+                self.drop_persistent_watches();
+            }
+            Internal::SetWatches { .. } | Internal::SetWatch { .. } => check_watches_set(error)?,
+            Internal::TrackerWatch(tracker) => {
+                check_watches_set(error)?;
+                self.watches.get_or_create().confirm_tracker_watch(tracker);
+            }
+            Internal::RemoveWatches { lists } => match error {
+                ErrorCode::ThrottledOp => self.handle_throttled_removal(entry, lists),
+                // The server is not throttling now, so retry a removal that it throttled earlier.
+                // Other errors do not matter, because no watcher uses the watch.
+                _ => self.retry_removal(),
+            },
+            Internal::DeleteReceipt { path_hash } if error == ErrorCode::Ok => self.ephemerals.note_deleted(path_hash),
+            Internal::DeleteReceipt { .. } | Internal::Sync | Internal::Auth(_) => {}
+        }
+        Ok(())
+    }
+}
+
+fn check_watches_set(error: ErrorCode) -> Result<(), Violation> {
+    if error == ErrorCode::Ok { Ok(()) } else { Err(Violation::Refused { operation: "set watches", error }) }
+}

@@ -1,0 +1,83 @@
+//! Avoids the requests that ClickHouse Keeper cannot handle.
+//!
+//! ClickHouse Keeper does not answer an unknown operation: it closes the connection, and because it
+//! never resumes a session, that ends the session. But its connect response identifies it, and it
+//! publishes its features in a node.
+
+use alloc::vec;
+
+use super::capabilities::OpSet;
+use crate::{
+    code::{ErrorCode, OpCode},
+    request::{GetData, MultiRead, ReadOp, Request},
+    session::{
+        Session,
+        link::phase::{Phase, SendState},
+    },
+    wire::{Decoder, Encoder},
+};
+
+/// The node in which ClickHouse Keeper publishes its features.
+pub(in crate::session) const FEATURE_FLAGS: &str = "/keeper/feature_flags";
+
+/// The number of each feature flag, and the operations that it stands for.
+const KEEPER_FLAGS: [(usize, &[OpCode]); 5] = [
+    (1, &[OpCode::MultiRead]),
+    (7, &[OpCode::AddWatch, OpCode::SetWatches2, OpCode::RemoveWatches, OpCode::CheckWatches]),
+    (8, &[OpCode::Create2]),
+    (12, &[OpCode::CreateTtl]),
+    (13, &[OpCode::CreateContainer]),
+];
+
+impl<T, W: Clone> Session<T, W> {
+    /// Handles the reply to the read of [`FEATURE_FLAGS`].
+    pub(super) fn handle_feature_reply(&mut self, error: ErrorCode, mut input: Decoder) {
+        let flags = if error == ErrorCode::Ok { input.buffer().ok().flatten() } else { None };
+        let Phase::Ready(ready) = &mut self.phase else { return };
+        ready.unsupported = unsupported_ops(&flags.unwrap_or_default());
+        ready.send_state = SendState::Running;
+        self.drop_unsupported_watches();
+    }
+}
+
+fn unsupported_ops(flags: &[u8]) -> OpSet {
+    let is_set = |flag: usize| flags.get(flag / 8).is_some_and(|byte| byte & (0x80 >> (flag % 8)) != 0);
+    let supported = KEEPER_FLAGS.into_iter().filter(|(flag, _)| is_set(*flag)).flat_map(|(_, ops)| ops);
+    supported.fold(OpSet::ALL_WITH_RECURSIVE, |rest, op| rest.without(OpSet::of(*op)))
+}
+
+/// Returns the operation to send for an empty multi or `multiRead`. Both crash ClickHouse Keeper:
+/// the multi again at each restart, and the `multiRead` with `quorum_reads`.
+pub(super) fn substitute_op(op: OpCode) -> OpCode {
+    // A `multiRead` cannot become a `sync`, which a read-only server refuses.
+    if op == OpCode::Multi { OpCode::Sync } else { op }
+}
+
+pub(super) fn encode_substitute(op: OpCode, out: &mut Encoder<'_>) {
+    match op {
+        OpCode::Sync => out.path("/"),
+        // This node is small or missing.
+        _ => MultiRead { ops: vec![ReadOp::GetData(GetData::new(FEATURE_FLAGS))] }.encode(out),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_first_flag_is_the_highest_bit_of_the_first_byte() {
+        assert_eq!(unsupported_ops(&[]), OpSet::ALL_WITH_RECURSIVE);
+        // Every flag is set except those in `KEEPER_FLAGS`.
+        assert_eq!(unsupported_ops(&[0b1011_1110, 0b0111_0011]), OpSet::ALL_WITH_RECURSIVE);
+
+        let multi_read = unsupported_ops(&[0b0100_0000]);
+        assert!(!multi_read.contains(OpCode::MultiRead) && multi_read.contains(OpCode::AddWatch));
+        let watches = unsupported_ops(&[1]);
+        assert!(!watches.contains(OpCode::AddWatch) && !watches.contains(OpCode::RemoveWatches));
+        let stats = unsupported_ops(&[0, 0x80]);
+        assert!(!stats.contains(OpCode::Create2) && stats.contains(OpCode::CreateTtl));
+        let ttl_and_container = unsupported_ops(&[0, 0b0000_1100]);
+        assert!(!ttl_and_container.contains(OpCode::CreateTtl) && !ttl_and_container.contains(OpCode::CreateContainer));
+    }
+}

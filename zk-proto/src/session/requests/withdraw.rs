@@ -1,0 +1,88 @@
+//! Takes back requests and watches that their callers no longer want.
+
+use super::{
+    entry::{Owner, RequestId},
+    send_queue::Removed,
+};
+use crate::{
+    code::OpCode,
+    session::{Event, RequestError, Session, watches::WatchId},
+};
+
+impl<T, W: Clone> Session<T, W> {
+    /// Withdraws a request that was not sent yet, and its watch. No event follows for it.
+    ///
+    /// Returns `None` if it is too late. The event of the request then still follows, but the
+    /// request is not [sent again](crate::session::SubmitOptions::resend), unless it is a `sync`.
+    pub fn withdraw(&mut self, request: RequestId) -> Option<T> {
+        let can_withdraw = match self.send_queue.get_mut(request) {
+            Some(entry) => entry.sent.is_none() && !matches!(entry.owner, Owner::Session(_)),
+            None => false,
+        };
+        if !can_withdraw {
+            self.stop_resending(request);
+            return None;
+        }
+        let removed = self.dequeue_request(request)?;
+        self.release_deadline(removed.has_timeout);
+        let tag = removed.tag?;
+        self.stats.withdrawn(removed.op);
+        Some(tag)
+    }
+
+    /// Ensures that a request is not resent, because its caller no longer waits for the reply. If
+    /// the request is already queued to be resent, it fails with `Lost`.
+    ///
+    /// Has no effect on the session's own requests, or on a `sync`, which later reads rely on.
+    pub(crate) fn stop_resending(&mut self, request: RequestId) {
+        let queued = self.send_queue.get_mut(request);
+        let is_queued_for_resend = queued.as_ref().is_some_and(|entry| entry.sent.is_some());
+        let Some(entry) = queued.or_else(|| self.phase.in_flight_mut(request)) else { return };
+        if entry.op == OpCode::Sync || !matches!(entry.owner, Owner::Caller { .. }) {
+            return;
+        }
+        if is_queued_for_resend {
+            self.fail_queued(request, RequestError::Lost);
+        } else {
+            entry.resend = false;
+        }
+    }
+
+    pub(super) fn fail_queued(&mut self, request: RequestId, error: RequestError) {
+        let Some(removed) = self.dequeue_request(request) else { return };
+        self.release_deadline(removed.has_timeout);
+        self.stats.failed(removed.op, error);
+        if let Some(tag) = removed.tag {
+            self.events.push_back(Event::Reply { tag, result: Err(error) });
+        }
+    }
+
+    /// Gives up a watch, whether or not its request was answered, and removes it from the server
+    /// unless another watcher uses it.
+    ///
+    /// Returns `None` if the watch no longer exists. Events of the watch may already be in the
+    /// queue.
+    pub fn unwatch(&mut self, watch: WatchId) -> Option<W> {
+        let (handle, removal) = self.watches.get_or_create().give_up(watch)?;
+        self.remove_from_server(removal);
+        Some(handle)
+    }
+
+    /// Removes a waiting request from the send queue, and its watch. If other watches depend on
+    /// that watch, the request stays queued, and is only detached from its caller.
+    pub(in crate::session) fn dequeue_request(&mut self, request: RequestId) -> Option<Removed<T>> {
+        let entry = self.send_queue.get_mut(request)?;
+        let needed_watch = entry.watch().filter(|watch| self.watches.is_needed_by_other_watches(*watch));
+        if let Some(watch) = needed_watch {
+            let has_timeout = core::mem::take(&mut entry.has_timeout);
+            let sent = entry.sent.is_some();
+            let removed = Removed { op: entry.op, tag: entry.orphan(), watch: None, has_timeout, sent };
+            self.watches.get_or_create().give_up(watch);
+            return Some(removed);
+        }
+        let removed = self.send_queue.remove(request)?;
+        let removal = removed.watch.and_then(|watch| self.watches.get_or_create().cancel(watch));
+        self.remove_from_server(removal);
+        Some(removed)
+    }
+}
