@@ -45,8 +45,9 @@ impl<T, W: Clone> Session<T, W> {
         let series = self.failed_logins.take().filter(|series| handshake.sent < series.last + timeout);
         let first = series.map_or(self.now, |series| series.first);
         self.failed_logins = Some(Box::new(FailedLogins { first, last: self.now }));
+        let has_failed_for_a_timeout = self.now >= first + timeout;
         // Servers expire sessions only at the end of a tick, so wait for one tick more.
-        (self.now >= first + timeout).then(|| timeout + MAX_SERVER_TICK.of(timeout))
+        has_failed_for_a_timeout.then(|| timeout + MAX_SERVER_TICK.of(timeout))
     }
 
     /// Returns whether the session may own ephemeral nodes, and would never give up by itself.

@@ -31,21 +31,21 @@ pub(crate) fn is_http(input: &[u8]) -> bool {
 /// A session as a server has confirmed it.
 #[derive(Clone, Debug)]
 pub(in crate::session) struct Identity {
-    pub(in crate::session) id: SessionId,
-    pub(in crate::session) password: Secret,
+    pub(crate) id: SessionId,
+    pub(crate) password: Secret,
     /// The shortest timeout that a server has granted to the session.
-    pub(in crate::session) timeout: Duration,
+    pub(crate) timeout: Duration,
     /// Whether a writable server knows the session. All other servers refuse a session that only a
     /// read-only server knows.
-    pub(in crate::session) is_resumable: bool,
+    pub(crate) is_resumable: bool,
     /// Whether the session is local to the current server (`localSessionsEnabled`). The client
     /// infers that when one server refuses the session and another then resumes it.
-    pub(in crate::session) is_local: bool,
+    pub(crate) is_local: bool,
 }
 
 impl Identity {
     /// Returns the session to resume, or `None` if no writable server can know it.
-    pub(in crate::session) fn resumable(identity: Option<&Self>) -> Option<&Self> {
+    pub(crate) fn resumable(identity: Option<&Self>) -> Option<&Self> {
         identity.filter(|identity| identity.is_resumable)
     }
 }

@@ -41,27 +41,26 @@ impl<T, W: Clone> Session<T, W> {
     /// Handles a server that does not know the session (step 2).
     pub(super) fn handle_unknown_session(&mut self) {
         let Some(attempt) = self.phase.attempt() else { return };
-        let is_before_expiry = self.liveness.earliest_expiry().is_some_and(|expiry| self.now < expiry);
-        if !is_before_expiry || self.closing.is_some() {
-            return self.expire_unknown_session();
+        if self.should_ask_last_server(attempt) && self.try_return_to_last_server() {
+            self.drop_link(UNKNOWN_SESSION);
+        } else {
+            self.record_link_end(&UNKNOWN_SESSION);
+            self.end(End::Expired);
         }
-        let Some(last) = &mut self.last_server else { return self.expire_unknown_session() };
-        let has_asked_last_server = last.is_returning || last.is_dialled_by(attempt);
-        if has_asked_last_server {
-            return self.expire_unknown_session();
-        }
-        // Dial the last server next.
-        let is_in_server_list = self.rotation.override_next(&last.server);
-        if !is_in_server_list {
-            return self.expire_unknown_session();
-        }
-        last.is_returning = true;
-        self.drop_link(UNKNOWN_SESSION);
     }
 
-    fn expire_unknown_session(&mut self) {
-        self.record_link_end(&UNKNOWN_SESSION);
-        self.end(End::Expired);
+    fn should_ask_last_server(&self, refused: &ConnectAttempt) -> bool {
+        let Some(last) = &self.last_server else { return false };
+        let was_asked = last.is_returning || last.is_dialled_by(refused);
+        let is_before_expiry = self.liveness.earliest_expiry().is_some_and(|expiry| self.now < expiry);
+        is_before_expiry && !was_asked && self.closing.is_none()
+    }
+
+    /// Makes the last server the next one to dial. Fails if it is no longer in the server list.
+    fn try_return_to_last_server(&mut self) -> bool {
+        let Some(last) = &mut self.last_server else { return false };
+        last.is_returning = self.rotation.override_next(&last.server);
+        last.is_returning
     }
 
     pub(super) fn is_returning_to_last_server(&self) -> bool {

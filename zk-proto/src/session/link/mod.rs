@@ -3,21 +3,21 @@
 //! * [`phase`] lists the phases of a link, and the state that each owns. Begin reading there.
 //! * [`dial`] opens a link, with time limits from [`timing`] and [`time_left`].
 //! * [`handshake`], [`auth`] and [`lifecycle`] put it into service.
-//! * [`disconnect`] handles its loss.
-//! * [`search`] looks for a better server, with a [`probe`].
+//! * [`disconnect`] handles its loss, and [`end`] the end of the session.
+//! * [`probe`] asks servers about their state, for example to find a better one.
 //! * [`local_session`] returns to the only server that knows a session.
 //! * [`failed_logins`] lets a session expire whose client can no longer log in.
 
 pub(super) mod auth;
 mod dial;
 mod disconnect;
+mod end;
 pub(super) mod failed_logins;
 pub(super) mod handshake;
 mod lifecycle;
 pub(super) mod local_session;
 pub(super) mod phase;
 pub(super) mod probe;
-mod search;
 pub(super) mod time_left;
 mod timeout_fractions;
 pub(super) mod timing;

@@ -49,7 +49,6 @@ impl Fraction {
         Self { denominator }
     }
 
-    /// Returns this fraction of `timeout`.
     pub(super) fn of(self, timeout: Duration) -> Duration {
         timeout / self.denominator
     }

@@ -77,8 +77,7 @@ pub(in crate::session) struct Contact {
 }
 
 impl Contact {
-    /// Creates the records of a connection that has become ready at `now`.
-    pub(in crate::session) fn new(proof: ProofRule, handshake_sent: Instant, now: Instant) -> Self {
+    pub(crate) fn new(proof: ProofRule, handshake_sent: Instant, now: Instant) -> Self {
         Self {
             proof,
             has_other_address: true,
@@ -93,7 +92,7 @@ impl Contact {
         }
     }
 
-    pub(in crate::session) fn with_other_address(self, has_other_address: bool) -> Self {
+    pub(crate) fn with_other_address(self, has_other_address: bool) -> Self {
         Self { has_other_address, ..self }
     }
 
@@ -133,26 +132,26 @@ impl Contact {
 /// Receiving: how long the server has been silent.
 impl Contact {
     #[inline]
-    pub(in crate::session) fn handle_bytes(&mut self, now: Instant) {
+    pub(crate) fn handle_bytes(&mut self, now: Instant) {
         self.last_heard = now;
     }
 
     /// Records that a frame has begun to arrive, or that another sizeable part of it has arrived.
     /// [`oversize`](crate::session::requests::oversize) defines the size of a part.
     #[inline]
-    pub(in crate::session) fn handle_frame_progress(&mut self, now: Instant) {
+    pub(crate) fn handle_frame_progress(&mut self, now: Instant) {
         self.last_frame_progress = Some(now);
     }
 
     /// Records that no frame is partly received any more.
     #[inline]
-    pub(in crate::session) fn handle_frame_end(&mut self) {
+    pub(crate) fn handle_frame_end(&mut self) {
         self.last_frame_progress = None;
     }
 
     /// Counts the server's silence from `now`. Called when the session has not been reading its
     /// input, so that the earlier silence says nothing about the server.
-    pub(in crate::session) fn restart_silence(&mut self, now: Instant) {
+    pub(crate) fn restart_silence(&mut self, now: Instant) {
         self.last_heard = now;
         if self.is_in_frame() {
             self.last_frame_progress = Some(now);
@@ -160,13 +159,13 @@ impl Contact {
     }
 
     #[inline]
-    pub(in crate::session) fn last_heard(&self) -> Instant {
+    pub(crate) fn last_heard(&self) -> Instant {
         self.last_heard
     }
 
     /// Returns whether a frame is partly received.
     #[inline]
-    pub(in crate::session) fn is_in_frame(&self) -> bool {
+    pub(crate) fn is_in_frame(&self) -> bool {
         self.last_frame_progress.is_some()
     }
 
@@ -186,23 +185,23 @@ impl Contact {
 impl Contact {
     /// Records that requests were sent, which postpones the next heartbeat. With ClickHouse Keeper
     /// it does not: reads do not count there, so heartbeats keep a fixed interval.
-    pub(in crate::session) fn handle_requests_sent(&mut self, now: Instant) {
+    pub(crate) fn handle_requests_sent(&mut self, now: Instant) {
         if self.proof != ProofRule::PingsAndWrites {
             self.last_sent = now;
         }
     }
 
-    pub(in crate::session) fn request_ping(&mut self) {
+    pub(crate) fn request_ping(&mut self) {
         self.is_ping_due = true;
     }
 
     #[inline]
-    pub(in crate::session) fn wants_ping(&self) -> bool {
+    pub(crate) fn wants_ping(&self) -> bool {
         self.is_ping_due
     }
 
     /// Returns whether the caller has to send a heartbeat now. If so, records it as sent.
-    pub(in crate::session) fn poll_ping(&mut self, now: Instant) -> bool {
+    pub(crate) fn poll_ping(&mut self, now: Instant) -> bool {
         if !self.is_ping_due {
             return false;
         }
@@ -214,7 +213,7 @@ impl Contact {
 
     /// Records the reply to the oldest unanswered heartbeat, and returns when that heartbeat was
     /// sent. Returns `None` if no heartbeat was unanswered.
-    pub(in crate::session) fn handle_pong(&mut self) -> Option<Instant> {
+    pub(crate) fn handle_pong(&mut self) -> Option<Instant> {
         let sent = self.pings_in_flight.pop_front();
         if self.pings_in_flight.is_empty() {
             // Free the buffer: a process may have a thousand idle sessions.
@@ -223,16 +222,16 @@ impl Contact {
         sent
     }
 
-    pub(in crate::session) fn request_sync(&mut self) {
+    pub(crate) fn request_sync(&mut self) {
         self.is_sync_due = true;
     }
 
     #[inline]
-    pub(in crate::session) fn wants_sync(&self) -> bool {
+    pub(crate) fn wants_sync(&self) -> bool {
         self.is_sync_due
     }
 
-    pub(in crate::session) fn handle_sync_sent(&mut self) {
+    pub(crate) fn handle_sync_sent(&mut self) {
         self.is_sync_due = false;
     }
 }
@@ -241,14 +240,14 @@ impl Contact {
 #[cfg(feature = "test-hooks")]
 impl Contact {
     /// Returns whether no heartbeat is unanswered and no frame is partly received.
-    pub(in crate::session) fn is_idle(&self) -> bool {
+    pub(crate) fn is_idle(&self) -> bool {
         self.pings_in_flight.is_empty() && !self.is_in_frame()
     }
 
     /// Records all heartbeats up to `until` as sent and answered. The first is due at `next`.
     ///
     /// Returns the number of skipped heartbeats, and when the last message was sent.
-    pub(in crate::session) fn skip_heartbeats(&mut self, next: Instant, until: Instant) -> (u64, Instant) {
+    pub(crate) fn skip_heartbeats(&mut self, next: Instant, until: Instant) -> (u64, Instant) {
         let interval = next.nanos_since(self.last_sent).max(1);
         let count = until.nanos_since(self.last_sent) / interval;
         if count > 0 {

@@ -4,10 +4,6 @@
 //! reply *confirms* the session: it lasts until at least T plus the session timeout. Guards, such
 //! as held locks, count as lost a safety *margin* before that.
 //!
-//! But only the leader expires sessions, and a follower that is cut off from it still answers reads
-//! and heartbeats for `syncLimit` ticks. So a client with guards sends a `sync` periodically. Such
-//! a follower cannot answer it, nor any later request, because replies keep their order.
-//!
 //! With a session timeout of 12 s and the default margin, the deadlines after the last answered
 //! message are:
 //!
@@ -22,12 +18,14 @@
 //! asks for the deadlines in every turn.
 
 mod contact;
+mod heartbeats;
+mod silence;
 #[cfg(test)]
 mod tests;
 
 use core::time::Duration;
 
-use super::{link::time_left::TimeLeft, loss::MIN_LATENESS};
+use super::link::time_left::TimeLeft;
 use crate::{Config, Instant, code::ErrorCode};
 pub(super) use contact::{Contact, Message, ProofRule};
 
@@ -102,12 +100,23 @@ impl Liveness {
         liveness
     }
 
-    /// A follower reports heartbeats to the leader only every half tick, and may fail before it has
-    /// reported the last one. The leader then counts the timeout from the heartbeat before. So the
-    /// default margin is one heartbeat interval: a quarter of the timeout.
     pub(super) fn set_timeout(&mut self, config: &Config, timeout: Duration) {
         self.timeout = nanos(timeout);
-        self.margin = config.validity_margin.map_or(self.timeout / 4, nanos);
+        self.margin = config.validity_margin.map_or(self.default_margin(), nanos);
+    }
+
+    /// A follower reports heartbeats to the leader only every half tick, and may fail before it has
+    /// reported the last one. The leader then counts the timeout from the heartbeat before. So the
+    /// default margin is one heartbeat interval.
+    #[inline]
+    fn default_margin(&self) -> u64 {
+        self.timeout / heartbeats::PINGS_PER_TIMEOUT
+    }
+
+    /// Returns the margin, but at most half the timeout, so that a heartbeat is answered in time.
+    #[inline]
+    fn capped_margin(&self) -> u64 {
+        self.margin.min(self.timeout / 2)
     }
 
     /// Notes that a server has accepted the connect request that was sent at `sent`.
@@ -157,36 +166,6 @@ impl Liveness {
         self.confirmed = None;
     }
 
-    /// Postpones `leave_at` if the event loop is late with a heartbeat, because the server's answer
-    /// will be equally late. Uses at most half of the time that the session has left. The other
-    /// half is for reaching another server.
-    #[cold]
-    pub(super) fn handle_late_driver(&mut self, now: Instant) {
-        let (Some(ping), Some(leave), Some(expiry)) = (self.ping_at(), self.leave_at(), self.earliest_expiry()) else {
-            return;
-        };
-        let late = now.saturating_since(ping);
-        let Some(contact) = self.contact_mut() else { return };
-        if late >= MIN_LATENESS && contact.pings_in_flight.is_empty() {
-            let halfway_to_expiry = now + expiry.saturating_since(now) / 2;
-            contact.grace_until = (leave + late).min(halfway_to_expiry);
-        }
-    }
-
-    /// Makes a heartbeat and a `sync` due if it is time. Returns whether a heartbeat became due,
-    /// which means that the connection is idle.
-    pub(super) fn handle_timeout(&mut self, now: Instant) -> bool {
-        let is_ping_due = self.ping_at().is_some_and(|at| at <= now);
-        let is_sync_due = self.sync_at().is_some_and(|at| at <= now);
-        let Some(contact) = self.contact_mut() else { return false };
-        contact.is_ping_due |= is_ping_due;
-        if is_sync_due {
-            contact.is_sync_due = true;
-            contact.last_leader_check = now;
-        }
-        is_ping_due
-    }
-
     #[inline]
     pub(super) fn contact(&self) -> Option<&Contact> {
         if let State::Connected(contact) = &self.state { Some(contact) } else { None }
@@ -219,10 +198,9 @@ impl Liveness {
         Some(self.confirmed?.plus_nanos(self.timeout.saturating_sub(self.margin)))
     }
 
-    /// Returns when guards are lost while the connection is open. This is `valid_until`, but with a
-    /// margin of at most half the timeout, so that a heartbeat can be answered in time.
+    /// Returns when guards are lost while the connection is open.
     pub(super) fn lapses_at(&self) -> Option<Instant> {
-        Some(self.confirmed?.plus_nanos(self.timeout - self.margin.min(self.timeout / 2)))
+        Some(self.confirmed?.plus_nanos(self.timeout - self.capped_margin()))
     }
 
     /// Returns what keeps [`valid_until`](Self::valid_until) from advancing.
@@ -237,68 +215,6 @@ impl Liveness {
                 ProofRule::Replies | ProofRule::PingsAndWrites | ProofRule::Local => Lapse::Late,
             },
         }
-    }
-
-    /// Returns when the next heartbeat is due: a quarter of the timeout after the last message.
-    /// Java waits a third, which the default margin would not cover.
-    #[inline]
-    pub(super) fn ping_at(&self) -> Option<Instant> {
-        self.contact()
-            .filter(|contact| !contact.is_ping_due)
-            .map(|contact| contact.last_sent.plus_nanos(self.timeout / 4))
-    }
-
-    /// Returns when the next `sync` is due: every eighth of the timeout.
-    ///
-    /// The default margin (a quarter) has to cover two such intervals. A follower that is cut off
-    /// may not have reported the last interval to the leader, and keeps answering until the next
-    /// `sync`.
-    #[inline]
-    pub(super) fn sync_at(&self) -> Option<Instant> {
-        #[cfg(feature = "test-hooks")]
-        if self.skips_syncs {
-            return None;
-        }
-        let contact = self.contact()?;
-        let is_needed = match contact.proof {
-            ProofRule::Replies => self.has_guards,
-            // The server has throttled the last `sync`, so retry it.
-            ProofRule::Throttled => true,
-            ProofRule::PingsAndWrites | ProofRule::ReadOnly | ProofRule::Local => false,
-        };
-        is_needed.then(|| contact.last_leader_check.plus_nanos(self.timeout / 8))
-    }
-
-    /// Returns for how long a server may be silent: two thirds of the timeout. A margin above the
-    /// default ends guards earlier, so its excess over the default is subtracted.
-    #[inline]
-    pub(super) fn max_silence_nanos(&self) -> u64 {
-        let default_margin = self.timeout / 4;
-        let capped_margin = self.margin.min(self.timeout / 2);
-        let excess_margin = capped_margin.saturating_sub(default_margin);
-        self.timeout.saturating_mul(2) / 3 - excess_margin
-    }
-
-    /// Returns when to leave a silent server: normally after `max_silence_nanos`.
-    #[inline]
-    pub(super) fn leave_at(&self) -> Option<Instant> {
-        let contact = self.contact()?;
-        let usual = contact.silent_since().plus_nanos(self.max_silence_nanos());
-        let at = self.leave_to_save_guards_at(contact).map_or(usual, |early| early.min(usual));
-        Some(at.max(contact.grace_until))
-    }
-
-    /// Returns when to leave a silent server in order to reach another one before guards are lost.
-    /// With a 12 s timeout and a connect time of 0.5 s, it reserves 3 s, and so leaves at 6 s. It
-    /// never leaves before 4 s, so that the server can answer the heartbeat sent at 3 s.
-    #[inline]
-    fn leave_to_save_guards_at(&self, contact: &Contact) -> Option<Instant> {
-        if !self.has_guards || !contact.has_other_address {
-            return None;
-        }
-        let time_to_move = Duration::from_nanos(self.timeout / 6) + self.connect_time() * 2;
-        let not_before = contact.silent_since().plus_nanos(self.timeout / 3);
-        Some((self.lapses_at()? - time_to_move).max(not_before))
     }
 
     #[inline]

@@ -11,7 +11,9 @@ fn at(millis: u64) -> Instant {
 }
 
 fn connected(proof: ProofRule) -> Liveness {
-    connected_with(proof, None, 0)
+    let margin = None;
+    let connect_time = 0;
+    connected_with(proof, margin, connect_time)
 }
 
 /// Returns a connected session that has last heard from the server at `connect_time / 2`.
@@ -33,36 +35,37 @@ fn a_reply_confirms_the_session_only_if_the_leader_hears_of_its_request() {
         before: ProofRule,
         message: Message,
         error: ErrorCode,
-        valid_until: u64,
+        confirms: bool,
         after: ProofRule,
     }
-    // The message is sent at 1 s, so a reply that confirms it extends the validity to 10 s.
     let table = [
         // Normally every reply counts, unless it rejects the session.
-        Case { before: Replies, message: Read, error: NoNode, valid_until: 10_000, after: Replies },
-        Case { before: Replies, message: Write, error: SessionMoved, valid_until: 9_000, after: Replies },
-        Case { before: Replies, message: Ping, error: SessionExpired, valid_until: 9_000, after: Replies },
-        Case { before: Replies, message: Sync, error: ThrottledOp, valid_until: 10_000, after: Replies },
+        Case { before: Replies, message: Read, error: NoNode, confirms: true, after: Replies },
+        Case { before: Replies, message: Write, error: SessionMoved, confirms: false, after: Replies },
+        Case { before: Replies, message: Ping, error: SessionExpired, confirms: false, after: Replies },
+        Case { before: Replies, message: Sync, error: ThrottledOp, confirms: true, after: Replies },
         // After a throttled periodic `sync`, none counts until a `sync` or a write succeeds.
-        Case { before: Replies, message: PeriodicSync, error: ThrottledOp, valid_until: 10_000, after: Throttled },
-        Case { before: Throttled, message: PeriodicSync, error: ThrottledOp, valid_until: 9_000, after: Throttled },
-        Case { before: Throttled, message: Ping, error: Ok, valid_until: 9_000, after: Throttled },
-        Case { before: Throttled, message: Read, error: Ok, valid_until: 9_000, after: Throttled },
-        Case { before: Throttled, message: Sync, error: Ok, valid_until: 10_000, after: Replies },
-        Case { before: Throttled, message: Write, error: Ok, valid_until: 10_000, after: Replies },
+        Case { before: Replies, message: PeriodicSync, error: ThrottledOp, confirms: true, after: Throttled },
+        Case { before: Throttled, message: PeriodicSync, error: ThrottledOp, confirms: false, after: Throttled },
+        Case { before: Throttled, message: Ping, error: Ok, confirms: false, after: Throttled },
+        Case { before: Throttled, message: Read, error: Ok, confirms: false, after: Throttled },
+        Case { before: Throttled, message: Sync, error: Ok, confirms: true, after: Replies },
+        Case { before: Throttled, message: Write, error: Ok, confirms: true, after: Replies },
         // ClickHouse Keeper answers reads without telling its leader.
-        Case { before: PingsAndWrites, message: Read, error: Ok, valid_until: 9_000, after: PingsAndWrites },
-        Case { before: PingsAndWrites, message: Ping, error: Ok, valid_until: 10_000, after: PingsAndWrites },
-        Case { before: PingsAndWrites, message: Write, error: Ok, valid_until: 10_000, after: PingsAndWrites },
+        Case { before: PingsAndWrites, message: Read, error: Ok, confirms: false, after: PingsAndWrites },
+        Case { before: PingsAndWrites, message: Ping, error: Ok, confirms: true, after: PingsAndWrites },
+        Case { before: PingsAndWrites, message: Write, error: Ok, confirms: true, after: PingsAndWrites },
         // A read-only server can confirm only a session that is local to it.
-        Case { before: ReadOnly, message: Ping, error: Ok, valid_until: 9_000, after: ReadOnly },
-        Case { before: Local, message: Read, error: Ok, valid_until: 10_000, after: Local },
+        Case { before: ReadOnly, message: Ping, error: Ok, confirms: false, after: ReadOnly },
+        Case { before: Local, message: Read, error: Ok, confirms: true, after: Local },
     ];
-    for row @ Case { before, message, error, valid_until, after } in table {
+    for row @ Case { before, message, error, confirms, after } in table {
         let mut liveness = connected(before);
 
         liveness.handle_reply(message, error, at(1_000));
 
+        // Confirming the message sent at 1 s extends the validity by that second.
+        let valid_until = if confirms { 10_000 } else { 9_000 };
         assert_eq!(liveness.valid_until(), Some(at(valid_until)), "{row:?}");
         assert_eq!(liveness.contact().unwrap().proof, after, "{row:?}");
     }

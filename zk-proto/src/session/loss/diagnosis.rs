@@ -27,11 +27,6 @@ pub(super) fn diagnose(facts: &[Fact], lost: &LostLink, end: Option<End>, until:
     if end == Some(End::Rejected) {
         return Verdict::certain(LossCause::Restored);
     }
-    let timeout = lost.timeout;
-    let silence = until.saturating_since(lost.last_confirmed);
-    let LocalDelays { late, asleep } = LocalDelays::since(facts, lost.last_confirmed);
-    let remote = remote_share(late, silence, timeout);
-
     // Count only an expiry that a server has reported, not one due to `give_up_after`.
     let unknown_to = SessionUnknownTo::new(facts, lost);
     let is_expired = end == Some(End::Expired) && (unknown_to.last_server || unknown_to.other_server);
@@ -44,22 +39,14 @@ pub(super) fn diagnose(facts: &[Fact], lost: &LostLink, end: Option<End>, until:
         return Verdict::likely(LossCause::Restored);
     }
 
-    // The servers measure the session timeout with their own clocks, which differ slightly.
-    let min_time_to_expire = timeout * 9 / 10;
-    if is_expired && silence + asleep < min_time_to_expire {
+    let silence = Silence::new(facts, lost, until);
+    if is_expired && silence.total + silence.asleep < silence.min_time_to_expire() {
         return Verdict::likely(cause_of_early_expiry(&unknown_to, lost));
     }
-
-    // A jump of the wall clock may only mean that the clock was set. But if the session expired too
-    // early by the monotonic clock, the time has really passed.
-    let is_sleep_proven = is_expired && silence < min_time_to_expire;
-    if asleep >= timeout / 4 && (is_sleep_proven || asleep > late.max(remote)) {
-        return Verdict { cause: LossCause::MachineSuspended { asleep }, is_certain: is_sleep_proven };
-    }
-    if is_program_stalled(late, silence, timeout) {
-        return Verdict { cause: LossCause::ProgramStalled { late }, is_certain: remote <= late / 2 };
-    }
-    Outage::new(facts, lost, end, until).diagnose(facts, until)
+    silence
+        .blame_suspended_machine(is_expired)
+        .or_else(|| silence.blame_stalled_program())
+        .unwrap_or_else(|| Outage::new(facts, lost, end, until).diagnose(facts, until))
 }
 
 /// Explains why servers did not know the session although its timeout had not passed.
@@ -73,37 +60,68 @@ fn cause_of_early_expiry(unknown_to: &SessionUnknownTo, lost: &LostLink) -> Loss
     LossCause::LocalSession
 }
 
-/// Returns whether a driver that ran `late` explains most of the time in which no server heard it.
-pub(in crate::session) fn is_program_stalled(late: Duration, silence: Duration, timeout: Duration) -> bool {
-    late >= timeout / 4 && late >= remote_share(late, silence, timeout)
-}
-
-/// Returns the part of `silence` that the servers or the network have caused.
-fn remote_share(late: Duration, silence: Duration, timeout: Duration) -> Duration {
-    // A quarter of the timeout is the heartbeat interval, so that much silence is normal.
-    silence.saturating_sub(late).saturating_sub(timeout / 4)
-}
-
-/// The time that was lost on the client's own machine.
-struct LocalDelays {
+/// The time since a server last heard from the client, and what it was spent on.
+struct Silence {
+    /// The length by the monotonic clock.
+    total: Duration,
     /// By how much the event loop has missed its deadlines.
     late: Duration,
-    /// By how much the wall clock has jumped ahead.
+    /// By how much the wall clock has jumped ahead. This is not part of `total`.
     asleep: Duration,
+    timeout: Duration,
 }
 
-impl LocalDelays {
-    fn since(facts: &[Fact], since: Instant) -> Self {
-        let mut delays = Self { late: Duration::ZERO, asleep: Duration::ZERO };
-        for fact in facts.iter().filter(|fact| fact.at > since) {
+impl Silence {
+    fn new(facts: &[Fact], lost: &LostLink, until: Instant) -> Self {
+        let mut late = Duration::ZERO;
+        let mut asleep = Duration::ZERO;
+        for fact in facts.iter().filter(|fact| fact.at > lost.last_confirmed) {
             match fact.kind {
-                FactKind::DriverLate(by) => delays.late += by,
-                FactKind::ClockJumped(by) => delays.asleep += by,
+                FactKind::DriverLate(by) => late += by,
+                FactKind::ClockJumped(by) => asleep += by,
                 _ => {}
             }
         }
-        delays
+        Self { total: until.saturating_since(lost.last_confirmed), late, asleep, timeout: lost.timeout }
     }
+
+    fn blame_suspended_machine(&self, is_expired: bool) -> Option<Verdict> {
+        let asleep = self.asleep;
+        // A jump of the wall clock may only mean that the clock was set. But if the session expired
+        // too early by the monotonic clock, the time has really passed.
+        let is_certain = is_expired && self.total < self.min_time_to_expire();
+        let is_longest = asleep > self.late.max(self.remote());
+        let is_cause = asleep >= self.heartbeat_interval() && (is_certain || is_longest);
+        is_cause.then_some(Verdict { cause: LossCause::MachineSuspended { asleep }, is_certain })
+    }
+
+    fn blame_stalled_program(&self) -> Option<Verdict> {
+        let late = self.late;
+        let is_cause = late >= self.heartbeat_interval() && late >= self.remote();
+        let is_certain = self.remote() <= late / 2;
+        is_cause.then_some(Verdict { cause: LossCause::ProgramStalled { late }, is_certain })
+    }
+
+    /// Returns the part that the servers or the network have caused.
+    fn remote(&self) -> Duration {
+        self.total.saturating_sub(self.late).saturating_sub(self.heartbeat_interval())
+    }
+
+    /// This much silence is normal.
+    fn heartbeat_interval(&self) -> Duration {
+        self.timeout / 4
+    }
+
+    /// The servers measure the session timeout with their own clocks, which differ slightly.
+    fn min_time_to_expire(&self) -> Duration {
+        self.timeout * 9 / 10
+    }
+}
+
+/// Returns whether an event loop that ran `late` explains most of the `silence`.
+#[cfg(feature = "recipes")]
+pub(in crate::session) fn is_program_stalled(late: Duration, silence: Duration, timeout: Duration) -> bool {
+    Silence { total: silence, late, asleep: Duration::ZERO, timeout }.blame_stalled_program().is_some()
 }
 
 /// Which servers have said that they do not know the session.

@@ -1,8 +1,8 @@
 //! Finds out why connections and sessions are lost.
 //!
 //! [`History`] records a few facts around an incident: whether the driver ran late or the wall
-//! clock jumped, and how each connection and each attempt ended. `obstacle.rs` interprets a single
-//! failed connection or attempt, `diagnosis.rs` derives the cause from all facts, and `report.rs`
+//! clock jumped, and how each connection and each attempt ended. [`obstacle`] interprets a single
+//! failed connection or attempt, [`diagnosis`] derives the cause from all facts, and [`report`]
 //! contains the texts.
 
 mod diagnosis;

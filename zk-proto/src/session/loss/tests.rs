@@ -1,6 +1,7 @@
 //! Tests how the client infers the cause of an outage from its failed attempts to reconnect.
 //!
-//! The servers are "a", "b" and "c". All times are in seconds.
+//! The servers are "a", "b" and "c". All times are in seconds. In each test, the client last heard
+//! from "a" at 10 s, with a session timeout of 6 s, and has then lost the connection.
 
 use alloc::vec::Vec;
 
@@ -13,7 +14,7 @@ fn at(seconds: u32) -> Instant {
     Instant::ORIGIN + SECOND * seconds
 }
 
-/// A connection to "a", which was last heard at 10 s. The client has reconnected since.
+/// The lost connection. The client has reconnected since.
 fn lost(reason: DisconnectReason, lost_at: Instant) -> LostLink {
     LostLink {
         link: LinkId(1),
@@ -46,12 +47,16 @@ fn refused(server: &str) -> Fact {
     Fact { at: at(11), kind: quick_failures(server, Stage::Connect { addresses: 1 }, 1) }
 }
 
-fn no_leader() -> Fact {
-    Fact { at: at(14), kind: FactKind::Probed { server: Server::new("b", 1), status: ServerStatus::NoLeader } }
+fn timed_out(server: &str, stage: Option<Stage>, took: Duration) -> FactKind {
+    FactKind::DialsFailed { server: Server::new(server, 1), stage, reason: Silence, took, total_time: took, times: 1 }
+}
+
+fn no_leader(at: Instant) -> Fact {
+    Fact { at, kind: FactKind::Probed { server: Server::new("b", 1), status: ServerStatus::NoLeader } }
 }
 
 /// Diagnoses an outage in which the session has not ended.
-fn diagnose(facts: &[Fact], lost: &LostLink, until: Instant) -> Verdict {
+fn diagnose_until(facts: &[Fact], lost: &LostLink, until: Instant) -> Verdict {
     diagnosis::diagnose(facts, lost, None, until)
 }
 
@@ -60,7 +65,7 @@ fn acknowledged_bytes_tell_a_silent_server_from_one_that_is_out_of_reach() {
     let verdict = |unacknowledged, retransmissions| {
         let delivery = Delivery { unacknowledged, retransmissions, last_acknowledged: SECOND * 4 };
         let lost = LostLink { delivery: Some(delivery), ..lost(Silence, at(14)) };
-        diagnose(&[], &lost, at(14))
+        diagnose_until(&[], &lost, at(14))
     };
     let server = Server::new("a", 1);
     let silent = SECOND * 4;
@@ -78,7 +83,7 @@ fn acknowledged_bytes_tell_a_silent_server_from_one_that_is_out_of_reach() {
 fn one_closed_handshake_makes_server_closed_uncertain() {
     let lost = lost(Hangup, at(11));
 
-    let verdict = diagnose(&[closed_handshakes(1, at(11))], &lost, at(12));
+    let verdict = diagnose_until(&[closed_handshakes(1, at(11))], &lost, at(12));
 
     assert_eq!(verdict, Verdict::likely(LossCause::ServerClosed { server: Server::new("a", 1) }));
 }
@@ -88,7 +93,7 @@ fn servers_are_down_only_if_each_of_them_refuses() {
     let lost = lost(Hangup, at(11));
     let cause = |refusing: &[&str], until| {
         let facts: Vec<_> = refusing.iter().map(|server| refused(server)).collect();
-        diagnose(&facts, &lost, at(until)).cause.name()
+        diagnose_until(&facts, &lost, at(until)).cause.name()
     };
 
     assert_eq!(cause(&["b", "c", "a"], 20), "servers-down");
@@ -100,10 +105,10 @@ fn servers_are_down_only_if_each_of_them_refuses() {
 fn an_election_after_a_longer_silence_is_not_the_cause() {
     let silent = lost(Silence, at(14));
 
-    let Verdict { cause, .. } = diagnose(&[closed_handshakes(5, at(16))], &silent, at(16));
+    let Verdict { cause, .. } = diagnose_until(&[closed_handshakes(5, at(16))], &silent, at(16));
     assert!(matches!(cause, LossCause::ServerSilent { .. }), "{cause}");
 
-    let Verdict { cause, .. } = diagnose(&[no_leader(), closed_handshakes(30, at(20))], &silent, at(20));
+    let Verdict { cause, .. } = diagnose_until(&[no_leader(at(14)), closed_handshakes(30, at(20))], &silent, at(20));
     assert!(matches!(cause, LossCause::ElectionTooLong { .. }), "{cause}");
 }
 
@@ -111,14 +116,14 @@ fn an_election_after_a_longer_silence_is_not_the_cause() {
 fn a_server_that_refuses_in_two_ways_counts_once() {
     let facts = ["b", "a", "b"].map(refused);
 
-    assert_eq!(diagnose(&facts, &lost(Hangup, at(11)), at(20)).cause.name(), "no-quorum");
+    assert_eq!(diagnose_until(&facts, &lost(Hangup, at(11)), at(20)).cause.name(), "no-quorum");
 }
 
 #[test]
 fn a_short_stall_does_not_explain_a_long_outage() {
     let late = Fact { at: at(12), kind: FactKind::DriverLate(SECOND * 2) };
     let facts = [refused("a"), refused("b"), refused("c"), late];
-    let cause = |until| diagnose(&facts, &lost(Hangup, at(11)), at(until)).cause;
+    let cause = |until| diagnose_until(&facts, &lost(Hangup, at(11)), at(until)).cause;
 
     assert_eq!(cause(13), LossCause::ProgramStalled { late: SECOND * 2 });
     assert_eq!(cause(30), LossCause::ServersDown);
@@ -129,7 +134,7 @@ fn a_server_that_closes_connections_proves_nothing_about_the_others() {
     let facts = [closed_handshakes(5, at(12))];
     let cause = |server_count| {
         let lost = LostLink { server: Server::new("b", 1), server_count, ..lost(Hangup, at(11)) };
-        diagnose(&facts, &lost, at(12)).cause.name()
+        diagnose_until(&facts, &lost, at(12)).cause.name()
     };
 
     assert_eq!([cause(3), cause(1)], ["server-closed", "handshakes-closed"]);
@@ -138,7 +143,8 @@ fn a_server_that_closes_connections_proves_nothing_about_the_others() {
 #[test]
 fn an_election_is_too_long_from_three_quarters_of_the_timeout() {
     let lost = lost(Hangup, at(11));
-    let cause = |until| diagnose(&[no_leader(), closed_handshakes(9, at(until))], &lost, at(until)).cause.name();
+    let cause =
+        |until| diagnose_until(&[no_leader(at(14)), closed_handshakes(9, at(until))], &lost, at(until)).cause.name();
 
     // The outage begins at 11 s, and three quarters of the timeout are 4.5 s.
     assert_eq!([cause(15), cause(16)], ["no-quorum", "election-too-long"]);
@@ -163,28 +169,21 @@ fn an_attempt_that_fails_at_once_is_a_refusal_unless_there_is_no_route() {
 
 #[test]
 fn one_silent_server_does_not_prove_that_the_network_is_lost() {
-    let server = Server::new("a", 1);
-    let reason = Silence;
-    let took = SECOND * 2;
-    let kind = FactKind::DialsFailed { server, stage: None, reason, took, total_time: took, times: 1 };
+    let kind = timed_out("a", None, SECOND * 2);
     let lost = LostLink { server_count: 1, ..lost(Silence, at(14)) };
 
-    assert_eq!(diagnose(&[Fact { at: at(16), kind }], &lost, at(16)), Verdict::likely(LossCause::NetworkLost));
+    assert_eq!(diagnose_until(&[Fact { at: at(16), kind }], &lost, at(16)), Verdict::likely(LossCause::NetworkLost));
 }
 
 #[test]
 fn lost_packets_prove_that_the_network_is_lost_unless_servers_were_slow_too() {
-    let waited = |stage, took| {
-        let server = Server::new("b", 1);
-        let reason = Silence;
-        Fact { at: at(30), kind: FactKind::DialsFailed { server, stage, reason, took, total_time: took, times: 1 } }
-    };
+    let waited = |stage, took| Fact { at: at(30), kind: timed_out("b", stage, took) };
     let delivery = Delivery { unacknowledged: 12, retransmissions: 4, last_acknowledged: SECOND * 4 };
     let verdict = |handshake_time, server_count| {
         let lost = LostLink { delivery: Some(delivery), server_count, ..lost(Silence, at(14)) };
         let connect = Some(Stage::Connect { addresses: 1 });
         let facts = [waited(connect, SECOND * 8), waited(Some(Stage::Handshake), handshake_time)];
-        diagnose(&facts, &lost, at(30))
+        diagnose_until(&facts, &lost, at(30))
     };
 
     // Certain only while handshakes took at most a quarter of the 8 s of unanswered connects.
@@ -199,12 +198,8 @@ fn lost_packets_prove_that_the_network_is_lost_unless_servers_were_slow_too() {
 fn an_error_is_the_cause_if_it_is_more_frequent_than_closed_connections() {
     let lost = LostLink { is_outage_over: false, ..lost(Hangup, at(11)) };
     let cause = |times| {
-        let server = Server::new("c", 1);
-        let stage = Some(Stage::Lookup);
-        let reason = Hangup;
-        let took = Duration::from_millis(1);
-        let kind = FactKind::DialsFailed { server, stage, reason, took, total_time: took, times };
-        diagnose(&[closed_handshakes(2, at(12)), Fact { at: at(12), kind }], &lost, at(12)).cause.name()
+        let kind = quick_failures("c", Stage::Lookup, times);
+        diagnose_until(&[closed_handshakes(2, at(12)), Fact { at: at(12), kind }], &lost, at(12)).cause.name()
     };
 
     // The error needs a lead of more than one over the two closed connections.
@@ -216,7 +211,7 @@ fn a_server_that_says_it_serves_and_then_closes_connections_is_not_electing() {
     let lost = lost(Hangup, at(11));
     let cause = |last_closed| {
         let kind = FactKind::Probed { server: Server::new("b", 1), status: ServerStatus::Serving };
-        diagnose(&[Fact { at: at(13), kind }, closed_handshakes(5, at(last_closed))], &lost, at(14)).cause.name()
+        diagnose_until(&[Fact { at: at(13), kind }, closed_handshakes(5, at(last_closed))], &lost, at(14)).cause.name()
     };
 
     assert_eq!([cause(13), cause(14)], ["no-quorum", "handshakes-closed"]);

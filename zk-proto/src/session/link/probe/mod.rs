@@ -1,30 +1,38 @@
 //! Asks a server about its state with a four-letter word, such as `srvr`.
 //!
 //! Servers accept these words only in place of a handshake. So each [`Question`] needs a
-//! short-lived connection of its own, a [`Probe`]. The session sends probes while it looks for a
-//! better server ([`Search`]), and while servers keep closing connections ([`ClosedHandshakes`]).
+//! short-lived connection of its own, a [`Probe`].
+//!
+//! | situation | question | purpose |
+//! |---|---|---|
+//! | the server is read-only | `IsReadOnly` | [`search`] for a writable one |
+//! | the server is not a preferred one | `LastZxid` | [`search`] for a preferred one |
+//! | a server keeps closing connections | `IsServing` | report its [`status`] |
+//! | all servers keep closing them | `LastZxid` | detect [`servers_behind`] the session |
 
-use alloc::vec::Vec;
+mod search;
+mod servers_behind;
+mod status;
+
+use alloc::boxed::Box;
 use core::time::Duration;
 
 use bytes::Bytes;
 
-use crate::{Instant, LinkId, Server, Zxid, session::loss::ServerStatus};
+use super::phase::Phase;
+use crate::{
+    Instant, LinkId, Server, Zxid,
+    session::{Session, loss::ServerStatus},
+};
+pub(super) use search::Search;
+pub(in crate::session) use servers_behind::ClosedHandshakes;
 
-pub(super) const PROBE_TIMEOUT: Duration = Duration::from_secs(1);
-const FIRST_PAUSE: Duration = Duration::from_millis(100);
-const FIRST_PAUSE_FOR_PREFERRED: Duration = Duration::from_secs(10);
-const LONGEST_PAUSE: Duration = Duration::from_secs(60);
+const PROBE_TIMEOUT: Duration = Duration::from_secs(1);
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(in crate::session) enum Question {
-    /// Sends `isro`, to find a writable server while the session is on a read-only one.
     IsReadOnly,
-    /// Sends `srvr`, to check a preferred server before the session moves there, or to learn why
-    /// all servers close the handshake. Either they have no quorum, or they are behind the
-    /// session's last zxid. Only the latter can end the session.
     LastZxid,
-    /// Sends `srvr` early in an outage, to tell the program why a server closes connections.
     IsServing,
 }
 
@@ -50,9 +58,9 @@ pub(in crate::session) enum Answer {
 
 #[derive(Debug)]
 pub(in crate::session) struct Probe {
-    pub(in crate::session) id: LinkId,
-    pub(in crate::session) server: Server,
-    pub(in crate::session) deadline: Instant,
+    pub(crate) id: LinkId,
+    pub(crate) server: Server,
+    pub(crate) deadline: Instant,
     pub(super) question: Question,
     stage: Stage,
 }
@@ -65,17 +73,17 @@ enum Stage {
 }
 
 impl Probe {
-    pub(in crate::session) fn new(id: LinkId, server: Server, question: Question, now: Instant) -> Self {
+    pub(crate) fn new(id: LinkId, server: Server, question: Question, now: Instant) -> Self {
         Self { id, server, deadline: now + PROBE_TIMEOUT, question, stage: Stage::Dialing }
     }
 
-    pub(in crate::session) fn connected(&mut self) {
+    pub(crate) fn connected(&mut self) {
         if self.stage == Stage::Dialing {
             self.stage = Stage::Connected;
         }
     }
 
-    pub(in crate::session) fn transmit(&mut self) -> Option<Bytes> {
+    pub(crate) fn transmit(&mut self) -> Option<Bytes> {
         if self.stage != Stage::Connected {
             return None;
         }
@@ -84,7 +92,7 @@ impl Probe {
     }
 
     /// Decodes the answer. Returns `None` while it is incomplete.
-    pub(in crate::session) fn parse_answer(&self, input: &[u8]) -> Option<Answer> {
+    pub(crate) fn parse_answer(&self, input: &[u8]) -> Option<Answer> {
         match self.question {
             Question::IsReadOnly => match input {
                 [] | [b'r'] => None,
@@ -103,7 +111,7 @@ impl Probe {
     }
 
     /// Returns the result of a probe whose connection has closed early.
-    pub(in crate::session) fn answer_on_close(&self) -> Answer {
+    pub(crate) fn answer_on_close(&self) -> Answer {
         if self.question == Question::IsServing && self.stage != Stage::Dialing {
             Answer::ServerStatus(ServerStatus::Closed)
         } else {
@@ -131,35 +139,32 @@ fn parse_last_zxid(input: &[u8]) -> Option<Answer> {
     }
 }
 
-/// When to probe for a writable or preferred server next. The pause doubles with each probe.
-#[derive(Debug)]
-pub(in crate::session) struct Search {
-    pub(in crate::session) due: Instant,
-    pause: Duration,
-}
-
-impl Search {
-    pub(in crate::session) fn for_writable(now: Instant) -> Self {
-        Self { due: now + FIRST_PAUSE, pause: FIRST_PAUSE }
+impl<T, W: Clone> Session<T, W> {
+    fn start_probe(&mut self, server: Server, question: Question) {
+        let id = self.new_link_id();
+        self.probe = Some(Box::new(Probe::new(id, server, question, self.now)));
     }
 
-    /// Starts the search for a preferred server. Its first pause is longer, because the current
-    /// server works, and the preferred one may still be starting.
-    pub(super) fn for_preferred(now: Instant) -> Self {
-        Self { due: now + FIRST_PAUSE_FOR_PREFERRED, pause: FIRST_PAUSE_FOR_PREFERRED }
+    pub(in crate::session) fn handle_probe_answer(&mut self, answer: Answer) {
+        let Some(probe) = self.probe.take() else { return };
+        self.record_server_status(&probe.server, answer);
+        // An `IsServing` probe is only for the `SessionReport`.
+        if probe.question == Question::IsServing {
+            return;
+        }
+        let is_connected = matches!(self.phase, Phase::Ready(_));
+        let seeks_preferred = matches!(&self.phase, Phase::Ready(ready) if ready.preferred_search.is_some());
+        match answer {
+            Answer::Writable => self.move_to_probed(&probe.server),
+            Answer::Serving(zxid) if zxid < self.last_zxid => self.note_server_behind(probe.server),
+            Answer::Serving(_) if seeks_preferred => self.move_to_probed(&probe.server),
+            // This server is not known to be behind, so count closed handshakes anew.
+            Answer::Serving(_) | Answer::Inconclusive if !is_connected => self.closed_handshakes = None,
+            Answer::Serving(_) | Answer::Inconclusive | Answer::ServerStatus(_) => {}
+        }
     }
 
-    pub(in crate::session) fn schedule_next(&mut self, now: Instant, caller_limit: Duration) {
-        self.pause = (self.pause * 2).min(LONGEST_PAUSE).min(caller_limit);
-        self.due = now + self.pause;
+    fn round_len(&self) -> u32 {
+        u32::try_from(self.rotation.len()).unwrap_or(u32::MAX).max(1)
     }
-}
-
-/// Counts consecutive connections that servers closed without answering the handshake.
-#[derive(Debug)]
-pub(in crate::session) struct ClosedHandshakes {
-    pub(in crate::session) count: u32,
-    pub(in crate::session) since: Instant,
-    /// Servers whose last zxid, according to a probe, is lower than the session's.
-    pub(in crate::session) behind: Vec<Server>,
 }

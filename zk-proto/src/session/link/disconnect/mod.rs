@@ -1,9 +1,10 @@
-//! Handles the end of a link (a connection to one server): fails or requeues the requests in
-//! flight, and schedules the next dial.
+//! Handles the end of a link (a connection to one server): records why it ended, suspends the
+//! session, and schedules the next dial.
 //!
 //! A link either fails, or the session *leaves* it on purpose ([`DisconnectReason::Left`]).
 
-use alloc::{sync::Arc, vec::Vec};
+mod requests;
+
 use core::time::Duration;
 
 use super::phase::{Phase, Ready};
@@ -11,16 +12,11 @@ use crate::{
     Instant, Server,
     session::{
         Session,
-        error::{DisconnectReason, End, RequestError},
+        error::{DisconnectReason, End},
         event::{Event, State},
-        frames::xid,
         liveness::{Contact, Lapse},
         loss::LostLink,
-        requests::{
-            capabilities::OpSet,
-            entry::{Entry, Owner, RequestId, WriteKind},
-            resend_limits,
-        },
+        requests::resend_limits,
     },
 };
 
@@ -28,7 +24,6 @@ use crate::{
 const STABLE_LINK_AGE: Duration = Duration::from_secs(1);
 
 impl<T, W: Clone> Session<T, W> {
-    /// Drops the link and then reconnects or ends the session.
     pub(in crate::session) fn drop_link(&mut self, cause: DisconnectReason) {
         let is_closed = matches!(cause, DisconnectReason::Hangup | DisconnectReason::Transport(_));
         let closed_during_handshake = is_closed && matches!(self.phase, Phase::Handshake { sent: Some(_), .. });
@@ -40,7 +35,8 @@ impl<T, W: Clone> Session<T, W> {
         self.reset_backoff_if_stable(&cause);
         self.record_silence(&cause);
         self.record_link_end(&cause);
-        // If a server does not know the session, the previous server is asked to confirm that.
+        // If a server reports an expiry too early, the client dials its previous server once to
+        // check that (see `local_session`). If that dial fails, the expiry stands.
         let is_expiry_final = self.has_return_to_last_server_failed(&cause);
         self.update_last_server(&cause);
 
@@ -137,6 +133,7 @@ impl<T, W: Clone> Session<T, W> {
         }
     }
 
+    /// Records whether the server has timed out, which affects the next attempts at it.
     fn record_silence(&mut self, cause: &DisconnectReason) {
         let is_silent = *cause == DisconnectReason::Silence;
         self.stalled_at = if is_silent { self.phase.stage() } else { None };
@@ -166,62 +163,6 @@ impl<T, W: Clone> Session<T, W> {
         self.set_state(State::Suspended { cause, valid_until });
     }
 
-    /// Requeues the requests in flight that are safe to resend, and fails the others. Also fails
-    /// the queued requests that concern only this link, or may depend on a lost write.
-    fn requeue_or_fail_requests(&mut self, ready: Ready<T>) {
-        let refused_ops = ready.refused_ops;
-        let has_replied = ready.has_replied;
-        let is_resent = |entry: &Entry<T>| should_resend(entry, refused_ops, has_replied);
-        let (mut to_resend, lost): (Vec<_>, Vec<_>) = ready.in_flight.into_iter().partition(is_resent);
-        // A request without the caller's `resend` option is here only because it had no effect. So
-        // it counts as never sent.
-        to_resend.iter_mut().filter(|entry| !entry.resend).for_each(|entry| entry.sent = None);
-
-        // The queued writes behind a lost one also fail with `Lost`. If they were reported as not
-        // sent, their callers would resubmit them at once, without the lost write.
-        let first_to_fail = self.first_write_to_fail(&lost);
-        let follows_lost_write = |entry: &Entry<T>| {
-            entry.is_write() && !entry.resend && first_to_fail.is_some_and(|first| entry.id >= first)
-        };
-        let unsendable =
-            self.send_queue.remove_where(|entry| matches!(entry.owner, Owner::Session(_)) || follows_lost_write(entry));
-
-        // In the send queue, the time limits of these requests still apply.
-        to_resend.into_iter().rev().for_each(|entry| self.send_queue.put_back(entry));
-        for entry in lost.into_iter().chain(unsendable) {
-            let error = entry.lost_repeatedly_error(has_replied).unwrap_or(RequestError::Lost);
-            self.fail_entry(entry, error);
-        }
-    }
-
-    /// Returns the id from which queued writes have to fail, given the `lost` requests.
-    ///
-    /// The program's direct writes may rely on earlier writes. So if any write is lost, all queued
-    /// direct writes fail. A recipe's write fails only if it follows a failed direct write. For
-    /// example, a queue's `put` may announce a node that the program has just tried to create.
-    fn first_write_to_fail(&self, lost: &[Entry<T>]) -> Option<RequestId> {
-        if !lost.iter().any(Entry::is_write) {
-            return None;
-        }
-        let mut writes = lost.iter().chain(self.send_queue.iter()).filter(|entry| entry.is_write() && !entry.resend);
-        writes.find(|entry| entry.write_kind == WriteKind::Program).map(|entry| entry.id)
-    }
-
-    /// Shrinks later read batches or `setWatches` frames if one was in flight on the lost link: its
-    /// size may have caused the disconnect.
-    fn shrink_combined_requests(&mut self, ready: &mut Ready<T>) {
-        /// Frames up to this size are not shrunk: any usable `jute.maxbuffer` admits them.
-        const SMALL_FRAME_BYTES: usize = 2 << 10;
-        if ready.dissolve_bundles() {
-            self.bundling.note_lost_bundle();
-        }
-        let watches = ready.in_flight.front().filter(|oldest| oldest.xid == xid::SET_WATCHES);
-        if let Some(frame) = watches.filter(|frame| frame.bytes() > SMALL_FRAME_BYTES) {
-            let chunk_bytes = &mut Arc::make_mut(&mut self.config).limits.watch_chunk_bytes;
-            *chunk_bytes = (*chunk_bytes).min(frame.bytes() / 2);
-        }
-    }
-
     /// Leaves the link for another server: at once, or when all requests in flight are answered.
     pub(in crate::session) fn leave(&mut self) {
         if self.closing.is_some() {
@@ -243,23 +184,4 @@ impl<T, W: Clone> Session<T, W> {
             }
         }
     }
-}
-
-/// Returns whether to resend a request that was in flight on a lost link. `refused_ops` are those
-/// that the server has refused as unknown; a suspected lack of support is not enough.
-fn should_resend<T>(entry: &Entry<T>, refused_ops: OpSet, server_has_replied: bool) -> bool {
-    let is_wanted = matches!(entry.owner, Owner::Caller { .. }) && !entry.is_prioritized;
-    if !is_wanted || entry.lost_repeatedly_error(server_has_replied).is_some() {
-        return false;
-    }
-    if entry.resend {
-        return true;
-    }
-    // If the server has refused an operation and closed the connection, two more kinds of request
-    // are safe to resend: those with that operation, which it cannot have applied, and those that
-    // only set a watch.
-    let closed_after_refusal = refused_ops != OpSet::EMPTY;
-    let is_harmless = refused_ops.contains(entry.op) || entry.watch().is_some();
-    let still_has_bytes = entry.keeps_frame();
-    closed_after_refusal && is_harmless && still_has_bytes
 }

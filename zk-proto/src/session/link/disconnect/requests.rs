@@ -1,0 +1,96 @@
+//! Decides which requests survive a lost connection.
+//!
+//! The server may or may not have applied a request that was in flight. So the request fails with
+//! `Lost`, unless its caller allows a resend (`Entry::resend`) or it cannot have changed any data.
+
+use alloc::{sync::Arc, vec::Vec};
+
+use crate::session::{
+    Session,
+    error::RequestError,
+    frames::xid,
+    link::phase::Ready,
+    requests::{
+        capabilities::OpSet,
+        entry::{Entry, Owner, RequestId, WriteKind},
+    },
+};
+
+impl<T, W: Clone> Session<T, W> {
+    /// Requeues the requests in flight that are safe to resend, and fails the others. Also fails
+    /// the queued requests that concern only this link, or may depend on a lost write.
+    pub(super) fn requeue_or_fail_requests(&mut self, ready: Ready<T>) {
+        let refused_ops = ready.refused_ops;
+        let has_replied = ready.has_replied;
+        let is_resent = |entry: &Entry<T>| should_resend(entry, refused_ops, has_replied);
+        let (mut to_resend, lost): (Vec<_>, Vec<_>) = ready.in_flight.into_iter().partition(is_resent);
+        // A request without the caller's `resend` option is here only because it had no effect. So
+        // it counts as never sent.
+        to_resend.iter_mut().filter(|entry| !entry.resend).for_each(|entry| entry.sent = None);
+
+        let first_to_fail = self.first_write_to_fail(&lost);
+        let unsendable = self.send_queue.remove_where(|entry| is_unsendable(entry, first_to_fail));
+
+        // In the send queue, the time limits of these requests still apply.
+        to_resend.into_iter().rev().for_each(|entry| self.send_queue.put_back(entry));
+        for entry in lost.into_iter().chain(unsendable) {
+            let error = entry.lost_repeatedly_error(has_replied).unwrap_or(RequestError::Lost);
+            self.fail_entry(entry, error);
+        }
+    }
+
+    /// Returns the id from which queued writes have to fail, given the `lost` requests.
+    ///
+    /// The program's direct writes may rely on earlier writes. So if any write is lost, all queued
+    /// direct writes fail. A recipe's write fails only if it follows a failed direct write. For
+    /// example, a queue's `put` may announce a node that the program has just tried to create.
+    fn first_write_to_fail(&self, lost: &[Entry<T>]) -> Option<RequestId> {
+        if !lost.iter().any(Entry::is_write) {
+            return None;
+        }
+        let mut writes = lost.iter().chain(self.send_queue.iter()).filter(|entry| entry.is_write() && !entry.resend);
+        writes.find(|entry| entry.write_kind == WriteKind::Program).map(|entry| entry.id)
+    }
+
+    /// Shrinks later read batches or `setWatches` frames if one was in flight on the lost link: its
+    /// size may have caused the disconnect.
+    pub(super) fn shrink_combined_requests(&mut self, ready: &mut Ready<T>) {
+        /// Frames up to this size are not shrunk: any usable `jute.maxbuffer` admits them.
+        const SMALL_FRAME_BYTES: usize = 2 << 10;
+        if ready.dissolve_bundles() {
+            self.bundling.note_lost_bundle();
+        }
+        let watches = ready.in_flight.front().filter(|oldest| oldest.xid == xid::SET_WATCHES);
+        if let Some(frame) = watches.filter(|frame| frame.bytes() > SMALL_FRAME_BYTES) {
+            let chunk_bytes = &mut Arc::make_mut(&mut self.config).limits.watch_chunk_bytes;
+            *chunk_bytes = (*chunk_bytes).min(frame.bytes() / 2);
+        }
+    }
+}
+
+/// Returns whether to resend a request that was in flight on a lost link. `refused_ops` are those
+/// that the server has refused as unknown; a suspected lack of support is not enough.
+fn should_resend<T>(entry: &Entry<T>, refused_ops: OpSet, server_has_replied: bool) -> bool {
+    let is_wanted = matches!(entry.owner, Owner::Caller { .. }) && !entry.is_prioritized;
+    if !is_wanted || entry.lost_repeatedly_error(server_has_replied).is_some() {
+        return false;
+    }
+    if entry.resend {
+        return true;
+    }
+    // If the server has refused an operation and closed the connection, two more kinds of request
+    // are safe to resend: those with that operation, which it cannot have applied, and those that
+    // only set a watch.
+    let closed_after_refusal = refused_ops != OpSet::EMPTY;
+    let is_harmless = refused_ops.contains(entry.op) || entry.watch().is_some();
+    let still_has_bytes = entry.keeps_frame();
+    closed_after_refusal && is_harmless && still_has_bytes
+}
+
+/// Returns whether a queued request fails with `Lost` too. If writes behind a lost one were
+/// reported as not sent, their callers would resubmit them at once, without the lost write.
+fn is_unsendable<T>(entry: &Entry<T>, first_write_to_fail: Option<RequestId>) -> bool {
+    let is_for_lost_link = matches!(entry.owner, Owner::Session(_));
+    let follows_lost_write = first_write_to_fail.is_some_and(|first| entry.id >= first);
+    is_for_lost_link || (follows_lost_write && entry.is_write() && !entry.resend)
+}

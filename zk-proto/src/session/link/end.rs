@@ -1,0 +1,87 @@
+//! Ends the session, and fails the requests that will get no reply.
+
+use core::mem;
+
+use super::phase::Phase;
+use crate::session::{
+    Session,
+    ephemerals::Ephemerals,
+    error::{DisconnectReason, End, RequestError, Sent},
+    event::{Event, State},
+    requests::entry::{Entry, Owner},
+};
+
+impl<T, W: Clone> Session<T, W> {
+    pub(in crate::session) fn end(&mut self, end: End) {
+        // While closing, an expiry may only mean that the reply to the close request was lost.
+        let end = if self.closing.is_some() && end == End::Expired { End::Closed } else { end };
+        if matches!((&self.phase, end), (Phase::Ready(_), End::Expired | End::Rejected)) {
+            self.record_link_end(&DisconnectReason::Hangup);
+        }
+        self.history.end_outage(Some(end), self.now);
+        let old_phase = self.enter(Phase::Ended(end));
+        self.fail_open_requests(old_phase, end);
+        self.stats.note_outage_end(self.now);
+        if matches!(end, End::Expired | End::Rejected) {
+            self.stats.expired += 1;
+        }
+        self.clear_session_state();
+        self.set_state(State::Ended(end));
+    }
+
+    fn fail_open_requests(&mut self, old_phase: Phase<T>, end: End) {
+        let ended = |sent| RequestError::Ended { end, sent };
+        if let Phase::Ready(ready) = old_phase {
+            let sent = Sent::Perhaps;
+            ready.in_flight.into_iter().for_each(|entry| self.fail_entry(entry, ended(sent)));
+        }
+        for entry in self.send_queue.remove_where(|_| true) {
+            let sent = if entry.sent.is_some() { Sent::Perhaps } else { Sent::No };
+            self.fail_entry(entry, ended(sent));
+        }
+        for tag in mem::take(&mut self.confirmations) {
+            self.events.push_back(Event::Reply { tag, result: Err(ended(Sent::No)) });
+        }
+        for auth in &mut self.auths {
+            if let Some(tag) = auth.tag.take() {
+                let sent = if auth.sent { Sent::Perhaps } else { Sent::No };
+                self.events.push_back(Event::Reply { tag, result: Err(ended(sent)) });
+            }
+        }
+    }
+
+    /// Reports that a request has ended without a reply.
+    pub(in crate::session) fn fail_entry(&mut self, entry: Entry<T>, error: RequestError) {
+        self.send_queue.release_kept_frame(&entry);
+        if !self.may_be_retried(&entry, error) && !matches!(entry.owner, Owner::Session(_)) {
+            // The metrics count the writes that fail while the client closes.
+            self.count_if_abandoned(entry.op);
+        }
+        if let Some(watch) = entry.watch() {
+            let removal = self.watches.get_or_create().cancel(watch);
+            self.remove_from_server(removal);
+        }
+        self.release_deadline(entry.has_timeout);
+        if let Owner::Caller { tag, .. } = entry.owner {
+            self.stats.failed(entry.op, error);
+            self.events.push_back(Event::Reply { tag, result: Err(error) });
+        }
+    }
+
+    fn clear_session_state(&mut self) {
+        if let Some(watches) = self.watches.existing() {
+            watches.clear();
+        }
+        self.deadlines.clear();
+        self.ephemerals = Ephemerals::default();
+        self.probe = None;
+        self.resync = None;
+        self.closed_handshakes = None;
+        self.last_server = None;
+        self.failed_logins = None;
+        self.status_probes = 0;
+        self.liveness.handle_end();
+        self.closing = None;
+        self.is_close_requested = false;
+    }
+}

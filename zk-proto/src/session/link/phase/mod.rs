@@ -1,0 +1,260 @@
+//! The phases of a session's *link*: its connection to one server.
+//!
+//! A link goes through `Dialing`, `Handshake`, `Sasl` and `Auth` (if configured), and then is
+//! `Ready`. When it fails, the session is `Offline` until it dials again.
+
+mod ready;
+
+use alloc::boxed::Box;
+
+use bytes::Bytes;
+
+use super::timing;
+use crate::{
+    Instant, LinkId, Server, Stage,
+    sasl::Mechanism,
+    session::{
+        error::End,
+        liveness::ProofRule,
+        requests::entry::{Entry, RequestId},
+    },
+};
+pub(in crate::session) use ready::{Ready, SendState};
+
+/// The phase of the link. The larger fields are boxed to keep the session small.
+pub(in crate::session) enum Phase<T> {
+    /// There is no link until this time. `None` means as soon as the time is known.
+    Offline {
+        until: Option<Instant>,
+    },
+    /// The byte stream is being opened.
+    Dialing(Box<ConnectAttempt>),
+    /// The connect request and its response. `sent` is when the request was sent.
+    Handshake {
+        attempt: Box<ConnectAttempt>,
+        sent: Option<Instant>,
+    },
+    Sasl {
+        attempt: Box<ConnectAttempt>,
+        outcome: Accepted,
+        exchange: Box<Exchange>,
+    },
+    /// Credentials are being presented: how many were sent, and how many accepted.
+    Auth {
+        attempt: Box<ConnectAttempt>,
+        outcome: Accepted,
+        sent: usize,
+        accepted: usize,
+    },
+    /// The link serves the session.
+    Ready(Box<Ready<T>>),
+    Ended(End),
+}
+
+/// A link that is not ready yet.
+#[derive(Clone, Debug)]
+pub(in crate::session) struct ConnectAttempt {
+    pub(crate) id: LinkId,
+    pub(crate) server: Server,
+    pub(crate) since: Instant,
+    /// When the link must be ready.
+    pub(crate) deadline: Instant,
+    /// The step that the byte stream is in, if the driver reports it.
+    pub(crate) stage: Option<Stage>,
+    /// The number of addresses of the server's name, if the driver reports it.
+    pub(crate) addresses: usize,
+    /// When to give up on a silent address, if the server's name has others to try.
+    pub(crate) address_deadline: Option<Instant>,
+}
+
+impl ConnectAttempt {
+    /// Sets `address_deadline` once the server has accepted the connection. `dials` counts the
+    /// attempts since a link last worked.
+    pub(crate) fn start_address_timer(&mut self, now: Instant, dials: u32) {
+        self.address_deadline = timing::address_timeout(self.addresses, dials).map(|limit| now + limit);
+    }
+}
+
+/// The result of the handshake.
+#[derive(Clone, Copy, Debug)]
+pub(in crate::session) struct Accepted {
+    /// When the connect request was sent.
+    pub(crate) sent: Instant,
+    pub(crate) read_only: bool,
+    pub(crate) resumed: bool,
+    /// Whether the server is another implementation, such as ClickHouse Keeper, or older than 3.4.
+    pub(super) is_keeper_like: bool,
+}
+
+impl Accepted {
+    /// Returns which replies prove that the session is alive. A read-only server cannot prove that
+    /// for a session that the quorum knows (`is_resumable`), only for one that is local to it.
+    pub(super) fn proof_rule(&self, is_resumable: bool) -> ProofRule {
+        match self {
+            Self { read_only: true, .. } if is_resumable => ProofRule::ReadOnly,
+            Self { read_only: true, .. } => ProofRule::Local,
+            Self { is_keeper_like: true, .. } => ProofRule::PingsAndWrites,
+            Self { .. } => ProofRule::Replies,
+        }
+    }
+}
+
+/// A SASL exchange in progress.
+pub(in crate::session) struct Exchange {
+    pub(super) mechanism: Box<dyn Mechanism>,
+    pub(crate) outgoing: Option<Bytes>,
+    /// Whether any next answer of the server completes the exchange.
+    pub(crate) is_last_step: bool,
+    /// Whether the mechanism has deferred its next token, so that the session waits for it.
+    pub(crate) deferred: bool,
+}
+
+impl<T> Phase<T> {
+    pub(crate) fn in_flight_mut(&mut self, request: RequestId) -> Option<&mut Entry<T>> {
+        let Self::Ready(ready) = self else { return None };
+        ready.position(request).and_then(|index| ready.in_flight.get_mut(index))
+    }
+
+    pub(crate) fn link(&self) -> Option<(LinkId, &Server)> {
+        match self {
+            Self::Ready(ready) => Some((ready.id, &ready.server)),
+            _ => self.attempt().map(|attempt| (attempt.id, &attempt.server)),
+        }
+    }
+
+    // Cold, because the link is `Ready` in nearly every call.
+    #[cold]
+    pub(crate) fn attempt(&self) -> Option<&ConnectAttempt> {
+        match self {
+            Self::Dialing(attempt)
+            | Self::Handshake { attempt, .. }
+            | Self::Sasl { attempt, .. }
+            | Self::Auth { attempt, .. } => Some(attempt),
+            Self::Offline { .. } | Self::Ready(_) | Self::Ended(_) => None,
+        }
+    }
+
+    /// Returns the step that an unfinished link waits for, if it is known.
+    pub(crate) fn stage(&self) -> Option<Stage> {
+        match self {
+            Self::Dialing(attempt) => attempt.stage,
+            Self::Handshake { .. } => Some(Stage::Handshake),
+            Self::Sasl { .. } => Some(Stage::Sasl),
+            Self::Auth { .. } => Some(Stage::Auth),
+            Self::Offline { .. } | Self::Ready(_) | Self::Ended(_) => None,
+        }
+    }
+
+    /// Returns when an unfinished link is given up.
+    pub(crate) fn connect_deadline(&self) -> Option<Instant> {
+        let attempt = self.attempt()?;
+        let has_answered = matches!(self, Self::Sasl { .. } | Self::Auth { .. });
+        match attempt.address_deadline {
+            Some(address_deadline) if !has_answered => Some(address_deadline.min(attempt.deadline)),
+            _ => Some(attempt.deadline),
+        }
+    }
+
+    /// Returns how many addresses the server's name has, or 0 until the TCP connection is open.
+    pub(super) fn address_count(&self) -> usize {
+        match self {
+            // TLS is the only stage of dialling that follows the TCP connect.
+            Self::Dialing(attempt) if attempt.stage != Some(Stage::Tls) => 0,
+            _ => self.attempt().map_or(0, |attempt| attempt.addresses),
+        }
+    }
+
+    pub(crate) fn is(&self, link: LinkId) -> bool {
+        self.link().is_some_and(|(id, _)| id == link)
+    }
+
+    pub(crate) fn name(&self) -> &'static str {
+        match self {
+            Self::Offline { .. } => "Offline",
+            Self::Dialing(_) => "Dialing",
+            Self::Handshake { .. } => "Handshake",
+            Self::Sasl { .. } => "Sasl",
+            Self::Auth { .. } => "Auth",
+            Self::Ready(_) => "Ready",
+            Self::Ended(_) => "Ended",
+        }
+    }
+}
+
+/// Every transition between two phases. The diagram in the documentation is drawn from this table,
+/// and a test compares them. In debug builds, each transition of a session is checked against it.
+pub const TRANSITIONS: &[(&str, &str)] = &[
+    ("Offline", "Dialing"),
+    ("Offline", "Ended"),
+    ("Dialing", "Handshake"),
+    ("Dialing", "Offline"),
+    ("Dialing", "Ended"),
+    ("Handshake", "Sasl"),
+    ("Handshake", "Auth"),
+    ("Handshake", "Ready"),
+    ("Handshake", "Offline"),
+    ("Handshake", "Ended"),
+    ("Sasl", "Auth"),
+    ("Sasl", "Ready"),
+    ("Sasl", "Offline"),
+    ("Sasl", "Ended"),
+    ("Auth", "Ready"),
+    ("Auth", "Offline"),
+    ("Auth", "Ended"),
+    ("Ready", "Offline"),
+    ("Ready", "Ended"),
+    ("Ended", "Offline"),
+];
+
+/// Checks that the diagram of the phases shows exactly the transitions in the code.
+#[cfg(test)]
+mod tests {
+    use alloc::{
+        collections::BTreeSet,
+        format,
+        string::{String, ToString},
+    };
+
+    use super::TRANSITIONS;
+
+    const SOURCE: &str = include_str!("../../../../docs/session-phases.dot");
+    const PICTURE: &str = include_str!("../../../../docs/session-phases.svg");
+
+    #[test]
+    fn every_step_is_an_edge_with_a_label_and_every_edge_is_a_step() {
+        let edges: BTreeSet<_> = SOURCE.lines().filter_map(edge).collect();
+        let steps: BTreeSet<_> = TRANSITIONS.iter().map(|(from, to)| (from.to_string(), to.to_string())).collect();
+        assert_eq!(edges, steps);
+    }
+
+    #[test]
+    fn the_picture_is_drawn_from_the_source() {
+        for (from, to) in TRANSITIONS {
+            assert!(PICTURE.contains(&format!("<title>{from}&#45;&gt;{to}</title>")), "no edge from {from} to {to}");
+        }
+        assert_eq!(PICTURE.matches("class=\"edge\"").count(), TRANSITIONS.len());
+        for label in SOURCE.lines().filter_map(label) {
+            assert!(PICTURE.contains(&format!(">{label}</text>")), "no label {label:?}");
+        }
+    }
+
+    #[test]
+    fn the_picture_can_be_embedded_in_a_page() {
+        assert!(PICTURE.starts_with("<svg ") && PICTURE.lines().next().is_some_and(|line| line.ends_with('>')));
+        assert!(PICTURE.lines().all(|line| !line.trim().is_empty()), "a blank line ends a block of HTML in Markdown");
+        assert!(!PICTURE.contains("black"), "colours are those of the page");
+    }
+
+    /// Reads `From -> To [taillabel="…"…];`.
+    fn edge(line: &str) -> Option<(String, String)> {
+        let line = line.trim();
+        let (from, rest) = line.split_once("->").filter(|_| !line.starts_with("//"))?;
+        assert!(label(line).is_some_and(|label| !label.is_empty()), "no label: {line}");
+        let to = rest.split('[').next()?;
+        Some((from.trim().into(), to.trim().into()))
+    }
+
+    fn label(line: &str) -> Option<&str> {
+        line.split_once("taillabel=\"")?.1.split('"').next()
+    }
+}

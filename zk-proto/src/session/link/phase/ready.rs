@@ -1,0 +1,180 @@
+//! The state of an established connection (a *link*). It is dropped when the connection ends.
+
+use alloc::{boxed::Box, collections::VecDeque};
+
+use super::{Accepted, ConnectAttempt};
+use crate::{
+    Instant, LinkId, Server, Zxid,
+    code::OpCode,
+    session::{
+        link::probe::Search,
+        requests::{
+            capabilities::{Capabilities, OpSet},
+            entry::{Entry, RequestId},
+            gate::Gate,
+            oversize::Skipping,
+            window::Window,
+        },
+        watches::{
+            removal::ThrottledRemovals,
+            replay::{Replay, Throttled},
+        },
+    },
+    wire::BufferPool,
+};
+
+/// Whether a ready link sends requests, or why it has paused them.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(in crate::session) enum SendState {
+    /// The query for ClickHouse Keeper's feature flags has to be sent.
+    FeatureQueryDue,
+    AwaitingFeatures,
+    /// The server has throttled a `setWatches`, which has to be resent first, after a back-off.
+    PausedForBackoff,
+    Running,
+}
+
+pub(in crate::session) struct Ready<T> {
+    pub(crate) id: LinkId,
+    pub(crate) server: Server,
+    /// When the link became ready.
+    pub(crate) since: Instant,
+
+    // Sending.
+    /// Requests that were sent and not answered yet, oldest first.
+    pub(crate) in_flight: VecDeque<Entry<T>>,
+    /// Decides how many requests may be in flight.
+    pub(crate) window: Window,
+    /// Decides which requests may be in flight together.
+    pub(crate) gate: Gate,
+    /// The indices in `Session::auths` of unanswered credentials. Their replies can overtake
+    /// others.
+    pub(crate) auths: VecDeque<usize>,
+    /// Whether reads may be *bundled*: combined into one `multiRead`.
+    pub(crate) bundles_reads: bool,
+    /// Whether nothing more is sent until all that is in flight has been answered.
+    pub(crate) pause_until_drained: bool,
+    pub(crate) send_state: SendState,
+
+    // Restoring and removing watches.
+    /// Watches that have to be set again.
+    pub(crate) replay: Option<Box<Replay>>,
+    /// The last transaction that the session had seen at the handshake. All watches are set again
+    /// from there.
+    pub(crate) replay_zxid: Zxid,
+    /// Watches that the server was too busy to set again.
+    pub(crate) throttled_replay: Option<Box<Throttled>>,
+    /// Watches that the server was too busy to remove.
+    pub(crate) throttled_removals: Option<Box<ThrottledRemovals>>,
+
+    // Receiving.
+    /// Whether the server has answered anything since the handshake.
+    pub(crate) has_replied: bool,
+    /// Whether the session read nothing because the event queue was full. Then the server's silence
+    /// proves nothing.
+    pub(crate) backpressured: bool,
+    /// The number of bytes that the last `handle_input` left in the input buffer.
+    pub(crate) unparsed_len: usize,
+    /// How many parts (of at least 16 KiB) of the incomplete frame have arrived. Each new part
+    /// counts as a sign of life.
+    pub(crate) frame_parts: usize,
+    /// A reply larger than `Limits::receive_frame_bytes`, which is being discarded.
+    pub(crate) skipping: Option<Box<Skipping>>,
+    /// Memory for large replies.
+    pub(crate) buffer_pool: BufferPool,
+
+    // The server's capabilities.
+    /// The operations that the server does not support, or seems not to support.
+    pub(crate) unsupported: OpSet,
+    /// The operations that the server has refused as unknown on this link.
+    pub(crate) refused_ops: OpSet,
+
+    // Moving to another server.
+    /// Whether to leave the link as soon as all requests are answered.
+    pub(crate) leaving: bool,
+    /// The search for a writable server, while connected to a read-only one.
+    pub(crate) writable_search: Option<Box<Search>>,
+    /// The search for a preferred server, while connected to another one.
+    pub(crate) preferred_search: Option<Box<Search>>,
+}
+
+impl<T> Ready<T> {
+    pub(crate) fn new(
+        attempt: ConnectAttempt,
+        outcome: Accepted,
+        learnt: Capabilities,
+        replay_zxid: Zxid,
+        now: Instant,
+    ) -> Self {
+        Self {
+            id: attempt.id,
+            server: attempt.server,
+            since: now,
+            in_flight: VecDeque::new(),
+            window: Window::new(outcome.sent, now),
+            auths: VecDeque::new(),
+            replay: Some(Box::new(Replay::of_all())),
+            throttled_replay: None,
+            throttled_removals: None,
+            replay_zxid,
+            leaving: false,
+            backpressured: false,
+            unparsed_len: 0,
+            frame_parts: 0,
+            skipping: None,
+            buffer_pool: BufferPool::default(),
+            unsupported: learnt.unsupported,
+            refused_ops: OpSet::EMPTY,
+            // `unproven` operations may be unsupported, which only trying them shows. ClickHouse
+            // Keeper lists its features instead.
+            gate: Gate::new(if outcome.is_keeper_like { OpSet::EMPTY } else { learnt.unproven }),
+            bundles_reads: true,
+            pause_until_drained: false,
+            send_state: if outcome.is_keeper_like { SendState::FeatureQueryDue } else { SendState::Running },
+            has_replied: false,
+            writable_search: outcome.read_only.then(|| Box::new(Search::for_writable(now))),
+            preferred_search: None,
+        }
+    }
+
+    pub(crate) fn oldest(&self) -> Option<RequestId> {
+        self.in_flight.front().map(|entry| entry.id)
+    }
+
+    /// Returns what the link has shown about its server.
+    pub(crate) fn learnt(&self) -> Capabilities {
+        Capabilities { unsupported: self.unsupported, unproven: self.gate.unproven() }
+    }
+
+    pub(crate) fn note_unsupported(&mut self, op: OpCode) {
+        self.refused_ops = self.refused_ops.union(OpSet::same_release_or_later(op));
+        self.unsupported = self.unsupported.union(self.refused_ops);
+        self.gate.mark_unsupported(self.unsupported);
+    }
+
+    pub(crate) fn is_draining(&self) -> bool {
+        self.pause_until_drained && !self.in_flight.is_empty()
+    }
+
+    /// Returns the position of a caller's request in flight.
+    pub(crate) fn position(&self, request: RequestId) -> Option<usize> {
+        let index = self.in_flight.partition_point(|entry| entry.id < request);
+        // A request that was sent ahead of older ones (`is_prioritized`) repeats the id of the entry
+        // before it, to keep the queue sorted. It is not the caller's request.
+        self.in_flight.get(index).is_some_and(|entry| entry.id == request && !entry.is_prioritized).then_some(index)
+    }
+
+    /// Returns whether a bundle is in flight. If so, it may have caused the disconnect, so this
+    /// marks all reads in flight to be resent one by one.
+    pub(crate) fn dissolve_bundles(&mut self) -> bool {
+        let has_bundle = self.in_flight.iter().any(|entry| entry.starts_bundle());
+        if has_bundle {
+            self.in_flight.iter_mut().for_each(|entry| entry.never_bundle = true);
+        }
+        has_bundle
+    }
+
+    pub(crate) fn has_unanswered(&self) -> bool {
+        !self.in_flight.is_empty() || !self.auths.is_empty()
+    }
+}

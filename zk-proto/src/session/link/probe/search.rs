@@ -1,0 +1,101 @@
+//! Looks for a better server while the session is connected: a writable one instead of a read-only
+//! one, or a preferred one instead of a fallback. Each step sends a [`Probe`] to one candidate.
+
+use alloc::boxed::Box;
+use core::time::Duration;
+
+use super::{PROBE_TIMEOUT, Probe, Question};
+use crate::{
+    Instant, Server,
+    session::{
+        Session,
+        link::{phase::Phase, time_left::TimeLeft},
+    },
+};
+
+const FIRST_PAUSE: Duration = Duration::from_millis(100);
+const FIRST_PAUSE_FOR_PREFERRED: Duration = Duration::from_secs(10);
+const LONGEST_PAUSE: Duration = Duration::from_secs(60);
+
+/// When to probe for a writable or preferred server next. The pause doubles with each probe.
+#[derive(Debug)]
+pub(in crate::session) struct Search {
+    pub(crate) due: Instant,
+    pause: Duration,
+}
+
+impl Search {
+    pub(crate) fn for_writable(now: Instant) -> Self {
+        Self { due: now + FIRST_PAUSE, pause: FIRST_PAUSE }
+    }
+
+    /// Starts the search for a preferred server. Its first pause is longer, because the current
+    /// server works, and the preferred one may still be starting.
+    pub(crate) fn for_preferred(now: Instant) -> Self {
+        Self { due: now + FIRST_PAUSE_FOR_PREFERRED, pause: FIRST_PAUSE_FOR_PREFERRED }
+    }
+
+    fn schedule_next(&mut self, now: Instant, caller_limit: Duration) {
+        self.pause = (self.pause * 2).min(LONGEST_PAUSE).min(caller_limit);
+        self.due = now + self.pause;
+    }
+}
+
+impl<T, W: Clone> Session<T, W> {
+    pub(in crate::session) fn search_writable(&mut self) {
+        let now = self.now;
+        let longest_pause = self.max_probe_interval();
+        let Phase::Ready(ready) = &mut self.phase else { return };
+        if let Some(search) = &mut ready.writable_search {
+            search.schedule_next(now, longest_pause);
+        }
+        // Without a server to ask, the search stays scheduled, because the server list may change.
+        let Some(server) = self.rotation.next_writable_probe() else { return };
+        let id = self.new_link_id();
+        let mut probe = Probe::new(id, server, Question::IsReadOnly, now);
+        probe.deadline = now + PROBE_TIMEOUT.min(longest_pause);
+        self.probe = Some(Box::new(probe));
+    }
+
+    pub(in crate::session) fn search_preferred(&mut self) {
+        let now = self.now;
+        let Phase::Ready(ready) = &mut self.phase else { return };
+        if let Some(search) = &mut ready.preferred_search {
+            let longest_pause = Duration::MAX;
+            search.schedule_next(now, longest_pause);
+        }
+        let Some(server) = self.rotation.next_preferred_probe() else { return };
+        self.start_probe(server, Question::LastZxid);
+    }
+
+    /// Returns the longest pause between two probes for a writable server.
+    ///
+    /// The connected read-only server does not keep a session of the ensemble alive, so a writable
+    /// server must be found before the session expires.
+    fn max_probe_interval(&self) -> Duration {
+        // If the list has a single host name, each of its addresses counts as a server.
+        let other_servers = match self.rotation.servers_per_name() {
+            1 => self.rotation.len() - 1,
+            // The session does not know which address it is connected to, so it asks all of them.
+            addresses => addresses,
+        };
+        let Some(identity) = &self.identity else { return Duration::MAX };
+        if !identity.is_resumable || other_servers == 0 {
+            return Duration::MAX;
+        }
+        let lost_quorum_at = self.liveness.confirmed().unwrap_or_default();
+        match TimeLeft::new(identity.timeout, self.liveness.confirmed(), lost_quorum_at, self.now) {
+            Some(time_to_expiry) => time_to_expiry.max_probe_interval(other_servers),
+            // The session has expired, unless the ensemble was down. A restarted ensemble keeps it
+            // for one more timeout, so probe twice in that time.
+            None => identity.timeout / 2,
+        }
+    }
+
+    /// Moves to `server` as soon as no requests are in flight.
+    pub(super) fn move_to_probed(&mut self, server: &Server) {
+        self.rotation.override_next(server);
+        self.leave();
+        self.leave_if_idle();
+    }
+}

@@ -1,0 +1,60 @@
+//! Ends the session if all servers are behind its last zxid, as after a restore from a backup.
+//!
+//! Such servers close the handshake without a response, but so do servers without a quorum. If that
+//! persists, the client asks each server for its last zxid to tell the two apart.
+
+use alloc::{boxed::Box, vec::Vec};
+
+use super::Question;
+use crate::{
+    Instant, Server,
+    session::{Session, error::End},
+};
+
+/// Probes begin after this many rounds (one dial of each server) with only closed handshakes.
+const MIN_ROUNDS: u32 = 3;
+
+/// Counts consecutive connections that servers closed without answering the handshake.
+#[derive(Debug)]
+pub(in crate::session) struct ClosedHandshakes {
+    pub(crate) count: u32,
+    pub(crate) since: Instant,
+    /// Servers whose last zxid, according to a probe, is lower than the session's.
+    pub(crate) behind: Vec<Server>,
+}
+
+impl<T, W: Clone> Session<T, W> {
+    /// Counts a handshake that `server` has closed, and probes the server if that is due.
+    pub(in crate::session) fn record_closed_handshake(&mut self, server: Server) {
+        // No server can be behind a session that has seen no transaction.
+        if self.last_zxid.0 <= 0 {
+            return;
+        }
+        let now = self.now;
+        let round_len = self.round_len();
+        let closed = self
+            .closed_handshakes
+            .get_or_insert_with(|| Box::new(ClosedHandshakes { count: 0, since: now, behind: Vec::new() }));
+        closed.count += 1;
+
+        let rounds = closed.count / round_len;
+        let addresses = self.rotation.servers_per_name();
+        let is_same_address = |other: &Server| {
+            other.same_place(&server) && other.first_address(addresses) == server.first_address(addresses)
+        };
+        let is_known_behind = closed.behind.iter().any(is_same_address);
+        let has_lasted_a_timeout = now.saturating_since(closed.since) >= self.timeout();
+        if rounds >= MIN_ROUNDS && has_lasted_a_timeout && !is_known_behind && self.probe.is_none() {
+            self.start_probe(server, Question::LastZxid);
+        }
+    }
+
+    pub(super) fn note_server_behind(&mut self, server: Server) {
+        let Some(closed) = &mut self.closed_handshakes else { return };
+        closed.behind.push(server);
+        let all_addresses = self.rotation.len() * self.rotation.servers_per_name();
+        if closed.behind.len() >= all_addresses {
+            self.end(End::Rejected);
+        }
+    }
+}

@@ -1,0 +1,48 @@
+//! Asks a server that keeps closing connections whether it serves clients. The answer lets a
+//! `SessionReport` distinguish a missing leader from a load balancer or a connection limit.
+
+use super::{Answer, Question};
+use crate::{
+    Server,
+    session::{Session, link::phase::Phase, loss::ServerStatus},
+};
+
+/// How often to ask in one outage, while no answer comes.
+const MAX_STATUS_PROBES: u8 = 3;
+
+impl<T, W: Clone> Session<T, W> {
+    /// Sends a probe if one is due, in the back-off after a round (one dial of each server).
+    pub(in crate::session) fn probe_server_status(&mut self) {
+        let is_due = self.status_probes < MAX_STATUS_PROBES || self.is_status_recheck_due();
+        if !is_due || self.probe.is_some() || !self.is_round_over(self.rotation.len()) {
+            return;
+        }
+        let Some(server) = self.history.server_that_keeps_closing().cloned() else { return };
+        self.status_probes = self.status_probes.saturating_add(1);
+        self.start_probe(server, Question::IsServing);
+    }
+
+    /// A server that had no leader at first may later turn out to be behind the session.
+    /// `record_closed_handshake` detects that only if all servers close connections. Otherwise,
+    /// for example if one is down, the session asks again after 4, 8, 16, … rounds.
+    fn is_status_recheck_due(&self) -> bool {
+        let servers = self.round_len();
+        let all_close = self.closed_handshakes.as_ref().is_some_and(|closed| closed.count >= servers);
+        let rounds = self.dials / servers;
+        let has_seen_transaction = self.last_zxid.0 > 0;
+        has_seen_transaction && !all_close && rounds > 2 && rounds.is_power_of_two()
+    }
+
+    /// Records a probe's answer for the `SessionReport`. One answer ends the routine status probes.
+    pub(super) fn record_server_status(&mut self, server: &Server, answer: Answer) {
+        let status = match answer {
+            Answer::ServerStatus(status) => status,
+            Answer::Serving(_) if matches!(self.phase, Phase::Ready(_)) => return,
+            Answer::Serving(zxid) if zxid < self.last_zxid => ServerStatus::Behind,
+            Answer::Serving(_) => ServerStatus::Serving,
+            Answer::Writable | Answer::Inconclusive => return,
+        };
+        self.status_probes = MAX_STATUS_PROBES;
+        self.history.record_probe(server.clone(), status, self.now);
+    }
+}

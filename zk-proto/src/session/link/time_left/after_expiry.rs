@@ -1,0 +1,35 @@
+//! Paces dials once the session should have expired.
+//!
+//! A restarted ensemble keeps its old sessions for one more session timeout. So a round, which is
+//! one attempt at each server, has to fit into that time.
+
+use core::time::Duration;
+
+use super::{Round, SHORTEST_ATTEMPT, SHORTEST_BACKOFF, cap_with_jitter, divisor};
+use crate::{
+    rng::Rng,
+    session::link::timeout_fractions::{
+        ALL_BACKOFFS_IN_ROUND, ALL_OTHER_ATTEMPTS, BACKOFF_AFTER_SLOW_ROUND, FAVOURED_ATTEMPT,
+        ROUND_INTERVAL_AFTER_EXPIRY,
+    },
+};
+
+/// One server in each round is *favoured* with a long attempt, in case it is slow.
+pub(in crate::session) fn attempt_timeout(timeout: Duration, servers: usize, is_favoured: bool) -> Duration {
+    let share = if is_favoured {
+        FAVOURED_ATTEMPT.of(timeout)
+    } else {
+        ALL_OTHER_ATTEMPTS.of(timeout) / divisor(servers.saturating_sub(1))
+    };
+    share.max(SHORTEST_ATTEMPT)
+}
+
+pub(in crate::session) fn backoff(timeout: Duration, ordinary: Duration, round: Round, rng: &mut Rng) -> Duration {
+    let longest = match round {
+        Round::Open { targets } => ALL_BACKOFFS_IN_ROUND.of(timeout) / divisor(targets),
+        Round::Over { took } => {
+            ROUND_INTERVAL_AFTER_EXPIRY.of(timeout).saturating_sub(took).max(BACKOFF_AFTER_SLOW_ROUND.of(timeout))
+        }
+    };
+    cap_with_jitter(ordinary, longest.max(SHORTEST_BACKOFF), rng)
+}

@@ -1,0 +1,119 @@
+//! Computes how long a disconnected session has left, and shortens back-offs to fit.
+//!
+//! A server expires a session one timeout after it last heard from the client. The less time is
+//! left, the faster the client dials: with 6 s left, it aims at a *round* (one dial of each server)
+//! about every 3 s. Guards, such as held locks, expire before the session does, and so
+//! shorten these times further.
+//!
+//! [`timeout_fractions`](super::timeout_fractions) explains the bounds, and has a worked example.
+
+pub(super) mod after_expiry;
+mod attempt;
+#[cfg(test)]
+mod tests;
+
+use core::time::Duration;
+
+use super::timeout_fractions::{
+    Fraction, MAX_ROUND_INTERVAL_AFTER_TAKEOVER, MAX_SERVER_TICK, MIN_ROUND_INTERVAL, MIN_ROUND_INTERVAL_WITH_GUARDS,
+    SAFETY_RESERVE, WRITABLE_SEARCH_INTERVAL,
+};
+use crate::{Instant, hosts::between, rng::Rng};
+pub(super) use attempt::Candidate;
+
+/// The least time for an attempt, however little is left: a busy server takes a while to answer.
+const SHORTEST_ATTEMPT: Duration = Duration::from_millis(50);
+
+/// The least pause between dials, so that a long list of servers does not keep the client busy.
+const SHORTEST_BACKOFF: Duration = Duration::from_millis(10);
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(in crate::session) struct TimeLeft {
+    timeout: Duration,
+    /// For how long no server can expire the session. If `is_taken_over`, only an upper bound.
+    left: Duration,
+    /// Whether the client resumes another process's session, whose last contact is unknown.
+    is_taken_over: bool,
+    /// How long guards last, if there are any.
+    guards_left: Option<Duration>,
+}
+
+/// A round over all servers, or over all addresses if there is one server name.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(in crate::session) enum Round {
+    /// Some of these servers or addresses were not dialled yet.
+    Open { targets: usize },
+    /// All were dialled. The round took this long.
+    Over { took: Duration },
+}
+
+impl TimeLeft {
+    /// Returns the time left at `now`. Returns `None` once the latest possible expiry has passed.
+    ///
+    /// A server last heard from the client at `last_confirmed` or later, but not after `lost`, when
+    /// the link was lost.
+    pub(crate) fn new(timeout: Duration, last_confirmed: Option<Instant>, lost: Instant, now: Instant) -> Option<Self> {
+        if now >= lost + timeout + MAX_SERVER_TICK.of(timeout) {
+            return None;
+        }
+        let end = last_confirmed.unwrap_or(lost) + timeout;
+        Some(Self {
+            timeout,
+            left: end.saturating_since(now),
+            is_taken_over: last_confirmed.is_none(),
+            guards_left: None,
+        })
+    }
+
+    pub(crate) fn with_guards(self, guards_left: Option<Duration>) -> Self {
+        Self { guards_left, ..self }
+    }
+
+    /// Returns the time that attempts and pauses can share: the time left, minus a safety reserve.
+    fn budget(&self) -> Duration {
+        self.left.saturating_sub(SAFETY_RESERVE.of(self.timeout))
+    }
+
+    /// Returns how long to wait before the next dial: the `ordinary` back-off, or less if the
+    /// session could expire meanwhile.
+    pub(crate) fn backoff(&self, ordinary: Duration, round: Round, rng: &mut Rng) -> Duration {
+        let round_interval = self.round_interval();
+        let longest = match round {
+            // All back-offs within a round share a quarter of the interval.
+            Round::Open { targets } => round_interval / 4 / divisor(targets),
+            // Wait for the rest of the interval. Even after a slow round, allow an eighth of it.
+            Round::Over { took } => round_interval.saturating_sub(took).max(round_interval / 8),
+        };
+        cap_with_jitter(ordinary, longest.max(SHORTEST_BACKOFF), rng)
+    }
+
+    /// Returns the longest time between two dials of the same server: half of the time left.
+    fn round_interval(&self) -> Duration {
+        let for_session = (self.budget() / 2)
+            .max(MIN_ROUND_INTERVAL.of(self.timeout))
+            .min(self.cap_if_taken_over(MAX_ROUND_INTERVAL_AFTER_TAKEOVER));
+        let Some(guards_left) = self.guards_left else { return for_session };
+        let for_guards = (guards_left / 2).max(MIN_ROUND_INTERVAL_WITH_GUARDS.of(self.timeout));
+        for_session.min(for_guards)
+    }
+
+    fn cap_if_taken_over(&self, limit: Fraction) -> Duration {
+        if self.is_taken_over { limit.of(self.timeout) } else { Duration::MAX }
+    }
+
+    /// Returns the longest pause between two probes while the client searches `servers` servers for
+    /// a writable one, which can save the session.
+    pub(super) fn max_probe_interval(&self, servers: usize) -> Duration {
+        (WRITABLE_SEARCH_INTERVAL.of(self.timeout) / divisor(servers)).max(SHORTEST_ATTEMPT)
+    }
+}
+
+/// Returns `backoff`, or a random part of `longest` if `backoff` is longer: many clients must not
+/// all wait for the same time.
+pub(super) fn cap_with_jitter(backoff: Duration, longest: Duration, rng: &mut Rng) -> Duration {
+    if backoff <= longest { backoff } else { between(longest / 2, longest, rng) }
+}
+
+fn divisor(number: usize) -> u32 {
+    u32::try_from(number).unwrap_or(u32::MAX).max(1)
+}

@@ -1,0 +1,57 @@
+//! Decides when to leave a server that has stopped answering.
+//!
+//! The client needs time to reach another server before the session expires. With a timeout of
+//! 12 s, it leaves after 8 s of silence. Guards, such as held locks, are lost a *margin* before the
+//! session (by default at 9 s), so a client with guards leaves earlier.
+
+use core::time::Duration;
+
+use super::{Contact, Liveness};
+use crate::{Instant, session::loss::MIN_LATENESS};
+
+impl Liveness {
+    #[inline]
+    pub(crate) fn leave_at(&self) -> Option<Instant> {
+        let contact = self.contact()?;
+        let usual = contact.silent_since().plus_nanos(self.max_silence_nanos());
+        let at = self.leave_to_save_guards_at(contact).map_or(usual, |early| early.min(usual));
+        Some(at.max(contact.grace_until))
+    }
+
+    /// Returns for how long a server may be silent: two thirds of the timeout. A margin above the
+    /// default ends guards earlier, so its excess over the default is subtracted.
+    #[inline]
+    pub(crate) fn max_silence_nanos(&self) -> u64 {
+        let excess_margin = self.capped_margin().saturating_sub(self.default_margin());
+        self.timeout.saturating_mul(2) / 3 - excess_margin
+    }
+
+    /// Returns when to leave a silent server in order to reach another one before guards are lost.
+    /// With a 12 s timeout and a connect time of 0.5 s, it reserves 3 s, and so leaves at 6 s. It
+    /// never leaves before 4 s, so that the server can answer the heartbeat sent at 3 s.
+    #[inline]
+    fn leave_to_save_guards_at(&self, contact: &Contact) -> Option<Instant> {
+        if !self.has_guards || !contact.has_other_address {
+            return None;
+        }
+        let time_to_move = Duration::from_nanos(self.timeout / 6) + self.connect_time() * 2;
+        let not_before = contact.silent_since().plus_nanos(self.timeout / 3);
+        Some((self.lapses_at()? - time_to_move).max(not_before))
+    }
+
+    /// Postpones `leave_at` if the event loop is late with a heartbeat, because the server's answer
+    /// will be equally late. Uses at most half of the time that the session has left. The other
+    /// half is for reaching another server.
+    #[cold]
+    pub(crate) fn handle_late_driver(&mut self, now: Instant) {
+        let (Some(ping), Some(leave), Some(expiry)) = (self.ping_at(), self.leave_at(), self.earliest_expiry()) else {
+            return;
+        };
+        let late = now.saturating_since(ping);
+        let Some(contact) = self.contact_mut() else { return };
+        if late >= MIN_LATENESS && contact.pings_in_flight.is_empty() {
+            let halfway_to_expiry = now + expiry.saturating_since(now) / 2;
+            contact.grace_until = (leave + late).min(halfway_to_expiry);
+        }
+    }
+}

@@ -1,0 +1,244 @@
+//! Records the facts that explain why a connection or session was lost.
+//!
+//! An *outage* lasts from `record_disconnect` to `end_outage`, which turns the facts into a
+//! [`SessionReport`]. For example: the driver ran 12 s late, the server hung up, and the session
+//! had expired. The report concludes that the program stalled.
+//!
+//! The *driver* is the event loop that runs the session. `last_confirmed` is the last time at which
+//! a server is known to have heard from the client. Nothing before it can have caused a loss.
+
+mod reports;
+
+use alloc::{boxed::Box, vec::Vec};
+use core::time::Duration;
+
+use super::{
+    Fact, FactKind, LostLink, ServerStatus,
+    evidence::{is_unreachable_host, last_probe, server_that_keeps_closing},
+    obstacle,
+    report::SessionReport,
+};
+use crate::{
+    Delivery, Instant, LinkId, Server, Stage,
+    metrics::{Histogram, SlowHistogram},
+    session::DisconnectReason,
+};
+
+/// Shorter delays of the driver are not counted.
+pub(in crate::session) const MIN_LATENESS: Duration = Duration::from_millis(10);
+
+/// Shorter delays and jumps of the clock cannot contribute to a loss.
+const MIN_RECORDED_DELAY: Duration = Duration::from_millis(250);
+
+/// A full log keeps its `FIRST_FACTS` and the latest ones.
+const MAX_FACTS: usize = 16;
+const FIRST_FACTS: usize = 4;
+
+#[derive(Debug, Default)]
+pub(in crate::session) struct History {
+    log: Option<Box<Log>>,
+    /// The difference between the wall clock and the driver's clock at the last comparison, in
+    /// nanoseconds.
+    wall_ahead: Option<i64>,
+}
+
+#[derive(Debug, Default)]
+struct Log {
+    driver_delays: SlowHistogram,
+    facts: Vec<Fact>,
+    /// The connection that was lost, until the next one or the end of the session.
+    lost: Option<Box<LostLink>>,
+    last_report: Option<Box<SessionReport>>,
+    losses_by_cause: Vec<(&'static str, u64)>,
+}
+
+impl History {
+    fn log(&mut self) -> &mut Log {
+        self.log.get_or_insert_default()
+    }
+
+    /// Records that the driver ran late. Delays before `last_confirmed` were harmless.
+    pub(crate) fn record_late_driver(&mut self, by: Duration, now: Instant, last_confirmed: Option<Instant>) {
+        if by < MIN_LATENESS {
+            return;
+        }
+        let log = self.log();
+        log.driver_delays.record(u64::try_from(by.as_nanos()).unwrap_or(u64::MAX));
+        if by >= MIN_RECORDED_DELAY {
+            log.forget_harmless_facts(last_confirmed);
+            log.add(now, FactKind::DriverLate(by));
+        }
+    }
+
+    #[cfg(feature = "recipes")]
+    pub(crate) fn late_since(&self, since: Instant) -> Duration {
+        let facts = self.log.iter().flat_map(|log| &log.facts);
+        let delay = |fact: &Fact| if let FactKind::DriverLate(by) = fact.kind { Some(by) } else { None };
+        facts.filter(|fact| fact.at > since).filter_map(delay).sum()
+    }
+
+    /// Records a fact if the wall clock (`wall`, since 1970) has jumped ahead of the monotonic one,
+    /// as it does when the machine was suspended.
+    pub(crate) fn record_wall_clock(&mut self, wall: Duration, now: Instant, last_confirmed: Option<Instant>) {
+        let nanos = i64::try_from(wall.as_nanos()).unwrap_or(i64::MAX);
+        let ahead = nanos.saturating_sub_unsigned(now.as_nanos());
+        let previously_ahead = self.wall_ahead.replace(ahead).unwrap_or(ahead);
+        let jump = Duration::from_nanos(u64::try_from(ahead.saturating_sub(previously_ahead)).unwrap_or_default());
+        if jump >= MIN_RECORDED_DELAY {
+            let log = self.log();
+            log.forget_harmless_facts(last_confirmed);
+            log.add(now, FactKind::ClockJumped(jump));
+        }
+    }
+
+    pub(crate) fn record_disconnect(&mut self, lost: LostLink) {
+        let log = self.log();
+        log.forget_harmless_facts(Some(lost.last_confirmed));
+        let silent = lost.at.saturating_since(lost.last_heard);
+        log.add(lost.at, FactKind::Disconnected { server: lost.server.clone(), reason: lost.reason.clone(), silent });
+        log.lost = Some(Box::new(lost));
+    }
+
+    /// Returns the server whose connection was lost, until the outage ends.
+    #[cfg(feature = "tracing")]
+    pub(crate) fn lost_server(&self) -> Option<&Server> {
+        Some(&self.log.as_deref()?.lost.as_deref()?.server)
+    }
+
+    /// Records whether the server's host has acknowledged, at the TCP level, the bytes that were
+    /// sent on a connection that was just given up.
+    pub(crate) fn record_delivery(&mut self, link: LinkId, delivery: Delivery) {
+        let Some(Log { lost: Some(lost), facts, .. }) = self.log.as_deref_mut() else { return };
+        if lost.link == link {
+            lost.delivery = Some(delivery);
+        }
+        // The host has acknowledged everything, and no attempt has found a host unreachable. So the
+        // network works, and the server itself is silent.
+        if delivery.is_complete() && !facts.iter().any(is_unreachable_host) {
+            lost.is_server_silent = true;
+        }
+    }
+
+    /// Replaces the reason for the loss of `link` with the error of its transport.
+    #[cfg(feature = "client")]
+    pub(crate) fn record_transport_error(&mut self, link: LinkId, error: DisconnectReason) {
+        let Some(Log { lost: Some(lost), facts, .. }) = self.log.as_deref_mut() else { return };
+        if lost.link != link {
+            return;
+        }
+        for fact in facts {
+            if let FactKind::Disconnected { reason, .. } = &mut fact.kind {
+                reason.clone_from(&error);
+            }
+        }
+        lost.reason = error;
+    }
+
+    pub(crate) fn server_that_keeps_closing(&self) -> Option<&Server> {
+        server_that_keeps_closing(&self.log.as_deref()?.facts)
+    }
+
+    /// Records the result of a `srvr` probe, unless it equals the previous one.
+    pub(crate) fn record_probe(&mut self, server: Server, status: ServerStatus, now: Instant) {
+        let log = self.log();
+        let last_status = last_probe(&log.facts).map(|probe| probe.status);
+        if last_status != Some(status) {
+            log.add(now, FactKind::Probed { server, status });
+        }
+    }
+
+    /// Records a failed attempt to connect. Equal failures with one server share a fact.
+    pub(crate) fn record_failed_attempt(
+        &mut self,
+        server: &Server,
+        stage: Option<Stage>,
+        reason: &DisconnectReason,
+        took: Duration,
+        now: Instant,
+    ) {
+        let log = self.log();
+        // Compare the classified failures, not their texts. Those differ in details, such as the
+        // time at which a certificate was checked.
+        let new_obstacle = obstacle::of_attempt(server, stage, reason, took);
+        for fact in &mut log.facts {
+            let FactKind::DialsFailed {
+                server: known_server,
+                stage: known_stage,
+                reason: last_reason,
+                took: last_took,
+                total_time,
+                times,
+            } = &mut fact.kind
+            else {
+                continue;
+            };
+            let is_same_step = known_server.same_place(server) && *known_stage == stage;
+            if is_same_step && obstacle::of_attempt(server, stage, last_reason, *last_took) == new_obstacle {
+                last_reason.clone_from(reason);
+                *last_took = took;
+                *total_time += took;
+                *times += 1;
+                fact.at = now;
+                return;
+            }
+        }
+        log.add(
+            now,
+            FactKind::DialsFailed {
+                server: server.clone(),
+                stage,
+                reason: reason.clone(),
+                took,
+                total_time: took,
+                times: 1,
+            },
+        );
+    }
+
+    pub(crate) fn late_runs(&self) -> Histogram {
+        self.log.as_deref().map(|log| (&log.driver_delays).into()).unwrap_or_default()
+    }
+
+    pub(crate) fn losses(&self) -> Vec<(&'static str, u64)> {
+        self.log.as_deref().map(|log| log.losses_by_cause.clone()).unwrap_or_default()
+    }
+}
+
+impl Log {
+    fn add(&mut self, at: Instant, kind: FactKind) {
+        if self.facts.len() >= MAX_FACTS {
+            self.facts.remove(FIRST_FACTS);
+        }
+        self.facts.push(Fact { at, kind });
+    }
+
+    /// Forgets the facts up to `last_confirmed`, except during an outage.
+    fn forget_harmless_facts(&mut self, last_confirmed: Option<Instant>) {
+        if let (None, Some(last_confirmed)) = (&self.lost, last_confirmed) {
+            self.facts.retain(|fact| fact.at > last_confirmed);
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_driver_is_late_from_ten_milliseconds() {
+        let mut history = History::default();
+        let counts = [9, 10, 11].map(|millis| {
+            history.record_late_driver(Duration::from_millis(millis), Instant::ORIGIN, None);
+            history.late_runs().count()
+        });
+
+        assert_eq!(counts, [0, 1, 2]);
+    }
+
+    #[test]
+    fn a_history_without_losses_is_small() {
+        let inline_bytes = size_of::<History>();
+        let boxed_bytes = size_of::<Log>();
+        assert!(inline_bytes <= 24 && inline_bytes + boxed_bytes <= 200, "{inline_bytes} and {boxed_bytes} bytes");
+    }
+}

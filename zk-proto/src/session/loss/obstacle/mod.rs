@@ -1,0 +1,137 @@
+//! Classifies why one connection, or one attempt to connect, has failed.
+//!
+//! `Client::last_loss` explains an outage from these results, and says whether it is certain.
+
+mod error_text;
+
+use core::{net::IpAddr, time::Duration};
+
+use super::report::LossCause;
+use crate::{
+    Server, Stage,
+    session::{DisconnectReason, TurnedAway, Violation},
+};
+
+/// A TCP connect that fails sooner, without an error text, was probably refused.
+const MAX_REFUSAL_TIME: Duration = Duration::from_secs(1);
+
+/// The protocol version with which ClickHouse Keeper answers while it has no leader.
+const KEEPER_HAS_NO_LEADER: i32 = 42;
+
+/// How a connection or an attempt to connect failed.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Obstacle {
+    /// The other end closed the connection without an answer. Servers without a leader do that, and
+    /// so do balancers, servers at `maxClientCnxns`, and ports that expect TLS.
+    Closed,
+    /// The server said that it has no leader.
+    NoLeader,
+    /// The server said that it does not know the session.
+    UnknownSession,
+    /// There was no answer.
+    Unreachable,
+    Refused,
+    /// This stage timed out: the name lookup, or one after the TCP connect.
+    Slow(Stage),
+    /// The error itself says what failed.
+    Error(Culprit),
+    /// The client closed the connection.
+    Left,
+}
+
+#[derive(PartialEq, Eq)]
+pub(super) struct Classified {
+    pub(super) obstacle: Obstacle,
+    /// Whether the evidence fits no other obstacle.
+    pub(super) is_proven: bool,
+}
+
+fn proven(obstacle: Obstacle) -> Classified {
+    Classified { obstacle, is_proven: true }
+}
+
+fn guessed(obstacle: Obstacle) -> Classified {
+    Classified { obstacle, is_proven: false }
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Culprit {
+    LocalMachine,
+    Lookup,
+    Tls,
+    Protocol,
+    Other,
+}
+
+impl Culprit {
+    pub(super) fn cause(self, server: &Server) -> LossCause {
+        let server = server.clone();
+        match self {
+            Self::LocalMachine => LossCause::LocalFailure,
+            Self::Lookup => LossCause::LookupFailed { server },
+            Self::Tls => LossCause::TlsFailed { server },
+            Self::Protocol => LossCause::WrongProtocol { server },
+            Self::Other => LossCause::ConnectionFailed { server },
+        }
+    }
+}
+
+pub(super) fn of_attempt(
+    server: &Server,
+    stage: Option<Stage>,
+    reason: &DisconnectReason,
+    took: Duration,
+) -> Classified {
+    match reason {
+        DisconnectReason::Silence => of_timeout(server, stage),
+        DisconnectReason::Hangup => guessed(of_error_without_text(stage, took)),
+        DisconnectReason::Transport(text) => error_text::classify(text, stage),
+        DisconnectReason::TurnedAway(TurnedAway::ReadOnly | TurnedAway::ProtocolVersion(KEEPER_HAS_NO_LEADER)) => {
+            proven(Obstacle::NoLeader)
+        }
+        DisconnectReason::TurnedAway(TurnedAway::UnknownSession) => proven(Obstacle::UnknownSession),
+        DisconnectReason::Violation(Violation::Refused { .. }) => proven(Obstacle::Error(Culprit::Other)),
+        DisconnectReason::TurnedAway(TurnedAway::ProtocolVersion(_)) | DisconnectReason::Violation(_) => {
+            proven(Obstacle::Error(Culprit::Protocol))
+        }
+        DisconnectReason::TurnedAway(TurnedAway::Error(_) | TurnedAway::NoSession)
+        | DisconnectReason::AuthFailed(_)
+        | DisconnectReason::Sasl(_) => proven(Obstacle::Error(Culprit::Other)),
+        DisconnectReason::Deferred => proven(Obstacle::Slow(Stage::Sasl)),
+        DisconnectReason::Left => proven(Obstacle::Left),
+    }
+}
+
+/// As [`of_attempt`], for a connection that had served the session. Such a connection is past the
+/// lookup, TCP and TLS, so it is classified like a failure in the handshake.
+pub(super) fn of_connection(server: &Server, reason: &DisconnectReason) -> Classified {
+    of_attempt(server, Some(Stage::Handshake), reason, Duration::ZERO)
+}
+
+fn of_timeout(server: &Server, stage: Option<Stage>) -> Classified {
+    match stage {
+        Some(Stage::Connect { .. }) => proven(Obstacle::Unreachable),
+        // This event loop reports no stages. Unless the host is an IP address, the name lookup
+        // may have hung instead.
+        None => Classified { obstacle: Obstacle::Unreachable, is_proven: server.host.parse::<IpAddr>().is_ok() },
+        Some(stage) => proven(Obstacle::Slow(stage)),
+    }
+}
+
+fn of_error_without_text(stage: Option<Stage>, took: Duration) -> Obstacle {
+    match stage {
+        Some(Stage::Lookup) => Obstacle::Error(Culprit::Lookup),
+        None | Some(Stage::Connect { .. }) if took < MAX_REFUSAL_TIME => Obstacle::Refused,
+        None | Some(Stage::Connect { .. }) => Obstacle::Unreachable,
+        Some(_) => closed_by_peer(stage).obstacle,
+    }
+}
+
+fn closed_by_peer(stage: Option<Stage>) -> Classified {
+    match stage {
+        // The peer may have closed for a reason other than TLS.
+        Some(Stage::Tls) => guessed(Obstacle::Error(Culprit::Tls)),
+        Some(Stage::Sasl | Stage::Auth) => proven(Obstacle::Error(Culprit::Other)),
+        None | Some(Stage::Lookup | Stage::Connect { .. } | Stage::Handshake) => proven(Obstacle::Closed),
+    }
+}

@@ -1,0 +1,163 @@
+//! Diagnoses an outage from how the connection ended, and how the dials since then have failed.
+//!
+//! If the client has reconnected almost at once, the lost connection itself shows the cause.
+//! Otherwise the dials do, which ended in [`quick_failures`] or in [`timeouts`].
+//!
+//! An [`Obstacle`] is the way in which a dial failed. It is *proven*, and a [`Verdict`] is
+//! *certain*, if the recorded [`Fact`]s allow no other explanation.
+
+mod quick_failures;
+mod timeouts;
+
+use alloc::vec::Vec;
+use core::time::Duration;
+
+use super::{
+    Fact, LostLink, Verdict,
+    evidence::FailedAttempts,
+    obstacle::{self, Classified, Obstacle},
+    report::LossCause,
+};
+use crate::{
+    Instant, Server, Stage,
+    session::{DisconnectReason, End},
+};
+
+pub(super) struct Outage<'a> {
+    lost: &'a LostLink,
+    /// The failed dials, grouped by server and by how they failed.
+    failures: Vec<FailedAttempts<'a>>,
+    has_reconnected: bool,
+    lasted: Duration,
+    /// How long the client waited on the lost connection before it gave up.
+    initial_silence: Duration,
+}
+
+impl<'a> Outage<'a> {
+    pub(super) fn new(facts: &'a [Fact], lost: &'a LostLink, end: Option<End>, until: Instant) -> Self {
+        let is_failure =
+            |dials: &FailedAttempts<'_>| !matches!(dials.obstacle, Obstacle::UnknownSession | Obstacle::Left);
+        Self {
+            lost,
+            failures: FailedAttempts::since(facts, lost).filter(is_failure).collect(),
+            has_reconnected: end.is_none() && lost.is_outage_over,
+            lasted: until.saturating_since(lost.at),
+            initial_silence: match lost.reason {
+                DisconnectReason::Silence => lost.at.saturating_since(lost.last_heard),
+                _ => Duration::ZERO,
+            },
+        }
+    }
+
+    pub(super) fn diagnose(&self, facts: &[Fact], until: Instant) -> Verdict {
+        if self.failures.is_empty() || self.is_limited_to_lost_server() {
+            return self.blame_lost_connection();
+        }
+        // A single closed handshake adds nothing: the fault that closed the lost connection may
+        // have closed it too.
+        if self.has_reconnected && self.closed_count() == 1 && self.failures.len() == 1 {
+            return Verdict::likely(self.blame_lost_connection().cause);
+        }
+        if !self.was_mostly_waiting() {
+            let quick_failure = self
+                .blame_explicit_error()
+                .or_else(|| self.blame_closed_handshakes(facts))
+                .or_else(|| self.blame_refused_connections());
+            if let Some(verdict) = quick_failure {
+                return verdict;
+            }
+        }
+        self.blame_network().unwrap_or_else(|| self.blame_slow_step(until))
+    }
+
+    /// Returns whether only the lost server has failed, which proves nothing about the others.
+    fn is_limited_to_lost_server(&self) -> bool {
+        let no_other_failed = self.failures.iter().all(|dials| dials.server.same_place(&self.lost.server));
+        self.has_reconnected && no_other_failed && self.lost.server_count > 1
+    }
+
+    /// Returns whether waiting for answers took more than half of the outage. If attempts fail at
+    /// once, most of the time passes in back-offs instead.
+    fn was_mostly_waiting(&self) -> bool {
+        let waited = self.initial_silence + self.slow_time() + self.unreachable_time();
+        waited * 2 > self.initial_silence + self.lasted
+    }
+
+    /// Considers only the lost connection, and attempts at the same server.
+    fn blame_lost_connection(&self) -> Verdict {
+        let lost = self.lost;
+        let server = lost.server.clone();
+        let silent = lost.at.saturating_since(lost.last_heard);
+        let Classified { obstacle, is_proven } = obstacle::of_connection(&server, &lost.reason);
+        match obstacle {
+            Obstacle::Slow(_) => self.blame_silence(server, silent),
+            Obstacle::Closed => Verdict { cause: LossCause::ServerClosed { server }, is_certain: is_proven },
+            // This machine may have lost its network instead.
+            Obstacle::Unreachable => Verdict::likely(LossCause::ServerUnreachable { server, silent }),
+            Obstacle::Error(culprit) => Verdict { cause: culprit.cause(&server), is_certain: is_proven },
+            Obstacle::Left => Verdict::certain(LossCause::Moved),
+            Obstacle::Refused | Obstacle::NoLeader | Obstacle::UnknownSession => {
+                Verdict::likely(LossCause::ConnectionFailed { server })
+            }
+        }
+    }
+
+    /// Distinguishes a hung server from an unreachable one.
+    fn blame_silence(&self, server: Server, silent: Duration) -> Verdict {
+        let accepts_connections =
+            self.failed_with(Obstacle::Slow(Stage::Handshake)).any(|dials| dials.server.same_place(&server));
+        if self.has_lost_packets() && !accepts_connections {
+            return Verdict::certain(LossCause::ServerUnreachable { server, silent });
+        }
+        let has_acked_all = self.lost.delivery.is_some_and(|delivery| delivery.is_complete());
+        Verdict { cause: LossCause::ServerSilent { server, silent }, is_certain: accepts_connections || has_acked_all }
+    }
+
+    /// Returns whether TCP failed to deliver bytes on the lost connection.
+    fn has_lost_packets(&self) -> bool {
+        self.lost.delivery.is_some_and(|delivery| delivery.is_cut_off())
+    }
+
+    fn failed_with(&self, obstacle: Obstacle) -> impl Iterator<Item = &FailedAttempts<'a>> {
+        self.failures.iter().filter(move |dials| dials.obstacle == obstacle)
+    }
+
+    fn any_failed_with(&self, obstacle: Obstacle) -> bool {
+        self.failures.iter().any(|dials| dials.obstacle == obstacle)
+    }
+
+    fn all_dials_prove(&self, obstacle: Obstacle) -> bool {
+        self.failures.iter().all(|dials| dials.obstacle == obstacle && dials.is_proven)
+    }
+
+    fn has_tried_all_servers(&self) -> bool {
+        count_distinct(self.failures.iter().map(|dials| dials.server)) >= self.lost.server_count
+    }
+
+    fn count(&self, obstacle: Obstacle) -> usize {
+        self.failed_with(obstacle).map(|dials| dials.times as usize).sum()
+    }
+
+    fn closed_count(&self) -> usize {
+        self.count(Obstacle::Closed) + self.count(Obstacle::NoLeader)
+    }
+
+    fn slow_time(&self) -> Duration {
+        let slow = self.failures.iter().filter(|dials| matches!(dials.obstacle, Obstacle::Slow(_)));
+        slow.map(|dials| dials.total_time).sum()
+    }
+
+    fn unreachable_time(&self) -> Duration {
+        self.failed_with(Obstacle::Unreachable).map(|dials| dials.total_time).sum()
+    }
+}
+
+fn count_distinct<'a>(all: impl Iterator<Item = &'a Server>) -> usize {
+    let mut servers: Vec<&Server> = Vec::new();
+    for server in all {
+        if !servers.iter().any(|known| known.same_place(server)) {
+            servers.push(server);
+        }
+    }
+    servers.len()
+}

@@ -1,0 +1,94 @@
+//! Diagnoses an outage in which dials failed at once. The first rule to return a verdict wins:
+//!
+//! | how dials fail | usual cause |
+//! |---|---|
+//! | with an error, such as from TLS or DNS | that error |
+//! | servers close the handshake | they have no leader |
+//! | servers refuse the connection | they are down |
+
+use super::{Outage, count_distinct};
+use crate::session::loss::{
+    Fact, FactKind, LossCause, ServerStatus, Verdict, evidence::last_probe, obstacle::Obstacle,
+};
+
+impl Outage<'_> {
+    /// Applies if an explicit error, such as from TLS or DNS, is the most frequent failure.
+    pub(super) fn blame_explicit_error(&self) -> Option<Verdict> {
+        let errors = self.failures.iter().filter(|dials| matches!(dials.obstacle, Obstacle::Error(_)));
+        let commonest = errors.max_by_key(|dials| self.count(dials.obstacle))?;
+        let Obstacle::Error(culprit) = commonest.obstacle else { return None };
+        let closed_or_refused = self.closed_count() + self.count(Obstacle::Refused);
+        // Servers are dialled in turn, so a lead of one attempt may only reflect their order.
+        let is_dominant = closed_or_refused == 0 || self.count(commonest.obstacle) > closed_or_refused + 1;
+        if !is_dominant {
+            return None;
+        }
+        if self.has_reconnected && !self.has_tried_all_servers() {
+            return Some(self.blame_lost_connection());
+        }
+        Some(Verdict { cause: culprit.cause(commonest.server), is_certain: self.all_dials_prove(commonest.obstacle) })
+    }
+
+    pub(super) fn blame_closed_handshakes(&self, facts: &[Fact]) -> Option<Verdict> {
+        // With two of three servers down, each round of attempts has two refusals and one close.
+        // Require about one close per round, because a single close may only be from a shutdown.
+        let closed = self.closed_count();
+        let closes_each_round = closed > 0 && closed * self.lost.server_count >= self.count(Obstacle::Refused);
+        if !closes_each_round {
+            return None;
+        }
+        if !self.is_missing_leader_likely(facts) {
+            return Some(Verdict::likely(LossCause::HandshakesClosed));
+        }
+        // By default, a lock counts as lost after three quarters of the session timeout.
+        let has_outlasted_locks = self.lasted >= self.lost.timeout * 3 / 4;
+        // Never certain: servers that this client does not reach or list may have a leader.
+        if self.has_reconnected && has_outlasted_locks {
+            return Some(Verdict::likely(LossCause::ElectionTooLong { lasted: self.lasted }));
+        }
+        Some(Verdict::likely(LossCause::NoQuorum { lasted: self.lasted }))
+    }
+
+    fn is_missing_leader_likely(&self, facts: &[Fact]) -> bool {
+        if self.any_failed_with(Obstacle::NoLeader) {
+            return true;
+        }
+        // A probe asks a server for its status, with `srvr`.
+        let Some(probe) = last_probe(facts) else {
+            // A connection that has worked rules out wrong settings.
+            let was_connected = facts.iter().any(|fact| matches!(fact.kind, FactKind::Disconnected { .. }));
+            return self.lost.server_count > 1 && was_connected;
+        };
+        match probe.status {
+            ServerStatus::NoLeader => true,
+            ServerStatus::Closed => false,
+            // The election may just have ended. Then the server closes no further connection.
+            ServerStatus::Serving | ServerStatus::Behind => {
+                let mut closed = self.failed_with(Obstacle::Closed);
+                !closed.any(|dials| dials.server.same_place(probe.server) && dials.at > probe.at)
+            }
+        }
+    }
+
+    pub(super) fn blame_refused_connections(&self) -> Option<Verdict> {
+        if self.count(Obstacle::Refused) == 0 {
+            return None;
+        }
+        let servers_down = count_distinct(self.failed_with(Obstacle::Refused).map(|dials| dials.server));
+        if servers_down >= self.lost.server_count {
+            return Some(Verdict {
+                cause: LossCause::ServersDown,
+                is_certain: self.all_dials_prove(Obstacle::Refused),
+            });
+        }
+        let is_majority_down = servers_down * 2 > self.lost.server_count;
+        let is_brief = self.lasted < self.lost.timeout / 3;
+        if is_majority_down && !is_brief {
+            return Some(Verdict::likely(LossCause::NoQuorum { lasted: self.lasted }));
+        }
+        if self.has_reconnected {
+            return Some(self.blame_lost_connection());
+        }
+        Some(Verdict::likely(LossCause::ServersDown))
+    }
+}
