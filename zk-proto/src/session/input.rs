@@ -1,38 +1,22 @@
 //! Splits the bytes from the server into frames, and dispatches each by the connection's phase.
 //!
-//! Large frames need two more rules:
-//!
-//! * A reply above the size limit is *skipped*: its request fails, and its bytes are discarded as
-//!   they arrive. The connection stays open.
-//! * A server that trickles bytes must still time out. So within a frame, the read timeout (kept by
-//!   [`Contact`]) restarts only after each whole *part*, which is 16 KiB or more.
-
-use alloc::{boxed::Box, vec::Vec};
+//! A server that trickles bytes must still time out. So within a frame, the read timeout (kept by
+//! `contact`) restarts only after each whole *part*, which is 16 KiB or more.
 
 use bytes::{Bytes, BytesMut};
 
 use super::{
     Session,
-    error::{RequestError, Violation},
-    event::Event,
+    error::Violation,
     link::{
         auth, handshake,
         phase::{Phase, Ready},
     },
-    liveness::Contact,
-    requests::{
-        entry::{Abandoned, Entry, Owner},
-        oversize::{self, Skipped, Skipping, parts},
-    },
-    stats::SessionStats,
+    requests::oversize::{self, Skipped, parts},
 };
-use crate::{
-    code::ErrorCode,
-    record::ReplyHeader,
-    wire::{Decoder, FrameError, Jute, reserve_frame, split_frame},
-};
+use crate::wire::{Decoder, FrameError, reserve_frame, split_frame};
 
-const LENGTH_FIELD_BYTES: usize = 4;
+pub(super) const LENGTH_FIELD_BYTES: usize = 4;
 
 impl<T, W: Clone> Session<T, W> {
     /// Takes whole frames off the front of `input`, as long as there is room for their events.
@@ -168,83 +152,11 @@ impl<T, W: Clone> Session<T, W> {
             self.drop_link(violation.into());
         }
     }
-
-    /// Handles an oversized reply of `len` bytes at the front of `input`: fails its request, and
-    /// discards the bytes that have arrived so far.
-    ///
-    /// # Errors
-    ///
-    /// When the frame is not the reply to a caller's request.
-    #[cold]
-    pub(super) fn skip_reply(&mut self, input: &mut BytesMut, len: usize, limit: usize) -> Result<Skipped, Violation> {
-        let Phase::Ready(ready) = &mut self.phase else { return Ok(Skipped::Incomplete) };
-        let too_long = || Violation::from(FrameError::TooLong { len, limit });
-        let oldest = ready.in_flight.front().ok_or_else(too_long)?;
-        let is_internal = matches!(oldest.owner, Owner::Session(_));
-        if is_internal || !(ReplyHeader::MIN_BYTES..=oversize::MAX_PLAUSIBLE_BYTES).contains(&len) {
-            return Err(too_long());
-        }
-        let Some(head) = input.get(LENGTH_FIELD_BYTES..oversize::HEAD_BYTES) else { return Ok(Skipped::Incomplete) };
-        let header: ReplyHeader = Decoder::new(Bytes::copy_from_slice(head)).get()?;
-        if header.xid != oldest.xid {
-            return Err(too_long());
-        }
-
-        // One reply answers several reads if the session has *bundled* them into a `multiRead`.
-        let reads = usize::from(oldest.requests_in_frame);
-        let op = oldest.op;
-        let promised_size = oldest.promised_size;
-        // The reads of a bundle are sent again one by one if nothing is in flight behind them.
-        let is_resent = reads > 1 && ready.in_flight.len() == reads;
-        // An error in the header takes precedence: `handle_server_message` reports it.
-        if header.err == ErrorCode::Ok && !is_resent {
-            let abandoned: Vec<_> = ready.in_flight.iter_mut().take(reads).map(Entry::abandon).collect();
-            abandoned.into_iter().for_each(|request| self.report_too_large(request, len));
-        }
-
-        // The caller may have promised small results. At least one is as large as the average.
-        let average_size = len.saturating_sub(ReplyHeader::MIN_BYTES) / reads;
-        self.check_promised_size(op, promised_size, average_size);
-        // Process the header like that of any other reply.
-        self.handle_server_message(&header, Bytes::new())?;
-        if let Phase::Ready(ready) = &mut self.phase {
-            ready.window.add_reply_bytes(len);
-        }
-        Ok(self.begin_skipping(input, len))
-    }
-
-    #[cold]
-    pub(super) fn report_too_large(&mut self, request: Abandoned<T>, bytes: usize) {
-        // The server may have set the watch, but the caller will not get it.
-        if let Some(watch) = request.watch {
-            self.watches.get_or_create().give_up(watch);
-        }
-        if let Some(tag) = request.tag {
-            let error = RequestError::ReplyTooLarge { bytes, limit: self.config.limits.receive_frame_bytes };
-            self.stats.failed(request.op, error);
-            self.events.push_back(Event::Reply { tag, result: Err(error) });
-        }
-    }
-
-    fn begin_skipping(&mut self, input: &mut BytesMut, len: usize) -> Skipped {
-        let bytes = LENGTH_FIELD_BYTES + len;
-        let mut skipping = Skipping { bytes, left: bytes };
-        let parts = skipping.skip(input, &mut self.stats);
-        if skipping.left == 0 {
-            return Skipped::Whole;
-        }
-        if let (Phase::Ready(ready), Some(contact)) = (&mut self.phase, self.liveness.contact_mut()) {
-            contact.handle_frame_progress(self.now);
-            ready.frame_parts = parts;
-            ready.skipping = Some(Box::new(skipping));
-        }
-        Skipped::Incomplete
-    }
 }
 
 impl<T> Ready<T> {
-    /// Returns how long the frame at the front of `input` may be. The reply to a bundle may be as
-    /// long as the replies to its reads together.
+    /// Returns how long the frame at the front of `input` may be. If the session has bundled reads
+    /// into one `multiRead`, each of them gets the full `limit`.
     #[inline]
     fn frame_limit(&self, input: &[u8], limit: usize) -> usize {
         match self.in_flight.front() {
@@ -254,19 +166,5 @@ impl<T> Ready<T> {
             }
             _ => limit,
         }
-    }
-
-    /// Discards the newly arrived bytes of the reply that is being skipped. Returns how many
-    /// parts of the current frame have arrived.
-    #[cold]
-    fn continue_skipping(&mut self, input: &mut BytesMut, contact: &mut Contact, stats: &mut SessionStats) -> usize {
-        let Some(skipping) = &mut self.skipping else { return 0 };
-        let parts_skipped = skipping.skip(input, stats);
-        if skipping.left > 0 {
-            return parts_skipped;
-        }
-        self.skipping = None;
-        contact.handle_frame_end();
-        parts(input)
     }
 }

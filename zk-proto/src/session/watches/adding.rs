@@ -1,4 +1,4 @@
-//! Adds a watch: chooses how to request it, and confirms it when the reply arrives.
+//! Chooses how to request a new watch.
 //!
 //! Before 3.9, a server keeps only one watch mode for each path, the last one set (ZOOKEEPER-4466).
 //! If `/a` has a persistent watch, a `getData /a` with a watch would replace it. So the client
@@ -14,15 +14,12 @@
 //! A watch is `Pending` until the reply, and then `Confirmed`. If its caller drops it before the
 //! reply, it is `Abandoned`, but the server still sets it.
 
-use alloc::sync::Arc;
-
 use super::{
-    Registry, Removal, WatchId,
+    PathKey, Registry, Stage, Watch, WatchId,
     lists::{KindSet, List, can_carry, persistent_kinds},
     paths::PathLookup,
-    slots::{PathKey, Stage, Watch},
 };
-use crate::{Chroot, Zxid, request::WatchKind};
+use crate::{Chroot, request::WatchKind};
 
 /// How a new watch is requested: unchanged, or as in the table above.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -32,17 +29,6 @@ pub(in crate::session) enum WireMode {
     Recursive,
 }
 
-/// What is left to do after the reply to a request with a watch.
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub(super) struct Confirmed {
-    /// The watch to remove from the server, because no watcher uses it.
-    pub(super) removal: Option<Removal>,
-    pub(super) missing: Option<MissingWatch>,
-}
-
-/// The path and kind of a watch that the server lacks, and that the session must now set.
-type MissingWatch = (Arc<str>, WatchKind);
-
 impl<W: Clone> Registry<W> {
     /// Returns how to request a watch, and the path lookup to pass to `add_pending`.
     ///
@@ -50,7 +36,10 @@ impl<W: Clone> Registry<W> {
     pub(in crate::session) fn wire_mode(&mut self, kind: WatchKind, server_path: &str) -> (WireMode, PathLookup) {
         let lookup = self.paths.locate(server_path);
         let Some(path) = lookup.key else { return (WireMode::AsRequested, lookup) };
-        // The kinds of watches that the path has, or is about to have.
+        (self.wire_mode_beside(self.current_and_requested_kinds(path), kind), lookup)
+    }
+
+    fn current_and_requested_kinds(&self, path: PathKey) -> KindSet {
         let mut kinds = KindSet::EMPTY;
         for watch in self.distinct_watches(path) {
             // An abandoned persistent watch can still be a carrier.
@@ -58,8 +47,7 @@ impl<W: Clone> Registry<W> {
                 kinds.insert(watch.requested_kind());
             }
         }
-        let kinds = kinds.union(persistent_kinds(self.paths.get(path).on_server));
-        (self.wire_mode_beside(kinds, kind), lookup)
+        kinds.union(persistent_kinds(self.paths.get(path).on_server))
     }
 
     /// Returns how to request a watch on a path that has watches of these `kinds` on the server.
@@ -94,82 +82,12 @@ impl<W: Clone> Registry<W> {
         self.slots.add(&mut self.paths.get_mut(path).watches, watch)
     }
 
-    /// Notes that a watch is set, because its request succeeded. `kind` is the kind of watch that
-    /// resulted, and `last_zxid` the transaction id of the reply.
-    pub(super) fn confirm(&mut self, id: WatchId, kind: WatchKind, last_zxid: Zxid) -> Confirmed {
-        let Some(&Watch { path, carried, stage, .. }) = self.slots.get(id) else { return Confirmed::default() };
-        let has_watcher = stage != Stage::Abandoned;
-        let mut requested = kind;
-        self.change(id, path, |watch| {
-            watch.kind = kind;
-            requested = watch.requested_kind();
-            if has_watcher {
-                watch.stage = Stage::Confirmed;
-            }
-        });
-
-        let mut missing = None;
-        if kind.is_persistent() {
-            self.paths.get_mut(path).on_server.insert(List::of(requested));
-            self.persistent_unsupported = false;
-            // Before 3.9, even an abandoned watch has replaced the path's other watches.
-            if has_watcher || !self.server_keeps_all_modes {
-                missing = self.start_carrying(path, requested);
-            }
-            self.track_children_if_replaced(path, last_zxid);
-        } else if !carried {
-            // An ordinary one-shot watch.
-            self.paths.get_mut(path).on_server.insert(List::of(kind));
-        } else if has_watcher && !self.has_carrier(path, kind) {
-            // The request had no watch flag, and the carrier is gone by now.
-            self.change(id, path, |watch| watch.carried = false);
-            missing = Some(self.plan_to_set(path, kind));
-        }
-
-        if has_watcher {
-            return Confirmed { removal: None, missing };
-        }
-        self.remove(id, path);
-        Confirmed { removal: self.release_unused(path), missing }
-    }
-
-    /// Records a missing watch as set, ahead of the request that sets it.
-    fn plan_to_set(&mut self, path: PathKey, kind: WatchKind) -> MissingWatch {
-        self.paths.get_mut(path).on_server.insert(List::of(kind));
-        (Arc::from(self.paths.text(path)), kind)
-    }
-
-    /// Lets a new persistent or recursive watch carry the confirmed watches of its path.
-    ///
-    /// Before 3.9, a recursive watch also replaces a child watch, which it cannot carry. That child
-    /// watch is returned.
-    fn start_carrying(&mut self, path: PathKey, carrier: WatchKind) -> Option<MissingWatch> {
-        let replaced_child_watch = List::of(carrier) == List::Recursive && !self.server_keeps_all_modes;
-        // `None` leaves a watch unchanged. Pending ones are skipped: their requests are encoded.
-        self.slots.set_carried(&mut self.paths.get_mut(path).watches, |kind| match kind {
-            WatchKind::Child if replaced_child_watch => Some(false),
-            _ if can_carry(KindSet::of(carrier), kind) => Some(true),
-            _ => None,
-        });
-        let is_set_child_watch = |watch: &Watch<W>| watch.kind == WatchKind::Child && watch.stage == Stage::Confirmed;
-        let lacks_child_watch = replaced_child_watch && self.distinct_watches(path).any(is_set_child_watch);
-        lacks_child_watch.then(|| self.plan_to_set(path, WatchKind::Child))
-    }
-
-    /// Returns whether the server has, or is about to set, a watch that can carry one of `kind`.
-    fn has_carrier(&self, path: PathKey, kind: WatchKind) -> bool {
-        let is_pending_carrier =
-            |watch: &Watch<W>| watch.stage != Stage::Confirmed && can_carry(KindSet::of(watch.requested_kind()), kind);
-        can_carry(persistent_kinds(self.paths.get(path).on_server), kind)
-            || self.distinct_watches(path).any(is_pending_carrier)
-    }
-
     /// Returns whether the request for the pending watch `id` must be sent even if its caller
     /// withdraws it.
     pub(in crate::session) fn is_needed_by_other_watches(&self, id: WatchId) -> bool {
         let Some(watch) = self.slots.get(id) else { return false };
         let is_carrier = watch.kind.is_persistent() && self.distinct_watches(watch.path).any(Watch::needs_carrier);
-        // A recursive watch would carry the replaced persistent watch.
+        // If a child watch replaces a persistent one, only a recursive watch brings its events.
         let is_recursive = watch.requested_kind() == WatchKind::PersistentRecursive;
         is_carrier || (is_recursive && self.child_watch_would_replace_persistent(watch.path))
     }

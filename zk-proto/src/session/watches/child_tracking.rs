@@ -17,11 +17,7 @@
 
 use alloc::sync::Arc;
 
-use super::{
-    Registry,
-    lists::List,
-    slots::{PathKey, Stage, Watch},
-};
+use super::{PathKey, Registry, Stage, Watch, lists::List};
 use crate::{
     Zxid,
     code::ErrorCode,
@@ -76,6 +72,13 @@ pub(super) enum ForPersistent {
 }
 
 impl ChildTracker {
+    fn has_missed_change(&self, stat: &Stat) -> bool {
+        match self.baseline {
+            Baseline::Zxid(zxid) => stat.pzxid > zxid,
+            Baseline::Cversion(version) => stat.cversion.wrapping_sub(version) != self.reported_changes,
+        }
+    }
+
     /// The node was created or deleted, so its `cversion` restarts at 0.
     fn restart(&mut self) {
         self.baseline = Baseline::Cversion(0);
@@ -106,8 +109,15 @@ impl<W: Clone> Registry<W> {
         self.trackers_to_check.push(TrackerId { path, generation });
     }
 
+    pub(super) fn stop_tracking_children_if_unused(&mut self, path: PathKey) {
+        let is_persistent = |watch: &Watch<W>| watch.kind == WatchKind::Persistent;
+        if !self.child_trackers.is_empty() && !self.distinct_watches(path).any(is_persistent) {
+            self.child_trackers.remove(&path);
+        }
+    }
+
     /// Removes and returns the next tracker that needs an `exists`, with the path of its node.
-    pub(in crate::session) fn next_tracker_to_check(&mut self) -> Option<(TrackerId, Arc<str>)> {
+    pub(super) fn next_tracker_to_check(&mut self) -> Option<(TrackerId, Arc<str>)> {
         while let Some(id) = self.trackers_to_check.pop() {
             if self.child_trackers.get(&id.path).is_some_and(|tracker| tracker.generation == id.generation) {
                 return Some((id, self.paths.text(id.path).into()));
@@ -118,7 +128,7 @@ impl<W: Clone> Registry<W> {
 
     /// Handles the reply to the `exists`. Returns the path, and the zxid from which to set the
     /// child watch again.
-    pub(in crate::session) fn handle_tracker_stat(
+    pub(super) fn handle_tracker_stat(
         &mut self,
         id: TrackerId,
         outcome: Result<Stat, ErrorCode>,
@@ -128,10 +138,7 @@ impl<W: Clone> Registry<W> {
         let tracker = self.child_trackers.get_mut(&id.path).filter(|tracker| tracker.generation == id.generation)?;
         let (since, is_missed) = match outcome {
             Ok(stat) => {
-                let is_missed = match tracker.baseline {
-                    Baseline::Zxid(baseline) => stat.pzxid > baseline,
-                    Baseline::Cversion(version) => stat.cversion.wrapping_sub(version) != tracker.reported_changes,
-                };
+                let is_missed = tracker.has_missed_change(&stat);
                 tracker.baseline = Baseline::Cversion(stat.cversion);
                 (stat.pzxid, is_missed)
             }
@@ -188,57 +195,59 @@ impl<W: Clone> Registry<W> {
         zxid: Option<Zxid>,
         was_derived: bool,
     ) -> ForPersistent {
-        let is_children_changed = kind == WatchedEventKind::NodeChildrenChanged;
-        let server_kept_persistent =
-            self.server_keeps_all_modes && self.paths.get(path).on_server.contains(List::Persistent);
-        if server_kept_persistent {
+        if self.server_kept_persistent(path) {
             self.child_trackers.remove(&path);
-            // If this server normally sends a zxid, an event without one comes from setting the
-            // one-shot watch, and reports a past change. The persistent watch has already got that.
-            let is_past_change = is_children_changed && zxid.is_none() && self.events_have_zxid;
-            return if is_past_change { ForPersistent::Suppress } else { ForPersistent::Deliver };
+            return if self.is_past_child_change(kind, zxid) {
+                ForPersistent::Suppress
+            } else {
+                ForPersistent::Deliver
+            };
         }
-        if is_children_changed && was_derived {
-            self.schedule_exists(path);
-            return ForPersistent::Suppress;
-        }
-        self.update_tracker(kind, path)
-    }
-
-    fn update_tracker(&mut self, kind: WatchedEventKind, path: PathKey) -> ForPersistent {
-        let Some(tracker) = self.child_trackers.get_mut(&path) else { return ForPersistent::Deliver };
         match kind {
-            WatchedEventKind::NodeChildrenChanged => {
-                if tracker.child_watch != ChildWatch::Set {
-                    // The reply to the next `exists` shows whether a change went unreported.
-                    self.schedule_exists(path);
-                    return ForPersistent::Suppress;
-                }
-                tracker.reported_changes = tracker.reported_changes.wrapping_add(1);
-                self.schedule_exists(path);
-            }
-            WatchedEventKind::NodeCreated => {
-                tracker.restart();
-                self.schedule_exists(path);
-            }
-            WatchedEventKind::NodeDeleted => {
-                tracker.restart();
-                if tracker.child_watch != ChildWatch::AwaitingStat {
-                    tracker.child_watch = ChildWatch::NoNode;
-                }
-            }
+            WatchedEventKind::NodeChildrenChanged => return self.track_children_changed(path, was_derived),
+            WatchedEventKind::NodeCreated => self.track_creation(path),
+            WatchedEventKind::NodeDeleted => self.track_deletion(path),
             WatchedEventKind::NodeDataChanged | WatchedEventKind::Resync | WatchedEventKind::Unsupported => {}
         }
         ForPersistent::Deliver
     }
 
-    /// Counts a derived `NodeChildrenChanged` as reported.
-    pub(super) fn track_derived_event(&mut self, path: PathKey) {
-        self.derived_event_path = Some(path);
-        if let Some(tracker) = self.child_trackers.get_mut(&path) {
-            tracker.reported_changes = tracker.reported_changes.wrapping_add(1);
-            // The same change uses up the child watch.
+    /// If this server normally sends a zxid, an event without one comes from setting the one-shot
+    /// watch. The persistent watch has already got that change.
+    fn is_past_child_change(&self, kind: WatchedEventKind, zxid: Option<Zxid>) -> bool {
+        kind == WatchedEventKind::NodeChildrenChanged && zxid.is_none() && self.events_have_zxid
+    }
+
+    fn track_children_changed(&mut self, path: PathKey, was_derived: bool) -> ForPersistent {
+        let may_be_duplicate =
+            was_derived || self.child_trackers.get(&path).is_some_and(|tracker| tracker.child_watch != ChildWatch::Set);
+        if may_be_duplicate {
+            // The reply shows whether a change went unreported.
             self.schedule_exists(path);
+            return ForPersistent::Suppress;
+        }
+        self.track_reported_change(path);
+        ForPersistent::Deliver
+    }
+
+    pub(super) fn track_reported_change(&mut self, path: PathKey) {
+        let Some(tracker) = self.child_trackers.get_mut(&path) else { return };
+        tracker.reported_changes = tracker.reported_changes.wrapping_add(1);
+        // The change has used up the child watch.
+        self.schedule_exists(path);
+    }
+
+    fn track_creation(&mut self, path: PathKey) {
+        let Some(tracker) = self.child_trackers.get_mut(&path) else { return };
+        tracker.restart();
+        self.schedule_exists(path);
+    }
+
+    fn track_deletion(&mut self, path: PathKey) {
+        let Some(tracker) = self.child_trackers.get_mut(&path) else { return };
+        tracker.restart();
+        if tracker.child_watch != ChildWatch::AwaitingStat {
+            tracker.child_watch = ChildWatch::NoNode;
         }
     }
 

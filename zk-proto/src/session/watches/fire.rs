@@ -11,10 +11,9 @@
 //! `carried` by the recursive one.
 
 use super::{
-    Registry, Removal,
+    PathKey, Registry, Removal, Watch,
     child_tracking::ForPersistent,
     lists::{List, fired_lists, receives},
-    slots::{PathKey, Watch},
 };
 use crate::{
     Zxid, path,
@@ -23,6 +22,19 @@ use crate::{
     wire::Text,
 };
 
+#[derive(Clone, Copy)]
+struct ServerEvent<'a> {
+    kind: WatchedEventKind,
+    path: &'a Text,
+    zxid: Option<Zxid>,
+}
+
+impl ServerEvent<'_> {
+    fn for_watch<W>(self, watch: &Watch<W>) -> WatchedEvent {
+        WatchedEvent { kind: self.kind, path: watch.strip_chroot(self.path), zxid: self.zxid }
+    }
+}
+
 impl<W: Clone> Registry<W> {
     /// Passes an event from the server to every watch that gets it, in the order in which the
     /// watches were made, and drops the one-shot ones. Returns the server-side watches that are now
@@ -30,7 +42,7 @@ impl<W: Clone> Registry<W> {
     ///
     /// `may_be_replayed` says that a `setWatches` may have triggered the event, for a past change.
     /// The server sends such an event without consuming a one-shot watch.
-    pub(in crate::session) fn fire(
+    pub(super) fn fire(
         &mut self,
         kind: WatchedEventKind,
         server_path: &Text,
@@ -42,28 +54,11 @@ impl<W: Clone> Registry<W> {
         self.server_keeps_all_modes |= zxid.is_some();
         self.events_have_zxid |= zxid.is_some();
 
-        // 1. The path itself. If step 3 of the previous call has already derived this event,
-        // persistent watches must not get it a second time.
-        let notified_parent = self.derived_event_path.take();
-        let mut removal = None;
-        if let Some(key) = self.paths.find(server_path) {
-            if !may_be_replayed {
-                self.paths.get_mut(key).on_server.remove_all(fired_lists(kind));
-            }
-            let was_derived = notified_parent == Some(key);
-            let notifies_persistent = self.track_event(kind, key, zxid, was_derived) == ForPersistent::Deliver;
-            let gets_event = |watch: &Watch<W>| {
-                receives(watch.kind, kind) && (notifies_persistent || watch.kind != WatchKind::Persistent)
-            };
-            removal = self.notify_path(kind, key, server_path, zxid, gets_event, &mut notify);
-        }
-
-        // 2. Recursive watches never get a `NodeChildrenChanged`.
+        let event = ServerEvent { kind, path: server_path, zxid };
+        let removal = self.notify_own_path(event, may_be_replayed, &mut notify);
         if self.recursive.count > 0 && kind != WatchedEventKind::NodeChildrenChanged {
-            self.notify_recursive_watches(kind, server_path, zxid, &mut notify);
+            self.notify_recursive_watches(event, &mut notify);
         }
-
-        // 3. The parent.
         let parent = match kind {
             WatchedEventKind::NodeCreated | WatchedEventKind::NodeDeleted => path::parent(server_path),
             _ => None,
@@ -72,27 +67,41 @@ impl<W: Clone> Registry<W> {
         [removal, parent_removal]
     }
 
-    fn notify_recursive_watches(
+    #[inline]
+    fn notify_own_path(
         &mut self,
-        kind: WatchedEventKind,
-        server_path: &Text,
-        zxid: Option<Zxid>,
+        event: ServerEvent<'_>,
+        may_be_replayed: bool,
         notify: &mut impl FnMut(W, WatchedEvent),
-    ) {
+    ) -> Option<Removal> {
+        let just_derived = self.derived_event_path.take();
+        let key = self.paths.find(event.path)?;
+        if !may_be_replayed {
+            self.paths.get_mut(key).on_server.remove_all(fired_lists(event.kind));
+        }
+        // Persistent watches must not get an event again that step 3 has just derived.
+        let for_persistent = self.track_event(event.kind, key, event.zxid, just_derived == Some(key));
+        let gets_event = |watch: &Watch<W>| {
+            let is_duplicate = watch.kind == WatchKind::Persistent && for_persistent == ForPersistent::Suppress;
+            receives(watch.kind, event.kind) && !is_duplicate
+        };
+        self.notify_path(event, key, gets_event, notify)
+    }
+
+    fn notify_recursive_watches(&mut self, event: ServerEvent<'_>, notify: &mut impl FnMut(W, WatchedEvent)) {
         // The server may send a path of any depth. Searching all of its ancestors would take time
         // quadratic in its length.
         let is_too_long = |ancestor: &&str| ancestor.len() > self.recursive.max_path_len;
-        for ancestor in path::ancestors(server_path).skip_while(is_too_long) {
+        for ancestor in path::ancestors(event.path).skip_while(is_too_long) {
             let Some(key) = self.paths.find(ancestor) else { continue };
             let is_recursive = |watch: &Watch<W>| watch.kind == WatchKind::PersistentRecursive;
             self.slots.fire(&mut self.paths.get_mut(key).watches, is_recursive, |watch| {
-                notify(watch.handle.clone(), WatchedEvent { kind, path: watch.strip_chroot(server_path), zxid });
+                notify(watch.handle.clone(), event.for_watch(watch));
             });
         }
     }
 
     /// Derives a `NodeChildrenChanged` for `server_path` from the creation or deletion of a child.
-    /// Does nothing unless `server_path` has a recursive watch.
     ///
     /// Carried persistent watches depend on this event. One-shot child watches get it too: the
     /// server normally notifies them itself, but may have lost them briefly while it set the
@@ -105,13 +114,12 @@ impl<W: Clone> Registry<W> {
     ) -> Option<Removal> {
         let key = self.paths.find(server_path)?;
         let record = self.paths.get_mut(key);
-        let on_server = record.on_server;
-        if !on_server.contains(List::Recursive) {
+        if !record.on_server.contains(List::Recursive) {
             return None;
         }
         // The same transaction uses up the one-shot watch on the server.
         record.on_server.remove(List::Child);
-        let server_notifies_persistent = self.server_keeps_all_modes && on_server.contains(List::Persistent);
+        let server_notifies_persistent = self.server_kept_persistent(key);
         let kind = WatchedEventKind::NodeChildrenChanged;
         let gets_event = |watch: &Watch<W>| match watch.kind {
             WatchKind::Child => true,
@@ -119,26 +127,22 @@ impl<W: Clone> Registry<W> {
             WatchKind::Data | WatchKind::Exist | WatchKind::PersistentRecursive => false,
         };
         if !server_notifies_persistent {
-            self.track_derived_event(key);
+            self.derived_event_path = Some(key);
+            self.track_reported_change(key);
         }
-        self.notify_path(kind, key, &Text::from(server_path), zxid, gets_event, &mut notify)
+        self.notify_path(ServerEvent { kind, path: &Text::from(server_path), zxid }, key, gets_event, &mut notify)
     }
 
-    /// Passes an event to the active watches of a path that `gets_event` selects, and drops the
-    /// one-shot ones. Returns the watch to remove from the server.
-    ///
     /// Takes the `PathKey` to save a second lookup: a server may send 100,000 events at once.
     fn notify_path(
         &mut self,
-        kind: WatchedEventKind,
+        event: ServerEvent<'_>,
         key: PathKey,
-        server_path: &Text,
-        zxid: Option<Zxid>,
         gets_event: impl Fn(&Watch<W>) -> bool,
         notify: &mut impl FnMut(W, WatchedEvent),
     ) -> Option<Removal> {
         self.slots.fire(&mut self.paths.get_mut(key).watches, gets_event, |watch| {
-            notify(watch.handle.clone(), WatchedEvent { kind, path: watch.strip_chroot(server_path), zxid });
+            notify(watch.handle.clone(), event.for_watch(watch));
         });
         self.release_unused(key)
     }

@@ -9,32 +9,38 @@
 //! the data of `/a`, the registry has three watches, but `/a` is on the server's data list only
 //! once. So the registry also records which lists each path is on.
 //!
-//! * [`adding`] requests and confirms a watch, and [`removal`] removes unused ones from the server.
+//! * [`adding`] requests a watch, [`confirm`] handles the reply, and [`removal`] removes unused ones.
 //! * [`fire`] finds the watches that get an event.
 //! * [`child_tracking`] supplies child events that a server before 3.9 would lose.
 //! * [`upkeep`] connects the registry to the session's requests and replies.
 
 mod adding;
 mod child_tracking;
+mod confirm;
 mod fire;
 mod lists;
 mod paths;
 mod queued_requests;
 pub(super) mod removal;
 pub(super) mod replay;
+mod replay_frame;
+mod replay_retry;
+mod replay_scan;
 mod slots;
 #[cfg(test)]
 mod tests;
 mod upkeep;
+mod watch;
 
 use alloc::{boxed::Box, collections::BTreeMap, vec::Vec};
 use core::ops::Deref;
 
 use child_tracking::ChildTracker;
-use lists::PERSISTENT_LISTS;
+use lists::{List, PERSISTENT_LISTS};
 use paths::Paths;
 use removal::Removal;
-use slots::{PathKey, Slots, Stage, Watch};
+use slots::{PathKey, Slots};
+use watch::{Stage, Watch};
 
 use crate::{Zxid, hash::HashKey, request::WatchKind, rng::Rng, wire::Text};
 
@@ -91,7 +97,7 @@ pub(super) struct Registry<W> {
     persistent_unsupported: bool,
     /// Set if the last connection broke before all watches were restored on it. They may have
     /// missed the events after this zxid.
-    unset_since: Option<Zxid>,
+    unrestored_since: Option<Zxid>,
     /// The nodes whose child lists the session watches itself: see [`child_tracking`].
     child_trackers: BTreeMap<PathKey, ChildTracker>,
     last_tracker_generation: u32,
@@ -118,7 +124,7 @@ impl<W> Registry<W> {
             server_keeps_all_modes: false,
             events_have_zxid: false,
             persistent_unsupported: false,
-            unset_since: None,
+            unrestored_since: None,
             child_trackers: BTreeMap::new(),
             last_tracker_generation: 0,
             trackers_to_check: Vec::new(),
@@ -135,7 +141,7 @@ impl<W: Clone> Registry<W> {
         self.recursive = RecursiveWatches::default();
         self.server_keeps_all_modes = false;
         self.events_have_zxid = false;
-        self.unset_since = None;
+        self.unrestored_since = None;
         self.clear_trackers();
     }
 
@@ -185,14 +191,14 @@ impl<W: Clone> Registry<W> {
 
     /// Returns the last transaction for which no watch has missed an event. At most `last_zxid`.
     pub(super) fn events_complete_until(&self, last_zxid: Zxid) -> Zxid {
-        self.unset_since.map_or(last_zxid, |since| since.min(last_zxid))
+        self.unrestored_since.map_or(last_zxid, |since| since.min(last_zxid))
     }
 
     /// Records a disconnect, with which the server has forgotten all watches.
-    pub(super) fn link_lost(&mut self, unset_since: Option<Zxid>) {
+    pub(super) fn link_lost(&mut self, unrestored_since: Option<Zxid>) {
         self.server_keeps_all_modes = false;
         self.events_have_zxid = false;
-        self.unset_since = unset_since;
+        self.unrestored_since = unrestored_since;
         self.clear_trackers();
         let mut from = 0;
         while let Some((path, next)) = self.paths.next(from) {
@@ -227,6 +233,11 @@ impl<W: Clone> Registry<W> {
             from = next;
         }
         dropped
+    }
+
+    /// Returns whether the server has a persistent watch on `path` that no other kind can replace.
+    fn server_kept_persistent(&self, path: PathKey) -> bool {
+        self.server_keeps_all_modes && self.paths.get(path).on_server.contains(List::Persistent)
     }
 
     fn clear_trackers(&mut self) {

@@ -6,10 +6,9 @@
 use alloc::{boxed::Box, collections::BTreeMap, sync::Arc, vec::Vec};
 
 use super::{
-    Registry,
+    PathKey, Registry, Watch,
     lists::{List, ListSet, PERSISTENT_LISTS},
-    slots::PathKey,
-    upkeep::THROTTLE_BACKOFF,
+    replay_retry::THROTTLE_BACKOFF,
 };
 use crate::{
     Instant,
@@ -35,12 +34,7 @@ pub(in crate::session) struct Removal {
 impl<W: Clone> Registry<W> {
     /// Forgets a server-side watch of the path that no watcher uses, and returns its removal.
     pub(super) fn release_unused(&mut self, path: PathKey) -> Option<Removal> {
-        // A child tracker holds a child watch for persistent watches, so it ends with the last one.
-        if !self.child_trackers.is_empty()
-            && !self.distinct_watches(path).any(|watch| watch.kind == WatchKind::Persistent)
-        {
-            self.child_trackers.remove(&path);
-        }
+        self.stop_tracking_children_if_unused(path);
         let removal = self.next_removal(path);
         if let Some(removal) = &removal {
             let record = self.paths.get_mut(path);
@@ -79,24 +73,26 @@ impl<W: Clone> Registry<W> {
         list == List::Child && !all_lists.contains(List::Persistent)
     }
 
-    /// Returns the server's lists that the watches of a path use.
     fn used_lists(&self, path: PathKey) -> ListSet {
-        let record = self.paths.get(path);
-        let has_separate_persistent = self.server_keeps_all_modes && record.on_server.contains(List::Persistent);
         let mut used = if self.child_trackers.contains_key(&path) { ListSet::of(List::Child) } else { ListSet::EMPTY };
-        for watch in self.slots.groups(record.watches) {
+        for watch in self.distinct_watches(path) {
             used.insert(List::of(watch.kind));
-            // A carried watch has no server-side watch. Keep the one that brings its events.
             if watch.carried {
-                match watch.kind {
-                    WatchKind::Persistent if has_separate_persistent => {}
-                    WatchKind::Persistent => used.insert(List::Recursive),
-                    WatchKind::Child => used.insert(List::Persistent),
-                    _ => used = used.union(PERSISTENT_LISTS),
-                }
+                used = used.union(self.carrier_lists(watch));
             }
         }
         used
+    }
+
+    /// A *carried* watch gets its events through a persistent or recursive watch of its path.
+    /// Returns the lists that must stay for its sake.
+    fn carrier_lists(&self, watch: &Watch<W>) -> ListSet {
+        match watch.kind {
+            WatchKind::Persistent if self.server_kept_persistent(watch.path) => ListSet::EMPTY,
+            WatchKind::Persistent => ListSet::of(List::Recursive),
+            WatchKind::Child => ListSet::of(List::Persistent),
+            _ => PERSISTENT_LISTS,
+        }
     }
 
     /// Records that the server may still watch the path, because it has throttled a removal.
@@ -146,7 +142,6 @@ impl<T, W: Clone> Session<T, W> {
         }
     }
 
-    /// Schedules the retry of a throttled removal.
     #[cold]
     pub(in crate::session) fn handle_throttled_removal(&mut self, entry: &Entry<T>, lists: ListSet) {
         let Phase::Ready(ready) = &mut self.phase else { return };

@@ -17,7 +17,8 @@
 use alloc::vec::Vec;
 use core::{cmp::Reverse, iter::successors};
 
-use crate::{Chroot, request::WatchKind, wire::Text};
+use super::{Stage, Watch};
+use crate::request::WatchKind;
 
 /// Identifies a watched path.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -28,101 +29,6 @@ pub(super) struct PathKey(pub(super) u32);
 pub struct WatchId {
     index: u32,
     generation: u32,
-}
-
-#[derive(Debug)]
-pub(super) struct Watch<W> {
-    generation: u32,
-    pub(super) path: PathKey,
-    /// The next watch of its group.
-    next: u32,
-    prev_or_next_group: u32,
-    /// The length of the chroot, which the watch's owner does not see.
-    root_len: u32,
-    pub(super) kind: WatchKind,
-    /// Whether this watch relies on a persistent watch of the same path, its *carrier*, for its
-    /// events, instead of on a server-side watch of its own.
-    pub(super) carried: bool,
-    pub(super) stage: Stage,
-    pub(super) handle: W,
-}
-
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Stage {
-    /// The request that sets it was not answered yet.
-    Pending,
-    /// As `Pending`, but its owner has given it up.
-    Abandoned,
-    Confirmed,
-}
-
-impl<W> Watch<W> {
-    pub(super) fn new(
-        path: PathKey,
-        server_path: &str,
-        root: &Chroot,
-        kind: WatchKind,
-        carried: bool,
-        handle: W,
-    ) -> Self {
-        // Strip nothing from a path outside the chroot, such as `/zookeeper/config`.
-        let root_len = if root.to_client(server_path).is_some() { root.as_str().len() } else { 0 };
-        let root_len = u32::try_from(root_len).expect("no frame holds a longer path");
-        Self {
-            generation: 0,
-            path,
-            next: NO_SLOT,
-            prev_or_next_group: NO_SLOT,
-            root_len,
-            kind,
-            carried,
-            stage: Stage::Pending,
-            handle,
-        }
-    }
-
-    fn group(&self) -> (WatchKind, Stage, bool) {
-        (self.kind, self.stage, self.carried)
-    }
-
-    pub(super) fn is_confirmed_persistent(&self) -> bool {
-        self.kind.is_persistent() && self.stage == Stage::Confirmed
-    }
-
-    /// Returns whether this is a pending one-shot watch that relies on a carrier.
-    pub(super) fn needs_carrier(&self) -> bool {
-        self.carried && !self.kind.is_persistent() && self.stage == Stage::Pending
-    }
-
-    /// Returns the kind that the request asks for. A persistent watch whose carrier is recursive
-    /// asks for a recursive one, because before 3.9 it would replace the carrier (ZOOKEEPER-4466).
-    /// After the reply, returns the watch's own kind.
-    pub(super) fn requested_kind(&self) -> WatchKind {
-        match self.kind {
-            WatchKind::Persistent if self.carried && self.stage != Stage::Confirmed => WatchKind::PersistentRecursive,
-            kind => kind,
-        }
-    }
-
-    /// Strips the watch's chroot from `server_path`, which is the watched path or one below it.
-    pub(super) fn strip_chroot(&self, server_path: &Text) -> Text {
-        let root_len = self.root_len as usize;
-        if root_len == 0 {
-            return server_path.clone();
-        }
-        match &server_path[root_len..] {
-            "" => Text::from("/"),
-            path => {
-                let wire = server_path.as_wire();
-                // Share the bytes of the server's path, unless decoding has rewritten them.
-                if wire.ends_with(path.as_bytes()) {
-                    Text::from_wire(wire.slice(wire.len() - path.len()..))
-                } else {
-                    Text::from(path)
-                }
-            }
-        }
-    }
 }
 
 #[derive(Debug)]
@@ -142,7 +48,7 @@ enum Slot<W> {
     Taken(Watch<W>),
 }
 
-const NO_SLOT: u32 = u32::MAX;
+pub(super) const NO_SLOT: u32 = u32::MAX;
 
 fn to_option(index: u32) -> Option<u32> {
     (index != NO_SLOT).then_some(index)
@@ -220,9 +126,7 @@ impl<W> Slots<W> {
         let groups = self.heads(*chain).filter(|(_, head)| head.stage == Stage::Confirmed && receives(head));
         for (head, _) in groups {
             for index in successors(Some(head), |index| to_option(self.at(*index).next)) {
-                if let Some(previous) = last {
-                    several.push(previous);
-                }
+                several.extend(last);
                 last = Some(index);
             }
         }
@@ -367,7 +271,7 @@ pub(super) mod tests {
     use core::cell::Cell;
 
     use super::*;
-    use crate::{hash::HashKey, session::watches::paths::Paths};
+    use crate::{Chroot, hash::HashKey, session::watches::paths::Paths};
 
     // Counts the calls of `Slots::at`, for tests that measure the cost of an operation.
     std::thread_local!(pub(crate) static VISITS: Cell<usize> = const { Cell::new(0) });
@@ -385,9 +289,8 @@ pub(super) mod tests {
     #[test]
     fn the_remaining_watches_fire_oldest_first_whatever_their_groups() {
         // Each mask has one bit per watch. Try every combination of carried and removed watches.
-        for (carried, removed_mask) in
-            (0..8).flat_map(|carried| (0..8).map(move |removed_mask| (carried, removed_mask)))
-        {
+        for masks in 0..64 {
+            let (carried, removed_mask) = (masks / 8, masks % 8);
             let (mut slots, mut chain, ids) = three_watches_on_one_path();
             // Join the groups in another order than that of creation.
             for place in [1, 2, 0] {

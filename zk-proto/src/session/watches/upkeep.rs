@@ -4,22 +4,13 @@
 //! session sends `setWatches` with a zxid, and the server reports a change since that zxid at once.
 //! There are three occasions:
 //!
-//! * `Internal::SetWatches`: after a reconnect, the [`replay`] restores all watches.
+//! * `Internal::SetWatches`: after a reconnect, the [replay](super::replay) restores all watches.
 //! * `Internal::SetWatch`: the server has lost a single one-shot watch. Before 3.9, for example, a
 //!   recursive watch replaces the other watches of its path.
 //! * `Internal::TrackerWatch`: a [child tracker](super::child_tracking) renews its watch. It stands
 //!   in for a persistent watch that was replaced in that way.
-//!
-//! An overloaded server can throttle a `setWatches`. The session then backs off and resends it.
 
-use alloc::{boxed::Box, collections::VecDeque};
-use core::time::Duration;
-
-use super::{
-    Registry, TrackerId, WatchId,
-    adding::Confirmed,
-    replay::{self, ReplayFrame, Throttled},
-};
+use super::{Registry, TrackerId, WatchId, confirm::FollowUp, replay_frame::encode_single_watch};
 use crate::{
     Zxid,
     code::{ErrorCode, OpCode},
@@ -29,14 +20,11 @@ use crate::{
         Session,
         error::Violation,
         event::{Event, WatchedEvent, WatchedEventKind},
-        link::phase::{Phase, Ready, SendState},
-        requests::entry::{Entry, Internal, Owner},
+        link::phase::{Phase, Ready},
+        requests::entry::{Internal, Owner},
     },
     wire::Decoder,
 };
-
-/// How long to wait after a server was too busy to set watches again, or to remove one.
-pub(super) const THROTTLE_BACKOFF: Duration = Duration::from_millis(200);
 
 impl<T, W: Clone> Session<T, W> {
     /// Queues a watch event of the server for each watch that gets it.
@@ -80,15 +68,15 @@ impl<T, W: Clone> Session<T, W> {
             (_, ErrorCode::Ok) => self.watches.kind(watch),
             _ => None,
         };
-        let Confirmed { removal: unused, missing: lost_by_server } = match kind {
+        let FollowUp { unused, missing } = match kind {
             Some(kind) => self.watches.get_or_create().confirm(watch, kind, self.last_zxid),
-            None => Confirmed { removal: self.watches.get_or_create().cancel(watch), missing: None },
+            None => FollowUp { unused: self.watches.get_or_create().cancel(watch), missing: None },
         };
         self.remove_from_server(unused);
-        if let Some((path, kind)) = lost_by_server {
+        if let Some((path, kind)) = missing {
             // Start from `zxid_before`, because a missed change may be older than this reply.
             self.submit_internal(OpCode::SetWatches, Internal::SetWatch { since: zxid_before }, |out| {
-                replay::encode_single_watch(&path, kind, zxid_before, out);
+                encode_single_watch(&path, kind, zxid_before, out);
             });
         }
         self.check_child_trackers();
@@ -131,7 +119,7 @@ impl<T, W: Clone> Session<T, W> {
             self.watches.get_or_create().handle_tracker_stat(tracker, outcome, self.last_zxid, emit_event);
         if let Some((path, since)) = watch_to_set {
             self.submit_internal(OpCode::SetWatches, Internal::TrackerWatch(tracker), |out| {
-                replay::encode_single_watch(&path, WatchKind::Child, since, out);
+                encode_single_watch(&path, WatchKind::Child, since, out);
             });
         }
         self.check_child_trackers();
@@ -162,79 +150,9 @@ impl<T, W: Clone> Session<T, W> {
         self.stats.watch_events += 1;
         Some(Event::Watch { watch, event: WatchedEvent { kind: WatchedEventKind::Resync, path, zxid: None } })
     }
-
-    /// Returns the oldest zxid among the `setWatches` requests that have not succeeded on this
-    /// link. Returns `None` if there are none.
-    ///
-    /// Other replies may have advanced `last_zxid` while those watches were not set. The next
-    /// replay has to start from the returned zxid, or they would miss the changes in between.
-    pub(in crate::session) fn unset_since(&self, ready: &Ready<T>) -> Option<Zxid> {
-        let unanswered = ready.in_flight.iter().chain(self.send_queue.iter()).filter_map(|entry| match entry.owner {
-            Owner::Session(internal) => ready.zxid_if_set_watches(internal),
-            Owner::Caller { .. } | Owner::Orphan { .. } => None,
-        });
-
-        let backing_off = ready.throttled_replay.iter().flat_map(|throttled| &throttled.frames);
-        let to_resend = ready.replay.iter().flat_map(|replay| &replay.to_resend);
-        let throttled = backing_off.chain(to_resend).filter_map(|frame| ready.zxid_if_set_watches(frame.internal));
-
-        let has_more_to_replay = ready.replay.as_ref().is_some_and(|replay| replay.scans_registry());
-        let rest_of_replay = has_more_to_replay.then_some(ready.replay_zxid);
-
-        unanswered.chain(throttled).chain(rest_of_replay).min()
-    }
-
-    /// Schedules a throttled `setWatches` frame to be resent unchanged, and pauses all other
-    /// requests until then.
-    ///
-    /// Requests that are already in flight are answered while the frame's watches are not set:
-    ///
-    /// * A reply can show a change before the event for that change arrives.
-    /// * A watch that such a request sets on one of the frame's paths can fire for a change that
-    ///   its reply has already shown.
-    ///
-    /// Persistent watches miss all changes until the resend, so they get another `Resync` event.
-    /// The caller sees that event before those replies, and any reads that it then submits are sent
-    /// after the resent frame.
-    #[cold]
-    pub(in crate::session) fn handle_throttled_replay(&mut self, entry: &Entry<T>) {
-        let (Phase::Ready(ready), &Owner::Session(internal)) = (&mut self.phase, &entry.owner) else { return };
-        let until = self.now + THROTTLE_BACKOFF;
-        let throttled =
-            ready.throttled_replay.get_or_insert_with(|| Box::new(Throttled { until, frames: VecDeque::new() }));
-        let is_replay_frame = matches!(internal, Internal::SetWatches { .. });
-        if is_replay_frame && !throttled.has_replay_frame() {
-            // Make `next_resync` start over, once for each back-off.
-            let first_slot = 0;
-            let has_persistent_watch = self.watches.next_persistent(first_slot).is_some();
-            self.resync = has_persistent_watch.then_some(first_slot);
-        }
-        throttled.until = until;
-        throttled.frames.push_back(ReplayFrame { op: entry.op, internal, frame: entry.kept_frame().into() });
-        // Send nothing until the back-off is over and all requests in flight are answered.
-        ready.send_state = SendState::PausedForBackoff;
-        ready.pause_until_drained = true;
-    }
-
-    /// Resumes sending when the back-off is over, starting with the throttled frames.
-    pub(in crate::session) fn retry_replay_if_due(&mut self) {
-        let Phase::Ready(ready) = &mut self.phase else { return };
-        if let Some(throttled) = ready.throttled_replay.take_if(|throttled| throttled.until <= self.now) {
-            ready.replay.get_or_insert_default().add_throttled(*throttled);
-            ready.send_state = SendState::Running;
-        }
-    }
 }
 
 impl<T> Ready<T> {
-    fn zxid_if_set_watches(&self, request: Internal) -> Option<Zxid> {
-        match request {
-            Internal::SetWatches { .. } => Some(self.replay_zxid),
-            Internal::SetWatch { since } => Some(since),
-            _ => None,
-        }
-    }
-
     fn awaits_single_watch_reply(&self) -> bool {
         let owner = self.in_flight.front().map(|entry| &entry.owner);
         matches!(owner, Some(Owner::Session(Internal::SetWatch { .. } | Internal::TrackerWatch(_))))

@@ -1,0 +1,44 @@
+//! Fails a queued or in-flight request whose time limit has passed.
+
+use super::{Event, RequestError, Sent, Session, link::phase::Phase, requests::entry::RequestId};
+use crate::code::OpCode;
+
+impl<T, W: Clone> Session<T, W> {
+    pub(super) fn time_out(&mut self, request: RequestId) {
+        if let Some(removed) = self.dequeue_request(request) {
+            self.count_if_abandoned(removed.op);
+            return self.report_time_out(removed.op, removed.tag, if removed.sent { Sent::Perhaps } else { Sent::No });
+        }
+        // The request is in flight. Keep its entry, because the reply may still come and set a
+        // watch. Only detach the caller from the request (`orphan`) and from that watch.
+        if let Some(entry) = self.phase.in_flight_mut(request) {
+            entry.has_timeout = false;
+            let op = entry.op;
+            let watch = entry.watch();
+            let tag = entry.orphan();
+            if let Some(watch) = watch {
+                self.watches.get_or_create().give_up(watch);
+            }
+            self.report_time_out(op, tag, Sent::Perhaps);
+        }
+    }
+
+    fn report_time_out(&mut self, op: OpCode, tag: Option<T>, sent: Sent) {
+        if let Some(tag) = tag {
+            let error = RequestError::TimedOut { sent };
+            self.stats.failed(op, error);
+            self.events.push_back(Event::Reply { tag, result: Err(error) });
+        }
+    }
+
+    /// Cancels the time limit of a finished request, if it had one.
+    pub(super) fn release_deadline(&mut self, has_timeout: bool) {
+        if !has_timeout {
+            return;
+        }
+        let ready = if let Phase::Ready(ready) = &self.phase { Some(ready) } else { None };
+        let send_queue = &self.send_queue;
+        let is_in_flight = |request: RequestId| ready.is_some_and(|ready| ready.position(request).is_some());
+        self.deadlines.prune_finished(|request| !send_queue.contains(request) && !is_in_flight(request));
+    }
+}

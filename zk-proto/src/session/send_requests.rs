@@ -1,0 +1,117 @@
+//! Moves requests from the send queue into the next write, as far as flow control (the [`Window`])
+//! allows. Fails those that this server does not support.
+
+use alloc::{collections::VecDeque, vec::Vec};
+
+use bytes::Buf;
+
+use super::{
+    RequestError, Session,
+    link::phase::{Phase, Ready},
+    requests::{
+        bundle::Bundler,
+        entry::{Entry, Internal, Owner},
+        window::{Room, Window},
+        write_batch::BatchLimits,
+    },
+};
+use crate::{
+    Limits, Transmit,
+    code::{ErrorCode, OpCode},
+};
+
+/// The maximum size of a write batch while the client holds a guard, such as a lock.
+///
+/// A reply proves only that the session was alive when its batch was built. A large batch can wait
+/// in a full socket for seconds, which makes that proof stale and delays the next heartbeat.
+const BATCH_BYTES_WITH_GUARDS: usize = 16 << 10;
+
+impl<T, W: Clone> Session<T, W> {
+    #[inline(always)]
+    pub(super) fn append_queued_requests(&mut self, transmit: &mut Transmit) {
+        let now = self.now;
+        let limits = &self.config.limits;
+        let Phase::Ready(ready) = &mut self.phase else { return };
+        // Everything except credentials renews the session on the server.
+        let mut renews_session = transmit.has_remaining();
+        let mut refused = Vec::new();
+        if ready.replay.is_none() && !ready.leaving {
+            let free_slots = limits.in_flight_requests.saturating_sub(ready.in_flight.len());
+            let room = ready.room_for_batch(self.send_queue.len(), self.liveness.has_guards, limits);
+            let Self { send_queue, auths, bundling, .. } = self;
+            let batch_limits = BatchLimits {
+                limit_bytes: limits.helping_bytes.min(room.bytes.saturating_add(transmit.remaining())),
+                limit_weight: room.weight,
+                limit_frames: room.frames.min(free_slots),
+                limit_requests: free_slots,
+                is_idle: ready.in_flight.is_empty(),
+                now,
+                unsupported: ready.unsupported,
+            };
+            let may_bundle = send_queue.len() > 1 && ready.can_bundle_reads(limits);
+            let bundler = may_bundle.then_some(Bundler { bundling, limits, hash_key: self.watches.hash_key });
+
+            let on_refused = |entry| refused.push(entry);
+            let on_sent = |entry: Entry<T>| match entry.owner {
+                Owner::Session(Internal::Auth(index)) => {
+                    auths[index].sent = true;
+                    ready.auths.push_back(index);
+                }
+                _ => {
+                    renews_session = true;
+                    add_in_flight(&mut ready.in_flight, &mut ready.window, entry);
+                }
+            };
+            send_queue.drain_into(transmit, batch_limits, bundler, &mut ready.gate, on_sent, on_refused);
+        }
+
+        if renews_session {
+            if let Some(contact) = self.liveness.contact_mut() {
+                contact.handle_requests_sent(now);
+            }
+        }
+        if !refused.is_empty() {
+            for entry in refused {
+                self.fail_entry(entry, RequestError::Server(ErrorCode::Unimplemented));
+            }
+        }
+    }
+}
+
+impl<T> Ready<T> {
+    #[inline(always)]
+    fn room_for_batch(&self, queued_requests: usize, has_guards: bool, limits: &Limits) -> Room {
+        // Fast path: a single request on an idle link always fits. Any room above 0 admits it.
+        if self.in_flight.is_empty() && queued_requests == 1 {
+            return Room { weight: 1, bytes: 1, frames: 1 };
+        }
+        let room = self.window.room(limits.min_in_flight_requests);
+        if has_guards { Room { bytes: room.bytes.min(BATCH_BYTES_WITH_GUARDS), ..room } } else { room }
+    }
+
+    /// Returns whether small reads may be combined into one `multiRead`.
+    #[inline(always)]
+    fn can_bundle_reads(&self, limits: &Limits) -> bool {
+        limits.bundled_reads > 1 && self.bundles_reads && !self.unsupported.contains(OpCode::MultiRead)
+    }
+}
+
+#[inline(always)]
+fn add_in_flight<T>(in_flight: &mut VecDeque<Entry<T>>, window: &mut Window, entry: Entry<T>) {
+    let is_prioritized = entry.is_prioritized;
+    window.handle_sent(&entry);
+    in_flight.push_back(entry);
+    if is_prioritized {
+        inherit_previous_id(in_flight);
+    }
+}
+
+/// Gives the last request, which has overtaken older ones in the send queue, the id of the one
+/// before it. So `in_flight` stays sorted by id. This id is internal, and is not the xid.
+#[cold]
+fn inherit_previous_id<T>(in_flight: &mut VecDeque<Entry<T>>) {
+    let mut newest = in_flight.iter_mut().rev();
+    if let (Some(last), Some(before)) = (newest.next(), newest.next()) {
+        last.id = before.id;
+    }
+}

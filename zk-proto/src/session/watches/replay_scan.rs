@@ -1,0 +1,135 @@
+//! Chooses the watches for each `setWatches` frame after a reconnect.
+//!
+//! Usually one round over the watched paths is enough. But within a frame, the server sets child
+//! watches before recursive ones, which replace them before 3.9 (ZOOKEEPER-4466). So if a path has
+//! both, the session sends the child watch in a second round.
+
+use super::{
+    PathKey, Registry, Stage,
+    lists::{KindSet, List, PERSISTENT_LISTS, can_carry},
+    replay::ReplayFrame,
+    replay_frame::FrameBuilder,
+};
+use crate::{Zxid, request::WatchKind};
+
+#[derive(Clone, Copy, Debug, Default)]
+pub(super) struct ReplayCursor {
+    /// The index in `Registry::paths` at which to continue.
+    path_index: usize,
+    /// How many entries of `WatchKind::ALL` are done for that path. Not 0 only if the previous
+    /// frame became full in the middle of the path.
+    kinds_done: usize,
+    round: Round,
+    only_shared_paths: bool,
+}
+
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+enum Round {
+    #[default]
+    First,
+    /// The first round, once it has postponed a child watch.
+    FirstOfTwo,
+    Second,
+}
+
+impl ReplayCursor {
+    pub(super) fn over_shared_paths() -> Self {
+        Self { only_shared_paths: true, ..Self::default() }
+    }
+
+    fn move_to(&mut self, path_index: usize) {
+        self.path_index = path_index;
+        self.kinds_done = 0;
+    }
+}
+
+impl<W: Clone> Registry<W> {
+    pub(super) fn next_replay_frame(
+        &mut self,
+        cursor: &mut ReplayCursor,
+        since: Zxid,
+        limit_bytes: usize,
+    ) -> Option<ReplayFrame> {
+        let frame = self.fill_frame(cursor, since, limit_bytes);
+        if frame.is_some() || cursor.round != Round::FirstOfTwo {
+            return frame;
+        }
+        cursor.round = Round::Second;
+        cursor.move_to(0);
+        self.fill_frame(cursor, since, limit_bytes)
+    }
+
+    /// Returns `None` at the end of the round.
+    fn fill_frame(&mut self, cursor: &mut ReplayCursor, since: Zxid, limit_bytes: usize) -> Option<ReplayFrame> {
+        let mut frame = FrameBuilder::new(limit_bytes);
+        while let Some((path, next_index)) = self.paths.next(cursor.path_index) {
+            let index = next_index - 1;
+            if index != cursor.path_index {
+                // The path at the cursor was removed.
+                cursor.move_to(index);
+            }
+            let kinds = self.kinds_for_round(path, cursor);
+            for kind in WatchKind::ALL.into_iter().skip(cursor.kinds_done).filter(|kind| kinds.contains(*kind)) {
+                if !frame.try_add(kind, self.paths.text(path)) {
+                    cursor.kinds_done = kind as usize;
+                    return frame.finish(since);
+                }
+                self.paths.get_mut(path).on_server.insert(List::of(kind));
+            }
+            cursor.move_to(next_index);
+            // Before 3.9, the recursive watch replaces the persistent one. The session then has to
+            // watch the child list itself, on behalf of the persistent watch.
+            if kinds.contains(WatchKind::PersistentRecursive) && kinds.contains(WatchKind::Persistent) {
+                self.track_children_if_replaced(path, since);
+            }
+        }
+        frame.finish(since)
+    }
+
+    fn kinds_for_round(&mut self, path: PathKey, cursor: &mut ReplayCursor) -> KindSet {
+        if cursor.only_shared_paths && !self.is_shared(path) {
+            return KindSet::EMPTY;
+        }
+        let mut kinds = self.kinds_to_set(path);
+        let has_recursive = kinds.contains(WatchKind::PersistentRecursive);
+        if cursor.round == Round::Second {
+            // The first round may also have skipped the child watch because of a recursive watch
+            // that the caller has dropped since.
+            let is_child_watch_missing = !self.paths.get(path).on_server.contains(List::Child);
+            let was_skipped = kinds.contains(WatchKind::Child) && (has_recursive || is_child_watch_missing);
+            return if was_skipped { KindSet::of(WatchKind::Child) } else { KindSet::EMPTY };
+        }
+        if has_recursive && kinds.contains(WatchKind::Child) {
+            cursor.round = Round::FirstOfTwo;
+            kinds.remove(WatchKind::Child);
+        }
+        kinds
+    }
+
+    /// Returns whether a persistent watch shares a path with a watch of another kind.
+    fn is_shared(&self, path: PathKey) -> bool {
+        let on_server = self.paths.get(path).on_server;
+        let lists = self.distinct_watches(path).fold(on_server, |lists, watch| lists.with(List::of(watch.kind)));
+        lists.overlaps(PERSISTENT_LISTS) && lists.len() > 1
+    }
+
+    /// Returns the kinds of watches that a path needs on the server. Also records which watches are
+    /// now *carried*: they get their events through a persistent watch of the same path.
+    fn kinds_to_set(&mut self, path: PathKey) -> KindSet {
+        let mut kinds = KindSet::EMPTY;
+        let mut needs_carrier = false;
+        for watch in self.distinct_watches(path) {
+            if watch.stage == Stage::Confirmed {
+                kinds.insert(watch.kind);
+            }
+            needs_carrier |= watch.needs_carrier();
+        }
+        // A queued read may have omitted its watch flag because a persistent watch would carry it.
+        // If that watch was dropped since, set one anyway, or the read would get no event.
+        if needs_carrier && !can_carry(kinds, WatchKind::Data) && !self.persistent_unsupported {
+            kinds.insert(WatchKind::Persistent);
+        }
+        self.slots.set_carried(&mut self.paths.get_mut(path).watches, |kind| Some(can_carry(kinds, kind)));
+        kinds
+    }
+}

@@ -1,0 +1,98 @@
+//! One watch of one caller.
+
+use super::slots::{NO_SLOT, PathKey};
+use crate::{Chroot, request::WatchKind, wire::Text};
+
+#[derive(Debug)]
+pub(super) struct Watch<W> {
+    /// Only `Slots` uses this, `next` and `prev_or_next_group`, to identify and link its watches.
+    pub(super) generation: u32,
+    pub(super) path: PathKey,
+    pub(super) next: u32,
+    pub(super) prev_or_next_group: u32,
+    /// The length of the chroot, which the watch's owner does not see.
+    root_len: u32,
+    pub(super) kind: WatchKind,
+    /// Whether this watch relies on a persistent watch of the same path, its *carrier*, for its
+    /// events, instead of on a server-side watch of its own.
+    pub(super) carried: bool,
+    pub(super) stage: Stage,
+    pub(super) handle: W,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Stage {
+    /// The request that sets it was not answered yet.
+    Pending,
+    /// As `Pending`, but its owner has given it up.
+    Abandoned,
+    Confirmed,
+}
+
+impl<W> Watch<W> {
+    pub(super) fn new(
+        path: PathKey,
+        server_path: &str,
+        root: &Chroot,
+        kind: WatchKind,
+        carried: bool,
+        handle: W,
+    ) -> Self {
+        // Strip nothing from a path outside the chroot, such as `/zookeeper/config`.
+        let root_len = if root.to_client(server_path).is_some() { root.as_str().len() } else { 0 };
+        let root_len = u32::try_from(root_len).expect("no frame holds a longer path");
+        Self {
+            generation: 0,
+            path,
+            next: NO_SLOT,
+            prev_or_next_group: NO_SLOT,
+            root_len,
+            kind,
+            carried,
+            stage: Stage::Pending,
+            handle,
+        }
+    }
+
+    pub(super) fn group(&self) -> (WatchKind, Stage, bool) {
+        (self.kind, self.stage, self.carried)
+    }
+
+    pub(super) fn is_confirmed_persistent(&self) -> bool {
+        self.kind.is_persistent() && self.stage == Stage::Confirmed
+    }
+
+    /// Returns whether this is a pending one-shot watch that relies on a carrier.
+    pub(super) fn needs_carrier(&self) -> bool {
+        self.carried && !self.kind.is_persistent() && self.stage == Stage::Pending
+    }
+
+    /// Returns the kind that the request asks for. A persistent watch whose carrier is recursive
+    /// asks for a recursive one, because before 3.9 it would replace the carrier (ZOOKEEPER-4466).
+    /// After the reply, returns the watch's own kind.
+    pub(super) fn requested_kind(&self) -> WatchKind {
+        match self.kind {
+            WatchKind::Persistent if self.carried && self.stage != Stage::Confirmed => WatchKind::PersistentRecursive,
+            kind => kind,
+        }
+    }
+
+    /// Strips the watch's chroot from `server_path`, which is the watched path or one below it.
+    pub(super) fn strip_chroot(&self, server_path: &Text) -> Text {
+        let root_len = self.root_len as usize;
+        if root_len == 0 {
+            return server_path.clone();
+        }
+        let path = &server_path[root_len..];
+        if path.is_empty() {
+            return Text::from("/");
+        }
+        let wire = server_path.as_wire();
+        // Share the bytes of the server's path, unless decoding has rewritten them.
+        if wire.ends_with(path.as_bytes()) {
+            Text::from_wire(wire.slice(wire.len() - path.len()..))
+        } else {
+            Text::from(path)
+        }
+    }
+}
