@@ -1,24 +1,21 @@
-//! Writes a *release* (one version of a configuration, with a child node for each setting) that is
-//! too large for one transaction. Until it is complete, such a release is a *draft*.
+//! Writes a *release* (one version of a configuration) that is too large for one transaction. Until
+//! it is complete, it is a *draft*.
 //!
-//! An ephemeral *marker* node shows that the draft's writer is alive. It keeps the writer from
-//! racing with a client that [prunes](super::prune) abandoned drafts:
+//! 1. The first transaction creates the release's node, and an ephemeral *marker* that shows that
+//!    the writer is alive. All transactions are bound to the marker's session.
+//! 2. The next ones create a child for each setting.
+//! 3. The last one stores the *manifest* (the settings' count and checksum), deletes the marker,
+//!    and sets the *pointer*, the node that names the current release.
 //!
-//! * The pruning client flags the draft for deletion, in a transaction that fails if the marker
-//!   exists.
-//! * The writer's transactions fail if the draft was flagged, and are bound to the marker's
-//!   session.
-//!
-//! The last transaction stores the *manifest* (the number of settings and their checksum) in the
-//! release's node, and sets the *pointer*, the node that names the current release.
-//! [`layout`](super::layout) describes the nodes.
+//! Other clients [flag](super::leaving) a draft for deletion if it has no marker. Steps 2 and 3
+//! then fail.
 
 use bytes::Bytes;
 
 use super::{
     layout::{ReleaseState, SettingNode},
-    pointer::{ReleaseWrite, Switch},
     store::Store,
+    switch::{ReleaseWrite, Switch},
 };
 use crate::{
     SessionId,
@@ -53,6 +50,12 @@ pub(super) struct Draft<'a> {
     marker: OwnNode,
 }
 
+pub(super) struct DraftAttempt<'a> {
+    pub(super) result: WriteAttempt,
+    /// The complete draft, if publishing it met a conflict.
+    pub(super) unpublished: Option<Draft<'a>>,
+}
+
 impl<'a> Draft<'a> {
     pub(super) fn new(store: &'a Store, session: SessionId, name: &str) -> Self {
         let path = store.paths.marker(name);
@@ -73,51 +76,30 @@ impl<'a> Draft<'a> {
         }
     }
 
-    /// Completes the release and sets the pointer, if that is still in the state `before`. After a
-    /// conflict, also returns the draft, so that the caller can retry without writing it again.
+    /// Completes the release and sets the pointer, if that is still in the state `before`.
     pub(super) async fn publish(
         self,
         retries: &RetryLoop<'_>,
         before: PriorState,
         manifest: Bytes,
-    ) -> Result<(WriteAttempt, Option<Self>), Error> {
+    ) -> Result<DraftAttempt<'a>, Error> {
         let set_manifest = SetData { path: &self.path, data: manifest.into(), version: UNFLAGGED_VERSION };
         let ops = [Op::SetData(set_manifest), Op::Delete(Delete { path: self.marker.path(), version: Version::Any })];
-        let pointer_update = Switch {
+        let switch = Switch {
             before,
             name: &self.name,
             release_write: ReleaseWrite::Publish,
             session: Some(self.marker.session()),
         };
-        let switched = self.store.switch(retries, &pointer_update, &ops).await;
-        let attempt = switched.inspect_err(|error| self.discard_if_refused(error))?;
-        match attempt {
-            WriteAttempt::Conflict => return Ok((attempt, Some(self))),
+        let switched = self.store.switch(retries, &switch, &ops).await;
+        let result = switched.inspect_err(|error| self.discard_if_refused(error))?;
+        match result {
+            WriteAttempt::Conflict => return Ok(DraftAttempt { result, unpublished: Some(self) }),
             // The transaction has deleted the marker, so its guard has nothing left to do.
             WriteAttempt::Applied(()) => self.marker.forget(),
             _ => {}
         }
-        Ok((attempt, None))
-    }
-
-    /// Deletes the draft in the background if a write was refused or is too large.
-    fn discard_if_refused(&self, error: &Error) {
-        if is_refusal(error) || matches!(error, Error::TooLarge { .. }) {
-            remove_in_background(&self.store.client, self.marker.session(), RefusedDraft(self.path.clone()));
-        }
-    }
-
-    async fn handle_write_error(&self, retries: &RetryLoop<'_>, error: Error) -> Result<WriteAttempt, Error> {
-        self.discard_if_refused(&error);
-        match (&error, ErrorClass::of(&error)) {
-            (_, ErrorClass::SessionOver) => retries.next_session().await,
-            // Another client has deleted the release.
-            (Error::Multi(failure), _) if matches!(failure.error, ErrorCode::NoNode | ErrorCode::BadVersion) => {
-                Ok(WriteAttempt::Conflict)
-            }
-            (Error::Multi(failure), _) => Err(Error::Server(failure.error)),
-            (_, _) => Err(error),
-        }
+        Ok(DraftAttempt { result, unpublished: None })
     }
 
     async fn create_nodes(&self, batches: &[Vec<SettingNode<'_>>]) -> Result<(), Error> {
@@ -155,6 +137,26 @@ impl<'a> Draft<'a> {
         let transactions = 1;
         WriteBudget::new(client).send_padding_transactions(&ops, transactions);
         Ok(())
+    }
+
+    async fn handle_write_error(&self, retries: &RetryLoop<'_>, error: Error) -> Result<WriteAttempt, Error> {
+        self.discard_if_refused(&error);
+        match (&error, ErrorClass::of(&error)) {
+            (_, ErrorClass::SessionOver) => retries.next_session().await,
+            // Another client has deleted the release.
+            (Error::Multi(failure), _) if matches!(failure.error, ErrorCode::NoNode | ErrorCode::BadVersion) => {
+                Ok(WriteAttempt::Conflict)
+            }
+            (Error::Multi(failure), _) => Err(Error::Server(failure.error)),
+            (_, _) => Err(error),
+        }
+    }
+
+    /// Deletes the draft in the background if a write was refused or is too large.
+    fn discard_if_refused(&self, error: &Error) {
+        if is_refusal(error) || matches!(error, Error::TooLarge { .. }) {
+            remove_in_background(&self.store.client, self.marker.session(), RefusedDraft(self.path.clone()));
+        }
     }
 }
 

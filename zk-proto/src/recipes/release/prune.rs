@@ -1,13 +1,7 @@
-//! Deletes the old releases of [`ConfigReleases`](super::ConfigReleases), and abandoned *drafts*
-//! (incomplete releases). [`layout`] describes the nodes, including the *pointer* to the current
-//! release.
+//! Deletes the old releases of [`ConfigReleases`](super::ConfigReleases).
 //!
-//! A release's deletion begins by setting its state to `Leaving`, in a transaction that fails if
-//! the pointer or the release was set since they were read. From then on, the release cannot become
-//! current, and its nodes can be deleted one by one.
-//!
-//! A draft's *marker* is an ephemeral node that shows that its writer is alive.
-//! A draft without a marker is abandoned.
+//! It keeps the newest published ones, those still being written, and the current one, which the
+//! *pointer* node names. Each other release is flagged as `Leaving`, and then deleted.
 
 use super::{
     layout::{self, ReleaseState},
@@ -15,36 +9,20 @@ use super::{
 };
 use crate::{
     client::Error,
-    code::{CreateMode, ErrorCode},
     recipes::{
         delete::delete_recursive,
         support::{
             futures::first,
-            parents::ensure_container,
             retry::{attempts::RetryLoop, backoff::Backoff},
-            session::{is_refusal, sync_then_read, wait_for_close, wait_if_retryable},
+            session::{is_refusal, wait_for_close, wait_if_retryable},
         },
         update::Found,
     },
-    request::{Delete, Op, SetData, Version},
     session::Sent,
 };
 
 /// How often a prune in the background is retried while the server refuses it.
 const RETRIES: usize = 5;
-
-/// The position of the marker's create in the transaction of [`Store::try_set_leaving`].
-const CREATE_MARKER_INDEX: usize = 2;
-
-/// The result of the transaction that sets a release to `Leaving`.
-#[derive(PartialEq, Eq)]
-enum TxnResult {
-    Applied,
-    /// The pointer or the release has changed, or the draft's writer is alive.
-    Conflict,
-    MarkerParentMissing,
-    MarkerOverQuota,
-}
 
 impl Store {
     /// Prunes after a publish. If the server refuses all retries, the old releases stay until the
@@ -78,7 +56,6 @@ impl Store {
         }
     }
 
-    /// Makes one pass over all releases, and counts the deleted ones in `deleted`.
     async fn prune_once(&self, deleted: &mut usize) -> Result<(), Error> {
         let releases = self.releases().await?;
         // Read the pointer after the releases. A change between the two reads is seen here, and a
@@ -105,56 +82,5 @@ impl Store {
             }
         }
         Ok(())
-    }
-
-    /// Begins a release's deletion. Returns false if the release is being written, or if it or the
-    /// pointer has changed since they were read as `node` and `pointer`.
-    async fn try_set_leaving(&self, name: &str, node: &Found, pointer: &Found) -> Result<bool, Error> {
-        let is_draft = matches!(ReleaseState::decode(&node.data), Some(ReleaseState::Writing));
-        let release = self.paths.release(name);
-        let marker = self.paths.marker(name);
-        let exactly = |found: &Found| Version::Exactly(found.stat.version);
-        let leaving = SetData { path: &release, data: ReleaseState::Leaving.encode().into(), version: exactly(node) };
-        let mut ops = vec![Op::Check { path: &self.paths.current, version: exactly(pointer) }, Op::SetData(leaving)];
-        if is_draft {
-            // Prove that no client is writing it: creating the marker fails if there is one.
-            ops.push(self.create_op(&marker, bytes::Bytes::new(), CreateMode::Ephemeral));
-            ops.push(Op::Delete(Delete { path: &marker, version: Version::Any }));
-        }
-        let mut result = self.send_transaction(&ops).await?;
-        if result == TxnResult::MarkerParentMissing {
-            // The parent is a container, which the server deletes when it is empty.
-            result = match ensure_container(&self.client, &self.paths.writing, self.acl.as_deref()).await {
-                Ok(()) => self.send_transaction(&ops).await?,
-                Err(error) if error.code() == Some(ErrorCode::QuotaExceeded) => TxnResult::MarkerOverQuota,
-                Err(error) => return Err(error),
-            };
-        }
-        if result == TxnResult::MarkerOverQuota {
-            // The draft itself may have used up the quota, so read the marker instead of creating
-            // it. That is safe, because a writer creates its marker only once, with the draft.
-            let is_writer_alive =
-                sync_then_read(self.client.sync(&marker), self.client.exists(&marker)).await?.is_some();
-            if is_writer_alive {
-                return Ok(false);
-            }
-            let without_marker = &ops[..CREATE_MARKER_INDEX];
-            result = self.send_transaction(without_marker).await?;
-        }
-        Ok(result == TxnResult::Applied)
-    }
-
-    async fn send_transaction(&self, ops: &[Op<'_>]) -> Result<TxnResult, Error> {
-        let failure = match self.client.multi().ops(ops.iter().cloned()).retry_throttled().await {
-            Ok(_) => return Ok(TxnResult::Applied),
-            Err(Error::Multi(failure)) => failure,
-            Err(error) => return Err(error),
-        };
-        match (failure.error, failure.index) {
-            (ErrorCode::NoNode, CREATE_MARKER_INDEX) => Ok(TxnResult::MarkerParentMissing),
-            (ErrorCode::QuotaExceeded, CREATE_MARKER_INDEX) => Ok(TxnResult::MarkerOverQuota),
-            (ErrorCode::BadVersion | ErrorCode::NoNode | ErrorCode::NodeExists, _) => Ok(TxnResult::Conflict),
-            (code, _) => Err(Error::Server(code)),
-        }
     }
 }

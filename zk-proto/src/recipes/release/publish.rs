@@ -12,10 +12,11 @@ use bytes::Bytes;
 
 use super::{
     Settings,
-    draft::Draft,
+    draft::{Draft, DraftAttempt},
     layout::{self, Manifest, ReleaseState, SettingNode},
-    pointer::{ExpectedPointer, PointerCheck, ReleaseWrite, Switch, timed_out},
+    pointer::{ExpectedPointer, PointerCheck, PointerState, timed_out},
     store::Store,
+    switch::{ReleaseWrite, Switch},
 };
 use crate::{
     client::Error,
@@ -31,6 +32,26 @@ use crate::{
     },
 };
 
+struct NewRelease<'a> {
+    name: &'a str,
+    manifest: &'a Bytes,
+    batches: &'a [Vec<SettingNode<'a>>],
+}
+
+/// A complete draft that met a conflict when it was published.
+struct UnpublishedDraft<'a> {
+    draft: Draft<'a>,
+    expected_pointer: PriorState,
+}
+
+impl<'a> UnpublishedDraft<'a> {
+    /// If the pointer is unchanged, the draft itself has caused the conflict, for example because
+    /// it was pruned. A new one is needed then.
+    fn reuse(self, pointer: PointerState) -> Option<Draft<'a>> {
+        (pointer != PointerState::Known(self.expected_pointer)).then_some(self.draft)
+    }
+}
+
 impl Store {
     /// Publishes settings as a new release, and returns its name.
     pub(super) async fn publish(
@@ -40,20 +61,13 @@ impl Store {
     ) -> Result<Outcome<String>, Error> {
         let mut retries = RetryLoop::begin(&self.client, self.retry).await?;
         let manifest = ReleaseState::Published(Manifest::of(settings)).encode();
-        // The unpublished draft of the last attempt, and the pointer state that it expected.
-        let mut last_draft: Option<(Draft<'_>, PriorState)> = None;
+        let mut last_draft: Option<UnpublishedDraft<'_>> = None;
         loop {
             let pointer = match self.check_pointer(&retries, expected).await? {
                 PointerCheck::Passed(pointer) => pointer,
                 PointerCheck::Failed(reason) => return Ok(Outcome::NotApplied(reason)),
             };
-            // If the pointer is unchanged, the draft itself has caused the conflict, for example
-            // because it was pruned. A new one is needed then.
-            let reused_draft = match last_draft.take() {
-                Some((draft, previous_pointer)) if pointer != Some(previous_pointer) => Some(draft),
-                Some(_) | None => None,
-            };
-
+            let reused_draft = last_draft.take().and_then(|last| last.reuse(pointer));
             let name = match &reused_draft {
                 Some(draft) => draft.name.clone(),
                 None => match self.next_name(&retries).await? {
@@ -62,20 +76,20 @@ impl Store {
                 },
             };
             let batches = self.batches(&name, settings);
+            let release = NewRelease { name: &name, manifest: &manifest, batches: &batches };
 
             let attempt = match pointer {
-                // The pointer's parent was deleted just now. The next attempt creates it again.
-                None => WriteAttempt::Conflict,
-                Some(pointer) if batches.len() <= 1 => {
-                    self.publish_in_one_transaction(&retries, pointer, &name, &manifest, &batches).await?
+                PointerState::ParentDeleted => WriteAttempt::Conflict,
+                PointerState::Known(pointer) if batches.len() <= 1 => {
+                    self.publish_in_one_transaction(&retries, pointer, &release).await?
                 }
-                Some(pointer) => {
-                    let (attempt, unpublished_draft) = match reused_draft {
+                PointerState::Known(pointer) => {
+                    let DraftAttempt { result, unpublished } = match reused_draft {
                         Some(draft) => draft.publish(&retries, pointer, manifest.clone()).await?,
-                        None => self.publish_new_draft(&retries, pointer, &name, &manifest, &batches).await?,
+                        None => self.publish_new_draft(&retries, pointer, &release).await?,
                     };
-                    last_draft = unpublished_draft.map(|draft| (draft, pointer));
-                    attempt
+                    last_draft = unpublished.map(|draft| UnpublishedDraft { draft, expected_pointer: pointer });
+                    result
                 }
             };
             if let Some(outcome) = retries.outcome_or_retry(attempt).await? {
@@ -99,40 +113,34 @@ impl Store {
         layout::batches(&self.paths.release(name), settings, self.batch, budget.limit / 2, size)
     }
 
-    /// Writes and publishes a draft. Returns it for reuse if setting the pointer met a conflict.
     async fn publish_new_draft(
         &self,
         retries: &RetryLoop<'_>,
         pointer: PriorState,
-        name: &str,
-        manifest: &Bytes,
-        batches: &[Vec<SettingNode<'_>>],
-    ) -> Result<(WriteAttempt, Option<Draft<'_>>), Error> {
+        release: &NewRelease<'_>,
+    ) -> Result<DraftAttempt<'_>, Error> {
         let Some(session) = retries.within_deadline(wait_for_session(&self.client)).await? else {
-            return Ok((WriteAttempt::TimedOut, None));
+            return Ok(DraftAttempt { result: WriteAttempt::TimedOut, unpublished: None });
         };
-        let draft = Draft::new(self, session, name);
-        let written = draft.write(retries, batches).await?;
+        let draft = Draft::new(self, session, release.name);
+        let written = draft.write(retries, release.batches).await?;
         match written {
-            WriteAttempt::Applied(()) => draft.publish(retries, pointer, manifest.clone()).await,
-            failed => Ok((failed, None)),
+            WriteAttempt::Applied(()) => draft.publish(retries, pointer, release.manifest.clone()).await,
+            failed => Ok(DraftAttempt { result: failed, unpublished: None }),
         }
     }
 
-    /// Writes the release `name` and sets the pointer to it, if the pointer is still in the state
-    /// `pointer`.
     async fn publish_in_one_transaction(
         &self,
         retries: &RetryLoop<'_>,
         pointer: PriorState,
-        name: &str,
-        manifest: &Bytes,
-        batches: &[Vec<SettingNode<'_>>],
+        release: &NewRelease<'_>,
     ) -> Result<WriteAttempt, Error> {
+        let NewRelease { name, manifest, batches } = *release;
         let path = self.paths.release(name);
-        let release = self.create_op(&path, manifest.clone(), CreateMode::Persistent);
+        let create = self.create_op(&path, manifest.clone(), CreateMode::Persistent);
         let settings = batches.iter().flatten().map(|node| self.create_setting_op(node));
-        let ops: Vec<_> = core::iter::once(release).chain(settings).collect();
+        let ops: Vec<_> = core::iter::once(create).chain(settings).collect();
         let switch = Switch { before: pointer, name, release_write: ReleaseWrite::Publish, session: None };
         let attempt = self.switch(retries, &switch, &ops).await?;
         if let WriteAttempt::Applied(()) = attempt {

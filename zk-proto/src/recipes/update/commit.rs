@@ -1,20 +1,14 @@
 //! Commits a [`Transaction`](super::Transaction) as one `multi`, which fails if any node has
 //! changed since it was read.
-//!
-//! | node | only read | to write | to delete |
-//! |---|---|---|---|
-//! | present | `check` | `setData` | `delete` |
-//! | absent | absence check | `create` | absence check |
-//!
-//! ZooKeeper has no absence check, so the `multi` creates the node and deletes it again.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 
 use bytes::Bytes;
 
 use super::{
     Found,
-    evidence::{self, ChildListState, Content, CurrentState, PriorState},
+    evidence::{self, Content, CurrentState, PriorState},
+    plan::{Plan, Preconditions},
     reread::is_unchanged,
     wait_if_transient,
 };
@@ -31,7 +25,6 @@ use crate::{
         session::is_refusal,
     },
     record::{Acl, Stat},
-    request::{Create2, Delete, Op, SetData, Version},
     session::WriteKind,
 };
 
@@ -71,14 +64,8 @@ impl State {
     }
 }
 
-struct Preconditions<'a> {
-    must_stay_absent: BTreeSet<String>,
-    /// The states to compare after a lost reply. For a new node, that of its parent's child list.
-    prior_states: Vec<(&'a str, PriorState)>,
-}
-
 impl Commit {
-    /// Makes one attempt to commit. `retry_step` returns `None` when the time is up.
+    /// Makes one attempt to commit.
     pub(super) async fn run(mut self, retries: &RetryLoop<'_>) -> Result<WriteAttempt, Error> {
         // Nodes that were only written must be read too, to get their versions.
         let unread: Vec<String> =
@@ -95,8 +82,8 @@ impl Commit {
         else {
             return Ok(WriteAttempt::TimedOut);
         };
-        let (ops, check_count) = self.ops(&must_stay_absent);
-        if ops.is_empty() {
+        let plan = self.plan(&must_stay_absent);
+        if plan.ops.is_empty() {
             return Ok(WriteAttempt::Applied(()));
         }
         let on_lost_reply = || async {
@@ -107,14 +94,11 @@ impl Commit {
         };
         // If a stalled server may still deliver a lost `multi`, this resends it, provided that the
         // resend makes the lost copy fail.
-        conditional::write(&client, ResendEffect::of(&ops), |_| self.send(retries, &ops, check_count), on_lost_reply)
-            .await
+        conditional::write(&client, ResendEffect::of(&plan.ops), |_| self.send(retries, &plan), on_lost_reply).await
     }
 
-    /// Sends the operations once. The first `check_count` of them change nothing.
-    async fn send(&self, retries: &RetryLoop<'_>, ops: &[Op<'_>], check_count: usize) -> Result<WriteAttempt, Error> {
-        let is_read_only = ops.len() == check_count;
-        let mut multi = self.client.multi().write_kind(WriteKind::AtMostOnce).ops(ops.iter().cloned());
+    async fn send(&self, retries: &RetryLoop<'_>, plan: &Plan<'_>) -> Result<WriteAttempt, Error> {
+        let mut multi = self.client.multi().write_kind(WriteKind::AtMostOnce).ops(plan.ops.iter().cloned());
         if let Some(limit) = retries.time_left() {
             multi = multi.timeout(limit);
         }
@@ -123,16 +107,15 @@ impl Commit {
             Err(error) => error,
         };
         if !error.is_certainly_not_applied() {
-            return Ok(if is_read_only { WriteAttempt::Retry } else { WriteAttempt::Unknown });
+            return Ok(if plan.is_read_only() { WriteAttempt::Retry } else { WriteAttempt::Unknown });
         }
-        if is_read_only && is_refusal(&error) {
+        if plan.is_read_only() && is_refusal(&error) {
             return self.check_by_reading(retries).await;
         }
         let Error::Multi(failure) = error else { return wait_if_transient(retries, error).await };
-        let is_new_node = failure.index >= check_count && matches!(ops.get(failure.index), Some(Op::Create(_)));
         match failure.error {
             // The new node's parent is missing, which a retry does not fix.
-            ErrorCode::NoNode if is_new_node => Err(Error::Server(ErrorCode::NoNode)),
+            ErrorCode::NoNode if plan.adds_node_at(failure.index) => Err(Error::Server(ErrorCode::NoNode)),
             ErrorCode::NoNode | ErrorCode::BadVersion | ErrorCode::NodeExists => Ok(WriteAttempt::Conflict),
             code => Err(Error::Server(code)),
         }
@@ -152,81 +135,6 @@ impl Commit {
             Some(false) => WriteAttempt::Conflict,
             None => WriteAttempt::TimedOut,
         })
-    }
-
-    async fn preconditions(&self) -> Result<Preconditions<'_>, Error> {
-        let mut must_stay_absent = BTreeSet::new();
-        let mut prior_states = Vec::new();
-        for (path, node) in &self.nodes {
-            match (&node.read, &node.intent) {
-                (Some(State::Absent), Intent::Write(_)) => {
-                    let parent = path::parent(path).unwrap_or("/");
-                    if let Some(stat) = self.client.exists(parent).resend().retry_throttled().await? {
-                        prior_states.push((&**path, PriorState::Absent(ChildListState::of(&stat))));
-                    }
-                }
-                (Some(State::Absent), Intent::ReadOnly | Intent::Delete) => {
-                    if let Some(highest) = self.highest_missing(path).await? {
-                        must_stay_absent.insert(highest);
-                    }
-                }
-                (Some(State::Present(_, stat)), Intent::Write(_) | Intent::Delete) => {
-                    prior_states.push((path, PriorState::present(stat)));
-                }
-                (Some(State::Present(..)), Intent::ReadOnly) | (None, _) => {}
-            }
-        }
-        Ok(Preconditions { must_stay_absent, prior_states })
-    }
-
-    /// Returns the highest missing node among `path` and its ancestors. Only that node has a
-    /// parent, so only it can be created and deleted to check that `path` is absent.
-    ///
-    /// Returns `None` if this transaction creates one of these nodes, which is such a check
-    /// already.
-    async fn highest_missing(&self, path: &str) -> Result<Option<String>, Error> {
-        let mut highest = path;
-        loop {
-            if matches!(self.nodes.get(highest), Some(Node { intent: Intent::Write(_), .. })) {
-                return Ok(None);
-            }
-            let parent = path::parent(highest).ok_or_else(|| Error::NoChroot(self.client.root().clone()))?;
-            if self.client.exists(parent).resend().retry_throttled().await?.is_some() {
-                return Ok(Some(highest.to_string()));
-            }
-            highest = parent;
-        }
-    }
-
-    /// Returns the operations and the number of checks. The checks come first, then writes from the
-    /// top down, then deletions from the bottom up.
-    fn ops<'a>(&'a self, must_stay_absent: &'a BTreeSet<String>) -> (Vec<Op<'a>>, usize) {
-        let mut ops = Vec::new();
-        for path in must_stay_absent {
-            ops.push(Op::Create(Create2::new(path, b"")));
-            ops.push(Op::Delete(Delete { path, version: Version::Any }));
-        }
-        for (path, node) in &self.nodes {
-            if let (Some(State::Present(_, stat)), Intent::ReadOnly) = (&node.read, &node.intent) {
-                ops.push(Op::Check { path, version: Version::Exactly(stat.version) });
-            }
-        }
-        let check_count = ops.len();
-        for (path, node) in &self.nodes {
-            let (Some(state), Intent::Write(data)) = (&node.read, &node.intent) else { continue };
-            ops.push(match state {
-                State::Present(_, stat) => {
-                    Op::SetData(SetData { path, data: data.into(), version: Version::Exactly(stat.version) })
-                }
-                State::Absent => Op::Create(Create2 { acl: self.acl.as_deref(), ..Create2::new(path.as_str(), data) }),
-            });
-        }
-        for (path, node) in self.nodes.iter().rev() {
-            if let (Some(State::Present(_, stat)), Intent::Delete) = (&node.read, &node.intent) {
-                ops.push(Op::Delete(Delete { path, version: Version::Exactly(stat.version) }));
-            }
-        }
-        (ops, check_count)
     }
 
     /// Finds out after a lost reply whether the transaction was applied, by reading its nodes.

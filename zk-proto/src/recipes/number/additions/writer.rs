@@ -115,17 +115,15 @@ impl Batch {
         let mut total = layout.decode_node(found);
         let mut change = Change::None;
         for (&id, addition) in queue.additions.range(..self.end_id) {
-            let sum = total.clone().and_then(|before| add_and_encode(*layout, before, addition.delta));
-            let counted = match sum {
+            match total.clone().and_then(|before| add_and_encode(*layout, before, addition.delta)) {
                 Ok((counted, data)) => {
                     total = Ok(counted.after);
                     change = Change::Set(data);
                     queue.maybe_applied_below_id = queue.maybe_applied_below_id.max(id + 1);
-                    Ok(counted)
+                    self.results.insert(id, Ok(counted));
                 }
-                Err(error) => Err(error),
-            };
-            self.results.insert(id, counted);
+                Err(error) => _ = self.results.insert(id, Err(error)),
+            }
         }
         change
     }

@@ -11,8 +11,6 @@
 //! The client then resends the write with the same conditions. For example, if both copies expect
 //! version 3, the first to arrive raises the version to 4, and the other fails.
 
-use core::future::Future;
-
 use super::LateWriteTracker;
 use crate::{
     SessionId,
@@ -44,6 +42,14 @@ impl ResendEffect {
     }
 }
 
+/// Why the nodes must be read to learn the result.
+#[derive(PartialEq)]
+enum Undecided {
+    NoReply,
+    /// The lost copy may have caused the conflict.
+    ResendConflicted,
+}
+
 /// Sends a conditional write, and resends it while a lost copy may still arrive.
 ///
 /// * `send` sends one copy. It returns [`WriteAttempt::Unknown`] if it gets no reply.
@@ -71,17 +77,15 @@ where
     let tracker = LateWriteTracker::begin(client);
     let mut transmission = Transmission::First;
     loop {
-        let resend_has_conflicted = match send(transmission).await {
-            // No reply.
-            Ok(WriteAttempt::Unknown) => false,
-            reply if transmission == Transmission::First => return reply,
-
-            // The remaining arms handle the result of a resend.
-            applied @ Ok(WriteAttempt::Applied(_)) => return applied,
-            Ok(WriteAttempt::Retry) => continue,
-            // The lost copy may have caused this conflict, so `check` has to decide.
-            Ok(WriteAttempt::Conflict) => true,
-            Ok(WriteAttempt::TimedOut) | Err(_) => return Ok(WriteAttempt::Unknown),
+        let undecided = match (transmission, send(transmission).await) {
+            (_, Ok(WriteAttempt::Unknown)) => Undecided::NoReply,
+            (Transmission::First, reply) => return reply,
+            (Transmission::Resend, reply) => match reply {
+                Ok(WriteAttempt::Applied(_)) => return reply,
+                Ok(WriteAttempt::Retry) => continue,
+                Ok(WriteAttempt::Conflict) => Undecided::ResendConflicted,
+                _ => return Ok(WriteAttempt::Unknown),
+            },
         };
 
         match check().await {
@@ -90,11 +94,11 @@ where
         }
 
         // No copy was applied so far. The caller may retry only if none ever will be.
-        if resend_effect == ResendEffect::Reversible && is_before_landing_deadline(client, tracker) {
+        if resend_effect == ResendEffect::Reversible && can_stalled_server_deliver(client, tracker) {
             return Ok(WriteAttempt::Unknown);
         }
         // After a conflict, the conditions no longer hold, so the lost copy fails too.
-        if resend_has_conflicted || !may_arrive_after_check(client, session, tracker) {
+        if undecided == Undecided::ResendConflicted || !may_arrive_after_check(client, session, tracker) {
             return Ok(WriteAttempt::Retry);
         }
         transmission = Transmission::Resend;
@@ -107,7 +111,6 @@ fn may_arrive_after_check(client: &Client, session: Option<SessionId>, tracker: 
     !is_same_session || tracker.may_be_late(client)
 }
 
-/// Returns whether a server has stalled so recently that it can still deliver the write.
-fn is_before_landing_deadline(client: &Client, tracker: LateWriteTracker) -> bool {
+fn can_stalled_server_deliver(client: &Client, tracker: LateWriteTracker) -> bool {
     tracker.landing_deadline(client).is_some_and(|deadline| client.driver_time() < deadline)
 }

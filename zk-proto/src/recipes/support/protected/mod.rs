@@ -11,6 +11,7 @@
 //! A stalled server can deliver a lost create [late](super::lost_write), after the search. While
 //! that is possible, the client looks for such a duplicate periodically, and deletes it.
 
+mod guarded_create;
 mod own_node;
 
 use super::{
@@ -92,7 +93,7 @@ pub(crate) async fn create_followed_by(
     if spec.is_unique {
         creator.create_unique(&mut guard, after_retry_queued).await?;
     } else {
-        creator.create_common(&mut guard).await?;
+        creator.create_with_common_prefix(&mut guard).await?;
     }
     creator.container.mark_used();
     Ok(guard)
@@ -135,7 +136,7 @@ impl Creator<'_> {
         created
     }
 
-    async fn create_common(&self, guard: &mut OwnNode) -> Result<(), Error> {
+    async fn create_with_common_prefix(&self, guard: &mut OwnNode) -> Result<(), Error> {
         let Self { client, session, spec, .. } = *self;
         let send = || with_parents(|| self.create_parent(), || create_and_reserve(client, session, spec));
         let find = || search::find_unreserved(client, session, spec.parent, spec.prefix);

@@ -1,107 +1,28 @@
-//! Deletes *orphans*: released nodes of recipes that a restore from a backup has brought back.
+//! Deletes [orphans](super): released nodes that a restore from a backup has brought back.
 //!
-//! The sessions in a backup are alive again after the restore. A lock that was released since is
-//! then held again, by a node that no guard owns. A client is not notified of a restore, and a
-//! single server does not even begin a new epoch. So the client looks for orphans after each
-//! reconnect, if recipes have released nodes in this session.
-//!
-//! The program's own nodes must stay, as must those of a process whose session this one has
-//! resumed. So the client keeps an in-memory record, the [`NodeLedger`], from which it recognizes a
-//! recipe's node in one of three ways:
-//!
-//! 1. By its name. In `/lock/_c_<GUID>-lock-0000000007`, the GUID ends with a *tag*: a hash of
-//!    `/lock` under this client's secret key. This takes no memory per released node.
-//! 2. By its data. A work queue's *claim*, the node that reserves an item, stores such a GUID.
-//! 3. By its path or path prefix (a [`Place`]), if its `czxid` is in the range recorded for it.
+//! The client's *ledger* records where recipes have created nodes, and which ones a guard still
+//! owns. A *tag* is a hash in a node's name or data that marks it as made by this client's recipes.
 
 use std::{ops::RangeInclusive, pin::Pin};
 
-use super::{
-    cleanup::{child, remove_in_background},
-    futures::first,
-    guid::{Guid, hex},
-    node_to_delete::NodeToDelete,
-    session::{reconnected, wait_for_close},
-};
+use super::truncate_after_tag;
 use crate::{
     SessionId, Zxid,
-    client::{Background, Client, Error, NodeLedger, NodeReservation, Ownership, Place, Released},
+    client::{Background, Client, Error, NodeReservation, Place, Released},
     code::ErrorCode,
-    hash::HashKey,
     path,
-    recipes::contention::Number,
+    recipes::{
+        contention::Number,
+        support::{
+            cleanup::{child, remove_in_background},
+            futures::first,
+            node_to_delete::NodeToDelete,
+            session::{reconnected, wait_for_close},
+        },
+    },
 };
 
-/// Returns a unique name for an [`OwnNode`](super::protected::OwnNode) below `parent`, or for its
-/// data. A node of this session with such a name counts as an orphan unless a guard owns it.
-pub(crate) fn new_node_guid(client: &Client, session: SessionId, parent: &str) -> Guid {
-    // The hash key is random, and is generated at the client's first call.
-    let known = client.with_ledger(|ledger| ledger.tag_key);
-    let key = known.unwrap_or_else(|| {
-        let new = Guid::new(client, session).into_key();
-        client.with_ledger(|ledger| *ledger.tag_key.get_or_insert(new))
-    });
-    Guid::new(client, session).with_tag(tag(key, &client.root().to_server(parent)))
-}
-
-/// Returns the tag for children of `parent`: six bytes, the size of a UUID's last group.
-fn tag(key: HashKey, parent: &str) -> [u8; 6] {
-    let [tag @ .., _, _] = key.hash(parent.as_bytes()).to_le_bytes();
-    tag
-}
-
-/// Records that a guard owns the node at `path`, until the result is dropped. `name` is the node's
-/// name or data. Returns `None` if it has no tag.
-pub(super) fn register_owner(client: &Client, path: &str, name: &str) -> Option<Box<Ownership>> {
-    let path = client.root().to_server(path);
-    let name = client.with_ledger(|ledger| {
-        search_after_reconnects(ledger);
-        truncate_after_tag(ledger, &path, name)
-    })?;
-    Some(Box::new(Ownership::new(client, path::parent(&path)?, name)))
-}
-
-/// Records that a recipe has created nodes at `path`, with zxids in the range `created`.
-pub(crate) fn record_created_nodes(
-    client: &Client,
-    session: SessionId,
-    place_kind: fn(String) -> Place,
-    path: &str,
-    created: RangeInclusive<Zxid>,
-) {
-    if client.session() == Some(session) {
-        let place = place_kind(client.root().to_server(path).into());
-        client.with_ledger(|ledger| {
-            search_after_reconnects(ledger);
-            ledger.add_place(place, created);
-        });
-    }
-}
-
-/// Stops treating a node at `path` as an orphan, because a recipe wants a node there again.
-pub(crate) fn forget_created_node(client: &Client, path: &str) {
-    let place = Place::Node(client.root().to_server(path).into());
-    client.with_ledger(|ledger| ledger.places.remove(&place));
-}
-
-/// Returns `name` without what follows its tag, such as a sequence number. Returns `None` if `name`
-/// lacks the tag of the node's parent. `path` is the node's path, including the chroot.
-fn truncate_after_tag<'a>(ledger: &NodeLedger, path: &str, name: &'a str) -> Option<&'a str> {
-    let tag = hex(&tag(ledger.tag_key?, path::parent(path)?));
-    name.rfind(&tag).map(|at| &name[..at + tag.len()])
-}
-
-fn is_tagged_and_unowned(client: &Client, path: &str, name: &str) -> bool {
-    client.with_ledger(|ledger| {
-        truncate_after_tag(ledger, path, name).is_some_and(|name| !ledger.owned_names.contains(name))
-    })
-}
-
-fn search_after_reconnects(ledger: &mut NodeLedger) {
-    ledger.orphan_search = Some(delete_orphans_task);
-}
-
-fn delete_orphans_task(client: Background) -> Pin<Box<dyn Future<Output = ()> + Send>> {
+pub(super) fn delete_orphans_task(client: Background) -> Pin<Box<dyn Future<Output = ()> + Send>> {
     Box::pin(async move {
         // The next connection starts another task, which also makes up for any error of this one.
         let mut connections = client.connection_count();
@@ -169,17 +90,17 @@ async fn unowned_below(client: &Client, session: SessionId, parents: &[String]) 
 
 /// Returns what to delete if a node of the session is a recipe's, and has no owner.
 async fn identify_orphan(client: &Client, session: SessionId, path: String) -> Result<Option<NodeToDelete>, Error> {
-    // Case 1: the tag is in the node's name.
+    // The tag is in the node's name.
     if is_tagged_and_unowned(client, &path, path::name(&path)) {
         return Ok(Some(NodeToDelete::AtPath { path }));
     }
-    // Case 2: the node is a claim, whose tag is in its data.
+    // The node is a work queue's claim, whose tag is in its data.
     if has_claims(client, path::parent(&path).unwrap_or("/")) {
         let (data, _) = client.get_data(&path).in_session(session).retry_throttled().await?;
         let token = String::from_utf8_lossy(&data).into_owned();
         return Ok(is_tagged_and_unowned(client, &path, &token).then_some(NodeToDelete::ByToken { path, token }));
     }
-    // Case 3: there is no tag.
+    // There is no tag.
     let Some(own_zxids) = recorded_zxids(client, &path) else { return Ok(None) };
     let Some(stat) = client.exists(&path).in_session(session).retry_throttled().await? else { return Ok(None) };
     let is_recipe_node = stat.ephemeral_owner == session && own_zxids.contains(&stat.czxid);
@@ -189,6 +110,12 @@ async fn identify_orphan(client: &Client, session: SessionId, path: String) -> R
     // Reserving fails if another task of this client is using the node.
     let Some(reservation) = NodeReservation::new(client, session, stat.czxid) else { return Ok(None) };
     Ok(Some(NodeToDelete::by_zxid(client, path, reservation)))
+}
+
+fn is_tagged_and_unowned(client: &Client, path: &str, name: &str) -> bool {
+    client.with_ledger(|ledger| {
+        truncate_after_tag(ledger, path, name).is_some_and(|name| !ledger.owned_names.contains(name))
+    })
 }
 
 /// Returns whether the client has created claims of a work queue below `parent`.

@@ -1,47 +1,25 @@
-//! Finds the changes for which a server sends no event.
+//! A one-shot watcher that also finds changes without an event, by *checking* the node's `Stat`:
 //!
-//! A server drops the event of a node that the client may not read, and uses up a one-shot watch
-//! all the same. Watching the parent instead does not help, because the parent's ACL may change
-//! too. So a recipe that waits reads the node's `Stat` from time to time, without a watch. Such a
-//! read is called a *check*.
-//!
-//! After a reconnect, a server fires only the watches of nodes that are newer than what the client
-//! has seen. A restore from a backup makes nodes older. So the recipe also reads the `Stat` on each
-//! new connection.
+//! * Periodically, because a server drops the event of a node that the client may not read.
+//! * After a reconnect, because a server then fires only the watches of nodes that are newer than
+//!   what the client has seen. A restore from a backup makes nodes older.
 
-use core::{
-    fmt,
-    future::{Future, pending},
-    pin::Pin,
-};
+use core::{fmt, pin::Pin};
 
-use super::{futures::first, revision::Revision, session::reconnected};
+use super::{Checker, MAX_DENIED_CHECKS, rate_limited_check, wait_between_checks};
 use crate::{
     client::{Client, Error, WatchEnd, Watcher},
     code::ErrorCode,
+    recipes::support::{futures::first, revision::Revision, session::reconnected},
     record::Stat,
-    session::{State, WatchedEvent, WatchedEventKind},
+    session::{WatchedEvent, WatchedEventKind},
     wire::Text,
 };
 
-/// After this many consecutive checks have failed with `NoAuth`, the recipe reads again and reports
-/// the error. Not after the first, so that a wait survives a short change of an ACL.
-const MAX_DENIED_CHECKS: u32 = 2;
-
-/// A one-shot watcher that also reports a change whose event the server has withheld.
 pub(crate) struct CheckedWatcher {
     watcher: Watcher,
     /// Runs the checks, and completes when one finds a change. `None` once `changed` has returned.
     checks: Option<Pin<Box<dyn Future<Output = WatchedEvent> + Send + Sync>>>,
-}
-
-/// The kind of recipe that makes a check. It sets the priority under the client's rate limit.
-#[derive(Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Checker {
-    /// A recipe that holds or waits for something, such as a lock. Its checks go before those of
-    /// caches.
-    Waiter,
-    Cache,
 }
 
 /// What the read that set a watch has shown.
@@ -109,6 +87,12 @@ impl WatchedState {
     }
 }
 
+#[derive(PartialEq)]
+enum Trigger {
+    Timer,
+    Reconnect,
+}
+
 /// Checks a node until it differs from `seen`, and returns the event for that change. `connections`
 /// is the client's connection count when the watch was set.
 async fn poll_for_change(
@@ -124,16 +108,9 @@ async fn poll_for_change(
             wait_between_checks(&client).await;
             rate_limited_check(&client, &path, checker).await
         };
-        let checked = first! {
-            () = reconnected(&client, &mut connections) => {
-                let checked = client.exists(&path).send().await;
-                if checked.as_ref().is_err_and(is_overload) {
-                    // Periodic checks may be turned off, so make the recipe read the node itself.
-                    break WatchedEventKind::Resync;
-                }
-                checked
-            },
-            checked = periodic_check => checked,
+        let (trigger, checked) = first! {
+            () = reconnected(&client, &mut connections) => (Trigger::Reconnect, client.exists(&path).send().await),
+            checked = periodic_check => (Trigger::Timer, checked),
         };
         match checked {
             Ok(now) => match seen.event_for(now) {
@@ -141,6 +118,8 @@ async fn poll_for_change(
                 None => denied_checks = 0,
             },
             Err(Error::Server(ErrorCode::NoAuth)) => denied_checks += 1,
+            // Periodic checks may be turned off, so make the recipe read the node itself.
+            Err(error) if trigger == Trigger::Reconnect && is_overload(&error) => break WatchedEventKind::Resync,
             // The next check asks again, and the watcher reports the end of the session.
             Err(_) => {}
         }
@@ -153,57 +132,6 @@ async fn poll_for_change(
 
 fn is_overload(error: &Error) -> bool {
     matches!(error, Error::Full | Error::Server(ErrorCode::ThrottledOp))
-}
-
-/// Waits until a check is due, and reads the node's `Stat`. Waits for ever if checks are turned
-/// off, or the client has ended.
-pub(crate) async fn next_check(client: &Client, path: &str) -> Result<Option<Stat>, Error> {
-    wait_between_checks(client).await;
-    rate_limited_check(client, path, Checker::Waiter).await
-}
-
-/// As [`next_check`], until a check succeeds.
-///
-/// # Errors
-///
-/// When the client may no longer read the node.
-pub(crate) async fn next_answered_check(client: &Client, path: &str) -> Result<Option<Stat>, Error> {
-    let mut denied_checks = 0;
-    loop {
-        let checked = next_check(client, path).await;
-        if checked == Err(Error::Server(ErrorCode::NoAuth)) {
-            denied_checks += 1;
-        }
-        if checked.is_ok() || denied_checks == MAX_DENIED_CHECKS {
-            return checked;
-        }
-    }
-}
-
-/// Waits for ever if checks are turned off.
-pub(crate) async fn wait_between_checks(client: &Client) {
-    let Some(pause) = client.recheck_pause() else { return pending().await };
-    _ = pause.await;
-}
-
-/// Reads the node's `Stat` as soon as the client's rate limit for checks allows it. Waits for ever
-/// if checks are turned off, or the client has ended.
-pub(crate) async fn rate_limited_check(client: &Client, path: &str, checker: Checker) -> Result<Option<Stat>, Error> {
-    let is_cache = checker == Checker::Cache;
-    while let Some(permit) = client.recheck_permit(is_cache) {
-        if permit.await.is_err() {
-            break;
-        }
-        // While disconnected, wait for another permit. Otherwise checks would pile up in the send
-        // queue, and all be sent at once.
-        if matches!(client.state(), State::Connected { .. }) {
-            #[cfg(feature = "test-hooks")]
-            client.report_recheck_to_test_cluster(path);
-            let stat = client.exists(path).send();
-            return stat.await;
-        }
-    }
-    pending().await
 }
 
 #[cfg(test)]

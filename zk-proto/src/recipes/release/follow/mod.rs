@@ -2,7 +2,8 @@
 //!
 //! It watches the *pointer*, the node that names the current release (see [`layout`]). Whenever the
 //! pointer changes, the task reads that release, decodes it, and publishes it to the subscribers.
-//! If the new release is unusable, they keep the previous one, and see the reason in `rejected`.
+
+mod publish;
 
 use std::{pin::pin, sync::Arc};
 
@@ -18,14 +19,14 @@ use crate::{
     recipes::{
         cache::{NodeCache, NodeView},
         support::{
-            futures::first, observable::Publisher, report::Report, retry::backoff::Backoff, revision::Revision,
+            futures::first, observable::Publisher, retry::backoff::Backoff, revision::Revision,
             session::retry_in_any_session,
         },
         value::{CodecError, Published},
     },
 };
 
-/// The background task. It owns the cache, which keeps the session open, so the task ends when the
+/// Owns the cache, which keeps the session open, so the task ends when the
 /// last handle is dropped.
 pub(super) struct Follower<C: ReleaseCodec> {
     pub(super) client: Background,
@@ -49,36 +50,6 @@ enum ReadOutcome {
     PointerChanged,
     /// The pointer is missing or unchanged.
     Skipped,
-}
-
-enum ViewChange<T> {
-    Show(NamedRelease<T>),
-    /// Keep the last release, and report why the current one is unusable.
-    Reject(CodecError),
-    /// There is no pointer, so show no release.
-    Clear,
-    /// Nothing was read, so keep the release.
-    Keep,
-    /// The pointer has changed during the read. Its new release will be published in a moment.
-    Superseded,
-}
-
-impl<T> ViewChange<T> {
-    fn apply(self, published: &mut Published<NamedRelease<T>>) {
-        let view = &mut published.observed;
-        match self {
-            Self::Show(release) => {
-                view.value = Some(Arc::new(release));
-                view.rejected = None;
-            }
-            Self::Reject(why) => view.rejected = Some(why),
-            Self::Clear => {
-                view.value = None;
-                view.rejected = None;
-            }
-            Self::Keep | Self::Superseded => {}
-        }
-    }
 }
 
 struct Backoffs {
@@ -192,56 +163,5 @@ impl<C: ReleaseCodec> Follower<C> {
             Ok(_) | Err(Error::Server(ErrorCode::NoNode)) => Ok(ReadOutcome::PointerChanged),
             Err(error) => Err(error),
         }
-    }
-
-    fn decode(&self, pointer: &NodeView, outcome: ReadOutcome) -> ViewChange<C::Value> {
-        match outcome {
-            ReadOutcome::Release(name, settings) => match self.codec.read(&settings) {
-                Ok(value) => ViewChange::Show(NamedRelease { name, value: Arc::new(value) }),
-                Err(why) => ViewChange::Reject(why),
-            },
-            ReadOutcome::Unreadable(why) | ReadOutcome::Damaged(why) => ViewChange::Reject(why),
-            ReadOutcome::Refused(code) => ViewChange::Reject(CodecError::new(code)),
-            ReadOutcome::PointerChanged => ViewChange::Superseded,
-            ReadOutcome::Skipped if pointer.revision().is_none() => ViewChange::Clear,
-            ReadOutcome::Skipped => ViewChange::Keep,
-        }
-    }
-
-    fn publish_staleness(&self, is_stale: bool) {
-        self.publisher.update(|published| {
-            let has_changed = published.observed.is_stale != is_stale;
-            published.observed.is_stale = is_stale;
-            has_changed
-        });
-    }
-
-    /// Publishes the result of a read. The pointer's states are from before and after that read.
-    fn publish(&self, pointer: &NodeView, latest_pointer: &NodeView, outcome: ReadOutcome) {
-        let is_forbidden = matches!(outcome, ReadOutcome::Refused(ErrorCode::NoAuth));
-        // Decode before `update`, so that the codec does not run under the publisher's mutex.
-        let change = self.decode(pointer, outcome);
-        // A damaged release is retried, so report it only once for each state of the pointer.
-        if matches!(change, ViewChange::Reject(_)) && self.publisher.view().revision != pointer.revision() {
-            Report::ValueRejected.emit(&self.client, &self.paths.current);
-        }
-        self.publisher.update(|published| {
-            published.observed.is_stale = latest_pointer.is_stale || is_forbidden;
-            if matches!(change, ViewChange::Superseded) {
-                return true;
-            }
-            let has_result = !matches!(change, ViewChange::Keep);
-            change.apply(published);
-            published.observed.revision = pointer.revision();
-
-            // `ready` waits for `is_initialized`. Any result sets it, except `NoAuth`.
-            if is_forbidden {
-                published.read_error = Some(Error::Server(ErrorCode::NoAuth));
-            } else {
-                published.is_initialized |= pointer.is_initialized() && has_result;
-                published.read_error.clone_from(&latest_pointer.trouble);
-            }
-            true
-        });
     }
 }

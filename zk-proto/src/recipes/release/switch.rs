@@ -1,0 +1,159 @@
+//! The transaction that switches a configuration to another release.
+//!
+//! It sets the *pointer*, the node that names the current release, by compare-and-set. It also
+//! writes the release's own node. After a lost reply, either node can show whether it was applied.
+
+use bytes::Bytes;
+
+use super::{
+    layout::{self, ReleaseState},
+    store::Store,
+};
+use crate::{
+    SessionId,
+    client::Error,
+    code::{CreateMode, ErrorCode},
+    recipes::{
+        support::{
+            futures::join,
+            guid::Guid,
+            lost_write::{
+                Verdict,
+                conditional::{self, ResendEffect, Transmission},
+            },
+            retry::attempts::{RetryLoop, WriteAttempt},
+        },
+        update::{
+            Found,
+            evidence::{self, Content, CurrentState, PriorState},
+            wait_if_transient,
+        },
+    },
+    request::{Op, SetData, Version},
+};
+
+/// What a switch does to the release's own node.
+#[derive(Clone, Copy, Debug)]
+pub(super) enum ReleaseWrite {
+    /// Marks a new release as published.
+    Publish,
+    /// Rewrites an existing release unchanged, which stops a client that is about to prune it.
+    BumpVersion { from: i32 },
+}
+
+impl ReleaseWrite {
+    /// Returns whether this write was applied, if the release's node shows that.
+    fn verdict(self, release: &Found) -> Option<Verdict> {
+        match self {
+            Self::Publish => match ReleaseState::decode(&release.data)? {
+                ReleaseState::Published(_) => Some(Verdict::Applied(())),
+                ReleaseState::Writing => Some(Verdict::NotApplied),
+                ReleaseState::Leaving => None,
+            },
+            Self::BumpVersion { from } => (release.stat.version == from).then_some(Verdict::NotApplied),
+        }
+    }
+}
+
+pub(super) struct Switch<'a> {
+    /// The state that the pointer must still have.
+    pub(super) before: PriorState,
+    /// The release that becomes current.
+    pub(super) name: &'a str,
+    pub(super) release_write: ReleaseWrite,
+    /// The session to which the transaction is bound, if any.
+    pub(super) session: Option<SessionId>,
+}
+
+impl Store {
+    /// Sets the pointer in one transaction with `ops`, which carry out the `release_write`.
+    pub(super) async fn switch(
+        &self,
+        retries: &RetryLoop<'_>,
+        switch: &Switch<'_>,
+        ops: &[Op<'_>],
+    ) -> Result<WriteAttempt, Error> {
+        let Some(guid) = retries.within_deadline(Guid::in_any_session(&self.client)).await? else {
+            return Ok(WriteAttempt::TimedOut);
+        };
+        // The `guid` makes the pointer's data unique, so that it identifies this write.
+        let pointer = layout::pointer(switch.name, guid);
+        let send = |transmission| self.send_switch(retries, switch, &pointer, ops, transmission);
+        let check = || async {
+            match retries.retry_step(|| self.check_after_lost_reply(switch, &pointer)).await {
+                Ok(Some(verdict)) => verdict.into_attempt(()),
+                // The time limit has passed, the nodes cannot be read, or the client has ended.
+                Ok(None) | Err(_) => WriteAttempt::Unknown,
+            }
+        };
+        loop {
+            // `Permanent`: after a successful resend, a lost copy can no longer be applied.
+            match conditional::write(&self.client, ResendEffect::Permanent, send, check).await? {
+                // Retry here, unless the transaction is bound to a session that has ended.
+                WriteAttempt::Retry if switch.session.is_none() || switch.session == self.client.session() => {}
+                attempt => return Ok(attempt),
+            }
+        }
+    }
+
+    async fn send_switch(
+        &self,
+        retries: &RetryLoop<'_>,
+        switch: &Switch<'_>,
+        pointer: &Bytes,
+        ops: &[Op<'_>],
+        transmission: Transmission,
+    ) -> Result<WriteAttempt, Error> {
+        let current = &*self.paths.current;
+        let set_pointer = match switch.before {
+            PriorState::Absent(_) => self.create_op(current, pointer.clone(), CreateMode::Persistent),
+            PriorState::Present { version, .. } => {
+                let version = Version::Exactly(version);
+                Op::SetData(SetData { path: current, data: pointer.clone().into(), version })
+            }
+        };
+        let mut multi = self.client.multi().op(set_pointer).ops(ops.iter().cloned());
+        // A resend need not be bound to the session. Its `ops` delete an ephemeral node of that
+        // session (see `draft`), so it fails anyway if the session has ended.
+        if let (Transmission::First, Some(session)) = (transmission, switch.session) {
+            multi = multi.in_session(session);
+        }
+        if let Some(limit) = retries.time_left() {
+            multi = multi.timeout(limit);
+        }
+        let error = match multi.await {
+            Ok(_) => return Ok(WriteAttempt::Applied(())),
+            Err(error) => error,
+        };
+        if !error.is_certainly_not_applied() {
+            return Ok(WriteAttempt::Unknown);
+        }
+        let Error::Multi(failure) = error else { return wait_if_transient(retries, error).await };
+        match failure.error {
+            // Another client has written first, or the server has deleted an empty container.
+            ErrorCode::BadVersion | ErrorCode::NodeExists | ErrorCode::NoNode => Ok(WriteAttempt::Conflict),
+            code => Err(Error::Server(code)),
+        }
+    }
+
+    async fn check_after_lost_reply(&self, switch: &Switch<'_>, pointer: &Bytes) -> Result<Verdict, Error> {
+        let release = self.paths.release(switch.name);
+        let reads = join(
+            Found::read_after_sync(&self.client, &self.paths.current),
+            Found::read_after_sync(&self.client, &release),
+        );
+        let (current, release) = reads.await;
+        let current = current?;
+        let release = release?;
+        if let Some(verdict) = release.and_then(|release| switch.release_write.verdict(&release)) {
+            return Ok(verdict);
+        }
+        // The release's node proves nothing, so decide by the pointer, whose data is unique.
+        let parent = match switch.before {
+            PriorState::Absent(_) => self.client.exists(&self.paths.root).resend().await?,
+            PriorState::Present { .. } => None,
+        };
+        let after = CurrentState::new(current.as_ref(), parent.as_ref());
+        Ok(evidence::verdict(switch.before, Some(pointer), Content::Unique, after))
+    }
+}

@@ -1,0 +1,90 @@
+//! Recognizes *orphans*: recipes' released nodes that a restore from a backup has brought back.
+//!
+//! The sessions in a backup are alive again after the restore. A lock that was released since is
+//! then held again, by a node that no guard owns. A client is not notified of a restore, and a
+//! single server does not even begin a new epoch. So the client looks for orphans after each
+//! reconnect, if recipes have released nodes in this session.
+//!
+//! The program's own nodes must stay, as must those of a process whose session this one has
+//! resumed. So the client keeps an in-memory record, the [`NodeLedger`], from which it recognizes a
+//! recipe's node in one of three ways:
+//!
+//! 1. By its name. In `/lock/_c_<GUID>-lock-0000000007`, the GUID ends with a *tag*: a hash of
+//!    `/lock` under this client's secret key. This takes no memory per released node.
+//! 2. By its data. A work queue's *claim*, the node that reserves an item, stores such a GUID.
+//! 3. By its path or path prefix (a [`Place`]), if its `czxid` is in the range recorded for it.
+
+mod search;
+
+use std::ops::RangeInclusive;
+
+use super::guid::{Guid, hex};
+use crate::{
+    SessionId, Zxid,
+    client::{Client, NodeLedger, Ownership, Place},
+    hash::HashKey,
+    path,
+};
+
+/// Returns a unique name for an [`OwnNode`](super::protected::OwnNode) below `parent`, or for its
+/// data. A node of this session with such a name counts as an orphan unless a guard owns it.
+pub(crate) fn new_node_guid(client: &Client, session: SessionId, parent: &str) -> Guid {
+    // The hash key is random, and is generated at the client's first call.
+    let known = client.with_ledger(|ledger| ledger.tag_key);
+    let key = known.unwrap_or_else(|| {
+        let new = Guid::new(client, session).into_key();
+        client.with_ledger(|ledger| *ledger.tag_key.get_or_insert(new))
+    });
+    Guid::new(client, session).with_tag(tag(key, &client.root().to_server(parent)))
+}
+
+/// Returns the tag for children of `parent`: six bytes, the size of a UUID's last group.
+fn tag(key: HashKey, parent: &str) -> [u8; 6] {
+    let [tag @ .., _, _] = key.hash(parent.as_bytes()).to_le_bytes();
+    tag
+}
+
+/// Records that a guard owns the node at `path`, until the result is dropped. `name` is the node's
+/// name or data. Returns `None` if it has no tag.
+pub(super) fn register_owner(client: &Client, path: &str, name: &str) -> Option<Box<Ownership>> {
+    let path = client.root().to_server(path);
+    let name = client.with_ledger(|ledger| {
+        search_after_reconnects(ledger);
+        truncate_after_tag(ledger, &path, name)
+    })?;
+    Some(Box::new(Ownership::new(client, path::parent(&path)?, name)))
+}
+
+/// Records that a recipe has created nodes at `path`, with zxids in the range `created`.
+pub(crate) fn record_created_nodes(
+    client: &Client,
+    session: SessionId,
+    place_kind: fn(String) -> Place,
+    path: &str,
+    created: RangeInclusive<Zxid>,
+) {
+    if client.session() == Some(session) {
+        let place = place_kind(client.root().to_server(path).into());
+        client.with_ledger(|ledger| {
+            search_after_reconnects(ledger);
+            ledger.add_place(place, created);
+        });
+    }
+}
+
+/// Stops treating a node at `path` as an orphan, because a recipe wants a node there again.
+pub(crate) fn forget_created_node(client: &Client, path: &str) {
+    let place = Place::Node(client.root().to_server(path).into());
+    client.with_ledger(|ledger| ledger.places.remove(&place));
+}
+
+/// Returns `name` without what follows its tag, such as a sequence number. Returns `None` if `name`
+/// lacks the tag of the node's parent. `path` is the node's path, including the chroot.
+fn truncate_after_tag<'a>(ledger: &NodeLedger, path: &str, name: &'a str) -> Option<&'a str> {
+    let tag = hex(&tag(ledger.tag_key?, path::parent(path)?));
+    name.rfind(&tag).map(|at| &name[..at + tag.len()])
+}
+
+fn search_after_reconnects(ledger: &mut NodeLedger) {
+    ledger.orphan_search = Some(search::delete_orphans_task);
+}

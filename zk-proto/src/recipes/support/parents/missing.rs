@@ -1,0 +1,143 @@
+//! Creates the missing nodes of a path, and chooses the mode and ACL of each.
+
+use std::borrow::Cow;
+
+use super::MAX_ATTEMPTS;
+use crate::{
+    client::{Client, Error},
+    code::{CreateMode, ErrorCode},
+    path,
+    recipes::support::{
+        futures::BoxFuture,
+        parent_acl,
+        session::{ErrorClass, is_refusal, wait_if_retryable},
+    },
+    record::Acl,
+};
+
+/// `modes[0]` is the mode of `path`, `modes[1]` that of its parent, and so on.
+pub(super) fn create_missing<'a>(
+    client: &'a Client,
+    path: &'a str,
+    acl_source: AclSource<'a>,
+    modes: &'a [CreateMode],
+    path_role: Role,
+) -> BoxFuture<'a, Result<(), Error>> {
+    Box::pin(async move {
+        path::validate(path)?;
+        let root = client.root().as_str();
+        let path = client.root().to_server(path);
+        let client = client.for_recipe().without_chroot();
+        // A stack: `NoNode` pushes the node's parent, and a successful create pops the node.
+        let mut missing = vec![&*path];
+        let mut retries_left = MAX_ATTEMPTS * path::ancestors(&path).count();
+        while let Some(next) = missing.last().copied() {
+            let is_chroot = next.len() <= root.len();
+            let levels_above_path = missing.len() - 1;
+            let mode = if is_chroot { CreateMode::Persistent } else { mode_at(&client, modes, levels_above_path) };
+            let role = if path_role == Role::Node && levels_above_path == 0 {
+                Role::Node
+            } else if is_chroot {
+                Role::Chroot
+            } else {
+                Role::Parent
+            };
+            match create_one(&client, next, acl_source, mode, role).await {
+                Ok(()) => _ = missing.pop(),
+                Err(error) if error.code() == Some(ErrorCode::NoNode) && retries_left > 0 => {
+                    retries_left -= 1;
+                    let Some(parent) = path::parent(next) else { return Err(error) };
+                    missing.push(parent);
+                }
+                Err(error) => return Err(error),
+            }
+        }
+        Ok(())
+    })
+}
+
+fn mode_at(client: &Client, modes: &[CreateMode], level: usize) -> CreateMode {
+    match modes.get(level) {
+        Some(mode) => *mode,
+        None if modes.contains(&CreateMode::Container) => client.ancestor_mode(),
+        None => CreateMode::Persistent,
+    }
+}
+
+/// Creates one empty node, and retries after connection errors. Also succeeds if the node exists.
+async fn create_one(
+    client: &Client,
+    path: &str,
+    acl_source: AclSource<'_>,
+    mut mode: CreateMode,
+    role: Role,
+) -> Result<(), Error> {
+    loop {
+        let attempt = async {
+            let acl = acl_source.for_node(client, path, role).await?;
+            client.create(path, b"").mode(mode).optional_acl(acl.as_deref()).await
+        };
+        match attempt.await {
+            Ok(_) => return Ok(()),
+            Err(Error::Server(ErrorCode::NodeExists)) => return Ok(()),
+            Err(Error::Server(ErrorCode::Unimplemented)) if mode == CreateMode::Container => {
+                mode = CreateMode::Persistent
+            }
+            // Servers may return `NoAuth`, for example, although the node exists.
+            Err(error) if is_refusal(&error) => match client.exists(path).resend().await {
+                Ok(Some(_)) => return Ok(()),
+                Err(exists_error) if ErrorClass::of(&exists_error) != ErrorClass::Definite => {
+                    wait_if_retryable(client, exists_error).await?
+                }
+                Ok(None) | Err(_) => return Err(error),
+            },
+            // It does not matter which client has created the node, or in which session.
+            Err(error) => wait_if_retryable(client, error).await?,
+        }
+    }
+}
+
+/// Where a missing node is in the path, which decides its ACL.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Role {
+    /// The node that the caller's ACL is meant for.
+    Node,
+    /// A node above it.
+    Parent,
+    /// A node above it that is the chroot, or above the chroot.
+    Chroot,
+}
+
+/// The ACL that the caller has given.
+#[derive(Clone, Copy)]
+pub(super) enum AclSource<'a> {
+    /// The ACL of one node. Its parents take it only if the client has no default for them.
+    Call(Option<&'a [Acl]>),
+    /// The ACL of a recipe. It covers the parents below the chroot too, because all clients of the
+    /// recipe must be able to create them again. Only a default ACL that the program has chosen for
+    /// a parent's specific path overrides it.
+    Recipe(Option<&'a [Acl]>),
+    /// The ACL of all missing nodes.
+    Exactly(&'a [Acl]),
+}
+
+impl<'a> AclSource<'a> {
+    /// Returns the ACL for a missing node, or `None` for the client's default. `path` is the full
+    /// path on the server, so `client` must have no chroot.
+    async fn for_node(self, client: &Client, path: &str, role: Role) -> Result<Option<Cow<'a, [Acl]>>, Error> {
+        let acl = match self {
+            Self::Exactly(acl) => return Ok(Some(acl.into())),
+            Self::Call(None) | Self::Recipe(None) => return Ok(None),
+            Self::Call(Some(acl)) | Self::Recipe(Some(acl)) => acl,
+        };
+        if role == Role::Node || path == "/" {
+            return Ok(Some(acl.into()));
+        }
+        let takes_default = client.default_acl().is_some_and(|default| match (self, role) {
+            // A recipe's ACL yields only to a default for this specific path.
+            (Self::Recipe(_), Role::Parent) => default.chosen_for(path).is_some(),
+            _ => default.for_node(path).is_some(),
+        });
+        if takes_default { Ok(None) } else { parent_acl::derive_from_child(client, path, acl).await.map(Some) }
+    }
+}

@@ -1,0 +1,135 @@
+//! Creates missing parent nodes, like `mkdir -p`.
+//!
+//! The `ensure_*` functions differ only in modes and ACLs.
+//!
+//! A recipe's *own node* is the one at the path that the program gave it. For a lock at `/locks/a`,
+//! `ensure_container` creates that node as a container, and `/locks` by default as persistent.
+
+mod call;
+mod missing;
+
+use crate::{
+    client::{Client, Error},
+    code::{CreateMode, ErrorCode},
+    path,
+    record::Acl,
+};
+
+use missing::{AclSource, Role, create_missing};
+
+pub use call::CreateWithParents;
+
+/// How often, per level of the path, the client retries when a parent that it has just created is
+/// deleted again.
+const MAX_ATTEMPTS: usize = 16;
+
+/// Creates a node and all missing nodes above it, including the chroot. Does nothing if the node
+/// exists.
+///
+/// Missing nodes are created as persistent ones, which stay until they are deleted. The client
+/// starts at the end of the path and goes up only as far as necessary. So it needs no permissions
+/// on existing nodes or on those above them. The node gets `acl` or else the client's
+/// [`default_acl`](crate::client::Builder::default_acl), and those above it an ACL as with
+/// [`Call::parents`](crate::client::Call::parents).
+///
+/// Dropping the future may leave a part of the path created.
+///
+/// # Errors
+///
+/// Those of the server, such as [`NoAuth`](ErrorCode::NoAuth); [`NoNode`](ErrorCode::NoNode) when
+/// the nodes vanish as fast as they are created.
+pub async fn ensure_path(client: &Client, path: &str, acl: Option<&[Acl]>) -> Result<(), Error> {
+    let client = client.for_recipe();
+    let acl_source = AclSource::Call(acl);
+    client.with_request_timeout(create_missing(&client, path, acl_source, &[], Role::Node)).await
+}
+
+/// Creates `parent` and the nodes above it as `Call::parents` does for a node with this `acl`.
+pub(in crate::recipes) async fn ensure_parent_of_call(
+    client: &Client,
+    parent: &str,
+    acl: Option<&[Acl]>,
+    parents_acl: Option<&[Acl]>,
+) -> Result<(), Error> {
+    create_missing(client, parent, parents_acl.map_or(AclSource::Call(acl), AclSource::Exactly), &[], Role::Parent)
+        .await
+}
+
+/// Creates a recipe's own node as a container, if it is missing. The server deletes it after its
+/// last child is gone, so the recipe must create it again when it finds it missing.
+pub(in crate::recipes) async fn ensure_container(
+    client: &Client,
+    path: &str,
+    acl: Option<&[Acl]>,
+) -> Result<(), Error> {
+    ensure_path_as(client, path, acl, CreateMode::Container).await
+}
+
+/// As [`ensure_container`], where the recipe's own node is the parent of `path`: both are
+/// containers.
+pub(in crate::recipes) async fn ensure_nested_container(
+    client: &Client,
+    path: &str,
+    acl: Option<&[Acl]>,
+) -> Result<(), Error> {
+    create_missing(client, path, AclSource::Recipe(acl), &[CreateMode::Container; 2], Role::Node).await
+}
+
+/// Creates the missing nodes above a recipe's own `node`. Programs may store data in them.
+pub(in crate::recipes) async fn ensure_ancestors(
+    client: &Client,
+    node: &str,
+    acl: Option<&[Acl]>,
+) -> Result<(), Error> {
+    ensure_path_as(client, path::parent(node).unwrap_or("/"), acl, client.ancestor_mode()).await
+}
+
+/// Creates a node in the given mode, and all missing nodes above it.
+///
+/// The ancestors are normally persistent. Those of a container are containers too, if the program
+/// has [asked](crate::client::Builder::container_ancestors) for that.
+///
+/// The chroot and the nodes above it are always persistent, because other clients rely on them. So
+/// is every node on a server that does not support containers.
+pub(in crate::recipes) async fn ensure_path_as(
+    client: &Client,
+    path: &str,
+    acl: Option<&[Acl]>,
+    mode: CreateMode,
+) -> Result<(), Error> {
+    create_missing(client, path, AclSource::Recipe(acl), &[mode], Role::Node).await
+}
+
+/// As [`ensure_path_as`], where `acl` is meant for a child of `path` and not for `path` itself.
+pub(in crate::recipes) async fn ensure_parent(
+    client: &Client,
+    path: &str,
+    acl: Option<&[Acl]>,
+    mode: CreateMode,
+) -> Result<(), Error> {
+    create_missing(client, path, AclSource::Recipe(acl), &[mode], Role::Parent).await
+}
+
+/// Sends a request that creates nodes, and sends it again after `create_parents` has created the
+/// missing parents. Containers can vanish again at once, so this may take several attempts.
+///
+/// # Errors
+///
+/// Those of the request and of `create_parents`; [`NoNode`](ErrorCode::NoNode) when the parents
+/// vanish as fast as they are created.
+pub(in crate::recipes) async fn with_parents<T, F, E>(
+    create_parents: impl Fn() -> E,
+    mut request: impl FnMut() -> F,
+) -> Result<T, Error>
+where
+    F: IntoFuture<Output = Result<T, Error>>,
+    E: Future<Output = Result<(), Error>>,
+{
+    for _ in 0..MAX_ATTEMPTS {
+        match request().await {
+            Err(error) if error.code() == Some(ErrorCode::NoNode) => create_parents().await?,
+            result => return result,
+        }
+    }
+    request().await
+}

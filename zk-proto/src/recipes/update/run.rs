@@ -1,0 +1,92 @@
+//! The loop of an [`Update`]: reads the node, calls `change`, writes, and retries after a conflict.
+//!
+//! If `change` declines or fails, it may have seen old data on a lagging server. So that answer is
+//! final only after a read with a `sync`.
+
+use super::{Change, Effect, Found, Outcome, Reason, Update, send::Mutation};
+use crate::{
+    client::Error,
+    recipes::support::{
+        futures::BoxFuture,
+        retry::attempts::{RetryLoop, WriteAttempt},
+    },
+    record::Stat,
+};
+
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum ReadMode {
+    Plain,
+    AfterSync,
+}
+
+impl Update {
+    pub(super) async fn run_with_retries<E: From<Error>>(
+        &self,
+        retries: RetryLoop<'_>,
+        change: impl FnMut(Option<&Found>) -> Result<Change, E>,
+        on_not_applied: &(dyn Fn() + Sync),
+    ) -> Result<Outcome<Option<Stat>>, E> {
+        let mut may_be_applied = false;
+        let result = self.read_modify_write(retries, change, on_not_applied, &mut may_be_applied).await;
+        match result {
+            // The last attempt was not applied, but an earlier one may have been.
+            Ok(Outcome::NotApplied(_)) | Err(_) if may_be_applied => Ok(Outcome::Unknown),
+            result => result,
+        }
+    }
+
+    /// Sets `may_be_applied` once the result of any write is unknown.
+    async fn read_modify_write<E: From<Error>>(
+        &self,
+        mut retries: RetryLoop<'_>,
+        mut change: impl FnMut(Option<&Found>) -> Result<Change, E>,
+        mut on_not_applied: &(dyn Fn() + Sync),
+        may_be_applied: &mut bool,
+    ) -> Result<Outcome<Option<Stat>>, E> {
+        let mut read_mode = ReadMode::Plain;
+        loop {
+            let Some(found) = retries.retry_step(|| self.read(read_mode)).await? else {
+                return Ok(Outcome::NotApplied(Reason::GaveUp));
+            };
+            let mutation = match change(found.as_ref()) {
+                Ok(Change::Set(data)) => Mutation::Set(data),
+                Ok(Change::Delete) if found.is_some() => Mutation::Delete,
+                _nothing_to_write if read_mode == ReadMode::Plain => {
+                    read_mode = ReadMode::AfterSync;
+                    continue;
+                }
+                Ok(_) => return Ok(Outcome::NotApplied(Reason::Declined)),
+                Err(error) => return Err(error),
+            };
+            read_mode = ReadMode::Plain;
+            let attempt = self.write(&retries, found.as_ref(), &mutation, on_not_applied).await?;
+            if matches!(attempt, WriteAttempt::Unknown) {
+                *may_be_applied = true;
+                // Disable the callback: even if a later write fails, this one may have succeeded.
+                on_not_applied = &|| {};
+                if self.effect == Effect::AtLeastOnce && retries.backoff().await? {
+                    continue;
+                }
+            }
+            if let Some(outcome) = retries.outcome_or_retry(attempt).await? {
+                return Ok(outcome);
+            }
+        }
+    }
+
+    /// Reads the node after a `sync`. Returns `None` when the time limit has passed, and
+    /// `Some(None)` if the node does not exist.
+    pub(in crate::recipes) async fn read_node(&self) -> Result<Option<Option<Found>>, Error> {
+        let retries = RetryLoop::begin(&self.client, self.retry).await?;
+        retries.retry_step(|| self.read(ReadMode::AfterSync)).await
+    }
+
+    fn read(&self, mode: ReadMode) -> BoxFuture<'_, Result<Option<Found>, Error>> {
+        Box::pin(async move {
+            match mode {
+                ReadMode::Plain => Found::read(&self.client, &self.path).await,
+                ReadMode::AfterSync => Found::read_latest(&self.client, &self.path).await,
+            }
+        })
+    }
+}

@@ -1,0 +1,177 @@
+//! Sends one copy of an [`Update`]'s write.
+//!
+//! With [`Effect::ExactlyOnce`], the transaction also creates a [`marker`] node. If that exists
+//! after a lost reply, the write was applied.
+
+use bytes::Bytes;
+
+use super::{Effect, Update, evidence::PriorState, marker};
+use crate::{
+    client::Error,
+    code::ErrorCode,
+    recipes::support::{
+        cleanup::create_removable,
+        lost_write::{self, Verdict},
+        protected::OwnNode,
+        retry::attempts::{RetryLoop, WriteAttempt},
+        session::{ErrorClass, exists_after_sync, wait_for_session},
+    },
+    record::Stat,
+    request::{Create2, Delete, Op, OpResult, SetData, Version},
+    session::WriteKind,
+};
+
+/// The position of the write in its transaction. The other operations belong to the marker.
+const WRITE_INDEX: usize = 0;
+
+/// An applied write has the node's new `Stat`, if that is known.
+pub(super) type Attempt = WriteAttempt<Option<Stat>>;
+
+pub(super) enum Mutation {
+    Set(Bytes),
+    Delete,
+}
+
+impl Mutation {
+    pub(super) fn data(&self) -> Option<&Bytes> {
+        match self {
+            Self::Set(data) => Some(data),
+            Self::Delete => None,
+        }
+    }
+}
+
+pub(super) struct CompareAndSet<'a> {
+    pub(super) update: &'a Update,
+    pub(super) retries: &'a RetryLoop<'a>,
+    pub(super) before: PriorState,
+    pub(super) mutation: &'a Mutation,
+}
+
+impl CompareAndSet<'_> {
+    /// Returns `Unknown` if neither a reply nor a marker decides it.
+    pub(super) async fn send_and_check_marker(&self, on_not_applied: &(dyn Fn() + Sync)) -> Result<Attempt, Error> {
+        let marker = match self.update.effect {
+            Effect::AtMostOnce | Effect::AtLeastOnce => None,
+            Effect::ExactlyOnce => match self.retries.within_deadline(wait_for_session(&self.update.client)).await? {
+                Some(session) => Some(marker::new_guard(&self.update.client, session, &self.update.path)),
+                None => return Ok(WriteAttempt::TimedOut),
+            },
+        };
+        let send = || self.send(marker.as_ref());
+        let check_marker = || self.check_marker(marker.as_ref());
+        let error = match lost_write::send_and_check(&self.update.client, send, check_marker).await {
+            Ok(Verdict::Applied(stat)) => return Ok(WriteAttempt::Applied(stat)),
+            Ok(Verdict::NotApplied) => return Ok(WriteAttempt::Retry),
+            Ok(Verdict::Unknown) => return Ok(WriteAttempt::Unknown),
+            // A stalled server may still deliver the write. Only a marker can make it fail.
+            Ok(Verdict::MayLand(tracker)) => {
+                let Some(marker) = marker else { return Ok(WriteAttempt::Unknown) };
+                let block = Box::pin(marker::block_late_write(marker, tracker, self.update.acl.as_deref()));
+                let Ok(Some(verdict)) = self.retries.within_deadline(block).await else {
+                    return Ok(WriteAttempt::Unknown);
+                };
+                return Ok(verdict.into_attempt(None));
+            }
+            Err(error) => error,
+        };
+
+        // `send_and_check` fails only if the write was certainly not applied.
+        on_not_applied();
+        if let Some(marker) = marker {
+            // The marker was not created, so cancel the delete that dropping it would start.
+            marker.forget();
+        }
+        self.handle_rejected_write(error).await
+    }
+
+    async fn send(&self, marker: Option<&OwnNode>) -> Result<Option<Stat>, Error> {
+        let kind = match self.update.effect {
+            Effect::AtMostOnce => WriteKind::AtMostOnce,
+            Effect::AtLeastOnce => WriteKind::Retried,
+            // Each copy of the write has its own marker as a receipt.
+            Effect::ExactlyOnce => WriteKind::WithReceipt,
+        };
+        let mut multi = self.update.client.multi().write_kind(kind).op(self.op());
+        if let Some(marker) = marker {
+            let create = create_removable(&self.update.client, marker::create(marker, self.update.acl.as_deref()));
+            multi = multi.ops(create).in_session(marker.session());
+        }
+        if let Some(limit) = self.retries.time_left() {
+            multi = multi.timeout(limit);
+        }
+        match multi.await {
+            Ok(results) => Ok(results.get(WRITE_INDEX).and_then(new_stat)),
+            Err(Error::Multi(failure)) if failure.index == WRITE_INDEX => Err(Error::Server(failure.error)),
+            Err(error) => Err(error),
+        }
+    }
+
+    pub(super) fn op(&self) -> Op<'_> {
+        let path = &*self.update.path;
+        match (self.before, self.mutation) {
+            (PriorState::Absent(_), mutation) => {
+                let data = mutation.data().cloned().unwrap_or_default();
+                Op::Create(Create2 { acl: self.update.acl.as_deref(), ..Create2::new(path, data) })
+            }
+            (PriorState::Present { version, .. }, Mutation::Set(data)) => {
+                Op::SetData(SetData { path, data: data.into(), version: Version::Exactly(version) })
+            }
+            (PriorState::Present { version, .. }, Mutation::Delete) => {
+                Op::Delete(Delete { path, version: Version::Exactly(version) })
+            }
+        }
+    }
+
+    async fn check_marker(&self, marker: Option<&OwnNode>) -> Verdict<Option<Stat>> {
+        let Some(marker) = marker else { return Verdict::Unknown };
+        // The marker is ephemeral, so its absence proves something only within its session.
+        let Ok(Some(stat)) =
+            self.retries.within_deadline(exists_after_sync(&self.update.client, marker.session(), marker.path())).await
+        else {
+            return Verdict::Unknown;
+        };
+        if stat.is_some() { Verdict::Applied(None) } else { Verdict::NotApplied }
+    }
+
+    async fn handle_rejected_write(&self, error: Error) -> Result<Attempt, Error> {
+        match &error {
+            // `send` returns `Error::Multi` only for the marker's operations. So the markers'
+            // parent is missing: it is a container, which the server deletes when it is empty.
+            Error::Multi(failure) if failure.error == ErrorCode::NoNode => {
+                let acl = self.update.acl.as_deref();
+                let ensured =
+                    self.retries.retry_step(|| marker::ensure_parent(&self.update.client, &self.update.path, acl));
+                Ok(if ensured.await?.is_some() { WriteAttempt::Retry } else { WriteAttempt::TimedOut })
+            }
+            Error::Server(ErrorCode::BadVersion | ErrorCode::NoNode | ErrorCode::NodeExists) | Error::NoChroot(_) => {
+                Ok(WriteAttempt::Conflict)
+            }
+            _ => wait_if_transient(self.retries, error).await,
+        }
+    }
+}
+
+fn new_stat(result: &OpResult) -> Option<Stat> {
+    match result {
+        OpResult::Created { stat, .. } => *stat,
+        OpResult::DataSet(stat) => Some(*stat),
+        OpResult::Deleted | OpResult::Checked => None,
+    }
+}
+
+/// Handles the error of a write that was not applied. Waits for the next session or a throttling
+/// back-off if a retry can then succeed.
+pub(in crate::recipes) async fn wait_if_transient<T>(
+    retries: &RetryLoop<'_>,
+    error: Error,
+) -> Result<WriteAttempt<T>, Error> {
+    if let Error::TimedOut { .. } = error {
+        return Ok(WriteAttempt::TimedOut);
+    }
+    match ErrorClass::of(&error) {
+        ErrorClass::SessionOver => retries.next_session().await,
+        ErrorClass::Throttled => retries.back_off_after_throttling().await,
+        _ => Err(error),
+    }
+}
