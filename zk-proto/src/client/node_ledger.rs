@@ -3,12 +3,12 @@
 //! Suppose that a client releases a lock, and the servers are then restored from an older backup.
 //! The lock's node is back, but no guard owns it. This *orphan* would block other clients until the
 //! session ends. So after each reconnect, a background task deletes the session's nodes that a
-//! recipe has created and that are not in use. The ledger answers both questions:
+//! recipe has created and that are not in use. There are two kinds of nodes:
 //!
-//! | node | a recipe has created it if | it is in use while it has |
-//! |---|---|---|
-//! | with a GUID | the GUID ends with a *tag*, a keyed hash of the parent's path | an [`Ownership`] |
-//! | without | its [`Place`] and `czxid` match a record | a [`NodeReservation`] |
+//! * A *tagged name* has a GUID that ends with a keyed hash of the parent's path, so the name alone
+//!   shows that a recipe has created the node. It is in use while it has an [`Ownership`].
+//! * For other nodes, the ledger records where ([`Place`]) and at which zxids recipes have created
+//!   them. Such a node is in use while it has a [`NodeReservation`].
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -35,9 +35,9 @@ const MAX_PARENTS: usize = 2;
 pub(crate) enum Released {
     #[default]
     Nowhere,
-    /// Only nodes with tagged names, below these parents.
+    /// All released nodes had tagged names, and one of these parents.
     Below(Vec<String>),
-    /// Below too many parents, or without tagged names.
+    /// There were too many parents, or a node had no tagged name.
     Anywhere,
 }
 
@@ -179,7 +179,6 @@ impl NodeReservation {
         is_free.then(|| Self { shared: shared.clone(), session, created })
     }
 
-    /// Returns the node's `czxid`.
     pub(crate) fn created(&self) -> Zxid {
         self.created
     }

@@ -24,6 +24,19 @@ struct Rate {
     min_spacing: Duration,
 }
 
+impl Rate {
+    /// The default. Rechecks keep the session alive as pings would, so spacing and pause add up to
+    /// the ping interval: 1/6 + 1/12 = 1/4 of the session timeout.
+    fn in_place_of_pings(session_timeout: Duration) -> Self {
+        Self { min_spacing: session_timeout / 6, max_pause: session_timeout / 12 }
+    }
+
+    fn for_interval(interval: Duration) -> Self {
+        let max_pause = interval.max(MIN_INTERVAL);
+        Self { max_pause, min_spacing: max_pause / MAX_NODES_PER_INTERVAL }
+    }
+}
+
 impl Client {
     /// Returns the pause before a recipe's next recheck, or `None` if rechecks are off. It is
     /// random, so that clients which one event has woken do not all read at once.
@@ -64,17 +77,13 @@ impl Client {
         let config = state.session.config();
         let interval = config.recheck_interval?;
         // The default is a marker value, not a real interval.
-        if interval != Config::RECHECK_BY_HEARTBEATS {
-            let max_pause = interval.max(MIN_INTERVAL);
-            return Some(Rate { max_pause, min_spacing: max_pause / MAX_NODES_PER_INTERVAL });
+        if interval != Config::DEFAULT_RECHECK_INTERVAL {
+            return Some(Rate::for_interval(interval));
         }
         let session_timeout = match state.session.state() {
             State::Connected { timeout, .. } => *timeout,
             _ => config.session_timeout,
         };
-        // By default, rechecks take the place of pings. So spacing and pause add up to the ping
-        // interval: 1/6 + 1/12 = 1/4 of the session timeout.
-        let min_spacing = session_timeout / 6;
-        Some(Rate { max_pause: min_spacing / 2, min_spacing })
+        Some(Rate::in_place_of_pings(session_timeout))
     }
 }

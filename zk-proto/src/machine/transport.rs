@@ -4,13 +4,11 @@
 //! call of `Pump::turn`, and a *link* is one connection to one server.
 
 use core::time::Duration;
-use std::{
-    borrow::Cow,
-    io::{self, ErrorKind, IoSlice, Read, Write},
-};
+use std::io::{self, ErrorKind, Read, Write};
 
-use bytes::{Buf, BytesMut};
+use bytes::BytesMut;
 
+use super::write::write_and_flush;
 use crate::{Instant, LinkId, Links, Machine, Transmit};
 
 const READ_BYTES: usize = 16 * 1024;
@@ -23,14 +21,6 @@ const PAUSE_THRESHOLD: Duration = Duration::from_millis(100);
 /// The maximum number of reads in a turn after such a pause: enough for 8 MiB.
 const READS_AFTER_PAUSE: usize = (8 << 20) / READ_BYTES;
 
-/// Smaller chunks are copied into one write of up to this size.
-const COALESCED_BYTES: usize = 64 * 1024;
-
-/// Enough chunks to fill `COALESCED_BYTES`. Only payloads of 4 KiB or more get their own chunk, so
-/// that takes at most 16 payloads, each preceded by a chunk with its header.
-const MAX_CHUNKS_PER_WRITE: usize = 32;
-
-/// The stream and the buffers of one link.
 #[derive(Debug)]
 pub(super) struct Transport<S> {
     pub(super) link: LinkId,
@@ -172,43 +162,16 @@ struct ReadCounts {
 }
 
 impl ReadCounts {
+    /// A turn normally has few reads. But if the process was paused, it empties the socket first,
+    /// so that no request times out whose reply has already arrived.
     fn allow_another<M: Machine + ?Sized>(&self, machine: &M, now: Instant) -> bool {
         if self.total < MAX_READS_PER_TURN {
             return true;
         }
-        // After a pause, empty the socket, so that no request times out whose reply has arrived.
         let was_paused = || machine.poll_timeout().is_some_and(|due| due + PAUSE_THRESHOLD <= now);
         let may_have_backlog = self.short < MAX_READS_PER_TURN && self.total < READS_AFTER_PAUSE;
         may_have_backlog && was_paused()
     }
-}
-
-/// Writes all bytes, and flushes the stream. After an error, `bytes` has what is left to write.
-fn write_and_flush(stream: &mut impl Write, bytes: &mut Transmit) -> io::Result<()> {
-    while bytes.has_remaining() {
-        // A socket's `write_vectored` can raise `SIGPIPE`; its `write` does not.
-        match stream.write(&coalesce(bytes))? {
-            0 => return Err(ErrorKind::WriteZero.into()),
-            count => bytes.advance(count),
-        }
-    }
-    // A TLS stream accepts bytes that its socket has no room for yet.
-    stream.flush()
-}
-
-/// Returns the bytes for the next write in one piece.
-fn coalesce(bytes: &Transmit) -> Cow<'_, [u8]> {
-    let wanted = bytes.remaining().min(COALESCED_BYTES);
-    if bytes.chunk().len() >= wanted {
-        return Cow::Borrowed(bytes.chunk());
-    }
-    let mut chunks = [IoSlice::new(&[]); MAX_CHUNKS_PER_WRITE];
-    let count = bytes.chunks_vectored(&mut chunks);
-    let mut coalesced = Vec::with_capacity(wanted);
-    for chunk in &chunks[..count] {
-        coalesced.extend_from_slice(&chunk[..chunk.len().min(wanted - coalesced.len())]);
-    }
-    Cow::Owned(coalesced)
 }
 
 fn is_would_block(error: &io::Error) -> bool {

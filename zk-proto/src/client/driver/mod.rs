@@ -18,6 +18,7 @@ mod dns_cache;
 mod drive;
 mod driver_core;
 mod inet_diag;
+mod network;
 mod own_thread;
 mod pump_dialer;
 mod read_buffer;
@@ -39,8 +40,9 @@ pub use self::{
     dial::{DialError, dial},
     drive::drive,
     inet_diag::ask_inet_diag,
+    network::Network,
     own_thread::{DedicatedThread, OffersThread, OwnThread},
-    pump_dialer::{Network, PumpDialer},
+    pump_dialer::PumpDialer,
 };
 use super::state::shared::Shared;
 #[cfg(feature = "tls")]

@@ -5,59 +5,18 @@
 //!
 //! Not part of the API: the `Dialer` of `zk-blocking` adds threads and sockets to this.
 
-use core::{
-    net::SocketAddr,
-    pin::Pin,
-    task::{Context, Poll},
-    time::Duration,
-};
-use std::{
-    io::{self, Read, Write},
-    sync::{Arc, Mutex, MutexGuard, PoisonError},
-};
+use core::task::{Context, Poll};
+use std::io::{self, Read, Write};
 
 use super::{
     connection::{DialOutcome, Stage},
     connections::Connections,
-    dial::{DialError, Dialled, race},
-    dialer::Dialer,
-    service::listed_servers,
+    network::{Clock, Network, NetworkDialer},
 };
-use crate::{
-    Instant, LinkId, Machine, Next, Pump, Security, Server, Servers, client::adapter::no_service_lookup,
-    session::earliest,
-};
-
-/// How far the timeout of `Network::connect` exceeds the machine's deadline for the link. The
-/// machine must give up first, because only then is the address tried last in future.
-const CONNECT_MARGIN: Duration = Duration::from_secs(1);
+use crate::{Instant, LinkId, Machine, Next, Pump, Security, Server, session::earliest};
 
 const NOT_ENCRYPTED: &str = "TLS: the server requires TLS, but the loop does not encrypt: drive a `Driver` or a \
                              `tls::Secured`";
-
-type Boxed<T> = Pin<Box<dyn Future<Output = T> + Send>>;
-
-/// Lookups and connections for a [`PumpDialer`].
-pub trait Network: Clone + Send + Sync + 'static {
-    /// An open connection.
-    type Stream: Send;
-
-    /// As [`Io::resolve`](crate::client::Io::resolve).
-    fn resolve(self, server: Server) -> impl Future<Output = io::Result<Vec<SocketAddr>>> + Send + 'static;
-
-    /// As [`Io::resolve_service`](crate::client::Io::resolve_service).
-    fn resolve_service(self, service: Server) -> impl Future<Output = io::Result<Vec<Server>>> + Send + 'static {
-        core::future::ready(Err(no_service_lookup(&service.host)))
-    }
-
-    /// Opens a connection. Dropping the future normally cancels the attempt. An implementation that
-    /// cannot cancel it must give up after `timeout`.
-    fn connect(
-        self,
-        address: SocketAddr,
-        timeout: Duration,
-    ) -> impl Future<Output = io::Result<Self::Stream>> + Send + 'static;
-}
 
 /// Looks up and dials the servers that the machine of a pump wants.
 pub struct PumpDialer<N: Network> {
@@ -118,10 +77,11 @@ impl<N: Network> PumpDialer<N> {
     }
 
     fn next_deadline(&self, lookup_deadline: Option<Instant>) -> Option<Instant> {
-        let next_address_at = self.connections.dialer.clock.times().next_address_at;
+        let next_address_at = self.connections.dialer.clock.next_address_at();
         earliest([lookup_deadline, next_address_at, self.connections.srv_refresh_at()])
     }
 
+    /// Addresses that were silent are dialled last. Input on a link clears that mark.
     fn mark_address_answered(&mut self, answered: LinkId) {
         let Connections { link, probe, silent_addresses, .. } = &mut self.connections;
         for connection in link.iter().chain(probe.as_deref()).filter(|connection| connection.id == answered) {
@@ -178,82 +138,5 @@ impl<N: Network> PumpDialer<N> {
     fn is_opening(&self) -> bool {
         let mut connections = self.connections.link.iter().chain(self.connections.probe.as_deref());
         connections.any(|connection| matches!(connection.stage, Stage::Resolving(_) | Stage::Dialing { .. }))
-    }
-}
-
-/// Stands in for a runtime's timers: the dial futures read the loop's time here, and leave their
-/// next deadline.
-#[derive(Clone, Default)]
-struct Clock(Arc<Mutex<Times>>);
-
-#[derive(Default)]
-struct Times {
-    now: Instant,
-    /// When a dial is to try its server's next address. Recomputed in each turn.
-    next_address_at: Option<Instant>,
-    /// When the machine will have given up all links that are being opened.
-    links_deadline: Instant,
-}
-
-impl Clock {
-    fn times(&self) -> MutexGuard<'_, Times> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
-    fn begin_turn(&self, now: Instant, next: &Next) {
-        let mut times = self.times();
-        times.now = now;
-        times.next_address_at = None;
-        if let Next::Dial { timeout, .. } = next {
-            times.links_deadline = times.links_deadline.max(now + *timeout);
-        }
-    }
-
-    fn connect_timeout(&self) -> Duration {
-        let times = self.times();
-        times.links_deadline.saturating_since(times.now) + CONNECT_MARGIN
-    }
-
-    /// Needs no waker: `PumpDialer::turn` limits the loop's wait to the recorded deadline.
-    fn poll_timer(&self, deadline: Instant) -> Poll<()> {
-        let mut times = self.times();
-        if deadline <= times.now {
-            return Poll::Ready(());
-        }
-        times.next_address_at = earliest([times.next_address_at, Some(deadline)]);
-        Poll::Pending
-    }
-}
-
-#[derive(Clone)]
-struct NetworkDialer<N> {
-    network: N,
-    clock: Clock,
-}
-
-impl<N: Network> Dialer for NetworkDialer<N> {
-    type Stream = (Server, N::Stream);
-    type LookUp = Boxed<io::Result<Vec<SocketAddr>>>;
-    type LookUpService = Boxed<io::Result<Servers>>;
-    type Dial = Boxed<Result<Dialled<Self::Stream>, DialError>>;
-
-    fn look_up(&self, server: Server) -> Self::LookUp {
-        Box::pin(self.network.clone().resolve(server))
-    }
-
-    fn look_up_service(&self, service: Server) -> Self::LookUpService {
-        let records = self.network.clone().resolve_service(service);
-        Box::pin(async { listed_servers(records.await?) })
-    }
-
-    fn dial(&self, server: Server, addresses: Vec<SocketAddr>) -> Self::Dial {
-        let Self { network, clock } = self.clone();
-        Box::pin(async move {
-            let connect = |address| network.clone().connect(address, clock.connect_timeout());
-            // Dials the addresses with staggered starts. The first to connect wins.
-            let Dialled { stream, address, silent } =
-                race(addresses, connect, || clock.times().now, |_, deadline| clock.poll_timer(deadline)).await?;
-            Ok(Dialled { stream: (server, stream), address, silent })
-        })
     }
 }

@@ -2,8 +2,7 @@
 //!
 //! Before it sleeps, the driver checks which connections (links) are wanted, and its next deadline.
 //! It releases the lock after each check. If a caller then submits a request with an earlier
-//! deadline, the driver would oversleep. So such changes are counted, and each check records the
-//! count that it has seen.
+//! deadline, the driver would oversleep. So a change marks both checks as outdated.
 
 use core::task::Waker;
 
@@ -14,12 +13,10 @@ use crate::{Instant, LinkId, Machine};
 pub(super) struct DriverSleep {
     /// `Some` while the driver sleeps.
     waker: Option<Waker>,
-    /// Counts the calls of `wake_driver` that found the driver awake.
-    changes: u64,
-    // The value of `changes` when the driver last took each of these steps.
-    changes_at_sleep_attempt: u64,
-    changes_at_link_check: u64,
-    changes_at_deadline_check: u64,
+    /// Whether a caller has changed the state since the driver last tried to sleep.
+    has_changed: bool,
+    is_link_check_outdated: bool,
+    is_deadline_check_outdated: bool,
 }
 
 impl ClientState {
@@ -29,21 +26,24 @@ impl ClientState {
     pub(crate) fn wake_driver(&mut self, wakes: &mut DeferredWakes) {
         match self.driver.waker.take() {
             Some(driver) => wakes.wake(Some(driver)),
-            None => self.driver.changes += 1,
+            None => {
+                self.driver.has_changed = true;
+                self.driver.is_link_check_outdated = true;
+                self.driver.is_deadline_check_outdated = true;
+            }
         }
     }
 
-    /// Returns whether the driver's links are the wanted ones.
     #[inline]
     pub(crate) fn links_match(&mut self, link: Option<LinkId>, probe: Option<LinkId>) -> bool {
-        self.driver.changes_at_link_check = self.driver.changes;
+        self.driver.is_link_check_outdated = false;
         self.session.links_match(link, probe)
     }
 
     /// Returns when the driver has to call `handle_timeout`.
     #[inline]
     pub(crate) fn poll_timeout(&mut self) -> Option<Instant> {
-        self.driver.changes_at_deadline_check = self.driver.changes;
+        self.driver.is_deadline_check_outdated = false;
         self.deadline()
     }
 
@@ -58,15 +58,10 @@ impl ClientState {
     /// Returns whether the driver may sleep, and if so stores its waker.
     #[inline]
     pub(crate) fn try_park_driver(&mut self, waker: &mut Option<Waker>) -> bool {
-        let driver = &mut self.driver;
-        let has_changed = driver.changes_at_sleep_attempt != driver.changes;
-        driver.changes_at_sleep_attempt = driver.changes;
-        let are_checks_outdated =
-            driver.changes_at_link_check != driver.changes || driver.changes_at_deadline_check != driver.changes;
-        if has_changed && (are_checks_outdated || self.session.has_output()) {
-            return false;
-        }
-        if self.task_queue.has_runnable() {
+        let has_changed = core::mem::take(&mut self.driver.has_changed);
+        let is_check_outdated = self.driver.is_link_check_outdated || self.driver.is_deadline_check_outdated;
+        let has_missed_work = has_changed && (is_check_outdated || self.session.has_output());
+        if has_missed_work || self.task_queue.has_runnable() {
             return false;
         }
         core::mem::swap(&mut self.driver.waker, waker);

@@ -3,22 +3,15 @@
 //! The client reads no clock. A timer is made with a duration, which starts when the driver next
 //! passes in the time; until then, the driver's deadline is immediate.
 //!
-//! An ACL can make a server withhold a watch event, so recipes periodically *recheck* the nodes
-//! that they watch. To limit the rate of these reads, their timers run one after another, from
-//! `recheck_queue`. Caches first wait in `cache_queue`, which admits one of them at a time. So a
-//! lock that comes after 100 caches waits for one of them, not for all.
-//!
-//! ```text
-//! cache_queue ──► recheck_queue ──► unstarted ──► running ──► fired
-//!      ▲               ▲                ▲            ▲
-//! CacheRecheck      Recheck             In           At
-//! ```
+//! Timers that pace the periodic reads of recipes (*rechecks*) run one at a time. They wait for
+//! their turn in a [`RecheckQueue`].
 
 use core::{task::Waker, time::Duration};
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 
 use super::{
     deferred_wakes::DeferredWakes,
+    recheck_queue::{RecheckQueue, Ticket},
     shared::Readiness,
     slots::{Key, Slots},
 };
@@ -31,24 +24,18 @@ pub(crate) struct Timers(Option<Box<Table>>);
 #[derive(Debug, Default)]
 struct Table {
     slots: Slots<Timer>,
-    /// The started timers, ordered by deadline.
     running: BTreeSet<(Instant, Key)>,
     /// Timers to start when the driver next passes in the time. May include cancelled ones.
     unstarted: Vec<Key>,
-    /// Recheck timers by position. Only the first one runs.
-    recheck_queue: BTreeMap<u64, Key>,
-    /// `CacheRecheck` timers by position. Only the first one is also in `recheck_queue`.
-    cache_queue: BTreeMap<u64, Key>,
+    rechecks: RecheckQueue,
     lapse_timers: BTreeSet<Key>,
 }
 
 #[derive(Debug)]
 struct Timer {
     when: When,
-    /// Its key in `recheck_queue`, until it fires.
-    recheck_position: Option<u64>,
-    /// Its key in `cache_queue`, until it fires.
-    cache_position: Option<u64>,
+    /// `Some` while the timer is in `rechecks`.
+    ticket: Option<Ticket>,
     waker: Option<Waker>,
 }
 
@@ -83,15 +70,10 @@ impl Timers {
 
     pub(crate) fn start(&mut self, when: When) -> Key {
         let table = self.0.get_or_insert_default();
-        let cache_position = matches!(when, When::CacheRecheck(_)).then(|| next_position(&table.cache_queue));
-        let key = table.slots.insert(Timer { when, recheck_position: None, cache_position, waker: None });
-        if let Some(position) = cache_position {
-            table.cache_queue.insert(position, key);
-        }
+        let key = table.slots.insert(Timer { when, ticket: None, waker: None });
         match when {
             When::In(_) => table.unstarted.push(key),
-            When::Recheck(_) => table.enqueue_recheck(key),
-            When::CacheRecheck(_) => table.enqueue_first_cache(),
+            When::Recheck(_) | When::CacheRecheck(_) => table.enqueue_recheck(key),
             When::At(at) => _ = table.running.insert((at, key)),
             When::Lapse => _ = table.lapse_timers.insert(key),
             When::Suspended(_) | When::Fired => {}
@@ -146,7 +128,9 @@ impl Timers {
             table.running.remove(&(at, key));
         }
         table.lapse_timers.remove(&key);
-        table.leave_queues(timer.recheck_position, timer.cache_position);
+        if let Some(ticket) = timer.ticket {
+            table.end_recheck(ticket);
+        }
         wakes.discard(timer.waker);
         if table.slots.len() == 0 {
             self.0 = None;
@@ -160,7 +144,6 @@ impl Timers {
         if table.unstarted.is_empty() { table.running.first().map(|(at, _)| *at) } else { Some(now) }
     }
 
-    /// Starts the new timers and fires those that are due.
     pub(crate) fn handle_timeout(&mut self, now: Instant, wakes: &mut DeferredWakes) {
         let Some(table) = &mut self.0 else { return };
         table.start_unstarted(now);
@@ -193,49 +176,31 @@ impl Table {
             if let Some(timer) = self.slots.get_mut(key) {
                 timer.when = When::Fired;
                 wakes.wake(timer.waker.take());
-                let recheck_position = timer.recheck_position.take();
-                let cache_position = timer.cache_position.take();
-                self.leave_queues(recheck_position, cache_position);
+                if let Some(ticket) = timer.ticket.take() {
+                    self.end_recheck(ticket);
+                }
             }
         }
     }
 
+    fn enqueue_recheck(&mut self, key: Key) {
+        let Some(timer) = self.slots.get_mut(key) else { return };
+        let is_cache = matches!(timer.when, When::CacheRecheck(_));
+        timer.ticket = Some(if is_cache { self.rechecks.push_cache(key) } else { self.rechecks.push(key) });
+        self.start_first_recheck();
+    }
+
+    fn end_recheck(&mut self, ticket: Ticket) {
+        self.rechecks.remove(ticket);
+        self.start_first_recheck();
+    }
+
     fn start_first_recheck(&mut self) {
-        let Some((_, &key)) = self.recheck_queue.first_key_value() else { return };
+        let Some(key) = self.rechecks.first() else { return };
         let Some(timer) = self.slots.get_mut(key) else { return };
         if let When::Recheck(duration) | When::CacheRecheck(duration) = timer.when {
             timer.when = When::In(duration);
             self.unstarted.push(key);
         }
     }
-
-    /// Appends a timer to `recheck_queue`, unless it is already there.
-    fn enqueue_recheck(&mut self, key: Key) {
-        let Some(timer) = self.slots.get_mut(key) else { return };
-        let recheck_position = *timer.recheck_position.get_or_insert(next_position(&self.recheck_queue));
-        self.recheck_queue.insert(recheck_position, key);
-        self.start_first_recheck();
-    }
-
-    fn enqueue_first_cache(&mut self) {
-        if let Some((_, &key)) = self.cache_queue.first_key_value() {
-            self.enqueue_recheck(key);
-        }
-    }
-
-    /// Removes a fired or cancelled timer from both queues, and starts the next one.
-    fn leave_queues(&mut self, recheck_position: Option<u64>, cache_position: Option<u64>) {
-        if let Some(recheck_position) = recheck_position {
-            self.recheck_queue.remove(&recheck_position);
-            self.start_first_recheck();
-        }
-        if let Some(cache_position) = cache_position {
-            self.cache_queue.remove(&cache_position);
-            self.enqueue_first_cache();
-        }
-    }
-}
-
-fn next_position(queue: &BTreeMap<u64, Key>) -> u64 {
-    queue.last_key_value().map_or(0, |(last, _)| last + 1)
 }

@@ -30,17 +30,16 @@ use crate::{
 
 const MAX_REPLIES_PER_STEP: usize = 1024;
 
-/// A read that was sent, and whose reply the engine has not taken yet.
 pub(super) struct ReadInFlight {
     /// The mirror's record of what is being read.
     pending: PendingRead,
     /// The number of the connection on which the read was sent.
     connection_number: u32,
     response: Read,
+    /// Whether an `exists` was sent in place of a quarantined read.
     is_probe: bool,
 }
 
-/// The result of a [`ReadInFlight`].
 pub(super) struct Reply {
     pub(super) pending: PendingRead,
     pub(super) connection_number: u32,
@@ -61,28 +60,20 @@ impl Engine {
             let reads = mirror.take_reads(limit).into_iter();
             reads.map(|pending| (mirror.read_mode(&pending), mirror.wants_data(&pending), pending)).collect()
         });
-        for (read_mode, wants_data, pending) in reads {
-            // The read of a node that is known to be deleted sends nothing, so it needs no probe.
-            let is_probe = read_mode != ReadMode::Deleted && self.quarantine.is_suspended(&self.client, &pending);
-            let response = if is_probe {
-                Read::Stat(self.client.exists(&pending.path).send())
-            } else {
-                Read::send(
-                    &self.client,
-                    &pending.path,
-                    pending.read_kind,
-                    read_mode,
-                    wants_data,
-                    self.resend_watched_reads,
-                )
-            };
-            self.reads.push_back(ReadInFlight {
-                pending,
-                connection_number: self.connection_number,
-                response,
-                is_probe,
-            });
+        for (mode, wants_data, pending) in reads {
+            self.send_read(pending, mode, wants_data);
         }
+    }
+
+    fn send_read(&mut self, pending: PendingRead, mode: ReadMode, wants_data: bool) {
+        // The read of a node that is known to be deleted sends nothing, so it needs no probe.
+        let is_probe = mode != ReadMode::Deleted && self.quarantine.is_suspended(&self.client, &pending);
+        let response = if is_probe {
+            Read::Stat(self.client.exists(&pending.path).send())
+        } else {
+            Read::send(&self.client, &pending.path, pending.read_kind, mode, wants_data, self.resend_watched_reads)
+        };
+        self.reads.push_back(ReadInFlight { pending, connection_number: self.connection_number, response, is_probe });
     }
 
     /// Moves the completed reads from `reads` to `replies`. If none has completed, the next reply

@@ -28,6 +28,7 @@ use crate::{
 struct ReplySummary {
     progress: Progress,
     is_throttled: bool,
+    /// Whether a reply lists more than `LONG_LIST` children.
     has_long_list: bool,
 }
 
@@ -71,7 +72,7 @@ impl Engine {
         }
     }
 
-    /// Lets a call of `synced` or `add_auth` cut the back-off short.
+    /// Ends the back-off early if the program calls the cache's `synced`, or adds credentials.
     fn listen_for_early_retry(&mut self) {
         self.early_retry.get_or_insert_with(|| {
             let client = self.client.clone();
@@ -145,7 +146,7 @@ impl Engine {
             None => summary.has_long_list && self.is_children_cache() && self.is_connected,
             // The client can read the root again, so it may be allowed to watch the root too.
             Some(FallbackReason::Denied) => summary.progress == Progress::RootReadableAgain,
-            // No reply ends these fallbacks to one-shot watches. A timer ends the second.
+            // The server has no recursive watches, or a timer decides when to try one again.
             Some(FallbackReason::Unsupported | FallbackReason::IrrelevantEvents(_)) => false,
         }
     }

@@ -4,23 +4,26 @@
 //! [removal](super::removals) of `/old` waits for the additions that are pending, such as the read
 //! of `/new`. These are *awaited*; additions that are queued later are not.
 //!
-//! To begin a wait without visiting each read, every addition stores a [`Generation`]. A wait
+//! To begin a wait without visiting each read, every addition stores a generation number. A wait
 //! advances the current generation, and all reads of older generations are awaited.
 
 #[derive(Clone, Copy, Debug, Default)]
 pub(super) struct Additions {
     pending: usize,
     awaited: usize,
-    current: Generation,
+    generation: u32,
     /// Changes with each wait, so that the cache restarts its timeout.
     wait_id: u32,
     /// Whether the current wait has had its one [extension](Self::extend_wait).
     is_extended: bool,
 }
 
-/// Each pending read stores an `Option<Generation>`, which is `None` if it is not an addition.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub(super) struct Generation(u32);
+/// What each pending read stores.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Registration {
+    NotAnAddition,
+    Generation(u32),
+}
 
 impl Additions {
     pub(super) fn is_empty(&self) -> bool {
@@ -35,8 +38,8 @@ impl Additions {
         self.awaited == self.pending
     }
 
-    pub(super) fn is_awaited(&self, generation: Option<Generation>) -> bool {
-        generation.is_some_and(|generation| generation != self.current)
+    pub(super) fn is_awaited(&self, read: Registration) -> bool {
+        matches!(read, Registration::Generation(generation) if generation != self.generation)
     }
 
     pub(super) fn wait_id(&self) -> u32 {
@@ -59,33 +62,33 @@ impl Additions {
     }
 
     fn await_all(&mut self) {
-        self.current = Generation(self.current.0.wrapping_add(1));
+        self.generation = self.generation.wrapping_add(1);
         self.awaited = self.pending;
     }
 
     /// Counts a read as an addition of the current generation, unless it is counted already.
-    pub(super) fn insert(&mut self, generation: &mut Option<Generation>) {
-        if generation.is_none() {
-            *generation = Some(self.current);
+    pub(super) fn insert(&mut self, read: &mut Registration) {
+        if *read == Registration::NotAnAddition {
+            *read = Registration::Generation(self.generation);
             self.pending += 1;
         }
     }
 
     /// Counts a read as an awaited addition, by putting it into the previous generation.
-    pub(super) fn insert_awaited(&mut self, generation: &mut Option<Generation>) {
-        self.remove(generation);
-        *generation = Some(Generation(self.current.0.wrapping_sub(1)));
+    pub(super) fn insert_awaited(&mut self, read: &mut Registration) {
+        self.remove(read);
+        *read = Registration::Generation(self.generation.wrapping_sub(1));
         self.pending += 1;
         self.awaited += 1;
     }
 
-    pub(super) fn remove(&mut self, generation: &mut Option<Generation>) {
-        if self.is_awaited(*generation) {
+    pub(super) fn remove(&mut self, read: &mut Registration) {
+        if self.is_awaited(*read) {
             self.awaited -= 1;
         }
-        if generation.is_some() {
+        if *read != Registration::NotAnAddition {
             self.pending -= 1;
         }
-        *generation = None;
+        *read = Registration::NotAnAddition;
     }
 }

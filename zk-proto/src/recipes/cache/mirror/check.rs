@@ -23,31 +23,37 @@ impl Mirror {
         if self.errors.contains_key(path) {
             return;
         }
-        let latest_reload = self.pending_reads.resync_id();
-        match (self.nodes.get_mut(path), reply) {
-            (Some(stored), Ok(Some(stat))) if stored.node.stat.czxid == stat.czxid => {
-                // A cache of only a node's descendants still depends on that node's ACL.
-                let is_acl_only = self.scope.is_hidden_root(path);
-                let is_node_outdated =
-                    if is_acl_only { stat.aversion != stored.acl_version } else { !stored.matches_stat(stat) };
-                // The cache reloads its child lists after a reconnect, for example.
-                let is_list_reloading = stored.list.checked_in_resync != latest_reload;
-                let is_list_outdated = !is_list_reloading && !stored.list.is_current_for(stat);
+        match reply {
+            Ok(Some(stat)) => self.reread_if_outdated(path, stat),
+            // The node was deleted.
+            Ok(None) if self.contains(path) => self.queue_read(path, ReadKind::Node),
+            // The node has become unreadable. A read records that error.
+            Err(Error::Server(ErrorCode::NoAuth)) => self.queue_read(path, ReadKind::Node),
+            Ok(None) | Err(_) => {}
+        }
+    }
 
-                if is_list_outdated && self.scope.includes_children_of(path) {
-                    stored.list.reset(stat);
-                    self.queue_read(path, ReadKind::Children);
-                }
-                if is_node_outdated {
-                    self.queue_read(path, ReadKind::Node);
-                }
-            }
-            // The node was deleted, replaced or created, or has become unreadable.
-            (Some(_), Ok(_)) | (None, Ok(Some(_))) | (_, Err(Error::Server(ErrorCode::NoAuth))) => {
-                self.queue_read(path, ReadKind::Node);
-            }
-            // The node is still missing, or `exists` has failed.
-            (None, Ok(None)) | (_, Err(_)) => {}
+    fn reread_if_outdated(&mut self, path: &Arc<str>, stat: &Stat) {
+        let Some(stored) = self.nodes.get_mut(path).filter(|stored| stored.node.stat.czxid == stat.czxid) else {
+            // The node is new, or was recreated.
+            return self.queue_read(path, ReadKind::Node);
+        };
+        let is_node_outdated = if self.scope.is_hidden_root(path) {
+            // The data of this root is not cached, but its ACL decides who may list its children.
+            stat.aversion != stored.acl_version
+        } else {
+            !stored.matches_stat(stat)
+        };
+        // A resync, as after a reconnect, rereads the tree. Skip lists that it has yet to check.
+        let is_list_loaded = stored.list.checked_in_resync == self.pending_reads.resync_id();
+        let is_list_outdated = is_list_loaded && !stored.list.is_current_for(stat);
+
+        if is_list_outdated && self.scope.includes_children_of(path) {
+            stored.list.reset(stat);
+            self.queue_read(path, ReadKind::Children);
+        }
+        if is_node_outdated {
+            self.queue_read(path, ReadKind::Node);
         }
     }
 }

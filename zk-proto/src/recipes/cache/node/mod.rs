@@ -1,5 +1,6 @@
 //! A cache of one node, which need not exist.
 
+mod read;
 mod task;
 
 use std::sync::Arc;

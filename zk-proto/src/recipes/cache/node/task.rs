@@ -8,35 +8,25 @@ use std::{
     sync::Arc,
 };
 
-use super::{NodeState, NodeView};
+use super::{
+    NodeState, NodeView,
+    read::{NodeRead, read},
+};
 use crate::{
-    client::{Background, Client, Error, Sleep, States},
-    code::ErrorCode,
-    recipes::{
-        cache::REQUEST_BYTES,
-        support::{
-            futures::first,
-            observable::Publisher,
-            recheck::CheckedWatcher,
-            retry::{
-                backoff::Backoff,
-                trigger::{NO_AUTH, RetryTrigger},
-            },
-            revision::Revision,
+    client::{Background, Error, Sleep, States},
+    recipes::support::{
+        futures::first,
+        observable::Publisher,
+        recheck::CheckedWatcher,
+        retry::{
+            backoff::Backoff,
+            trigger::{NO_AUTH, RetryTrigger},
         },
     },
-    record::Stat,
     session::State,
 };
 
 type Read = Pin<Box<dyn Future<Output = Result<NodeRead, Error>> + Send>>;
-
-/// The result of a read, with the watch that it has set.
-enum NodeRead {
-    Node(NodeState, CheckedWatcher),
-    /// The client may not read the node, but may watch it.
-    Denied(Error, CheckedWatcher),
-}
 
 /// What the task waits for, besides the session's states.
 enum Waiting {
@@ -72,7 +62,6 @@ struct Task {
     client: Background,
     is_connected: bool,
     backoff: Backoff,
-    /// The number of consecutive reads that were lost to a disconnect.
     lost_reads: u32,
 }
 
@@ -112,15 +101,12 @@ pub(super) async fn run(
             }
             Input::ReadAgain => task.start_read(None, waiting),
             Input::NodeRead(Ok(read)) => task.handle_reply(read),
+            Input::NodeRead(Err(Error::Lost)) => task.handle_lost_read(),
             Input::SessionOver | Input::NodeRead(Err(Error::Ended { .. })) => {
                 task.lost_reads = 0;
                 Waiting::Connection
             }
-            Input::NodeRead(Err(Error::Lost)) => task.handle_lost_read(),
-            Input::NodeRead(Err(error)) => {
-                task.publish_error(error);
-                Waiting::Change { watcher: None, retry: Some(task.backoff.wait(&task.client)) }
-            }
+            Input::NodeRead(Err(error)) => task.retry_later(error, None),
         };
     }
 }
@@ -155,11 +141,13 @@ impl Task {
                 self.update_view(|view| *view = NodeView { node, is_stale: !self.is_connected, trouble: None });
                 Waiting::Change { watcher: Some(watcher), retry: None }
             }
-            NodeRead::Denied(error, watcher) => {
-                self.publish_error(error);
-                Waiting::Change { watcher: Some(watcher), retry: Some(self.backoff.wait(&self.client)) }
-            }
+            NodeRead::Denied(error, watcher) => self.retry_later(error, Some(watcher)),
         }
+    }
+
+    fn retry_later(&mut self, error: Error, watcher: Option<CheckedWatcher>) -> Waiting {
+        self.publish_error(error);
+        Waiting::Change { watcher, retry: Some(self.backoff.wait(&self.client)) }
     }
 
     fn handle_lost_read(&mut self) -> Waiting {
@@ -237,44 +225,5 @@ async fn wait_for_change(watcher: &mut Option<CheckedWatcher>, sleep: &mut Optio
     first! {
         event = event => event.map_or(Input::SessionOver, |_| Input::ReadAgain),
         slept = pause => slept.map_or(Input::SessionOver, |()| Input::ReadAgain),
-    }
-}
-
-/// Reads the node and sets a watch on it, whether or not it exists.
-async fn read(client: &Client, path: &str, cached: Option<NodeState>) -> Result<NodeRead, Error> {
-    // If fetching the cached data again costs more bytes than an `exists`, compare the `Stat`
-    // first. If the `Stat` differs, keep the watch of that `exists` until the read below has set
-    // its own.
-    let _exists_watcher = match cached {
-        Some(NodeState::Present { data, stat: known }) if data.len() > REQUEST_BYTES => {
-            let (stat, watcher) = client.exists(path).watch().await?;
-            let is_same = |stat: &Stat| Revision::of(stat) == Revision::of(&known) && stat.aversion == known.aversion;
-            if let Some(stat) = stat.filter(is_same) {
-                let watcher = CheckedWatcher::of_cached(client, path, Some(stat), watcher);
-                return Ok(NodeRead::Node(NodeState::Present { data, stat }, watcher));
-            }
-            Some(watcher)
-        }
-        Some(_) | None => None,
-    };
-    loop {
-        let denial = match client.get_data(path).watch_copied().await {
-            Ok((data, stat, watcher)) => {
-                let watcher = CheckedWatcher::of_cached(client, path, Some(stat), watcher);
-                return Ok(NodeRead::Node(NodeState::Present { data, stat }, watcher));
-            }
-            // Only `exists` can watch a missing node.
-            Err(Error::Server(ErrorCode::NoNode)) => None,
-            Err(error @ Error::Server(ErrorCode::NoAuth)) => Some(error),
-            Err(error) => return Err(error),
-        };
-        let (stat, watcher) = client.exists(path).watch().await?;
-        let watcher = CheckedWatcher::of_cached(client, path, stat, watcher);
-        match (stat, denial) {
-            (None, _) => return Ok(NodeRead::Node(NodeState::Absent, watcher)),
-            (Some(_), Some(error)) => return Ok(NodeRead::Denied(error, watcher)),
-            // The node was created between the two requests.
-            (Some(_), None) => {}
-        }
     }
 }

@@ -1,0 +1,72 @@
+//! What recipes need to size their transactions, and to recover from a write whose reply is lost.
+
+use core::time::Duration;
+
+use super::Client;
+use crate::session::late_writes::{Stall, WriteMark};
+
+/// How long the client stops combining writes into transactions after such a batch was lost in a
+/// disconnect. The size of the batch may have caused the disconnect.
+const LOST_BATCH_COOLDOWN: Duration = Duration::from_secs(60);
+
+impl Client {
+    /// Returns the maximum size of a request, and an estimate of the bytes that the session's
+    /// authenticated ids add to an ACL.
+    pub(crate) fn write_sizes(&self) -> (usize, usize) {
+        self.session_ref.shared.lock().session.write_sizes()
+    }
+
+    /// Servers keep recent transactions in memory, so recipes limit their average size. `change`
+    /// gets the credit: the bytes by which recent transactions have stayed below that limit.
+    pub(crate) fn with_write_credit<T>(&self, change: impl FnOnce(&mut u32) -> T) -> T {
+        change(&mut self.session_ref.shared.lock().recipes.write_credit)
+    }
+
+    pub(crate) fn may_combine_writes(&self) -> bool {
+        let state = self.session_ref.shared.lock();
+        let Some(lost_at) = state.recipes.batch_lost_at else { return true };
+        state.now() >= lost_at + LOST_BATCH_COOLDOWN
+    }
+
+    /// Records that a batch was lost in a disconnect.
+    pub(crate) fn suspend_write_combining(&self) {
+        let mut state = self.session_ref.shared.lock();
+        state.recipes.batch_lost_at = Some(state.now());
+    }
+
+    /// Returns a mark to take before a write, and to pass to [`stall_since`](Self::stall_since) if
+    /// its reply is lost. Only the module `lost_write` may use it.
+    pub(crate) fn write_mark(&self) -> WriteMark {
+        self.session_ref.shared.lock().session.write_mark()
+    }
+
+    /// A server that hangs may still apply a write after the client has left it. Returns the latest
+    /// such stall that affects writes since `mark`. Only the module `lost_write` may use it.
+    pub(crate) fn stall_since(&self, mark: WriteMark) -> Option<Stall> {
+        self.session_ref.shared.lock().session.stall_since(mark)
+    }
+
+    /// Returns whether any caller got a successful reply to the create of this ephemeral node. If
+    /// so, the node does not come from a lost write that a stalled server has delivered late.
+    pub(crate) fn has_created(&self, path: &str, created: crate::Zxid) -> bool {
+        self.session_ref.shared.lock().session.has_created(&self.root.to_server(path), created)
+    }
+
+    /// Deletes a receipt: an ephemeral node that a transaction creates to show that it was applied.
+    ///
+    /// The delete skips the send queue, so that receipts do not pile up. It is sent only once, and
+    /// only if the session has many ephemeral nodes, so the recipe must delete the receipt too.
+    pub(crate) fn delete_receipt_early(&self, path: &str) {
+        self.session_ref.shared.with(|state, wakes| {
+            if state.session.wants_early_deletes() {
+                state.session.delete_receipt_early(&self.root().to_server(path));
+                state.wake_driver(wakes);
+            }
+        });
+    }
+
+    /// Counts a write that a recipe cannot retry, because the program has asked to close.
+    pub(crate) fn count_abandoned_write(&self) {
+        self.session_ref.shared.lock().session.count_abandoned_write();
+    }
+}

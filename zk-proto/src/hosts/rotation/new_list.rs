@@ -1,0 +1,94 @@
+//! Applies a new server list, and decides whether the client stays with its server.
+//!
+//! Some clients move to even out the load: see [`migration`](crate::hosts::migration).
+
+use alloc::{boxed::Box, vec::Vec};
+
+use super::Rotation;
+use crate::{
+    Servers,
+    hosts::migration::{Decision, ListSizes, Migration},
+    rng::Rng,
+};
+
+/// The indices of a new list, by whether the old list had the server too.
+struct ListChange {
+    kept: Vec<usize>,
+    added: Vec<usize>,
+}
+
+impl Rotation {
+    /// Replaces the server list, and returns whether the client must move.
+    ///
+    /// To move, the caller leaves the current server, connected or not, and dials the one that
+    /// `next` returns. A client stays only with a server that is in the new list too.
+    pub(crate) fn replace(&mut self, list: &Servers, rng: &mut Rng) -> bool {
+        // The index of this client's server in the old list. A client without a current server
+        // counts as connected to the one that it is about to dial. `None` before the first dial.
+        let old_index = self.current.or(self.next_override).or_else(|| self.next_in_migration(rng));
+
+        let new = Self::new(list, rng).with_preference(self.preference.clone());
+        let old = core::mem::replace(self, new);
+        let change = self.inherit_dial_history(&old);
+
+        let Some(old_index) = old_index else { return false };
+        self.stay_or_move(&old, old_index, change, rng)
+    }
+
+    /// Decides whether the client keeps the server at `old_index`. Returns true if it must move.
+    fn stay_or_move(&mut self, old: &Self, old_index: usize, change: ListChange, rng: &mut Rng) -> bool {
+        let ListChange { kept, added } = change;
+        let lists = ListSizes { old: old.len(), new: self.len(), kept: kept.len() };
+        let new_index = self.find(&old.servers[old_index].server);
+        let decision = if self.preferred_count == 0 {
+            lists.decide(new_index, rng)
+        } else {
+            // A preference outranks an even load, so there is no migration. A client whose server
+            // was removed starts again with the preferred servers.
+            let Some(new_index) = new_index else { return true };
+            Decision::Stay(new_index)
+        };
+        match decision {
+            Decision::Stay(index) => {
+                self.stay_with(index, old);
+                false
+            }
+            Decision::Move { odds_of_added } => {
+                self.migration = Some(Box::new(Migration::new(odds_of_added, added, kept)));
+                true
+            }
+        }
+    }
+
+    fn stay_with(&mut self, index: usize, old: &Self) {
+        if old.current.is_none() {
+            // The client was only about to dial this server, so it must still do that.
+            self.next_override = Some(index);
+            return;
+        }
+        self.current = Some(index);
+        self.next_override = old.next_override.and_then(|old_index| self.find(&old.servers[old_index].server));
+    }
+
+    /// Copies the dial count, and what `old` knows of the servers that are in both lists.
+    fn inherit_dial_history(&mut self, old: &Self) -> ListChange {
+        let mut kept = Vec::new();
+        let mut added = Vec::new();
+        for (index, state) in self.servers.iter_mut().enumerate() {
+            match old.find(&state.server) {
+                Some(known) => {
+                    // Keep the server's dial history, but take its TLS setting from the new list.
+                    let security = state.server.security;
+                    *state = old.servers[known].clone();
+                    state.server.security = security;
+                    kept.push(index);
+                }
+                None => added.push(index),
+            }
+        }
+        // New servers restart the back-off. The count drops to 1, because 0 means "connected".
+        self.dials_since_connect =
+            if added.is_empty() { old.dials_since_connect } else { old.dials_since_connect.min(1) };
+        ListChange { kept, added }
+    }
+}
