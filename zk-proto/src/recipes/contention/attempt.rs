@@ -6,28 +6,18 @@
 //!
 //! With the optional [fast handover](super::handover), a waiter watches the second node ahead
 //! instead. It thus learns in advance that it is next, and needs no list when the holder leaves.
-//!
-//! Nodes can be *tied*: they get the same sequence number once the server's counter is exhausted.
-//! The node with the lower `czxid` is then ahead.
-
-use std::sync::OnceLock;
 
 use super::{
-    Acquired, Contender, ContenderQueue, PendingTry, WhenBusy,
+    Acquired, ContenderQueue, PendingTry, WhenBusy,
     handover::{WaitOutcome, Watches},
-    order::{self, Ahead, Place},
+    listing::proves_own_node_exists,
+    order::{self, Ahead},
+    position::{Position, TieBreak},
 };
 use crate::{
     SessionId,
     client::Error,
-    code::ErrorCode,
-    recipes::support::{
-        cleanup::{child, with_dummy_sequence},
-        futures::join,
-        orphans::new_node_guid,
-        protected::{self, OwnNode},
-        session::retry_in_session,
-    },
+    recipes::support::{cleanup::with_dummy_sequence, futures::join, orphans::new_node_guid, protected::OwnNode},
     request::Children,
 };
 
@@ -39,27 +29,10 @@ pub(super) enum JoinOutcome {
     Removed,
 }
 
-/// Handles the deletion of `own` by another client: the node needs no cleanup any more.
-fn removed(own: OwnNode) -> JoinOutcome {
+/// Skips the delete that dropping `own` would send.
+fn already_deleted(own: OwnNode) -> JoinOutcome {
     own.forget();
     JoinOutcome::Removed
-}
-
-enum Position<'a> {
-    Missing,
-    First,
-    After(&'a str),
-    /// The node seems to be first, but a tied node was deleted after the list was read. If that was
-    /// a write lock, its holder may have replaced it with a read lock that the list does not show.
-    ListOutdated,
-}
-
-#[derive(Clone, Copy, PartialEq, Eq)]
-enum TieBreak {
-    ReadCzxids,
-    /// The previous reads found no older tied node. Reading again would cost another list for each
-    /// tied waiter that leaves.
-    AssumeOwnIsOldest,
 }
 
 impl ContenderQueue {
@@ -85,7 +58,7 @@ impl ContenderQueue {
             Some(names) if proves_own_node_exists(&names, &own) => Some(names),
             Some(_) | None => self.list(session, &own).await?,
         };
-        let Some(names) = names else { return Ok(removed(own)) };
+        let Some(names) = names else { return Ok(already_deleted(own)) };
         self.wait_until_first(own, names, when_busy).await
     }
 
@@ -101,25 +74,7 @@ impl ContenderQueue {
         (self.naming.is_blocking)(&with_dummy_sequence(prefix))
     }
 
-    /// Pipelines the create and a list, so that an uncontended lock takes one round trip. The list
-    /// is `None` if its request has failed.
-    async fn create_and_list(&self, session: SessionId, prefix: &str) -> Result<(OwnNode, Option<Children>), Error> {
-        let spec = self.node_spec(prefix);
-        let list_request = || self.client.get_children(&self.path).in_session(session);
-        // If the path is missing, both requests fail. `create` then creates the path, resends the
-        // create, and calls `list_again` to pipeline a second list behind it.
-        let second_list = OnceLock::new();
-        let list_again = || _ = second_list.get_or_init(|| list_request().send());
-        let create = protected::create_followed_by(&self.client, session, &spec, &list_again);
-        let (own, first_list) = join(create, list_request().into_future()).await;
-        let own = own?;
-        let latest_list = match second_list.into_inner() {
-            Some(reply) => reply.await,
-            None => first_list,
-        };
-        Ok((own, latest_list.ok().map(|(names, _)| names)))
-    }
-
+    /// Repeats steps 2 and 3, beginning with the child list `names`.
     async fn wait_until_first(
         &self,
         own: OwnNode,
@@ -127,18 +82,20 @@ impl ContenderQueue {
         when_busy: WhenBusy,
     ) -> Result<JoinOutcome, Error> {
         let session = own.session();
+        // The watches that a fast handover has set together with the latest list.
         let mut handover_watches = None;
         let mut tie_break = TieBreak::ReadCzxids;
         loop {
             let predecessor = match self.position(&own, &names, tie_break).await? {
                 Position::After(predecessor) => predecessor,
-                Position::Missing => return Ok(removed(own)),
+                Position::Missing => return Ok(already_deleted(own)),
                 Position::First => {
                     let watch = handover_watches.and_then(Watches::into_own).map(Box::new);
                     return Ok(JoinOutcome::First(Acquired { own, watch }));
                 }
+                // Rare: only nodes with equal sequence numbers lead here.
                 Position::ListOutdated => {
-                    let Some(listed) = self.list(session, &own).await? else { return Ok(removed(own)) };
+                    let Some(listed) = self.list(session, &own).await? else { return Ok(already_deleted(own)) };
                     names = listed;
                     tie_break = TieBreak::AssumeOwnIsOldest;
                     continue;
@@ -176,44 +133,10 @@ impl ContenderQueue {
             // trip.
             let watch_holder = async { Some(self.watch_as_next(&own, likely_holder?).await) };
             let (listed, new_watches) = join(self.list(session, &own), watch_holder).await;
-            let Some(listed) = listed? else { return Ok(removed(own)) };
+            let Some(listed) = listed? else { return Ok(already_deleted(own)) };
             names = listed;
             handover_watches = new_watches;
         }
-    }
-
-    async fn position<'a>(
-        &self,
-        own: &OwnNode,
-        names: &'a Children,
-        tie_break: TieBreak,
-    ) -> Result<Position<'a>, Error> {
-        let contenders = self.own_and_blocking(own, names);
-        let mut tied = match order::place(own.name(), contenders.clone()) {
-            Place::Missing => return Ok(Position::Missing),
-            Place::First => return Ok(Position::First),
-            Place::After(predecessor) => return Ok(Position::After(predecessor)),
-            Place::Tied(tied) => tied,
-        };
-        if tie_break == TieBreak::AssumeOwnIsOldest {
-            tied.clear();
-        }
-
-        let mut czxids = Vec::with_capacity(tied.len());
-        for &name in &tied {
-            let path = child(&self.path, name);
-            let read = || self.client.exists(&path).in_session(own.session()).resend();
-            if let Some(stat) = retry_in_session(&self.client, read).await? {
-                czxids.push((name, stat.czxid.0));
-            }
-        }
-        let nearest_lower =
-            (self.naming.parse)(own.name()).and_then(|own| order::nearest_lower(own.number, contenders));
-        if let Place::After(predecessor) = order::break_tie(own.created().0, &czxids, nearest_lower) {
-            return Ok(Position::After(predecessor));
-        }
-        let has_tied_node_left = czxids.len() < tied.len();
-        Ok(if has_tied_node_left { Position::ListOutdated } else { Position::First })
     }
 
     fn ahead_for_fast_handover<'a>(&self, own: &OwnNode, names: &'a Children) -> Option<Ahead<'a>> {
@@ -222,36 +145,4 @@ impl ContenderQueue {
         }
         order::ahead(own.name(), self.own_and_blocking(own, names))
     }
-
-    fn own_and_blocking<'a>(&self, own: &OwnNode, names: &'a Children) -> impl Iterator<Item = Contender<'a>> + Clone {
-        let matters = move |other: &Contender<'_>| other.name == own.name() || (self.naming.is_blocking)(other.name);
-        names.iter().filter_map(self.naming.parse).filter(matters)
-    }
-
-    /// Lists the nodes of the queue. Returns `None` if the contender's own node is known to be
-    /// deleted.
-    async fn list(&self, session: SessionId, own: &OwnNode) -> Result<Option<Children>, Error> {
-        match retry_in_session(&self.client, || self.list_once(session, own)).await {
-            Err(Error::Server(ErrorCode::NoNode)) => Ok(None),
-            names => names,
-        }
-    }
-
-    async fn list_once(&self, session: SessionId, own: &OwnNode) -> Result<Option<Children>, Error> {
-        let list = self.client.get_children(&self.path).in_session(session).resend();
-        if !own.has_reusable_name() {
-            return list.await.map(|(names, _)| Some(names));
-        }
-        // A later node can have the same name, so the `Stat` must confirm that the node is ours.
-        let stat = self.client.exists(own.path()).in_session(session).resend();
-        let (list, stat) = join(list.into_future(), stat.into_future()).await;
-        let (names, _) = list?;
-        let is_own = stat?.is_some_and(|stat| (stat.ephemeral_owner, stat.czxid) == (session, own.created()));
-        Ok(is_own.then_some(names))
-    }
-}
-
-/// A reusable name, one without a GUID, proves nothing: it may be another client's node by now.
-fn proves_own_node_exists(names: &Children, own: &OwnNode) -> bool {
-    !own.has_reusable_name() && names.iter().any(|name| name == own.name())
 }

@@ -3,35 +3,31 @@
 //! Each member creates an ephemeral child of the barrier's node, and waits for the child `ready`.
 //! A member that counts enough members creates `ready`, which opens the barrier. The time until
 //! `ready` is deleted is a *round*, identified by the `czxid` of `ready`.
-//!
-//! Opening and closing also raise the version of the barrier's node, so that a transaction based on
-//! an outdated read fails. The member then reads again.
 
 use super::{
-    DoubleBarrier, DoubleBarrierGuard, is_race,
-    state::{EntryState, entry_state, members},
+    DoubleBarrier, DoubleBarrierGuard, is_conflict,
+    state::{EntryState, entry_state},
 };
 use crate::{
     SessionId, Zxid,
     client::{Error, Sleep},
     code::{CreateMode, ErrorCode},
     recipes::support::{
-        cleanup::child,
         futures::{BoxFuture, first, join},
         orphans::new_node_guid,
         protected::{self, NodeSpec, OwnNode},
         recheck::CheckedWatcher,
         session::{ErrorClass, retry_in_session, wait_for_session, wait_if_retryable_in_session},
     },
-    request::{Children, Create2},
+    request::Children,
 };
 
-/// Ends a call if another client keeps deleting the member's node.
+/// How often a call starts again because another client has deleted the member's node.
 const MAX_RESTARTS: usize = 16;
 
 /// The result of trying to enter with one node.
 enum Attempt {
-    Inside(OwnNode, Zxid),
+    Inside { own: OwnNode, round: Zxid },
     TimedOut,
     OwnNodeGone,
 }
@@ -39,7 +35,8 @@ enum Attempt {
 /// The result of acting on one [`Snapshot`].
 enum Step {
     Inside(Zxid),
-    TimedOut,
+    /// The deadline has passed, and the member has deleted its node.
+    Withdrawn,
     OwnNodeGone,
     ReadAgain,
 }
@@ -70,8 +67,8 @@ impl DoubleBarrier {
             let mut deadline = Deadline { timer, has_passed: false };
             while !deadline.has_passed {
                 let session = wait_for_session(&self.client).await?;
-                match self.enter_once(session, &mut deadline).await {
-                    Ok(Attempt::Inside(own, round)) => {
+                match self.enter_with_new_node(session, &mut deadline).await {
+                    Ok(Attempt::Inside { own, round }) => {
                         let name = own.name().to_string();
                         let barrier = self.clone();
                         return Ok(Some(DoubleBarrierGuard { barrier, own: Some(own), name, session, round }));
@@ -87,12 +84,13 @@ impl DoubleBarrier {
         })
     }
 
-    async fn enter_once(&self, session: SessionId, deadline: &mut Deadline<'_>) -> Result<Attempt, Error> {
+    async fn enter_with_new_node(&self, session: SessionId, deadline: &mut Deadline<'_>) -> Result<Attempt, Error> {
         // Dropping `own` deletes the node; `forget` skips that once the node is gone.
         let own = self.create_member_node(session).await?;
         loop {
             let mut snapshot = match retry_in_session(&self.client, || self.read_snapshot(session, &own)).await {
                 Ok(snapshot) => snapshot,
+                // The barrier's node is gone, and so are its children.
                 Err(Error::Server(ErrorCode::NoNode)) => {
                     own.forget();
                     return Ok(Attempt::OwnNodeGone);
@@ -101,8 +99,8 @@ impl DoubleBarrier {
             };
             let step = self.act_on(&mut snapshot, &own, deadline).await;
             match step {
-                Ok(Step::Inside(round)) => return Ok(Attempt::Inside(own, round)),
-                Ok(Step::TimedOut) => {
+                Ok(Step::Inside(round)) => return Ok(Attempt::Inside { own, round }),
+                Ok(Step::Withdrawn) => {
                     own.forget();
                     return Ok(Attempt::TimedOut);
                 }
@@ -111,7 +109,7 @@ impl DoubleBarrier {
                     return Ok(Attempt::OwnNodeGone);
                 }
                 Ok(Step::ReadAgain) => {}
-                Err(error) if is_race(&error) => {}
+                Err(error) if is_conflict(&error) => {}
                 Err(error) => wait_if_retryable_in_session(&self.client, error).await?,
             }
         }
@@ -130,10 +128,10 @@ impl DoubleBarrier {
                 // All members of that round are gone, but have left `ready` behind.
                 self.close_abandoned_round(session, snapshot.barrier_version).await?;
             }
-            EntryState::EnoughMembers => self.open(session, snapshot).await?,
+            EntryState::EnoughMembers => self.open(session, &snapshot.names, snapshot.barrier_version).await?,
             EntryState::TooFewMembers if deadline.has_passed => {
                 self.withdraw(session, own, snapshot.barrier_version).await?;
-                return Ok(Step::TimedOut);
+                return Ok(Step::Withdrawn);
             }
             EntryState::TooFewMembers => self.wait_for_change(own, snapshot, deadline).await?,
         }
@@ -190,57 +188,5 @@ impl DoubleBarrier {
         let open_round = ready_stat.map(|stat| stat.czxid);
         let state = entry_state(own.name(), own.created(), names.iter(), open_round, self.min_members);
         Ok(Snapshot { state, barrier_version: stat.version, names, ready_watcher: watcher })
-    }
-
-    /// Returns the path of a member that is inside: it came before the barrier opened, or has
-    /// [entered late](Self::enter_late).
-    async fn find_member_inside(
-        &self,
-        session: SessionId,
-        names: &Children,
-        round: Zxid,
-    ) -> Result<Option<String>, Error> {
-        for name in members(names.iter()) {
-            let path = child(&self.path, name);
-            let stat = self.client.exists(&path).in_session(session).resend().retry_throttled().await?;
-            // `enter_late` marks a node by setting its data, which raises its version above 0.
-            if stat.is_some_and(|stat| stat.czxid < round || stat.version > 0) {
-                return Ok(Some(path));
-            }
-        }
-        Ok(None)
-    }
-
-    /// Enters a barrier that is already open, provided that `member` is still inside.
-    ///
-    /// Marks the node `own` as inside by setting its data. Also raises the version of the barrier's
-    /// node, so that a client that has not seen the mark fails to close the barrier.
-    async fn enter_late(&self, own: &OwnNode, member: &str) -> Result<(), Error> {
-        let multi =
-            self.client.multi().check(member, None).check(&self.ready_path, None).set_data(&self.path, b"", None);
-        multi.set_data(own.path(), &*self.data, None).in_session(own.session()).await.map(|_| ())
-    }
-
-    /// Opens the barrier, if the members that were counted are still there.
-    async fn open(&self, session: SessionId, snapshot: &Snapshot) -> Result<(), Error> {
-        let checked: Vec<String> =
-            members(snapshot.names.iter()).take(self.min_members).map(|name| child(&self.path, name)).collect();
-        let mut multi = self.client.multi().set_data(&self.path, b"", snapshot.barrier_version);
-        for path in &checked {
-            multi = multi.check(path, None);
-        }
-        let create_ready = Create2 { acl: self.acl.as_deref(), ..Create2::new(&self.ready_path, b"") };
-        multi.create_with(create_ready).in_session(session).await.map(|_| ())
-    }
-
-    async fn close_abandoned_round(&self, session: SessionId, version: i32) -> Result<(), Error> {
-        let multi = self.client.multi().set_data(&self.path, b"", version).delete(&self.ready_path, None);
-        multi.in_session(session).await.map(|_| ())
-    }
-
-    /// Deletes the member's own node, unless the barrier has opened since it was last read.
-    async fn withdraw(&self, session: SessionId, own: &OwnNode, version: i32) -> Result<(), Error> {
-        let multi = self.client.multi().check(&self.path, version);
-        multi.delete(own.path(), None).in_session(session).await.map(|_| ())
     }
 }

@@ -49,7 +49,7 @@ pub(super) fn entry_state<'a>(
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum LeaveStep<'a> {
     /// It is the last one, and deletes `ready` along with its own node.
-    Clear,
+    Close,
     /// It waits for this member, and keeps its own node, because all others wait for it.
     WaitFor(&'a str),
     /// It deletes its own node, then waits for this member.
@@ -66,7 +66,7 @@ pub(super) fn leave_step<'a>(own: &str, names: impl Iterator<Item = &'a str> + C
     match (others.clone().min(), others.max()) {
         (Some(lowest), Some(highest)) if has_own_node && own < lowest => LeaveStep::WaitFor(highest),
         (Some(lowest), _) => LeaveStep::DeleteAndWaitFor(lowest),
-        (None, _) => LeaveStep::Clear,
+        (None, _) => LeaveStep::Close,
     }
 }
 
@@ -99,7 +99,7 @@ mod tests {
         assert_eq!(step_of("b", &["c", "a", READY, "b"]), LeaveStep::DeleteAndWaitFor("a"));
         assert_eq!(step_of("b", &["c", READY]), LeaveStep::DeleteAndWaitFor("c"), "its node is gone already");
         assert_eq!(step_of("a", &["z", READY]), LeaveStep::DeleteAndWaitFor("z"));
-        assert_eq!(step_of("a", &["a", READY]), LeaveStep::Clear);
-        assert_eq!(step_of("a", &[READY]), LeaveStep::Clear);
+        assert_eq!(step_of("a", &["a", READY]), LeaveStep::Close);
+        assert_eq!(step_of("a", &[READY]), LeaveStep::Close);
     }
 }

@@ -1,4 +1,7 @@
 //! Creates a [`LockGuard`] for a node, and spawns the [`Tracker`] task that updates its status.
+//!
+//! A guard normally starts as `Held`. It starts as `InDoubt` if it is not certain that its node
+//! still exists, and the task then reads the node to find out.
 
 use super::{
     LockGuard,
@@ -12,7 +15,7 @@ use super::{
 use crate::{
     client::Error,
     recipes::{
-        contention::{Acquired, ContenderQueue, HolderLimit, NamingRules},
+        contention::{Acquired, ContenderQueue, HolderLimit, NamingRules, OwnWatch},
         support::{
             futures::{BoxFuture, first},
             observable::status_channel,
@@ -23,7 +26,6 @@ use crate::{
 };
 
 impl LockGuard {
-    /// Joins `queue`, waits until the new node holds the lock, and returns its guard.
     pub(crate) fn acquire(queue: &ContenderQueue) -> BoxFuture<'_, Result<Self, Error>> {
         Box::pin(async move {
             // An earlier guard of this client may have reported this lock as lost, although its
@@ -65,10 +67,10 @@ impl LockGuard {
         guard
     }
 
-    /// Guards the node of an election's leader. Unlike other guards, it can be held again after a
-    /// presumed loss, and it starts in doubt unless a read has already confirmed the node.
+    /// Guards the node of an election's leader. Unlike other guards, it is held again if a session
+    /// that was presumed lost turns out to have survived.
     pub(crate) fn for_election(acquired: Acquired, naming: NamingRules) -> Self {
-        // If the candidate watches its own node, the read that set the watch has confirmed it.
+        // A leader is in doubt until it has read its own node. A watch proves such a read.
         let status = match acquired.watch {
             Some(_) => LockStatus::Held,
             None => LockStatus::InDoubt { valid_until: acquired.own.client().driver_time() },
@@ -80,45 +82,11 @@ impl LockGuard {
     fn start_tracking(
         Acquired { own, watch }: Acquired,
         holder_limit: Option<HolderLimit>,
-        mut status: LockStatus,
+        status: LockStatus,
         policy: AfterPresumedLoss,
     ) -> Self {
-        // The caller may have polled the acquire long after that reply, so check the session again.
-        let may_have_expired = own.client().is_confirmation_too_old();
-        let validity = own.client().record_lapse_and_snapshot();
-        let has_session_ended = validity.session != Some(own.session());
-        let is_disconnected = validity.connection.is_none();
-        if has_session_ended {
-            status = next_status(status, Observation::SessionEnded, policy);
-        }
-        if is_disconnected || may_have_expired {
-            status = next_status(status, Observation::Unconfirmed { valid_until: validity.valid_until }, policy);
-        }
-
-        // The acquire may have read and watched its own node, which saves the task a read.
-        let watch = watch.map(|watch| *watch);
-        let is_revoked = watch.as_ref().is_some_and(|watch| watch.data == REVOKE_MARKER);
-        // If the session may have expired, discard the watch. The task then starts by reading the
-        // node, which shows whether the lock is still held.
-        let watch = watch.filter(|_| !may_have_expired);
-
-        let (publisher, shared) = status_channel(
-            own.client(),
-            SharedState {
-                status,
-                policy,
-                session: own.session(),
-                confirmed_connection: validity.connection,
-                ignore_lapses_before: validity.confirmed,
-                is_revoked,
-                is_abandoned: false,
-                loss_reported: LossReported::default(),
-                deleter: None,
-                has_ever_been_in_doubt: false,
-                has_warned_of_blocking: false,
-                work: WorkState::default(),
-            },
-        );
+        let (state, watch) = initial_state(&own, watch.map(|watch| *watch), status, policy);
+        let (publisher, shared) = status_channel(own.client(), state);
         own.client().spawn(|client| Tracker::new(client, &own, holder_limit, publisher).run(watch));
         Self { shared, own: Some(own), number: None }
     }
@@ -126,4 +94,46 @@ impl LockGuard {
     fn log_acquired(&self) {
         Report::LockAcquired(self.fencing_token()).emit(self.client(), self.path());
     }
+}
+
+/// Brings the result of an acquire up to date. The program may have polled the acquire long after
+/// its last reply, and the connection or the session may have ended in between.
+///
+/// `watch` is set if the acquire has read and watched its own node. It saves the task its first
+/// read, so it is returned unless the session may have expired.
+fn initial_state(
+    own: &OwnNode,
+    watch: Option<OwnWatch>,
+    mut status: LockStatus,
+    policy: AfterPresumedLoss,
+) -> (SharedState, Option<OwnWatch>) {
+    let may_have_expired = own.client().is_confirmation_too_old();
+    let validity = own.client().record_lapse_and_snapshot();
+    let has_session_ended = validity.session != Some(own.session());
+    let is_disconnected = validity.connection.is_none();
+    if has_session_ended {
+        status = next_status(status, Observation::SessionEnded, policy);
+    }
+    if is_disconnected || may_have_expired {
+        status = next_status(status, Observation::Unconfirmed { valid_until: validity.valid_until }, policy);
+    }
+
+    let is_revoked = watch.as_ref().is_some_and(|watch| watch.data == REVOKE_MARKER);
+    let usable_watch = watch.filter(|_| !may_have_expired);
+    let state = SharedState {
+        status,
+        policy,
+        session: own.session(),
+        confirmed_connection: validity.connection,
+        // Outages from before the session's latest confirmation do not affect this guard.
+        ignore_lapses_before: validity.confirmed,
+        is_revoked,
+        is_abandoned: false,
+        loss_reported: LossReported::default(),
+        deleter: None,
+        has_ever_been_in_doubt: false,
+        has_warned_of_blocking: false,
+        work: WorkState::default(),
+    };
+    (state, usable_watch)
 }

@@ -8,12 +8,12 @@
 //! session confirmed   lapse (`valid_until`)  earliest expiry on the server
 //! ```
 //!
-//! The task selects over both futures below. [`timer`] wakes it at 7.5 s. But if the process was
-//! paused, a late reply can wake it first, when `LockGuard::status` has already reported the loss.
-//! So the task polls [`detect_on_poll`] before it looks at replies.
+//! Normally a timer wakes the task at 7.5 s: [`sleep_until_lapse`]. But if the process is paused
+//! from 7 s to 9 s, a reply may wake the task before that timer has fired. So whenever it wakes,
+//! the task first checks the clock: [`already_lapsed`].
 //!
-//! Neither future completes for a guard that is already lost. An election's task keeps running
-//! after a lapse, and would otherwise handle it again and again.
+//! Both futures stay pending if the guard is already lost. The task of an election's leader keeps
+//! running after a loss, and would otherwise handle the same lapse in a busy loop.
 
 use std::{
     future::{pending, poll_fn},
@@ -23,8 +23,9 @@ use std::{
 use super::publishing::StatusPublisher;
 use crate::client::Error;
 
-/// Checks the clock on each poll, and completes if the session has lapsed. Registers no waker.
-pub(super) async fn detect_on_poll(publisher: &StatusPublisher) {
+/// Completes if it is polled after the lapse. It never wakes the task, so the task must also wait
+/// for [`sleep_until_lapse`].
+pub(super) async fn already_lapsed(publisher: &StatusPublisher) {
     if publisher.is_lost() {
         return pending().await;
     }
@@ -32,7 +33,7 @@ pub(super) async fn detect_on_poll(publisher: &StatusPublisher) {
 }
 
 /// Sleeps until the session lapses, on the driver's timer. Fails if the client has ended.
-pub(super) async fn timer(publisher: &StatusPublisher) -> Result<(), Error> {
+pub(super) async fn sleep_until_lapse(publisher: &StatusPublisher) -> Result<(), Error> {
     if publisher.is_lost() {
         return pending().await;
     }

@@ -1,4 +1,8 @@
 //! The requests by which a guard's background task checks the holder's node, and deletes it.
+//!
+//! A node's name normally contains a GUID, so its path identifies it. A name without a GUID can be
+//! reused: after the node is deleted, another one can appear at the same path. Reads then have to
+//! compare the `czxid` as well.
 
 use crate::{
     SessionId, Zxid,
@@ -24,7 +28,6 @@ use crate::{
 /// The data that Curator's clients write to a lock's node to ask its holder for a release.
 pub(super) const REVOKE_MARKER: &[u8] = b"__REVOKE__";
 
-/// Identifies the ephemeral node that a guard stands for.
 #[derive(Clone)]
 pub(super) struct GuardedNode {
     pub(super) session: SessionId,
@@ -37,13 +40,11 @@ pub(super) struct GuardedNode {
 #[derive(Clone, Copy)]
 enum NodeName {
     Unique,
-    /// The session could own another node at this path later. A stalled server can deliver one of
-    /// the holder's writes late, and that write must not hit the later node. So this node is kept
-    /// until the tracker rules out such a write.
+    /// A stalled server can deliver one of the holder's writes late, and it would hit the next node
+    /// at this path. So the delete waits until the tracker rules out such a write.
     Reusable(LateWriteTracker),
 }
 
-/// The result of reading the guarded node.
 pub(super) enum NodeState {
     /// The node exists, and the read has set a watch on it.
     Watched {
@@ -59,7 +60,7 @@ pub(super) enum NodeState {
 impl GuardedNode {
     pub(super) fn of(own: &OwnNode) -> Self {
         let name = if own.has_reusable_name() {
-            // This tracker outlives any one call: it covers all writes during the guard's life.
+            // Tracks all writes for as long as the guard lives.
             NodeName::Reusable(LateWriteTracker::begin(own.client()))
         } else {
             NodeName::Unique
@@ -81,8 +82,7 @@ impl GuardedNode {
         path::parent(&self.path).unwrap_or("/")
     }
 
-    /// Reads the node, and sets a watch on it. If that is refused, looks for the node in the list
-    /// of the session's ephemeral nodes, which needs no permission or watch.
+    /// Reads the node, and sets a watch on it if the client can.
     pub(super) async fn read(&self, client: &Background) -> Result<NodeState, Error> {
         // `with_lock_holder_priority` lets the read overtake the client's send queue.
         let refusal = match client
@@ -103,6 +103,7 @@ impl GuardedNode {
             Err(error) => return Err(error),
         };
 
+        // The read was refused. Listing the session's ephemeral nodes needs no permission or watch.
         let is_exact_name = |suffix: &str| suffix.is_empty();
         match find_own_ephemeral(client, self.session, self.parent(), path::name(&self.path), &is_exact_name).await? {
             None => Ok(NodeState::Removed),
@@ -123,8 +124,8 @@ impl GuardedNode {
         client: &Background,
         limit: HolderLimit,
     ) -> Result<NodeState, Error> {
-        let holder = client.with_lock_holder_priority();
-        let list = holder.get_children(self.parent()).in_session(self.session).resend();
+        let priority_client = client.with_lock_holder_priority();
+        let list = priority_client.get_children(self.parent()).in_session(self.session).resend();
         let (state, list) = join(self.read(client), list.into_future()).await;
         let state = state?;
         if matches!(state, NodeState::Removed) || matches!(list, Err(Error::Server(ErrorCode::NoNode))) {
@@ -134,20 +135,25 @@ impl GuardedNode {
         let Some(NodesAhead { lower_numbered, tied }) = limit.nodes_ahead(path::name(&self.path), &names) else {
             return Ok(NodeState::Removed);
         };
-        let mut ahead = lower_numbered;
-        // Among nodes with the same sequence number, the one that was created first is ahead.
-        for name in tied {
-            let stat = holder.exists(&child(self.parent(), name)).in_session(self.session).resend().await?;
-            if stat.is_some_and(|stat| stat.czxid < self.created) {
-                ahead += 1;
-            }
-        }
+        let ahead = lower_numbered + self.count_older(&priority_client, tied).await?;
         if ahead < limit.max_holders {
             return Ok(state);
         }
         // If the delete fails, the client retries it in the background.
         _ = cleanup::remove(client, self.session, NodeToDelete::AtPath { path: self.path.clone() }).await;
         Ok(NodeState::Removed)
+    }
+
+    /// Counts the `tied` nodes, those with this node's sequence number, that were created before it.
+    async fn count_older(&self, client: &Client, tied: Vec<&str>) -> Result<usize, Error> {
+        let mut older = 0;
+        for name in tied {
+            let stat = client.exists(&child(self.parent(), name)).in_session(self.session).resend().await?;
+            if stat.is_some_and(|stat| stat.czxid < self.created) {
+                older += 1;
+            }
+        }
+        Ok(older)
     }
 }
 

@@ -3,11 +3,14 @@
 //! Each observation goes through the guard's [state machine](super::status). A change of the status
 //! also wakes the holder, and a loss is written to the client's log and metrics.
 //!
-//! A guard is *in doubt* while its node cannot be confirmed, and *presumed lost* once the session
-//! *lapses*: no server has answered for so long that it may have expired.
+//! | observation | new status |
+//! |---|---|
+//! | a read finds the node | `Held` |
+//! | the connection breaks, or the server refuses two reads in a row | `InDoubt` |
+//! | the session *lapses*: no server has answered for so long that it may have expired | `Lost(Presumed)` |
+//! | the node is deleted, or the session ends | `Lost`, with that cause |
 //!
-//! Elections use the same guard, with two differences. A leader can recover from a presumed loss,
-//! and the election logs its own losses.
+//! An election's *leader* uses the same guard. Only a leader can recover from a presumed loss.
 
 use super::{
     late_work::warn_of_late_work,
@@ -31,10 +34,10 @@ pub(super) struct StatusPublisher {
     /// The state that the guard reads. `update` wakes the holder if its closure returns true.
     pub(super) shared: Publisher<SharedState>,
     policy: AfterPresumedLoss,
-    /// Whether a loss still has to be logged. Only the first one is.
+    /// Whether a loss still has to be logged. Only the first one is, and an election logs its own.
     must_log_loss: bool,
-    /// Set while the server refuses to read the node: the session's `valid_until` at the first
-    /// refusal. Later refusals do not extend it, because they do not show that the node exists.
+    /// While the server refuses to read the node: the time until which the guard was valid at the
+    /// first refusal. Later refusals do not extend it: they do not show that the node exists.
     refusal_deadline: Option<Instant>,
     /// Set after a presumed loss: the earliest time at which a server could expire the session.
     earliest_expiry: Option<Instant>,
@@ -54,37 +57,42 @@ impl StatusPublisher {
         }
     }
 
-    pub(super) fn is_election_guard(&self) -> bool {
-        self.policy == AfterPresumedLoss::Recover
+    /// Applies `observation` to the guard's status, and returns the new status.
+    pub(super) fn publish(&mut self, observation: Observation) -> LockStatus {
+        let SharedState { status: old_status, ignore_lapses_before, .. } = self.shared.get();
+        let status = next_status(old_status, observation, self.policy);
+        if status == PRESUMED_LOST && old_status != PRESUMED_LOST {
+            self.record_presumed_loss(ignore_lapses_before);
+        }
+        // Log first: a holder that is woken may drop the guard, which suppresses the log entry.
+        if let LockStatus::Lost(loss) = status {
+            self.log_loss(loss);
+        }
+        self.shared.update(|shared| {
+            let has_changed = shared.status != status;
+            shared.status = status;
+            has_changed
+        });
+        // In these two states the node may still exist, and block the client's next acquire.
+        if matches!(status, LockStatus::InDoubt { .. } | PRESUMED_LOST) {
+            self.mark_ever_in_doubt();
+        }
+        status
     }
 
-    pub(super) fn is_lost(&self) -> bool {
-        matches!(self.shared.get().status, LockStatus::Lost(_))
-    }
-
-    pub(super) fn earliest_expiry(&self) -> Option<Instant> {
-        self.earliest_expiry
-    }
-
-    pub(super) fn valid_until(&self) -> Instant {
-        self.client.valid_until().unwrap_or(self.client.driver_time())
-    }
-
-    /// Returns whether the session has lapsed since the guard became held. Like
-    /// `LockGuard::status`, this reads the clock and records a lapse that is due.
-    pub(super) fn detect_lapse(&self) -> bool {
-        self.client.record_lapse_and_snapshot().has_lapsed_since(self.shared.get().ignore_lapses_before)
+    fn record_presumed_loss(&mut self, ignore_lapses_before: Instant) {
+        self.client.record_lapse_cause(ignore_lapses_before);
+        self.earliest_expiry = Some(self.client.earliest_expiry(ignore_lapses_before));
     }
 
     /// Publishes that a read on the current connection has found the node.
-    ///
-    /// A reconnect counts as doubt even if this task has not published `InDoubt`. The guard detects
-    /// a disconnect by itself, so the program may have seen that status and stopped its work.
     pub(super) fn publish_confirmed(&mut self) {
         self.refusal_deadline = None;
         let validity = self.client.record_lapse_and_snapshot();
         let mut was_in_doubt = false;
         self.shared.update(|shared| {
+            // `LockGuard::status` detects a disconnect by itself. So after a reconnect, the program
+            // may have seen `InDoubt` even if this task has never published it.
             let has_reconnected = shared.confirmed_connection != validity.connection;
             was_in_doubt = shared.status != LockStatus::Held || has_reconnected;
             // A leader has recovered, so the lapse that it has survived must no longer count.
@@ -111,49 +119,18 @@ impl StatusPublisher {
         }
     }
 
-    /// Publishes that the guard is in doubt.
-    ///
-    /// A leader may keep working while in doubt. So it is presumed lost instead if the session has
-    /// already lapsed, or if reads have been refused for as long as a lapse would take.
     pub(super) fn publish_unconfirmed(&mut self, valid_until: Instant) {
-        if self.is_election_guard() && (self.has_refusal_deadline_passed() || self.detect_lapse()) {
+        if self.is_election_guard() && self.must_leader_stop() {
             self.publish(Observation::Lapsed);
         } else {
             self.publish(Observation::Unconfirmed { valid_until });
         }
     }
 
-    fn has_refusal_deadline_passed(&self) -> bool {
-        self.refusal_deadline.is_some_and(|deadline| deadline <= self.client.driver_time())
-    }
-
-    /// Returns whether no observation can change `status` any more.
-    pub(super) fn is_final(&self, status: LockStatus) -> bool {
-        is_final(status, self.policy)
-    }
-
-    /// Applies `observation` to the guard's status, and returns the new status.
-    pub(super) fn publish(&mut self, observation: Observation) -> LockStatus {
-        let SharedState { status: old_status, ignore_lapses_before, .. } = self.shared.get();
-        let status = next_status(old_status, observation, self.policy);
-        if status == PRESUMED_LOST && old_status != PRESUMED_LOST {
-            self.client.record_lapse_cause(ignore_lapses_before);
-            self.earliest_expiry = Some(self.client.earliest_expiry(ignore_lapses_before));
-        }
-        // Log first: a holder that is woken may drop the guard, which suppresses the log entry.
-        if let LockStatus::Lost(loss) = status {
-            self.log_loss(loss);
-        }
-        self.shared.update(|shared| {
-            let has_changed = shared.status != status;
-            shared.status = status;
-            has_changed
-        });
-        // In these two states the node may still exist, and block the client's next acquire.
-        if matches!(status, LockStatus::InDoubt { .. } | PRESUMED_LOST) {
-            self.mark_ever_in_doubt();
-        }
-        status
+    /// A leader may keep working while in doubt, so its doubt must not outlast the guard's validity.
+    fn must_leader_stop(&self) -> bool {
+        let is_refused_too_long = self.refusal_deadline.is_some_and(|deadline| deadline <= self.client.driver_time());
+        is_refused_too_long || self.detect_lapse()
     }
 
     pub(super) fn publish_revoked(&self) {
@@ -162,6 +139,32 @@ impl StatusPublisher {
             shared.is_revoked = true;
             is_new
         });
+    }
+
+    pub(super) fn is_election_guard(&self) -> bool {
+        self.policy == AfterPresumedLoss::Recover
+    }
+
+    pub(super) fn is_lost(&self) -> bool {
+        matches!(self.shared.get().status, LockStatus::Lost(_))
+    }
+
+    pub(super) fn earliest_expiry(&self) -> Option<Instant> {
+        self.earliest_expiry
+    }
+
+    pub(super) fn valid_until(&self) -> Instant {
+        self.client.valid_until().unwrap_or(self.client.driver_time())
+    }
+
+    /// Returns whether the session has lapsed since the guard became held. Like
+    /// `LockGuard::status`, this reads the clock and records a lapse that is due.
+    pub(super) fn detect_lapse(&self) -> bool {
+        self.client.record_lapse_and_snapshot().has_lapsed_since(self.shared.get().ignore_lapses_before)
+    }
+
+    pub(super) fn is_final(&self, status: LockStatus) -> bool {
+        is_final(status, self.policy)
     }
 
     /// Records that the guard has been in doubt at some time. If the same client then waits behind

@@ -1,113 +1,16 @@
-//! Keeps the client's server list in line with the ensemble's dynamic configuration.
+//! Decides which servers a client uses, as the ensemble's configuration changes.
 //!
-//! The configuration has a line for each server, or *member*. Its plain and TLS client addresses
-//! follow the semicolons:
-//!
-//! ```text
-//! server.1=zk1:2888:3888;2181;2281
-//! ```
-//!
-//! Behind a proxy or in a container, clients need other ports than the listed ones. The client
-//! infers the [`Ports`] from the *seeds*, the servers of its connect string. With the line above,
-//! the seed `zk1:2181` selects plain ports, `zk1:2281` TLS ports, and `zk1:30000` port 30000 for all.
+//! The client uses the *members*, which are the servers in the current configuration. It also keeps
+//! those *seeds*, the servers of its connect string, that no configuration has ever listed. Such a
+//! seed may be a load balancer.
 
 use std::collections::BTreeSet;
 
-use super::cache::NodeCache;
-use crate::{
-    Security, Server, Servers,
-    admin::Member,
-    client::{Background, Client, Error},
-    path::CONFIG_NODE,
-    recipes::support::futures::first,
-    session::State,
-};
+use super::ports::{Ports, client_addresses};
+use crate::{Security, Server, Servers, admin::Member, client::Client};
 
-impl Client {
-    /// Follows the ensemble's configuration: the client uses servers that join the ensemble, and
-    /// stops using those that leave it. Returns when the configuration was read, and then follows
-    /// it in the background until the program calls [`set_servers`](Self::set_servers). Call this
-    /// once after connecting, and again after each `set_servers`.
-    ///
-    /// A server from the connect string is removed from the client's list only if the configuration
-    /// once listed the same name and port, and no longer does. So the client keeps names that are
-    /// not in the configuration, such as a load balancer's, or those of Kubernetes, where the
-    /// addresses in the configuration may be outdated (CURATOR-578). While the session is presumed
-    /// lost, the client dials all servers of the connect string again, as a new client would.
-    ///
-    /// Each server shows its own copy of the configuration, and the copies may differ. So servers
-    /// leave the list only when the configuration has a new `version`, as after a `reconfig`. A
-    /// member that a copy lists as `0.0.0.0` keeps the address that the client knows.
-    ///
-    /// The session may move to another server to balance the load, as with
-    /// [`set_servers`](Self::set_servers). Do not call this if clients cannot reach the addresses
-    /// in the configuration.
-    ///
-    /// ```
-    /// # use zk_proto::client::{Client, Error};
-    /// # async fn example(client: Client) -> Result<(), Error> {
-    /// client.follow_ensemble().await?;
-    /// println!("{}", client.servers());
-    /// # Ok(())
-    /// # }
-    /// ```
-    ///
-    /// # Errors
-    ///
-    /// The server's errors: [`NoNode`](crate::code::ErrorCode::NoNode) before 3.5, and
-    /// [`NoAuth`](crate::code::ErrorCode::NoAuth) when the client may not read the configuration.
-    /// Also when the session ends first, as after `set_servers` with another ensemble.
-    pub async fn follow_ensemble(&self) -> Result<(), Error> {
-        // If the program sets its own list during the read, that list wins.
-        let before = self.server_list_version();
-        let (config, _) = self.get_config().retry_throttled().await?;
-        if self.server_list_version() != before {
-            return Ok(());
-        }
-        let mut ensemble = Ensemble::new(self.servers(), self.has_tls());
-        ensemble.apply(self, &config);
-        let list_version = self.server_list_version();
-        self.for_recipe().spawn(move |client| follow_config(client, ensemble, list_version));
-        Ok(())
-    }
-}
-
-/// Applies each new configuration, until the client closes or the program calls `set_servers`.
-async fn follow_config(client: Background, mut ensemble: Ensemble, mut list_version: u64) {
-    let Ok(cache) = NodeCache::new(&client, CONFIG_NODE) else { return };
-    let mut view = cache.current();
-    let mut states = client.states();
-    loop {
-        let program_has_set_servers = || client.server_list_version() != list_version;
-        first! {
-            next = cache.changed(&view) => {
-                let Ok(next) = next else { return };
-                if program_has_set_servers() {
-                    return;
-                }
-                view = next;
-                match view.data() {
-                    Some(config) if client.state().is_connected() => ensemble.apply(&client, config),
-                    _ => {}
-                }
-            },
-            state = states.next_while_open() => {
-                if state.is_none() || program_has_set_servers() {
-                    return;
-                }
-                if matches!(state, Some(State::PresumedLost)) {
-                    ensemble.restore_seeds(&client);
-                }
-            },
-        }
-        // The task's own calls of `set_servers` must not end it.
-        list_version = client.server_list_version();
-    }
-}
-
-/// Computes the client's server list from successive configurations.
 #[derive(Debug)]
-struct Ensemble {
+pub(super) struct Ensemble {
     seeds: Servers,
     /// Whether the client uses TLS with servers that have no scheme.
     has_tls: bool,
@@ -123,22 +26,8 @@ struct Ensemble {
     ports: Option<Ports>,
 }
 
-/// Which ports of the servers the client has to use.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Ports {
-    /// The plain client ports in the configuration.
-    Plain,
-    /// Those for TLS, which the configuration contains since 3.10.
-    Secure,
-    /// Those of the connect string, because a proxy or container maps the ports.
-    Mapped,
-    /// The ports in the configuration, although the connect string has another one. Several members
-    /// share a host, so that one port cannot reach them all.
-    SharedHost,
-}
-
 impl Ensemble {
-    fn new(seeds: Servers, has_tls: bool) -> Self {
+    pub(super) fn new(seeds: Servers, has_tls: bool) -> Self {
         Self {
             seeds,
             has_tls,
@@ -150,7 +39,7 @@ impl Ensemble {
         }
     }
 
-    fn apply(&mut self, client: &Client, config: &[u8]) {
+    pub(super) fn apply(&mut self, client: &Client, config: &[u8]) {
         let Some(servers) = self.update(&String::from_utf8_lossy(config)) else { return };
         if !has_same_addresses(&servers, &client.servers()) {
             client.set_servers(servers);
@@ -158,7 +47,7 @@ impl Ensemble {
     }
 
     /// Adds the seed servers that have left the ensemble: they may have joined it again.
-    fn restore_seeds(&self, client: &Client) {
+    pub(super) fn restore_connect_string(&self, client: &Client) {
         let current = client.servers();
         let Ok(all) = Servers::new(current.iter().chain(&self.seeds).cloned()) else { return };
         if all.len() > current.len() {
@@ -200,8 +89,7 @@ impl Ensemble {
         // Ignore plain-text seeds if there are others: with `tcp://a,tls://b`, new servers get TLS.
         let secured = Servers::new(self.seeds.iter().filter(|server| server.security != Security::Plain).cloned());
         let seeds = secured.as_ref().unwrap_or(&self.seeds);
-        // Prefer a match of host and port, then the earlier inference, then a match of host alone.
-        self.ports = listed_ports(members, seeds).or(self.ports).or_else(|| mapped_ports(members, seeds));
+        self.ports = Ports::infer(members, seeds, self.ports);
         client_addresses(members, seeds, self.ports, self.has_tls)
     }
 
@@ -217,7 +105,6 @@ impl Ensemble {
         }
     }
 
-    /// Returns the current members, plus the seed servers that no configuration has ever listed.
     fn servers_to_use(&self) -> Option<Servers> {
         let current: Vec<Server> = self.members.iter().map(|(_, server)| server.clone()).collect();
         let stays =
@@ -232,61 +119,6 @@ fn contains_address(servers: &[Server], server: &Server) -> bool {
 
 fn has_same_addresses(one: &Servers, other: &Servers) -> bool {
     one.len() == other.len() && one.iter().all(|server| other.iter().any(|known| known.same_place(server)))
-}
-
-/// Returns the kind of port under which the configuration lists a seed server, if it lists one.
-fn listed_ports(members: &[Member<'_>], seeds: &Servers) -> Option<Ports> {
-    let is_seed = |(host, port): (&str, u16)| seeds.iter().any(|known| known.same_place(&Server::new(host, port)));
-    if members.iter().filter_map(|member| member.secure).any(is_seed) {
-        return Some(Ports::Secure);
-    }
-    members.iter().filter_map(|member| member.plain).any(is_seed).then_some(Ports::Plain)
-}
-
-/// Returns the ports to use if the connect string has a member's host, but with a port that the
-/// configuration does not list.
-fn mapped_ports(members: &[Member<'_>], seeds: &Servers) -> Option<Ports> {
-    let members_on_host =
-        |known: &Server| members.iter().filter(|member| known.host.eq_ignore_ascii_case(member.host)).count();
-    match seeds.iter().map(members_on_host).max()? {
-        0 => None,
-        1 => Some(Ports::Mapped),
-        _ => Some(Ports::SharedHost),
-    }
-}
-
-/// Returns the members' numbers and addresses, with the ports that the client has to use.
-fn client_addresses(
-    members: &[Member<'_>],
-    seeds: &Servers,
-    ports: Option<Ports>,
-    has_tls: bool,
-) -> Vec<(u64, Server)> {
-    let Some(first) = seeds.iter().next() else { return Vec::new() };
-    let is_tls = first.security == Security::Tls || (has_tls && first.security == Security::AsConfigured);
-    let has_secure = members.iter().any(|member| member.secure.is_some());
-    let server = |member: &Member<'_>| {
-        let (host, port) = match ports {
-            Some(Ports::Secure) => member.secure,
-            _ if is_tls && has_secure => member.secure,
-            Some(Ports::Mapped) => Some((member.host, seed_port(seeds, member.host)?)),
-            // With `client.portUnification`, the plain port speaks TLS too.
-            Some(Ports::Plain) => member.plain,
-            // Nothing shows that the plain port speaks TLS, so a TLS client skips the member.
-            Some(Ports::SharedHost) | None => member.plain.filter(|_| !is_tls),
-        }?;
-        Some((member.number, Server::new(host, port).with_security(first.security)))
-    };
-    members.iter().filter_map(server).collect()
-}
-
-/// Returns the port of the seed on `host`, or else the port that all seeds share.
-fn seed_port(seeds: &Servers, host: &str) -> Option<u16> {
-    if let Some(seed) = seeds.iter().find(|seed| seed.host.eq_ignore_ascii_case(host)) {
-        return Some(seed.port);
-    }
-    let port = seeds.iter().next()?.port;
-    seeds.iter().all(|seed| seed.port == port).then_some(port)
 }
 
 #[cfg(test)]

@@ -3,28 +3,18 @@
 //! After a lost reply, the client does not know whether the node exists, and a plain retry could
 //! create a second one. So the name gets a unique prefix. The client searches for that prefix, and
 //! resends the create only if the node is missing.
-//!
-//! During the call, a guard deletes the node if the call fails or is dropped. Once the call has
-//! returned the node, it belongs to the program, and the client never deletes it. (Its name lacks
-//! the [tag](crate::recipes::support::orphans) by which the client recognizes and deletes the
-//! leftover nodes of recipes.)
+
+mod in_session;
 
 use core::{fmt, pin::Pin, time::Duration};
 
 use super::CreateWithParents;
 use crate::{
-    SessionId,
-    client::{Call, CallError, Client, Error},
+    client::{Call, CallError, Error},
     recipes::support::{
-        cleanup::child,
         futures::first,
-        guid::Guid,
-        lost_write::{LateWriteTracker, mark_maybe_applied, with_late_write_tracker},
-        node_to_delete::NodeToDelete,
-        parents::{ensure_parent_of_call, with_parents},
-        protected::OwnNode,
-        search,
-        session::{ErrorClass, retry_throttled, wait_for_session},
+        lost_write::mark_maybe_applied,
+        session::{ErrorClass, wait_for_session},
     },
     record::{Acl, Stat},
     request::{Create2, InvalidRequest},
@@ -157,113 +147,11 @@ impl<'a> ProtectedCreate<'a> {
             }
         }
     }
-
-    /// Creates the node in one session, under a new unique name.
-    async fn create_in_session(&self, session: SessionId) -> Result<Created, Error> {
-        let (client, request, _) = self.call.parts();
-        let client = &client.for_recipe();
-        let (parent, name) = split_path(request.path);
-        let unique_name = &format!("_c_{}-{name}", Guid::new(client, session).dashed());
-
-        // Until `hand_over`, this guard deletes the node if the call fails or is dropped. The full
-        // path is unknown until the reply, so the guard finds the node by its prefix.
-        let to_delete = NodeToDelete::ByUniquePrefix { parent: parent.to_owned(), prefix: unique_name.clone() };
-        let unknown_path = String::new();
-        let guard = OwnNode::before_create(client, session, unknown_path, to_delete);
-
-        // Create the node. Then deal with lost attempts that a stalled server may still deliver.
-        let create = || self.create_or_find(guard, parent, unique_name);
-        let finish = |late_writes, result: Result<(OwnNode, Created), Error>| async move {
-            // After an error the guard has been dropped, which removes any node of this call.
-            let (guard, (path, stat)) = result?;
-            self.handle_late_create(late_writes, &guard, unique_name, &path).await;
-            guard.hand_over();
-            Ok((path, stat))
-        };
-        with_late_write_tracker(client, create, finish).await
-    }
-
-    /// Sends the create. After a lost reply, searches for the node, and resends if it is missing.
-    /// Gives up if the create itself seems to cause the disconnects.
-    async fn create_or_find(&self, mut guard: OwnNode, parent: &str, name: &str) -> Result<(OwnNode, Created), Error> {
-        let client = &guard.client().clone();
-        let session = guard.session();
-        let path = child(parent, name);
-        let send = |disconnects| self.send(&path, session, disconnects);
-        let find = || find_node(client, session, parent, name);
-        let created = guard.create_with_loss_limit(send, find).await?;
-        Ok((guard, created))
-    }
-
-    /// Makes sure that a *late create* does no harm: a lost attempt that a stalled server delivers
-    /// after the node at `path` was created.
-    async fn handle_late_create(&self, late_writes: LateWriteTracker, guard: &OwnNode, unique_name: &str, path: &str) {
-        let (_, request, _) = self.call.parts();
-        if request.mode.is_sequential() {
-            // A late create would make a second node, with another number. Delete such nodes in the
-            // background. This does nothing unless a server has stalled.
-            late_writes.remove_late_duplicates(guard.client(), guard.session(), unique_name, path);
-            return;
-        }
-        // A late create would bring the node back after the program has deleted it, so wait for it.
-        // If the create was sent only once, that request has made the node, and no copy is left.
-        let may_arrive_late = guard.late_create().is_some();
-        if may_arrive_late {
-            late_writes.wait_out_stall(guard.client()).await;
-        }
-    }
-
-    /// Sends the create once, and creates missing ancestors if the call asks for that.
-    /// `disconnects` is the number of connections that earlier attempts may have broken.
-    ///
-    /// This uses the caller's client, not the one for internal requests (`for_recipe`), so the
-    /// create counts as a write of the program.
-    async fn send(&self, path: &str, session: SessionId, disconnects: u8) -> Result<Created, Error> {
-        let (client, request, limit) = self.call.parts();
-        // Apply a default ACL rule here, to the path that the program asked for. The rule does not
-        // expect the unique prefix.
-        let chosen_acl = match (request.acl, client.default_acl()) {
-            (None, Some(default)) => default.chosen_for(&client.root().to_server(request.path)),
-            _ => None,
-        };
-        // The request gets a timeout of its own, besides the timer of `run`. If the request times
-        // out before it is sent, its error says so, and no search for the node is needed.
-        let create = || {
-            let call = client.create(path, request.data.clone()).mode(request.mode);
-            let call = call.optional_acl(request.acl.or(chosen_acl.as_deref()));
-            call.timeout(limit.unwrap_or(Duration::MAX)).in_session(session).with_lost_attempts(disconnects)
-        };
-        if !self.creates_parents {
-            return create().await;
-        }
-        let (parent, _) = split_path(path);
-        let create_parents = || ensure_parent_of_call(client, parent, request.acl, self.parents_acl);
-        with_parents(create_parents, create).await
-    }
-}
-
-/// Searches for the session's child of `parent` whose name begins with `unique_name`. This follows
-/// a lost create, so its errors say that the create may have been applied.
-async fn find_node(
-    client: &Client,
-    session: SessionId,
-    parent: &str,
-    unique_name: &str,
-) -> Result<Option<Created>, Error> {
-    let any_suffix = |_: &str| true;
-    let search = || search::find_own_ephemeral_with_stat(client, session, parent, unique_name, any_suffix);
-    retry_throttled(client, search).await.map_err(mark_maybe_applied)
 }
 
 /// Converts the timer's result to an error: a timeout, or the error with which the client ended.
 fn timer_error(elapsed: Result<(), Error>) -> Error {
     elapsed.err().unwrap_or(Error::TimedOut { sent: Sent::No })
-}
-
-/// Splits a valid path into its parent and its name. The name of a sequential node may be empty.
-fn split_path(path: &str) -> (&str, &str) {
-    let (parent, name) = path.rsplit_once('/').expect("a valid path begins with a slash");
-    (if parent.is_empty() { "/" } else { parent }, name)
 }
 
 impl<'a> IntoFuture for ProtectedCreate<'a> {

@@ -1,13 +1,13 @@
-//! The guard of a member inside a double barrier, and how it leaves.
+//! How a member leaves a double barrier.
 //!
-//! The barrier is open while its child `ready` exists. A *round* lasts from the creation of that
-//! node until the last member to leave deletes it, which *clears* the barrier.
+//! The barrier is open while its child `ready` exists. That time is a *round*, identified by the
+//! `czxid` of `ready`. The last member to leave closes the barrier by deleting `ready`.
 //!
 //! As in ZooKeeper's recipe, the member with the lowest name leaves last. Of `a`, `b` and `c`, the
-//! last two delete their nodes and watch that of `a`. When both are gone, `a` clears the barrier.
+//! last two delete their nodes and watch that of `a`. When both are gone, `a` closes the barrier.
 
 use super::{
-    DoubleBarrier, is_race,
+    DoubleBarrier, is_conflict,
     state::{LeaveStep, leave_step, members},
 };
 use crate::{
@@ -41,16 +41,10 @@ pub struct DoubleBarrierGuard {
     pub(super) round: Zxid,
 }
 
-/// The result of one attempt to leave.
-enum Progress {
-    /// This member was the last one inside.
-    Cleared,
+enum Round<'a> {
+    InProgress(LeaveStep<'a>),
     /// This round's `ready` node is deleted, and no other member is inside.
-    RoundOver,
-    /// Another member has changed the barrier since it was read.
-    Conflict,
-    /// Another member is still inside.
-    WaitFor { member_path: String, delete_own_first: bool },
+    Over,
 }
 
 impl DoubleBarrierGuard {
@@ -97,57 +91,48 @@ impl DoubleBarrierGuard {
                 }
             };
 
-            // A `ready` node with another `czxid` belongs to a later round.
-            let is_round_open = ready_stat.is_some_and(|stat| stat.czxid == self.round);
-            match self.clear_if_last(&names, barrier_stat.version, is_round_open).await {
-                Ok(Progress::Cleared) => return Ok(()),
-                Ok(Progress::RoundOver) => return self.delete_own().await,
-                Ok(Progress::Conflict) => {}
-                Ok(Progress::WaitFor { member_path, delete_own_first }) => {
-                    if delete_own_first {
-                        self.delete_own().await?;
-                    }
-                    self.wait_for_member(&member_path, ready_stat, ready_watcher).await?;
+            let step = match self.check_round(&names, ready_stat.as_ref()).await {
+                Ok(Round::InProgress(step)) => step,
+                Ok(Round::Over) => return self.delete_own().await,
+                Err(error) => {
+                    wait_if_retryable(client, error).await?;
+                    continue;
                 }
-                Err(error) => wait_if_retryable(&self.barrier.client, error).await?,
+            };
+            match step {
+                LeaveStep::WaitFor(member) => self.wait_for_member(member, ready_stat, ready_watcher).await?,
+                LeaveStep::DeleteAndWaitFor(member) => {
+                    self.delete_own().await?;
+                    self.wait_for_member(member, ready_stat, ready_watcher).await?;
+                }
+                LeaveStep::Close => match self.close_barrier(&names, barrier_stat.version).await {
+                    Ok(()) => return Ok(()),
+                    Err(error) if is_conflict(&error) => {}
+                    Err(error) => wait_if_retryable(&self.barrier.client, error).await?,
+                },
             }
         }
     }
 
-    /// Clears the barrier if this member is the last one inside. Otherwise chooses a member to wait
-    /// for. `names` and `version` are the children and the version of the barrier's node.
-    async fn clear_if_last(&mut self, names: &Children, version: i32, is_round_open: bool) -> Result<Progress, Error> {
-        let inside = if is_round_open {
-            names.iter().collect()
-        } else {
-            // Members may still be inside, because kazoo deletes `ready` when it begins to leave.
-            self.members_from_before_opening(names).await?
-        };
-        if !is_round_open && inside.iter().all(|name| *name == self.name) {
-            return Ok(Progress::RoundOver);
+    /// Finds out which of the barrier's children are still inside, and chooses the next step.
+    async fn check_round<'a>(&self, names: &'a Children, ready: Option<&Stat>) -> Result<Round<'a>, Error> {
+        if ready.is_some_and(|stat| stat.czxid == self.round) {
+            return Ok(Round::InProgress(leave_step(&self.name, names.iter())));
         }
-        match leave_step(&self.name, inside.into_iter()) {
-            LeaveStep::Clear => {
-                let has_own_node = names.iter().any(|name| name == self.name);
-                match self.clear(version, has_own_node).await {
-                    Ok(()) => Ok(Progress::Cleared),
-                    Err(error) if is_race(&error) => Ok(Progress::Conflict),
-                    Err(error) => Err(error),
-                }
-            }
-            LeaveStep::WaitFor(name) => {
-                Ok(Progress::WaitFor { member_path: child(&self.barrier.path, name), delete_own_first: false })
-            }
-            LeaveStep::DeleteAndWaitFor(name) => {
-                Ok(Progress::WaitFor { member_path: child(&self.barrier.path, name), delete_own_first: true })
-            }
+        // This round's `ready` is gone. Members may still be inside, because kazoo deletes that
+        // node when it begins to leave.
+        let inside = self.members_from_before_opening(names).await?;
+        if inside.iter().all(|name| *name == self.name) {
+            return Ok(Round::Over);
         }
+        Ok(Round::InProgress(leave_step(&self.name, inside.into_iter())))
     }
 
-    /// Waits until the member at `path` has left, or the barrier is cleared. Also returns after any
+    /// Waits until the member `name` has left, or the barrier is closed. Also returns after any
     /// other event, even the end of the session, so the caller must read the barrier again.
-    async fn wait_for_member(&self, path: &str, ready_stat: Option<Stat>, ready_watcher: Watcher) -> Result<(), Error> {
+    async fn wait_for_member(&self, name: &str, ready_stat: Option<Stat>, ready_watcher: Watcher) -> Result<(), Error> {
         let client = &self.barrier.client;
+        let path = &child(&self.barrier.path, name);
         let mut member_node = match client.get_data(path).watch().resend().await {
             Ok((_, stat, watcher)) => CheckedWatcher::of_data(client, path, Some(stat), watcher),
             Err(Error::Server(ErrorCode::NoNode)) => return Ok(()),
@@ -182,12 +167,11 @@ impl DoubleBarrierGuard {
     }
 
     /// Deletes the member's own node and `ready` in one transaction. Fails unless the barrier's
-    /// node still has `version`, which changes when a member opens, closes or clears the barrier,
-    /// or enters it late.
-    async fn clear(&mut self, version: i32, has_own_node: bool) -> Result<(), Error> {
+    /// node still has `version`, which changes when a member opens or closes it, or enters late.
+    async fn close_barrier(&mut self, names: &Children, version: i32) -> Result<(), Error> {
         let barrier = &self.barrier;
         let mut multi = barrier.client.multi().set_data(&barrier.path, b"", version);
-        if !has_own_node {
+        if !names.iter().any(|name| name == self.name) {
             // The child list shows that the node is gone. Deleting it would fail the transaction.
             self.own = None;
         }
@@ -201,7 +185,7 @@ impl DoubleBarrierGuard {
             Err(error) => ErrorClass::of(error) == ErrorClass::SessionOver,
         };
         match own {
-            // Disarm the guard, which would delete the node on drop.
+            // Dropping `own` would send another delete.
             Some(own) if is_own_node_gone => own.forget(),
             // Keep the node for another attempt.
             still_there => self.own = still_there,

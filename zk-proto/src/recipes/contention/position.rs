@@ -1,0 +1,77 @@
+//! Finds a contender's position in a lock's queue.
+//!
+//! The sequence numbers in the child list normally decide. But once the server's counter is
+//! exhausted, nodes can be *tied*: they have the same number. The older node is then ahead, so the
+//! contender has to read the `czxid` of each tied node.
+
+use super::{
+    Contender, ContenderQueue,
+    order::{self, Place},
+};
+use crate::{
+    client::Error,
+    recipes::support::{cleanup::child, protected::OwnNode, session::retry_in_session},
+    request::Children,
+};
+
+pub(super) enum Position<'a> {
+    Missing,
+    First,
+    After(&'a str),
+    /// The node seems to be first, but a tied node was deleted after the list was read. If that was
+    /// a write lock, its holder may have replaced it with a read lock that the list does not show.
+    ListOutdated,
+}
+
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum TieBreak {
+    ReadCzxids,
+    /// For the list that follows [`Position::ListOutdated`]. No tied node was older then, and
+    /// reading them again would cost yet another list for each tied waiter that leaves.
+    AssumeOwnIsOldest,
+}
+
+impl ContenderQueue {
+    pub(super) async fn position<'a>(
+        &self,
+        own: &OwnNode,
+        names: &'a Children,
+        tie_break: TieBreak,
+    ) -> Result<Position<'a>, Error> {
+        let contenders = self.own_and_blocking(own, names);
+        let mut tied = match order::place(own.name(), contenders.clone()) {
+            Place::Missing => return Ok(Position::Missing),
+            Place::First => return Ok(Position::First),
+            Place::After(predecessor) => return Ok(Position::After(predecessor)),
+            Place::Tied(tied) => tied,
+        };
+        if tie_break == TieBreak::AssumeOwnIsOldest {
+            tied.clear();
+        }
+
+        let mut czxids = Vec::with_capacity(tied.len());
+        for &name in &tied {
+            let path = child(&self.path, name);
+            let read = || self.client.exists(&path).in_session(own.session()).resend();
+            if let Some(stat) = retry_in_session(&self.client, read).await? {
+                czxids.push((name, stat.czxid.0));
+            }
+        }
+        let nearest_lower =
+            (self.naming.parse)(own.name()).and_then(|own| order::nearest_lower(own.number, contenders));
+        if let Place::After(predecessor) = order::break_tie(own.created().0, &czxids, nearest_lower) {
+            return Ok(Position::After(predecessor));
+        }
+        let was_tied_node_deleted = czxids.len() < tied.len();
+        Ok(if was_tied_node_deleted { Position::ListOutdated } else { Position::First })
+    }
+
+    pub(super) fn own_and_blocking<'a>(
+        &self,
+        own: &OwnNode,
+        names: &'a Children,
+    ) -> impl Iterator<Item = Contender<'a>> + Clone {
+        let matters = move |other: &Contender<'_>| other.name == own.name() || (self.naming.is_blocking)(other.name);
+        names.iter().filter_map(self.naming.parse).filter(matters)
+    }
+}
