@@ -1,9 +1,9 @@
 //! Blocks a thread on a future.
 //!
 //! Handing each request to the client's background thread would cost two thread switches. So a
-//! request that is queued inside `wait` does not wake that thread, and only records its client in a
-//! thread-local. The waiting thread must then either *drive* that client (do its socket IO), or
-//! notify the background thread.
+//! request that is queued inside `wait` records its client in a thread-local, and wakes no thread
+//! if the client's event loop is free. The waiting thread must then either *drive* that client (do
+//! its socket IO), or notify the background thread.
 
 use std::{
     fmt,

@@ -21,9 +21,9 @@ impl Watcher for IgnoreEvents {
 }
 
 #[derive(Clone)]
-struct Adapter(Arc<ZooKeeper>);
+struct Peer(Arc<ZooKeeper>);
 
-impl bench_harness::Client for Adapter {
+impl bench_harness::Client for Peer {
     // This client sends a request only once its future is polled.
     const EAGER: bool = false;
     type Data = Vec<u8>;
@@ -60,5 +60,5 @@ impl bench_harness::Client for Adapter {
 }
 
 fn main() {
-    bench_harness::run_on_tokio::<Adapter>();
+    bench_harness::run_on_tokio::<Peer>();
 }
