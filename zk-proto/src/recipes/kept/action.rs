@@ -43,7 +43,6 @@ pub(super) enum Action {
     Refuse,
 }
 
-/// Returns what to do about a node, or about its absence.
 pub(super) fn next_action(stat: Option<&Stat>, view: &LocalView<'_>) -> Action {
     let Some(stat) = stat else { return Action::Create };
     let wanted_owner = if view.is_ephemeral { view.session } else { SessionId(0) };

@@ -188,7 +188,6 @@ impl LateNode {
     }
 }
 
-/// Returns whether any kept node of this client currently has this path.
 fn is_kept(client: &Client, path: &str) -> bool {
     Registry::<KeptPath>::at(client, path).next().is_some()
 }

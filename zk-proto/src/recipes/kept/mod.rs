@@ -316,7 +316,6 @@ impl KeptSpec {
 }
 
 impl KeptMode {
-    /// Returns whether the server deletes the node with its session.
     fn is_ephemeral(self) -> bool {
         matches!(self, Self::Ephemeral | Self::EphemeralSequential)
     }

@@ -30,7 +30,6 @@ pub(super) struct SharedStatus {
     pub(super) removed: Option<Result<(), Error>>,
 }
 
-/// How keeping the node ends.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum EndReason {
     /// Delete the node.

@@ -1,14 +1,20 @@
 //! Deletes the node of a [`KeptNode`](crate::recipes::KeptNode) when the caller removes it.
 //!
-//! The [`Reconciler`] is the task that keeps the node in existence. It may be in the middle of a
-//! *step*, such as a create, so the node may exist although its path is not known yet. Even if
-//! there is no node, a stalled server may still apply a create whose reply was lost.
+//! The [`Reconciler`] is the task that has kept the node so far. What it does depends on how far
+//! its create has got:
+//!
+//! * If the node may exist, it deletes the node.
+//! * If a sequential create has no reply yet, it first has to learn the node's number.
+//! * If there is no node, it only guards against a lost create that a stalled server applies late.
 
 use super::{Effect, Phase, Reconciler, StepKind};
 use crate::{
     SessionId,
     client::Error,
-    recipes::{kept::lost_creates::Naming, support::session},
+    recipes::{
+        kept::{lost_creates::Naming, removal::KnownPath},
+        support::session,
+    },
 };
 
 impl Reconciler {
@@ -17,24 +23,26 @@ impl Reconciler {
         if self.may_exist_at_unknown_path && !self.spec.is_protected {
             self.wait_for_sequence_number().await;
         }
-        let is_ephemeral = self.spec.mode.is_ephemeral();
-        let was_create_refused = matches!(self.phase, Phase::Refused(_)) && !self.may_own_node;
-        if is_ephemeral && was_create_refused {
+        if self.was_ephemeral_create_refused() {
             // There is no node. A read-only server would refuse even to confirm that.
             if let Some(session) = self.session {
                 self.delete_if_created_late(session);
             }
             return Ok(());
         }
-        // Replacing the phase drops the running step, which cancels its unsent requests.
+        // The phase owns the task's pending requests. Replacing it cancels the unsent ones.
         self.phase = Phase::NoSession;
         let session = match self.session {
             Some(session) => session,
-            None if is_ephemeral => return Ok(()),
+            None if self.spec.mode.is_ephemeral() => return Ok(()),
             // A persistent node may exist from an earlier run of the program.
             None => session::wait_for_session(&self.client).await?,
         };
         self.remove_in(session).await
+    }
+
+    fn was_ephemeral_create_refused(&self) -> bool {
+        self.spec.mode.is_ephemeral() && matches!(self.phase, Phase::Refused(_)) && !self.may_own_node
     }
 
     /// Waits for the running create of a sequential node, to learn the node's full path. Searching
@@ -52,13 +60,16 @@ impl Reconciler {
     }
 
     async fn remove_in(&mut self, session: SessionId) -> Result<(), Error> {
-        let is_path_known = self.path.is_some();
-        if is_path_known || self.may_exist_at_unknown_path {
-            return self.context(session).remove(is_path_known).await;
-        }
-        // The node is sequential, and has not been created.
-        self.delete_if_created_late(session);
-        Ok(())
+        let known_path = if self.path.is_some() {
+            KnownPath::Full
+        } else if self.may_exist_at_unknown_path {
+            KnownPath::Prefix
+        } else {
+            // The node is sequential, and has not been created.
+            self.delete_if_created_late(session);
+            return Ok(());
+        };
+        self.context(session).remove(known_path).await
     }
 
     fn delete_if_created_late(&self, session: SessionId) {

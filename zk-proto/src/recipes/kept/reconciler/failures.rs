@@ -13,7 +13,7 @@
 
 use super::{KeptState, Phase, Reconciler, StepContext, StepKind};
 use crate::{
-    client::{Error, Sleep},
+    client::Error,
     code::ErrorCode,
     recipes::{
         kept::OnMissingParent,
@@ -24,7 +24,7 @@ use crate::{
     },
 };
 
-/// `Fresh` if the failed step's check has succeeded.
+/// Whether the check of the failed step has updated `last_stat`.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum LastStat {
     Fresh,
@@ -32,16 +32,11 @@ pub(super) enum LastStat {
 }
 
 impl Reconciler {
-    pub(super) fn handle_failure(&mut self, error: Error, step: StepKind, freshness: LastStat) {
+    pub(super) fn handle_failure(&mut self, error: &Error, step: StepKind, freshness: LastStat) {
         // After a failed search, it is still unknown whether the sequential node was created.
         self.may_exist_at_unknown_path = step == StepKind::FindSequential;
-        match ErrorClass::of(&error) {
-            ErrorClass::InDoubt => match (freshness, step) {
-                // The write that renews a TTL can simply be sent again.
-                (LastStat::Stale, StepKind::Touch) => self.start(StepContext::touch),
-                // The reply was lost, so only the node can show whether the request was applied.
-                _ => self.act_or_recheck(freshness),
-            },
+        match ErrorClass::of(error) {
+            ErrorClass::InDoubt => self.handle_lost_reply(step, freshness),
             ErrorClass::SessionOver => {
                 self.publish(KeptState::Pending);
                 self.phase = Phase::NoSession;
@@ -57,8 +52,17 @@ impl Reconciler {
         }
     }
 
-    fn handle_definite_error(&mut self, error: Error, step: StepKind, freshness: LastStat) {
-        if self.is_due_to_changed_node(&error, step) {
+    fn handle_lost_reply(&mut self, step: StepKind, freshness: LastStat) {
+        if step == StepKind::Touch && freshness == LastStat::Stale {
+            // The write that renews a TTL can simply be sent again.
+            return self.start(StepContext::touch);
+        }
+        // Only the node can show whether the request was applied.
+        self.act_or_recheck(freshness);
+    }
+
+    fn handle_definite_error(&mut self, error: &Error, step: StepKind, freshness: LastStat) {
+        if self.is_due_to_changed_node(error, step) {
             return self.act_or_recheck(freshness);
         }
         match (step, error.code()) {
@@ -66,18 +70,19 @@ impl Reconciler {
             (StepKind::Touch, Some(ErrorCode::NoNode)) => self.start_check(),
             // The parents were just created, and have vanished again.
             (StepKind::Create, Some(ErrorCode::NoNode)) if self.spec.on_missing_parent == OnMissingParent::Create => {
-                self.fail_and_retry_later(error, Phase::BackingOff);
+                self.fail_and_retry_later(error);
             }
-            // The ACL may allow writes but no reads, so overwrite the data without comparing it.
-            (StepKind::Read, Some(ErrorCode::NoAuth)) if !self.accepts_changes() => match self.last_stat {
-                Some(stat) => self.repair_or_back_off(|reconciler| reconciler.start_write(stat)),
-                None => self.start_check(),
-            },
-            // `is_permanent` includes ACL and quota errors, but the task retries those.
-            _ if is_refusal(&error) => self.handle_refusal(error, step, freshness),
-            _ if is_permanent(&error) => self.fail(error),
-            _ => self.fail_and_retry_later(error, Phase::BackingOff),
+            (StepKind::Read, Some(ErrorCode::NoAuth)) if !self.accepts_changes() => self.overwrite_unreadable_node(),
+            _ if is_refusal(error) => self.handle_refusal(error, step, freshness),
+            _ if is_permanent(error) => self.fail_and_stop(error),
+            _ => self.fail_and_retry_later(error),
         }
+    }
+
+    /// The ACL may allow writes but no reads, so this writes the data without comparing it.
+    fn overwrite_unreadable_node(&mut self) {
+        let Some(stat) = self.last_stat else { return self.start_check() };
+        self.repair_or_back_off(|reconciler| reconciler.start_write(stat));
     }
 
     fn is_due_to_changed_node(&self, error: &Error, step: StepKind) -> bool {
@@ -92,13 +97,15 @@ impl Reconciler {
     }
 
     /// Handles an error that is due to an ACL, a quota or a read-only server.
-    fn handle_refusal(&mut self, error: Error, step: StepKind, freshness: LastStat) {
+    fn handle_refusal(&mut self, error: &Error, step: StepKind, freshness: LastStat) {
         let node_exists = freshness == LastStat::Fresh && self.last_stat.is_some();
         if step == StepKind::Create && node_exists {
             // The create was not needed.
             return self.act_on_last_stat();
         }
-        self.fail_and_retry_later(error, Phase::Refused);
+        self.publish_failure(error);
+        let delay = self.backoff.wait(&self.client);
+        self.back_off(Phase::Refused(delay));
     }
 
     fn act_or_recheck(&mut self, freshness: LastStat) {
@@ -108,9 +115,8 @@ impl Reconciler {
         }
     }
 
-    /// Fails because another client's node is at the path.
     pub(super) fn refuse_foreign_node(&mut self) {
-        self.fail(Error::Server(ErrorCode::NodeExists));
+        self.fail_and_stop(&Error::Server(ErrorCode::NodeExists));
         // Drop the watch, unless a stalled server may still apply an earlier create of this task.
         // That create succeeds if the other node is deleted first, and the task must notice it.
         match self.spec.lost_creates.oldest_tracker() {
@@ -121,19 +127,20 @@ impl Reconciler {
 
     /// Reports `error`, and stops trying until the node changes, the client reconnects, or the
     /// caller sets new data or asks for a retry.
-    fn fail(&mut self, error: Error) {
-        self.publish(KeptState::Failed(error));
+    fn fail_and_stop(&mut self, error: &Error) {
+        self.publish_failure(error);
         self.phase = Phase::Watching;
     }
 
-    fn fail_and_retry_later(&mut self, error: Error, waiting_phase: fn(Sleep) -> Phase) {
-        self.publish(KeptState::Failed(error));
-        let wait = self.backoff.wait(&self.client);
-        self.back_off(waiting_phase(wait));
+    fn fail_and_retry_later(&mut self, error: &Error) {
+        self.publish_failure(error);
+        let delay = self.backoff.wait(&self.client);
+        self.back_off(Phase::BackingOff(delay));
     }
 }
 
 /// Returns whether the server would return the same error again, unless an operator steps in.
+/// Among these errors, the task still retries those of an ACL or a quota.
 pub(in crate::recipes::kept) fn is_permanent(error: &Error) -> bool {
     match error {
         Error::Server(_) | Error::Multi(_) => matches!(

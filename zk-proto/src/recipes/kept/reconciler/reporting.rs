@@ -16,39 +16,51 @@ use crate::{
 /// crashed process disappears within that process's session timeout plus one server tick.
 const BLOCKED_TIMEOUTS: u32 = 2;
 
-/// Stands for a blocked path in `logged_error`.
+/// What `logged_error` holds once a blocked path has been logged.
 const BLOCKED: Error = Error::Server(ErrorCode::NodeExists);
 
 impl Reconciler {
     pub(super) fn publish(&self, state: KeptState) {
-        self.publish_and_log(state, None);
+        self.status.update(|status| status.publish(state, None));
     }
 
-    /// The caller's data changes are numbered, and `generation` is the one that the node has, if
-    /// known. `SharedStatus::publish` sets `is_current` if that is the latest.
-    pub(super) fn publish_present(&self, stat: Stat, generation: Option<u64>) {
-        let Some(path) = self.path.clone() else { return };
-        let presence = Presence { path, created: stat.czxid, is_current: false };
-        self.publish_and_log(KeptState::Present(presence), generation);
-    }
-
-    fn publish_and_log(&self, state: KeptState, generation: Option<u64>) {
-        let has_desired_data = matches!(state, KeptState::Present(_)) && generation.is_some();
-        let mut report = None;
+    pub(super) fn publish_failure(&self, error: &Error) {
+        let mut is_new = false;
         self.status.update(|status| {
-            if let KeptState::Failed(error) = &state {
-                let is_new = status.logged_error.as_ref() != Some(error);
-                status.logged_error = Some(error.clone());
-                report = is_new.then_some(Report::KeptNodeFailed(error));
-            } else if has_desired_data && status.logged_error.is_some() {
-                status.logged_error = None;
-                report = Some(Report::KeptNodeRecovered);
-            }
-            status.publish(state.clone(), generation)
+            is_new = status.logged_error.as_ref() != Some(error);
+            status.logged_error = Some(error.clone());
+            status.publish(KeptState::Failed(error.clone()), None)
         });
-        if let Some(report) = report {
-            report.emit(&self.client, &self.spec.path);
+        if is_new {
+            Report::KeptNodeFailed(error).emit(&self.client, &self.spec.path);
         }
+    }
+
+    /// Reports that the node exists, although its data may differ from the caller's.
+    pub(super) fn publish_present(&self, stat: Stat) {
+        if let Some(state) = self.present_state(stat) {
+            self.publish(state);
+        }
+    }
+
+    /// Reports that the node has the caller's data. `generation` numbers that data, because the
+    /// caller may have replaced it by now.
+    pub(super) fn publish_up_to_date(&self, stat: Stat, generation: u64) {
+        let Some(state) = self.present_state(stat) else { return };
+        let mut has_recovered = false;
+        self.status.update(|status| {
+            has_recovered = status.logged_error.take().is_some();
+            status.publish(state, Some(generation))
+        });
+        if has_recovered {
+            Report::KeptNodeRecovered.emit(&self.client, &self.spec.path);
+        }
+    }
+
+    fn present_state(&self, stat: Stat) -> Option<KeptState> {
+        let path = self.path.clone()?;
+        // `SharedStatus::publish` computes `is_current`.
+        Some(KeptState::Present(Presence { path, created: stat.czxid, is_current: false }))
     }
 
     /// Starts or stops the timer that leads to `report_blocked`.
@@ -62,12 +74,13 @@ impl Reconciler {
         }
         // The timer runs only while the client is connected. Otherwise the other node might be gone
         // without the client knowing.
-        self.blocked_timer = match self.client.state() {
-            State::Connected { timeout, .. } => {
-                self.blocked_timer.take().or_else(|| Some(self.client.sleep(timeout * BLOCKED_TIMEOUTS)))
-            }
-            State::Connecting | State::Suspended { .. } | State::PresumedLost | State::Ended(_) => None,
+        let State::Connected { timeout, .. } = self.client.state() else {
+            self.blocked_timer = None;
+            return;
         };
+        if self.blocked_timer.is_none() {
+            self.blocked_timer = Some(self.client.sleep(timeout * BLOCKED_TIMEOUTS));
+        }
     }
 
     pub(super) fn report_blocked(&mut self) {

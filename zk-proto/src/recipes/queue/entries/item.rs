@@ -163,7 +163,6 @@ const FORMAT_VERSION: u32 = 0x0001_0001;
 const ITEM_TAG: u8 = 1;
 const END_TAG: u8 = 2;
 
-/// Encodes items as the data of one entry.
 pub(crate) fn pack_items(items: &[&[u8]]) -> Vec<u8> {
     let mut data = FORMAT_VERSION.to_be_bytes().to_vec();
     for item in items {

@@ -6,10 +6,11 @@
 //! * [`list_cache`] caches the child list of a long queue from one take to the next.
 //! * [`random`] spreads competing consumers over the first entries.
 //!
-//! Four modules support writes:
+//! Five modules support writes:
 //!
 //! * A [`receipt`] proves that a transaction was applied.
 //! * [`lost_puts`] looks for the entry of a put that has neither a reply nor a receipt.
+//! * [`put_back`] undoes a cancelled take.
 //! * [`sequence`] skips sequence numbers that are in use.
 //! * [`acl`] chooses the ACL of an item that is moved or put back.
 
@@ -18,6 +19,7 @@ pub(super) mod item;
 pub(super) mod list_cache;
 mod lost_puts;
 pub(super) mod name_format;
+pub(super) mod put_back;
 pub(super) mod random;
 pub(super) mod receipt;
 pub(super) mod sequence;

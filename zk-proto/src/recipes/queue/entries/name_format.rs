@@ -210,7 +210,6 @@ fn parse_hex(text: &str) -> Option<i64> {
     if is_hex { i64::from_str_radix(text, 16).ok() } else { None }
 }
 
-/// Returns the text after a UUID and a dash.
 fn strip_guid(text: &str) -> Option<&str> {
     let (guid, rest) = text.split_at_checked(GUID_LENGTH)?;
     let is_guid = guid.bytes().all(|byte| byte == b'-' || byte.is_ascii_hexdigit());

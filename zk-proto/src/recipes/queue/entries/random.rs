@@ -3,7 +3,6 @@
 use super::name_format::Entry;
 use crate::client::Client;
 
-/// Returns a random one of the first `among` entries, or `None` if there are no entries.
 pub(crate) fn pick_among_first<'a, 'b>(
     client: &Client,
     entries: &'a [Entry<'b>],

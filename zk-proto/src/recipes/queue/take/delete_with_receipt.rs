@@ -26,7 +26,8 @@ use crate::{
         queue::entries::{
             acl::acl_to_copy,
             item::Item,
-            receipt::{DeletedEntry, OnDrop, Receipt},
+            put_back::DeletedEntry,
+            receipt::{OnDrop, Receipt},
             store::Store,
         },
         support::{
@@ -56,7 +57,6 @@ impl Store {
         acl_to_copy(&self.client, session, &old_path, new_path).await
     }
 
-    /// Deletes an entry, and creates a receipt below the node `receipts_path`, in one transaction.
     pub(super) async fn delete_with_receipt(
         &self,
         session: SessionId,

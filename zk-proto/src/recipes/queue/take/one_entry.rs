@@ -27,7 +27,6 @@ use crate::{
     record::Acl,
 };
 
-/// The result of [`Store::take_entry`].
 #[derive(Debug)]
 pub(super) enum TakeOutcome {
     /// This consumer has deleted the entry, so it gets the item.

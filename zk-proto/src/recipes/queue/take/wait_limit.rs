@@ -44,7 +44,6 @@ impl WaitLimit {
         .await
     }
 
-    /// Like [`timeout`](Self::timeout), but fails when the time is up first.
     pub(super) async fn timeout_as_error<T>(
         &mut self,
         future: impl Future<Output = Result<T, Error>>,

@@ -11,7 +11,6 @@ use crate::{
     recipes::queue::entries::{name_format::Entry, random::random_below, store::Store},
 };
 
-/// The result of choosing an entry from the cached list.
 #[derive(Debug)]
 pub(crate) enum Choice {
     /// There is no cached list, so the caller must list the queue.
@@ -37,7 +36,6 @@ pub(crate) struct ChosenEntry {
     key: Option<EntryKey>,
 }
 
-/// The first entries of the cached list.
 pub(crate) struct ListHead {
     /// The session of the cached list. The names must be used only in this session.
     pub(crate) session: SessionId,
@@ -79,7 +77,6 @@ impl Store {
         self.head_of_cached_list_except(count, |_| false)
     }
 
-    /// Like [`head_of_cached_list`](Self::head_of_cached_list), but skips the excluded names.
     pub(crate) fn head_of_cached_list_except(
         &self,
         count: usize,

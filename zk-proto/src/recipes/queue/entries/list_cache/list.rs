@@ -48,7 +48,6 @@ pub(super) struct CachedList {
     pub(super) is_used: bool,
 }
 
-/// Whether a cached list is still usable after its pending events were applied.
 pub(super) enum Freshness {
     Current,
     /// An event has invalidated the list, or its watch has ended.
@@ -167,7 +166,6 @@ impl CachedList {
         }
     }
 
-    /// Applies the creation or deletion of a child. Ignores other events.
     fn apply(&mut self, event: &WatchedEvent) {
         let changes_children = matches!(event.kind, WatchedEventKind::NodeCreated | WatchedEventKind::NodeDeleted)
             && path::parent(&event.path) == Some(&*self.path);

@@ -93,13 +93,11 @@ impl ListCache {
         self.waiters.wake_by_ref();
     }
 
-    /// Drops the cached list and its watch, if there is one.
     pub(crate) fn drop_cached_list(&self) {
         let list = self.lock().list.take();
         self.discard(list);
     }
 
-    /// Removes an entry that has left the queue.
     pub(crate) fn remove_entry(&self, name: &str) {
         self.with_list(|list| {
             if let Some(key) = list.name_format.parse(name).map(|entry| list.key_of(&entry)) {

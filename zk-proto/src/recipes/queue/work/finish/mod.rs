@@ -53,7 +53,6 @@ pub enum Settled {
     Gone,
 }
 
-/// What to do with an item.
 #[derive(Clone, Copy, Debug)]
 pub(super) enum Disposition<'a> {
     /// Delete the item.
@@ -62,7 +61,6 @@ pub(super) enum Disposition<'a> {
     Move { to: &'a str },
 }
 
-/// An item, and the claim that this worker holds on it.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct ClaimedItem<'a> {
     pub(super) store: &'a Store,
@@ -75,7 +73,6 @@ pub(super) struct ClaimedItem<'a> {
     pub(super) offers: &'a OfferHistory,
 }
 
-/// What to do after an attempt.
 enum NextStep {
     Return(Settled),
     Resend,
@@ -89,7 +86,6 @@ struct TentativeResult {
     has_lost_reply: bool,
 }
 
-/// What a read of the claim has shown.
 enum ClaimState {
     Held,
     /// The session is alive, but this worker no longer holds the claim.
@@ -110,7 +106,6 @@ impl ClaimedItem<'_> {
         Box::pin(with_late_write_tracker(&self.store.client, send, confirm))
     }
 
-    /// Sends the transaction until it has a result.
     async fn send_with_retries(&self, disposition: Disposition<'_>) -> TentativeResult {
         let mut has_lost_reply = false;
         // Only a move creates a new entry. For a delete, this is `None`.

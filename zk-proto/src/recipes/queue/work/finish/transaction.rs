@@ -72,17 +72,13 @@ impl ClaimedItem<'_> {
     ///
     /// Those of the reads before the transaction.
     pub(super) async fn send_once(&self, new_entry: Option<&NewEntry>) -> Result<SendOutcome, Error> {
-        let Self { store, claim, item, counts_claims, offers } = *self;
-        // If the queue's node was recreated, a new entry may have this name, and must survive.
-        // A queue that counts claims rewrites the entry for each, so the version tells the two
-        // apart. Otherwise `entry_exists` has to compare their creation zxids.
-        let version = if counts_claims { item.version() } else { Version::Any };
-        let may_name_be_reused = !counts_claims && !store.name_format.has_uuid();
-        if may_name_be_reused && !store.entry_exists(item).await? {
+        let Self { store, claim, item, .. } = *self;
+        if self.may_delete_wrong_entry() && !store.entry_exists(item).await? {
             return self.explain_missing_item().await.map(SendOutcome::Finished);
         }
 
         let Some(multi) = self.begin_transaction().await? else { return Ok(SendOutcome::Finished(Settled::ClaimLost)) };
+        let version = if self.counts_claims { item.version() } else { Version::Any };
         let mut multi = multi.delete(item.path(), version);
         if let Some(NewEntry { prefix, acl }) = new_entry {
             let mut create = Create2::new(prefix, item.raw()).mode(CreateMode::PersistentSequential);
@@ -91,11 +87,7 @@ impl ClaimedItem<'_> {
         }
         match multi.delete(claim.path(), None).await {
             Ok(results) => {
-                if let [.., OpResult::Created { path: new_path, .. }, _claim_deleted] = results.as_slice() {
-                    // Remember the new path, so that the worker notices if it keeps getting the
-                    // item that it has requeued.
-                    offers.rename_entry(item.path(), new_path);
-                }
+                self.remember_move(&results);
                 Ok(SendOutcome::Finished(Settled::Done))
             }
             Err(error) if error.is_certainly_not_applied() => Ok(SendOutcome::NotApplied(error)),
@@ -103,18 +95,29 @@ impl ClaimedItem<'_> {
         }
     }
 
+    /// If the queue's node was recreated, a new entry may have this item's name. A UUID in the name
+    /// rules that out. If each claim raises the entry's version, the delete checks that version.
+    /// With neither, `entry_exists` has to compare the creation zxids first.
+    fn may_delete_wrong_entry(&self) -> bool {
+        !self.counts_claims && !self.store.name_format.has_uuid()
+    }
+
+    /// Lets the worker notice if it keeps getting an item it has requeued.
+    fn remember_move(&self, results: &[OpResult]) {
+        if let [.., OpResult::Created { path: new_path, .. }, _claim_deleted] = results {
+            self.offers.rename_entry(self.item.path(), new_path);
+        }
+    }
+
     /// Starts the transaction with the check of the claim. Returns `None` if the claim is lost.
-    ///
-    /// # Errors
-    ///
-    /// When the server refuses to show the claim.
     async fn begin_transaction(&self) -> Result<Option<Call<'_, Multi<'_>, Vec<OpResult>>>, Error> {
         let Self { store, claim, .. } = *self;
-        // `claim` is a lock guard, and `fenced_multi` adds the check of its node. For a lost guard,
-        // it adds a check that always fails, since another worker's claim has the same path. So
-        // read the status second, to catch a loss between the two calls.
+        // `fenced_multi` checks the claim's node. If the guard is lost, it makes the transaction
+        // fail instead, because another worker's claim would have the same path.
         let fenced = claim.fenced_multi();
-        if claim.status() != LockStatus::Lost(Loss::Presumed) {
+        // Read the status afterwards, so that it shows any loss that `fenced_multi` has seen.
+        let is_presumed_lost = claim.status() == LockStatus::Lost(Loss::Presumed);
+        if !is_presumed_lost {
             return Ok(Some(fenced));
         }
         // No server has answered for so long that the session may have expired. But the claim may

@@ -4,51 +4,57 @@
 //! still apply it, and the node reappears. A [`LateWriteTracker`] knows how long that is possible.
 //!
 //! * For a persistent node, the call waits that long, and deletes the node again if necessary.
-//! * For an ephemeral node, `sweep_late_creates` leaves that to a background task.
+//! * For an ephemeral node, a background task does that; see [`ephemeral`].
+
+mod ephemeral;
 
 use super::{
     KeptMode, TOUCH,
-    lost_creates::Naming,
     steps::{StepContext, expected_version},
 };
 use crate::{
-    SessionId, Zxid,
-    client::{Client, Error, Place},
+    SessionId,
+    client::Error,
     code::ErrorCode,
     recipes::{
         Found,
         support::{
-            cleanup::{self, Removable, child},
+            cleanup::{self, child},
             lost_write::LateWriteTracker,
-            orphans::record_created_nodes,
             session::{exists_after_sync_once, retry_in_any_session, wait_for_session},
         },
     },
     request::Version,
 };
 
+use ephemeral::NodeToRemove;
+
 /// The `ephemeral_owner` of a persistent node.
 const NO_OWNER: SessionId = SessionId(0);
 
+/// How much of the node's path the client knows.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum KnownPath {
+    Full,
+    /// The node is sequential, and its create got no reply.
+    Prefix,
+}
+
 impl StepContext {
     /// Deletes the node if it is this client's: an ephemeral node only if this session owns it.
-    /// `is_path_known` is false for a sequential node whose number the client has not learned.
     ///
     /// # Errors
     ///
     /// Returns the server's errors; the end of the session is not an error. After an error, the
     /// client keeps trying to delete an ephemeral node in the background. A persistent node stays,
     /// because any client may rely on it later.
-    pub(super) async fn remove(self, is_path_known: bool) -> Result<(), Error> {
+    pub(super) async fn remove(self, known_path: KnownPath) -> Result<(), Error> {
         if !self.spec.mode.is_ephemeral() {
             return self.remove_persistent().await;
         }
         let client = self.client.clone();
         let session = self.session;
-        let last_zxid = client.last_zxid();
-        let tracker = LateWriteTracker::begin(&client);
-        let node = NodeToRemove { context: self, is_path_known, last_zxid, tracker };
-        cleanup::remove(&client, session, node).await
+        cleanup::remove(&client, session, NodeToRemove::new(self, known_path)).await
     }
 
     async fn remove_persistent(&self) -> Result<(), Error> {
@@ -61,11 +67,10 @@ impl StepContext {
         };
         retry_in_any_session(client, remove).await?;
 
-        // If the node was already missing, nothing has waited for a lost create yet.
-        if lost_creates.oldest_tracker().is_none() {
-            return Ok(());
-        }
-        let has_waited = tracker.wait_out_stall(client).await;
+        // `delete_if_owned` waits only if it finds a node. If it found none, a lost create may
+        // still bring one, so wait for that here.
+        let has_lost_create = lost_creates.oldest_tracker().is_some();
+        let has_waited = has_lost_create && tracker.wait_out_stall(client).await;
         if !has_waited {
             return Ok(());
         }
@@ -77,8 +82,8 @@ impl StepContext {
         Ok(())
     }
 
-    /// Deletes the node, but first waits while a write can land late. A late create would bring the
-    /// node back, and a late delete would remove the next node at this path.
+    /// Deletes the node, once a stalled server can no longer apply an earlier write. A late create
+    /// would bring the node back, and a late delete would remove the next node at this path.
     async fn delete_if_owned(&self, tracker: LateWriteTracker) -> Result<(), Error> {
         let owner = if self.spec.mode.is_ephemeral() { self.session } else { NO_OWNER };
         // This sees the effect of earlier requests: they are either ahead of the `sync`, or went
@@ -106,45 +111,5 @@ impl StepContext {
             Err(Error::Server(ErrorCode::NoNode)) => Ok(()),
             result => result,
         }
-    }
-}
-
-/// An ephemeral node that is no longer kept.
-struct NodeToRemove {
-    context: StepContext,
-    is_path_known: bool,
-    /// The client's last zxid when the removal began.
-    last_zxid: Zxid,
-    tracker: LateWriteTracker,
-}
-
-/// Records the path, so that the client deletes the node again if the servers are restored from a
-/// backup that contains it.
-impl Drop for NodeToRemove {
-    fn drop(&mut self) {
-        let StepContext { client, session, path, .. } = &self.context;
-        if self.is_path_known {
-            record_created_nodes(client, *session, Place::Node, path, Zxid(0)..=self.last_zxid);
-        }
-    }
-}
-
-impl Removable for NodeToRemove {
-    fn path(&self) -> String {
-        self.context.path.to_string()
-    }
-
-    async fn try_remove(&mut self, _: &Client, _: SessionId) -> Result<(), Error> {
-        if self.is_path_known {
-            self.context.delete_if_owned(self.tracker).await?;
-            self.context.sweep_late_creates(Naming::Fixed);
-            return Ok(());
-        }
-        // The node's sequence number is unknown, so search the parent's children for it.
-        if let Some((path, _)) = self.context.find_sequential().await? {
-            self.context.delete(&path, Version::Any).await?;
-        }
-        self.context.sweep_late_creates(Naming::Sequential { except: None });
-        Ok(())
     }
 }

@@ -1,0 +1,102 @@
+//! What wakes the background task of a `KeptNode`.
+//!
+//! A request to stop, a change of the session's state, and the timer for a blocked path always do.
+//! The other events depend on the task's [`Phase`]:
+//!
+//! | phase | waits for |
+//! |---|---|
+//! | `Stepping` | the replies to its requests |
+//! | `Watching` | a watch event, the time to renew a TTL, new data, or a retry request |
+//! | `Refused` | the same, or the end of the delay |
+//! | `BackingOff` | the end of the delay, or a retry request |
+
+use std::future::pending;
+
+use super::{CheckedWatcher, EndReason, Outcome, Phase, Reconciler};
+use crate::{
+    client::{Sleep, States, WatchEnd},
+    recipes::support::futures::first,
+    session::State,
+};
+
+pub(super) enum Event {
+    Stop(EndReason),
+    /// The caller has set new data, or asked for a retry.
+    CallerRequest,
+    /// The session's state has changed. `None` if the client is closing.
+    State(Option<State>),
+    StepDone(Outcome),
+    NodeChanged(Result<(), WatchEnd>),
+    /// It is time to renew the TTL.
+    TouchDue,
+    BackedOff,
+    BlockedTooLong,
+}
+
+impl Reconciler {
+    pub(super) async fn next_event(&mut self, states: &mut States) -> Event {
+        let handled_generation = self.handled_generation;
+        let handled_retries = self.handled_retry_requests;
+        let wants_data = matches!(self.phase, Phase::Watching | Phase::Refused(_));
+        let wants_retries = wants_data || matches!(self.phase, Phase::BackingOff(_));
+        let requests = self.status.wait_for(|status| {
+            if let Some(reason) = status.ending {
+                return Some(Event::Stop(reason));
+            }
+            let has_new_data = wants_data && status.generation != handled_generation;
+            let has_retry_request = wants_retries && status.retry_requests != handled_retries;
+            (has_new_data || has_retry_request).then_some(Event::CallerRequest)
+        });
+        let phase = &mut self.phase;
+        let watcher = &mut self.watcher;
+        let touch = &mut self.next_touch;
+        let phase_event = async {
+            match phase {
+                Phase::NoSession => pending().await,
+                Phase::Stepping(step) => Event::StepDone(step.as_mut().await),
+                Phase::BackingOff(sleep) => {
+                    elapsed(sleep).await;
+                    Event::BackedOff
+                }
+                Phase::Refused(sleep) => first! {
+                    event = node_change_or_touch_due(watcher, touch) => event,
+                    () = elapsed(sleep) => Event::BackedOff,
+                },
+                Phase::Watching => node_change_or_touch_due(watcher, touch).await,
+            }
+        };
+        first! {
+            event = requests => event,
+            state = states.next_while_open() => Event::State(state),
+            event = phase_event => event,
+            () = elapsed_if_set(&mut self.blocked_timer) => Event::BlockedTooLong,
+        }
+    }
+}
+
+async fn node_change_or_touch_due(watcher: &mut Option<CheckedWatcher>, touch: &mut Option<Sleep>) -> Event {
+    let changed = async {
+        match watcher {
+            Some(watcher) => watcher.changed().await.map(|_| ()),
+            None => pending().await,
+        }
+    };
+    first! {
+        changed = changed => Event::NodeChanged(changed),
+        () = elapsed_if_set(touch) => Event::TouchDue,
+    }
+}
+
+async fn elapsed_if_set(sleep: &mut Option<Sleep>) {
+    match sleep {
+        Some(sleep) => elapsed(sleep).await,
+        None => pending().await,
+    }
+}
+
+/// Waits for the end of a delay; for ever when the client has ended.
+async fn elapsed(sleep: &mut Sleep) {
+    if sleep.await.is_err() {
+        pending().await
+    }
+}

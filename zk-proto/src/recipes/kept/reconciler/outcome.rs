@@ -1,0 +1,67 @@
+//! Records what the background task of a `KeptNode` has learned from one step, and continues.
+//!
+//! A *step* is a create, write or read, whose result is an [`Effect`]. It is usually pipelined with
+//! a *check*: a watched `exists`. A `generation` numbers the data that the caller has set.
+
+use super::{Effect, KeptMode, KnownData, Outcome, Reconciler, StepKind, failures::LastStat};
+use crate::{Zxid, client::Error};
+
+/// A TTL node is renewed halfway to its expiry.
+const RENEWALS_PER_TTL: u32 = 2;
+
+impl Reconciler {
+    pub(super) fn handle_outcome(&mut self, Outcome { effect, check }: Outcome) {
+        self.may_own_node |= effect.may_have_written();
+        let freshness = if matches!(check, Some(Ok(_))) { LastStat::Fresh } else { LastStat::Stale };
+        let mut check_error = None;
+        match check {
+            Some(Ok((stat, watcher))) => {
+                self.may_own_node |= stat.is_some();
+                self.last_stat = stat;
+                self.watcher = Some(watcher);
+            }
+            Some(Err(error)) => check_error = Some(error),
+            None => {}
+        }
+
+        match effect {
+            Effect::Nothing => self.continue_after_check(check_error),
+            Effect::Wrote { generation, mzxid } => {
+                self.record_write(generation, mzxid);
+                self.continue_after_check(check_error);
+            }
+            Effect::SequentialCreated { path, stat, generation } => {
+                self.path = Some(path.into());
+                self.may_exist_at_unknown_path = false;
+                self.known_data = generation.map(|generation| KnownData { generation, mzxid: stat.mzxid });
+                self.start_check();
+            }
+            Effect::Read { data, stat } => self.adopt_or_overwrite(data, stat),
+            Effect::Touched => {
+                self.schedule_ttl_renewal();
+                self.act_on_last_stat();
+            }
+            Effect::Failed { error, step } => self.handle_failure(&error, step, freshness),
+        }
+    }
+
+    fn continue_after_check(&mut self, check_error: Option<Error>) {
+        match check_error {
+            None => self.act_on_last_stat(),
+            Some(error) => self.handle_failure(&error, StepKind::Check, LastStat::Stale),
+        }
+    }
+
+    fn record_write(&mut self, generation: u64, mzxid: Option<Zxid>) {
+        // Servers before 3.9 do not return the `Stat` of a node that a multi creates. Use
+        // the check's `mzxid` instead, if version 0 shows that nothing was written since.
+        let checked_mzxid = self.last_stat.filter(|stat| stat.version == 0).map(|stat| stat.mzxid);
+        self.known_data = mzxid.or(checked_mzxid).map(|mzxid| KnownData { generation, mzxid });
+    }
+
+    fn schedule_ttl_renewal(&mut self) {
+        if let KeptMode::Ttl(ttl) = self.spec.mode {
+            self.next_touch = Some(self.client.sleep(ttl / RENEWALS_PER_TTL));
+        }
+    }
+}

@@ -1,0 +1,72 @@
+//! Takes an *entry* (the node of an item) from a long queue, using the cached child list.
+//!
+//! The list may lack an entry that was put just before the take. Its watch event arrives while the
+//! consumer reads the first entry that it has chosen. If the new entry sorts first, it *overtakes*
+//! that choice, and the consumer chooses again.
+
+use std::time::Duration;
+
+use super::{NextStep, Search, Store, TakeOptions, Taken, WaitLimit, one_entry::TakeOutcome};
+use crate::{
+    client::Error,
+    recipes::{queue::entries::list_cache::choose::Choice, support::session::ErrorClass},
+};
+
+pub(super) struct Wait {
+    until_due: Duration,
+    /// The list's count of added entries. The wait ends early if it changes.
+    insertions: u64,
+}
+
+impl Store {
+    pub(super) async fn take_or_wait_cached(
+        &self,
+        options: &TakeOptions,
+        limit: &mut WaitLimit,
+    ) -> Result<NextStep, Error> {
+        match self.take_from_cached_list(options, limit).await? {
+            Search::Taken(taken) => Ok(NextStep::Return(taken)),
+            Search::TimedOut => Ok(NextStep::ReturnNothing),
+            Search::ListAgain => Ok(NextStep::Retry),
+            Search::NoneDue(Wait { until_due, insertions }) => {
+                self.wait_until_changed_or_due(self.list_cache.wait_for_insertion(insertions), Some(until_due), limit)
+                    .await
+            }
+        }
+    }
+
+    pub(super) async fn take_from_cached_list(
+        &self,
+        options: &TakeOptions,
+        wait_limit: &mut WaitLimit,
+    ) -> Result<Search<Wait>, Error> {
+        // A random choice among several entries keeps no exact order anyway.
+        let mut must_recheck = options.among <= 1;
+        loop {
+            let chosen = match self.choose_from_cached_list(options.among, |entry| options.until_due(entry)) {
+                Choice::Entry(chosen) => chosen,
+                Choice::NotDue { until_due, insertions } => {
+                    return Ok(Search::NoneDue(Wait { until_due, insertions }));
+                }
+                Choice::NoList => return Ok(Search::ListAgain),
+            };
+            let is_overtaken = || must_recheck && chosen.is_overtaken();
+            match self.take_entry(chosen.session(), chosen.name(), wait_limit, is_overtaken).await {
+                Ok(TakeOutcome::Taken(item)) => {
+                    chosen.mark_gone();
+                    return Ok(Search::Taken(Taken::Item(item)));
+                }
+                Ok(TakeOutcome::Unknown(item)) => return Ok(Search::Taken(Taken::Unknown(item))),
+                Ok(TakeOutcome::Gone) => chosen.mark_gone(),
+                Ok(TakeOutcome::Overtaken) => {}
+                Ok(TakeOutcome::TimedOut) => return Ok(Search::TimedOut),
+                Err(error) if ErrorClass::of(&error) == ErrorClass::SessionOver => {
+                    self.list_cache.drop_cached_list();
+                    return Ok(Search::ListAgain);
+                }
+                Err(error) => return Err(error),
+            }
+            must_recheck = false;
+        }
+    }
+}

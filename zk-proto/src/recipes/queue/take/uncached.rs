@@ -1,0 +1,72 @@
+//! Takes an *entry* (the node of an item) from a short queue, by listing its children each time.
+
+use std::time::Duration;
+
+use super::{NextStep, Search, Store, TakeOptions, Taken, WaitLimit, one_entry::TakeOutcome};
+use crate::{
+    SessionId,
+    client::Error,
+    recipes::{
+        queue::entries::{
+            random::with_random_start,
+            store::{WatchedChildren, in_one_session},
+        },
+        support::session::ErrorClass,
+    },
+};
+
+impl Store {
+    pub(super) async fn take_or_wait_uncached(
+        &self,
+        options: &TakeOptions,
+        limit: &mut WaitLimit,
+    ) -> Result<NextStep, Error> {
+        let list = in_one_session(&self.client, |session| self.list_and_watch(session, &self.path));
+        let Some(listed) = limit.timeout(list).await? else { return Ok(NextStep::ReturnNothing) };
+        let (session, WatchedChildren { names, mut watcher }) = listed?;
+        let until_due = match self.take_from_child_list(session, names.iter(), options, limit).await? {
+            Search::Taken(taken) => return Ok(NextStep::Return(taken)),
+            Search::TimedOut => return Ok(NextStep::ReturnNothing),
+            Search::ListAgain => return Ok(NextStep::Retry),
+            Search::NoneDue(until_due) => until_due,
+        };
+        self.wait_until_changed_or_due(watcher.changed(), until_due, limit).await
+    }
+
+    /// Takes one of the listed entries, in the session of the list. `NoneDue` holds the time until
+    /// the first entry is due, or `None` for an empty queue.
+    pub(super) async fn take_from_child_list(
+        &self,
+        session: SessionId,
+        names: impl Iterator<Item = &str>,
+        options: &TakeOptions,
+        wait_limit: &mut WaitLimit,
+    ) -> Result<Search<Option<Duration>>, Error> {
+        let entries = self.name_format.parse_sorted(names);
+        self.list_cache.set_listed_length(entries.len(), self.keep_list_above);
+        let Some(first) = entries.first() else { return Ok(Search::NoneDue(None)) };
+        let until_due = options.until_due(first);
+        if !until_due.is_zero() {
+            return Ok(Search::NoneDue(Some(until_due)));
+        }
+        let due_count = entries.partition_point(|entry| options.until_due(entry).is_zero());
+        for entry in with_random_start(&self.client, &entries[..due_count], options.among) {
+            // Only a choice from the cached list is checked again before the delete.
+            let is_overtaken = || false;
+            match self.take_entry(session, entry.name, wait_limit, is_overtaken).await {
+                Ok(TakeOutcome::Taken(item)) => return Ok(Search::Taken(Taken::Item(item))),
+                Ok(TakeOutcome::Unknown(item)) => return Ok(Search::Taken(Taken::Unknown(item))),
+                // The queue has changed, so a more urgent entry may have been put.
+                Ok(TakeOutcome::Gone) if self.name_format.is_ranked() => return Ok(Search::ListAgain),
+                // Switch to a cached list. Working through this outdated list, the consumer would
+                // never catch up with the other consumers.
+                Ok(TakeOutcome::Gone) if self.list_cache.will_start_caching(session) => return Ok(Search::ListAgain),
+                Ok(TakeOutcome::Gone | TakeOutcome::Overtaken) => {}
+                Ok(TakeOutcome::TimedOut) => return Ok(Search::TimedOut),
+                Err(error) if ErrorClass::of(&error) == ErrorClass::SessionOver => return Ok(Search::ListAgain),
+                Err(error) => return Err(error),
+            }
+        }
+        Ok(Search::ListAgain)
+    }
+}

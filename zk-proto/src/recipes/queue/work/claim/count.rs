@@ -1,0 +1,50 @@
+//! Counts a worker's claim of a queue entry, for queues that limit deliveries (`divert_after`).
+//!
+//! The worker rewrites the entry's data unchanged, so the entry's version is the number of its
+//! claims. Usually the transaction that creates the claim does that. But when many workers compete,
+//! each would have to read and send the data. Then only the winner counts, afterwards.
+
+use super::{ClaimOutcome, ClaimTarget, Item, OwnNode};
+use crate::{
+    client::Error,
+    code::ErrorCode,
+    recipes::support::{futures::join, session::retry_in_session},
+    request::SetData,
+};
+
+impl ClaimTarget<'_> {
+    /// Returns the item with its new version, or `Changed` if the claim or the entry is gone.
+    pub(in crate::recipes::queue::work) async fn count_won_claim(
+        &self,
+        guard: OwnNode,
+        item: Item,
+    ) -> Result<ClaimOutcome, Error> {
+        let client = &self.store.client;
+        let session = self.session;
+        let rewrite_entry = || {
+            let data = SetData { path: &self.entry_path, data: item.raw().into(), version: item.version() };
+            client.request(data).in_session(session)
+        };
+        // If the claim has lasted since the entry was read, no other worker has counted in between.
+        let still_holds_claim = || async {
+            let claim = retry_in_session(client, || client.exists(&self.claim_path).in_session(session)).await?;
+            Ok::<_, Error>(claim.is_some_and(|claim| claim.czxid == guard.created()))
+        };
+        let (rewritten, is_held) = join(retry_in_session(client, rewrite_entry), still_holds_claim()).await;
+        let updated_item = match rewritten {
+            Ok(_) => is_held?.then(|| item.with_next_version()),
+            // An earlier attempt of this write may have been applied, and its reply lost.
+            Err(Error::Server(ErrorCode::BadVersion)) => {
+                let current =
+                    self.store.read_entry(session, self.name()).await?.filter(|current| current.id() == item.id());
+                if still_holds_claim().await? { current } else { None }
+            }
+            Err(Error::Server(ErrorCode::NoNode)) => None,
+            Err(error) => return Err(error),
+        };
+        match updated_item {
+            Some(item) => Ok(ClaimOutcome::Won(guard, Box::new(item))),
+            None => guard.delete().await.map(|()| ClaimOutcome::Changed),
+        }
+    }
+}
