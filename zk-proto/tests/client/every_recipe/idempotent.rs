@@ -146,7 +146,7 @@ fn a_lost_delete_reports_lost_if_the_node_was_recreated() {
 }
 
 #[test]
-fn a_lost_delete_of_a_node_with_children_was_refusal_injected() {
+fn a_lost_delete_of_a_known_node_with_children_is_refused() {
     run(async |env| {
         env.client.multi().create("/a", b"").create("/a/child", b"").await.unwrap();
         lose_at_position(&env, 1, Lost::Reply);

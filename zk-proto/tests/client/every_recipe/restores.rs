@@ -3,7 +3,7 @@
 //! A restore fires no watch, and the sessions in the backup may survive it. So recipes must notice
 //! lost nodes and older data by themselves, and delete released nodes that have come back.
 //!
-//! Tests run against an in-memory server in virtual time. Faults affect only `env.client`.
+//! Tests run against an in-memory server in virtual time. A restore affects all its clients.
 
 use super::{
     PrintOnPanic,

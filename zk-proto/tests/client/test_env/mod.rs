@@ -170,6 +170,7 @@ impl TestEnv {
         self.faults().iter().any(|fault| matches!(fault, Fault::Disconnect(_)))
     }
 
+    /// Returns whether an injected fault has ended a session. `expire` does not count.
     pub(crate) fn has_lost_session(&self) -> bool {
         self.faults()
             .iter()
