@@ -53,6 +53,7 @@ impl ConnectionSlot {
     }
 }
 
+// Not derived, because the name appears in the `Debug` output of the public `ConnectionId`.
 impl std::fmt::Debug for ConnectionSlot {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         f.debug_tuple("Slot").field(&self.0).finish()
