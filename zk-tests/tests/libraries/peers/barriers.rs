@@ -131,7 +131,7 @@ fn a_member_whose_session_ended_has_left() {
         assert_eq!(entering.answer(), "entered");
         let leaving = peer.start_request("double leave /double");
         leaving.assert_waiting();
-        proxied_client.disconnect_until_expiry();
+        proxied_client.disconnect_permanently();
         assert_eq!(leaving.answer(), "left");
         drop(inside);
     });

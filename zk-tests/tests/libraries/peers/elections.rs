@@ -161,7 +161,7 @@ fn the_end_of_a_process_ends_its_leadership() {
         let term = block_on(candidacy.gained()).unwrap();
         election.join(&peer, "peer");
         election.wait_for_candidates(&client, &["disposable", "peer"]);
-        proxied_client.disconnect_until_expiry();
+        proxied_client.disconnect_permanently();
         block_on(candidacy.lost(&term));
         election.wait_until_elected(&peer);
     });

@@ -189,7 +189,7 @@ fn a_peer_gets_the_lock_of_our_expired_session() {
         let waiting = peer.start_request("lock acquire /lock");
         waiting.assert_waiting();
 
-        proxied_client.disconnect_until_expiry();
+        proxied_client.disconnect_permanently();
         assert_eq!(waiting.answer(), "held");
         // The holder detects the loss without reaching a server.
         block_on(held.lost());

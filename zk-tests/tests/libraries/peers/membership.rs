@@ -95,7 +95,7 @@ fn members_leave_when_their_sessions_end() {
     wait_for_members(&members, &["observer", "ours", "theirs"]);
 
     killable_peer.kill();
-    proxied_client.disconnect_until_expiry();
+    proxied_client.disconnect_permanently();
 
     wait_for_members(&members, &["observer"]);
     assert_eq!(observer.request("group members /g 1"), "observer=here");
@@ -127,7 +127,7 @@ fn curator_recreates_the_node_when_our_session_ends() {
     block_on(kept.established()).unwrap();
     let ours = client.get_data("/node").wait().unwrap().1.ephemeral_owner;
     curator.request("node keep /node theirs");
-    proxied_client.disconnect_until_expiry();
+    proxied_client.disconnect_permanently();
     // Wait until another session owns the node.
     loop {
         let (stat, mut watcher) = client.exists("/node").watch().wait().unwrap();
@@ -255,7 +255,7 @@ fn instances_disappear_when_their_sessions_end() {
     assert_eq!(observer.request("service list /s web"), "ours=http://host:80=text theirs=http://host:80=text");
 
     killable_peer.kill();
-    proxied_client.disconnect_until_expiry();
+    proxied_client.disconnect_permanently();
 
     wait_until(&directory, ServiceView::is_empty);
     assert_eq!(observer.request("service list /s web"), "");

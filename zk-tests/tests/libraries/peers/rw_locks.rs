@@ -211,7 +211,7 @@ fn waiters_get_the_lock_when_a_session_ends() {
         writing.assert_waiting();
         let mut waiting = start_peer_acquire(&reader, "/lock", Read);
         waiting.assert_waiting();
-        proxied_client.disconnect_until_expiry();
+        proxied_client.disconnect_permanently();
         waiting.wait_for_guard().release();
         reading.release();
     });

@@ -184,7 +184,7 @@ fn leases_are_free_when_a_session_ends() {
         let lease = block_on(semaphore(&proxied_client.client).acquire()).unwrap();
         let mut waiting = start_peer_acquire(&context.peer(library), "/leases", 1);
         waiting.assert_waiting();
-        proxied_client.disconnect_until_expiry();
+        proxied_client.disconnect_permanently();
         waiting.wait_for_guard().release();
         block_on(lease.lost());
     });

@@ -117,7 +117,7 @@ fn kazoo_takes_the_item_of_our_expired_session() {
     let delivery = block_on(kazoo_work_queue(&proxied_client.client).take()).unwrap();
     let waiting = kazoo.start_request("locking get /queue");
     waiting.assert_waiting();
-    proxied_client.disconnect_until_expiry();
+    proxied_client.disconnect_permanently();
     assert_eq!(waiting.answer(), "item");
     block_on(delivery.lost());
 }

@@ -135,13 +135,13 @@ async fn a_dropped_wait_keeps_no_waker() {
 async fn a_lost_partition_is_released_during_an_outage() {
     let (cluster, client, _) = cluster_and_two_clients().await;
     let member = Partitioner::new(&client, "/partitions", ["p0", "p1"]).unwrap().join("a").unwrap();
-    let first_partition = member.next().await.unwrap();
-    let second_partition = member.next().await.unwrap();
+    let in_doubt_partition = member.next().await.unwrap();
+    let lost_partition = member.next().await.unwrap();
     begin_outage(&cluster);
 
-    assert_eq!(timeout(MINUTE, first_partition.release()).await, Ok(Ok(())));
-    second_partition.ended().await;
-    assert_eq!(timeout(SECOND, second_partition.release()).await, Ok(Ok(())));
+    assert_eq!(timeout(MINUTE, in_doubt_partition.release()).await, Ok(Ok(())));
+    lost_partition.ended().await;
+    assert_eq!(timeout(SECOND, lost_partition.release()).await, Ok(Ok(())));
 }
 
 #[tokio::test(start_paused = true)]

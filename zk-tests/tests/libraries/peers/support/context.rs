@@ -136,7 +136,7 @@ pub(crate) struct ProxiedClient {
 
 impl ProxiedClient {
     /// Cuts the client off for good. The server notices when the session expires.
-    pub(crate) fn disconnect_until_expiry(&self) {
+    pub(crate) fn disconnect_permanently(&self) {
         self.proxy.refuse();
         self.proxy.cut();
     }
