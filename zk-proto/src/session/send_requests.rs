@@ -97,7 +97,7 @@ impl<T> Ready<T> {
 }
 
 #[inline(always)]
-fn add_in_flight<T>(in_flight: &mut VecDeque<Entry<T>>, window: &mut Window, entry: Entry<T>) {
+pub(super) fn add_in_flight<T>(in_flight: &mut VecDeque<Entry<T>>, window: &mut Window, entry: Entry<T>) {
     let is_prioritized = entry.is_prioritized;
     window.handle_sent(&entry);
     in_flight.push_back(entry);

@@ -62,7 +62,7 @@ impl<T, W: Clone> Session<T, W> {
     ///
     /// Other replies may have advanced `last_zxid` while those watches were not set. The next
     /// replay has to start from the returned zxid, or they would miss the changes in between.
-    pub(in crate::session) fn unset_since(&self, ready: &Ready<T>) -> Option<Zxid> {
+    pub(in crate::session) fn unrestored_since(&self, ready: &Ready<T>) -> Option<Zxid> {
         let unanswered = ready.in_flight.iter().chain(self.send_queue.iter()).filter_map(|entry| match entry.owner {
             Owner::Session(internal) => ready.zxid_if_set_watches(internal),
             Owner::Caller { .. } | Owner::Orphan { .. } => None,

@@ -11,7 +11,7 @@ pub(super) struct Watch<W> {
     pub(super) next: u32,
     pub(super) prev_or_next_group: u32,
     /// The length of the chroot, which the watch's owner does not see.
-    root_len: u32,
+    pub(super) root_len: u32,
     pub(super) kind: WatchKind,
     /// Whether this watch relies on a persistent watch of the same path, its *carrier*, for its
     /// events, instead of on a server-side watch of its own.

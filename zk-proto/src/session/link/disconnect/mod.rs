@@ -146,9 +146,9 @@ impl<T, W: Clone> Session<T, W> {
     fn suspend(&mut self, mut ready: Ready<T>, cause: DisconnectReason) {
         // If watches were still being restored, the next `setWatches` must start from the same
         // zxid.
-        let unset_since = self.unset_since(&ready);
+        let unrestored_since = self.unrestored_since(&ready);
         if let Some(watches) = self.watches.existing() {
-            watches.link_lost(unset_since);
+            watches.link_lost(unrestored_since);
         }
         self.probe = None;
         self.resync = None;
