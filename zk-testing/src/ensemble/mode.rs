@@ -22,7 +22,7 @@ pub enum Mode {
 #[derive(Debug)]
 pub(super) enum ModeReply {
     /// The server did not answer, or its answer was invalid.
-    Failed(io::Error),
+    Nothing(io::Error),
     NotServing,
     Serving(Mode),
 }
@@ -46,20 +46,20 @@ impl ModeReply {
             return if text.contains("not currently serving") {
                 Self::NotServing
             } else {
-                Self::Failed(io::Error::new(io::ErrorKind::InvalidData, format!("no mode in {text:?}")))
+                Self::Nothing(io::Error::new(io::ErrorKind::InvalidData, format!("no mode in {text:?}")))
             };
         };
         let modes = [Mode::Standalone, Mode::Leader, Mode::Follower, Mode::Observer, Mode::ReadOnly];
         match modes.into_iter().find(|mode| mode.to_string() == word) {
             Some(mode) => Self::Serving(mode),
-            None => Self::Failed(io::Error::new(io::ErrorKind::InvalidData, format!("no such mode: {word:?}"))),
+            None => Self::Nothing(io::Error::new(io::ErrorKind::InvalidData, format!("no such mode: {word:?}"))),
         }
     }
 
     /// Returns whether the query timed out, so that a longer timeout may help.
     pub(super) fn is_timeout(&self) -> bool {
         match self {
-            Self::Failed(error) => matches!(error.kind(), io::ErrorKind::WouldBlock | io::ErrorKind::TimedOut),
+            Self::Nothing(error) => matches!(error.kind(), io::ErrorKind::WouldBlock | io::ErrorKind::TimedOut),
             Self::NotServing | Self::Serving(_) => false,
         }
     }
@@ -80,8 +80,8 @@ mod tests {
         assert!(parses_as(&text("follower"), Mode::Follower));
         assert!(parses_as(&text("observer"), Mode::Observer));
         assert!(parses_as(&text("read-only"), Mode::ReadOnly));
-        assert!(matches!(ModeReply::parse(&text("upside-down")), ModeReply::Failed(_)));
-        assert!(matches!(ModeReply::parse(""), ModeReply::Failed(_)));
+        assert!(matches!(ModeReply::parse(&text("upside-down")), ModeReply::Nothing(_)));
+        assert!(matches!(ModeReply::parse(""), ModeReply::Nothing(_)));
         let idle = "This ZooKeeper instance is not currently serving requests\n";
         assert!(matches!(ModeReply::parse(idle), ModeReply::NotServing));
     }

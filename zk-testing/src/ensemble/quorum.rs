@@ -151,7 +151,7 @@ impl Ensemble {
     fn modes(&self) -> Vec<Option<Mode>> {
         let mode = |server: &Server| match server.query_mode(PROBE_TIMEOUT) {
             ModeReply::Serving(mode) => Some(mode),
-            ModeReply::NotServing | ModeReply::Failed(_) => None,
+            ModeReply::NotServing | ModeReply::Nothing(_) => None,
         };
         // A paused server would not answer in time.
         self.servers.iter().map(|server| if server.is_running() { mode(server) } else { None }).collect()

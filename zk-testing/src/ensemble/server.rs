@@ -144,7 +144,7 @@ impl Server {
     pub fn start_again(&self) -> io::Result<()> {
         self.launch()?;
         let is_up = |answer: &ModeReply| match answer {
-            ModeReply::Failed(_) => false,
+            ModeReply::Nothing(_) => false,
             // A member cannot serve before there is a quorum, so any answer is enough.
             ModeReply::NotServing => !self.config.is_standalone(),
             ModeReply::Serving(_) => true,
@@ -186,7 +186,7 @@ impl Server {
     pub fn wait_mode(&self, wanted: Mode, time_limit: Duration) -> io::Result<()> {
         self.wait_until(time_limit, &format!("serve as {wanted}"), |answer| match answer {
             ModeReply::Serving(mode) => *mode == wanted,
-            ModeReply::Failed(_) | ModeReply::NotServing => false,
+            ModeReply::Nothing(_) | ModeReply::NotServing => false,
         })
     }
 
@@ -198,7 +198,7 @@ impl Server {
     /// Fails when the server does not answer.
     pub fn mode(&self) -> io::Result<Option<Mode>> {
         match self.query_mode(ANSWER_TIMEOUT) {
-            ModeReply::Failed(error) => Err(error),
+            ModeReply::Nothing(error) => Err(error),
             ModeReply::NotServing => Ok(None),
             ModeReply::Serving(mode) => Ok(Some(mode)),
         }
@@ -275,7 +275,7 @@ impl Server {
     pub(super) fn query_mode(&self, time_limit: Duration) -> ModeReply {
         let answer = match wire::four_letter(self.address(), "srvr", time_limit) {
             Ok(text) => ModeReply::parse(&text),
-            Err(error) => ModeReply::Failed(error),
+            Err(error) => ModeReply::Nothing(error),
         };
         // The TLS port opens later than the plain one. Until then, the server counts as not
         // serving.
