@@ -1,8 +1,8 @@
 //! Replication: from a request at one server to a transaction on all of them.
 //!
-//! A server forwards a request as a `ForwardedRequest`. The leader answers with a transaction, which goes
-//! to all servers, or with a `LeaderReply` for the sender alone. Servers also report their active
-//! sessions every half tick. The leader itself starts the transactions that expire sessions,
+//! A server sends a `ForwardedRequest` to the leader. The leader answers with a transaction, which
+//! goes to all servers, or with a `LeaderReply` for the sender alone. Servers also report their
+//! active sessions every half tick. The leader itself starts the transactions that expire sessions,
 //! containers and TTL nodes.
 //!
 //! `self.committed` is the leader's tree with its sessions. Each member has a replica of it.

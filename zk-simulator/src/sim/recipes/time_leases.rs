@@ -262,7 +262,7 @@ impl Worker<Holders> {
         }
     }
 
-    /// Returns whether the process had one.
+    /// Returns whether the process assumed that it held the lease.
     fn forget_assumed_lease(&self, path: &'static str) -> bool {
         self.shared.assumed_leases.borrow_mut().remove(&(path, self.number())).is_some()
     }

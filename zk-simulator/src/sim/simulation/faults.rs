@@ -227,7 +227,7 @@ impl Simulation {
 
 /// # Faults of the whole network
 impl Simulation {
-    /// Makes a share of all dials or name look-ups fail with `fault`.
+    /// Applies `fault` to a share of all dials or name look-ups.
     fn raise_failure_rate(&mut self, fault: Fault) {
         let percent = self.rng.choose(&[20, 50, 100]);
         self.net.borrow_mut().conditions.failure_percents.insert(fault, percent);

@@ -1,4 +1,4 @@
-//! The [`SharedMap`] workload: clients watch a map while they write, corrupt and delete its entries.
+//! The [`SharedMap`] workload: clients watch a map as they write, corrupt and delete its entries.
 //! Each view of the map must be a committed state, and views never go backwards.
 //!
 //! An entry is a node with non-empty data. Its `set_by` is that node's `mzxid`.
