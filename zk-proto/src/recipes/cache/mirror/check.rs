@@ -29,6 +29,7 @@ impl Mirror {
             Ok(None) if self.contains(path) => self.queue_read(path, ReadKind::Node),
             // The node has become unreadable. A read records that error.
             Err(Error::Server(ErrorCode::NoAuth)) => self.queue_read(path, ReadKind::Node),
+            // The next periodic check asks again.
             Ok(None) | Err(_) => {}
         }
     }

@@ -214,7 +214,8 @@ impl PendingReads {
     ///
     /// A read for a watch event does not block the resync, which might otherwise never end. But if
     /// it lists the children of `/a` before the resync gets there, the resync skips that list. It
-    /// must then wait for the reads of those children.
+    /// must then wait for the reads of those children. The same holds if the read finds an old node
+    /// before the resync has listed that node's parent.
     fn is_ahead_of_resync(&self, path: &str) -> bool {
         self.resync_waits_for(path) || path::parent(path).is_some_and(|parent| self.resync_waits_for(parent))
     }
