@@ -130,6 +130,7 @@ impl StatusPublisher {
     /// A leader may keep working while in doubt, so its doubt must not outlast the guard's validity.
     fn must_leader_stop(&self) -> bool {
         let is_refused_too_long = self.refusal_deadline.is_some_and(|deadline| deadline <= self.client.driver_time());
+        // After a lapse, a mere disconnect must not turn `Lost(Presumed)` back into `InDoubt`.
         is_refused_too_long || self.detect_lapse()
     }
 

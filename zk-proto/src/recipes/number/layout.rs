@@ -31,7 +31,7 @@ impl NumberLayout {
         }
     }
 
-    /// Returns `None` if it is out of range.
+    /// Returns `None` if `number` is out of range.
     pub(super) fn encode(self, number: i64) -> Option<Bytes> {
         match self {
             Self::CuratorLong => Some(Bytes::copy_from_slice(&number.to_be_bytes())),

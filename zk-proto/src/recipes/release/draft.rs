@@ -59,6 +59,7 @@ pub(super) struct DraftAttempt<'a> {
 impl<'a> Draft<'a> {
     pub(super) fn new(store: &'a Store, session: SessionId, name: &str) -> Self {
         let path = store.paths.marker(name);
+        // Sends nothing. When dropped, this guard deletes the marker if `write` has created it.
         let marker = OwnNode::before_create(&store.client, session, path.clone(), NodeToDelete::AtPath { path });
         Self { store, name: name.into(), path: store.paths.release(name), marker }
     }

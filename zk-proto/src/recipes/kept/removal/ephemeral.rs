@@ -23,6 +23,7 @@ pub(super) struct NodeToRemove {
 impl NodeToRemove {
     pub(super) fn new(context: StepContext, known_path: KnownPath) -> Self {
         let last_zxid = context.client.last_zxid();
+        // The job owns its tracker, because a background task may continue the removal.
         let tracker = LateWriteTracker::begin(&context.client);
         Self { context, known_path, last_zxid, tracker }
     }

@@ -60,6 +60,7 @@ impl StepContext {
     async fn remove_persistent(&self) -> Result<(), Error> {
         let client = &self.client;
         let lost_creates = &self.spec.lost_creates;
+        // The tracker of the oldest lost create covers all later requests too.
         let tracker = lost_creates.oldest_tracker().unwrap_or_else(|| LateWriteTracker::begin(client));
         let remove = || async {
             let context = Self { session: wait_for_session(client).await?, ..self.clone() };

@@ -63,6 +63,7 @@ impl Store {
         mut wait_limit: WaitLimit,
     ) -> BoxFuture<'a, Result<Option<Taken>, Error>> {
         Box::pin(async move {
+            // Dropping the guard releases the lock, so that the next consumer gets its turn.
             // `timeout` yields `None` when time is up, and fails only if the driver is gone.
             let _lock_guard = match &options.consumer_lock {
                 Some(lock) => {
