@@ -56,6 +56,7 @@ impl<W: Clone> Registry<W> {
 
         let event = ServerEvent { kind, path: server_path, zxid };
         let removal = self.notify_own_path(event, may_be_replayed, &mut notify);
+        // Recursive watches never get `NodeChildrenChanged`, though another watch may cause one.
         if self.recursive.count > 0 && kind != WatchedEventKind::NodeChildrenChanged {
             self.notify_recursive_watches(event, &mut notify);
         }

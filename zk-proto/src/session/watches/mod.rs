@@ -9,7 +9,7 @@
 //! the data of `/a`, the registry has three watches, but `/a` is on the server's data list only
 //! once. So the registry also records which lists each path is on.
 //!
-//! * [`adding`] requests a watch, [`confirm`] handles the reply, and [`removal`] removes unused ones.
+//! * [`adding`] requests a watch, [`confirm`] handles the reply, and [`removal`] removes it.
 //! * [`fire`] finds the watches that get an event.
 //! * [`child_tracking`] supplies child events that a server before 3.9 would lose.
 //! * [`upkeep`] connects the registry to the session's requests and replies.
