@@ -41,15 +41,10 @@ pub(super) fn adapt(unsupported: OpSet, op: OpCode, frame: Vec<Bytes>) -> Option
             Some(Adapted { op: OpCode::Create, frame: into_create(frame), stat_fields })
         }
         OpCode::Multi => Some(Adapted { op, frame: adapt_multi(unsupported, flatten(frame))?, stat_fields: None }),
-        _ => {
-            let is_unsupported =
-                unsupported.contains(op) || (op == OpCode::AddWatch && is_recursive(&flatten(frame.clone())));
-            if is_unsupported {
-                return None;
-            }
-            // The server lacks only recursive watches, so a plain `addWatch` stays as it is.
-            Some(Adapted { op, frame: flatten(frame).freeze(), stat_fields: None })
-        }
+        _ if unsupported.contains(op) => None,
+        OpCode::AddWatch if is_recursive(&flatten(frame.clone())) => None,
+        // The server lacks only recursive watches, so a plain `addWatch` stays as it is.
+        _ => Some(Adapted { op, frame: flatten(frame).freeze(), stat_fields: None }),
     }
 }
 

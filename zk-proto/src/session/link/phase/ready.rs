@@ -159,8 +159,8 @@ impl<T> Ready<T> {
     /// Returns the position of a caller's request in flight.
     pub(crate) fn position(&self, request: RequestId) -> Option<usize> {
         let index = self.in_flight.partition_point(|entry| entry.id < request);
-        // A request that was sent ahead of older ones (`is_prioritized`) repeats the id of the entry
-        // before it, to keep the queue sorted. It is not the caller's request.
+        // A request that was sent ahead of older ones (`is_prioritized`) repeats the id of the
+        // entry before it, to keep the queue sorted. It is not the caller's request.
         self.in_flight.get(index).is_some_and(|entry| entry.id == request && !entry.is_prioritized).then_some(index)
     }
 

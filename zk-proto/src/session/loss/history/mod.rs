@@ -36,6 +36,7 @@ const FIRST_FACTS: usize = 4;
 
 #[derive(Debug, Default)]
 pub(in crate::session) struct History {
+    /// `None` until the first incident, to keep the session small.
     log: Option<Box<Log>>,
     /// The difference between the wall clock and the driver's clock at the last comparison, in
     /// nanoseconds.
