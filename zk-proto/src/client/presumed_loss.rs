@@ -35,19 +35,19 @@ impl Client {
         self.session_ref.shared.lock().recipes.lapses.cause
     }
 
-    /// Sets [`last_lapse`](Self::last_lapse) from the session's present state, unless a lapse has
-    /// been recorded since the guard began.
-    pub(crate) fn record_lapse_cause(&self, guard_began: Instant) {
+    /// Sets [`last_lapse`](Self::last_lapse) from the session's present state, unless a lapse that
+    /// concerns the guard is already recorded, with its cause.
+    pub(crate) fn record_lapse_cause(&self, ignore_lapses_before: Instant) {
         let mut state = self.session_ref.shared.lock();
-        if state.recipes.lapses.lapsed_confirmation_since(guard_began).is_none() {
+        if state.recipes.lapses.lapsed_confirmation_since(ignore_lapses_before).is_none() {
             state.recipes.lapses.cause = Some(state.session.lapse_cause(state.now()));
         }
     }
 
     /// Returns when a server could expire the session of a guard that is presumed lost.
-    pub(crate) fn earliest_expiry(&self, guard_began: Instant) -> Instant {
+    pub(crate) fn earliest_expiry(&self, ignore_lapses_before: Instant) -> Instant {
         let state = self.session_ref.shared.lock();
-        let confirmed_before_lapse = state.recipes.lapses.lapsed_confirmation_since(guard_began);
+        let confirmed_before_lapse = state.recipes.lapses.lapsed_confirmation_since(ignore_lapses_before);
         match confirmed_before_lapse.or(state.session.last_confirmed()) {
             Some(confirmed) => confirmed + state.session.timeout(),
             None => state.now(),

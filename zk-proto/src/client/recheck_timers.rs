@@ -46,7 +46,8 @@ impl Client {
         self.fill_random(&mut random);
         // Between half of the longest pause and all of it.
         let pause = half + half / 256 * u32::from(random[0]);
-        // A test cluster suspends rechecks until an ACL denies a read.
+        // A test cluster suspends rechecks until an ACL denies a read. Before that, its server
+        // cannot withhold events.
         let shared = &self.session_ref.shared;
         #[cfg(feature = "test-hooks")]
         if shared.lock().are_rechecks_suspended {

@@ -60,10 +60,10 @@ const MAX_OPERATIONS: usize = 1000;
 ///   sent on the next connection. The transaction's size may have caused the disconnect, so the
 ///   client sends one request per operation for a minute after it has lost a transaction
 /// * **the server throttles**: the operations are resent after a back-off, until the [time
-///   limit](Self::request_timeout) if there is one. This can reorder single requests: later
-///   operations can overtake a throttled one, and those that failed because they depended on it. If
-///   it is overtaken on the same node, an ancestor or a descendant, the throttled operation fails
-///   with `ThrottledOp` instead
+///   limit](Self::request_timeout) if there is one. A throttled operation that was sent as its own
+///   request may then be applied after later operations; so may the operations that failed because
+///   they depended on it. But if a later operation was already applied to the same node, an
+///   ancestor or a descendant, the throttled operation fails with `ThrottledOp` instead
 /// * **session expired**: [`Error::Ended`] for the operations in flight; the rest are sent in the
 ///   next session
 /// * **the stream is dropped**: up to 1,000 operations may have been applied without a result

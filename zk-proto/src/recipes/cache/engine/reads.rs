@@ -9,7 +9,7 @@
 //!
 //! 1. When a read is lost, the engine sets `resend_watched_reads`. The session then resends lost
 //!    reads even if they set a watch, and so can count how often each is lost. This lasts until the
-//!    mirror has caught up.
+//!    mirror has caught up. Otherwise the mirror would queue a new read, whose count starts at 0.
 //! 2. The session fails a read that is lost too often.
 //! 3. The engine puts that read in [`Quarantine`](super::Quarantine). For a while, it only probes
 //!    the node with `exists`, to see whether it has shrunk.

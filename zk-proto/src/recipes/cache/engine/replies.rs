@@ -3,7 +3,7 @@
 //! Callers see the batch as one change. Afterwards the [`Engine`] schedules retries for refused
 //! reads, and may replace its one-shot watches on each node with one recursive watch on the root.
 //!
-//! The mirror is *complete* once its latest *resync*, a reread of every node, has all its replies.
+//! The mirror is *complete* once its latest *resync*, a check of every node, has all its replies.
 
 use super::{
     Engine,
