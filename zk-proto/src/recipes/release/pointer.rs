@@ -47,7 +47,7 @@ pub(super) enum PointerCheck {
 #[derive(Clone, Copy, PartialEq)]
 pub(super) enum PointerState {
     Known(PriorState),
-    /// The next attempt creates the parent again.
+    /// The pointer's parent was just deleted. The next attempt creates it again.
     ParentDeleted,
 }
 

@@ -37,8 +37,8 @@ impl LateWriteTracker {
         });
     }
 
-    /// Removes an ephemeral node as soon as the write can no longer arrive. Use it if that would
-    /// create this same node: while the node exists, the late write fails with `NodeExists`.
+    /// Removes an ephemeral node as soon as the write can no longer arrive. Use it if the write
+    /// would create this same node: while the node exists, the late write fails with `NodeExists`.
     pub(crate) fn remove_after_longest_stall(self, client: &Client, session: SessionId, node: impl Removable) {
         self.after_longest_stall(client, move |client| remove_in_background(client, session, node));
     }

@@ -64,7 +64,7 @@ impl CompareAndSet<'_> {
             Ok(Verdict::Applied(stat)) => return Ok(WriteAttempt::Applied(stat)),
             Ok(Verdict::NotApplied) => return Ok(WriteAttempt::Retry),
             Ok(Verdict::Unknown) => return Ok(WriteAttempt::Unknown),
-            // A stalled server may still deliver the write. Only a marker can make it fail.
+            // A stalled server may still deliver the write. Creating its marker makes it fail.
             Ok(Verdict::MayLand(tracker)) => {
                 let Some(marker) = marker else { return Ok(WriteAttempt::Unknown) };
                 let block = Box::pin(marker::block_late_write(marker, tracker, self.update.acl.as_deref()));

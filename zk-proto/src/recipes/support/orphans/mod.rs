@@ -38,7 +38,8 @@ pub(crate) fn new_node_guid(client: &Client, session: SessionId, parent: &str) -
     Guid::new(client, session).with_tag(tag(key, &client.root().to_server(parent)))
 }
 
-/// Returns the tag for children of `parent`: six bytes, the size of a UUID's last group.
+/// Returns the tag for children of `parent`: six bytes, the size of a UUID's last group. It depends
+/// on the parent, so that a node copied elsewhere is not taken for an orphan.
 fn tag(key: HashKey, parent: &str) -> [u8; 6] {
     let [tag @ .., _, _] = key.hash(parent.as_bytes()).to_le_bytes();
     tag

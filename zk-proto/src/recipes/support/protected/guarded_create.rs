@@ -57,7 +57,8 @@ impl OwnNode {
     }
 
     /// Like [`create`](Self::create), but gives up after a few disconnects, because the program's
-    /// data may be too large for the server. `send` gets the number of disconnects so far.
+    /// data may be too large for the server. `send` must pass its [`DisconnectCount`] value to the
+    /// session.
     ///
     /// # Errors
     ///

@@ -47,6 +47,7 @@ impl OwnNode {
         }
         let ownership = orphans::register_owner(client, &to_delete.path(), to_delete.name());
         let connections = client.connection_count();
+        // Not `with_late_write_tracker`, which skips its cleanup if the caller is cancelled.
         let tracker = LateWriteTracker::begin(client);
         let late_create = Some(Box::new((tracker, to_delete.clone())));
         Self {
@@ -158,6 +159,7 @@ impl OwnNode {
         self.created
     }
 
+    /// Returns the client's count before the node was created.
     pub(crate) fn connection_count(&self) -> u64 {
         self.connections
     }
