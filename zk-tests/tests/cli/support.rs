@@ -271,7 +271,8 @@ impl Running {
 
     /// Skips lines of standard error until one contains `text`.
     pub(crate) fn wait_for_stderr(&mut self, text: &str) {
-        while !self.stderr_line().contains(text) {}
+        let mut lines = self.stderr.as_mut().unwrap().lines();
+        assert!(lines.any(|line| line.unwrap().contains(text)), "standard error ended without {text:?}");
     }
 
     pub(crate) fn close_stdin(&mut self) {

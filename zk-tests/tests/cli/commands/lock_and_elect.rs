@@ -363,7 +363,9 @@ fn the_holder_and_the_waiters_of_a_lock_are_shown() {
         // "20" is the beginning of the year.
         assert!(zk.ok("lock --show /locks/a").starts_with("holds since 20"));
         holder.close_stdin();
-        assert!(holder.wait_for_exit().status.success() || waiter.wait_for_exit().status.success());
+        // `read` fails at the end of its input, and `zk` passes that exit code on.
+        assert_eq!(holder.wait_for_exit().status.code(), Some(1));
+        assert!(waiter.wait_for_exit().status.success());
     });
 }
 

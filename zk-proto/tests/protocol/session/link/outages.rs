@@ -294,7 +294,8 @@ fn a_configured_back_off_of_zero_is_respected() {
 
     assert_eq!(client.now, Instant::ORIGIN);
     client.now = Instant::ORIGIN + outage_end;
-    client.step(Phase::Recovered);
+    client.run_until_connected(client.now);
+    assert_eq!(client.now, Instant::ORIGIN + outage_end);
 }
 
 #[test]

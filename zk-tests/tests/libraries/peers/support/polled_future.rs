@@ -54,7 +54,7 @@ impl<T: Debug> PolledFuture<T> {
                 Poll::Ready(output) => self.state = State::Done(output),
             }
         }
-        true
+        matches!(self.state, State::Pending(_))
     }
 
     /// Polls until the future waits for an event. Panics if it ends instead.
