@@ -114,8 +114,8 @@ impl Creator<'_> {
         let send =
             || async { with_parents(|| self.create_parent(), || self.send_unique(after_retry_queued)).await.map(Some) };
         let find = || search::find_own_ephemeral_with_stat(client, session, spec.parent, spec.prefix, |_| true);
+        // This needs no `with_late_write_tracker`: after an error, dropping `guard` cleans up.
         let tracker = LateWriteTracker::begin(client);
-        // After an error, dropping `guard` cleans up.
         let (path, stat) = guard.create(send, find).await?;
         if spec.mode.is_sequential() {
             tracker.remove_late_duplicates(client, session, spec.prefix, &path);

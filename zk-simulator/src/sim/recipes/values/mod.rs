@@ -17,7 +17,7 @@ use zk_proto::{
 
 use super::task::Task;
 use crate::sim::check::exceptions::CallScope;
-use crate::sim::{NodeState, Oracle};
+use crate::sim::NodeState;
 
 pub use maps::Maps;
 pub use single::Values;
