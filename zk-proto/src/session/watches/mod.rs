@@ -20,12 +20,8 @@ mod confirm;
 mod fire;
 mod lists;
 mod paths;
-mod queued_requests;
 pub(super) mod removal;
 pub(super) mod replay;
-mod replay_frame;
-mod replay_retry;
-mod replay_scan;
 mod slots;
 #[cfg(test)]
 mod tests;

@@ -8,7 +8,7 @@ use alloc::{boxed::Box, collections::BTreeMap, sync::Arc, vec::Vec};
 use super::{
     PathKey, Registry, Watch,
     lists::{List, ListSet, PERSISTENT_LISTS},
-    replay_retry::THROTTLE_BACKOFF,
+    replay::retry::THROTTLE_BACKOFF,
 };
 use crate::{
     Instant,

@@ -10,7 +10,7 @@
 //! * `Internal::TrackerWatch`: a [child tracker](super::child_tracking) renews its watch. It stands
 //!   in for a persistent watch that was replaced in that way.
 
-use super::{Registry, TrackerId, WatchId, confirm::FollowUp, replay_frame::encode_single_watch};
+use super::{Registry, TrackerId, WatchId, confirm::FollowUp, replay::frame::encode_single_watch};
 use crate::{
     Zxid,
     code::{ErrorCode, OpCode},

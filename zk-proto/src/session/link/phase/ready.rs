@@ -9,9 +9,8 @@ use crate::{
     session::{
         link::probe::Search,
         requests::{
-            capabilities::{Capabilities, OpSet},
+            capabilities::{Capabilities, OpSet, gate::Gate},
             entry::{Entry, RequestId},
-            gate::Gate,
             oversize::Skipping,
             window::Window,
         },

@@ -2,10 +2,19 @@
 //!
 //! ZooKeeper answers an unknown operation with `Unimplemented`, and closes the connection. To avoid
 //! more disconnects, the session then fails all operations of that or a later release locally.
-//! Some requests can be [adapted](super::adapt) instead.
+//! Some requests can be [adapted](adapt) instead.
 //!
 //! The session remembers this per server, because versions may differ within an ensemble. It
 //! forgets a server that was unreachable or unused for a while, as it may have been upgraded.
+//!
+//! * [`refusals`] learns what a server does not support.
+//! * [`gate`] keeps writes from being in flight together with an operation that may be unsupported.
+//! * [`adapt`] rewrites requests for ZooKeeper 3.4, and [`keeper`] handles ClickHouse Keeper.
+
+pub(super) mod adapt;
+pub(in crate::session) mod gate;
+pub(in crate::session) mod keeper;
+pub(super) mod refusals;
 
 use alloc::vec::Vec;
 use core::time::Duration;

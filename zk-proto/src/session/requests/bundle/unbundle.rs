@@ -11,11 +11,7 @@ use alloc::vec::Vec;
 
 use bytes::Bytes;
 
-use super::{
-    bundle_results::{BundleResults, ReadResult},
-    entry::{Entry, Owner},
-    refusals::refuses_unknown_op,
-};
+use super::results::{BundleResults, ReadResult};
 use crate::{
     Zxid,
     code::{ErrorCode, OpCode},
@@ -24,6 +20,10 @@ use crate::{
         Session,
         error::{RequestError, Violation},
         link::phase::Phase,
+        requests::{
+            capabilities::refusals::refuses_unknown_op,
+            entry::{Entry, Owner},
+        },
     },
     wire::Jute,
 };
@@ -32,7 +32,7 @@ impl<T, W: Clone> Session<T, W> {
     /// Passes each read of a bundle its part of the reply. `first` was already removed from the
     /// requests in flight, the others were not. `zxid_before` is the last zxid that the session had
     /// seen before this reply.
-    pub(super) fn handle_bundle_reply(
+    pub(in crate::session::requests) fn handle_bundle_reply(
         &mut self,
         first: Entry<T>,
         header: &ReplyHeader,

@@ -5,6 +5,13 @@
 //!
 //! A sent frame that may have to be resent is *kept* in its entry until the reply. It counts
 //! towards the queue's size until then.
+//!
+//! * [`priority`] lets a lock holder's check overtake queued requests.
+//! * [`receipts`] lets the deletes of receipts overtake them during a burst. A *receipt* is a node
+//!   that shows whether a write was applied, in case its reply is lost.
+
+mod priority;
+pub(super) mod receipts;
 
 use alloc::{collections::VecDeque, vec::Vec};
 
@@ -31,7 +38,7 @@ pub(in crate::session) struct SendQueue<T> {
     pub(super) hole_bytes: usize,
     /// The bytes of the frames that wait or are kept.
     pub(in crate::session) bytes: usize,
-    /// The large payloads of the request that is being [encoded](super::draft).
+    /// The large payloads of the request that is being [encoded](super::submit::draft).
     pub(super) splices: Vec<Splice>,
 }
 
@@ -209,11 +216,8 @@ impl<T> SendQueue<T> {
 mod tests {
     use bytes::{BufMut, Bytes};
 
-    use super::{
-        super::{gate::Gate, write_batch::BatchLimits},
-        *,
-    };
-    use crate::{Chroot, Instant, Transmit, wire::Payload};
+    use super::{super::write_batch::BatchLimits, *};
+    use crate::{Chroot, Instant, Transmit, session::requests::capabilities::gate::Gate, wire::Payload};
 
     fn id(number: u64) -> RequestId {
         RequestId(number)

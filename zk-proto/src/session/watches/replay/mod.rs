@@ -8,13 +8,23 @@
 //! which has a persistent or recursive watch and also another kind. The frame may replace the
 //! persistent watch (before 3.9), or set it too late for a one-shot watch that relies on it. So the
 //! session replays the shared paths once more afterwards.
+//!
+//! * [`scan`] chooses the watches for each frame, and [`frame`] encodes it.
+//! * [`retry`] handles a throttled or unanswered frame.
+//! * [`queued_requests`] keeps requests queued earlier from replacing a persistent watch.
+
+pub(super) mod frame;
+mod queued_requests;
+pub(super) mod retry;
+mod scan;
 
 use alloc::{boxed::Box, collections::VecDeque};
 
 use bytes::Bytes;
 
-use super::{Registry, replay_scan::ReplayCursor};
+use super::Registry;
 use crate::{Instant, Zxid, code::OpCode, session::requests::entry::Internal};
+use scan::ReplayCursor;
 
 /// An encoded `setWatches` request. `internal` tells the session how to handle the reply.
 #[derive(Debug)]

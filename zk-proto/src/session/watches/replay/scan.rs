@@ -4,13 +4,15 @@
 //! watches before recursive ones, which replace them before 3.9 (ZOOKEEPER-4466). So if a path has
 //! both, the session sends the child watch in a second round.
 
-use super::{
-    PathKey, Registry, Stage,
-    lists::{KindSet, List, PERSISTENT_LISTS, can_carry},
-    replay::ReplayFrame,
-    replay_frame::FrameBuilder,
+use super::{ReplayFrame, frame::FrameBuilder};
+use crate::{
+    Zxid,
+    request::WatchKind,
+    session::watches::{
+        PathKey, Registry, Stage,
+        lists::{KindSet, List, PERSISTENT_LISTS, can_carry},
+    },
 };
-use crate::{Zxid, request::WatchKind};
 
 #[derive(Clone, Copy, Debug, Default)]
 pub(super) struct ReplayCursor {

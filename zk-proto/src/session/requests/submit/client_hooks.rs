@@ -2,8 +2,11 @@
 //!
 //! The client submits a request, and calls a `*_last` method before it unlocks the session.
 
-use super::entry::{RequestId, WriteKind};
-use crate::session::{Session, link::phase::Phase};
+use crate::session::{
+    Session,
+    link::phase::Phase,
+    requests::entry::{RequestId, WriteKind},
+};
 
 impl<T, W: Clone> Session<T, W> {
     /// Sets whether the send queue accepts requests although it is full.

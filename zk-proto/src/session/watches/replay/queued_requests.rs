@@ -7,11 +7,16 @@
 
 use alloc::collections::BTreeMap;
 
-use super::{
-    Registry, WireMode,
-    lists::{KindSet, persistent_kinds},
+use crate::{
+    code::OpCode,
+    session::{
+        requests::send_queue::SendQueue,
+        watches::{
+            Registry, WireMode,
+            lists::{KindSet, persistent_kinds},
+        },
+    },
 };
-use crate::{code::OpCode, session::requests::send_queue::SendQueue};
 
 impl<W: Clone> Registry<W> {
     /// Patches the queued requests that would replace a watch. Call it after restoring all watches,

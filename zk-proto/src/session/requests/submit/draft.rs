@@ -7,19 +7,24 @@ use alloc::boxed::Box;
 
 use bytes::BytesMut;
 
-use super::{
-    bundle_limits::PromisedSize,
-    capabilities::OpSet,
-    entry::{Entry, Frame, Owner, RequestId, Spliced, WriteKind},
-    layout::LENGTH_BYTES,
-    send_queue::SendQueue,
+use crate::{
+    Chroot,
+    acl::DefaultAcl,
+    code::OpCode,
+    session::requests::{
+        bundle::limits::PromisedSize,
+        capabilities::OpSet,
+        entry::{Entry, Frame, Owner, RequestId, Spliced, WriteKind},
+        layout::LENGTH_BYTES,
+        send_queue::SendQueue,
+    },
+    wire::Encoder,
 };
-use crate::{Chroot, acl::DefaultAcl, code::OpCode, wire::Encoder};
 
 /// An empty buffer may keep this much capacity.
 const MAX_IDLE_CAPACITY: usize = 1 << 20;
 
-pub(super) struct Draft {
+pub(in crate::session::requests) struct Draft {
     xid: i32,
     op: OpCode,
     start: usize,
@@ -35,7 +40,7 @@ pub(super) struct Draft {
 impl<T> SendQueue<T> {
     /// Encodes a frame at the end of the buffer. It does not count until [`push`](Self::push).
     #[inline(always)]
-    pub(super) fn draft(
+    pub(in crate::session::requests) fn draft(
         &mut self,
         xid: i32,
         op: OpCode,
@@ -76,7 +81,14 @@ impl<T> SendQueue<T> {
     /// Queues a draft, which must be the latest one. `resend` allows resending it after a lost
     /// connection, and `has_timeout` says that it has a time limit.
     #[inline(always)]
-    pub(super) fn push(&mut self, draft: Draft, id: RequestId, owner: Owner<T>, resend: bool, has_timeout: bool) {
+    pub(in crate::session::requests) fn push(
+        &mut self,
+        draft: Draft,
+        id: RequestId,
+        owner: Owner<T>,
+        resend: bool,
+        has_timeout: bool,
+    ) {
         let len = self.buffer.len() - draft.start;
         let frame = if self.splices.is_empty() {
             Frame::Buffered { len }

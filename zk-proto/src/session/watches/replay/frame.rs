@@ -4,7 +4,7 @@ use alloc::{boxed::Box, vec::Vec};
 
 use bytes::{BufMut, BytesMut};
 
-use super::replay::ReplayFrame;
+use super::ReplayFrame;
 use crate::{
     Zxid,
     code::OpCode,
@@ -78,7 +78,12 @@ fn encode_frame(since: Zxid, lists: &[PathList]) -> ReplayFrame {
 }
 
 /// Writes a [`OpCode::SetWatches`] record that sets one watch again.
-pub(super) fn encode_single_watch(path: &str, kind: WatchKind, since: Zxid, out: &mut Encoder<'_>) {
+pub(in crate::session::watches) fn encode_single_watch(
+    path: &str,
+    kind: WatchKind,
+    since: Zxid,
+    out: &mut Encoder<'_>,
+) {
     let list = |of| Some(if of == kind { alloc::vec![Some(Text::from(path))] } else { Vec::new() });
     out.put(&SetWatches {
         relative_zxid: since,

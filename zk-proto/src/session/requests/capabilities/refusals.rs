@@ -5,10 +5,7 @@
 
 use bytes::Bytes;
 
-use super::{
-    capabilities::{self, OpSet},
-    entry::{Entry, Internal, Owner},
-};
+use super::OpSet;
 use crate::{
     Zxid,
     code::{ErrorCode, OpCode},
@@ -17,6 +14,7 @@ use crate::{
         Session,
         error::{DisconnectReason, Violation},
         link::phase::{Phase, Ready},
+        requests::entry::{Entry, Internal, Owner},
     },
 };
 
@@ -58,7 +56,7 @@ impl Refusal {
 
 impl<T, W: Clone> Session<T, W> {
     /// Handles an error reply, or any reply to a trial.
-    pub(super) fn handle_possible_refusal(
+    pub(in crate::session::requests) fn handle_possible_refusal(
         &mut self,
         mut entry: Entry<T>,
         header: &ReplyHeader,
@@ -106,7 +104,7 @@ impl<T, W: Clone> Session<T, W> {
 
     /// Redials the server, which closes the connection after an unknown operation. Until then it
     /// may answer later requests, but those replies do not say whether they were applied.
-    pub(super) fn reconnect_after_refusal(&mut self) {
+    pub(in crate::session::requests) fn reconnect_after_refusal(&mut self) {
         if let Some((_, server)) = self.phase.link() {
             let server = server.clone();
             self.rotation.override_next(&server);
@@ -119,7 +117,7 @@ fn update_capabilities<T>(ready: &mut Ready<T>, entry: &Entry<T>, refusal: Refus
     match refusal {
         Refusal::UnknownOp => ready.note_unsupported(entry.op),
         Refusal::UndecodableMulti => {
-            ready.unsupported = ready.unsupported.union(capabilities::guess_unsupported(entry.required_op));
+            ready.unsupported = ready.unsupported.union(super::guess_unsupported(entry.required_op));
             ready.gate.mark_unsupported(ready.unsupported);
         }
         Refusal::PersistentWatch => {
@@ -131,6 +129,6 @@ fn update_capabilities<T>(ready: &mut Ready<T>, entry: &Entry<T>, refusal: Refus
 }
 
 /// The zxid -1 tells this refusal from an ordinary `Unimplemented` error.
-pub(super) fn refuses_unknown_op(header: &ReplyHeader) -> bool {
+pub(in crate::session::requests) fn refuses_unknown_op(header: &ReplyHeader) -> bool {
     header.err == ErrorCode::Unimplemented && header.zxid == Zxid(-1)
 }

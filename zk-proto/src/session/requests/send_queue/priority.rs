@@ -3,20 +3,23 @@
 //! The queue's order is:
 //!
 //! 1. Urgent reads. A lock holder must be able to check its node even behind a long backlog.
-//! 2. [Measurements](super::measuring): `exists` requests for the node sizes of a lost `multiRead`.
+//! 2. [Measurements](crate::session::requests::measuring): `exists` requests for the node sizes of
+//!    a lost `multiRead`.
 //! 3. All other requests.
 
-use super::{
-    entry::{Entry, Frame, RequestId},
-    layout::BODY_OFFSET,
-    send_queue::SendQueue,
+use super::SendQueue;
+use crate::{
+    code::OpCode,
+    session::requests::{
+        entry::{Entry, Frame, RequestId},
+        layout::BODY_OFFSET,
+    },
 };
-use crate::code::OpCode;
 
 impl<T> SendQueue<T> {
     /// Moves the newest request forward. It loses its id, so a request with a time limit stays in
     /// place: its deadline refers to that id.
-    pub(super) fn prioritize_last(&mut self) {
+    pub(in crate::session::requests) fn prioritize_last(&mut self) {
         let Some(last) = self.entries.back() else { return };
         let is_already_first = self.len() <= 1;
         if is_already_first || last.has_timeout {

@@ -11,20 +11,25 @@
 //!
 //! ZooKeeper before 3.6 does not support `multiRead`. So the [`Gate`] holds back later requests
 //! until the server has answered its first bundle.
+//!
+//! [`limits`] bounds a bundle's size. [`unbundle`] handles its reply, which [`results`] cuts apart.
+
+pub(in crate::session) mod limits;
+mod results;
+mod unbundle;
 
 use alloc::vec::Vec;
 
 use bytes::{BufMut, Bytes, BytesMut};
 
 use super::{
-    bundle_limits::{Bundling, MAX_REPLY_BYTES, PromisedSize},
-    capabilities::OpSet,
+    capabilities::{OpSet, gate::Gate},
     entry::{Entry, Frame},
-    gate::Gate,
     layout::{BODY_OFFSET, LENGTH_BYTES, OP_OFFSET},
     send_queue::SendQueue,
 };
 use crate::{Instant, Limits, Transmit, code::OpCode, hash::HashKey};
+use limits::{Bundling, MAX_REPLY_BYTES, PromisedSize};
 
 /// The rest of a `MultiHeader` after the operation: `done = false`, `err = -1`.
 const MULTI_HEADER_REST: [u8; 5] = [0, 0xFF, 0xFF, 0xFF, 0xFF];

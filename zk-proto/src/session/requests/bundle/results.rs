@@ -4,10 +4,10 @@ use alloc::vec::Vec;
 
 use bytes::{Buf, Bytes};
 
-use super::layout::int_at;
 use crate::{
     code::{ErrorCode, OpCode},
     record::{MultiHeader, Stat},
+    session::requests::layout::int_at,
     wire::Jute,
 };
 

@@ -19,11 +19,11 @@
 
 use alloc::collections::VecDeque;
 
-use super::{
-    capabilities::OpSet,
-    entry::{Entry, Internal, Owner, RequestId},
+use super::OpSet;
+use crate::{
+    code::OpCode,
+    session::requests::entry::{Entry, Internal, Owner, RequestId},
 };
-use crate::code::OpCode;
 
 /// The gate's view of a request. Any request that must not be sent twice counts as a write.
 #[derive(Clone, Copy)]
@@ -75,12 +75,12 @@ impl Gate {
         self.unproven
     }
 
-    pub(super) fn has_unproven_ops(&self) -> bool {
+    pub(in crate::session::requests) fn has_unproven_ops(&self) -> bool {
         self.unproven != OpSet::EMPTY
     }
 
     #[inline]
-    pub(super) fn is_trial<T>(&self, entry: &Entry<T>) -> bool {
+    pub(in crate::session::requests) fn is_trial<T>(&self, entry: &Entry<T>) -> bool {
         self.unproven.overlaps(entry.required_op)
     }
 
@@ -103,7 +103,7 @@ impl Gate {
 
     /// Returns whether a request may be sent now, and if so counts it as sent.
     #[inline]
-    pub(super) fn admit<T>(&mut self, entry: &Entry<T>) -> bool {
+    pub(in crate::session::requests) fn admit<T>(&mut self, entry: &Entry<T>) -> bool {
         self.closed_until.is_none() && self.admit_as(self.kind_of(entry), SentRequest::from(entry))
     }
 
@@ -155,7 +155,7 @@ impl Gate {
     }
 
     /// As [`admit`](Self::admit), for a request that must be the only one in flight.
-    pub(super) fn admit_alone<T>(&mut self, entry: &Entry<T>, is_idle: bool) -> bool {
+    pub(in crate::session::requests) fn admit_alone<T>(&mut self, entry: &Entry<T>, is_idle: bool) -> bool {
         let is_admitted = is_idle && self.admit(entry);
         // Close the gate in either case. If `entry` was admitted, its reply opens the gate. If not,
         // the gate opens when no older request is in flight.
@@ -164,7 +164,7 @@ impl Gate {
     }
 
     /// As [`admit`](Self::admit), for the reads from `first` to `last` in one `multiRead`.
-    pub(super) fn admit_bundle(&mut self, first: RequestId, last: RequestId) -> bool {
+    pub(in crate::session::requests) fn admit_bundle(&mut self, first: RequestId, last: RequestId) -> bool {
         if self.closed_until.is_some() {
             return false;
         }
@@ -188,7 +188,7 @@ impl Gate {
     }
 
     /// Notes that the server supports these operations, and therefore all older ones.
-    pub(super) fn mark_supported<T>(&mut self, ops: OpSet, in_flight: &VecDeque<Entry<T>>) {
+    pub(in crate::session::requests) fn mark_supported<T>(&mut self, ops: OpSet, in_flight: &VecDeque<Entry<T>>) {
         self.unproven = self.unproven.without(ops.and_older());
         self.closed_until = None;
         self.last_trial = in_flight.iter().rev().find(|entry| self.is_trial(entry)).map(SentRequest::from);

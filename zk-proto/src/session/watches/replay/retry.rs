@@ -14,7 +14,7 @@
 use alloc::{boxed::Box, collections::VecDeque};
 use core::time::Duration;
 
-use super::replay::{ReplayFrame, Throttled};
+use super::{ReplayFrame, Throttled};
 use crate::{
     Zxid,
     session::{
@@ -25,7 +25,7 @@ use crate::{
 };
 
 /// How long to wait after a server was too busy to set watches again, or to remove one.
-pub(super) const THROTTLE_BACKOFF: Duration = Duration::from_millis(200);
+pub(in crate::session::watches) const THROTTLE_BACKOFF: Duration = Duration::from_millis(200);
 
 impl<T, W: Clone> Session<T, W> {
     #[cold]

@@ -1,9 +1,9 @@
 //! The checks that a request must pass to enter the send queue.
 
-use super::{draft::Draft, layout::LENGTH_BYTES, submit::SubmitOptions};
+use super::{SubmitOptions, draft::Draft};
 use crate::{
     request::Request,
-    session::{Session, error::SubmitErrorKind, link::auth::Auth},
+    session::{Session, error::SubmitErrorKind, link::auth::Auth, requests::layout::LENGTH_BYTES},
 };
 
 /// The room that a `setWatches` frame needs besides the path.

@@ -7,20 +7,18 @@ use alloc::vec::Vec;
 
 use bytes::{BufMut, Bytes, BytesMut};
 
-use super::{
-    capabilities::OpSet,
-    layout::{BODY_OFFSET, LENGTH_BYTES, OP_OFFSET, int_at},
-};
+use super::OpSet;
 use crate::{
     SessionId, Zxid,
     code::{AddWatchMode, CreateMode, OpCode},
     record::{MultiRequest, Stat},
+    session::requests::layout::{BODY_OFFSET, LENGTH_BYTES, OP_OFFSET, int_at},
     wire::{Decoder, Encoder, Jute},
 };
 
 /// A quick test that spares most requests the copy in [`adapt`].
 #[inline]
-pub(super) fn may_need_adapting(unsupported: OpSet, op: OpCode) -> bool {
+pub(in crate::session::requests) fn may_need_adapting(unsupported: OpSet, op: OpCode) -> bool {
     // A supported operation can still need something unsupported: a multi may contain a
     // create2, and an `addWatch` may be recursive.
     let related_ops = match op {
@@ -33,7 +31,7 @@ pub(super) fn may_need_adapting(unsupported: OpSet, op: OpCode) -> bool {
 
 /// Rewrites a frame for which [`may_need_adapting`] is true. Returns `None` if the request has
 /// no substitute, and must fail.
-pub(super) fn adapt(unsupported: OpSet, op: OpCode, frame: Vec<Bytes>) -> Option<Adapted> {
+pub(in crate::session::requests) fn adapt(unsupported: OpSet, op: OpCode, frame: Vec<Bytes>) -> Option<Adapted> {
     match op {
         OpCode::Create2 => {
             let frame = flatten(frame);
@@ -86,10 +84,10 @@ fn into_create(mut frame: BytesMut) -> Bytes {
 }
 
 #[derive(Debug)]
-pub(super) struct Adapted {
-    pub(super) op: OpCode,
-    pub(super) frame: Bytes,
-    pub(super) stat_fields: Option<StatFields>,
+pub(in crate::session::requests) struct Adapted {
+    pub(in crate::session::requests) op: OpCode,
+    pub(in crate::session::requests) frame: Bytes,
+    pub(in crate::session::requests) stat_fields: Option<StatFields>,
 }
 
 /// The fields of a new node's `Stat` that follow from the create request.
@@ -111,7 +109,7 @@ impl StatFields {
 
     /// Completes the reply to a create, so that it reads as the reply to a create2. Everything
     /// about a new node is known except its creation time, which stays zero.
-    pub(super) fn complete(self, path: &Bytes, zxid: Zxid, session: SessionId) -> Bytes {
+    pub(in crate::session::requests) fn complete(self, path: &Bytes, zxid: Zxid, session: SessionId) -> Bytes {
         let stat = Stat {
             czxid: zxid,
             mzxid: zxid,

@@ -6,7 +6,7 @@
 
 use alloc::vec;
 
-use super::capabilities::OpSet;
+use super::OpSet;
 use crate::{
     code::{ErrorCode, OpCode},
     request::{GetData, MultiRead, ReadOp, Request},
@@ -31,7 +31,7 @@ const KEEPER_FLAGS: [(usize, &[OpCode]); 5] = [
 
 impl<T, W: Clone> Session<T, W> {
     /// Handles the reply to the read of [`FEATURE_FLAGS`].
-    pub(super) fn handle_feature_reply(&mut self, error: ErrorCode, mut input: Decoder) {
+    pub(in crate::session::requests) fn handle_feature_reply(&mut self, error: ErrorCode, mut input: Decoder) {
         let flags = if error == ErrorCode::Ok { input.buffer().ok().flatten() } else { None };
         let Phase::Ready(ready) = &mut self.phase else { return };
         ready.unsupported = unsupported_ops(&flags.unwrap_or_default());
@@ -48,12 +48,12 @@ fn unsupported_ops(flags: &[u8]) -> OpSet {
 
 /// Returns the operation to send for an empty multi or `multiRead`. Both crash ClickHouse Keeper:
 /// the multi again at each restart, and the `multiRead` with `quorum_reads`.
-pub(super) fn substitute_op(op: OpCode) -> OpCode {
+pub(in crate::session::requests) fn substitute_op(op: OpCode) -> OpCode {
     // A `multiRead` cannot become a `sync`, which a read-only server refuses.
     if op == OpCode::Multi { OpCode::Sync } else { op }
 }
 
-pub(super) fn encode_substitute(op: OpCode, out: &mut Encoder<'_>) {
+pub(in crate::session::requests) fn encode_substitute(op: OpCode, out: &mut Encoder<'_>) {
     match op {
         OpCode::Sync => out.path("/"),
         // This node is small or missing.

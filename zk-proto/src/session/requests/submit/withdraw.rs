@@ -1,12 +1,15 @@
 //! Takes back requests and watches that their callers no longer want.
 
-use super::{
-    entry::{Owner, RequestId},
-    send_queue::Removed,
-};
 use crate::{
     code::OpCode,
-    session::{Event, RequestError, Session, watches::WatchId},
+    session::{
+        Event, RequestError, Session,
+        requests::{
+            entry::{Owner, RequestId},
+            send_queue::Removed,
+        },
+        watches::WatchId,
+    },
 };
 
 impl<T, W: Clone> Session<T, W> {
@@ -48,7 +51,7 @@ impl<T, W: Clone> Session<T, W> {
         }
     }
 
-    pub(super) fn fail_queued(&mut self, request: RequestId, error: RequestError) {
+    pub(in crate::session::requests) fn fail_queued(&mut self, request: RequestId, error: RequestError) {
         let Some(removed) = self.dequeue_request(request) else { return };
         self.release_deadline(removed.has_timeout);
         self.stats.failed(removed.op, error);

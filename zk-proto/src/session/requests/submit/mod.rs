@@ -4,15 +4,23 @@
 //! its size known, so the draft is either enqueued or discarded. The caller's *tag* comes back with
 //! the reply. These steps are inlined, here and in the client, because copying a value that was
 //! just written stalls the processor.
+//!
+//! [`checks`] validates a request, [`draft`] encodes it, and [`withdraw`] takes it back.
+//! `client_hooks` has the controls that only `Client` needs.
+
+mod checks;
+#[cfg(feature = "client")]
+mod client_hooks;
+pub(super) mod draft;
+mod withdraw;
 
 use alloc::boxed::Box;
 use core::time::Duration;
 
 use super::{
-    bundle_limits::PromisedSize,
-    draft::Draft,
+    bundle::limits::PromisedSize,
+    capabilities::keeper,
     entry::{Extras, Internal, Owner, RequestId},
-    keeper,
 };
 use crate::{
     Chroot, SessionId,
@@ -26,6 +34,7 @@ use crate::{
     },
     wire::Encoder,
 };
+use draft::Draft;
 
 const NO_SIZE_PROMISE: usize = usize::MAX;
 

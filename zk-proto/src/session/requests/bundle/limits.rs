@@ -1,4 +1,4 @@
-//! Limits the size of a [bundle](super::bundle), a `multiRead` that combines queued reads.
+//! Limits the size of a [bundle](super), a `multiRead` that combines queued reads.
 //!
 //! A huge reply can exhaust a server's heap, so callers *promise* a maximum size for each result.
 //! For example, tree walks and caches promise 16 KiB for a list that just had at most 64 children.
@@ -27,7 +27,7 @@ pub(in crate::session) struct PromisedSize(NonZeroU32);
 impl PromisedSize {
     /// Returns `None` if two results of so many bytes do not fit a bundle.
     #[inline]
-    pub(super) fn new(bytes: usize) -> Option<Self> {
+    pub(in crate::session::requests) fn new(bytes: usize) -> Option<Self> {
         let bytes = bytes.checked_add(RESULT_OVERHEAD).filter(|bytes| *bytes <= MAX_REPLY_BYTES / 2)?;
         NonZeroU32::new(bytes.try_into().ok()?).map(Self)
     }
@@ -67,7 +67,7 @@ impl Bundling {
     }
 
     #[inline]
-    pub(super) fn trusts_promise(&mut self, op: OpCode, bytes: usize) -> bool {
+    pub(in crate::session::requests) fn trusts_promise(&mut self, op: OpCode, bytes: usize) -> bool {
         bytes >= *self.oversized_bytes_mut(op)
     }
 

@@ -17,15 +17,19 @@
 
 use bytes::Bytes;
 
-use super::entry::{Internal, WriteKind};
 use crate::{
     code::{ErrorCode, OpCode},
-    session::{Session, ephemerals::created_paths, link::phase::Phase},
+    session::{
+        Session,
+        ephemerals::created_paths,
+        link::phase::Phase,
+        requests::entry::{Internal, WriteKind},
+    },
 };
 
 /// How many writes with a receipt may be in flight. A server works on about as many requests at a
 /// time (`globalOutstandingLimit`).
-pub(super) const RECEIPTS_IN_FLIGHT: usize = 1024;
+pub(in crate::session::requests) const RECEIPTS_IN_FLIGHT: usize = 1024;
 
 const ANY_VERSION: i32 = -1;
 
@@ -40,7 +44,7 @@ impl<T, W: Clone> Session<T, W> {
     /// recipe still waits for the reply. A recipe that has stopped waiting never sees the reply,
     /// and may need the receipt to learn the outcome.
     #[cold]
-    pub(super) fn handle_receipt_reply(&mut self, error: ErrorCode, body: &Bytes) {
+    pub(in crate::session::requests) fn handle_receipt_reply(&mut self, error: ErrorCode, body: &Bytes) {
         if !self.wants_early_deletes() {
             return;
         }
