@@ -55,13 +55,13 @@ impl<'a> RetryLoop<'a> {
         Self { client, policy: RetryPolicy { deadline: None, ..policy }, started_at: client.driver_time(), failures: 0 }
     }
 
-    fn elapsed(&self) -> Duration {
+    fn time_spent(&self) -> Duration {
         self.client.driver_time().saturating_since(self.started_at)
     }
 
     /// Returns the time that is left, or `None` if there is no time limit.
     pub(crate) fn time_left(&self) -> Option<Duration> {
-        self.policy.deadline.map(|limit| limit.saturating_sub(self.elapsed()))
+        self.policy.deadline.map(|limit| limit.saturating_sub(self.time_spent()))
     }
 
     /// Counts a failed attempt and backs off. Returns false if the policy gives up.
@@ -69,7 +69,7 @@ impl<'a> RetryLoop<'a> {
         self.failures = self.failures.saturating_add(1);
         let mut random = [0; 8];
         self.client.fill_random(&mut random);
-        match self.policy.pause(self.failures, self.elapsed(), u64::from_be_bytes(random)) {
+        match self.policy.pause(self.failures, self.time_spent(), u64::from_be_bytes(random)) {
             Some(Duration::ZERO) => Ok(true),
             Some(pause) => self.client.sleep(pause).await.map(|()| true),
             None => Ok(false),

@@ -16,8 +16,8 @@ use zk_proto::{
 };
 
 use super::task::Task;
-use crate::sim::check::exceptions::CallScope;
 use crate::sim::NodeState;
+use crate::sim::check::exceptions::CallScope;
 
 pub use maps::Maps;
 pub use single::Values;
