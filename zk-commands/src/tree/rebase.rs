@@ -11,8 +11,8 @@ pub(crate) fn join_path(root: &str, relative: &str) -> String {
     }
 }
 
-/// Returns the path of a node relative to `root`, which itself is `/`. `None` when the node is not
-/// below `root`.
+/// Returns the path of a node relative to `root`. Returns `/` for `root` itself, and `None` for a
+/// node outside that tree.
 pub(crate) fn relative_path<'a>(path: &'a str, root: &str) -> Option<&'a str> {
     match (path.strip_prefix(root)?, root) {
         (_, "/") => Some(path),
@@ -21,7 +21,8 @@ pub(crate) fn relative_path<'a>(path: &'a str, root: &str) -> Option<&'a str> {
     }
 }
 
-/// Returns the new path of a node that was below `from`.
+/// Returns the new path of a node when the tree at `from` is copied to `to`. A path outside `from`
+/// is appended to `to` in full.
 pub(crate) fn rebase(path: &str, from: &str, to: &str) -> String {
     join_path(to, relative_path(path, from).unwrap_or(path))
 }

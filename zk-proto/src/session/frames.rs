@@ -16,7 +16,7 @@ pub(super) mod xid {
     pub(crate) const SET_WATCHES: i32 = -8;
 }
 
-/// The last xid before they start at 1 again. ClickHouse Keeper treats the xid `i32::MAX` as a
+/// The last xid before numbering restarts at 1. ClickHouse Keeper treats the xid `i32::MAX` as a
 /// request to close the session.
 const LAST_XID: i32 = i32::MAX - 1;
 

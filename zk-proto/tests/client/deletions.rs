@@ -9,6 +9,7 @@ fn a_tree_that_is_created_right_after_the_deletion_stays() {
     run(async |env| {
         ensure_path(&env.other_client, "/job/old", None).await.unwrap();
         let (_, mut watcher) = env.other_client.exists("/job").watch().await.unwrap();
+        // This slows only `env.client`, so the new tree exists before `delete_recursive` returns.
         env.limit_replies_per_second(10);
         let next_job = async {
             watcher.changed().await.unwrap();
@@ -17,6 +18,7 @@ fn a_tree_that_is_created_right_after_the_deletion_stays() {
 
         let (deleted, ()) = zip(delete_recursive(&env.client, "/job"), next_job).await;
 
+        // It has deleted two nodes: `/job/old` and the old `/job`.
         assert_eq!(deleted, Ok(2));
         assert_eq!(env.children("/job"), ["new"]);
     });
@@ -51,8 +53,10 @@ fn the_root_of_a_chroot_is_emptied_but_stays() {
         ensure_path(&env.other_client, "/apps/shop/orders", None).await.unwrap();
         let client = env.client.chroot("/apps/shop").unwrap();
 
+        // As on a server, "/" cannot be deleted. The call fails after deleting all nodes below it.
         assert_eq!(delete_recursive(&client, "/").await, Err(Error::Server(ErrorCode::BadArguments)));
 
-        assert_eq!(Vec::from_iter(env.acls_by_path().into_keys()), ["/apps", "/apps/shop"]);
+        let remaining_paths = Vec::from_iter(env.acls_by_path().into_keys());
+        assert_eq!(remaining_paths, ["/apps", "/apps/shop"]);
     });
 }

@@ -31,7 +31,7 @@ use crate::recipes::support::wakers::Wait;
 /// * A node that is created and deleted between two passes produces no event and uses no memory.
 /// * A node that is deleted during a pass is reported as removed in the next pass.
 /// * In the middle of a pass, a consumer may have seen the removal of an old node but not yet the
-///   addition of its successor. Use `snapshot` if you must always see one of the two.
+///   addition of its successor. Use the cache's `snapshot` if you must always see one of the two.
 #[derive(Debug)]
 #[must_use = "streams do nothing unless polled"]
 pub struct CacheEvents {
@@ -66,8 +66,8 @@ impl Stream for CacheEvents {
 
 impl Drop for CacheEvents {
     fn drop(&mut self) {
-        let reader = self.shared.with(|state| state.remove_reader(self.reader));
+        let reader_state = self.shared.with(|state| state.remove_reader(self.reader));
         // Free the reader's nodes only now that `with` has released the lock.
-        drop(reader);
+        drop(reader_state);
     }
 }

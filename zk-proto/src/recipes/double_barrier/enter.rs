@@ -22,7 +22,7 @@ use crate::{
     request::Children,
 };
 
-/// How often a call starts again because another client has deleted the member's node.
+/// How many times a call starts again because another client has deleted the member's node.
 const MAX_RESTARTS: usize = 16;
 
 /// The result of trying to enter with one node.
@@ -45,6 +45,8 @@ enum Step {
 struct Snapshot {
     state: EntryState,
     names: Children,
+    /// The data version of the barrier's node. Members increment it when they open the barrier,
+    /// close it or enter late, so that writes based on an older snapshot fail.
     barrier_version: i32,
     ready_watcher: CheckedWatcher,
 }
@@ -109,6 +111,7 @@ impl DoubleBarrier {
                     return Ok(Attempt::OwnNodeGone);
                 }
                 Ok(Step::ReadAgain) => {}
+                // The barrier has changed since the snapshot, so read it again.
                 Err(error) if is_conflict(&error) => {}
                 Err(error) => wait_if_retryable_in_session(&self.client, error).await?,
             }
@@ -121,6 +124,7 @@ impl DoubleBarrier {
             EntryState::OwnNodeGone => return Ok(Step::OwnNodeGone),
             EntryState::OpenedAfterArrival(round) => return Ok(Step::Inside(round)),
             EntryState::OpenedBeforeArrival(round) => {
+                // A latecomer may join a round only while another member is still inside.
                 if let Some(member) = self.find_member_inside(session, &snapshot.names, round).await? {
                     self.enter_late(own, &member).await?;
                     return Ok(Step::Inside(round));
@@ -129,6 +133,7 @@ impl DoubleBarrier {
                 self.close_abandoned_round(session, snapshot.barrier_version).await?;
             }
             EntryState::EnoughMembers => self.open(session, &snapshot.names, snapshot.barrier_version).await?,
+            // Only this state has to wait, so only it can time out.
             EntryState::TooFewMembers if deadline.has_passed => {
                 self.withdraw(session, own, snapshot.barrier_version).await?;
                 return Ok(Step::Withdrawn);

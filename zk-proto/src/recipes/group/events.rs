@@ -66,6 +66,7 @@ impl GroupEvents {
             if let Some(event) = self.pending.pop_front() {
                 return Some(event);
             }
+            // These snapshots leave out this client's pending joins.
             let after = match &self.previous {
                 None => self.members.server_snapshot(),
                 Some(previous) => self.members.next_server_snapshot(previous).await.ok()?,
@@ -101,11 +102,11 @@ impl GroupEvents {
 fn difference(before: &Values<Arc<Member>>, after: &Values<Arc<Member>>, names: &BTreeSet<&str>) -> Vec<GroupEvent> {
     let left = names.iter().filter(|name| !after.contains_key(name)).filter_map(|name| before.get(name));
     let left = left.map(|member| GroupEvent::Left((**member).clone()));
-    // `joined` is the node's `czxid`.
     let present = names.iter().filter_map(|name| {
         let member = after.get(name)?;
         let event = match before.get(name) {
             None => GroupEvent::Joined,
+            // `joined` is the node's `czxid`.
             Some(was) if was.joined != member.joined => GroupEvent::Rejoined,
             Some(was) if was != member => GroupEvent::Updated,
             Some(_) => return None,

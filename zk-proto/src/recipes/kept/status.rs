@@ -18,7 +18,7 @@ pub(super) struct SharedStatus {
     /// A local counter for `data`, unrelated to the node's version. It increases whenever the
     /// caller sets different data.
     pub(super) generation: u64,
-    /// How often the caller asked for a retry.
+    /// How many times the caller asked for a retry.
     pub(super) retry_requests: u64,
     /// Set once the caller has asked the task to stop keeping the node.
     pub(super) ending: Option<EndReason>,
@@ -105,7 +105,7 @@ pub enum KeptState {
         /// The session that owns that node, or zero if the node is not ephemeral.
         owner: SessionId,
     },
-    /// The server refuses the node.
+    /// The server refuses to create or update the node.
     ///
     /// If the error concerns the node itself, such as an ephemeral parent, the client retries only
     /// after [`Kept::retry`](super::Kept::retry), new data or a new connection. After any other

@@ -1,4 +1,4 @@
-//! Sends one copy of an [`Update`]'s write.
+//! Sends an [`Update`]'s write once. After a lost reply, the caller may send another *copy* of it.
 //!
 //! With [`Effect::ExactlyOnce`], the transaction also creates a [`marker`] node. If that exists
 //! after a lost reply, the write was applied.
@@ -49,7 +49,11 @@ pub(super) struct CompareAndSet<'a> {
 }
 
 impl CompareAndSet<'_> {
-    /// Returns `Unknown` if neither a reply nor a marker decides it.
+    /// Sends the write. Returns `Unknown` if neither a reply nor a marker shows whether it was
+    /// applied.
+    ///
+    /// If the write is rejected, calls `on_not_applied` so that the failure is known before any
+    /// back-off. `Update::write` calls it for the other cases of `Retry`.
     pub(super) async fn send_and_check_marker(&self, on_not_applied: &(dyn Fn() + Sync)) -> Result<Attempt, Error> {
         let marker = match self.update.effect {
             Effect::AtMostOnce | Effect::AtLeastOnce => None,
@@ -64,14 +68,16 @@ impl CompareAndSet<'_> {
             Ok(Verdict::Applied(stat)) => return Ok(WriteAttempt::Applied(stat)),
             Ok(Verdict::NotApplied) => return Ok(WriteAttempt::Retry),
             Ok(Verdict::Unknown) => return Ok(WriteAttempt::Unknown),
-            // A stalled server may still deliver the write. Creating its marker makes it fail.
+            // A stalled server may still deliver the transaction. So the client creates the marker
+            // itself: the late transaction then fails with `NodeExists`.
             Ok(Verdict::MayLand(tracker)) => {
                 let Some(marker) = marker else { return Ok(WriteAttempt::Unknown) };
                 let block = Box::pin(marker::block_late_write(marker, tracker, self.update.acl.as_deref()));
                 let Ok(Some(verdict)) = self.retries.within_deadline(block).await else {
                     return Ok(WriteAttempt::Unknown);
                 };
-                return Ok(verdict.into_attempt(None));
+                let unknown_stat = None;
+                return Ok(verdict.into_attempt(unknown_stat));
             }
             Err(error) => error,
         };
@@ -110,6 +116,7 @@ impl CompareAndSet<'_> {
     pub(super) fn op(&self) -> Op<'_> {
         let path = &*self.update.path;
         match (self.before, self.mutation) {
+            // This is always a `Set`: the caller never deletes a missing node.
             (PriorState::Absent(_), mutation) => {
                 let data = mutation.data().cloned().unwrap_or_default();
                 Op::Create(Create2 { acl: self.update.acl.as_deref(), ..Create2::new(path, data) })
@@ -144,6 +151,8 @@ impl CompareAndSet<'_> {
                     self.retries.retry_step(|| marker::ensure_parent(&self.update.client, &self.update.path, acl));
                 Ok(if ensured.await?.is_some() { WriteAttempt::Retry } else { WriteAttempt::TimedOut })
             }
+            // The node or its parent has changed since the read. `NoChroot` is the `NoNode` of a
+            // create whose parent is the chroot.
             Error::Server(ErrorCode::BadVersion | ErrorCode::NoNode | ErrorCode::NodeExists) | Error::NoChroot(_) => {
                 Ok(WriteAttempt::Conflict)
             }

@@ -50,6 +50,7 @@ const NONE: u32 = u32::MAX;
 /// When the last path is forgotten, the memory is released if it has room for more paths than this.
 const MAX_IDLE_CAPACITY: usize = 64;
 
+/// Holes up to this total are not worth copying the text.
 const TOLERATED_HOLE_BYTES: usize = 4096;
 
 impl Paths {
@@ -90,7 +91,7 @@ impl Paths {
         if let Some(key) = found.key {
             return key;
         }
-        let [start, len] = [self.text.len(), path.len()].map(|len| u32::try_from(len).expect("there is room"));
+        let [start, len] = [self.text.len(), path.len()].map(|bytes| u32::try_from(bytes).expect("there is room"));
         self.text.push_str(path);
         self.len += 1;
         let record = PathRecord {
@@ -232,6 +233,7 @@ mod tests {
             }
         }
 
+        // Each copy is less than half as long as the previous one: 1/2 + 1/4 + … < 1.
         assert!((1..=length).contains(&copied), "{copied} of {length} bytes");
     }
 }

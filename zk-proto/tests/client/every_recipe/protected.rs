@@ -28,6 +28,8 @@ fn the_caller_gets_one_node_and_keeps_it_after_any_fault() {
         drop(env.retry_once(async || lock.acquire().await).await);
 
         let Some((path, stat)) = none_if_injected_or_unknown(&env, create_slot(&env.client).await) else { return };
+        // Give any background cleanup ample time to delete the node by mistake. Then reconnect,
+        // which triggers the check for leftover lock nodes.
         env.sleep_ms(60_000).await;
         env.drop_connection().await;
         env.wait_for_retries().await;
@@ -35,6 +37,7 @@ fn the_caller_gets_one_node_and_keeps_it_after_any_fault() {
         if env.client.session() == Some(stat.ephemeral_owner) {
             assert_eq!(env.ephemerals(), [path.as_str()]);
             assert_eq!(env.other_client.get_data(&path).await, Ok(("ours".into(), stat)));
+            // `with_each_fault` requires that no ephemeral node is left.
             env.other_client.delete(&path).await.unwrap();
         } else {
             assert!(env.has_lost_session());
@@ -70,11 +73,12 @@ fn a_call_continues_in_the_next_session_unless_it_is_bound_to_one() {
 
 #[test]
 fn a_call_that_is_dropped_at_any_poll_leaves_no_node() {
+    // Drops the call after its first poll, after its second, and so on up to the fifth.
     for polls in 1..6 {
         with_each_fault(async |env| {
             let mut call = create_slot(&env.client).into_future();
             let mut polls_left = polls;
-            let cancelled = std::future::poll_fn(|cx| match call.as_mut().poll(cx) {
+            let node_unless_cancelled = std::future::poll_fn(|cx| match call.as_mut().poll(cx) {
                 Poll::Ready(result) => Poll::Ready(none_if_injected_or_unknown(&env, result)),
                 Poll::Pending => {
                     polls_left -= 1;
@@ -83,7 +87,7 @@ fn a_call_that_is_dropped_at_any_poll_leaves_no_node() {
             });
 
             // If the call completed, delete its node. `with_each_fault` checks that none is left.
-            if let Some((path, _)) = cancelled.await {
+            if let Some((path, _)) = node_unless_cancelled.await {
                 env.other_client.delete(&path).await.unwrap();
             }
         });
@@ -96,6 +100,7 @@ fn the_time_limit_covers_an_outage_and_leaves_no_node() {
         env.set_fault_filter(|request_index, _| (request_index == 0).then_some(Fault::Disconnect(Lost::Reply)));
         let call = env.client.create("/slot-", b"").ephemeral().sequential().timeout(SECOND).protected();
         let cut_off = async {
+            // Let the create reach the server first. The outage then prevents the search.
             env.sleep_ms(1).await;
             env.cut_network();
         };
@@ -104,6 +109,7 @@ fn the_time_limit_covers_an_outage_and_leaves_no_node() {
             assert_eq!(zip(call.into_future(), cut_off).await.0, Err(Error::TimedOut { sent: Sent::Perhaps }));
         });
         assert_eq!(took.await, SECOND);
+        // The create was applied. The client deletes the node once it is connected again.
         assert_eq!(env.ephemerals().len(), 1);
         env.connect().await;
         env.wait_for_retries().await;
@@ -112,8 +118,11 @@ fn the_time_limit_covers_an_outage_and_leaves_no_node() {
     });
 }
 
+/// A stalled server holds back the first create, and the client resends it. The node is not
+/// sequential, so both copies have the same path. If the first arrived after the delete below, it
+/// would recreate the node. So the call must not return until the stall is over.
 #[test]
-fn a_late_create_does_not_bring_back_a_node_without_a_number() {
+fn a_late_create_does_not_recreate_a_deleted_non_sequential_node() {
     with_each_write_applied_late(async |env| {
         let (path, _) = env.client.create("/member", b"").ephemeral().protected().await.unwrap();
 
@@ -148,6 +157,7 @@ fn missing_nodes_are_reported_or_created_as_for_a_plain_create() {
         let client = env.client.chroot("/app").unwrap();
         let create = |path| client.create(path, b"").ephemeral().sequential();
         let acl = [Acl::new(Perms::READ | Perms::CREATE, "world", "anyone")];
+        // The first two fail because `/app` is missing. The other two are invalid paths.
         for path in ["/slot-", "/a/slot-", "slot-", "/a//slot-"] {
             assert_eq!(create(path).protected().await.unwrap_err(), create(path).await.unwrap_err());
         }
@@ -158,6 +168,8 @@ fn missing_nodes_are_reported_or_created_as_for_a_plain_create() {
     });
 }
 
+/// If the session ended before the reply, such a node would stay, unknown to any client. The error
+/// recommends the recipe that can create persistent nodes exactly once.
 #[test]
 fn a_node_that_would_outlive_its_session_is_refused_before_anything_is_sent() {
     run(async |env| {
@@ -172,6 +184,8 @@ fn a_node_that_would_outlive_its_session_is_refused_before_anything_is_sent() {
     });
 }
 
+/// After `MAX_DISCONNECTS` (4), the client assumes that the create itself is the cause, as it would
+/// be with oversized data.
 #[test]
 fn a_create_fails_after_causing_four_disconnects() {
     run(async |env| {
@@ -195,6 +209,8 @@ fn a_call_that_times_out_unsent_says_so_and_costs_no_request() {
     });
 }
 
+/// The search finds the node's name in a listing, and then fails to read its `Stat` with `exists`.
+/// The cleanup after the failed call needs only the name, so it still deletes the node.
 #[test]
 fn a_lost_create_reports_lost_if_the_search_for_its_node_fails() {
     run(async |env| {

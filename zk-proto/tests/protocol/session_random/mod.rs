@@ -1,5 +1,5 @@
 //! Randomized tests of the session: requests, watches, disconnects, partial reads and timeouts in
-//! any order.
+//! any order. [`model`] drives the session and checks its guarantees.
 //!
 //! Each seed runs twice, and both runs must produce the same output. A failure prints its seed. The
 //! environment variable `SEED` selects a single seed, or a range such as `0..30000`. `.ci/nightly`
@@ -28,6 +28,8 @@ fn a_session_keeps_its_guarantees_with_servers_that_send_garbage() {
     seeds(sized(15, 500)).for_each(|seed| run(seed, ServerBehaviour::Hostile));
 }
 
+/// Returns the seeds that `SEED` selects, or else the first `count`. The tests get `count` from
+/// `sized`, which picks its larger argument if `ZK_TEST_FULL` is set.
 fn seeds(count: u64) -> Range<u64> {
     let Ok(chosen) = env::var("SEED") else { return 0..count };
     let number = |text: &str| text.parse::<u64>().expect("SEED is a number or a range of them");

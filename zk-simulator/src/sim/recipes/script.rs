@@ -94,7 +94,7 @@ impl<S> Deref for Worker<S> {
 /// Adapts a script to the simulator's [`Application`] trait, and adds the common checks.
 struct ScriptRunner<S> {
     script: Rc<S>,
-    /// The calls that tasks wait for. One that is left at rest has hung.
+    /// The calls that tasks wait for. Any that is still pending in `check_at_rest` has hung.
     pending_calls: Registry<String>,
     /// The last fencing token in each node whose path begins with `/guarded`.
     tokens: BTreeMap<Arc<str>, u64>,

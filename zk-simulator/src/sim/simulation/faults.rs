@@ -21,12 +21,13 @@ impl Simulation {
             return;
         }
         self.schedule_next_fault();
-        // A workload that tests late commits replaces most faults with server stalls. These count
+        // A stalled server holds back a write, which can then commit after its client has
+        // reconnected. Workloads that test this replace most faults with such stalls. These count
         // as `StallUp`, like any delay on the way from a client to the leader.
         let is_server_stall = self.draw_extra_stall();
         let fault = if is_server_stall { Fault::StallUp } else { self.rng.choose(&Fault::ALL) };
-        // The fault draws from a fork of the generator. So the main generator yields the same
-        // numbers afterwards, even if this kind of fault is switched off.
+        // The fault draws from a fork of the generator, so the main generator does not depend on
+        // it. One kind of fault can then be switched off without reshuffling the others.
         let fault_rng = self.rng.fork();
         let main_rng = std::mem::replace(&mut self.rng, fault_rng);
         if self.config.faults.contains(fault) && !self.is_at_fault_limit() {
@@ -43,6 +44,8 @@ impl Simulation {
         let delay = if now < self.burst_until {
             self.rng.millis(5, 700)
         } else {
+            // Start a calm period. The next burst is whatever time remains between its end and
+            // `burst_until`, which may be none.
             self.burst_until = now + self.rng.millis(500, 8_000);
             self.rng.millis(500, 6_000)
         };
@@ -159,8 +162,8 @@ impl Simulation {
         if let Some(connection) = self.net.borrow_mut().connections.get_mut(&id) {
             connection.drops_next_reply = true;
         }
-        // Reset the connection later. Without a further reply, the client could not tell the lost
-        // one from a slow server.
+        // A client notices the gap only when the following reply arrives. There may be none, so
+        // reset the connection later.
         let after = self.rng.millis(300, 3_000);
         self.schedule(after, SimEvent::FaultStep(FaultStep::ResetConnection(id)));
         true
@@ -183,11 +186,15 @@ impl Simulation {
         if self.server_stall.is_some() {
             return false;
         }
+        // This counts as a fault even if the server cannot stall, for example as the only server.
         self.on_random_connection(Fault::StallUp, |sim, id| _ = sim.try_begin_server_stall(id))
     }
 
     /// Delays the replies to a client, and then cuts it off. This catches a client that computes
     /// its session's validity from when a reply arrived, not from when the request was sent.
+    ///
+    /// New dials fail at once. Within 400 ms, requests stop reaching the server. The delayed
+    /// replies arrive at `until`, and dials keep failing for another 8 to 20 s.
     fn delay_then_cut_off(&mut self, id: u32) {
         let Some(process) = self.net.borrow().connections.get(&id).map(|connection| connection.process) else { return };
         let until = self.now() + self.rng.millis(800, 6_000);
@@ -198,7 +205,8 @@ impl Simulation {
         self.net.borrow_mut().conditions.cut_off(process, offline_until);
     }
 
-    /// Cuts a random process off from all servers. Its connections fall silent, or are reset.
+    /// Cuts a random process off from all servers. Its connections fall silent, or are reset. The
+    /// fault is recorded when it makes a dial fail.
     fn cut_off_random_process(&mut self) -> bool {
         let Some(process) = self.random_process() else { return false };
         let until = self.now() + self.rng.millis(200, 20_000);

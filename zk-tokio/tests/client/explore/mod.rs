@@ -95,7 +95,8 @@ where
     }
 }
 
-/// Returns the children that a node has now, including those of this client's lost writes.
+/// Returns the children that a node has now. The `sync` makes sure that they include nodes that
+/// this client has created without getting the reply.
 async fn sync_and_list(client: &Client, path: &str) -> Result<Vec<String>, zk_tokio::Error> {
     let list = async || {
         client.sync(path).await?;

@@ -58,7 +58,8 @@ impl Removable for PutBack {
 async fn put_back(client: &Client, session: SessionId, receipt: &str, entry: &DeletedEntry) -> Result<(), Error> {
     let mut name = Name::Original;
     let queue = path::parent(&entry.path).unwrap_or("/");
-    // `skip_numbers` creates and deletes this child to advance the queue's sequence counter.
+    // A failed create does not advance the queue's sequence counter, so a plain retry would get the
+    // same occupied number. `skip_numbers` creates and deletes this child to advance it.
     let temporary_child = format!("{}-placeholder", entry.path);
     let mut acl: Option<Vec<_>> = entry.acl.as_ref().map(|acl| acl.iter().map(replace_masked_digest).collect());
     // Without the receipt, the take was not applied, or the entry is back already.
@@ -75,6 +76,7 @@ async fn put_back(client: &Client, session: SessionId, receipt: &str, entry: &De
             .in_session(session);
         let Err(error) = multi.await else { return Ok(()) };
         match error.code() {
+            // The queue's node may have been deleted while it was empty.
             Some(ErrorCode::NoNode) => {
                 ensure_path_as(client, queue, entry.parent_acl.as_deref(), entry.parent_mode).await?;
             }

@@ -1,4 +1,5 @@
 //! Takes an *entry* (the node of an item) from a short queue, by listing its children each time.
+//! In a delay queue, an entry is *due* once its time has come. In other queues, it always is.
 
 use std::time::Duration;
 
@@ -43,6 +44,7 @@ impl Store {
         wait_limit: &mut WaitLimit,
     ) -> Result<Search<Option<Duration>>, Error> {
         let entries = self.name_format.parse_sorted(names);
+        // If the queue has become long, later takes use a cached list.
         self.list_cache.set_listed_length(entries.len(), self.keep_list_above);
         let Some(first) = entries.first() else { return Ok(Search::NoneDue(None)) };
         let until_due = options.until_due(first);
@@ -50,16 +52,17 @@ impl Store {
             return Ok(Search::NoneDue(Some(until_due)));
         }
         let due_count = entries.partition_point(|entry| options.until_due(entry).is_zero());
+        // Start at any of the first `among` entries, so that consumers collide less often.
         for entry in with_random_start(&self.client, &entries[..due_count], options.among) {
-            // Only a choice from the cached list is checked again before the delete.
+            // Only a cached list can learn of a more urgent entry during the take.
             let is_overtaken = || false;
             match self.take_entry(session, entry.name, wait_limit, is_overtaken).await {
                 Ok(TakeOutcome::Taken(item)) => return Ok(Search::Taken(Taken::Item(item))),
                 Ok(TakeOutcome::Unknown(item)) => return Ok(Search::Taken(Taken::Unknown(item))),
-                // The queue has changed, so a more urgent entry may have been put.
+                // The list is outdated, and with priorities or delays a new entry may come first.
                 Ok(TakeOutcome::Gone) if self.name_format.is_ranked() => return Ok(Search::ListAgain),
-                // Switch to a cached list. Working through this outdated list, the consumer would
-                // never catch up with the other consumers.
+                // Switch to a cached list. Here, each entry that is gone costs a round trip, during
+                // which other consumers take the next ones.
                 Ok(TakeOutcome::Gone) if self.list_cache.will_start_caching(session) => return Ok(Search::ListAgain),
                 Ok(TakeOutcome::Gone | TakeOutcome::Overtaken) => {}
                 Ok(TakeOutcome::TimedOut) => return Ok(Search::TimedOut),

@@ -51,7 +51,8 @@ pub(in crate::session) struct Ready<T> {
     pub(crate) auths: VecDeque<usize>,
     /// Whether reads may be *bundled*: combined into one `multiRead`.
     pub(crate) bundles_reads: bool,
-    /// Whether nothing more is sent until all that is in flight has been answered.
+    /// Whether nothing more is sent until all that is in flight has been answered. Set when the
+    /// server throttles a `setWatches`.
     pub(crate) pause_until_drained: bool,
     pub(crate) send_state: SendState,
 
@@ -85,7 +86,8 @@ pub(in crate::session) struct Ready<T> {
     // The server's capabilities.
     /// The operations that the server does not support, or seems not to support.
     pub(crate) unsupported: OpSet,
-    /// The operations that the server has refused as unknown on this link.
+    /// The certain part of `unsupported`: operations that the server has refused on this link, and
+    /// those of the same or later releases. It cannot have applied them, so a resend is safe.
     pub(crate) refused_ops: OpSet,
 
     // Moving to another server.
@@ -158,13 +160,14 @@ impl<T> Ready<T> {
     /// Returns the position of a caller's request in flight.
     pub(crate) fn position(&self, request: RequestId) -> Option<usize> {
         let index = self.in_flight.partition_point(|entry| entry.id < request);
-        // A request that was sent ahead of older ones (`is_prioritized`) repeats the id of the
-        // entry before it, to keep the queue sorted. It is not the caller's request.
+        // A request that was sent ahead of older ones (`is_prioritized`) borrows the id of the
+        // entry before it, to keep the queue sorted. So its id can match although it is a different
+        // request.
         self.in_flight.get(index).is_some_and(|entry| entry.id == request && !entry.is_prioritized).then_some(index)
     }
 
-    /// Returns whether a bundle is in flight. If so, it may have caused the disconnect, so this
-    /// marks all reads in flight to be resent one by one.
+    /// Called after a disconnect. A bundle in flight may have caused it by its size. If there is
+    /// one, marks all reads in flight to be resent one by one, and returns true.
     pub(crate) fn dissolve_bundles(&mut self) -> bool {
         let has_bundle = self.in_flight.iter().any(|entry| entry.starts_bundle());
         if has_bundle {

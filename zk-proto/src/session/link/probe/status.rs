@@ -7,7 +7,7 @@ use crate::{
     session::{Session, link::phase::Phase, loss::ServerStatus},
 };
 
-/// How often to ask in one outage, while no answer comes.
+/// The most routine probes to send in one outage, if none gets an answer.
 const MAX_STATUS_PROBES: u8 = 3;
 
 impl<T, W: Clone> Session<T, W> {
@@ -22,26 +22,34 @@ impl<T, W: Clone> Session<T, W> {
         self.start_probe(server, Question::IsServing);
     }
 
-    /// A server that had no leader at first may later turn out to be behind the session.
-    /// `record_closed_handshake` detects that only if all servers close connections. Otherwise,
-    /// for example if one is down, the session asks again after 4, 8, 16, … rounds.
+    /// Returns whether to ask again although the routine probes are over.
+    ///
+    /// A server that had no leader at first may later be *behind*: its last zxid is older than the
+    /// session's, so it still closes each handshake. If all servers close handshakes,
+    /// `record_closed_handshake` detects that. This covers the other cases, such as one server
+    /// being down, by asking at growing intervals: after 4, 8, 16, … rounds.
     fn is_status_recheck_due(&self) -> bool {
+        // This is `rotation.len()`, but never zero.
         let servers = self.round_len();
         let all_close = self.closed_handshakes.as_ref().is_some_and(|closed| closed.count >= servers);
         let rounds = self.dials / servers;
+        // No server can be behind a session that has seen no transaction.
         let has_seen_transaction = self.last_zxid.0 > 0;
         has_seen_transaction && !all_close && rounds > 2 && rounds.is_power_of_two()
     }
 
-    /// Records a probe's answer for the `SessionReport`. One answer ends the routine status probes.
+    /// Records the answer to any kind of probe for the `SessionReport`.
     pub(super) fn record_server_status(&mut self, server: &Server, answer: Answer) {
         let status = match answer {
             Answer::ServerStatus(status) => status,
+            // The session is connected, so there is no outage for this answer to explain.
             Answer::Serving(_) if matches!(self.phase, Phase::Ready(_)) => return,
             Answer::Serving(zxid) if zxid < self.last_zxid => ServerStatus::Behind,
             Answer::Serving(_) => ServerStatus::Serving,
+            // Neither says why a server closes connections.
             Answer::Writable | Answer::Inconclusive => return,
         };
+        // One answer is enough, so use up the remaining routine probes.
         self.status_probes = MAX_STATUS_PROBES;
         self.history.record_probe(server.clone(), status, self.now);
     }

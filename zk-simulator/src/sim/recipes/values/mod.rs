@@ -1,5 +1,5 @@
-//! The codec and the checks that the workloads of [`single`] shared values and of [`maps`] both
-//! use. A *view* is what a subscriber sees. It must match the oracle, the committed history.
+//! The codec and the checks for two workloads: [`single`] shared values, and [`maps`] of them. A
+//! *view* is what a subscriber sees. It must match the oracle, the committed history.
 //!
 //! Writers sometimes store invalid data. If a node goes from `7` to `?`, the view must report that
 //! the codec has rejected the data, and keep the value 7.
@@ -63,7 +63,8 @@ impl Seen {
     }
 }
 
-/// To a map, an empty node is the same as a missing one.
+/// Returns whether a node has data. Maps treat an empty node as missing, and the shared check
+/// allows that for both workloads.
 fn has_value(node: &NodeState) -> bool {
     node.data.as_ref().is_some_and(|data| !data.is_empty())
 }
@@ -72,6 +73,7 @@ fn has_value(node: &NodeState) -> bool {
 impl Task {
     /// Checks a view against the committed history and the previous view.
     fn check_viewed_value(&self, path: &str, previous: Option<Seen>, seen: Seen) {
+        // A violation prints the problem, this view and the previous one.
         let require =
             |holds, what: &str| self.require(holds, || format!("{path}: {what}: {seen:?} behind {previous:?}"));
         let data = self.oracle(|oracle| oracle.node_at(path, seen.set_by).and_then(|node| node.data.clone()));
@@ -98,7 +100,8 @@ impl Task {
         }
     }
 
-    /// Counts the outcome of a write, as `counter` if it was applied. Returns its output then.
+    /// Counts the outcome of a write. If the write was applied, increments `counter` and returns
+    /// the write's output.
     fn count_outcome<T>(
         &self,
         scope: &CallScope,

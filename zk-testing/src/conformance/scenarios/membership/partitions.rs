@@ -36,7 +36,8 @@ async fn wait_for_members(share: &Share, ids: &[&str]) {
     wait_for_share(share, |state| state.members.iter().map(|id| &**id).eq(ids.iter().copied())).await;
 }
 
-/// Takes partitions until the member has all that it is assigned.
+/// Takes partitions until the member has all that it is assigned, and asserts that it has no
+/// others.
 async fn take_assigned(share: &Share, mut owned: Vec<Partition>) -> Vec<Partition> {
     let assigned = share.state().due;
     while owned.len() < assigned.len() {
@@ -78,6 +79,7 @@ pub async fn partitions_are_divided_among_all_and_reassigned_as_members_change(c
     wait_for_members(&bob, &["ann", "bob"]).await;
     let owned_by_ann = release_revoked(&ann, owned_by_ann).await;
     let owned_by_bob = take_assigned(&bob, Vec::new()).await;
+    // One member has two partitions, and the other has three.
     assert!(
         owned_by_ann.len().abs_diff(owned_by_bob.len()) == 1 && owned_by_ann.len() + owned_by_bob.len() == 5,
         "{} of 5",
@@ -138,12 +140,14 @@ pub async fn a_partition_that_was_not_taken_is_reassigned_without_asking(context
     let two = context.client().await;
     let ann = join(&one, "ann");
     wait_for_members(&ann, &["ann"]).await;
+    // A member locks its partitions in the background, even if it never calls `next`.
     for name in PARTITIONS {
         wait_for_contenders(&one, name, 1).await;
     }
 
     let bob = join(&two, "bob");
     wait_for_members(&bob, &["ann", "bob"]).await;
+    // This would time out if Ann still held the locks of Bob's partitions.
     take_assigned(&bob, Vec::new()).await;
     wait_for_members(&ann, &["ann", "bob"]).await;
     take_assigned(&ann, Vec::new()).await;
@@ -155,6 +159,7 @@ pub async fn a_refused_lock_is_reported_and_retried(context: TestContext) {
     ensure_path(&client, &path, None).await.unwrap();
     // Without `CREATE`, no member can create its lock node.
     client.set_acl(&path, &[Acl::new(Perms::READ | Perms::ADMIN, "world", "anyone")]).await.unwrap();
+    // The setup also checks how the arguments are validated.
     let single = partitioner(&client, &["p0", "p0"]);
     assert_eq!(single.partitions().collect::<Vec<_>>(), ["p0"], "each partition counts once");
     assert!(single.join("a/b").is_err(), "the id would not name a node");
