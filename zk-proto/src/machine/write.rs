@@ -19,7 +19,7 @@ const MAX_CHUNKS_PER_WRITE: usize = 32;
 /// Writes all bytes, and flushes the stream. After an error, `bytes` has what is left to write.
 pub(super) fn write_and_flush(stream: &mut impl Write, bytes: &mut Transmit) -> io::Result<()> {
     while bytes.has_remaining() {
-        // A socket's `write_vectored` can raise `SIGPIPE`; its `write` does not.
+        // Copy the chunks, because a socket's `write_vectored` can raise `SIGPIPE`. `write` cannot.
         match stream.write(&coalesce(bytes))? {
             0 => return Err(ErrorKind::WriteZero.into()),
             count => bytes.advance(count),

@@ -22,6 +22,7 @@ fn json_is_read_with_a_byte_order_mark_and_in_utf_16() {
             assert_eq!(Json::<Sizes>::new().read(&data).as_ref(), Ok(&expected), "{data:?}");
         }
     }
+    // The zero byte suggests UTF-16, but three bytes cannot be UTF-16.
     assert_refused(Json::<u32>::new().read(&Bytes::from_static(b"7\x008")), "neither UTF-8 nor UTF-16");
 }
 
@@ -65,6 +66,7 @@ fn gzip_stops_unpacking_at_its_limit() {
         assert_refused(Gzip::new(Raw).read(&half_a_gibibyte), "more than 16777216 bytes");
     });
 
+    // The default limit is 16 MiB. The bound leaves room for a buffer that grows by doubling.
     assert!(memory.bytes_max < 64 << 20, "{memory:?}");
 }
 

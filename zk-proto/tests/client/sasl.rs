@@ -37,6 +37,7 @@ fn the_application_answers_a_deferred_sasl_step_through_the_client() {
     server.connect(SESSION);
 
     let challenge = challenge.result().unwrap();
+    // The client speaks first in SASL, so the first step has no server token.
     assert_eq!(challenge.token.0, None);
     client.answer_sasl(challenge.link, Step::Send("token".into()));
     server.run_until_idle();
@@ -58,6 +59,7 @@ fn a_sasl_step_may_fail() {
     let failure = AuthFailure::Mechanism(SaslFailure("no ticket".into()));
     assert_eq!(client.auth_failure(), Some(failure.clone()));
     assert_eq!(expect_ready(client.connected()), Err(failure.into()));
+    // The failure has ended the client, so no further challenge can come.
     assert_eq!(expect_ready(client.next_challenge()), None);
 }
 
@@ -65,6 +67,7 @@ fn a_sasl_step_may_fail() {
 #[derive(Clone, Debug)]
 struct Slow(Receiver<Step>);
 
+/// Returns a client that has its connect response. It stays `Connecting` until SASL is complete.
 fn with_slow_steps() -> (ScriptedServer, Client, Sender<Step>) {
     let (steps, receiver) = unbounded();
     let (server, client) =

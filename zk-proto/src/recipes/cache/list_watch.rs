@@ -16,7 +16,7 @@ pub(super) const LONG_LIST: usize = 100;
 const PERIOD: Duration = Duration::from_secs(60);
 
 /// By how many events the noise may outnumber the children's events in one period. Each cached
-/// child adds one to this limit.
+/// child adds one to this limit, because a switch of watches rereads it.
 const MAX_EXCESS_NOISE: usize = 1_000;
 
 /// The longest time on one-shot watches before the cache tries the recursive watch again.

@@ -85,6 +85,7 @@ mod tests {
         assert!(!errors.is_down(&instance(2), at(29), &policy), "this instance has registered again");
         assert!(!errors.is_down(&instance(1), at(30), &policy), "the first one is too old");
         errors.add(instance(1), at(31), &policy);
+        // The error at 29 s leaves the window at 59 s.
         assert!(errors.is_down(&instance(1), at(58), &policy));
         assert!(!errors.is_down(&instance(1), at(59), &policy));
     }

@@ -81,8 +81,8 @@ type Outcome<'a, T> = Pin<Box<dyn Future<Output = Result<T, Error>> + Send + 'a>
 /// write cannot undo your next one. For `set_data`:
 ///
 /// * With a version, the call does not wait if its only lost attempt is known to have been applied.
-/// * Without a version, the write can be applied twice. So the call reads the node after the wait,
-///   and returns that `Stat` if it arrives within a second.
+/// * Without a version, the write can be applied twice, which outdates the resend's `Stat`. So the
+///   call reads the node after the wait, and returns that `Stat` if it arrives within a second.
 ///
 /// # Errors
 ///

@@ -35,6 +35,8 @@ impl Store {
     /// to wait.
     pub(super) async fn wait_for_room(&self) -> Result<bool, Error> {
         let Some((limit, when_full)) = self.limit else { return Ok(true) };
+        // Both ways start with the `Stat`. If that looks full, `has_fewer_entries_than` always
+        // lists the queue, so a put is never rejected because of an outdated foreign count.
         let counts_by_stat = when_full == WhenFull::Wait && limit > MAX_LIMIT_FOR_LISTING;
         let check_room = async {
             if counts_by_stat {
@@ -50,7 +52,7 @@ impl Store {
             Err(Error::TimedOut { .. }) => return Err(TIMED_OUT_UNAPPLIED),
             result => return result,
         }
-        // The queue is full, and the caller wants to wait.
+        // The queue is full, and the caller wants to wait. Each round sets a new watch.
         loop {
             let watcher = if counts_by_stat { self.add_persistent_watch().await? } else { None };
             let has_room = match watcher {
@@ -98,8 +100,8 @@ impl Store {
         Ok(true)
     }
 
-    /// Lists and watches the queue. If it is full, waits for the next change. Returns whether there
-    /// is room then.
+    /// Lists and watches the queue. If it is full, waits for the next change. Returns true if there
+    /// is certainly room.
     async fn wait_by_list(&self, limit: usize) -> Result<bool, Error> {
         let listed = in_one_session(&self.client, |session| self.list_and_watch(session, &self.path));
         let (_, WatchedChildren { names, mut watcher }) = listed.await?;
@@ -108,6 +110,7 @@ impl Store {
         }
         // The watch also ends with the session.
         _ = watcher.changed().await;
+        // This includes foreign children. If they hide free room, the next call's list finds it.
         Ok(num_children(self.stat().await?) < limit)
     }
 
@@ -128,6 +131,7 @@ impl Store {
             let entries = children.saturating_sub(foreign.children);
             return Ok(entries < limit);
         }
+        // If the queue cannot be listed, all `children` count as entries.
         let counts = self.count_children(children).await?;
         *cached_count() = Some(ForeignCount { children: counts.foreign, pzxid, counted_at: now });
         Ok(counts.entries < limit)

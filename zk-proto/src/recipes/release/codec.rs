@@ -11,7 +11,7 @@ pub type Settings = BTreeMap<String, Bytes>;
 
 /// Converts between a value and the settings of a release.
 ///
-/// It is also called by a background task, so it must not block or compute for long.
+/// A background task calls the codec, so it must not block or compute for long.
 pub trait ReleaseCodec: Send + Sync + 'static {
     /// The value.
     type Value: Send + Sync + 'static;

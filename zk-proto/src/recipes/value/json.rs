@@ -101,6 +101,7 @@ impl<T: Serialize + DeserializeOwned + Send + Sync + 'static> ReleaseCodec for J
         for (key, data) in settings {
             let invalid = |reason: &dyn fmt::Display| CodecError::new(format!("{}: {reason}", key.escape_debug()));
             let text = utf_8(data).map_err(|reason| invalid(&reason))?;
+            // Only syntax errors are possible here, and they quote no data.
             let value: Value = serde_json::from_slice(&text).map_err(|error| invalid(&error))?;
             fields.insert(key.clone(), value);
         }
@@ -145,6 +146,7 @@ fn utf_8(data: &[u8]) -> Result<Cow<'_, [u8]>, &'static str> {
 fn redacted_error(error: Error) -> CodecError {
     let text = error.to_string();
     let prefix = ["invalid type: ", "invalid value: "].iter().find(|begin| text.starts_with(**begin));
+    // Search from the end, because the value itself may contain ", expected ".
     match (prefix, text.rfind(", expected ")) {
         (Some(begin), Some(end)) => {
             let found = &text[begin.len()..end];

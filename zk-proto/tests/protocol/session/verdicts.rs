@@ -30,6 +30,7 @@ fn runs_per_fault() -> u64 {
     std::env::var("VERDICTS").map_or(sized(10, 100), |runs| runs.parse().expect("VERDICTS is a number"))
 }
 
+/// Tallies one report for each run. A run in which the connection survives has no report.
 fn simulate(faults: &[Fault], runs: u64) -> Tally {
     let mut tally = Tally::default();
     for seed in 0..runs {
@@ -48,18 +49,22 @@ fn simulate(faults: &[Fault], runs: u64) -> Tally {
     tally
 }
 
+/// Prints the faults, how many reports were right, and which causes the reports named.
 fn print_table_row(faults: &[Fault], tally: &Tally) {
     let names: Vec<String> = faults.iter().map(|fault| format!("{fault:?}")).collect();
     let named: Vec<String> = tally.causes.iter().map(|(name, count)| format!("{name} {count}")).collect();
     println!("| {} | {} of {} | {} |", names.join(" + "), tally.right, tally.total, named.join(", "));
 }
 
+/// Different faults can look alike to a client, so the tests tolerate 5 % of wrong reports. But a
+/// wrong report must never claim to be certain.
 #[test]
 fn verdicts_name_the_cause_that_was_made_to_happen() {
     println!("| what went wrong | named | as |\n|---|---|---|");
     for fault in Fault::ALL {
         let tally = simulate(&[fault], runs_per_fault());
         print_table_row(&[fault], &tally);
+        // Nearly all runs must yield a report, or the checks below would prove little.
         assert!(
             u64::from(tally.total) * 100 >= runs_per_fault() * 95,
             "{fault:?} causes a disconnect: {}",
@@ -88,6 +93,9 @@ fn verdicts_name_one_of_two_causes() {
     assert_eq!(overall.wrong_with_certainty, 0);
 }
 
+/// Unacknowledged bytes may simply be in transit. Only TCP retransmissions show that packets were
+/// lost. Without any, the verdict must be the same whether or not the operating system reports
+/// which bytes were acknowledged (`reports_tcp_acks`).
 #[test]
 fn unacknowledged_bytes_without_retransmissions_change_no_verdict() {
     for seed in 0..20 {
@@ -104,6 +112,7 @@ fn unacknowledged_bytes_without_retransmissions_change_no_verdict() {
 
 #[test]
 fn a_report_says_probably_only_if_it_is_not_certain() {
+    // The fault, stopped servers, only serves to obtain a report.
     let mut report = FaultySession::new(&[Fault::Stopped], 0).run().unwrap();
     for is_certain in [true, false] {
         report.is_certain = is_certain;

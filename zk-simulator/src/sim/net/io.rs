@@ -50,6 +50,7 @@ impl Drop for SimTimer {
 impl SimIo {
     /// Lets a driver read the clock of its process, as runtime adapters such as `zk-tokio` do.
     pub(crate) fn install_clock(&self, driver: &mut Driver) {
+        // The closure must be `Send`, so it reads an atomic copy of the time instead of `Net`.
         let now = self.net.borrow().shared_now.clone();
         let clock = self.clock;
         driver.set_clock(move || clock.local_time(Instant::from_nanos(now.load(Ordering::Relaxed))));
@@ -62,6 +63,7 @@ impl SimIo {
     }
 }
 
+/// Cancels a pending dial when the `connect` future is dropped.
 struct Dialing {
     net: Rc<RefCell<Net>>,
     dial: u32,
@@ -138,8 +140,8 @@ impl Clock {
 
     /// Returns the first simulated time at which the clock shows at least `shows`.
     pub(crate) fn simulated_time(self, shows: Instant) -> Instant {
-        let passed = u128::from(shows.as_nanos().saturating_sub(self.origin)) * u128::from(Self::EXACT);
-        Instant::from_nanos(u64::try_from(passed.div_ceil(u128::from(self.rate))).unwrap_or(u64::MAX))
+        let scaled = u128::from(shows.as_nanos().saturating_sub(self.origin)) * u128::from(Self::EXACT);
+        Instant::from_nanos(u64::try_from(scaled.div_ceil(u128::from(self.rate))).unwrap_or(u64::MAX))
     }
 }
 

@@ -79,10 +79,12 @@ impl Net {
         since = since.max(self.unreachable_until.by_process.get(&process).copied().unwrap_or_default());
         for connection in self.connections.values().filter(|connection| connection.process == process) {
             if connection.is_open_at_client {
+                // Returns `None` if a fault still affects this connection.
                 let unimpeded_since = connection.unimpeded_since(self.now)?;
                 since = since.max(unimpeded_since);
             }
         }
+        // The end of a fault can be recorded in advance, so `since` may be in the future.
         (since <= self.now).then_some(since)
     }
 }

@@ -101,7 +101,8 @@ impl Task {
         matches!(now_or_never(self.client.connected()), Some(Err(_)))
     }
 
-    /// Returns whether the client still begins new work: faults happen, and it has not ended.
+    /// Returns whether the client may begin new work: the run still injects faults
+    /// (`Phase::Trouble`), and the client has not ended.
     pub(super) fn is_active(&self) -> bool {
         !self.have_faults_ended() && !self.has_client_ended()
     }
@@ -127,8 +128,8 @@ impl Task {
         self.client.timeout(self.millis(0, longest_ms), future).await
     }
 
-    /// Keeps the client until all processes must leave, so that the check at rest sees what it
-    /// leaves behind.
+    /// Keeps the client open until the run ends. Closing it earlier would delete any leaked
+    /// ephemeral nodes before the check at rest could find them.
     pub(super) async fn wait_for_shutdown(&self) {
         self.reached(Phase::Leaving).await;
     }
@@ -179,6 +180,7 @@ impl Task {
         counter: &'static str,
         call: impl Future<Output = Result<(), Error>>,
     ) -> bool {
+        // The counter's name also identifies the call in the report of a hang.
         let _hang_guard = self.detect_hang(format!("to have {counter}"));
         self.count_if(self.checked_call(roots, call).await.is_some(), counter)
     }
@@ -265,7 +267,8 @@ impl Task {
         self.net.borrow().checker.refusal_log().has_refused_resend(scope)
     }
 
-    /// Reports a violation, unless the client has ended or a server has refused.
+    /// Reports a violation, unless the client has ended or an injected quota or ACL explains
+    /// `error`.
     pub(super) fn check_error(&self, scope: &CallScope, error: &Error) {
         self.note(|| format!("has a call that fails: {error}"));
         let is_expected =

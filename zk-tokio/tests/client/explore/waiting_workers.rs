@@ -3,6 +3,9 @@
 //! A worker reserves an item by creating a *claim* node in a transaction. To keep idle workers from
 //! all claiming the same item, the *winner* of the last item claims at once, and the others back
 //! off.
+//!
+//! An idle worker has one-shot watches on two child lists, the items and the claims. When one
+//! fires, it lists both again. Time is virtual, and a round trip takes 10 ms.
 
 use std::{
     pin::pin,
@@ -34,6 +37,10 @@ const MIN_LATENCY: Duration = ROUND_TRIP.saturating_mul(4);
 
 /// The longest that a worker waits before it claims an item.
 const MAX_BACKOFF: Duration = Duration::from_millis(500);
+
+/// A loose bound for 50 idle workers, whose back-offs are random. The ideal is 2, one claim and one
+/// ack. Without a back-off, an item would cost 50 claims.
+const MAX_TRANSACTIONS_PER_ITEM: u64 = 12;
 
 /// The timing of a worker's loop: take an item, work on it, and acknowledge it.
 #[derive(Clone, Copy)]
@@ -148,10 +155,12 @@ impl Fleet {
 
 #[tokio::test(start_paused = true)]
 async fn the_events_for_idle_workers_do_not_grow_with_a_batch() {
-    // After a backlog, the workers have cached the child list for a while.
+    // Above 100 items, a worker caches the child list with a recursive watch, which reports every
+    // item. The backlog of 150 checks that a worker drops that watch when it becomes idle.
     for backlog in [1, 150] {
         let mut fleet = Fleet::without_workers().await;
         let queue = fleet.queue(&fleet.producer);
+        // Workers parse the data as the time of the put, so it must be a number.
         assert_eq!(queue.put_all(&vec![&b"0"[..]; backlog]).await, Ok(Put::Done));
         let clients = fleet.add_workers(5, Worker::INSTANT_JOBS).await;
         sleep_secs(3).await;
@@ -159,6 +168,7 @@ async fn the_events_for_idle_workers_do_not_grow_with_a_batch() {
         let before = events();
 
         assert_eq!(queue.put_all(&[&b"0"[..]; 500]).await, Ok(Put::Done));
+        // The events have arrived by then, but no worker has had time to claim an item.
         sleep(ROUND_TRIP / 2).await;
 
         // One event for each worker, not one for each item.
@@ -166,6 +176,8 @@ async fn the_events_for_idle_workers_do_not_grow_with_a_batch() {
     }
 }
 
+/// An ack deletes an item, which wakes the worker for nothing and lengthens its back-off. But a
+/// worker without competitors backs off before it waits for an event, so a later item is on time.
 #[tokio::test(start_paused = true)]
 async fn the_acks_of_a_single_worker_do_not_delay_its_next_item() {
     let mut fleet = Fleet::without_workers().await;
@@ -177,7 +189,8 @@ async fn the_acks_of_a_single_worker_do_not_delay_its_next_item() {
     }
     fleet.start_worker(queue, Worker::ENDLESS_JOBS);
 
-    // Acknowledge all items but one, while the worker waits for a new item.
+    // Acknowledge items while the worker waits for a new one. One item stays claimed, so that the
+    // server does not delete the parent nodes as empty containers.
     for delivery in deliveries.drain(1..) {
         assert_eq!(delivery.ack().await, Ok(Settled::Done));
         sleep_secs(1).await;
@@ -192,7 +205,7 @@ async fn no_item_waits_for_workers_that_end_without_close() {
     let mut longest = Duration::ZERO;
 
     // A rolling deploy: every 5 s, one worker disappears without closing its session, and a new one
-    // starts.
+    // starts. Meanwhile, items arrive steadily, about five a second.
     for old in fleet.add_workers(10, Worker::INSTANT_JOBS).await {
         longest = longest.max(fleet.put_and_measure_latency(24, SECOND * 5 / 24).await);
         assert!(old.detach().is_some());
@@ -200,6 +213,8 @@ async fn no_item_waits_for_workers_that_end_without_close() {
     }
 
     println!("the longest wait in a deploy: {longest:?}");
+    // Even if the winner has disappeared, an item waits only for the shortest back-off among the
+    // other workers, and not for a session to expire.
     assert!(longest <= SECOND / 10, "{longest:?}");
 }
 
@@ -213,7 +228,8 @@ async fn idle_workers_that_poll_write_nothing() {
     sleep_secs(60).await;
 
     assert_eq!(fleet.cluster.zxid(), zxid_before);
-    // Each of the ten workers has called `take_timeout` once a second.
+    // Each of the ten workers has called `take_timeout` once a second. A call sends three requests
+    // for each of the two child lists: it lists, lists again with a watch, and removes the watch.
     let calls = 10 * 60;
     assert_eq!((request_count(&fleet.cluster) - requests_before) / calls, 6, "requests for a wait");
 }
@@ -225,6 +241,7 @@ async fn few_of_many_idle_workers_claim_an_item() {
         |queue| queue.layout(WorkLayout::Kazoo),
         |queue| queue.layout(WorkLayout::Curator),
         |queue| queue.divert_after(3),
+        // Picks one of the first eight items at random, and keeps the claims outside `/q`.
         |queue| queue.among(8).claims_below("/claims").unwrap(),
     ];
     for configure in configurations {
@@ -232,11 +249,12 @@ async fn few_of_many_idle_workers_claim_an_item() {
         fleet.add_workers(50, Worker::INSTANT_JOBS).await;
         fleet.establish_winner().await;
 
-        // In the longest interval, the server deletes the empty containers.
+        // The queue's parent nodes are containers. With 5 s between items, the server deletes them
+        // while they are empty. The back-off must also work when they have to be recreated.
         for interval in [SECOND / 10, SECOND * 5] {
             let transactions = fleet.transactions_per_item(5, interval).await;
-            // Without a back-off, all 50 workers would send a claim.
-            assert!(transactions <= 12, "{transactions}");
+            // Only workers whose back-off ends before the winner's claim is applied send their own.
+            assert!(transactions <= MAX_TRANSACTIONS_PER_ITEM, "{transactions}");
         }
     }
 }
@@ -250,19 +268,25 @@ async fn tasks_of_one_queue_with_long_jobs_take_turns() {
 
     fleet.establish_winner().await;
 
+    // Each item occupies one of the 30 tasks for good, so no winner claims again and nothing is
+    // acknowledged. The random back-offs alone must keep the claims to a few for each item.
     assert!(fleet.transactions_per_item(28, SECOND).await <= 4);
+    // After 1 + 28 items, one task is left. The last item has to wait for its back-off.
     assert!(fleet.put_and_measure_latency(1, SECOND).await <= MAX_BACKOFF + MIN_LATENCY);
 }
 
+/// Each `take_timeout` ends after 1 s, and items are 2 s apart. If a new call forgot the back-off
+/// of the previous one, all workers would claim every item.
 #[tokio::test(start_paused = true)]
 async fn polling_workers_keep_their_backoff() {
     let mut fleet = Fleet::without_workers().await;
     fleet.add_workers(50, Worker::POLLING).await;
+    // A warm-up, in which the losers build up their back-off.
     fleet.put_and_measure_latency(2, SECOND * 2).await;
 
     let transactions = fleet.transactions_per_item(5, SECOND * 2).await;
 
-    assert!(transactions <= 12, "{transactions}");
+    assert!(transactions <= MAX_TRANSACTIONS_PER_ITEM, "{transactions}");
 }
 
 #[tokio::test(start_paused = true)]
@@ -270,7 +294,10 @@ async fn the_last_winner_claims_at_once_and_the_others_after_a_pause() {
     for workers in 1..=5 {
         let fleet = Fleet::with_workers(workers, Worker { job_time: SECOND * 5 / 2, take_timeout: HOUR }).await;
 
+        // A job takes 2.5 s. With 10 s between items, the winner is always idle again.
         assert_eq!(fleet.put_and_measure_latency(10, SECOND * 10).await, MIN_LATENCY, "{workers} workers");
+        // With 0.6 s between items, all earlier winners are still busy. So each further item goes
+        // to a worker that backs off first.
         assert!(
             fleet.put_and_measure_latency(workers, SECOND * 3 / 5).await <= MAX_BACKOFF + MIN_LATENCY,
             "{workers} workers"
@@ -284,10 +311,12 @@ async fn no_item_waits_for_a_worker_that_is_not_polled() {
     let queue = fleet.queue(&fleet.producer);
     let mut hanging = pin!(queue.take());
     assert!(timeout(SECOND, hanging.as_mut()).await.is_err());
+    // This worker stays busy with the first item, which leaves the second for `hanging`.
     fleet.add_workers(1, Worker::ENDLESS_JOBS).await;
 
     // One extra round trip: a session sends nothing behind its first claim until the reply shows
-    // what the server supports.
+    // what the server supports. In the other tests, a worker has learned that by creating the
+    // queue's parent nodes. Here, `hanging` has created them.
     assert_eq!(fleet.put_and_measure_latency(1, SECOND).await, MIN_LATENCY + ROUND_TRIP);
 
     assert_eq!(queue.put(b"last").await, Ok(Put::Done));
@@ -327,6 +356,7 @@ async fn waiting_workers_take_no_room_below_a_quota() {
     let server = TestServer::builder().options(|options| options.enforce_quota = true);
     let mut fleet = Fleet::new(Cluster::from_builder(server).unwrap(), |queue| queue).await;
     fleet.add_workers(20, Worker::INSTANT_JOBS).await;
+    // Five nodes suffice for the queue with one claimed item, but not for a node per worker.
     let limits = "count=-1,bytes=-1=;byteHardLimit=-1;countHardLimit=5";
     fleet.producer.create("/zookeeper/quota/q/zookeeper_limits", limits).parents().await.unwrap();
     fleet.producer.create("/zookeeper/quota/q/zookeeper_stats", b"").await.unwrap();
@@ -335,6 +365,8 @@ async fn waiting_workers_take_no_room_below_a_quota() {
     assert!(fleet.workers.try_join_next().is_none(), "a worker has failed");
 }
 
+/// Only the cached child list of a long queue uses a recursive watch (ZooKeeper 3.6). Waiting must
+/// not depend on one.
 #[tokio::test(start_paused = true)]
 async fn workers_wait_on_servers_without_recursive_watches() {
     let cluster = Cluster::from_builder(TestServer::builder().version(Version::V3_5)).unwrap();
@@ -385,11 +417,13 @@ async fn periodic_checks_do_not_make_waiting_workers_list_the_queue() {
     // `Cluster` suppresses these checks until an ACL denies a read.
     let unreadable = Acl::parse_list("world:anyone:a").unwrap();
     fleet.producer.create("/secret", b"").acl(&unreadable).await.unwrap();
+    // Three workers become busy. The other seven wait on child lists that are not empty.
     fleet.put_and_measure_latency(3, SECOND * 2).await;
     let before = fleet.cluster.requests()[&OpCode::GetChildren2];
 
     sleep_secs(30).await;
 
     let requests = fleet.cluster.requests();
+    // The many `exists` requests show that checks did run. Their exact number does not matter.
     assert!(requests[&OpCode::Exists] > 100 && requests[&OpCode::GetChildren2] == before, "{requests:?}");
 }

@@ -18,8 +18,8 @@ use crate::{
 
 pub(crate) use watcher::CheckedWatcher;
 
-/// After this many consecutive checks have failed with `NoAuth`, the recipe reads again and reports
-/// the error. Not after the first, so that a wait survives a short change of an ACL.
+/// A wait ends after this many checks have failed with `NoAuth`, with no success between them. Not
+/// after the first, so that a wait survives a short change of an ACL.
 const MAX_DENIED_CHECKS: u32 = 2;
 
 /// The kind of recipe that makes a check. It sets the priority under the client's rate limit.

@@ -51,8 +51,9 @@ impl TimeLeft {
     /// Returns the time left at `now`. Returns `None` once the latest possible expiry has passed.
     ///
     /// A server last heard from the client at `last_confirmed` or later, but not after `lost`, when
-    /// the link was lost.
+    /// the link was lost. `last_confirmed` is `None` for a session taken over from another process.
     pub(crate) fn new(timeout: Duration, last_confirmed: Option<Instant>, lost: Instant, now: Instant) -> Option<Self> {
+        // Servers expire sessions only at the end of a tick, so up to one tick late.
         if now >= lost + timeout + MAX_SERVER_TICK.of(timeout) {
             return None;
         }
@@ -79,15 +80,17 @@ impl TimeLeft {
     pub(crate) fn backoff(&self, ordinary: Duration, round: Round, rng: &mut Rng) -> Duration {
         let round_interval = self.round_interval();
         let longest = match round {
-            // All back-offs within a round share a quarter of the interval.
+            // The back-offs share a quarter of the interval, which leaves most of it for dials.
             Round::Open { targets } => round_interval / 4 / divisor(targets),
-            // Wait for the rest of the interval. Even after a slow round, allow an eighth of it.
+            // Wait for the rest of the interval. Even after a slow round, keep a short pause, whose
+            // jitter spreads the clients out.
             Round::Over { took } => round_interval.saturating_sub(took).max(round_interval / 8),
         };
         cap_with_jitter(ordinary, longest.max(SHORTEST_BACKOFF), rng)
     }
 
-    /// Returns the longest time between two dials of the same server: half of the time left.
+    /// Returns the longest time between two dials of the same server: half of the time left, so
+    /// that another round still fits.
     fn round_interval(&self) -> Duration {
         let for_session = (self.budget() / 2)
             .max(MIN_ROUND_INTERVAL.of(self.timeout))
@@ -97,6 +100,7 @@ impl TimeLeft {
         for_session.min(for_guards)
     }
 
+    /// A session that was taken over may expire much sooner than `left` says.
     fn cap_if_taken_over(&self, limit: Fraction) -> Duration {
         if self.is_taken_over { limit.of(self.timeout) } else { Duration::MAX }
     }

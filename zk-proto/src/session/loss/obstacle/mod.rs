@@ -76,6 +76,7 @@ impl Culprit {
     }
 }
 
+/// Classifies an attempt that failed in `stage`, which is `None` if the event loop reports none.
 pub(super) fn of_attempt(
     server: &Server,
     stage: Option<Stage>,
@@ -84,12 +85,15 @@ pub(super) fn of_attempt(
 ) -> Classified {
     match reason {
         DisconnectReason::Silence => of_timeout(server, stage),
+        // The transport has failed, and the event loop gave no error text.
         DisconnectReason::Hangup => guessed(of_error_without_text(stage, took)),
         DisconnectReason::Transport(text) => error_text::classify(text, stage),
+        // A server is read-only only while it has no leader.
         DisconnectReason::TurnedAway(TurnedAway::ReadOnly | TurnedAway::ProtocolVersion(KEEPER_HAS_NO_LEADER)) => {
             proven(Obstacle::NoLeader)
         }
         DisconnectReason::TurnedAway(TurnedAway::UnknownSession) => proven(Obstacle::UnknownSession),
+        // The server speaks the protocol, but has refused a ping or the watches.
         DisconnectReason::Violation(Violation::Refused { .. }) => proven(Obstacle::Error(Culprit::Other)),
         DisconnectReason::TurnedAway(TurnedAway::ProtocolVersion(_)) | DisconnectReason::Violation(_) => {
             proven(Obstacle::Error(Culprit::Protocol))
@@ -97,13 +101,15 @@ pub(super) fn of_attempt(
         DisconnectReason::TurnedAway(TurnedAway::Error(_) | TurnedAway::NoSession)
         | DisconnectReason::AuthFailed(_)
         | DisconnectReason::Sasl(_) => proven(Obstacle::Error(Culprit::Other)),
+        // The client's own SASL mechanism did not produce its token in time.
         DisconnectReason::Deferred => proven(Obstacle::Slow(Stage::Sasl)),
         DisconnectReason::Left => proven(Obstacle::Left),
     }
 }
 
 /// As [`of_attempt`], for a connection that had served the session. Such a connection is past the
-/// lookup, TCP and TLS, so it is classified like a failure in the handshake.
+/// lookup, TCP and TLS, so it is classified like a failure in the handshake, where the duration
+/// does not matter.
 pub(super) fn of_connection(server: &Server, reason: &DisconnectReason) -> Classified {
     of_attempt(server, Some(Stage::Handshake), reason, Duration::ZERO)
 }
@@ -118,6 +124,7 @@ fn of_timeout(server: &Server, stage: Option<Stage>) -> Classified {
     }
 }
 
+/// Only a guess: without a text, the client cannot tell whether the peer closed the connection.
 fn of_error_without_text(stage: Option<Stage>, took: Duration) -> Obstacle {
     match stage {
         Some(Stage::Lookup) => Obstacle::Error(Culprit::Lookup),
@@ -131,6 +138,7 @@ fn closed_by_peer(stage: Option<Stage>) -> Classified {
     match stage {
         // The peer may have closed for a reason other than TLS.
         Some(Stage::Tls) => guessed(Obstacle::Error(Culprit::Tls)),
+        // Not `Closed`, because the server did answer the connect request.
         Some(Stage::Sasl | Stage::Auth) => proven(Obstacle::Error(Culprit::Other)),
         None | Some(Stage::Lookup | Stage::Connect { .. } | Stage::Handshake) => proven(Obstacle::Closed),
     }

@@ -2,6 +2,9 @@
 //!
 //! If TCP connects fail (`Unreachable`), the network is the likely cause. If another step times out
 //! (`Slow`), the cause is that step, or in the case of the handshake a hung server.
+//!
+//! `lost` is the connection whose loss began the outage. `lost.is_server_silent` means that a
+//! server's host acknowledged all bytes while the server answered nothing. So the network worked.
 
 use super::{Outage, count_distinct};
 use crate::{
@@ -22,13 +25,18 @@ impl Outage<'_> {
         None
     }
 
+    /// Returns whether dials found every server unreachable. That proves nothing if there is only
+    /// one, because its host may be down.
     fn attempts_prove_network_loss(&self) -> bool {
         let are_all_unreachable = self.all_dials_prove(Obstacle::Unreachable) && self.has_tried_all_servers();
         are_all_unreachable && self.lost.server_count > 1 && !self.lost.is_server_silent
     }
 
+    /// The same proof, but unanswered TCP retransmissions on the lost connection
+    /// (`has_lost_packets`) stand in for a dial of that server.
     fn lost_packets_prove_network_loss(&self) -> bool {
-        // Servers may be slow for a moment when the network works again.
+        // Servers may be slow for a moment when the network works again, so tolerate a small share
+        // of slow dials.
         let is_slow_time_minor = self.slow_time() * 4 <= self.unreachable_time();
         let proven = self.failed_with(Obstacle::Unreachable).filter(|dials| dials.is_proven);
         let unreachable_servers = count_distinct(proven.map(|dials| dials.server).chain([&self.lost.server]));
@@ -36,8 +44,11 @@ impl Outage<'_> {
         self.has_lost_packets() && is_slow_time_minor && are_all_unreachable && unreachable_servers > 1
     }
 
+    /// Blames the step whose timeouts took longest, in an outage that lasted up to `until`. This is
+    /// the last diagnosis to be tried, so it also handles an outage without a slow step.
     pub(super) fn blame_slow_step(&self, until: Instant) -> Verdict {
         let lost = self.lost;
+        // Whether the lost connection timed out, as opposed to being closed.
         let began_with_silence = !self.initial_silence.is_zero();
         let slow = self.failures.iter().filter(|dials| matches!(dials.obstacle, Obstacle::Slow(_)));
         let slowest = slow.max_by_key(|dials| dials.total_time);
@@ -51,7 +62,8 @@ impl Outage<'_> {
         let cause = if stage != Stage::Handshake {
             LossCause::StepTooSlow { stage, waited: total_time }
         } else if began_with_silence || server.same_place(&lost.server) {
-            // The others may only be waiting for the lost server, if it is their leader.
+            // Blame the lost server even if another server's handshake hung. If the lost server is
+            // the leader, its followers cannot answer either.
             LossCause::ServerSilent { server: lost.server.clone(), silent: until.saturating_since(lost.last_heard) }
         } else {
             LossCause::ServerSilent { server: server.clone(), silent: total_time }

@@ -80,6 +80,8 @@ impl Connection {
         match kind {
             WatchKind::Data | WatchKind::Exist => has(&self.data_watches, ONE_SHOT | PERSISTENT | RECURSIVE),
             WatchKind::Child => children,
+            // The check is weaker for a persistent watch: a recursive watch on the same path is
+            // enough. A server before 3.9 cannot keep both modes for one path.
             WatchKind::Persistent => {
                 has(&self.data_watches, PERSISTENT | RECURSIVE) && (children || has(&self.data_watches, RECURSIVE))
             }
@@ -94,6 +96,7 @@ impl Connection {
     /// Uses up a one-shot data watch. Returns whether any data watch covered `path`.
     fn trigger_data_watches(&mut self, path: &str) -> bool {
         let is_watched_directly = trigger(&mut self.data_watches, path, PERSISTENT | RECURSIVE);
+        // `ancestors` starts with `path` itself.
         let mut ancestor_modes = path::ancestors(path).skip(1).filter_map(|ancestor| self.data_watches.get(ancestor));
         is_watched_directly || ancestor_modes.any(|modes| modes & RECURSIVE != 0)
     }
@@ -110,6 +113,7 @@ impl Connection {
 
 impl Ensemble {
     pub(crate) fn new(is_before_3_9: bool) -> Self {
+        // Some runs use `/app` as their chroot. The first zxid and session id are arbitrary.
         let nodes = [("/".to_owned(), Node::default()), ("/app".to_owned(), Node::default())];
         Self {
             nodes: nodes.into(),
@@ -148,6 +152,7 @@ impl Ensemble {
         let (xid, zxid) = match (received.op, err) {
             (OpCode::Auth, _) => (AUTH_XID, 0),
             (OpCode::Ping, _) => (PING_XID, self.zxid),
+            // ZooKeeper answers an unknown operation with zxid -1, and closes the connection.
             (_, ErrorCode::Unimplemented) => (received.xid, -1),
             _ => (received.xid, self.zxid),
         };
@@ -217,6 +222,7 @@ impl Ensemble {
     }
 
     pub(crate) fn create(&mut self, connection: &mut Connection, path: &str, data: &[u8]) -> Answer {
+        // As in ZooKeeper, a write uses up a zxid even if it fails.
         self.zxid += 1;
         let parent = path::parent(path).ok_or(ErrorCode::NodeExists)?;
         if self.nodes.contains_key(path) {
@@ -288,7 +294,8 @@ impl Ensemble {
         })
     }
 
-    /// Reads the data of many nodes. A missing one does not affect the others.
+    /// Reads the data of many nodes. A missing one does not affect the others. Child lists are not
+    /// modelled here: a `GetChildren` entry also gets the node's data.
     fn multi_read(&self, received: &ReceivedRequest) -> Bytes {
         let read = |entry: MultiEntry<MultiOp>| {
             let path = match entry.body {
@@ -393,6 +400,7 @@ impl Ensemble {
             _ => connection.trigger_data_watches(path),
         };
         let zxid = if self.is_before_3_9 { -1 } else { self.zxid };
+        // The model hides only events about the unreadable node itself, not child list events.
         let is_unreadable = path::name(path) == UNREADABLE_NAME && kind != EventType::NodeChildrenChanged;
         if is_watched && !is_unreadable {
             connection.send(&event_frame(kind, path, zxid));

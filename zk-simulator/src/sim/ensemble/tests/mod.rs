@@ -45,7 +45,8 @@ impl Harness {
     fn with(change: impl FnOnce(&mut EnsembleOptions)) -> Self {
         let mut options = EnsembleOptions { lag: MAX_SERVER_LATENCY, ..EnsembleOptions::default() };
         change(&mut options);
-        Self { ensemble: Ensemble::new(options, 1), now: Instant::ORIGIN, last_xid: 0 }
+        let seed = 1;
+        Self { ensemble: Ensemble::new(options, seed), now: Instant::ORIGIN, last_xid: 0 }
     }
 
     fn leader(&self) -> usize {
@@ -117,7 +118,8 @@ impl Harness {
 
     /// Returns the frames that the server has for a connection.
     fn output(&mut self, endpoint: Endpoint) -> Vec<Bytes> {
-        // Empties the queues of ready connections, which the harness does not use.
+        // An event loop would learn here which connections have output. The harness asks `endpoint`
+        // directly, so it discards these notifications.
         while self.ensemble.poll_ready().is_some() {}
         let mut output = BytesMut::new();
         while let Some(bytes) = self.ensemble.poll_transmit(endpoint) {
@@ -128,11 +130,11 @@ impl Harness {
 
     /// Like `output`, with each frame split into its 16-byte reply header and its body.
     fn frames(&mut self, endpoint: Endpoint) -> Vec<Frame> {
-        let frame = |mut body: Bytes| {
+        let split_header = |mut body: Bytes| {
             let header = Decoder::new(body.split_to(16)).get().unwrap();
             Frame { header, body }
         };
-        self.output(endpoint).into_iter().map(frame).collect()
+        self.output(endpoint).into_iter().map(split_header).collect()
     }
 
     /// Sends a request, and returns its xid.

@@ -95,6 +95,7 @@ pub async fn a_lost_connection_ends_a_term_and_keeps_its_node(context: TestConte
     assert_eq!(candidate.valid_until(), None);
     line.mend();
 
+    // The session and the node have survived, so the candidate leads again with an equal `Term`.
     assert_eq!(with_timeout(candidate.changed(&lost)).await, Leadership::Leading(term));
     assert_eq!(wait_for_candidates(candidate.latch(), 1).await, ["a"]);
 }
@@ -103,6 +104,7 @@ pub async fn a_candidate_can_enter_and_withdraw_before_it_is_connected(context: 
     let line = context.line();
     line.sever();
     let client = context.builder(&line.through).connect_lazy();
+    // A relative path is rejected even without a connection.
     assert!(matches!(LeaderLatch::new(&client, "elections"), Err(Error::Invalid(_))));
     let withdrawn = campaign(&client, "/elections/early", "withdrawn");
     let candidate = campaign(&client, "/elections/early", "a");
@@ -164,7 +166,8 @@ pub async fn work_ends_with_its_term_and_the_term_with_its_work(context: TestCon
     assert_eq!(with_timeout(leading).await, Ok(LeadOutcome::Lost(LeadershipLoss::Removed)));
     assert!(is_dropped.load(Ordering::Acquire));
 
-    // When the work is dropped, the candidate gives up its term.
+    // The candidate re-enters the election by itself. When the work is dropped, it gives up its new
+    // term.
     let second = wait_for_term(&candidate).await;
     let mut leading = Box::pin(candidate.lead(|_| pending::<()>()));
     assert!(poll_once(leading.as_mut()).is_pending());
@@ -291,6 +294,7 @@ pub async fn closing_the_client_ends_elections_at_once(context: TestContext) {
     let client = with_timeout(builder.connect()).await.unwrap();
     let candidate = campaign(&client, "/elections/closing", "a");
     let observation = LeaderObserver::new(&client, "/elections/closing").unwrap().observe();
+    // A lock guard has a background task too, which must not delay `close` either.
     let guard = with_timeout(Lock::new(&client, "/elections/beside").unwrap().acquire()).await.unwrap();
     let term = wait_for_term(&candidate).await;
     wait_for_leader(&observation, "a").await;

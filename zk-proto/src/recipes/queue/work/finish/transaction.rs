@@ -57,7 +57,8 @@ impl ClaimedItem<'_> {
         if store.acl.is_some() {
             return Ok(Some(NewEntry { prefix, acl: store.acl.clone() }));
         }
-        // The queue has no ACL of its own, so the new entry may have to take over the old one's.
+        // The queue has no ACL of its own. Keep the old entry's ACL, unless it protects nothing or
+        // the client has a default ACL.
         let acl = acl_to_copy(&store.client, claim.session(), item.path(), &prefix).await?;
         if acl.as_deref().is_some_and(|acl| acl.iter().any(has_masked_digest)) {
             // The server has masked a digest, so the ACL cannot be copied.
@@ -78,6 +79,7 @@ impl ClaimedItem<'_> {
         }
 
         let Some(multi) = self.begin_transaction().await? else { return Ok(SendOutcome::Finished(Settled::ClaimLost)) };
+        // With `counts_claims`, each claim raises the entry's version to count the deliveries.
         let version = if self.counts_claims { item.version() } else { Version::Any };
         let mut multi = multi.delete(item.path(), version);
         if let Some(NewEntry { prefix, acl }) = new_entry {
@@ -102,14 +104,16 @@ impl ClaimedItem<'_> {
         !self.counts_claims && !self.store.name_format.has_uuid()
     }
 
-    /// Lets the worker notice if it keeps getting an item it has requeued.
+    /// A requeue renames the entry. `offers` tracks recent deliveries by name, so it needs the new
+    /// name to notice that the worker keeps getting the same item.
     fn remember_move(&self, results: &[OpResult]) {
         if let [.., OpResult::Created { path: new_path, .. }, _claim_deleted] = results {
             self.offers.rename_entry(self.item.path(), new_path);
         }
     }
 
-    /// Starts the transaction with the check of the claim. Returns `None` if the claim is lost.
+    /// Starts the transaction with the check of the claim. Returns `None` if the claim was presumed
+    /// lost, and a read confirms that. After any other loss, the returned transaction fails.
     async fn begin_transaction(&self) -> Result<Option<Call<'_, Multi<'_>, Vec<OpResult>>>, Error> {
         let Self { store, claim, .. } = *self;
         // `fenced_multi` checks the claim's node. If the guard is lost, it makes the transaction
