@@ -41,6 +41,7 @@ fn a_waker_may_use_the_client() {
 
     assert_eq!(server.pending_paths(), ["/from-the-waker"]);
     assert!(matches!(request.as_mut().poll(&mut Context::from_waker(Waker::noop())), Poll::Ready(Ok(_))));
+    // Cancel the waker's request, which the server never answers.
     reentrant.requests.lock().unwrap().clear();
 }
 
@@ -130,12 +131,14 @@ fn a_request_that_panics_harms_no_other() {
     let (mut server, client) = ScriptedServer::connected();
     let before = client.get_data("/before").send();
 
+    // `send` encodes the request, so it panics before `detach` can discard the future.
     let panicked = catch_unwind(AssertUnwindSafe(|| client.request(PanickingRequest::InEncode).send().detach()));
     let mut behind = ManualTask::new(client.get_data("/behind"));
     assert!(panicked.is_err() && behind.is_pending());
     server.run_until_idle();
 
     assert_eq!(server.pending_paths(), ["/before", "/behind"]);
+    // Only the later request matters now: the half-encoded frame was just ahead of it.
     drop(before);
     server.answer(&data_reply("before"));
     server.answer(&data_reply("behind"));
@@ -155,8 +158,8 @@ fn a_request_that_panics_leaves_nothing_behind() {
 
     for (index, (make, panicking)) in attempts.into_iter().enumerate() {
         let panic = || assert!(catch_unwind(AssertUnwindSafe(|| make(panicking))).is_err());
+        // Warm up the client's buffers, so that only leaks are measured.
         panic();
-        // The first call above is a warm-up, so that only leaks are measured here.
         let kept = measure(|| (0..1000).for_each(|_| panic())).bytes_current;
         assert!(kept <= 0, "attempt {index}: {kept} bytes are kept");
     }
@@ -209,7 +212,8 @@ fn caller(client: &Client) {
             drop(block_on(client.add_watch("/tree", AddWatchMode::Persistent)).unwrap());
         }
         for request in many {
-            // These may have failed because the send queue was full.
+            // `send` fails if the send queue is full. The calls that were awaited directly wait for
+            // room instead.
             _ = block_on(request);
         }
     }
@@ -218,6 +222,7 @@ fn caller(client: &Client) {
 #[test]
 fn many_threads_share_a_client() {
     let mut config = config();
+    // Any small limits would do: they make the threads compete for room.
     config.limits.backlog_requests = 8;
     config.limits.in_flight_requests = 4;
     let (mut server, client) = ScriptedServer::connected_with(Builder::from_config(config));
@@ -235,6 +240,7 @@ fn many_threads_share_a_client() {
                     server.write_reply(request.xid, ErrorCode::Ok, &data_reply("x"));
                 }
                 OpCode::AddWatch => {
+                    // ZooKeeper answers even a successful `addWatch` with an `ErrorResponse`.
                     server.write_reply(request.xid, ErrorCode::Ok, &ErrorResponse { err: ErrorCode::Ok })
                 }
                 OpCode::CloseSession => {

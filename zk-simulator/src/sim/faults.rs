@@ -13,7 +13,8 @@ pub enum Fault {
     CutBehindRequest,
     /// Bytes to the server are held back for some time. In workloads that test recipes, the server
     /// may instead delay a write on its way to the leader, together with a handshake of the same
-    /// session. That write can then be committed after the session's later requests.
+    /// session. The handshake moves the session back to that server, so the leader can commit the
+    /// write after the session's later requests.
     StallUp,
     /// Bytes to the client are held back for some time.
     StallDown,
@@ -156,7 +157,7 @@ pub enum Refusal {
     Throttling,
     /// A tree is at a hard quota of nodes or bytes for some time.
     Quota,
-    /// An operator takes permissions on a node or a tree from all clients for some time. Servers
+    /// An operator temporarily revokes all clients' permissions on a node or a tree. Servers
     /// withhold the events of nodes that clients may not read.
     AclChange,
 }

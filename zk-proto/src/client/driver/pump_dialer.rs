@@ -28,7 +28,7 @@ pub struct PumpDialer<N: Network> {
 }
 
 impl<N: Network> PumpDialer<N> {
-    /// Begins without known addresses.
+    /// Creates a dialer that has no connections yet.
     pub fn new(network: N) -> Self {
         Self { connections: Connections::new(NetworkDialer { network, clock: Clock::default() }), has_own_tls: false }
     }
@@ -42,10 +42,14 @@ impl<N: Network> PumpDialer<N> {
         prepare: impl FnMut(LinkId, &Server, N::Stream) -> io::Result<S>,
     ) -> Next {
         let next = pump.turn_reporting_input(machine, now, |link| self.mark_address_answered(link));
+        // Dials read the time from this clock, and also the time limit of a `Next::Dial`.
         self.connections.dialer.clock.begin_turn(now, &next);
 
         // Start no link while the pump has work, because it must close the old stream first.
-        let mut has_work = matches!(next, Next::Work) || self.start_wanted_links(machine, now);
+        let mut has_work = matches!(next, Next::Work);
+        if !has_work {
+            has_work = self.start_wanted_links(machine, now);
+        }
         has_work |= self.refuse_plain_text(machine, now);
         let lookups = self.connections.poll_lookups(machine, &mut Context::from_waker(pump.waker()), now);
         has_work |= lookups.is_busy;
@@ -59,6 +63,7 @@ impl<N: Network> PumpDialer<N> {
                 let timeout = [timeout, until_deadline, polling_interval].into_iter().flatten().min();
                 Next::Wait { timeout, read, write }
             }
+            // The loop never sees `Dial`: `start_wanted_links` has handled it.
             Next::Wait { .. } | Next::Work | Next::Dial { .. } => Next::Work,
             Next::End(end) => {
                 self.connections = Connections::new(self.connections.dialer.clone());
@@ -69,14 +74,15 @@ impl<N: Network> PumpDialer<N> {
 
     /// Starts the links that the machine wants. Returns whether the loop needs another turn.
     fn start_wanted_links(&mut self, machine: &mut impl Machine, now: Instant) -> bool {
-        let Ok(is_opening) = self.connections.reconcile(machine, now, |_| {}) else {
+        let Ok(has_started_link) = self.connections.reconcile(machine, now, |_| {}) else {
             // The session has ended, which the next turn reports.
             return true;
         };
-        is_opening
+        has_started_link
     }
 
     fn next_deadline(&self, lookup_deadline: Option<Instant>) -> Option<Instant> {
+        // The time at which a slow dial tries the next address.
         let next_address_at = self.connections.dialer.clock.next_address_at();
         earliest([lookup_deadline, next_address_at, self.connections.srv_refresh_at()])
     }

@@ -72,7 +72,7 @@ impl ContenderQueue {
         for (path, read) in paths.into_iter().zip(reads) {
             let read = match read.await {
                 // There were more reads than the client allows in flight, or than the server
-                // accepts at once. Retry this read on its own.
+                // accepts at once. Retry this read without `send`, so that it waits for room.
                 Err(Error::Full | Error::Server(ErrorCode::ThrottledOp)) => {
                     self.client.get_data(&path).resend().retry_throttled().await
                 }

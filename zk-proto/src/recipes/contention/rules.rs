@@ -25,7 +25,8 @@ pub(crate) struct HolderLimit {
 /// The blocking nodes that are, or may be, ahead of a contender.
 pub(crate) struct NodesAhead<'a> {
     pub(crate) lower_numbered: usize,
-    /// Nodes with the same number, as when the counter is exhausted. The older ones are ahead.
+    /// Nodes with the same number, as when the parent's sequence counter is exhausted. The older
+    /// ones are ahead.
     pub(crate) tied: Vec<&'a str>,
 }
 
@@ -34,6 +35,7 @@ impl HolderLimit {
     pub(crate) fn nodes_ahead<'a>(&self, own: &str, names: &'a Children) -> Option<NodesAhead<'a>> {
         let number = names.iter().find(|name| *name == own).and_then(self.parse)?.number;
         let others = names.iter().filter(|name| *name != own && (self.is_blocking)(name)).filter_map(self.parse);
+        // Sequence numbers can wrap around, so compare offsets.
         let lower_numbered = others.clone().filter(|other| other.number.offset_from(number) < 0).count();
         let tied = others.filter(|other| other.number.offset_from(number) == 0).map(|other| other.name).collect();
         Some(NodesAhead { lower_numbered, tied })

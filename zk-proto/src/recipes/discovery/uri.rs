@@ -202,6 +202,7 @@ mod tests {
             Case { spec: "{scheme}://foo.com:{ssl-port}", instance: &encrypted, expected: "https://foo.com:443" },
             Case { spec: "{ address }/{name}/{id}{nobody}", instance: &plain, expected: "10.0.0.7/svc/id1" },
             Case { spec: "{[}{]}{service-type}", instance: &encrypted, expected: "{}dynamic_sequential" },
+            // The registration time is 0 until the caller sets it.
             Case { spec: "{registration-time-utc}{ssl-port}", instance: &plain, expected: "0" },
             Case { spec: "", instance: &plain, expected: "" },
         ];

@@ -64,7 +64,7 @@ pub(super) fn number(name: &str) -> Option<u64> {
     if is_guid && is_number { number.parse().ok() } else { None }
 }
 
-/// Returns the data of a pointer to a release. No other client writes the same data.
+/// Returns the data of a pointer to a release. `guid` identifies the write after a lost reply.
 pub(super) fn pointer(name: &str, guid: Guid) -> Bytes {
     format!("{name} {}", guid.to_hex()).into()
 }
@@ -271,6 +271,7 @@ mod tests {
             assert_eq!(node_name(text), name);
             assert_eq!(key(name).as_deref(), Some(text));
         }
+        // Malformed escapes, invalid UTF-8, and spellings that `node_name` does not use.
         for foreign in ["%2", "%zz", "%FF", "a b", "%2e", "%41", "%+1"] {
             assert_eq!(key(foreign), None, "{foreign}");
         }

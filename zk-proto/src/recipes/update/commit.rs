@@ -1,5 +1,8 @@
 //! Commits a [`Transaction`](super::Transaction) as one `multi`, which fails if any node has
 //! changed since it was read.
+//!
+//! The `multi` checks the versions of existing nodes. ZooKeeper cannot check that a node is still
+//! absent, so the `multi` creates such a node and deletes it again.
 
 use std::collections::BTreeMap;
 
@@ -36,7 +39,7 @@ pub(super) struct Commit {
 
 #[derive(Debug, Default)]
 pub(super) struct Node {
-    /// The node as it was when it was first read.
+    /// The node as it was when it was first read. `None` if it has not been read.
     pub(super) read: Option<State>,
     pub(super) intent: Intent,
 }
@@ -65,7 +68,7 @@ impl State {
 }
 
 impl Commit {
-    /// Makes one attempt to commit.
+    /// Makes one attempt to commit. Each `retry_step` returns `None` if the time limit passes.
     pub(super) async fn run(mut self, retries: &RetryLoop<'_>) -> Result<WriteAttempt, Error> {
         // Nodes that were only written must be read too, to get their versions.
         let unread: Vec<String> =
@@ -77,6 +80,7 @@ impl Commit {
                 None => return Ok(WriteAttempt::TimedOut),
             }
         }
+        // `prior_states` describes the nodes to be changed, for comparison after a lost reply.
         let Some(Preconditions { must_stay_absent, prior_states }) =
             retries.retry_step(|| self.preconditions()).await?
         else {
@@ -92,8 +96,8 @@ impl Commit {
                 Ok(None) | Err(_) => WriteAttempt::Unknown,
             }
         };
-        // If a stalled server may still deliver a lost `multi`, this resends it, provided that the
-        // resend makes the lost copy fail.
+        // A stalled server may still deliver a lost `multi`. If it sets data, this resends it: both
+        // copies expect the same version, so only the first to arrive succeeds.
         conditional::write(&client, ResendEffect::of(&plan.ops), |_| self.send(retries, &plan), on_lost_reply).await
     }
 
@@ -107,6 +111,7 @@ impl Commit {
             Err(error) => error,
         };
         if !error.is_certainly_not_applied() {
+            // A `multi` that changes nothing is safe to run twice.
             return Ok(if plan.is_read_only() { WriteAttempt::Retry } else { WriteAttempt::Unknown });
         }
         if plan.is_read_only() && is_refusal(&error) {
@@ -137,11 +142,13 @@ impl Commit {
         })
     }
 
-    /// Finds out after a lost reply whether the transaction was applied, by reading its nodes.
-    /// Either all were written or none, so one conclusive node is enough.
+    /// Looks for proof that a transaction whose reply was lost has not been applied. Either all
+    /// nodes were written or none, so one node that lacks the write is enough.
     async fn check_after_lost_reply(&self, prior_states: &[(&str, PriorState)]) -> Result<Verdict, Error> {
         for (path, before) in prior_states {
             let found = Found::read_after_sync(&self.client, path).await?;
+            // A node that is still missing may have been created and deleted again. An unchanged
+            // child list of its parent rules that out.
             let parent = match (before, path::parent(path)) {
                 (PriorState::Absent(_), Some(parent)) => self.client.exists(parent).resend().retry_throttled().await?,
                 (PriorState::Absent(_) | PriorState::Present { .. }, _) => None,
@@ -151,7 +158,8 @@ impl Commit {
                 _ => None,
             };
             let after = CurrentState::new(found.as_ref(), parent.as_ref());
-            // `Shared`: another client may write the same bytes, so finding them proves nothing.
+            // Other data than `written` can disprove the write. The same data cannot prove it,
+            // because another client may have written that too (`Shared`).
             match evidence::verdict(*before, written, Content::Shared, after) {
                 Verdict::Unknown => {}
                 verdict => return Ok(verdict),

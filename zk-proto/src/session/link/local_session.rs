@@ -32,8 +32,8 @@ impl LastServer {
     /// Returns whether `attempt` goes to this server. A name can resolve to several servers, so
     /// this compares the index of the chosen address as well as the name and port.
     fn is_dialled_by(&self, attempt: &ConnectAttempt) -> bool {
-        let address = |server: &Server| server.first_address(attempt.addresses);
-        self.server.same_place(&attempt.server) && address(&self.server) == address(&attempt.server)
+        let address_index = |server: &Server| server.first_address(attempt.addresses);
+        self.server.same_place(&attempt.server) && address_index(&self.server) == address_index(&attempt.server)
     }
 }
 
@@ -69,12 +69,14 @@ impl<T, W: Clone> Session<T, W> {
 
     /// Returns whether a disconnect with `cause` means that step 3 has failed.
     pub(super) fn has_return_to_last_server_failed(&self, cause: &DisconnectReason) -> bool {
+        // Step 2 sets `is_returning` and then disconnects from B with this cause. If A does not
+        // know the session either, `handle_unknown_session` ends it directly.
         let is_leaving_other_server = *cause == UNKNOWN_SESSION;
         self.is_returning_to_last_server() && self.phase.attempt().is_some() && !is_leaving_other_server
     }
 
     /// Remembers the server when an established connection ends. Forgets it if a dial of it fails
-    /// before step 3.
+    /// before step 3, because the client has then already tried to return to it.
     pub(super) fn update_last_server(&mut self, cause: &DisconnectReason) {
         if let Phase::Ready(ready) = &self.phase {
             self.last_server = match cause {

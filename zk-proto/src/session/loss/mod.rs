@@ -39,7 +39,7 @@ enum FactKind {
     ClockJumped(Duration),
     /// An established connection was lost, after the server had been `silent` for so long.
     Disconnected { server: Server, reason: DisconnectReason, silent: Duration },
-    /// Several attempts to connect failed in the same way. `took` is the time of the last one.
+    /// `times` attempts to connect failed in the same way. `took` is the duration of the last one.
     DialsFailed {
         server: Server,
         stage: Option<Stage>,
@@ -59,7 +59,7 @@ pub(super) enum ServerStatus {
     Serving,
     /// The server serves clients, but its last zxid is older than that of the session.
     Behind,
-    /// This connection was closed without an answer too. A server without a leader does answer.
+    /// The server closed the probe without an answer. Even a server without a leader answers.
     Closed,
 }
 
@@ -78,7 +78,7 @@ pub(super) struct LostLink {
     pub(super) server_count: usize,
     /// Whether the server's TCP stack had acknowledged the sent bytes, if this is known.
     pub(super) delivery: Option<Delivery>,
-    /// Whether a server's host has acknowledged all bytes (TCP) while the server answered nothing.
+    /// Whether the host seems up but its server hangs: TCP acknowledged all bytes, without a reply.
     /// Not set once an attempt to connect has found a host unreachable.
     pub(super) is_server_silent: bool,
     /// Whether the client has reconnected or the session has ended.

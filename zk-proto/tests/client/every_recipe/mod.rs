@@ -2,8 +2,8 @@
 //! may wrongly report held, leading or fresh, and no future may hang.
 //!
 //! [`list`] describes each recipe as one of the [`kinds`], and generates a test for it. That test
-//! runs seven suites: [`validity`], [`ends`], [`losses`], [`restores`], [`operators`],
-//! [`withheld_events`] and [`faults`].
+//! runs seven suites: [`validity`], [`ends`] (of the client), [`losses`] (of guards), [`restores`]
+//! (from backups), [`operators`], [`withheld_events`] and [`faults`].
 //!
 //! [`fault_injection`] injects a fault into each request of a script. [`faults`] uses it, and so do
 //! the remaining tests, which cover calls that only one recipe has.

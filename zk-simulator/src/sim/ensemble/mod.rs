@@ -57,7 +57,8 @@ pub(crate) struct EnsembleOptions {
     ///
     /// During this time, a server that is cut off answers pings that the leader does not learn of.
     /// So a client may still trust its session after the leader has expired it, for up to this time
-    /// plus half a tick. The same is true of real servers, with a limit of five or ten ticks.
+    /// plus half a tick, the interval at which servers report their active sessions to the leader.
+    /// The same is true of real servers, with a limit of five or ten ticks.
     pub(crate) sync_limit: Duration,
     /// The duration of an election.
     pub(crate) election: Duration,
@@ -182,7 +183,7 @@ impl Ensemble {
     }
 
     /// Does what is due: delivers messages between servers, changes leaders, expires sessions,
-    /// deletes containers and TTL nodes, and drops connections that make no progress.
+    /// reaps (deletes) containers and TTL nodes, and drops connections that make no progress.
     pub(crate) fn handle_timeout(&mut self, now: Instant) {
         self.advance(now);
         self.apply_due_state_changes(self.now);

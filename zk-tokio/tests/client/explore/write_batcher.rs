@@ -1,6 +1,9 @@
 //! `WriteBatcher`, which sends queued writes as one transaction (`multi`): what that costs, and
 //! what each caller learns.
 //!
+//! The batcher has one batch in flight at a time. Writes that arrive meanwhile wait in its queue,
+//! and form the next batch. A transaction has at most 1,000 operations and 512 KiB.
+//!
 //! A `Cluster` is an in-memory server, which here delays each reply by `ROUND_TRIP`. `cut_after`
 //! makes it apply the next request of a kind and disconnect without a reply. `throttle_request`
 //! makes it refuse that request with `ThrottledOp`.
@@ -58,7 +61,7 @@ async fn a_lone_write_takes_one_round_trip() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn tasks_that_keep_writing_share_one_transaction_a_round_trip() {
+async fn tasks_that_keep_writing_share_one_transaction_per_round_trip() {
     let (cluster, _client, batcher) = start_with_batcher().await;
     let began = Instant::now();
 
@@ -77,6 +80,8 @@ async fn tasks_that_keep_writing_share_one_transaction_a_round_trip() {
     }
 
     assert_eq!(child_count(&cluster, "/a"), 5_000);
+    // One transaction for each of the 10 rounds. The first round may need two, because an idle
+    // batcher starts sending before all tasks have queued their writes.
     assert!(transaction_count(&cluster) <= 11, "{}", transaction_count(&cluster));
     assert!(began.elapsed() <= ROUND_TRIP * 11, "{:?}", began.elapsed());
 }
@@ -86,6 +91,7 @@ async fn a_failure_reaches_only_its_caller_and_the_order_stays() {
     let (cluster, _client, batcher) = start_with_batcher().await;
     cluster.throttle_request(OpCode::Multi);
 
+    // One write, anywhere in the middle, goes to a missing node.
     let path = |number| if number == 40 { "/missing" } else { "/a" };
     let writes: Vec<_> = (0..100).map(|number| enqueue(&batcher, Op::set_data(path(number), b"", None))).collect();
     let invalid = batcher.write(Op::delete("invalid", None)).await;
@@ -99,6 +105,7 @@ async fn a_failure_reaches_only_its_caller_and_the_order_stays() {
     }
 
     assert!(matches!(invalid, Err(Error::Invalid(_))));
+    // The other 99 writes have produced versions 1 to 99, in the order in which they were queued.
     assert_eq!(versions, (1..100).rev().collect::<Vec<_>>());
     // The throttled transaction, its resend that fails at `/missing`, and then each write singly.
     assert_eq!(transaction_count(&cluster), 2 + 100);
@@ -145,7 +152,8 @@ async fn batching_pauses_after_a_failure_or_disconnect_and_then_resumes() {
         Cost { round_trips: 2, requests: 101 },
         "the transaction fails, and the single writes follow"
     );
-    // Batching resumes after four rounds without a failure.
+    // The batcher sends each write as its own request, until four batches in a row have had no
+    // failure. These requests are pipelined, so a batch still takes one round trip.
     for _ in 0..4 {
         assert_eq!(write_100("/a").await, Cost { round_trips: 1, requests: 100 });
     }
@@ -153,8 +161,9 @@ async fn batching_pauses_after_a_failure_or_disconnect_and_then_resumes() {
 
     cluster.cut_after(OpCode::Multi);
     write_100("/a").await;
-    // After a disconnect, the batcher sends single writes for a minute. All 100 may be in flight at
-    // once, so they still take one round trip.
+    // The transaction's size may have caused the disconnect, so the batcher sends single writes for
+    // a minute. The client limits its requests in flight (the *window*), but even the lowest limit
+    // allows these 100. So they still take one round trip.
     sleep_secs(10).await;
     assert_eq!(write_100("/a").await, Cost { round_trips: 1, requests: 100 }, "the minimum window admits all of them");
     sleep_secs(60).await;
@@ -168,18 +177,22 @@ async fn callers_that_drop_or_neglect_their_futures_hold_up_no_other() {
 
     let dropped_in_flight = enqueue(&batcher, create("1"));
     let _neglected = enqueue(&batcher, create("2"));
+    // The batcher sends 1 and 2. While they are in flight, 3 and 4 wait in the queue.
     sleep(ROUND_TRIP / 2).await;
     let withdrawn = enqueue(&batcher, create("3"));
     let last = enqueue(&batcher, create("4"));
     drop((dropped_in_flight, withdrawn));
 
+    // 4 waits for the first reply, and then needs a round trip of its own.
     timeout(ROUND_TRIP * 2, last).await.unwrap().unwrap();
+    // Dropping a future cancels a queued write (3), but not one that was already sent (1).
     assert_eq!(cluster.children("/a").unwrap(), ["1", "2", "4"]);
 }
 
 #[tokio::test(start_paused = true)]
 async fn a_throttled_write_is_not_retried_after_its_caller_has_given_up() {
     let (cluster, _client, batcher) = start_with_batcher().await;
+    // More refusals than the batcher can use up in the 10 round trips that the caller waits.
     (0..20).for_each(|_| cluster.throttle_request(OpCode::Multi));
 
     timeout(ROUND_TRIP * 10, batcher.write(Op::create("/a/b", b""))).await.unwrap_err();
@@ -194,6 +207,7 @@ fn large_writes_wait_without_a_copy_and_go_in_small_transactions() {
     let runtime = tokio::runtime::Builder::new_current_thread().enable_time().start_paused(true).build().unwrap();
     let (cluster, _client, batcher) = runtime.block_on(start_with_batcher());
     let data = vec![0; 200_000];
+    // This borrows the data. `Op::set_data` would copy it, and distort the measurement.
     let op = || Op::SetData(zk_tokio::request::SetData { path: "/a", data: (&data[..]).into(), version: None.into() });
 
     let mut writes = Vec::new();
@@ -206,7 +220,7 @@ fn large_writes_wait_without_a_copy_and_go_in_small_transactions() {
     for (version, write) in (1..).zip(writes) {
         assert!(matches!(runtime.block_on(write), Ok(OpResult::DataSet(stat)) if stat.version == version));
     }
-    assert!(cluster.peaks().transaction_bytes <= 512 << 10);
+    assert!(cluster.peaks().transaction_bytes <= 512 * 1024);
 }
 
 #[tokio::test(start_paused = true)]
@@ -214,6 +228,7 @@ async fn closing_finishes_the_writes_that_have_begun_and_refuses_new_ones() {
     let (cluster, client, batcher) = start_with_batcher().await;
     let begun = enqueue(&batcher, Op::create("/a/begun", b""));
 
+    // Closing begins with the call, before the future is polled.
     let closed = client.close();
     let late = batcher.write(Op::create("/a/late", b"")).await;
     closed.await;
@@ -227,9 +242,11 @@ async fn closing_finishes_the_writes_that_have_begun_and_refuses_new_ones() {
 async fn when_the_client_ends_each_caller_learns_whether_its_write_was_sent() {
     let (_cluster, client, batcher) = start_with_batcher().await;
     let sent = enqueue(&batcher, Op::create("/a/sent", b""));
+    // The first write is in flight after this sleep, so the second stays in the queue.
     sleep(ROUND_TRIP / 2).await;
     let waiting = enqueue(&batcher, Op::create("/a/waiting", b""));
 
+    // Unlike `close`, this ends the client at once, without waiting for replies.
     client.detach();
 
     assert!(!sent.await.unwrap_err().is_certainly_not_applied());

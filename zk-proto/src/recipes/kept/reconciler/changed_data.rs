@@ -1,7 +1,9 @@
 //! Handles data that another client may have written to a `KeptNode`. Depending on [`OnChange`],
-//! the task overwrites that data, or adopts it as the desired data.
+//! the node's background task overwrites that data, or adopts it as the desired data.
 //!
 //! The desired data has a `generation`, which increases whenever the caller sets new data.
+//! `handled_generation` is the latest one that the task has seen, and `known_data` says which one
+//! the node last had.
 
 use bytes::Bytes;
 
@@ -9,11 +11,15 @@ use super::{KnownData, Reconciler};
 use crate::{recipes::kept::OnChange, record::Stat};
 
 impl Reconciler {
+    /// Handles the `data` and `stat` that a read of the node has returned.
     pub(super) fn adopt_or_overwrite(&mut self, data: Bytes, stat: Stat) {
+        // This also updates `handled_generation`, which `accepts_changes` uses.
         let desired = self.take_desired_data();
         self.last_stat = Some(stat);
         let differs = data != desired.data;
         if differs && !self.accepts_changes() {
+            // Report that the node exists, but not that it is up to date. The back-off slows down
+            // two clients that keep overwriting each other.
             self.publish_present(stat);
             return self.repair_or_back_off(|reconciler| reconciler.start_write(stat));
         }
@@ -21,11 +27,13 @@ impl Reconciler {
         if differs {
             self.adopt(data, desired.generation);
         }
+        // Reports the node as up to date, or writes data that the caller has set meanwhile.
         self.act_on_last_stat();
     }
 
     /// Returns whether to adopt data that another client has written. This needs
-    /// `OnChange::Accept`, and the caller's latest data must already have been written.
+    /// `OnChange::Accept`, and the caller's latest data must already have been written. Otherwise
+    /// adopting would discard that data.
     pub(super) fn accepts_changes(&self) -> bool {
         self.spec.on_change == OnChange::Accept
             && self.known_data.is_some_and(|known| known.generation == self.handled_generation)
@@ -38,6 +46,7 @@ impl Reconciler {
             if is_adopted {
                 status.data = data;
             }
+            // Whether to wake the readers of the status.
             is_adopted
         });
     }

@@ -24,7 +24,7 @@ impl Reconciler {
             self.wait_for_sequence_number().await;
         }
         if self.was_ephemeral_create_refused() {
-            // There is no node. A read-only server would refuse even to confirm that.
+            // There is no node. Skip the delete, which a read-only server would refuse too.
             if let Some(session) = self.session {
                 self.delete_if_created_late(session);
             }
@@ -34,6 +34,7 @@ impl Reconciler {
         self.phase = Phase::NoSession;
         let session = match self.session {
             Some(session) => session,
+            // An ephemeral node is deleted with its session.
             None if self.spec.mode.is_ephemeral() => return Ok(()),
             // A persistent node may exist from an earlier run of the program.
             None => session::wait_for_session(&self.client).await?,
@@ -41,6 +42,8 @@ impl Reconciler {
         self.remove_in(session).await
     }
 
+    /// Returns whether the server has refused the create, and no earlier request of this session
+    /// has seen the node or may have written it.
     fn was_ephemeral_create_refused(&self) -> bool {
         self.spec.mode.is_ephemeral() && matches!(self.phase, Phase::Refused(_)) && !self.may_own_node
     }
@@ -53,7 +56,10 @@ impl Reconciler {
                 Effect::SequentialCreated { path, .. } => self.path = Some(path.into()),
                 // If the search after a lost reply has failed, it stays unknown whether the node
                 // was created.
-                Effect::Failed { step, .. } => self.may_exist_at_unknown_path = step == StepKind::FindSequential,
+                Effect::Failed { step, .. } => {
+                    let has_search_failed = step == StepKind::FindSequential;
+                    self.may_exist_at_unknown_path = has_search_failed;
+                }
                 Effect::Nothing | Effect::Wrote { .. } | Effect::Read { .. } | Effect::Touched => {}
             }
         }

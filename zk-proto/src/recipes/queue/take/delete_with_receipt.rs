@@ -67,6 +67,7 @@ impl Store {
         let guid = Guid::new(&self.client, session).dashed();
         let entry = DeletedEntry {
             path: item.path().to_string(),
+            // For a new sequential name, in case the old path is taken.
             fallback_prefix: self.child_path(&self.name_format.prefix(item.label(), &guid)),
             parent_mode: self.name_format.parent_mode(),
             parent_acl: self.acl.clone(),
@@ -76,6 +77,7 @@ impl Store {
         // If this future is dropped before the result is known, the receipt puts the entry back.
         let receipt = Receipt::new(&self.client, session, receipts_path, &guid, OnDrop::PutBack(entry));
         // `resolve` gets the output of `send`. Both need the receipt, so it is part of that output.
+        // The tracker knows whether a stalled server may still deliver a lost transaction.
         let send = || async move {
             let result = self.send_delete_with_receipt(&receipt, item).await;
             (receipt, result)
@@ -96,7 +98,8 @@ impl Store {
     ) -> Result<DeleteOutcome, Error> {
         match result {
             Ok(()) => {
-                // Keeps receipts from piling up. This is best effort, so the guard deletes it too.
+                // This delete skips the send queue, so that receipts do not pile up. It is sent
+                // only if the session has many ephemeral nodes, so the guard deletes too.
                 self.client.delete_receipt_early(receipt.path());
                 receipt.on_drop = OnDrop::Delete;
                 Ok(DeleteOutcome::Done)
@@ -143,8 +146,8 @@ impl Store {
         // the transaction, this resends it, so that the late copy fails.
         let was_applied = match receipt.confirm_or_resend(resend, prepare_resend).await {
             Ok(was_applied) => was_applied,
-            // `on_drop` stays `PutBack`: a background task finds out later, and puts the entry back
-            // if it was deleted.
+            // An ACL, a quota or a missing quorum prevents the check. `on_drop` stays `PutBack`: a
+            // background task finds out later, and puts the entry back if it was deleted.
             Err(error) if is_refusal(&error) => return Err(error),
             // The session has ended, and the server has deleted any receipt with it. Only the entry
             // can tell now, as in a plain queue. The client reads it in its next session.

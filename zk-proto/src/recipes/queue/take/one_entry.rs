@@ -69,7 +69,7 @@ impl Store {
             if is_overtaken() {
                 return Ok(TakeOutcome::Overtaken);
             }
-            // Only the delete needs the ACL, so an error in reading it has not mattered until now.
+            // The ACL serves only to undo the delete, so a failure to read it matters only now.
             let acl = acl?;
             match self.delete_entry(session, &item, acl, wait_limit).await? {
                 DeleteOutcome::Done => return Ok(TakeOutcome::Taken(item)),
@@ -95,6 +95,7 @@ impl Store {
         acl: Option<Arc<[Acl]>>,
         limit: &mut WaitLimit,
     ) -> Result<DeleteOutcome, Error> {
+        // Only an `exact` queue has this path.
         let Some(receipts) = &self.receipts_path else {
             return match limit.timeout(self.delete_without_receipt(session, item)).await {
                 Ok(Some(deleted)) => deleted,

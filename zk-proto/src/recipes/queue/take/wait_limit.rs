@@ -44,6 +44,7 @@ impl WaitLimit {
         .await
     }
 
+    /// As `timeout`, but fails with a "not applied" error. For steps that delete no entry.
     pub(super) async fn timeout_as_error<T>(
         &mut self,
         future: impl Future<Output = Result<T, Error>>,

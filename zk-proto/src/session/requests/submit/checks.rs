@@ -22,10 +22,12 @@ impl<T, W: Clone> Session<T, W> {
         if let Some(end) = self.pending_end() {
             return Err(SubmitErrorKind::Ended(end));
         }
+        // A pinned request may run only in the session that it names.
         if options.pin.is_some() && options.pin != self.id() {
             return Err(SubmitErrorKind::SessionChanged);
         }
         request.validate()?;
+        // `may_overfill` is set for a lock holder's check of its own node.
         if self.send_queue.len() >= self.config.limits.backlog_requests && !self.may_overfill {
             return Err(SubmitErrorKind::Full);
         }
@@ -35,6 +37,7 @@ impl<T, W: Clone> Session<T, W> {
     /// Checks that there is room for one more watch on `path`, which includes the chroot.
     pub(super) fn check_watch_limits(&self, path: &str) -> Result<(), SubmitErrorKind> {
         let limits = &self.config.limits;
+        // `has_room_for` limits the total size of the watched paths.
         if self.watches.len() >= limits.watches || !self.watches.has_room_for(path) {
             return Err(SubmitErrorKind::TooManyWatches { limit: limits.watches });
         }
@@ -53,10 +56,13 @@ impl<T, W: Clone> Session<T, W> {
         if bytes > limit {
             return Err(SubmitErrorKind::TooLarge { bytes, limit });
         }
+        // The server expands each ACL entry of the scheme `auth` into all ids of the session. So a
+        // request with several such entries can fit in a frame, yet be too large for the log.
         if draft.auth_entries > 1 && self.logged_bytes(draft) > LOG_LIMIT_FACTOR * limit {
             return Err(SubmitErrorKind::TooLarge { bytes: self.logged_bytes(draft), limit: LOG_LIMIT_FACTOR * limit });
         }
         let queued_bytes = self.send_queue.bytes();
+        // An empty queue accepts even a request above `backlog_bytes`, or it could never be sent.
         let has_room = queued_bytes == 0 || queued_bytes + draft.bytes <= self.config.limits.backlog_bytes;
         if has_room || self.may_overfill { Ok(()) } else { Err(SubmitErrorKind::Full) }
     }

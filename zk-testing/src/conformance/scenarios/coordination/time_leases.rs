@@ -99,6 +99,7 @@ pub async fn a_lease_is_given_up_by_its_holder_only(context: TestContext) {
     let clock = Clock::default();
     let ours = clock.lease(&client, "us");
     let theirs = clock.lease(&client, "them");
+    // `give_up` returns whether the caller had the lease.
     assert!(!with_timeout(ours.give_up()).await.unwrap());
     assert_eq!(with_timeout(ours.try_obtain(HOUR)).await.unwrap(), obtained_until(1));
 
@@ -111,14 +112,16 @@ pub async fn a_lease_is_given_up_by_its_holder_only(context: TestContext) {
 pub async fn of_several_leases_each_holder_gets_the_first_that_is_free(context: TestContext) {
     let client = context.client().await;
     let clock = Clock::default();
+    let lease_count = 2;
     let lease = |holder: &str| {
         let clock = clock.clone();
-        MultiTimeLease::new(&client, "/leases/many", 2, holder, move || clock.now()).unwrap()
+        MultiTimeLease::new(&client, "/leases/many", lease_count, holder, move || clock.now()).unwrap()
     };
     // `try_obtain` returns the index of the obtained lease, and its expiry.
     assert_eq!(with_timeout(lease("a").try_obtain(HOUR)).await.unwrap(), Some((0, at_hour(1))));
     assert_eq!(with_timeout(lease("b").try_obtain(2 * HOUR)).await.unwrap(), Some((1, at_hour(2))));
     assert_eq!(with_timeout(lease("c").try_obtain(HOUR)).await.unwrap(), None);
+    // A renewal replaces the expiry, even with an earlier one.
     assert_eq!(with_timeout(lease("b").try_obtain(HOUR)).await.unwrap(), Some((1, at_hour(1))), "renewed");
 
     clock.advance_hours(1);
