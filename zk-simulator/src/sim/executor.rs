@@ -23,6 +23,7 @@ struct Task {
     process: u32,
     future: TaskFuture,
     task_waker: Arc<TaskWaker>,
+    /// `task_waker`, converted once for all polls.
     waker: Waker,
 }
 
@@ -83,6 +84,7 @@ impl Executor {
                 let index = if queue.len() > 1 && rng.once_in(4) { rng.below(queue.len()) } else { 0 };
                 queue.remove(index)?
             };
+            // The task may have finished or been killed since it was woken.
             let Some(task) = self.tasks.get_mut(&id) else { continue };
             if let Some(paused) = self.paused.get_mut(&task.process) {
                 // `is_queued` stays set, so further wake-ups add no duplicates before `resume`.
@@ -111,6 +113,7 @@ impl Executor {
 
     /// Drops all tasks of a process, in the order in which they were started.
     pub(crate) fn kill(&mut self, process: u32) {
+        // Moves futures from the spawn queue into `tasks`, so that they are dropped too.
         self.start_spawned();
         self.paused.remove(&process);
         let of_process = self.tasks.iter().filter(|(_, task)| task.process == process).map(|(id, _)| *id);

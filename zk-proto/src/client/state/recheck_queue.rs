@@ -1,4 +1,5 @@
-//! The order in which recipes may *recheck* their watched nodes for events that an ACL withheld.
+//! The order in which recipes may *recheck* their watched nodes. A server may withhold the events
+//! of a node that the client is not allowed to read, so recipes reread their nodes on a timer.
 //!
 //! To limit the rate of these reads, only the first timer in the main queue runs. Caches wait in a
 //! queue of their own, and enter the main one singly. So a lock that comes after 100 caches waits
@@ -47,13 +48,13 @@ impl RecheckQueue {
                 let was_admitted = self.caches.keys().next() == Some(&position);
                 self.caches.remove(&position);
                 if was_admitted {
-                    self.admit_next_cache();
+                    self.replace_admitted_cache();
                 }
             }
         }
     }
 
-    fn admit_next_cache(&mut self) {
+    fn replace_admitted_cache(&mut self) {
         self.main.remove(&self.admitted_cache);
         if let Some(&key) = self.caches.values().next() {
             self.admitted_cache = append(&mut self.main, key);

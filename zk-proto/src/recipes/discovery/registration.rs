@@ -35,7 +35,7 @@ struct DesiredInstance {
 }
 
 impl DesiredInstance {
-    /// Replaces the instance, but keeps its service, id and type.
+    /// Replaces the instance, but keeps its service name, id and type.
     fn replace(&mut self, with: ServiceInstance) {
         let ServiceInstance { name, id, service_type, .. } = std::mem::take(&mut self.instance);
         self.instance = ServiceInstance { name, id, service_type, ..with };

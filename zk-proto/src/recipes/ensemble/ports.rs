@@ -22,13 +22,13 @@ pub(super) enum Ports {
     /// Those of the connect string, because a proxy or container maps the ports.
     Mapped,
     /// The ports in the configuration, although the connect string has another one. Several members
-    /// share a host, so that one port cannot reach them all.
+    /// share a host, and a single port cannot reach them all.
     SharedHost,
 }
 
 impl Ports {
-    /// Prefers a seed whose host and port are listed, then the `earlier` inference, and then a seed
-    /// whose host alone is listed.
+    /// Prefers a seed whose host and port are listed, and then the `earlier` inference. A seed
+    /// whose host alone is listed comes last: its port may be mapped, or just out of date.
     pub(super) fn infer(members: &[Member<'_>], seeds: &Servers, earlier: Option<Self>) -> Option<Self> {
         listed_ports(members, seeds).or(earlier).or_else(|| mapped_ports(members, seeds))
     }
@@ -56,6 +56,9 @@ fn mapped_ports(members: &[Member<'_>], seeds: &Servers) -> Option<Ports> {
 }
 
 /// Returns the members' numbers and addresses, with the ports that the client has to use.
+///
+/// All get the first seed's security setting. If the seed has no scheme such as `tls://`, they use
+/// TLS if the client has a TLS configuration (`has_tls`).
 pub(super) fn client_addresses(
     members: &[Member<'_>],
     seeds: &Servers,
@@ -68,6 +71,7 @@ pub(super) fn client_addresses(
     let server = |member: &Member<'_>| {
         let (host, port) = match ports {
             Some(Ports::Secure) => member.secure,
+            // Listed TLS ports are known to speak TLS, so they override the inference.
             _ if uses_tls && lists_tls_ports => member.secure,
             Some(Ports::Mapped) => Some((member.host, seed_port(seeds, member.host)?)),
             // With `client.portUnification`, the plain port speaks TLS too.

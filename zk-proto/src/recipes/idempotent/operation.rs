@@ -16,7 +16,7 @@ use crate::{
     request::{Create2, Delete, Request, SetData},
 };
 
-/// A write that [`RetriedCall::run`], the retry loop, can send and check. In the methods, `call`
+/// A write that [`RetriedCall::run`], the retry loop, can send and check. In the methods, `retried`
 /// provides the client, the path and the reads that inspect the node.
 pub(super) trait Operation: Send + Sync {
     type Output: Clone + Send;
@@ -28,16 +28,16 @@ pub(super) trait Operation: Send + Sync {
     /// `refusal` is the server's error code for the resend, if there is one.
     fn check(
         &self,
-        call: RetriedCall<'_>,
+        retried: RetriedCall<'_>,
         lost: LostAttempt,
         refusal: Option<ErrorCode>,
     ) -> impl Future<Output = Result<Finding<Self::Output>, Error>> + Send;
 
-    /// Updates the result of a successful resend, after the wait for a late write. By default, the
-    /// result stays as it is.
+    /// Updates the result of a successful resend, after the retry loop has waited for a late write.
+    /// Only `set_data` needs this: its late write can raise the node's version once more.
     fn refresh(
         &self,
-        _call: RetriedCall<'_>,
+        _retried: RetriedCall<'_>,
         _lost: LostAttempt,
         resent: Self::Output,
     ) -> impl Future<Output = Self::Output> + Send {
@@ -54,17 +54,17 @@ impl<'a> Operation for Call<'a, SetData<'a>, Stat> {
 
     async fn check(
         &self,
-        call: RetriedCall<'_>,
+        retried: RetriedCall<'_>,
         lost: LostAttempt,
         _: Option<ErrorCode>,
     ) -> Result<Finding<Stat>, Error> {
         let (_, request, _) = self.parts();
-        call.check_set_data(lost, request.version, request.data.clone()).await
+        retried.check_set_data(lost, request.version, request.data.clone()).await
     }
 
-    async fn refresh(&self, call: RetriedCall<'_>, lost: LostAttempt, resent: Stat) -> Stat {
+    async fn refresh(&self, retried: RetriedCall<'_>, lost: LostAttempt, resent: Stat) -> Stat {
         let (_, request, _) = self.parts();
-        call.refresh_stat(lost, request.version, request.data.clone(), resent).await
+        retried.refresh_stat(lost, request.version, request.data.clone(), resent).await
     }
 }
 
@@ -77,11 +77,11 @@ impl<'a> Operation for Call<'a, Delete<'a>, ()> {
 
     async fn check(
         &self,
-        call: RetriedCall<'_>,
+        retried: RetriedCall<'_>,
         lost: LostAttempt,
         refusal: Option<ErrorCode>,
     ) -> Result<Finding<()>, Error> {
-        call.check_delete(lost, refusal).await
+        retried.check_delete(lost, refusal).await
     }
 }
 
@@ -105,18 +105,19 @@ where
 
     async fn check(
         &self,
-        call: RetriedCall<'_>,
+        retried: RetriedCall<'_>,
         lost: LostAttempt,
         refusal: Option<ErrorCode>,
     ) -> Result<Finding<Self::Output>, Error> {
         let (_, request, _) = self.call.parts();
-        call.check_create(lost, refusal, request.clone()).await
+        retried.check_create(lost, refusal, request.clone()).await
     }
 }
 
 impl<R: Request + Clone, T> Call<'_, R, T> {
     /// Returns a copy of the call for one attempt. A resend is bound to the first attempt's
-    /// session, and carries the number of disconnects that this write may have caused.
+    /// session. It also carries the number of disconnects that this write may have caused: after
+    /// three, the session sends the write alone.
     fn attempt(&self, resend: Option<ResendOptions>) -> Self {
         match resend {
             None => self.clone_for_retry(),

@@ -45,13 +45,14 @@ pub(super) async fn run<C: ValueCodec>(
     published: Publisher<Published<C::Value>>,
 ) {
     let mut view = cache.snapshot();
-    let mut before: Option<Arc<CacheView>> = None;
+    let mut previous_view: Option<Arc<CacheView>> = None;
     loop {
         // Clone the view, so that the codec runs without holding the mutex of `published`.
         let old_map = published.with(|published| published.observed.clone());
-        let changed = before.and_then(|before| cache.changes(&before, &view));
+        // `None` means that any path may have changed.
+        let changed_paths = previous_view.and_then(|previous| cache.changes(&previous, &view));
         let on_rejected = |path: &str| Report::ValueRejected.emit(&client, path);
-        let new_map = old_map.updated(cache.path(), &view, changed.as_deref(), &*codec, on_rejected);
+        let new_map = old_map.updated(cache.path(), &view, changed_paths.as_deref(), &*codec, on_rejected);
         let has_changed = !new_map.is_same_as(&old_map);
         // Returning true wakes the callers that wait for a new view.
         published.update(|published| {
@@ -66,7 +67,7 @@ pub(super) async fn run<C: ValueCodec>(
             // The last handle was dropped.
             () = published.unsubscribed() => return,
             newer = cache.changed(&view) => match newer {
-                Ok(newer) => before = Some(std::mem::replace(&mut view, newer)),
+                Ok(newer) => previous_view = Some(std::mem::replace(&mut view, newer)),
                 // The client has ended.
                 Err(_) => return,
             },

@@ -46,7 +46,7 @@ impl<T> ReleaseView<T> {
 
     /// Returns why the current release could not be read: it does not exist, is not complete, or
     /// was rejected by the codec. The value is then an older one. The client retries when the
-    /// pointer is set, and after a reconnect.
+    /// pointer is set, and after a reconnect. It also retries a damaged release after a back-off.
     pub fn rejected(&self) -> Option<&CodecError> {
         self.0.rejected()
     }

@@ -30,7 +30,7 @@ pub(super) async fn poll_in_background<T: Send + 'static>(
     client.spawn(|_| async move {
         first! {
             () = publisher.unsubscribed() => {},
-            // Dropping the publisher wakes the caller.
+            // The task then ends and drops the publisher, which wakes the caller.
             output = poll_fn(|cx| poll_future(&publisher, cx)) => publisher.with(|shared| shared.output = Some(output)),
         }
     });
@@ -50,6 +50,7 @@ impl<T> Status for Progress<T> {
 
 /// Polls the future without holding the mutex of `progress`, because the poll may call wakers.
 fn poll_future<T>(progress: &Observable<Progress<T>>, cx: &mut Context<'_>) -> Poll<T> {
+    // If the caller has dropped the future, `unsubscribed` ends the task.
     let Some(mut future) = progress.with(|shared| shared.future.take()) else { return Poll::Pending };
     let polled = future.as_mut().poll(cx);
     if polled.is_pending() {

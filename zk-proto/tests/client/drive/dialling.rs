@@ -1,11 +1,17 @@
 //! How the client picks one of a host name's addresses, when lookups are slow or addresses do not
 //! respond.
 //!
-//! A `Silent` address accepts TCP connections but never answers. An `Unreachable` one drops all
-//! packets. Each address gets a *head start* of 250 ms before the next is dialled in parallel. Time
-//! is virtual, and a `TICK` is 50 ms.
+//! Addresses answer unless a test sets another `Listener`. There are two ways not to respond:
 //!
-//! `config()` names one host, `h1`.
+//! * An `Unreachable` address drops all packets. After its *head start* of 250 ms, the client dials
+//!   the next address in parallel.
+//! * A `Silent` address accepts the TCP connection, which ends that race, but never answers. If the
+//!   name has other addresses, the client gives up on it after 500 ms.
+//!
+//! The client remembers both kinds, and dials them last from then on. Otherwise its seed decides
+//! which address comes first.
+//!
+//! `config()` names one host, `h1`. Time is virtual, and is measured in `TICK`s of 50 ms.
 
 use std::{collections::BTreeMap, net::SocketAddr, task::Poll, time::Duration};
 
@@ -20,7 +26,10 @@ fn advance_in_steps(driven: &mut DrivenClient, total: Duration, step: Duration) 
     }
 }
 
-/// Lets the server close the socket with this `index`, after one request and one second.
+/// Lets the server close a socket. `index` counts the connections that were accepted, from 0.
+///
+/// The connection first serves a request and lasts a second. The client then considers it stable,
+/// and redials without a back-off.
 fn disconnect(driven: &mut DrivenClient, index: usize) {
     driven.client.get_data("/").send().detach();
     driven.run_until_idle();
@@ -49,8 +58,10 @@ fn a_silent_address_delays_only_one_connect_by_half_a_second() {
         driven.net.set_listener(&ADDRESSES[..1], Listener::Silent);
 
         let took = driven.run_until_connected();
+        // 500 ms of silence, and three ticks of slack for the second attempt.
         assert!(took <= Duration::from_millis(650), "seed {seed}: {took:?}");
         for _ in 0..5 {
+            // Both addresses accept connections, so each dial has opened a socket.
             let last = driven.net.dialled().len() - 1;
             disconnect(&mut driven, last);
             driven.run_until_connected();
@@ -68,11 +79,13 @@ fn an_unreachable_address_delays_only_one_connect_by_a_quarter_second() {
         driven.net.set_listener(&ADDRESSES[..1], Listener::Unreachable);
 
         let mut took = driven.run_until_connected();
+        // The unreachable address opens no socket, so there is one socket per connect.
         for index in 0..5 {
             disconnect(&mut driven, index);
             took += driven.run_until_connected();
         }
 
+        // All six connects together take one head start and one tick at most.
         assert!(took <= Duration::from_millis(300), "seed {seed}: {took:?}");
     }
 }
@@ -88,9 +101,13 @@ fn an_address_that_was_silent_is_used_where_there_is_no_other() {
     let last = driven.net.dialled().len() - 1;
     disconnect(&mut driven, last);
 
+    // Only the first address works now. Earlier silence may put it last in the order, but must not
+    // exclude it. The other address refuses at once, so a second is ample.
     assert!(driven.run_until_connected() < Duration::from_secs(1));
 }
 
+/// Each attempt ends before it dials a second address, and both addresses have failed before. If
+/// the client always began with the same one, it might never find the one that recovers.
 #[test]
 fn short_attempts_reach_an_address_that_was_silent_before_and_answers_now() {
     for seed in 0..20 {
@@ -105,22 +122,26 @@ fn short_attempts_reach_an_address_that_was_silent_before_and_answers_now() {
         driven.net.set_listener(&ADDRESSES[..1], Listener::Answering);
 
         let took = driven.run_until_connected();
+        // A generous bound, which allows for the back-off after the failed attempts.
         assert!(took <= Duration::from_secs(10), "seed {seed}: {took:?}");
     }
 }
 
 #[test]
 fn a_client_of_a_read_only_server_moves_to_a_writable_address_of_the_same_name() {
-    // Covers two and three addresses, each with and without round-robin DNS.
-    for (seed, count) in (0..40).zip([2, 2, 3, 3].into_iter().cycle()) {
+    // Every four seeds cover two and three addresses, each with and without round-robin DNS.
+    for seed in 0..40 {
+        let count = if seed % 4 < 2 { 2 } else { 3 };
         let mut config = config();
         config.read_only = true;
         let mut driven = DrivenClient::seeded(Network::new(&[("h1", &ADDRESSES[..count])]), config, seed);
         driven.net.state().rotates_addresses = seed % 2 == 0;
+        // The first address closes each connection, so the client settles for a read-only one.
         driven.net.set_listener(&ADDRESSES[..1], Listener::WithoutQuorum);
         driven.net.set_listener(&ADDRESSES[1..], Listener::ReadOnly);
         driven.run_until_connected();
 
+        // The client keeps probing for a writable server, on separate connections.
         driven.net.set_listener(&ADDRESSES[..1], Listener::Answering);
         advance_in_steps(&mut driven, Duration::from_secs(5), TICK);
 
@@ -143,6 +164,7 @@ fn a_client_of_a_read_only_server_finds_an_address_that_the_name_gets_later() {
     driven.net.set_listener(&ADDRESSES[..1], Listener::ReadOnly);
     driven.run_until_connected();
 
+    // The name gains two addresses, whose servers are writable.
     driven.net.state().names.insert("h1".to_owned(), ADDRESSES.map(address).into());
     advance_in_steps(&mut driven, Duration::from_secs(5), TICK);
 
@@ -159,6 +181,8 @@ fn a_session_is_rejected_only_when_all_addresses_of_the_name_are_behind() {
         let session = driven.client.session().unwrap();
         disconnect(&mut driven, 0);
 
+        // A server without a quorum serves no client, but may have all transactions. 100 s is
+        // enough to try every address many times.
         driven.net.set_listener(&ADDRESSES[..1], Listener::Behind);
         driven.net.set_listener(&ADDRESSES[1..], Listener::WithoutQuorum);
         advance_in_steps(&mut driven, Duration::from_secs(100), 4 * TICK);
@@ -179,6 +203,7 @@ fn a_lookup_that_takes_longer_than_an_attempt_is_not_thrown_away() {
 
         let took = driven.run_until_connected();
 
+        // The extra 5 s allow for a back-off between the end of the lookup and the next attempt.
         assert!(took <= Duration::from_secs(seconds + 5), "a lookup of {seconds} s: {took:?}");
         assert_eq!(driven.net.state().lookups, 1, "one lookup is enough");
     }
@@ -190,6 +215,7 @@ fn a_session_survives_a_dns_outage() {
     driven.run_until_connected();
 
     driven.net.slow_down_lookups(Duration::from_secs(1_000));
+    // Each dial waits 100 ms for the lookup before it falls back. The bound adds one tick.
     for index in 0..5 {
         disconnect(&mut driven, index);
         assert!(driven.run_until_connected() <= Duration::from_millis(150), "the cached address is used");
@@ -198,6 +224,8 @@ fn a_session_survives_a_dns_outage() {
     assert_eq!(driven.net.state().lookups, 2, "the hanging lookup is not restarted");
 }
 
+/// An old address may belong to another ensemble by now, and a new session would silently start
+/// there. So the client waits for the lookup.
 #[test]
 fn a_new_session_does_not_use_the_addresses_found_earlier() {
     let mut config = config();
@@ -212,6 +240,8 @@ fn a_new_session_does_not_use_the_addresses_found_earlier() {
     assert!(driven.run_until_connected() >= Duration::from_secs(5));
 }
 
+/// A slow server looks silent at first. The client must keep some attempt open for 3 s, instead of
+/// always redialling sooner.
 #[test]
 fn a_server_that_answers_after_three_seconds_is_reached() {
     for (list, net) in [("h1", one_host()), ("h1,h2,h3", three_hosts())] {
@@ -235,6 +265,7 @@ fn a_server_that_answers_after_three_seconds_is_reached() {
                 driven.run_until_idle();
                 driven.net.set_listener(&ADDRESSES, Listener::Silent);
             }
+            // By default, `connect` gives up after 30 s.
             assert!(elapsed < Duration::from_secs(30), "{list}: not reached within the default limit");
         }
     }
@@ -271,7 +302,8 @@ fn a_slow_address_gets_a_head_start_and_may_still_win() {
     net.set_listener(&ADDRESSES, Listener::Unreachable);
     let server = Server::new("h1", 1);
     let mut task = ManualTask::new(dial(&net, &server));
-    // One more address is dialled after each head start, until all three dials are pending.
+    // One more address is dialled after each head start, until all three dials are pending. The
+    // remaining steps, whose number is arbitrary, show that no dial is abandoned or repeated.
     for step in 1..=11 {
         assert!(task.is_pending());
         assert_eq!(net.dialled().len(), step.min(3));

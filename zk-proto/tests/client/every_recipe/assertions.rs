@@ -18,8 +18,10 @@ impl TestEnv {
 
     /// Acquires a recipe that has no holder.
     pub(super) async fn acquire_uncontended(&self, recipe: &Exclusive, client: &Client) -> Box<dyn Holder> {
+        // Another client creates what there is to acquire, such as a queue item.
         (recipe.prepare)(&self.other_client).await.unwrap();
         let holder = self.expect_completes((recipe.acquire)(client)).await.unwrap();
+        // The guard must still be valid once background work has settled.
         self.wait_for_retries().await;
         assert!(holder.reports_held());
         holder
@@ -60,6 +62,7 @@ impl TestEnv {
         let KeptState::Present(presence) = keeper.state() else { panic!("{:?}", keeper.state()) };
         assert!(presence.is_current);
         assert!(String::from_utf8_lossy(&self.data(&presence.path).unwrap()).contains("mine"));
+        // No duplicate node is left over.
         assert!(self.ephemerals().iter().all(|path| **path == *presence.path), "{:?}", self.ephemerals());
         presence.path.to_string()
     }

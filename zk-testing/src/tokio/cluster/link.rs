@@ -5,10 +5,8 @@
 //! a client that sends requests in a loop would stop virtual time. A `Link` detects such a loop,
 //! and delays its replies:
 //!
-//! | after more than 100 | replies take |
-//! |---|---|
-//! | writes in a row | [`BUSY_DELAY`] |
-//! | writes in a row that only repeat recent requests | [`POLLING_DELAY`] |
+//! * After more than 100 writes in a row, replies take [`BUSY_DELAY`].
+//! * If those writes only repeat recent requests, replies take [`POLLING_DELAY`].
 
 use std::{
     collections::VecDeque,
@@ -30,7 +28,8 @@ const BUSY_DELAY: Duration = Duration::from_millis(1);
 /// under the fault-injecting runner `explore`, because nothing else counts `repeated_requests`.
 const POLLING_DELAY: Duration = Duration::from_millis(50);
 
-/// Writes count as "in a row" if each follows the previous reply within this time.
+/// Writes count as "in a row" if they are at most this far apart. It exceeds [`BUSY_DELAY`], so
+/// that waiting for a delayed reply does not reset the count.
 const BUSY_GAP: Duration = Duration::from_millis(2);
 
 /// The first byte of a TLS handshake. A plain connect request begins with its length, whose high
@@ -109,6 +108,7 @@ impl Link {
         if previous_write.is_none() && self.input.first() == Some(&TLS_HANDSHAKE) {
             return Err(io::Error::other("a Cluster has no TLS: leave it out of the builder, or use a TestServer"));
         }
+        // The polling delay is longer than `BUSY_GAP`, and must not reset the count either.
         let is_back_to_back = previous_write.is_some_and(|previous| now <= previous + BUSY_GAP + self.polling_delay());
         self.writes_in_a_row = if is_back_to_back { self.writes_in_a_row.saturating_add(1) } else { 0 };
         Ok(self.input.len() - before)
@@ -144,7 +144,7 @@ impl Link {
     }
 
     /// Appends the server's next bytes that have arrived to the client's buffer. Returns their
-    /// number, or 0 at EOF.
+    /// number, or 0 at EOF. Reads the clock (`now`) only if bytes are queued.
     pub(super) fn read(
         &mut self,
         cx: &mut Context<'_>,
@@ -168,7 +168,7 @@ impl Link {
         }
     }
 
-    /// Returns whether the connection is open, and no bytes are in flight.
+    /// Returns whether the server has kept the connection open, and no bytes are in flight.
     pub(super) fn is_idle(&self) -> bool {
         !self.is_closed_by_server && self.input.is_empty() && self.to_client.is_empty()
     }

@@ -12,7 +12,7 @@ pub(super) struct Additions {
     pending: usize,
     awaited: usize,
     generation: u32,
-    /// Changes with each wait, so that the cache restarts its timeout.
+    /// Changes with each wait. The cache then restarts the timer that limits the wait.
     wait_id: u32,
     /// Whether the current wait has had its one [extension](Self::extend_wait).
     is_extended: bool,
@@ -52,8 +52,9 @@ impl Additions {
         self.await_all();
     }
 
-    /// Extends the current wait to all pending additions. Only the first call in each wait has an
-    /// effect, because a stream of short-lived nodes could otherwise extend the wait forever.
+    /// Extends the current wait to all pending additions: if `/new` is gone too, a third node may
+    /// have replaced it. Only the first call in each wait has an effect, because a stream of
+    /// short-lived nodes could otherwise extend the wait forever.
     pub(super) fn extend_wait(&mut self) {
         if !self.is_extended {
             self.is_extended = true;
@@ -74,7 +75,8 @@ impl Additions {
         }
     }
 
-    /// Counts a read as an awaited addition, by putting it into the previous generation.
+    /// Counts a read that an awaited read has triggered. It joins the previous generation, so it is
+    /// awaited too.
     pub(super) fn insert_awaited(&mut self, read: &mut Registration) {
         self.remove(read);
         *read = Registration::Generation(self.generation.wrapping_sub(1));

@@ -71,7 +71,7 @@ impl Receipt {
     /// Returns whether the transaction was applied, after its reply was lost.
     ///
     /// A missing receipt proves nothing while a late copy may arrive, so this then calls `resend`.
-    /// If that fails, `prepare_resend` gets the error, and returns whether to resend again.
+    /// If that fails, `prepare_resend` tries to fix the cause, and returns whether to resend again.
     ///
     /// # Errors
     ///
@@ -95,20 +95,17 @@ impl Drop for Receipt {
     fn drop(&mut self) {
         let client = &self.client;
         let session = self.session;
+        // `RemoveWithLateCopy` repeats a removal if a late copy creates the receipt afterwards.
         match std::mem::replace(&mut self.on_drop, OnDrop::Nothing) {
             OnDrop::Nothing => {}
             OnDrop::Delete => {
                 // Keep the receipt until no late copy can arrive any more.
                 let receipt = NodeToDelete::AtPath { path: std::mem::take(&mut self.path) };
-                self.tracker.remove_after_longest_stall(
-                    client,
-                    session,
-                    RemoveWithLateCopy::new(receipt, self.tracker),
-                );
+                let removal = RemoveWithLateCopy::new(receipt, self.tracker);
+                self.tracker.remove_after_longest_stall(client, session, removal);
             }
             OnDrop::PutBack(entry) => {
-                // Recreate the entry in the background. If a stalled server may still deliver the
-                // transaction, keep checking for the receipt afterwards.
+                // Removing a `PutBack` deletes the receipt and recreates the entry.
                 let put_back = PutBack { receipt: std::mem::take(&mut self.path), entry };
                 remove_in_background(client, session, RemoveWithLateCopy::new(put_back, self.tracker));
             }

@@ -1,10 +1,13 @@
-//! Request timeouts (`SubmitOptions::timeout`), and whether they report the request as sent.
+//! Time limits of requests (`SubmitOptions::timeout`), and whether a request that exceeds its limit
+//! is reported as sent.
 //!
 //! Through a [`Pair`], each test plays both the application and the server of a session. Each
 //! request is tagged with a character, and `take_events` reports its result as `<tag>: <result>`. A
 //! *link* is one connection to a server. The session timeout is 30 s unless a test sets another.
 //!
-//! After `advance_clock_only`, the session learns the time only at the next `run_timers` or I/O.
+//! A limit starts when the session next learns the time, from `run_timers` or I/O. `advance` runs
+//! each timer when it is due, so it starts a new limit at once. `advance_clock_only` tells the
+//! session nothing. Neither sends requests; `flush` and `take_request` do.
 
 use crate::session::support::*;
 
@@ -35,8 +38,10 @@ fn the_timeout_of_a_queued_request_says_that_it_was_not_sent() {
     }
 }
 
+/// If the read succeeded after its timeout, the client would have to remove the unwanted watch. But
+/// a `getData` that fails sets none.
 #[test]
-fn a_late_refusal_leaves_no_watch_to_remove() {
+fn a_refusal_after_the_timeout_leaves_no_watch_to_remove() {
     let mut pair = Pair::connected();
     pair.watch_with(&GetData::new("/a"), 'a', "w", with_timeout(5 * SECOND));
     let sent = pair.take_request();
@@ -67,6 +72,7 @@ fn a_request_that_waits_to_be_sent_again_may_have_been_seen() {
 
     pair.advance(5 * SECOND);
 
+    // The first attempt was sent. Any later events of the outage do not matter here.
     assert_eq!(pair.take_events()[..2], ["Suspended(Hangup)", "a: TimedOut { sent: Perhaps }"]);
     pair.connect(&Handshake::default());
     assert_eq!(pair.take_ops(), []);
@@ -77,8 +83,10 @@ fn a_reply_that_is_handled_before_handle_timeout_succeeds() {
     let mut pair = Pair::connected();
     submit_with_timeout_secs(&mut pair, 'a', 5);
     let sent = pair.take_request();
+    // The limit is running by now.
     pair.run_timers();
 
+    // The process stalls far beyond the limit, and then reads its socket before it runs timers.
     pair.advance_clock_only(60 * SECOND);
     pair.answer(&sent, &data_body(b""));
 
@@ -87,6 +95,7 @@ fn a_reply_that_is_handled_before_handle_timeout_succeeds() {
 
 #[test]
 fn many_limits_run_side_by_side_and_each_ends_its_own_request() {
+    // Tags are numbers here. The adaptive window would keep some requests in the send queue.
     let mut pair = NumberedPair::new(without_adaptive_window());
     pair.connect(&Handshake::default());
     pair.take_events();
@@ -140,6 +149,7 @@ fn a_queued_request_keeps_its_limit_when_another_one_is_answered() {
     submit_with_timeout_secs(&mut pair, 'a', 5);
     let sent = pair.take_request();
     submit_with_timeout_secs(&mut pair, 'b', 5);
+    // Starts the limit of `b` without sending it.
     pair.run_timers();
 
     pair.answer(&sent, &data_body(b""));

@@ -118,8 +118,8 @@ impl Replay {
         // A node may be missing if an ACL denied reading it or an ancestor. The cache reports an
         // error for it instead.
         let may_be_refused = |path| {
-            let mut above = path::ancestors(path).take_while(|above| level(self.root, above).is_some());
-            above.any(|above| oracle.was_hidden_since(above, zxid))
+            let mut node_and_ancestors = path::ancestors(path).take_while(|node| level(self.root, node).is_some());
+            node_and_ancestors.any(|node| oracle.was_hidden_since(node, zxid))
         };
         for path in self.paths(oracle) {
             let (Some(at_sync), Some(now)) = (oracle.node_at(path, zxid), oracle.node(path)) else { continue };

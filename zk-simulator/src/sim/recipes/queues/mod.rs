@@ -1,5 +1,5 @@
-//! Workloads of queues: some clients put and others take. Operators delete entries, and futures are
-//! dropped at any await.
+//! Workloads of queues: some clients put and others take. A simulated administrator (the
+//! *operator*) deletes entries by hand, and futures are dropped at any await.
 //!
 //! Each item has unique data. So the committed history shows which process put it, how often, and
 //! which session deleted it. In `plain`, taking removes an item from its queue. In `work`, a worker
@@ -52,7 +52,7 @@ pub use plain::Queues;
 pub use work::WorkQueues;
 
 /// The choices for `keep_list_above`, the queue length above which a consumer reuses its child
-/// list. Simulated queues are short, so most of the values are low.
+/// list. Simulated queues are short, so most of the values are low, and half of the draws give 0.
 const KEEP_LIST_THRESHOLDS: [usize; 4] = [0, 0, 2, 100];
 
 /// How long a burst of takes lasts, and how often one begins.
@@ -65,6 +65,7 @@ const FOREIGN_CHILD: &str = "stranger";
 /// The length of the counter at the end of a sequential node's name.
 const SEQUENCE_DIGITS: usize = 10;
 
+/// State that all clients of a queue workload share.
 #[derive(Default)]
 struct Clients {
     /// Whether consumers let items pile up, and then all take at once.
@@ -118,6 +119,7 @@ impl Clients {
         on_poll: impl FnMut(),
     ) -> Result<Option<T>, Error> {
         let finished = match attempt {
+            // These calls end by themselves: `call` already includes the timeout.
             Attempt::Try | Attempt::Timeout(_) => Some(call.await),
             Attempt::Cancel(polls) => {
                 until_phase(task, Phase::Leaving, cancel_after_polls(call, polls)).await.flatten()
@@ -159,6 +161,7 @@ impl Task {
         match self.below(8) {
             0 | 1 => Attempt::Try,
             2 => Attempt::Timeout(self.millis(1, 2_000)),
+            // The number of polls selects the await at which the take is dropped.
             3 => Attempt::Cancel(self.below(14)),
             _ => Attempt::Wait,
         }
@@ -172,6 +175,7 @@ impl Task {
         put: impl Future<Output = Result<Put, Error>>,
         max_polls: usize,
     ) -> Option<Result<Put, Error>> {
+        // Lets `check_error` tell whether an injected refusal has hit one of this call's requests.
         let scope = self.call_scope(roots);
         let outcome = until_phase(self, Phase::Leaving, cancel_after_polls(put, max_polls)).await.flatten();
         match &outcome {
@@ -185,8 +189,9 @@ impl Task {
         outcome
     }
 
-    /// Creates a child in a container once faults have ended, so that the servers do not delete the
-    /// container and the run comes to rest.
+    /// Creates a child in a container once faults have ended. Servers delete an empty container,
+    /// and a waiting take recreates it. Without the child, this would repeat forever, and the run
+    /// would never come to rest.
     async fn prevent_container_deletion(self, container: String) {
         self.reached(Phase::Settling).await;
         let child = format!("{container}/{FOREIGN_CHILD}");

@@ -79,10 +79,13 @@ pub async fn an_addition_counts_once_when_its_reply_is_lost(context: TestContext
         let number = AtomicNumber::new(&client, &path).unwrap();
         let outcomes = [with_timeout(number.add(1)).await.unwrap(), with_timeout(number.add(1)).await.unwrap()];
 
+        // After a lost reply, the client may be unable to tell its own write from another client's.
+        // By default, it then reports `Unknown`, which allows for either result.
         let applied = outcomes.iter().filter(|outcome| matches!(outcome, Outcome::Applied(_))).count();
         let unknown = outcomes.iter().filter(|outcome| matches!(outcome, Outcome::Unknown)).count();
         let value = usize::try_from(with_timeout(number.get()).await.unwrap()).unwrap();
         assert!((applied..=applied + unknown).contains(&value), "{value} of {outcomes:?}");
+        // The test knows more than the client: only the reply was lost, not the write.
         assert_eq!(value, 2, "each was applied once");
     })
     .await;
@@ -121,11 +124,13 @@ pub async fn an_update_can_create_change_and_delete_a_node(context: TestContext)
         assert_eq!(found.stat.version, 0);
         Change::set("two")
     }));
-    let stat = changed.await.unwrap().applied().expect("there is no conflict").expect("it is there");
+    let applied = changed.await.unwrap().applied().expect("there is no conflict");
+    let stat = applied.expect("only a delete returns no stat");
     assert_eq!(client.get_data("/updated/node").await.unwrap(), ("two".into(), stat));
 
     let deleted = with_timeout(update(&client, "/updated/node", |_| Change::Delete)).await.unwrap();
     assert_eq!(deleted, Outcome::Applied(None));
+    // The node is gone, so neither change has anything to write.
     for declined in [Change::Delete, Change::None] {
         let outcome = with_timeout(update(&client, "/updated/node", |_| declined.clone())).await.unwrap();
         assert_eq!(outcome, Outcome::NotApplied(Reason::Declined));
@@ -145,14 +150,14 @@ pub async fn a_failing_update_function_writes_nothing_and_returns_its_error(cont
     let not_a_number = with_timeout(try_update(&client, "/number", increment)).await.unwrap_err();
     let missing_node = with_timeout(try_update(&client, "/none", increment)).await.unwrap_err();
     let invalid_path = with_timeout(try_update(&client, "none", increment)).await.unwrap_err();
-    let (_, stat) = client.get_data("/number").await.unwrap();
+    let (_, stat_after_failures) = client.get_data("/number").await.unwrap();
     client.set_data("/number", b"7").await.unwrap();
     let applied = with_timeout(try_update(&client, "/number", increment)).await.unwrap();
 
     assert!(not_a_number.is::<std::num::ParseIntError>(), "{not_a_number:?}");
     assert!(invalid_path.is::<Error>(), "{invalid_path:?}");
     assert_eq!(missing_node.to_string().as_str(), "there is none");
-    assert_eq!(stat.version, 0);
+    assert_eq!(stat_after_failures.version, 0);
     assert!(applied.applied().is_some());
     assert_eq!(client.get_data("/number").await.unwrap().0, "8");
 }
@@ -160,7 +165,7 @@ pub async fn a_failing_update_function_writes_nothing_and_returns_its_error(cont
 pub async fn an_update_sees_concurrent_writes_and_ends_with_its_retry_policy(context: TestContext) {
     let client = context.client().await;
     client.create("/contended", b"0").await.unwrap();
-    let other = context.client().await;
+    let reader = context.client().await;
     let contended = Update::new(&client, "/contended").unwrap();
     let max_attempts = 3;
 
@@ -179,7 +184,7 @@ pub async fn an_update_sees_concurrent_writes_and_ends_with_its_retry_policy(con
         assert_eq!(outcome.unwrap(), Outcome::NotApplied(Reason::GaveUp));
         assert_eq!(calls, expected_calls);
     }
-    assert_eq!(other.get_data("/contended").await.unwrap().0, "theirs");
+    assert_eq!(reader.get_data("/contended").await.unwrap().0, "theirs");
 }
 
 pub async fn an_update_ends_at_its_deadline_without_a_connection(context: TestContext) {
@@ -230,9 +235,11 @@ pub async fn each_id_is_given_out_once(context: TestContext) {
     for expected in [-2, -1, 0] {
         assert_eq!(third.take().await, Ok(expected));
     }
-    // The number goes back, as after a restore from a backup.
+    // `third` has left the number at 1. Now it goes back, as after a restore from a backup. The
+    // allocator must fail, or it would give out -1 and 0 again.
     _ = number.set(-1).await.unwrap();
-    // The first failing call has already added its block of 1. Later ones only read the number.
+    // The first call finds -1 only by adding its block of 1, which leaves 0. Later calls only read
+    // the number, so it stays 0.
     for found in [-1, 0, 0, 0] {
         assert_eq!(third.take().await, Err(NumberError::WentBack { expected: 1, found }));
     }
