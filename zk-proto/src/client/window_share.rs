@@ -4,22 +4,25 @@
 //! every other call. The lower of two limits applies:
 //!
 //! * A fair share of the *window*, the session's limit on requests in flight.
-//! * A ramp-up by the job's own replies. Replies to other requests may have opened the window, but
-//!   say nothing about the size of this job's nodes.
+//! * A ramp-up by the job's own replies. Large replies take time and memory, and their size is not
+//!   known in advance. The window may have grown on small replies to other requests, while this
+//!   job's nodes have 1 MiB each.
 
 use std::sync::Arc;
 
 use super::Client;
 use crate::session::RECENT_BYTES;
 
-/// The session never batches more different reads into one request.
+/// The maximum number of distinct reads that the session combines into one `multiRead`.
 const MAX_READS_PER_BATCH: usize = 256;
 
 #[derive(Debug, Default)]
 pub(crate) struct WindowShare {
-    /// Held while the job has work. The reference count gives the number of active jobs.
-    job_counter: Option<Arc<()>>,
-    /// An estimate of the number of replies in the last [`RECENT_BYTES`] that the job has received.
+    /// A clone of the client's `job_counter`, held while the job has work. The reference count
+    /// gives the number of active jobs.
+    token: Option<Arc<()>>,
+    /// Grows by about one per reply, and levels off at the number of such replies that fit into
+    /// [`RECENT_BYTES`]. So a job with large nodes keeps few requests in flight.
     recent_replies: f32,
 }
 
@@ -34,20 +37,20 @@ impl WindowShare {
     /// `unanswered` is how many it has now.
     pub(crate) fn limit(&mut self, client: &Client, unanswered: usize) -> usize {
         let mut state = client.session_ref.shared.lock();
-        let job_counter =
-            self.job_counter.get_or_insert_with(|| state.recipes.job_counter.get_or_insert_default().clone());
+        let token = self.token.get_or_insert_with(|| state.recipes.job_counter.get_or_insert_default().clone());
         // One reference belongs to the client's state.
-        let active_jobs = Arc::strong_count(job_counter) - 1;
+        let active_jobs = Arc::strong_count(token) - 1;
 
         let session = &state.session;
         let limits = &session.config().limits;
         let max_node_bytes = client.small_nodes;
         let batch_size = reads_per_batch(limits.bundled_reads, max_node_bytes);
-        // Rounded up, because the session never splits a batch of reads.
-        let window = session.window().min(limits.backlog_requests).div_ceil(batch_size).saturating_mul(batch_size);
+        // Requests pass through the send queue (the *backlog*), so they must fit there too.
+        let window = session.window().min(limits.backlog_requests);
+        // The session never splits a batch of reads, so both limits must allow whole batches.
+        let window = window.div_ceil(batch_size).saturating_mul(batch_size);
         let min_window = limits.min_in_flight_requests.max(batch_size);
 
-        // The backlog is the send queue.
         let used_by_others = (session.in_flight_len() + session.backlog_len()).saturating_sub(unanswered);
         fair_share(window, used_by_others, active_jobs).min(self.ramp_up_limit(min_window, max_node_bytes)).max(1)
     }

@@ -32,16 +32,23 @@ impl<T, W: Clone> Session<T, W> {
         let now = self.now;
         let limits = &self.config.limits;
         let Phase::Ready(ready) = &mut self.phase else { return };
-        // Everything except credentials renews the session on the server.
+        // Everything except credentials renews the session on the server. That includes what
+        // `transmit` already has, such as a ping.
         let mut renews_session = transmit.has_remaining();
         let mut refused = Vec::new();
+        // Requests wait while watches are being restored after a reconnect (`replay`), and while
+        // the link awaits its last replies before a move to another server (`leaving`).
         if ready.replay.is_none() && !ready.leaving {
             let free_slots = limits.in_flight_requests.saturating_sub(ready.in_flight.len());
             let room = ready.room_for_batch(self.send_queue.len(), self.liveness.has_guards, limits);
-            let Self { send_queue, auths, bundling, .. } = self;
+            let Self { send_queue, auths: credentials, bundling, .. } = self;
             let batch_limits = BatchLimits {
+                // `helping_bytes` is the configured size of a whole batch. `room` is only for the
+                // bytes that are added here.
                 limit_bytes: limits.helping_bytes.min(room.bytes.saturating_add(transmit.remaining())),
+                // In the window, a read weighs more than a write.
                 limit_weight: room.weight,
+                // A bundle (reads combined into a `multiRead`) is one frame, but many requests.
                 limit_frames: room.frames.min(free_slots),
                 limit_requests: free_slots,
                 is_idle: ready.in_flight.is_empty(),
@@ -53,8 +60,9 @@ impl<T, W: Clone> Session<T, W> {
 
             let on_refused = |entry| refused.push(entry);
             let on_sent = |entry: Entry<T>| match entry.owner {
+                // Replies to credentials can overtake others, so they have their own queue.
                 Owner::Session(Internal::Auth(index)) => {
-                    auths[index].sent = true;
+                    credentials[index].sent = true;
                     ready.auths.push_back(index);
                 }
                 _ => {
@@ -62,10 +70,12 @@ impl<T, W: Clone> Session<T, W> {
                     add_in_flight(&mut ready.in_flight, &mut ready.window, entry);
                 }
             };
+            // The gate holds writes back while a request that may be unsupported is in flight.
             send_queue.drain_into(transmit, batch_limits, bundler, &mut ready.gate, on_sent, on_refused);
         }
 
         if renews_session {
+            // Postpones the next heartbeat.
             if let Some(contact) = self.liveness.contact_mut() {
                 contact.handle_requests_sent(now);
             }
@@ -81,7 +91,8 @@ impl<T, W: Clone> Session<T, W> {
 impl<T> Ready<T> {
     #[inline(always)]
     fn room_for_batch(&self, queued_requests: usize, has_guards: bool, limits: &Limits) -> Room {
-        // Fast path: a single request on an idle link always fits. Any room above 0 admits it.
+        // Fast path: a single request on an idle link always fits. A batch takes requests until it
+        // has reached a limit, so a room of 1 admits one request of any size.
         if self.in_flight.is_empty() && queued_requests == 1 {
             return Room { weight: 1, bytes: 1, frames: 1 };
         }
@@ -92,7 +103,9 @@ impl<T> Ready<T> {
     /// Returns whether small reads may be combined into one `multiRead`.
     #[inline(always)]
     fn can_bundle_reads(&self, limits: &Limits) -> bool {
-        limits.bundled_reads > 1 && self.bundles_reads && !self.unsupported.contains(OpCode::MultiRead)
+        let is_configured = limits.bundled_reads > 1;
+        // A malformed reply to a bundle clears `bundles_reads` for this link.
+        is_configured && self.bundles_reads && !self.unsupported.contains(OpCode::MultiRead)
     }
 }
 
@@ -107,7 +120,8 @@ pub(super) fn add_in_flight<T>(in_flight: &mut VecDeque<Entry<T>>, window: &mut 
 }
 
 /// Gives the last request, which has overtaken older ones in the send queue, the id of the one
-/// before it. So `in_flight` stays sorted by id. This id is internal, and is not the xid.
+/// before it. So `in_flight` stays sorted for the binary search in `Ready::position`, which ignores
+/// prioritized requests. This id is internal, and is not the xid.
 #[cold]
 fn inherit_previous_id<T>(in_flight: &mut VecDeque<Entry<T>>) {
     let mut newest = in_flight.iter_mut().rev();

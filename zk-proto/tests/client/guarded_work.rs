@@ -1,7 +1,8 @@
 //! A guard's `run` method, which polls a future only until the guard is lost.
 //!
 //! The session timeout is 10 s. After 7.5 s without a reply, a guard reports `Loss::Presumed`,
-//! because the session could expire soon.
+//! because the session could expire soon. `while_disconnected` ends the outage as soon as its
+//! future completes. So if that future is `run`, the client reconnects in time to keep its session.
 //!
 //! Tests run against an in-memory server in virtual time. Faults affect only `env.client`.
 
@@ -67,6 +68,7 @@ fn with_each_guard(script: impl AsyncFn(&TestEnv, Guard)) {
                     Guard::Delivery(queue.take().await.unwrap())
                 }
             };
+            // Lets the guard's background task start before the script injects a fault.
             env.sleep_ms(1).await;
             script(&env, guard).await;
         });
@@ -83,6 +85,7 @@ fn work_and_node_survive_a_short_outage() {
         };
 
         assert_eq!(guard.run(Box::pin(work)).await, Ok(7));
+        // Starts a second `run` and cancels it. That must not give up the node either.
         assert_eq!(poll_once(guard.run(Box::pin(pending()))).await, None);
         env.wait_for_retries().await;
 
@@ -92,20 +95,23 @@ fn work_and_node_survive_a_short_outage() {
 
 #[test]
 fn work_is_not_polled_past_the_deadline_while_the_driver_is_blocked() {
+    const STEP_MS: u64 = 100;
     with_each_guard(async |env, guard| {
         let deadline = env.client.valid_until().unwrap();
         let last_step = Cell::new(env.now());
         let work = async {
             loop {
                 last_step.set(env.now());
-                env.sleep_ms(100).await;
+                env.sleep_ms(STEP_MS).await;
             }
         };
         env.block_driver();
 
         assert_eq!(guard.run(Box::pin(work)).await, Err(Loss::Presumed));
 
-        assert!(last_step.get() < deadline && deadline <= last_step.get() + SECOND / 10);
+        // The work ran right up to the deadline, and no further.
+        let next_step = last_step.get() + Duration::from_millis(STEP_MS);
+        assert!(last_step.get() < deadline && deadline <= next_step);
     });
 }
 
@@ -117,6 +123,7 @@ fn a_loss_gives_up_the_node_and_later_work_never_begins() {
         assert_eq!(env.while_disconnected(guard.run(Box::pin(pending()))).await, Err(Loss::Presumed));
         env.wait_for_retries().await;
 
+        // The session has survived, so it was the client that deleted the node.
         assert_eq!(env.client.session(), session);
         assert_eq!(env.ephemerals(), [""; 0]);
         assert_eq!(guard.run(Box::pin(async { unreachable!("the guard is lost") })).await, Err(Loss::Presumed));
@@ -135,9 +142,12 @@ fn the_deletion_of_a_node_ends_the_work() {
     });
 }
 
-/// Once a guard has reported its loss, the client's next acquire of that lock deletes the guard's
-/// node. That must not happen while the work still exists. So an acquire from the work's destructor
-/// must leave the node alone.
+/// If the session survives a presumed loss, so does the guard's node. It would block the client's
+/// next acquire of that lock. So an acquire deletes the node, provided that the guard has
+/// *reported* the loss to the program.
+///
+/// Deleting the node lets another client take the lock, which is unsafe while the work exists. This
+/// test acquires at the last such moment, in the work's destructor, and expects the node to stay.
 #[test]
 fn the_loss_counts_as_reported_only_after_the_work_is_dropped() {
     /// Begins an acquire in its destructor, as another thread may at that moment.
@@ -146,7 +156,8 @@ fn the_loss_counts_as_reported_only_after_the_work_is_dropped() {
     impl Drop for AcquireOnDrop<'_> {
         fn drop(&mut self) {
             smol::future::block_on(poll_once(self.0.try_acquire()));
-            // Unwind, because `run` would otherwise go on to delete the node itself.
+            // After dropping the work, `run` gives up the node itself, which would hide what the
+            // acquire did. A panic stops `run` before that.
             std::panic::resume_unwind(Box::new(()));
         }
     }
@@ -159,11 +170,11 @@ fn the_loss_counts_as_reported_only_after_the_work_is_dropped() {
             pending::<()>().await;
         };
 
-        let ended =
-            env.while_disconnected(smol::future::FutureExt::catch_unwind(AssertUnwindSafe(held.run(work)))).await;
+        let run = smol::future::FutureExt::catch_unwind(AssertUnwindSafe(held.run(work)));
+        let caught_panic = env.while_disconnected(run).await;
         env.wait_for_retries().await;
 
-        assert!(ended.is_err());
+        assert!(caught_panic.is_err());
         assert_eq!(env.ephemerals(), [held.path()]);
     });
 }
@@ -185,6 +196,8 @@ fn work_that_retries_a_transaction_stops_when_the_client_closes() {
     });
 }
 
+/// `run` can stop the work only when the work yields. If a transaction failed on its first poll,
+/// work that retries it in a loop would never be stopped.
 #[test]
 fn a_transaction_of_an_expired_session_yields_once_before_it_fails() {
     with_each_guard(async |env, guard| {
@@ -210,6 +223,7 @@ fn work_that_completes_after_the_loss_returns_its_output() {
     });
 }
 
+/// `run` boxes the work at once. Otherwise each enclosing `async fn` would store it again.
 #[test]
 fn the_future_of_run_does_not_grow_with_its_work() {
     with_each_guard(async |_, guard| {
@@ -224,10 +238,13 @@ fn the_future_of_run_does_not_grow_with_its_work() {
             Guard::Delivery(guard) => size_of_val(&guard.run(work)),
         };
 
+        // Any bound far below the size of `buffer` would do.
         assert!(size < 1_024, "{size} bytes");
     });
 }
 
+/// The outer `run` sees its loss first and drops the inner `run`, which thus never gives up its
+/// node. Dropping the inner guard has to delete that node.
 #[test]
 fn two_locks_are_free_again_after_a_loss_once_both_guards_are_dropped() {
     run_with_short_session(async |env| {

@@ -57,6 +57,7 @@ impl WritePlan<'_> {
         parents: &ChangesByParent,
         denied: &BTreeSet<String>,
     ) -> Result<AclSchedule, Failure> {
+        // `grants` tells which permissions an ACL gives to this command's credentials.
         let (updates, grants) = self.checked_acl_updates(parents, denied)?;
 
         let mut schedule = AclSchedule::default();
@@ -68,8 +69,9 @@ impl WritePlan<'_> {
             match update.timing(&grants, needed, is_denied) {
                 Timing::Before => schedule.before.push(update.final_request),
                 Timing::After => schedule.after.push(update.final_request),
-                Timing::AfterInterim(interim) => {
-                    let interim = add_temporary_entry(self.session, &grants, &update.final_request.path, &interim)?;
+                Timing::AfterInterim(safe_entries) => {
+                    let interim =
+                        add_temporary_entry(self.session, &grants, &update.final_request.path, &safe_entries)?;
                     schedule.push_with_interim(interim, update.final_request);
                 }
             }
@@ -173,7 +175,8 @@ impl AclSchedule {
     }
 }
 
-/// Returns `acl` with a temporary entry for the command. Fails if no such entry is possible.
+/// Returns `acl` with a temporary entry for the command. Fails if the entry would have no identity
+/// to name: the command has no credentials, and no entry of `acl` gives it `ADMIN`.
 fn add_temporary_entry(session: &Session, grants: &Grants, path: &str, acl: &[Acl]) -> Result<Rc<[Acl]>, Failure> {
     grants.with_temporary_entry(acl).ok_or_else(|| failure_at(session, path, Failure::new(Exit::NoAuth, LOCKED_OUT)))
 }

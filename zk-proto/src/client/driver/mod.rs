@@ -110,7 +110,8 @@ impl Driver {
     /// [`connect`](super::Builder::connect) and [`Client::connected`](super::Client::connected)
     /// then fail with that error.
     ///
-    /// Call it before [`start`](super::Runtime::start) returns, or before the driver is dropped.
+    /// Call that function before [`start`](super::Runtime::start) returns, or before the driver is
+    /// dropped.
     pub fn failure_reporter(&self) -> impl FnOnce(std::io::Error) + Send + use<> {
         self.core().failure_reporter()
     }

@@ -63,6 +63,7 @@ impl Tasks {
         let mut due = Vec::with_capacity(batch.spawned.len() + batch.woken.len());
         for future in batch.spawned {
             let key = tasks.next_key();
+            // A new task is already queued, in `due`.
             let task_waker =
                 Arc::new(TaskWaker { key, is_queued: AtomicBool::new(true), shared: Arc::downgrade(shared) });
             due.push(tasks.insert(Task { future, waker: Waker::from(task_waker.clone()), task_waker }));
@@ -79,7 +80,7 @@ impl Tasks {
 }
 
 impl Slots<Task> {
-    /// Polls one task. Returns whether it has finished.
+    /// Polls one task, if it still exists. Returns whether this poll finished it.
     fn poll(&mut self, key: Key) -> bool {
         let Some(Task { future, task_waker, waker }) = self.get_mut(key) else { return false };
         // Reset the flag before the poll: a wake during the poll asks for another one.

@@ -1,8 +1,9 @@
 //! Decides when the driver, the client's event loop, may sleep.
 //!
-//! Before it sleeps, the driver checks which connections (links) are wanted, and its next deadline.
-//! It releases the lock after each check. If a caller then submits a request with an earlier
-//! deadline, the driver would oversleep. So a change marks both checks as outdated.
+//! Before it sleeps, the driver writes its output, and checks which connections (links) are wanted
+//! and when its next deadline is. It releases the lock after each step. If a caller then submits a
+//! request with an earlier deadline, the driver would oversleep. So a change while the driver is
+//! awake marks both checks as outdated. A sleeping driver is woken, and repeats them anyway.
 
 use core::task::Waker;
 
@@ -11,9 +12,11 @@ use crate::{Instant, LinkId, Machine};
 
 #[derive(Debug, Default)]
 pub(super) struct DriverSleep {
-    /// `Some` while the driver sleeps.
+    /// `Some` while the driver sleeps. While awake, the driver keeps the waker itself, as
+    /// `own_waker`. Moving it back and forth saves a clone for each sleep.
     waker: Option<Waker>,
-    /// Whether a caller has changed the state since the driver last tried to sleep.
+    /// Whether a caller has changed the state since the driver last tried to sleep. Each try clears
+    /// it, so that even a loop that never makes one of the checks can sleep.
     has_changed: bool,
     is_link_check_outdated: bool,
     is_deadline_check_outdated: bool,
@@ -34,6 +37,8 @@ impl ClientState {
         }
     }
 
+    /// Returns whether the driver has the links that the session wants: the main one, and the
+    /// `probe` that tests another server.
     #[inline]
     pub(crate) fn links_match(&mut self, link: Option<LinkId>, probe: Option<LinkId>) -> bool {
         self.driver.is_link_check_outdated = false;
@@ -47,24 +52,26 @@ impl ClientState {
         self.deadline()
     }
 
-    /// Marks the driver as awake, by moving its stored waker back to `waker`.
+    /// Marks the driver as awake, by moving its waker back to `own_waker`. Any waker that this
+    /// replaces is dropped after the lock is released.
     #[inline]
-    pub(crate) fn reclaim_driver_waker(&mut self, waker: &mut Option<Waker>, wakes: &mut DeferredWakes) {
+    pub(crate) fn reclaim_driver_waker(&mut self, own_waker: &mut Option<Waker>, wakes: &mut DeferredWakes) {
         if let Some(driver) = self.driver.waker.take() {
-            wakes.discard(waker.replace(driver));
+            wakes.discard(own_waker.replace(driver));
         }
     }
 
     /// Returns whether the driver may sleep, and if so stores its waker.
     #[inline]
-    pub(crate) fn try_park_driver(&mut self, waker: &mut Option<Waker>) -> bool {
+    pub(crate) fn try_park_driver(&mut self, own_waker: &mut Option<Waker>) -> bool {
         let has_changed = core::mem::take(&mut self.driver.has_changed);
         let is_check_outdated = self.driver.is_link_check_outdated || self.driver.is_deadline_check_outdated;
+        // The driver has seen a change if it has made both checks since, and has no output left.
         let has_missed_work = has_changed && (is_check_outdated || self.session.has_output());
         if has_missed_work || self.task_queue.has_runnable() {
             return false;
         }
-        core::mem::swap(&mut self.driver.waker, waker);
+        core::mem::swap(&mut self.driver.waker, own_waker);
         true
     }
 }

@@ -68,7 +68,7 @@ impl TaskQueue {
     }
 
     /// Removes all tasks and returns the new ones. The caller drops them after it has unlocked the
-    /// client's state, which contains this queue.
+    /// client's state, because their destructors may take that lock.
     pub(crate) fn clear(&mut self) -> VecDeque<BoxedTask> {
         self.0.take().map(|queue| queue.spawned).unwrap_or_default()
     }

@@ -1,20 +1,30 @@
 //! Tests the order in which a client dials servers.
+//!
+//! `hosts(0..3)` lists the servers `h0` to `h2`. `Rotation::replace` installs a new list, and
+//! returns whether the client must move to another server.
 
 use alloc::string::{String, ToString};
 
 use super::*;
 use crate::hosts::tests::{hosts, rng};
 
+const ANY_SEED: u64 = 8;
+
+/// A client on a read-only server *probes* the others on a separate connection. When it finds a
+/// writable one, it *overrides* the order once to dial that server. A host name can have several
+/// addresses, and `attempt` selects one. So the dial must reuse the probe's `attempt`.
 #[test]
 fn an_override_is_dialled_next_at_the_address_that_was_probed() {
-    let (mut rotation, mut rng) = connected(5, 8);
-    // Probes cycle through the four other servers, so the seventh is a second attempt.
+    let (mut rotation, mut rng) = connected(5, ANY_SEED);
+    // Probes cycle through the four other servers, so the seventh reaches its server for the second
+    // time. Attempts count from 0.
     let last_probed = (0..7).map(|_| rotation.next_writable_probe().unwrap()).last().unwrap();
     assert_eq!(last_probed.attempt, 1);
 
     rotation.override_next(&last_probed);
 
     assert_eq!(rotation.next(&mut rng), last_probed);
+    // The override applies only once. Unlike `==`, `same_place` ignores `attempt`.
     assert!(!rotation.next(&mut rng).same_place(&last_probed));
 }
 
@@ -29,7 +39,7 @@ fn an_override_with_an_unlisted_server_is_ignored() {
 }
 
 #[test]
-fn a_client_never_moves_while_the_list_keeps_its_server_and_does_not_grow() {
+fn if_the_list_does_not_grow_a_client_moves_only_when_its_server_is_dropped() {
     let lists = [hosts(0..9), hosts(0..8), hosts(3..9), hosts(3..12), hosts(5..6), hosts(8..12)];
     for seed in 0..2_000 {
         for list in &lists {
@@ -47,11 +57,14 @@ fn a_client_never_moves_while_the_list_keeps_its_server_and_does_not_grow() {
     }
 }
 
+/// When the list grows, a random share of the clients moves to even out the load. Such a client
+/// dials in a special order, a *migration*, until it connects or has tried every server.
 #[test]
 fn a_migration_tries_added_then_kept_servers_before_the_normal_order() {
     for seed in 0..200 {
         let (mut rotation, mut rng) = connected(3, seed);
-        if !rotation.replace(&hosts(0..6), &mut rng) {
+        let is_migrating = rotation.replace(&hosts(0..6), &mut rng);
+        if !is_migrating {
             continue;
         }
 
@@ -70,13 +83,15 @@ fn a_migration_tries_added_then_kept_servers_before_the_normal_order() {
 fn a_migration_ends_when_a_server_works() {
     for seed in 0..200 {
         let (mut rotation, mut rng) = connected(3, seed);
-        if !rotation.replace(&hosts(0..6), &mut rng) {
+        let is_migrating = rotation.replace(&hosts(0..6), &mut rng);
+        if !is_migrating {
             continue;
         }
 
         rotation.next(&mut rng);
         rotation.note_connected();
 
+        // Only the normal order repeats. The rest of a migration would change the first round.
         let round = names((0..6).map(|_| rotation.next(&mut rng)));
         let next_round = names((0..6).map(|_| rotation.next(&mut rng)));
         assert_eq!(round, next_round, "seed {seed}");
@@ -97,7 +112,7 @@ fn a_dial_in_progress_to_a_dropped_server_is_given_up() {
 }
 
 #[test]
-fn a_new_list_keeps_the_count_of_dials_and_eases_the_back_off() {
+fn a_new_list_keeps_the_dial_count_unless_it_adds_a_server() {
     let mut rng = rng(12);
     let mut rotation = Rotation::new(&hosts(0..2), &mut rng);
     for _ in 0..20 {
@@ -109,6 +124,7 @@ fn a_new_list_keeps_the_count_of_dials_and_eases_the_back_off() {
     // Each of the two servers got half of the 20 dials.
     assert_eq!(rotation.next(&mut rng).attempt, 10);
 
+    // An added server restarts the count. It drops to 1, because 0 would mean "connected".
     rotation.replace(&hosts(0..3), &mut rng);
     assert_eq!(rotation.dials_since_connect(), 1);
 }

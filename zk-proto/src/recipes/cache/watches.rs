@@ -83,8 +83,8 @@ impl Watches {
         self.ready.push((path, read_kind));
     }
 
-    /// Removes the data and child watches of a node. A `Presence` watch, which waits for the
-    /// creation of a missing root, stays.
+    /// Removes the data and child watches of a node. A `Presence` watch stays, because it has to
+    /// report when a missing root is created.
     pub(super) fn remove(&mut self, path: &Arc<str>) {
         for read_kind in [ReadKind::Node, ReadKind::Children] {
             self.watchers.remove(&(path.clone(), read_kind));
@@ -100,6 +100,7 @@ impl Watches {
     pub(super) fn poll_next(&mut self, cx: &Context<'_>) -> Poll<WatchKey> {
         loop {
             let key = ready!(self.ready.poll_pop(cx));
+            // The watch may have been removed since it was queued.
             let Some(watcher) = self.watchers.get_mut(&key) else { continue };
             let waker = Waker::from(Arc::new(WatchWaker { key: key.clone(), ready: self.ready.clone() }));
             let Poll::Ready(event) = Pin::new(watcher).poll_next(&mut Context::from_waker(&waker)) else { continue };

@@ -18,7 +18,8 @@
 //! node also contains every node that can be ahead of it. It does not matter whether the
 //! predecessor has released the lock, stopped waiting or lost its session. Two kinds of queue break
 //! this rule, and always list again instead: a [downgrade](crate::recipes::WriteGuard::downgrade)
-//! inserts a node ahead, and a name without a unique id can be reused.
+//! inserts a node ahead, and a name without a unique id can be reused, so that it no longer
+//! identifies the listed node.
 //!
 //! **The waiter's own node exists.** A read has found the node and set a watch on it. A connection
 //! delivers events in the order of the changes. So if the node had been deleted before the
@@ -66,8 +67,7 @@ use crate::{
 };
 
 /// How long the waiter trusts the read of its own node, in multiples of that read's round-trip
-/// time. After a longer wait, reading again adds less than 5 % to the time for which the
-/// predecessor held the lock.
+/// time. If the predecessor holds the lock for over 20 round trips, one more adds less than 5 %.
 const TRUSTED_ROUND_TRIPS: u32 = 20;
 
 /// The longest time for which a read is trusted. The measured round trip can be very long on a slow
@@ -177,6 +177,7 @@ impl ContenderQueue {
         let session = own.session();
         match self.wait_until_gone(session, second, self.watch(session, second).await).await {
             Ok(()) => Ok(WaitOutcome::ListAndWatch { likely_holder: predecessor }),
+            // The server has refused the read, and a retry would not help.
             Err(error) if ErrorClass::of(&error) == ErrorClass::Definite => {
                 self.wait_for_change(session, predecessor).await?;
                 Ok(WaitOutcome::ListAgain)
@@ -215,6 +216,7 @@ impl ContenderQueue {
             match watched {
                 Ok(None) => return Ok(()),
                 Ok(Some(mut watcher)) => {
+                    // A one-shot watch that has not fired ends only with its session.
                     let event = watcher.changed().await.map_err(|_| Error::SessionChanged)?;
                     if event.kind == WatchedEventKind::NodeDeleted {
                         return Ok(());
@@ -226,6 +228,7 @@ impl ContenderQueue {
         }
     }
 
+    /// Waits until the caller should list again: after a change of the node, or a retryable error.
     pub(super) async fn wait_for_change(&self, session: SessionId, name: &str) -> Result<(), Error> {
         match self.watch(session, name).await {
             Ok(None) => Ok(()),

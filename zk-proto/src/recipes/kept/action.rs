@@ -45,6 +45,7 @@ pub(super) enum Action {
 
 pub(super) fn next_action(stat: Option<&Stat>, view: &LocalView<'_>) -> Action {
     let Some(stat) = stat else { return Action::Create };
+    // A persistent node has owner 0. A node of the wrong mode counts as another client's.
     let wanted_owner = if view.is_ephemeral { view.session } else { SessionId(0) };
     if stat.ephemeral_owner == wanted_owner {
         return match view.known {
@@ -95,6 +96,7 @@ mod tests {
         }
     }
 
+    /// An `mzxid` of 12 is that of `CURRENT`, and 13 is a later write.
     fn node(owner: SessionId, mzxid: i64) -> Stat {
         Stat { ephemeral_owner: owner, czxid: Zxid(10), mzxid: Zxid(mzxid), ..Stat::default() }
     }

@@ -33,6 +33,8 @@
 //! | round interval | budget / 2 | 3 s | 0 → 500 ms ([`MIN_ROUND_INTERVAL`]) |
 //! | back-off within a round | interval / 4 / 3 servers | 250 ms | 42 ms |
 //!
+//! The divisors leave time for a second round, and most of each round for its attempts.
+//!
 //! Suppose that the budget is used up, and all three servers refuse at once. The round then takes
 //! two back-offs, at most 84 ms. The next round starts at most 500 ms after this one did.
 
@@ -73,8 +75,8 @@ pub(super) const SAFETY_RESERVE: Fraction = Fraction::one_over(16);
 pub(super) const MIN_ATTEMPT_BUDGET: Fraction = Fraction::one_over(10);
 
 /// The minimum time limit for an attempt that is likely to succeed or has no alternative (500 ms):
-/// the server is not silent, or is the only one. Silent servers share one part of the budget, and
-/// can get less.
+/// the server is not silent, or is the only one. Silent servers can get less, because together they
+/// get only one server's share of the budget.
 pub(super) const MIN_ATTEMPT: Fraction = Fraction::one_over(20);
 
 /// How far an attempt's time limit can be raised on a slow network (to 1 s).
@@ -127,13 +129,14 @@ pub(super) const MAX_SINGLE_SERVER_ATTEMPT_AFTER_TAKEOVER: Fraction = Fraction::
 // After expiry: the session is gone, unless the whole ensemble was down.
 //
 // A restarted ensemble keeps its old sessions for one more timeout. To resume the session then, the
-// client has to complete a round within that time. Even if every attempt times out, a round and the
-// back-off after it take only 5 s + 2.5 s + 500 ms + 625 ms = 8.625 s of those 10 s. (The exception
-// is every fourth round, in which a silent favoured server gets as much time as a new client
-// would give it.)
+// client has to complete a round within that time. Even if every attempt times out, the attempts
+// (5 s + 2.5 s) and back-offs (500 ms + 625 ms) below take only 8.625 s of those 10 s.
 
 /// The time limit for the attempt at one favoured server in each round (5 s). The servers take
 /// turns at being favoured, so that the client eventually reaches a slow one.
+///
+/// In every fourth round, a silent favoured server gets as long as a new client would give it, in
+/// case it is very slow. Such a round can exceed the sum above.
 pub(super) const FAVOURED_ATTEMPT: Fraction = Fraction::one_over(2);
 
 /// The total time for the attempts at all other servers in a round (2.5 s).

@@ -35,6 +35,7 @@ impl List {
     }
 }
 
+// Built from bits, because `Set::of` is not `const`.
 pub(super) const PERSISTENT_LISTS: ListSet = Set(1 << List::Persistent as u8 | 1 << List::Recursive as u8, PhantomData);
 
 /// Returns the kinds of the persistent and recursive watches on these lists.
@@ -60,9 +61,11 @@ pub(super) fn can_carry(kinds: KindSet, kind: WatchKind) -> bool {
     let recursive = kinds.contains(WatchKind::PersistentRecursive);
     match kind {
         WatchKind::PersistentRecursive => false,
+        // The session derives the child events from creations and deletions of children.
         WatchKind::Persistent => recursive,
         WatchKind::Data | WatchKind::Exist => recursive || persistent,
-        // Before 3.9, a recursive watch may have replaced the persistent one.
+        // Before 3.9, a server keeps one watch mode per path (ZOOKEEPER-4466), so the recursive
+        // watch may have replaced the persistent one.
         WatchKind::Child => persistent && !recursive,
     }
 }

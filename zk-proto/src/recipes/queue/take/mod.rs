@@ -1,5 +1,6 @@
 //! Takes an item from a queue: chooses an *entry* (the node that stores an item), waits for one if
 //! necessary, and [deletes](one_entry) it. Work queues take their items in a different way.
+//! A delayed entry can be taken only once it is *due*.
 //!
 //! * For a short queue, each take [reads the child list](uncached).
 //! * For a long queue, that would be too expensive. The client [caches](cached)
@@ -63,7 +64,8 @@ impl Store {
         mut wait_limit: WaitLimit,
     ) -> BoxFuture<'a, Result<Option<Taken>, Error>> {
         Box::pin(async move {
-            // Dropping the guard releases the lock, so that the next consumer gets its turn.
+            // The optional lock lets one consumer wait at a time, so that a new item does not wake
+            // them all. Dropping the guard gives the next consumer its turn.
             // `timeout` yields `None` when time is up, and fails only if the driver is gone.
             let _lock_guard = match &options.consumer_lock {
                 Some(lock) => {
@@ -77,11 +79,11 @@ impl Store {
                 None => None,
             };
             loop {
-                let is_cached = match wait_limit.timeout(self.prepare_cached_list()).await? {
+                let has_cached_list = match wait_limit.timeout(self.prepare_cached_list()).await? {
                     Some(result) => result?,
                     None => return Ok(None),
                 };
-                let next = if is_cached {
+                let next = if has_cached_list {
                     self.take_or_wait_cached(options, &mut wait_limit).await?
                 } else {
                     self.take_or_wait_uncached(options, &mut wait_limit).await?
@@ -95,17 +97,18 @@ impl Store {
         })
     }
 
-    /// Takes the first entry, if there is one.
+    /// Takes the first entry, if there is one. It awaits no item, so it needs no consumer lock.
     pub(super) fn try_take<'a>(&'a self, options: &'a TakeOptions) -> BoxFuture<'a, Result<Option<Taken>, Error>> {
         Box::pin(async move {
             let mut wait_limit = WaitLimit::request_timeout(&self.client);
             loop {
-                let is_cached = wait_limit.timeout_as_error(self.prepare_cached_list()).await?;
-                let next = if is_cached {
+                let has_cached_list = wait_limit.timeout_as_error(self.prepare_cached_list()).await?;
+                let next = if has_cached_list {
                     self.take_from_cached_list(options, &mut wait_limit).await?.without_waiting()?
                 } else {
                     let list = in_one_session(&self.client, |session| self.list_children(session, &self.path));
                     let (session, Some(names)) = wait_limit.timeout_as_error(list).await? else {
+                        // The queue's node does not exist.
                         return Ok(None);
                     };
                     self.take_from_child_list(session, names.iter(), options, &mut wait_limit)
@@ -132,8 +135,9 @@ impl Store {
             None => WaitLimit::unlimited(),
         };
         match caller_limit.timeout(due_limit.timeout(changed)).await? {
-            // If the session has ended, the next listing reports it.
-            Some(waited) => waited.map(|_| NextStep::Retry),
+            // A change and the end of `due_limit` both call for a new listing, which also reports
+            // if the session has ended.
+            Some(changed_or_due) => changed_or_due.map(|_| NextStep::Retry),
             None => Ok(NextStep::ReturnNothing),
         }
     }

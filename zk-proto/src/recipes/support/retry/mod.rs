@@ -16,8 +16,8 @@ use core::time::Duration;
 /// A policy has no state: [`pause`](Self::pause) takes the time and a random number as arguments.
 /// Create one with [`never`](Self::never), [`fixed`](Self::fixed) or
 /// [`exponential`](Self::exponential). The last two retry for ever, unless they get a number of
-/// [`attempts`](Self::attempts) or a [`deadline`](Self::deadline). The default deadline is the
-/// client's [`request_timeout`](crate::client::Builder::request_timeout).
+/// [`attempts`](Self::attempts) or a [`deadline`](Self::deadline). If a policy has no deadline,
+/// recipes use the client's [`request_timeout`](crate::client::Builder::request_timeout).
 ///
 /// ```
 /// use std::time::Duration;
@@ -149,7 +149,9 @@ mod tests {
             Case { policy: fixed.attempts(3), failures: 2, elapsed: ms(0), random: 0, expected: Some(ms(7)) },
             Case { policy: fixed.attempts(3), failures: 3, elapsed: ms(0), random: 0, expected: None },
             Case { policy: fixed.deadline(ms(100)), failures: 1, elapsed: ms(92), random: 0, expected: Some(ms(7)) },
+            // 93 ms + 7 ms reaches the deadline.
             Case { policy: fixed.deadline(ms(100)), failures: 1, elapsed: ms(93), random: 0, expected: None },
+            // The maximum pauses are 0, 10, 20, 40 ms and so on, up to 1 s.
             Case { policy: exponential, failures: 1, elapsed: ms(0), random: ALL, expected: Some(ms(0)) },
             Case { policy: exponential, failures: 2, elapsed: ms(0), random: HALF, expected: Some(ms(5)) },
             Case { policy: exponential, failures: 3, elapsed: ms(0), random: HALF, expected: Some(ms(10)) },

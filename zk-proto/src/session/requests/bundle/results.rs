@@ -39,6 +39,7 @@ impl BundleResults {
         self.parsed.get(index).cloned()
     }
 
+    /// After a malformed result, the start of the next one is unknown.
     pub(super) fn discard_unparsed(&mut self) {
         self.unparsed.clear();
     }
@@ -52,10 +53,12 @@ fn take_result(reply: &mut Bytes, expected_op: OpCode) -> Option<ReadResult> {
     let err = ErrorCode::from(int_at(reply, 5)?);
     let is_done = reply[4] != 0;
     if is_done {
+        // The reply has too few results.
         return None;
     }
     let end = match op {
         OpCode::Error => {
+            // The body is the error code, which must not be `Ok`.
             let err = ErrorCode::from(int_at(reply, HEAD_BYTES).filter(|code| *code != 0)?);
             reply.advance(HEAD_BYTES + 4);
             return Some((err, Bytes::new()));
@@ -64,6 +67,7 @@ fn take_result(reply: &mut Bytes, expected_op: OpCode) -> Option<ReadResult> {
         // ClickHouse Keeper writes a failed read as its own operation, the error, and no body.
         _ if err != ErrorCode::Ok => HEAD_BYTES,
         OpCode::GetData => buffer_end(reply, HEAD_BYTES)?.checked_add(Stat::MIN_BYTES)?,
+        // The only other read is `getChildren`.
         _ => child_list_end(reply, HEAD_BYTES)?,
     };
     if end > reply.len() {

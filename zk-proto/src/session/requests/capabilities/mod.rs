@@ -52,6 +52,7 @@ pub(in crate::session) struct OpSet(u16);
 
 impl OpSet {
     pub(in crate::session) const EMPTY: Self = Self(0);
+    /// `create2` has index 0 in `OPTIONAL_OPS`.
     pub(super) const CREATE2: Self = Self(1);
     /// `setWatches2` and `addWatch`, which have the indices 9 and 10 in `OPTIONAL_OPS`.
     pub(super) const PERSISTENT_WATCHES: Self = Self(0b11 << 9);
@@ -119,9 +120,12 @@ fn bit(op: OpCode) -> u16 {
 
 /// Guesses what a server does not support after it has failed to decode a multi. The error names
 /// no operation, so the suspect is `newest`, the multi's operation from the latest release.
+///
+/// The real cause may be a `create2` in the same multi, so the guess includes that too. Falling
+/// back to `create` is harmless even if the guess is wrong.
 pub(super) fn guess_unsupported(newest: OpSet) -> OpSet {
     match OPTIONAL_OPS.iter().find(|(op, _)| bit(*op) == newest.0) {
-        // Rule out nothing else. Falling back to `create` is harmless even if the guess is wrong.
+        // A guess at `create2` must not disable all later operations. An empty set stays empty.
         Some((OpCode::Create2, _)) | None => newest,
         Some((op, _)) => OpSet::same_release_or_later(*op).union(OpSet::CREATE2),
     }
@@ -182,11 +186,11 @@ mod tests {
 
     #[test]
     fn a_supported_operation_implies_all_earlier_ones() {
-        // `all` counts the entries of `OPTIONAL_OPS` from the same release or an earlier one.
-        for (supported, all) in
+        // `count` is the number of `OPTIONAL_OPS` from the same release or an earlier one.
+        for (supported, count) in
             [(OpCode::Create2, 4), (OpCode::CreateTtl, 6), (OpCode::AddWatch, 11), (OpCode::WhoAmI, 12)]
         {
-            assert_eq!(OpSet::of(supported).and_older().0.count_ones(), all, "{supported}");
+            assert_eq!(OpSet::of(supported).and_older().0.count_ones(), count, "{supported}");
         }
         assert_eq!(OpSet::of(OpCode::Multi).and_older(), OpSet::EMPTY);
         for (op, _) in OPTIONAL_OPS {
@@ -196,12 +200,12 @@ mod tests {
 
     #[test]
     fn a_missing_operation_implies_that_later_ones_are_missing() {
-        // `all` counts the entries of `OPTIONAL_OPS` from the same release or a later one.
-        for (missing, all) in
+        // `count` is the number of `OPTIONAL_OPS` from the same release or a later one.
+        for (missing, count) in
             [(OpCode::Create2, 12), (OpCode::CreateTtl, 7), (OpCode::AddWatch, 6), (OpCode::WhoAmI, 1)]
         {
             let unsupported = OpSet::same_release_or_later(missing);
-            assert_eq!(unsupported.0.count_ones(), all, "{missing}");
+            assert_eq!(unsupported.0.count_ones(), count, "{missing}");
             assert!(unsupported.contains(missing) && unsupported.contains(OpCode::WhoAmI));
         }
         for op in [OpCode::Create, OpCode::GetData, OpCode::Multi, OpCode::SetWatches, OpCode::Ping] {

@@ -1,5 +1,9 @@
 //! A reply above `receive_frame_bytes` is discarded. Its request fails, and the connection stays
-//! open.
+//! open. This applies only to replies to the application's requests. Any other oversized frame is a
+//! protocol violation, and causes a disconnect.
+//!
+//! The session also disconnects after 20 s without *progress*. Part of a frame counts as progress
+//! from 16 KiB, or from 1/256 of the frame if that is more.
 //!
 //! Through a [`Pair`], each test plays both the application and the server of a session. Each
 //! request is tagged with a character, and `take_events` reports its result as `<tag>: <result>`. A
@@ -13,6 +17,8 @@ use zk_proto::session::RequestError;
 
 use crate::session::support::*;
 
+// Zxids for frames that the tests build themselves: one above and one below 100, where the zxids of
+// a `Pair` start. No assertion depends on the exact values.
 const ZXID: i64 = 200;
 const OLD_ZXID: i64 = 7;
 
@@ -37,6 +43,7 @@ fn a_reply_above_the_limit_fails_its_request_alone() {
     assert_eq!(pair.take_events(), reported);
     assert_eq!(pair.unread_bytes(), 0);
     assert_eq!(pair.session().in_flight_len(), 0);
+    // `pair.zxid` is that of the last reply, which came after the discarded one.
     assert_eq!(pair.session().last_zxid().0, pair.zxid, "the zxid still advances");
 }
 
@@ -49,6 +56,7 @@ fn the_error_names_the_size_the_limit_and_the_setting() {
 #[test]
 fn a_reply_of_exactly_the_limit_is_taken() {
     let mut pair = with_small_limit();
+    // 12 bytes of data make a reply of 12 + 88 = 100 bytes.
     for len in [12, 13] {
         pair.submit(&GetData::new("/a"), 'a');
         pair.answer_next(&data_body(&vec![0; len]));
@@ -83,7 +91,7 @@ fn heartbeats_continue_while_a_reply_is_discarded() {
     let large = reply(sent.xid, ZXID, ErrorCode::Ok, &data_body(&[7; 200_000]));
     for piece in large.chunks(20_000) {
         pair.deliver(piece);
-        // A slow network that still makes progress.
+        // A slow network that still makes progress: more than 16 KiB in less than 20 s.
         pair.advance(9 * SECOND);
     }
     assert_eq!(pair.take_events(), ["l: ReplyTooLarge { bytes: 200088, limit: 100 }"]);
@@ -100,8 +108,10 @@ fn the_link_stays_after_the_last_piece_of_a_reply_that_was_discarded() {
     let large = reply(sent.xid, ZXID, ErrorCode::Ok, &data_body(&[7; 5000]));
     large.chunks(1000).for_each(|piece| pair.deliver(piece));
 
+    // Far longer than the 20 s for which the session would wait if it expected another piece.
     pair.advance_answering_pings(100 * SECOND);
 
+    // A disconnect would have added a `Suspended` event.
     assert_eq!(pair.take_events(), ["l: ReplyTooLarge { bytes: 5088, limit: 100 }"]);
 }
 
@@ -111,13 +121,14 @@ fn a_reply_that_makes_no_progress_causes_a_disconnect() {
         frame_bytes: i32,
         piece_bytes: usize,
     }
-    // A piece counts as progress from 16 KiB, or from 1/256 of the frame if that is more.
+    // In both cases, the pieces are too small to count as progress.
     let below_16_kib = Case { frame_bytes: 200_000, piece_bytes: 1 };
     let below_a_256th = Case { frame_bytes: 256 << 20, piece_bytes: 16 << 10 };
     for Case { frame_bytes, piece_bytes } in [below_16_kib, below_a_256th] {
         let mut pair = with_small_limit();
         let sent = pair.send_read("/large", 'l');
         let mut head = reply(sent.xid, ZXID, ErrorCode::Ok, &[0; 4]).to_vec();
+        // Overwrites the length field, to announce a large frame without building it.
         head[..4].copy_from_slice(&frame_bytes.to_be_bytes());
         pair.deliver(&head);
         pair.take_events();
@@ -140,7 +151,7 @@ fn a_reply_that_makes_no_progress_causes_a_disconnect() {
 }
 
 #[test]
-fn a_large_frame_that_is_not_a_reply_breaks_the_protocol() {
+fn a_large_frame_that_answers_no_application_request_is_a_protocol_violation() {
     let notification = event_frame(EventType::NodeDataChanged, &format!("/{}", "x".repeat(100)), OLD_ZXID);
     let ping = reply(PING_XID, OLD_ZXID, ErrorCode::Ok, &[0; 100]);
     // No request has the xid 77.
@@ -162,6 +173,8 @@ fn a_large_frame_that_is_not_a_reply_breaks_the_protocol() {
     }
 }
 
+/// The session itself sends `setWatches`, so there is no caller to get `ReplyTooLarge`. A valid
+/// reply to it has no body.
 #[test]
 fn an_oversized_reply_to_set_watches_is_a_protocol_violation() {
     let mut pair = with_small_limit();
@@ -193,7 +206,8 @@ fn the_watch_of_a_read_with_too_large_a_reply_is_removed() {
 
     assert_eq!(pair.take_events(), ["l: ReplyTooLarge { bytes: 5016, limit: 100 }"]);
     assert_eq!(pair.session().watch_count(), 0);
-    // The server has set the watch, although the caller got an error.
+    // The server has set the watch, although the caller got an error. No other watch on the path is
+    // in use, so the session removes all types at once, with `Any`.
     let removal = pair.expect_request(OpCode::RemoveWatches);
     let record: RemoveWatchesRequest = removal.record();
     assert_eq!((record.path.as_deref(), record.watcher_type), (Some("/large"), WatcherType::Any));
@@ -228,6 +242,7 @@ fn a_link_lost_while_a_reply_is_discarded_reports_its_request_once() {
 
     pair.reconnect();
 
+    // Despite `with_resend`, the read is not resent: it failed when the reply's header arrived.
     let reported =
         ["l: ReplyTooLarge { bytes: 5088, limit: 100 }", "s: Lost", "Suspended(Hangup)", "Connected resumed"];
     assert_eq!(pair.take_events(), reported);
@@ -253,6 +268,8 @@ fn no_event_is_lost_where_there_is_room_for_one_at_a_time() {
 
     pair.deliver(&all);
     let mut reported = pair.take_events();
+    // The session stops reading while its event queue is full. An empty delivery makes it continue
+    // with the unread bytes.
     while pair.unread_bytes() > 0 {
         pair.deliver(&[]);
         reported.extend(pair.take_events());

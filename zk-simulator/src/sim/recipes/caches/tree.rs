@@ -83,6 +83,7 @@ struct FinalCache {
 
 impl Script for Caches {
     const CHECK: &'static str = "cache";
+    // One client in eight ends when its session expires. The others start a new session.
     const END_ON_EXPIRY_ONCE_IN: usize = 8;
 
     fn start(worker: Worker<Self>) {
@@ -204,7 +205,9 @@ impl Worker<Caches> {
     fn start_tree(&self) -> (Cache, Replay) {
         let depth = self.choose(&[0, 1, DEPTH, DEPTH]);
         let mut builder = TreeCache::builder(&self.client, ROOT).expect("the path is valid").max_depth(depth);
-        builder = builder.window(self.choose(&[1, 3, 64]));
+        let max_reads_in_flight = self.choose(&[1, 3, 64]);
+        builder = builder.window(max_reads_in_flight);
+        // The cache uses either watches on each node, or one recursive watch.
         if self.once_in(3) {
             self.count("watched by each");
             builder = builder.watch_each_node();
@@ -235,6 +238,7 @@ impl Worker<Caches> {
             Call::WaitUntilSynced => self.wait_until_synced(cache).await,
             Call::WaitUntilSettled(cache) => self.wait_until_settled(cache).await,
             Call::CompareWithSnapshot => {
+                // The snapshot already includes the queued events, so the replay has to catch up.
                 self.take_ready_events(events, replay)?;
                 self.count("compared with the snapshot");
                 self.expect(cache.compare_with(replay));
@@ -270,6 +274,7 @@ impl Worker<Caches> {
             return ControlFlow::Continue(());
         };
         let Some(next) = unless_cancelled else {
+            // Only the wait was given up. A later call must still get the event.
             self.count("events given up");
             return ControlFlow::Continue(());
         };
@@ -286,6 +291,8 @@ impl Worker<Caches> {
         ControlFlow::Continue(())
     }
 
+    /// Checks that `synced`, which waits until the cache has read everything, returns a current
+    /// view.
     async fn wait_until_synced(&self, cache: &Cache) {
         let is_current = match cache {
             Cache::Children(cache) => {
@@ -302,8 +309,11 @@ impl Worker<Caches> {
         self.require(is_current, || "it waits for everything, and is stale".to_owned());
     }
 
+    /// Waits until the children have not changed for a while. Other clients keep changing them, so
+    /// a timeout is not a violation. `settled` is unrelated to `Phase::Settling`.
     async fn wait_until_settled(&self, cache: &ChildrenCache) {
-        let settled = self.timeout_up_to_ms(6_000, cache.settled(self.millis(0, 2_000)));
+        let quiet_period = self.millis(0, 2_000);
+        let settled = self.timeout_up_to_ms(6_000, cache.settled(quiet_period));
         if let Some(settled) = until_phase(self, Phase::Settling, settled).await {
             self.count(if matches!(settled, Ok(Ok(_))) { "settled" } else { "not settled in time" });
         }

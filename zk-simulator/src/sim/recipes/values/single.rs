@@ -53,14 +53,19 @@ impl Script for Values {
 impl Worker<Values> {
     /// Subscribes to a value, checks some views, and starts over.
     async fn watch(self, path: &str) {
+        // Must eventually hold once faults have ended. `set_by` is the zxid of the write that the
+        // view shows, or `None` if the node is absent.
         let is_newest = |view: &SharedView<u64>, oracle: &Oracle| {
             let committed_mzxid = oracle.node(path).map(|node| node.mzxid);
             view.set_by() == committed_mzxid && !view.is_stale()
         };
         while self.is_active() {
             let value = SharedValue::new(&self.client, path, Decimal).expect("the path is valid");
+            // An error is acceptable if the simulator injected it into a request in this scope.
+            let scope = self.call_scope(&[path]);
+            // Starts at the current view, and checks each later view against the previous one.
             self.follow_views(
-                &self.call_scope(&[path]),
+                &scope,
                 MAX_CHANGES,
                 || value.current(),
                 async |previous| value.changed(previous).await,
@@ -86,15 +91,27 @@ impl Worker<Values> {
         let value = SharedValue::new(&self.client, path, Decimal).expect("the path is valid");
         let write_once = async || {
             let view = value.current();
+            // Values may repeat: the checks identify a write by its zxid.
             let new = self.below(5) as u64;
             let _hang_guard = self.detect_hang(format!("to write {path}"));
             let scope = self.call_scope(&[path]);
             match self.below(10) {
-                0 => _ = self.count_if(self.client.set_data(path, INVALID_DATA).await.is_ok(), "spoilt"),
+                0 => {
+                    // Spoils the value with data that the codec rejects.
+                    let written = self.client.set_data(path, INVALID_DATA).await;
+                    self.count_if(written.is_ok(), "spoilt");
+                }
                 1 => self.delete_as_operator(path, "deleted").await,
-                2 => _ = self.count_outcome(&scope, "seeded", value.set_if_missing(&new).await),
-                3 => _ = self.count_outcome(&scope, "set", value.set(&new).await),
+                2 => {
+                    let outcome = value.set_if_missing(&new).await;
+                    self.count_outcome(&scope, "seeded", outcome);
+                }
+                3 => {
+                    let outcome = value.set(&new).await;
+                    self.count_outcome(&scope, "set", outcome);
+                }
                 4 => {
+                    // Drops the write's future midway, unless it completes first.
                     let is_cancelled = self.cancel_within_polls(8, value.set(&new)).await.is_none();
                     self.count_if(is_cancelled, "dropped");
                 }

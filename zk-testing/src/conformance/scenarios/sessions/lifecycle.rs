@@ -1,5 +1,5 @@
 //! Conformance scenarios for connecting: by name and by address, and to servers that refuse, are
-//! silent or start late.
+//! silent or start late. One scenario also uses a client from threads that have no runtime.
 //!
 //! A `SilentListener` completes the TCP handshake and then sends nothing. A `BlackHole` does not
 //! even complete the handshake.
@@ -39,6 +39,7 @@ pub async fn a_failure_to_connect_names_each_server_and_its_cause(context: TestC
     assert!(causes[0].contains("refused"), "{error}");
     assert!(causes[1].contains("no answer in time"), "{error}");
     assert!(causes[2].contains("closed") || causes[2].contains("reset"), "{error}");
+    // A slow name server may need more than the attempt's 100 ms to reject the name.
     assert!(causes[3].contains("does not resolve") || causes[3].contains("no answer in time"), "{error}");
     for (server, _) in &failure.servers {
         assert!(error.to_string().contains(&server.to_string()), "{error}");
@@ -60,6 +61,8 @@ pub async fn a_lazy_client_takes_requests_before_there_is_a_server(context: Test
     with_timeout(client.connected()).await.unwrap();
     assert!(client.session().is_some());
     client.create("/later", b"").await.unwrap();
+    // The watch must work, even if it was requested before the client had a session. Its event is
+    // already here, because the server sends it before the reply to `create`.
     assert_eq!(events_so_far(&mut watcher).len(), 1);
 }
 
@@ -102,6 +105,7 @@ fn block_on<F: Future>(future: F) -> F::Output {
 /// The time limit of one connection attempt. A working server meets it even on a busy machine.
 const LINK_TIMEOUT: Duration = Duration::from_millis(400);
 
+/// The client moves on from each broken server, until it reaches the one that works.
 pub async fn servers_that_refuse_or_stay_silent_are_left_for_the_next(context: TestContext) {
     let closed = ClosedPort::new();
     let silent = SilentListener::new();
@@ -120,6 +124,8 @@ pub async fn connecting_to_silent_servers_ends_at_its_timeout(context: TestConte
     let silent = SilentListener::new();
     let black_hole = BlackHole::new();
     let servers = format!("{},{}", silent.address(), black_hole.address());
+    // No attempt can succeed, so attempts may be short. The exact times do not matter, as long as
+    // the client gets to try both servers within `limit`.
     let limit = 3 * LINK_TIMEOUT;
 
     let begin = Instant::now();
