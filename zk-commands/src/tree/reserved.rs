@@ -18,7 +18,7 @@ pub(crate) fn is_keeper(session: &Session) -> Result<bool, Failure> {
     match session.read(session.without_chroot.exists(KEEPER)) {
         // Keeper's built-in node has `czxid` 0, unlike a `/keeper` that a client has created.
         Ok(stat) => Ok(stat.is_some_and(|stat| stat.czxid == Zxid(0))),
-        // The server has replied with an error code.
+        // A refusal, such as `NoAuth`, is no evidence of Keeper, so assume ZooKeeper.
         Err(ReadError(error)) if error.code().is_some() => Ok(false),
         Err(error) => Err(session.add_context(error.into())),
     }
@@ -37,6 +37,7 @@ impl Reserved {
         let chroot = session.client.root().clone();
         let on_server = chroot.to_server(root);
         // Detecting Keeper costs a request, so skip it where `/keeper` does not matter.
+        // `relative_path` returns `Some` for `/keeper` and the paths below it.
         let overlaps_keeper_tree = on_server == "/" || relative_path(&on_server, KEEPER).is_some();
         let is_keeper = overlaps_keeper_tree && is_keeper(session).about(root)?;
         Ok(Self { chroot, is_keeper })

@@ -31,10 +31,10 @@ macro_rules! burst_docs {
              most a few thousand such nodes at once."
         )
     };
-    ($bound:literal) => {
+    ($limit_text:literal) => {
         concat!(
             "# Many calls at once\n\n",
-            $bound,
+            $limit_text,
             " Use `stream::iter(jobs).map(run_job).buffer_unordered(16)`, as in \
              [this example](crate::recipes#many-calls-at-once)."
         )

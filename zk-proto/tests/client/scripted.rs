@@ -130,6 +130,7 @@ impl ScriptedServer {
         self.run_until_idle();
     }
 
+    /// Runs the driver until it has no work left, and collects its requests. No time passes.
     pub(crate) fn run_until_idle(&mut self) {
         for _ in 0..1000 {
             self.link.open_or_close_as_wanted(&mut self.driver, self.now);
@@ -142,6 +143,7 @@ impl ScriptedServer {
             }
             let waker = Waker::from(self.driver_wakes.clone());
             if self.driver.poll_work(&mut Context::from_waker(&waker), self.now).is_pending() {
+                // The poll may have changed which connection the driver wants.
                 self.link.open_or_close_as_wanted(&mut self.driver, self.now);
                 return;
             }
@@ -306,7 +308,7 @@ impl<F: Future> ManualTask<F> {
         Self { future: Box::pin(future.into_future()), wakes: Arc::default() }
     }
 
-    /// Makes a task and polls it once; it must wait for something.
+    /// Creates a task, polls it once, and asserts that it is pending.
     pub(crate) fn pending(future: impl IntoFuture<IntoFuture = F>) -> Self {
         let mut task = Self::new(future);
         assert!(task.is_pending(), "the task completed on its first poll");

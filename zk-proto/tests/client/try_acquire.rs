@@ -4,8 +4,10 @@
 //! is the client under test, and `env.other_client` has a separate session.
 //!
 //! Dropping a guard deletes its node in the background. A try must not fail just because its own
-//! client's deletion is still pending. Replies take no virtual time, so a duration of zero means
-//! that the try has waited for no timer.
+//! client's deletion is still pending, so it waits up to a second for that. Replies take no virtual
+//! time, so a duration of zero means that the try has waited for no timer.
+//!
+//! The tests also cover tries that compete with each other, and which callers a release wakes.
 
 use crate::prelude::*;
 
@@ -42,10 +44,11 @@ fn a_try_succeeds_right_after_its_client_dropped_the_guard() {
 #[test]
 fn a_try_waits_only_a_second_for_a_deletion_that_waits_for_a_late_write() {
     run_with_short_session(async |env| {
+        // With `node_prefix`, names are not unique, so a later holder's node may get the same path.
         let lock = Lock::new(&env.client, "/l").unwrap().node_prefix("n_").unwrap();
         let held = lock.acquire().await.unwrap();
         // A stalled server keeps the guard's transaction, and may still apply it. So the client
-        // delays the deletion of the lock node.
+        // delays the deletion of the lock node, for much longer than a try will wait.
         env.disconnect_at_next(OpCode::Multi, Lost::RequestUntilStallEnds);
         assert_eq!(held.transaction().set_data("/", b"", None).await, Err(Error::Lost));
         env.client.connected().await.unwrap();
@@ -67,12 +70,14 @@ fn a_try_does_not_wait_for_a_deletion_that_the_server_refuses() {
 
         let took = timed(&env, async { assert!(lock.try_acquire().await.unwrap().is_none()) }).await;
 
+        // `NoAuth` is not transient, so waiting would not help.
         assert_eq!(took, Duration::ZERO);
     });
 }
 
 #[test]
 fn simultaneous_tries_get_all_free_leases_and_no_more() {
+    // Two clients make ten tries each, on a semaphore with `max` leases.
     for (max, expected) in [(100, 20), (20, 20), (5, 5), (1, 1)] {
         run_with_short_session(async |env| {
             let start = |client| {
@@ -99,6 +104,7 @@ fn a_try_for_several_leases_ignores_the_later_node_of_another_try() {
     run_with_short_session(async |env| {
         ensure_path(&env.other_client, "/s/leases", None).await.unwrap();
         // Throttle the second `getChildren2`, which the try sends after it has created its leases.
+        // The try then backs off, which gives the test time to add the rival's node.
         let mut lists = 0;
         env.set_fault_filter(move |_, request| {
             let is_list = request.op == OpCode::GetChildren2 && request.path.as_deref() == Some("/s/leases");
@@ -125,6 +131,7 @@ fn a_try_does_not_overtake_a_call_that_waits_for_leases() {
         let waiting = env.spawn(async move { waiter.acquire_many(2).await.unwrap() });
         env.sleep_ms(1).await;
 
+        // Only one of the two leases is held, but the waiter has asked for the other one first.
         assert!(semaphore(&env.client).try_acquire().await.unwrap().is_none());
 
         drop(held);
@@ -161,6 +168,7 @@ fn a_release_wakes_no_acquire_of_another_lock() {
 fn assert_only_winners_create<T>(winners: usize, try_acquire: impl AsyncFn(&Client) -> Option<T>) {
     let count_writes = |tries| {
         run_with_short_session(async |env| {
+            // Create all parents in advance, so that the first winner needs no extra writes.
             env.other_client.multi().create("/l", b"").create("/l/leases", b"").create("/l/locks", b"").await.unwrap();
             let guards = futures_util::future::join_all((0..tries).map(|_| try_acquire(&env.client))).await;
             assert_eq!(guards.iter().flatten().count(), winners.min(tries));
@@ -204,6 +212,7 @@ fn a_try_to_read_waits_for_the_removal_of_a_writer_but_not_of_a_reader() {
         let lock = RwLock::new(&env.client, "/l").unwrap();
         drop(lock.write().await.unwrap());
         let reader = lock.try_read().await.unwrap().unwrap();
+        // Keep the reader's deletion pending. Readers share the lock, so its node blocks no reader.
         env.refuse_all(&[OpCode::Delete], ErrorCode::ThrottledOp);
         drop(reader);
 

@@ -132,12 +132,13 @@ async fn a_reply_contains_a_large_node_only_once_however_often_it_is_read() {
     let results = read_concurrently(&client, &vec![paths[0].clone(); 100]).await;
 
     assert_eq!(sizes(&results), vec![Ok(700_000); 100]);
+    // Identical reads in a batch share one result. Otherwise the reply would be 70 MB.
     assert!(server.peaks().reply_bytes < 701_000);
     assert_eq!(client.metrics().links_lost, 0);
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_leaf_costs_one_read_and_only_with_small_nodes_batches_reads() {
+async fn a_leaf_costs_one_read_and_reads_are_batched_only_on_request() {
     /// The number of requests of each kind.
     #[derive(Clone, Copy, Debug, Default)]
     struct Reads {
@@ -170,12 +171,15 @@ async fn a_leaf_costs_one_read_and_only_with_small_nodes_batches_reads() {
     let reads = || [OpCode::GetData, OpCode::GetChildren, OpCode::GetChildren2, OpCode::MultiRead].map(count);
 
     let small = plain.with_small_nodes(4);
-    // Above 4 KiB, a stats-only walk no longer fetches data just to be able to batch its reads.
+    // A `multiRead` can contain `getData`, but neither `exists` nor `getChildren2`. So even a walk
+    // that needs no data uses `getData` to get each `Stat`, unless nodes may exceed 4 KiB.
     let larger = plain.with_small_nodes(5_000);
-    // The root's data and child list are read singly. The other 310 data reads and 10 child lists
-    // share five `multiRead` requests.
+    // The root's data and child list are read singly. The rest takes five batches: one for the
+    // parents' data, one for their child lists, and three for the 300 leaves.
     let batched = Reads { get_data: 1, get_children: 1, get_children2: 0, multi_read: 5 };
+    // The `Stat` that comes with the data shows which nodes have children. Only those are listed.
     let unbatched = Reads { get_data: 311, get_children: 11, ..Reads::default() };
+    // `getChildren2` returns both the children and the `Stat`.
     let child_lists_only = Reads { get_children2: 311, ..Reads::default() };
     let cases = [
         Case { reader: Reader::Walk, client: &plain, expected: unbatched },
@@ -213,6 +217,7 @@ async fn count_nodes<N>(mut walk: TreeWalk<N>) -> usize {
 
 #[tokio::test(start_paused = true)]
 async fn long_child_lists_are_not_batched() {
+    // Lists of up to 64 children are batched.
     const NAMES: usize = 65;
     let server = Cluster::new();
     let parents = create_with_sizes(&server, &[0; 3]).await;
@@ -238,18 +243,21 @@ async fn long_child_names_do_not_count_as_oversized_data() {
     let server = Cluster::new();
     let paths = create_with_sizes(&server, &[0; 2]).await;
     let client = server.connect().await.unwrap().with_small_nodes(0);
-    // A child whose name has 20,000 bytes.
+    // The child's name has 20,000 bytes, more than the 16 KiB assumed for a batched child list.
     client.create(&format!("{}/{:020000}", paths[0], 1), b"").await.unwrap();
     count_nodes(TreeWalk::new(&client, "/t").unwrap()).await;
     let before = server.requests()[&OpCode::MultiRead];
 
     read_concurrently(&client, &paths).await;
 
-    // A node above the assumed size would have stopped the batching.
+    // Oversized data would have stopped the batching of `getData`. An oversized list must not.
     assert_eq!(server.requests()[&OpCode::MultiRead] - before, 1);
     assert_eq!(client.metrics().oversized_node_bytes, 0);
 }
 
+/// If the client discarded a large batch reply and resent its reads, they would come after the
+/// deletes and find no nodes. So the reply limit applies to each read, not to their sum: the first
+/// two rows succeed although their totals exceed it.
 #[tokio::test(start_paused = true)]
 async fn reads_come_before_later_deletes_whatever_the_size_of_their_replies() {
     const LIMIT: usize = 4 << 20;
@@ -279,6 +287,8 @@ async fn reads_come_before_later_deletes_whatever_the_size_of_their_replies() {
     }
 }
 
+/// A batch of two reads has a reply limit of twice `LIMIT`, which this reply exceeds. No later
+/// request is in flight, so the client can resend the reads singly without reordering anything.
 #[tokio::test(start_paused = true)]
 async fn a_node_above_the_batch_reply_limit_fails_alone_if_nothing_follows() {
     const LIMIT: usize = 2 << 20;

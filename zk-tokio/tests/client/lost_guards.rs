@@ -1,13 +1,19 @@
 //! When the node of a lost guard is deleted: a table of programs, and what an outage does to each.
 //!
-//! The only server is down for 8 s, so the holder's guard is lost and all sessions survive. The
-//! holder's job takes 60 s, and another process waits.
-//! `docs/decisions/0019-when-a-lost-guards-node-is-deleted.md` gives the rule, and explains why
-//! some programs overlap or hang.
+//! A holder runs a job of 60 s, while another process waits for its lock. The only server goes down
+//! for 8 s. A guard is *lost* after at most 7.5 s without a reply (three quarters of the 10 s
+//! session timeout). But the session survives this outage, and so does the guard's node.
 //!
-//! In short, the client deletes the node in three cases: the guard is dropped, `lost()` returns, or
-//! the client acquires the same path after the guard has *reported* its loss, for example through
-//! `status()`.
+//! The client cannot see whether the holder is still working. If it deletes the node, two holders
+//! may overlap. If it keeps the node, all contenders may hang. It deletes the node in three cases:
+//!
+//! * the guard is dropped;
+//! * `lost()` returns;
+//! * the client acquires the same path after the guard has *reported* its loss, for example through
+//!   `status()`.
+//!
+//! No rule suits every program, so some rows expect an overlap or a hang.
+//! `docs/decisions/0019-when-a-lost-guards-node-is-deleted.md` weighs the alternatives.
 
 use std::{cell::Cell, future::pending, rc::Rc, time::Duration};
 
@@ -71,7 +77,7 @@ enum Recipe {
     QueueItem,
 }
 
-/// How the holder notices its loss. A holder of several guards checks only one.
+/// How the holder notices its loss. Of several guards, it learns of the loss from only one.
 #[derive(Clone, Copy, Debug)]
 enum Detection {
     NeverChecks,
@@ -90,7 +96,9 @@ enum Detection {
     AwaitsInDoubtDeadline,
     /// It waits for the client's `State::PresumedLost`, and never asks the guard.
     AwaitsClientState,
-    TransactionFails,
+    /// It sends a transaction through the guard every 3 s, until one fails.
+    AwaitsTransactionError,
+    /// As `AwaitsTransactionError`, but it stops when one takes 7 s, which is within the outage.
     TransactionTimesOut,
 }
 
@@ -127,7 +135,7 @@ enum Outcome {
 }
 
 const EXPECTED_OUTCOMES: &[(Program, Outcome)] = &[
-    // A holder that never checks its guard keeps its node, whatever its client does.
+    // Until a holder checks its guard, it keeps its node, whatever its client does.
     (program(Mutex, NeverChecks, FinishJob), HandsOver),
     (program(Mutex, NeverChecks, FinishJob).while_other_tasks_acquire(Try), HandsOver),
     (program(Mutex, NeverChecks, FinishJob).while_other_tasks_acquire(Timed), HandsOver),
@@ -136,12 +144,13 @@ const EXPECTED_OUTCOMES: &[(Program, Outcome)] = &[
     (program(OneOfThreeLeases, NeverChecks, FinishJob).while_other_tasks_acquire(Wait), HandsOver),
     (program(Reader, NeverChecks, FinishJob).while_other_tasks_acquire(Wait), HandsOver),
     // A transaction waits through the outage and succeeds, so this holder finishes its job.
-    (program(Mutex, TransactionFails, Acquire(Wait)), HandsOver),
+    (program(Mutex, AwaitsTransactionError, Acquire(Wait)), HandsOver),
     // A guard that only reports its loss deletes nothing.
     (program(Mutex, PollsStatus, FinishJob), HandsOver),
     (program(Mutex, AwaitsChanged, FinishJob), HandsOver),
     (program(QueueItem, PollsStatus, FinishJob), HandsOver),
-    // The holder keeps working after it has given up its node.
+    // The holder learns of the loss but keeps working, while another task's acquire or its own call
+    // of `lost()` deletes the node.
     (program(Mutex, PollsStatus, FinishJob).while_other_tasks_acquire(Try), Overlap),
     (program(Mutex, PollsStatus, FinishJob).while_other_tasks_acquire(Wait), Overlap),
     (program(Mutex, AwaitsChanged, FinishJob).while_other_tasks_acquire(Wait), Overlap),
@@ -167,13 +176,17 @@ const EXPECTED_OUTCOMES: &[(Program, Outcome)] = &[
     (program(Multi, AwaitsLostOfOneLock, Acquire(Wait)), HandsOver),
     (program(Multi, PollsValidUntil, Acquire(Wait)), HandsOver),
     (program(Multi, PollsStatus, Acquire(Wait)), HandsOver),
-    // The holder has stopped, but keeps a guard that it has not given up.
+    // The holder has stopped, but neither drops its guard nor acquires again.
     (program(Mutex, PollsStatus, KeepGuard), Hang),
+    // `take` names no item, so it does not count as acquiring the same path.
     (program(QueueItem, PollsStatus, Acquire(Wait)), Hang),
+    // These holders stop before the guard has reported a loss. So the old node stays, and their new
+    // acquire waits behind it.
     (program(Mutex, AwaitsClientState, Acquire(Wait)), Hang),
     (program(Mutex, StopsWhenInDoubt, Acquire(Wait)), Hang),
     (program(Mutex, AwaitsInDoubtDeadline, Acquire(Wait)), Hang),
     (program(Mutex, TransactionTimesOut, Acquire(Wait)), Hang),
+    // Only the first guard reports its loss. The second comes from another call, so its node stays.
     (program(TwoLocks, AwaitsLost, Acquire(Wait)), Hang),
 ];
 
@@ -407,7 +420,7 @@ impl Guard {
                 let mut states = client.states();
                 while states.next().await != Some(State::PresumedLost) {}
             }
-            TransactionFails => {
+            AwaitsTransactionError => {
                 while self.lock().transaction().await.is_ok() {
                     sleep(3 * SECOND).await;
                 }

@@ -50,6 +50,7 @@ impl WritePlan<'_> {
         if self.has_acl_of_kafka {
             self.protect_private_nodes(parents)?;
         }
+        // Rule 2. If the settings have no default ACL, this leaves `None` for the later rules.
         for write in self.writes.iter_mut().filter(|write| is_new_without_acl(write)) {
             write.acl.clone_from(&self.default_acl);
         }
@@ -61,7 +62,8 @@ impl WritePlan<'_> {
         Ok(())
     }
 
-    /// Warns about the first new node that stays open although the source protects its parent.
+    /// Rule 4: warns about the first new node that stays open although the source protects its
+    /// parent.
     fn warn_of_open_children(&self) {
         let is_protected = |parent: &&NodeWrite| parent.acl.as_ref().is_some_and(|acl| !grants_anyone(acl, Perms::ALL));
         let open_nodes = self.writes.iter().filter(|write| is_new_without_acl(write));
@@ -72,7 +74,8 @@ impl WritePlan<'_> {
         }
     }
 
-    /// Restricts private new nodes to their creator. Kafka's default ACL lets all clients read.
+    /// Rule 1: restricts private new nodes to their creator. Kafka's default ACL lets all clients
+    /// read.
     fn protect_private_nodes(&mut self, parents: &ChangesByParent) -> Result<(), Failure> {
         let new_paths = self.writes.iter().filter(|write| write.is_create()).map(|write| &*write.path);
         // The topmost new nodes: those whose parents exist already.
@@ -90,7 +93,7 @@ impl WritePlan<'_> {
         Ok(())
     }
 
-    /// Passes the ACLs of existing parents down to new nodes that have none.
+    /// Rule 3: passes the ACLs of existing parents down to new nodes that have none.
     fn inherit_acls(&mut self, parents: &ChangesByParent) -> Result<(), Failure> {
         let mut inheritable = self.read_inheritable_acls()?;
         // Parents come before their children, so one pass reaches all levels.

@@ -219,6 +219,7 @@ fn a_write_by_one_thread_wakes_the_watcher_in_another() {
             let (_, _, mut watcher) = wait(client.get_data("/shared").watch()).unwrap();
             let other = client.clone();
             let writer = thread::spawn(move || wait(other.set_data("/shared", b"")).map(|_| ()));
+            // The watcher keeps the session open.
             drop(client);
             assert_eq!(wait(watcher.changed()).unwrap().kind, WatchedEventKind::NodeDataChanged);
             writer.join().unwrap().unwrap();
@@ -232,6 +233,7 @@ fn no_caller_waits_for_ever_after_a_lost_connection() {
         let mut config = Config::new("zk:2181".parse().unwrap());
         // Time stands still, so a back-off would never end.
         config.backoff.initial = Duration::ZERO;
+        // The server disconnects once, instead of answering the third request.
         run(Builder::from_config(config), ServerOptions { hangs_up_after: Some(3) }, |client| {
             in_threads(client, 3, |client, path| {
                 assert_eq!(wait(client.get_data(path).resend()).unwrap().0, path);
@@ -259,7 +261,7 @@ fn background_tasks_finish_before_the_session_closes() {
                     if path == "/b" {
                         start.wait().await;
                     }
-                    // A panic in here would only end this background task.
+                    // Count successes, because a failed assertion would only end this task.
                     if client.get_data(path).await.is_ok_and(|(data, _)| data == path) {
                         task_done.fetch_add(1, Ordering::Relaxed);
                     }
@@ -275,7 +277,7 @@ fn background_tasks_finish_before_the_session_closes() {
 
 #[cfg(zk_broken)]
 #[test]
-fn the_scenarios_find_a_driver_that_sleeps_over_a_request() {
+fn the_scenarios_find_a_driver_that_sleeps_despite_a_request() {
     assert_bug_is_found(
         "lets the driver sleep despite a request made during its poll",
         each_caller_gets_the_reply_to_its_own_request,

@@ -106,7 +106,8 @@ struct OwnMembers(Mutex<Vec<OwnMember>>);
 #[derive(Clone, Debug)]
 struct OwnMember {
     id: String,
-    /// The name of the member's node. A UUID in it is final only once there is a session.
+    /// The name of the member's node. Some layouts put a UUID in it, which depends on the session
+    /// id. Such a name is provisional until there is a session.
     name: ProvisionalName,
     /// Reads the state and data of the member's node.
     observer: KeptObserver,
@@ -122,7 +123,7 @@ impl OwnMembers {
 
     /// Starts keeping `node`, and records the membership. Returns `None` if a membership already
     /// has this name. The server cannot detect that duplicate: both memberships share a session, so
-    /// each would take the node for its own.
+    /// each would treat the node as its own.
     fn add(&self, id: &str, name: &ProvisionalName, node: KeptNode) -> Option<Kept> {
         // One lock covers the check and the insertion, because two threads may join at the same
         // time.
@@ -131,6 +132,7 @@ impl OwnMembers {
         if is_taken {
             return None;
         }
+        // `named` updates the node's path once the name is final.
         let kept = node.named(name).keep();
         all.push(OwnMember { id: id.to_string(), name: name.clone(), observer: kept.observer() });
         Some(kept)

@@ -138,7 +138,7 @@ async fn acquire_repeatedly(client: &Client, lock: &Lock, partition: &Arc<str>, 
         first! {
             _ = released.ended() => {},
             _ = status.until_unassigned(partition) => {
-                // A partition that the caller has not taken yet can be released without asking.
+                // This releases the partition if the caller has not taken it yet.
                 status.withdraw(partition);
                 released.ended().await;
             },

@@ -35,8 +35,8 @@ pub(crate) enum NodeToDelete {
     /// so the client searches for the node. For example, that of a cancelled acquire.
     ByUniquePrefix { parent: String, prefix: String },
     /// As `ByUniquePrefix`, but other callers of this client use the same `prefix`, followed by a
-    /// sequence number. Each of them reserves its node, so any unreserved node may be deleted. For
-    /// example, that of a lock with a `node_prefix`.
+    /// sequence number. Each of them reserves its node, so any unreserved node of this session may
+    /// be deleted. For example, that of a lock with a `node_prefix`.
     ByCommonPrefix { parent: String, prefix: String },
     /// Recognized by the zxid that created it, because a later node may have the same path. Even a
     /// sequential name can return: if the parent is deleted and created again, its numbers restart.
@@ -74,6 +74,7 @@ impl NodeToDelete {
     async fn prepare_delete(&mut self, client: &Client, session: SessionId) -> Result<Option<String>, Error> {
         match self {
             Self::AtPath { path } => Ok(Some(path.clone())),
+            // A retry can simply search again, because no other node has this prefix.
             Self::ByUniquePrefix { parent, prefix } => find_by_prefix(client, session, parent, prefix).await,
             Self::ByZxid { path, reservation, late_writes } => {
                 let is_there = wait_until_deletable(client, session, path, reservation.created(), *late_writes).await?;
@@ -94,8 +95,8 @@ impl NodeToDelete {
                 let Some(created) = find_by_token(client, session, path, token).await? else { return Ok(None) };
                 let path = path.clone();
                 // The search has just compared the token, so delete the node at once. A retry
-                // continues as `ByZxid`. If the node cannot be reserved, it compares the token
-                // again.
+                // continues as `ByZxid`, or compares the token again if another task has reserved
+                // the node.
                 if let Some(reservation) = NodeReservation::new(client, session, created) {
                     *self = Self::by_zxid(client, path.clone(), reservation);
                 }
@@ -132,8 +133,9 @@ impl Removable for NodeToDelete {
 /// still there: it belongs to `session`, and has the creation zxid `created`.
 ///
 /// There is a wait only if a stalled server may still deliver an earlier write
-/// [late](super::lost_write). During the wait, a late delete can hit only this node. Without
-/// the wait, it could hit the next node at this path, such as another client's lock.
+/// [late](super::lost_write). As long as this node occupies the path, a late delete can hit only
+/// this node. Deleting it earlier would free the path, and the late delete could then hit the next
+/// node there, such as another client's lock.
 pub(crate) fn wait_until_deletable<'a>(
     client: &'a Client,
     session: SessionId,

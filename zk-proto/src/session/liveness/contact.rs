@@ -109,9 +109,9 @@ impl Contact {
                 if message == Message::PeriodicSync && matches!(error, ErrorCode::ThrottledOp) {
                     self.proof = ProofRule::Throttled;
                 }
-                // The throttled reply itself still counts. Any reply between two periodic `sync`s
-                // may come from a server that is cut off, and the lock holder's deadline has a
-                // safety margin for that.
+                // The throttled reply itself still counts. A server can be cut off unnoticed
+                // between two periodic `sync`s anyway, and the lock holder's deadline has a safety
+                // margin for that.
                 true
             }
             ProofRule::Throttled => {
@@ -181,7 +181,7 @@ impl Contact {
     }
 }
 
-/// Sending: heartbeats and the periodic `sync`.
+/// Sending: heartbeats (pings) and the periodic `sync`.
 impl Contact {
     /// Records that requests were sent, which postpones the next heartbeat. With ClickHouse Keeper
     /// it does not: reads do not count there, so heartbeats keep a fixed interval.

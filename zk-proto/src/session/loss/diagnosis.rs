@@ -27,13 +27,14 @@ pub(super) fn diagnose(facts: &[Fact], lost: &LostLink, end: Option<End>, until:
     if end == Some(End::Rejected) {
         return Verdict::certain(LossCause::Restored);
     }
-    // Count only an expiry that a server has reported, not one due to `give_up_after`.
     let unknown_to = SessionUnknownTo::new(facts, lost);
+    // The client can also declare the session expired by itself (`Config::give_up_after`). Count
+    // only an expiry that a server has reported.
     let is_expired = end == Some(End::Expired) && (unknown_to.last_server || unknown_to.other_server);
     let has_reconnected = end.is_none() && lost.is_outage_over;
 
-    // A server that is behind the session suggests a restored ensemble. But if a handshake was
-    // answered in the end, that server was only lagging.
+    // A server that is behind the session suggests a restored ensemble. But a reconnect or a
+    // reported expiry shows that some server has accepted the session's zxid, so it was only a lag.
     let is_server_behind = last_probe(facts).is_some_and(|probe| probe.status == ServerStatus::Behind);
     if is_server_behind && !is_expired && !has_reconnected {
         return Verdict::likely(LossCause::Restored);
@@ -51,8 +52,10 @@ pub(super) fn diagnose(facts: &[Fact], lost: &LostLink, end: Option<End>, until:
 
 /// Explains why servers did not know the session although its timeout had not passed.
 fn cause_of_early_expiry(unknown_to: &SessionUnknownTo, lost: &LostLink) -> LossCause {
-    // If the client left on purpose, the same host name may since have led to another server.
-    let may_be_other_server = lost.reason == DisconnectReason::Left && !unknown_to.other_server;
+    // If the session's own server no longer knows it, the session was ended there. But servers are
+    // compared by name. If the client left on purpose, that name may now lead to another server.
+    let no_other_name_refused = !unknown_to.other_server;
+    let may_be_other_server = lost.reason == DisconnectReason::Left && no_other_name_refused;
     if unknown_to.last_server && !may_be_other_server {
         return LossCause::EndedByServer;
     }
@@ -98,6 +101,7 @@ impl Silence {
     fn blame_stalled_program(&self) -> Option<Verdict> {
         let late = self.late;
         let is_cause = late >= self.heartbeat_interval() && late >= self.remote();
+        // Certainty needs a clear lead over the other possible cause.
         let is_certain = self.remote() <= late / 2;
         is_cause.then_some(Verdict { cause: LossCause::ProgramStalled { late }, is_certain })
     }
@@ -126,6 +130,7 @@ pub(in crate::session) fn is_program_stalled(late: Duration, silence: Duration, 
 
 /// Which servers have said that they do not know the session.
 struct SessionUnknownTo {
+    /// The server of the lost connection, or one with the same name and port.
     last_server: bool,
     other_server: bool,
 }

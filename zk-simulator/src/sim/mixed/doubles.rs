@@ -34,7 +34,8 @@ impl Request for UnsupportedRequest {
     }
 }
 
-/// The behaviour of a SASL mechanism with a server that does not support SASL.
+/// The behaviour of a SASL mechanism with a server that does not support SASL. Such a server
+/// answers with success and a null token.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Sasl {
     /// Ignores the server's answer.
@@ -43,7 +44,7 @@ pub(super) enum Sasl {
     ByApplication,
     /// As `OneWay`, but the mechanism takes a while to make the token.
     Slow,
-    /// Requires an answer.
+    /// Expects a further challenge, which this server never sends.
     Strict,
     /// Fails permanently.
     Fails,

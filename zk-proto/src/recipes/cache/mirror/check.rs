@@ -1,7 +1,8 @@
 //! Repairs a cache's copy of the nodes, the [`Mirror`], after a missed watch event.
 //!
-//! Servers can withhold events, so the cache [polls](crate::recipes::cache::periodic_check) each
-//! node with `exists`, and reads it again if the `Stat` differs.
+//! A server sends no event for a node that the client may not read at that moment. So the cache
+//! [polls](crate::recipes::cache::periodic_check) each node with `exists`, and reads it again if
+//! the `Stat` differs.
 
 use std::sync::Arc;
 
@@ -9,11 +10,13 @@ use super::{Mirror, reads::ReadKind};
 use crate::{client::Error, code::ErrorCode, record::Stat};
 
 impl Mirror {
+    /// Returns the node to poll after `last`.
     pub(in crate::recipes::cache) fn path_after(&self, last: &str) -> Option<Arc<str>> {
         self.nodes.paths_after(last).next().cloned()
     }
 
-    /// Only queues reads. The reply itself changes no node, because it may be older than the cache.
+    /// Compares a reply to `exists` with the cache, and queues reads if they differ. The reply
+    /// itself changes no node, because it may be older than the cache.
     pub(in crate::recipes::cache) fn handle_periodic_check(
         &mut self,
         path: &Arc<str>,
@@ -25,11 +28,11 @@ impl Mirror {
         }
         match reply {
             Ok(Some(stat)) => self.reread_if_outdated(path, stat),
-            // The node was deleted.
+            // The node seems to be deleted. A read confirms that.
             Ok(None) if self.contains(path) => self.queue_read(path, ReadKind::Node),
             // The node has become unreadable. A read records that error.
             Err(Error::Server(ErrorCode::NoAuth)) => self.queue_read(path, ReadKind::Node),
-            // The next periodic check asks again.
+            // The cache agrees that the node is missing, or the check failed and will be repeated.
             Ok(None) | Err(_) => {}
         }
     }
@@ -40,14 +43,16 @@ impl Mirror {
             return self.queue_read(path, ReadKind::Node);
         };
         let is_node_outdated = if self.scope.is_hidden_root(path) {
-            // The data of this root is not cached, but its ACL decides who may list its children.
+            // Callers do not see this root, as in a `ChildrenCache`. Only its ACL matters, which
+            // decides who may list its children.
             stat.aversion != stored.acl_version
         } else {
             !stored.matches_stat(stat)
         };
-        // A resync, as after a reconnect, rereads the tree. Skip lists that it has yet to check.
-        let is_list_loaded = stored.list.checked_in_resync == self.pending_reads.resync_id();
-        let is_list_outdated = is_list_loaded && !stored.list.is_current_for(stat);
+        // After a reconnect, a *resync* compares the whole tree with the server. If the latest one
+        // has not reached this node's child list yet, leave the list to it.
+        let is_list_resynced = stored.list.checked_in_resync == self.pending_reads.resync_id();
+        let is_list_outdated = is_list_resynced && !stored.list.is_current_for(stat);
 
         if is_list_outdated && self.scope.includes_children_of(path) {
             stored.list.reset(stat);

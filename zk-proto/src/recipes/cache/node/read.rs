@@ -11,22 +11,24 @@ use crate::{
     record::Stat,
 };
 
-/// The result of a read, with the watch that it has set.
+/// The result of a read, with the watch that it has set. Servers can withhold events, so a
+/// [`CheckedWatcher`] also polls the node and compares it with the `Stat` of this read.
 pub(super) enum NodeRead {
     Node(NodeState, CheckedWatcher),
     /// The client may not read the node, but may watch it.
     Denied(Error, CheckedWatcher),
 }
 
-/// `cached` is the state before a reconnect. If its data is larger than an extra request, an
-/// `exists` first checks whether it is still current.
+/// Reads and watches the node. `cached` is its state before a reconnect.
+///
+/// If the cached data is still current, an `exists` can confirm that and save the download. This
+/// pays off only if the data is larger than the traffic of that `exists`, `REQUEST_BYTES`.
 pub(super) async fn read(client: &Client, path: &str, cached: Option<NodeState>) -> Result<NodeRead, Error> {
-    // Keeps the node watched until the loop below has set its own watch.
+    // If the data turns out to be stale, this keeps the node watched until the loop has read it.
     let _exists_watcher = match cached {
         Some(NodeState::Present { data, stat: known }) if data.len() > REQUEST_BYTES => {
             let (stat, watcher) = client.exists(path).watch().await?;
-            let is_same = |stat: &Stat| Revision::of(stat) == Revision::of(&known) && stat.aversion == known.aversion;
-            if let Some(stat) = stat.filter(is_same) {
+            if let Some(stat) = stat.filter(|stat| is_unchanged(stat, &known)) {
                 let watcher = CheckedWatcher::of_cached(client, path, Some(stat), watcher);
                 return Ok(NodeRead::Node(NodeState::Present { data, stat }, watcher));
             }
@@ -35,6 +37,7 @@ pub(super) async fn read(client: &Client, path: &str, cached: Option<NodeState>)
         Some(_) | None => None,
     };
     loop {
+        // `watch_copied` also copies the data, so that the cache does not pin the read buffer.
         let denial = match client.get_data(path).watch_copied().await {
             Ok((data, stat, watcher)) => {
                 let watcher = CheckedWatcher::of_cached(client, path, Some(stat), watcher);
@@ -54,4 +57,9 @@ pub(super) async fn read(client: &Client, path: &str, cached: Option<NodeState>)
             (Some(_), None) => {}
         }
     }
+}
+
+/// Compares the data's revision and the ACL's version, because a new ACL may deny the read.
+fn is_unchanged(stat: &Stat, known: &Stat) -> bool {
+    Revision::of(stat) == Revision::of(known) && stat.aversion == known.aversion
 }

@@ -41,13 +41,14 @@ pub(super) enum KnownPath {
 }
 
 impl StepContext {
-    /// Deletes the node if it is this client's: an ephemeral node only if this session owns it.
+    /// Deletes the kept node at `self.path`. An ephemeral node must belong to this session.
+    /// Persistent nodes have no owner, so any persistent node at the path counts.
     ///
     /// # Errors
     ///
     /// Returns the server's errors; the end of the session is not an error. After an error, the
     /// client keeps trying to delete an ephemeral node in the background. A persistent node stays,
-    /// because any client may rely on it later.
+    /// because another client may be using it by the time a retry succeeds.
     pub(super) async fn remove(self, known_path: KnownPath) -> Result<(), Error> {
         if !self.spec.mode.is_ephemeral() {
             return self.remove_persistent().await;
@@ -73,6 +74,7 @@ impl StepContext {
         let has_lost_create = lost_creates.oldest_tracker().is_some();
         let has_waited = has_lost_create && tracker.wait_out_stall(client).await;
         if !has_waited {
+            // No create can arrive late, so the result above is final.
             return Ok(());
         }
         // A lost create may have been applied during the wait. Its data identifies the node.
@@ -87,8 +89,8 @@ impl StepContext {
     /// would bring the node back, and a late delete would remove the next node at this path.
     async fn delete_if_owned(&self, tracker: LateWriteTracker) -> Result<(), Error> {
         let owner = if self.spec.mode.is_ephemeral() { self.session } else { NO_OWNER };
-        // This sees the effect of earlier requests: they are either ahead of the `sync`, or went
-        // over a connection that the session has left.
+        // The `sync` makes this read show all earlier writes, except those that a stalled server
+        // delivers late. `wait_to_delete` waits for those, and then calls `find` again.
         let find = || async {
             let stat = exists_after_sync_once(&self.client, self.session, &self.path).await?;
             Ok(stat.filter(|stat| stat.ephemeral_owner == owner))

@@ -9,6 +9,9 @@
 //! | the server is not a preferred one | `LastZxid` | [`search`] for a preferred one |
 //! | a server keeps closing connections | `IsServing` | report its [`status`] |
 //! | all servers keep closing them | `LastZxid` | detect [`servers_behind`] the session |
+//!
+//! A server closes a handshake without a response if it has no leader, or if it is *behind*: its
+//! last zxid is older than the session's. Only a probe tells these apart.
 
 mod search;
 mod servers_behind;
@@ -94,6 +97,7 @@ impl Probe {
     /// Decodes the answer. Returns `None` while it is incomplete.
     pub(crate) fn parse_answer(&self, input: &[u8]) -> Option<Answer> {
         match self.question {
+            // The answer is `rw` or `ro`.
             Question::IsReadOnly => match input {
                 [] | [b'r'] => None,
                 [b'r', b'w', ..] => Some(Answer::Writable),
@@ -110,7 +114,8 @@ impl Probe {
         }
     }
 
-    /// Returns the result of a probe whose connection has closed early.
+    /// Returns the result of a probe whose connection has closed early. For `IsServing`, that is
+    /// informative: it rules out a missing leader, because such a server would have answered.
     pub(crate) fn answer_on_close(&self) -> Answer {
         if self.question == Question::IsServing && self.stage != Stage::Dialing {
             Answer::ServerStatus(ServerStatus::Closed)
@@ -155,15 +160,20 @@ impl<T, W: Clone> Session<T, W> {
         let is_connected = matches!(self.phase, Phase::Ready(_));
         let seeks_preferred = matches!(&self.phase, Phase::Ready(ready) if ready.preferred_search.is_some());
         match answer {
+            // The search for a writable server has found one.
             Answer::Writable => self.move_to_probed(&probe.server),
+            // This server would refuse the session. If all of them are behind, the session ends.
             Answer::Serving(zxid) if zxid < self.last_zxid => self.note_server_behind(probe.server),
+            // A preferred server is available and up to date.
             Answer::Serving(_) if seeks_preferred => self.move_to_probed(&probe.server),
-            // This server is not known to be behind, so count closed handshakes anew.
+            // A run of closed handshakes suggested that all servers are behind. This answer does
+            // not confirm it, so forget that run.
             Answer::Serving(_) | Answer::Inconclusive if !is_connected => self.closed_handshakes = None,
             Answer::Serving(_) | Answer::Inconclusive | Answer::ServerStatus(_) => {}
         }
     }
 
+    /// Returns the number of dials in a round, which tries each server once.
     fn round_len(&self) -> u32 {
         u32::try_from(self.rotation.len()).unwrap_or(u32::MAX).max(1)
     }

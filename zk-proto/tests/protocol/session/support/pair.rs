@@ -1,9 +1,10 @@
 //! The test harness, in which the test plays both the application and the server.
 //!
-//! It makes the same calls on two sessions with the same configuration and seed. One gets its input
-//! whole, and the other one byte for each read. All outputs must be equal. So each test also shows
-//! that the size of the pieces does not matter, and that the same calls give the same outputs.
-//! After each call of `handle_timeout`, the harness checks that the next deadline is in the future.
+//! It makes the same calls on two sessions with the same configuration and seed. The first gets its
+//! input whole, and the second gets it byte by byte. All outputs must be equal. So each test also
+//! shows that the size of the pieces does not matter, and that the same calls give the same
+//! outputs. After each call of `handle_timeout`, the harness checks that the next deadline is in
+//! the future.
 //!
 //! A *link* is one connection to a server. The *wanted* link is the one that `Session::wants`
 //! currently asks its driver to keep open.
@@ -264,14 +265,14 @@ impl<T: Clone + Debug, W: Clone + Debug> Harness<T, W> {
 
     pub(crate) fn deliver_on(&mut self, link: LinkId, bytes: &[u8]) {
         let now = self.now;
-        let wire = self.links.entry(link).or_default();
-        wire.whole_input.extend_from_slice(bytes);
-        self.whole.handle_input(link, &mut wire.whole_input, now);
+        let buffers = self.links.entry(link).or_default();
+        buffers.whole_input.extend_from_slice(bytes);
+        self.whole.handle_input(link, &mut buffers.whole_input, now);
         // An empty read also gives the session a chance to take left-over frames.
         let pieces = if bytes.is_empty() { vec![bytes] } else { bytes.chunks(1).collect() };
-        for byte in pieces {
-            wire.bytewise_input.extend_from_slice(byte);
-            self.bytewise.handle_input(link, &mut wire.bytewise_input, now);
+        for piece in pieces {
+            buffers.bytewise_input.extend_from_slice(piece);
+            self.bytewise.handle_input(link, &mut buffers.bytewise_input, now);
         }
         self.assert_same_state();
         self.run_timers();
@@ -279,7 +280,7 @@ impl<T: Clone + Debug, W: Clone + Debug> Harness<T, W> {
 
     /// Returns how many received bytes the session has not taken.
     pub(crate) fn unread_bytes(&self) -> usize {
-        self.links.get(&self.link_id()).map_or(0, |wire| wire.whole_input.len())
+        self.links.get(&self.link_id()).map_or(0, |buffers| buffers.whole_input.len())
     }
 
     /// Takes all output of the session for the wanted link.
@@ -409,6 +410,7 @@ impl<T: Clone + Debug, W: Clone + Debug> Harness<T, W> {
     /// Lets the next dial fail, and completes the handshake of the one after it.
     pub(crate) fn connect_after_failed_dial(&mut self) {
         self.wait_for_dial();
+        // The link is not open yet, so the disconnect in `reconnect` is a failed dial.
         self.reconnect();
     }
 
@@ -494,8 +496,8 @@ fn format_event<T: Debug, W: Debug>(event: &Event<T, W>) -> String {
         Event::Watch { watch, event } => format!("{}: {:?} {}", format_tag(watch), event.kind, event.path),
         Event::State(State::Connected { resumed, read_only, .. }) => {
             let which = if *resumed { "resumed" } else { "new" };
-            let only = if *read_only { " read-only" } else { "" };
-            format!("Connected {which}{only}")
+            let mode = if *read_only { " read-only" } else { "" };
+            format!("Connected {which}{mode}")
         }
         Event::State(State::Suspended { cause, .. }) => format!("Suspended({cause:?})"),
         Event::State(state) => format!("{state:?}"),

@@ -3,8 +3,9 @@
 //!
 //! Through a [`Pair`], each test plays both the application and the server of a session. Each
 //! request is tagged with a character, and `take_events` reports its result as `<tag>: <result>`. A
-//! watch is tagged with a string, which prefixes its events. A *link* is one connection to a
-//! server. The session timeout is 30 s unless a test sets another.
+//! watch is tagged with a string, which prefixes its events; `register_watch` uses `w`. The session
+//! does not decode these replies, so `stat_body()` can answer any request. A *link* is one
+//! connection to a server. The session timeout is 30 s unless a test sets another.
 //!
 //! A busy server refuses setWatches with `ThrottledOp`. Those watches are *deferred*: the session
 //! sends them again after a back-off.
@@ -32,6 +33,7 @@ fn all_five_kinds_are_set_again_each_in_its_list() {
     assert_eq!((sent.op, sent.xid), (OpCode::SetWatches2, SET_WATCHES_XID));
     assert_eq!(sent.relative_zxid(), seen);
     let paths = sent.watch_paths();
+    // To the server, an `exists` watch on an existing node is a data watch.
     assert_eq!(paths.data, ["/data", "/is-there"]);
     assert_eq!(paths.exist, ["/is-missing"]);
     assert_eq!(paths.child, ["/child"]);
@@ -40,7 +42,7 @@ fn all_five_kinds_are_set_again_each_in_its_list() {
 }
 
 #[test]
-fn two_watches_on_one_node_are_set_once() {
+fn several_watches_on_one_node_are_set_once() {
     let mut pair = Pair::connected();
     register_watch(&mut pair, &GetData::new("/a"));
     register_watch(&mut pair, &GetData::new("/a"));
@@ -51,6 +53,8 @@ fn two_watches_on_one_node_are_set_once() {
 
 #[test]
 fn watches_are_set_again_over_and_over_and_in_a_new_session_too() {
+    // A session that a read-only server has created is local to that server. The next server gives
+    // the client a new session id. That is not an expiry, so the watches carry over.
     let mut pair = Pair::after_handshake(config_with(|config| config.read_only = true), &Handshake::read_only());
     pair.take_events();
     register_watch(&mut pair, &GetData::new("/a"));
@@ -70,6 +74,7 @@ fn requests_wait_for_credentials_and_watches() {
     pair.flush();
     pair.deliver(&reply(AUTH_XID, 0, ErrorCode::Ok, &[]));
     pair.take_events();
+    // Discard the first link's auth request, which was answered above.
     assert_eq!(pair.take_ops(), [OpCode::Auth]);
     register_watch(&mut pair, &GetData::new("/w"));
     pair.disconnect();
@@ -96,6 +101,7 @@ fn requests_wait_until_the_last_of_many_frames_of_watches_is_out() {
     let ops = pair.take_ops();
 
     let [replay @ .., OpCode::GetData] = &ops[..] else { panic!("{ops:?}") };
+    // Nine paths need several frames of 64 bytes. The exact count does not matter.
     assert!(replay.len() >= 4 && replay.iter().all(|op| *op == OpCode::SetWatches), "{ops:?}");
 }
 
@@ -109,6 +115,7 @@ fn a_server_that_is_too_busy_to_set_watches_is_asked_again_after_a_pause() {
     pair.take_events();
     let first = pair.take_requests();
     assert!(first.len() > 2);
+    // The server accepts only the second frame. All others must be resent unchanged.
     pair.refuse(&first[0], ErrorCode::ThrottledOp);
     pair.answer(&first[1], &[]);
     first[2..].iter().for_each(|request| pair.refuse(request, ErrorCode::ThrottledOp));
@@ -137,6 +144,7 @@ fn persistent_watches_get_a_resync_each_time_that_a_server_is_too_busy_to_set_th
     for _ in 0..3 {
         let sent = pair.expect_request(OpCode::SetWatches2);
         pair.refuse(&sent, ErrorCode::ThrottledOp);
+        // The watch misses all changes until the resend.
         assert_eq!(pair.take_events(), ["w: Resync /a"]);
         pair.advance(BACK_OFF);
     }
@@ -152,19 +160,24 @@ fn a_watch_that_relies_on_a_deferred_persistent_one_catches_up() {
     register_watch(&mut pair, &persistent("/b"));
     pair.reconnect();
     pair.take_events();
-    // This read sets no watch on the server, because the persistent watch on `/a` covers it. When
-    // that one is deferred, a second setWatches has to catch changes since the read.
+    // This read sets no watch on the server: it gets its event through the persistent watch on
+    // `/a`. If that one is deferred, nothing watches `/a` during the back-off.
     pair.watch(&Exists::new("/a"), 'a', "once");
     let sent = pair.take_requests();
-    pair.refuse(&sent[0], ErrorCode::ThrottledOp);
+    let set_watches = &sent[0];
+    let exists = &sent[1];
+    pair.refuse(set_watches, ErrorCode::ThrottledOp);
     pair.take_events();
-    pair.refuse(&sent[1], ErrorCode::NoNode);
+    pair.refuse(exists, ErrorCode::NoNode);
 
     pair.advance(BACK_OFF);
 
     let lists: Vec<_> = pair.take_requests().iter().map(|request| request.watch_paths()).collect();
     assert_eq!(lists.len(), 2);
+    // First comes the throttled frame, unchanged.
     assert_eq!(lists[0], WatchPaths { persistent: vec!["/a".into(), "/b".into()], ..WatchPaths::default() });
+    // Then all watches of `/a` are replayed. The `exist` entry fires if `/a` was created meanwhile.
+    // Before 3.9 it would replace the persistent watch, so that one is listed again too.
     assert_eq!(
         lists[1],
         WatchPaths { exist: vec!["/a".into()], persistent: vec!["/a".into()], ..WatchPaths::default() }
@@ -181,6 +194,7 @@ fn deferred_watches_are_set_once_on_another_link() {
     pair.reconnect();
 
     assert_eq!(pair.take_ops(), [OpCode::SetWatches]);
+    // The back-off of the old link must not cause a second replay.
     pair.advance(Duration::from_secs(1));
     assert_eq!(pair.take_ops(), []);
 }
@@ -192,6 +206,7 @@ fn catch_up_events_precede_the_reply_and_use_up_watches() {
     pair.reconnect();
     let sent = pair.take_request();
 
+    // The node changed during the disconnect. A zxid of -1 means that the event has none.
     pair.deliver(&event_frame(EventType::NodeDataChanged, "/a", -1));
     pair.answer(&sent, &[]);
 
@@ -215,6 +230,7 @@ fn every_persistent_watch_gets_a_resync_after_a_reconnect_before_any_other_event
 
         let reported = ["Suspended(Hangup)", "Connected resumed", "w: Resync /a", "w: Resync /b"];
         assert_eq!(pair.take_events(), reported);
+        // The change is still in the input buffer. An empty read makes the session process it.
         pair.deliver(&[]);
         assert_eq!(pair.take_events(), ["w: NodeDataChanged /b/c"]);
         pair.answer(&set_watches, &[]);
@@ -230,6 +246,7 @@ fn resync_events_that_were_not_fetched_survive_another_lost_link() {
 
     let reported = pair.take_events();
 
+    // One `Resync` after the last reconnect covers both gaps.
     assert_eq!(reported.last().map(String::as_str), Some("w: Resync /a"));
     assert_eq!(reported.iter().filter(|line| line.contains("Resync")).count(), 1);
 }
@@ -242,6 +259,7 @@ fn a_watch_that_is_set_in_the_next_link_is_not_set_twice() {
 
     pair.reconnect();
 
+    // The read was never answered, so there is no watch to replay. The resent read sets it.
     assert_eq!(pair.take_ops(), [OpCode::GetData]);
     assert_eq!(pair.session().watch_count(), 1);
 }
@@ -270,6 +288,7 @@ fn a_server_before_3_6_ends_persistent_watches_and_the_rest_are_replayed() {
     assert_eq!(pair.take_ops(), [OpCode::SetWatches2]);
 
     pair.deliver(&reply(SET_WATCHES_XID, -1, ErrorCode::Unimplemented, &[]));
+    // `Left` means that the client has closed the link itself.
     assert_eq!(pair.take_events(), ["w: Unsupported /persistent", "w: Unsupported /recursive", "Suspended(Left)"]);
     pair.connect(&Handshake::default());
 
@@ -296,14 +315,15 @@ fn watches_that_were_removed_meanwhile_are_not_set_again() {
     assert!(sent.iter().all(|request| request.op == OpCode::SetWatches));
     let set: Vec<_> = sent.iter().flat_map(|request| request.watch_paths().all()).collect();
     assert_eq!(set, paths[..8], "the removed watch is not replayed");
-    // The harness starts at zxid 100, and has answered nine reads.
+    // Checks the setup: the harness starts at zxid 100, and all nine reads were answered.
     assert_eq!(pair.session().last_zxid(), Zxid(109));
 }
 
 #[test]
 fn no_watch_is_left_out_behind_a_path_that_was_removed_during_the_replay() {
     let mut pair = with_one_small_frame_per_transmit();
-    // The second of these does not fit into the first frame.
+    // The second of these does not fit into the first frame, so the replay pauses with this path's
+    // data watch marked as done. Once the path is removed, that mark must not apply to `/next`.
     let removed = [
         pair.watch(&GetData::new("/needs-two-frames"), 'a', "w"),
         pair.watch(&GetChildren::new("/needs-two-frames"), 'b', "w"),
@@ -324,6 +344,8 @@ fn no_watch_is_left_out_behind_a_path_that_was_removed_during_the_replay() {
     assert!(set.iter().any(|paths| paths.data.contains(&"/next".to_owned())), "{set:?}");
 }
 
+/// Before 3.9, a recursive watch replaces a child watch of the same path in the same frame. So the
+/// replay postpones the child watch to a later frame, and must still send it after the removal.
 #[test]
 fn a_child_watch_is_set_again_when_the_recursive_watch_beside_it_is_removed_during_the_replay() {
     // `helping_bytes` is the target size of a transmit, so each transmit has one frame.
@@ -336,6 +358,7 @@ fn a_child_watch_is_set_again_when_the_recursive_watch_beside_it_is_removed_duri
 
     pair.with_session(|session| session.unwatch(recursive));
 
+    // Also collect any requests that the session sends only after these replies.
     let mut sent = pair.take_requests();
     sent.iter().for_each(|request| pair.answer(request, &stat_body()));
     sent.extend(pair.take_requests());

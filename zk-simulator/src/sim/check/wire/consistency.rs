@@ -25,7 +25,8 @@ impl Reply<'_> {
     pub(super) fn check_consistency(&self, body: Decoder) -> Result<(), String> {
         match self.err {
             ErrorCode::Ok => self.check_success(body),
-            // A throttled request has no transaction: the zxid is that of an earlier one.
+            // Other failed writes have a transaction without effect. A throttled request has none,
+            // so its zxid belongs to an earlier request.
             ErrorCode::ThrottledOp => Ok(()),
             _ => self.check_failure(),
         }
@@ -42,7 +43,8 @@ impl Reply<'_> {
         }
     }
 
-    /// Checks that a node that a read has not found was missing, and that a write had no effect.
+    /// Checks that a failed write had no effect, and that a read got `NoNode` only for a missing
+    /// node.
     fn check_failure(&self) -> Result<(), String> {
         let Self { op, path, zxid, err, .. } = *self;
         let is_read = matches!(op, OpCode::GetData | OpCode::Exists | OpCode::GetChildren2 | OpCode::GetAcl);
@@ -78,6 +80,7 @@ impl Reply<'_> {
     fn check_children(&self, response: GetChildren2Response) -> Result<(), String> {
         let Self { op, path, zxid, oracle, .. } = *self;
         self.check_stat(&response.stat)?;
+        // On the wire, both the list and each name can be null.
         let names: Vec<_> = response.children.into_iter().flatten().flatten().collect();
         let prefix = if path == "/" { "" } else { path };
         for name in &names {

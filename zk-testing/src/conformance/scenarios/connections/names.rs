@@ -1,4 +1,7 @@
 //! Conformance scenarios for host names that resolve to several addresses.
+//!
+//! Each client picks at random which address it tries first. Some scenarios therefore run several
+//! clients, so that at least one is likely to begin with the bad address.
 
 use crate::{
     conformance::{
@@ -22,6 +25,7 @@ pub async fn a_name_works_if_one_of_its_addresses_does(context: TestContext) {
     with_timeout(client.connected()).await.unwrap();
     let server = client.server().unwrap();
     assert_eq!(server.to_string(), NAME);
+    // `attempt` counts from 0, and one attempt can try several addresses of a name.
     assert_eq!(server.attempt, 0, "the next address is tried at once");
     with_timeout(client.close()).await;
 }
@@ -36,12 +40,13 @@ pub async fn clients_spread_over_the_addresses_of_a_name(context: TestContext) {
     }
 
     let counts = proxies.each_ref().map(Proxy::connections);
-    // An even spread is 15 each. If all clients tried the same address first, two counts would be
-    // 0.
+    // An even spread is 15 each, and the low bound leaves room for chance. If all clients tried the
+    // same address first, two counts would be 0.
     assert!(counts.iter().all(|count| *count >= 2), "{counts:?}");
 }
 
 pub async fn an_unreachable_address_is_skipped_quickly(context: TestContext) {
+    // A TCP connection to this address neither opens nor fails.
     let black_hole = BlackHole::new();
 
     for _ in 0..4 {
@@ -54,10 +59,11 @@ pub async fn an_unreachable_address_is_skipped_quickly(context: TestContext) {
 }
 
 pub async fn an_address_that_did_not_answer_is_not_tried_first_again(context: TestContext) {
+    // A TCP connection to this address opens, so the client does not try the next address in
+    // parallel. The handshake then times out, which fails the whole attempt.
     let silent = SilentListener::new();
 
     for _ in 0..4 {
-        // This connection opens, so the client does not try the next address in parallel.
         let client = context.resolving_to(NAME, [silent.address(), context.address()]);
         with_timeout(client.connected()).await.unwrap();
 

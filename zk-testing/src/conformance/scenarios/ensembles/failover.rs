@@ -84,6 +84,7 @@ pub async fn a_session_moves_on_when_its_server_dies_and_again_when_the_leader_d
     ensemble.server(leader).kill().unwrap();
     wait_for_resume(&mut states).await;
     ensemble.wait_quorum(EVENT_TIMEOUT).unwrap();
+    // A `sync` needs the leader, so its reply shows that the client is served again.
     with_timeout(client.sync("/")).await.unwrap();
 
     assert_eq!(client.session(), session);
@@ -122,6 +123,7 @@ pub async fn a_paused_follower_is_left_for_another(context: TestContext) {
     let stuck = client.sync("/").send();
     wait_for_resume(&mut states).await;
 
+    // A `sync` changes nothing, so the client resends it to its new server.
     with_timeout(stuck).await.unwrap();
     assert_ne!(serving_member(&client, &ensemble), follower);
     assert_eq!(client.session(), session);
@@ -133,6 +135,7 @@ pub async fn a_paused_follower_is_left_for_another(context: TestContext) {
 pub async fn sessions_survive_an_ensemble_that_is_down_for_longer_than_the_timeout(context: TestContext) {
     let ensemble = Ensemble::start(3).unwrap();
     let timeout = Duration::from_secs(4);
+    // `link_timeout` limits each connection attempt, so that none uses up the short session.
     let builder = context.builder(&ensemble.connect_string()).session_timeout(timeout).link_timeout(timeout / 10);
     let client = with_timeout(builder.connect()).await.unwrap();
     let session = client.session();
@@ -171,6 +174,7 @@ pub async fn members_without_a_quorum_accept_no_client_and_nothing_is_lost(conte
     let queued = client.create("/queued", b"").send();
     ensemble.start_again(&others[..1]).unwrap();
 
+    // The create was not sent during the outage, so it cannot be lost.
     assert!(with_timeout(queued).await.is_ok());
     assert_eq!(client.session(), session);
 }
