@@ -63,6 +63,7 @@ impl ClientOptions {
         }
         let cause = |server: &Server| (server.clone(), Some(tls::NOT_CONFIGURED.to_string()));
         let servers = servers.iter().map(cause).collect();
+        // `is_certain` qualifies `cause`, and there is none.
         Some(ConnectFailure { waited: Duration::ZERO, servers, cause: None, is_certain: false })
     }
 }
@@ -274,9 +275,8 @@ impl<R> Builder<R> {
         self
     }
 
-    /// A write whose connection was lost can still be applied later, if its server was only
-    /// stalled. This sets how long calls wait for such a write. Default: 12 s. See
-    /// [`Config::late_write_wait`].
+    /// Sets how long calls wait for a late write: one that a stalled server applies after its
+    /// connection was lost. Default: 12 s. See [`Config::late_write_wait`].
     pub fn late_write_wait(mut self, wait: Duration) -> Self {
         self.config().late_write_wait = wait;
         self
@@ -363,8 +363,8 @@ impl<R> Builder<R> {
     /// If [`dedicated_thread`](Self::dedicated_thread) is set, the new runtime has to
     /// [provide the thread](Runtime::start_in_own_thread). The runtimes of all adapters do.
     pub fn with_runtime<S: Runtime>(self, runtime: S) -> Builder<S> {
-        let start: fn(&S, Driver) = S::start_in_own_thread;
-        Builder { runtime, start: self.start.map(|_| start), options: self.options }
+        let in_own_thread: fn(&S, Driver) = S::start_in_own_thread;
+        Builder { runtime, start: self.start.and(Some(in_own_thread)), options: self.options }
     }
 
     /// Creates a client and its driver, without starting the driver. Run it with
@@ -386,6 +386,7 @@ impl<R> Builder<R> {
             kind: RefKind::User,
             request_timeout: options.request_timeout,
         });
+        // The state needs its copy only for the count of reload failures.
         #[cfg(feature = "tls")]
         shared.with(|state, _| state.tls = options.tls.clone().map(Box::new));
         #[cfg(feature = "tls")]
@@ -441,6 +442,7 @@ impl<R: Runtime> Builder<R> {
         match client.timeout(limit, ready).await {
             Ok(Ok(())) => Ok(client),
             Err(Error::TimedOut { .. }) => Err(client.connect_failure(limit).into()),
+            // If the driver has stopped, `error` is only a symptom.
             Ok(Err(error)) | Err(error) => Err(client.driver_failure().unwrap_or(error)),
         }
     }
@@ -457,6 +459,7 @@ impl<R: Runtime> Builder<R> {
     /// outside a runtime.
     pub fn connect_lazy(self) -> Client {
         let Self { runtime, start, options } = self;
+        // `build` consumes its builder, but the runtime is still needed.
         let (client, driver) = Builder { runtime: (), start: None, options }.build(runtime.seed());
         let start = start.unwrap_or(R::start);
         start(&runtime, driver);

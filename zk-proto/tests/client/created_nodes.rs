@@ -11,6 +11,9 @@ use crate::prelude::*;
 
 const HOUR: Duration = Duration::from_secs(3_600);
 
+/// Long enough for the server to delete nested empty containers. It looks for them every 10 s.
+const CONTAINER_CLEANUP_MS: u64 = 60_000;
+
 /// Returns an ACL that gives the test clients all permissions. `mark` makes it distinguishable.
 fn marked_acl(mark: u8) -> Vec<Acl> {
     vec![Acl::ip(Perms::ALL, "127.0.0.1"), Acl::ip(Perms::READ, &format!("10.0.0.{mark}"))]
@@ -55,6 +58,7 @@ async fn run_every_recipe(client: &Client) -> Result<impl Sized + use<>, Box<dyn
     _ = IdQueue::new(client, "/id_queue/a")?.put("id", b"").await?;
     let work = WorkQueue::new(client, "/work_queue/a")?.divert_after(1);
     _ = work.put_all(&[b"1", b"2", b"3"]).await?;
+    // Create a dead letter (the nacked item), a requeued entry, and a claim that stays.
     work.take().await?.nack().await?;
     _ = work.take().await?.requeue_at_tail().await?;
     let delivery = work.take().await?;
@@ -78,6 +82,7 @@ async fn run_every_recipe(client: &Client) -> Result<impl Sized + use<>, Box<dyn
     _ = SharedMap::new(client, "/map/a", Utf8)?.set("b/c", &"1".into()).await?;
     _ = AtomicNumber::new(client, "/number/a")?.effect(Effect::ExactlyOnce).add(1).await?;
     let settings: Settings = ["a", "b"].into_iter().map(|key| (key.to_string(), "1".into())).collect();
+    // Write the two settings in separate transactions, and then in one.
     for batch in [1, 10] {
         _ = ConfigReleases::new(client, "/releases/a", RawSettings)?.batch(batch).publish(&settings).await?;
     }
@@ -99,6 +104,7 @@ fn no_recipe_leaves_an_open_node() {
         // The lower bounds only ensure that the loop below checks the nodes of all recipes.
         assert!(env.children("/team/app").len() >= 28 && acls.len() > 90, "{:#?}", acls.keys());
         for (path, acl) in acls {
+            // The server expands `creator_all` to the user's id, with the Base64 SHA-1 of "u:p".
             assert_eq!(acl, [Acl::digest(Perms::ALL, "u:Jq7wMyA/w2Vd5WIDAKdu4OIIFEQ=")], "{path}");
         }
     });
@@ -173,6 +179,7 @@ fn transactions_and_time_leases_accept_an_acl() {
 fn default_acl_by_path_gets_the_path_with_its_chroot() {
     let choose = |path: &str| match path {
         "/services" => Some(Acl::open()),
+        // The sequential node below. Its name is only a number, which the function does not get.
         "/services/app/" => Some(marked_acl(1)),
         "/services/app/own" => Some(marked_acl(2)),
         _ => None,
@@ -276,9 +283,11 @@ fn batch_sizes_include_the_default_acl() {
             while let Some(written) = writes.next().await {
                 written.result.unwrap();
             }
-            // The creates are tiny, but their ACLs add up to 1.2 MB, so they need several multis.
+            // The creates are tiny, but their ACLs add up to 1.2 MB. A batch holds at most 512 KiB,
+            // so they need three multis.
             assert_eq!(env.requests().iter().filter(|request| request.entries.len() > 1).count(), 3);
 
+            // A release must split its writes too, or it would exceed the request limit of 1 MB.
             let settings: Settings = (0..NODES).map(|key| (key.to_string(), "1".into())).collect();
             let releases = ConfigReleases::new(&env.client, "/releases", RawSettings).unwrap();
             assert!(releases.publish(&settings).await.unwrap().applied().is_some());
@@ -298,24 +307,30 @@ fn nodes_around_container_cleanup(configure: fn(Builder) -> Builder) -> (Vec<Str
         let top_level = env.children("/").iter().map(|name| format!("/{name}")).filter(is_parent).collect();
         drop(running);
         env.client.close().await;
+        // The keys of `acls_by_path` serve as a list of all nodes.
         for path in env.acls_by_path().keys() {
             if env.other_client.exists(path).await.unwrap().is_some_and(|stat| stat.cversion == 0) {
                 env.other_client.delete(path).await.unwrap();
             }
         }
-        env.sleep_ms(60_000).await;
+        env.sleep_ms(CONTAINER_CLEANUP_MS).await;
         (top_level, env.acls_by_path().into_keys().collect())
     })
 }
 
+/// A recipe's *own* node is the parent of its waiters, members or entries. Servers do not say which
+/// nodes are containers, so this test and the next observe which ones get deleted.
 #[test]
-fn only_the_own_node_of_a_recipe_is_a_container() {
+fn a_recipes_own_node_is_a_container_but_its_ancestors_are_persistent() {
     let (top_level, remaining) = nodes_around_container_cleanup(|builder| builder);
 
+    // The bound only ensures that the loop is not vacuous.
     assert!(top_level.len() > 20, "{top_level:?}");
+    // The two extra paths are ancestors too: of `/kept/a/node` and `/work_queue/a/entries`.
     for ancestor in top_level.iter().map(String::as_str).chain(["/kept/a", "/work_queue/a"]) {
         assert!(remaining.iter().any(|path| path == ancestor), "{ancestor} is gone");
     }
+    // `/number/a-ops` holds the helper nodes of `Effect::ExactlyOnce`.
     for own in ["/lock/a", "/semaphore/a", "/election/a", "/group/a", "/queue/a", "/discovery/search", "/number/a-ops"]
     {
         assert!(!remaining.iter().any(|path| path == own), "{own} is left");
@@ -328,7 +343,13 @@ fn an_option_makes_the_ancestors_containers_too() {
 
     top_level.retain(|top| remaining.contains(top));
     top_level.sort();
-    // What remains was not created by a recipe (`/ensure_path`), or has a persistent node below it.
+    // The option applies only to the ancestors of a recipe's nodes, so not to `ensure_path`. The
+    // others never become empty, because they have a descendant that is not a container:
+    // * Delay and id queues have no UUID in their entry names. Their node must stay, or sequence
+    //   numbers would restart and names would repeat.
+    // * `/kept/ttl` has a TTL, which has not run out.
+    // * A release is a persistent node. So is an inner node of a map, which may become an entry.
+    // * `/semaphore/b` stores the maximum, in kazoo's layout.
     assert_eq!(top_level, ["/delay_queue", "/ensure_path", "/id_queue", "/kept", "/map", "/releases", "/semaphore"]);
 }
 
@@ -339,11 +360,13 @@ fn a_semaphore_whose_path_stores_its_maximum_keeps_that_node() {
         |builder| builder,
         async |env| {
             let semaphore = Semaphore::new(&env.client, "/limit", Maximum::Node("/limit".into())).unwrap();
-            // The waiter creates the path, which has no count yet.
+            // The acquire creates `/limit`, and then fails because the node holds no maximum yet.
             semaphore.acquire().await.unwrap_err();
             env.other_client.set_data("/limit", &2_i32.to_be_bytes()).await.unwrap();
 
-            env.sleep_ms(60_000).await;
+            // A semaphore's path is normally a container. If this one were, the server would now
+            // delete it, together with the maximum.
+            env.sleep_ms(CONTAINER_CLEANUP_MS).await;
 
             assert!(semaphore.try_acquire().await.unwrap().is_some());
         },

@@ -32,8 +32,8 @@ use crate::rng::Rng;
 pub(crate) struct Rotation {
     /// The servers in this client's order.
     servers: Vec<ServerState>,
-    /// The server that `next` returned last. `None` if the list was replaced and the client has to
-    /// move.
+    /// The server that `next` returned last. `None` before the first dial, or if the list was
+    /// replaced and the client has to move.
     current: Option<usize>,
     /// The server to return next, out of order.
     next_override: Option<usize>,
@@ -105,7 +105,8 @@ impl Rotation {
     pub(crate) fn override_next(&mut self, server: &Server) -> bool {
         self.next_override = self.find(server);
         if let Some(index) = self.next_override {
-            // The attempt number selects one of the name's addresses. Reuse it for the same one.
+            // The attempt number selects one of the name's addresses. Rewind it, to dial the same
+            // address as `server` did.
             self.servers[index].dials = server.attempt;
         }
         self.next_override.is_some()
@@ -184,7 +185,8 @@ impl Rotation {
         self.servers.iter().filter(|state| state.is_silent).count()
     }
 
-    /// Notes that the current server works: a new round begins, and any migration ends.
+    /// Notes that the current server works: a new round begins, in which no server counts as silent
+    /// yet, and any migration ends.
     pub(crate) fn note_connected(&mut self) {
         self.dials_since_connect = 0;
         self.migration = None;

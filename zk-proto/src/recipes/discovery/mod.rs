@@ -67,8 +67,8 @@ pub use uri::{UriPart, UriSpec, UriSpecError};
 ///
 /// * **Connection lost:** a registration lasts as long as the session. A directory keeps its last
 ///   view, marked as [stale](ServiceView::is_stale).
-/// * **Session expired:** the instance is registered again at once, without a gap if the old node
-///   still exists. A directory reads all instances again.
+/// * **Session expired:** the instance is registered again at once. If the servers have not deleted
+///   the old node yet, there is no gap. A directory reads all instances again.
 /// * **[`ServiceRegistration`] dropped:** the instance is unregistered in the background, unless it
 ///   has a [persistent type](ServiceType) (CURATOR-94).
 /// * **[`ServiceRegistration::unregister`] called:** the instance is removed, even if the client
@@ -159,7 +159,7 @@ impl Discovery {
     }
 
     /// Sets what happens when another client changes a registered instance. Default: the change is
-    /// reverted. With [`Accept`](OnChange::Accept), the registration takes over the change, as with
+    /// reverted. With [`Accept`](OnChange::Accept), the registration adopts the change, as with
     /// Curator's `watchInstances`.
     pub fn on_change(mut self, policy: OnChange) -> Self {
         self.on_change = policy;

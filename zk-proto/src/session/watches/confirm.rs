@@ -1,10 +1,15 @@
 //! Records a watch as set when its request has succeeded.
 //!
-//! A watch is *carried* if it gets its events through a persistent or recursive watch of the same
-//! path, its *carrier*. In two cases, the server now lacks a one-shot watch that a caller needs:
+//! Before 3.9, a server keeps only the last watch mode that was set on a path (ZOOKEEPER-4466). If
+//! `/a` has a persistent or recursive watch, a one-shot watch on `/a` would replace it. So a read
+//! omits its watch flag, and the client fires the one-shot watch from the other watch's events. The
+//! one-shot watch is *carried*, and the other is its *carrier*.
+//!
+//! In two cases, a reply leaves the server without a one-shot watch that a caller needs:
 //!
 //! * A read has omitted its watch flag, but the carrier is gone by the time of the reply.
-//! * Before 3.9, a new recursive watch replaces a child watch, which it cannot carry.
+//! * Before 3.9, a new recursive watch replaces a child watch. It cannot carry that watch, because
+//!   recursive watches get no child events.
 
 use alloc::sync::Arc;
 
@@ -17,28 +22,35 @@ use crate::{Zxid, request::WatchKind};
 /// The requests that the session must send after the reply.
 #[derive(Default)]
 pub(super) struct FollowUp {
+    /// A watch to remove from the server, because no caller wants it.
     pub(super) unused: Option<Removal>,
+    /// A watch to set on the server.
     pub(super) missing: Option<MissingWatch>,
 }
 
 type MissingWatch = (Arc<str>, WatchKind);
 
 impl<W: Clone> Registry<W> {
-    /// `kind` is the kind of watch that resulted. For an `exists`, only the reply shows it.
+    /// Handles the successful reply for watch `id`. `kind` is the kind of watch that resulted: for
+    /// an `exists`, it depends on whether the node was found.
     pub(super) fn confirm(&mut self, id: WatchId, kind: WatchKind, last_zxid: Zxid) -> FollowUp {
         let Some(&Watch { path, carried, stage, .. }) = self.slots.get(id) else { return FollowUp::default() };
+        // The server sets a watch even if its caller has abandoned it before the reply.
         let has_watcher = stage != Stage::Abandoned;
         let requested_kind = self.mark_answered(id, path, kind);
 
         let missing = if kind.is_persistent() {
             self.confirm_persistent(path, requested_kind, has_watcher, last_zxid)
         } else if !carried {
+            // The usual case: the read has set its own watch.
             self.paths.get_mut(path).on_server.insert(List::of(kind));
             None
         } else if has_watcher && !self.has_carrier(path, kind) {
+            // The carrier is gone, so the watch must be set after all.
             self.change(id, path, |watch| watch.carried = false);
             Some(self.plan_to_set(path, kind))
         } else {
+            // The watch is still carried, or no longer wanted.
             None
         };
 
@@ -49,7 +61,8 @@ impl<W: Clone> Registry<W> {
         FollowUp { unused: self.release_unused(path), missing }
     }
 
-    /// Returns the kind that the request has asked for, which may be that of the carrier.
+    /// Confirms the watch unless it is abandoned, and returns the kind that the server has set. A
+    /// persistent watch with a recursive carrier asks for a recursive one, so as not to replace it.
     fn mark_answered(&mut self, id: WatchId, path: PathKey, kind: WatchKind) -> WatchKind {
         let mut requested = kind;
         self.change(id, path, |watch| {
@@ -70,10 +83,14 @@ impl<W: Clone> Registry<W> {
         last_zxid: Zxid,
     ) -> Option<MissingWatch> {
         self.paths.get_mut(path).on_server.insert(List::of(kind));
+        // An earlier server may have refused persistent watches, but this one supports them.
         self.persistent_unsupported = false;
-        // Before 3.9, even an abandoned watch has replaced the path's other watches.
-        let is_carrier = has_watcher || !self.server_keeps_all_modes;
+        // Even an abandoned watch must carry the path's other watches if it has replaced them.
+        let has_replaced_others = !self.server_keeps_all_modes;
+        let is_carrier = has_watcher || has_replaced_others;
         let missing = if is_carrier { self.start_carrying(path, kind) } else { None };
+        // A persistent watch that a recursive one has replaced gets no child events after
+        // `last_zxid`. The client must supply them.
         self.track_children_if_replaced(path, last_zxid);
         missing
     }
@@ -87,7 +104,8 @@ impl<W: Clone> Registry<W> {
     /// Lets a new persistent or recursive watch carry the confirmed watches of its path.
     fn start_carrying(&mut self, path: PathKey, carrier: WatchKind) -> Option<MissingWatch> {
         let replaced_child_watch = List::of(carrier) == List::Recursive && !self.server_keeps_all_modes;
-        // `None` leaves a watch unchanged. Pending ones are skipped: their requests are encoded.
+        // The closure gives the new `carried` flag, or `None` to keep it. Pending watches are
+        // skipped: their requests are already encoded, so their watch flags cannot change.
         self.slots.set_carried(&mut self.paths.get_mut(path).watches, |kind| match kind {
             WatchKind::Child if replaced_child_watch => Some(false),
             _ if can_carry(KindSet::of(carrier), kind) => Some(true),

@@ -4,9 +4,12 @@
 //! lost. `keep_list_above(0)` caches the child list between takes. `divert_after(n)` moves an item
 //! to the dead letters after `n` deliveries.
 //!
-//! Each test is rerun many times, with a fault at another request of `env.client` (`ours`) each
-//! time. `env.other_client` (`theirs`) gets no faults. `retry_once` retries a call that the fault
-//! made fail, and `wait_for_retries` sleeps for 12 s, which outlasts the client's back-off.
+//! `with_each_refusal_or_write_fault` reruns a test many times. Each run hits a different request
+//! of `env.client` (`ours`) with a refusal, a lost reply or a late write. `with_each_fault` also
+//! loses requests and sessions. `env.other_client` (`theirs`) gets no faults.
+//!
+//! `retry_once` retries a call that the fault made fail, and `wait_for_retries` sleeps for 12 s,
+//! which outlasts the client's back-off.
 
 use zk_proto::code::OpCode::{self, Check, Create2};
 
@@ -63,6 +66,7 @@ async fn put_and_take_two(env: TestEnv, configure: fn(Queue) -> Queue) {
 
 #[test]
 fn a_queue() {
+    // The limit is never reached. It only exposes the put's length check to faults.
     with_each_refusal_or_write_fault(|env| put_and_take_two(env, |queue| queue.limit(5, WhenFull::Wait)));
 }
 
@@ -123,6 +127,7 @@ fn a_take_says_whether_it_has_the_item() {
 #[test]
 fn an_item_whose_take_is_dropped() {
     with_each_refusal_or_write_fault(async |env| {
+        // With the parent of the receipts in place, the take's first transaction can succeed.
         env.other_client.create("/a-receipts", b"").await.unwrap();
         assert_eq!(Queue::new(&env.other_client, "/a").unwrap().put(b"item").await, Ok(Put::Done));
         let ours = Queue::new(&env.client, "/a").unwrap().exact();
@@ -130,6 +135,7 @@ fn an_item_whose_take_is_dropped() {
         // Poll until the server has removed the item, but drop the take before it returns the item.
         while !env.children("/a").is_empty() {
             if let Some(result) = poll_once(&mut take).await {
+                // The item was not deleted before this poll, so the take can only have failed.
                 assert!(env.none_if_injected_error(result).is_none(), "the item was still there");
                 break;
             }
@@ -187,9 +193,11 @@ fn a_work_queue_in_the_layout_of_kazoo() {
 fn a_work_queue_with_receipts() {
     for layout in [WorkLayout::Kazoo, WorkLayout::Curator] {
         with_each_refusal_or_write_fault(async |env| {
+            // The item is never diverted. The option only adds the requests that count claims.
             let ours = WorkQueue::new(&env.client, "/a").unwrap().layout(layout).exact().divert_after(5);
             let put = env.retry_once(async || ours.put(b"item").await).await;
             if put != Put::Done {
+                // Receipts must settle the outcome if the only fault is one lost reply.
                 assert!(!env.can_determine_outcome(), "{put:?}");
                 return;
             }
@@ -211,8 +219,8 @@ fn workers_that_compete() {
         let new = |client| WorkQueue::new(client, "/a").unwrap();
         assert_eq!(new(&env.other_client).put_all(&[b"1", b"2", b"3"]).await, Ok(Put::Done));
         env.other_client.create("/a/taken", b"").await.unwrap();
-        // Both workers list the claim nodes in `/a/taken` before either creates one, so they
-        // collide.
+        // The parent of the claims exists, so both workers go straight to claiming. They list the
+        // claims before either has created one, so they collide on the first item.
         let first = new(&env.client);
         let second = new(&env.client);
         let take = async |queue: &WorkQueue| env.retry_once(async || queue.take().await).await;
@@ -223,13 +231,16 @@ fn workers_that_compete() {
         assert_ne!(one.item().data(), two.item().data());
         assert_eq!(env.children("/a/taken").len(), 2);
         // Without faults, the loser must have tried several entries at once. Each of those
-        // transactions checks an entry, and creates a claim node and a marker node.
+        // transactions checks an entry, and creates a claim node and a marker node. The marker has
+        // the same path in all of them, so only one can succeed.
         if env.faults().is_empty() {
             assert!(env.has_sent_multi(&[Check, Create2, Create2]));
         }
     });
 }
 
+/// A worker that has a cached child list, and last saw few claims, tries the first entry without
+/// listing the claims. The later rounds inject faults into that fast path.
 #[test]
 fn a_worker_that_does_not_list_the_claims() {
     with_each_refusal_or_write_fault(async |env| {
@@ -272,7 +283,7 @@ fn consumers_that_compete() {
         assert!(first.iter().all(|item| !second.contains(item)), "{first:?}, {second:?}");
         // Six of the ten items were taken.
         assert!(env.children("/a").len() == 4 || env.has_lost_connection());
-        // No helper node, such as `/a-receipts`, exists.
+        // Even under contention, a plain queue must create no helper node such as `/a-receipts`.
         assert!(env.acls_by_path().keys().all(|path| !path.starts_with("/a-")), "a node is beside the queue");
     });
 }
@@ -303,6 +314,8 @@ fn dead_letters() {
         theirs.take().await.unwrap().nack().await.unwrap();
 
         let ours = WorkQueue::new(&env.client, "/a").unwrap().divert_after(1);
+        // The item has had its one delivery, so this take diverts it and finds nothing else. The 12
+        // s leave time for back-off after a fault.
         assert!(env.retry_once(async || ours.take_timeout(Duration::from_secs(12)).await).await.is_none());
         assert_eq!((theirs.len().await, theirs.dead_letters().len().await), (Ok(0), Ok(1)));
     });

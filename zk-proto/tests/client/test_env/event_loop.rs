@@ -63,6 +63,7 @@ impl Shared {
         let deadlines = unblocked.map(|process| process.running_driver()?.poll_timeout());
         let is_reply_delayed = self.next_reply.get() > self.now.get();
         let next_reply = is_reply_delayed.then_some(self.next_reply.get());
+        // There is always a deadline, because even an idle session has its next heartbeat.
         let next = deadlines.chain([server.poll_timeout(), next_reply]).flatten().min().expect("heartbeats are due");
         assert!(next < Instant::ORIGIN + TIME_LIMIT, "the script hangs");
         self.now.set(self.now.get().max(next));
@@ -75,9 +76,11 @@ impl Shared {
         let mut server = self.server.borrow_mut();
         let now = self.now.get();
         let is_under_test = client_index == 0;
+        // After `TestEnv::restore` has reset the server to a backup, only new clients may reach it.
         let predates_restore = client_index < self.first_admitted_client.get();
         let is_cut_off = (is_under_test && self.is_cut_off.get()) || predates_restore;
 
+        // A client that is cut off still writes, but the server never handles those requests.
         let has_sent = link.transmit(driver, now);
 
         let filter = |request: &Request| if is_under_test { self.record_and_choose_fault(request) } else { None };
@@ -87,6 +90,8 @@ impl Shared {
         let has_received = if let Some(interval) = reply_interval {
             self.deliver_frame_if_due(driver, link, interval)
         } else if is_open && self.delivers_singly.get() {
+            // The test wants the client to react to each frame before the next. A closed connection
+            // is cut below, so it has to deliver everything now.
             link.deliver_frame(driver, now)
         } else {
             link.deliver_all(driver, now)
@@ -143,7 +148,8 @@ impl Process {
         let now = shared.now.get();
         let Some(driver) = &mut self.driver else {
             shared.server.borrow_mut().close(mem::take(&mut link.connection));
-            return link.id.take().is_some();
+            let was_connected = link.id.take().is_some();
+            return was_connected;
         };
         let mut made_progress = false;
         if driver.poll_timeout().is_some_and(|deadline| deadline <= now) {

@@ -38,6 +38,7 @@ fn record_recipes(script: impl AsyncFnOnce(TestEnv, &Recorder)) {
         env.client = env.client.chroot("/app").unwrap();
         *recorder.client.lock().unwrap() = Some(env.client.clone());
         script(env, &recorder).await;
+        // The recorder outlives the run, and must not keep the client alive.
         *recorder.client.lock().unwrap() = None;
     };
     with_recorder(recorder.clone(), |_| run(script));
@@ -60,7 +61,7 @@ impl Recorder {
         std::mem::take(&mut self.reported.lock().unwrap())
     }
 
-    /// Returns the events since the last call that contain `text`.
+    /// Returns the events since the last call that contain `text`, and discards the others.
     fn take_matching(&self, text: &str) -> Vec<String> {
         self.take().into_iter().filter(|line| line.contains(text)).collect()
     }
@@ -74,6 +75,7 @@ impl Recorder {
     /// Takes the client's lock, which would deadlock if the client logged while holding it.
     fn call_client(&self) {
         if let Some(client) = &*self.client.lock().unwrap() {
+            // Any call that locks would do.
             assert!(client.metrics().dials > 0);
         }
     }

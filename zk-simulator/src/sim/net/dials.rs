@@ -40,6 +40,7 @@ impl Net {
                 Fault::NoAddress => (soon, Ok(Vec::new())),
                 // `Fault::SlowName`: the answer is right, but late.
                 _ => {
+                    // Without an address, the process cannot dial until the answer arrives.
                     self.record_unreachable(process, self.now + delay);
                     (self.now + delay, Ok(self.conditions.addresses(host)))
                 }
@@ -58,6 +59,7 @@ impl Net {
             self.record_fault(fault);
             let is_refused = match fault {
                 Fault::RefusedDial => true,
+                // A dead address may refuse the connection, or drop the packets.
                 Fault::DeadAddress => self.rng.once_in(2),
                 _ => false,
             };
@@ -132,6 +134,7 @@ impl Net {
     }
 
     pub(super) fn poll_dial(&mut self, id: u32, waker: &Waker) -> Poll<io::Result<u32>> {
+        // An unknown dial has finished or was cancelled, so it gets no further outcome.
         let Some(dial) = self.dials.get_mut(&id) else { return Poll::Pending };
         match dial.outcome.take() {
             Some(outcome) => {

@@ -169,6 +169,7 @@ impl Oracle {
         }
         self.withhold_if_unreadable(zxid, path);
         if kind == WatchedEventKind::NodeDeleted {
+            // The ACL is gone with the node, so a new node at this path is readable.
             self.set_hidden(path, false);
         }
         self.changes.push(Change { zxid, path: path.clone(), kind });
@@ -181,6 +182,7 @@ impl Oracle {
         }
     }
 
+    /// Lets checks find the transactions that wrote a given value.
     fn index_payload(&mut self, zxid: Zxid, data: Option<&Bytes>) {
         if let Some(data) = data.filter(|data| !data.is_empty()) {
             self.writes_by_payload.entry(data.clone()).or_default().push(zxid);
@@ -295,6 +297,7 @@ mod tests {
         let cases = [
             Case { zxid: 2, effects: vec![created("/a", None), created("/a", None)], error: "is created although" },
             Case { zxid: 2, effects: vec![deleted("/a")], error: "is changed although" },
+            // A create also changes the parent, which is missing here.
             Case { zxid: 2, effects: vec![created("/a/b", None)], error: "is changed although" },
             Case {
                 zxid: 2,
@@ -302,6 +305,7 @@ mod tests {
                 error: "it has children",
             },
             Case { zxid: 2, effects: vec![created("/a", None), set(2)], error: "gets version 2" },
+            // Zxid 1 has already begun the session.
             Case { zxid: 1, effects: vec![], error: "comes behind" },
             Case { zxid: 2, effects: vec![Effect::Began { timeout_ms: 1 }], error: "begins again" },
             Case { zxid: 2, effects: vec![Effect::Ended, Effect::Ended], error: "ends without" },

@@ -1,4 +1,4 @@
-//! Edge cases of `multi` and `transact`.
+//! Edge cases of `multi`, `transact` and `SharedValue::set`.
 //!
 //! The tests run on an in-memory server. `cut_after(op)` makes it apply the next such request and
 //! disconnect without a reply.
@@ -22,7 +22,8 @@ async fn a_transaction_that_would_outgrow_the_servers_log_is_refused() {
         |count| (0..count).fold(client.multi().acl(&acl), |multi, n| multi.op(Op::create(format!("/{n}"), b"")));
 
     // The server expands `creator_all` to the user's id in each create, so the log record is much
-    // larger than the request. The limit is twice the default `jute.maxbuffer`.
+    // larger than the request. The client estimates its size, and refuses to send more than twice
+    // the default `jute.maxbuffer`. Any counts on either side of that limit would do.
     assert!(matches!(create(10_000).await, Err(Error::TooLarge { limit: 2_097_150, .. })));
     assert_eq!(create(4_000).await.unwrap().len(), 4_000);
 }
@@ -40,6 +41,7 @@ async fn a_transaction_whose_parent_appears_late_is_not_retried_after_a_lost_rep
     let (cluster, client, operator) = cluster_and_two_clients().await;
     // The parent is missing when `transact` begins to read, but exists when it writes. The write
     // is applied, and its reply is lost. A retry would append "+1" a second time.
+    // The parent matters because the client judges a lost create by the parent's child list.
     cluster.delay_replies(SECOND);
     cluster.cut_after(OpCode::Multi);
     let append = transact(&client, RetryPolicy::default(), async |nodes: &mut Transaction| {
@@ -47,16 +49,19 @@ async fn a_transaction_whose_parent_appears_late_is_not_retried_after_a_lost_rep
         nodes.write("/accounts/a", [&before[..], b"+1"].concat())
     });
     let create_parent = async {
+        // Each reply takes 1 s, so this falls between the first reply and the second.
         sleep(SECOND * 3 / 2).await;
         operator.create("/accounts", b"").await.unwrap();
     };
 
+    // The client finds "+1" afterwards, but another client could have written the same bytes. So it
+    // cannot report `Applied`.
     assert_eq!(tokio::join!(append, create_parent).0, Ok(Outcome::Unknown));
     assert_eq!(cluster.get("/accounts/a").unwrap().0.unwrap(), "+1");
 }
 
 #[tokio::test(start_paused = true)]
-async fn transactions_and_updates_fail_where_another_attempt_cannot_succeed() {
+async fn an_error_of_the_closure_and_a_missing_chroot_are_not_retried() {
     let (_cluster, client, _) = cluster_and_two_clients().await;
     let policy = RetryPolicy::default();
     let missing_chroot = client.chroot("/apps/missing").unwrap();
@@ -71,6 +76,7 @@ async fn transactions_and_updates_fail_where_another_attempt_cannot_succeed() {
     let value = SharedValue::new(&missing_chroot, "/", Utf8).unwrap();
 
     assert_eq!(failed.await, Err(Error::SessionChanged));
+    // The timeouts only turn endless retries into a test failure.
     assert!(matches!(timeout(MINUTE, read).await, Ok(Err(Error::NoChroot(_)))));
     assert!(matches!(timeout(MINUTE, value.set(&"a".into())).await, Ok(Err(Error::NoChroot(_)))));
 }

@@ -24,7 +24,7 @@ impl fmt::Debug for WallClock {
 pub(crate) struct TakeOptions {
     /// The consumer picks at random among this many entries at the head of the queue.
     pub(crate) among: usize,
-    /// The lock through which waiting consumers take turns, if `in_turn` is set.
+    /// The lock through which waiting consumers take turns. Set by `Queue::in_turn`.
     pub(crate) consumer_lock: Option<Lock>,
     /// The clock that decides which entries are due, in a delay queue.
     pub(crate) clock: Option<WallClock>,
@@ -37,13 +37,14 @@ impl TakeOptions {
 
     pub(super) fn until_due(&self, entry: &Entry<'_>) -> Duration {
         match (&self.clock, entry.label) {
+            // A delay queue ranks its entries by due time.
             (Some(clock), Label::Rank(due)) => time_until(due, (clock.0)()),
             (None, _) | (Some(_), Label::Nothing | Label::Id(_)) => Duration::ZERO,
         }
     }
 }
 
-/// Returns the milliseconds since 1970, as they are written in names.
+/// Returns the milliseconds since 1970, as they are written in entry names.
 pub(crate) fn unix_millis(time: SystemTime) -> i64 {
     let since = time.duration_since(SystemTime::UNIX_EPOCH).unwrap_or_default();
     i64::try_from(since.as_millis()).unwrap_or(i64::MAX)

@@ -13,12 +13,14 @@ use crate::{
 };
 
 impl<T, W: Clone> Session<T, W> {
-    /// Withdraws a request that was not sent yet, and its watch. No event follows for it.
+    /// Withdraws a request that was not sent yet, and its watch. Returns the request's tag. No
+    /// event follows for it.
     ///
     /// Returns `None` if it is too late. The event of the request then still follows, but the
     /// request is not [sent again](crate::session::SubmitOptions::resend), unless it is a `sync`.
     pub fn withdraw(&mut self, request: RequestId) -> Option<T> {
         let can_withdraw = match self.send_queue.get_mut(request) {
+            // A queued request with a `sent` time awaits a resend, and may have been applied.
             Some(entry) => entry.sent.is_none() && !matches!(entry.owner, Owner::Session(_)),
             None => false,
         };
@@ -28,6 +30,7 @@ impl<T, W: Clone> Session<T, W> {
         }
         let removed = self.dequeue_request(request)?;
         self.release_deadline(removed.has_timeout);
+        // There is no tag if the request was already detached from its caller.
         let tag = removed.tag?;
         self.stats.withdrawn(removed.op);
         Some(tag)
@@ -71,8 +74,12 @@ impl<T, W: Clone> Session<T, W> {
         Some(handle)
     }
 
-    /// Removes a waiting request from the send queue, and its watch. If other watches depend on
-    /// that watch, the request stays queued, and is only detached from its caller.
+    /// Removes a waiting request from the send queue, and its watch. The caller must then cancel
+    /// the request's timeout with `release_deadline`.
+    ///
+    /// Other watches may depend on that watch: if it is a persistent watch on `/a`, a later
+    /// one-shot watch on `/a` shares its events and is not set on the server. The request then
+    /// stays queued, and is only detached from its caller.
     pub(in crate::session) fn dequeue_request(&mut self, request: RequestId) -> Option<Removed<T>> {
         let entry = self.send_queue.get_mut(request)?;
         let needed_watch = entry.watch().filter(|watch| self.watches.is_needed_by_other_watches(*watch));
@@ -80,6 +87,7 @@ impl<T, W: Clone> Session<T, W> {
             let has_timeout = core::mem::take(&mut entry.has_timeout);
             let sent = entry.sent.is_some();
             let removed = Removed { op: entry.op, tag: entry.orphan(), watch: None, has_timeout, sent };
+            // Unlike `cancel`, this defers the watch's removal until the reply.
             self.watches.get_or_create().give_up(watch);
             return Some(removed);
         }

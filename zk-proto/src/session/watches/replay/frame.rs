@@ -25,6 +25,7 @@ const EMPTY_BODY_BYTES: usize = 8 + 5 * 4;
 const ONE_SHOT_LIST_COUNT: usize = 3;
 
 pub(super) struct FrameBuilder {
+    /// Indexed by `WatchKind`, whose variants are in wire order.
     lists: [PathList; WatchKind::ALL.len()],
     free_bytes: usize,
 }
@@ -47,6 +48,7 @@ impl FrameBuilder {
         true
     }
 
+    /// The server will fire the watches whose nodes have changed after `since`.
     pub(super) fn finish(self, since: Zxid) -> Option<ReplayFrame> {
         has_paths(&self.lists).then(|| encode_frame(since, &self.lists))
     }
@@ -84,7 +86,7 @@ pub(in crate::session::watches) fn encode_single_watch(
     since: Zxid,
     out: &mut Encoder<'_>,
 ) {
-    let list = |of| Some(if of == kind { alloc::vec![Some(Text::from(path))] } else { Vec::new() });
+    let list = |list_kind| Some(if list_kind == kind { alloc::vec![Some(Text::from(path))] } else { Vec::new() });
     out.put(&SetWatches {
         relative_zxid: since,
         data_watches: list(WatchKind::Data),

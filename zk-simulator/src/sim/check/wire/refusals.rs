@@ -18,6 +18,7 @@ impl InFlight {
         if !matches!(self.op, OpCode::Multi | OpCode::MultiRead) {
             return if is_refusal(err) { vec![(self.path.clone(), err)] } else { Vec::new() };
         }
+        // A reply with an error in its header may have no body, and then yields no codes.
         let reply: MultiResponse = Decoder::new(reply.clone()).get().unwrap_or_default();
         let codes = reply.entries.iter().map(|entry| match &entry.body {
             MultiResult::Error(error) => error.err,
@@ -27,7 +28,8 @@ impl InFlight {
         let Some(code) = first_refusal else { return Vec::new() };
         let request: MultiRequest = Decoder::new(self.body.clone()).get().unwrap_or_default();
         let paths = request.entries.into_iter().map(|entry| path_of(entry.body));
-        // Reads fail one by one, and a transaction fails as a whole.
+        // Reads fail one by one, unless the header refuses them all. A transaction always fails as
+        // a whole.
         if self.op == OpCode::MultiRead && err == ErrorCode::Ok {
             return paths.zip(codes).filter(|(_, code)| is_refusal(*code)).collect();
         }

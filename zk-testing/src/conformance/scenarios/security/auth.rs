@@ -25,7 +25,8 @@ pub async fn credentials_added_later_apply_to_later_requests(context: TestContex
     let client = context.client().await;
     let acl = Acl::creator_all();
 
-    // The server accepts `creator_all` only from a client that has authenticated.
+    // The server accepts `creator_all` only from a client that has authenticated. `send` and
+    // `add_auth` queue their requests at once, so the order of the awaits does not matter.
     let before = client.create("/before", b"").acl(&acl).send();
     let added = client.add_auth(alice());
     let after = client.create("/behind", b"").acl(&acl).send();
@@ -83,6 +84,7 @@ pub async fn the_super_user_ignores_access_control_lists(context: TestContext) {
     let owner = with_timeout(context.builder(&server.connect_string()).auth(alice()).connect()).await.unwrap();
     owner.create("/mine", b"secret").acl(&Acl::creator_all()).await.unwrap();
     let root = context.connect(&server.connect_string()).await;
+    // Without credentials, `root` is still an ordinary client.
     assert_eq!(error_code(root.get_data("/mine").await), ErrorCode::NoAuth);
 
     with_timeout(root.add_auth(AuthInfo::digest("super", "test"))).await.unwrap();

@@ -158,6 +158,7 @@ pub async fn urgent_items_overtake_and_equal_ones_keep_their_order(context: Test
         [PriorityLayout::Native, PriorityLayout::Curator, PriorityLayout::Kazoo].into_iter().enumerate()
     {
         let queue = PriorityQueue::new(&client, &format!("/queues/urgent-{number}")).unwrap().layout(layout);
+        // A lower number is more urgent.
         for (priority, data) in [(7, "c"), (5, "a"), (5, "b")] {
             assert_eq!(queue.put(priority, data.as_bytes()).await.unwrap(), Put::Done);
         }
@@ -187,6 +188,7 @@ pub async fn delayed_items_are_taken_when_due_and_earlier_ones_shorten_the_wait(
         let queue = queue.clone();
         async move { queue.take().await.unwrap() }
     });
+    // This item is due in 20 ms, so the consumer must not sleep for the whole hour.
     assert_eq!(queue.put(at(1_020), b"at once").await.unwrap(), Put::Done);
     now.store(1_020, Ordering::Relaxed);
     assert_eq!(text(with_timeout(waiting).await), "at once");
@@ -219,6 +221,7 @@ pub async fn whichever_reply_is_lost_an_item_is_put_once_and_taken_once(context:
     let witness = context.client().await;
     losing_replies(&context, async |client, path, lost_write| {
         let path = format!("{path}/queue");
+        // The result is the same in every layout. Vary it from run to run, to cover them all.
         let layout = LAYOUTS[lost_write % LAYOUTS.len()];
         let queue = Queue::new(&client, &path).unwrap().layout(layout).exact();
         for data in ["one", "two"] {
@@ -229,8 +232,8 @@ pub async fn whichever_reply_is_lost_an_item_is_put_once_and_taken_once(context:
             assert_eq!(text(with_timeout(queue.take()).await.unwrap()), data);
         }
         assert_eq!(with_timeout(queue.try_take()).await.unwrap(), None);
-        // An `exact` queue writes receipt nodes, to learn the outcome after a lost reply. It must
-        // delete them afterwards.
+        // An `exact` queue writes receipt nodes, to learn the outcome after a lost reply. It
+        // deletes them in the background. If it leaked one, this loop would never end.
         let receipts = format!("{path}-receipts");
         while !child_names(&witness, &receipts).await.is_empty() {}
     })
@@ -272,7 +275,8 @@ pub async fn an_item_in_doubt_is_found_by_its_name_or_put_again_on_request(conte
         assert_eq!(native.len().await.unwrap(), 1, "found, not put again");
         let simple = native.layout(QueueLayout::Simple).put_again();
         assert_eq!(with_timeout(simple.put(b"simple")).await.unwrap(), Put::Done);
-        // Write 1 is the put of `simple`.
+        // Write 1 is the put of `simple`. The native item is not counted, because its name does not
+        // match the simple layout.
         assert_eq!(simple.len().await.unwrap(), if lost_write == 1 { 2 } else { 1 });
     })
     .await;
@@ -282,6 +286,7 @@ pub async fn the_access_control_list_applies_to_entries_and_created_parents(cont
     let client = context.client().await;
     let acl = Acl::read_only();
     let queue = Queue::new(&client, "/queue-with-acl").unwrap().acl(&acl);
+    // The put creates the queue's node with the read-only ACL, which then forbids adding the entry.
     assert_eq!(error_code(queue.put(b"refused").await), ErrorCode::NoAuth, "its parents are created with the entry");
     assert_eq!(client.get_acl("/queue-with-acl").await.unwrap().0, acl);
 }

@@ -1,8 +1,14 @@
-//! The workload of [`WorkQueue`] and [`IdQueue`]: workers claim items, finish or abandon them, lose
-//! their claims, and learn of that late. [`history`] and [`deliveries`] have the checks.
+//! The workload of [`WorkQueue`] and [`IdQueue`]: workers claim items, and finish or abandon them.
+//! A worker may also lose its claim, and notice only later. [`history`] and [`deliveries`] have the
+//! checks.
 //!
 //! An *entry* is the node of an item, and a *claim* is the ephemeral node that reserves it. Some
-//! runs have *bursts*, in which workers let items pile up and then all take at once.
+//! runs have *bursts*, in which workers let items pile up and then all take at once. This exercises
+//! batch claims: a worker that has lost a race tries several entries at once, and a *marker* node
+//! ensures that it gets only one.
+//!
+//! Once faults have ended, the run must come to rest for the final checks. So consumers then drain
+//! the queues: they no longer pause, and acknowledge each item at once.
 //!
 //! [`script`](crate::sim::recipes::script) explains the structure and the terms of a workload.
 
@@ -44,6 +50,7 @@ impl Workload for WorkQueues {
     }
 
     fn counters(&self) -> &'static [&'static str] {
+        // "Perhaps" is an unknown outcome, "given up" a cancellation, "not had in time" a timeout.
         &[
             "put",
             "put perhaps",
@@ -78,7 +85,7 @@ impl Workload for WorkQueues {
         let layout = rng.choose(&LAYOUTS);
         let keep_list_threshold = rng.choose(&KEEP_LIST_THRESHOLDS);
         let paths = QUEUES.map(|queue| QueuePaths::new(queue, layout));
-        // No bursts with `max_claims`: workers then try one item at a time, however many compete.
+        // `max_claims` turns batch claims off, so bursts would have nothing to exercise.
         let clients = Clients { take_in_bursts: max_claims.is_none() && rng.once_in(3), ..Clients::default() };
         let history = RefCell::default();
         let unsettled = Registry::default();
@@ -95,8 +102,10 @@ struct QueuePaths {
 
 impl QueuePaths {
     fn new(queue: &'static str, layout: WorkLayout) -> Self {
-        let has_kazoo_paths = queue == PLAIN && matches!(layout, WorkLayout::Native | WorkLayout::Kazoo);
-        let suffixes = if has_kazoo_paths { ["/entries", "/taken", "-dead/entries"] } else { ["", "-claims", "-dead"] };
+        // These layouts have a child node each for entries and claims. In the others, the entries
+        // are the queue's own children, and the claims are below a sibling.
+        let is_nested = queue == PLAIN && matches!(layout, WorkLayout::Native | WorkLayout::Kazoo);
+        let suffixes = if is_nested { ["/entries", "/taken", "-dead/entries"] } else { ["", "-claims", "-dead"] };
         let [entries, claims, dead_letters] = suffixes.map(|suffix| format!("{queue}{suffix}"));
         Self { queue, entries, claims, dead_letters }
     }
@@ -129,6 +138,8 @@ impl Script for WorkScript {
         let states = worker.client.states();
         worker.spawn(async move { shared.clients.record_sessions(number, states).await });
         for (queue_index, paths) in worker.shared.paths.iter().enumerate() {
+            // Servers delete empty containers and takes recreate them, which would keep the run
+            // from coming to rest.
             for container in [&paths.entries, &paths.claims] {
                 worker.spawn(worker.task.clone().prevent_container_deletion(container.clone()));
             }
@@ -196,6 +207,7 @@ impl Worker<WorkScript> {
         }
         let (texts, outcome) = self.put_new_items(&self.shared.paths[queue_index], &queue, may_duplicate).await;
         for text in texts {
+            // A filler item (see `put_new_items`) has no record.
             if let Some(item) = self.shared.history.borrow_mut().items.get_mut(&text) {
                 item.outcome.clone_from(&outcome);
             }
@@ -250,6 +262,7 @@ impl Worker<WorkScript> {
         let queue = if is_ordered { queue } else { map_queue!(queue, Plain | Ids, queue => queue.among(3)) };
         while self.should_keep_taking() {
             let was_delivered = self.take_and_process(paths, &queue, is_ordered).await;
+            // The client may have ended while it worked on the item.
             if was_delivered && self.has_client_ended() {
                 break;
             }
@@ -280,9 +293,12 @@ impl Worker<WorkScript> {
                 Attempt::Cancel(_) | Attempt::Wait => queue.take().await.map(Some),
             })
         };
+        // The scope lets `check_error` find the refusals that were injected into this call.
         let scope = self.call_scope(&[paths.queue]);
-        let on_poll = || {};
-        match self.shared.clients.take(self, paths.queue, attempt, call, on_poll).await {
+        let ignore_polls = || {};
+        // Both checks below assume that the take saw everything up to `zxid_before`. ZooKeeper
+        // guarantees that only within one session.
+        match self.shared.clients.take(self, paths.queue, attempt, call, ignore_polls).await {
             Ok(Some(delivery)) => {
                 let is_same_session = session == Some(delivery.session());
                 if is_ordered && is_same_session {
@@ -324,8 +340,10 @@ impl Worker<WorkScript> {
         if self.have_faults_ended() {
             return self.ack(paths, delivery).await;
         }
+        // Lets `check_delivery` notice if another worker gets the same item meanwhile.
         let unsettled = self.shared.unsettled.add(self, delivery);
         self.maybe_delete_claim_or_entry(&unsettled).await;
+        // Some work lasts long enough for a session to expire, and so for the claim to be lost.
         let limit = if self.once_in(4) { self.millis(0, 12_000) } else { self.millis(0, 800) };
         // A burst is short, so the work must be short too.
         let limit = if self.shared.clients.take_in_bursts { limit / 50 } else { limit };
@@ -369,6 +387,8 @@ impl Worker<WorkScript> {
         let scope = self.call_scope(&[paths.queue]);
         match delivery.ack().await {
             Ok(Settled::Done) => self.check_acked(entry, id),
+            // After a lost reply, the client must find out the outcome. It cannot if a server
+            // refuses the resent ack while a stalled server may still apply the original.
             Ok(Settled::Unknown) if self.has_refused_resend(&scope) => self.count("acked perhaps"),
             Ok(refused) => self.check_refusal(&refused, &entry, id, &claim, session),
             Err(error) => self.check_error(&scope, &error),
