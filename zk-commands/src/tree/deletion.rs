@@ -79,14 +79,16 @@ impl<'a> Deletion<'a> {
     fn run_round(&mut self, root: &str) -> Result<(), Failure> {
         let Session { client, .. } = self.session;
         let walk = walk_tree(client, self.session, root)?.paths_only().children_first();
-        // Skips the servers' own nodes.
-        let walk = walk.filter(Reserved::in_tree(self.session, root)?.filter());
+        let skip_servers_own_nodes = Reserved::in_tree(self.session, root)?.filter();
+        let walk = walk.filter(skip_servers_own_nodes);
         let mut batch = Vec::new();
         for walked in walked_nodes(walk, root) {
             let (Position { path, .. }, node) = walked?;
+            // A node that could not be listed may have no children, so still try to delete it.
             if let Err(failure) = node {
                 self.unlistable.insert(path.clone(), failure);
             }
+            // `/` is only emptied. An undeletable node has already failed in an earlier round.
             if path == "/" || self.undeletable.contains(&path) {
                 continue;
             }
@@ -101,8 +103,8 @@ impl<'a> Deletion<'a> {
     /// Deletes nodes, children first. Counts all that were deleted, also after a failure.
     fn delete(&mut self, paths: &[String]) -> Result<(), Failure> {
         let mut outcome = Ok(());
-        for written in bulk::apply(self.session, paths.iter().map(|path| Op::delete(path.as_str(), None))) {
-            let handled = self.handle_result(written.op.path(), written.result.map(drop));
+        for delete in bulk::apply(self.session, paths.iter().map(|path| Op::delete(path.as_str(), None))) {
+            let handled = self.handle_result(delete.op.path(), delete.result.map(drop));
             outcome = outcome.and(handled);
         }
         outcome

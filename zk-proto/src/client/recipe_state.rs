@@ -10,9 +10,10 @@ use crate::{Instant, SessionId, Zxid};
 
 #[derive(Debug, Default)]
 pub(super) struct RecipeState {
-    /// The session and `czxid` of each [`NodeReservation`](super::NodeReservation).
+    /// The session and `czxid` of each node that is [reserved](super::NodeReservation) for one
+    /// caller, because its name does not show its owner.
     pub(super) reserved_nodes: BTreeSet<(SessionId, Zxid)>,
-    /// The wakers to call when the client ends.
+    /// Wakers that end the recipes' statuses when the client ends. Each is taken when it is woken.
     pub(super) end_hooks: Option<Box<Slots<Option<Waker>>>>,
     /// Which ephemeral nodes belong to recipes. Boxed, because most clients have none.
     pub(super) ledger: Option<Box<NodeLedger>>,
@@ -24,14 +25,17 @@ pub(super) struct RecipeState {
     pub(super) throttle_backoff: Option<(Instant, Duration)>,
     /// The number of nodes that the server refuses to delete.
     pub(super) undeleted_nodes: usize,
-    /// When a transaction of combined writes was last lost with its connection.
+    /// When a transaction of combined writes was last lost with its connection. Its size may have
+    /// caused that, so the client stops combining writes for a while.
     pub(super) batch_lost_at: Option<Instant>,
-    /// Recipes limit the average size of transactions. This is the unused allowance, in bytes.
+    /// Servers keep recent transactions in memory, so recipes limit their average size. This is how
+    /// many bytes recent ones have stayed below that limit.
     pub(super) write_credit: u32,
     /// Counts the active bulk jobs, such as cache loads: each holds a clone.
     pub(super) job_counter: Option<Arc<()>>,
     /// When and why locks last counted as lost, because the session might have expired.
     pub(super) lapses: Lapses,
+    /// For the client's metrics.
     pub(super) failure_counts: FailureCounts,
     /// Per-client singletons, by type.
     pub(super) shared_values: SharedValues,

@@ -145,10 +145,10 @@ impl Grants {
 
     /// Returns `acl` with one more entry, which lets the command finish writing a node.
     ///
-    /// If the command has credentials, the new entry gives them all permissions. Otherwise it is a
-    /// copy of an entry that gives the command `ADMIN`, with `CREATE`, `DELETE` and `WRITE` added.
-    /// So `world:anyone:ra` becomes `world:anyone:ra,world:anyone:cdrwa`. No client gains from
-    /// that, because a client with `ADMIN` can give itself any permission.
+    /// If the command has credentials, the new entry is `auth::cdrwa`. Otherwise it is a copy of an
+    /// entry that gives the command `ADMIN`, with `CREATE`, `DELETE` and `WRITE` added. So
+    /// `world:anyone:ra` becomes `world:anyone:ra,world:anyone:cdrwa`. No client gains from that,
+    /// because a client with `ADMIN` can give itself any permission.
     ///
     /// Returns `None` if the command has neither credentials nor `ADMIN` under `acl`.
     pub(super) fn with_temporary_entry(&self, acl: &[Acl]) -> Option<Rc<[Acl]>> {
@@ -189,6 +189,7 @@ impl Grants {
 /// `root` under which the command may create a child, or `/` if there is none.
 fn find_trial_node(session: &Session, root: &str) -> Result<String, Failure> {
     let create_child = |parent: &&str| vec![trial::create(&trial::child_of(parent))];
+    // `ancestors` goes from `root` itself up to `/`, so the first success is the nearest.
     let trials = trial::run_each(session, path::ancestors(root), create_child)?;
     let parent = trials.iter().find(|(_, refused)| refused.is_none()).map_or("/", |(parent, _)| parent);
     Ok(trial::child_of(parent))

@@ -12,8 +12,8 @@ use crate::client::Error;
 /// that are not set. The client ignores unknown fields. A field that is missing or `null` has the
 /// value of [`new`](Self::new), but `name` and `id` are required.
 ///
-/// The client also reads what Druid, Spring Cloud and Dubbo write. A negative port counts as
-/// disabled, and the fields may have the capitalized names of Dubbo for Go.
+/// The client also reads what Druid, Spring Cloud and Dubbo write. A negative port is read as
+/// `None`, and the fields may have the capitalized names of Dubbo for Go.
 #[derive(Clone, Debug, Default, PartialEq, Deserialize, Serialize)]
 #[non_exhaustive]
 pub struct ServiceInstance {
@@ -62,7 +62,7 @@ pub enum ServiceType {
     Dynamic,
     /// Until it is unregistered.
     Static,
-    /// Until it is unregistered.
+    /// Until it is unregistered, like `Static`. Curator has both types.
     Permanent,
     /// As long as its process has a session. The server appends a number to the node's name.
     DynamicSequential,
@@ -117,7 +117,7 @@ fn or_enabled<'de, D: Deserializer<'de>>(from: D) -> Result<bool, D::Error> {
 }
 
 impl ServiceInstance {
-    /// Creates an instance with a service and an id. All other fields are unset.
+    /// Creates an enabled instance with a service and an id. All other fields are unset.
     pub fn new(service: &str, id: &str) -> Self {
         Self { name: service.to_string(), id: id.to_string(), enabled: true, ..Self::default() }
     }
@@ -158,8 +158,8 @@ impl ServiceInstance {
         self.payload.as_ref()?.get(CLASS)?.as_str()
     }
 
-    /// Returns whether the instance wants calls. Spring Cloud does not use the field `enabled`, but
-    /// a status in the payload.
+    /// Returns whether clients should use the instance. Spring Cloud does not use the field
+    /// `enabled`, but a status in the payload.
     pub(super) fn is_in_service(&self) -> bool {
         let status = self.spring_status().unwrap_or_default();
         let is_up = status.trim().is_empty() || status.eq_ignore_ascii_case("UP");
@@ -235,7 +235,7 @@ impl ServiceInstance {
     }
 }
 
-/// The fields that Curator's clients before 4.0 know.
+/// The fields that Curator's clients before 4.0 know: all except `enabled`.
 #[derive(Serialize)]
 struct LegacyFields<'a> {
     name: &'a str,
@@ -350,6 +350,7 @@ mod tests {
             (r#""registrationTimeUTC":"17","address":7"#, r#""registrationTimeUTC":17,"address":"7""#),
             (r#""enabled":"FALSE""#, r#""enabled":false"#),
             (r#""enabled":0"#, r#""enabled":false"#),
+            // A numeric type is the enum's ordinal, from 0 to 3.
             (r#""enabled":2,"serviceType":1"#, r#""enabled":true,"serviceType":"STATIC""#),
             (r#""uriSpec":"{id}""#, r#""uriSpec":{"parts":[{"value":"id","variable":true}]}"#),
             (r#""uriSpec":{"parts":[{"value":7,"variable":null}]}"#, r#""uriSpec":{"parts":[{"value":"7"}]}"#),
@@ -397,6 +398,7 @@ mod tests {
             ("{}", "missing field `name`"),
             (r#"{"name":"svc"}"#, "missing field `id`"),
             (r#"{"name":[],"id":"id1"}"#, "invalid type: sequence"),
+            // Only a JSON number may have a fraction.
             (r#"{"name":"svc","id":"id1","port":"80.5"}"#, "invalid type: string"),
             (r#"{"name":"svc","id":"id1","port":70000}"#, "70000"),
             (r#"{"name":"svc","id":"id1","serviceType":7}"#, "ServiceType"),
@@ -414,6 +416,7 @@ mod tests {
         assert!(ServiceInstance::from_json(&whole).is_ok());
     }
 
+    /// Without serde_json's `float_roundtrip`, parsing can change a float's last bit.
     #[test]
     fn numbers_of_a_payload_survive_a_round_trip() {
         let mut bits = 1_u64;

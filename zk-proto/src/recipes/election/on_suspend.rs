@@ -65,6 +65,7 @@ mod tests {
         use TermState::{Ended, Interrupted, Leading};
         let in_doubt = LockStatus::InDoubt { valid_until: Instant::ORIGIN };
         let lost = LockStatus::Lost;
+        let policies = [GiveUpNow, UntilPresumedLost, UntilExpired];
         for (lock_status, expected) in [
             (LockStatus::Held, [Leading, Leading, Leading]),
             (in_doubt, [Interrupted(Suspended), Leading, Leading]),
@@ -72,7 +73,7 @@ mod tests {
             (lost(Loss::SessionOver), [Ended(SessionOver); 3]),
             (lost(Loss::Removed), [Ended(Removed); 3]),
         ] {
-            let states = [GiveUpNow, UntilPresumedLost, UntilExpired].map(|policy| term_state(policy, lock_status));
+            let states = policies.map(|policy| term_state(policy, lock_status));
             assert_eq!(states, expected, "{lock_status:?}");
         }
     }

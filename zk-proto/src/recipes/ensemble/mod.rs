@@ -46,7 +46,7 @@ impl Client {
     ///
     /// The server's errors: [`NoNode`](crate::code::ErrorCode::NoNode) before 3.5, and
     /// [`NoAuth`](crate::code::ErrorCode::NoAuth) when the client may not read the configuration.
-    /// Also when the session ends first, as after `set_servers` with another ensemble.
+    /// The call also fails if the session ends first, as after `set_servers` with another ensemble.
     pub async fn follow_ensemble(&self) -> Result<(), Error> {
         // If the program sets its own list during the read, that list wins.
         let before = self.server_list_version();
@@ -77,6 +77,8 @@ async fn follow_config(client: Background, mut ensemble: Ensemble, mut list_vers
                     return;
                 }
                 view = next;
+                // The view also changes when it becomes stale. Do not apply that old configuration
+                // during an outage. The view changes again after the reconnect.
                 match view.data() {
                     Some(config) if client.state().is_connected() => ensemble.apply(&client, config),
                     _ => {}
@@ -91,7 +93,7 @@ async fn follow_config(client: Background, mut ensemble: Ensemble, mut list_vers
                 }
             },
         }
-        // The task's own calls of `set_servers` must not end it.
+        // `apply` and `restore_connect_string` call `set_servers` too, which must not end the task.
         list_version = client.server_list_version();
     }
 }

@@ -47,8 +47,8 @@ impl Wake for Wakers {
 }
 
 impl Wait {
-    /// Registers the task for the next wake. Returns the waker that this replaces: dropping one may
-    /// drop a task, so the caller releases its own locks first.
+    /// Registers the task for the next wake, and returns the waker that this replaces. Dropping
+    /// that waker may drop a task, so the caller must not hold a lock when it does so.
     pub(crate) fn register(&mut self, cx: &Context<'_>) -> Option<Waker> {
         let mut table = self.wakers.lock();
         if let Some(waker) = self.key.and_then(|key| table.wakers.get_mut(&key)) {

@@ -4,6 +4,10 @@
 //! reply *confirms* the session: it lasts until at least T plus the session timeout. Guards, such
 //! as held locks, count as lost a safety *margin* before that.
 //!
+//! Only the leader expires sessions, and a server that is cut off from it may keep answering. So a
+//! client with guards also sends a periodic `sync`, which needs the leader. A [`ProofRule`] says
+//! which replies count as confirmation.
+//!
 //! With a session timeout of 12 s and the default margin, the deadlines after the last answered
 //! message are:
 //!
@@ -54,9 +58,9 @@ pub enum Lapse {
 
 #[derive(Debug)]
 enum State {
-    /// No connection has served the session.
+    /// The session has not connected yet, or has ended.
     Unconnected,
-    /// `Contact` records the traffic. Its [`ProofRule`] says which replies confirm the session.
+    /// `Contact` records the traffic, and has the connection's [`ProofRule`].
     Connected(Contact),
     Suspended {
         since: Instant,
@@ -75,9 +79,9 @@ pub(super) struct Liveness {
     margin: u64,
     /// The send time of the latest message whose reply confirmed the session.
     confirmed: Option<Instant>,
-    /// How long the last connection took to become ready.
+    /// How long the last connection took to become ready: the estimate for the next one.
     connect_time: u64,
-    /// Whether guards end at [`valid_until`](Self::valid_until).
+    /// Whether the client holds any guard.
     pub(super) has_guards: bool,
     #[cfg(feature = "test-hooks")]
     pub(super) skips_syncs: bool,
@@ -113,7 +117,8 @@ impl Liveness {
         self.timeout / heartbeats::PINGS_PER_TIMEOUT
     }
 
-    /// Returns the margin, but at most half the timeout, so that a heartbeat is answered in time.
+    /// Returns the margin, but at most half the timeout. With much more, guards would be lost on a
+    /// healthy connection, before the next heartbeat is answered.
     #[inline]
     fn capped_margin(&self) -> u64 {
         self.margin.min(self.timeout / 2)
@@ -121,6 +126,7 @@ impl Liveness {
 
     /// Notes that a server has accepted the connect request that was sent at `sent`.
     pub(super) fn handle_handshake(&mut self, sent: Instant, proof: ProofRule) {
+        // A read-only server has no leader, so it cannot know whether the session has expired.
         if proof != ProofRule::ReadOnly {
             self.confirmed = self.confirmed.max(Some(sent));
         }
@@ -139,7 +145,7 @@ impl Liveness {
 
     /// Returns whether the session is already confirmed as of `sent`, so that a successful reply
     /// can skip `handle_reply`. That is common, because all requests of a batch have the same
-    /// `sent`. After a throttled `sync`, `handle_reply` must see every reply.
+    /// `sent`. While throttled, none may skip it: that reply could end the throttling.
     #[inline]
     pub(super) fn has_confirmed(&self, sent: Instant) -> bool {
         self.confirmed >= Some(sent) && self.contact().is_some_and(|contact| contact.proof != ProofRule::Throttled)
@@ -193,17 +199,19 @@ impl Liveness {
         Some(self.confirmed?.plus_nanos(self.timeout))
     }
 
-    /// Returns until when no server can have expired the session.
+    /// Returns until when no server can have expired the session. A disconnected client loses its
+    /// guards then.
     pub(super) fn valid_until(&self) -> Option<Instant> {
         Some(self.confirmed?.plus_nanos(self.timeout.saturating_sub(self.margin)))
     }
 
-    /// Returns when guards are lost while the connection is open.
+    /// Returns when a connected client loses its guards. This equals `valid_until`, unless the
+    /// configured margin exceeds half the timeout.
     pub(super) fn lapses_at(&self) -> Option<Instant> {
         Some(self.confirmed?.plus_nanos(self.timeout - self.capped_margin()))
     }
 
-    /// Returns what keeps [`valid_until`](Self::valid_until) from advancing.
+    /// Returns the reason to report if guards are lost now.
     #[cfg(any(feature = "recipes", test))]
     pub(super) fn why_unconfirmed(&self) -> Lapse {
         match &self.state {
@@ -212,6 +220,7 @@ impl Liveness {
             State::Connected(contact) => match contact.proof {
                 ProofRule::Throttled => Lapse::Throttled,
                 ProofRule::ReadOnly => Lapse::ReadOnly,
+                // Replies do count on this connection, so they must have come too late.
                 ProofRule::Replies | ProofRule::PingsAndWrites | ProofRule::Local => Lapse::Late,
             },
         }
@@ -226,8 +235,8 @@ impl Liveness {
     /// Returns how much time is left for reconnect attempts, if a server may still have the
     /// session.
     pub(super) fn time_left(&self, now: Instant) -> Option<TimeLeft> {
-        let lost = self.suspended_at().unwrap_or(now);
-        let time_left = TimeLeft::new(Duration::from_nanos(self.timeout), self.confirmed, lost, now)?;
+        let outage_start = self.suspended_at().unwrap_or(now);
+        let time_left = TimeLeft::new(Duration::from_nanos(self.timeout), self.confirmed, outage_start, now)?;
         let until_guards_end = match self.valid_until() {
             Some(end) if self.has_guards && now < end => Some(end.saturating_since(now)),
             Some(_) | None => None,

@@ -3,6 +3,10 @@
 //!
 //! Through a [`Pair`], each test plays both the application and the server of a session. A *link*
 //! is one connection to a server. The session timeout is 30 s unless a test sets another.
+//!
+//! A request counts as sent when the test takes it from the session, with `take_request` or
+//! `flush`. Arguments such as `'a'` are arbitrary tags that identify requests. Delays without a
+//! comment are arbitrary too: they only make the times of two steps differ.
 
 use crate::session::support::*;
 
@@ -30,7 +34,7 @@ fn validity_counts_from_when_the_last_answered_request_was_sent() {
     pair.answer(&sent, &data_body(b""));
     assert_eq!(validity_of(&pair), sent_at + VALID, "a request");
 
-    // After 10 s without a request, a ping is due. `flush` sends it, and `answer_ping` answers it.
+    // A ping is due after 7.5 s without a request. `flush` sends it, and `answer_ping` answers it.
     pair.advance(9 * SECOND);
     pair.flush();
     let pinged = pair.now;
@@ -39,6 +43,8 @@ fn validity_counts_from_when_the_last_answered_request_was_sent() {
     assert_eq!(validity_of(&pair), pinged + VALID, "a ping");
 }
 
+/// Only a complete reply shows when the server heard from the client. An event answers no request,
+/// and the server answers an auth packet without restarting the session's timeout.
 #[test]
 fn events_auth_replies_and_partial_frames_do_not_extend_validity() {
     let mut pair = Pair::connected();
@@ -53,16 +59,16 @@ fn events_auth_replies_and_partial_frames_do_not_extend_validity() {
     pair.with_session(|session| session.add_auth(AuthInfo::digest("b", "2"), 'x').unwrap());
     pair.flush();
     pair.deliver(&reply(AUTH_XID, 0, ErrorCode::Ok, &[]));
-    assert_eq!(validity_of(&pair), before, "credentials do not touch the session");
+    assert_eq!(validity_of(&pair), before, "an auth reply");
     pair.submit(&GetData::new("/a"), 'b');
     let sent = pair.take_requests().pop().unwrap();
     let whole = reply(sent.xid, 9, ErrorCode::Ok, &data_body(&[0; 100]));
     pair.deliver(&whole[..50]);
-    assert_eq!(validity_of(&pair), before, "bytes");
+    assert_eq!(validity_of(&pair), before, "a partial frame");
     pair.disconnect();
     assert_eq!(validity_of(&pair), before, "a lost link");
     pair.start_handshake();
-    assert_eq!(validity_of(&pair), before, "a link that is open");
+    assert_eq!(validity_of(&pair), before, "an unanswered handshake");
 }
 
 #[test]
@@ -93,6 +99,7 @@ fn a_read_only_server_does_not_extend_a_global_session() {
 fn a_reply_to_an_older_request_does_not_shorten_validity() {
     let mut pair = Pair::connected();
     let sent = pair.send_read("/a", 'a');
+    // A ping becomes due after 7.5 s, and its reply overtakes that of the read.
     pair.advance(10 * SECOND);
     pair.flush();
     let pinged = pair.now;
@@ -112,11 +119,15 @@ fn the_margin_can_be_chosen() {
         valid_secs: u32,
         disconnects_after_ms: u32,
     }
-    // The session is valid for 30 s minus the margin. It leaves a silent server after 20 s, less
-    // the part of the margin between 7.5 s (the default) and 15 s.
+    // The session is valid for 30 s minus the margin.
+    //
+    // It normally leaves a silent server after 20 s, two thirds of the timeout. A margin above the
+    // default of 7.5 s ends the validity earlier, so the session leaves earlier by the same amount.
     let cases = [
         Case { margin_secs: 0, valid_secs: 30, disconnects_after_ms: 20_000 },
+        // 2.5 s above the default.
         Case { margin_secs: 10, valid_secs: 20, disconnects_after_ms: 17_500 },
+        // On an open connection, the margin is capped at half the timeout: 7.5 s above the default.
         Case { margin_secs: 60, valid_secs: 0, disconnects_after_ms: 12_500 },
     ];
     for case in cases {
@@ -192,6 +203,7 @@ fn give_up_after_ends_the_session_during_an_outage() {
 #[test]
 fn an_outage_that_is_over_in_time_does_not_count_for_the_next() {
     let mut pair = Pair::connected_with(config_with(|config| config.give_up_after = Some(40 * SECOND)));
+    // Each outage is shorter than the limit of 40 s, but any two together exceed it.
     for _ in 0..5 {
         pair.disconnect();
         pair.advance(25 * SECOND);
@@ -204,18 +216,21 @@ fn an_outage_that_is_over_in_time_does_not_count_for_the_next() {
 #[test]
 fn an_earlier_timestamp_is_ignored() {
     let mut pair = Pair::connected();
+    // Stops just short of the first ping, which is due at 7.5 s and is the session's next timer.
     pair.advance(7 * SECOND);
-    let before = pair.session().poll_timeout();
+    let ping_at = pair.session().poll_timeout();
 
     let earlier = Instant::ORIGIN;
     pair.with_session(|session| session.handle_timeout(earlier));
-    assert_eq!(pair.session().poll_timeout(), before);
+    assert_eq!(pair.session().poll_timeout(), ping_at);
     pair.submit(&GetData::new("/a"), 'a');
     let link = pair.link_id();
     pair.with_session(|session| session.poll_transmit(link, earlier).is_some());
     // The read counts as sent at 7 s and not at `earlier`, so it postpones the ping by 7 s.
-    assert_eq!(pair.session().poll_timeout(), before.map(|at| at + 7 * SECOND), "sent now, not then");
+    assert_eq!(pair.session().poll_timeout(), ping_at.map(|at| at + 7 * SECOND), "sent now, not then");
     pair.with_session(|session| session.handle_disconnected(link, earlier));
+    // A reconnect delay counted from `earlier` would have ended several seconds ago. The tolerance
+    // of one second admits a timer that is due right now.
     assert!(pair.session().poll_timeout().is_none_or(|at| at > pair.now - SECOND));
 }
 
@@ -223,19 +238,12 @@ fn an_earlier_timestamp_is_ignored() {
 fn validity_uses_the_negotiated_timeout() {
     let mut pair = Pair::new(config_with(|config| config.session_timeout = 300 * SECOND));
     pair.connect(&Handshake { timeout_ms: 4_000, ..Handshake::default() });
+    // The server's 4 s, minus the margin of a quarter.
     assert_eq!(validity_of(&pair), pair.now + 3 * SECOND);
 }
 
-fn fail_pending_dial(pair: &mut Pair) {
-    if pair.link().is_some() {
-        pair.disconnect();
-    }
-}
-
-fn validity_of(pair: &Pair) -> Instant {
-    pair.session().valid_until().expect("a session that was up has a validity")
-}
-
+/// ClickHouse Keeper replies with these codes when Raft gives no result. The session may be over by
+/// then, so the client drops the link, and does not count the reply.
 #[test]
 fn a_server_that_got_no_result_from_its_leader_confirms_nothing() {
     for code in [ErrorCode::ConnectionLoss, ErrorCode::OperationTimeout] {
@@ -249,4 +257,14 @@ fn a_server_that_got_no_result_from_its_leader_confirms_nothing() {
         assert!(matches!(pair.session().state(), State::Suspended { .. }), "{code}");
         assert_eq!(validity_of(&pair), before);
     }
+}
+
+fn fail_pending_dial(pair: &mut Pair) {
+    if pair.link().is_some() {
+        pair.disconnect();
+    }
+}
+
+fn validity_of(pair: &Pair) -> Instant {
+    pair.session().valid_until().expect("a session that was up has a validity")
 }

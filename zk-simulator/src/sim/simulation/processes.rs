@@ -31,7 +31,8 @@ pub(super) struct RunningProcess {
     pub(super) states: States,
     is_paused: bool,
     pub(super) started_at: Instant,
-    /// When a check last found the client connected, or had no reason to expect that.
+    /// The start of the time limit for reconnecting. The checks keep resetting it while the client
+    /// is connected, or has a reason not to be, such as ongoing faults.
     pub(super) reconnect_timer_start: Instant,
     /// The randomly chosen session timeout.
     pub(super) timeout: Duration,
@@ -44,12 +45,14 @@ impl Simulation {
         while let Some(process) = self.executor.step(&mut self.rng) {
             polls += 1;
             if polls > MAX_POLLS_PER_INSTANT {
+                // "rest" names the violated check: every client must eventually become idle.
                 return Err(Violation::new("rest", format!("client P{process} is busy without end")));
             }
             self.after_poll(process)?;
             // Checks the workload's invariants against the oracle, which has the committed history.
             let checked = self.application.check(&self.net.borrow().checker.oracle);
             let mut net = self.net.borrow_mut();
+            // `net` also collects the violations that other checks have found during the poll.
             net.report(checked);
             net.take_violation()?;
         }
@@ -83,14 +86,15 @@ impl Simulation {
         self.next_process += 1;
         let clock = self.draw_clock();
         let io = SimIo { net: self.net.clone(), process: number, clock };
-        let has_clock = self.seed % WITHOUT_CLOCK_ONCE_IN != WITHOUT_CLOCK_ONCE_IN - 1;
+        // Any fixed remainder would do. The process's IO uses `clock` in either case.
+        let driver_has_clock = self.seed % WITHOUT_CLOCK_ONCE_IN != WITHOUT_CLOCK_ONCE_IN - 1;
         let process_rng = self.rng.fork();
         let timeout = Duration::from_secs(self.rng.choose(&[5, 8, 12]));
         let process = Process {
             number,
             session_timeout: timeout,
             concurrent_clients: self.concurrent_clients,
-            driver_clock: has_clock.then_some(clock),
+            driver_clock: driver_has_clock.then_some(clock),
             net: self.net.clone(),
             spawn_queue: self.executor.spawn_queue(),
             rng: Rc::new(RefCell::new(process_rng)),
@@ -98,7 +102,7 @@ impl Simulation {
         };
         let builder = self.client_builder(timeout);
         let (client, mut driver) = self.application.configure(&process, builder).build(self.rng.seed());
-        if has_clock {
+        if driver_has_clock {
             io.install_clock(&mut driver);
         }
         self.record_start(number);
@@ -117,11 +121,12 @@ impl Simulation {
         self.application.start(process, client);
     }
 
-    /// Returns the clock of a new process, which is exact unless the run has clock skew.
+    /// Returns the clock of a new process, which is exact unless the run has clock skew. It draws
+    /// the same random numbers in both cases, so skew does not shift later draws.
     fn draw_clock(&mut self) -> Clock {
         // An offset of up to 1,000 s, in nanoseconds.
         let origin = self.rng.number() % 1_000_000_000_000;
-        // Up to 7 % slower or faster than `Clock::EXACT`.
+        // Up to 7 % slower or faster than `Clock::EXACT`, which is 1,000,000.
         let rate = self.rng.between(930_000, 1_070_000) as u64;
         let is_skewed = self.config.faults.contains(Fault::Skew);
         if is_skewed { Clock::new(origin, rate) } else { Clock::new(0, Clock::EXACT) }

@@ -37,7 +37,8 @@ impl Simulation {
                 self.resume(process);
             }
             FaultStep::BlackHoleToServer(id) => {
-                // This stage starts to drop bytes, so it must not begin after the fault phase.
+                // The second stage of `delay_then_cut_off`, which has already delayed the replies.
+                // It starts to drop bytes, so it must not begin after the fault phase.
                 if !self.have_faults_ended {
                     self.net.borrow_mut().black_hole(id, Direction::ToServer);
                 }
@@ -48,8 +49,8 @@ impl Simulation {
         }
     }
 
-    /// The checks blame a client for a loss only if it could reach a server for long enough. That
-    /// time starts when a fault ends.
+    /// The checks blame a client for a loss only if it could reach a server for long enough. This
+    /// restarts that period, so that the time spent under a fault such as lag does not count.
     fn count_servers_as_unreachable_until_now(&mut self) {
         self.net.borrow_mut().record_unreachable_for_all();
     }
@@ -66,6 +67,7 @@ impl Simulation {
         self.have_faults_ended = true;
         self.end_server_stall();
         self.net.borrow_mut().restore_network();
+        // `restore_network` leaves individual processes cut off. This ends those faults too.
         self.net.borrow_mut().conditions.restore();
         self.count_servers_as_unreachable_until_now();
         self.net.borrow_mut().reset_latencies();
@@ -80,7 +82,8 @@ impl Simulation {
         self.reset_lossy_connections();
     }
 
-    /// Resets the connections that lose data, because a client cannot tell them from slow ones.
+    /// Resets the connections that lose data. A client cannot tell them from slow ones, so it would
+    /// keep waiting on them after the faults have ended.
     fn reset_lossy_connections(&mut self) {
         let mut net = self.net.borrow_mut();
         let ids: Vec<u32> = net.connections.keys().copied().collect();

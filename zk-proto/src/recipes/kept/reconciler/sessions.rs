@@ -15,12 +15,14 @@ impl Reconciler {
     pub(super) fn handle_state(&mut self, state: &State) {
         match state {
             State::Connected { session, .. } if self.session == Some(*session) => {
-                // Requests under way continue on the new connection, or report their lost reply.
+                // `Stepping` means that requests are pending. They continue on the new connection,
+                // or report their lost reply, so no extra check is needed.
                 if !matches!(self.phase, Phase::Stepping(_)) {
                     self.start_check();
                 }
             }
             State::Connected { session, .. } => self.handle_new_session(*session),
+            // The session may still be resumed, so the phase stays.
             State::PresumedLost => self.publish(KeptState::Pending),
             State::Connecting | State::Ended(_) => {
                 self.publish(KeptState::Pending);
@@ -37,18 +39,19 @@ impl Reconciler {
         self.backoff.reset();
         self.has_backed_off = false;
         self.publish(KeptState::Pending);
-        if self.spec.mode.is_ephemeral() || self.known_data.is_none() {
-            self.start_create()
-        } else {
-            self.start_check()
-        }
+        // An ephemeral node ends with its session. A persistent one outlives it, so if the task has
+        // already seen its data, it probably still exists.
+        let expects_node = !self.spec.mode.is_ephemeral() && self.known_data.is_some();
+        if expects_node { self.start_check() } else { self.start_create() }
     }
 
-    /// If the node's name contains a unique id, that id is provisional until there is a session.
-    /// This puts the final name into the path. Does nothing after the first session.
+    /// A unique id in the node's name is derived from the session id, so the name is provisional
+    /// until the first session. This puts the final name into the path, once.
     fn finalize_name(&mut self, session: SessionId) {
         let Some(name) = Arc::make_mut(&mut self.spec).pending_name.take() else { return };
         Arc::make_mut(&mut self.spec).rename(name.finalize(&self.client, Some(session)));
+        // `spec.path` is the requested path, and `self.path` the actual one. For a sequential node,
+        // the latter stays `None` until the server has assigned the number.
         if self.path.is_some() {
             self.path = Some(self.spec.path.as_str().into());
         }
@@ -66,13 +69,14 @@ impl Reconciler {
         if self.spec.mode.is_ephemeral() {
             self.known_data = None;
         } else if let Some(known) = &mut self.known_data {
-            // Force a new read of the data, because servers that were emptied reuse their zxids.
+            // The task rereads the data only if the `mzxid` differs. Force that read: if the
+            // servers have lost their data, they reuse zxids, and an equal one proves nothing.
             known.mzxid = IMPOSSIBLE_MZXID;
         }
         self.may_exist_at_unknown_path = false;
         self.may_own_node = false;
         self.last_stat = None;
         self.watcher = None;
-        self.next_touch = None;
+        self.next_touch = None; // the timer that renews a TTL node
     }
 }

@@ -16,16 +16,22 @@ use crate::{
 };
 
 impl<C: ReleaseCodec> Follower<C> {
-    /// Publishes the result of a read. The pointer's states are from before and after that read.
+    /// Publishes the result of reading the release that `pointer` names.
+    ///
+    /// `latest_pointer` is the pointer's state after that read. It tells whether the view is stale
+    /// by now, and has the error (`trouble`) if the pointer itself has become unreadable.
     pub(super) fn publish(&self, pointer: &NodeView, latest_pointer: &NodeView, outcome: ReadOutcome) {
         let is_forbidden = matches!(outcome, ReadOutcome::Refused(ErrorCode::NoAuth));
         // Decode before `update`, so that the codec does not run under the publisher's mutex.
         let change = self.decode(pointer, outcome);
-        // A damaged release is retried, so report it only once for each state of the pointer.
+        // A rejected release may be read many times, but is reported once: the first rejection
+        // stores the pointer's revision in the view, below.
         if matches!(change, ViewChange::Reject(_)) && self.publisher.view().revision != pointer.revision() {
             Report::ValueRejected.emit(&self.client, &self.paths.current);
         }
+        // The closure returns true to wake the subscribers.
         self.publisher.update(|published| {
+            // A client that may not read the current release cannot keep its view up to date.
             published.observed.is_stale = latest_pointer.is_stale || is_forbidden;
             if matches!(change, ViewChange::Superseded) {
                 return true;
@@ -34,10 +40,12 @@ impl<C: ReleaseCodec> Follower<C> {
             change.apply(published);
             published.observed.revision = pointer.revision();
 
-            // `ready` waits for `is_initialized`. Any result sets it, except `NoAuth`.
+            // `ready` succeeds once `is_initialized` is set, even if the release was rejected. But
+            // after `NoAuth` on the first read, it must fail with `read_error` instead.
             if is_forbidden {
                 published.read_error = Some(Error::Server(ErrorCode::NoAuth));
             } else {
+                // A pointer that has not been read yet also gives `Clear`, which must not count.
                 published.is_initialized |= pointer.is_initialized() && has_result;
                 published.read_error.clone_from(&latest_pointer.trouble);
             }
@@ -62,6 +70,7 @@ impl<C: ReleaseCodec> Follower<C> {
             ReadOutcome::Unreadable(why) | ReadOutcome::Damaged(why) => ViewChange::Reject(why),
             ReadOutcome::Refused(code) => ViewChange::Reject(CodecError::new(code)),
             ReadOutcome::PointerChanged => ViewChange::Superseded,
+            // The task skips the read if the pointer is missing or unchanged.
             ReadOutcome::Skipped if pointer.revision().is_none() => ViewChange::Clear,
             ReadOutcome::Skipped => ViewChange::Keep,
         }

@@ -112,6 +112,7 @@ impl RetryTrigger {
             _ = client.sleep(ERROR_DELAY).await;
             return;
         }
+        // Only a retry with a higher number than `earlier_retry` starts after this call.
         let Retries { last_started: earlier_retry, last_started_at, .. } = *self.lock();
         if let Some(last_started_at) = last_started_at {
             _ = client.sleep_until(last_started_at + MIN_RETRY_INTERVAL).await;

@@ -52,7 +52,7 @@ impl Actor {
     async fn step(&self) -> ControlFlow<()> {
         let path = self.random_path();
         // The width of each range is the call's probability in percent. `track_pending` makes the
-        // run report a call that hangs.
+        // run report a call that hangs. Single requests get that tracking in `calls`.
         match self.process.below(100) {
             0..12 => self.create(&path).await,
             12..24 => self.set_data(&path).await,
@@ -93,7 +93,8 @@ impl Actor {
             }
             2 => {
                 self.process.count("leave by dropping");
-                // Ends the task that polls the watches, without closing the client explicitly.
+                // Ends this task and the one that polls the watches, which drops their handles. The
+                // client must close by itself once its last handle is dropped.
                 self.watch_set.borrow_mut().ask_to_close();
                 ControlFlow::Break(())
             }
@@ -120,7 +121,7 @@ impl Actor {
     }
 
     /// Returns data that identifies a write: a unique 8-byte number, and padding that is mostly
-    /// short.
+    /// short. `rare_size` is almost always 0, but occasionally adds up to 1 MB.
     fn unique_payload(&self) -> Bytes {
         let number = self.shared.borrow_mut().ledger.next_number();
         let padding = self

@@ -34,6 +34,7 @@ pub async fn all_waiters_pass_when_the_barrier_is_removed_and_not_before(context
     let client = context.client().await;
     let barrier = Barrier::new(&client, "/barriers/gate").unwrap();
     with_timeout(barrier.set()).await.unwrap();
+    // Setting a barrier that is already set succeeds too.
     with_timeout(barrier.set()).await.unwrap();
     let mut waiting = Vec::new();
     for _ in 0..3 {
@@ -150,6 +151,8 @@ pub async fn a_ready_node_of_a_crashed_round_lets_no_member_in(context: TestCont
     client.create("/stale/ready", b"").await.unwrap();
     let barrier = DoubleBarrier::new(&client, "/stale", 2).unwrap();
 
+    // `ready` is older than this member's node, and no earlier member is inside, so it is a
+    // leftover. The member deletes it, and then times out waiting for a second member.
     assert!(with_timeout(barrier.enter_timeout(Duration::from_millis(20))).await.unwrap().is_none());
     assert!(client.exists("/stale/ready").await.unwrap().is_none(), "the stale `ready` is deleted");
 }
@@ -167,9 +170,11 @@ pub async fn a_spurious_event_lets_no_member_in(context: TestContext) {
     for _ in 0..3 {
         fire_spurious_event().await.unwrap();
     }
+    // One more round trip gives the waiter some time to react to the events.
     with_timeout(two.sync("/")).await.unwrap();
     assert!(!waiting.is_finished());
 
+    // A real second member still opens the barrier for both.
     let second = with_timeout(DoubleBarrier::new(&two, "/rooms/startled", 2).unwrap().enter()).await.unwrap();
     drop(second);
     drop(with_timeout(waiting).await);

@@ -24,6 +24,7 @@ pub async fn a_session_with_its_watches_survives_a_restarted_server(context: Tes
     // on `/tree`.
     let mut watches = Watches::set(&client).await;
 
+    // The second restart shows that restored watches can be restored again.
     for _ in 0..2 {
         let mut states = client.states();
         server.kill();
@@ -45,6 +46,8 @@ pub async fn a_session_with_its_watches_survives_a_restarted_server(context: Tes
 
 pub async fn a_paused_server_is_noticed_and_its_session_continues(context: TestContext) {
     let server = context.server();
+    // The client notices silence after two thirds of the timeout, so a short timeout keeps the test
+    // fast. The server resumes at that point, before the session can expire.
     let timeout = Duration::from_secs(4);
     let client =
         with_timeout(context.builder(&server.connect_string()).session_timeout(timeout).connect()).await.unwrap();
@@ -74,6 +77,7 @@ pub async fn a_hundred_thousand_watches_survive_a_restart(context: TestContext) 
     let server = context.server();
     let client = context.connect(&server.connect_string()).await;
     let mut watchers = Vec::with_capacity(WATCH_COUNT);
+    // Pipelines the requests in chunks, to bound how many are pending. The chunk size is arbitrary.
     for start in (0..WATCH_COUNT).step_by(10_000) {
         let paths = (start..start + 10_000).map(long_path);
         let pending: Vec<_> = paths.map(|path| client.exists(&path).watch().send()).collect();
@@ -104,8 +108,8 @@ pub async fn a_hundred_thousand_watches_survive_a_restart(context: TestContext) 
         0,
         "no other watch fired"
     );
-    // Dropped watchers are removed from the server. Drops only a tenth, because old servers remove
-    // just a few thousand watches a second.
+    // Dropping a watcher removes its watch from the server. The test drops only a tenth of them,
+    // because old servers remove just a few thousand watches a second.
     let kept = WATCH_COUNT - WATCH_COUNT / 10;
     watchers.truncate(kept);
     // The server has already removed the watches that fired.

@@ -74,6 +74,7 @@ pub async fn a_large_release_becomes_current_when_it_is_complete(context: TestCo
     let mut large = settings(300, "large");
     large.extend([("one".into(), vec![1; 700_000].into()), ("two".into(), vec![2; 700_000].into())]);
     publish(&releases, &large).await;
+    // The very first view that differs from the small release must have all of the large one.
     let view = wait_for_release(&subscriber, |view| view.value() != Some(&settings(1, "small"))).await;
     assert!(view.value() == Some(&large), "the release is complete");
     assert_eq!(child_count(&client, "/config/writing").await, 0);
@@ -111,12 +112,13 @@ pub async fn old_releases_are_deleted_but_not_the_current_one(context: TestConte
     client.create("/config/releases/notes", b"somebody else's").await.unwrap();
     assert_eq!(with_timeout(releases.switch_to(&names[0])).await.unwrap(), Outcome::Applied(()));
 
-    // Keeps the two newest releases, the current one, and `notes`, which is not a release.
+    // Keeps the two newest releases, the current one, and `notes`, which is not a release. `prune`
+    // returns how many it has deleted: here `names[1]` and `names[2]`.
     assert_eq!(with_timeout(releases.clone().keep(2).prune()).await.unwrap(), 2);
     assert_eq!(with_timeout(releases.list()).await.unwrap(), [&*names[0], &*names[3], &*names[4]]);
     assert_eq!(child_count(&client, "/config/releases").await, 4);
 
-    // Publishing prunes too.
+    // Publishing prunes too, but in the background, so the test polls for the result.
     let last = publish(&releases.clone().keep(1), &settings(1, "last")).await;
     with_timeout(async {
         while releases.list().await.unwrap() != [last.clone()] {
@@ -131,7 +133,8 @@ pub async fn an_incomplete_release_is_not_deleted_while_its_writer_is_connected(
     let writer = context.client().await;
     let releases = raw_releases(&client, "/config");
     publish(&releases, &settings(1, "a")).await;
-    // Imitates a publisher that has written half of a release.
+    // Imitates a publisher that has written half of a release. The data of a release's node is its
+    // state, which is `writing` until it is complete.
     let name = "0000000002-0123456789abcdef0123456789abcdef";
     let release = format!("/config/releases/{name}");
     let marker = format!("/config/writing/{name}");
@@ -166,6 +169,8 @@ pub async fn a_pointer_to_a_missing_release_is_rejected_and_the_last_one_stays(c
         assert_eq!(view.value(), Some(&settings(3, "a")), "{bad}");
     }
     // An operator deletes the setting `db/1` by hand, and points `current` at the damaged release.
+    // The trailing newline, as from `echo`, is ignored. The subscriber notices the damage because
+    // the release's node records the number of settings and their checksum.
     client.delete(&format!("/config/releases/{name}/db%2F1")).await.unwrap();
     client.set_data("/config/current", format!("{name}\n")).await.unwrap();
     let damaged = wait_for_release(&subscriber, |now| now.rejected().is_some() && now.set_by() != view.set_by()).await;

@@ -8,7 +8,7 @@
 //! | held | | not applied; resend it |
 //! | gone | exists | not applied, and the claim is lost |
 //! | unreadable | exists | not applied; return the server's error |
-//! | not held | unreadable | unknown |
+//! | gone or unreadable | unreadable | unknown |
 //! | gone, in a live session | gone | applied |
 //! | gone with its session, or unreadable | gone | unknown: another worker may have finished the item |
 //!
@@ -36,9 +36,9 @@ impl ClaimedItem<'_> {
         let settled = match (claim, item_exists) {
             (ClaimState::Refused(error), true) => return Err(error),
             (_, true) => Settled::ClaimLost,
-            // This assumes that only the transaction deletes the claim while the session is alive.
-            // If something else has deleted the claim, and another worker has finished the item
-            // since, the nodes look the same.
+            // `Missing` means gone in a live session. This assumes that the transaction deleted it.
+            // If something else did, and another worker has finished the item since, the nodes look
+            // the same.
             (ClaimState::Missing, false) => Settled::Done,
             (_, false) => Settled::Unknown,
         };
@@ -53,16 +53,16 @@ impl ClaimedItem<'_> {
         outcome: TentativeResult,
     ) -> Result<Settled, Error> {
         let TentativeResult { result, has_lost_reply } = outcome;
-        // `Gone` means that the claim outlived the item. The transaction deletes both, so it was
-        // not applied, and without the item it cannot be any more.
+        // `Gone` means that the item was deleted while the claim remained. The transaction deletes
+        // both, so it was not applied, and without the item it cannot be any more.
         if !has_lost_reply || matches!(result, Ok(Settled::Done | Settled::Gone)) {
             return result;
         }
-        // If the item still exists, no copy of the transaction was applied. If the claim is lost
-        // too, a late copy will fail its check of the claim.
+        // A late write is ruled out if two things hold. The item still exists, so no copy was
+        // applied so far. And the claim is lost, so a future copy will fail its check of the claim.
         let is_claim_lost = matches!(result, Ok(Settled::ClaimLost));
         let is_ruled_out = || async move { is_claim_lost && self.store.entry_exists(self.item).await == Ok(true) };
-        // Unless a server has stalled, this returns true at once, without calling `is_ruled_out`.
+        // If no server has stalled, no copy can be late. Otherwise `is_ruled_out` decides.
         let is_not_applied = tracker.confirm_not_applied(&self.store.client, is_ruled_out).await;
         if is_not_applied { result } else { Ok(Settled::Unknown) }
     }
