@@ -99,6 +99,7 @@ impl Content {
     pub(crate) fn into_copy(self, session: &Session, path: String) -> Node {
         // The server masks the password hashes in an ACL if the reader lacks `ADMIN`.
         let hides_hashes = self.acl.as_deref().is_some_and(|acl| hides_hashes(session, acl));
+        // A copy replaces the data of an existing node, so `keeps_data` is false.
         Node { path, data: self.node.data, acl: self.acl, keeps_data: false, hides_hashes }
     }
 }
@@ -133,6 +134,7 @@ impl ContentRequest {
         if !has_same_acl(&stat, &node.stat) {
             return Err(Error::Server(ErrorCode::BadVersion));
         }
+        // ClickHouse Keeper returns an empty ACL for an open node.
         Ok(Content { node, acl: Some(open_if_empty(acl)) })
     }
 }

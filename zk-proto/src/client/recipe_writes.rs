@@ -48,14 +48,15 @@ impl Client {
 
     /// Returns whether any caller got a successful reply to the create of this ephemeral node. If
     /// so, the node does not come from a lost write that a stalled server has delivered late.
-    pub(crate) fn has_created(&self, path: &str, created: crate::Zxid) -> bool {
-        self.session_ref.shared.lock().session.has_created(&self.root.to_server(path), created)
+    pub(crate) fn has_created(&self, path: &str, czxid: crate::Zxid) -> bool {
+        self.session_ref.shared.lock().session.has_created(&self.root.to_server(path), czxid)
     }
 
     /// Deletes a receipt: an ephemeral node that a transaction creates to show that it was applied.
     ///
-    /// The delete skips the send queue, so that receipts do not pile up. It is sent only once, and
-    /// only if the session has many ephemeral nodes, so the recipe must delete the receipt too.
+    /// The delete skips the send queue, so that receipts do not pile up. It is sent only if the
+    /// session has many ephemeral nodes, and never resent, so the recipe must delete the receipt
+    /// too.
     pub(crate) fn delete_receipt_early(&self, path: &str) {
         self.session_ref.shared.with(|state, wakes| {
             if state.session.wants_early_deletes() {

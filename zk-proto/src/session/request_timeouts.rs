@@ -6,23 +6,29 @@ use crate::code::OpCode;
 impl<T, W: Clone> Session<T, W> {
     pub(super) fn time_out(&mut self, request: RequestId) {
         if let Some(removed) = self.dequeue_request(request) {
+            // A write that fails while the client is closing counts as abandoned.
             self.count_if_abandoned(removed.op);
-            return self.report_time_out(removed.op, removed.tag, if removed.sent { Sent::Perhaps } else { Sent::No });
+            // The request may have been sent on an earlier connection, and queued for a resend.
+            let sent = if removed.sent { Sent::Perhaps } else { Sent::No };
+            return self.report_time_out(removed.op, removed.tag, sent);
         }
         // The request is in flight. Keep its entry, because the reply may still come and set a
         // watch. Only detach the caller from the request (`orphan`) and from that watch.
         if let Some(entry) = self.phase.in_flight_mut(request) {
+            // The deadline has fired, so a late reply has none to release.
             entry.has_timeout = false;
             let op = entry.op;
             let watch = entry.watch();
             let tag = entry.orphan();
             if let Some(watch) = watch {
+                // The watch is in the registry, so this creates nothing.
                 self.watches.get_or_create().give_up(watch);
             }
             self.report_time_out(op, tag, Sent::Perhaps);
         }
     }
 
+    /// `tag` identifies the caller. It is `None` if no caller waits for the request.
     fn report_time_out(&mut self, op: OpCode, tag: Option<T>, sent: Sent) {
         if let Some(tag) = tag {
             let error = RequestError::TimedOut { sent };
@@ -31,7 +37,10 @@ impl<T, W: Clone> Session<T, W> {
         }
     }
 
-    /// Cancels the time limit of a finished request, if it had one.
+    /// Notes that a request has finished, so that its deadline, if it had one, is stale.
+    ///
+    /// Deadlines are in a heap, which cannot remove a given entry. So they are pruned lazily, once
+    /// their requests are neither queued nor in flight.
     pub(super) fn release_deadline(&mut self, has_timeout: bool) {
         if !has_timeout {
             return;

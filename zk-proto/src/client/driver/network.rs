@@ -1,4 +1,7 @@
 //! Runs lookups and dials without an async runtime, on the time of a program's own event loop.
+//!
+//! In each *turn* of that loop, a `PumpDialer` polls these futures to open the links (connections)
+//! that the sans-IO `Machine` asks for.
 
 use core::{net::SocketAddr, pin::Pin, task::Poll, time::Duration};
 use std::{
@@ -14,7 +17,7 @@ use super::{
 use crate::{Instant, Next, Server, Servers, client::adapter::no_service_lookup, session::earliest};
 
 /// How far the timeout of `Network::connect` exceeds the machine's deadline for the link. The
-/// machine must give up first, because only then is the address tried last in future.
+/// machine must time out first: only its timeout makes later dials try that address last.
 const CONNECT_MARGIN: Duration = Duration::from_secs(1);
 
 type Boxed<T> = Pin<Box<dyn Future<Output = T> + Send>>;
@@ -66,7 +69,8 @@ impl<N: Network> Dialer for NetworkDialer<N> {
         let Self { network, clock } = self.clone();
         Box::pin(async move {
             let connect = |address| network.clone().connect(address, clock.connect_timeout());
-            // Dials the addresses with staggered starts. The first to connect wins.
+            // Dials the addresses with staggered starts. The first to connect wins, and `silent`
+            // lists the earlier ones that have not answered.
             let Dialled { stream, address, silent } =
                 race(addresses, connect, || clock.times().now, |_, deadline| clock.poll_timer(deadline)).await?;
             Ok(Dialled { stream: (server, stream), address, silent })

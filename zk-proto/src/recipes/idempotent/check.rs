@@ -5,6 +5,7 @@
 //! have left, so an equal write of another client counts as this call's.
 //!
 //! `lost.last_zxid` is the last transaction that the client had seen before the lost attempt.
+//! `refusal` is the server's error for the resend, or `None` if the resends were lost too.
 
 use bytes::Bytes;
 
@@ -35,7 +36,9 @@ impl RetriedCall<'_> {
         version: Version,
         data: Payload<'_>,
     ) -> Result<Finding<Stat>, Error> {
+        // Without an expected version, there is no next version to look for.
         let Version::Exactly(expected_version) = version else { return Ok(Finding::Unknown) };
+        // If the node was deleted, nothing of the write remains, even if it was applied.
         let Some((found, stat)) = self.read_node(lost.session).await? else { return Ok(Finding::NotApplied) };
         if stat.mzxid <= lost.last_zxid {
             // The node was last changed before this call began.
@@ -46,12 +49,13 @@ impl RetriedCall<'_> {
             1 if is_same_data(&found, &data) => Finding::Applied(stat),
             // The first of these writes may have been this call's.
             2.. => Finding::Unknown,
+            // The only write was another client's, or the next version was not reached.
             _ => Finding::NotApplied,
         })
     }
 
     /// Checks a `create`. It was applied if the node is new, unchanged, and has this data and the
-    /// right owner. `refusal` is the server's error for the resend.
+    /// right owner.
     pub(super) async fn check_create(
         self,
         lost: LostAttempt,
@@ -78,8 +82,7 @@ impl RetriedCall<'_> {
         Ok(Finding::Applied((self.path.into(), stat)))
     }
 
-    /// Checks a `delete`. It counts as applied if the node is gone. `refusal` is the server's error
-    /// for the resend.
+    /// Checks a `delete`. It counts as applied if the node is gone.
     pub(super) async fn check_delete(
         self,
         lost: LostAttempt,
@@ -97,8 +100,8 @@ impl RetriedCall<'_> {
         })
     }
 
-    /// Returns the `Stat` for a `set_data` to report after it has waited for a stalled server to
-    /// deliver the lost attempt. `resent` is the `Stat` that the resend returned.
+    /// Returns the `Stat` for a `set_data` to report. A server that hangs can deliver the lost
+    /// attempt late, and the call has waited for that. `resent` is the resend's `Stat`.
     ///
     /// Without an expected version, the lost attempt can land after the resend, and raise the
     /// version once more. If the caller's next write expected the version in `resent`, it would

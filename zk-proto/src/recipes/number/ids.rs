@@ -22,7 +22,7 @@ use crate::recipes::update::Outcome;
 /// # }
 /// ```
 ///
-/// The numbers of one `IdAllocator` increase. Numbers that were taken and not returned are lost
+/// The numbers of one `IdAllocator` increase. The unused numbers of its current block are lost
 /// when it is dropped, and a block is lost when the client cannot find out whether it was taken. So
 /// there are gaps, but never the same number twice, as long as every client only adds to the
 /// number. When the server [refuses](crate::recipes#when-the-server-refuses), no block is taken.
@@ -51,7 +51,7 @@ impl IdAllocator {
     /// Returns the next number. The first is the one in the node, or 0 if there is no node yet.
     ///
     /// Dropping the future loses at most one block. Each addition with an unknown outcome also
-    /// loses at most one block, and the call then retries. The policy's deadline limits each
+    /// loses at most one block, and the call then retries. The retry policy's deadline limits each
     /// addition, not the whole call.
     ///
     /// # Errors

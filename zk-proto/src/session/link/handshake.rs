@@ -95,8 +95,8 @@ pub(in crate::session) fn response(
 ) -> Result<HandshakeOutcome, Violation> {
     let len = frame.len();
     let mut input = Decoder::new(frame);
-    // Check the length first: the bare reply header of a read-only server would decode as an
-    // expired session.
+    // A read-only server may refuse with a bare reply header. Check for that first, because it
+    // would decode as an expired session.
     if len == ReplyHeader::MIN_BYTES {
         let header: ReplyHeader = input.get()?;
         return Ok(HandshakeOutcome::TurnedAway(match header.err {
@@ -137,6 +137,7 @@ pub(in crate::session) fn response(
             timeout,
             // Writable servers know the session unless a read-only server has created it.
             is_resumable: !read_only || to_resume.is_some(),
+            // The caller sets this, from the earlier connection attempts.
             is_local: false,
         },
         read_only,

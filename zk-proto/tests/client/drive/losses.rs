@@ -1,4 +1,5 @@
-//! How `Client::last_loss` and the error of `connect` diagnose each kind of connection failure.
+//! How `Client::last_loss` and the error of `connect` diagnose each kind of connection failure, and
+//! when `fail_fast` makes `connect` give up.
 //!
 //! A `DrivenClient` is a client and its driver on a simulated `Network`, in virtual time that
 //! advances by `STEP` (20 ms). `three_hosts` has the hosts `h1` to `h3` at `ADDRESSES`. A
@@ -108,7 +109,9 @@ const FAILURES: &[Failure] = &[
         is_certain: true,
         message: "protocol violation",
     },
+    // Uncertain: a load balancer, `maxClientCnxns` and a TLS port can all close without an answer.
     Failure { listener: Listener::Closing, cause: "handshakes-closed", is_certain: false, message: "closed" },
+    // Uncertain: servers that the client does not reach or list may have a leader.
     Failure { listener: Listener::WithoutQuorum, cause: "no-quorum", is_certain: false, message: "no leader" },
 ];
 
@@ -168,12 +171,15 @@ fn the_error_of_connect_names_each_way_to_fail_and_its_error() {
     }
 }
 
+/// Servers close connections during an election too. But a server that is probed then says that it
+/// has no leader, while the load balancer says nothing.
 #[test]
 fn a_load_balancer_that_closes_connections_is_not_reported_as_an_election() {
     let mut driven = connected(config());
     driven.net.set_listener(&ADDRESSES, Listener::Closing);
     report_after_outage(&mut driven);
-    // Extend the outage from 3 s to 7.4 s, which is still within the session timeout of 9 s.
+    // Extend the outage from 3 s to 7.4 s. The session, with its timeout of 9 s, survives. But an
+    // election of more than three quarters of the timeout would be reported as too long.
     for _ in 0..220 {
         driven.advance(STEP);
     }
@@ -199,6 +205,7 @@ fn the_error_that_ends_a_connection_reaches_the_report() {
     }
     let cases = [
         Case { error: "Connection reset by peer (os error 104)", cause: "server-closed", is_certain: true },
+        // Uncertain: a timeout does not show where the packets were lost.
         Case { error: "Connection timed out (os error 110)", cause: "server-unreachable", is_certain: false },
         Case { error: "Software caused connection abort (os error 103)", cause: "connection-failed", is_certain: true },
         Case { error: "Cannot allocate memory (os error 12)", cause: "local-failure", is_certain: true },
@@ -208,6 +215,7 @@ fn the_error_that_ends_a_connection_reaches_the_report() {
         let Case { error, cause, is_certain } = case;
         let mut driven = connected(config());
         let address = driven.net.dialled().remove(0);
+        // This also fails the next read of the open connection. The other two servers stay up.
         driven.net.set_listener(&[&address], Listener::Failing(error));
 
         driven.advance(STEP);
@@ -259,7 +267,7 @@ fn the_cause_is_uncertain_if_servers_fail_in_different_ways() {
 }
 
 #[test]
-fn a_session_that_the_client_gives_up_was_not_ended_by_a_server() {
+fn giving_up_a_session_reports_the_outage_as_the_cause() {
     let mut config = config();
     config.give_up_after = Some(Duration::from_secs(1));
     let mut driven = connected(config);
@@ -267,6 +275,8 @@ fn a_session_that_the_client_gives_up_was_not_ended_by_a_server() {
 
     let report = report_after_outage(&mut driven);
 
+    // `give_up_after` ends the session as `Expired`. No server has declared it expired, so the
+    // cause is still the outage.
     assert_eq!((report.end, report.cause.name()), (Some(End::Expired), "servers-down"), "{report:#}");
 }
 
@@ -290,6 +300,7 @@ fn the_message_says_what_was_slow() {
 
 #[test]
 fn the_message_says_why_each_server_cannot_be_reached() {
+    // The name `h2` does not resolve.
     let net = Network::new(&[("h1", &ADDRESSES[..2])]);
     net.set_listener(&ADDRESSES[..2], Listener::Refusing);
 
@@ -300,6 +311,7 @@ fn the_message_says_why_each_server_cannot_be_reached() {
     assert!(error.ends_with("cause: no server accepted connections"), "{error}");
 }
 
+/// Connects with one attempt of at most 1 s per address. Returns the result and the time taken.
 fn fail_fast(net: &Network, servers: &str, seed: u8) -> (Result<Client, Error>, Duration) {
     let builder = Builder::new(servers).unwrap().random_seed([seed; 32]);
     try_connect(net, builder.link_timeout(Duration::from_secs(1)).fail_fast())
@@ -315,12 +327,15 @@ fn fail_fast_fails_when_each_server_has_failed_once_and_names_each_cause() {
 
     let Err(Error::Connect(failure)) = result else { panic!("{result:?}") };
     assert!(failure.servers.iter().all(|(_, cause)| cause.is_some()), "{failure}");
+    // The silent server takes the whole link timeout of 1 s. The other three fail at once, and the
+    // upper bound leaves no time for a second attempt with the silent one.
     assert!((Duration::from_secs(1)..Duration::from_millis(1_400)).contains(&took), "{took:?}");
     assert!(failure.waited.abs_diff(took) <= STEP, "{failure} after {took:?}");
 }
 
 #[test]
 fn fail_fast_connects_to_the_last_server_or_address_of_the_round() {
+    // Only the third address works. The seed varies the order in which the client tries them.
     for seed in 0..10 {
         let one_name = Network::new(&[("h1", &ADDRESSES)]);
         for (net, servers) in [(three_hosts(), "h1,h2,h3"), (one_name, "h1")] {

@@ -2,12 +2,18 @@
 //!
 //! * After a disconnect, a program acquires a lock again but keeps the old guard, so it waits for
 //!   itself. The warning calls a guard that has been through a disconnect "doubted".
-//! * Work continues after its guard is lost, because it blocks or is not polled.
+//! * Work continues after its guard is lost, because it blocks or is not polled. The program has a
+//!   grace period of 1 s to drop the work.
 //!
 //! Tests run in virtual time. Faults affect only `env.client`, whose chroot `/app` shows in logs.
 
 use super::{SESSION_MILLIS, record_recipes};
 use crate::prelude::*;
+
+/// Waits 12 s, which is well beyond the grace period for dropping the work of a lost guard.
+async fn wait_out_grace_period(env: &TestEnv) {
+    env.wait_for_retries().await;
+}
 
 fn own_guard_warning(path: &str) -> String {
     format!(
@@ -21,7 +27,9 @@ fn assert_warns_of_own_guard<T>(path: &str, acquire: impl AsyncFn(&Client) -> T)
     record_recipes(async |env, recorder| {
         let _held = acquire(&env.client).await;
         env.while_disconnected(env.sleep_ms(10)).await;
+        // Let the client reconnect and confirm the guard.
         env.wait_for_retries().await;
+        // Neither acquire may finish, because `_held` still has the lock.
         let waits = async {
             zip(acquire(&env.client), acquire(&env.client)).await;
             panic!("the guard still holds");
@@ -60,6 +68,8 @@ fn an_acquire_warns_when_the_guard_ahead_is_lost_during_the_wait() {
         env.sleep_ms(5 * SESSION_MILLIS).await;
         assert_eq!(recorder.take_matching("acquire waits"), [""; 0], "tasks may share a lock");
 
+        // The guard is presumed lost, but the session survives. The program has not learned of the
+        // loss from the guard and may still be working, so the client keeps the node.
         let mut states = env.client.states();
         env.while_disconnected(async { while states.next().await != Some(State::PresumedLost) {} }).await;
         env.sleep_ms(2 * SESSION_MILLIS).await;
@@ -77,6 +87,7 @@ fn assert_no_warning_after(end_guard: impl AsyncFnOnce(&TestEnv, &mut Option<Loc
         let lock = Lock::new(&env.client, "/a").unwrap();
         let mut held = Some(lock.acquire().await.unwrap());
         let rival = Lock::new(&env.other_client, "/app/a").unwrap();
+        // The task is never awaited, so it keeps the rival's guard until the test ends.
         let _rival = env.spawn(async move { rival.acquire().await.unwrap() });
         env.sleep_ms(1).await;
         env.while_disconnected(end_guard(&env, &mut held)).await;
@@ -90,9 +101,11 @@ fn assert_no_warning_after(end_guard: impl AsyncFnOnce(&TestEnv, &mut Option<Loc
 
 #[test]
 fn an_acquire_does_not_warn_of_a_guard_whose_node_is_gone() {
-    // The guard is dropped, is lost, or its session expires.
+    // Dropping the guard deletes its node.
     assert_no_warning_after(async |_, held| *held = None);
+    // Once `lost` has told the program of the loss, the client deletes the node too.
     assert_no_warning_after(async |_, held| _ = held.as_ref().unwrap().lost().await);
+    // The session expires, and the server deletes the node.
     assert_no_warning_after(async |env, _| env.sleep_ms(2 * SESSION_MILLIS).await);
 }
 
@@ -111,7 +124,7 @@ fn work_that_outlives_its_term_is_traced() {
             if is_polled {
                 assert_eq!((&mut leading).await, Ok(LeadOutcome::Lost(LeadershipLoss::Removed)));
             }
-            env.wait_for_retries().await;
+            wait_out_grace_period(&env).await;
 
             let warning = format!("WARN `lead` cannot stop its work: it blocks, or is not polled path={path:?}");
             let expected = if is_polled { vec![] } else { vec![warning] };
@@ -140,10 +153,11 @@ fn work_that_outlives_its_guard_is_traced() {
                 env.client.delete(guard.path()).await.unwrap();
                 env.sleep_ms(1).await;
             }
+            // Only 2 ms of the grace period have passed, so a poll still drops the work in time.
             if is_polled {
                 assert!((&mut running).await.is_err());
             }
-            env.wait_for_retries().await;
+            wait_out_grace_period(&env).await;
 
             let expected = if is_polled { vec![] } else { lost.map(late_work_warning).to_vec() };
             assert_eq!(recorder.take_matching("`run`"), expected);
@@ -159,7 +173,9 @@ fn work_that_blocks_the_driver_until_after_the_loss_is_traced_once_for_each_guar
         // A whole session timeout passes while no task runs, so both guards are lost.
         let work = async { env.block_for(Duration::from_millis(SESSION_MILLIS)) };
 
-        // `lock` wraps the work twice, but must warn only once.
+        // `run` can stop work only at an `.await` that has to wait. This work has none, so each
+        // `run` returns `Ok` despite the loss. `lock` wraps the work twice, but must warn only
+        // once.
         assert_eq!(locks.run(lock.run(lock.run(work))).await, Ok(Ok(Ok(()))));
 
         assert_eq!(recorder.take_matching("`run`"), [&lock, locks.get("/b").unwrap()].map(late_work_warning));

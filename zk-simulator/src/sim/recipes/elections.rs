@@ -32,7 +32,8 @@ use crate::sim::{Change, Oracle, Phase, Process, Violation, report::ensure};
 #[derive(Clone, Copy)]
 struct Election {
     path: &'static str,
-    /// The node to which leaders write their fencing tokens.
+    /// The node to which leaders write their fencing tokens. `script` checks the order of the
+    /// tokens in every node whose path begins with `/guarded`.
     guarded: &'static str,
     /// The node in which `Candidate::epoch` numbers the terms: 1, 2, 3 and so on.
     epoch: &'static str,
@@ -45,11 +46,13 @@ const ELECTIONS: [Election; 2] = [
         path: "/elections/a",
         guarded: "/guarded-a",
         epoch: "/epoch-a",
+        // All participants use one layout here, while the other election mixes two.
         layouts: [ElectionLayout::Curator, ElectionLayout::Curator],
     },
     Election {
         path: "/elections/b",
         guarded: "/guarded-b",
+        // Unlike `/epoch-a`, this node needs a parent to be created.
         epoch: "/epochs/b",
         layouts: [ElectionLayout::CuratorSelector, ElectionLayout::Kazoo],
     },
@@ -173,6 +176,7 @@ impl Participants {
         for Participant { process, role, .. } in self.remaining.borrow().iter().filter(|it| it.election == index) {
             match role {
                 Role::Candidate(candidate) => match candidate.leadership() {
+                    // The client has ended, so the candidate must have no node.
                     Leadership::Over => {}
                     Leadership::Leading(term) => {
                         candidates += 1;
@@ -202,6 +206,7 @@ impl Participants {
 
 fn is_observation_right(seen: &Observed, first_node: Option<&str>, oracle: &Oracle) -> bool {
     match seen {
+        // The observer's client has ended, so it need not see the leader.
         Observed::Over => true,
         Observed::Leader(leader) => {
             Some(leader.path.as_str()) == first_node && leader.data == oracle.data(&leader.path)
@@ -244,7 +249,7 @@ impl Worker<Participants> {
     }
 
     /// Stores `roles`, each with the index of its election, for `check_at_rest`. Drops this task's
-    /// client handle at once, and the roles when the run ends.
+    /// client handle at once, because the roles have their own. Drops the roles when the run ends.
     async fn keep_roles_until_shutdown(self, roles: Vec<(usize, Role)>) {
         let process = self.process.clone();
         let shared = self.shared.clone();
@@ -329,6 +334,7 @@ impl Worker<Participants> {
         let violation = |what: &str| self.fail("alternation", format!("{what}: {last_seen:?}, then {current:?}"));
         match current {
             Leadership::Leading(term) => {
+                // `changed` must report a loss between two gains.
                 if last_seen.is_leading() {
                     violation("gains what it has");
                 }
@@ -378,6 +384,7 @@ impl Worker<Participants> {
         let may_lead = match on_suspend {
             OnSuspend::UntilPresumedLost => !may_have_expired,
             OnSuspend::UntilExpired => true,
+            // `GiveUpNow`: a disconnect ends the leadership at once.
             _ => false,
         };
         if self.sleep(NOTIFICATION_DELAY).await.is_ok() && self.client.state() == state && candidate.is_leading() {

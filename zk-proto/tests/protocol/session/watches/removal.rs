@@ -10,6 +10,9 @@ use super::Release::{self, Before3_9, Since3_9};
 use super::{EVENT_ZXID, NO_ZXID, assert_removes, connected_to, persistent, recursive, set_watch, unwatch};
 use crate::session::support::*;
 
+/// The zxid of an event, in tests that do not depend on its value.
+const ANY_ZXID: i64 = 7;
+
 #[test]
 fn the_last_watcher_to_leave_removes_the_servers_watch() {
     let mut pair = Pair::connected();
@@ -40,6 +43,7 @@ fn throttled_removals_are_retried_one_at_a_time_with_back_off() {
         pair.refuse_next(ErrorCode::ThrottledOp);
     }
     pair.advance(Duration::from_millis(200));
+    // Once the server accepts a removal, the next follows without a back-off.
     for path in ["/a", "/b", "/c"] {
         let removal = pair.take_request();
         assert_removes(&removal, path, WatcherType::Any);
@@ -88,7 +92,7 @@ fn with_new_watch_after_throttled_removal(release: Release) -> Pair {
 fn an_event_that_is_already_queued_is_still_delivered() {
     let mut pair = Pair::connected();
     let watch = set_watch(&mut pair, &GetData::new("/a"), "w");
-    pair.deliver(&event_frame(EventType::NodeDataChanged, "/a", 7));
+    pair.deliver(&event_frame(EventType::NodeDataChanged, "/a", ANY_ZXID));
 
     assert_eq!(unwatch(&mut pair, watch), None, "fired and over");
     assert_eq!(pair.take_events(), ["w: NodeDataChanged /a"]);
@@ -115,6 +119,7 @@ fn a_watch_that_was_set_again_after_a_reconnect_is_removed_like_any_other() {
     let watch = set_watch(&mut pair, &GetData::new("/a"), "w");
     pair.reconnect();
     pair.take_events();
+    // Answer the request that restores the watch on the new link.
     pair.answer_next(&[]);
 
     unwatch(&mut pair, watch);
@@ -156,7 +161,8 @@ fn a_removal_names_its_watcher_type_if_other_watches_remain() {
     use WatcherType::{Children, Data, Persistent, PersistentRecursive};
     assert_removed_by_type(Children, &[Children, Data, Persistent, PersistentRecursive]);
     assert_removed_by_type(Data, &[Children, Data, Persistent, PersistentRecursive]);
-    // No one-shot watches here: they would rely on the persistent watch, and keep it on the server.
+    // No one-shot watches here. The client can fire those from the events of a persistent watch on
+    // the same path, and must then keep that watch on the server.
     assert_removed_by_type(Persistent, &[Persistent, PersistentRecursive]);
     assert_removed_by_type(PersistentRecursive, &[Persistent, PersistentRecursive]);
 }
@@ -215,6 +221,7 @@ fn the_id_of_a_watch_of_an_expired_session_names_no_watch_of_the_next() {
     let old = set_watch(&mut pair, &GetData::new("/a"), "old");
     pair.expire();
     assert!(pair.with_session(|session| session.renew()));
+    // Any id other than that of the expired session would do.
     pair.connect(&Handshake { session: 0x5E56, ..Handshake::default() });
     pair.take_events();
     set_watch(&mut pair, &GetData::new("/b"), "new");
@@ -229,7 +236,7 @@ fn the_deletion_of_a_node_leaves_no_watch_to_remove() {
     set_watch(&mut pair, &GetData::new("/a"), "data");
     set_watch(&mut pair, &GetChildren::new("/a"), "list");
 
-    pair.deliver(&event_frame(EventType::NodeDeleted, "/a", 7));
+    pair.deliver(&event_frame(EventType::NodeDeleted, "/a", ANY_ZXID));
 
     assert_eq!(pair.take_events(), ["data: NodeDeleted /a", "list: NodeDeleted /a"]);
     assert_eq!(pair.take_ops(), []);

@@ -130,14 +130,19 @@ impl Worker<Holding> {
         }
     }
 
-    /// Works for a while without checking the guard, while the same client calls `try_acquire`. The
-    /// guard has reported no loss, so no such call may succeed in its session.
+    /// Works for a while without checking the guard, while the same client calls `try_acquire`.
+    ///
+    /// An acquire may delete the node of a lost guard only after the guard has reported the loss to
+    /// the program. This guard reports nothing, so no call may succeed in its session. A call may
+    /// succeed in a later session, because the node is deleted with the old one.
     async fn work_while_trying_to_acquire(&self, lock: &Lock, guard: &LockGuard, session_timeout: Duration) {
+        // Long enough for an outage to cause a presumed loss, and for more calls after it.
         let end = self.now() + session_timeout * 3;
         while self.now() < end && self.sleep_up_to_ms(1_000).await.is_ok() {
             let Some(Some(second)) = self.checked_call(&[lock.path()], lock.try_acquire()).await else { continue };
             return self.require(second.session() != guard.session(), || format!("holds {} twice", lock.path()));
         }
+        // Count the runs in which the node of a lost guard has survived the `try_acquire` calls.
         let node_outlived_loss =
             guard.status() == LockStatus::Lost(Loss::Presumed) && self.czxid_of(guard.path()).is_some();
         self.count_if(node_outlived_loss, "kept its node beside tries");

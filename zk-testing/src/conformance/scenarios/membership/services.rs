@@ -104,6 +104,7 @@ pub async fn instances_that_cannot_be_decoded_are_reported_and_left_out(context:
     client.create("/base/svc/old", br#"{"name":"svc","id":"old","surprise":1}"#).await.unwrap();
 
     let directory = discovery.directory("svc").unwrap();
+    // Wait for all five nodes: "good", "hidden", "empty", "garbage" and "old".
     let view = wait_for_view(&directory, |view| view.len() + view.unreadable().len() == 5).await;
 
     assert_eq!(view.iter().map(|found| found.node.as_str()).collect::<Vec<_>>(), ["good", "old"]);
@@ -142,7 +143,8 @@ pub async fn a_pick_looks_at_few_of_many_instances(context: TestContext) {
     let directory = Discovery::new(&client, "/base").unwrap().directory("svc").unwrap();
     wait_for_view(&directory, |view| view.len() == INSTANCES).await;
 
-    // Each strategy, with the number of distinct instances that its picks may return.
+    // Each strategy, with the number of distinct instances that its picks may return. Random picks
+    // repeat a few instances, so half is a generous lower bound.
     for (strategy, distinct) in
         [(Strategy::RoundRobin, PICKS..=PICKS), (Strategy::Random, PICKS / 2..=PICKS), (Strategy::Sticky, 1..=1)]
     {
@@ -165,6 +167,7 @@ pub async fn a_pick_looks_at_few_of_many_instances(context: TestContext) {
             assert!(picked.contains(&first));
         }
         let filter_calls = filter_calls.load(Ordering::Relaxed);
+        // A pick needs about 1.1 calls if a tenth is rejected. A scan would need 3,000.
         assert!(filter_calls < 2 * PICKS, "{strategy:?}: {filter_calls} filter calls for {PICKS} picks");
     }
 }
@@ -223,6 +226,7 @@ pub async fn changes_by_other_clients_can_be_accepted(context: TestContext) {
         instance.name = "other".to_string();
         instance.enabled = false;
     });
+    // This also waits until the update is on the server.
     wait_until_registered(&registration).await;
     let found = ServiceInstance::from_json(&other.get_data(&path).await.unwrap().0).unwrap();
     assert_eq!(&*found.name, "svc", "a service keeps its name");

@@ -107,6 +107,8 @@ pub async fn failures_cost_only_their_own_transaction(context: TestContext) {
         ["/few/0", "/few/300", "/few/999"].map(|path| (path.to_owned(), Err(Error::Server(ErrorCode::NodeExists))));
     assert_eq!(failed, expected.iter().collect::<Vec<_>>());
     assert_eq!(client.get_children("/few").await.unwrap().0.len() as u64, NODES);
+    // All three failures are in the first transaction. Each retried operation is a multi of its
+    // own.
     let requests = server.requests()[&OpCode::Multi] - before;
     assert_eq!(requests, 1 + 1_000 + 1, "the failed transaction, its operations, and the next one");
 }
@@ -115,7 +117,8 @@ pub async fn failures_cost_only_their_own_transaction(context: TestContext) {
 pub async fn a_time_limit_ends_a_request_and_the_rest_follows(context: TestContext) {
     const LIMIT: Duration = Duration::from_millis(500);
     let (server, client) = context.test_server_and_client().await;
-    // Only the first transaction times out, because the loop below ends the delay.
+    // Only the first transaction times out, because the loop below ends the delay. Its late reply
+    // holds up the second transaction for just a quarter of the limit.
     server.delay_replies(LIMIT * 5 / 4);
 
     let ops = (0..1_500).map(|number| Op::create(format!("/{number}"), b""));
@@ -167,6 +170,7 @@ pub async fn a_transaction_fits_the_log_with_many_ids_long_ids_or_a_long_chroot(
 /// After a transaction was too large and caused a disconnect, the remaining writes are sent one by
 /// one.
 pub async fn writes_go_singly_after_a_transaction_has_cost_the_connection(context: TestContext) {
+    // A transaction of 1,000 creates exceeds this limit, which the client does not know.
     let server = TestServer::builder().jute_max_buffer(40_000).start().unwrap();
     let client = context.connect(&server.connect_string()).await;
 
@@ -183,7 +187,8 @@ pub async fn throttled_writes_are_sent_again_in_their_order(context: TestContext
     let written = write_all(&client, vec![Op::create("/a", b""), Op::create("/a/b", b"")]).await;
     assert!(written.iter().all(|(_, result)| result.is_ok()), "{written:?}");
 
-    // These batches contain an invalid path, so the client sends each write in its own multi.
+    // Each of the next two batches contains an invalid path. That makes the client send each write
+    // in its own multi, so that the server can throttle single writes.
     assert_retry_undoes_no_later_write(&server, &client).await;
     assert_child_is_retried_after_throttled_parent(&server, &client).await;
 }

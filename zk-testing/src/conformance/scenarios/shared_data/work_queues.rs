@@ -78,6 +78,7 @@ pub async fn entries_and_claims_have_the_names_of_other_libraries(context: TestC
     let curator = WorkQueue::new(&client, "/curator").unwrap().layout(WorkLayout::Curator);
     // Setting the layout again must not reset the path of the claims.
     let curator = curator.claims_below("/curator-locks").unwrap().layout(WorkLayout::Curator);
+    // An empty batch creates no node, so the next one still gets sequence number 0.
     assert_eq!(curator.put_all(&[]).await.unwrap(), Put::Done);
     assert_eq!(curator.put_all(&[b"a", b"b"]).await.unwrap(), Put::Done);
     let data = client.get_data("/curator/queue-0000000000").await.unwrap().0;
@@ -90,6 +91,7 @@ pub async fn entries_and_claims_have_the_names_of_other_libraries(context: TestC
 
     let ids = IdQueue::new(&client, "/ids").unwrap();
     assert_eq!(ids.put("a/b", b"").await.unwrap(), Put::Done);
+    // The id is part of the node's name, so its `/` becomes `_`.
     assert_eq!(child_names(&client, "/ids").await, ["queue-|a_b|0000000000"]);
 }
 
@@ -109,6 +111,8 @@ pub async fn items_of_a_crashed_worker_are_delivered_to_another(context: TestCon
     line.mend();
 
     assert_eq!(redelivery.item(), first_delivery.item(), "it is the same item");
+    // `expire` does not wait for the session timeout. So the client reconnects and learns of the
+    // expiry before it would presume the claim lost.
     assert_eq!(with_timeout(first_delivery.lost()).await, Loss::SessionOver);
     wait_for_state(&mut states, |state| matches!(state, State::Connected { resumed: false, .. })).await;
     assert_eq!(with_timeout(first_delivery.ack()).await.unwrap(), Settled::ClaimLost);
@@ -133,7 +137,8 @@ pub async fn a_claim_is_lost_when_another_client_deletes_it(context: TestContext
         Settled::ClaimLost,
         "the count tells the claims apart"
     );
-    // The late acknowledgement must not delete the second claim.
+    // The late acknowledgement must not delete the second claim. The `sync` waits for any delete
+    // that the first client has queued.
     with_timeout(client.sync("/")).await.unwrap();
     assert_eq!(redelivery.status(), LockStatus::Held);
     assert_eq!(with_timeout(redelivery.ack()).await.unwrap(), Settled::Done);
@@ -143,6 +148,7 @@ pub async fn an_item_is_gone_when_another_client_deletes_it(context: TestContext
     let client = context.client().await;
     let queue = queue_with_items(&client, "/work/gone", &["one"]).await;
     let delivery = with_timeout(queue.take()).await.unwrap();
+    // A plain delete bypasses the queue, so it stands in for another client's.
     client.delete(delivery.item().path()).await.unwrap();
     assert_eq!(with_timeout(delivery.ack()).await.unwrap(), Settled::Gone);
     // The claim is deleted even so.
@@ -217,6 +223,7 @@ pub async fn an_item_claimed_too_often_becomes_a_dead_letter(context: TestContex
         assert_eq!(queue.len().await.unwrap(), 1);
         let dead = with_timeout(queue.dead_letters().take()).await.unwrap();
         assert_eq!(text(&dead), "poison");
+        // The dead-letter queue has no `divert_after`, so it does not count claims.
         assert_eq!(dead.count(), None);
         assert_eq!(with_timeout(dead.ack()).await.unwrap(), Settled::Done);
         assert_eq!(with_timeout(next.ack()).await.unwrap(), Settled::Done);

@@ -2,8 +2,9 @@
 //! and checks what the program promises. A long-running service must outlast every fault. A one-off
 //! function may fail, but must be safe to call again.
 //!
-//! `explore` reruns a test in virtual time, with a fault injected at each request. Clients from
-//! `set_up_nodes` and `cluster.reliable()` get no faults.
+//! `explore` reruns a test in virtual time, with a fault injected at each request. For longer
+//! programs, `explore_with_budget(runs, …)` limits the number of runs. Clients from `set_up_nodes`
+//! and `cluster.reliable()` get no faults.
 #![expect(dead_code, reason = "the `main` of each example")]
 
 mod outages;
@@ -56,6 +57,7 @@ fn a_subtree_is_created_and_removed_completely() {
         let operator = cluster.connect().await?;
 
         retry_on_fault(|| subtree::prepare(&operator, "orders")).await?;
+        // The children are `brokers`, `config` and `locks`.
         assert_eq!(child_count(&cluster, "/clusters/orders"), 3);
 
         set_up_nodes(&cluster, &[("/clusters/orders/brokers/1", "")]).await?;
@@ -72,6 +74,7 @@ fn an_export_is_complete() {
         let mut exported = Vec::new();
 
         let client = cluster.connect().await?;
+        // `export` reads the whole tree before it writes, so a failed call leaves the buffer empty.
         while let Err(error) = export_tree::export(&client, "/app", &mut exported).await {
             assert!(error.downcast_ref().is_some_and(is_caused_by_fault), "{error}");
         }
@@ -173,6 +176,7 @@ fn withdrawals_under_a_fenced_lock_do_not_overwrite_each_other() {
     });
 }
 
+/// Checks the Prometheus text that the examples `metrics` and `service` export.
 #[test]
 fn exported_metrics_count_each_outcome_once() {
     explore(async |cluster: Cluster| -> TestResult {
@@ -192,12 +196,13 @@ fn exported_metrics_count_each_outcome_once() {
 }
 
 #[test]
-fn the_quick_start_ends_and_names_the_fault_or_leaves_nothing_behind() {
+fn the_quickstart_either_cleans_up_or_fails_because_of_the_fault() {
     explore_with_budget(120, async |cluster: Cluster| -> TestResult {
         let client = cluster.connect().await?;
 
         match quickstart::visit(&client).await {
             Ok(()) => assert_eq!(cluster.children("/"), Some(vec!["zookeeper".to_owned()])),
+            // The program also waits for watch events, and a fault can end a watch.
             Err(error) => assert!(is_caused_by_fault(&error) || matches!(error, zk_tokio::Error::Watch(_)), "{error}"),
         }
         Ok(())
@@ -208,6 +213,8 @@ fn the_quick_start_ends_and_names_the_fault_or_leaves_nothing_behind() {
 fn elected_workers_do_each_piece() {
     explore_with_budget(100, async |cluster: Cluster| -> TestResult {
         set_up_nodes(&cluster, &[("/done", "")]).await?;
+        // Workers report their progress on this channel. The test does not need that, and drops the
+        // receiver so that they never wait for it.
         let (done, _) = mpsc::channel(1);
         let anna = cluster.connect().await?;
         let bert = cluster.connect().await?;
@@ -230,9 +237,11 @@ fn live_settings_follow_each_change() {
         let (sender, mut settings) = tokio::sync::watch::channel(Settings::default());
         tokio::spawn(async move { follow(&client, sender).await.unwrap() });
 
+        // Let the program start while the settings node is still missing.
         sleep_secs(RECOVERY_SECS).await;
         operator.create("/search/settings", br#"{"requests_per_second": 250}"#).await?;
         settings.wait_for(|settings| settings.requests_per_second == 250).await?;
+        // Invalid JSON leaves the last valid settings in force.
         operator.set_data("/search/settings", b"invalid").await?;
         sleep_secs(RECOVERY_SECS).await;
         assert_eq!(settings.borrow().requests_per_second, 250);
@@ -301,10 +310,11 @@ fn a_graceful_shutdown_answers_every_request() {
             answers.push(answered);
         }
 
-        graceful_shutdown::serve(cluster.connect().await?, requests, sleep_secs(1)).await?;
+        let stop_signal = sleep_secs(1);
+        graceful_shutdown::serve(cluster.connect().await?, requests, stop_signal).await?;
 
-        // If a fault outlasts the limits of the shutdown, the node is deleted when its session
-        // expires.
+        // `serve` registers below `/services/orders`, and unregisters when it stops. If a fault
+        // makes that time out, the server deletes the registration when the session expires.
         sleep_secs(RECOVERY_SECS).await;
         assert_eq!(child_count(&cluster, "/services/orders"), 0);
         for answered in answers {
@@ -334,7 +344,7 @@ fn workers_empty_a_work_queue() {
 }
 
 #[test]
-fn a_dashboard_sees_its_members_come_and_go() {
+fn a_dashboard_lists_no_members_after_its_workers_have_ended() {
     // Few runs suffice, because most requests are the same load report.
     explore_with_budget(40, async |cluster: Cluster| -> TestResult {
         let members = Group::new(&cluster.connect().await?, "/workers")?.members()?;

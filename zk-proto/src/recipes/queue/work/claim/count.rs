@@ -2,7 +2,7 @@
 //!
 //! The worker rewrites the entry's data unchanged, so the entry's version is the number of its
 //! claims. Usually the transaction that creates the claim does that. But when many workers compete,
-//! each would have to read and send the data. Then only the winner counts, afterwards.
+//! each would have to read and send the data. In that case only the winner counts, after its claim.
 
 use super::{ClaimOutcome, ClaimTarget, Item, OwnNode};
 use crate::{
@@ -30,13 +30,16 @@ impl ClaimTarget<'_> {
             let claim = retry_in_session(client, || client.exists(&self.claim_path).in_session(session)).await?;
             Ok::<_, Error>(claim.is_some_and(|claim| claim.czxid == guard.created()))
         };
+        // `join` queues the rewrite first, so the claim is checked after it.
         let (rewritten, is_held) = join(retry_in_session(client, rewrite_entry), still_holds_claim()).await;
         let updated_item = match rewritten {
             Ok(_) => is_held?.then(|| item.with_next_version()),
-            // An earlier attempt of this write may have been applied, and its reply lost.
+            // An earlier attempt of this write may have been applied, and its reply lost. Read the
+            // entry again; another id means that a new entry has reused the name.
             Err(Error::Server(ErrorCode::BadVersion)) => {
                 let current =
                     self.store.read_entry(session, self.name()).await?.filter(|current| current.id() == item.id());
+                // `is_held` is older than this read, so check again.
                 if still_holds_claim().await? { current } else { None }
             }
             Err(Error::Server(ErrorCode::NoNode)) => None,
