@@ -38,8 +38,8 @@ impl Progress {
         progress
     }
 
-    /// Starts for a walk that also prints results. Shows nothing if the results go to a terminal,
-    /// because they show the progress.
+    /// Creates the progress line of a tree walk that also prints results. If these go to a
+    /// terminal, the user already sees progress, so the line stays hidden.
     pub(crate) fn of_printing_walk(verb: &'static str, session: &Session, path: &str) -> Self {
         if session.output.is_terminal() {
             return Self { verb, done: 0, total: None, next_print: None, is_shown: false };
@@ -47,7 +47,8 @@ impl Progress {
         Self::of_walk(verb, session, path)
     }
 
-    /// Starts for a walk. Asks the server for the number of nodes, if the progress is shown.
+    /// Creates the progress line of a tree walk. If the line can be shown, asks the server for the
+    /// number of nodes.
     pub(crate) fn of_walk(verb: &'static str, session: &Session, path: &str) -> Self {
         let mut progress = Self::new(verb);
         if progress.next_print.is_some() {
@@ -106,6 +107,7 @@ mod tests {
             format!("deleting [{}{}] 5 of 10", "#".repeat(15), " ".repeat(15))
         );
         assert_eq!(progress_text("deleting", 10, Some(10)), format!("deleting [{}] 10 of 10", "#".repeat(30)));
+        // The tree has grown since it was counted, so the total is useless.
         assert_eq!(progress_text("deleting", 11, Some(10)), "deleting 11");
         assert_eq!(progress_text("importing", 7, None), "importing 7");
     }

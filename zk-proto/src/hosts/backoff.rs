@@ -33,7 +33,7 @@ use crate::rng::Rng;
 pub struct Backoff {
     /// The pause after the first round, and the longest delay within a round. Default 100 ms.
     pub initial: Duration,
-    /// The longest pause. Default 2 s, as in Java's client. An outage can seem that much longer.
+    /// The longest pause. Default 2 s, as in Java's client. It can delay a reconnect by that much.
     pub max: Duration,
 }
 
@@ -124,7 +124,7 @@ mod tests {
                 shortest_seen = shortest_seen.min(delay);
                 longest_seen = longest_seen.max(delay);
             }
-            // The whole range is used, so that clients drift apart.
+            // The samples come within 5 % of both ends of the range, so clients drift apart.
             let margin = (longest - least) / 20;
             assert!(shortest_seen <= least + margin, "{failures} of {servers}: at least {shortest_seen:?}");
             assert!(longest_seen >= longest - margin, "{failures} of {servers}: at most {longest_seen:?}");

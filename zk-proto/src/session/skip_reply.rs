@@ -1,5 +1,8 @@
 //! Skips a reply above the size limit: its request fails, and its bytes are discarded as they
-//! arrive. The connection stays open. Each whole *part* (16 KiB or more) restarts the read timeout.
+//! arrive. The connection stays open.
+//!
+//! Such a reply may take longer than the read timeout to arrive. So [`oversize`] divides it into
+//! equal *parts*, and the arrival of each part restarts the timeout.
 
 use alloc::{boxed::Box, vec::Vec};
 
@@ -25,7 +28,10 @@ use crate::{
 };
 
 impl<T, W: Clone> Session<T, W> {
-    /// Skips the frame at the front of `input`. Fails unless it answers a caller's request.
+    /// Starts to skip the frame at the front of `input`, whose length `len` exceeds `limit`.
+    /// Returns `Incomplete` if more input is needed, for the header or for the body.
+    ///
+    /// Only the reply to a caller's request may be that large. Any other frame is a violation.
     #[cold]
     pub(super) fn skip_reply(&mut self, input: &mut BytesMut, len: usize, limit: usize) -> Result<Skipped, Violation> {
         let Phase::Ready(ready) = &mut self.phase else { return Ok(Skipped::Incomplete) };
@@ -41,22 +47,25 @@ impl<T, W: Clone> Session<T, W> {
             return Err(too_long());
         }
 
-        // One reply answers several reads if the session has *bundled* them into a `multiRead`.
-        let reads = usize::from(oldest.requests_in_frame);
+        // More than one if the session has *bundled* several reads into a `multiRead`.
+        let request_count = usize::from(oldest.requests_in_frame);
         let op = oldest.op;
         let promised_size = oldest.promised_size;
-        // The reads of a bundle are sent again one by one if nothing is in flight behind them.
-        let is_resent = reads > 1 && ready.in_flight.len() == reads;
+        // `handle_server_message` resends a bundle's reads one by one, unless a later request is in
+        // flight: the reads must not see its effect.
+        let will_resend = request_count > 1 && ready.in_flight.len() == request_count;
         // An error in the header takes precedence: `handle_server_message` reports it.
-        if header.err == ErrorCode::Ok && !is_resent {
-            let abandoned: Vec<_> = ready.in_flight.iter_mut().take(reads).map(Entry::abandon).collect();
+        if header.err == ErrorCode::Ok && !will_resend {
+            // This only detaches the callers. The entries stay in flight, to match the header.
+            let abandoned: Vec<_> = ready.in_flight.iter_mut().take(request_count).map(Entry::abandon).collect();
             abandoned.into_iter().for_each(|request| self.report_too_large(request, len));
         }
 
-        // The caller may have promised small results. At least one is as large as the average.
-        let average_size = len.saturating_sub(ReplyHeader::MIN_BYTES) / reads;
+        // Bundling relies on the result sizes that callers promise (`submit_small`), and stops
+        // trusting a promise that was broken. At least one result is as large as the average.
+        let average_size = len.saturating_sub(ReplyHeader::MIN_BYTES) / request_count;
         self.check_promised_size(op, promised_size, average_size);
-        // Process the header like that of any other reply.
+        // Retire or resend the entries. No caller is left to decode the empty body.
         self.handle_server_message(&header, Bytes::new())?;
         if let Phase::Ready(ready) = &mut self.phase {
             ready.window.add_reply_bytes(len);
@@ -80,13 +89,13 @@ impl<T, W: Clone> Session<T, W> {
     fn begin_skipping(&mut self, input: &mut BytesMut, len: usize) -> Skipped {
         let bytes = LENGTH_FIELD_BYTES + len;
         let mut skipping = Skipping { bytes, left: bytes };
-        let parts = skipping.skip(input, &mut self.stats);
+        let parts_skipped = skipping.skip(input, &mut self.stats);
         if skipping.left == 0 {
             return Skipped::Whole;
         }
         if let (Phase::Ready(ready), Some(contact)) = (&mut self.phase, self.liveness.contact_mut()) {
             contact.handle_frame_progress(self.now);
-            ready.frame_parts = parts;
+            ready.frame_parts = parts_skipped;
             ready.skipping = Some(Box::new(skipping));
         }
         Skipped::Incomplete
@@ -94,8 +103,8 @@ impl<T, W: Clone> Session<T, W> {
 }
 
 impl<T> Ready<T> {
-    /// Discards the newly arrived bytes of the reply that is being skipped. Returns how many
-    /// parts of the current frame have arrived.
+    /// Discards the newly arrived bytes of the reply that is being skipped. Returns how many of its
+    /// parts have arrived or, if it has ended, how many parts of the next frame.
     #[cold]
     pub(super) fn continue_skipping(
         &mut self,

@@ -2,6 +2,13 @@
 //! for room in a full send queue.
 //!
 //! Most tests play the server through a `ScriptedServer`. The others use an in-memory server.
+//!
+//! Awaiting a call submits its request at the first poll, and waits if the send queue is full.
+//! `ManualTask::pending` makes that first poll, and `server.start` also runs the driver. In
+//! contrast, `.send()` submits at once, and fails with `Full` instead of waiting.
+//!
+//! Dropping a future withdraws its request, unless that is already in flight. So the tests keep
+//! even unused futures until they end.
 
 use zk_proto::{client::CallError, record::SetDataResponse, request::GetChildren2};
 
@@ -10,11 +17,14 @@ use crate::prelude::*;
 #[test]
 fn requests_leave_in_the_order_of_the_calls_unless_they_are_dropped() {
     let (mut server, client) = ScriptedServer::connected();
+    // Discard the wake-ups from connecting.
     server.driver_wakes.take_count();
 
     let first = client.get_data("/1").send();
     let _second = ManualTask::pending(client.get_data("/2"));
+    // A detached request is sent although no future waits for it.
     client.set_data("/3", b"x").send().detach();
+    // These two are withdrawn before the driver runs, and `/4` is never submitted.
     drop((client.get_data("/dropped").send(), ManualTask::pending(client.get_data("/polled"))));
     let not_polled = client.get_data("/4");
     let fifth = client.exists("/5").send();
@@ -106,6 +116,7 @@ fn reads_are_resent_by_default_unless_they_set_a_watch() {
 
     server.reconnect();
 
+    // `/kept` sets a watch too, but has opted in with `resend`.
     assert_eq!(watched.result().map(|_| ()), Err(Error::Lost));
     assert_eq!(server.pending_paths(), ["/read", "/raw", "/sync", "/kept"]);
     server.answer(&data_reply("x"));
@@ -150,6 +161,14 @@ fn with_full_send_queue() -> (ScriptedServer, Client, [ResponseFuture<(Bytes, St
     (server, client, [in_flight, queued])
 }
 
+/// Asserts that a caller that waits for room was woken. Then polls it, which moves its request into
+/// the send queue.
+#[track_caller]
+fn enter_send_queue<F: Future>(caller: &mut ManualTask<F>) {
+    assert!(caller.wakes.take_count() > 0, "the caller is woken when there is room");
+    assert!(caller.is_pending(), "the caller now waits for its reply");
+}
+
 #[test]
 fn waiting_callers_enter_the_send_queue_in_order() {
     let (mut server, client, pending) = with_full_send_queue();
@@ -160,7 +179,9 @@ fn waiting_callers_enter_the_send_queue_in_order() {
     while order.len() < pending.len() + waiting.len() {
         order.push(server.requests[0].path.clone());
         server.answer(&data_reply(""));
-        let has_waiting_callers = order.len() < waiting.len();
+        // Each reply frees one place in the send queue, for one waiting caller.
+        let places_freed = order.len();
+        let has_waiting_callers = places_freed < waiting.len();
         if has_waiting_callers {
             // A new call must not overtake those that wait.
             assert_eq!(expect_ready(client.get_data("/newcomer").send()), Err(Error::Full));
@@ -182,11 +203,12 @@ fn a_caller_that_leaves_the_queue_makes_room_for_the_next() {
     let first = ManualTask::pending(client.get_data("/1"));
     let mut second = ManualTask::pending(client.get_data("/2"));
     server.answer(&data_reply("0"));
+    // There is room for one request, so only `first` is woken. It never takes that place.
     assert!(first.wakes.take_count() > 0 && second.wakes.take_count() == 0);
 
     drop(first);
 
-    assert!(second.wakes.take_count() > 0 && second.is_pending());
+    enter_send_queue(&mut second);
     server.answer(&data_reply("x"));
     assert_eq!(server.pending_paths(), ["/2"]);
     drop(pending);
@@ -199,7 +221,7 @@ fn a_withdrawn_request_makes_room_too() {
 
     drop(queued);
 
-    assert!(waiting.wakes.take_count() > 0 && waiting.is_pending());
+    enter_send_queue(&mut waiting);
     server.answer(&data_reply("0"));
     assert_eq!(server.pending_paths(), ["/waiting"]);
 }
@@ -216,11 +238,12 @@ fn the_time_limit_counts_the_wait_for_room() {
 
     server.answer(&data_reply("0"));
     // `late` enters the send queue after 1 s, and has only the other second left.
-    assert!(late.wakes.take_count() > 0 && late.is_pending());
+    enter_send_queue(&mut late);
     server.run_until_idle();
     server.advance(Duration::from_millis(999));
     assert!(late.is_pending());
     server.advance(Duration::from_millis(1));
+    // `/x` is still in flight, so `late` has never left the send queue.
     assert_eq!(late.result(), Err(Error::TimedOut { sent: Sent::No }));
     drop(pending);
 }

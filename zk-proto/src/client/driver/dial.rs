@@ -65,7 +65,7 @@ pub(super) async fn open<I: Io>(
 pub(crate) struct Dialled<S> {
     pub(crate) stream: S,
     pub(crate) address: SocketAddr,
-    /// Addresses that were tried earlier and have not answered.
+    /// Addresses that were tried earlier and have not answered. Later dials try them last.
     pub(crate) silent: Vec<SocketAddr>,
 }
 

@@ -94,7 +94,8 @@ impl<M: Machine, I: Io, D: Dialer<Stream = I::Stream>> Future for EventLoop<'_, 
             }
 
             // Close the connections that the machine no longer wants, start new ones, and write.
-            match this.connections.reconcile(this.machine, now, |machine| pass_wall_clock(machine, this.io, now)) {
+            let on_new_link = |machine: &mut M| pass_wall_clock(machine, this.io, now);
+            match this.connections.reconcile(this.machine, now, on_new_link) {
                 Ok(has_changed) => is_busy |= has_changed,
                 Err(end) => return Poll::Ready(end),
             }
@@ -122,7 +123,7 @@ impl<M: Machine, I: Io, D: Dialer<Stream = I::Stream>> Future for EventLoop<'_, 
 impl<M, I: Io, D: Dialer> Unpin for EventLoop<'_, M, I, D> {}
 
 impl<M: Machine, I: Io, D: Dialer<Stream = I::Stream>> EventLoop<'_, M, I, D> {
-    /// Like `send`, returns whether the loop must take another turn.
+    /// Reads from both connections. Like `send`, returns whether the loop must take another turn.
     #[inline]
     fn receive(&mut self, cx: &mut Context<'_>, now: Instant) -> bool {
         let Connections { link, probe, silent_addresses, .. } = &mut self.connections;

@@ -129,6 +129,7 @@ fn parse_scheme(scheme: &str) -> Result<Security, ConnectStringErrorReason> {
 /// Splits what follows an opening bracket into address and port.
 fn split_brackets(rest: &str) -> Result<(&str, Option<&str>), ConnectStringErrorReason> {
     let (address, suffix) = rest.split_once(']').ok_or(ConnectStringErrorReason::BadBrackets)?;
+    // `check` rejects an empty host later.
     if !address.is_empty() && !address.contains(':') {
         return Err(ConnectStringErrorReason::BadIpv6);
     }

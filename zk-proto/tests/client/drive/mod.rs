@@ -40,7 +40,8 @@ struct DrivenClient {
 
 impl DrivenClient {
     fn new(net: Network, config: Config) -> Self {
-        Self::seeded(net, config, 3)
+        let any_seed = 3;
+        Self::seeded(net, config, any_seed)
     }
 
     fn seeded(net: Network, config: Config, seed: u8) -> Self {
@@ -65,8 +66,14 @@ impl DrivenClient {
 
     /// Polls the event loop until it stops waking itself. The servers do not answer meanwhile.
     fn poll(&mut self) {
+        // Discard earlier wake-ups, so that only those during a poll count.
         self.event_loop.wakes.take_count();
-        while self.event_loop.is_pending() && self.event_loop.wakes.take_count() > 0 {}
+        while self.event_loop.poll().is_pending() {
+            let has_woken_itself = self.event_loop.wakes.take_count() > 0;
+            if !has_woken_itself {
+                break;
+            }
+        }
     }
 
     fn advance(&mut self, duration: Duration) {

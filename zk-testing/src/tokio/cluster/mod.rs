@@ -41,9 +41,9 @@ use crate::{
 /// if those 100 only repeated the same few requests.
 ///
 /// Idle clients cost nothing. Their heartbeats are counted instead of sent. Recipes normally poll
-/// for watch events that the server withheld because of an ACL; here they begin only once an ACL
-/// denies a read. So the real time that a test takes depends on its requests, not on the virtual
-/// time that passes.
+/// for watch events that the server withheld because of an ACL; here that polling starts only once
+/// an ACL denies a read. So the real time that a test takes depends on its requests, not on the
+/// virtual time that passes.
 #[derive(Clone)]
 pub struct Cluster {
     shared: Arc<Shared>,
@@ -71,11 +71,13 @@ impl Cluster {
         // A recording exists only under `explore`.
         if Recording::current().is_some() {
             options.tick_time = Duration::from_secs(2);
+            // `None` means twenty ticks.
             options.max_session_timeout = None;
             options.extended_types = false;
         }
         unsort_if_explored(&mut options);
-        Self::serve(Server::new(options, 0))
+        let shuffle_seed = 0;
+        Self::serve(Server::new(options, shuffle_seed))
     }
 
     /// Starts a server with the settings of [`TestServer::builder`](crate::TestServer::builder),

@@ -111,6 +111,7 @@ impl PointKind {
             Self::Request => 'r',
             Self::Event => 'e',
             Self::Idle => 'i',
+            // For "session", as reports call this point.
             Self::FirstConnect => 's',
         }
     }
@@ -147,7 +148,8 @@ pub(crate) struct FaultContext {
     /// Whether the request is `closeSession`.
     pub(crate) is_closing: bool,
     pub(crate) is_write: bool,
-    /// Whether the request repeats a recent one, and is not a write.
+    /// Whether the request repeats a recent one, and is not a write. This selects no fault; the
+    /// recording uses it to recognize a client that polls.
     pub(crate) is_repeated_read: bool,
     /// For a read, how many recent changes the client has not seen: 0, 1, or 2 for several.
     pub(crate) unseen_changes: usize,
@@ -173,6 +175,8 @@ pub(crate) enum Variant {
 }
 
 impl Variant {
+    /// Returns the candidate for a fault's second variant. `Injection::is_applicable` rejects it if
+    /// the fault has only one.
     fn second_of(fault: Fault) -> Self {
         if fault == Fault::Lagging { Self::OneChangeBehind } else { Self::AfterRequest }
     }
@@ -222,7 +226,8 @@ impl Injection {
         }
     }
 
-    /// Returns whether the request still reaches the server, without a delay, despite this fault.
+    /// Returns whether the request still reaches the server, without a delay, despite this fault. A
+    /// throttled request does, because the server itself refuses it.
     pub(crate) fn forwards_request(self) -> bool {
         use Fault::{Lagging, LateCommit, Lost, Paused, Throttled};
         self.variant == Variant::AfterRequest || matches!(self.fault, Lost | Paused | Throttled | LateCommit | Lagging)

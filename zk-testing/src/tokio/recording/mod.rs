@@ -82,6 +82,7 @@ pub(super) struct LastingFault {
 #[derive(Clone, Copy)]
 pub(super) struct StepId(usize);
 
+/// The step that was recorded for a fault point, and the fault to inject there.
 pub(super) struct Recorded {
     pub(super) step: StepId,
     pub(super) fault: Option<Injection>,
@@ -111,8 +112,10 @@ struct Log {
     steps: Vec<Step>,
     /// The number of fault points that count toward `Recording::fault_point_limit`.
     counted_points: usize,
-    /// The time by which clients have certainly recovered from all faults so far.
+    /// The time by which clients have certainly recovered from all faults so far. Until then,
+    /// polling does not count toward the limit.
     recovery_deadline: Duration,
+    /// The faults that take time. Unlike `recovery_deadline`, these serve the run's report.
     lasting: Vec<LastingFault>,
     /// The names of the simulated processes (`Cluster::process`).
     processes: Vec<String>,
@@ -236,6 +239,7 @@ impl Recording {
         self.log().processes.push(name.to_owned());
     }
 
+    /// Returns a process that has started no client, so that no fault can reach it.
     pub(super) fn clientless_process(&self) -> Option<String> {
         let log = self.log();
         let has_client = |name: &String| log.clients.iter().any(|client| client.process.as_ref() == Some(name));
@@ -300,7 +304,8 @@ impl Recording {
         let (kind, description) = match op {
             OpCode::Auth | OpCode::Sasl => return None,
             OpCode::Ping => {
-                // Only the first heartbeat that is later than a request begins an idle period.
+                // An idle period begins at the first heartbeat after a request, but only if virtual
+                // time has passed since that request.
                 let begins_idle_period = last_request.is_some_and(|at| at < self.elapsed());
                 if !begins_idle_period {
                     return None;
@@ -366,14 +371,19 @@ impl Recording {
         Some(Recorded { step: self.push(log, step)?, fault })
     }
 
-    /// The limit is meant to catch endless retries. So it ignores clients that poll until a fault
-    /// has healed, and the test's fault-exempt clients in a run without faults.
+    /// The limit is meant to catch endless retries, so it ignores two harmless cases:
+    ///
+    /// * A client polls until a fault has healed.
+    /// * A fault-exempt client prepares or checks the test, in a run without faults. Runs with
+    ///   faults do count that client, because their limit grows with the first run's length.
     fn counts_toward_limit(&self, log: &Log, context: FaultContext) -> bool {
         let is_waiting_for_recovery = context.is_repeated_read && self.elapsed() < log.recovery_deadline;
         let is_test_setup = context.is_fault_exempt && self.plan.injections.is_empty();
         !is_waiting_for_recovery && !is_test_setup
     }
 
+    /// A plan names points only by number. If this run has a different request there than the run
+    /// from which it was planned, the fault may not be applicable.
     fn planned_fault(&self, point: FaultPoint, context: FaultContext) -> Option<Injection> {
         let injections = &self.plan.injections;
         injections.iter().copied().find(|planned| planned.point == point && planned.is_applicable(context))

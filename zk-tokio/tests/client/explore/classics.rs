@@ -102,6 +102,7 @@ fn a_check_before_an_unfenced_write_loses_a_deposit() {
             let token = Some(guard.fencing_token());
             let balance = {
                 let mut account = account.lock().unwrap();
+                // Reads register the token too, so a former holder cannot write after this read.
                 account.newest = account.newest.max(token);
                 account.balance
             };
@@ -120,6 +121,7 @@ fn a_check_before_an_unfenced_write_loses_a_deposit() {
         set_up_nodes(&cluster, &[("/lock", "")]).await?;
         let account = Arc::new(Mutex::new(Account::default()));
         let mut tellers = JoinSet::new();
+        // The second teller gets no faults, and takes over the lock while the first is paused.
         for client in [cluster.connect().await?, cluster.reliable().connect().await?] {
             tellers.spawn(deposit(client, account.clone(), version));
         }
@@ -151,12 +153,14 @@ fn an_ignored_resync_leaves_a_setting_stale() {
         let operator = set_up_nodes(&cluster, &[("/limit", "1")]).await?;
         let (sender, setting) = watch::channel(0);
         tokio::spawn(follow(cluster.connect().await?, sender, version));
+        // Both sleeps are in virtual time, and only need to outlast a fault and the recovery.
         sleep_secs(120).await;
         operator.set_data("/limit", b"2").await?;
         sleep_secs(120).await;
         assert_eq!(*setting.borrow(), 2, "the newest limit");
         Ok(())
     };
+    // The connection breaks just before the watch event arrives.
     assert_fault_finds_bug(test, Fault::Cut, "left 1, right 2: the newest limit");
 }
 

@@ -240,6 +240,7 @@ mod tests {
         for end in 0..HELLO.len() {
             assert_eq!(unpack_items(Bytes::from_static(&HELLO[..end])), None, "{end}");
         }
+        // No header, an unknown version, an unknown tag, and a negative length.
         for other in [
             &b"hello"[..],
             b"\x00\x01\x00\x02\x02",

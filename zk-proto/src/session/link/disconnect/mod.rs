@@ -24,19 +24,23 @@ use crate::{
 const STABLE_LINK_AGE: Duration = Duration::from_secs(1);
 
 impl<T, W: Clone> Session<T, W> {
+    /// Ends the current link. Then either ends the session, or prepares the next dial.
     pub(in crate::session) fn drop_link(&mut self, cause: DisconnectReason) {
         let is_closed = matches!(cause, DisconnectReason::Hangup | DisconnectReason::Transport(_));
         let closed_during_handshake = is_closed && matches!(self.phase, Phase::Handshake { sent: Some(_), .. });
         let Some((_, server)) = self.phase.link() else { return };
         let server = server.clone();
 
+        // These steps read the link's phase, so they precede `go_offline`, which replaces it. A
+        // *late write* is an unanswered one that the old server may still apply.
         #[cfg(feature = "recipes")]
         self.track_late_writes(&cause);
         self.reset_backoff_if_stable(&cause);
         self.record_silence(&cause);
         self.record_link_end(&cause);
-        // If a server reports an expiry too early, the client dials its previous server once to
-        // check that (see `local_session`). If that dial fails, the expiry stands.
+        // If a server reports an expiry before the timeout has passed, the session may be local to
+        // its previous server (see `local_session`). The client dials that server once to check. If
+        // that dial fails, the expiry stands.
         let is_expiry_final = self.has_return_to_last_server_failed(&cause);
         self.update_last_server(&cause);
 
@@ -54,7 +58,7 @@ impl<T, W: Clone> Session<T, W> {
             return self.end(End::Expired);
         }
 
-        // A run of these suggests that the servers have no quorum, or are behind the session.
+        // Servers that keep closing handshakes may have no quorum, or be behind the session.
         if closed_during_handshake {
             self.record_closed_handshake(server);
         } else {
@@ -66,12 +70,14 @@ impl<T, W: Clone> Session<T, W> {
         if backoff.is_zero() {
             self.dial();
         } else {
+            // Use the pause to ask a server whether it has a leader.
             self.probe_server_status();
         }
     }
 
     /// A closing session normally ends with its link. But if it has left the link on purpose, as
     /// after an unsupported operation, it first sends the remaining requests on the next one.
+    /// It also reconnects if it may leave ephemeral nodes or unanswered writes behind.
     fn is_done_closing(&self, left_on_purpose: bool) -> bool {
         let has_more_to_send = left_on_purpose && !self.send_queue.is_empty();
         self.closing.is_some() && !has_more_to_send && !self.reconnects_to_close()
@@ -79,6 +85,7 @@ impl<T, W: Clone> Session<T, W> {
 
     /// Returns the delay before the next dial, and records whether all servers have now failed.
     fn backoff_after(&mut self, cause: &DisconnectReason) -> Duration {
+        // A single host name may stand for several servers, one for each address.
         let dials_per_round = self.rotation.len().max(self.phase.address_count());
         if *cause != DisconnectReason::Left && self.dials as usize >= dials_per_round {
             self.has_failed_round = true;
@@ -152,10 +159,12 @@ impl<T, W: Clone> Session<T, W> {
         }
         self.probe = None;
         self.resync = None;
+        // An oversized request or reply may have caused the disconnect, and would do so again. So
+        // count the loss against the suspects, and make later batches smaller.
         resend_limits::record_connection_loss(&mut ready.in_flight, &cause);
         self.shrink_combined_requests(&mut ready);
         self.requeue_or_fail_requests(ready);
-        // Queue `exists` calls to learn the reply size of lost `multiRead`s, where needed.
+        // For the same reason, learn the reply size of lost `multiRead`s with `exists` calls.
         self.measure_lost_reads();
         let lapse = if cause == DisconnectReason::Silence { Lapse::Stalled } else { Lapse::Disconnected };
         self.liveness.handle_disconnected(self.now, lapse);
@@ -163,7 +172,8 @@ impl<T, W: Clone> Session<T, W> {
         self.set_state(State::Suspended { cause, valid_until });
     }
 
-    /// Leaves the link for another server: at once, or when all requests in flight are answered.
+    /// Leaves the link for another server. An established link is only marked here: `leave_if_idle`
+    /// drops it when all requests in flight are answered.
     pub(in crate::session) fn leave(&mut self) {
         if self.closing.is_some() {
             return;

@@ -35,8 +35,8 @@ impl Search {
         Self { due: now + FIRST_PAUSE_FOR_PREFERRED, pause: FIRST_PAUSE_FOR_PREFERRED }
     }
 
-    fn schedule_next(&mut self, now: Instant, caller_limit: Duration) {
-        self.pause = (self.pause * 2).min(LONGEST_PAUSE).min(caller_limit);
+    fn schedule_next(&mut self, now: Instant, expiry_limit: Duration) {
+        self.pause = (self.pause * 2).min(LONGEST_PAUSE).min(expiry_limit);
         self.due = now + self.pause;
     }
 }
@@ -53,6 +53,7 @@ impl<T, W: Clone> Session<T, W> {
         let Some(server) = self.rotation.next_writable_probe() else { return };
         let id = self.new_link_id();
         let mut probe = Probe::new(id, server, Question::IsReadOnly, now);
+        // Only one probe runs at a time, so a silent server must not hold up the next probe.
         probe.deadline = now + PROBE_TIMEOUT.min(longest_pause);
         self.probe = Some(Box::new(probe));
     }
@@ -61,30 +62,36 @@ impl<T, W: Clone> Session<T, W> {
         let now = self.now;
         let Phase::Ready(ready) = &mut self.phase else { return };
         if let Some(search) = &mut ready.preferred_search {
-            let longest_pause = Duration::MAX;
-            search.schedule_next(now, longest_pause);
+            // The current server keeps the session alive.
+            let expiry_limit = Duration::MAX;
+            search.schedule_next(now, expiry_limit);
         }
         let Some(server) = self.rotation.next_preferred_probe() else { return };
+        // A server whose last zxid is older than the session's would refuse the handshake.
         self.start_probe(server, Question::LastZxid);
     }
 
     /// Returns the longest pause between two probes for a writable server.
     ///
-    /// The connected read-only server does not keep a session of the ensemble alive, so a writable
-    /// server must be found before the session expires.
+    /// A read-only server is cut off from the quorum, so heartbeats to it do not stop the leader
+    /// from expiring the session. A writable server must be found before that. There is no hurry if
+    /// only the read-only server knows the session (`!is_resumable`).
     fn max_probe_interval(&self) -> Duration {
-        // If the list has a single host name, each of its addresses counts as a server.
         let other_servers = match self.rotation.servers_per_name() {
             1 => self.rotation.len() - 1,
-            // The session does not know which address it is connected to, so it asks all of them.
+            // The list is a single name with several addresses. The session does not know which one
+            // it is connected to, so it asks all of them.
             addresses => addresses,
         };
         let Some(identity) = &self.identity else { return Duration::MAX };
         if !identity.is_resumable || other_servers == 0 {
             return Duration::MAX;
         }
-        let lost_quorum_at = self.liveness.confirmed().unwrap_or_default();
-        match TimeLeft::new(identity.timeout, self.liveness.confirmed(), lost_quorum_at, self.now) {
+        // The expiry counts from the last contact with the quorum, not from a disconnect. If no
+        // contact was ever confirmed, count from the clock's origin.
+        let last_confirmed = self.liveness.confirmed();
+        let lost_quorum_at = last_confirmed.unwrap_or_default();
+        match TimeLeft::new(identity.timeout, last_confirmed, lost_quorum_at, self.now) {
             Some(time_to_expiry) => time_to_expiry.max_probe_interval(other_servers),
             // The session has expired, unless the ensemble was down. A restarted ensemble keeps it
             // for one more timeout, so probe twice in that time.

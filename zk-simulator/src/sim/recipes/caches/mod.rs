@@ -1,4 +1,4 @@
-//! Workloads of the caches of nodes, children and trees.
+//! Workloads for the node, children and tree caches.
 //!
 //! Clients change nodes at random with [`edit_randomly`], while caches watch those nodes. Begin
 //! with `node`. `tree` tests the caches that report events. `replay` builds a tree from these

@@ -130,6 +130,7 @@ impl Script for Keepers {
 
     fn start(worker: Worker<Self>) {
         for task in 0..worker.between(1, 3) {
+            // The tasks of a process share a session, and the competition is between sessions.
             let competes_for_shared = task == 0;
             worker.spawn(worker.clone().keep_nodes(competes_for_shared));
         }
@@ -153,6 +154,7 @@ impl Script for Keepers {
 
     fn killed(&self, process: u32) {
         self.own_paths.borrow_mut().retain(|_, (task, path)| {
+            // A task has the number of its process.
             let is_killed = task.number() == process;
             if is_killed {
                 self.orphans.borrow_mut().push((path.clone(), task.client.session()));
@@ -210,6 +212,7 @@ impl Worker<Keepers> {
                 self.wait_for_shutdown().await;
             }
             self.shared.own_paths.borrow_mut().remove(&node.number);
+            // Both ways of ending release the node: returning drops its handle.
             self.shared.ledger.borrow_mut().allow_deletion_by_owner(&self, &node.path);
             if stays_until_shutdown {
                 return;
@@ -238,6 +241,7 @@ impl Worker<Keepers> {
 
     fn keep_random_node(&self, competes_for_shared: bool) -> Rc<Entry<Node>> {
         let mut ledger = self.shared.ledger.borrow_mut();
+        // The ledger has no access to the counters, so a task counts on its behalf.
         self.count_if(ledger.saw_atomic_replace, "replaced in one transaction");
         ledger.saw_atomic_replace = false;
 
@@ -286,6 +290,7 @@ impl Worker<Keepers> {
                 0 | 1 => self.set_new_data(node, format!("{round} of {}", node.number)),
                 2 => self.interfere_as_operator().await,
                 3 if node.kind == Kind::Own => {
+                    // The call can wait a long time, so cancel it at a random early point.
                     let outcome = self.cancel_within_polls(12, node.handle.established()).await;
                     self.count_if(matches!(outcome, Some(Ok(_))), "established");
                 }
@@ -341,7 +346,8 @@ impl Worker<Keepers> {
     async fn interfere_as_operator(&self) {
         let path =
             self.pick_node_of_other_process(&self.shared.nodes, |node| Some(node.handle.presence()?.path.to_string()));
-        // Skip `SHARED_PATH`: this process may own that node by the time the request arrives.
+        // Skip `SHARED_PATH`: this process may own that node by the time the request arrives. The
+        // ledger would then see an owner delete a node that it has not released.
         let Some(path) = path.filter(|path| path != SHARED_PATH) else { return };
         if self.once_in(2) {
             self.record_and_delete_as_operator(&self.shared.ledger, &path, "disturbed by deletion").await;
@@ -362,9 +368,11 @@ impl Worker<Keepers> {
                 self.count_if(is_cancelled, "removal given up");
             }
             1 | 2 => {
+                // For a sequential node, `path` is only a part of the name, so use the parent.
                 let affected_path = if kind == Kind::Sequential { EPHEMERAL_PARENT } else { &path };
                 let is_removed = self.call_and_count(&[affected_path], "removed", handle.remove()).await;
-                // An operator's write may still arrive, but the client does not recreate the node.
+                // The node must stay deleted, even if an operator's write is still in flight. For
+                // ephemeral nodes, `check_at_rest` finds any that were left behind.
                 if is_removed && kind == Kind::Persistent {
                     self.require(self.czxid_of(&path).is_none(), || format!("{path} was removed, and is there"));
                 }

@@ -45,8 +45,8 @@ pub async fn clients_of_one_session_can_have_different_chroots(context: TestCont
     assert!(matches!(client.chroot("app"), Err(Error::Invalid(_))));
 }
 
-/// Creating a child does not create a missing chroot. Creating `/` does, but the chrooted client
-/// cannot delete it again.
+/// Creating a child does not create a missing chroot. It takes a create of the chroot's own node in
+/// the parent above it, which the chrooted client writes as `/`.
 pub async fn a_missing_chroot_can_only_be_created_from_above(context: TestContext) {
     let client = context.client().await;
     let app = client.chroot("/app").unwrap();
@@ -56,6 +56,7 @@ pub async fn a_missing_chroot_can_only_be_created_from_above(context: TestContex
     app.create("/", b"root").await.unwrap();
 
     assert_eq!(client.get_data("/app").await.unwrap().0, "root");
+    // As without a chroot, a client cannot delete its own `/`.
     assert_eq!(error_code(app.delete("/").await), ErrorCode::BadArguments);
 }
 
@@ -87,6 +88,7 @@ pub async fn sequential_nodes_are_numbered_below_the_chroot(context: TestContext
     client.create("/app", b"").await.unwrap();
     let app = client.chroot("/app").unwrap();
 
+    // The number is appended to `/app/`. Appending it to `/app` would escape the chroot.
     let (path, _) = app.create("/", b"").sequential().await.unwrap();
 
     assert_eq!(path, "/0000000000");
@@ -124,6 +126,7 @@ pub async fn the_configuration_is_the_same_node_under_every_chroot(context: Test
     let (_, stat) = app.get_config().await.unwrap();
     let (_, _, watcher) = app.get_config().watch().await.unwrap();
 
+    // The client never adds its chroot to `/zookeeper/config`, even in an ordinary request.
     assert_eq!(app.exists(CONFIG_NODE).await.unwrap(), Some(stat));
     assert_eq!(context.watched_paths(client.session().unwrap()), [CONFIG_NODE]);
     drop(watcher);

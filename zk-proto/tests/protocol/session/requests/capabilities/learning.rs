@@ -5,8 +5,13 @@
 //! here is one that lacks the operation: for example, `create2` needs ZooKeeper 3.5, and `whoAmI`
 //! needs 3.7.
 //!
+//! A write whose reply is lost has an unknown outcome, and must fail. Resendable reads need not
+//! wait, and neither do further uses of the same operation, which an old server cannot apply.
+//!
 //! Through a [`Pair`], each test plays both the application and the server of a session. Each
 //! request is tagged with a character, and `take_events` reports its result as `<tag>: <result>`.
+//! `take_request`, `expect_request` and `answer_next` assert that exactly one request was sent, so
+//! they also prove that the others were held back.
 //!
 //! The event `Suspended(Left)` means that the client has closed the connection itself.
 
@@ -26,6 +31,7 @@ fn no_request_is_lost_when_an_old_server_refuses_create2() {
     let ops: Vec<_> = sent.iter().map(|request| request.op).collect();
     assert_eq!(ops, [OpCode::GetData, OpCode::Create2, OpCode::GetData, OpCode::Create2], "the write waits");
 
+    // A server refuses immediately, even ahead of earlier replies. So `/before` is unanswered too.
     pair.refuse_as_unimplemented(&sent[1]);
     assert_eq!(pair.take_events(), ["Suspended(Left)"]);
     pair.connect(&Handshake::default());
@@ -51,6 +57,7 @@ fn the_first_create2_is_never_in_flight_with_another_write() {
     pair.submit(&set_data("/2"), '2');
     pair.submit_resendable_read("/3", '3');
 
+    // The first write is sent alone, and then the create alone.
     pair.answer_next(&record(&Stat::default()));
     let sent = pair.expect_request(OpCode::Create2);
     pair.answer(&sent, &create2_reply("/a"));
@@ -61,6 +68,7 @@ fn the_first_create2_is_never_in_flight_with_another_write() {
         pair.submit(&set_data("/1"), 'x');
         pair.submit(&Create2::new("/b", b""), 'x');
         pair.submit(&set_data("/2"), 'x');
+        // Count only writes: the unanswered read of `/3` is resent after the reconnect.
         assert_eq!(pair.take_ops().iter().filter(|op| **op != OpCode::GetData).count(), 3);
         pair.reconnect();
     }
@@ -85,6 +93,7 @@ fn support_for_one_operation_does_not_imply_newer_ones() {
     pair.connect(&Handshake::default());
     pair.submit(&Create2::new("/b", b""), 'b');
     pair.submit(&set_data("/b"), 's');
+    // The read is resent. `create2` is still known to work, so the write behind it does not wait.
     assert_eq!(pair.take_ops(), [OpCode::GetData, OpCode::Create2, OpCode::SetData]);
 }
 
@@ -167,6 +176,7 @@ fn an_operation_that_the_server_lacks_is_refused_without_sending_it() {
     pair.submit(&Create2::new("/c", b"").mode(CreateMode::Container), 'c');
     pair.submit(&GetData::new("/b"), 'b');
 
+    // Persistent watches (3.6), `whoAmI` (3.7) and containers (3.5) are all too new for the server.
     assert_eq!(pair.take_ops(), [OpCode::GetData, OpCode::GetData]);
     let refused = ["p", "w", "c"].map(|tag| format!("{tag}: Server(Unimplemented)"));
     assert_eq!(pair.take_events(), refused);

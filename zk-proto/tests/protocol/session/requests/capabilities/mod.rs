@@ -39,6 +39,7 @@ fn on_server_before_3_5() -> Pair {
     pair.submit(&Create2::new("/first", b""), 'f');
     pair.refuse_next_as_unimplemented();
     pair.connect(&Handshake::default());
+    // The session has resent the request as a plain `create`.
     pair.answer_next(&create_reply("/first"));
     assert_eq!(pair.take_events(), ["Suspended(Left)", "Connected resumed", "f: Ok"]);
     pair
