@@ -44,12 +44,16 @@
 //! | no reply and no transaction is larger than a real server can handle | `budget` |
 //! | [load](Load) alone loses no guard or connection; every call ends | `progress`, `liveness` |
 //! | under load, a server buffers at most 3 s worth of replies per connection | `held replies` |
-//! | timeouts hold | `time limits` |
+//! | a call with a timeout ends in time | `time limits` |
 //! | bytes of one connection never reach another, and credentials come before requests | `wire` |
 //! | connections and queues are bounded, and nothing is left behind | `bounds`, `rest` |
 //! | the same seed gives the same run | the digest of a [`Report`] |
 //!
 //! # Writing a workload
+//!
+//! This workload stores a count as the length of a node's data. Each write adds one byte and
+//! increments the node's version, so the two must stay equal. `Phase::Trouble` is the period in
+//! which faults happen. Programs import this module through `zk_testing`.
 //!
 //! ```
 //! # use zk_simulator as zk_testing;
@@ -181,6 +185,7 @@ pub fn workload(name: &str) -> Option<&'static dyn Workload> {
 /// When a check fails.
 pub fn run(seed: u64, config: &Config, workload: &dyn Workload) -> Result<Report, Failure> {
     let simulation = Simulation::new(seed, config, workload);
+    // `run` consumes the simulation. This handle keeps its time and trace available after a panic.
     let net = simulation.net.clone();
     catch_unwind(AssertUnwindSafe(|| simulation.run())).unwrap_or_else(|panic| {
         let text = panic.downcast_ref::<String>().map(String::as_str).or_else(|| panic.downcast_ref::<&str>().copied());

@@ -46,7 +46,8 @@ impl SmallestFailure<'_> {
         }
     }
 
-    /// Bisects for the lowest fault limit that still fails.
+    /// Bisects for the lowest `fault_limit`, the number of faults after which no more are injected,
+    /// that still fails. The upper bound is the number of faults in the failing run.
     fn minimize_fault_limit(&mut self) {
         let mut least = 0;
         let mut most = self.failure.faults;
@@ -56,16 +57,16 @@ impl SmallestFailure<'_> {
         }
     }
 
-    fn minimize_clients(&mut self, original: usize) {
-        for clients in 1..original {
+    fn minimize_clients(&mut self, original_max: usize) {
+        for clients in 1..original_max {
             if self.try_change(|config| config.clients = clients..=clients) {
                 break;
             }
         }
     }
 
-    fn minimize_servers(&mut self, original: usize) {
-        for servers in 1..original {
+    fn minimize_servers(&mut self, original_max: usize) {
+        for servers in 1..original_max {
             if self.try_change(|config| config.servers = servers..=servers) {
                 break;
             }

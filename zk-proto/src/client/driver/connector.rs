@@ -43,7 +43,7 @@ impl<I, C> ConnectorIo<I, C> {
     }
 }
 
-/// A stream that may buffer written bytes until it is flushed.
+/// A stream that may buffer written bytes. `Io` has no flush, so reads and writes flush it.
 #[derive(Debug)]
 pub struct BufferingStream<S> {
     stream: S,
@@ -87,8 +87,8 @@ where
         self.inner.wall_clock()
     }
 
-    /// Returns `None` unless `connect` returns the adapter's own socket type, the only one that
-    /// `inner` can inspect.
+    /// Returns whether the peer has acknowledged the written bytes. That is known only if `connect`
+    /// returns the adapter's own socket type, which `inner` can inspect.
     fn delivery(&self, connection: &Self::Stream) -> Option<Delivery> {
         let stream: &dyn Any = &connection.stream;
         self.inner.delivery(stream.downcast_ref()?)

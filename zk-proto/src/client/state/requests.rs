@@ -4,8 +4,8 @@
 //! session returns each tag exactly once. When a caller gives up a request that was sent, the slot
 //! stays, as `Abandoned`, until the session returns its tag.
 //!
-//! All methods run under the client's mutex, so `wakes` collects the wakers to call after
-//! unlocking.
+//! All methods run under the client's mutex. Calling or dropping a waker can run arbitrary code, so
+//! `wakes` defers both until after unlocking.
 
 use core::task::Waker;
 
@@ -103,7 +103,7 @@ impl Requests {
     pub(crate) fn take_outcome(&mut self, key: Key) -> Readiness<'_, Outcome> {
         let slot = self.slot(key);
         let Progress::Completed(result) = &mut slot.progress else { return Readiness::Pending(self.waker_slot(key)) };
-        // `Lost` is only a placeholder, which is discarded with the slot.
+        // Unlike `remove`, `discard` avoids moving the whole slot. `Lost` is only a placeholder.
         let result = core::mem::replace(result, Err(RequestError::Lost));
         let outcome = Outcome { result, watcher: slot.watcher };
         self.0.discard(key);
@@ -126,8 +126,8 @@ impl Requests {
 
 impl ClientState {
     /// Queues a request. `max_node_bytes` is the limit from `Client::with_small_nodes`, which
-    /// allows the session to batch reads. `submitter` tells users from background tasks, which may
-    /// still submit when the client begins to close.
+    /// allows the session to batch reads. `submitter` matters once the client begins to close:
+    /// background tasks may then still submit, but users may not.
     #[inline(always)]
     pub(crate) fn submit<R: Request>(
         &mut self,
@@ -145,6 +145,7 @@ impl ClientState {
         let tag = Tag(requests.0.next_key());
         let (request_id, watcher) = match submission {
             Submission::Plain => {
+                // With `usize::MAX`, `submit_small` acts as a plain `submit`.
                 let max_bytes = max_node_bytes.unwrap_or(usize::MAX);
                 let request_id =
                     session.submit_small(request, max_bytes, tag, options).map_err(|refused| refused.reason)?;
@@ -220,7 +221,8 @@ impl ClientState {
         }
     }
 
-    /// Lets a request go on without a caller that waits for its outcome.
+    /// Lets a request be sent although no caller waits for its outcome. It is not resent after a
+    /// disconnect, because its reply is no longer needed.
     pub(crate) fn detach_request(&mut self, key: Key, wakes: &mut DeferredWakes) {
         let Some(slot) = self.requests.0.get_mut(key) else { return };
         let watcher = slot.watcher.take();

@@ -1,8 +1,9 @@
 //! Warns when the work of [`run`](super::LockGuard::run) continues after the loss of its guard.
 //!
 //! The *work* is the future that the program passes to `run`. A background task warns if it still
-//! exists `WORK_GRACE` (1 s) after the loss. That misses work that ends sooner, or that blocks the
-//! task too. So `run` also checks when the work completes. Each guard warns at most once.
+//! exists `WORK_GRACE` (1 s) after the loss. The task misses work that ends sooner, or that blocks
+//! the thread on which the task runs. So `run` also checks when the work completes. Each guard
+//! warns at most once, and not after the program has closed the client.
 
 use super::{shared::SharedState, status::LockStatus};
 use crate::{
@@ -35,8 +36,10 @@ impl<'a> RunningWork<'a> {
             return;
         }
         let client = self.own.client();
-        // Avoid `LockGuard::status`, which has a side effect: if the session may have expired
-        // (`is_lapse_due`), it makes the loss final, although an unread reply may confirm the lock.
+        // `is_lapse_due` means that the session has gone unconfirmed for so long that it may have
+        // expired. `LockGuard::status` would then mark the lock as lost for good, although an
+        // unread reply may still confirm it. Logging must not have that effect, so read the field
+        // directly.
         let is_lost = self.shared.with(|shared| matches!(shared.status, LockStatus::Lost(_)));
         if (is_lost || client.is_lapse_due()) && !client.was_closed() {
             warn_once(client, self.shared, self.own.path());

@@ -1,6 +1,6 @@
 //! The protocol for acquiring leases.
 //!
-//! 1. The caller acquires the semaphore's internal lock.
+//! 1. The caller acquires the semaphore's internal lock (`lock_queue`).
 //! 2. It creates one node for each lease that it wants.
 //! 3. It counts all lease nodes. If there are more than the maximum, it waits for releases.
 //! 4. It releases the internal lock.
@@ -18,7 +18,8 @@
 //!
 //! A *try* is a call that does not wait (`WhenBusy::Return`). Concurrent tries would fail on the
 //! internal lock although leases are free. So a try for one lease skips the lock, and relies on
-//! counting alone. This needs sequential lease nodes and a fixed maximum.
+//! counting alone: the oldest nodes win. This needs a fixed maximum, and Curator's layout, whose
+//! sequence numbers show which nodes are older. Only that layout has a `holder_limit`.
 
 use super::{
     Maximum, Semaphore, SemaphoreError, SemaphoreLayout,
@@ -79,6 +80,7 @@ impl Semaphore {
             match self.attempt(session, count, when_busy).await {
                 Ok(Attempt::Granted(grant)) => return Ok(Some(grant)),
                 Ok(Attempt::Busy) => return Ok(None),
+                // Ordinary waiting, which may recur without limit.
                 Ok(Attempt::MaximumChanged) => restarts_left = MAX_RESTARTS,
                 Ok(Attempt::Interrupted) if restarts_left > 0 => restarts_left -= 1,
                 Ok(Attempt::Interrupted) => return Err(Error::Server(ErrorCode::NoNode).into()),
@@ -86,6 +88,7 @@ impl Semaphore {
                     if self.lock_queue.stays_in_session {
                         return Err(Error::SessionChanged.into());
                     }
+                    // Otherwise, start over in the next session.
                 }
                 Err(error) => return Err(error),
             }
@@ -93,7 +96,9 @@ impl Semaphore {
     }
 
     async fn attempt(&self, session: SessionId, count: usize, when_busy: WhenBusy) -> Result<Attempt, SemaphoreError> {
+        // kazoo stores the maximum in the semaphore's node, and all clients must agree with it.
         self.check_stored_maximum().await?;
+        // A call for one lease has no smaller requests to block.
         if when_busy == WhenBusy::Wait && count > 1 && self.wait_if_maximum_too_low(session, count).await? {
             return Ok(Attempt::MaximumChanged);
         }
@@ -160,6 +165,7 @@ impl Semaphore {
         let client = &self.lock_queue.client;
         loop {
             let error = match self.max.watch(client, session).await {
+                // A fixed maximum has no watcher.
                 Ok((max, Some(mut watcher))) if blocks_smaller_requests(count, max) => {
                     watcher.changed().await.map_err(|_| Error::SessionChanged)?;
                     return Ok(true);
@@ -251,7 +257,7 @@ impl Semaphore {
         let leases = leases?;
         let mut snapshot = snapshot?;
         if !snapshot.contains_all(&leases) {
-            // The list may have been read before all nodes were created.
+            // A create that was retried, as after a missing parent, comes after the read.
             snapshot = self.snapshot(session).await?;
         }
         Ok((leases, snapshot))
@@ -285,6 +291,7 @@ impl Semaphore {
     ) -> Result<Option<u32>, SemaphoreError> {
         let mut watchers: Option<Watchers> = None;
         loop {
+            // `None` means that `lock_node` was deleted.
             let Some((snapshot, new_watchers)) = self.watch_snapshot(lock_node).await? else { return Ok(None) };
             if !snapshot.contains_all(own) || blocks_smaller_requests(count, snapshot.max) {
                 return Ok(None);

@@ -1,8 +1,14 @@
-//! Fault injection for locks, semaphores, elections, partitioners, barriers, kept nodes and caches.
+//! Fault injection for locks, semaphores, elections, time leases, partitioners, barriers, kept
+//! nodes, groups, service discovery, caches and `follow_ensemble`.
 //!
 //! Each test is rerun many times, with a fault at another request of `env.client` (`ours`) each
 //! time. `env.other_client` (`theirs`) gets no faults. `retry_once` retries a call that the fault
 //! made fail, and `wait_for_retries` sleeps for 12 s, which outlasts the client's back-off.
+//! `none_if_injected_error` does not retry: it tolerates the injected error, and panics on others.
+//!
+//! `with_each_refusal_or_write_fault` refuses a request, loses a write's reply or delivers a write
+//! late. The session survives, so guards stay valid. `with_each_fault` also loses requests and
+//! sessions.
 
 use std::cell::Cell;
 
@@ -18,9 +24,11 @@ async fn revoke_rival_then_lose_lock(env: TestEnv, new: fn(&Client) -> Lock) {
     assert_eq!(env.retry_once(async || ours.participants().await).await[0].path, rival.path());
     assert!(env.retry_once(async || ours.acquire_timeout(SECOND).await).await.is_none());
     let release = async {
+        // Let our `acquire` below get past its fault, and queue behind the rival.
         env.wait_for_retries().await;
         let request_revoke = async || match revoke(&env.client, rival.path()).await {
-            // The injected disconnects never discard a write, so no retry is needed.
+            // In these runs, a write reaches the server even if its connection is lost. So the
+            // rival gets the revocation in spite of the error.
             Err(Error::Lost) => Ok(()),
             result => result,
         };
@@ -32,6 +40,7 @@ async fn revoke_rival_then_lose_lock(env: TestEnv, new: fn(&Client) -> Lock) {
     };
     let (held, rival_token) = zip(env.retry_once(async || ours.acquire().await), release).await;
     assert!(held.fencing_token() > rival_token);
+    // This also waits until the holder must have noticed the deletion.
     env.delete_holder_node(held.path()).await;
     assert_eq!(held.status(), LockStatus::Lost(Loss::Removed));
 }
@@ -43,6 +52,7 @@ fn a_lock() {
     });
 }
 
+/// `node_prefix` omits the unique id by which a client recognises its node after a lost reply.
 #[test]
 fn a_lock_without_unique_names() {
     with_each_refusal_or_write_fault(|env| {
@@ -92,6 +102,7 @@ fn a_lock_with_a_fast_handover() {
             hold_briefly(guard).await.release().await.unwrap();
         };
         let third = async {
+            // Let `second` queue first.
             env.sleep_ms(100).await;
             let guard = env.retry_once(async || ours.acquire().await).await;
             let guard = hold_briefly(guard).await;
@@ -114,12 +125,14 @@ fn several_locks() {
         env.delete_holder_node(all.get("/b").unwrap().path()).await;
         assert_eq!(all.lost().await, ("/b", Loss::Removed));
         env.none_if_injected_error(all.release().await);
+        // This would hang if the release had left our node of `/a` behind.
         drop(MultiLock::new(&env.other_client, ["/a", "/b"]).unwrap().acquire().await.unwrap());
     });
 }
 
 /// Takes both leases, loses one and releases the other. Then waits while a rival has both.
 async fn take_lose_and_await_leases(env: TestEnv, layout: SemaphoreLayout, max: Maximum) {
+    // The maximum, for the test that reads it from a node.
     env.other_client.create("/max", &2_i32.to_be_bytes()).await.unwrap();
     let new = |client| Semaphore::new(client, "/a", max.clone()).unwrap().layout(layout);
     let ours = new(&env.client);
@@ -138,6 +151,7 @@ async fn take_lose_and_await_leases(env: TestEnv, layout: SemaphoreLayout, max: 
         drop(rivals);
     };
     let (lease, ()) = zip(env.retry_once(async || ours.acquire().await), release).await;
+    // Dropped leases are deleted in the background. After that, only our lease must be left.
     env.wait_for_retries().await;
     assert_eq!(env.retry_once(async || ours.leases().await).await.len(), 1);
     drop(lease);
@@ -172,7 +186,9 @@ fn an_election() {
         let ours = LeaderLatch::new(&env.client, "/a").unwrap().campaign();
         let first = wait_for_term(&ours).await;
         let theirs = LeaderLatch::new(&env.other_client, "/a").unwrap().campaign();
+        // Each term that calls `epoch` increments it exactly once, even if the call is retried.
         assert_eq!(env.retry_once(async || ours.epoch(&first, "/epochs/a").await).await, 1);
+        // `proclaim` changes the leader's data. It only has to get through the fault.
         env.retry_once(async || ours.proclaim(&first, b"news").await).await;
         env.delete_holder_node(first.path()).await;
         assert!(!ours.is_leading());
@@ -180,6 +196,7 @@ fn an_election() {
 
         drop(theirs);
         let second = wait_for_term(&ours).await;
+        // The rival has led in between, but did not call `epoch`.
         assert_eq!(env.retry_once(async || ours.epoch(&second, "/epochs/a").await).await, 2);
         let theirs = LeaderLatch::new(&env.other_client, "/a").unwrap().campaign();
         env.wait_for_retries().await;
@@ -193,11 +210,15 @@ fn an_election() {
 #[test]
 fn a_time_lease() {
     with_each_fault(async |env| {
+        // The wall clock stands still, so no lease expires.
         let new = |client, holder| TimeLease::new(client, "/a/0", holder, || SystemTime::UNIX_EPOCH).unwrap();
         let ours = new(&env.client, "us");
         let theirs = new(&env.other_client, "them");
+        // With a count of 1, its only lease is `/a/0`. A lease belongs to a holder's name, here
+        // "us", so `ours` can give up what `several` has obtained.
         let several = MultiTimeLease::new(&env.client, "/a", 1, "us", || SystemTime::UNIX_EPOCH).unwrap();
         assert!(env.retry_once(async || several.try_obtain(SECOND).await).await.is_some());
+        // `Held` is a refusal: another holder has the lease.
         assert!(matches!(theirs.try_obtain(SECOND).await, Ok(Leased::Held { .. })));
         let is_given_up = env.retry_once(async || ours.give_up().await).await;
         // After some faults, the client cannot tell whether its own write took effect.
@@ -216,6 +237,7 @@ fn a_partitioner() {
         assert_eq!(partition.ended().await, PartitionEnd::Lost(Loss::Removed));
         drop(partition);
 
+        // The only member gets the only partition again.
         assert_eq!(ours.next().await.unwrap().name(), "p");
     });
 }
@@ -254,20 +276,25 @@ fn a_double_barrier() {
                 ours.enter_timeout(limit).await.unwrap()
             }
         };
+        // The barrier needs two members, so entering alone times out.
         assert!(enter(SECOND).await.is_none());
 
-        // Each member is once the first to enter and the last to leave.
-        for (our_delay, their_delay) in [(0, 20_000), (20_000, 0)] {
+        // Each member is once the first to enter and the last to leave. A delay of 20 s keeps that
+        // order even if the other member waits 12 s to retry.
+        for (our_entry_delay, our_exit_delay) in [(0, 20_000), (20_000, 0)] {
+            let their_entry_delay = our_exit_delay;
+            let their_exit_delay = our_entry_delay;
             let our_part = async {
-                env.sleep_ms(our_delay).await;
+                env.sleep_ms(our_entry_delay).await;
+                // After a timeout, we are not inside, and so have nothing to leave.
                 let Some(inside) = enter(SECOND * 60).await else { return };
-                env.sleep_ms(their_delay).await;
+                env.sleep_ms(our_exit_delay).await;
                 env.none_if_injected_error(inside.leave().await);
             };
             let their_part = async {
-                env.sleep_ms(their_delay).await;
+                env.sleep_ms(their_entry_delay).await;
                 let inside = theirs.enter().await.unwrap();
-                env.sleep_ms(our_delay).await;
+                env.sleep_ms(their_exit_delay).await;
                 inside.leave().await.unwrap();
             };
             zip(our_part, their_part).await;
@@ -306,6 +333,7 @@ fn a_node_with_a_ttl() {
         let kept = KeptNode::new(&env.client, "/a/node").unwrap().ttl(Duration::from_secs(10)).data("first").keep();
         wait_and_check_node(&env, &kept, "first").await;
         let created = kept.presence().unwrap().created;
+        // This waits 12 s, longer than the TTL, so the client must have refreshed the node.
         wait_and_check_node(&env, &kept, "first").await;
         assert_eq!(kept.presence().unwrap().created, created, "it has not expired in between");
         if env.none_if_injected_error(kept.remove().await).is_some() {
@@ -360,6 +388,7 @@ fn checks_for_withheld_events() {
             assert_eq!(held.status(), LockStatus::Held);
             drop(held);
         };
+        // A second contender waits during those 12 s, so that a waiter's recheck gets faults too.
         drop(zip(env.retry_once(async || lock.acquire().await), release).await);
         env.wait_for_retries().await;
         assert_eq!([node.current().data().unwrap(), &tree.get("/a/b").unwrap().data], ["second"; 2]);

@@ -5,6 +5,7 @@
 //! Logged paths include the chroot.
 //!
 //! Tests run against an in-memory server in virtual time. Faults affect only `env.client`.
+//! `take_above_debug` first lets 12 s pass, so that the recipes can react and retry.
 
 use super::{SESSION_MILLIS, record_recipes};
 use crate::prelude::*;
@@ -25,11 +26,12 @@ fn a_lock_is_traced_when_it_is_acquired_and_when_it_is_lost() {
 }
 
 #[test]
-fn a_lock_that_outlasts_its_connection_is_lost_once() {
+fn a_lock_lost_in_a_long_outage_is_traced_once() {
     record_recipes(async |env, recorder| {
         let _held = Lock::new(&env.client, "/a").unwrap().acquire().await.unwrap();
 
-        // Longer than the session timeout.
+        // Longer than the session timeout, so the client presumes that the session has expired.
+        // When the server confirms that after the outage, there must be no second warning.
         env.while_disconnected(env.sleep_ms(100_000)).await;
 
         let notices = recorder.take_above_debug(&env).await;
@@ -99,6 +101,8 @@ fn each_gain_and_end_of_leadership_is_traced() {
         drop(candidate);
         assert_eq!(recorder.take_above_debug(&env).await, [format!("INFO leadership given up {third}")]);
         let metrics = env.client.metrics();
+        // The two losses are the outage and the deletion. A lost term does not count as a lost
+        // lock.
         assert_eq!((metrics.leaderships_lost, metrics.locks_lost), (2, 0));
     });
 }
@@ -112,6 +116,7 @@ fn a_kept_node_that_fails_is_traced_once_and_again_when_it_recovers() {
         assert_eq!(recorder.take_above_debug(&env).await, [failed]);
 
         env.other_client.set_acl("/app", &Acl::open()).await.unwrap();
+        // An ACL change fires no watch, so allow ample time for the next retry.
         env.sleep_ms(60_000).await;
 
         assert_eq!(recorder.take_above_debug(&env).await, [r#"INFO kept node recovered path="/app/a""#]);
@@ -120,6 +125,8 @@ fn a_kept_node_that_fails_is_traced_once_and_again_when_it_recovers() {
     });
 }
 
+/// The node of a crashed predecessor disappears after about one session timeout. A node that stays
+/// for two suggests a live duplicate.
 #[test]
 fn a_duplicate_registration_is_traced_and_counted_once_after_two_session_timeouts() {
     record_recipes(async |env, recorder| {
@@ -152,7 +159,7 @@ fn a_duplicate_registration_is_traced_and_counted_once_after_two_session_timeout
 }
 
 #[test]
-fn a_member_that_waits_for_the_session_of_its_predecessor_is_no_failure() {
+fn waiting_for_a_predecessors_session_to_expire_does_not_count_as_a_failure() {
     record_recipes(async |env, recorder| {
         let predecessor = env.new_client();
         let old = Group::new(&predecessor, "/app/g").unwrap().join("me", b"").unwrap();
@@ -179,6 +186,8 @@ fn a_refused_request_of_a_recipe_is_traced_with_operation_and_path() {
         env.client.create("/own", b"").await.unwrap_err();
         ensure_path(&env.client, "/a/b", None).await.unwrap_err();
 
+        // `ensure_path` tries the full path first. A missing parent is routine, so only the refusal
+        // to create that parent is a warning.
         let expected = [
             r#"DEBUG request failed operation=create2 path="/app/a/b" error=no such node"#,
             r#"WARN request refused operation=create2 path="/app/a" error=permission missing"#,
@@ -200,7 +209,9 @@ fn a_rejected_value_is_traced_once_and_without_its_data() {
         let _releases = ConfigReleases::new(&env.client, "/releases", RawSettings).unwrap().follow().unwrap();
 
         for path in ["/app/value", "/app/map/key", "/app/releases/current"] {
+            // This stands for a secret. It is neither a valid count nor a pointer to a release.
             env.other_client.create(path, b"swordfish").parents().await.unwrap();
+            // Neither the passing of time nor a reconnect may repeat the warning.
             env.sleep_ms(60_000).await;
             env.drop_connection().await;
 

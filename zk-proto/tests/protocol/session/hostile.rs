@@ -15,8 +15,12 @@ use crate::size::sized;
 const LENGTH_BYTES: usize = 4;
 const HEADER_BYTES: usize = 16;
 
+/// Any zxid would do.
+const ZXID: i64 = 7;
+
 #[test]
 fn an_invalid_length_causes_a_disconnect_before_the_body_arrives() {
+    // The default limit of a reply is 64 MiB, or 67108864 bytes.
     let cases = [
         (-1, "Suspended(Violation(Frame(Negative(-1))))"),
         (i32::MIN, "Suspended(Violation(Frame(Negative(-2147483648))))"),
@@ -44,7 +48,7 @@ fn a_frame_shorter_than_a_header_causes_a_disconnect() {
 
 #[test]
 fn an_event_that_ends_early_causes_a_disconnect() {
-    let whole = event_frame(EventType::NodeCreated, "/a", 7);
+    let whole = event_frame(EventType::NodeCreated, "/a", ZXID);
     let payload = &whole[LENGTH_BYTES..];
     for len in HEADER_BYTES..payload.len() {
         let mut pair = Pair::connected();
@@ -57,8 +61,9 @@ fn an_event_that_ends_early_causes_a_disconnect() {
 fn trailing_bytes_after_a_record_are_ignored() {
     let mut pair = Pair::connected();
     pair.watch(&AddWatch { path: "/a", mode: Default::default() }, 'a', "w");
+    // A newer server might append fields. Both this reply and the event have arbitrary extra bytes.
     pair.answer_next(&[0; 40]);
-    let longer = [&event_frame(EventType::NodeCreated, "/a", 7)[LENGTH_BYTES..], b"from the future"].concat();
+    let longer = [&event_frame(EventType::NodeCreated, "/a", ZXID)[LENGTH_BYTES..], b"from the future"].concat();
     pair.deliver(&frame(&longer));
     assert_eq!(pair.take_events(), ["a: Ok", "w: NodeCreated /a"]);
 }
@@ -66,7 +71,8 @@ fn trailing_bytes_after_a_record_are_ignored() {
 #[test]
 fn a_claimed_length_costs_little_memory_and_a_large_frame_is_not_copied_over_and_over() {
     // Connect a single session by hand, and send one read, which gets the xid 1.
-    let mut session: Session<char> = Session::new(default_config(), [0; 32]);
+    let seed = [0; 32];
+    let mut session: Session<char> = Session::new(default_config(), seed);
     let now = Instant::ORIGIN;
     session.handle_timeout(now);
     let Wants::Link { id, .. } = session.wants() else { panic!("a link is wanted") };
@@ -75,7 +81,7 @@ fn a_claimed_length_costs_little_memory_and_a_large_frame_is_not_copied_over_and
     session.handle_input(id, &mut BytesMut::from(&Handshake::default().frame()[..]), now);
     session.submit(&GetData::new("/a"), 'a', Default::default()).unwrap();
     session.poll_transmit(id, now);
-    let large = reply(1, 7, ErrorCode::Ok, &data_body(&vec![0; 1 << 20]));
+    let large = reply(1, ZXID, ErrorCode::Ok, &data_body(&vec![0; 1 << 20]));
 
     let mut input = BytesMut::new();
     // The first ten bytes announce a frame of over 1 MiB.
@@ -83,6 +89,7 @@ fn a_claimed_length_costs_little_memory_and_a_large_frame_is_not_copied_over_and
         input.extend_from_slice(&large[..10]);
         session.handle_input(id, &mut input, now);
     });
+    // The session reserves only 64 KiB at first. The bound is loose, but far below the claim.
     assert!(claimed.bytes_max < 200 << 10, "{} bytes for a claim", claimed.bytes_max);
     let received = measure(|| {
         for piece in large[10..].chunks(64 << 10) {
@@ -90,6 +97,7 @@ fn a_claimed_length_costs_little_memory_and_a_large_frame_is_not_copied_over_and
             session.handle_input(id, &mut input, now);
         }
     });
+    // Reallocating the buffer for each of the 16 pieces would add up to over 8 MiB.
     assert!(received.bytes_total < 3 << 20, "{} bytes for one of a MiB", received.bytes_total);
     assert!(input.is_empty());
 }
@@ -98,19 +106,23 @@ fn a_claimed_length_costs_little_memory_and_a_large_frame_is_not_copied_over_and
 fn a_path_of_a_million_levels_does_not_take_quadratic_time() {
     let mut pair = Pair::connected();
     pair.watch(&AddWatch { path: "/app", mode: AddWatchMode::PersistentRecursive }, 'a', "w");
+    // The body of this reply does not matter.
     pair.answer_next(&stat_body());
     pair.take_events();
     // `sized` picks the million only if `ZK_TEST_FULL` is set. Quadratic time would show as a hang.
     let deep = "/app".to_owned() + &"/a".repeat(sized(50_000, 1_000_000));
 
-    pair.deliver(&event_frame(EventType::NodeDataChanged, &deep, 7));
-    pair.deliver(&event_frame(EventType::NodeDataChanged, &deep.replace("/app/", "/other/"), 8));
+    // The session looks for recursive watches on an event's ancestors. That must be fast both when
+    // it finds one and, as for the second event, when it finds none.
+    pair.deliver(&event_frame(EventType::NodeDataChanged, &deep, ZXID));
+    pair.deliver(&event_frame(EventType::NodeDataChanged, &deep.replace("/app/", "/other/"), ZXID + 1));
 
     assert_eq!(pair.take_events(), [format!("w: NodeDataChanged {deep}")]);
 }
 
 #[test]
 fn debug_output_contains_no_secrets() {
+    // The first is the password that the server assigns in `Handshake::default()`.
     let secrets = ["session-password", "bob:hidden", "hidden"];
     let mut config = default_config();
     config.auth.push(AuthInfo::digest("bob", "hidden"));
@@ -137,6 +149,7 @@ fn debug_output_contains_no_secrets() {
     pair.open();
     let link = pair.link_id();
     debug_lines.push(pair.with_session(|session| format!("{:?}", session.poll_transmit(link, now).map(log_line))));
+    // `poll_transmit` has consumed that request. Connect again to format the decoded records too.
     pair.disconnect();
     debug_lines.push(format!("{:?}", pair.start_handshake()));
     pair.deliver(&Handshake::default().frame());

@@ -102,7 +102,7 @@ impl Ledger {
         write.check(oracle.writes_of(payload).len())
     }
 
-    /// Checks that each write was carried out as often as its outcome says.
+    /// Checks that each write was applied as often as its outcome says.
     pub(super) fn check(&self, oracle: &Oracle) -> Result<(), Violation> {
         self.writes.iter().try_for_each(|(payload, write)| write.check(oracle.writes_of(payload).len()))
     }
@@ -143,7 +143,7 @@ mod tests {
     }
 
     #[test]
-    fn a_write_must_be_carried_out_as_often_as_its_outcome_says() {
+    fn a_write_must_be_applied_as_often_as_its_outcome_says() {
         // Whether each outcome is valid if the write was applied 0, 1 and 2 times.
         let table = [
             (WriteOutcome::Open, [true, true, false]),

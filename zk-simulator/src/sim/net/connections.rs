@@ -103,6 +103,8 @@ impl Net {
         let bytes = bytes.freeze();
         let recorder = Recorder { now: self.now, coverage: &mut self.coverage, trace: &mut self.trace };
         let checked = self.checker.check_written(id, &bytes, recorder);
+        // As in TCP, a write succeeds until the client sees a reset, even if its bytes cannot
+        // arrive.
         if connection.to_server.closed.is_none() {
             self.transmit_to_server(id, bytes);
         }
@@ -122,7 +124,8 @@ impl Net {
             self.event_queue.add(at, SimEvent::ArriveAtServer(id));
         }
         let process = connection.process;
-        // Remember the last connection that this process closed before the server did.
+        // The fault that stalls a server needs to know whether the client has given up on a
+        // handshake that the server still holds.
         if connection.to_client.closed.is_none() {
             if let Some(endpoint) = connection.endpoint {
                 self.last_abandoned.insert(process, endpoint);
@@ -192,6 +195,7 @@ impl Net {
         let has_arrived = connection.to_server.arrive(now);
         if has_arrived {
             if let Some(endpoint) = connection.endpoint {
+                // Any traffic keeps a session alive, not only pings.
                 self.checker.record_heartbeat(id, endpoint.server, now);
             }
             if let Some(writer) = connection.writer.take() {
@@ -201,8 +205,8 @@ impl Net {
         has_arrived
     }
 
-    /// Breaks a connection. Each side notices somewhat later, and gets a random part of the bytes
-    /// in transit.
+    /// Breaks a connection. Each side notices somewhat later. It still gets a random part of the
+    /// bytes in transit before a `Fin`, but none before a `Reset`.
     pub(crate) fn cut(&mut self, id: u32, close: Close) {
         let Some(connection) = self.connections.get_mut(&id) else { return };
         let mut draw_delivered = |pipe: &Pipe| match close {
@@ -241,7 +245,8 @@ impl Net {
         }
     }
 
-    /// Lowers the latency of old connections to that of new ones.
+    /// Caps each connection's latency at the network's current maximum. Called when the faults end,
+    /// because a connection would otherwise keep the latency that it got on a slow network.
     pub(crate) fn reset_latencies(&mut self) {
         let (_, max_latency) = self.conditions.latency;
         for connection in self.connections.values_mut() {

@@ -60,7 +60,7 @@ impl Worker<Deletions> {
         if let Err(ClientEnded) = self.repeat_while_active(Pause { max_ms: 4_000 }, delete).await {
             return;
         }
-        // Writers may still create nodes for a while.
+        // The faults have ended, but writers may still be finishing their last edits.
         if self.sleep(Duration::from_secs(10)).await.is_ok() {
             let was_deleted = self.delete_once(TREES[0]).await;
             self.count_if(was_deleted, "deleted at rest");
@@ -71,6 +71,7 @@ impl Worker<Deletions> {
     /// Deletes a tree, and checks the result. Returns whether it was deleted.
     async fn delete_once(&self, tree: &str) -> bool {
         // After the `sync` below, the client's server knows all transactions up to this one.
+        // A lagging server could otherwise report an existing tree as absent.
         let since = self.last_committed();
         let _hang_guard = self.detect_hang(format!("to delete {tree}"));
         if self.client.sync(tree).resend().await.is_err() {
@@ -89,13 +90,15 @@ impl Worker<Deletions> {
     }
 }
 
-/// Checks that after transaction `since`, the tree was absent at some time, and at least `count` of
-/// its nodes were deleted.
+/// Checks that after transaction `since`, the tree was absent at some time, and that at least as
+/// many of its nodes were deleted as the call has reported (`count`). Other clients may delete
+/// more.
 fn check_deleted(oracle: &Oracle, tree: &str, since: Zxid, count: usize) -> Result<(), Violation> {
     let was_absent = oracle.states(tree, since, oracle.last()).iter().any(Option::is_none);
     ensure(was_absent, Deletions::CHECK, || format!("{tree} was there all the time"))?;
-    let is_below = |change: &&Change| path::ancestors(&change.path).any(|above| above == tree);
-    let changes = oracle.changes_since(since).iter().filter(is_below);
+    // `ancestors` begins with the path itself, so the tree's root counts too.
+    let is_in_tree = |change: &&Change| path::ancestors(&change.path).any(|above| above == tree);
+    let changes = oracle.changes_since(since).iter().filter(is_in_tree);
     let deleted = changes.filter(|change| change.kind == WatchedEventKind::NodeDeleted).count();
     ensure(deleted >= count, Deletions::CHECK, || {
         format!("{count} nodes of {tree} were deleted, and only {deleted} were")

@@ -32,13 +32,20 @@ const CURRENT: &str = "/config/current";
 const RELEASES: &str = "/config/releases";
 const WRITING: &str = "/config/writing";
 
-/// The `Version::number` that the codec rejects. All other numbers are lower.
+/// The `Version::number` that the codec rejects, to test how subscribers handle a configuration
+/// that the application finds invalid.
 const INVALID_NUMBER: u64 = 13;
+
+/// Valid releases have a number below this, so that none is `INVALID_NUMBER`.
+const VALID_NUMBERS: usize = 12;
 
 /// The node name of the setting `db/0`, which every release has.
 const FIRST_SETTING: &str = "db%2F0";
 
+/// A release has up to six settings, so some take several transactions to write.
 const SETTINGS_PER_BATCH: usize = 3;
+
+/// How many views a subscriber checks at most before it subscribes again.
 const MAX_VIEWS: usize = 30;
 
 workload! {
@@ -72,7 +79,7 @@ workload! {
 struct Version {
     /// Unique for each call that publishes.
     publication: u64,
-    /// A random number that determines the number of settings.
+    /// A random number that determines the number of settings, and whether the release is valid.
     number: u64,
 }
 
@@ -149,9 +156,13 @@ impl Publications {
     fn check_not_reported_as_failed(&self, oracle: &Oracle, name: &str, switched_at: Zxid) -> Result<(), Violation> {
         let Some(version) = version_of(oracle, name) else { return Ok(()) };
         let Some(reported_at) = self.not_applied.borrow().get(&version.publication).copied() else { return Ok(()) };
-        // One sequence is allowed. A stalled server holds back the write to the pointer, and the
-        // call reports a failure. Then the pointer is recreated, and has the expected node version
-        // again. So the write succeeds when it finally arrives.
+        // The write to the pointer is conditional on the node's ZooKeeper version. So once that has
+        // changed, the recipe can report that a lost write was not applied. But a recreated node
+        // starts again at version 0, so this sequence is allowed:
+        //
+        // 1. A stalled server holds back the write, and the call reports a failure.
+        // 2. The pointer is deleted and recreated, and has the expected version again.
+        // 3. The write finally arrives, and succeeds.
         let pointer = oracle.node_at(CURRENT, switched_at);
         let was_recreated = pointer.is_some_and(|node| reported_at < node.czxid && node.czxid < switched_at);
         let is_allowed = oracle.is_late_write(switched_at) && was_recreated;
@@ -162,7 +173,7 @@ impl Publications {
 /// Checks that `change` does not mark a release for deletion while a client writes it.
 fn check_deletion_mark(change: &Change, oracle: &Oracle) -> Result<(), Violation> {
     let Some(name) = change.path.strip_prefix(RELEASES).and_then(|rest| rest.strip_prefix('/')) else { return Ok(()) };
-    // The data of a release's node begins with its state, such as `published` or `leaving`.
+    // The data of a release's node begins with its state. `leaving` is the mark for deletion.
     let is_marked = oracle.data_at(&change.path, change.zxid).starts_with(b"leaving");
     if !is_marked {
         return Ok(());
@@ -206,6 +217,8 @@ impl Worker<Publications> {
         self.wait_for_shutdown().await;
     }
 
+    /// Checks that `seen` is no older than `previous`, and matches the release that the pointer
+    /// named. A view without a pointer must be empty.
     fn check_view(
         &self,
         scope: &CallScope,
@@ -229,6 +242,8 @@ impl Worker<Publications> {
         let version = name.as_ref().and_then(|name| self.oracle(|oracle| version_of(oracle, name)));
         let (Some(name), Some(version)) = (name, version) else { return violation("a pointer to nothing") };
         let is_invalid = version.number == INVALID_NUMBER;
+        // A subscriber that cannot use the current release reports why, and keeps its last good
+        // value, if it has one.
         if seen.rejected().is_some() {
             if is_invalid || self.shared.is_damaged(&name) {
                 self.count_if(seen.value().is_some(), "seen rejected, with an older value");
@@ -297,7 +312,7 @@ impl Worker<Publications> {
     fn next_version(&self) -> Version {
         let publication = self.shared.last_publication.get() + 1;
         self.shared.last_publication.set(publication);
-        Version { publication, number: if self.once_in(8) { INVALID_NUMBER } else { self.below(12) as u64 } }
+        Version { publication, number: if self.once_in(8) { INVALID_NUMBER } else { self.below(VALID_NUMBERS) as u64 } }
     }
 
     /// Publishes only if `seen` is still current, and checks that a success did replace `seen`.
@@ -308,6 +323,7 @@ impl Worker<Publications> {
         self.count_if(matches!(outcome, Ok(Outcome::NotApplied(_))), "not published: it was not as expected");
         if let Ok(Outcome::Applied(name)) = &outcome {
             let is_valid = self.oracle(|oracle| {
+                // The publication is the first write with this name. Later ones come from `switch`.
                 let first = pointer_writes(oracle).find(|(_, current)| current == name);
                 first.is_some_and(|(at, _)| was_swap_valid(oracle, CURRENT, at, seen.set_by()))
             });
@@ -376,6 +392,7 @@ impl Worker<Publications> {
     }
 }
 
+/// Returns the name of the release, which is the first word of the pointer's data.
 fn current_release_at(oracle: &Oracle, at: Zxid) -> Option<String> {
     let data = oracle.node_at(CURRENT, at)?.data.clone()?;
     std::str::from_utf8(&data).ok()?.split(' ').next().map(str::to_string)

@@ -1,5 +1,6 @@
 //! The [`TimeLease`] workload. Such a lease expires at a wall-clock time, and each client's clock
-//! is off by up to `MAX_SKEW`. So a client may take over a lease that much early, but no earlier.
+//! differs from the true time by up to `MAX_SKEW`. So by the true time, a client may take over a
+//! lease that much before its stored expiry, but no earlier.
 //!
 //! [`script`](crate::sim::recipes::script) explains the structure and the terms of a workload.
 //!
@@ -30,7 +31,10 @@ const MAX_SKEW: Duration = Duration::from_secs(2);
 const BEGIN: Duration = MIDNIGHT.saturating_add(Duration::from_secs(3_600));
 
 /// The start of the day on which all runs take place, as time since the Unix epoch.
+/// It is 9 September 2001, but any day would do.
 const MIDNIGHT: Duration = Duration::from_secs(11_574 * 86_400);
+
+const MAX_POLLS_BEFORE_CANCEL: usize = 20;
 
 workload! {
     /// Leases that end at a time of day.
@@ -52,7 +56,8 @@ workload! {
 }
 
 /// The true time of day, as of the last call of `update`. It is an atomic copy of the simulated
-/// time, because the clock of a `TimeLease` must be `Send`.
+/// time, because the clock of a `TimeLease` must be `Send`. The copy may lag, which is harmless
+/// because the clients and the checks all read it.
 #[derive(Clone, Default)]
 struct TrueTime(Arc<AtomicU64>);
 
@@ -130,6 +135,7 @@ impl Script for Holders {
         })
     }
 
+    /// Checks that no lock node is left behind once all calls have returned.
     fn check_at_rest(&self, oracle: &Oracle) -> Result<(), Violation> {
         check_none_left(LEASES.into_iter().flat_map(|lease| lock_nodes(oracle, lease)), "no client obtains the lease")
     }
@@ -158,6 +164,7 @@ fn parse_holder(data: &[u8]) -> Option<(String, SystemTime)> {
 }
 
 impl Worker<Holders> {
+    /// Keeps `TrueTime` advancing, and counts the pending coverage events.
     async fn tick(self) {
         while self.phase() < Phase::Leaving {
             self.shared.time.update(&self);
@@ -190,9 +197,10 @@ impl Worker<Holders> {
                 self.count(if was_ours { "given up" } else { "not given up: held by another client" });
             }
             1 => {
+                // Even a cancelled attempt may be applied, and shorten our lease to 1 s.
                 self.forget_assumed_lease(path);
                 let attempt = lease.try_obtain(Duration::from_secs(1));
-                let was_cancelled = self.cancel_within_polls(20, attempt).await.is_none();
+                let was_cancelled = self.cancel_within_polls(MAX_POLLS_BEFORE_CANCEL, attempt).await.is_none();
                 self.count_if(was_cancelled, "dropped");
             }
             _ => _ = self.obtain(lease, path, clock).await,
@@ -227,6 +235,8 @@ impl Worker<Holders> {
             self.forget_assumed_lease(path);
         }
         let leased = self.checked_call(&[path], lease.try_obtain(duration)).await;
+        // The result supersedes the old assumption, and after an error the expiry is unknown. This
+        // also leaves only the leases of other processes for `check_no_other_holder`.
         let was_ours = self.forget_assumed_lease(path);
         match leased {
             Some(Leased::Obtained { until }) => {

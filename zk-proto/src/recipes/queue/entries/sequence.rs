@@ -2,9 +2,9 @@
 //!
 //! A cancelled take recreates the queue entry that it has deleted. That entry keeps its old name,
 //! such as `qn-0000000007`. If the queue's node was deleted and created again meanwhile, its
-//! sequence counter has restarted at zero. When the counter reaches 7, every put would fail with
-//! `NodeExists` until a consumer takes the old entry. So the client advances the counter past that
-//! number.
+//! sequence counter has restarted at zero. When the counter reaches 7, a put fails with
+//! `NodeExists`. A failed create does not advance the counter, so every later put would fail too,
+//! until a consumer takes the old entry. So the client advances the counter past that number.
 
 use crate::{
     client::Call,
@@ -56,6 +56,7 @@ mod tests {
         let cases = [
             Case { created: 0, children: 0, more: 1 << 30, is_exhausted: false },
             Case { created: 5, children: 3, more: 16, is_exhausted: false },
+            // From here on, the sum wraps.
             Case { created: 1 << 30, children: 7, more: 16, is_exhausted: false },
             Case { created: i32::MAX - 3, children: 0, more: 2, is_exhausted: false },
             Case { created: i32::MAX - 1, children: 1, more: 0, is_exhausted: false },

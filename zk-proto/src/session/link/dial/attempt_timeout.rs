@@ -7,7 +7,7 @@
 //!
 //! | session | time limit of an attempt |
 //! |---|---|
-//! | none yet | the ordinary one |
+//! | none yet, or the last one has ended | the ordinary one |
 //! | may be alive | at most a share of its [`TimeLeft`] |
 //! | has probably expired | long for one *favoured* server in each round, short for the others |
 
@@ -23,17 +23,21 @@ use crate::session::{
 
 const ROUNDS_PER_CYCLE: usize = 4;
 
+/// A round in which the ordinary limit is just the base time.
+const BASE_ROUND: usize = 0;
+
 impl<T, W: Clone> Session<T, W> {
     pub(super) fn attempt_timeout(&self) -> Duration {
         let rounds = self.completed_rounds();
         if self.config.link_timeout.is_some() {
-            // The program has set a fixed limit.
+            // The program has set a fixed limit, which replaces the ordinary one in every round.
             return self.ordinary_attempt_timeout(rounds);
         }
         let Some(identity) = &self.identity else {
-            // A server that was slow to report an expiry will be as slow to begin the next session.
-            // Allow 50 % more than it took.
-            let minimum = (self.liveness.connect_time() * 3 / 2).min(self.timeout());
+            // There is no session to resume. If a server was slow to report the last one's expiry,
+            // it will be as slow to begin the next. Allow 50 % more than it took.
+            let last_connect_duration = self.liveness.connect_time();
+            let minimum = (last_connect_duration * 3 / 2).min(self.timeout());
             return self.ordinary_attempt_timeout(rounds).max(minimum);
         };
         match self.time_left() {
@@ -44,9 +48,10 @@ impl<T, W: Clone> Session<T, W> {
 
     /// Returns the time limit after this many rounds, regardless of when the session expires.
     fn ordinary_attempt_timeout(&self, rounds: usize) -> Duration {
-        // Only a silent server gets more time. A restarted one may miss a connection when all its
-        // clients dial at once, so it is better to dial again soon.
-        let rounds = if self.rotation.is_current_silent() { rounds } else { 0 };
+        // Only a silent server gets more time. One that refused the last attempt may be restarting,
+        // and miss a connection when all its clients dial at once. Then it is better to redial
+        // soon.
+        let rounds = if self.rotation.is_current_silent() { rounds } else { BASE_ROUND };
         timing::link_timeout(&self.config, self.timeout(), self.rotation.len(), rounds)
     }
 
@@ -59,21 +64,22 @@ impl<T, W: Clone> Session<T, W> {
         };
         let share_of_time_left = time_left.attempt_timeout(candidate, self.liveness.connect_time());
         // Later rounds give a slow server more time, but only if no other server waits its turn.
-        let rounds = if servers == 1 { self.completed_rounds() } else { 0 };
+        let rounds = if servers == 1 { self.completed_rounds() } else { BASE_ROUND };
         share_of_time_left.min(self.ordinary_attempt_timeout(rounds))
     }
 
-    /// The session has normally expired, but a restarted ensemble may still have it.
-    fn attempt_timeout_after_expiry(&self, session_timeout: Duration) -> Duration {
+    /// A restarted ensemble keeps old sessions for one more session timeout. A round must fit into
+    /// that time, which leaves room for only one long attempt: that of the favoured server.
+    fn attempt_timeout_after_expiry(&self, negotiated_timeout: Duration) -> Duration {
         let servers = self.rotation.len();
         let rounds = self.completed_rounds();
         let is_favoured = self.is_server_favoured();
         if is_favoured && self.rotation.is_current_silent() && timing::is_longest_round(rounds) {
-            // Allow as much time as a new client gets, at the risk of reaching a restarted
-            // ensemble too late to resume the session.
+            // Once per cycle, ignore the old session and allow as much time as a new client gets.
+            // This reaches a very slow server, at the risk of being too late to resume the session.
             return timing::link_timeout(&self.config, self.config.session_timeout, servers, rounds);
         }
-        let limit = after_expiry::attempt_timeout(session_timeout, servers, is_favoured);
+        let limit = after_expiry::attempt_timeout(negotiated_timeout, servers, is_favoured);
         limit.min(self.ordinary_attempt_timeout(rounds))
     }
 
@@ -86,27 +92,32 @@ impl<T, W: Clone> Session<T, W> {
         position_in_round == cycle % servers || is_only_silent_server
     }
 
-    /// Called between rounds. Attempts were kept short to save the session. If that has just
-    /// failed, and no server has answered, they may all be slow. So a long attempt comes next.
+    /// Makes the next attempt a long one if the session's time ran out in the round that just
+    /// ended, and no server answered. Attempts were short until now, so the servers may only be
+    /// slow.
     pub(super) fn allow_for_slow_servers(&mut self) {
         let has_time_at = |at| self.liveness.time_left(at).is_some();
-        let has_just_timed_out = self.has_session_id() && has_time_at(self.round_began) && !has_time_at(self.now);
-        if has_just_timed_out && self.rotation.silent_count() == self.rotation.len() {
+        let ran_out_in_this_round = self.has_session_id() && has_time_at(self.round_began) && !has_time_at(self.now);
+        if ran_out_in_this_round && self.rotation.silent_count() == self.rotation.len() {
             self.skip_to_long_round();
         }
     }
 
-    /// Advances the dial counter to a long round of the next cycle that favours the first server.
-    /// With three servers, those cycles begin at rounds 0, 12, 24 and so on.
+    /// Advances `dials`, which determines both the round and the favoured server.
+    ///
+    /// The next dial is the first of a round, so it needs a cycle that favours the first server.
+    /// With three servers, those begin at rounds 0, 12, 24 and so on. Within the cycle,
+    /// `long_round` picks the round with twice the base time, or four times for a single server.
     fn skip_to_long_round(&mut self) {
         let servers = self.rotation.len();
-        let current_round = self.dials as usize / servers;
-        let cycle_start = current_round.next_multiple_of(ROUNDS_PER_CYCLE * servers);
+        let next_round = self.dials as usize / servers;
+        let cycle_start = next_round.next_multiple_of(ROUNDS_PER_CYCLE * servers);
         let long_round = cycle_start + timing::long_round(servers);
         self.dials = u32::try_from(long_round.saturating_mul(servers)).unwrap_or(self.dials);
     }
 
     /// Returns the number of dials before the current one, since the last stable connection.
+    /// Includes skipped dials.
     fn earlier_dials(&self) -> usize {
         self.dials.saturating_sub(1) as usize
     }

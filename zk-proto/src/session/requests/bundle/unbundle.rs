@@ -1,4 +1,5 @@
 //! Handles the reply to a *bundle*, a `multiRead` into which the session has combined reads.
+//! Each read keeps its own entry in `in_flight`, and the entries of a bundle are adjacent.
 //!
 //! If the reply is an unexpected error or malformed, the session resends the reads one by one. It
 //! does so only if no later request is in flight, because the reads must not see the effect of one.
@@ -31,7 +32,7 @@ use crate::{
 impl<T, W: Clone> Session<T, W> {
     /// Passes each read of a bundle its part of the reply. `first` was already removed from the
     /// requests in flight, the others were not. `zxid_before` is the last zxid that the session had
-    /// seen before this reply.
+    /// seen before this reply; `complete` takes it for requests that set a watch.
     pub(in crate::session::requests) fn handle_bundle_reply(
         &mut self,
         first: Entry<T>,
@@ -40,13 +41,14 @@ impl<T, W: Clone> Session<T, W> {
         reply: Bytes,
     ) -> Result<(), Violation> {
         let Phase::Ready(ready) = &mut self.phase else { return Ok(()) };
-        let later_reads = usize::from(first.requests_in_frame) - 1;
+        let remaining_count = usize::from(first.requests_in_frame) - 1;
         let is_trial = ready.gate.is_trial(&first);
-        let is_last_in_flight = ready.in_flight.len() == later_reads;
+        let is_last_in_flight = ready.in_flight.len() == remaining_count;
         if refuses_unknown_op(header) {
             ready.note_unsupported(OpCode::MultiRead);
+            // The server closes the connection after an unknown operation. Only `first` needs
+            // requeuing: the others are still in flight, so the disconnect requeues them.
             self.requeue_singly(first, 0);
-            // The others are still in flight, and are sent again on the next link.
             self.reconnect_after_refusal();
             return Ok(());
         }
@@ -66,11 +68,13 @@ impl<T, W: Clone> Session<T, W> {
                 if is_trial {
                     ready.bundles_reads = false;
                 }
+                // The bundle's size may be the cause, so this makes the next ones smaller.
                 self.bundling.note_lost_bundle();
                 if is_last_in_flight {
-                    self.requeue_singly(first, later_reads);
+                    self.requeue_singly(first, remaining_count);
                     return Ok(());
                 }
+                // It is too late to resend, so each read gets the error below.
             }
         }
         self.complete_bundled_reads(first, header, zxid_before, reply)
@@ -83,33 +87,35 @@ impl<T, W: Clone> Session<T, W> {
         zxid_before: Zxid,
         reply: Bytes,
     ) -> Result<(), Violation> {
-        let mut later_reads = usize::from(first.requests_in_frame) - 1;
-        let mut results = BundleResults::new(header.err, reply, 1 + later_reads);
+        let mut remaining_count = usize::from(first.requests_in_frame) - 1;
+        let mut results = BundleResults::new(header.err, reply, 1 + remaining_count);
         let mut read = first;
         loop {
+            // Identical reads share a result, so the index can differ from the read's position.
             let result = results.get(read.result_index.into(), read.op);
             let is_malformed = result.is_none();
             if is_malformed {
                 let Phase::Ready(ready) = &mut self.phase else { break };
                 // Send no more bundles on this connection.
                 ready.bundles_reads = false;
-                let is_last_in_flight = ready.in_flight.len() == later_reads;
+                let is_last_in_flight = ready.in_flight.len() == remaining_count;
                 if is_last_in_flight {
-                    self.requeue_singly(read, later_reads);
+                    self.requeue_singly(read, remaining_count);
                     break;
                 }
+                // The start of the next result is unknown.
                 results.discard_unparsed();
             }
             self.complete_bundled_read(read, result, header, zxid_before)?;
 
-            if later_reads == 0 {
+            if remaining_count == 0 {
                 break;
             }
-            // After a protocol error, the link and the requests in flight are gone.
+            // The requests in flight exist only while the link is ready.
             let Phase::Ready(ready) = &mut self.phase else { break };
             let Some(next) = ready.in_flight.pop_front() else { break };
             read = next;
-            later_reads -= 1;
+            remaining_count -= 1;
         }
         Ok(())
     }
@@ -125,6 +131,7 @@ impl<T, W: Clone> Session<T, W> {
         // Without a result, the read gets an empty body, which its caller fails to decode.
         let (err, body) = result.unwrap_or((ErrorCode::Ok, Bytes::new()));
         let bytes = ReplyHeader::MIN_BYTES + body.len();
+        // A bundle's frame may exceed the limit, which applies to each read's part instead.
         if bytes > self.config.limits.receive_frame_bytes {
             // The caller gets an error now, and `complete` only does the bookkeeping.
             let abandoned = read.abandon();
@@ -133,15 +140,15 @@ impl<T, W: Clone> Session<T, W> {
         self.complete(read, &ReplyHeader { err, ..*header }, zxid_before, body)
     }
 
-    /// Puts a read and the next `later_reads` requests in flight back into the send queue, to be
-    /// sent one by one.
+    /// Puts a read and the next `remaining_count` reads in flight back into the send queue, to be
+    /// sent one by one in their original order.
     #[cold]
-    fn requeue_singly(&mut self, first: Entry<T>, later_reads: usize) {
-        let mut reads = Vec::with_capacity(1 + later_reads);
+    fn requeue_singly(&mut self, first: Entry<T>, remaining_count: usize) {
+        let mut reads = Vec::with_capacity(1 + remaining_count);
         reads.push(first);
         if let Phase::Ready(ready) = &mut self.phase {
-            let later_reads = later_reads.min(ready.in_flight.len());
-            reads.extend(ready.in_flight.drain(..later_reads));
+            let remaining_count = remaining_count.min(ready.in_flight.len());
+            reads.extend(ready.in_flight.drain(..remaining_count));
             // The gate may still count the reads as in flight.
             ready.gate.forget_answered(ready.oldest());
         }

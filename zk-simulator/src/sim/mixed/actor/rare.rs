@@ -1,4 +1,7 @@
 //! The less common calls of the mixed workload, and calls on a node that an ACL protects.
+//!
+//! Each call gets a random `CallMode`, which sets, among other things, its timeout and whether it
+//! is pinned to the current session.
 
 use bytes::Bytes;
 use zk_proto::{
@@ -19,9 +22,9 @@ const SECRET: &str = "/secret";
 impl Actor {
     /// Makes a random call on the protected node.
     pub(super) async fn protected_call(&self) {
-        let has_chroot = !self.client.root().is_none();
-        if has_chroot {
-            // The client cannot reach the node.
+        let sees_whole_tree = self.client.root().is_none();
+        if !sees_whole_tree {
+            // The node is outside the client's chroot.
             return;
         }
         let mode = self.draw_call_mode();
@@ -31,6 +34,7 @@ impl Actor {
             0 => _ = self.call("create secret", client.create(SECRET, "").acl(&creator_only), mode).await,
             1 => _ = self.call("set secret ACL", client.set_acl(SECRET, &creator_only), mode).await,
             2 => {
+                // With ACL version 0, this succeeds only if the ACL has never been set.
                 let open = Acl::open();
                 _ = self.call("open secret", client.set_acl(SECRET, &open).version(0), mode).await;
             }
@@ -50,6 +54,7 @@ impl Actor {
             1 => _ = self.call("count all", client.get_all_children_number(path), mode).await,
             2 => _ = self.call("who am I", client.who_am_i(), mode).await,
             3 => _ = self.call("get config", client.get_config(), mode).await,
+            // The server id is arbitrary.
             4 => _ = self.call("reconfig", client.reconfig().leaving("9"), mode).await,
             5 => {
                 let check = CheckWatches { path, watcher_type: WatcherType::Any };
@@ -70,18 +75,21 @@ impl Actor {
                 _ = self.call("something large", client.set_data(path, payload), mode).await;
             }
             11 => {
+                // `add_auth` does not return a `Call`, so it cannot take a mode.
                 let pending = client.add_auth(AuthInfo::digest("bob", "secret"));
                 if let Err(error) = pending.await {
                     self.count_error(&error);
                 }
             }
             12 => self.set_data_in_other_session(path, mode).await,
+            // An operation that the servers do not support.
             13 => _ = self.call("the unknown", client.request(UnsupportedRequest), mode).await,
             14 => _ = self.call("get ACL", client.get_acl(path), mode).await,
             _ => _ = self.call("sync", client.sync(path), mode).await,
         }
     }
 
+    /// Makes a write that must fail, because it is pinned to a session that is not the client's.
     async fn set_data_in_other_session(&self, path: &str, mode: CallMode) {
         // Flips a bit to get an id that is not that of the current session.
         let other_session = self.client.session().map(|session| SessionId(session.0 ^ 1)).unwrap_or_default();

@@ -70,6 +70,7 @@ pub async fn nodes_are_reported_parents_first_and_deletions_children_first(conte
         create_nodes(&other, ["/root", "/root/a", "/root/a/b", "/root/a-b"]).await;
         let cache = builder.start();
         let mut events = cache.events();
+        // Paths sort by their bytes, and `-` comes before `/`.
         expect_events(&mut events, ["+/root=", "+/root/a=", "+/root/a-b=", "+/root/a/b=", "synced"]).await;
 
         other.set_data("/root/a/b", b"1").await.unwrap();
@@ -157,8 +158,8 @@ type ReplayedTree = BTreeMap<Arc<str>, Arc<CachedNode>>;
 pub async fn both_kinds_of_caches_match_the_tree_after_any_edits(context: TestContext) {
     const EDITS: usize = 400;
     // `client` connects through a proxy that the test can cut. `other` connects directly.
-    let line = context.line();
-    let client = context.connect(&line.through).await;
+    let proxied = context.line();
+    let client = context.connect(&proxied.through).await;
     let other = context.client().await;
     let caches = builders_for_both_watch_kinds(&client, "/root").map(TreeCacheBuilder::start);
     let mut streams = caches.each_ref().map(TreeCache::events);
@@ -169,7 +170,7 @@ pub async fn both_kinds_of_caches_match_the_tree_after_any_edits(context: TestCo
     for edit in 0..EDITS {
         edit_random_node(&other, &mut rng, &mut model, edit.to_string()).await;
         if rng.once_in(60) {
-            line.proxy.cut();
+            proxied.proxy.cut();
         }
         let is_checkpoint = edit % 20 == 0 || edit + 1 == EDITS;
         if !is_checkpoint {
@@ -271,8 +272,8 @@ async fn assert_cache_follows_tree(context: &TestContext, server: &TestServer) {
     let cache = TreeCache::new(&client, "/root").unwrap();
     let mut events = cache.events();
 
-    // An old server closes the connection over the unsupported request, and the session
-    // continues.
+    // An old server closes the connection when it gets `addWatch`. The session survives, and the
+    // cache falls back to one-shot watches.
     assert_eq!(with_timeout(cache.synced()).await.unwrap().len(), 2);
     let session = client.session();
     let initial = next_changes(&mut events, 2).await;
@@ -314,6 +315,7 @@ pub async fn a_new_child_among_thousands_costs_one_read(context: TestContext) {
         let after = client.metrics();
         let cost = |op| answered_requests(&after, op) - answered_requests(&before, op);
         assert_eq!(cost(OpCode::GetData), 2, "{count} children: one read for each cache");
+        // The event of a recursive watch names the new child, so neither cache needs a child list.
         assert_eq!(cost(OpCode::GetChildren2), 0, "{count} children");
         assert_eq!(view.len(), count + 1);
     }
@@ -357,7 +359,8 @@ async fn create_large_tree(client: &Client) -> usize {
     count
 }
 
-/// CURATOR-690: with a counter of 16 bits, caches of larger trees were never complete.
+/// Caches a tree of more than 2^16 nodes. Curator's 16-bit counter overflowed on such trees, so its
+/// cache was never complete (CURATOR-690).
 pub async fn more_nodes_than_16_bits_count_are_read_and_followed(context: TestContext) {
     let (_server, client) = context.test_server_and_client().await;
     let count = create_large_tree(&client).await;
@@ -371,6 +374,7 @@ pub async fn more_nodes_than_16_bits_count_are_read_and_followed(context: TestCo
         assert_eq!(view.len(), count);
         eprintln!("{count} nodes are read in {:?}", begun.elapsed());
 
+        // A new event stream first reports every node that is already cached.
         let mut events = cache.events();
         let mut reported = 0;
         while !matches!(with_timeout(events.next()).await, Some(CacheEvent::Synced { .. })) {
@@ -381,5 +385,6 @@ pub async fn more_nodes_than_16_bits_count_are_read_and_followed(context: TestCo
         let changed = with_timeout(events.next()).await.unwrap();
         assert_eq!(changed.path(), Some("/big/299/232"));
     }
+    // The load has not made the session expire.
     assert_eq!(client.session(), session);
 }

@@ -70,6 +70,7 @@ pub async fn readers_are_served_by_a_minority_and_move_when_there_is_a_quorum_ag
 /// these out-of-order replies without disconnecting.
 async fn assert_pipelined_refusals_cause_no_disconnect(reader: &Client) {
     let disconnects_before = reader.metrics().links_lost;
+    // The reordering is a race in the server, so give it many chances.
     for _ in 0..200 {
         let before = reader.get_data("/node").send();
         let refused = reader.set_data("/node", b"").send();
@@ -84,6 +85,7 @@ async fn assert_pipelined_refusals_cause_no_disconnect(reader: &Client) {
 /// A session that the quorum created survives, although a read-only server refuses to resume it.
 pub async fn a_session_of_the_quorum_is_kept_while_readers_are_served_elsewhere(context: TestContext) {
     let ensemble = Builder::new().read_only().property("localSessionsEnabled", "false").start_ensemble(3).unwrap();
+    // Long enough to outlast the time without a quorum.
     let timeout = Duration::from_secs(60);
     let builder = context.builder(&ensemble.connect_string()).read_only().session_timeout(timeout);
     let client = with_timeout(builder.connect()).await.unwrap();
@@ -98,7 +100,8 @@ pub async fn a_session_of_the_quorum_is_kept_while_readers_are_served_elsewhere(
     let refused = context.builder(&ensemble.server(SURVIVOR).connect_string()).read_only();
     let error = with_timeout(refused.connect_timeout(Duration::from_millis(500)).connect()).await.unwrap_err();
     let Error::Connect(failure) = &error else { panic!("{error:?}") };
-    let cause = failure.servers[0].1.as_deref().unwrap_or_default();
+    let (_server, cause) = &failure.servers[0];
+    let cause = cause.as_deref().unwrap_or_default();
     assert!(cause.contains("read-only"), "{error}");
     ensemble.start_again(&[1]).unwrap();
     wait_for_resume(&mut states).await;
@@ -115,6 +118,7 @@ pub async fn the_search_for_a_writable_server_finds_it_beside_the_present_one(co
     let client = with_timeout(context.builder(&ensemble.connect_string()).read_only().connect()).await.unwrap();
     assert_eq!(client.server().unwrap().port, ensemble.server(SURVIVOR).port());
     let mut states = client.states();
+    // The first item is the current state: the client is still connected before the pause.
     assert!(is_connected(&with_timeout(states.next()).await.unwrap()));
 
     // The two others form a quorum, while the client's server is paused, and so kept from joining
@@ -134,6 +138,7 @@ pub async fn a_server_cut_off_from_its_quorum_serves_readers_only(context: TestC
     let (server, writer) = context.test_server_and_client().await;
     writer.create("/node", b"data").await.unwrap();
     let mut states = writer.states();
+    // With local sessions, a server can begin sessions without a quorum.
     server.set_read_only(Some(ReadOnly::LocalSessions));
     // The switch disconnects `writer`. Waits for that, so that its next write is queued, not lost.
     wait_for_state(&mut states, is_suspended).await;

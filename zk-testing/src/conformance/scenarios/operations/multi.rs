@@ -1,5 +1,8 @@
 //! Conformance scenarios for several operations in one request: writes with `multi`, and reads with
 //! `multi_read`.
+//!
+//! Each scenario has its own empty chroot. In a multi, the last argument of `check`, `delete` and
+//! `set_data` is the expected version, and `None` accepts any.
 
 use std::time::Duration;
 
@@ -64,7 +67,7 @@ pub async fn containers_and_nodes_with_ttl_can_be_made_in_a_multi(context: TestC
 
 pub async fn a_failed_multi_names_the_failed_operation_and_applies_none(context: TestContext) {
     let client = context.client().await;
-    let zxid = client.create("/node", b"").await.unwrap().1.czxid;
+    let (_, created) = client.create("/node", b"").await.unwrap();
 
     let call = client.multi().set_data("/node", b"1", 0).create("/new", b"").delete("/missing", None);
     let Err(Error::Multi(failure)) = call.check("/node", 0).await else { panic!("it must fail") };
@@ -75,7 +78,8 @@ pub async fn a_failed_multi_names_the_failed_operation_and_applies_none(context:
     let codes = [ErrorCode::Ok, ErrorCode::Ok, ErrorCode::NoNode, ErrorCode::RuntimeInconsistency];
     assert_eq!(failure.codes, codes);
     assert_eq!(client.exists("/new").await.unwrap(), None);
-    assert_eq!(client.exists("/node").await.unwrap().unwrap().mzxid, zxid);
+    // The node's last modification is still its creation.
+    assert_eq!(client.exists("/node").await.unwrap().unwrap().mzxid, created.czxid);
     let failed = Error::Multi(failure);
     assert!(failed.is_certainly_not_applied());
     assert_eq!(error_code::<()>(Err(failed)), ErrorCode::NoNode);
@@ -91,6 +95,7 @@ pub async fn an_empty_multi_succeeds(context: TestContext) {
     assert_eq!(client.multi_read().await.unwrap(), []);
 }
 
+/// Unlike in a `multi`, a failed operation does not affect the others.
 pub async fn reads_of_a_multi_read_fail_one_by_one(context: TestContext) {
     let client = context.client().await;
     client.create("/node", b"data").await.unwrap();
@@ -99,12 +104,13 @@ pub async fn reads_of_a_multi_read_fail_one_by_one(context: TestContext) {
     let call = client.multi_read().get_data("/node").get_data("/missing").get_children("/node");
     let results = call.get_children("/missing").await.unwrap();
 
-    let [ReadResult::Data(node), missing, ReadResult::Children(children), no_list] = &results[..] else {
+    let [ReadResult::Data(node), missing_data, ReadResult::Children(children), missing_children] = &results[..] else {
         panic!("{results:?}")
     };
     assert_eq!(node.data.as_deref(), Some(&b"data"[..]));
     assert_eq!(children.to_sorted(), ["child"]);
-    assert_eq!([missing, no_list], [&ReadResult::Error(ErrorCode::NoNode); 2]);
+    assert_eq!([missing_data, missing_children], [&ReadResult::Error(ErrorCode::NoNode); 2]);
+    // The low-level `request` also returns one result per read.
     let as_request = MultiRead { ops: vec![ReadOp::GetData(GetData::new("/node"))] };
     assert_eq!(client.request(as_request).await.unwrap().len(), 1);
 }
