@@ -66,6 +66,7 @@ impl<F: Future<Output = io::Result<Servers>> + Unpin> Service<F> {
         self.lookup.is_none().then_some(self.due)
     }
 
+    /// Without a lookup, registers no waker: the caller waits for [`due`](Self::due) instead.
     pub(super) fn poll(&mut self, cx: &mut Context<'_>, now: Instant) -> Poll<io::Result<Servers>> {
         let Some(lookup) = &mut self.lookup else { return Poll::Pending };
         let polled = Pin::new(lookup).poll(cx);

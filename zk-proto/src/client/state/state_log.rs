@@ -13,6 +13,7 @@ use super::{
 };
 use crate::session::State;
 
+/// Bounds the memory that a slow reader can hold up.
 const MAX_STATES: usize = 64;
 
 /// The newest states, and the readers that wait for the next one. `None` while there is no reader,
@@ -67,7 +68,8 @@ impl StateLog {
         }
     }
 
-    /// Returns the state at a reader's `position`, and advances the position.
+    /// Returns the state at a reader's `position`, and advances the position. If there is none yet,
+    /// returns the slot for the reader's waker.
     pub(crate) fn next(
         &mut self,
         key: Key,

@@ -200,6 +200,7 @@ mod tests {
         assert_eq!(count("a"), 0);
         // `c` has three quarters of the weight, so about 3,000 of the 4,000 picks.
         assert!((2_800..3_200).contains(&count("c")), "{}", count("c"));
+        // The exception: if all weights are 0, any instance may be picked.
         let picked = picks(Strategy::Weighted(|_| 0), &["a", "b"], &[None; 100], &mut PickState::default());
         assert_eq!(picked.into_iter().collect::<BTreeSet<_>>().len(), 2);
     }

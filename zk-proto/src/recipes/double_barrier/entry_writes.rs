@@ -13,7 +13,7 @@ use crate::{
 };
 
 impl DoubleBarrier {
-    /// Opens the barrier, if the members that were counted are still there.
+    /// Opens the barrier, if the first `min_members` members still exist. It needs no others.
     pub(super) async fn open(&self, session: SessionId, names: &Children, version: i32) -> Result<(), Error> {
         let checked: Vec<String> =
             members(names.iter()).take(self.min_members).map(|name| child(&self.path, name)).collect();
@@ -25,6 +25,8 @@ impl DoubleBarrier {
         multi.create_with(create_ready).in_session(session).await.map(|_| ())
     }
 
+    /// Closes a barrier whose members have all gone without deleting `ready`. A *round* lasts from
+    /// the opening of the barrier until its last member leaves.
     pub(super) async fn close_abandoned_round(&self, session: SessionId, version: i32) -> Result<(), Error> {
         let multi = self.client.multi().set_data(&self.path, b"", version).delete(&self.ready_path, None);
         multi.in_session(session).await.map(|_| ())
@@ -55,7 +57,8 @@ impl DoubleBarrier {
         Ok(None)
     }
 
-    /// Enters a barrier that is already open, provided that `member` is still inside.
+    /// Enters a barrier that is already open, provided that `member` is still inside. With no
+    /// member inside, the round is over, and the caller must wait for the next.
     ///
     /// Marks the node `own` as inside by setting its data. Also raises the version of the barrier's
     /// node, so that a client that has not seen the mark fails to close the barrier.

@@ -54,6 +54,7 @@ pub(super) struct PartitionLock {
 }
 
 impl SharedStatus {
+    /// Dropping the returned publisher ends the member, as the end of the client does.
     pub(super) fn new(client: &Client) -> (Publisher<Published>, Self) {
         let (publisher, published) = status_channel(client, Published::new());
         (publisher, Self { published: Observable::clone(&published), offered: Arc::default() })
@@ -134,21 +135,23 @@ impl SharedStatus {
     /// Waits for an acquired partition.
     pub(super) async fn take(&self) -> Result<(Arc<str>, PartitionLock), EndReason> {
         loop {
-            let before = self.published.get();
+            // Read this before the queue, so that an offer in between ends the wait below.
+            let snapshot = self.published.get();
             let next = self.offered().pop_front();
             if let Some((name, acquired)) = next {
                 let is_lost = matches!(acquired.guard.status(), LockStatus::Lost(_));
-                if !is_lost && before.is_assigned(&name) {
+                if !is_lost && snapshot.is_assigned(&name) {
                     return Ok((name, acquired));
                 }
                 // This releases the lock. Its task acquires it again if it is still assigned.
                 drop(acquired);
                 continue;
             }
-            if let Some(end) = before.end {
+            if let Some(end) = snapshot.end {
                 return Err(end);
             }
-            let is_new = |published: &Published| published.offer_count != before.offer_count || published.end.is_some();
+            let is_new =
+                |published: &Published| published.offer_count != snapshot.offer_count || published.end.is_some();
             self.published.wait_for(|published| is_new(published).then_some(())).await;
         }
     }
@@ -166,12 +169,14 @@ impl SharedStatus {
             }
             is_first
         });
+        // Drop the guards outside the mutex, as in `withdraw`.
         let offered = std::mem::take(&mut *self.offered());
         drop(offered);
     }
 }
 
 impl Status for Published {
+    /// Runs when the publisher is dropped or the client ends.
     fn end(&mut self) {
         self.end.get_or_insert(EndReason::ClientEnded);
         self.state.due = Arc::new([]);

@@ -1,5 +1,5 @@
-//! Flags a release for deletion, by setting its state to `Leaving`. It can then no longer become
-//! current, so its nodes can be deleted one by one.
+//! Flags a release (one version of a configuration) for deletion, by setting its state to
+//! `Leaving`. It can then no longer become current, so its nodes can be deleted one by one.
 //!
 //! The transaction fails if the release or the *pointer* (which names the current release) has
 //! changed. For a *draft* (an incomplete release), it also fails if the writer's ephemeral *marker*
@@ -29,7 +29,7 @@ enum TxnResult {
 }
 
 impl Store {
-    /// Returns whether it has succeeded. `node` is the release's node as it was read.
+    /// Returns whether the flag was set. `node` is the release's node as it was read.
     pub(super) async fn try_set_leaving(&self, name: &str, node: &Found, pointer: &Found) -> Result<bool, Error> {
         let is_draft = matches!(ReleaseState::decode(&node.data), Some(ReleaseState::Writing));
         let release = self.paths.release(name);

@@ -5,8 +5,8 @@
 //! settings and their checksum.
 //!
 //! A small release takes one transaction. A large one is first written as a [`Draft`], in several.
-//! If another publisher sets the pointer first, the next attempt reuses that draft: writing it
-//! again after each lost race would fill the server's heap.
+//! If another publisher sets the pointer first, the next attempt reuses that draft. A server keeps
+//! its last 500 transactions in memory, so rewriting it after each lost race would fill the heap.
 
 use bytes::Bytes;
 
@@ -45,8 +45,8 @@ struct UnpublishedDraft<'a> {
 }
 
 impl<'a> UnpublishedDraft<'a> {
-    /// If the pointer is unchanged, the draft itself has caused the conflict, for example because
-    /// it was pruned. A new one is needed then.
+    /// Returns the draft if a change of the pointer explains the conflict. Otherwise the draft
+    /// itself was the cause, for example because it was pruned, and a new one is needed.
     fn reuse(self, pointer: PointerState) -> Option<Draft<'a>> {
         (pointer != PointerState::Known(self.expected_pointer)).then_some(self.draft)
     }
@@ -79,6 +79,7 @@ impl Store {
             let release = NewRelease { name: &name, manifest: &manifest, batches: &batches };
 
             let attempt = match pointer {
+                // Retry: the next `check_pointer` creates the pointer's parent again.
                 PointerState::ParentDeleted => WriteAttempt::Conflict,
                 PointerState::Known(pointer) if batches.len() <= 1 => {
                     self.publish_in_one_transaction(&retries, pointer, &release).await?
@@ -144,9 +145,9 @@ impl Store {
         let switch = Switch { before: pointer, name, release_write: ReleaseWrite::Publish, session: None };
         let attempt = self.switch(retries, &switch, &ops).await?;
         if let WriteAttempt::Applied(()) = attempt {
-            // Servers keep recent transactions in memory, so follow a large one with tiny ones.
-            let transactions = 1;
-            WriteBudget::new(&self.client).send_padding_transactions(&ops, transactions);
+            // Tiny padding transactions push large ones out of the server's memory sooner.
+            let applied_transactions = 1;
+            WriteBudget::new(&self.client).send_padding_transactions(&ops, applied_transactions);
         }
         Ok(attempt)
     }

@@ -177,6 +177,7 @@ mod tests {
             r#"{"version": "1"}"#,
             r#"{"version": 1, "holder": 1, "end": "2001-09-09T01:46:40"}"#,
             r#"{"version": 1, "holder": "a", "end": "soon"}"#,
+            // Half of a surrogate pair, then an escape without four hex digits.
             r#"{"version": 1, "holder": "\ud83d", "end": "2001-09-09T01:46:40"}"#,
             r#"{"version": 1, "holder": "\u+12", "end": "2001-09-09T01:46:40"}"#,
             r#"{"version": 1,}"#,

@@ -3,6 +3,9 @@
 //!
 //! Faults affect only `env.client`. In one of them, a stalled server applies a write *late*, after
 //! the client has left it. `none_if_injected_error` panics on errors that no fault explains.
+//!
+//! A *script* is one of the async functions below. After each run of a script, `with_each_fault`
+//! also checks that the client has left no ephemeral node behind.
 
 use super::{
     fault_injection::{with_each_fault, with_each_write_applied_late},
@@ -13,7 +16,8 @@ use crate::prelude::*;
 /// Runs the scripts of a recipe with each fault. Also checks that by default it writes only at and
 /// below its own path, missing ancestors aside.
 pub(super) fn check(name: &str, recipe: &Recipe) {
-    // In this recipe's setup, a late `ensure_path` could bring back a deleted node.
+    // This entry fakes the barrier's other member with a plain `ensure_path`. Applied late, that
+    // could bring back the deleted node, which would be the test's doing and not the recipe's.
     if name != "leaving_a_double_barrier" {
         with_each_write_applied_late(async |env| repeat_after_other_client(&env, recipe).await);
     }
@@ -39,7 +43,9 @@ pub(super) fn check(name: &str, recipe: &Recipe) {
 
 fn assert_writes_match_allowed_roots(name: &str, written: &[String]) {
     for path in written {
-        assert!(allowed_roots(name).iter().any(|root| is_within(path, root) || is_within(root, path)), "{path}");
+        let is_in_root = allowed_roots(name).iter().any(|root| is_within(path, root));
+        let is_ancestor_of_root = allowed_roots(name).iter().any(|root| is_within(root, path));
+        assert!(is_in_root || is_ancestor_of_root, "{path}");
     }
     for root in allowed_roots(name) {
         assert!(written.iter().any(|path| is_within(path, root)), "nothing was written at {root}");
@@ -67,7 +73,7 @@ fn allowed_roots(name: &str) -> &'static [&'static str] {
         "multi_lock" => &["/a/1", "/a/2"],
         "node_cache" | "shared_value" => &["/a/b"],
         "kept_node" | "persistent_kept_node" => &["/a/node"],
-        // The caller names each node.
+        // The batcher has no path of its own. The test's first call creates `/a0`.
         "write_batcher" => &["/a0"],
         // Options that need a sibling node.
         "exact_queue" | "exact_puts" => &["/a", "/a-receipts"],
@@ -84,7 +90,8 @@ fn is_within(path: &str, top: &str) -> bool {
     path.strip_prefix(top).is_some_and(|rest| rest.is_empty() || rest.starts_with('/'))
 }
 
-/// Repeats what the other client just did, so that a resent write finds that client's nodes.
+/// Repeats what the other client just did, so that a resent write finds that client's nodes. The
+/// recipe must not take those as proof that its stalled write has already arrived.
 async fn repeat_after_other_client(env: &TestEnv, recipe: &Recipe) {
     match recipe {
         // `wait_and_lose` covers this case for exclusive recipes, and watching ones do not write.
@@ -96,10 +103,14 @@ async fn repeat_after_other_client(env: &TestEnv, recipe: &Recipe) {
     }
 }
 
+/// Checks that a late create leaves no node after both clients have removed theirs.
 async fn keep_after_other_client(env: &TestEnv, keep: fn(&Client) -> Box<dyn Keeper>) {
     let theirs = keep(&env.other_client);
+    // Let the other client create its node first.
     env.sleep_ms(1).await;
     let ours = keep(&env.client);
+    // Our client gives up on a stalled server after 1 s, and the stall lasts 3 s. So the removals
+    // begin before the late write arrives.
     env.sleep_ms(2_000).await;
     theirs.remove().await.unwrap();
     ours.remove().await.unwrap();
@@ -110,6 +121,9 @@ async fn keep_after_other_client(env: &TestEnv, keep: fn(&Client) -> Box<dyn Kee
 }
 
 /// Checks that a late write does not bring back a node that `unblock` deletes.
+///
+/// `block` sets up what makes a caller wait: it sets a barrier, or fills a bounded queue with an
+/// item. `unblock` undoes that.
 async fn block_after_other_client(env: &TestEnv, recipe: &Waiting) {
     (recipe.block)(&env.other_client).await.unwrap();
     let while_blocked = env.recipe_nodes();
@@ -129,6 +143,7 @@ async fn block_after_other_client(env: &TestEnv, recipe: &Waiting) {
 }
 
 async fn call_after_other_client(env: &TestEnv, make_call: fn(&Client) -> Calls) {
+    // `make_call` creates a recipe handle, and returns a closure that makes one call on it.
     make_call(&env.other_client)().await.unwrap();
     let result = make_call(&env.client)().await;
     let client_error = result.as_ref().err().and_then(|error| error.downcast_ref::<Error>());
@@ -139,6 +154,7 @@ async fn call_after_other_client(env: &TestEnv, make_call: fn(&Client) -> Calls)
 }
 
 async fn write_after_other_client(env: &TestEnv, recipe: &CountedWrite) {
+    // Like `make_call` above, `new` returns a closure that makes one write.
     (recipe.new)(&env.other_client)().await.unwrap();
     let theirs = Applied::Yes;
     let ours = check_outcome(env, (recipe.new)(&env.client)().await);
@@ -153,6 +169,8 @@ async fn wait_and_lose(env: &TestEnv, recipe: &Exclusive) {
     let node = rival.node();
     let take = async {
         let holder = env.retry_once(async || (recipe.acquire)(&env.client).await).await;
+        // The rival's node must be gone, but ours may now have its path: all claims of a work
+        // queue's item have the same name.
         let has_reused_path = holder.node() == node;
         assert!(has_reused_path || env.data(&node).is_none(), "there are two holders");
         holder
@@ -174,6 +192,7 @@ async fn acquire_and_release(env: &TestEnv, recipe: &Exclusive) {
     let take = async || env.retry_once(async || (recipe.acquire)(&env.client).await).await;
     let holder = take().await;
     let node = holder.node();
+    // A guard without a release method returns `None`, and is just dropped.
     if let Some(release) = holder.release() {
         if env.none_if_injected_error(release.await).is_some() {
             assert!(env.data(&node).is_none(), "{node} is left");
@@ -183,6 +202,7 @@ async fn acquire_and_release(env: &TestEnv, recipe: &Exclusive) {
     let holder = take().await;
     let rival = env.spawn_acquire(&recipe.acquire_as_rival, &env.other_client);
     env.wait_for_retries().await;
+    // If the fault has ended our session, the rival has rightly taken over.
     assert_ne!(holder.reports_held(), rival.is_finished(), "exactly one holds");
     assert!(holder.reports_held() || env.has_lost_session());
     drop(holder);
@@ -204,7 +224,8 @@ async fn follow_changes(env: &TestEnv, recipe: &Watching) {
         expect(Some(text)).await;
     }
     env.while_disconnected((recipe.write)(other, "third")).await;
-    // This change falls between a refused request of the new connection and its retry.
+    // The view reads again after the reconnect. If the fault refuses that read, the view backs off
+    // before it retries. Write "fourth" 1 ms into that back-off.
     client.connected().await.unwrap();
     env.sleep_ms(1).await;
     (recipe.write)(other, "fourth").await;
@@ -216,9 +237,13 @@ async fn follow_changes(env: &TestEnv, recipe: &Watching) {
 /// Checks that a kept node is restored after an overwrite and a deletion, is updated in place, and
 /// is gone after `remove`.
 async fn keep_and_remove(env: &TestEnv, keeper: Box<dyn Keeper>) {
-    env.other_client.set_data(&env.expect_kept_node(&*keeper).await, b"foreign").await.unwrap();
-    env.other_client.delete(&env.expect_kept_node(&*keeper).await).await.unwrap();
-    let created = env.czxid(&env.expect_kept_node(&*keeper).await);
+    // `expect_kept_node` waits for any repair, and asserts that the node exists with our data.
+    let path = env.expect_kept_node(&*keeper).await;
+    env.other_client.set_data(&path, b"foreign").await.unwrap();
+    let path = env.expect_kept_node(&*keeper).await;
+    env.other_client.delete(&path).await.unwrap();
+    let path = env.expect_kept_node(&*keeper).await;
+    let created = env.czxid(&path);
 
     keeper.set_text("mine too");
     let path = env.expect_kept_node(&*keeper).await;
@@ -230,14 +255,16 @@ async fn keep_and_remove(env: &TestEnv, keeper: Box<dyn Keeper>) {
     }
 }
 
-/// Changes the data and drops the handle while a fault may still delay the node.
+/// Changes the data and drops the handle while a fault may still delay the node's creation. The
+/// assertion is that of `with_each_fault`: no ephemeral node is left.
 async fn keep_for_a_moment(env: &TestEnv, keeper: Box<dyn Keeper>) {
     env.sleep_ms(1).await;
     keeper.set_text("mine too");
     env.sleep_ms(1).await;
 }
 
-/// Checks that `wait` does not succeed before the other client calls `unblock`.
+/// Checks that `wait` does not succeed before the other client calls `unblock`. Runs in which the
+/// waiter loses its session, and with it any ephemeral node, only have to finish.
 async fn wait_until_unblocked(env: &TestEnv, recipe: &Waiting) {
     (recipe.block)(&env.other_client).await.unwrap();
     let waiter = env.spawn((recipe.wait)(&env.client));
@@ -262,9 +289,11 @@ async fn check_write_count(env: &TestEnv, name: &str, recipe: &CountedWrite) {
     let second = check_outcome(env, our_write().await);
 
     let only_fault_is_disconnect = env.faults().len() == 1 && env.has_lost_connection() && !env.has_lost_session();
+    // An *exact* recipe promises to find out whether its write was applied despite a disconnect.
     if recipe.is_exact && only_fault_is_disconnect {
-        // The first write of `unique_updates` is a plain create. A stalled server could still apply
-        // it after a deletion, so its outcome stays unknown.
+        // The first write of `unique_updates` is a plain create, with no version to check. A
+        // stalled server could still apply it if any client deleted the node, so its outcome stays
+        // unknown.
         let is_first_exempt = name == "unique_updates" && env.has_late_write();
         if !is_first_exempt {
             assert_eq!(first, Applied::Yes, "the client can find out what was lost");

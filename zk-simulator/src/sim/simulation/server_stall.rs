@@ -1,5 +1,8 @@
 //! Stalls a server, so that a write is committed after later requests of its session.
 //!
+//! The leader accepts a session's writes only from the server that has handled its latest
+//! handshake. So a late write takes these steps:
+//!
 //! 1. A server stalls and holds back a client's write. The connection breaks.
 //! 2. A simulated load balancer sends the client to that server until it abandons a handshake.
 //! 3. The client reconnects to another server, and finds that its write was not applied.
@@ -38,14 +41,14 @@ impl Simulation {
     }
 
     /// Stalls the server of a connection. Returns whether that was possible.
-    pub(super) fn try_begin_server_stall(&mut self, id: u32) -> bool {
+    pub(super) fn try_begin_server_stall(&mut self, connection_id: u32) -> bool {
         if self.server_stall.is_some()
             || self.ensemble.len() < 2
             || self.run_state.late_writes.get() == LateWrites::Never
         {
             return false;
         }
-        let (process, endpoint) = match self.net.borrow().connections.get(&id) {
+        let (process, endpoint) = match self.net.borrow().connections.get(&connection_id) {
             Some(connection) => (connection.process, connection.endpoint),
             None => return false,
         };
@@ -53,12 +56,16 @@ impl Simulation {
         let Some(session) = self.inspect(process).and_then(|inspection| inspection.session) else { return false };
         self.ensemble.stall(endpoint.server, session);
         self.server_stall = Some(ServerStall { process, server: endpoint.server, is_handshake_abandoned: false });
+        // Delay the cut, so that the client has a chance to send a write. The stall lasts at least
+        // 2 s longer, which leaves time for steps 2 and 3.
         let cut_after = self.rng.millis(500, 3_000);
         let stall_duration = self.rng.millis(5_000, LONGEST_STALL_MS);
-        self.schedule(cut_after, SimEvent::FaultStep(FaultStep::ResetConnection(id)));
+        self.schedule(cut_after, SimEvent::FaultStep(FaultStep::ResetConnection(connection_id)));
         self.schedule(stall_duration, SimEvent::FaultStep(FaultStep::EndServerStall));
         let until = self.now() + stall_duration;
         let mut net = self.net.borrow_mut();
+        // Tell the checks to allow a late write of this session, and not to blame the client for
+        // failing to reach a server during the stall.
         net.checker.oracle.stalled_session = Some(session);
         net.record_unreachable(process, until);
         net.trace_line(|| format!("S{} stalls with the next write of P{process}", endpoint.server));
@@ -72,9 +79,9 @@ impl Simulation {
             return dialled;
         }
         if !self.ensemble.holds_write(stall.server) {
-            // The client has sent no write during the stall, so end it. If it continued, it could
-            // catch a write after a successful reconnect, and recipes guarantee nothing in that
-            // case.
+            // The client has sent no write during the stall, so end it. Otherwise the server could
+            // complete a handshake and then hold back a later write. That is not the sequence
+            // above, and recipes give no guarantee for it.
             self.end_server_stall();
             return dialled;
         }

@@ -1,13 +1,13 @@
-//! Recognizes *orphans*: recipes' released nodes that a restore from a backup has brought back.
+//! Recognizes *orphans*: nodes that a recipe has released, and a restored backup has brought back.
 //!
 //! The sessions in a backup are alive again after the restore. A lock that was released since is
 //! then held again, by a node that no guard owns. A client is not notified of a restore, and a
 //! single server does not even begin a new epoch. So the client looks for orphans after each
 //! reconnect, if recipes have released nodes in this session.
 //!
-//! The program's own nodes must stay, as must those of a process whose session this one has
-//! resumed. So the client keeps an in-memory record, the [`NodeLedger`], from which it recognizes a
-//! recipe's node in one of three ways:
+//! The program's own nodes must stay. If this client has resumed another process's session, so must
+//! that process's nodes. So the client keeps an in-memory record, the [`NodeLedger`], from which it
+//! recognizes a recipe's node in one of three ways:
 //!
 //! 1. By its name. In `/lock/_c_<GUID>-lock-0000000007`, the GUID ends with a *tag*: a hash of
 //!    `/lock` under this client's secret key. This takes no memory per released node.
@@ -29,7 +29,8 @@ use crate::{
 /// Returns a unique name for an [`OwnNode`](super::protected::OwnNode) below `parent`, or for its
 /// data. A node of this session with such a name counts as an orphan unless a guard owns it.
 pub(crate) fn new_node_guid(client: &Client, session: SessionId, parent: &str) -> Guid {
-    // The hash key is random, and is generated at the client's first call.
+    // The first call generates the random key. `Guid::new` calls the client, so it must run outside
+    // `with_ledger`, which holds the client's lock.
     let known = client.with_ledger(|ledger| ledger.tag_key);
     let key = known.unwrap_or_else(|| {
         let new = Guid::new(client, session).into_key();
@@ -49,11 +50,11 @@ fn tag(key: HashKey, parent: &str) -> [u8; 6] {
 /// name or data. Returns `None` if it has no tag.
 pub(super) fn register_owner(client: &Client, path: &str, name: &str) -> Option<Box<Ownership>> {
     let path = client.root().to_server(path);
-    let name = client.with_ledger(|ledger| {
-        search_after_reconnects(ledger);
+    let tagged_name = client.with_ledger(|ledger| {
+        enable_orphan_search(ledger);
         truncate_after_tag(ledger, &path, name)
     })?;
-    Some(Box::new(Ownership::new(client, path::parent(&path)?, name)))
+    Some(Box::new(Ownership::new(client, path::parent(&path)?, tagged_name)))
 }
 
 /// Records that a recipe has created nodes at `path`, with zxids in the range `created`.
@@ -64,10 +65,11 @@ pub(crate) fn record_created_nodes(
     path: &str,
     created: RangeInclusive<Zxid>,
 ) {
+    // The ledger covers only the current session.
     if client.session() == Some(session) {
         let place = place_kind(client.root().to_server(path).into());
         client.with_ledger(|ledger| {
-            search_after_reconnects(ledger);
+            enable_orphan_search(ledger);
             ledger.add_place(place, created);
         });
     }
@@ -86,6 +88,7 @@ fn truncate_after_tag<'a>(ledger: &NodeLedger, path: &str, name: &'a str) -> Opt
     name.rfind(&tag).map(|at| &name[..at + tag.len()])
 }
 
-fn search_after_reconnects(ledger: &mut NodeLedger) {
+/// Gives the client the task to start after each reconnect.
+fn enable_orphan_search(ledger: &mut NodeLedger) {
     ledger.orphan_search = Some(search::delete_orphans_task);
 }

@@ -39,6 +39,7 @@ async fn delete_orphans(client: &Client) -> Result<(), Error> {
     for path in list_candidates(client, session).await? {
         match identify_orphan(client, session, path).await {
             Ok(Some(orphan)) => remove_in_background(client, session, orphan),
+            // A server error, such as `NoNode`, affects only this candidate.
             Ok(None) | Err(Error::Server(_)) => {}
             Err(error) => return Err(error),
         }
@@ -50,7 +51,8 @@ async fn delete_orphans(client: &Client) -> Result<(), Error> {
 ///
 /// Avoids `get_ephemerals` if it can, because a server before 3.6 closes the connection on it.
 async fn list_candidates(client: &Client, session: SessionId) -> Result<Vec<String>, Error> {
-    // If recipes have released nodes below only one or two parents, list those.
+    // `Below` means that all released nodes were tagged, and had at most two parents. Listing those
+    // finds every orphan, except a work queue's claims, whose tags are in their data.
     if let Released::Below(parents) = client.with_ledger(|ledger| ledger.released.clone()) {
         let are_tags_in_names = !parents.iter().any(|parent| has_claims(client, parent));
         if are_tags_in_names {
@@ -63,7 +65,7 @@ async fn list_candidates(client: &Client, session: SessionId) -> Result<Vec<Stri
     }
     let listed = client.get_ephemerals("/").in_session(session).retry_throttled().await;
     if listed == Err(Error::Server(ErrorCode::Unimplemented)) {
-        // Do not cause another disconnect in this session.
+        // This disables the search for the session, so that it causes no further disconnect.
         client.with_ledger(|ledger| ledger.lacks_get_ephemerals = true);
     }
     listed
@@ -112,9 +114,9 @@ async fn identify_orphan(client: &Client, session: SessionId, path: String) -> R
     Ok(Some(NodeToDelete::by_zxid(client, path, reservation)))
 }
 
-fn is_tagged_and_unowned(client: &Client, path: &str, name: &str) -> bool {
+fn is_tagged_and_unowned(client: &Client, path: &str, name_or_data: &str) -> bool {
     client.with_ledger(|ledger| {
-        truncate_after_tag(ledger, path, name).is_some_and(|name| !ledger.owned_names.contains(name))
+        truncate_after_tag(ledger, path, name_or_data).is_some_and(|name| !ledger.owned_names.contains(name))
     })
 }
 

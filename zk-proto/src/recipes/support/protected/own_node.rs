@@ -33,21 +33,23 @@ pub(crate) struct OwnNode {
     /// that have no such mark, the [orphans].
     ownership: Option<Box<Ownership>>,
     pub(super) path: String,
+    /// Zero until the create is answered.
     pub(super) created: Zxid,
-    /// The client's [connection count](Client::connection_count) before the node was created.
+    /// The client's [connection count](Client::connection_count) before the node was created. A
+    /// lock compares it with the current count to detect a reconnect.
     connections: u64,
 }
 
 impl OwnNode {
     pub(crate) fn before_create(client: &Client, session: SessionId, path: String, to_delete: NodeToDelete) -> Self {
         // A node that is recognized by its data is a work queue's claim. Tell the search for
-        // orphans to read the data of the nodes below this parent.
+        // orphans to read the data of the nodes below this parent. It ignores the zxids of claims.
         if let (NodeToDelete::ByToken { .. }, Some(parent)) = (&to_delete, path::parent(&path)) {
             orphans::record_created_nodes(client, session, Place::ClaimsBelow, parent, Zxid(0)..=client.last_zxid());
         }
         let ownership = orphans::register_owner(client, &to_delete.path(), to_delete.name());
         let connections = client.connection_count();
-        // Not `with_late_write_tracker`, which skips its cleanup if the caller is cancelled.
+        // The guard owns the tracker, so that `Drop` cleans up even after a cancelled call.
         let tracker = LateWriteTracker::begin(client);
         let late_create = Some(Box::new((tracker, to_delete.clone())));
         Self {
@@ -62,8 +64,8 @@ impl OwnNode {
         }
     }
 
-    /// Returns the guard of a node at `path` that is about to replace this one. It inherits this
-    /// node's creation zxid.
+    /// Returns the guard of a node at `path` that is about to replace this one, when a write lock
+    /// is downgraded. The lock is held throughout, so the guard inherits this node's creation zxid.
     pub(crate) fn replacement_at(&self, path: String) -> Self {
         let mut successor =
             Self::before_create(&self.client, self.session, path.clone(), NodeToDelete::AtPath { path });
@@ -98,6 +100,7 @@ impl OwnNode {
     }
 
     /// As `delete_after_stall`, but waits for the longest possible stall (40 s by default).
+    /// `tracker` belongs to the lost transaction that this node blocks.
     pub(crate) fn delete_after_longest_stall(mut self, tracker: LateWriteTracker) {
         if let Some(node) = self.release() {
             tracker.remove_after_longest_stall(&self.client, self.session, node);
@@ -136,7 +139,8 @@ impl OwnNode {
         }
     }
 
-    /// Returns whether another node can have the same path after this one is gone.
+    /// Returns whether another node can have the same path after this one is gone. Such nodes are
+    /// identified by their data or zxid instead.
     pub(crate) fn has_reusable_name(&self) -> bool {
         matches!(self.to_delete, Some(NodeToDelete::ByToken { .. } | NodeToDelete::ByZxid { .. }))
     }
@@ -159,7 +163,7 @@ impl OwnNode {
         self.created
     }
 
-    /// Returns the client's count before the node was created.
+    /// Returns the client's connection count before the node was created.
     pub(crate) fn connection_count(&self) -> u64 {
         self.connections
     }

@@ -23,15 +23,18 @@ impl Outage<'_> {
         if !is_dominant {
             return None;
         }
+        // If the client is back and some server never failed, the errors prove nothing about it.
         if self.has_reconnected && !self.has_tried_all_servers() {
             return Some(self.blame_lost_connection());
         }
+        // Certain only if every dial failed in this way, and none has another explanation.
         Some(Verdict { cause: culprit.cause(commonest.server), is_certain: self.all_dials_prove(commonest.obstacle) })
     }
 
     pub(super) fn blame_closed_handshakes(&self, facts: &[Fact]) -> Option<Verdict> {
         // With two of three servers down, each round of attempts has two refusals and one close.
         // Require about one close per round, because a single close may only be from a shutdown.
+        // There were roughly `refusals / server_count` rounds.
         let closed = self.closed_count();
         let closes_each_round = closed > 0 && closed * self.lost.server_count >= self.count(Obstacle::Refused);
         if !closes_each_round {
@@ -40,7 +43,8 @@ impl Outage<'_> {
         if !self.is_missing_leader_likely(facts) {
             return Some(Verdict::likely(LossCause::HandshakesClosed));
         }
-        // By default, a lock counts as lost after three quarters of the session timeout.
+        // Both verdicts below mean "no leader". `ElectionTooLong` adds that one was elected, but
+        // too late for locks: by default, they are lost after three quarters of the timeout.
         let has_outlasted_locks = self.lasted >= self.lost.timeout * 3 / 4;
         // Never certain: servers that this client does not reach or list may have a leader.
         if self.has_reconnected && has_outlasted_locks {
@@ -49,18 +53,21 @@ impl Outage<'_> {
         Some(Verdict::likely(LossCause::NoQuorum { lasted: self.lasted }))
     }
 
+    /// Handshakes are also closed by balancers, by servers at `maxClientCnxns`, and by TLS ports.
     fn is_missing_leader_likely(&self, facts: &[Fact]) -> bool {
         if self.any_failed_with(Obstacle::NoLeader) {
             return true;
         }
         // A probe asks a server for its status, with `srvr`.
         let Some(probe) = last_probe(facts) else {
-            // A connection that has worked rules out wrong settings.
+            // A connection that has worked rules out wrong TLS settings. A single address may be a
+            // balancer, or a standalone server, which needs no leader.
             let was_connected = facts.iter().any(|fact| matches!(fact.kind, FactKind::Disconnected { .. }));
             return self.lost.server_count > 1 && was_connected;
         };
         match probe.status {
             ServerStatus::NoLeader => true,
+            // Even a server without a leader answers `srvr`.
             ServerStatus::Closed => false,
             // The election may just have ended. Then the server closes no further connection.
             ServerStatus::Serving | ServerStatus::Behind => {
@@ -82,10 +89,12 @@ impl Outage<'_> {
             });
         }
         let is_majority_down = servers_down * 2 > self.lost.server_count;
+        // Blame the quorum only if the outage took a substantial part of the session timeout.
         let is_brief = self.lasted < self.lost.timeout / 3;
         if is_majority_down && !is_brief {
             return Some(Verdict::likely(LossCause::NoQuorum { lasted: self.lasted }));
         }
+        // Only some servers have refused. That explains the outage only if no other one worked.
         if self.has_reconnected {
             return Some(self.blame_lost_connection());
         }

@@ -35,6 +35,7 @@ const ANY_VERSION: i32 = -1;
 
 impl<T, W: Clone> Session<T, W> {
     /// Returns whether a burst is under way: more than `RECEIPTS_IN_FLIGHT` requests are queued.
+    /// A recipe may then create many nodes before it learns that an ACL forbids deleting them.
     #[cfg(feature = "recipes")]
     pub(crate) fn has_burst(&self) -> bool {
         self.send_queue.len() > RECEIPTS_IN_FLIGHT
@@ -64,13 +65,14 @@ impl<T, W: Clone> Session<T, W> {
 
     /// Queues the delete of a receipt ahead of the callers' requests. `path` includes the chroot.
     pub(crate) fn delete_receipt_early(&mut self, path: &str) {
-        // On the reply, `ephemerals` removes the node by this hash.
+        // On the reply, `ephemerals` removes the node by this hash. It shares the watches' key.
         let path_hash = self.watches.hash_key.hash(path.as_bytes());
         self.submit_internal(OpCode::Delete, Internal::DeleteReceipt { path_hash }, |out| {
             out.text(path);
             out.int(ANY_VERSION);
         });
-        // The program's queued writes must not fail if this one is lost.
+        // Losing a write of the default kind, `Program`, also fails the program's later writes, to
+        // keep them in order. This delete is not part of that order.
         if let Some(delete) = self.send_queue.entries.back_mut() {
             delete.write_kind = WriteKind::Recipe;
         }

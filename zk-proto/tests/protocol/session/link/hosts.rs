@@ -51,6 +51,7 @@ fn each_round_dials_every_server_once_and_counts_the_attempt() {
 fn the_seed_decides_the_order() {
     let first = |seed| Pair::seeded(config("a,b,c,d,e,f,g,h"), seed).wait_for_dial().host;
     let hosts: BTreeSet<_> = (0..60).map(first).collect();
+    // By chance, 60 seeds may miss one of the eight servers.
     assert!(hosts.len() >= 7, "{hosts:?}");
     assert_eq!(first(3), first(3));
 }
@@ -87,6 +88,7 @@ fn the_back_off_doubles_each_round_up_to_its_maximum() {
     for (round, pause) in pauses.into_iter().enumerate() {
         // The default back-off grows from 100 ms to 2 s. Jitter shortens a pause by up to half.
         let longest = (100 << round).min(2_000);
+        // The message counts rounds from 1, so the first pause comes before round 2.
         assert!((longest / 2..=longest).contains(&pause), "{pause} ms before round {}", round + 2);
     }
 }
@@ -94,6 +96,7 @@ fn the_back_off_doubles_each_round_up_to_its_maximum() {
 #[test]
 fn a_link_that_worked_is_replaced_at_once_by_one_to_the_next_server() {
     let mut pair = Pair::after_handshake(config("a,b,c"), &Handshake::default());
+    // A link counts as having worked once it has delivered a reply and lasted a second.
     pair.complete_read("/a", 'a');
     pair.advance(Duration::from_secs(1));
     let before = pair.now;
@@ -114,6 +117,7 @@ fn a_disconnect_before_any_reply_causes_a_back_off() {
     let before = pair.now;
     pair.disconnect();
     pair.wait_for_dial();
+    // Jitter shortens the back-off of 4 s by up to half.
     assert!(pair.now.saturating_since(before) >= Duration::from_secs(2));
 }
 
@@ -154,6 +158,8 @@ fn a_session_leaves_a_removed_server_when_all_requests_are_answered() {
 
     pair.with_session(|session| session.set_servers(servers("c,d")));
     pair.submit(&GetData::new("/2"), '2');
+    // The session holds `/2` back for the next server, and stays connected until `/1` is answered.
+    // The only event so far is that of the initial handshake.
     assert_eq!(pair.take_ops(), []);
     assert_eq!(pair.take_events(), ["Connected new"], "nothing is lost");
     pair.answer(&sent, &data_body(b""));
@@ -187,6 +193,7 @@ fn set_servers_makes_an_idle_session_due_at_once() {
 
     pair.with_session(|session| session.set_servers(servers("c,d")));
 
+    // An idle session leaves the removed server when its timer fires, so it sets the timer to now.
     assert_eq!(pair.session().poll_timeout(), Some(pair.now));
 }
 
@@ -207,6 +214,8 @@ fn set_servers_abandons_a_handshake_with_a_removed_server() {
 #[test]
 fn a_dial_after_set_servers_gets_its_full_timeout_despite_a_stale_clock() {
     let mut pair = Pair::after_handshake(config("a,b"), &Handshake::default());
+    // The session is not called during these 8 s, and `set_servers` takes no time argument. So the
+    // session's own clock is 8 s behind when it gets the new list.
     pair.advance_clock_only(Duration::from_secs(8));
     pair.with_session(|session| session.set_servers(servers("c")));
     pair.run_timers();
@@ -239,16 +248,21 @@ fn a_refused_set_watches_causes_a_back_off() {
     let mut pair = Pair::after_handshake(config("a"), &Handshake::default());
     pair.watch(&GetData::new("/a"), 'a', "w");
     pair.answer_next(&data_body(b""));
+    // The first link lasts over a second, so the back-off starts from its initial value.
     pair.advance(Duration::from_secs(2));
     let before = pair.now;
 
     pair.disconnect();
+    // Each new link begins with a `setWatches`. When that is refused, the session closes the link,
+    // and the next `connect` advances the clock through the back-off.
     for _ in 0..20 {
         pair.connect(&Handshake::default());
-        let sent = pair.take_requests().swap_remove(0);
-        pair.refuse(&sent, ErrorCode::MarshallingError);
+        let set_watches = pair.take_requests().swap_remove(0);
+        pair.refuse(&set_watches, ErrorCode::MarshallingError);
     }
 
+    // After about five links, the back-off reaches its maximum of 1 to 2 s, depending on jitter. If
+    // each handshake reset it to 100 ms, all 20 links would take at most 2 s.
     let took = pair.now.saturating_since(before);
     assert!(took > Duration::from_secs(20), "20 links in {took:?}");
 }
@@ -260,9 +274,12 @@ fn a_silent_server_does_not_block_a_move() {
     pair.flush();
     pair.with_session(|session| session.set_servers(servers("b")));
 
+    // The move waits for the reply to `/1`, which never comes. The session gives up on a link that
+    // is silent for two thirds of the session timeout.
     pair.advance(Duration::from_secs(20));
 
     assert_eq!(pair.take_events(), ["Connected new", "1: Lost", "Suspended(Silence)"]);
+    // Without a timer, nothing would wake the session to reach the new server.
     assert!(pair.session().poll_timeout().is_some());
     assert_eq!(&*pair.wait_for_dial().host, "b");
 }

@@ -11,16 +11,18 @@ use crate::session::support::*;
 /// The timeout in [`Handshake`].
 const TIMEOUT: Duration = Duration::from_secs(30);
 
+/// Without a quorum, the server cannot register a new session, so no other server knows it.
 #[test]
 fn a_session_created_on_a_read_only_server_is_not_resumed() {
     let mut pair = on_read_only_server("a,b");
     assert_eq!(pair.session().session_ticket(), None, "the session cannot be resumed");
     pair.disconnect();
 
-    let handshake = pair.connect(&Handshake { session: 0x77, ..Handshake::default() });
+    let request = pair.connect(&Handshake { session: 0x77, ..Handshake::default() });
 
-    assert_eq!(handshake.session_id, SessionId(0));
-    assert_eq!(handshake.passwd.as_bytes(), [0; 16]);
+    // A zero id and password ask for a new session.
+    assert_eq!(request.session_id, SessionId(0));
+    assert_eq!(request.passwd.as_bytes(), [0; 16]);
     assert_eq!(pair.take_events(), ["Suspended(Hangup)", "Connected new"]);
     pair.disconnect();
     assert_eq!(pair.start_handshake().session_id, SessionId(0x77), "a writable server's session is resumed");
@@ -54,7 +56,7 @@ fn the_search_begins_at_100_ms_and_slows_down_to_a_minute() {
 }
 
 #[test]
-fn the_search_is_quick_while_a_session_of_the_ensemble_can_be_saved() {
+fn the_search_is_quick_while_a_global_session_can_be_saved() {
     let mut pair = Pair::connected_with(config("a,b,c"));
     let begin = pair.now;
     pair.disconnect();
@@ -71,9 +73,11 @@ fn the_search_is_quick_while_a_session_of_the_ensemble_can_be_saved() {
     let longest_pause = |from: Duration, to: Duration| {
         pauses.iter().filter(|(at, _)| (from..to).contains(at)).map(|(_, pause)| *pause).max().unwrap()
     };
-    // During the first timeout the session may still be alive, so probes are frequent. Later they
-    // back off, but only to half the timeout.
+    // A read-only server does not keep a global session alive. A writable one must be found within
+    // the first timeout, so the pauses stay a small fraction of it.
     assert!(longest_pause(Duration::ZERO, TIMEOUT) <= TIMEOUT / 20, "{pauses:?}");
+    // Later the session has expired, unless the ensemble was down. A restarted ensemble keeps it
+    // for one more timeout, so the client probes twice per timeout.
     assert_eq!(longest_pause(TIMEOUT * 2, TIMEOUT * 3), TIMEOUT / 2, "an ensemble that was restarted is found in time");
 }
 
@@ -108,6 +112,7 @@ fn the_session_moves_to_the_writable_server_that_was_found() {
 
     let server = pair.wait_for_dial();
     assert!(server.same_place(&found), "{server} instead of {found}");
+    // If a host name has several addresses, `attempt` selects the one to dial first.
     assert_eq!(server.attempt, found.attempt, "the address that answered");
     assert_eq!(pair.take_events(), ["Suspended(Left)"]);
     pair.connect(&Handshake { session: 0x77, ..Handshake::default() });
@@ -134,15 +139,16 @@ fn an_unanswered_probe_is_given_up_after_a_second() {
 }
 
 #[test]
-fn a_probe_ends_with_its_link() {
+fn a_probe_ends_when_the_session_loses_its_link() {
     let mut pair = on_read_only_server("a,b");
     wait_for_probe(&mut pair);
     pair.disconnect();
     assert_eq!(pair.session().wants_probe(), None);
 }
 
+/// A single host name could stand for several servers, but an IP address leaves nothing to probe.
 #[test]
-fn a_client_with_one_ip_address_looks_for_no_other_until_the_list_has_one() {
+fn a_client_with_one_ip_address_probes_only_after_a_server_is_added() {
     // When the list grows, a session may move to the new server at random, to balance the load. The
     // test needs a seed with which it does not move.
     let session_if_it_stays = |seed| {

@@ -59,18 +59,20 @@ impl RandomRun {
     pub(crate) fn receive_some_bytes(&mut self) {
         let Some(id) = self.wanted_link() else { return };
         let link = self.links.entry(id).or_default();
-        let max_bytes = self.rng.choose(&[1, 20, 100, 10_000]).min(link.connection.outgoing.len());
-        let mut piece = link.connection.outgoing.split_to(max_bytes);
+        let piece_len = self.rng.choose(&[1, 20, 100, 10_000]).min(link.connection.outgoing.len());
+        let mut piece = link.connection.outgoing.split_to(piece_len);
         if self.behaviour == ServerBehaviour::Hostile && !piece.is_empty() && self.rng.once_in(8) {
             let at = self.rng.below(piece.len());
             piece[at] ^= 1 << self.rng.below(8);
         }
         link.input.extend_from_slice(&piece);
+        // The ledger only searches for a byte pattern, so it may see unconsumed bytes twice.
         self.ledger.on_input(&link.input);
         // Sometimes ignore `wants_input`, as a careless driver would.
         if link.is_open && (self.session.wants_input() || self.rng.once_in(4)) {
             self.session.handle_input(id, &mut link.input, self.now);
         }
+        // The client notices the server's close only after a random delay.
         if link.connection.is_closed() && link.connection.outgoing.is_empty() && self.rng.once_in(3) {
             self.session.handle_disconnected(id, self.now);
         }
@@ -95,6 +97,7 @@ impl RandomRun {
         link.input.extend_from_slice(&outgoing);
         self.ledger.on_input(&link.input);
         self.session.handle_input(id, &mut link.input, self.now);
+        // As with TCP, the close comes after all bytes that the server has sent.
         if link.connection.is_closed() && link.input.is_empty() {
             self.session.handle_disconnected(id, self.now);
         }

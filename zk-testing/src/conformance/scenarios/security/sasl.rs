@@ -41,6 +41,7 @@ pub async fn a_client_with_the_right_password_is_authenticated(context: TestCont
     let anonymous = context.connect(&servers).await;
 
     bob.create("/mine", b"secret").acl(&Acl::creator_all()).await.unwrap();
+    // Bob may only read this node. All other permissions belong to another user.
     bob.create("/ours", b"").acl(&[Acl::sasl(Perms::READ, "bob"), Acl::digest(Perms::ALL, "ann:hash")]).await.unwrap();
 
     assert_eq!(bob.get_data("/mine").await.unwrap().0, "secret");
@@ -136,6 +137,8 @@ pub async fn a_server_that_requires_sasl_ends_sessions_without_it(context: TestC
 
         let error = with_timeout(client.create("/node", b"")).await.unwrap_err();
 
+        // The server refuses the first request that it gets. That is either the create, or an
+        // earlier request of the client itself, whose refusal ends the session.
         assert!(
             matches!(error, Error::Ended { end: End::AuthFailed, .. })
                 || error == Error::Server(ErrorCode::SessionClosedRequireSaslAuth),

@@ -46,6 +46,7 @@ impl Worker<WorkScript> {
         self.oracle(|oracle| {
             for entry in oracle.children(&paths.entries) {
                 let Some(node) = oracle.node(entry).filter(|node| node.czxid <= zxid) else { continue };
+                // The test also creates children that are not items, which the queue must ignore.
                 let holds_item = history.items.contains_key(&item_text(oracle.data(entry)));
                 let always_existed = oracle.states(entry, zxid, oracle.last()).iter().all(Option::is_some);
                 let never_claimed = oracle.states(&paths.claim(entry), zxid, oracle.last()).iter().all(Option::is_none);
@@ -73,22 +74,28 @@ impl Worker<WorkScript> {
     /// the same `marker-` node, so that only one succeeds.
     fn was_claimed_in_batch(&self, claim: &str) -> bool {
         self.oracle(|oracle| {
+            // `deed` looks up a committed transaction by its zxid.
             let transaction = oracle.node(claim).and_then(|node| oracle.deed(node.czxid));
             transaction.is_some_and(|transaction| transaction.paths.iter().any(|path| path.contains("/marker-")))
         })
     }
 
+    /// Checks that an acknowledged item is not delivered again, except in two known races.
     fn check_not_acked_before(&self, delivery: &Delivery) {
         let history = self.shared.history.borrow();
         let entry = delivery.item().path();
         let is_acked = history.acked.contains(&(entry.to_owned(), delivery.item().id()));
 
-        // With `divert_after`, the queue counts claims in the entry's version.
+        // A queue with a delivery limit (`divert_after`) counts claims: a worker reads the entry,
+        // and its claim writes the same data back, which raises the entry's version.
         let counts_claims = delivery.count().is_some();
-        // Without that count, a worker whose claim the operator has deleted can still acknowledge
-        // the entry while this worker claims it.
+        // Race 1: the operator deletes a claim, this worker claims the entry, and the former holder
+        // still acknowledges it. A counted claim prevents that, because the former holder then has
+        // an outdated version of the entry.
         let former_holder_can_ack = !counts_claims && history.operator_deletes.contains(delivery.claim());
-        // With it, a new entry that reuses a name may be delivered with the data of the old one.
+        // Race 2, a documented limit of `divert_after`: between the read and the claim, the queue's
+        // node is recreated, and a new entry gets the same name and version. The claim succeeds on
+        // the new entry, but the worker delivers the old item that it has read.
         let is_new_entry = counts_claims && self.czxid_of(entry).is_some_and(|id| id != delivery.item().id());
         if is_acked && !former_holder_can_ack && !is_new_entry {
             self.fail("delivered again", format!("{entry} was acked"));
@@ -115,6 +122,7 @@ impl Worker<WorkScript> {
         let mut history = self.shared.history.borrow_mut();
         let entry = item.path();
         let text = item_text(&item.data());
+        // `record.id` is the key that the producer chose, and is unrelated to `Item::id`.
         match history.items.get_mut(&text) {
             Some(record) if record.queue == paths.queue && (record.id.is_none() || record.id == item.key()) => {
                 self.count_if(record.was_delivered, "delivered again");
@@ -122,7 +130,7 @@ impl Worker<WorkScript> {
             }
             _ => self.fail("content", format!("{entry} has {text:?}, which no process has put there")),
         }
-        // Counts puts and deliveries.
+        // `serial` counts puts and deliveries. It goes into the next item's data to make it unique.
         history.serial += 1;
     }
 
@@ -134,8 +142,8 @@ impl Worker<WorkScript> {
     }
 
     /// Checks that an acknowledgement was refused for a reason: the session has ended, or an
-    /// operator interfered. This can happen even after the faults have stopped, because the session
-    /// may have ended earlier without the client knowing.
+    /// operator interfered. A refusal is possible even after the faults have stopped, because the
+    /// session may have ended earlier without the client knowing.
     pub(super) fn check_refusal(&self, refused: &Settled, entry: &str, czxid: Zxid, claim: &str, session: SessionId) {
         let history = self.shared.history.borrow();
         let has_session_ended = !self.oracle(|oracle| oracle.is_alive(session));
