@@ -1,7 +1,7 @@
 //! Compares two trees, for `diff` and `mirror`.
 //!
 //! Both trees are read in the same order at the same time, so neither has to be kept in memory.
-//! Ephemeral nodes belong to their sessions, and are ignored.
+//! Ephemeral nodes belong to their sessions, so their contents are never compared.
 
 use std::{cmp::Ordering, collections::BTreeMap, iter::Peekable};
 
@@ -81,7 +81,8 @@ pub(crate) fn compare(
             }
             continue;
         };
-        // Password hashes that the server has masked cannot be compared.
+        // Without `ADMIN`, the server masks password hashes, so this ACL cannot be copied or fully
+        // compared. Report that, and still compare the rest of the node.
         if first.acl.as_deref().is_some_and(|acl| hides_hashes(first_root.session, acl)) {
             first_root.report(Exit::NoAuth, MASKED_ACL, &path);
         }
@@ -91,6 +92,7 @@ pub(crate) fn compare(
                 if let Some(root) = second_root {
                     root.report(Exit::Conflict, message, &path);
                 }
+                // An ephemeral node cannot have children, so the conflict covers the whole subtree.
                 skip_below(&mut walk.first, &path)?;
                 Compared::Occupied
             }

@@ -1,4 +1,5 @@
-//! A snapshot of the client's inner state, for tests that check a client without keeping it open.
+//! A snapshot of the client's inner state, for tests. They take it through [`States`], which unlike
+//! a `Client` does not keep the session open.
 
 use super::{state::ClientState, states::States};
 use crate::{Instant, SessionId, Zxid, session::State};
@@ -19,7 +20,7 @@ pub struct Inspection {
     pub in_flight: usize,
     /// The session's watches.
     pub watches: usize,
-    /// The number of slots in use for outcomes, watchers, timers and readers of states.
+    /// How many requests, watchers, timers and `States` streams the client stores.
     pub slots: [usize; 4],
 }
 

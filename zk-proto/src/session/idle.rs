@@ -10,28 +10,31 @@ use super::{
 use crate::{Instant, code::ErrorCode};
 
 impl<T, W: Clone> Session<T, W> {
-    /// Returns whether the link is ready, and has nothing to send and nothing in flight.
+    /// Returns whether the link is ready, with nothing to send, no unanswered request or heartbeat,
+    /// and no partly received frame.
     pub(crate) fn is_idle(&self) -> bool {
-        let (Phase::Ready(ready), Some(link_timers)) = (&self.phase, self.liveness.contact()) else { return false };
-        !ready.has_unanswered() && link_timers.is_idle() && !self.has_output()
+        let (Phase::Ready(ready), Some(contact)) = (&self.phase, self.liveness.contact()) else { return false };
+        !ready.has_unanswered() && contact.is_idle() && !self.has_output()
     }
 
-    /// Suspends or resumes the periodic `sync` of a lock holder or leader.
+    /// Suspends or resumes the periodic `sync` with which the holder of a guard, such as a lock,
+    /// confirms its session. Like heartbeats, these are sent on an otherwise idle link.
     pub(crate) fn skip_syncs(&mut self, skips: bool) {
         self.liveness.skips_syncs = skips;
     }
 
+    /// Returns whether the request `xid` is such a periodic `sync`, and is in flight.
     pub(crate) fn is_holders_sync(&self, xid: i32) -> bool {
         let Phase::Ready(ready) = &self.phase else { return false };
         ready.in_flight.iter().any(|entry| entry.xid == xid && matches!(entry.owner, Owner::Session(Internal::Sync)))
     }
 
     /// Behaves as if each heartbeat up to `until` had been sent in time and answered at once.
-    /// Returns their number, and when the last message was sent.
+    /// Returns their number, and when the last message was sent (now, if no ping is scheduled).
     pub(crate) fn skip_heartbeats(&mut self, until: Instant) -> (u64, Instant) {
         let Some(next_ping) = self.liveness.ping_at() else { return (0, self.now) };
-        let Some(link_timers) = self.liveness.contact_mut() else { return (0, self.now) };
-        let (count, last_sent) = link_timers.skip_heartbeats(next_ping, until);
+        let Some(contact) = self.liveness.contact_mut() else { return (0, self.now) };
+        let (count, last_sent) = contact.skip_heartbeats(next_ping, until);
         if count > 0 {
             self.now = self.now.max(last_sent);
             // Time has passed, so flow control must forget old replies.

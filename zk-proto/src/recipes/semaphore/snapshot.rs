@@ -1,4 +1,4 @@
-//! Reads and watches a semaphore's lease nodes together with its maximum.
+//! Reads and watches a semaphore's maximum and its *lease nodes*, one for each lease.
 
 use std::future::pending;
 
@@ -28,7 +28,9 @@ pub(super) struct Snapshot {
 /// Watchers for everything that ends a wait for room: a change of the lease nodes, of the maximum,
 /// or of the caller's node in the lock that serializes acquires.
 pub(super) struct Watchers {
+    /// `None` if their parent is missing, in which case there is no release to wait for.
     leases: Option<CheckedWatcher>,
+    /// `None` if the maximum is fixed.
     max: Option<CheckedWatcher>,
     lock_node: Option<CheckedWatcher>,
 }
@@ -43,15 +45,17 @@ impl Snapshot {
     }
 
     /// Returns whether `own` and all older lease nodes together fit within the maximum. Newer nodes
-    /// can be ignored, because their owners count `own`.
+    /// can be ignored, because their owners count `own`. `limit` holds `self.max`, and the parser
+    /// for the nodes' sequence numbers.
     pub(super) fn fits_with_older_nodes(&self, own: &[OwnNode], limit: HolderLimit) -> bool {
         let number = |name: &str| Some((limit.parse)(name)?.number);
-        let is_later_than = |name: &str, own: &OwnNode| match (number(name), number(own.name())) {
-            (Some(other), Some(own)) => other.offset_from(own) > 0,
+        let is_newer_than = |name: &str, node: &OwnNode| match (number(name), number(node.name())) {
+            (Some(other), Some(ours)) => other.offset_from(ours) > 0,
+            // A node of unknown age may be older, so it must count.
             _ => false,
         };
-        let is_later = |name: &str| own.iter().all(|own| is_later_than(name, own));
-        self.leases.iter().filter(|name| !is_later(name)).count() <= limit.max_holders
+        let is_newer = |name: &str| own.iter().all(|node| is_newer_than(name, node));
+        self.leases.iter().filter(|name| !is_newer(name)).count() <= limit.max_holders
     }
 
     pub(super) fn contains_all(&self, own: &[OwnNode]) -> bool {
@@ -60,6 +64,7 @@ impl Snapshot {
 }
 
 impl Watchers {
+    /// Waits for the first event. A watch that ends without one is treated as a lost session.
     pub(super) async fn changed(&mut self) -> Result<(), Error> {
         async fn fired(watcher: Option<&mut CheckedWatcher>) -> Result<(), Error> {
             match watcher {

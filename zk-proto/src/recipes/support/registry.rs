@@ -12,6 +12,7 @@ use crate::client::Client;
 
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord)]
 struct Key {
+    /// Includes the chroot, which can differ between clones of a client.
     server_path: Arc<str>,
     /// Grows with each entry.
     number: u64,

@@ -1,6 +1,7 @@
 //! A fake [`Io`] for the library's event loop: DNS, sockets and a virtual clock.
 //!
 //! All addresses lead to one in-memory server, unless a test sets another [`Listener`].
+//! Nothing here registers a waker: the test polls the client again after each change.
 
 use std::{
     cell::{RefCell, RefMut},
@@ -182,14 +183,16 @@ impl Io for Network {
     type Timer = ();
 
     fn now(&self) -> Instant {
+        // The origin of the clock is arbitrary.
         Instant::from_nanos(1) + self.state().elapsed
     }
 
     fn delivery(&self, stream: &Stream) -> Option<Delivery> {
         let socket = stream.0.borrow();
         assert!(!socket.is_closed_by_client);
-        // Fake TCP statistics: only an unreachable peer causes retransmissions and leaves bytes
-        // unacknowledged.
+        // Fake TCP statistics, for addresses that were passed to `set_listener`. Only an
+        // unreachable peer causes retransmissions and leaves bytes unacknowledged. The figures are
+        // sample values: three pings, and one heartbeat interval since the last acknowledgement.
         let retransmissions = match self.state().listeners.get(&socket.address?)? {
             Listener::Unreachable => 3,
             _ => 0,

@@ -2,8 +2,11 @@
 //!
 //! `ScriptedServer` grants the session 0x77 (`SESSION`) with a timeout of 9 s (`TIMEOUT`).
 //!
-//! Most tests play the server by hand through it. Those with `run` use an in-memory server instead,
+//! Most tests script each reply of that server. Those with `run` use an in-memory server instead,
 //! whose client is `env.client`. `recorder.take()` returns the log lines since its last call.
+//!
+//! While `recorder.client` is set, the recorder calls that client on each event, which would
+//! deadlock if the client logged under its lock. Tests clear it so that the client can be dropped.
 
 use super::{Recorder, SESSION_MILLIS, with_recorder};
 use crate::prelude::*;
@@ -14,8 +17,6 @@ fn each_change_of_a_session_is_traced_once_and_without_secrets() {
         let builder =
             Builder::from_config(config()).session_timeout(TIMEOUT).auth(AuthInfo::digest("user", "swordfish"));
         let (mut server, client) = ScriptedServer::with_builder(builder);
-        // The recorder now calls the client on each event, to check that it never logs under its
-        // lock.
         *recorder.client.lock().unwrap() = Some(client.clone());
 
         // The first dial fails, and the second succeeds.
@@ -36,7 +37,7 @@ fn each_change_of_a_session_is_traced_once_and_without_secrets() {
             ["INFO connected session=0x77 server=h1:2181 timeout_ms=9000 resumed=false read_only=false"]
         );
 
-        // A slow reply is logged without its path or data.
+        // 1.5 s is above the threshold for a slow reply, which is logged without its path or data.
         let mut read = server.start(client.get_data("/secret/path"));
         server.now = server.now + Duration::from_millis(1_500);
         server.answer(&data_reply("secret data"));
@@ -89,6 +90,7 @@ fn an_undeleted_node_is_traced_once_and_again_when_it_is_gone() {
         let kept = KeptNode::new(&client, "/node").unwrap().keep();
         let stat = Stat { ephemeral_owner: SESSION, ..Stat::default() };
         server.run_until_idle();
+        // A `KeptNode` follows its create with an `exists`, to watch the node.
         server.answer(&Create2Response { path: Some("/node".into()), stat });
         server.answer(&ExistsResponse { stat });
         recorder.take();
@@ -104,6 +106,7 @@ fn an_undeleted_node_is_traced_once_and_again_when_it_is_gone() {
         let warning = "WARN could not delete a node; retrying path=\"/node\" error=throttled, not executed";
         assert_eq!(recorder.take(), [warning]);
 
+        // The node is ephemeral, so it disappears with its session.
         server.expire();
         server.advance(Duration::from_secs(1));
         server.connect(SessionId(0x78));
@@ -118,8 +121,8 @@ fn too_many_ephemeral_nodes_are_traced_once() {
         let (mut server, client) = ScriptedServer::connected();
         recorder.take();
 
-        // The number of warnings after each create. The third path takes the total size of all
-        // ephemeral paths over the threshold.
+        // The number of warnings after each create. Ending a session with 1 MiB of ephemeral paths
+        // can break the ensemble, so the client warns well before that: here, at 600 kB.
         for (number, expected) in [0, 0, 1, 0].into_iter().enumerate() {
             let path = format!("/{number}{}", "x".repeat(200_000));
             let reply = Create2Response { path: Some(path.as_str().into()), stat: Stat::default() };
@@ -192,12 +195,15 @@ fn a_lost_connection_names_its_server_and_not_the_next_one() {
     with_recorder(Recorder::default(), |recorder| {
         let (mut server, client) = ScriptedServer::with_builder(Builder::new("h1,h2").unwrap());
         server.connect(SESSION);
+        // Use the connection for over a second (`STABLE_LINK_AGE`), so that the client dials the
+        // next server without a back-off when it is lost.
         server.call(client.get_data("/a"), &data_reply("")).unwrap();
         server.advance(Duration::from_secs(2));
         let lost = client.metrics().server.unwrap();
 
         server.disconnect();
 
+        // The client is already dialling the other server.
         assert_ne!(client.metrics().server.unwrap(), lost);
         let events = recorder.take_matching("WARN connection lost");
         assert!(matches!(&events[..], [event] if event.contains(&format!(" server={lost}"))), "{events:?}");
@@ -228,10 +234,13 @@ fn a_changed_session_timeout_is_traced_once() {
 fn a_timeout_that_was_rounded_or_comes_from_a_ticket_is_no_warning() {
     with_recorder(Recorder::default(), |recorder| {
         let builder = |timeout| Builder::from_config(config()).session_timeout(timeout);
+        // The handshake carries whole milliseconds, so the client itself drops the microsecond.
         let (mut server, client) = ScriptedServer::with_builder(builder(TIMEOUT + Duration::from_micros(1)));
         server.connect(SESSION);
 
-        // A second client resumes the session from a ticket, as another process would.
+        // A second client resumes the session from a ticket, as another process would. It asks for
+        // 18 s and is granted 18 s, but a resumed session keeps the ticket's shorter 9 s. The
+        // server has not caused that difference.
         let (mut server, _successor) =
             ScriptedServer::with_builder(builder(2 * TIMEOUT).resume(client.session_ticket().unwrap()));
         server.dial();
@@ -285,6 +294,7 @@ fn dial_and_slow_reply_warnings_are_limited_to_five_a_minute() {
             assert_eq!(count("could not connect"), [10, env.client.metrics().links_failed as usize - 10]);
 
             env.wait_for_retries().await;
+            // The 30 reads are sent together and answered over 3 s, so more than five are slow.
             env.limit_replies_per_second(10);
             for read in Vec::from_iter((0..30).map(|_| env.client.get_data("/").send())) {
                 read.await.unwrap();

@@ -171,6 +171,7 @@ impl Ensemble {
             }
             None => {}
         }
+        // The message may have unblocked requests that were queued behind the answered one.
         self.forward_to_leader(to);
     }
 
@@ -205,6 +206,7 @@ impl Ensemble {
                 }
                 let has_moved = self.session_owners.get(&session).is_some_and(|owner| *owner != from);
                 if has_moved {
+                    // Remember the refusal, because it explains why a connection is closed.
                     self.moved.insert(session);
                 }
                 match self.committed.propose_write(session, write, has_moved, self.now) {
@@ -224,10 +226,10 @@ impl Ensemble {
             self.session_owners.remove(&txn.session);
         }
         self.history.push(Transaction { zxid: txn.zxid, at: self.now, session: txn.session, effects, is_late: false });
-        let committed = self.log.push(txn, requester);
+        let log_end = self.log.push(txn, requester);
         for to in 0..self.members.len() {
             if self.members[to].is_serving() {
-                self.send_to_member(to, FromLeader::Committed(committed));
+                self.send_to_member(to, FromLeader::Committed(log_end));
             }
         }
     }

@@ -8,7 +8,8 @@
 //! In some runs, members are configured with different sets of partitions. Each must then report
 //! those with the other set as its `dissenters`.
 //!
-//! [`script`](crate::sim::recipes::script) explains the structure and the terms of a workload.
+//! [`script`](crate::sim::recipes::script) explains the structure and the terms of a workload. It
+//! also checks the tokens in the `/guarded*` nodes.
 
 use std::cell::Cell;
 use std::collections::BTreeSet;
@@ -35,6 +36,8 @@ const PARTITIONS: [&str; 6] = ["p0", "p1", "p2", "p3", "p4", "p5"];
 const GUARDED: [&str; PARTITIONS.len()] =
     ["/guarded-0", "/guarded-1", "/guarded-2", "/guarded-3", "/guarded-4", "/guarded-5"];
 
+// How to count the end of a membership or an assignment. Some of these calls are cancelled within
+// their first few polls, to interrupt them halfway.
 const LEAVE: ReleaseSpec =
     ReleaseSpec { max_polls_before_cancel: 4, drop_counter: "share dropped", success_counter: "share left" };
 const RELEASE: ReleaseSpec =
@@ -86,7 +89,8 @@ impl Workload for Partitions {
     }
 }
 
-/// The sets that a member can be configured with. Only their names differ, not their sizes.
+/// The sets that a member can be configured with. They have the same size, so the recipe must
+/// compare partition names to notice a disagreement.
 const PARTITION_SETS: [&[&str]; 2] = [&["p0", "p1", "p2", "p3", "p4"], &["p1", "p2", "p3", "p4", "p5"]];
 
 /// A membership that has not ended.
@@ -134,6 +138,8 @@ impl Script for PartitionScript {
 
     fn check(&self, oracle: &Oracle) -> Result<(), Violation> {
         let mut owned = BTreeSet::new();
+        // If a lock node is deleted, the next member can take over before the old holder hears of
+        // it. That overlap is allowed, so count only holders whose node exists.
         self.assumed_holds.with_existing_node(oracle).into_iter().try_for_each(|partition| {
             ensure(owned.insert(partition), Self::CHECK, || format!("two have {}", PARTITIONS[partition]))
         })
@@ -152,8 +158,9 @@ impl Script for PartitionScript {
 }
 
 impl PartitionScript {
-    /// For each set that includes a partition, one member must contend for the partition's lock.
-    /// Exactly one of those contenders must hold it.
+    /// Members divide their set only among those with the same set. So a partition that is in both
+    /// sets, such as `p1`, has two contenders for its lock if both sets are in use. Exactly one
+    /// contender must hold the lock.
     fn check_holders(&self, oracle: &Oracle, active: &[&Member]) -> Result<(), Violation> {
         let assigned = self.assigned.all();
         let held_with_lock_node = self.assumed_holds.with_existing_node(oracle);
@@ -250,6 +257,8 @@ impl Worker<PartitionScript> {
         let share = match partitioner.join(&id) {
             Ok(share) => share,
             Err(error) => {
+                // The tasks of one process share a partitioner, which refuses an id that it already
+                // uses. Only a duplicate in another process becomes `Blocked`.
                 self.count("refused to join twice");
                 let is_duplicate_id = is_common && error.code() == Some(ErrorCode::NodeExists);
                 self.require(is_duplicate_id, || format!("{id} cannot join: {error}"));
@@ -274,13 +283,13 @@ impl Worker<PartitionScript> {
     }
 
     /// Works on a partition while operators interfere, and then releases it.
-    async fn hold(self, number: u64, partition: Partition) {
+    async fn hold(self, member_number: u64, partition: Partition) {
         let name = partition.name();
         let index = PARTITIONS.iter().position(|other| *other == name).unwrap_or_default();
-        let assignment = Assignment { member: number, partition: index };
+        let assignment = Assignment { member: member_number, partition: index };
         let is_new = self.shared.assigned.all().iter().all(|other| other.value != assignment);
-        self.require(is_new, || format!("share {number} is handed {name} and has not given it back"));
-        self.note(|| format!("share {number} is handed {name}: {}", partition.held().path()));
+        self.require(is_new, || format!("share {member_number} is handed {name} and has not given it back"));
+        self.note(|| format!("share {member_number} is handed {name}: {}", partition.held().path()));
         self.count("handed out");
         // The checks see these two entries until they are dropped.
         let assignment = self.shared.assigned.add(&self, assignment);
@@ -326,6 +335,7 @@ impl Worker<PartitionScript> {
             previous_status = status;
             match self.timeout_up_to_ms(4_000, partition.ended()).await {
                 Err(Error::TimedOut { .. }) => {}
+                // Any other error means that the client has ended.
                 end => return end.ok(),
             }
         }

@@ -150,10 +150,12 @@ impl TreeUpdate<'_> {
         Ok(())
     }
 
-    /// Resends a `setACL` whose reply was lost. If the result is still unknown, looks for signs of
-    /// the write, such as an ACL version that is one higher than the walk has read.
+    /// Resends a `setACL` whose reply was lost. That may not settle the result: if the first
+    /// request has removed the command's `ADMIN` permission, the server refuses the second. This
+    /// then looks for signs of the write, such as an ACL version one higher than the walk has read.
     fn recover_lost_reply(&self, node: &SentNode) -> Result<Stat, Error> {
-        match (self.new_acl.resend(&node.path, None), node.old_stat) {
+        let any_version = None;
+        match (self.new_acl.resend(&node.path, any_version), node.old_stat) {
             (Err(Error::Lost), Some(old_stat)) if self.is_connected() => {
                 self.new_acl.confirm_by_old_stat(&node.path, old_stat)
             }

@@ -13,6 +13,7 @@ use super::{
 use crate::{record::Stat, request::Children};
 
 impl Mirror {
+    /// Stores `node`, the reply to the read `sent`, and queues a read of its children if needed.
     pub(super) fn apply_node(&mut self, path: &Arc<str>, node: CachedNode, sent: &SentRead) {
         let stat = node.stat;
         if *path != self.scope.root && !self.nodes.has_parent(path) {
@@ -20,6 +21,7 @@ impl Mirror {
             // list triggers another read of this node.
             return;
         }
+        // The node exists, so a delayed removal of its path is obsolete.
         self.removals.cancel(path);
 
         // Another `czxid` means that the node was recreated, so remove the old subtree first.
@@ -36,9 +38,12 @@ impl Mirror {
         let stored = match entry {
             Entry::Vacant(place) => {
                 // If the removal of another node is being delayed, hide this one until then, so
-                // that callers see both changes at once.
-                let is_visible =
-                    self.scope.shows(path) && (replaces_visible_node || !self.removals.hide_if_waiting(path));
+                // that callers see both changes at once. But hiding a recreated node would make a
+                // visible path disappear.
+                let is_in_scope = self.scope.shows(path);
+                let may_defer = is_in_scope && !replaces_visible_node;
+                let is_deferred = may_defer && self.removals.hide_if_waiting(path);
+                let is_visible = is_in_scope && !is_deferred;
                 if is_visible {
                     self.changed.push(path.clone());
                 }
@@ -60,9 +65,10 @@ impl Mirror {
             return;
         }
         match ChildList::of(stored, &stat, self.watch_mode, resync_id) {
-            ChildList::KeptByEvents => {}
+            ChildList::UpToDate => {}
             // Fast path: a new node has no stored children to remove.
             ChildList::Empty if is_new => {
+                // If the node may have changed since `sent`, it is reread, and that reply decides.
                 if !sent.is_outdated {
                     stored.list.mark_applied(Some(&stat), resync_id);
                 }
@@ -73,16 +79,13 @@ impl Mirror {
                 stored.list.mark_outdated(&stat);
                 self.pending_reads.queue_follow_up(path.clone(), ReadKind::Children, sent);
             }
-            ChildList::UpToDate => {}
         }
     }
 }
 
 /// What the mirror knows of the children of a node whose data it has just read.
 enum ChildList {
-    /// They were listed in this resync, and the recursive watch reports each change.
-    KeptByEvents,
-    /// They were listed in this resync, and the one-shot watch has not fired.
+    /// They were listed in this resync, and a watch reports the next change.
     UpToDate,
     /// The `Stat` shows none, and no request is needed to set a watch.
     Empty,
@@ -93,7 +96,7 @@ impl ChildList {
     fn of(stored: &StoredNode, stat: &Stat, watch_mode: WatchMode, resync_id: u32) -> Self {
         let is_listed = stored.list.checked_in_resync == resync_id;
         if is_listed && watch_mode == WatchMode::Recursive {
-            return Self::KeptByEvents;
+            return Self::UpToDate;
         }
         let is_watched = watch_mode == WatchMode::Recursive || stored.list.is_watched;
         if is_watched && stat.num_children == 0 {

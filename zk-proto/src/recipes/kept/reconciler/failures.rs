@@ -1,7 +1,8 @@
 //! Error handling for the task that keeps a [`KeptNode`](crate::recipes::KeptNode) in existence.
 //!
 //! The task works in [steps](crate::recipes::kept::steps). A step is a request such as a create,
-//! usually pipelined with a *check*: an `exists` whose result is stored in `last_stat`.
+//! usually pipelined with a *check*: an `exists` whose result is stored in `last_stat`. A *touch*
+//! renews a TTL, and a *takeover* replaces another owner's node.
 //!
 //! | why the step failed | what the task does |
 //! |---|---|
@@ -33,7 +34,8 @@ pub(super) enum LastStat {
 
 impl Reconciler {
     pub(super) fn handle_failure(&mut self, error: &Error, step: StepKind, freshness: LastStat) {
-        // After a failed search, it is still unknown whether the sequential node was created.
+        // A step that loses the reply to a sequential create searches for the node. So only a
+        // failure of that search leaves it unknown whether the node exists.
         self.may_exist_at_unknown_path = step == StepKind::FindSequential;
         match ErrorClass::of(error) {
             ErrorClass::InDoubt => self.handle_lost_reply(step, freshness),
@@ -54,7 +56,7 @@ impl Reconciler {
 
     fn handle_lost_reply(&mut self, step: StepKind, freshness: LastStat) {
         if step == StepKind::Touch && freshness == LastStat::Stale {
-            // The write that renews a TTL can simply be sent again.
+            // A touch is safe to resend, so it needs no check first.
             return self.start(StepContext::touch);
         }
         // Only the node can show whether the request was applied.
@@ -72,6 +74,8 @@ impl Reconciler {
             (StepKind::Create, Some(ErrorCode::NoNode)) if self.spec.on_missing_parent == OnMissingParent::Create => {
                 self.fail_and_retry_later(error);
             }
+            // Without the read, the task cannot adopt another client's data, but can restore its
+            // own.
             (StepKind::Read, Some(ErrorCode::NoAuth)) if !self.accepts_changes() => self.overwrite_unreadable_node(),
             _ if is_refusal(error) => self.handle_refusal(error, step, freshness),
             _ if is_permanent(error) => self.fail_and_stop(error),
@@ -105,6 +109,7 @@ impl Reconciler {
         }
         self.publish_failure(error);
         let delay = self.backoff.wait(&self.client);
+        // Unlike `BackingOff`, this phase ends early on a watch event or new data.
         self.back_off(Phase::Refused(delay));
     }
 
@@ -115,6 +120,7 @@ impl Reconciler {
         }
     }
 
+    /// Gives up because another owner's node is at the path, and the policy is `OnForeign::Fail`.
     pub(super) fn refuse_foreign_node(&mut self) {
         self.fail_and_stop(&Error::Server(ErrorCode::NodeExists));
         // Drop the watch, unless a stalled server may still apply an earlier create of this task.
@@ -125,8 +131,8 @@ impl Reconciler {
         }
     }
 
-    /// Reports `error`, and stops trying until the node changes, the client reconnects, or the
-    /// caller sets new data or asks for a retry.
+    /// Reports `error`, and stops trying until a remaining watch fires, the client reconnects, or
+    /// the caller sets new data or asks for a retry.
     fn fail_and_stop(&mut self, error: &Error) {
         self.publish_failure(error);
         self.phase = Phase::Watching;
@@ -140,7 +146,7 @@ impl Reconciler {
 }
 
 /// Returns whether the server would return the same error again, unless an operator steps in.
-/// Among these errors, the task still retries those of an ACL or a quota.
+/// This includes ACL and quota errors, but the task tests `is_refusal` first, and retries those.
 pub(in crate::recipes::kept) fn is_permanent(error: &Error) -> bool {
     match error {
         Error::Server(_) | Error::Multi(_) => matches!(

@@ -15,12 +15,14 @@ use crate::{SessionId, client::Error, recipes::lock::LockGuard};
 
 impl WorkQueue {
     /// Claims the entry `name`. Returns `None` if another worker was faster, or the entry is gone.
+    /// The caller must check [`exceeds_max_claims`](Self::exceeds_max_claims) on the result.
     pub(super) async fn claim(&self, session: SessionId, name: &str) -> Result<Option<Delivery>, Error> {
         let mut target = self.claim_target(session, name);
         if self.counts_claims() {
             // The claim increments the version by writing the entry's data again, so read that
             // first.
             let Some(item) = self.store.read_entry(session, name).await? else {
+                // Returns `None`, and updates the cached child list.
                 return Ok(self.delivery_for(name, ClaimOutcome::Gone));
             };
             target.strategy = Strategy::ReadFirstAndCount(Box::new(item));
@@ -60,7 +62,8 @@ impl WorkQueue {
         match claimed {
             ClaimOutcome::Won(claim_node, item) => {
                 // Hold the claim like a lock, for as long as its node exists.
-                let guard = LockGuard::for_node(claim_node, None);
+                let holder_limit = None;
+                let guard = LockGuard::for_node(claim_node, holder_limit);
                 let offers = self.worker.offers.clone();
                 Some(Delivery::new(self.store.clone(), *item, guard, self.counts_claims(), offers))
             }
@@ -88,7 +91,7 @@ impl WorkQueue {
     }
 
     pub(super) async fn move_to_dead_letters(&self, delivery: Delivery) -> Result<(), Error> {
-        // The outcome of the move does not matter: in each case, the claim or the item is gone.
+        // Any `Ok` outcome will do: in each case, the claim or the item is gone.
         delivery.finish(Disposition::Move { to: &self.dead_letters().store.path }).await.map(drop)
     }
 }

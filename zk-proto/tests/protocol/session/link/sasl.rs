@@ -8,6 +8,9 @@
 //! `Event::Challenge`, and the application supplies the step later through `Session::answer`.
 //!
 //! `Step::Fail` ends the session, whereas `Step::Abort` only closes the connection.
+//! `Step::SendLast` sends a token after which the mechanism expects no further challenge.
+//!
+//! Two tests cover `Session::confirm`, with which a client learns whether the server requires SASL.
 
 use std::{fmt, sync::Arc};
 
@@ -20,6 +23,10 @@ use zk_proto::{
 use super::credentials::auth_ok_reply;
 use crate::session::support::*;
 
+/// Long enough for an attempt to connect, which includes SASL, to reach its time limit. That limit
+/// starts at a quarter of the session timeout.
+const PAST_ATTEMPT_LIMIT: Duration = Duration::from_secs(15);
+
 #[test]
 fn sasl_comes_before_credentials_and_requests() {
     let mut config = with_sasl(&[Step::Send("hello".into()), Step::Send("secret".into()), Step::Done]);
@@ -30,6 +37,7 @@ fn sasl_comes_before_credentials_and_requests() {
 
     for token in ["hello", "secret"] {
         let sent = pair.expect_request(OpCode::Sasl);
+        // Unlike `auth`, which has a reserved negative xid, SASL uses ordinary xids.
         assert!(sent.xid > 0);
         assert_eq!(sent.record::<GetSaslRequest>().token.as_bytes(), token.as_bytes());
         pair.deliver(&challenge(&sent, Some("go on")));
@@ -110,6 +118,7 @@ fn a_deferred_step_may_have_any_result() {
     let answers: [(Step, &[&str]); 3] = [
         (Step::Done, &["Connected new"]),
         (Step::Abort(SaslFailure("busy".into())), &["LinkFailed a:2181 Sasl(SaslFailure(\"busy\"))"]),
+        // Deferring again keeps the session waiting for the same step.
         (Step::Deferred, &[]),
     ];
     for (answer, reported) in answers {
@@ -147,7 +156,7 @@ fn an_aborted_exchange_starts_again_on_another_link() {
 fn an_unanswered_deferred_step_causes_a_disconnect_and_is_not_blamed_on_the_server() {
     let mut pair = after_first_sasl_step(&[Step::Deferred]);
     pair.take_events();
-    pair.advance(Duration::from_secs(15));
+    pair.advance(PAST_ATTEMPT_LIMIT);
     assert_eq!(pair.take_events(), ["LinkFailed a:2181 Deferred"]);
 }
 
@@ -165,6 +174,7 @@ fn tokens_do_not_appear_in_the_debug_output_of_their_event() {
 fn an_oversized_token_causes_a_disconnect() {
     let mut pair = after_first_sasl_step(&[Step::Send("hello".into())]);
     let sent = pair.take_request();
+    // During a login, the session accepts only small frames. 200 KiB is above that limit.
     let token = Secret::from(vec![b'x'; 200 << 10]);
     pair.deliver(&reply(sent.xid, 0, ErrorCode::Ok, &record(&SetSaslResponse { token })));
     let reported = pair.take_events();
@@ -175,7 +185,7 @@ fn an_oversized_token_causes_a_disconnect() {
 fn a_server_that_is_silent_during_sasl_is_noticed() {
     let mut pair = after_first_sasl_step(&[Step::Send("hello".into())]);
     pair.flush();
-    pair.advance(Duration::from_secs(15));
+    pair.advance(PAST_ATTEMPT_LIMIT);
     assert_eq!(pair.take_events(), ["LinkFailed a:2181 Silence"]);
     assert_eq!(pair.session().stalled_at(), Some(Stage::Sasl));
 }
@@ -184,6 +194,7 @@ fn a_server_that_is_silent_during_sasl_is_noticed() {
 #[test]
 fn digest_md5_fails_on_invalid_server_tokens() {
     const CHALLENGE: &[u8] = b"realm=\"r\",nonce=\"n\",algorithm=md5-sess";
+    // Well-formed, but above the parser's limit of 4,096 bytes.
     let long = [CHALLENGE, b",x=\"", &[b'y'; 8000], b"\""].concat();
     let table: [(&[&[u8]], &str); 8] = [
         (&[b"\0\xff garbage"], "the challenge is malformed"),
@@ -202,6 +213,7 @@ fn digest_md5_fails_on_invalid_server_tokens() {
         for token in tokens {
             let sent = pair.take_request();
             let answer = SetSaslResponse { token: Secret::from(token.to_vec()) };
+            // Byte by byte, so that the test also covers the reassembly of the reply.
             for byte in &reply(sent.xid, 0, ErrorCode::Ok, &record(&answer)) {
                 pair.deliver(&[*byte]);
             }
@@ -245,9 +257,11 @@ fn only_consecutive_disconnects_after_a_token_count_as_a_refusal() {
         for _ in 0..2 {
             disconnect_after_first_token(&mut pair);
         }
-        // A disconnect before the token is sent does not count, and a login resets the count.
+        // The token is not sent until the test takes it, so the disconnect in `reconnect` does not
+        // count.
         pair.connect(&Handshake::default());
         pair.reconnect();
+        // A successful login resets the count for the next round.
         let sent = pair.take_request();
         pair.deliver(&challenge(&sent, None));
         pair.disconnect();
@@ -255,7 +269,8 @@ fn only_consecutive_disconnects_after_a_token_count_as_a_refusal() {
     assert!(pair.take_events().iter().all(|reported| !reported.contains("AuthFailed")));
 }
 
-/// `confirm` sends a ping to check that the server accepts requests from this client.
+/// A server that requires SASL accepts any handshake, and refuses only the first request. `confirm`
+/// sends a ping as that request, and reports the result under its tag.
 #[test]
 fn a_confirmation_is_requested_and_reported_once() {
     let mut pair = Pair::new(default_config());
@@ -283,10 +298,14 @@ fn a_server_that_requires_authentication_refuses_the_first_request() {
 
     assert_eq!(pair.session().auth_failure(), Some(&AuthFailure::Required));
     let reported = pair.take_events();
+    // The first two events report that the connection came up and was lost. A confirmation only
+    // waits for a ping, and has no request of its own, so it always fails with `sent: No`.
     assert_eq!(reported[2..], ["c: Ended { end: AuthFailed, sent: No }", "Ended(AuthFailed)"], "{reported:?}");
     assert!(pair.with_session(|session| session.confirm('d')).is_err());
 }
 
+/// A mechanism such as Kerberos may have one outdated ticket cached for each server. So if it
+/// promises new credentials, the session retries as many times as there are servers.
 #[test]
 fn a_mechanism_with_new_credentials_survives_one_refusal_of_any_form_for_each_server() {
     #[derive(Debug)]
@@ -323,7 +342,9 @@ fn a_mechanism_with_new_credentials_survives_one_refusal_of_any_form_for_each_se
     }
 
     let reported = pair.take_events();
+    // The event for each tolerated refusal says "retrying with new credentials".
     assert_eq!(reported.iter().filter(|line| line.contains("new credentials")).count(), 3, "{reported:?}");
+    // "Resumed", because the very first handshake created the session, before SASL failed.
     assert_eq!(reported.last().unwrap(), "Connected resumed");
 
     // The login has reset the count. Only the fourth refusal from now on ends the session.

@@ -20,6 +20,7 @@ fn resent_reads_go_first_and_keep_their_order_and_xids() {
 
     pair.reconnect();
 
+    // The write may have been applied, so it is not resent.
     assert_eq!(pair.take_events(), ["2: Lost", "Suspended(Hangup)", "Connected resumed"]);
     let second = pair.take_requests();
     assert_eq!(second.iter().map(|request| request.path()).collect::<Vec<_>>(), ["/1", "/3", "/4", "/5"]);
@@ -28,6 +29,7 @@ fn resent_reads_go_first_and_keep_their_order_and_xids() {
     assert_eq!(pair.take_events(), ["1: Ok", "3: Ok", "4: Ok", "5: Ok"]);
 }
 
+/// A rolling restart of five servers can disconnect a client five times, and must not fail a read.
 #[test]
 fn a_read_that_meets_five_restarts_succeeds() {
     let mut pair = Pair::connected();
@@ -40,11 +42,12 @@ fn a_read_that_meets_five_restarts_succeeds() {
     assert_eq!(pair.take_events().last().map(String::as_str), Some("1: Ok"));
 }
 
-/// A huge reply may have crashed the server. So the session gets the nodes' sizes with `exists`
-/// before it resends the read to the next one.
+/// A huge reply may have crashed the server, and could crash the next server too. So the session
+/// gets the nodes' sizes with `exists` before it resends the read. Up to 32 nodes
+/// (`MAX_UNMEASURED_NODES`) need no check: even at 1 MB each, their reply is harmless.
 #[test]
 fn a_lost_read_of_more_than_32_nodes_asks_for_their_sizes_first() {
-    for (nodes, first) in [(32, vec![OpCode::MultiRead]), (33, vec![OpCode::Exists; 33])] {
+    for (nodes, expected_ops) in [(32, vec![OpCode::MultiRead]), (33, vec![OpCode::Exists; 33])] {
         let mut pair = Pair::connected();
         let reads = MultiRead { ops: vec![ReadOp::GetData(GetData::new("/a")); nodes] };
         pair.submit_with(&reads, 'm', with_resend()).unwrap();
@@ -52,10 +55,12 @@ fn a_lost_read_of_more_than_32_nodes_asks_for_their_sizes_first() {
 
         pair.reconnect();
 
-        assert_eq!(pair.take_ops(), first, "{nodes} nodes");
+        assert_eq!(pair.take_ops(), expected_ops, "{nodes} nodes");
     }
 }
 
+/// Replies arrive in order, so a malformed one points to the oldest read, here `/bad`. That is
+/// stronger evidence than a plain disconnect, so this read gets only one more attempt.
 #[test]
 fn a_read_is_not_sent_again_after_its_reply_has_broken_two_links() {
     // The test breaks a link by answering with the invalid frame length -1.
@@ -81,6 +86,7 @@ fn a_read_is_not_sent_again_after_its_reply_has_broken_two_links() {
 #[test]
 fn frames_that_are_kept_count_against_the_backlog_until_they_are_answered() {
     let mut pair = Pair::connected_with(config_with(|config| config.limits.backlog_bytes = 100));
+    // A frame is 17 bytes longer than its path, so this one has 98 bytes.
     let path = format!("/{}", "x".repeat(80));
     pair.submit_with(&GetData::new(&path), '1', with_resend()).unwrap();
     let sent = pair.take_request();
@@ -99,8 +105,10 @@ fn frames_that_are_kept_count_against_the_backlog_until_they_are_answered() {
     assert!(!submit_is_refused(&mut pair));
 }
 
+/// `withdraw` returns the tag only if the request was never sent. Otherwise it returns `None`, and
+/// only prevents the resend: see `a_read_without_a_caller_is_not_sent_again`.
 #[test]
-fn a_read_that_is_to_be_sent_again_cannot_be_withdrawn() {
+fn withdrawing_a_read_that_awaits_its_resend_returns_no_tag() {
     let mut pair = Pair::connected();
     let id = pair.submit_with(&GetData::new("/1"), '1', with_resend()).unwrap();
     pair.flush();
@@ -111,6 +119,7 @@ fn a_read_that_is_to_be_sent_again_cannot_be_withdrawn() {
 #[test]
 fn expiry_fails_a_read_that_awaits_its_resend_and_frees_its_bytes() {
     let mut pair = Pair::connected_with(config_with(|config| config.limits.backlog_bytes = 100));
+    // Any length will do for which one frame fits into the limit, but two do not.
     let path = format!("/{}", "x".repeat(70));
     pair.submit_with(&GetData::new(&path), '1', with_resend()).unwrap();
     pair.flush();
@@ -126,6 +135,7 @@ fn expiry_fails_a_read_that_awaits_its_resend_and_frees_its_bytes() {
     assert!(refused.is_err_and(|refused| refused.reason == SubmitErrorKind::Full), "the limit counts as before");
 }
 
+/// Once a request has been sent, it belongs to that session. `resend` only spans its connections.
 #[test]
 fn a_read_is_not_sent_again_in_another_session() {
     let mut pair = Pair::after_handshake(config_with(|config| config.read_only = true), &Handshake::read_only());
@@ -147,7 +157,7 @@ fn a_read_that_keeps_causing_disconnects_is_sent_alone_and_then_fails() {
     for (path, tag) in [("/before", 'b'), ("/fatal", 'f'), ("/after", 'a')] {
         pair.submit_with(&GetData::new(path), tag, with_resend()).unwrap();
     }
-    // The three reads are lost together twice.
+    // One loss is most likely a restart, so the reads stay together until the second loss.
     for _ in 0..2 {
         assert_eq!(pair.take_requests().len(), 3);
         pair.reconnect();
@@ -182,7 +192,8 @@ fn a_read_without_a_caller_is_not_sent_again() {
     let [early, late] = ['e', 'l'].map(|tag| pair.submit_with(&GetData::new("/a"), tag, with_resend()).unwrap());
     pair.flush();
 
-    // Cancel one read before the disconnect, and one after it.
+    // Cancel one read before the disconnect, and one after it. Both were already sent, so each
+    // still gets an event, `Lost`.
     pair.with_session(|session| session.withdraw(early));
     pair.disconnect();
     pair.with_session(|session| session.withdraw(late));

@@ -36,6 +36,7 @@ pub(super) struct ItemRecord {
     pub(super) outcome: Option<Result<Put, Error>>,
     /// How many sessions the process had had when it put the item.
     pub(super) session_count: usize,
+    /// The paths of its entries. There are several only if it was put more than once.
     pub(super) paths: BTreeSet<Arc<str>>,
     /// How often it was put. Putting it back does not count.
     pub(super) times_put: usize,
@@ -61,6 +62,7 @@ impl Entry {
         self.path == read.path && self.czxid >= read.czxid
     }
 
+    /// Returns whether a later entry has been created at the same path.
     fn was_put_back(&self, oracle: &Oracle) -> bool {
         let later_states = oracle.states(&self.path, self.czxid, oracle.last());
         later_states.into_iter().flatten().any(|state| state.czxid > self.czxid)
@@ -93,7 +95,7 @@ pub(super) struct History {
     pub(super) maybe_taken: BTreeSet<Entry>,
     /// Entries that a process tried to delete directly, without the queue's API.
     pub(super) operator_deletes: BTreeSet<String>,
-
+    /// The sessions that cancelled takes may have used.
     pub(super) cancelled_takes: BTreeSet<(SessionId, CancelledTake)>,
     pub(super) killed: BTreeSet<u32>,
 }
@@ -112,6 +114,7 @@ impl History {
         if !is_entry {
             return Ok(());
         }
+        // A `Deed` is a committed transaction: its session, and the paths that it changed.
         let Some(transaction) = oracle.deed(change.zxid) else { return Ok(()) };
         let zxid_before = Zxid(change.zxid.0 - 1);
         match change.kind {
@@ -122,7 +125,8 @@ impl History {
                 Ok(())
             }
             WatchedEventKind::NodeCreated => {
-                // Putting an item back deletes its receipt in the same transaction.
+                // Putting an item back deletes the take's receipt in the same transaction. So look
+                // for a receipt that the transaction changed, and that existed before it.
                 let mut receipts = transaction.paths.iter().filter(|path| path.contains("-receipts/"));
                 let is_put_back = receipts.any(|receipt| oracle.node_at(receipt, zxid_before).is_some());
                 self.check_new_entry(change, is_put_back, oracle)
@@ -200,9 +204,12 @@ impl History {
     /// Returns whether a kill or a cancelled take excuses the loss of an item in `session`.
     fn may_lose_items(&self, clients: &Clients, session: SessionId, oracle: &Oracle) -> bool {
         let sessions_by_process = clients.sessions.borrow();
+        // A session has at most one owner. `all` is also true if none was recorded, so losses in
+        // such a session are allowed too.
         let mut owners = sessions_by_process.iter().filter(|(_, sessions)| sessions.contains(&session));
         let was_owner_killed = owners.all(|(process, _)| self.killed.contains(process));
         let has_cancelled = |take: CancelledTake| self.cancelled_takes.contains(&(session, take));
+        // Putting an item back needs the receipt, which does not outlive its session.
         let could_not_put_back = has_cancelled(CancelledTake::PutsItemBack) && !oracle.is_alive(session);
         was_owner_killed || has_cancelled(CancelledTake::MayLoseItem) || could_not_put_back
     }
@@ -237,11 +244,12 @@ impl Worker<PlainScript> {
         let is_due = queue != DELAY || record.rank <= to_millis(self.now());
         self.ensure(is_due, "due", || format!("{} is taken before its time, {}", item.path(), record.rank));
 
-        let was_put_back = |oracle: &Oracle| {
+        // An earlier node at the item's path shows that the taken entry had been put back.
+        let has_predecessor = |oracle: &Oracle| {
             let Some(first_path) = record.paths.first() else { return false };
             oracle.states(first_path, Zxid(0), item.id()).into_iter().flatten().any(|state| state.czxid < item.id())
         };
-        self.count_if(self.oracle(was_put_back), "put back");
+        self.count_if(self.oracle(has_predecessor), "put back");
     }
 
     /// Checks that the take of `item` skipped no more urgent item that the same client had put, and
@@ -252,8 +260,10 @@ impl Worker<PlainScript> {
         if self.session_count() != start.session_count {
             return;
         }
+        // Kazoo's layout names its entries `entry-<priority>-<number>`.
         let is_kazoo = item.path().contains("/entry-");
         for (data, record) in &self.shared.history.borrow().items {
+            // Consider only puts that are known to have created exactly one entry in this session.
             let is_own_certain_put = record.process == self.number()
                 && record.queue == PRIORITY
                 && matches!(record.outcome, Some(Ok(Put::Done)))
@@ -303,7 +313,9 @@ impl FifoOrder {
         let path = item.path();
         let sequence: i64 = path[path.len() - SEQUENCE_DIGITS..].parse().unwrap_or(-1);
         if let Some(last) = self.last_taken {
-            // An item that was put back keeps its sequence number, but gets a new `czxid`.
+            // A lower sequence number alone is no violation. A cancelled take may remove item 1,
+            // and put it back after this consumer has taken item 2. Item 1 then keeps its number,
+            // but has a newer `czxid` (`item.id()`). Fail only if it is older by both measures.
             if sequence < last.sequence && item.id() < last.czxid {
                 process.fail("order", format!("{path} comes behind number {}, which was put later", last.sequence));
             }
