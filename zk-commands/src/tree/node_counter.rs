@@ -122,12 +122,13 @@ impl NodeCounter {
         self.steps_to(goal) > 0
     }
 
-    /// Returns whether the counter may need steps or a message.
+    /// Returns whether the counter may need steps, or a message about an ignored name.
     pub(super) fn is_relevant(&self) -> bool {
         self.has_timestamp_or_hash || Goal::BY_PRIORITY.into_iter().any(|goal| self.value_of(goal) > 0)
     }
 
     /// Returns whether a sequential create could get the number of an existing child.
+    /// `Required` does not matter here: what it adds are the numbers of deleted children.
     pub(super) fn may_collide(&self) -> bool {
         self.misses(Goal::AboveSequential)
             || self.misses(Goal::AboveCheapGuesses)
@@ -137,7 +138,8 @@ impl NodeCounter {
     /// Returns whether the import deliberately disregards the number of some child. Either the name
     /// looks like a timestamp or a hash, or the budget does not cover an optional goal.
     pub(super) fn ignores_a_name(&self) -> bool {
-        // Only goals above `Required` are optional. Missing a lower one is reported as a failure.
+        // A goal is optional only if its value exceeds that of `Required`. Otherwise, missing it
+        // also misses `Required`, which is reported as a failure.
         let misses_optional = |goal| self.value_of(goal) > self.value_of(Goal::Required) && self.misses(goal);
         self.has_timestamp_or_hash || Goal::BY_PRIORITY.into_iter().any(misses_optional)
     }

@@ -5,7 +5,7 @@
 //! session ends. So after each reconnect, a background task deletes the session's nodes that a
 //! recipe has created and that are not in use. There are two kinds of nodes:
 //!
-//! * A *tagged name* has a GUID that ends with a keyed hash of the parent's path, so the name alone
+//! * A *tagged name* has a GUID that ends with a *tag*, a keyed hash of the parent's path, which
 //!   shows that a recipe has created the node. It is in use while it has an [`Ownership`].
 //! * For other nodes, the ledger records where ([`Place`]) and at which zxids recipes have created
 //!   them. Such a node is in use while it has a [`NodeReservation`].
@@ -23,7 +23,8 @@ use super::{
 };
 use crate::{SessionId, Zxid, hash::HashKey};
 
-/// How many places the ledger remembers. It forgets the one that was used longest ago.
+/// How many places the ledger remembers. It forgets the one that was used longest ago, and then no
+/// longer finds orphans there.
 const MAX_PLACES: usize = 1024;
 
 /// The search for orphans lists the children of up to this many parents; a semaphore uses two. If
@@ -65,7 +66,7 @@ pub(crate) enum Place {
 
 #[derive(Default)]
 pub(crate) struct NodeLedger {
-    /// The secret key of the hash in tagged names.
+    /// The secret key of the tags. It is generated for the first tagged name.
     pub(crate) tag_key: Option<HashKey>,
     /// The tagged names that have an [`Ownership`], cut off after the tag.
     pub(crate) owned_names: BTreeSet<String>,
@@ -74,7 +75,8 @@ pub(crate) struct NodeLedger {
     pub(crate) places: BTreeMap<Place, RangeInclusive<Zxid>>,
     /// The task to start after each reconnect, once a recipe has used the session.
     pub(crate) orphan_search: Option<fn(Background) -> BoxedTask>,
-    /// The server does not support `getEphemerals`.
+    /// A search has needed `getEphemerals`, and the server does not support it. Such a server
+    /// closes the connection on that request, so this session makes no further search.
     pub(crate) lacks_get_ephemerals: bool,
 }
 
@@ -87,8 +89,8 @@ impl fmt::Debug for NodeLedger {
 impl NodeLedger {
     /// Records a place, or widens its range of zxids to include `created`.
     pub(crate) fn add_place(&mut self, place: Place, created: RangeInclusive<Zxid>) {
-        // A `Place::Node` is recorded when its node is released. The other kinds are recorded while
-        // their nodes are in use, so `released` changes only later, when the owner is dropped.
+        // Recipes record a `Place::Node` when they release its node. They record the other kinds
+        // earlier, and dropping the `Ownership` or `NodeReservation` then updates `released`.
         if matches!(place, Place::Node(_)) {
             self.released = Released::Anywhere;
         }
@@ -108,6 +110,7 @@ impl NodeLedger {
         }
     }
 
+    /// Keeps `owned_names`, because each `Ownership` removes its own entry.
     pub(super) fn end_session(&mut self) {
         self.places.clear();
         self.orphan_search = None;
@@ -154,7 +157,7 @@ impl Drop for Ownership {
 }
 
 impl Client {
-    /// Passes the ledger to `work`, which must not call the client.
+    /// Passes the ledger to `work`, which must not call the client: its mutex is held.
     pub(crate) fn with_ledger<T>(&self, work: impl FnOnce(&mut NodeLedger) -> T) -> T {
         work(self.session_ref.shared.lock().recipes.ledger.get_or_insert_default())
     }

@@ -1,19 +1,20 @@
 //! Tells the background task of a lock guard when, and why, to presume the lock lost.
 //!
 //! A client that is cut off cannot hear that its session has expired. It only knows when a reply
-//! last confirmed the session. Shortly before a timeout has passed since then, the session
+//! last confirmed the session. By default, three quarters of a timeout after that, the session
 //! *lapses*: its locks and leaderships are presumed lost. With a 10 s timeout, a session that was
 //! confirmed at 100 s lapses at 107.5 s, and a server could expire it from 110 s on.
 //!
 //! The task may run only after the client has reconnected, when the session looks healthy again.
-//! So [`validity`](super::validity) records each lapse that it sees, for the task to look up.
+//! So [`validity`](super::validity) records the time of the confirmation that has lapsed (100 s),
+//! for the task to look up. A guard is not affected by lapses from before it was held, so the task
+//! passes `ignore_lapses_before`: the session's latest confirmation when its guard became held.
 
 use super::{Client, Sleep, state::timers::When};
 use crate::{Instant, session::Lapse};
 
 impl Client {
-    /// Returns whether, at the driver's last run, the session was confirmed too long ago for a
-    /// guard to rely on it.
+    /// Returns whether the latest confirmation had lapsed at the driver's last run.
     pub(crate) fn is_confirmation_too_old(&self) -> bool {
         let state = self.session_ref.shared.lock();
         state.session.is_confirmation_too_old(state.now())
@@ -35,8 +36,8 @@ impl Client {
         self.session_ref.shared.lock().recipes.lapses.cause
     }
 
-    /// Sets [`last_lapse`](Self::last_lapse) from the session's present state, unless a lapse that
-    /// concerns the guard is already recorded, with its cause.
+    /// Sets [`last_lapse`](Self::last_lapse) when a guard is presumed lost. If `validity` has
+    /// recorded the lapse, its cause stays, because the session may have recovered since.
     pub(crate) fn record_lapse_cause(&self, ignore_lapses_before: Instant) {
         let mut state = self.session_ref.shared.lock();
         if state.recipes.lapses.lapsed_confirmation_since(ignore_lapses_before).is_none() {
@@ -47,9 +48,11 @@ impl Client {
     /// Returns when a server could expire the session of a guard that is presumed lost.
     pub(crate) fn earliest_expiry(&self, ignore_lapses_before: Instant) -> Instant {
         let state = self.session_ref.shared.lock();
+        // Count from the confirmation that lapsed, even if a newer one has arrived since.
         let confirmed_before_lapse = state.recipes.lapses.lapsed_confirmation_since(ignore_lapses_before);
         match confirmed_before_lapse.or(state.session.last_confirmed()) {
             Some(confirmed) => confirmed + state.session.timeout(),
+            // Without any confirmation, the session could expire at any time.
             None => state.now(),
         }
     }

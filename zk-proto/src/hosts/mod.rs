@@ -43,8 +43,8 @@ pub struct Server {
     /// A random number of the client, which spreads clients over the addresses of a name. Ignored
     /// by equality.
     spread: u32,
-    /// Whether this dial is for a new session. It must then not use old addresses of the name:
-    /// even the wrong ensemble would grant the session. Ignored by equality.
+    /// Whether this dial is for a new session. It must then not use cached addresses: they may now
+    /// belong to another ensemble, which would grant the session. Ignored by equality.
     pub(crate) starts_session: bool,
 }
 

@@ -56,7 +56,7 @@ struct Table {
 /// these, the session's id of the watch is all that is kept.
 #[derive(Debug)]
 enum Slot {
-    /// No event, and no waiting task. The id is `None` once the session has forgotten the watch.
+    /// A one-shot watch with no event, and no waiting task.
     Idle(Option<WatchId>),
     /// As `Idle`, but the session has ended.
     SessionEnded(End),
@@ -75,8 +75,7 @@ struct ActiveWatcher {
     is_end_reported: bool,
 }
 
-/// Unread events. `None` for a one-shot watch that has not fired; boxed, so that this common case
-/// stays small.
+/// Unread events. `None` for a one-shot watch that has none; boxed to keep that case small.
 #[derive(Debug)]
 pub(crate) struct EventBuffer(Option<Box<BufferedEvents>>);
 
@@ -141,7 +140,8 @@ impl Watchers {
         self.table.as_ref().map_or(0, |table| table.slots.len())
     }
 
-    /// Returns the key that the next watcher will get.
+    /// Returns the key that the next watcher will get. The session needs it as the watch's tag,
+    /// before it returns the id for `insert`.
     pub(crate) fn next_key(&mut self) -> Key {
         self.table.get_or_insert_default().slots.next_key()
     }
@@ -228,7 +228,7 @@ impl Watchers {
         }
     }
 
-    /// Implements `Watcher::next`.
+    /// Implements `Watcher::next`. Unlike `changed`, it reports an end at most once.
     pub(crate) fn next(&mut self, key: Key) -> Readiness<'_, Option<Result<WatchedEvent, WatchEnd>>> {
         let active = self.activate(key).expect("a watcher keeps its slot");
         if let Some(event) = active.events.pop() {

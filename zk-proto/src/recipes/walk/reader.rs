@@ -21,13 +21,14 @@ use crate::{
     request::{Children, GetChildren, GetData, NodeData, Request},
 };
 
-/// If the program declares nodes to be at most this large (`small_nodes`), the walk gets a `Stat`
-/// from a batched `getData`. An unbatched read costs a server about as much as these bytes.
+/// `getData` is the only read with a `Stat` that can be batched. If the program declares nodes to
+/// be at most this large (`small_nodes`), the walk uses it even if it wants only the `Stat`.
+/// Sending this much unwanted data costs a server about as much as one unbatched read.
 const MAX_BYTES_READ_FOR_STAT: usize = 4 << 10;
 
-/// The attempts for a read that fails with `Error::Lost`. The client resends reads by itself, so
-/// that error means that the reply itself breaks the connection.
-const MAX_ATTEMPTS: u8 = 3;
+/// A node is given up when its reads have failed this often in total with `Error::Lost`. The client
+/// resends reads by itself, so that error means that the reply breaks the connection.
+const MAX_LOST_REPLIES: u8 = 3;
 
 /// Each data reply shrinks `node_size_estimate` by one part in this many, so that the walk
 /// gradually forgets a large node.
@@ -187,6 +188,7 @@ impl Reader {
         node
     }
 
+    /// Cancels all reads when the walk ends. `nodes` is not used again, and needs no reset.
     pub(super) fn clear(&mut self) {
         self.share.release();
         self.in_flight.clear();
@@ -208,7 +210,7 @@ impl Reader {
             }
         };
         // Even if the caller wants no data, a read is needed for the `Stat`, to find children, or
-        // to check that the first node exists.
+        // to check that the walk's root exists.
         let needs_read = self.parts.stat || depth < self.max_depth || depth == 0;
         if self.parts.data || (needs_read && self.stat_via_get_data) {
             self.start_read(key, Read::Data);
@@ -221,6 +223,7 @@ impl Reader {
         key
     }
 
+    /// Must follow each run of `request_node` calls.
     pub(super) fn request_acls(&mut self) {
         for key in core::mem::take(&mut self.acls_to_request) {
             self.start_read(key, Read::Acl);
@@ -313,7 +316,8 @@ impl Reader {
     fn should_resend(&self, key: NodeKey, error: &Error) -> bool {
         match error {
             Error::Full | Error::Server(ErrorCode::ThrottledOp) => true,
-            Error::Lost => self.nodes[key].lost_replies < MAX_ATTEMPTS,
+            Error::Lost => self.nodes[key].lost_replies < MAX_LOST_REPLIES,
+            // The client replaces an expired session, and the new one takes the read.
             error => ErrorClass::of(error) == ErrorClass::SessionOver,
         }
     }
@@ -376,6 +380,7 @@ fn data_len(node: &NodeData) -> usize {
 
 fn affects_only_one_node(error: &Error) -> bool {
     match error {
+        // `NoNode` gets here only for the root, without which the walk fails.
         Error::Server(code) => !matches!(code, ErrorCode::NoNode | ErrorCode::SessionExpired | ErrorCode::SessionMoved),
         Error::ReplyTooLarge { .. } | Error::Malformed(_) | Error::Lost | Error::LostRepeatedly { .. } => true,
         _ => false,

@@ -1,7 +1,8 @@
 //! Tests how the client infers the cause of an outage from its failed attempts to reconnect.
 //!
-//! The servers are "a", "b" and "c". All times are in seconds. In each test, the client last heard
-//! from "a" at 10 s, with a session timeout of 6 s, and has then lost the connection.
+//! The servers are "a", "b" and "c". All times are in seconds. The client last heard from its
+//! server (by default "a") at 10 s, with a session timeout of 6 s, and has then lost the
+//! connection.
 
 use alloc::vec::Vec;
 
@@ -39,6 +40,7 @@ fn quick_failures(server: &str, stage: Stage, times: u32) -> FactKind {
     FactKind::DialsFailed { server, stage: Some(stage), reason, took, total_time: took * times, times }
 }
 
+/// "b" has closed connections during the handshake, as a server without a leader does.
 fn closed_handshakes(times: u32, last: Instant) -> Fact {
     Fact { at: last, kind: quick_failures("b", Stage::Handshake, times) }
 }
@@ -55,7 +57,7 @@ fn no_leader(at: Instant) -> Fact {
     Fact { at, kind: FactKind::Probed { server: Server::new("b", 1), status: ServerStatus::NoLeader } }
 }
 
-/// Diagnoses an outage in which the session has not ended.
+/// Diagnoses an outage that has lasted from `lost.at` to `until`. The session has not ended.
 fn diagnose_until(facts: &[Fact], lost: &LostLink, until: Instant) -> Verdict {
     diagnosis::diagnose(facts, lost, None, until)
 }
@@ -70,6 +72,8 @@ fn acknowledged_bytes_tell_a_silent_server_from_one_that_is_out_of_reach() {
     let server = Server::new("a", 1);
     let silent = SECOND * 4;
 
+    // TCP acknowledgements prove that the host is reachable, and unanswered retransmissions that it
+    // is not. 12 and 4 are arbitrary.
     assert_eq!(verdict(0, 0), Verdict::certain(LossCause::ServerSilent { server: server.clone(), silent }));
     assert_eq!(verdict(12, 4), Verdict::certain(LossCause::ServerUnreachable { server: server.clone(), silent }));
     assert_eq!(
@@ -85,6 +89,7 @@ fn one_closed_handshake_makes_server_closed_uncertain() {
 
     let verdict = diagnose_until(&[closed_handshakes(1, at(11))], &lost, at(12));
 
+    // The fault that closed the connection may have closed this handshake too.
     assert_eq!(verdict, Verdict::likely(LossCause::ServerClosed { server: Server::new("a", 1) }));
 }
 
@@ -97,14 +102,17 @@ fn servers_are_down_only_if_each_of_them_refuses() {
     };
 
     assert_eq!(cause(&["b", "c", "a"], 20), "servers-down");
+    // Two of three are a majority, but count as a lost quorum only if the outage lasts a third of
+    // the timeout. After an immediate reconnect, "c" must have been serving.
     assert_eq!(cause(&["b", "a"], 20), "no-quorum");
     assert_eq!(cause(&["b", "a"], 11), "server-closed", "the third one serves");
 }
 
 #[test]
-fn an_election_after_a_longer_silence_is_not_the_cause() {
+fn the_longer_of_a_silence_and_an_election_is_the_cause() {
     let silent = lost(Silence, at(14));
 
+    // The silence takes 4 s. The election then takes 2 s in the first case, and 6 s in the second.
     let Verdict { cause, .. } = diagnose_until(&[closed_handshakes(5, at(16))], &silent, at(16));
     assert!(matches!(cause, LossCause::ServerSilent { .. }), "{cause}");
 
@@ -113,9 +121,10 @@ fn an_election_after_a_longer_silence_is_not_the_cause() {
 }
 
 #[test]
-fn a_server_that_refuses_in_two_ways_counts_once() {
+fn a_server_that_refuses_twice_counts_once() {
     let facts = ["b", "a", "b"].map(refused);
 
+    // Three refusals, but from two servers: a majority is down, not all.
     assert_eq!(diagnose_until(&facts, &lost(Hangup, at(11)), at(20)).cause.name(), "no-quorum");
 }
 
@@ -125,6 +134,7 @@ fn a_short_stall_does_not_explain_a_long_outage() {
     let facts = [refused("a"), refused("b"), refused("c"), late];
     let cause = |until| diagnose_until(&facts, &lost(Hangup, at(11)), at(until)).cause;
 
+    // The event loop's stall is the cause if it is the largest part of the time since 10 s.
     assert_eq!(cause(13), LossCause::ProgramStalled { late: SECOND * 2 });
     assert_eq!(cause(30), LossCause::ServersDown);
 }
@@ -137,6 +147,7 @@ fn a_server_that_closes_connections_proves_nothing_about_the_others() {
         diagnose_until(&facts, &lost, at(12)).cause.name()
     };
 
+    // Only the lost server has failed. That describes the ensemble only if it has no other server.
     assert_eq!([cause(3), cause(1)], ["server-closed", "handshakes-closed"]);
 }
 
@@ -151,7 +162,7 @@ fn an_election_is_too_long_from_three_quarters_of_the_timeout() {
 }
 
 #[test]
-fn an_attempt_that_fails_at_once_is_a_refusal_unless_there_is_no_route() {
+fn an_attempt_that_fails_at_once_is_classified_by_its_error_text() {
     for (text, expected) in [
         ("Connection refused (os error 111)", Obstacle::Refused),
         ("Network is unreachable (os error 101)", Obstacle::Unreachable),
@@ -172,6 +183,7 @@ fn one_silent_server_does_not_prove_that_the_network_is_lost() {
     let kind = timed_out("a", None, SECOND * 2);
     let lost = LostLink { server_count: 1, ..lost(Silence, at(14)) };
 
+    // Only likely, because the host of the only server may be down instead.
     assert_eq!(diagnose_until(&[Fact { at: at(16), kind }], &lost, at(16)), Verdict::likely(LossCause::NetworkLost));
 }
 
@@ -196,13 +208,14 @@ fn lost_packets_prove_that_the_network_is_lost_unless_servers_were_slow_too() {
 
 #[test]
 fn an_error_is_the_cause_if_it_is_more_frequent_than_closed_connections() {
+    // After a reconnect, the error would count only if dials had failed at all three servers.
     let lost = LostLink { is_outage_over: false, ..lost(Hangup, at(11)) };
     let cause = |times| {
         let kind = quick_failures("c", Stage::Lookup, times);
         diagnose_until(&[closed_handshakes(2, at(12)), Fact { at: at(12), kind }], &lost, at(12)).cause.name()
     };
 
-    // The error needs a lead of more than one over the two closed connections.
+    // Servers are dialled in turn, so a lead of one (3 to 2) may only reflect their order.
     assert_eq!([cause(3), cause(4)], ["handshakes-closed", "lookup-failed"]);
 }
 
@@ -214,5 +227,6 @@ fn a_server_that_says_it_serves_and_then_closes_connections_is_not_electing() {
         diagnose_until(&[Fact { at: at(13), kind }, closed_handshakes(5, at(last_closed))], &lost, at(14)).cause.name()
     };
 
+    // "b" says at 13 s that it serves. Closes until then fit an election, but a later one does not.
     assert_eq!([cause(13), cause(14)], ["no-quorum", "handshakes-closed"]);
 }

@@ -48,6 +48,7 @@ impl<W: Clone> Registry<W> {
     fn next_removal(&self, path: PathKey) -> Option<Removal> {
         let record = self.paths.get(path);
         let used = self.used_lists(path);
+        // A watch whose removal was throttled has left `on_server`, but may still be set.
         let mut unused = record.on_server.union(record.removal_throttled);
         unused.remove_all(used);
         if unused.is_empty() {
@@ -68,12 +69,14 @@ impl<W: Clone> Registry<W> {
         if self.server_keeps_all_modes || !all_lists.overlaps(PERSISTENT_LISTS) {
             return true;
         }
-        // Before 3.9, removing a watch by type removes the persistent watches too. The exception is
-        // a child watch beside a recursive one, which the server keeps among its data watches.
+        // Before 3.9, a server keeps one watch mode per path, so removing by type removes the
+        // persistent watches too. But it stores a recursive watch among its data watches, so that
+        // one survives the removal of a child watch.
         list == List::Child && !all_lists.contains(List::Persistent)
     }
 
     fn used_lists(&self, path: PathKey) -> ListSet {
+        // A child tracker is a child watch that the session has set for itself.
         let mut used = if self.child_trackers.contains_key(&path) { ListSet::of(List::Child) } else { ListSet::EMPTY };
         for watch in self.distinct_watches(path) {
             used.insert(List::of(watch.kind));
@@ -84,12 +87,15 @@ impl<W: Clone> Registry<W> {
         used
     }
 
-    /// A *carried* watch gets its events through a persistent or recursive watch of its path.
-    /// Returns the lists that must stay for its sake.
+    /// Returns the lists that must stay for a *carried* watch. It gets its events through a
+    /// persistent or recursive watch of its path, which a watch of its own could replace
+    /// (ZOOKEEPER-4466).
     fn carrier_lists(&self, watch: &Watch<W>) -> ListSet {
         match watch.kind {
+            // The server has kept this watch beside the recursive one, so it needs no carrier.
             WatchKind::Persistent if self.server_kept_persistent(watch.path) => ListSet::EMPTY,
             WatchKind::Persistent => ListSet::of(List::Recursive),
+            // A recursive watch gets no child events. Data events reach both kinds.
             WatchKind::Child => ListSet::of(List::Persistent),
             _ => PERSISTENT_LISTS,
         }
@@ -116,7 +122,8 @@ impl<W: Clone> Registry<W> {
 pub(in crate::session) struct ThrottledRemovals {
     /// When to retry the next removal. A busy server gets one per `THROTTLE_BACKOFF`.
     pub(in crate::session) due: Instant,
-    /// The watches to remove from each path. Has at most `Limits::watches` paths.
+    /// The watches to remove from each path. Has at most `Limits::watches` paths. Any further
+    /// unused watches stay on the server, at worst until the link ends.
     by_path: BTreeMap<Arc<str>, ListSet>,
 }
 
@@ -130,6 +137,7 @@ impl<T, W: Clone> Session<T, W> {
 
     #[inline(never)]
     fn submit_removal(&mut self, Removal { path, watcher_type, lists }: Removal) {
+        // A server drops all watches of a lost link by itself.
         let Phase::Ready(ready) = &self.phase else { return };
         // `unsupported` is incomplete while the session still asks for the server's features. That
         // does no harm, because no watch is set before the answer.

@@ -1,8 +1,9 @@
 //! Each [kind of recipe](Recipe) notices a change even if the server sends no watch event for it,
 //! because the client may not read the node. See [`crate::withheld`].
 //!
-//! The recipe runs on `env.client`. Another client, `owner`, makes the change while ACLs hide all
-//! nodes.
+//! The recipe runs on `env.client`, and keeps its nodes at and below `/a`. Another client, `owner`,
+//! makes the change while ACLs hide all nodes. `assert_notices` starts a future, makes such a
+//! change, and asserts that the future still completes.
 
 use super::{
     PrintOnPanic,
@@ -18,12 +19,14 @@ pub(super) fn check(recipe: &Recipe) {
     match recipe {
         Recipe::Exclusive(recipe) => run_on_3_8_and_3_9(async |env| notices_release_and_loss(env, recipe).await),
         Recipe::Watching(recipe) => {
+            // The view starts without `/a`, with an empty `/a`, and with an earlier value.
             for (existing_path, initial_text) in [("/", None), ("/a", None), ("/a", Some("old"))] {
                 run_on_3_8_and_3_9(async |env| notices_write(env, recipe, existing_path, initial_text).await);
             }
         }
         Recipe::KeptNode(start) => run_on_3_8_and_3_9(async |env| recreates_deleted_node(env, *start).await),
         Recipe::Waiting(recipe) => run_on_3_8_and_3_9(async |env| notices_unblocking(env, recipe).await),
+        // These only make calls, and wait for no change.
         Recipe::OneShot(_) | Recipe::CountedWrite(_) => {}
     }
 }
@@ -75,5 +78,5 @@ async fn notices_write(env: &TestEnv, recipe: &Watching, existing: &str, text: O
 
     assert_eq!((view.state)(), ViewState::Fresh(text.map(String::from)), "the events were withheld");
     env.sleep_ms(MAX_DETECTION_MS).await;
-    assert_eq!((view.state)(), ViewState::text("new"));
+    assert_eq!((view.state)(), ViewState::Fresh(Some("new".into())));
 }

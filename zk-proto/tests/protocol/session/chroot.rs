@@ -2,7 +2,7 @@
 //!
 //! Through a [`Pair`], each test plays both the application and the server of a session. Each
 //! request is tagged with a character, and `take_events` reports its result as `<tag>: <result>`. A
-//! watch is tagged with a string, which prefixes its events.
+//! watch is tagged with a string, which prefixes its events. The events' zxid, 7, is arbitrary.
 
 use zk_proto::request::{Create, GetConfig};
 
@@ -58,6 +58,7 @@ fn several_chroots_share_a_session_and_one_watch_of_the_server() {
     pair.take_events();
 
     pair.with_session(|session| session.unwatch(watch));
+    // No `removeWatches` is sent, because three watchers still need the server's watch.
     assert_eq!(pair.take_ops(), [], "others are left on the same node");
     pair.deliver(&event_frame(EventType::NodeDataChanged, "/app/x/y", 7));
 
@@ -76,7 +77,8 @@ fn replay_uses_server_paths_and_resync_events_use_client_paths() {
     let paths = pair.take_request().watch_paths();
     assert_eq!(paths.persistent, ["/app"]);
     assert_eq!(paths.recursive, ["/other/x"]);
-    // The first two events report the disconnect and the reconnect.
+    // The first two events report the disconnect and the reconnect. A server does not replay what a
+    // persistent watch has missed, so `Resync` tells each watcher to read its nodes again.
     assert_eq!(pair.take_events()[2..], ["app: Resync /", "x: Resync /x"]);
 }
 
@@ -88,7 +90,7 @@ fn a_path_with_invalid_utf_8_is_decoded_lossily() {
     for tail in [&b"\xED\xA0\xBD\xED\xB8\x80"[..], b"\xFF\xFE", b"\xE2\x82"] {
         let path = [b"/app/", tail].concat();
         // The event type `NodeCreated`, the state `SyncConnected`, and the path, to which `frame`
-        // adds a length prefix. The zxid 7 is arbitrary.
+        // adds a length prefix.
         let body = [&[0, 0, 0, 1, 0, 0, 0, 3][..], &frame(&path)].concat();
         pair.deliver(&reply(EVENT_XID, 7, ErrorCode::Ok, &body));
     }

@@ -41,7 +41,8 @@ use server_stall::ServerStall;
 const RECOVERY_LIMIT: Duration = Duration::from_secs(60);
 /// How long it may take to close a session without faults. No session expires that soon.
 const CLOSE_LIMIT: Duration = Duration::from_secs(3);
-/// How long sessions may exist after their clients have ended.
+/// How long sessions may exist after their clients have ended. It is well above the longest session
+/// timeout that a process draws, 12 s.
 const LEFTOVER_SESSION_LIMIT: Duration = Duration::from_secs(40);
 
 /// The whole state of one run.
@@ -80,7 +81,9 @@ impl Simulation {
         let is_load_test = workload.is_load_test();
         let config = Config { faults: if is_load_test { Faults::NONE } else { config.faults }, ..config.clone() };
         let mut rng = Rng::new(seed);
+        // Server ids must fit in a byte.
         let servers = rng.between(*config.servers.start(), *config.servers.end()).clamp(1, 200);
+        // For such a server, the first of its name's addresses does not answer.
         let has_dead_address = |rng: &mut Rng| rng.once_in(4) && config.faults.contains(Fault::DeadAddress);
         let conditions = NetworkConditions::new((0..servers).map(|_| has_dead_address(&mut rng)).collect());
         let mut options = draw_ensemble(servers, &mut rng);
@@ -94,6 +97,7 @@ impl Simulation {
         net.checker.oracle = initial_oracle(&ensemble, events_have_zxid);
 
         let clients = rng.between(*config.clients.start(), *config.clients.end());
+        // `trouble` is the length of the phase in which faults are injected.
         let faults_end_at = Instant::ORIGIN + config.trouble;
         schedule_first_events(&mut net, clients, faults_end_at, &mut rng);
         let mut refusals = RefusalInjector::new(seed);
@@ -188,9 +192,10 @@ impl Simulation {
     /// Advances the time by up to a second, until all clients are idle. This lets their periodic
     /// background requests finish. A request that hangs is still there afterwards.
     fn run_until_idle(&mut self) -> Result<(), Violation> {
+        let check_interval = Duration::from_millis(5);
         let limit = self.now() + Duration::from_secs(1);
         while self.check_all_idle().is_err() && self.now() < limit {
-            self.run_until(self.now() + Duration::from_millis(5))?;
+            self.run_until(self.now() + check_interval)?;
         }
         Ok(())
     }
@@ -238,6 +243,7 @@ impl Simulation {
             SimEvent::FaultStep(step) => self.apply_fault_step(step),
             SimEvent::StartProcess => self.start_process(),
             SimEvent::CheckSilence => {
+                // A periodic check that no client stays connected to a silent server.
                 self.net.borrow_mut().check_silence();
                 self.check_all_reconnected();
             }
@@ -274,6 +280,7 @@ fn schedule_first_events(net: &mut Net, clients: usize, faults_end_at: Instant, 
 /// clients must handle too.
 fn draw_capacity(is_load_test: bool, seed: u64) -> Option<Capacity> {
     // A separate generator, so that these draws do not affect the others of the run.
+    // Forking gives it other numbers than the main generator, which has the same seed.
     let rng = &mut Rng::new(seed).fork().fork();
     if is_load_test {
         Some(Capacity::slow(rng))

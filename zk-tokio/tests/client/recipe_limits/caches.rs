@@ -19,13 +19,17 @@ async fn a_cache_is_complete_when_synced_although_the_send_queue_was_full() {
     limits.in_flight_requests = 4;
     let client = cluster.connect_with(zk_tokio::builder("cluster").unwrap().limits(limits)).await.unwrap();
     operator.multi().create("/members", b"").create("/members/a", b"").await.unwrap();
-    cluster.delay_replies(SECOND / 10);
+    let round_trip = SECOND / 10;
+    cluster.delay_replies(round_trip);
+    // Far more calls than the 8 + 4 that fit. An awaited call waits for room in the queue.
     let mut load = tokio::task::JoinSet::new();
     for _ in 0..100 {
         let client = client.clone();
         load.spawn(async move { client.exists("/").await });
     }
-    sleep(SECOND / 20).await;
+    // Let the tasks fill the queue, but continue before the first reply.
+    sleep(round_trip / 2).await;
+    // `send` cannot wait for room, so it shows that the queue is full.
     assert_eq!(client.exists("/").send().await, Err(Error::Full));
 
     let view = ChildrenCache::new(&client, "/members").unwrap().synced().await.unwrap();
@@ -33,6 +37,8 @@ async fn a_cache_is_complete_when_synced_although_the_send_queue_was_full() {
     assert_eq!(view.len(), 1);
 }
 
+/// Changes arrive faster than replies, so the cache always has reads in flight. `synced` must wait
+/// only for the initial tree, or it would never return.
 #[tokio::test(start_paused = true)]
 async fn a_cache_gets_synced_while_nodes_with_children_are_added() {
     let (cluster, client, operator) = cluster_and_two_clients().await;
@@ -41,11 +47,15 @@ async fn a_cache_gets_synced_while_nodes_with_children_are_added() {
     let cache = TreeCache::new(&client, "/jobs").unwrap();
     let mut writes = Vec::new();
 
-    // Add a job every 10 ms for 2 s, which is 40 round trips of 50 ms.
+    // Add a job every 10 ms for 2 s, which is 40 round trips of 50 ms. The first read of this small
+    // tree needs only a few.
     for job in 0..200 {
         let path = format!("/jobs/{job}");
         let state = format!("/jobs/{job}/state");
+        // Each write also outdates a node of the initial tree. Its future is kept but not awaited,
+        // because that would slow the loop to one job per round trip.
         writes.push(operator.multi().create(&path, b"").create(&state, b"").set_data("/jobs/old", b"", None).send());
+        // This timeout is also the pause between two jobs.
         if let Ok(view) = timeout(SECOND / 100, cache.synced()).await {
             assert!(view.unwrap().get("/jobs/old/state").is_some());
             return;
@@ -62,9 +72,14 @@ async fn a_walk_does_not_return_one_nodes_data_with_the_acl_of_its_successor() {
     cluster.throttle_request(OpCode::GetAcl);
     let mut walk = TreeWalk::new(&client, "/node").unwrap().with_acl();
     let replace = async {
+        // In virtual time, this ends after the first replies and before the walk's back-off.
         sleep(Duration::from_millis(1)).await;
         operator.multi().delete("/node", None).create("/node", b"public").await.unwrap();
     };
 
-    assert!(matches!(tokio::join!(walk.next(), replace).0, Some(Err(Error::Server(ErrorCode::NoNode)))));
+    let (walked, ()) = tokio::join!(walk.next(), replace);
+
+    // The two replies have different `czxid`s, so the walk treats the node as deleted. It would
+    // skip a descendant, but a deleted root is an error.
+    assert!(matches!(walked, Some(Err(Error::Server(ErrorCode::NoNode)))));
 }

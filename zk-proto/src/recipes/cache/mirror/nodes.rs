@@ -28,7 +28,8 @@ pub struct CachedNode {
 #[derive(Debug)]
 pub(super) struct StoredNode {
     pub(super) node: Arc<CachedNode>,
-    /// Whether callers can see the node.
+    /// Whether callers can see the node. For example, a new node is hidden while another's removal
+    /// is delayed, so that callers see both changes at once.
     pub(super) is_visible: bool,
     pub(super) list: ChildListState,
     /// The node's `aversion` at the last read that proved the client's read permission. An `exists`
@@ -44,6 +45,7 @@ impl StoredNode {
     /// Applies a new read of the same node. Returns whether its data was set in between.
     pub(super) fn update(&mut self, node: CachedNode) -> bool {
         self.acl_version = node.stat.aversion;
+        // A `Revision` identifies one write of the data, even if restored servers reuse zxids.
         let has_changed = Revision::of(&node.stat) != Revision::of(&self.node.stat);
         if has_changed {
             self.node = Arc::new(node);

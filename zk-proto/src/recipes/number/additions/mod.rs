@@ -57,7 +57,7 @@ struct AdditionQueue {
     additions: BTreeMap<u64, Addition>,
     /// The additions with a lower id are in a write that may be applied.
     maybe_applied_below_id: u64,
-    /// Woken when the last addition leaves.
+    /// Tells the writer when the last addition leaves, so that it can stop.
     writer_waker: Option<Waker>,
 }
 
@@ -156,7 +156,7 @@ impl QueueGuard {
         let withdrawal =
             if self.id < queue.maybe_applied_below_id { Withdrawal::MaybeApplied } else { Withdrawal::NotApplied };
         let writer = if queue.additions.is_empty() { queue.writer_waker.take() } else { None };
-        // The addition's `Drop` also wakes a task, so both happen outside the mutex.
+        // Unlock before waking the writer, and before dropping `_addition` wakes its caller.
         drop(state);
         if let Some(writer) = writer {
             writer.wake();

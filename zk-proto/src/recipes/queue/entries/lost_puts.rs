@@ -26,8 +26,8 @@ use crate::{
 struct SharedList {
     /// The client's session when the list was requested.
     session: Option<SessionId>,
-    /// Changes with each disconnect. If a new mark equals this one, no connection was lost since
-    /// the list was requested, so the list is newer than every lost put.
+    /// Taken when the list was requested. If a new mark equals it, no connection was lost since
+    /// then, so the list is newer than every lost put.
     disconnect_mark: LateWriteTracker,
     /// When the last put drops this, the request is cancelled.
     children: Arc<Subscription<ListResult>>,

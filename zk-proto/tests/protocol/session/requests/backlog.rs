@@ -26,6 +26,7 @@ fn queued_requests_survive_lost_links_and_keep_their_order() {
     pair.submit(&GetData::new("/3"), '3');
     pair.start_handshake();
     pair.reconnect();
+    // This one also stays queued: the pair transmits only when the test flushes or takes requests.
     pair.submit(&GetData::new("/4"), '4');
     pair.reconnect();
 
@@ -39,6 +40,7 @@ fn queued_requests_survive_lost_links_and_keep_their_order() {
 fn requests_in_flight_fail_in_the_same_way_however_the_link_is_lost() {
     let ways: [(&str, Action); 3] = [
         ("Hangup", Pair::disconnect),
+        // The session gives up a silent link after at most two thirds of its timeout.
         ("Silence", |pair| pair.advance(Duration::from_secs(20))),
         // A reply to an auth packet (xid -4) that the session never sent.
         ("Violation(Unasked(-4))", |pair| pair.deliver(&reply(AUTH_XID, 0, ErrorCode::Ok, &[]))),
@@ -102,6 +104,7 @@ fn backlog_bytes_limits_the_queue_but_admits_one_request_of_any_size() {
     }
     assert_full(&mut pair);
     pair.flush();
+    // There is room again: `submit` would panic if the request were refused.
     pair.submit(&GetData::new("/a"), 'y');
 }
 
@@ -109,6 +112,7 @@ fn backlog_bytes_limits_the_queue_but_admits_one_request_of_any_size() {
 fn a_request_of_just_the_limit_is_sent_and_one_byte_more_is_refused() {
     // The default of `send_frame_bytes`, and of the servers' `jute.maxbuffer`.
     let limit = 1_048_575;
+    // Nothing is answered here, so flow control must not hold back the later requests.
     let mut pair = Pair::connected_with(without_adaptive_window());
     // The header, the path, the length of the data, and the version.
     let max_data_bytes = limit - 8 - (4 + 2) - 4 - 4;
@@ -147,7 +151,8 @@ fn several_auth_entries_may_fill_twice_the_limit_in_the_servers_log() {
     let cases = [
         Case { entries: 2, limit: logged_bytes_of_two_entries / 2, is_accepted: true },
         Case { entries: 2, limit: logged_bytes_of_two_entries / 2 - 1, is_accepted: false },
-        // The session checks the logged size only if there are several entries.
+        // The check is for several entries, which multiply the ids. One entry is exempt, although
+        // its estimate exceeds twice this limit.
         Case { entries: 1, limit: 100, is_accepted: true },
     ];
     for case in cases {
@@ -231,11 +236,13 @@ fn withdrawn_requests_hold_no_memory() {
         }
     });
     assert_eq!(session.backlog_len(), 2_000);
+    // A loose bound: the withdrawn requests had 200 MB in total.
     assert!(measured.bytes_current < 2 << 20, "{} bytes kept for 2,000 small requests", measured.bytes_current);
 }
 
 #[test]
 fn the_memory_of_a_burst_is_released_when_the_link_is_idle() {
+    // Without the window, the whole burst is in flight at once.
     let mut pair = Pair::connected_with(without_adaptive_window());
     let measured = measure(|| {
         for _ in 0..1_000 {
@@ -245,9 +252,11 @@ fn the_memory_of_a_burst_is_released_when_the_link_is_idle() {
             pair.answer(&request, &[]);
         }
         assert_eq!(pair.take_raw_events().len(), 1_000);
+        // Stay idle until a heartbeat is due.
         pair.advance(Duration::from_secs(10));
         assert_eq!(pair.take_ops(), [OpCode::Ping]);
     });
+    // The bound is 40 bytes for each request, less than a queue that kept its capacity would hold.
     assert!(measured.bytes_current < 40_000, "{} bytes kept of {}", measured.bytes_current, measured.bytes_max);
 }
 

@@ -1,4 +1,4 @@
-//! Servers that lag, crash, or are cut off.
+//! Servers that lag, crash, or are cut off, and the writes that followers forward to the leader.
 //!
 //! The ensemble has three servers, and sessions time out after 10 s. A server that is cut off drops
 //! its clients after the sync limit of 2.5 s. A new node contains `"data"`. A connect response with
@@ -23,6 +23,9 @@ use crate::{
 /// Long enough for an election, and for all servers to join.
 const ELECTION_AND_JOIN: Duration = Duration::from_secs(1);
 
+/// Long enough for a server that is cut off to give up its leader.
+const PAST_SYNC_LIMIT: Duration = Duration::from_secs(3);
+
 #[test]
 fn a_server_that_lags_shows_old_data_until_a_sync() {
     let mut harness = Harness::new();
@@ -40,6 +43,7 @@ fn a_server_that_lags_shows_old_data_until_a_sync() {
     assert_eq!(harness.committed_data("/a").as_deref(), Some("new"));
     assert_eq!(harness.read_data(writer, "/a").as_deref(), Some("new"));
     assert_eq!(harness.read_data(reader, "/a").as_deref(), Some("old"));
+    // With the long lag, the sync's round trip would exceed the 1 s that the harness waits.
     harness.ensemble.set_lag(follower, MAX_SERVER_LATENCY);
     assert_eq!(harness.sync(reader), ErrorCode::Ok);
     assert_eq!(harness.read_data(reader, "/a").as_deref(), Some("new"));
@@ -65,6 +69,7 @@ fn a_failing_leader_loses_writes_in_transit_but_no_committed_ones() {
     assert_eq!(harness.frames(early), vec![], "neither is answered");
     assert_eq!(harness.frames(late), vec![], "neither is answered");
     assert!(harness.is_dropped(early) && harness.is_dropped(late));
+    // End the lag, so that it does not delay the requests below.
     harness.ensemble.set_lag(slow, MAX_SERVER_LATENCY);
     harness.advance(ELECTION_AND_JOIN);
     for server in 0..3 {
@@ -111,6 +116,7 @@ fn a_new_leader_gives_sessions_their_full_timeout() {
     harness.ensemble.change_leader(harness.now);
     harness.advance(Duration::from_secs(9));
 
+    // The client has been silent for 18 s, but for less than its timeout under each leader.
     assert!(harness.committed_data("/e").is_some());
     assert!(harness.resume_session(follower, &session.unwrap()).1.is_some_and(|answer| answer.timeout_ms > 0));
 }
@@ -125,6 +131,7 @@ fn a_crashed_server_accepts_no_connections_and_the_others_keep_serving() {
 
     harness.ensemble.crash(one, harness.now);
 
+    // `wants_drop` adds that the connection closes without sending its pending output.
     assert!(harness.is_dropped(lost) && harness.ensemble.wants_drop(lost));
     assert_eq!(harness.dial(one), None);
     assert_eq!(harness.create(kept, "/a", CreateMode::Persistent), ErrorCode::Ok);
@@ -164,6 +171,7 @@ fn a_server_that_is_cut_off_serves_reads_until_it_gives_up() {
     harness.set(writer, "/a", "new");
     harness.advance(Duration::from_millis(2000));
     assert_eq!(harness.read_data(client, "/a").as_deref(), Some("data"));
+    // It still answers a ping (`call` asserts a reply), but a write cannot reach the leader.
     harness.call(client, OpCode::Ping, &NO_BODY);
     harness.send(client, OpCode::SetData, &set("/a", "lost"));
     harness.advance(Duration::from_millis(500));
@@ -196,6 +204,7 @@ fn a_server_that_is_cut_off_for_a_moment_keeps_its_clients() {
 
 #[test]
 fn pings_that_a_cut_off_server_answers_do_not_keep_a_session_alive() {
+    // With this limit, the server keeps its client for the whole test.
     let mut harness = Harness::with(|options| options.sync_limit = Duration::from_secs(30));
     let follower = harness.followers()[0];
     let client = harness.connect(follower);
@@ -229,6 +238,7 @@ fn a_leader_that_is_cut_off_decides_nothing_and_is_replaced() {
     assert!(harness.is_dropped(client) && harness.is_dropped(other));
     assert_eq!(harness.committed_data("/a"), None);
     assert_eq!(harness.committed_data("/b"), None);
+    // `followers` lists every server that does not lead, even if it is cut off.
     assert!(harness.followers().contains(&old));
     // `connect` asserts success. The majority serves, and the old leader only after it rejoins.
     harness.connect(follower);
@@ -266,7 +276,7 @@ fn a_server_that_is_cut_off_may_serve_read_only_clients() {
     harness.create(writer, "/a", CreateMode::Persistent);
     harness.advance(MAX_SERVER_LATENCY);
     harness.ensemble.isolate(follower, harness.now);
-    harness.advance(Duration::from_secs(3));
+    harness.advance(PAST_SYNC_LIMIT);
 
     assert!(harness.connect_response(follower, &connect_request()).is_none(), "a client that may write is refused");
     let reading = ConnectRequest { read_only: Some(true), ..connect_request() };
@@ -285,6 +295,7 @@ fn a_server_that_is_cut_off_may_serve_read_only_clients() {
     harness.ensemble.rejoin(follower, harness.now);
     assert!(harness.is_dropped(reader));
     harness.advance(ELECTION_AND_JOIN);
+    // As a follower again, the server resumes only the sessions that the ensemble knows.
     assert_eq!(
         harness.connect_response(follower, &again).map(|answer| answer.timeout_ms),
         Some(0),
@@ -297,11 +308,12 @@ fn a_local_session_expires_at_its_own_server() {
     let mut harness = Harness::with(|options| options.read_only = Some(ReadOnly::LocalSessions));
     let follower = harness.followers()[0];
     harness.ensemble.isolate(follower, harness.now);
-    harness.advance(Duration::from_secs(3));
+    harness.advance(PAST_SYNC_LIMIT);
     let reading = ConnectRequest { read_only: Some(true), ..connect_request() };
     let (reader, answer) = harness.connect_with(follower, &reading);
     let session = answer.unwrap();
 
+    // For longer than the session timeout.
     harness.advance(Duration::from_secs(12));
 
     assert!(harness.is_dropped(reader));

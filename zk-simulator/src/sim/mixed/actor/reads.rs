@@ -1,7 +1,7 @@
 //! Reads, which are checked against the committed history, and watches, which the process keeps in
 //! its [`WatchSet`](crate::sim::mixed::watch_set::WatchSet).
 //!
-//! Most calls are made in a random way, which may cancel them or ignore their result.
+//! Most calls draw a random *mode*, which may cancel the call or ignore its result.
 
 use zk_proto::{
     client::{Error, Watcher},
@@ -60,6 +60,7 @@ impl Actor {
     pub(super) async fn multi_read(&self, path: &str) {
         let before = self.known_before_call();
         let other = self.random_path();
+        // Lets `is_injected_refusal` find the requests of this call.
         let scope = self.process.call_scope(&[&self.server_path(path)]);
         let call = self.client.multi_read().get_data(path).get_children(&other).get_data("/none");
         let Some(results) = self.call_in_random_mode(&format!("multi read {path}"), call).await else { return };
@@ -77,6 +78,7 @@ impl Actor {
             // Any other error must mean that the node is missing.
             ReadResult::Error(_) => self.check_against_history(path, Observed::Missing, &before),
             ReadResult::Children(_) => self.process.fail("reads", "children for data"),
+            // `ReadResult` is non-exhaustive.
             _ => {}
         }
     }
@@ -88,6 +90,7 @@ impl Actor {
         let sync = self.client.sync(path).send();
         let read = self.client.exists(path).send();
         match self.track_pending("sync and read", async { (sync.await, read.await) }).await {
+            // A sync orders only the later requests of its own session.
             (Ok(()), Ok(stat)) if session.is_some() && session == self.client.session() => {
                 self.process.count("read behind a sync");
                 self.check_against_history(

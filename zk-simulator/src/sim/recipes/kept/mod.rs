@@ -31,6 +31,7 @@ pub use services::Services;
 /// The nodes that clients keep, and the deletions that they and operators have asked for.
 #[derive(Default)]
 struct DeletionLedger {
+    /// The workloads take numbers from this counter to make names and data unique.
     last_number: u64,
     /// A unique part of each sequential node's name, such as `seq-7-`. At most one node with that
     /// part may exist at a time.
@@ -52,6 +53,7 @@ impl DeletionLedger {
         self.last_number
     }
 
+    /// Records that the task's session releases `node`, which is a path or a sequential tag.
     fn allow_deletion_by_owner(&mut self, task: &Task, node: &str) {
         self.released.insert((node.to_owned(), task.client.session().unwrap_or_default()));
     }
@@ -63,11 +65,13 @@ impl DeletionLedger {
         }
     }
 
+    /// Checks that no two nodes have the same tag, unless a late write explains the second.
     fn check_sequential_is_unique(&mut self, change: &Change, oracle: &Oracle) -> Result<(), Violation> {
         let Some(tag) = self.sequential_tags.iter().find(|tag| change.path.contains(*tag)) else { return Ok(()) };
         let siblings = oracle.children(path::parent(&change.path).unwrap_or_default());
         let copies: Vec<&str> = siblings.filter(|path| path.contains(tag)).collect();
         if copies.len() > 1 && are_late_duplicates(&copies, oracle) {
+            // The copy that was created last has the highest sequence number.
             let duplicate = copies.into_iter().max();
             self.late_duplicates.extend(duplicate.map(str::to_owned));
             return Ok(());
@@ -123,6 +127,7 @@ fn raced_with_replacement(deleter: SessionId, node: &NodeState, change: &Change,
 }
 
 /// Returns whether one session has created all these nodes, and all but one by late writes.
+/// A write is *late* if a stalled server held it back while its session moved to another server.
 fn are_late_duplicates(paths: &[&str], oracle: &Oracle) -> bool {
     let nodes = paths.iter().filter_map(|path| oracle.node(path));
     let owners: BTreeSet<SessionId> = nodes.clone().map(|node| node.owner).collect();

@@ -112,7 +112,8 @@ struct NumberRecord {
     applied: i64,
     /// The sum of additions that are under way, or have an unknown outcome.
     maybe_applied: i64,
-    /// Values that only one addition may claim: its result, or for a concurrent addition, all of
+    /// Values that only one addition may claim. A single addition claims its result. Concurrent
+    /// ones may share a write, which the recipe divides among them, so each claims all of
     /// `before..after`.
     claimed_values: BTreeSet<i64>,
 }
@@ -146,6 +147,7 @@ impl Script for NumberScript {
         for (NumberSpec { path, layout, is_at_least_once }, record) in NUMBERS.into_iter().zip(&self.numbers) {
             let NumberRecord { applied, maybe_applied, .. } = *record.borrow();
             let value = decode_number(layout, oracle.data(path));
+            // All deltas are positive. Additions that may be applied twice have no upper bound.
             let is_valid =
                 value.is_some_and(|value| value >= applied && (is_at_least_once || value <= applied + maybe_applied));
             ensure(is_valid, "sum", || {
@@ -160,6 +162,7 @@ impl Script for NumberScript {
 
     fn check_at_rest(&self, oracle: &Oracle) -> Result<(), Violation> {
         // An exactly-once change creates a marker node below `<path>-ops`, and must delete it.
+        // At rest, no change is under way, so no marker may be left.
         let mut paths = NUMBERS.iter().map(|number| number.path).chain([LOG]);
         paths.try_for_each(|path| check_none_left(oracle.children(&format!("{path}-ops")), "nothing is changed"))
     }
@@ -244,7 +247,9 @@ impl Worker<NumberScript> {
     /// resend, or the session or client ended.
     fn check_unknown_is_allowed(&self, path: &str, retry: RetryPolicy, scope: &CallScope, session: Option<SessionId>) {
         // A policy that still retries after an endless time never gives up.
-        let may_give_up = retry.pause(1, Duration::MAX, 0).is_none();
+        let failures = 1;
+        let random = 0;
+        let may_give_up = retry.pause(failures, Duration::MAX, random).is_none();
         let was_refused = self.has_refused_resend(scope);
         let is_allowed = may_give_up || was_refused || self.client.session() != session || self.has_client_ended();
         self.ensure(is_allowed, "exactly once", || {
@@ -280,6 +285,7 @@ impl Worker<NumberScript> {
         _ = self.sleep(Duration::from_millis(self.choose(&[0, 0, 5, 30]))).await;
         let delta = self.choose(&[1, 2, 3]);
         let record = &self.shared.numbers[CONCURRENT_INDEX];
+        // Sometimes cancel the addition early. An hour stands for no limit.
         let limit = if self.once_in(5) { self.millis(0, 30) } else { Duration::from_secs(3_600) };
         record.borrow_mut().maybe_applied += delta;
         let scope = self.call_scope(&[NUMBERS[CONCURRENT_INDEX].path]);
@@ -333,10 +339,11 @@ impl Worker<NumberScript> {
         let outcome = cancel_after_polls(transferring, self.draw_poll_limit(CANCEL_TRANSFER)).await;
 
         let reported = Reported::of(outcome.as_ref(), |error| match error {
-            // The parent of the accounts does not exist yet.
+            // `/accounts` may be missing, because `run` ignores a failure to create it.
             Error::Server(ErrorCode::NoNode) => {}
             error => self.check_error(&scope, error),
         });
+        // One transaction writes both accounts, so it is enough to count the writes to one.
         let commits = audit.check_and_count_commits(self, from, reported, Effect::AtMostOnce);
         match reported {
             Reported::Applied => self.count("transferred"),
@@ -355,6 +362,7 @@ impl Worker<NumberScript> {
         let update =
             Update::new(&self.client, LOG).expect("the path is valid").effect(effect).retry(self.rng(random_policy));
         let update = if is_unique { update.unique_writes() } else { update };
+        // Drawn outside the closure, so that each retry makes the same kind of change.
         let choice = self.below(12);
 
         let mut is_deletion = false;

@@ -60,6 +60,7 @@ pub async fn all_clients_see_entries_at_any_depth(context: TestContext) {
     for map in [&first, &second] {
         let view = wait_for_entries(map, &all).await;
         assert_eq!(view.get("db/host").map(String::as_str), Some("db-7"));
+        // The empty key would be `/settings` itself, which is not an entry.
         assert!(view.get("db/user").is_none() && view.entry("").is_none());
     }
     assert_eq!(one.get_data("/settings/db/host").await.unwrap().0, b"db-7".as_slice());
@@ -117,12 +118,15 @@ pub async fn a_removed_entry_is_gone_and_entries_below_it_stay(context: TestCont
     assert_eq!(with_timeout(map.remove("never")).await.unwrap(), Outcome::NotApplied(Reason::Declined));
 
     let view = wait_for_entries(&map, &[("a/b", "x")]).await;
+    // The node of "a" has a child, so `remove` has only emptied its data. That must count as a
+    // missing entry, not as data that the codec has `rejected`.
     assert!(view.entry("a").is_none() && view.rejected().next().is_none());
     assert_eq!(child_names(&client, "/settings").await, ["a"]);
     // The entry can be set again.
     assert!(with_timeout(map.compare_and_set(&view, "a", &"y".into())).await.unwrap().applied().is_some());
     wait_for_entries(&map, &[("a", "y"), ("a/b", "x")]).await;
-    // The node must be persistent. The server would delete a container once "a/b" is removed.
+    // The node must be persistent. Other recipes may create parents as containers, but the server
+    // would delete a container, and this entry with it, once "a/b" is removed.
     let stat = client.exists("/settings/a").await.unwrap().unwrap();
     assert_eq!(stat.ephemeral_owner, SessionId(0));
 }
