@@ -1,4 +1,4 @@
-//! Decides whether to leave the current server when the list of servers changes, and for which.
+//! Decides whether a client moves to another server when the server list changes, and to which.
 //!
 //! After a change, the clients must be spread evenly again, without communicating, and with as few
 //! of them moving as possible. So each client makes a random choice, with odds that give the right

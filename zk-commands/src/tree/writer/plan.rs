@@ -95,7 +95,7 @@ pub(super) enum Data {
 #[derive(Default)]
 pub(super) struct ExistingNode {
     pub(super) stat: Stat,
-    /// Empty unless the plan has an ACL for the node.
+    /// Empty if it was not read. It is needed only if the plan has an ACL for the node.
     pub(super) acl: Vec<Acl>,
     /// Whether the node already has the data that the command wants to write.
     has_same_data: bool,
@@ -186,6 +186,7 @@ impl<'a> WritePlan<'a> {
         Ok(())
     }
 
+    /// Warns the user if skipping `/` leaves out data or a restrictive ACL.
     fn note_ignored_root(&self, node: Node) {
         let is_protected = node.acl.is_some_and(|acl| !self.options.no_acl && !grants_anyone(&acl, Perms::ALL));
         if is_protected || node.data.is_some_and(|data| !data.is_empty()) {
@@ -235,6 +236,7 @@ impl<'a> WritePlan<'a> {
         self.reserved.contains(path)
     }
 
+    /// Returns the number of planned deletions.
     pub(crate) fn deletions(&self) -> usize {
         self.deletions.len()
     }
@@ -292,7 +294,8 @@ impl<'a> WritePlan<'a> {
         let get_data =
             |(_, node): &(_, &Node)| client.request(GetData::new(&node.path)).resend().timeout(*timeout).send();
         for ((index, node), read) in pipelined(needs_get_data, get_data) {
-            // Replacing data needs the `Stat`. If `getData` fails, `getACL` has to supply it.
+            // Replacing data needs the `Stat`. If the data is too large or may not be read,
+            // `getACL` has to supply it: that returns no data, and `ADMIN` permits it too.
             let replaces_data = !node.keeps_data;
             let lacks_stat = replaces_data && read.is_err();
             found[index] = ExistingNode::from_data_reply(node, read).map_err(|error| fail(node, error))?;

@@ -50,11 +50,12 @@ impl ContenderQueue {
         } else {
             None
         };
-        let (own, names) = self.create_and_list(session, &prefix).await?;
+        let (own, first_list) = self.create_and_list(session, &prefix).await?;
         drop(pending_try);
 
-        // List again if the first list has failed, or may predate the node.
-        let names = match names {
+        // List again if the first list has failed, or may predate the node because the create was
+        // resent. `list` returns `None` if the node has been deleted.
+        let names = match first_list {
             Some(names) if proves_own_node_exists(&names, &own) => Some(names),
             Some(_) | None => self.list(session, &own).await?,
         };
@@ -84,6 +85,8 @@ impl ContenderQueue {
         let session = own.session();
         // The watches that a fast handover has set together with the latest list.
         let mut handover_watches = None;
+        // Once the server's sequence counter is exhausted, nodes are *tied*: they get the same
+        // number. `position` then reads their `czxid`s, and the oldest is ahead.
         let mut tie_break = TieBreak::ReadCzxids;
         loop {
             let predecessor = match self.position(&own, &names, tie_break).await? {
@@ -93,10 +96,12 @@ impl ContenderQueue {
                     let watch = handover_watches.and_then(Watches::into_own).map(Box::new);
                     return Ok(JoinOutcome::First(Acquired { own, watch }));
                 }
-                // Rare: only nodes with equal sequence numbers lead here.
+                // No tied node is older, but one was deleted since the list. It may have been a
+                // write lock, downgraded to a read lock that the list does not show.
                 Position::ListOutdated => {
                     let Some(listed) = self.list(session, &own).await? else { return Ok(already_deleted(own)) };
                     names = listed;
+                    // The `czxid`s were just compared.
                     tie_break = TieBreak::AssumeOwnIsOldest;
                     continue;
                 }
@@ -139,6 +144,8 @@ impl ContenderQueue {
         }
     }
 
+    /// Returns `None` if the standard recipe applies. A fast handover trusts an earlier list, which
+    /// is unsafe with names that lack a GUID: another node may have reused one since.
     fn ahead_for_fast_handover<'a>(&self, own: &OwnNode, names: &'a Children) -> Option<Ahead<'a>> {
         if !self.has_fast_handover || own.has_reusable_name() {
             return None;

@@ -45,7 +45,7 @@ pub(super) use child_tracking::TrackerId;
 pub(super) use lists::ListSet;
 pub use slots::WatchId;
 
-/// The registry of a session. `None` until there is a watch.
+/// A session's registry. It is allocated with the first watch, to keep other sessions small.
 pub(super) struct Watches<W> {
     pub(super) hash_key: HashKey,
     registry: Option<Box<Registry<W>>>,
@@ -85,18 +85,21 @@ pub(super) struct Registry<W> {
     paths: Paths,
     recursive: RecursiveWatches,
     /// Whether the server is known to keep both one-shot and persistent watches on one path (since
-    /// 3.9, and ClickHouse Keeper).
+    /// 3.9, and ClickHouse Keeper). On older servers, one replaces the other.
     server_keeps_all_modes: bool,
     /// Whether this link's server sends transaction ids in events (since 3.9).
     events_have_zxid: bool,
-    /// Whether a server turned out not to support persistent watches (before 3.6).
+    /// Whether a server has refused persistent watches (before 3.6), and none has accepted one
+    /// since.
     persistent_unsupported: bool,
     /// Set if the last connection broke before all watches were restored on it. They may have
     /// missed the events after this zxid.
     unrestored_since: Option<Zxid>,
     /// The nodes whose child lists the session watches itself: see [`child_tracking`].
     child_trackers: BTreeMap<PathKey, ChildTracker>,
+    /// Tells a path's current tracker from earlier ones.
     last_tracker_generation: u32,
+    /// Trackers that may have missed a change, and need an `exists` to find out.
     trackers_to_check: Vec<TrackerId>,
     /// If the previous event was about a child, and the session derived a `NodeChildrenChanged`
     /// from it, this is the parent. The server's own event for that change is then a duplicate.
@@ -206,14 +209,15 @@ impl<W: Clone> Registry<W> {
         }
     }
 
-    /// Returns the next confirmed persistent watch, starting at slot `from`, and the slot after it.
+    /// Returns the handle and path of the next confirmed persistent watch, and the next `from`.
     pub(super) fn next_persistent(&self, from: usize) -> Option<(W, Text, usize)> {
         let (id, next) = self.slots.next(from, Watch::is_confirmed_persistent)?;
         let watch = self.slots.get(id)?;
         Some((watch.handle.clone(), watch.strip_chroot(&Text::from(self.paths.text(watch.path))), next))
     }
 
-    /// Drops every confirmed persistent watch. Returns their handles and paths.
+    /// Records that the server does not support persistent watches, and drops the confirmed ones.
+    /// Returns their handles and paths.
     pub(super) fn drop_persistent(&mut self) -> Vec<(W, Text)> {
         self.persistent_unsupported = true;
         let mut dropped = Vec::new();
@@ -231,7 +235,7 @@ impl<W: Clone> Registry<W> {
         dropped
     }
 
-    /// Returns whether the server has a persistent watch on `path` that no other kind can replace.
+    /// Returns whether the server has a persistent watch on `path` that survives one-shot watches.
     fn server_kept_persistent(&self, path: PathKey) -> bool {
         self.server_keeps_all_modes && self.paths.get(path).on_server.contains(List::Persistent)
     }
@@ -242,7 +246,7 @@ impl<W: Clone> Registry<W> {
         self.derived_event_path = None;
     }
 
-    /// Returns the watches of a path, skipping those that differ from another only in their owner.
+    /// Returns the watches of a path, skipping those that differ from another only in their handle.
     fn distinct_watches(&self, path: PathKey) -> impl Iterator<Item = &Watch<W>> {
         self.slots.groups(self.paths.get(path).watches)
     }
@@ -262,6 +266,7 @@ impl<W: Clone> Registry<W> {
         self.slots.remove(id, &mut self.paths.get_mut(path).watches);
     }
 
+    /// If the server has throttled the removal of a watch, the path is still in use there.
     fn forget_path_if_unused(&mut self, path: PathKey) {
         let record = self.paths.get(path);
         if record.watches.is_empty() && record.on_server.is_empty() && record.removal_throttled.is_empty() {

@@ -68,7 +68,8 @@ pub(super) struct Exclusive {
     pub(super) acquire_as_rival: Action<Box<dyn Holder>>,
 }
 
-/// The guard of an [`Exclusive`] recipe.
+/// The guard of an [`Exclusive`] recipe. [`Queries`] lists its methods that report whether it is
+/// still held.
 pub(super) trait Holder: Queries {
     /// Returns the path of the guard's ephemeral node.
     fn node(&self) -> String;
@@ -262,6 +263,7 @@ macro_rules! impl_keeper {
     ($($keeper:ty { wait_for_node: $established:ident, remove: $remove:ident, set_text: $set_text:expr })*) => {$(
         impl Keeper for $keeper {
             fn state(&self) -> KeptState {
+                // Calls the recipe's inherent method, which takes precedence over this one.
                 self.state()
             }
 

@@ -97,9 +97,10 @@ impl Worker<IdempotentWrites> {
 
     /// Fails the run unless an injected fault or the end of the client explains `error`.
     fn check_failed_write(&self, scope: &CallScope, path: &str, zxid_at_call: Zxid, error: &Error) {
-        let is_expected = if error.is_certainly_not_applied() {
+        let is_explained = if error.is_certainly_not_applied() {
             self.check_unchanged(path, zxid_at_call);
-            // Unlike a recipe, this call may also fail because its first attempt was throttled.
+            // Recipes retry a throttled request, but this call fails if its first attempt is
+            // throttled. So any injected refusal is allowed.
             self.is_injected_refusal(scope, error)
         } else {
             // The outcome stays unknown if the server refuses the resent write, or the read that
@@ -108,7 +109,8 @@ impl Worker<IdempotentWrites> {
             matches!(error, Error::Lost)
                 && (was_refused_with(ErrorCode::NoAuth) || was_refused_with(ErrorCode::QuotaExceeded))
         };
-        if !is_expected {
+        if !is_explained {
+            // Still allows the errors that any call may get, such as the end of the client.
             self.check_error(scope, error);
         }
     }
@@ -124,7 +126,8 @@ impl Worker<IdempotentWrites> {
         }
     }
 
-    /// Checks that the node has `data`, or is absent if the call has returned no `stat`.
+    /// Checks that the node has `data` and is the one that `stat` describes (the same `czxid`). If
+    /// the call has returned no `stat`, the node must be absent.
     fn check_state(&self, path: &str, data: &[u8], stat: Option<Stat>) {
         let node = self.oracle(|oracle| oracle.node(path).cloned());
         let is_valid = match (&node, stat) {

@@ -6,8 +6,8 @@
 //! group related workloads. The other recipes have a module each.
 //!
 //! A stalled server can cause a *late write*: one that is applied after later requests of its
-//! session. Recipes have four defences against that. In every fourth run of these workloads, most
-//! faults are server stalls, to test one defence each:
+//! session. Recipes have four defences against that. Each workload below tests one, by injecting
+//! mostly server stalls in every fourth run:
 //!
 //! * `barriers`: wait until the write can no longer arrive;
 //! * `kept-nodes`: delete the node that the write creates;

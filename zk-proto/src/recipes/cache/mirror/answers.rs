@@ -7,7 +7,8 @@
 //! leads to a read of each new child. A resync repeats this after events may have been missed.
 //!
 //! If `/old` is deleted while `/new` is still being read, the mirror [delays](super::removals) the
-//! removal, so that callers see both changes at once. An answer can thus end a resync or a delay.
+//! removal and hides new nodes, so that callers see both changes at once. An answer can thus end a
+//! resync or a delay.
 
 use std::sync::Arc;
 
@@ -20,15 +21,17 @@ use crate::{client::Error, recipes::support::retry::trigger::NO_AUTH};
 
 impl Mirror {
     /// Applies the result of a read, and then either forgets the read or queues it again.
+    /// A read is *outdated* if the node may have changed since it was sent.
     pub(in crate::recipes::cache) fn handle_answer(&mut self, pending: PendingRead, answer: Answer) {
         let Some(sent) = self.pending_reads.take_sent(&pending) else { return };
         if !self.is_conclusive(&pending, &answer, &sent) {
             return self.retry_read(&pending, &answer);
         }
         self.apply_answer(&pending, answer, &sent);
-        self.update_removal_wait(&pending, &sent);
+        self.finish_addition(&pending, &sent);
         self.update_removals();
 
+        // A read from before the resync may lack the missed changes.
         if sent.resync_id == self.pending_reads.resync_id() {
             self.pending_reads.stop_blocking_resync(&pending);
         }
@@ -41,7 +44,8 @@ impl Mirror {
 
     fn retry_read(&mut self, pending: &PendingRead, answer: &Answer) {
         if answer.is_throttled() {
-            // The mirror is incomplete until the retry is answered.
+            // The mirror is incomplete until the retry is answered. For a lost read, the resync
+            // after the reconnect covers that.
             self.pending_reads.queue_for_resync(pending.path.clone(), pending.read_kind, Expected::Anything);
         }
         self.update_removals();
@@ -58,7 +62,7 @@ impl Mirror {
 
     /// Removals wait for *additions*, the reads that may add a node. This ends the wait for an
     /// answered read. If the read must be resent, it counts as a new addition.
-    fn update_removal_wait(&mut self, pending: &PendingRead, sent: &SentRead) {
+    fn finish_addition(&mut self, pending: &PendingRead, sent: &SentRead) {
         self.pending_reads.end_addition(pending);
         if sent.is_outdated && self.may_add_node(&pending.path, pending.read_kind) {
             self.pending_reads.begin_addition(pending);
@@ -70,7 +74,8 @@ impl Mirror {
         match (answer, pending.expected) {
             (Answer::Lost, _) => false,
             (Answer::Refused(_), _) => !answer.is_throttled(),
-            // If another event has followed the deletion's, the node may have been recreated.
+            // This answer comes from a deletion event, without a request. If another event has
+            // followed, the node may have been recreated.
             (Answer::Absent, Expected::Deleted) => !sent.is_outdated,
             // Only the `Stat` was read. If it has changed, the next read fetches the data.
             (Answer::Node(node), Expected::Unchanged) => {

@@ -12,6 +12,7 @@ use crate::{
     recipes::{queue::entries::list_cache::choose::Choice, support::session::ErrorClass},
 };
 
+/// In a delay queue, an entry is *due* once its delay has passed.
 pub(super) struct Wait {
     until_due: Duration,
     /// The list's count of added entries. The wait ends early if it changes.
@@ -40,8 +41,8 @@ impl Store {
         options: &TakeOptions,
         wait_limit: &mut WaitLimit,
     ) -> Result<Search<Wait>, Error> {
-        // A random choice among several entries keeps no exact order anyway.
-        let mut must_recheck = options.among <= 1;
+        // A random choice `among` several entries keeps no exact order anyway.
+        let mut checks_overtaking = options.among <= 1;
         loop {
             let chosen = match self.choose_from_cached_list(options.among, |entry| options.until_due(entry)) {
                 Choice::Entry(chosen) => chosen,
@@ -50,12 +51,13 @@ impl Store {
                 }
                 Choice::NoList => return Ok(Search::ListAgain),
             };
-            let is_overtaken = || must_recheck && chosen.is_overtaken();
+            let is_overtaken = || checks_overtaking && chosen.is_overtaken();
             match self.take_entry(chosen.session(), chosen.name(), wait_limit, is_overtaken).await {
                 Ok(TakeOutcome::Taken(item)) => {
                     chosen.mark_gone();
                     return Ok(Search::Taken(Taken::Item(item)));
                 }
+                // The entry may still exist. Dropping `chosen` puts it back on the list.
                 Ok(TakeOutcome::Unknown(item)) => return Ok(Search::Taken(Taken::Unknown(item))),
                 Ok(TakeOutcome::Gone) => chosen.mark_gone(),
                 Ok(TakeOutcome::Overtaken) => {}
@@ -66,7 +68,8 @@ impl Store {
                 }
                 Err(error) => return Err(error),
             }
-            must_recheck = false;
+            // After one read, the list has all entries that were put before the take began.
+            checks_overtaking = false;
         }
     }
 }

@@ -6,7 +6,7 @@
 //! * If it is gone, the outcome is unknown, because any consumer may have deleted it.
 //! * If it exists, the delete was not applied, and the take starts again. But if the lost delete
 //!   may still [arrive late](crate::recipes::support::lost_write), the consumer resends it at once,
-//!   so that the late copy fails.
+//!   so that the late copy fails. Otherwise that copy could delete an item that no consumer got.
 
 use crate::{
     SessionId,

@@ -1,4 +1,7 @@
 //! Tests how the time until expiry limits back-offs and attempts to reconnect.
+//!
+//! A *round* is one attempt at each server. A server is *silent* if its last attempt got no answer.
+//! The *budget* is the time left minus a reserve of 1 s.
 
 use super::*;
 
@@ -14,10 +17,12 @@ fn time_left(left_ms: u64) -> TimeLeft {
 
 #[test]
 fn a_session_may_be_alive_until_the_last_tick_in_which_a_server_can_expire_it() {
-    let left = |now| TimeLeft::new(TIMEOUT, Some(at(100)), at(104), at(now)).map(|time_left| time_left.left);
+    let last_confirmed = Some(at(100));
+    let link_lost = at(104);
+    let left = |now| TimeLeft::new(TIMEOUT, last_confirmed, link_lost, at(now)).map(|time_left| time_left.left);
 
-    // The session is safe until 100 + 16 s, and may be alive until 104 + 16 s plus a
-    // tick of 8 s.
+    // The session is safe until 100 + 16 s, and may be alive until 104 + 16 s plus a server tick,
+    // which is at most half the timeout.
     assert_eq!(left(104), Some(Duration::from_secs(12)));
     assert_eq!(left(115), Some(Duration::from_secs(1)));
     assert_eq!(left(120), Some(Duration::ZERO));
@@ -28,9 +33,9 @@ fn a_session_may_be_alive_until_the_last_tick_in_which_a_server_can_expire_it() 
 #[test]
 fn a_round_is_cut_to_half_of_what_is_left() {
     let over = |took_ms| Round::Over { took: Duration::from_millis(took_ms) };
-    // Times are milliseconds. With 5,000 left, the reserve of 1,000 (a sixteenth of the
-    // timeout) leaves 4,000. A round gets half of that, and jitter makes the back-off 1,000 to
-    // 2,000.
+    // Times are milliseconds. The interval between rounds is half the budget: 2,000 with 5,000
+    // left. Once a round is `Over`, the client waits for the rest of it, minus up to half as
+    // jitter.
     struct Case {
         left: u64,
         round: Round,
@@ -38,11 +43,15 @@ fn a_round_is_cut_to_half_of_what_is_left() {
         max_ms: u128,
     }
     let table = [
+        // The interval of 6,000 exceeds the ordinary back-off, which is the maximum.
         Case { left: 13_000, round: over(0), min_ms: 3_000, max_ms: 5_000 },
         Case { left: 5_000, round: over(0), min_ms: 1_000, max_ms: 2_000 },
         Case { left: 5_000, round: over(1_500), min_ms: 250, max_ms: 500 },
+        // Even an overlong round is followed by an eighth of the interval.
         Case { left: 5_000, round: over(9_000), min_ms: 125, max_ms: 250 },
+        // `MIN_ROUND_INTERVAL` is 800.
         Case { left: 0, round: over(0), min_ms: 400, max_ms: 800 },
+        // Within a round, the targets share a quarter of the interval, but get at least 10 each.
         Case { left: 5_000, round: Round::Open { targets: 5 }, min_ms: 50, max_ms: 100 },
         Case { left: 0, round: Round::Open { targets: 1_000 }, min_ms: 5, max_ms: 10 },
     ];
@@ -64,18 +73,22 @@ fn an_ordinary_pause_that_is_short_enough_is_kept() {
     }
 }
 
+/// The budget is split into equal parts: one for each server that is not silent, one for all silent
+/// servers together, and a spare one.
 #[test]
 fn silent_servers_together_use_up_no_more_than_one_part() {
-    let attempt = |left, is_silent, silent_servers, servers| {
-        time_left(left).attempt_timeout(Candidate { is_silent, silent_servers, servers }, Duration::ZERO).as_millis()
-    };
+    let attempt = |left_ms, candidate| time_left(left_ms).attempt_timeout(candidate, Duration::ZERO).as_millis();
+    let responsive = Candidate { is_silent: false, silent_servers: 0, servers: 3 };
+    let only_responsive = Candidate { silent_servers: 2, ..responsive };
+    let silent = Candidate { is_silent: true, ..only_responsive };
+    let one_of_many_silent = Candidate { is_silent: true, silent_servers: 100, servers: 101 };
 
-    assert_eq!(attempt(13_000, false, 0, 3), 3_000, "the first of three");
-    assert_eq!(attempt(13_000, false, 2, 3), 4_000, "one part each for it, the silent ones and the reserve");
-    assert_eq!(attempt(13_000, true, 2, 3), 2_000);
+    assert_eq!(attempt(13_000, responsive), 3_000, "one of four parts");
+    assert_eq!(attempt(13_000, only_responsive), 4_000, "one of three parts");
+    assert_eq!(attempt(13_000, silent), 2_000, "half of such a part");
     // `MIN_ATTEMPT_BUDGET` is 1,600 ms, divided by 3 parts and by 2 silent servers.
-    assert_eq!(attempt(0, true, 2, 3), 266, "in the end, parts of a tenth of the timeout");
-    assert_eq!(attempt(0, true, 100, 101), 50, "no less than a server needs to answer");
+    assert_eq!(attempt(0, silent), 266);
+    assert_eq!(attempt(0, one_of_many_silent), 50, "`SHORTEST_ATTEMPT`");
 }
 
 #[test]
@@ -88,6 +101,8 @@ fn the_only_server_gets_all_but_the_time_for_three_more_dials() {
     }
 }
 
+/// A restarted ensemble keeps old sessions for one more timeout, so a round must fit into that. One
+/// server in each round, here the first, is *favoured* with a long attempt in case it is slow.
 #[test]
 fn a_restarted_ensemble_is_found_before_it_expires_the_session() {
     for servers in 1..=7 {
@@ -100,12 +115,15 @@ fn a_restarted_ensemble_is_found_before_it_expires_the_session() {
 
             let round = took + backoff(Round::Over { took });
 
+            // Attempts take up to 3/4 of the timeout, and back-offs 1/20 + 1/16: 86 % in all.
             assert!(round <= TIMEOUT * 9 / 10, "{servers} servers: {round:?}");
             assert!(attempt(0) == TIMEOUT / 2, "a slow server is reached");
         }
     }
 }
 
+/// The other process's last contact is unknown, so far less than 16 s may be left. The attempt and
+/// the back-off are therefore each limited to a quarter of the timeout.
 #[test]
 fn a_session_of_another_process_is_not_left_to_one_long_attempt() {
     let only = Candidate { is_silent: true, silent_servers: 1, servers: 1 };
@@ -124,18 +142,21 @@ fn an_attempt_gets_twice_the_time_that_the_last_link_took() {
     let silent = Candidate { is_silent: true, silent_servers: 4, servers: 4 };
     let attempt =
         |last_connect_time| time_left(0).attempt_timeout(silent, Duration::from_millis(last_connect_time)).as_millis();
-    // The ordinary share is 200 ms, and `MAX_EXTENDED_ATTEMPT` is 1,600 ms.
+    // The ordinary share is 200 ms: `MIN_ATTEMPT_BUDGET` (1,600 ms) / 2 parts / 4 silent servers.
+    // The upper limit, `MAX_EXTENDED_ATTEMPT`, is 1,600 ms.
     assert_eq!([0, 300, 5_000].map(attempt), [200, 600, 1_600]);
 }
 
+/// Any other server may just be slow, and is worth the wait even with a lock at stake.
 #[test]
-fn guards_shorten_no_attempt_at_a_server_that_may_only_be_slow() {
+fn guards_shorten_only_attempts_at_silent_servers() {
     let session = time_left(5_000);
     let next = Candidate { is_silent: false, silent_servers: 1, servers: 3 };
     let attempt =
         |candidate| session.with_guards(Some(Duration::from_secs(1))).attempt_timeout(candidate, Duration::ZERO);
 
     assert_eq!(attempt(next), session.attempt_timeout(next, Duration::ZERO));
+    // A third of the guards' 1 s, raised to `MIN_SILENT_SERVER_ATTEMPT_WITH_GUARDS`.
     assert_eq!(attempt(Candidate { is_silent: true, ..next }), TIMEOUT / 40);
 }
 
@@ -144,5 +165,6 @@ fn a_round_after_the_expiry_takes_three_quarters_of_the_timeout() {
     let attempts =
         [true, false, false].map(|is_favoured| after_expiry::attempt_timeout(TIMEOUT, 3, is_favoured).as_secs());
 
+    // The favoured server gets half the timeout, and the others share a quarter.
     assert_eq!(attempts, [8, 2, 2]);
 }

@@ -30,7 +30,7 @@ pub(in crate::session) const MIN_LATENESS: Duration = Duration::from_millis(10);
 /// Shorter delays and jumps of the clock cannot contribute to a loss.
 const MIN_RECORDED_DELAY: Duration = Duration::from_millis(250);
 
-/// A full log keeps its `FIRST_FACTS` and the latest ones.
+/// A full log keeps its `FIRST_FACTS`, which show how an outage began, and the latest ones.
 const MAX_FACTS: usize = 16;
 const FIRST_FACTS: usize = 4;
 
@@ -107,7 +107,7 @@ impl History {
     }
 
     /// Records whether the server's host has acknowledged, at the TCP level, the bytes that were
-    /// sent on a connection that was just given up.
+    /// sent on a connection that was just given up. `link` is the lost one, or a later attempt.
     pub(crate) fn record_delivery(&mut self, link: LinkId, delivery: Delivery) {
         let Some(Log { lost: Some(lost), facts, .. }) = self.log.as_deref_mut() else { return };
         if lost.link == link {
@@ -238,6 +238,7 @@ mod tests {
 
     #[test]
     fn a_history_without_losses_is_small() {
+        // The limits only catch unnoticed growth.
         let inline_bytes = size_of::<History>();
         let boxed_bytes = size_of::<Log>();
         assert!(inline_bytes <= 24 && inline_bytes + boxed_bytes <= 200, "{inline_bytes} and {boxed_bytes} bytes");

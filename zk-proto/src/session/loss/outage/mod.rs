@@ -28,13 +28,16 @@ pub(super) struct Outage<'a> {
     /// The failed dials, grouped by server and by how they failed.
     failures: Vec<FailedAttempts<'a>>,
     has_reconnected: bool,
+    /// The time since the disconnect.
     lasted: Duration,
     /// How long the client waited on the lost connection before it gave up.
     initial_silence: Duration,
 }
 
 impl<'a> Outage<'a> {
+    /// `end` is set if the session has ended.
     pub(super) fn new(facts: &'a [Fact], lost: &'a LostLink, end: Option<End>, until: Instant) -> Self {
+        // Neither explains an outage: the server has answered, or the client itself has hung up.
         let is_failure =
             |dials: &FailedAttempts<'_>| !matches!(dials.obstacle, Obstacle::UnknownSession | Obstacle::Left);
         Self {
@@ -138,6 +141,7 @@ impl<'a> Outage<'a> {
         self.failed_with(obstacle).map(|dials| dials.times as usize).sum()
     }
 
+    /// A server without a leader closes connections too.
     fn closed_count(&self) -> usize {
         self.count(Obstacle::Closed) + self.count(Obstacle::NoLeader)
     }

@@ -1,4 +1,5 @@
-//! Each connection has a [`LinkId`]. The session tolerates calls with a stale id, or in an
+//! The calls with which a driver manages a session's connections: when to dial, which [`LinkId`] is
+//! wanted, and how to report a failure. The session tolerates calls with a stale id, or in an
 //! unexpected order.
 //!
 //! Through a [`Pair`], each test plays both the application and the server of a session. A *link*
@@ -11,8 +12,11 @@ use crate::session::support::*;
 #[test]
 fn calls_with_an_old_link_id_are_ignored() {
     let mut pair = Pair::connected();
+    // With this watch, the event below would be reported if the session accepted it. `'a'` and
+    // `"w"` are arbitrary tags for the request and the watch.
     pair.watch(&AddWatch { path: "/a", mode: Default::default() }, 'a', "w");
-    pair.answer_next(&[0; 4]);
+    let error_code_ok = [0; 4];
+    pair.answer_next(&error_code_ok);
     let old = pair.link_id();
     pair.reconnect();
     pair.take_events();
@@ -34,6 +38,7 @@ fn calls_with_an_old_link_id_are_ignored() {
     assert!(pair.flush_one_transmit(link).is_some(), "the request waits for the current link");
 }
 
+/// The first `handle_timeout` starts the first dial.
 #[test]
 fn a_session_that_was_not_driven_yet_is_due_at_once() {
     let pair = Pair::new(default_config());
@@ -47,6 +52,7 @@ fn repeated_handle_connected_calls_are_ignored() {
     pair.wait_for_dial();
     pair.open();
     pair.open();
+    // The session sends its connect request only once.
     assert!(pair.next_frame().is_some());
     assert_eq!(pair.next_frame(), None);
     pair.open();
@@ -61,7 +67,8 @@ fn input_before_handle_connected_fails_the_link() {
     let mut pair = Pair::new(default_config());
     pair.wait_for_dial();
     pair.deliver(&Handshake::default().frame());
-    // `a:2181` is the server. `Unasked` means a reply for which there is no request.
+    // `a:2181` is the server. `Unasked` means a reply for which there is no request. Its xid is
+    // given as 0, because a handshake has none.
     assert_eq!(pair.take_events(), ["LinkFailed a:2181 Violation(Unasked(0))"]);
 }
 
@@ -92,9 +99,11 @@ fn only_the_wanted_link_matches_until_the_session_is_over() {
     pair.with_session(|session| session.close());
     pair.run_timers();
     assert!(matches!(pair.session().wants(), Wants::Nothing(_)));
+    // A mismatch makes the driver call `wants`, from which it learns that the session is over.
     assert!(!pair.session().links_match(None, None), "an ended session matches nothing");
 }
 
+/// `steps` lets tests check that they have covered every transition.
 #[test]
 fn steps_has_one_bit_for_each_phase_transition_taken() {
     let mut pair = Pair::new(default_config());

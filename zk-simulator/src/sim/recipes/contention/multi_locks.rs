@@ -4,7 +4,8 @@
 //! Holders write all their fencing tokens in one transaction to the nodes that the locks guard. The
 //! tokens in those nodes must never decrease.
 //!
-//! [`script`](crate::sim::recipes::script) explains the structure and the terms of a workload.
+//! [`script`](crate::sim::recipes::script) explains the structure and the terms of a workload. It
+//! also checks the tokens in the `/guarded*` nodes.
 
 use zk_proto::recipes::{Lock, LockGuard, LockStatus, MultiLock, MultiLockGuard};
 
@@ -19,7 +20,8 @@ const LOCKS: [&str; 4] = ["/locks/a", "/locks/b", "/locks/c", "/locks/d"];
 const GUARDED: [&str; LOCKS.len()] = ["/guarded-a", "/guarded-b", "/guarded-c", "/guarded-d"];
 
 const MAX_TASKS: usize = 3;
-/// How often an attempt waits without a limit. Interference means that a lock node is deleted.
+/// How often an attempt waits without a limit, relative to a try, a timeout and a cancellation,
+/// which have the weight 1 each. Interference means that a lock node is deleted meanwhile.
 const ATTEMPT_WEIGHTS: AttemptWeights = AttemptWeights { waits: 3, waits_with_interference: 2 };
 const MAX_POLLS_BEFORE_CANCEL: usize = 20;
 
@@ -32,7 +34,7 @@ workload! {
         "got several",
         "got one alone",
         "tried in vain",
-        "not had in time",
+        "not had in time", // `acquire_timeout` has timed out
         "given up",
         "stayed in its session",
         "released",
@@ -75,6 +77,7 @@ impl Worker<MultiLocks> {
     }
 
     async fn lock_several(&self) {
+        // The paths are unsorted and may repeat. `MultiLock` must not deadlock on either.
         let paths: Vec<&str> = (0..self.between(1, 5)).map(|_| self.choose(&LOCKS)).collect();
         let locks = MultiLock::new(&self.client, &paths).expect("the paths are valid");
         let stays_in_session = self.once_in(5);

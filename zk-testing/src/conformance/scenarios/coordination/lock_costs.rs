@@ -31,11 +31,12 @@ const CONTENDERS: usize = 100;
 /// How many hand-overs are measured with a long queue, and again with a short one.
 const MEASURED_HANDOVERS: usize = 20;
 
-/// One event for the former holder, and one each for the next two waiters.
+/// Three contenders watch the deleted node: the former holder itself, and the next two waiters.
 const MAX_EVENTS_PER_HANDOVER: u64 = 3;
 
 struct ExpectedRequests {
-    /// A range, because after a long wait the new holder reads its own node once more.
+    /// A range, because the new holder trusts only a recent read of its own node. After a long
+    /// wait, it reads the node once more to confirm that it still exists.
     data_reads: RangeInclusive<u64>,
     other_requests: &'static [(OpCode, u64)],
 }
@@ -73,7 +74,8 @@ pub async fn a_released_lock_wakes_two_of_a_hundred_and_costs_no_more_than_with_
         wait_until_all_watch(&server, &clients, &mut waiters).await;
         costs.push(Traffic::of(&server).since(&before));
         if costs.len() == MEASURED_HANDOVERS {
-            // Shortens the queue. The cancelled waiters delete their nodes in the next hand-over.
+            // Keeps just enough waiters for the second series of measurements. The cancelled ones
+            // delete their nodes in the next hand-over.
             waiters.drain(MEASURED_HANDOVERS..);
         }
     }

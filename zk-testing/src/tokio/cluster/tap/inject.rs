@@ -17,14 +17,16 @@ use crate::{
     },
 };
 
-/// How many session timeouts a client is isolated.
+/// How many session timeouts a client is isolated, as [`Fault::Isolated`] documents. That is well
+/// past the expiry of its session.
 const ISOLATION_IN_TIMEOUTS: u32 = 4;
 
 /// The length of a pause or an outage, in session timeouts. Two are enough to expire the session:
 /// expiry is at most a tick late, and a tick is at most half a timeout.
 const PAUSE_IN_TIMEOUTS: u32 = 2;
 
-/// Within how many session timeouts a client has recovered from any fault.
+/// Within how many session timeouts a client has recovered from any fault: the four of an
+/// isolation, which is the longest fault, and two more to reconnect.
 const RECOVERY_IN_TIMEOUTS: u32 = 6;
 
 /// The fraction of the session timeout for which a slow server is silent. Clients disconnect at two
@@ -43,6 +45,7 @@ impl Tap {
     ) {
         let zxid_before = server.zxid();
         self.inject(injection, server, link, now);
+        // `Slow` has two variants: `Basic` delays the request, and `AfterRequest` only its reply.
         let begins_before_request = injection.variant == Variant::Basic;
         if injection.fault == Fault::Slow && begins_before_request {
             self.slow_request = Some((link.slow_until, frame));
@@ -50,19 +53,23 @@ impl Tap {
             server.handle_input(self.id, &mut frame, now);
         }
         if let (Fault::LateCommit, Some(session)) = (injection.fault, self.granted) {
-            // Hides the write that was just applied from its own session.
+            // Imitates a reconnect to a server that has not applied this write yet. Until it
+            // catches up, the session's reads show the state before the write.
             server.fall_behind(session.id, zxid_before);
         }
     }
 
+    /// Starts a fault, either at a request or at a frame from the server.
     pub(super) fn inject(&mut self, injection: Injection, server: &mut Server, link: &mut Link, now: Instant) {
         let fault = injection.fault;
         let GrantedSession { id: session, timeout } = match self.granted {
             Some(granted) if fault != Fault::Outage => granted,
-            // An outage affects all clients. It is the only fault that needs no session.
+            // `Fault::Outage` affects all clients. It is also the only fault that is injected
+            // before a client has a session, so `None` implies it.
             _ => return self.begin_outage(server, now),
         };
         let tick = server.options().tick_time;
+        // Servers expire sessions only at the end of a tick.
         let expired_at = now + timeout + tick;
         let silence = now.saturating_since(link.last_received);
         self.recording.extend_recovery_deadline(timeout * RECOVERY_IN_TIMEOUTS);
@@ -77,7 +84,8 @@ impl Tap {
             }
             Fault::Slow => link.slow_down(timeout.mul_f64(SLOW_FRACTION)),
             Fault::Lagging => self.hide_unseen_changes(injection.variant, session, server),
-            // These differ in what `inject_at_request` does with the request.
+            // `inject_at_request` then drops the request for `Cut`, and forwards it for `Lost` and
+            // `LateCommit`. `Outage` was handled above.
             Fault::Cut | Fault::Lost | Fault::LateCommit | Fault::Outage => self.is_cut = true,
             Fault::Expired => self.cut_off_client(Outage { until: expired_at, is_silent: false }),
             Fault::Isolated => {
@@ -99,13 +107,16 @@ impl Tap {
         }
     }
 
-    /// Cuts the connection, and keeps the client from reconnecting during `outage`.
+    /// Cuts the connection, and keeps the client from reconnecting during `outage`. Unlike
+    /// `Fault::Outage`, this affects only one client. Its dials hang if `outage.is_silent`, and are
+    /// refused otherwise.
     fn cut_off_client(&mut self, outage: Outage) {
         self.peer.fault_state().outage = Some(outage);
         self.is_cut = true;
     }
 
-    /// Imitates a server that lags behind the leader.
+    /// Imitates a server that lags behind the leader. It hides only changes that the client has not
+    /// seen, because ZooKeeper never takes a session back to an older state.
     fn hide_unseen_changes(&self, variant: Variant, session: SessionId, server: &mut Server) {
         let last_seen = self.peer.fault_state().last_seen_zxid;
         // `news` lists the changes since a zxid, newest first.
@@ -114,7 +125,8 @@ impl Tap {
         server.fall_behind(session, visible_zxid);
     }
 
-    /// Takes the ensemble down until all sessions have expired.
+    /// Makes the cluster refuse its clients. The server keeps running, and so expires their
+    /// sessions.
     fn begin_outage(&mut self, server: &Server, now: Instant) {
         let timeout = self.longest_session_timeout(server);
         self.recording.extend_recovery_deadline(timeout * RECOVERY_IN_TIMEOUTS);
@@ -134,6 +146,7 @@ impl Tap {
     /// advice in failure reports. `silence` is how long the client has received nothing.
     fn record_duration(&self, fault: Fault, timeout: Duration, tick: Duration, silence: Duration) {
         let (duration, recovery) = match fault {
+            // `slow_down` counts from the last received bytes, so `silence` has already passed.
             Fault::Slow => (timeout.mul_f64(SLOW_FRACTION).saturating_sub(silence), Duration::ZERO),
             // The former session of a crashed process keeps its nodes.
             Fault::Crashed => (timeout + tick, Duration::ZERO),
