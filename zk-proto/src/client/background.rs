@@ -59,7 +59,8 @@ impl Client {
             SessionRef { shared: self.session_ref.shared.clone(), kind: RefKind::Background, request_timeout };
         let background =
             Background(Self { session_ref: Arc::new(session_ref), root: self.root.clone(), caller, ..*self });
-        // The closure only borrows the `Option`, so a rejected future is dropped outside the lock.
+        // Dropping a future may take the lock that `with` holds. So the closure below only borrows
+        // this `Option`, and a rejected future is dropped after it.
         let mut future: Option<BoxedTask> = Some(Box::pin(work(background)));
         self.session_ref.shared.with(|state, wakes| {
             if state.permanent_end().is_none() {

@@ -18,7 +18,8 @@ const MAX_READS_PER_TURN: usize = 8;
 
 /// A timer that is this late shows that the loop was paused.
 const PAUSE_THRESHOLD: Duration = Duration::from_millis(100);
-/// The maximum number of reads in a turn after such a pause: enough for 8 MiB.
+/// The maximum number of reads in a turn after such a pause: enough for the 8 MiB of replies that
+/// flow control allows in flight.
 const READS_AFTER_PAUSE: usize = (8 << 20) / READ_BYTES;
 
 #[derive(Debug)]
@@ -92,6 +93,7 @@ impl<S: Read + Write> Transport<S> {
         let bytes_before = self.input.len();
         machine.handle_input(self.link, &mut self.input, now);
         self.is_backpressured = false;
+        // Bytes that were left in the TLS layer are processed without any change to `input`.
         was_backpressured || self.input.len() != bytes_before
     }
 
@@ -169,6 +171,7 @@ impl ReadCounts {
             return true;
         }
         let was_paused = || machine.poll_timeout().is_some_and(|due| due + PAUSE_THRESHOLD <= now);
+        // Many short reads mean that the backlog is gone, and new bytes are trickling in.
         let may_have_backlog = self.short < MAX_READS_PER_TURN && self.total < READS_AFTER_PAUSE;
         may_have_backlog && was_paused()
     }

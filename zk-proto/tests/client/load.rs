@@ -1,7 +1,12 @@
 //! A client that submits requests faster than its server answers them.
 //!
-//! The *window* limits the requests in flight, so that a backlog cannot delay the replies that keep
-//! a lock valid.
+//! A lock stays valid only while the holder's heartbeats get replies, and a server answers in
+//! order. So the *window* limits the requests in flight, and the rest wait in the send queue. The
+//! window is a minimum (by default 32 reads, or 16 times as many writes) plus what the server has
+//! answered recently: in the last sixteenth of the session timeout, and within the last 8 MiB.
+//!
+//! The tests also cover large reads and bursts that lose their connection, the transaction sizes of
+//! `BulkWrites`, and closing with a backlog.
 //!
 //! Tests run against an in-memory server in virtual time. Faults affect only `env.client`. Its
 //! short session has a timeout of 10 s.
@@ -46,6 +51,8 @@ fn a_busy_holder_keeps_its_lock_only_with_the_window() {
     }
 }
 
+/// A read takes as much of the window as 16 writes. So the window that 3 s of reads have opened
+/// could admit all the writes at once. They take 12 s, longer than the session timeout.
 #[test]
 fn a_lock_survives_a_read_burst_followed_by_a_write_burst() {
     run_with_short_session(async |env| {
@@ -84,11 +91,13 @@ fn a_holders_sync_and_check_overtake_a_full_send_queue() {
             env.set_fault_filter(|_, request| (request.op == OpCode::Sync).then_some(Fault::StopAnswering));
             env.sleep_ms(1_300).await;
             assert_eq!(env.faults().len(), 1, "the sync has reached the server");
+            // Callers still wait for room, so the send queue was full when the `sync` overtook it.
             assert!(env.client.metrics().waiting > 0);
         },
     );
 }
 
+/// A server may have to buffer the replies to all reads in flight, so the window limits their size.
 #[test]
 fn a_server_holds_about_8_mib_of_large_replies() {
     run(async |env| {
@@ -117,6 +126,8 @@ fn a_call_beside_caches_and_a_walk_waits_about_one_window() {
 
         for _ in 0..10 {
             let took = timed(&env, env.client.exists("/")).await;
+            // The window is about 32 + 62 reads, which take 1 s. The whole backlog takes 30 s or
+            // more.
             assert!(took <= SECOND * 3 / 2, "{took:?}");
         }
 
@@ -133,6 +144,8 @@ fn a_walk_times_out_only_when_replies_stop() {
         create_tree(&env, 500).await;
         env.limit_replies_per_second(10);
         let mut walk = TreeWalk::new(&env.client, "/t").unwrap().request_timeout(SECOND);
+        // At this rate, a read can wait behind the others for longer than the timeout of 1 s. That
+        // must not fail the walk while replies keep arriving. Stop anywhere in the middle.
         for _ in 0..200 {
             walk.next().await.unwrap().unwrap();
         }
@@ -162,8 +175,10 @@ fn a_lost_multi_read_is_resent_unless_it_is_huge_or_detached() {
         lose_next_reads(100);
         assert_eq!(read("/").await.unwrap_err(), Error::LostRepeatedly { connections: 6 });
         assert_eq!(read("/huge").await.unwrap_err(), Error::LostRepeatedly { connections: 1 });
+        // No caller waits for a detached read, so it is not worth resending.
         read("/").send().detach();
 
+        // Requests are handled in order, so this waits until the detached read has been lost.
         env.client.exists("/").await.unwrap();
         // The connections lost by each of the four reads above.
         assert_eq!(env.faults().len(), 5 + 6 + 1 + 1);
@@ -178,6 +193,7 @@ fn a_lost_multi_read_is_judged_by_the_sizes_of_all_its_nodes() {
             env.other_client.create("/huge", vec![0; 1_000_000]).await.unwrap();
             // Spread the large nodes over the request: they take every 14th place.
             let paths = (0..500).map(|index| if index % 14 == 0 && index / 14 < large_nodes { "/huge" } else { "/" });
+            // The result must be the same each time. Any number of repetitions would do.
             for _ in 0..5 {
                 env.disconnect_at_next(OpCode::MultiRead, Lost::Request);
 
@@ -200,6 +216,7 @@ fn a_lost_write_fails_later_writes_but_not_reads() {
         let (children, _) = env.client.get_children("/t").await.unwrap();
 
         assert_eq!(children.len(), 50);
+        // Even unsent writes fail with `Lost`, so that none is applied without the one before it.
         for (number, write) in writes.into_iter().enumerate() {
             assert_eq!(write.await.err(), (number >= 50).then_some(Error::Lost));
         }
@@ -208,6 +225,8 @@ fn a_lost_write_fails_later_writes_but_not_reads() {
 
 #[test]
 fn a_lock_survives_a_write_burst_if_the_minimum_window_suits_the_server() {
+    // A heartbeat can wait behind `16 * min_window` writes: 512 take 6.4 s at 80 a second, and 64
+    // take 3.2 s at 20 a second. Both are within the session timeout, unlike the burst of 100 s.
     for (rate, min_window) in [(80, 32), (20, 4)] {
         let mut limits = zk_proto::Limits::default();
         limits.min_in_flight_requests = min_window;
@@ -241,13 +260,14 @@ fn low_limits_shed_the_load_that_a_server_cannot_take() {
             async |env| {
                 env.limit_replies_per_second(250);
                 let mut writes = Vec::new();
+                // Three writes every 10 ms for 20 s: 6,000 in total.
                 for _ in 0..2_000 {
                     writes.extend((0..3).map(|_| env.client.set_data("/", b"").send()));
                     env.sleep_ms(10).await;
                 }
 
                 let mut succeeded = 0;
-                for write in writes.split_off(4_500) {
+                for write in writes.split_off(writes.len() - 1_500) {
                     succeeded += usize::from(write.await.is_ok());
                 }
                 assert!(successes.contains(&succeeded), "{succeeded} writes of the last 5 s");
@@ -256,6 +276,9 @@ fn low_limits_shed_the_load_that_a_server_cannot_take() {
     }
 }
 
+/// Servers keep recent transactions in memory, so `BulkWrites` lowers their average size with
+/// *padding*: transactions of a single `check`. A `check` needs read permission, and a refused one
+/// would appear as a failure in the audit log. So the padding must use a node that all may read.
 #[test]
 fn bulk_writes_cause_no_failed_transaction_for_a_user_who_may_only_create() {
     run(async |env| {
@@ -268,13 +291,13 @@ fn bulk_writes_cause_no_failed_transaction_for_a_user_who_may_only_create() {
         }
 
         env.client.sync("/").await.unwrap();
-        // Servers keep recent transactions in memory, so `BulkWrites` lowers their average size by
-        // sending single `check`s. Repeat one, to show that this user may do so.
+        // The caller never sees the result of padding, so send the same `check` to learn it.
         let padding = env.requests().into_iter().find(|request| request.entries == [OpCode::Check]).unwrap();
         env.client.multi().check(&padding.path.unwrap(), None).await.unwrap();
     });
 }
 
+/// 64 KiB is the average that the padding (see the previous test) aims for.
 #[test]
 fn bulk_writes_average_64_kib_a_transaction() {
     run(async |env| {
@@ -302,6 +325,8 @@ fn close_flushes_writes_until_its_timeout_and_counts_the_rest() {
         close_secs: u64,
         is_complete: bool,
     }
+    // At 100 a second, 500 writes take 5 s and 2,000 take 20 s. While writes remain, the default
+    // close timeout (`None`) is extended up to the session timeout of 10 s. An explicit one is not.
     let cases = [
         Case { writes: 500, close_timeout: None, close_secs: 5, is_complete: true },
         Case { writes: 2_000, close_timeout: None, close_secs: 10, is_complete: false },
@@ -336,9 +361,12 @@ fn close_ends_the_session_despite_a_read_backlog_and_removes_no_watches() {
         drop(watched);
         let _reads = Vec::from_iter((0..5_000).map(|_| env.client.get_data("/").send()));
 
+        // The reads would take 50 s. After the close timeout of 2 s, the client fails the queued
+        // ones, and waits only for those in flight.
         assert!(timed(&env, env.client.close()).await < 4 * SECOND);
 
         assert_eq!(env.ephemerals().len(), 0);
+        // The server drops watches with the session, so `close` cancels the queued removal.
         assert_eq!(env.sent_count(OpCode::RemoveWatches), 0);
     });
 }
@@ -351,6 +379,8 @@ fn close_gives_reads_all_its_time_unless_a_write_waits_behind_them() {
         reads_after_write: usize,
         are_all_answered: bool,
     }
+    // The close timeout is 2 s, also by default, which is enough for 2,000 replies. But halfway
+    // through it, the client fails the reads that are still queued in front of a write.
     let cases = [
         Case { reads_before_write: 0, reads_after_write: 1_900, are_all_answered: true },
         Case { reads_before_write: 900, reads_after_write: 900, are_all_answered: true },

@@ -1,7 +1,8 @@
 //! Consumers that read cache events or partitions more slowly than they change.
 //!
 //! A cache's event stream works in *passes*. A pass reports each changed node before any node gets
-//! another turn, so no node can starve another.
+//! another turn, so no node can starve another. A new stream's first pass reports every cached node
+//! as `Added`, and ends with `Synced`.
 //!
 //! Each test runs in a [`TestEnv`]: clients and an in-memory server, in virtual time. `env.client`
 //! is the client under test, and `env.other_client` has a separate session.
@@ -19,7 +20,7 @@ fn a_busy_node_does_not_starve_the_events_of_others() {
             let cache = ChildrenCache::new(&env.client, "/t").unwrap();
             cache.synced().await.unwrap();
             let mut events = cache.events();
-            // Reads four events, and changes `/t/b` before each.
+            // Reads four events, enough for one pass, and changes `/t/b` before each.
             let mut read_slowly = async || {
                 let mut read = Vec::new();
                 for _ in 0..4 {
@@ -49,11 +50,13 @@ fn an_event_has_data_that_was_set_during_its_pass() {
         let cache = TreeCache::new(&env.client, "/t").unwrap();
         cache.synced().await.unwrap();
         let mut events = cache.events();
-        events.next().await; // begins a pass
+        events.next().await; // begins the first pass, with `Added` for `/t`
 
         env.other_client.set_data("/t/a", b"new").await.unwrap();
-        env.wait_for_retries().await;
+        env.wait_for_retries().await; // long enough for the cache to read the new data
 
+        // The stream has not reported `/t/a` yet. So its `Added` has the new data, and no `Updated`
+        // needs to follow.
         assert!(matches!(events.next().await, Some(CacheEvent::Added { node, .. }) if node.data == "new"));
         assert!(matches!(events.next().await, Some(CacheEvent::Synced { .. })));
         assert_eq!(poll_once(events.next()).await, None);
@@ -89,6 +92,8 @@ fn a_member_that_works_on_one_partition_at_a_time_gets_each_in_turn() {
             // `next`.
             let partition = share.next().await.unwrap();
             names.push(partition.name().to_owned());
+            // Work for a while. Meanwhile, the member reacquires the partition that it dropped
+            // last, which must not overtake those that have waited longer.
             env.wait_for_retries().await;
         }
 
@@ -104,8 +109,9 @@ fn a_pass_that_ends_without_a_connection_does_not_say_synced() {
         let cache = TreeCache::new(&env.client, "/t").unwrap();
         cache.synced().await.unwrap();
         let mut events = cache.events();
-        events.next().await; // begins a pass
+        events.next().await; // begins the first pass, with `Added` for `/t`
 
+        // There is no `Stale` event either: a stream counts as stale until its first `Synced`.
         assert_eq!(env.while_disconnected(poll_once(events.next())).await, None);
 
         assert!(matches!(events.next().await, Some(CacheEvent::Synced { .. })));

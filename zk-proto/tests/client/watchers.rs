@@ -16,6 +16,7 @@ fn one_shot(server: &mut ScriptedServer, client: &Client, path: &'static str) ->
 }
 
 fn persistent(server: &mut ScriptedServer, client: &Client, path: &'static str) -> Watcher {
+    // The reply to `addWatch` is an `ErrorResponse` even on success.
     let reply = ErrorResponse { err: ErrorCode::Ok };
     server.call(client.add_watch(path, AddWatchMode::PersistentRecursive), &reply).unwrap()
 }
@@ -113,6 +114,7 @@ fn a_slow_watcher_gets_a_resync() {
     // The fourth event overflowed the queue of three, so one `Resync` replaces the first four.
     assert_eq!(drain(&mut watcher), ["Resync /a", "NodeCreated /a/5"]);
 
+    // Three events fit exactly, so none is replaced.
     for path in ["/a/1", "/a/2", "/a/3"] {
         server.fire_watch(EventType::NodeDeleted, path);
     }
@@ -124,6 +126,7 @@ fn resync_events_do_not_pile_up() {
     let (mut server, client) = ScriptedServer::connected();
     let mut watcher = persistent(&mut server, &client, "/a");
 
+    // Each reconnect causes a `Resync`, because servers do not replay a persistent watch's events.
     for _ in 0..5 {
         server.reconnect();
     }
@@ -187,6 +190,7 @@ fn a_watch_above_the_limit_fails_at_once_and_blocks_no_other_call() {
     drop((first, third));
 }
 
+/// Otherwise, a program that stores one small event would keep the whole buffer allocated.
 #[test]
 fn a_kept_event_shares_no_memory_with_the_read_buffer() {
     let (mut server, client) = ScriptedServer::connected();

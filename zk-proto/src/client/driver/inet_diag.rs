@@ -24,7 +24,7 @@ const HEADER_BYTES: usize = 16;
 const MESSAGE_TYPE_OFFSET: usize = 4;
 /// The size of `inet_diag_req_v2`.
 const REQUEST_BYTES: usize = 56;
-/// The size of `inet_diag_msg`, and the offsets of two of its fields.
+/// The size of `inet_diag_msg`, and the offsets of `idiag_retrans` and `idiag_wqueue`.
 const REPLY_BYTES: usize = 72;
 const RETRANSMISSIONS_OFFSET: usize = 3;
 const UNACKNOWLEDGED_OFFSET: usize = 60;
@@ -50,7 +50,7 @@ pub fn ask_inet_diag(mut netlink: impl Read + Write, local: SocketAddr, peer: So
 
 /// Encodes an `nlmsghdr` and an `inet_diag_req_v2` that ask for the `tcp_info` of one socket.
 fn request(local: SocketAddr, peer: SocketAddr) -> Vec<u8> {
-    let (family, scope) = match peer {
+    let (family, interface) = match peer {
         SocketAddr::V4(_) => (AF_INET, 0),
         SocketAddr::V6(peer) => (AF_INET6, peer.scope_id()),
     };
@@ -75,7 +75,7 @@ fn request(local: SocketAddr, peer: SocketAddr) -> Vec<u8> {
         }
         out.extend(octets);
     }
-    out.extend(scope.to_ne_bytes());
+    out.extend(interface.to_ne_bytes());
     // `INET_DIAG_NOCOOKIE`: the addresses alone identify the socket.
     out.extend([ANY.to_ne_bytes(); 2].as_flattened());
     out
@@ -106,6 +106,7 @@ fn find_attribute(mut attributes: &[u8], wanted_type: u16) -> Option<&[u8]> {
         if attribute_type == wanted_type {
             return attributes.get(ATTRIBUTE_HEADER_BYTES..total_length);
         }
+        // Advance even if a malformed length is 0.
         let next_offset = total_length.max(ATTRIBUTE_HEADER_BYTES).next_multiple_of(ALIGNMENT);
         attributes = attributes.get(next_offset..)?;
     }

@@ -1,7 +1,7 @@
 //! Converts the values of a service instance's JSON to the types of its fields, as Curator's
 //! clients do.
 //!
-//! They read with Jackson, which accepts a number where it expects a string, and vice versa.
+//! Curator uses Jackson, which accepts a number where it expects a string, and vice versa.
 
 use serde_json::Value;
 
@@ -66,7 +66,7 @@ fn flag(value: &Value) -> Option<Value> {
     }
 }
 
-/// Converts the index of a constant in Curator's enum.
+/// Converts the index of a constant in Curator's enum to its name.
 fn service_type(value: &Value) -> Option<Value> {
     use ServiceType::{Dynamic, DynamicSequential, Permanent, Static};
     let index = usize::try_from(value.as_u64()?).ok()?;

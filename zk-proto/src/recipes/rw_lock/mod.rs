@@ -90,6 +90,7 @@ pub use write::WriteGuard;
 /// missing, the client creates it as a container node. Create no other nodes below it.
 #[derive(Clone, Debug)]
 pub struct RwLock {
+    /// A template: `readers` and `writers` copy it, and replace its naming rules.
     contenders: ContenderQueue,
     layout: RwLockLayout,
 }

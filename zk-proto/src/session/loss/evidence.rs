@@ -22,7 +22,9 @@ pub(super) struct FailedAttempts<'a> {
     pub(super) is_proven: bool,
     /// When the last one failed.
     pub(super) at: Instant,
+    /// How long they took together.
     pub(super) total_time: Duration,
+    /// How many there were.
     pub(super) times: u32,
 }
 
@@ -55,8 +57,8 @@ pub(super) fn last_probe(facts: &[Fact]) -> Option<ProbeResult<'_>> {
     })
 }
 
-/// Returns the error to quote beside `cause`, such as "Connection refused" for `ServersDown`: that
-/// of the latest dial that points to the cause, or else that of the disconnect.
+/// Returns the error to quote beside `cause`, such as "Connection refused" for `ServersDown`.
+/// Prefers the latest dial that points to the cause, and falls back on the disconnect.
 pub(super) fn supporting_error(facts: &[Fact], lost: &LostLink, cause: &LossCause) -> Option<Box<str>> {
     let dials = FailedAttempts::since(facts, lost).filter(|dial| points_to(cause, dial.obstacle, dial.server));
     if let Some(latest) = dials.max_by_key(|dial| dial.at) {
@@ -69,6 +71,7 @@ pub(super) fn supporting_error(facts: &[Fact], lost: &LostLink, cause: &LossCaus
 
 fn points_to(cause: &LossCause, obstacle: Obstacle, server: &Server) -> bool {
     match (obstacle, cause) {
+        // Such an error says by itself what failed.
         (Obstacle::Error(error), _) => error.cause(server) == *cause,
         (Obstacle::Refused, LossCause::ServersDown)
         | (Obstacle::Unreachable, LossCause::NetworkLost | LossCause::ServerUnreachable { .. })
@@ -77,6 +80,8 @@ fn points_to(cause: &LossCause, obstacle: Obstacle, server: &Server) -> bool {
     }
 }
 
+/// Returns `None` for mere silence or the end of the stream, which add nothing to the cause.
+/// Drivers report the latter as "connection closed".
 fn text_if_informative(reason: &DisconnectReason) -> Option<Box<str>> {
     match reason {
         DisconnectReason::Hangup | DisconnectReason::Silence => None,

@@ -27,6 +27,7 @@ macro_rules! recipes {
 macro_rules! waiting_for_item {
     (|$client:ident| $queue:expr $(, $argument:expr)?) => {
         waiting(
+            // Block the recipe by emptying the queue, then wait on it, and then unblock it.
             async |$client| {
                 ensure_path(&$client, "/a", None).await?;
                 while $queue.try_take().await?.is_some() {}
@@ -40,9 +41,9 @@ macro_rules! waiting_for_item {
 
 recipes! {
     // Recipes with one holder at a time. Two clients compete:
-// * `exclusive(acquire)`: both acquire in the same way.
-// * `with_rival(acquire, acquire_as_rival)`: each has its own way.
-// * `with_one_item(put, take)`: both want a queue's only item.
+    // * `exclusive(acquire)`: both acquire in the same way.
+    // * `with_rival(acquire, acquire_as_rival)`: each has its own way.
+    // * `with_one_item(put, take)`: both want a queue's only item.
     lock: exclusive(async |client| Ok(Lock::new(&client, "/a")?.acquire().await?));
     lock_with_a_prefix: exclusive(async |client| Ok(Lock::new(&client, "/a")?.node_prefix("n_")?.acquire().await?));
     lock_of_kazoo: exclusive(async |client| Ok(Lock::new(&client, "/a")?.layout(LockLayout::Kazoo).acquire().await?));
@@ -74,11 +75,13 @@ recipes! {
     partition: with_rival(
         async |client| {
             let share = Partitioner::new(&client, "/a", ["p"])?.join("us")?;
+            // Keep `share` with the partition, because dropping it leaves the group.
             Ok((share.next().await?, share))
         },
         async |client| Ok(Lock::new(&client, "/a/locks/p")?.acquire().await?),
     );
     work_queue: work_queue_with(|queue| queue);
+    // With `keep_list_above(0)`, even a short queue caches its child list between takes.
     work_queue_of_kazoo: work_queue_with(|queue| queue.layout(WorkLayout::Kazoo).keep_list_above(0));
     id_queue: with_one_item(
         async |client| {
@@ -92,10 +95,10 @@ recipes! {
     );
 
     // Recipes that observe a text which another client writes: `watching(write, observe)`.
-//
-// `view_from_snapshots!(cache, current => view { … })` runs `let view = cache.current()`, and
-// then evaluates the fields. `also_ends` names a method that must return when the client ends.
-// `view_from_events!` instead applies its match arms to each of the recipe's events.
+    //
+    // `view_from_snapshots!(cache, current => view { … })` runs `let view = cache.current()`, and
+    // then evaluates the fields. `also_ends` names a method that must return when the client ends.
+    // `view_from_events!` instead applies its match arms to each of the recipe's events.
     node_cache: watching_data("/a/b", |client| {
         view_from_snapshots!(NodeCache::new(client, "/a/b").unwrap(), current => view {
             is_unreliable: view.is_stale,
@@ -181,6 +184,7 @@ recipes! {
             })
         },
     );
+    // The node is named like a candidate's. As the only one, it counts as the leader.
     leader_observer: watching_data("/a/latch-0000000000", leader_view);
 
     // Recipes that keep a node alive.
@@ -206,6 +210,7 @@ recipes! {
         async |client| discard_value(Barrier::new(&client, "/a")?.remove().await),
     );
     entering_a_double_barrier: waiting(
+        // Without other members, the waiter is only one of the two that the barrier needs.
         async |client| discard_value(delete_recursive(&client, "/a").await),
         async |client| discard_value(DoubleBarrier::new(&client, "/a", 2)?.enter().await),
         async |client| {
@@ -218,6 +223,8 @@ recipes! {
         },
     );
     leaving_a_double_barrier: waiting(
+        // `/a/other` is the second member: it lets the waiter enter, and then keeps it from
+        // leaving.
         async |client| Ok(ensure_path(&client, "/a/other", None).await?),
         async |client| Ok(DoubleBarrier::new(&client, "/a", 2)?.enter().await?.leave().await?),
         async |client| discard_value(delete_recursive(&client, "/a/other").await),
@@ -225,6 +232,7 @@ recipes! {
     queue: waiting_for_item!(|client| Queue::new(&client, "/a")?);
     exact_queue: waiting_for_item!(|client| Queue::new(&client, "/a")?.exact());
     queue_in_turn: waiting_for_item!(|client| Queue::new(&client, "/a")?.in_turn());
+    // The last argument is the item's priority (any would do), or its due time (now).
     priority_queue: waiting_for_item!(|client| PriorityQueue::new(&client, "/a")?, 1);
     delay_queue: waiting_for_item!(|client| DelayQueue::new(&client, "/a", clock)?, clock());
     full_queue: waiting(
@@ -234,26 +242,26 @@ recipes! {
     );
 
     // Writes, each with a function that counts on the server how often it was applied.
-// With `counted_exactly`, the caller must learn the outcome even after a lost connection.
-    number: counted(|client| add_calls(client, Effect::AtMostOnce), number_at_a);
-    exact_number: counted_exactly(|client| add_calls(client, Effect::ExactlyOnce), number_at_a);
-    updates: counted(|client| append_calls(Update::new(client, "/a").unwrap()), bytes_at_a);
+    // With `counted_exactly`, the caller must learn the outcome even after a lost connection.
+    number: counted(|client| calls_that_add(client, Effect::AtMostOnce), number_at_a);
+    exact_number: counted_exactly(|client| calls_that_add(client, Effect::ExactlyOnce), number_at_a);
+    updates: counted(|client| calls_that_append(Update::new(client, "/a").unwrap()), bytes_at_a);
     exact_updates: counted_exactly(
-        |client| append_calls(Update::new(client, "/a").unwrap().effect(Effect::ExactlyOnce)),
+        |client| calls_that_append(Update::new(client, "/a").unwrap().effect(Effect::ExactlyOnce)),
         bytes_at_a,
     );
     unique_updates: counted_exactly(
-        |client| append_calls(Update::new(client, "/a").unwrap().unique_writes()),
+        |client| calls_that_append(Update::new(client, "/a").unwrap().unique_writes()),
         bytes_at_a,
     );
     transactions: counted(transactions_that_append, bytes_at_a);
-    puts: counted(|client| put_calls(Queue::new(client, "/a").unwrap()), children_of_a);
+    puts: counted(|client| calls_that_put(Queue::new(client, "/a").unwrap()), children_of_a);
     simple_puts: counted(
-        |client| put_calls(Queue::new(client, "/a").unwrap().layout(QueueLayout::Simple)),
+        |client| calls_that_put(Queue::new(client, "/a").unwrap().layout(QueueLayout::Simple)),
         children_of_a,
     );
     exact_puts: counted_exactly(
-        |client| put_calls(Queue::new(client, "/a").unwrap().layout(QueueLayout::Curator).exact()),
+        |client| calls_that_put(Queue::new(client, "/a").unwrap().layout(QueueLayout::Curator).exact()),
         children_of_a,
     );
 
@@ -272,6 +280,7 @@ recipes! {
     });
     queue_with_a_kept_list: Recipe::OneShot(|client| {
         calls(Queue::new(client, "/a").unwrap().keep_list_above(0), async |queue| {
+            // Put more than is taken, so that the cached child list never runs empty.
             _ = (queue.put(b"one").await?, queue.put(b"two").await?);
             discard_value(queue.take().await)
         })
@@ -300,6 +309,7 @@ async fn write_lock(client: Client) -> Fallible<WriteGuard> {
     Ok(RwLock::new(&client, "/a")?.write().await?)
 }
 
+/// Returns the candidate too, because dropping it ends the term.
 async fn become_leader(latch: LeaderLatch) -> Fallible<(Candidate, Term)> {
     let candidate = latch.campaign();
     let term = candidate.gained().await?;
@@ -338,6 +348,7 @@ fn leader_view(client: &Client) -> View {
     let wait_for_end = move || {
         let observation = for_waiter.clone();
         Box::pin(async move {
+            // Stops at `Over`, when the client has ended, or at `Refused`.
             while let known @ (Observed::Unknown | Observed::Nobody | Observed::Leader(_)) = observation.now() {
                 observation.changed(&known).await;
             }
@@ -356,7 +367,10 @@ fn registered(client: &Client, service_type: ServiceType) -> Box<dyn Keeper> {
 }
 
 fn increasing_id_calls(client: &Client) -> Calls {
-    let ids = IdAllocator::new(AtomicNumber::new(client, "/a").unwrap(), NonZeroU32::MIN);
+    // With blocks of one id, every call reaches the server.
+    let block_size = NonZeroU32::MIN;
+    let ids = IdAllocator::new(AtomicNumber::new(client, "/a").unwrap(), block_size);
+    // `take` needs `&mut self`, but the calls share their handle.
     calls((Mutex::new(ids), Cell::new(-1)), async |(ids, last)| match ids.lock().await.take().await {
         Ok(id) => {
             let previous = last.replace(id);
@@ -413,12 +427,13 @@ fn require_written<T>(result: Result<T, Error>) -> Fallible {
     if matches!(result, Err(Error::Lost)) { Err(Unconfirmed::Unknown.into()) } else { discard_value(result) }
 }
 
-fn add_calls(client: &Client, effect: Effect) -> Calls {
+fn calls_that_add(client: &Client, effect: Effect) -> Calls {
     calls(AtomicNumber::new(client, "/a").unwrap().effect(effect), async |number| require_applied(number.add(1).await?))
 }
 
-/// Appends a byte that differs between clients, as `unique_writes` requires.
-fn append_calls(update: Update) -> Calls {
+/// Appends the low byte of the session id, because `unique_writes` requires that clients write
+/// different data.
+fn calls_that_append(update: Update) -> Calls {
     calls(update, async |update| {
         let byte = [update.client().session().map_or(0, |session| session.0.to_le_bytes()[0])];
         let append = |found: Option<&Found>| Change::set([found.map_or(&[][..], |found| &found.data), &byte].concat());
@@ -436,7 +451,7 @@ fn transactions_that_append(client: &Client) -> Calls {
     })
 }
 
-fn put_calls(queue: Queue) -> Calls {
+fn calls_that_put(queue: Queue) -> Calls {
     calls(
         queue,
         async |queue| if queue.put(b"item").await? == Put::Done { Ok(()) } else { Err(Unconfirmed::Unknown.into()) },
@@ -456,6 +471,7 @@ fn children_of_a(env: &TestEnv) -> usize {
     env.children("/a").len()
 }
 
+/// A wall clock that stands still, so that no test depends on real time.
 fn clock() -> SystemTime {
     SystemTime::UNIX_EPOCH
 }

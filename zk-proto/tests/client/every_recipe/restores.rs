@@ -1,9 +1,14 @@
 //! Each [kind of recipe](Recipe) adapts when the servers are restored from an older backup.
 //!
 //! A restore fires no watch, and the sessions in the backup may survive it. So recipes must notice
-//! lost nodes and older data by themselves, and delete released nodes that have come back.
+//! lost nodes and older data by themselves. A restore can also bring back an *orphan*: a released
+//! node of a live session, which no guard owns. The client deletes its orphans after each
+//! reconnect. It recognizes them by a tag in their names or, if a `node_prefix` replaces the tagged
+//! name, by their paths and zxids.
 //!
-//! Tests run against an in-memory server in virtual time. A restore affects all its clients.
+//! Tests run against an in-memory server in virtual time. A restore affects all its clients, but
+//! `cut_network` affects only `env.client`. `wait_for_retries` waits long enough for background
+//! work to finish. The recipes keep their nodes at or below `/a`.
 
 use super::{
     PrintOnPanic,
@@ -39,8 +44,8 @@ impl Restore {
         self.apply_and_refill(env, backup, async |_| {}).await;
     }
 
-    /// Restores a backup, and runs `refill` with a new client before the existing clients
-    /// reconnect.
+    /// Restores a backup, and waits until the clients have recovered. Before they reconnect,
+    /// `refill` plays an operator who recreates lost data with a new client.
     async fn apply_and_refill(self, env: &TestEnv, backup: Backup, refill: impl AsyncFnOnce(&Client)) {
         let session = env.client.session();
         let seen = env.zxid();
@@ -79,8 +84,8 @@ pub(super) fn check(recipe: &Recipe) {
 fn check_exclusive(recipe: &Exclusive) {
     with_each_restore("the holder is in the backup", async |env, restore| {
         let holder = env.acquire_uncontended(recipe, &env.client).await;
-        // An ephemeral node that the program created itself must stay, even if named like the
-        // holder's.
+        // The program's own node must not be deleted as an orphan, although its name contains the
+        // holder's name, and so its tag.
         let own = format!("/own{}", holder.node().replace('/', "_"));
         env.client.create(&own, b"").ephemeral().await.unwrap();
         let rival = env.expect_blocked(env.spawn_acquire(&recipe.acquire_as_rival, &env.other_client)).await;
@@ -97,6 +102,7 @@ fn check_exclusive(recipe: &Exclusive) {
         let holder = env.acquire_uncontended(recipe, &env.client).await;
         let backup = env.backup();
         drop(holder);
+        // The client must recognize the first node, although it is not the latest that it released.
         drop(env.acquire_uncontended(recipe, &env.client).await);
         env.wait_for_retries().await;
         restore.apply(env, backup).await;
@@ -106,6 +112,7 @@ fn check_exclusive(recipe: &Exclusive) {
         let backup = env.backup();
         let holder = env.acquire_uncontended(recipe, &env.client).await;
         let waiter = env.expect_blocked(env.spawn_acquire(&recipe.acquire_as_rival, &env.other_client)).await;
+        // The backup is empty, so `prepare` recreates what the waiter needs, such as a queue item.
         restore.apply_and_refill(env, backup, async |operator| (recipe.prepare)(operator).await.unwrap()).await;
         env.expect_lost(&*holder).await;
         drop(holder);
@@ -115,8 +122,7 @@ fn check_exclusive(recipe: &Exclusive) {
         let first = env.acquire_uncontended(recipe, &env.client).await;
         let second = env.expect_blocked(env.spawn_acquire(&recipe.acquire_as_rival, &env.other_client)).await;
         let backup = env.backup();
-        env.cut_network();
-        env.sleep_ms(1).await;
+        disconnect_first_client(env).await;
         // Make `second` the holder, while `first` is disconnected and cannot notice.
         env.other_client.delete(&first.node()).await.unwrap();
         let second = env.expect_completes(second).await.unwrap();
@@ -125,6 +131,12 @@ fn check_exclusive(recipe: &Exclusive) {
         assert_eq!(first.reports_held(), restore.keeps_sessions);
         assert_eq!(first.write().await.is_ok(), restore.keeps_sessions);
     });
+}
+
+/// Keeps `env.client` offline until the next restore. The sleep lets the disconnect take effect.
+async fn disconnect_first_client(env: &TestEnv) {
+    env.cut_network();
+    env.sleep_ms(1).await;
 }
 
 /// Checks a recipe that observes a text which another client writes, such as a cache.
@@ -142,6 +154,7 @@ fn check_watching(recipe: &Watching) {
         assert_eq!((view.state)(), ViewState::text("old"));
         restore.apply_and_refill(env, backup, async |operator| (recipe.write)(operator, "new").await).await;
         assert_eq!((view.state)(), ViewState::text("new"));
+        // The recipe must also be watching the new nodes.
         delete_recursive(&env.other_client, "/a").await.unwrap();
         env.wait_for_retries().await;
         assert_eq!((view.state)(), ViewState::Fresh(None));
@@ -163,7 +176,8 @@ async fn check_change_is_undone(env: &TestEnv, recipe: &Watching, restore: Resto
     assert_eq!((view.state)(), ViewState::text("next"));
 }
 
-/// Uses a new client, as `apply_and_refill` does, so that a refill can repeat the same zxids.
+/// Uses a new client, as `apply_and_refill` does. On a single server, a refill can then get the
+/// same zxids as this write. That is the hardest case: different data with the same `mzxid`.
 async fn write_as_new_client(env: &TestEnv, recipe: &Watching, text: &'static str) {
     (recipe.write)(&env.new_client(), text).await;
     env.wait_for_retries().await;
@@ -192,6 +206,8 @@ fn check_kept(keep: fn(&Client) -> Box<dyn Keeper>) {
         let path = env.expect_kept_node(&*keeper).await;
         env.other_client.set_data(&path, b"foreign").await.unwrap();
         let backup = env.backup();
+        // Waits until the keeper has written its own data back. It must do so again after the
+        // restore.
         env.expect_kept_node(&*keeper).await;
         restore.apply(env, backup).await;
         env.expect_kept_node(&*keeper).await;
@@ -204,13 +220,13 @@ fn check_kept(keep: fn(&Client) -> Box<dyn Keeper>) {
         drop(first);
         env.wait_for_retries().await;
         let second = keep(&env.client);
-        // If the second keeper has the same path, it must adopt the restored node, not replace it.
-        // Sequential nodes are exempt: their name repeats (as number 0) only because the server
-        // deleted the empty parent.
         let has_same_path = env.expect_kept_node(&*second).await == path;
         let is_sequential = path.ends_with("0000000000");
         restore.apply(env, backup).await;
         env.expect_kept_node(&*second).await;
+        // If the second keeper has the same path, it must adopt the restored node, not replace it.
+        // Sequential nodes are exempt: their name repeats (as number 0) only because the server
+        // deleted the empty parent.
         if has_same_path && !is_sequential && restore.keeps_sessions {
             assert_eq!(env.czxid(&path), created, "it was replaced");
         }
@@ -229,6 +245,7 @@ fn check_kept(keep: fn(&Client) -> Box<dyn Keeper>) {
 /// Checks a recipe such as a barrier.
 fn check_waiting(recipe: &Waiting) {
     with_each_restore("nothing blocks in the backup", async |env, restore| {
+        // Back up a recipe that has been used before, and is open again.
         (recipe.block)(&env.other_client).await.unwrap();
         (recipe.unblock)(&env.other_client).await.unwrap();
         let backup = env.backup();
@@ -247,7 +264,9 @@ fn check_waiting(recipe: &Waiting) {
     });
 }
 
+/// Checks that a handle still works after a restore has undone its latest calls.
 fn check_handle_stays_usable(new_handle: fn(&Client) -> Calls) {
+    // The backup either lacks the recipe's nodes, or has an older state of them.
     for calls_before in [0, 1] {
         with_each_restore("calls are undone", async |env, restore| {
             let call = new_handle(&env.client);
@@ -268,6 +287,7 @@ fn check_handle_stays_usable(new_handle: fn(&Client) -> Calls) {
 fn a_lock_below_a_chroot_is_released_again() {
     with_each_restore("", async |env, restore| {
         let client = env.client.chroot("/root").unwrap();
+        // One orphan is recognized by its tag, and one by its path. Both depend on the chroot.
         let locks = [Lock::new(&client, "/").unwrap(), Lock::new(&client, "/a").unwrap().node_prefix("n_").unwrap()];
         let guards = [locks[0].acquire().await.unwrap(), locks[1].acquire().await.unwrap()];
         let backup = env.backup();
@@ -290,8 +310,8 @@ fn at_the_end_of_the_counter_the_earlier_holder_keeps_the_lock() {
         let lock = Lock::new(&env.other_client, "/a").unwrap();
         let second = env.expect_blocked(env.spawn(async move { lock.acquire().await.unwrap() })).await;
         let backup = env.backup();
-        env.cut_network();
-        env.sleep_ms(1).await;
+        disconnect_first_client(env).await;
+        // `second` becomes the holder, until the restore brings back the older node of `first`.
         env.other_client.delete(first.path()).await.unwrap();
         let second = second.await;
 
@@ -302,6 +322,8 @@ fn at_the_end_of_the_counter_the_earlier_holder_keeps_the_lock() {
     });
 }
 
+/// With a `node_prefix`, names are not unique, so the client identifies its node by the `czxid`. A
+/// restored single server reuses zxids, so a new node can look exactly like that of a lost guard.
 #[test]
 fn a_lost_guard_is_not_confused_with_a_new_node_of_the_same_zxid() {
     run_with(
@@ -317,6 +339,9 @@ fn a_lost_guard_is_not_confused_with_a_new_node_of_the_same_zxid() {
             let lost = lock.acquire().await.unwrap();
             env.restore(backup);
             env.let_old_clients_reconnect();
+            // The server is behind the client and refuses it, so the guard never learns that its
+            // node is gone. With `give_up_after`, the client soon starts a new session, which is
+            // accepted.
             assert_ne!(lost.lost().await, Loss::Removed);
             env.client.connected().await.unwrap();
             // Advance until the next node gets the lost guard's zxid, which is its fencing token.
@@ -331,12 +356,16 @@ fn a_lost_guard_is_not_confused_with_a_new_node_of_the_same_zxid() {
     );
 }
 
+/// `successor` resumes the session of a lock holder. It has no guard for the holder's node, but
+/// must not delete that node as an orphan.
 #[test]
 fn a_resumed_session_keeps_the_lock_that_it_has_inherited() {
     run(async |env| {
         let lock = |client| Lock::new(client, "/a").unwrap().node_prefix("n_").unwrap();
         let guard = lock(&env.client).acquire().await.unwrap();
         let successor = env.new_client_with(|builder| builder.resume(env.client.detach().unwrap()));
+        // This attempt times out behind the inherited node. It creates and releases a node with the
+        // same prefix, which makes `successor` search that path for orphans after the restore.
         assert!(lock(&successor).acquire_timeout(Duration::from_secs(1)).await.unwrap().is_none());
         env.wait_for_retries().await;
 

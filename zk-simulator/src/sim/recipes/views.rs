@@ -29,7 +29,7 @@ impl Task {
     ) {
         let mut previous = current();
         for _ in 0..self.between(1, max_changes) {
-            match self.timeout_up_to_ms(3_000, changed(&previous)).await.and_then(|result| result) {
+            match self.timeout_up_to_ms(3_000, changed(&previous)).await.unwrap_or_else(Err) {
                 Ok(view) => {
                     check(&previous, &view);
                     previous = view;
@@ -71,15 +71,15 @@ impl Task {
     }
 }
 
-/// Returns whether the compare-and-set in transaction `replaced_by` was right to succeed. Just
+/// Returns whether the compare-and-set in transaction `swap_zxid` was right to succeed. Just
 /// before it, the node must have had the `mzxid` in `expected`, or been absent for `None`.
-pub(super) fn was_swap_valid(oracle: &Oracle, path: &str, replaced_by: Zxid, expected: Option<Zxid>) -> bool {
-    let before = oracle.node_at(path, Zxid(replaced_by.0 - 1));
+pub(super) fn was_swap_valid(oracle: &Oracle, path: &str, swap_zxid: Zxid, expected: Option<Zxid>) -> bool {
+    let before = oracle.node_at(path, Zxid(swap_zxid.0 - 1));
     if before.map(|node| node.mzxid) == expected {
         return true;
     }
     // The server compares only versions, so a recreated node with the same version passes too.
     let Some(replaced) = before else { return false };
-    let Some(original) = expected.and_then(|set_by| oracle.node_at(path, set_by)) else { return false };
+    let Some(original) = expected.and_then(|mzxid| oracle.node_at(path, mzxid)) else { return false };
     replaced.czxid != original.czxid && replaced.version == original.version
 }

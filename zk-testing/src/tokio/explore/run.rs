@@ -47,6 +47,8 @@ pub(super) struct Run {
 impl Run {
     /// Runs `test` once in virtual time. `recording` has the plan, and collects the steps.
     pub(super) fn perform(test: &mut Test<'_, '_>, recording: &Arc<Recording>, time_limit: Duration) -> Self {
+        // `Cluster::new` and the panic hook find the recording in a thread-local. Set it on this
+        // thread, and on those that the runtime starts for `spawn_blocking`.
         let for_threads = recording.clone();
         let runtime = runtime::Builder::new_current_thread()
             .enable_all()
@@ -64,7 +66,8 @@ impl Run {
                 location: None,
                 is_in_task: false,
             });
-            let _clock = runtime.enter();
+            // The virtual clock can be read only inside the runtime.
+            let _entered = runtime.enter();
             recording.elapsed()
         });
         // Drops the tasks, without waiting for blocking ones.
@@ -80,6 +83,7 @@ impl Run {
             client_processes: recording.processes(),
             clientless_process: recording.clientless_process(),
             cause: recording.cause().cloned(),
+            // `recovered` is the time by which the client should have reconnected and caught up.
             unrecovered_fault: recording.lasting_fault().filter(|lasting| elapsed < lasting.recovered),
             elapsed,
         }
@@ -166,6 +170,7 @@ impl Baseline {
     /// so clients may interleave differently.
     pub(super) fn difference(&self, run: &Run) -> Option<Difference> {
         let unreached_fault = run.unreached_fault();
+        // The plans are equal when `explore` repeats the fault-free run.
         let has_injected_new_fault = unreached_fault.is_none() && run.plan != self.plan;
         if has_injected_new_fault {
             // The new fault changes what follows, so compare only up to it.
@@ -174,7 +179,8 @@ impl Baseline {
         if let Some(difference) = self.first_mismatch(&run.steps) {
             return Some(difference);
         }
-        // All steps of the run match. It still differs if it ended too early.
+        // All steps of the run match. It still differs if it ended too early: before one of the
+        // baseline's fault points or, failing that, before the point of a planned fault.
         let planned_point = unreached_fault.map(|injection| injection.point);
         let point = self.first_unreached(&run.steps).or(planned_point)?;
         Some(Difference { point, before: self.operations.get(&point).cloned(), now: None })

@@ -8,8 +8,12 @@ use crate::{
 };
 
 impl Reconciler {
+    /// Starts the next step. The node must have been checked, so a `last_stat` of `None` means
+    /// that it is missing.
     pub(super) fn act_on_last_stat(&mut self) {
         let Some(session) = self.session else { return };
+        // The generation increases whenever the caller sets new data. Taking the data only marks it
+        // as handled, so it can be taken again.
         let generation = self.take_desired_data().generation;
         let Some(stat) = self.last_stat else { return self.recreate() };
         let view = LocalView {
@@ -23,10 +27,13 @@ impl Reconciler {
         match next_action(Some(&stat), &view) {
             Action::Create => self.recreate(),
             Action::UpToDate => {
+                // Frequent repairs are delayed, and this flag lets one run after its delay. None is
+                // needed now, so a later repair must not skip its own delay.
                 self.has_backed_off = false;
                 self.publish_up_to_date(stat, generation);
                 self.renew_ttl_or_watch();
             }
+            // The node may have data that this client has not seen.
             Action::Read => {
                 self.publish_present(stat);
                 self.start(StepContext::read);
@@ -37,7 +44,8 @@ impl Reconciler {
             }
             // The remaining actions concern a node with the wrong owner.
             Action::TakeOver => self.repair_or_back_off(|reconciler| reconciler.start_take_over(stat)),
-            // The parent was recreated, so its numbers restarted, and another client has this one.
+            // The parent was recreated, so its sequence numbers restarted, and another client got
+            // this node's number. Forget the path, and create a node with a new number.
             Action::Wait | Action::Refuse if self.spec.mode == KeptMode::EphemeralSequential => {
                 self.path = None;
                 self.repair_or_back_off(Self::start_create);
@@ -50,7 +58,8 @@ impl Reconciler {
         }
     }
 
-    /// Starts the periodic renewal of a TTL node, unless it is scheduled already.
+    /// Starts the periodic renewal (`touch`) of a TTL node, unless it is scheduled already.
+    /// Otherwise waits for the next change.
     fn renew_ttl_or_watch(&mut self) {
         let needs_renewal = matches!(self.spec.mode, KeptMode::Ttl(_)) && self.next_touch.is_none();
         if needs_renewal { self.start(StepContext::touch) } else { self.phase = Phase::Watching }

@@ -23,7 +23,7 @@ pub(in crate::session) use ready::{Ready, SendState};
 
 /// The phase of the link. The larger fields are boxed to keep the session small.
 pub(in crate::session) enum Phase<T> {
-    /// There is no link until this time. `None` means as soon as the time is known.
+    /// There is no link until this time. `None` means that the session dials without delay.
     Offline {
         until: Option<Instant>,
     },
@@ -68,8 +68,8 @@ pub(in crate::session) struct ConnectAttempt {
 }
 
 impl ConnectAttempt {
-    /// Sets `address_deadline` once the server has accepted the connection. `dials` counts the
-    /// attempts since a link last worked.
+    /// Sets `address_deadline` once the TCP connection is open. `dials` counts the attempts since a
+    /// link last worked.
     pub(crate) fn start_address_timer(&mut self, now: Instant, dials: u32) {
         self.address_deadline = timing::address_timeout(self.addresses, dials).map(|limit| now + limit);
     }
@@ -82,7 +82,8 @@ pub(in crate::session) struct Accepted {
     pub(crate) sent: Instant,
     pub(crate) read_only: bool,
     pub(crate) resumed: bool,
-    /// Whether the server is another implementation, such as ClickHouse Keeper, or older than 3.4.
+    /// Whether the response lacked the read-only flag. The server is then another implementation,
+    /// such as ClickHouse Keeper, or older than 3.4.
     pub(super) is_keeper_like: bool,
 }
 
@@ -93,6 +94,7 @@ impl Accepted {
         match self {
             Self { read_only: true, .. } if is_resumable => ProofRule::ReadOnly,
             Self { read_only: true, .. } => ProofRule::Local,
+            // A Keeper follower answers reads without telling its leader.
             Self { is_keeper_like: true, .. } => ProofRule::PingsAndWrites,
             Self { .. } => ProofRule::Replies,
         }
@@ -103,7 +105,7 @@ impl Accepted {
 pub(in crate::session) struct Exchange {
     pub(super) mechanism: Box<dyn Mechanism>,
     pub(crate) outgoing: Option<Bytes>,
-    /// Whether any next answer of the server completes the exchange.
+    /// Whether the server's next reply completes the exchange, whatever its token.
     pub(crate) is_last_step: bool,
     /// Whether the mechanism has deferred its next token, so that the session waits for it.
     pub(crate) deferred: bool,
@@ -155,7 +157,8 @@ impl<T> Phase<T> {
         }
     }
 
-    /// Returns how many addresses the server's name has, or 0 until the TCP connection is open.
+    /// Returns how many addresses the server's name has, or 0 until the TCP connection is open. A
+    /// round of dials has at least this many attempts.
     pub(super) fn address_count(&self) -> usize {
         match self {
             // TLS is the only stage of dialling that follows the TCP connect.
@@ -203,6 +206,7 @@ pub const TRANSITIONS: &[(&str, &str)] = &[
     ("Auth", "Ended"),
     ("Ready", "Offline"),
     ("Ready", "Ended"),
+    // A new session replaces the one that has ended.
     ("Ended", "Offline"),
 ];
 
@@ -221,10 +225,11 @@ mod tests {
     const PICTURE: &str = include_str!("../../../../docs/session-phases.svg");
 
     #[test]
-    fn every_step_is_an_edge_with_a_label_and_every_edge_is_a_step() {
+    fn the_labelled_edges_are_exactly_the_transitions() {
         let edges: BTreeSet<_> = SOURCE.lines().filter_map(edge).collect();
-        let steps: BTreeSet<_> = TRANSITIONS.iter().map(|(from, to)| (from.to_string(), to.to_string())).collect();
-        assert_eq!(edges, steps);
+        let transitions: BTreeSet<_> =
+            TRANSITIONS.iter().map(|(from, to)| (from.to_string(), to.to_string())).collect();
+        assert_eq!(edges, transitions);
     }
 
     #[test]

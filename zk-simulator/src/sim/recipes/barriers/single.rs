@@ -25,7 +25,8 @@ const BARRIERS: [&str; 2] = ["/gates/a", "/gates/b"];
 
 const CANCEL_WAIT: CancelOdds = CancelOdds { once_in: 6, max_polls: 10 };
 
-/// Tracks whether one client may still create one barrier. Its `Registry` entry adds the `task`.
+/// Tracks whether one client may still create one barrier. The `Registry` wraps it in an entry
+/// whose `task` field identifies that client.
 #[derive(Default)]
 pub(super) struct Setter {
     path: &'static str,
@@ -40,9 +41,11 @@ pub(super) fn check_change(setters: &Registry<Setter>, change: &Change, oracle: 
     let Change { zxid, path, kind: WatchedEventKind::NodeCreated } = change else { return Ok(()) };
     let session = author_of(oracle, *zxid);
     let mut setters = setters.all().into_iter().filter(|setter| setter.path == &**path);
+    // Only a barrier that a setter's current session has created can be attributed and checked.
     let Some(setter) = setters.find(|setter| setter.task.client.session() == session) else { return Ok(()) };
     let mut is_allowed_late_write = false;
     if oracle.is_late_write(*zxid) {
+        // The session is allowed only one late write, so this uses up the allowance.
         let allowed_session = setter.late_write_session.take();
         is_allowed_late_write = allowed_session == session;
     }
@@ -113,6 +116,8 @@ impl Worker<BarrierScript> {
         let zxid_before = self.last_committed();
         let session = self.client.session();
         let Some(was_set) = self.checked_call(&[setter.path], barrier.remove()).await else { return };
+        // A session's requests are applied in order. So once this call has succeeded, the create of
+        // an earlier `set` can follow only as a late write.
         if setter.has_unresolved_set.get() {
             setter.has_unresolved_set.set(false);
             self.allow_late_write_if_stalled(setter);
@@ -156,6 +161,8 @@ impl Worker<BarrierScript> {
     /// Checks that a barrier was open at some point since the transaction `since`.
     fn check_was_open(&self, path: &str, since: Zxid) {
         let (has_changed, was_open) = self.oracle(|oracle| {
+            // A state is `None` while the node does not exist, which means that the barrier is
+            // open.
             let states = oracle.states(path, since, oracle.last());
             (states.len() > 1, states.iter().any(Option::is_none))
         });
@@ -169,6 +176,7 @@ impl Worker<BarrierScript> {
     }
 }
 
+/// Returns the session that made the transaction `zxid`.
 fn author_of(oracle: &Oracle, zxid: Zxid) -> Option<SessionId> {
     oracle.deed(zxid).map(|transaction| transaction.session)
 }

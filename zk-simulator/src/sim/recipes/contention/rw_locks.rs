@@ -3,7 +3,7 @@
 //!
 //! [`AssumedHolds`] lists the clients that believe they hold a lock. Among those whose nodes still
 //! exist, a writer must be the only holder. Writers also write their fencing tokens to a node that
-//! the lock guards, even after a downgrade. The tokens in that node must never decrease.
+//! the lock guards, even after a downgrade. `script` checks that those tokens never decrease.
 //!
 //! [`script`](crate::sim::recipes::script) explains the structure and the terms of a workload.
 
@@ -29,6 +29,8 @@ const LAYOUTS: [RwLockLayout; 2] = [RwLockLayout::Curator, RwLockLayout::Kazoo];
 
 const MAX_TASKS: usize = 4;
 
+/// Five of eight attempts wait for the lock. The others try once, have a timeout, or are cancelled.
+/// There is no interference: no operator deletes a node during an attempt.
 const ATTEMPT_WEIGHTS: AttemptWeights = AttemptWeights { waits: 5, waits_with_interference: 0 };
 const MAX_POLLS_BEFORE_CANCEL: usize = 12;
 
@@ -41,13 +43,16 @@ workload! {
         "reads",
         "writes",
         "several read at once",
+        // Attempts without a guard: busy, timed out, cancelled, or ended by a session expiry.
         "tried in vain",
         "not had in time",
         "given up",
         "stayed in its session",
+        // Downgrades that succeeded, failed, or were cancelled.
         "went on as reader",
         "could not go on as reader",
         "gave up going on as reader",
+        // How holds ended, and what became of the holders' writes.
         "released",
         "dropped",
         "lost: Presumed",
@@ -128,6 +133,7 @@ impl Worker<Holders> {
     /// Acquires a random lock in a random way, and holds it.
     async fn lock_once(&self) {
         let index = self.below(LOCKS.len());
+        // Layouts are mixed on one lock, because the client recognizes the node names of both.
         let lock = RwLock::new(&self.client, LOCKS[index]).expect("the path is valid").layout(self.choose(&LAYOUTS));
         let stays_in_session = self.once_in(5);
         let lock = if stays_in_session { lock.stay_in_session() } else { lock };
@@ -230,6 +236,7 @@ impl Worker<Holders> {
     }
 }
 
+/// Makes the call that `attempt` asks for. For `Cancel`, `Task::acquire` drops this future early.
 async fn acquire_read(lock: &RwLock, attempt: Attempt) -> Result<Option<AnyGuard>, Error> {
     let guard = match attempt {
         Attempt::Try => lock.try_read().await?,

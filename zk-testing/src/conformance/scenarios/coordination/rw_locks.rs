@@ -47,21 +47,23 @@ pub async fn a_reader_behind_a_waiting_writer_waits_for_it(context: TestContext)
     let lock = RwLock::new(&client, "/rw/order").unwrap();
     // Builds the queue: a reader that holds the lock, a waiting writer, and two waiting readers.
     let reader = with_timeout(lock.read()).await.unwrap();
-    let writing = lock.clone();
-    let reading = [lock.clone(), lock.clone()];
-    let writing = context.spawn(async move { writing.write().await.unwrap() });
+    let for_writer = lock.clone();
+    let for_readers = [lock.clone(), lock.clone()];
+    let writing = context.spawn(async move { for_writer.write().await.unwrap() });
     wait_for_contenders(&lock, 2).await;
     assert!(with_timeout(lock.try_read()).await.unwrap().is_none(), "a waiting writer would starve");
-    let reading = reading.map(|lock| context.spawn(async move { lock.read().await.unwrap() }));
+    let reading = for_readers.map(|lock| context.spawn(async move { lock.read().await.unwrap() }));
     wait_for_contenders(&lock, 4).await;
 
     with_timeout(reader.release()).await.unwrap();
     let writer = with_timeout(writing).await;
+    // A round trip gives a wrongly admitted reader time to finish.
     with_timeout(client.sync("/")).await.unwrap();
     assert!(reading.iter().all(|reading| !reading.is_finished()));
 
     let token = writer.fencing_token();
     with_timeout(writer.release()).await.unwrap();
+    // The first guard is kept while the second is awaited, so the readers must share the lock.
     let mut both = Vec::new();
     for reading in reading {
         both.push(with_timeout(reading).await);
@@ -97,6 +99,7 @@ pub async fn a_writer_downgrades_and_no_other_writer_comes_between(context: Test
         assert_eq!(reader.fencing_token(), token);
         assert_eq!(one.get_data(reader.path()).await.unwrap().0, "me");
         with_timeout(reading).await.release().await.unwrap();
+        // A round trip gives a wrongly admitted writer time to finish.
         with_timeout(two.sync("/")).await.unwrap();
         assert!(!writing.is_finished(), "there is a reader ahead of the writer");
         assert_eq!(lock.contenders().await.unwrap().len(), 2);

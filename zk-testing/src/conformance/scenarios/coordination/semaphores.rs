@@ -38,6 +38,7 @@ async fn wait_for_waiters(queue: &Lock, count: usize) {
     while with_timeout(queue.contenders()).await.unwrap().len() != count {}
 }
 
+/// Waits for `count` lease nodes. An attempt that timed out deletes its nodes in the background.
 async fn wait_for_leases(semaphore: &Semaphore, count: usize) {
     while with_timeout(semaphore.leases()).await.unwrap().len() != count {}
 }
@@ -123,9 +124,10 @@ pub async fn several_leases_are_acquired_together_or_not_at_all(context: TestCon
         });
         wait_for_waiters(&waiter_lock(&one, &path, layout), 1).await;
         with_timeout(leases.remove(0).release()).await.unwrap();
+        // A round trip gives a wrongly admitted waiter time to finish.
         with_timeout(one.sync("/")).await.unwrap();
         assert!(!waiting.is_finished(), "only two of three leases are free");
-        // A newcomer waits behind the first waiter, although there is a lease left.
+        // A newcomer cannot overtake the waiter, although only one lease is held.
         assert!(with_timeout(mine.try_acquire()).await.unwrap().is_none());
 
         with_timeout(leases.remove(0).release()).await.unwrap();
@@ -203,6 +205,7 @@ pub async fn a_raised_maximum_admits_waiters_and_a_lowered_one_binds_newcomers(c
         // A lowered maximum keeps newcomers out, but the existing leases stay valid.
         two.set_data(&max_path, encode(1)).await.unwrap();
         with_timeout(first.release()).await.unwrap();
+        // `both` still holds two leases, and the maximum is 1.
         assert!(with_timeout(others.try_acquire()).await.unwrap().is_none(), "two leases are above the maximum");
         // This guarded write would fail if the lease were gone.
         both[0].transaction().set_data(&max_path, encode(1), None).await.unwrap();

@@ -1,4 +1,7 @@
 //! Conformance scenarios for creating nodes: every mode, and every error.
+//!
+//! Each scenario starts with an empty root. A sequence number counts all children that were created
+//! below the parent before, sequential or not.
 
 use std::time::Duration;
 
@@ -41,6 +44,7 @@ pub async fn a_container_is_deleted_after_its_last_child(context: TestContext) {
     let (_, stat) = client.create("/container", b"").container().await.unwrap();
     client.create("/container/child", b"").await.unwrap();
     let (found, mut watcher) = client.exists("/container").watch().await.unwrap();
+    // Servers mark containers and TTL nodes in this field internally, but must report no owner.
     assert_eq!(stat.ephemeral_owner, SessionId(0));
     assert_eq!(found.unwrap().num_children, 1);
 
@@ -133,6 +137,7 @@ pub async fn invalid_arguments_are_refused_by_name_and_not_sent(context: TestCon
     let error = client.create("/both", b"").container().ephemeral().await.unwrap_err();
     assert_eq!(error, Error::Modes(CreateMode::Container, CreateMode::Ephemeral));
 
+    // The client still works, and none of the invalid calls has created a node.
     let after = client.create("/after", b"").await.unwrap().1.czxid;
     assert!(after > before);
     assert_eq!(client.get_children("/").await.unwrap().0.to_sorted(), ["after", "before"]);
@@ -143,6 +148,8 @@ pub async fn a_server_without_extended_types_refuses_only_ttls(context: TestCont
     let client = context.connect(&server.connect_string()).await;
     let session = client.session();
 
+    // A server also answers `Unimplemented` to an unknown operation, and then disconnects. This
+    // refusal must harm neither the request queued behind it nor the session.
     let refused = client.create("/node", b"").ttl(Duration::from_secs(60)).send();
     let after = client.create("/node", b"").container().send();
 

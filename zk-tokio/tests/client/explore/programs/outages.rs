@@ -27,7 +27,8 @@ const REPLY_DELAY: Duration = Duration::from_millis(10);
 /// tasks, and as long again for the server.
 const MAX_CLOSE_TIME: Duration = Duration::from_secs(4);
 
-/// The longest that a function may take: three requests of 30 s, and the close.
+/// The longest that a function may take. Each example has a `TIMEOUT` of 30 s. This allows for
+/// three such timeouts in a row, plus [`MAX_CLOSE_TIME`].
 const MAX_FUNCTION_TIME: Duration = Duration::from_secs(94);
 
 /// Whether the servers refuse connections, or stop answering.
@@ -92,6 +93,7 @@ async fn assert_returns_despite_outage(
 /// closes in time.
 async fn assert_survives_outage(service: impl AsyncFn(&Client) -> TestResult) {
     for outage in Outage::ALL {
+        // A service never ends, so this loop needs a limit. It covers the service's first requests.
         for replies in 0..8 {
             let cluster = Cluster::new();
             let operator = set_up_nodes(&cluster, &[("/app/hosts/db", "10.0.0.7"), ("/done", "")]).await.unwrap();
@@ -142,16 +144,18 @@ async fn graceful_shutdown_answers_and_stops_in_time() {
             sender.send((1, answer)).await.unwrap();
             drop(stop);
 
+            // The service tries to unregister for at most `LEAVE`, and then closes its client.
             let outcome = time::timeout(graceful_shutdown::LEAVE + MAX_CLOSE_TIME + REPLY_DELAY, service).await;
             // No timeout, no panic of the task, and no error of the service.
             assert!(matches!(outcome, Ok(Ok(Ok(())))), "{outage:?} after {begin:?}: {outcome:?}");
+            // Placing an order does not need ZooKeeper, so the outage must not prevent it.
             assert_eq!(answered.await.unwrap(), "order 1 is placed");
         }
     }
 }
 
 #[tokio::test(start_paused = true)]
-async fn graceful_shutdown_waits_for_no_limit_while_the_servers_answer() {
+async fn graceful_shutdown_is_immediate_without_an_outage() {
     let cluster = Cluster::new();
     let (_sender, requests) = mpsc::channel(1);
     let stop = async {
@@ -164,6 +168,7 @@ async fn graceful_shutdown_waits_for_no_limit_while_the_servers_answer() {
     graceful_shutdown::serve(client, requests, stop).await.unwrap();
 
     assert_eq!(child_count(&cluster, "/services/orders"), 0);
+    // The service stops as soon as `stop` completes.
     assert_eq!(begin.elapsed().as_secs(), 1);
 }
 
@@ -173,11 +178,14 @@ async fn dashboard_members_end() {
         // Before the member has joined, and while it reports its load.
         for begin in [0, 1] {
             let cluster = Cluster::new();
-            let member = tokio::spawn(dashboard::work("anna", 0, connect(&cluster, None).await));
+            // Member 0 starts without a delay.
+            let member_number = 0;
+            let member = tokio::spawn(dashboard::work("anna", member_number, connect(&cluster, None).await));
             sleep_secs(begin).await;
 
             outage.begin(&cluster);
 
+            // The member may return an error, but its task must neither hang nor panic.
             assert!(
                 time::timeout(MAX_FUNCTION_TIME, member).await.is_ok_and(|ended| ended.is_ok()),
                 "{outage:?} after {begin} s"
