@@ -1,7 +1,10 @@
 //! Splits the bytes from the server into frames, and dispatches each by the connection's phase.
 //!
-//! A server that trickles bytes must still time out. So within a frame, the read timeout (kept by
-//! `contact`) restarts only after each whole *part*, which is 16 KiB or more.
+//! A server that trickles bytes must still time out. So within a frame, the read timeout restarts
+//! only after each whole *part*: 16 KiB, or 1/256 of the frame if that is more. `contact` holds the
+//! connection's timestamps for this timeout.
+//!
+//! A reply above the size limit is *skipped*: its bytes are discarded as they arrive.
 
 use bytes::{Bytes, BytesMut};
 
@@ -24,6 +27,7 @@ impl<T, W: Clone> Session<T, W> {
         self.note_arrived_bytes(input);
         let Some((link, _)) = self.phase.link() else { return };
         let mut has_taken_frame = false;
+        // Stop if a frame has made the session drop this link.
         while self.has_event_room() && self.phase.is(link) {
             match self.split_next_frame(input) {
                 Ok(Some(frame)) => {
@@ -45,6 +49,7 @@ impl<T, W: Clone> Session<T, W> {
             }
         }
         self.note_unparsed_input(input, has_taken_frame);
+        // A session that is moving to another server leaves once its last reply has arrived.
         self.leave_if_idle();
     }
 
@@ -64,23 +69,25 @@ impl<T, W: Clone> Session<T, W> {
         let max_silence = self.liveness.max_silence_nanos();
         let (Phase::Ready(ready), Some(contact)) = (&mut self.phase, self.liveness.contact_mut()) else { return };
         let has_new_bytes = input.len() > ready.unparsed_len;
+        // After backpressure, the timeout must restart even without new bytes.
         if !has_new_bytes && !ready.backpressured {
             return;
         }
-        // The server is not to blame for time in which the client did not read, because its event
-        // queue was full or its process was suspended.
+        // The server is not to blame for time in which the client did not read. Either the event
+        // queue was full (`backpressured`), or the process was suspended: a running client would
+        // have dropped the connection after `max_silence`.
         let was_not_reading = ready.backpressured || contact.last_heard().plus_nanos(max_silence) <= now;
         contact.handle_bytes(now);
 
-        let arrived_parts = if ready.skipping.is_none() {
+        let part_count = if ready.skipping.is_none() {
             parts(input)
         } else {
             ready.continue_skipping(input, contact, &mut self.stats)
         };
         let is_new_frame = !contact.is_in_frame();
-        if is_new_frame || was_not_reading || arrived_parts > ready.frame_parts {
+        if is_new_frame || was_not_reading || part_count > ready.frame_parts {
             contact.handle_frame_progress(now);
-            ready.frame_parts = arrived_parts;
+            ready.frame_parts = part_count;
         }
     }
 
@@ -118,6 +125,7 @@ impl<T, W: Clone> Session<T, W> {
         if let (Phase::Ready(ready), Some(contact)) = (&mut self.phase, self.liveness.contact_mut()) {
             if ready.skipping.is_none() {
                 if has_taken_frame {
+                    // What is left belongs to the next frame, whose timeout starts now.
                     contact.handle_frame_progress(self.now);
                     ready.frame_parts = parts(input);
                 }
@@ -144,7 +152,7 @@ impl<T, W: Clone> Session<T, W> {
                 Ok(header) => self.handle_server_message(&header, frame),
                 Err(error) => Err(error.into()),
             },
-            // The server has sent something before the connect request.
+            // The server has sent something before the connect request. 0 stands in for an xid.
             Phase::Handshake { sent: None, .. } | Phase::Dialing(_) => Err(Violation::Unasked(0)),
             Phase::Offline { .. } | Phase::Ended(_) => Ok(()),
         };
@@ -162,6 +170,7 @@ impl<T> Ready<T> {
         match self.in_flight.front() {
             // Bytes 4 to 7 of a frame are its xid.
             Some(oldest) if oldest.starts_bundle() && input.get(4..8) == Some(&oldest.xid.to_be_bytes()) => {
+                // The cap only restricts the increase: a higher configured `limit` still applies.
                 limit.saturating_mul(oldest.requests_in_frame.into()).min(oversize::MAX_PLAUSIBLE_BYTES).max(limit)
             }
             _ => limit,

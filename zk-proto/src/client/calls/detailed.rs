@@ -17,6 +17,7 @@ use crate::{
 /// `getData "/jobs/7" below the chroot "/app": no such node`. If the call timed out while the
 /// client was disconnected, the message also says what went wrong with each server.
 #[derive(Clone, PartialEq, Eq)]
+// `Debug` is implemented in `crate::errors`.
 #[non_exhaustive]
 pub struct CallError {
     /// The operation. For a `multi`, this is the operation that the server refused, if there is

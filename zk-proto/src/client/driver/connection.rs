@@ -21,7 +21,8 @@ use super::{
 };
 use crate::{Instant, LinkId, Machine, Server, Transmit, client::Io};
 
-/// The maximum number of reads and of writes in one turn (iteration) of the driver's loop.
+/// The maximum number of reads and of writes in one turn (iteration) of the driver's loop, so that
+/// a busy stream cannot starve the timers.
 const MAX_READS_PER_TURN: usize = 8;
 const MAX_WRITES_PER_TURN: usize = 8;
 
@@ -164,7 +165,7 @@ impl<S, F: Future<Output = Result<Dialled<S>, DialError>> + Unpin> Connection<S,
     {
         let Stage::Open(open) = &mut self.stage else { return false };
         match open.send(self.id, machine, io, cx, now) {
-            Ok(is_busy) => is_busy,
+            Ok(needs_another_turn) => needs_another_turn,
             Err(error) => {
                 self.fail(machine, &error, now);
                 true
@@ -312,6 +313,7 @@ fn poll_write<I: Io>(
     cx: &mut Context<'_>,
     transmit: &Transmit,
 ) -> Poll<io::Result<usize>> {
+    // Fast path: a single chunk needs no array of slices.
     if transmit.chunk().len() == transmit.remaining() {
         return io.poll_write(stream, cx, &[IoSlice::new(transmit.chunk())]);
     }

@@ -3,8 +3,8 @@
 //! The client reads no clock. A timer is made with a duration, which starts when the driver next
 //! passes in the time; until then, the driver's deadline is immediate.
 //!
-//! Timers that pace the periodic reads of recipes (*rechecks*) run one at a time. They wait for
-//! their turn in a [`RecheckQueue`].
+//! Recipes periodically reread their watched nodes, in case the server has withheld an event. To
+//! limit the rate of these *rechecks*, their timers run one at a time, in a [`RecheckQueue`].
 
 use core::{task::Waker, time::Duration};
 use std::collections::BTreeSet;
@@ -17,7 +17,7 @@ use super::{
 };
 use crate::Instant;
 
-/// All timers. `None` while there is none.
+/// All timers. `None` while there is none, which keeps an idle client small.
 #[derive(Debug, Default)]
 pub(crate) struct Timers(Option<Box<Table>>);
 
@@ -40,17 +40,19 @@ struct Timer {
 }
 
 /// When a timer fires. As the timer advances, this changes to `In`, then `At`, then `Fired`.
+/// `Lapse` changes directly to `Fired`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum When {
     /// This long after the driver next passes in the time.
     In(Duration),
-    /// This long after all earlier timers of this kind have fired or were cancelled.
+    /// This long after the timer has reached the front of the `RecheckQueue`.
     #[cfg_attr(not(feature = "recipes"), expect(dead_code, reason = "only recipes recheck"))]
     Recheck(Duration),
-    /// As `Recheck`, but first waits until all earlier `CacheRecheck` timers have ended.
+    /// As `Recheck`, but caches join the queue one at a time. So a lock's recheck that comes after
+    /// 100 caches waits for only one of them.
     #[cfg_attr(not(feature = "recipes"), expect(dead_code, reason = "only recipes recheck"))]
     CacheRecheck(Duration),
-    /// Suspended by a test cluster. Fires this long after `Timers::resume_suspended`.
+    /// A recheck that a test cluster holds back. Fires this long after `Timers::resume_suspended`.
     #[cfg_attr(
         not(all(feature = "recipes", feature = "test-hooks")),
         expect(dead_code, reason = "only test clusters hold rechecks")
@@ -121,6 +123,7 @@ impl Timers {
         }
     }
 
+    /// Removes a timer, fired or not, when its `Sleep` is dropped.
     pub(crate) fn cancel(&mut self, key: Key, wakes: &mut DeferredWakes) {
         let Some(table) = &mut self.0 else { return };
         let Some(timer) = table.slots.remove(key) else { return };
@@ -198,6 +201,7 @@ impl Table {
     fn start_first_recheck(&mut self) {
         let Some(key) = self.rechecks.first() else { return };
         let Some(timer) = self.slots.get_mut(key) else { return };
+        // In any other state, the first timer has already started.
         if let When::Recheck(duration) | When::CacheRecheck(duration) = timer.when {
             timer.when = When::In(duration);
             self.unstarted.push(key);

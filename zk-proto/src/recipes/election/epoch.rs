@@ -80,8 +80,8 @@ impl Candidate {
     /// Each leader must call this before it does anything else. A term without this call gets no
     /// number, so the epochs do not show that it existed.
     ///
-    /// `path` must not be below the election's path. If the node is missing, the client creates it
-    /// as a persistent node.
+    /// `path` must not be below the election's path, where other clients may mistake the node for a
+    /// participant. If the node is missing, the client creates it as a persistent node.
     ///
     /// # Errors
     ///

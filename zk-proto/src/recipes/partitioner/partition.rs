@@ -35,7 +35,7 @@ pub enum PartitionEnd {
     /// the owner until it releases the partition.
     #[error("the partition is assigned to another member")]
     Reassigned,
-    /// The member has left its share, or the client has ended.
+    /// The member has left the group, or the client has ended.
     #[error("the member has left, or the client has ended")]
     Left,
     /// The member has lost the partition.
@@ -63,7 +63,8 @@ impl Partition {
     ///
     /// The shares may change again before the release, and assign the partition back to this
     /// member. The member must still release the partition, and then acquires it again. If the
-    /// partition is lost but the session has survived, its lock node stays until the release.
+    /// partition is lost but the session has survived, its lock node stays until the release, which
+    /// keeps other members out while the work stops.
     pub async fn ended(&self) -> PartitionEnd {
         first! {
             loss = self.acquired.guard.lost_keeping_node() => PartitionEnd::Lost(loss),
@@ -92,12 +93,14 @@ impl Partition {
                 _ = client.sleep_until_lapse() => Ok(()),
             },
             LockStatus::Lost(_) => {
+                // The servers may be unreachable, so leave the delete to the background.
                 drop(guard);
                 Ok(())
             }
         };
         // Dropping the signal lets the partition's background task acquire the lock again.
-        drop((release_signal, client));
+        drop(release_signal);
+        drop(client);
         released
     }
 }

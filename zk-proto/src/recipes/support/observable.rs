@@ -189,7 +189,7 @@ impl<T> Observable<T> {
             return Poll::Ready(found);
         }
         let replaced = wait.register(cx);
-        // Release the lock first: dropping a waker may drop a task.
+        // Unlock first: dropping a waker may drop a task, whose handles take this lock.
         drop(slot);
         drop(replaced);
         Poll::Pending
@@ -220,6 +220,7 @@ impl<T> Publisher<T> {
 
 impl<T> Drop for Publisher<T> {
     fn drop(&mut self) {
+        // The task no longer waits for `unsubscribed`.
         self.slot().task_waker = None;
         self.end();
     }

@@ -70,15 +70,15 @@ impl<V> PersistentMap<V> {
         &'a self,
         bounds: (Bound<&'k str>, Bound<&'k str>),
     ) -> impl Iterator<Item = (&'a Arc<str>, &'a V)> {
-        let index = |is_before: &dyn Fn(&str) -> bool| self.list.partition_point(|(key, _)| is_before(key));
+        let count_keys = |is_before: &dyn Fn(&str) -> bool| self.list.partition_point(|(key, _)| is_before(key));
         let start = match bounds.0 {
-            Bound::Included(first) => index(&|key| key < first),
-            Bound::Excluded(first) => index(&|key| key <= first),
+            Bound::Included(first) => count_keys(&|key| key < first),
+            Bound::Excluded(first) => count_keys(&|key| key <= first),
             Bound::Unbounded => 0,
         };
         let end = match bounds.1 {
-            Bound::Included(last) => index(&|key| key <= last),
-            Bound::Excluded(last) => index(&|key| key < last),
+            Bound::Included(last) => count_keys(&|key| key <= last),
+            Bound::Excluded(last) => count_keys(&|key| key < last),
             Bound::Unbounded => self.list.len(),
         };
         let mut list = self.list.get(start..end).unwrap_or_default().iter().peekable();
@@ -97,6 +97,7 @@ impl<V> PersistentMap<V> {
                 if order == Ordering::Equal {
                     list.next();
                 }
+                // If no change is left here, both sequences are exhausted.
                 if let (key, Some(value)) = changes.next()? {
                     return Some((key, value));
                 }
@@ -131,6 +132,7 @@ impl<V: Clone> PersistentMap<V> {
     }
 
     fn can_append(&self, key: &str) -> bool {
+        // A change may already have this key, and would override the appended entry.
         if !self.changes.is_empty() {
             return false;
         }

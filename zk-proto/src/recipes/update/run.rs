@@ -20,6 +20,10 @@ enum ReadMode {
 }
 
 impl Update {
+    /// Runs the update. An applied outcome has the node's new `Stat`, if there is one.
+    ///
+    /// Calls `on_not_applied` after a failed write, before any back-off, if no earlier write can
+    /// have been applied either. `AtomicNumber` uses it to mark its batched calls as not applied.
     pub(super) async fn run_with_retries<E: From<Error>>(
         &self,
         retries: RetryLoop<'_>,
@@ -51,19 +55,22 @@ impl Update {
             let mutation = match change(found.as_ref()) {
                 Ok(Change::Set(data)) => Mutation::Set(data),
                 Ok(Change::Delete) if found.is_some() => Mutation::Delete,
-                _nothing_to_write if read_mode == ReadMode::Plain => {
+                // `change` has declined, has failed, or wants to delete a missing node.
+                Ok(_) | Err(_) if read_mode == ReadMode::Plain => {
                     read_mode = ReadMode::AfterSync;
                     continue;
                 }
                 Ok(_) => return Ok(Outcome::NotApplied(Reason::Declined)),
                 Err(error) => return Err(error),
             };
+            // A retry needs no `sync`: a write that is based on old data fails as a conflict.
             read_mode = ReadMode::Plain;
             let attempt = self.write(&retries, found.as_ref(), &mutation, on_not_applied).await?;
             if matches!(attempt, WriteAttempt::Unknown) {
                 *may_be_applied = true;
                 // Disable the callback: even if a later write fails, this one may have succeeded.
                 on_not_applied = &|| {};
+                // With `AtLeastOnce`, the caller accepts that the change may be applied twice.
                 if self.effect == Effect::AtLeastOnce && retries.backoff().await? {
                     continue;
                 }

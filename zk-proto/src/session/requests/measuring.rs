@@ -127,12 +127,12 @@ impl<T, W: Clone> Session<T, W> {
         // An error reply, such as for a missing node, has no `Stat` and adds nothing.
         let Ok(stat) = Decoder::new(body).get::<Stat>() else { return };
         let Some(multi_read) = self.send_queue.get_mut(node.multi_read) else { return };
-        let connections = u32::from(multi_read.losses);
+        let lost_connections = u32::from(multi_read.losses);
         let Some(estimated_bytes) = multi_read.estimated_bytes_mut() else { return };
 
         *estimated_bytes += node.reply_bytes(&stat);
         if *estimated_bytes >= FATAL_REPLY_BYTES {
-            self.fail_queued(node.multi_read, RequestError::LostRepeatedly { connections });
+            self.fail_queued(node.multi_read, RequestError::LostRepeatedly { connections: lost_connections });
             // The sizes of the remaining nodes no longer matter.
             self.send_queue.remove_where(|entry| entry.measured_request() == Some(node.multi_read));
         }

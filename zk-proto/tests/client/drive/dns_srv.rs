@@ -27,6 +27,7 @@ fn start_with_records(servers: &str) -> DrivenClient {
     driven
 }
 
+/// Advances the time in small steps, so that timers which start on the way fire too.
 fn advance_secs(driven: &mut DrivenClient, seconds: u32) {
     for _ in 0..seconds * 10 {
         driven.advance(Duration::from_millis(100));
@@ -46,6 +47,7 @@ fn the_servers_of_the_records_are_dialled_at_once() {
     assert_eq!(driven.client.servers().to_string(), "h1:1,h2:1");
     assert_eq!(driven.client.root().as_str(), "/app");
     assert_eq!(driven.net.dialled().len(), 1);
+    // The SRV lookup must not be counted as a failed connection.
     assert_eq!(driven.client.metrics().links_failed, 0, "the lookup was no connection");
 }
 
@@ -110,9 +112,11 @@ fn set_servers_stops_and_restarts_the_lookups() {
 
 #[test]
 fn records_are_looked_up_again_while_their_servers_cannot_be_reached() {
+    // The host `gone` does not resolve.
     let mut driven = start_with_records("gone:1");
 
     set_records(&driven, "h3:1");
+    // Long enough for a retry, but far less than the minute until the regular refresh.
     advance_secs(&mut driven, 8);
 
     assert!(driven.is_connected());

@@ -76,8 +76,8 @@ pub(crate) enum Lost {
     ReplyThenServerLags,
     RequestAndSession,
     ReplyAndSession,
-    /// A stalled server keeps the request and the next handshake, until
-    /// [`end_stall`](JournaledServer::end_stall).
+    /// A stalled server holds back the request and the client's next handshake, until
+    /// [`end_stall`](JournaledServer::end_stall). The request is then applied late.
     RequestUntilStallEnds,
     /// As `RequestUntilStallEnds`, but the request is applied first, and only the handshake is
     /// held.
@@ -108,6 +108,7 @@ struct Stall {
 #[derive(Clone, Copy)]
 pub(super) struct Accepted {
     id: ConnectionId,
+    /// How many restores had happened when the connection was accepted.
     restores_before: usize,
 }
 
@@ -223,13 +224,15 @@ impl JournaledServer {
         match loss {
             Lost::Request | Lost::Reply => {}
             Lost::RequestUntilStallEnds => self.stall.get_or_insert_default().write = framed(request),
+            // Start a stall that holds back no write, because the write was applied above.
             Lost::ReplyOfStalledServer => self.stall.get_or_insert_default().write = BytesMut::new(),
             Lost::ReplyThenServerLags => self.fall_behind(session, zxid_before),
             Lost::RequestAndSession | Lost::ReplyAndSession => _ = self.expire(session),
         }
     }
 
-    /// Handles the handshake that a stalled server has kept, and then the write.
+    /// Handles the handshake that a stalled server has held back, and then the write. The handshake
+    /// moves the session back to this server, which is why the old write is still accepted.
     pub(crate) fn end_stall(&mut self, now: Instant) {
         let id = self.accept_connection(now).id;
         let stall = self.stall.take().expect("the server is stalled");
@@ -244,6 +247,7 @@ impl JournaledServer {
 
     pub(crate) fn close(&mut self, connection: Connection) {
         let Some(Accepted { id, restores_before }) = connection.accepted else { return };
+        // A restore has already disconnected all older connections, and their ids may be reused.
         if restores_before == self.restores {
             self.call_journaled(move |server| server.handle_disconnected(id));
         }
@@ -294,6 +298,7 @@ impl Deref for JournaledServer {
     }
 }
 
+/// Calls through this bypass the journal, so a restore does not replay them.
 impl DerefMut for JournaledServer {
     fn deref_mut(&mut self) -> &mut Server {
         &mut self.server

@@ -64,6 +64,7 @@ impl Simulation {
     /// Moves output of the ensemble into the network, checks the servers' load, and records
     /// committed transactions in the oracle. Returns the first violation that any check has found.
     pub(super) fn deliver_output(&mut self) -> Result<(), Violation> {
+        // Tell the network since when a server with a quorum has been serving clients.
         self.net.borrow_mut().available_since = self.ensemble.available_since();
         while let Some(endpoint) = self.ensemble.poll_ready() {
             self.serve(endpoint);
@@ -77,7 +78,8 @@ impl Simulation {
         }
         for transaction in self.ensemble.take_history() {
             self.record_transaction(&transaction)?;
-            if transaction.effects.iter().any(|effect| matches!(effect, Effect::Ended)) {
+            let ends_session = transaction.effects.iter().any(|effect| matches!(effect, Effect::Ended));
+            if ends_session {
                 self.check_ended_session(transaction.session)?;
             }
         }
@@ -109,10 +111,13 @@ impl Simulation {
             }
             let before = connection.unconsumed_input.len();
             self.ensemble.handle_input(endpoint, &mut connection.unconsumed_input, now);
+            // The server has consumed nothing, for example because the frame is incomplete.
             if connection.unconsumed_input.len() == before {
                 break;
             }
         }
+        // `wants_drop` asks to close without sending the remaining output. The simulation treats
+        // both alike, and picks the kind of close at random, because clients must handle either.
         if self.ensemble.wants_drop(endpoint) || self.ensemble.wants_close(endpoint) {
             self.ensemble.handle_disconnected(endpoint);
             let close = if self.rng.once_in(4) { Close::Reset } else { Close::Fin };

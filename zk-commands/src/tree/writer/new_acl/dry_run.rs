@@ -46,6 +46,8 @@ impl NewAcl<'_> {
         let mut admin_by_acl = AdminByAcl::new();
         for_each_acl(self.session, self.root, |path, node| match node {
             Some(node) if self.would_set(path, &node, &mut admin_by_acl)? => {
+                // The current ACL keeps the command from listing the children. A real run could
+                // list them after changing the ACL, but a dry run cannot.
                 if node.hides_children() {
                     note(format_args!(
                         "zk: {path}: the nodes below would change too, but only the new list shows them"
@@ -90,8 +92,11 @@ impl NewAcl<'_> {
             return Ok(true);
         }
         match self.send_set_acl(path, Some(wrong_version(stat.aversion))).wait() {
+            // `Ok` is practically impossible with this version. `NoNode` means that the node was
+            // deleted meanwhile, which must not be reported as a missing permission.
             Ok(_) | Err(Error::Server(ErrorCode::BadVersion | ErrorCode::NoNode)) => Ok(true),
             Err(Error::Server(ErrorCode::NoAuth)) => Ok(false),
+            // The test changes nothing, so its failure is reported like that of a read.
             Err(error) => Err(ReadError(error)).about(path),
         }
     }

@@ -32,12 +32,14 @@ impl NewAcl<'_> {
         // The lost request was the first attempt.
         for _ in 1..ATTEMPTS {
             match self.send_set_acl(path, version).wait() {
+                // If the node is gone, it no longer matters whether the first attempt was applied.
                 result @ (Ok(_) | Err(Error::Server(ErrorCode::NoNode))) => return result,
                 Err(Error::Lost) => {}
                 // An earlier attempt may have raised the version, or removed the command's `ADMIN`.
                 Err(Error::Server(ErrorCode::BadVersion | ErrorCode::NoAuth)) => {
                     return self.confirm_by_acl(path, version);
                 }
+                // Any other error says nothing about the first attempt, so the result is unknown.
                 Err(_) => break,
             }
         }
@@ -56,12 +58,14 @@ impl NewAcl<'_> {
     /// That happens if the new ACL keeps the command from reading it back in full.
     ///
     /// `old_stat` is the node's `Stat` from before the write, when the command could still read the
-    /// node. Returns [`Error::Lost`] if the node shows no sign of the write.
+    /// node. It is returned in place of the new `Stat` if the node has become unreadable. Returns
+    /// [`Error::Lost`] if the node shows no sign of the write.
     pub(super) fn confirm_by_old_stat(&self, path: &str, old_stat: Stat) -> Result<Stat, Error> {
         match self.send_get_acl(path).wait() {
             Ok((shown_acl, stat)) => {
                 let was_set_once = stat.aversion == old_stat.aversion.wrapping_add(1);
-                // Without `ADMIN`, the server hides password hashes, so they cannot be compared.
+                // Without `ADMIN`, the server masks password hashes. Fill them in from the new ACL,
+                // so that only the users and permissions are compared.
                 let looks_like_new_acl = with_known_hashes(&shown_acl, self.acl) == self.acl;
                 if was_set_once && looks_like_new_acl { Ok(stat) } else { Err(Error::Lost) }
             }

@@ -1,10 +1,12 @@
 //! Waits until a stalled server can no longer deliver a write.
 //!
-//! A write that is delivered after the client has reconnected *lands late*. Usually the client
-//! resends the write, so that the late copy fails. Waiting is the last resort, where that does not
-//! work. A delete is an example: no condition distinguishes a node from a later node with the same
-//! name, so a late delete would remove that later node. The client therefore keeps the first node
-//! until the wait is over.
+//! A write that is delivered after the client has reconnected *lands late*. If the write can
+//! succeed only once, such as a versioned `setData`, the client resends it, and the late copy
+//! fails.
+//!
+//! Otherwise the client has to wait. Suppose that it resent a lost `delete /a` at once. Another
+//! client could then create `/a` again, and the late copy would delete that node. So the client
+//! leaves its own `/a` in place until the wait is over: the late copy can hit only that one.
 //!
 //! The wait ends [`late_write_wait`](crate::Config::late_write_wait) after the connection was lost.
 
@@ -22,8 +24,9 @@ impl LateWriteTracker {
     ///
     /// Returns whether it has waited. If so, what the caller read before may be out of date.
     pub(crate) async fn wait_out_stall(self, client: &Client) -> bool {
+        // `self.0` marks when the write began. Earlier disconnects cannot have affected it.
         let Some(stall) = client.stall_since(self.0) else { return false };
-        // `usual_end` is `late_write_wait` after the connection was lost.
+        // Use the earlier estimate of the stall's end, because waiting may block other clients.
         let left = stall.usual_end.saturating_since(client.driver_time());
         if left.is_zero() {
             return false;
@@ -32,8 +35,8 @@ impl LateWriteTracker {
         true
     }
 
-    /// Waits until the caller may delete a node, and returns its `Stat`. Returns `None` if the node
-    /// is gone, or was replaced during the wait.
+    /// Waits until a lost delete can no longer land late, so that the caller may resend it. Returns
+    /// the node's `Stat`, or `None` if the node is gone or was replaced during the wait.
     ///
     /// `find` must read the node after a `sync`, and return it only if it is the caller's.
     pub(crate) async fn wait_to_delete<F>(self, client: &Client, find: impl Fn() -> F) -> Result<Option<Stat>, Error>
@@ -50,8 +53,8 @@ impl LateWriteTracker {
 
 /// Keeps successive writes to one node in order, so that a late write cannot overwrite a newer one.
 ///
-/// Call [`wait_for_previous`](Self::wait_for_previous), and then [`send`](Self::send). The wait
-/// delays the next call, and not the call whose write was lost.
+/// Call [`wait_for_previous`](Self::wait_for_previous), and then [`send`](Self::send). After a lost
+/// write, only the next write has to wait.
 #[derive(Debug, Default)]
 pub(crate) struct WriteSequence {
     /// The latest write. `None` if it has succeeded, and no copy of it can land late.
@@ -59,7 +62,8 @@ pub(crate) struct WriteSequence {
 }
 
 impl WriteSequence {
-    /// Waits while the previous write can land late, unless `is_needed` returns false.
+    /// Waits while the previous write can land late. `is_needed` can return false to skip the wait,
+    /// for example if the node is gone anyway.
     ///
     /// # Errors
     ///

@@ -42,6 +42,7 @@ impl<'a> RetryLoop<'a> {
     ///
     /// When the client has ended, and the policy needs its clock.
     pub(crate) async fn begin(client: &'a Client, mut policy: RetryPolicy) -> Result<Self, Error> {
+        // `deadline` is a duration. It defaults to the client's request timeout.
         policy.deadline = policy.deadline.or(client.request_timeout());
         if policy.deadline.is_some() {
             // Have the driver read its clock: in an idle client, `driver_time` may be out of date.
@@ -131,6 +132,7 @@ impl<'a> RetryLoop<'a> {
         Ok(match attempt {
             WriteAttempt::Applied(result) => Some(Outcome::Applied(result)),
             WriteAttempt::Unknown => Some(Outcome::Unknown),
+            // Only conflicts count as failures of the policy.
             WriteAttempt::Retry => None,
             WriteAttempt::Conflict => {
                 let may_retry = self.backoff().await?;

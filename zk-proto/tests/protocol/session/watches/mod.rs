@@ -48,6 +48,7 @@ impl Release {
 fn connected_to(release: Release) -> Pair {
     let mut pair = Pair::connected();
     if let Release::Since3_9 = release {
+        // No watch matches this event. Its zxid alone tells the session the release.
         pair.deliver(&event_frame(EventType::NodeCreated, "/elsewhere", EVENT_ZXID));
     }
     pair
@@ -61,6 +62,8 @@ fn set_watch(pair: &mut Pair, request: &impl Watched, tag: &'static str) -> Watc
     id
 }
 
+/// Answers each sent request with success. The tests ignore the contents, so a zeroed `Stat` serves
+/// as the body for everything but `getData`.
 fn answer_all(pair: &mut Pair) {
     for request in pair.take_requests() {
         let body = if request.op == OpCode::GetData { data_body(b"") } else { stat_body() };
@@ -88,6 +91,8 @@ fn register_watch_on_missing_node(pair: &mut Pair, path: &str) {
     register_with_reply(pair, &Exists::new(path), |pair, sent| pair.refuse(sent, ErrorCode::NoNode));
 }
 
+/// Sets a watch with the tag "w", and lets `respond` answer each request that was sent. Discards
+/// the events from before and after the replies, so that the test starts with none.
 fn register_with_reply(pair: &mut Pair, request: &impl Watched, respond: fn(&mut Pair, &ReceivedRequest)) {
     pair.watch(request, 'a', "w");
     let sent = pair.take_requests();

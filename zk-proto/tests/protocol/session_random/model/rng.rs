@@ -5,7 +5,8 @@ use zk_proto::split_mix;
 /// A source of random numbers: first the given bytes, then SplitMix64.
 #[derive(Clone, Debug)]
 pub(crate) struct Rng {
-    /// Whether the bytes are a fuzzer's input. If so, a run ends when they are used up.
+    /// Whether the bytes are a fuzzer's input. If so, a run starts no further step once they are
+    /// used up. The step in progress finishes with pseudo-random numbers.
     pub(crate) is_fuzzed: bool,
     input: Vec<u8>,
     /// How many of the bytes were used.
@@ -20,6 +21,7 @@ impl Rng {
 
     /// Returns the given bytes as random numbers, and pseudo-random ones when they are used up.
     pub(crate) fn from_input(bytes: &[u8]) -> Self {
+        // Seed the generator with a hash of the input, so that the input determines the whole run.
         let state = bytes.iter().fold(bytes.len() as u64, |state, byte| state.rotate_left(8) ^ u64::from(*byte));
         Self { is_fuzzed: true, input: bytes.to_vec(), used: 0, state }
     }
@@ -50,6 +52,7 @@ impl Rng {
         items[self.below(items.len())]
     }
 
+    /// Returns a seed for a session's own generator. Uses none of the fuzzer's input.
     pub(crate) fn seed(&mut self) -> [u8; 32] {
         let mut seed = [0; 32];
         seed.iter_mut().for_each(|byte| *byte = (split_mix(&mut self.state) % 256) as u8);

@@ -33,6 +33,7 @@ pub async fn a_removed_member_disappears_from_the_configuration(context: TestCon
     let config = String::from_utf8(config.to_vec()).unwrap();
     assert_eq!(config.lines().filter(|line| line.starts_with("server.")).count(), 3, "{config}");
     assert_eq!(stat.data_length as usize, config.len());
+    // This client has not yet authenticated as `super`, so it cannot change anything.
     assert_eq!(error_code(client.reconfig().leaving("3").await), ErrorCode::NoAuth);
     assert_eq!(events_so_far(&mut watcher), []);
 
@@ -42,7 +43,8 @@ pub async fn a_removed_member_disappears_from_the_configuration(context: TestCon
     let serving = ensemble.servers().iter().position(|server| server.port() == client.server().unwrap().port).unwrap();
     let leaving = (0..3).find(|index| ![leader, serving].contains(index)).unwrap();
     with_timeout(client.add_auth(AuthInfo::digest("super", "test"))).await.unwrap();
-    // A change that is based on an outdated version of the configuration is refused.
+    // A change that is based on another version of the configuration is refused. The version is a
+    // zxid, with the leader's epoch in its upper half, so it is never 1.
     let stale = client.reconfig().leaving("1").from_config(Zxid(1)).await;
     assert_eq!(error_code(stale), ErrorCode::BadVersion);
     let leaving_id = server_id(leaving);
@@ -57,9 +59,11 @@ pub async fn a_removed_member_disappears_from_the_configuration(context: TestCon
 }
 
 /// A *local* session is known only to the server that created it, so its client must return there
-/// after a move. Also checks that `follow_ensemble` keeps a client's server list current.
+/// after a move. Also checks, with a second client, that `follow_ensemble` keeps the server list
+/// current.
 ///
-/// These checks share one ensemble, because it is slow to start. Its servers differ only by port.
+/// These checks share one ensemble, because it is slow to start. Its servers all run on one host,
+/// so the port identifies the server that a client is connected to.
 pub async fn a_local_session_survives_a_move_and_its_client_follows_the_members(context: TestContext) {
     // `read_only` also enables local sessions.
     let builder = Builder::new().read_only().super_digest(SUPER_DIGEST).property("reconfigEnabled", "true");
@@ -69,6 +73,7 @@ pub async fn a_local_session_survives_a_move_and_its_client_follows_the_members(
     let admin = context.connect_by(admin).await;
 
     let client = context.connect(&ensemble.connect_string()).await;
+    // A watch on an ordinary node, unrelated to `/zookeeper/config`. It must survive the move.
     let (_, mut watcher) = client.exists("/config").watch().await.unwrap();
     let session = client.session();
     // The other servers do not know the local session, so the move ends at the first server again.
@@ -78,6 +83,7 @@ pub async fn a_local_session_survives_a_move_and_its_client_follows_the_members(
     wait_for_resume(&mut states).await;
     assert_eq!(client.session(), session);
     assert_eq!(client.server().unwrap().port, first_port);
+    // The watch was restored, so it reports another client's write.
     admin.create("/config", b"").await.unwrap();
     assert_eq!(next_event(&mut watcher).await, (NodeCreated, "/config".to_string()));
 
@@ -104,8 +110,11 @@ async fn assert_client_tracks_members(context: &TestContext, ensemble: &Ensemble
     with_timeout(admin.reconfig().leaving(&server_id(leaving))).await.unwrap();
     members.remove(&ensemble.server(leaving).port());
     wait_until(|| ports() == members).await;
+    // A removed server may keep running. Killing it forces the client to use a member that it knows
+    // only from the configuration.
     ensemble.server(leaving).kill().unwrap();
-    // The client's local session ends with that server. Waits until it has a new one elsewhere.
+    // The client's local session ends with that server, so reads may fail at first. The first
+    // success proves that the client has a new session on another member.
     while with_timeout(tracking_client.exists("/")).await.is_err() {}
 }
 

@@ -48,7 +48,8 @@ impl<'a> Baseline<'a> {
     }
 }
 
-/// Returns a builder with a session timeout that is longer than any scenario waits.
+/// Returns a builder with a session timeout that is longer than any scenario waits. So if a session
+/// disappears, the client has closed it: it cannot have expired.
 fn builder_with_long_timeout(context: &TestContext, servers: &str) -> Builder<AdapterRuntime> {
     context.builder(servers).session_timeout(Duration::from_secs(60))
 }
@@ -85,7 +86,8 @@ pub async fn a_connected_client_leaves_nothing(context: TestContext) {
     drop((client, watchers));
     baseline.wait_until_restored().await;
 
-    // With work in the background that never ends.
+    // With work in the background that never ends. A closing client waits for such work until
+    // `close_timeout`, so that is kept short.
     let builder = builder_with_long_timeout(&context, &server.connect_string());
     let client = with_timeout(builder.close_timeout(Duration::from_secs(1)).connect()).await.unwrap();
     client.spawn(|client| async move {
@@ -94,6 +96,7 @@ pub async fn a_connected_client_leaves_nothing(context: TestContext) {
         }
     });
     client.spawn(|_| std::future::pending());
+    // One round trip gives the tasks time to start.
     client.exists("/").await.unwrap();
     drop(client);
     baseline.wait_until_restored().await;
@@ -115,6 +118,7 @@ pub async fn a_disconnected_client_leaves_only_its_session_to_expire(context: Te
     let client = with_timeout(builder.connect()).await.unwrap();
     client.create("/own", b"").ephemeral().await.unwrap();
     let mut states = client.states();
+    // The cut breaks the connection, and the black hole stalls each attempt to reconnect.
     proxy.black_hole(Direction::Both);
     proxy.cut();
     wait_for_state(&mut states, is_suspended).await;
@@ -139,6 +143,7 @@ pub async fn a_client_that_is_dropped_while_it_connects_leaves_nothing(context: 
         // Also drops a client that connects in the background, and has a request queued.
         let lazy = builder_with_long_timeout(&context, &servers).connect_lazy();
         let pending = lazy.create("/own", b"").ephemeral().send();
+        // The shortest possible pause, so that the drop races with the start of the dial.
         pause(Duration::ZERO).await;
         drop((lazy, pending));
     }

@@ -44,7 +44,7 @@ struct State {
     /// The session whose server has turned out not to support recursive watches.
     session_without_recursive_watches: Option<SessionId>,
     list: Option<CachedList>,
-    /// The generation of the newest cached list.
+    /// Numbers the lists, so that an entry chosen from one is not put back into a newer one.
     last_generation: u64,
     /// Whether the background task that drops an unused list is running.
     has_background_task: bool,
@@ -86,8 +86,8 @@ impl ListCache {
         None
     }
 
-    /// Drops a list, and wakes the waiting tasks. The caller must have released the lock, because
-    /// dropping the watcher calls the client.
+    /// Drops a list, and wakes the tasks that wait for its events, as none will come. The caller
+    /// must have released the lock, because dropping the watcher calls the client.
     fn discard(&self, list: Option<CachedList>) {
         drop(list);
         self.waiters.wake_by_ref();
@@ -98,6 +98,7 @@ impl ListCache {
         self.discard(list);
     }
 
+    /// Removes an entry that a request has found missing. The server may withhold its event.
     pub(crate) fn remove_entry(&self, name: &str) {
         self.with_list(|list| {
             if let Some(key) = list.name_format.parse(name).map(|entry| list.key_of(&entry)) {
@@ -106,8 +107,8 @@ impl ListCache {
         });
     }
 
-    /// Returns the names of the cached entries with an id, and the session of the list. Returns
-    /// `None` when no list is cached.
+    /// Returns the list's session and the names of the entries that were put with this `id`, or
+    /// `None` if no list is cached.
     pub(crate) fn names_with_id(&self, id: &str) -> Option<(SessionId, Vec<Arc<str>>)> {
         self.with_list(|list| (list.session, list.names_with_id(id)))
     }

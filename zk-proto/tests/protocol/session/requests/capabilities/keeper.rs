@@ -54,8 +54,10 @@ fn keeper_is_pinged_while_the_feature_read_is_pending() {
     pair.connect(&keeper_handshake());
     pair.take_request();
 
+    // The read stays unanswered. A ping is due after a third of the 30 s timeout.
     pair.advance(Duration::from_secs(10));
     assert_eq!(pair.take_ops(), [OpCode::Ping]);
+    // After two thirds without any reply, the session gives up on the connection.
     pair.advance(Duration::from_secs(10));
 
     assert_eq!(pair.take_events(), ["Connected new", "Suspended(Silence)"]);
@@ -64,6 +66,8 @@ fn keeper_is_pinged_while_the_feature_read_is_pending() {
 #[test]
 fn keeper_gets_only_operations_that_it_supports() {
     let watched = AddWatch { path: "/a", mode: AddWatchMode::Persistent };
+    // Each case has the flags, and the requests that reach the server. Without its flag, `create2`
+    // falls back to `create`. `addWatch` has no fallback, so it is not sent.
     let cases: [(&[u8], &[OpCode]); 4] = [
         (&[], &[OpCode::Create]),
         (&[!WATCH_OPS], &[OpCode::Create]),
@@ -82,6 +86,9 @@ fn keeper_gets_only_operations_that_it_supports() {
     }
 }
 
+/// Keeper reports the events of a recursive watch at the watch's own path: a change of `/a/b`
+/// arrives as an event for `/a`. So the session itself refuses such a watch, whatever the flags
+/// say.
 #[test]
 fn recursive_watches_are_refused_on_keeper_if_events_lack_the_changed_node() {
     let mut pair = keeper_with_features(ALL_FEATURES);
@@ -93,6 +100,9 @@ fn recursive_watches_are_refused_on_keeper_if_events_lack_the_changed_node() {
     assert_eq!(pair.take_events(), ["r: Server(Unimplemented)"]);
 }
 
+/// A Keeper follower answers reads without telling its leader, and the leader expires sessions. So
+/// only replies to pings and writes extend `valid_until`, the time until which the session is known
+/// to be alive.
 #[test]
 fn on_keeper_reads_do_not_keep_the_session_alive() {
     let mut pair = keeper_with_features(ALL_FEATURES);
@@ -117,6 +127,8 @@ fn on_keeper_reads_do_not_keep_the_session_alive() {
     pair.submit(&SetData { path: "/a", data: b""[..].into(), version: Version::Any }, 's');
     pair.answer_next(&record(&Stat::default()));
     assert_eq!(valid_until(&pair), initial_validity + Duration::from_secs(30));
+    // Validity counts from when a request was sent. This reply belongs to a ping from the loop
+    // above, which is older than the write, so it adds nothing.
     pair.advance(Duration::from_secs(1));
     pair.answer_ping();
     assert_eq!(valid_until(&pair), initial_validity + Duration::from_secs(30), "that ping was sent earlier");
@@ -147,8 +159,10 @@ fn keeper_may_answer_pings_before_older_requests_and_the_close_not_at_all() {
     assert_eq!(pair.take_events(), ["a: Ok"]);
 
     pair.with_session(Session::close);
+    // `close` takes no time argument, so pass in the time as an event loop would.
     pair.run_timers();
     assert_eq!(pair.take_ops(), [OpCode::CloseSession]);
+    // The server hangs up instead of replying. The session still ends as closed.
     pair.disconnect();
     assert_eq!(pair.take_events(), ["Suspended(Hangup)", "Ended(Closed)"]);
 }
