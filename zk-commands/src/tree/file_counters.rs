@@ -65,6 +65,7 @@ impl FileCounters {
     /// Sets each counter's [`Baseline`], its value before any steps: the counter on the server (0
     /// for a new node), plus the children that `plan` creates.
     pub(crate) fn read_baselines(&mut self, plan: &mut WritePlan<'_>) -> Result<(), Failure> {
+        // Read only the counters that may need steps, or a note about an ignored name.
         self.by_path.retain(|_, counter| counter.is_relevant());
         let paths: Vec<&str> = self.by_path.keys().map(String::as_str).collect();
         let values = plan.next_numbers(&paths)?;
@@ -142,7 +143,8 @@ impl FileCounters {
         let mut ignoring = self.by_path.iter().filter(|(_, counter)| counter.ignores_a_name());
         let Some((path, _)) = ignoring.next() else { return };
         let others = and_others(ignoring.count());
-        // The guess can be wrong: a prefix such as `node` makes a sequential name end like a hash.
+        // The guess can be wrong: the sequential name `node0000000041` ends like a hash, because
+        // `d` and `e` are hexadecimal digits.
         let risk = "if they are sequential after all, creates there may fail";
         note(format_args!("zk: {path}: names with numbers from times or hashes advance no counter ({risk}){others}"));
     }

@@ -31,6 +31,7 @@ impl<'a> ImportForecast<'a> {
 
     /// Records the next node, as it is written to the file.
     pub(crate) fn add(&mut self, path: &str, data: Option<&[u8]>, acl: Option<&[Acl]>, counter: Option<u32>) {
+        // The export does not write a counter of 0 to the file.
         self.counters.add_node(self.root, path, counter.filter(|counter| *counter > 0));
         if create_bytes(path, data.map_or(0, <[u8]>::len), acl) > Limits::default().send_frame_bytes {
             self.too_large.push(path.to_owned());
@@ -66,7 +67,9 @@ impl<'a> ImportForecast<'a> {
     }
 
     fn warn_of_lost_counters(&self, omitted: LagFinder) {
-        // Of the counters that would lag in a plain copy, keep those that the steps leave too low.
+        // A counter *lags* if creating the node's children leaves it below its value in the source.
+        // It need not be lost: an import also advances counters past the numbers in child names,
+        // for example to 42 for `item-0000000041`.
         let mut lost = omitted.finish();
         lost.retain(|lag| self.counters.final_value(&lag.path) < lag.in_source);
         if let Some(first) = lost.first() {

@@ -4,6 +4,10 @@
 //!
 //! `env.client` is under test, and `env.other_client` is free of faults. `env.faults()` has one
 //! entry for each disconnect, so a bound on its length shows that the cache backs off.
+//!
+//! The client blames a read after six disconnects. A tree cache then reads only the node's `Stat`,
+//! until that shows a smaller size or a back-off has passed. Each back-off doubles the one before,
+//! and jitter shortens it by up to half.
 
 use crate::prelude::*;
 
@@ -35,13 +39,18 @@ fn a_tree_cache_reports_the_node_serves_the_others_and_backs_off() {
                 assert_eq!((view.len(), view.errors().len()), (readable, 1));
                 assert!(matches!(view.errors()[BAD_NODE], Error::LostRepeatedly { .. }));
 
+                // These changes must not trigger retries. The node does not shrink, because `other`
+                // is as long as `large`.
                 for _ in 0..30 {
                     env.other_client.set_data(BAD_NODE, b"other").await.unwrap();
                     env.sleep_ms(10_000).await;
                 }
+                // The back-off starts at 30 s, so at most five attempts fit into 300 s. That makes
+                // 30 disconnects, and the rest is slack.
                 assert!(env.faults().len() <= 40, "{} connections in 300 s", env.faults().len());
 
                 env.clear_fault_filter();
+                // Longer than the fifth back-off, which is at most 480 s.
                 env.sleep_ms(600_000).await;
                 assert_eq!((cache.snapshot().len(), cache.snapshot().errors().len()), (102, 0));
             });
@@ -61,6 +70,7 @@ fn a_tree_cache_notices_at_once_that_the_node_has_shrunk_or_is_gone() {
 
             env.clear_fault_filter();
             env.other_client.multi().ops(repair).await.unwrap();
+            // Far shorter than the back-off, so only the watch event can trigger the recovery.
             env.sleep_ms(1).await;
 
             assert_eq!((cache.snapshot().len(), cache.snapshot().errors().len()), (nodes, 0));
@@ -77,9 +87,12 @@ fn a_node_cache_reports_the_error_and_backs_off() {
         env.sleep_ms(300_000).await;
         assert!(matches!(bad.current().trouble, Some(Error::LostRepeatedly { .. })));
         assert_eq!(harmless.current().data().unwrap(), "large");
+        // Six disconnects to blame the read, and one for each retry. A node cache's back-off grows
+        // from 1 s to 64 s, so at most 14 retries fit into 300 s.
         assert!(env.faults().len() <= 20, "{} connections in 300 s", env.faults().len());
 
         env.clear_fault_filter();
+        // Just over the longest back-off.
         env.sleep_ms(65_000).await;
         assert!(!bad.current().is_stale);
         assert_eq!(bad.current().trouble, None);

@@ -31,8 +31,8 @@ pub trait Workload: Sync {
         &[]
     }
 
-    /// Returns whether the workload makes every call of the client. If so, each operation, error
-    /// and event must also occur over many seeds. Default no.
+    /// Returns whether the workload uses the client's whole API. If so, each operation, error and
+    /// event must also occur over many seeds. Default no.
     fn is_thorough(&self) -> bool {
         false
     }
@@ -237,7 +237,8 @@ impl Process {
         self.oracle(read)
     }
 
-    /// Counts an event that a run must have seen. The name is one of [`Workload::counters`].
+    /// Counts an event that must occur for at least one seed. The name is one of
+    /// [`Workload::counters`].
     pub fn count(&self, name: &'static str) {
         self.count_in("workload", name);
     }

@@ -27,6 +27,7 @@ impl WritePlan<'_> {
             let message = format!("the request would have {bytes} bytes, and the limit is {limit} (--max-size)");
             return Err(self.refusal(&largest.path, Exit::Other, message));
         }
+        // A server with the default `jute.maxbuffer` accepts this size, so skip the probe.
         if bytes <= Limits::default().send_frame_bytes {
             return Ok(());
         }

@@ -21,9 +21,10 @@ impl ClientState {
     }
 
     fn distribute_pending(&mut self, wakes: &mut DeferredWakes) {
-        // A closing client waits for its background tasks, and an event may end the last one.
-        // Closing the session then queues further events.
+        // This loops because `close_if_drained` can queue further events. It closes the session
+        // once a closing client's last background task has ended, which an event may cause.
         while self.distribute_once(wakes) {
+            // The send queue may have room again. Callers that wait for it are served in order.
             self.wait_queue.wake_first(wakes);
             self.close_if_drained();
         }
@@ -86,8 +87,9 @@ impl ClientState {
             State::Connecting | State::Suspended { .. } | State::PresumedLost => None,
         };
         #[cfg(feature = "recipes")]
-        self.notify_recipes(&state, wakes);
+        self.update_recipe_state(&state, wakes);
         wakes.trace.record_state(&self.session, &mut self.warning_rates, &state);
+        // A fail-fast `connect` gives up once every server has failed. Let it check again.
         wakes.wake(self.fail_fast_waker.take());
         self.states.push(state, wakes);
         if let Some(end) = ended {
@@ -98,13 +100,14 @@ impl ClientState {
         }
     }
 
-    /// Counts connections. After a reconnect, also searches for nodes that recipes have already
-    /// deleted: servers that were restored from a backup may have them again.
+    /// Counts connections, so that recipes can detect a reconnect. After one, also searches for
+    /// nodes that recipes have already deleted: servers restored from a backup may have them again.
     #[cfg(feature = "recipes")]
-    fn notify_recipes(&mut self, state: &State, wakes: &mut DeferredWakes) {
+    fn update_recipe_state(&mut self, state: &State, wakes: &mut DeferredWakes) {
         if matches!(state, State::Connected { .. }) {
             self.recipes.connection_count += 1;
         }
+        // The ledger lists the recipes' ephemeral nodes. Most clients have none.
         let Some(recipe_nodes) = &mut self.recipes.ledger else { return };
         match state {
             State::Connected { read_only: false, .. } => {
@@ -132,6 +135,7 @@ impl ClientState {
             self.server_failures.remove(0);
         }
         self.server_failures.push((server, text));
+        // This may have been the last server that a fail-fast `connect` had to try.
         wakes.wake(self.fail_fast_waker.take());
     }
 }

@@ -62,7 +62,7 @@ const MAX_CALLER_WAIT: Duration = Duration::from_millis(2);
 ///   until four consecutive batches have had no failure
 /// * **connection lost before the reply**: [`Error::Lost`] for the writes in flight, which are not
 ///   resent. Queued writes are sent on the next connection, and for a minute the batcher sends one
-///   request per write
+///   request per write, in case the transaction's size caused the disconnect
 /// * **the server throttles**: the writes are resent after a back-off. A write that was sent as its
 ///   own request is resent [unless that would reorder a node's
 ///   writes](super::BulkWrites#what-it-guarantees)
@@ -108,7 +108,7 @@ impl WriteBatcher {
         self.client.ensure_open()?;
 
         // Wait until the queue has room for a copy of the operation. The copy does not include the
-        // chroot, the default ACL or the session's ids, so they do not count towards its size.
+        // chroot, the default ACL or the client's auth identities, so they do not count.
         let bytes = op.logged_bytes(&Chroot::default(), None, 0);
         let id = self.queue.with(|queue| queue.push(bytes));
         let _guard = RemoveOnDrop { batcher: self, id };
@@ -170,6 +170,7 @@ struct RemoveOnDrop<'a> {
 
 impl Drop for RemoveOnDrop<'_> {
     fn drop(&mut self) {
+        // Writes are sent in order, so this one may have held up others that are ready.
         self.batcher.update_and_start_sender(|queue| queue.remove(self.id));
     }
 }
@@ -205,7 +206,8 @@ impl Sender {
                 // would be retried for as long as the server throttles it.
                 () = callers_gone() => continue,
             };
-            // The operations are dropped outside the lock, because that may run code of a caller.
+            // `written` also owns the operations. Drop them here, outside the lock, because their
+            // data may have a destructor that the program has supplied.
             let results: Vec<_> = written.into_iter().map(|written| written.result).collect();
             self.queue.with(|queue| queue.set_results(results));
             _ = client.timeout(MAX_CALLER_WAIT, callers_gone()).await;

@@ -27,7 +27,7 @@ impl Membership {
         Self { id: id.to_string(), name, layout, kept }
     }
 
-    /// Returns the id.
+    /// Returns the id with which the member has joined.
     pub fn id(&self) -> &str {
         &self.id
     }
@@ -35,9 +35,9 @@ impl Membership {
     /// Returns the name of the member's node.
     ///
     /// In groups that are compatible with the Python client kazoo, the name has a unique part,
-    /// normally derived from the session id. The first call makes the name final. If the client has
-    /// no session yet, the name is unique only if no other client has the same
-    /// [seed](crate::client::Builder::random_seed).
+    /// derived from the session id. So the name is provisional until the client has a session.
+    /// Calling this method earlier makes it final. It is then unique only if no other client has
+    /// the same [seed](crate::client::Builder::random_seed).
     pub fn name(&self) -> &str {
         let client = self.kept.client();
         self.name.finalize(client, client.session())

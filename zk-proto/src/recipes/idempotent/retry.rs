@@ -105,7 +105,8 @@ impl<'a> RetriedCall<'a> {
                 last_zxid: self.client.last_zxid(),
                 timer: self.limit.map(|limit| self.client.sleep(limit)),
             };
-            let result = operation.send(None).await;
+            let resend_options = None;
+            let result = operation.send(resend_options).await;
             (start, result)
         };
         let recover_if_lost = |tracker: LateWriteTracker, (start, result)| async move {
@@ -187,7 +188,7 @@ impl<'a> RetriedCall<'a> {
         operation: &O,
         session: SessionId,
     ) -> Result<ResendOutcome<O::Output>, Error> {
-        // This client has no request timeout of its own. The caller applies the call's time limit.
+        // This client has no request timeout. `recover_within_limit` applies the call's time limit.
         let client = &self.client.for_recipe();
         let disconnects = DisconnectCount::after_first_loss();
         loop {
@@ -198,6 +199,7 @@ impl<'a> RetriedCall<'a> {
             };
             let is_refused_by_server = error.code().is_some();
             match disconnects.count_error(&error) {
+                // Nothing points to this write as the cause, so resend it at once.
                 AttemptError::Lost => {}
                 // A balancer or a failing server may break every connection, whatever is sent. Wait
                 // until a `sync` succeeds, so that such an outage uses up no further attempts.
@@ -253,7 +255,8 @@ impl<'a> RetriedCall<'a> {
     ///
     /// Waiting is always safe. The shortcut covers the common case: a `set_data` that expects
     /// version 4 was lost once, and the node now has its data and version 5. A late copy still
-    /// expects version 4, and fails.
+    /// expects version 4, and fails. A late create or delete could still succeed, once the program
+    /// has deleted or recreated the node. After repeated losses, the call always waits.
     ///
     /// For a `set_data` without an expected version, `is_applied` is never true.
     fn can_skip_wait(self, is_applied: bool, disconnects: u8) -> bool {

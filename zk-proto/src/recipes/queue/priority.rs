@@ -52,8 +52,8 @@ pub struct PriorityQueue {
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
 #[non_exhaustive]
 pub enum PriorityLayout {
-    /// `e-<priority>-<uuid>-<number>`, with the priority in Curator's notation. Other libraries
-    /// cannot use this layout.
+    /// `e-<priority>-<uuid>-<number>`, with the priority written as in [`Curator`](Self::Curator).
+    /// Other libraries cannot use this layout.
     #[default]
     Native,
     /// `queue-<priority><number>`, with the data in Curator's item format. Compatible with

@@ -8,12 +8,14 @@
 use super::{Liveness, ProofRule};
 use crate::Instant;
 
-/// By default, guards end a quarter of the timeout before the session. This margin has to cover one
-/// heartbeat interval, so Java's three heartbeats would be too few.
+/// A follower reports its clients' activity to the leader only periodically, so the leader may miss
+/// the last heartbeat, and expire the session one interval early. Guards count as lost a *margin*
+/// before the expiry, by default a quarter of the timeout. The interval must fit into that margin,
+/// so the Java client's three heartbeats per timeout would be too few.
 pub(super) const PINGS_PER_TIMEOUT: u64 = 4;
 
-/// The margin has to cover two `sync` intervals. A follower that is cut off may not have reported
-/// the last interval to the leader, and keeps answering until the next `sync`.
+/// The margin has to cover two `sync` intervals: one before a follower is cut off, whose activity
+/// it may not have reported, and one after, in which it keeps answering until the next `sync`.
 const SYNCS_PER_TIMEOUT: u64 = 2 * PINGS_PER_TIMEOUT;
 
 impl Liveness {
@@ -30,11 +32,15 @@ impl Liveness {
         if self.skips_syncs {
             return None;
         }
+        // `contact` describes the current connection. Its `proof` says which replies confirm that
+        // the session is alive.
         let contact = self.contact()?;
         let is_needed = match contact.proof {
             ProofRule::Replies => self.has_guards,
             // The server has throttled the last `sync`, so retry it.
             ProofRule::Throttled => true,
+            // On ClickHouse Keeper (`PingsAndWrites`), pings already reach the leader. In the other
+            // two cases the server is read-only, and has no leader to ask.
             ProofRule::PingsAndWrites | ProofRule::ReadOnly | ProofRule::Local => false,
         };
         is_needed.then(|| contact.last_leader_check.plus_nanos(self.timeout / SYNCS_PER_TIMEOUT))
@@ -49,6 +55,7 @@ impl Liveness {
         contact.is_ping_due |= is_ping_due;
         if is_sync_due {
             contact.is_sync_due = true;
+            // The next `sync` is timed from here, not from the reply.
             contact.last_leader_check = now;
         }
         is_ping_due

@@ -11,6 +11,9 @@
 //! | child | persistent, if there is no recursive one | no watch |
 //! | persistent, before 3.9 | recursive | the recursive watch again |
 //!
+//! In row 2, a recursive watch may have replaced the persistent one. It cannot carry a child watch
+//! itself, because their ACL checks differ. Rows 1 and 2 apply to every server version.
+//!
 //! A watch is `Pending` until the reply, and then `Confirmed`. If its caller drops it before the
 //! reply, it is `Abandoned`, but the server still sets it.
 
@@ -32,7 +35,8 @@ pub(in crate::session) enum WireMode {
 impl<W: Clone> Registry<W> {
     /// Returns how to request a watch, and the path lookup to pass to `add_pending`.
     ///
-    /// Get `self` from `Watches::get_or_create`, so that the lookup uses the session's hash key.
+    /// Get `self` from `Watches::get_or_create`. Before the first watch, `Watches` dereferences to
+    /// an empty placeholder, which hashes paths with another key.
     pub(in crate::session) fn wire_mode(&mut self, kind: WatchKind, server_path: &str) -> (WireMode, PathLookup) {
         let lookup = self.paths.locate(server_path);
         let Some(path) = lookup.key else { return (WireMode::AsRequested, lookup) };
@@ -42,7 +46,7 @@ impl<W: Clone> Registry<W> {
     fn current_and_requested_kinds(&self, path: PathKey) -> KindSet {
         let mut kinds = KindSet::EMPTY;
         for watch in self.distinct_watches(path) {
-            // An abandoned persistent watch can still be a carrier.
+            // The server sets abandoned watches too, but only a persistent one can be a carrier.
             if watch.stage != Stage::Abandoned || watch.kind.is_persistent() {
                 kinds.insert(watch.requested_kind());
             }
@@ -52,6 +56,7 @@ impl<W: Clone> Registry<W> {
 
     /// Returns how to request a watch on a path that has watches of these `kinds` on the server.
     pub(super) fn wire_mode_beside(&self, kinds: KindSet, kind: WatchKind) -> WireMode {
+        // A server before 3.6 refuses the request for the carrier.
         if !can_carry(kinds, kind) || self.persistent_unsupported {
             return WireMode::AsRequested;
         }
@@ -87,7 +92,8 @@ impl<W: Clone> Registry<W> {
     pub(in crate::session) fn is_needed_by_other_watches(&self, id: WatchId) -> bool {
         let Some(watch) = self.slots.get(id) else { return false };
         let is_carrier = watch.kind.is_persistent() && self.distinct_watches(watch.path).any(Watch::needs_carrier);
-        // If a child watch replaces a persistent one, only a recursive watch brings its events.
+        // A child watch that is queued behind a recursive one is not carried, so it replaces the
+        // path's persistent watch. That watch then gets its events only through the recursive one.
         let is_recursive = watch.requested_kind() == WatchKind::PersistentRecursive;
         is_carrier || (is_recursive && self.child_watch_would_replace_persistent(watch.path))
     }

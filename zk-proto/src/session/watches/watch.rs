@@ -5,7 +5,8 @@ use crate::{Chroot, request::WatchKind, wire::Text};
 
 #[derive(Debug)]
 pub(super) struct Watch<W> {
-    /// Only `Slots` uses this, `next` and `prev_or_next_group`, to identify and link its watches.
+    /// `Slots` identifies a watch by `generation`, and links it into its [group](Self::group) with
+    /// `next` and `prev_or_next_group`. No other code uses these three fields.
     pub(super) generation: u32,
     pub(super) path: PathKey,
     pub(super) next: u32,
@@ -54,6 +55,7 @@ impl<W> Watch<W> {
         }
     }
 
+    /// Returns the key by which `Slots` groups a path's watches. Queries check one watch per group.
     pub(super) fn group(&self) -> (WatchKind, Stage, bool) {
         (self.kind, self.stage, self.carried)
     }
@@ -88,7 +90,7 @@ impl<W> Watch<W> {
             return Text::from("/");
         }
         let wire = server_path.as_wire();
-        // Share the bytes of the server's path, unless decoding has rewritten them.
+        // Share the bytes of the server's path, unless decoding has rewritten invalid UTF-8.
         if wire.ends_with(path.as_bytes()) {
             Text::from_wire(wire.slice(wire.len() - path.len()..))
         } else {

@@ -60,7 +60,8 @@ pub(super) fn waiting(
     Recipe::Waiting(Waiting { block: action(block), wait: action(wait), unblock: action(unblock) })
 }
 
-/// A write, whose `count_applied` reads from the server how often it was applied.
+/// A write. `new` creates the recipe's handle, and returns a function that makes the write (see
+/// [`calls`]). `count_applied` reads from the server how often it was applied.
 pub(super) fn counted(new: fn(&Client) -> Calls, count_applied: fn(&TestEnv) -> usize) -> Recipe {
     Recipe::CountedWrite(CountedWrite { new, count_applied, is_exact: false })
 }

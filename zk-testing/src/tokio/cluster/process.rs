@@ -63,8 +63,8 @@ impl Cluster {
         }))
     }
 
-    /// Spawns a task that is paused and ends with the [process](Self::process) of this handle.
-    /// Outside a process, it is an ordinary task.
+    /// Spawns a task that belongs to the [process](Self::process) of this handle: it pauses and
+    /// ends when the process does. Outside a process, it is an ordinary task.
     pub fn spawn<F>(&self, task: F) -> JoinHandle<F::Output>
     where
         F: Future<Output: Send> + Send + 'static,
@@ -133,6 +133,7 @@ impl Lifecycle {
             if state.has_ended {
                 return Poll::Ready(None);
             }
+            // One task polls this future throughout, and `tasks` keeps its waker until the end.
             if !is_registered {
                 is_registered = true;
                 state.tasks.push(cx.waker().clone());

@@ -46,6 +46,7 @@ async fn compare_with_plain_calls(new_caller: NewCaller) {
         assert_writes_in_call_order(&combined, seed);
         assert_writes_in_call_order(&plain, seed);
         assert_eq!(without_positions(combined), without_positions(plain), "seed {seed}");
+        // Allow 20 % more time: a combined call may have to wait for the request before it.
         assert!(time <= plain_time * 6 / 5, "seed {seed}: {time:?} instead of {plain_time:?}");
     }
 }
@@ -123,6 +124,7 @@ fn atomic_number_caller(client: Client, mode: Mode) -> Caller {
         if !call.is_write {
             return read(&client, call).await;
         }
+        // The number starts at 1, so adding `i64::MAX` overflows.
         let delta = if call.fails { i64::MAX } else { 1 };
         let added = match mode {
             Mode::Plain => add_with_plain_calls(&client, delta).await.map(|position| Success::Written { position }),
@@ -135,8 +137,10 @@ fn atomic_number_caller(client: Client, mode: Mode) -> Caller {
     })
 }
 
-/// Adds with a read and an unconditional write, and returns the node's new version. It never
-/// retries, so no real implementation with plain calls would be faster.
+/// Adds with a read and an unconditional write. It never retries, so no real implementation with
+/// plain calls would be faster.
+///
+/// Concurrent calls can write the same value, so it returns the node's new version as the position.
 async fn add_with_plain_calls(client: &Client, delta: i64) -> Result<i64, NumberError> {
     let (data, _) = client.get_data("/number").await?;
     let before: i64 = std::str::from_utf8(&data).unwrap().parse().unwrap();
@@ -151,6 +155,7 @@ async fn add_with_plain_calls(client: &Client, delta: i64) -> Result<i64, Number
 
 /// Tests batched reads. A read must show all earlier writes, and no later one.
 fn batched_read_caller(client: Client, mode: Mode) -> Caller {
+    // Declaring a maximum node size enables batching. Here `/number` always holds one byte.
     let client = if mode == Mode::Combined { client.with_small_nodes(1) } else { client };
     let writes = Arc::new(AtomicI32::new(0));
     boxed_caller((client, writes), |(client, writes), call| async move {
@@ -191,6 +196,7 @@ impl Conditions {
         let jitter = round_trip * rng.choose(&[0, 1, 4]) / 4;
         // Timers of tokio round up to a millisecond.
         let slowest = round_trip + jitter + Duration::from_millis(1);
+        // A tight limit and a loose one. No plain call here takes more than two round trips.
         let request_timeout = rng.choose(&[None, Some(5), Some(12)]).map(|round_trips| slowest * round_trips);
         // Bursts, or one steady stream.
         let (spacing, rounds, calls) =

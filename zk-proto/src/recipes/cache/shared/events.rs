@@ -14,7 +14,7 @@
 //! 2. `Added` or `Updated` for each new or changed node, parents before their children.
 //! 3. `Synced` or `Stale`, if the cache's status differs from the last one reported.
 //!
-//! A path that changes during a pass waits for the next pass. A node that changes constantly
+//! A change during a pass can update an event in it, but adds none. A node that changes constantly
 //! therefore cannot starve the others.
 
 use core::ops::Bound;
@@ -153,6 +153,7 @@ impl EventReader {
             }
             self.begin_pass(mirror, sync_state);
         }
+        // A new pass without node events ends at once.
         let Some(mut event) = self.pass.next() else { return self.end_pass(sync_state) };
         if let CacheEvent::Added { path, node } | CacheEvent::Updated { path, node, .. } = &mut event {
             self.refresh_node(mirror, path, node);

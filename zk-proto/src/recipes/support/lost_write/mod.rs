@@ -25,7 +25,8 @@
 //!
 //! The session [detects](crate::session::late_writes) abandoned handshakes. A lost write may be
 //! late only if the client has abandoned a handshake after losing it. Such a write can land until
-//! 40 s after the loss, by default.
+//! 40 s after the loss, by default. That is four times the usual `syncLimit`, after which the
+//! leader drops a stalled follower.
 //!
 //! # Sending a write
 //!
@@ -37,7 +38,9 @@
 //! | [`LateWriteTracker::resend_with_receipt`], [`LateWriteTracker::resend_delete`] | a write that can succeed only once | resends it, so that the late copy fails | none |
 //! | [`LateWriteTracker::remove_if_created_late`] | a create of a node that the client can recognize | deletes the node if it appears | a read every 2 s |
 //! | [`LateWriteTracker::wait_out_stall`], [`LateWriteTracker::wait_to_delete`] | any other write | sleeps while the stall may last | the caller waits, and other clients may too |
-//! | [`LateWriteTracker::confirm_not_applied`] | a call that can report an unknown outcome | keeps the call from reporting failure | the caller may get that outcome |
+//! | [`LateWriteTracker::confirm_not_applied`] | a call that can report an unknown outcome | keeps the call from reporting failure | the outcome may stay unknown |
+//!
+//! A *receipt* is a node that a transaction creates, which shows that it was applied.
 //!
 //! These helpers cover common cases from start to end:
 //!

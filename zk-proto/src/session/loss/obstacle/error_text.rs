@@ -2,7 +2,10 @@
 //!
 //! Event loops pass in their transport errors as text. The phrases here are those of the standard
 //! library and of the systems' C libraries. Windows translates its messages, so its error numbers
-//! are listed here too. An unknown error is reported as it is, and blames no party.
+//! are listed here too, with the closing parenthesis that ends the number.
+//!
+//! A classification is *proven* if the text fits no other obstacle. An unknown error becomes
+//! `Culprit::Other`, which reports the text as it is. That involves no guess, so it is proven too.
 
 use super::{Classified, Culprit, Obstacle, closed_by_peer, proven};
 use crate::Stage;
@@ -37,7 +40,7 @@ const LOCAL: &[&str] = &[
 ];
 
 /// Classifies an error text. This library prefixes the errors of TLS with `TLS: `, and those of a
-/// custom connector with `connector: `.
+/// custom connector with `connector: `. `stage` is how far the dial had got, if that is known.
 pub(super) fn classify(text: &str, stage: Option<Stage>) -> Classified {
     let text = text.to_ascii_lowercase();
     let has = |phrases: &[&str]| phrases.iter().any(|phrase| text.contains(phrase));
@@ -48,6 +51,8 @@ pub(super) fn classify(text: &str, stage: Option<Stage>) -> Classified {
         let culprit = if has(&["answer is http"]) { Culprit::Protocol } else { Culprit::Tls };
         return proven(Obstacle::Error(culprit));
     }
+    // A custom connector may dial through a proxy. "Permission denied" or "connection refused" may
+    // then come from the proxy, and proves nothing about this machine or the server.
     let may_be_about_proxy = text.starts_with("connector: ");
     // The text can have one error per address. A refusal outweighs a local error, which may only
     // mean that this machine cannot use the name's IPv6 addresses.

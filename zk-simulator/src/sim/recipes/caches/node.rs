@@ -47,6 +47,7 @@ struct NodeCaches {
 
 impl Script for NodeCaches {
     const CHECK: &'static str = "node cache";
+    /// One in eight clients ends when its session expires, and its caches must end with it.
     const END_ON_EXPIRY_ONCE_IN: usize = 8;
 
     fn start(worker: Worker<Self>) {
@@ -56,6 +57,8 @@ impl Script for NodeCaches {
         let task = worker.task.clone();
         worker.spawn(async move {
             task.create_empty_nodes(&["/above"]).await;
+            // At depth 0, each edit targets one of `NODES`. The names are for the one kind of edit
+            // that recreates a node together with a child.
             let child_names = ["x", "y"];
             let child_depth = 0;
             edit_randomly(task, &NODES, &child_names, child_depth).await;
@@ -161,6 +164,8 @@ fn check_next_view(task: &Task, path: &str, view: &NodeView, next: &NodeView) {
     check_order_and_count_changes(task, path, view, next);
 }
 
+/// Checks that the node does not go back in time, and counts the kind of change for coverage. A
+/// node with another `czxid` was deleted and recreated, which is counted as "made anew".
 fn check_order_and_count_changes(task: &Task, path: &str, view: &NodeView, next: &NodeView) {
     match (&view.node, &next.node) {
         (NodeState::Present { stat: old, .. }, NodeState::Present { stat: new, .. }) => {

@@ -52,11 +52,13 @@ pub async fn a_path_is_ensured_below_existing_nodes_without_create_permission(co
 
 pub async fn a_node_is_created_with_its_missing_parents(context: TestContext) {
     let client = context.client().await;
+    // The second entry only makes this ACL differ from the default, to show that parents get it.
     let acl = [Acl::anyone(Perms::ALL), Acl::ip(Perms::READ, "10.0.0.1")];
 
     let (path, _) =
         with_timeout(client.create("/a/b/c-", b"x").acl(&acl).ephemeral().sequential().parents()).await.unwrap();
     let duplicate = with_timeout(client.create(&path, b"").parents()).await.unwrap_err();
+    // The chroot `/below` does not exist yet, and is created like any other parent.
     with_timeout(client.chroot("/below").unwrap().create("/d", b"").parents()).await.unwrap();
 
     assert_eq!(client.get_data(&path).await.unwrap().0, "x");
@@ -75,14 +77,16 @@ pub async fn a_missing_chroot_is_named_in_the_error_and_can_be_created(context: 
     let app = client.chroot("/app").unwrap();
 
     let missing = app.create("/jobs", b"").await.unwrap_err();
-    let sent = app.create("/jobs", b"").send().await.unwrap_err();
+    // `send` queues the request before it is awaited. That form must report the same error.
+    let via_send = app.create("/jobs", b"").send().await.unwrap_err();
     assert_eq!(missing, Error::NoChroot(app.root().clone()));
     assert_eq!(missing.code(), Some(ErrorCode::NoNode));
-    assert!(sent == missing && missing.to_string().contains(&format!("the chroot {} does not exist", app.root())));
+    assert!(via_send == missing && missing.to_string().contains(&format!("the chroot {} does not exist", app.root())));
     // For a deeper path, the missing parent need not be the chroot, so the error is a plain
     // `NoNode`.
     assert_eq!(app.create("/jobs/a", b"").await.unwrap_err(), Error::Server(ErrorCode::NoNode));
 
+    // The first call creates both chroots. The second finds that its chroot exists already.
     let deeper = app.chroot("/deeper").unwrap();
     with_timeout(ensure_path(&deeper, "/jobs/a", None)).await.unwrap();
     with_timeout(ensure_path(&app, "/", None)).await.unwrap();
@@ -129,6 +133,7 @@ pub async fn the_parents_of_a_read_only_node_take_other_children(context: TestCo
         assert_eq!(client.get_acl(node).await.unwrap().0, read_only, "{node}");
         client.create(&format!("{node}-sibling"), b"").await.unwrap();
     }
+    // The grandparent is not read-only either: the client may add children and change its ACL.
     client.create("/app/other", b"").await.unwrap();
     client.set_acl("/app", &Acl::open()).await.unwrap();
 }
@@ -161,7 +166,8 @@ pub async fn parents_admit_their_creator_and_no_stranger(context: TestContext) {
         assert_eq!(alice.get_children(parent).await.unwrap().0.to_sorted(), ["x"]);
         assert_eq!(error_code(anonymous.create(&format!("{parent}/y"), b"").await), ErrorCode::NoAuth);
     }
-    // A client that has forgotten to authenticate must not leave parents with an open ACL behind.
+    // A client that has forgotten to authenticate could not create children under Alice's ACL, and
+    // has no identity to add to it. The call must fail, rather than give `/e` an open ACL.
     assert_eq!(error_code(anonymous.create("/e/node", b"").acl(&alice_only).parents().await), ErrorCode::NoAuth);
     assert_eq!(anonymous.exists("/e").await.unwrap(), None);
 }
