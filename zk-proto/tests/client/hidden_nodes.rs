@@ -7,11 +7,12 @@ use std::pin::pin;
 
 use crate::prelude::*;
 
-/// The default milliseconds between two checks of a client: a sixth of the session timeout.
+/// The default milliseconds between two checks of a client: a sixth of the 10 s session timeout.
 pub(crate) const CHECK_INTERVAL_MS: u64 = 1_667;
 
 /// The documented time in which a recipe notices a withheld change, if its client watches up to
-/// four nodes.
+/// four nodes. The client checks one node per interval, and the documented bound for `n` nodes is
+/// `n + 1` intervals.
 pub(crate) const MAX_DETECTION_MS: u64 = 5 * CHECK_INTERVAL_MS;
 
 /// Long enough for requests and events to arrive, and much shorter than a check interval.
@@ -63,6 +64,7 @@ impl TestEnv {
             self.hide_by_acl(path).await;
         }
         change(&self.new_client_with(|builder| builder.auth(owner()).default_acl(&Acl::creator_all()))).await;
+        // Let background requests, such as a dropped guard's delete, arrive while nodes are hidden.
         self.sleep_ms(DELIVERY_MS).await;
         for path in self.acls_by_path().keys() {
             self.unhide(path).await;

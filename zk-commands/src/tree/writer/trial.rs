@@ -26,6 +26,7 @@ use crate::{
 
 /// The most attempts for a write that is safe to resend, if it is lost or throttled.
 pub(super) const ATTEMPTS: usize = 4;
+/// Larger batches need fewer trials, but all items of a refused batch must be tried one by one.
 const ITEMS_PER_BATCH: usize = 250;
 
 /// The first operation of a trial that the server would refuse.
@@ -47,8 +48,9 @@ pub(crate) fn create(path: &str) -> Op<'static> {
 }
 
 /// Returns an ACL version for the trial of a `setACL`, which cannot be part of a `multi`. That
-/// request is sent alone, and this version makes it fail. It is 2^30 away from `version`, so the
-/// node will not reach it soon.
+/// request is sent alone, and this version makes it fail. The server checks permissions first, so
+/// `BadVersion` means that it is allowed. The result is 2^30 away from `version`, so the node will
+/// not reach it soon.
 pub(super) fn wrong_version(version: i32) -> i32 {
     version ^ (1 << 30)
 }

@@ -52,7 +52,7 @@ const MAX_OPERATIONS: usize = 1000;
 ///
 /// # What it guarantees
 ///
-/// Effects of faults and other events:
+/// Each operation gets its own result. Failures have these effects:
 ///
 /// * **an operation fails**: its transaction is sent again as single requests, all queued
 ///   together. That costs as much as single calls

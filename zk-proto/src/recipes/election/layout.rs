@@ -50,12 +50,13 @@ mod tests {
     use super::*;
 
     #[test]
-    fn each_layout_recognizes_its_own_names_and_no_others() {
+    fn latch_and_lock_layouts_do_not_recognize_each_other() {
         let latch = "_c_3be498f4-e420-4aaa-bb40-031367eba665-latch-0000000007";
         let selector = "_c_3be498f4-e420-4aaa-bb40-031367eba665-lock-0000000007";
         let kazoo = "2df2301d2b0546b1a40cb7594efb1a35__lock__0000000007";
         let invalid = ["latch-7", "latch-0000000007-x", "epoch", "_c_3be498f4-latch-", "latch0000000007"];
         let plain = "latch-0000000007";
+        // The server's signed counter has overflowed.
         let wrapped = "x-latch--2147483648";
         let recognized_by = |layout: ElectionLayout| -> Vec<&str> {
             let all = [latch, selector, kazoo, plain, wrapped].into_iter().chain(invalid);

@@ -62,6 +62,7 @@ mod tests {
         ] {
             assert_eq!(parse_contender(name).map(|contender| contender.number), Number::parse("0000000007"), "{name}");
         }
+        // A name must end with a lock's marker and ten digits.
         for name in ["lease-0000000007", "lock-", "lock-7", "__rlock__", "config", "lock-0000000007-x"] {
             assert_eq!(parse_contender(name), None, "{name}");
         }

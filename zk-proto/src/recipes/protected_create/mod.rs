@@ -54,9 +54,9 @@ type Created = (String, Stat);
 /// | the call fails, times out or is dropped | deletes the node in the background, if it was created |
 /// | a stalled server delivers a lost create later | deletes that duplicate within 2 s; a call that is not sequential [waits](crate::client::Builder::late_write_wait) instead |
 ///
-/// Later requests can overtake this call. A resend goes to the end of the send queue, and a client
-/// without a session queues even the first attempt only when it has one. That is why this type has
-/// no `send` method. Await the call before you begin a write that must follow it.
+/// Later requests can overtake this call: a resend goes to the end of the send queue, and the first
+/// attempt is not queued until the client has a session. That is why this type has no `send`
+/// method. Await the call before you begin a write that must follow it.
 ///
 /// # Errors
 ///

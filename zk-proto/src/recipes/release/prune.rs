@@ -1,7 +1,8 @@
 //! Deletes the old releases of [`ConfigReleases`](super::ConfigReleases).
 //!
 //! It keeps the newest published ones, those still being written, and the current one, which the
-//! *pointer* node names. Each other release is flagged as `Leaving`, and then deleted.
+//! *pointer* node names. Deleting a release takes several requests, so it is first flagged as
+//! `Leaving`, which keeps it from becoming current meanwhile.
 
 use super::{
     layout::{self, ReleaseState},
@@ -28,6 +29,7 @@ impl Store {
     /// Prunes after a publish. If the server refuses all retries, the old releases stay until the
     /// next publish prunes again.
     pub(super) async fn prune_in_background(&self) {
+        // The slow back-off, because each attempt may send a request for each of many nodes.
         let mut backoff = Backoff::TREE;
         for retries_left in (0..=RETRIES).rev() {
             let was_refused = self.prune().await.is_err_and(|error| is_refusal(&error));
@@ -41,7 +43,7 @@ impl Store {
         }
     }
 
-    /// Deletes old releases, and those that were never completed. Returns how many.
+    /// Deletes old releases, and incomplete ones whose writer is gone. Returns how many.
     pub(super) async fn prune(&self) -> Result<usize, Error> {
         let retries = RetryLoop::begin(&self.client, self.retry).await?;
         let mut deleted = 0;
@@ -51,6 +53,7 @@ impl Store {
                 Ok(Some(())) => return Ok(deleted),
                 // The deadline of the retry policy has passed.
                 Ok(None) => return Err(Error::TimedOut { sent: Sent::Perhaps }),
+                // If the deadline passes during this wait, the next iteration reports it.
                 Err(error) => _ = retries.within_deadline(wait_if_retryable(&self.client, error)).await?,
             }
         }
@@ -58,8 +61,9 @@ impl Store {
 
     async fn prune_once(&self, deleted: &mut usize) -> Result<(), Error> {
         let releases = self.releases().await?;
-        // Read the pointer after the releases. A change between the two reads is seen here, and a
-        // later one has increased the pointer's version.
+        // Another client may make an old release current at any time. If it does so after this
+        // read, `try_set_leaving` fails, because it checks the pointer's version. Without a
+        // pointer, that check is impossible.
         let Some(pointer) = Found::read(&self.client, &self.paths.current).await? else { return Ok(()) };
         let current_name = layout::parse_pointer(&pointer.data).unwrap_or_default();
         let mut published_seen = 0;
@@ -76,6 +80,7 @@ impl Store {
                 continue;
             }
             let is_leaving = matches!(state, ReleaseState::Leaving);
+            // `try_set_leaving` also spares an incomplete release whose writer is still alive.
             if is_leaving || self.try_set_leaving(name, node, &pointer).await? {
                 delete_recursive(&self.client, &self.paths.release(name)).await?;
                 *deleted += 1;

@@ -2,7 +2,8 @@
 //!
 //! There may be a hundred thousand watches, many on one path. To avoid visiting them all, a path's
 //! watches are split into a few *groups* with equal `kind`, `stage` and `carried`. A query checks
-//! only the first watch of each group, its *head*.
+//! only the first watch of each group, its *head*. (`stage` says whether the server has confirmed a
+//! watch, and `carried` whether it gets its events through a persistent watch on the same path.)
 //!
 //! To save memory, the watches live in one `Vec`, and link to each other by index. A group is a
 //! doubly linked list. Its head has no predecessor, so it uses that field for the next group:
@@ -66,7 +67,7 @@ impl Chain {
     }
 }
 
-/// When the last watch leaves a table with a larger capacity, its memory is released.
+/// An empty table releases its memory if it has room for more slots than this.
 const KEPT_SLOTS: usize = 64;
 
 impl<W> Slots<W> {
@@ -89,6 +90,7 @@ impl<W> Slots<W> {
         let index = match self.slots.get(self.free as usize) {
             Some(Slot::Free { next }) => core::mem::replace(&mut self.free, *next),
             Some(Slot::Taken(_)) => unreachable!("the free list names only free slots"),
+            // No slot is free: `NO_SLOT` is out of range.
             None => u32::try_from(self.slots.len()).expect("the limit on watches is below 2^32"),
         };
         let slot = Slot::Taken(Watch { generation: self.last_generation, ..watch });
@@ -120,7 +122,8 @@ impl<W> Slots<W> {
         receives: impl Fn(&Watch<W>) -> bool,
         mut notify: impl FnMut(&Watch<W>),
     ) {
-        // Most events have one receiver, so allocate only when a second one is found.
+        // Most events have one receiver, which needs no allocation. `last` holds the latest one
+        // found, and moves to `several` when another follows.
         let mut last = None;
         let mut several = Vec::new();
         let groups = self.heads(*chain).filter(|(_, head)| head.stage == Stage::Confirmed && receives(head));
@@ -281,7 +284,8 @@ pub(super) mod tests {
         let path = paths.add(paths.locate("/a"), "/a");
         let mut slots = Slots::new();
         let mut chain = Chain::EMPTY;
-        let watch = |handle| Watch::new(path, "/a", &Chroot::default(), WatchKind::Data, false, handle);
+        let carried = false;
+        let watch = |handle| Watch::new(path, "/a", &Chroot::default(), WatchKind::Data, carried, handle);
         let ids = ['a', 'b', 'c'].map(|handle| slots.add(&mut chain, watch(handle)));
         (slots, chain, ids)
     }
@@ -289,17 +293,18 @@ pub(super) mod tests {
     #[test]
     fn the_remaining_watches_fire_oldest_first_whatever_their_groups() {
         // Each mask has one bit per watch. Try every combination of carried and removed watches.
-        for masks in 0..64 {
-            let (carried, removed_mask) = (masks / 8, masks % 8);
+        let has_bit = |mask: u8, place: usize| mask & (1 << place) != 0;
+        for masks in 0..=0b11_1111_u8 {
+            let (carried_mask, removed_mask) = (masks >> 3, masks & 0b111);
             let (mut slots, mut chain, ids) = three_watches_on_one_path();
             // Join the groups in another order than that of creation.
             for place in [1, 2, 0] {
                 slots.change(ids[place], &mut chain, |watch| {
                     watch.stage = Stage::Confirmed;
-                    watch.carried = carried & 1 << place != 0;
+                    watch.carried = has_bit(carried_mask, place);
                 });
             }
-            let (removed, kept): (Vec<usize>, Vec<usize>) = (0..3).partition(|place| removed_mask & 1 << place != 0);
+            let (removed, kept): (Vec<usize>, Vec<usize>) = (0..3).partition(|place| has_bit(removed_mask, *place));
             removed.into_iter().for_each(|place| slots.remove(ids[place], &mut chain));
 
             let mut fired = Vec::new();
@@ -312,6 +317,7 @@ pub(super) mod tests {
 
     #[test]
     fn a_watch_of_the_client_takes_32_bytes() {
+        // Catches accidental growth. The array stands in for the client's handle.
         assert_eq!(size_of::<Slot<[u32; 2]>>(), 32);
     }
 

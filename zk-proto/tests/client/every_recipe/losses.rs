@@ -21,6 +21,8 @@ use crate::prelude::*;
 enum Cause {
     Outage,
     BlockedDriver,
+    /// A holder confirms its session with a periodic `sync`. If the server throttles each one, the
+    /// guard runs out although the client stays connected.
     ThrottledSyncs,
     Removed,
     Expired,
@@ -28,6 +30,8 @@ enum Cause {
 }
 
 impl Cause {
+    /// Returns whether the loss is only presumed: the client can no longer be sure that its session
+    /// is alive, but the test's server has not expired it.
     fn node_survives(self) -> bool {
         matches!(self, Self::Outage | Self::BlockedDriver | Self::ThrottledSyncs)
     }
@@ -65,6 +69,7 @@ pub(super) fn check(name: &str, recipe: &Recipe) {
             let _label = PrintOnPanic(format!("{cause:?}, {}", query.name));
             let effects = case.run(Some(index));
             if query.releases_node && cause.node_survives() {
+                // An election's `lost` releases nothing, so a leader never gets here.
                 assert!(!effects.has_node);
             } else {
                 assert_eq!(effects, baseline);
@@ -109,10 +114,12 @@ impl Case<'_> {
             }
 
             let requests = env.requests().iter().map(|request| request.op).collect();
+            // Compare the `czxid`, because the rival may have created a node at the same path.
             Effects { requests, has_node: env.czxid(&node) == created }
         })
     }
 
+    /// The baseline: the same steps as in `lose_while_awaiting`, with no query.
     async fn lose_without_query(&self, env: &TestEnv, node: &str) {
         cause_loss(env, self.cause, node).await;
         let_driver_run(env).await;
@@ -120,6 +127,7 @@ impl Case<'_> {
     }
 
     async fn lose_while_calling(&self, env: &TestEnv, node: &str, is_held: &dyn Fn() -> bool) {
+        // Call the getter throughout, so that any side effect shows up in the run's `Effects`.
         let keep_calling = async {
             loop {
                 is_held();
@@ -140,6 +148,7 @@ impl Case<'_> {
         let wait = async {
             loss.await;
             is_waiting.set(false);
+            // `or` ends with the first future that completes, and that must be `lose`.
             pending::<()>().await;
         };
         let lose = async {
@@ -159,7 +168,8 @@ async fn let_driver_run(env: &TestEnv) {
     env.sleep_ms(1).await;
 }
 
-/// Ends all faults, and waits out the client's back-off.
+/// Ends all faults, and waits for the client to reconnect and clean up. The wait outlasts its
+/// back-off, and the 12 s of `late_write_wait`, which can delay a delete.
 async fn recover(env: &TestEnv) {
     env.unblock_driver();
     env.heal_network();
@@ -179,11 +189,14 @@ async fn cause_loss(env: &TestEnv, cause: Cause, node: &str) {
         }
         Cause::Expired => {
             env.expire(&env.client);
+            // The client learns of the expiry only when it has reconnected.
             return env.sleep_ms(1_000).await;
         }
         Cause::Closed => return env.client.close().await,
     }
-    // The node still exists, but the guard is lost once the session could have expired.
+    // The node still exists, but the guard is lost once the session could have expired. Loop in
+    // case a reply has extended that deadline. Use the other client's timer, because this client's
+    // driver may be blocked.
     while let Some(valid_until) = env.client.valid_until().filter(|until| *until > env.now()) {
         env.other_client.sleep_until(valid_until).await.unwrap();
     }

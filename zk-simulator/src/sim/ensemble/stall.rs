@@ -16,7 +16,7 @@ use crate::server::{ForwardedRequest, Request};
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum ReleaseOrder {
     AsReceived,
-    /// Handshakes overtake the writes, whose transactions are marked as late for the run's checks.
+    /// Handshakes overtake the writes. All held messages are marked as late for the run's checks.
     HandshakesFirst,
 }
 

@@ -1,6 +1,8 @@
 //! Creates missing parent nodes, like `mkdir -p`.
 //!
-//! The `ensure_*` functions differ only in modes and ACLs.
+//! The `ensure_*` functions differ only in what they pass to [`create_missing`]: the modes of the
+//! last node and its ancestors (persistent if empty), whose ACL the caller has given
+//! ([`AclSource`]), and whether the path names that ACL's node or its parent ([`Role`]).
 //!
 //! A recipe's *own node* is the one at the path that the program gave it. For a lock at `/locks/a`,
 //! `ensure_container` creates that node as a container, and `/locks` by default as persistent.
@@ -117,13 +119,13 @@ pub(in crate::recipes) async fn ensure_parent(
 ///
 /// Those of the request and of `create_parents`; [`NoNode`](ErrorCode::NoNode) when the parents
 /// vanish as fast as they are created.
-pub(in crate::recipes) async fn with_parents<T, F, E>(
-    create_parents: impl Fn() -> E,
+pub(in crate::recipes) async fn with_parents<T, F, P>(
+    create_parents: impl Fn() -> P,
     mut request: impl FnMut() -> F,
 ) -> Result<T, Error>
 where
     F: IntoFuture<Output = Result<T, Error>>,
-    E: Future<Output = Result<(), Error>>,
+    P: Future<Output = Result<(), Error>>,
 {
     for _ in 0..MAX_ATTEMPTS {
         match request().await {

@@ -40,13 +40,13 @@ pub(crate) struct NodeSpec<'a> {
     /// Whether the node above `parent` belongs to the recipe too, and is also created as a
     /// container.
     pub(crate) is_nested: bool,
-    /// The beginning of the name, with its unique part. The whole name if no number follows.
+    /// The node's name, without the sequence number that the server may append.
     pub(crate) prefix: &'a str,
     /// Whether no other node has a name that begins with `prefix`.
     pub(crate) is_unique: bool,
     pub(crate) data: &'a [u8],
     pub(crate) acl: Option<&'a [Acl]>,
-    /// Ephemeral, sequential or not.
+    /// One of the two ephemeral modes.
     pub(crate) mode: CreateMode,
 }
 
@@ -67,10 +67,9 @@ impl NodeSpec<'_> {
 ///
 /// # Errors
 ///
-/// When the session has ended.
-/// [`NodeExists`](crate::code::ErrorCode::NodeExists) if a node of that name exists, which can
-/// happen when the parent's counter has reached its end, or when the prefix is not unique. And the
-/// other errors of the server.
+/// Fails if the session has ended, or the server returns an error. That includes
+/// [`NodeExists`](crate::code::ErrorCode::NodeExists): names can repeat if the parent's counter is
+/// exhausted, or the prefix is not unique.
 pub(crate) async fn create(client: &Client, session: SessionId, spec: &NodeSpec<'_>) -> Result<OwnNode, Error> {
     create_followed_by(client, session, spec, &|| ()).await
 }
@@ -99,10 +98,13 @@ pub(crate) async fn create_followed_by(
     Ok(guard)
 }
 
+/// Gives [`OwnNode::create`] two closures. `send` makes one attempt, and `find` searches for the
+/// node if the reply is lost or `send` returns `None`.
 struct Creator<'a> {
     client: &'a Client,
     session: SessionId,
     spec: &'a NodeSpec<'a>,
+    /// The requested path: `<parent>/<prefix>`.
     path: &'a str,
     /// Cleans up if the parent is created but no child: servers keep such a container.
     container: UnusedContainer<'a>,
@@ -113,10 +115,12 @@ impl Creator<'_> {
         let Self { client, session, spec, .. } = *self;
         let send =
             || async { with_parents(|| self.create_parent(), || self.send_unique(after_retry_queued)).await.map(Some) };
+        // The prefix is unique, so any match is this node.
         let find = || search::find_own_ephemeral_with_stat(client, session, spec.parent, spec.prefix, |_| true);
-        // This needs no `with_late_write_tracker`: after an error, dropping `guard` cleans up.
+        // The tracker matters only on success. After an error, dropping `guard` cleans up.
         let tracker = LateWriteTracker::begin(client);
         let (path, stat) = guard.create(send, find).await?;
+        // Without a sequence number, a late create has the same name and makes no duplicate.
         if spec.mode.is_sequential() {
             tracker.remove_late_duplicates(client, session, spec.prefix, &path);
         }
@@ -158,7 +162,7 @@ impl Creator<'_> {
 }
 
 /// Sends one create of a node with a common prefix, and reserves the node when the reply
-/// arrives. Returns `None` if the caller has to search for its node.
+/// arrives. Returns `None` if another caller has reserved it, or the client has ended.
 ///
 /// Searches and cleanups take any unreserved node for their own. So the reservation must not wait
 /// for the caller, which may not be polled for a long time. Replies arrive in order, so the node is
@@ -168,15 +172,15 @@ async fn create_and_reserve(
     session: SessionId,
     spec: &NodeSpec<'_>,
 ) -> Result<Option<(String, NodeReservation)>, Error> {
-    let creator = client.clone();
+    let owned_client = client.clone();
     let path = child(spec.parent, spec.prefix);
     let data = spec.data.to_vec();
     let acl = spec.acl.map(<[Acl]>::to_vec);
     let mode = spec.mode;
     let create = async move {
         let (path, stat) =
-            creator.create(&path, &data).mode(mode).optional_acl(acl.as_deref()).in_session(session).await?;
-        Ok(NodeReservation::new(&creator, session, stat.czxid).map(|reservation| (path, reservation)))
+            owned_client.create(&path, &data).mode(mode).optional_acl(acl.as_deref()).in_session(session).await?;
+        Ok(NodeReservation::new(&owned_client, session, stat.czxid).map(|reservation| (path, reservation)))
     };
     // If the client has ended, the search returns the reason.
     poll_in_background(client, Box::pin(create)).await.unwrap_or(Ok(None))

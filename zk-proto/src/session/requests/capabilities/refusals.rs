@@ -2,6 +2,9 @@
 //!
 //! A *trial* is a request that the server may not support. The [gate](super::gate) holds back other
 //! requests until the reply, which is either a [`Refusal`] or proves that the server supports it.
+//!
+//! A connection keeps two records. `gate` knows which operations still need a trial, and
+//! `unsupported` lists those that must not be sent.
 
 use bytes::Bytes;
 
@@ -55,21 +58,19 @@ impl Refusal {
 }
 
 impl<T, W: Clone> Session<T, W> {
-    /// Handles an error reply, or any reply to a trial.
+    /// Handles an error reply, or any reply to a trial. `zxid_before` is the last zxid seen before
+    /// this reply; `complete` needs it if a watch must be set again.
     pub(in crate::session::requests) fn handle_possible_refusal(
         &mut self,
-        mut entry: Entry<T>,
+        entry: Entry<T>,
         header: &ReplyHeader,
         zxid_before: Zxid,
         body: Bytes,
     ) -> Result<(), Violation> {
         let Phase::Ready(ready) = &mut self.phase else { return Ok(()) };
-        let restores_watches = matches!(
-            entry.owner,
-            Owner::Session(Internal::SetWatches { .. } | Internal::SetWatch { .. } | Internal::TrackerWatch(_))
-        );
-        if restores_watches && header.err == ErrorCode::ThrottledOp {
-            // The server is only overloaded. Set the watches again after a back-off.
+        if restores_watches(&entry) && header.err == ErrorCode::ThrottledOp {
+            // The server knows the operation, and is only overloaded. Discard this request, and set
+            // the watches again after a back-off.
             ready.gate.mark_supported(entry.required_op, &ready.in_flight);
             self.send_queue.release_kept_frame(&entry);
             self.handle_throttled_replay(&entry);
@@ -85,7 +86,18 @@ impl<T, W: Clone> Session<T, W> {
             return self.complete(entry, header, zxid_before, body);
         };
         update_capabilities(ready, &entry, refusal);
+        self.resend_or_fail(entry, refusal, header, zxid_before, body)
+    }
 
+    /// Resends a caller's refused request if it has a fallback, and fails any other request.
+    fn resend_or_fail(
+        &mut self,
+        mut entry: Entry<T>,
+        refusal: Refusal,
+        header: &ReplyHeader,
+        zxid_before: Zxid,
+        body: Bytes,
+    ) -> Result<(), Violation> {
         let can_resend = entry.keeps_frame() && matches!(entry.owner, Owner::Caller { .. });
         let result = if can_resend && refusal.has_fallback(entry.op) {
             // The send queue rewrites the request when it sends it.
@@ -93,6 +105,7 @@ impl<T, W: Clone> Session<T, W> {
             self.send_queue.put_back(entry);
             Ok(())
         } else {
+            // The server's `MarshallingError` would not tell the caller that a feature is missing.
             let err = if refusal == Refusal::PersistentWatch { ErrorCode::Unimplemented } else { header.err };
             self.complete(entry, &ReplyHeader { err, ..*header }, zxid_before, body)
         };
@@ -107,21 +120,31 @@ impl<T, W: Clone> Session<T, W> {
     pub(in crate::session::requests) fn reconnect_after_refusal(&mut self) {
         if let Some((_, server)) = self.phase.link() {
             let server = server.clone();
+            // The server is healthy, so do not move on to the next one.
             self.rotation.override_next(&server);
         }
         self.drop_link(DisconnectReason::Left);
     }
 }
 
+fn restores_watches<T>(entry: &Entry<T>) -> bool {
+    matches!(
+        entry.owner,
+        Owner::Session(Internal::SetWatches { .. } | Internal::SetWatch { .. } | Internal::TrackerWatch(_))
+    )
+}
+
 fn update_capabilities<T>(ready: &mut Ready<T>, entry: &Entry<T>, refusal: Refusal) {
     match refusal {
         Refusal::UnknownOp => ready.note_unsupported(entry.op),
         Refusal::UndecodableMulti => {
+            // The reply does not say which operation the server could not decode.
             ready.unsupported = ready.unsupported.union(super::guess_unsupported(entry.required_op));
             ready.gate.mark_unsupported(ready.unsupported);
         }
         Refusal::PersistentWatch => {
-            // The server's release has the operation; only its watch manager lacks it.
+            // The server has recognized the operation, so neither it nor older ones need another
+            // trial. It is still unusable, because the watch manager lacks it.
             ready.gate.mark_supported(entry.required_op, &ready.in_flight);
             ready.unsupported = ready.unsupported.union(OpSet::PERSISTENT_WATCHES);
         }

@@ -17,14 +17,17 @@ use crate::{
 };
 
 impl<T> SendQueue<T> {
-    /// Moves the newest request forward. It loses its id, so a request with a time limit stays in
-    /// place: its deadline refers to that id.
+    /// Moves the newest request ahead of all ordinary ones.
+    ///
+    /// The queue is sorted by id, so moving a request replaces its id. A request with a time limit
+    /// is therefore not moved: its deadline refers to the old id.
     pub(in crate::session::requests) fn prioritize_last(&mut self) {
         let Some(last) = self.entries.back() else { return };
         let is_already_first = self.len() <= 1;
         if is_already_first || last.has_timeout {
             return;
         }
+        // Any other new frame has a large payload, so it is not a read.
         let Frame::Buffered { len } = last.frame else { return };
         let start = self.buffer.len() - len;
         // If the read overtook a `removeWatches` or `addWatch` for its path, that request would
@@ -36,10 +39,9 @@ impl<T> SendQueue<T> {
         // The buffer holds frames in queue order, so store this frame in its entry instead.
         entry.frame = Frame::Kept(bytes::Bytes::copy_from_slice(&self.buffer[start..]));
         self.buffer.truncate(start);
-        // The queue must stay sorted by id.
         entry.id = RequestId::BEFORE_ALL;
         entry.is_prioritized = true;
-        // Keep it out of a `multiRead`.
+        // Without a promised size, it is not batched into a `multiRead` with the backlog.
         entry.promised_size = None;
         self.entries.insert(self.priority_position(&entry), entry);
     }

@@ -28,6 +28,7 @@ pub(in crate::session::requests) struct Draft {
     xid: i32,
     op: OpCode,
     start: usize,
+    /// The frame's size, including its length field and spliced payloads.
     pub(super) bytes: usize,
     /// The operation in the frame that needs the newest server release. A multi has several.
     pub(super) newest_op: OpCode,
@@ -38,7 +39,7 @@ pub(in crate::session::requests) struct Draft {
 }
 
 impl<T> SendQueue<T> {
-    /// Encodes a frame at the end of the buffer. It does not count until [`push`](Self::push).
+    /// Encodes a frame at the end of the buffer. It is not queued until [`push`](Self::push).
     #[inline(always)]
     pub(in crate::session::requests) fn draft(
         &mut self,
@@ -65,6 +66,7 @@ impl<T> SendQueue<T> {
         guard.start = None;
         drop(guard);
         let bytes = self.buffer.len() - start + self.splices.iter().map(|splice| splice.payload.len()).sum::<usize>();
+        // A frame that overflows this will fail the size check.
         let len = i32::try_from(bytes - LENGTH_BYTES).unwrap_or(i32::MAX);
         self.buffer[start..start + LENGTH_BYTES].copy_from_slice(&len.to_be_bytes());
         Draft { xid, op, start, bytes, newest_op: op, promised_size: None, auth_entries }

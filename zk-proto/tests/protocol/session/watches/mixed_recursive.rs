@@ -71,6 +71,7 @@ fn a_persistent_watch_that_is_requested_as_recursive_counts_as_recursive() {
     let sent = pair.take_requests();
     let modes = [0, 1].map(|index| sent[index].record::<AddWatchRequest>().mode);
     assert_eq!(modes, [AddWatchMode::PersistentRecursive; 2], "the second must not replace the first");
+    // The recursive mode has no `NodeChildrenChanged`, so "once" needs its own server-side watch.
     assert!(sent[2].record::<GetChildrenRequest>().watch, "a recursive watch cannot stand in for it");
 }
 
@@ -99,6 +100,7 @@ fn a_persistent_watch_that_is_set_as_recursive_reports_a_child_once_since_3_9() 
     set_watch(&mut pair, &recursive("/a"), "tree");
     set_watch(&mut pair, &persistent("/a"), "node");
 
+    // If the server sends its own event after the session has derived one, that is a duplicate.
     pair.deliver(&event_frame(EventType::NodeCreated, "/a/b", EVENT_ZXID));
     pair.deliver(&event_frame(EventType::NodeChildrenChanged, "/a", EVENT_ZXID));
 
@@ -114,9 +116,11 @@ fn before_3_9_a_persistent_watch_beside_a_recursive_one_reports_unreadable_child
         for (request, tag) in watches {
             set_watch(&mut pair, &request, tag);
         }
+        // The first `cversion` is only the baseline, so any value would do.
         answer_with_cversion(&mut pair, 7);
         assert_eq!(pair.take_events(), [] as [&str; 0], "nothing has changed since");
 
+        // An unreadable child changes, which only the one-shot child watch reports.
         pair.deliver(&event_frame(EventType::NodeChildrenChanged, "/a", NO_ZXID));
         assert_eq!(pair.take_events(), ["node: NodeChildrenChanged /a"]);
 
@@ -134,7 +138,8 @@ fn before_3_9_a_persistent_watch_beside_a_recursive_one_reports_unreadable_child
         answer_with_cversion(&mut pair, 11);
         assert_eq!(pair.take_events(), [] as [&str; 0]);
 
-        // A recreated node starts at `cversion` 0, so 1 reveals a change.
+        // A deleted node needs no `exists`, because the recursive watch will report its creation.
+        // It then starts at `cversion` 0, so 1 reveals a change.
         pair.deliver(&event_frame(EventType::NodeDeleted, "/a", NO_ZXID));
         assert_eq!(pair.take_ops(), []);
         pair.deliver(&event_frame(EventType::NodeCreated, "/a", NO_ZXID));
@@ -142,13 +147,15 @@ fn before_3_9_a_persistent_watch_beside_a_recursive_one_reports_unreadable_child
         answer_with_cversion(&mut pair, 1);
         assert_eq!(pair.take_events(), ["node: NodeChildrenChanged /a"]);
 
+        // The session restores its watches, and checks for changes that it has missed meanwhile.
         pair.reconnect();
         assert_eq!(pair.take_ops(), [OpCode::SetWatches2, OpCode::Exists]);
     }
 }
 
 /// Answers the session's `exists` for the `cversion` of `/a`, and then its request for a child
-/// watch.
+/// watch. That request is a `setWatches` relative to the `pzxid` in the reply, so that the watch
+/// fires at once if a child has changed in between.
 fn answer_with_cversion(pair: &mut Pair, cversion: i32) {
     let read = pair.take_request();
     assert_eq!((read.op, read.path().as_str()), (OpCode::Exists, "/a"));

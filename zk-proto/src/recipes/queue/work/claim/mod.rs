@@ -69,7 +69,8 @@ pub(super) enum Strategy {
     /// For a *contested* entry, which many workers claim at once. Only the winner reads it, and can
     /// then count its claim with [`ClaimTarget::count_won_claim`].
     ReadAfterWinning,
-    /// The caller has read this item, and the transaction rewrites its data.
+    /// The caller has read this item. The transaction writes the same data back, which raises the
+    /// entry's version and so counts the claim.
     ReadFirstAndCount(Box<Item>),
 }
 
@@ -152,6 +153,8 @@ impl<'a> ClaimTarget<'a> {
     /// Makes one attempt to create the claim. Returns `None` if no reply shows its `czxid`, which
     /// the guard needs. The caller then searches for the claim, as after a lost reply.
     async fn try_create(&self) -> Result<Option<Created>, Error> {
+        // Before 3.9, a create in a transaction returns no `Stat`. So `read_back` pipelines a read
+        // of the claim, if the strategy needs one. That read may fail on its own.
         let (written, read_back) = join(self.transaction().into_future(), self.read_back()).await;
         let results = match written {
             Ok(results) => results,

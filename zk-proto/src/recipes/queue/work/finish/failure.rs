@@ -19,6 +19,7 @@ impl ClaimedItem<'_> {
     pub(super) async fn handle_failure(&self, error: Error, disposition: Disposition<'_>) -> Result<NextStep, Error> {
         let Error::Multi(failure) = &error else {
             if ErrorClass::of(&error) == ErrorClass::SessionOver {
+                // The claim is an ephemeral node of that session.
                 return Ok(NextStep::Return(Settled::ClaimLost));
             }
             // Backs off if the server has throttled the request, and returns other errors.
@@ -37,12 +38,14 @@ impl ClaimedItem<'_> {
     }
 
     /// Finds out why the entry's version has changed: either another worker has claimed the item,
-    /// or the item is gone and another entry has its name.
+    /// or the item is gone and another entry has its name. (A queue that limits deliveries counts
+    /// claims in that version.)
     ///
     /// # Errors
     ///
     /// When the server refuses to show the item or the claim.
     async fn explain_changed_version(&self) -> Result<Settled, Error> {
+        // This compares the `czxid`, so a newer entry with the same name gives `false`.
         match self.store.entry_exists(self.item).await {
             Ok(true) => Ok(Settled::ClaimLost),
             Ok(false) => self.explain_missing_item().await,
