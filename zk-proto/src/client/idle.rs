@@ -1,9 +1,9 @@
 //! Lets `zk_testing::tokio::Cluster` skip the periodic work of an idle client. Not part of the API.
 //!
-//! A day has 26,000 heartbeats, and up to 52,000 *rechecks*, in which a recipe reads a watched
-//! node's `Stat` in case an ACL has hidden an event. Simulating them all takes seconds in a debug
-//! build. The cluster's server runs in the same process, so it knows when they would have no
-//! effect.
+//! A simulated day has tens of thousands of heartbeats and *rechecks* (or *checks*), in which a
+//! recipe reads a watched node's `Stat` in case an ACL has hidden an event. Running them all takes
+//! seconds in a debug build. The cluster's server runs in the same process, so it knows when they
+//! would have no effect.
 
 use core::fmt;
 use std::sync::{Arc, Weak};
@@ -24,14 +24,14 @@ pub(crate) struct SkippedHeartbeats {
 }
 
 impl Idling {
-    /// Suspends the rechecks if `is_held` is true, and resumes them if it is false. Does the same
+    /// Suspends the rechecks if `suspend` is true, and resumes them if it is false. Does the same
     /// for the periodic `sync` that a client sends while it has a guard, such as a lock.
-    pub fn hold_rechecks(&self, is_held: bool) {
+    pub fn hold_rechecks(&self, suspend: bool) {
         let Some(shared) = self.0.upgrade() else { return };
         shared.with(|state, wakes| {
-            state.are_rechecks_suspended = is_held;
-            state.session.skip_syncs(is_held);
-            if !is_held {
+            state.are_rechecks_suspended = suspend;
+            state.session.skip_syncs(suspend);
+            if !suspend {
                 state.timers.resume_suspended();
                 state.wake_driver(wakes);
             }
@@ -82,6 +82,7 @@ impl Idling {
         let shared = self.0.upgrade()?;
         let mut state = shared.lock();
         let before = state.skipped_heartbeats.take()?.count;
+        // The session treats the heartbeats that were due by `now` as sent and answered.
         let (count, last_sent) = state.session.skip_heartbeats(now);
         Some((before + count, last_sent))
     }

@@ -38,7 +38,8 @@ impl<T, W: Clone> Session<T, W> {
     }
 
     /// Returns `valid_until` as last published in `State::Suspended`, or else its current value.
-    /// A guard's getters use it to agree with its task, which reads that state.
+    /// The two can differ during a reconnect, whose handshake confirms the session before the state
+    /// changes. A guard's getters use this to agree with its task, which reads that state.
     #[cfg(feature = "recipes")]
     pub(crate) fn announced_valid_until(&self) -> Option<Instant> {
         match self.state() {
@@ -58,9 +59,11 @@ impl<T, W: Clone> Session<T, W> {
     #[cfg(feature = "recipes")]
     pub(crate) fn lapse_cause(&self, now: Instant) -> super::Lapse {
         let confirmed = self.last_confirmed().unwrap_or(now);
-        // How late the driver has run in total since the last confirmation.
-        let late = self.history.late_since(confirmed) + self.driver_lateness(now);
-        let is_stalled = super::loss::is_program_stalled(late, now.saturating_since(confirmed), self.timeout());
+        // If the driver's own delays explain most of the silence, blame the program (`Late`).
+        let past_delays = self.history.late_since(confirmed);
+        let total_delay = past_delays + self.driver_lateness(now);
+        let silence = now.saturating_since(confirmed);
+        let is_stalled = super::loss::is_program_stalled(total_delay, silence, self.timeout());
         if is_stalled { super::Lapse::Late } else { self.liveness.why_unconfirmed() }
     }
 }

@@ -1,7 +1,8 @@
 //! Conditional writes that lose their reply and their session.
 //!
 //! These recipes write with a `multi`. `expire_before(OpCode::Multi)` makes the in-memory server
-//! expire the session before it applies the next one.
+//! expire the session before it applies the next one. The recipe must find out that its write was
+//! not applied, and retry it in the next session. The last test covers other faults too.
 
 use std::time::Duration;
 
@@ -50,21 +51,23 @@ async fn writes_succeed_in_the_next_session() {
     }
 
     assert_eq!(cluster.get("/v").unwrap().0.unwrap(), "v++");
-    // The first addition created the node, and the second set it once.
+    // Version 1 shows that there were exactly two writes: one create and one update.
     assert_eq!(cluster.get("/n").unwrap().1.version, 1);
 }
 
+/// ClickHouse Keeper can still apply a write after the client has given up its session. A second
+/// client imitates that: it sends the same data, with the same expected version, as the lost write.
 #[tokio::test(start_paused = true)]
 async fn a_write_is_applied_once_whenever_its_first_transmission_arrives() {
     for recipe in [Recipe::SharedValue, Recipe::Transact] {
         let mut outcomes = Vec::new();
+        // The late write moves by half a round trip per step. The first step is after `append` has
+        // read `/v`, as it must be for a real lost write. The last is after `append` has finished.
         for step in 3..60 {
             let cluster = Cluster::new();
             let client = cluster.connect().await.unwrap();
             client.create("/v", b"").await.unwrap();
             cluster.delay_replies(ROUND_TRIP);
-            // ClickHouse Keeper can still apply a write of an expired session. This client plays
-            // that late write, half a round trip later in each step.
             let late_writer = cluster.connect().await.unwrap();
             let late_write = async {
                 sleep(ROUND_TRIP / 2 * step).await;
@@ -74,17 +77,20 @@ async fn a_write_is_applied_once_whenever_its_first_transmission_arrives() {
 
             let (outcome, is_late_write_applied) = tokio::join!(append(&client, recipe), late_write);
 
+            // The late write and the retry both expect version 0, so exactly one succeeds.
             assert_eq!(cluster.get("/v").unwrap().0.unwrap(), "+", "{step}");
+            // If the late write wins, the client cannot tell which client has changed the node.
             assert_eq!(outcome == Outcome::Unknown, is_late_write_applied, "{step}");
             outcomes.push(outcome);
         }
-        // If the late write comes before the retry, the client finds a changed node and cannot tell
-        // who changed it: `Unknown`. If it comes after, its version check fails: `Applied`.
+        // The steps have covered both orders: first the late write wins, then the retry.
         outcomes.dedup();
         assert_eq!(outcomes, [Outcome::Unknown, Outcome::Applied(())]);
     }
 }
 
+/// After a lost create, a client inspects the parent's `Stat` to learn the outcome. A new sibling
+/// changes that `Stat` too, which must not keep the client from creating its node.
 #[test]
 fn set_if_missing_survives_any_fault_while_siblings_are_created() {
     // `explore` reruns this test with each fault at each request.
@@ -95,6 +101,7 @@ fn set_if_missing_survives_any_fault_while_siblings_are_created() {
         let map = SharedMap::new(&second, "/config", Utf8)?;
         let default = "100".to_owned();
 
+        // The reported outcomes depend on the fault, but both nodes must always exist.
         _ = tokio::try_join!(value.set_if_missing(&default), map.set_if_missing("burst", &default))?;
 
         assert_eq!(cluster.children("/config").unwrap().len(), 2);

@@ -1,5 +1,6 @@
 //! Compares the cost of an operation of a recipe on few nodes and on ten times as many: in requests
 //! to the server, and in allocations of the client, which grow with its work.
+//! The last test checks that a very long queue works at all.
 //!
 //! `sized(a, b)` is `a` in a quick test run, and `b` if `ZK_TEST_FULL` is set.
 
@@ -233,6 +234,7 @@ fn an_event_of_a_group_costs_the_same_in_a_large_one() {
     assert_constant_cost("/a", numbered_name, |context| {
         let members = Group::new(&context.client, "/a").unwrap().members().unwrap();
         context.runtime.block_on(members.synced()).unwrap();
+        // `measure_cost` takes an `Fn`, but `next` needs mutable access.
         let events = tokio::sync::Mutex::new(members.events());
         context.runtime.block_on(async { while events.lock().await.next().await != Some(GroupEvent::Synced) {} });
         context.measure_cost(|| async {
@@ -278,5 +280,6 @@ async fn work_is_taken_from_a_queue_of_up_to_two_hundred_thousand_items() {
 
     assert_eq!(queue.len().await.unwrap(), batches * 2000 - 2);
     assert_eq!(client.get_children("/jobs/entries").await.unwrap().0.len(), batches * 2000 - 2);
+    // A reply that the client rejected as too large would have caused a disconnect.
     assert_eq!(client.metrics().links_lost, 0);
 }

@@ -9,8 +9,8 @@ use crate::{Instant, Server};
 const MAX_SILENT: usize = 16;
 const SILENCE_LIFETIME: Duration = Duration::from_secs(600);
 
-/// Orders a server's addresses so that each attempt begins with the next one, also if the name
-/// server returns them in another order each time.
+/// Orders the addresses so that each attempt, as counted by `server`, begins with the next one.
+/// Sorts them first, because DNS may return them in a different order each time.
 pub(crate) fn rotate_for_attempt(addresses: &mut [SocketAddr], server: &Server) {
     addresses.sort_unstable();
     addresses.rotate_left(server.first_address(addresses.len()));
@@ -40,17 +40,17 @@ impl SilentAddresses {
     /// Records as silent the addresses that an abandoned dial has given time to answer.
     ///
     /// A dial tries one more address in parallel every 250 ms (`HEAD_START`). The first address
-    /// always counts as silent. A later one counts if it has had at least three quarters of
-    /// `HEAD_START`. Each is recorded with its start time, so the next dial begins with the least
-    /// recently tried address.
+    /// always counts as silent. A later one counts only if it had most of a `HEAD_START` to answer.
+    /// Each is recorded with its start time, so the next dial begins with the least recently tried.
     pub(crate) fn insert_abandoned_dial(&mut self, dial: &DialOrder, now: Instant) {
-        let mut began = dial.started_at;
+        let mut tried_at = dial.started_at;
         for address in &dial.addresses {
-            self.insert(*address, began);
-            began = began + HEAD_START;
-            if now.saturating_since(began) < HEAD_START * 3 / 4 {
+            self.insert(*address, tried_at);
+            let next_tried_at = tried_at + HEAD_START;
+            if now.saturating_since(next_tried_at) < HEAD_START * 3 / 4 {
                 break;
             }
+            tried_at = next_tried_at;
         }
     }
 
@@ -101,6 +101,7 @@ mod tests {
 
         assert_eq!(order(&silent, at(599)), [2, 3, 1].map(address));
         assert_eq!(order(&silent, at(600)), [1, 2, 3].map(address));
+        // Sorting forgets nothing, so the test can go back to a time when 1 is still silent.
         silent.insert(address(2), at(1));
         assert_eq!(order(&silent, at(1)), [3, 1, 2].map(address));
         silent.forget(address(2));
@@ -125,6 +126,7 @@ mod tests {
         };
 
         assert_eq!(next_order(260), [2, 1].map(address), "the second had no time to answer");
+        // Both are silent, and 1 was tried first.
         assert_eq!(next_order(500), [1, 2].map(address));
     }
 }

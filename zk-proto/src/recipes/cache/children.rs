@@ -67,8 +67,8 @@ use crate::{
 ///
 /// With more than 100 children, the cache switches to one recursive watch if the server supports it
 /// (3.6 and later). It then no longer lists the children when one is created or deleted. A
-/// recursive watch also reports changes to the children's descendants. While those far outnumber
-/// the changes to the children, the cache returns to individual watches.
+/// recursive watch also reports changes to the children's descendants. If those far outnumber the
+/// changes to the children, the cache returns to individual watches for as long as that lasts.
 ///
 /// A transaction sends each cache up to one event for each node that it changes, which [delays the
 /// server's other clients](super::TreeCache#what-it-costs).
@@ -179,17 +179,17 @@ impl ChildrenCache {
     }
 
     /// Waits until a child is created or deleted, or the view becomes stale.
-    async fn membership_changed(&self, settled: &ChildrenView) -> Result<(), Error> {
-        let mut view = settled.clone();
+    async fn membership_changed(&self, start: &ChildrenView) -> Result<(), Error> {
+        let mut view = start.clone();
         loop {
             let next = self.changed(&view).await?;
             let changed = self.changes(&view, &next);
             let is_same = match &changed {
-                Some(names) => names.iter().all(|name| next.has_same_child(name, settled)),
+                Some(names) => names.iter().all(|name| next.has_same_child(name, start)),
                 // The cache no longer knows which children have changed, so compare all of them.
-                None => next.len() == settled.len() && next.names().all(|name| next.has_same_child(name, settled)),
+                None => next.len() == start.len() && next.names().all(|name| next.has_same_child(name, start)),
             };
-            if !is_same || next.is_stale() != settled.is_stale() {
+            if !is_same || next.is_stale() != start.is_stale() {
                 return Ok(());
             }
             view = next;

@@ -13,6 +13,7 @@ pub struct CacheView {
     pub(super) sync_state: SyncState,
     pub(super) is_initialized: bool,
     pub(super) errors: BTreeMap<Arc<str>, Error>,
+    /// Orders the views of one cache.
     pub(super) version: u64,
 }
 

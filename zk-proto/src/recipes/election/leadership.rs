@@ -22,8 +22,8 @@ pub enum Leadership {
     /// The candidate is the leader.
     Leading(Term),
     /// The candidate has led with this fencing token, and has stopped leading for this reason.
-    /// Either it is waiting in the queue again, or its term is interrupted and its node is still
-    /// the first.
+    /// Either it is waiting in the queue again, or its term is [interrupted](Term) and its node is
+    /// still the first.
     Lost(FencingToken, LeadershipLoss),
     /// The server refuses the candidate's node, for example with
     /// [`NoAuth`](crate::code::ErrorCode::NoAuth). The candidate retries with back-off.

@@ -52,15 +52,16 @@ impl LockGuard {
     pub(crate) fn new(acquired: impl Into<Acquired>, naming: NamingRules) -> Self {
         let acquired = acquired.into();
         let number = (naming.parse)(acquired.own.name()).map(|own| own.number);
-        let mut guard =
-            Self::start_tracking(acquired, Some(naming.into()), LockStatus::Held, AfterPresumedLoss::StayLost);
+        let holder_limit = Some(naming.into());
+        let mut guard = Self::start_tracking(acquired, holder_limit, LockStatus::Held, AfterPresumedLoss::StayLost);
         guard.number = number;
         guard.log_acquired();
         guard
     }
 
     /// Guards a node outside a lock's queue, such as a semaphore's lease or a work queue's claim.
-    /// Without a `holder_limit`, the guard is held for as long as the node exists.
+    /// A `holder_limit` bounds how many nodes may be ahead of this one. Without it, the guard is
+    /// held for as long as the node exists.
     pub(crate) fn for_node(own: OwnNode, holder_limit: Option<HolderLimit>) -> Self {
         let guard = Self::start_tracking(own.into(), holder_limit, LockStatus::Held, AfterPresumedLoss::StayLost);
         guard.log_acquired();
@@ -70,7 +71,8 @@ impl LockGuard {
     /// Guards the node of an election's leader. Unlike other guards, it is held again if a session
     /// that was presumed lost turns out to have survived.
     pub(crate) fn for_election(acquired: Acquired, naming: NamingRules) -> Self {
-        // A leader is in doubt until it has read its own node. A watch proves such a read.
+        // A candidate leads only once it has read its own node. A watch proves such a read. Without
+        // one, the guard promises nothing beyond the present moment.
         let status = match acquired.watch {
             Some(_) => LockStatus::Held,
             None => LockStatus::InDoubt { valid_until: acquired.own.client().driver_time() },
@@ -108,6 +110,7 @@ fn initial_state(
     policy: AfterPresumedLoss,
 ) -> (SharedState, Option<OwnWatch>) {
     let may_have_expired = own.client().is_confirmation_too_old();
+    // Records a *lapse* only if the session has gone unconfirmed for too long.
     let validity = own.client().record_lapse_and_snapshot();
     let has_session_ended = validity.session != Some(own.session());
     let is_disconnected = validity.connection.is_none();
@@ -131,6 +134,7 @@ fn initial_state(
         is_abandoned: false,
         loss_reported: LossReported::default(),
         deleter: None,
+        // Only the task sets this.
         has_ever_been_in_doubt: false,
         has_warned_of_blocking: false,
         work: WorkState::default(),

@@ -52,7 +52,7 @@ pub(super) struct Draft<'a> {
 
 pub(super) struct DraftAttempt<'a> {
     pub(super) result: WriteAttempt,
-    /// The complete draft, if publishing it met a conflict.
+    /// The complete draft, if publishing it met a conflict. A retry can reuse it.
     pub(super) unpublished: Option<Draft<'a>>,
 }
 
@@ -134,9 +134,10 @@ impl<'a> Draft<'a> {
         };
         let find = || async { Ok(exists_after_sync(client, session, created_path).await?.map(|_| ())) };
         write_once(client, write, find).await?;
-        // Servers keep their last 500 transactions in memory, so follow a large one with tiny ones.
-        let transactions = 1;
-        WriteBudget::new(client).send_padding_transactions(&ops, transactions);
+        // Servers keep their last 500 transactions in memory, whatever their size. Tiny *padding*
+        // transactions keep that history from filling up with large ones.
+        let applied_transactions = 1;
+        WriteBudget::new(client).send_padding_transactions(&ops, applied_transactions);
         Ok(())
     }
 
@@ -144,7 +145,7 @@ impl<'a> Draft<'a> {
         self.discard_if_refused(&error);
         match (&error, ErrorClass::of(&error)) {
             (_, ErrorClass::SessionOver) => retries.next_session().await,
-            // Another client has deleted the release.
+            // Another client has deleted the draft, or flagged it for deletion.
             (Error::Multi(failure), _) if matches!(failure.error, ErrorCode::NoNode | ErrorCode::BadVersion) => {
                 Ok(WriteAttempt::Conflict)
             }
@@ -172,6 +173,7 @@ impl Removable for RefusedDraft {
     }
 
     async fn try_remove(&mut self, client: &Client, session: SessionId) -> Result<(), Error> {
+        // After a reconnect, a lagging server may not show the draft without a `sync`.
         if exists_after_sync(client, session, &self.0).await?.is_some() {
             delete_recursive(client, &self.0).await?;
         }

@@ -48,8 +48,10 @@ impl ReleaseWrite {
             Self::Publish => match ReleaseState::decode(&release.data)? {
                 ReleaseState::Published(_) => Some(Verdict::Applied(())),
                 ReleaseState::Writing => Some(Verdict::NotApplied),
+                // The flag for deletion has overwritten the earlier state.
                 ReleaseState::Leaving => None,
             },
+            // A higher version proves nothing: another client may have raised it.
             Self::BumpVersion { from } => (release.stat.version == from).then_some(Verdict::NotApplied),
         }
     }
@@ -87,7 +89,8 @@ impl Store {
             }
         };
         loop {
-            // `Permanent`: after a successful resend, a lost copy can no longer be applied.
+            // After a lost reply, `write` runs `check`, and resends if the lost copy may still
+            // arrive. Only one copy can ever pass the compare-and-set, hence `Permanent`.
             match conditional::write(&self.client, ResendEffect::Permanent, send, check).await? {
                 // Retry here, unless the transaction is bound to a session that has ended.
                 WriteAttempt::Retry if switch.session.is_none() || switch.session == self.client.session() => {}
@@ -113,8 +116,9 @@ impl Store {
             }
         };
         let mut multi = self.client.multi().op(set_pointer).ops(ops.iter().cloned());
-        // A resend need not be bound to the session. Its `ops` delete an ephemeral node of that
-        // session (see `draft`), so it fails anyway if the session has ended.
+        // A resend is not bound, so it still gets a server's answer after an expiry. That is
+        // safe: its `ops` delete an ephemeral node of the old session (see `draft`), so it fails if
+        // that session has really ended.
         if let (Transmission::First, Some(session)) = (transmission, switch.session) {
             multi = multi.in_session(session);
         }
@@ -142,18 +146,19 @@ impl Store {
             Found::read_after_sync(&self.client, &self.paths.current),
             Found::read_after_sync(&self.client, &release),
         );
-        let (current, release) = reads.await;
-        let current = current?;
+        let (pointer_node, release) = reads.await;
+        let pointer_node = pointer_node?;
         let release = release?;
         if let Some(verdict) = release.and_then(|release| switch.release_write.verdict(&release)) {
             return Ok(verdict);
         }
-        // The release's node proves nothing, so decide by the pointer, whose data is unique.
+        // The release's node proves nothing, so decide by the pointer, whose data is unique. If the
+        // write creates it, the parent's `Stat` shows whether it could have been deleted again.
         let parent = match switch.before {
             PriorState::Absent(_) => self.client.exists(&self.paths.root).resend().await?,
             PriorState::Present { .. } => None,
         };
-        let after = CurrentState::new(current.as_ref(), parent.as_ref());
+        let after = CurrentState::new(pointer_node.as_ref(), parent.as_ref());
         Ok(evidence::verdict(switch.before, Some(pointer), Content::Unique, after))
     }
 }

@@ -24,7 +24,7 @@ use crate::{
 
 impl<T, W: Clone> Session<T, W> {
     /// Ends a request with its reply. `zxid_before` is the last transaction that the session had
-    /// seen before the reply.
+    /// seen before the reply. If a watch has to be set again, it covers the changes since then.
     // Inlined to avoid copying `entry`.
     #[inline(always)]
     pub(in crate::session) fn complete(
@@ -34,6 +34,7 @@ impl<T, W: Clone> Session<T, W> {
         zxid_before: Zxid,
         body: Bytes,
     ) -> Result<(), Violation> {
+        // A frame that was kept for a resend has counted towards the queue's size until now.
         self.send_queue.release_kept_frame(&entry);
         if entry.has_timeout {
             self.deadlines.note_reply(self.now);
@@ -90,11 +91,13 @@ impl<T, W: Clone> Session<T, W> {
         }
     }
 
-    /// Tracks node sizes, which limit how reads are bundled, and the session's ephemeral nodes.
+    /// Learns node sizes from reads, and the session's ephemeral nodes from writes.
     #[inline(always)]
     fn update_node_tracking(&mut self, entry: &Entry<T>, header: &ReplyHeader, body: &Bytes) {
         if bundle::fits_multi_read(entry.op) {
             if header.err == ErrorCode::Ok {
+                // Reads are bundled into a `multiRead` if their caller has promised small results.
+                // A larger result stops that.
                 self.check_promised_size(entry.op, entry.promised_size, body.len());
             }
             return;
@@ -106,8 +109,8 @@ impl<T, W: Clone> Session<T, W> {
         }
     }
 
-    /// Notes how much memory a slice of `body` keeps alive. After a larger reply, that can be much
-    /// more than the body.
+    /// Notes how much memory a slice of `body` keeps alive. Read buffers are reused, so `body` may
+    /// lie in a buffer that was allocated for a much larger reply.
     #[cold]
     fn record_buffer_size(&self, body: &[u8], extras: &mut Option<Box<Extras>>) {
         let Phase::Ready(ready) = &self.phase else { return };
@@ -116,6 +119,7 @@ impl<T, W: Clone> Session<T, W> {
         }
     }
 
+    /// Handles the reply to a request that the session has sent for itself.
     fn complete_internal(
         &mut self,
         entry: &Entry<T>,
@@ -125,16 +129,20 @@ impl<T, W: Clone> Session<T, W> {
     ) -> Result<(), Violation> {
         match internal {
             Internal::Close => self.end(End::Closed),
+            // Asked ClickHouse Keeper which operations it supports.
             Internal::FeatureFlags => {
                 self.handle_feature_reply(error, Decoder::new(body));
                 self.check_auth_required(error);
             }
+            // Asked for the size of a node whose read was lost.
             Internal::Measure(node) => {
                 self.handle_node_size(node, body);
                 self.check_auth_required(error);
             }
             // A *tracker* detects child list changes that servers before 3.9 do not report.
             Internal::TrackerStat(tracker) => self.handle_tracker_stat(tracker, error, Decoder::new(body))?,
+            // The server requires SASL, which ends the session. The arms below must not mistake
+            // that for a failure of their own request.
             _ if error == ErrorCode::SessionClosedRequireSaslAuth => self.check_auth_required(error),
             Internal::SetWatches { persistent: true } if error == ErrorCode::Unimplemented => {
                 // Either the server is older than 3.6 and is about to close the connection, or it

@@ -42,7 +42,7 @@ pub(super) struct RefusalInjector {
 
 /// What an operator has to undo.
 enum Restriction {
-    /// Nodes with a changed ACL, and the transactions that created them.
+    /// The path and `czxid` of each node with a changed ACL.
     Acl(Vec<(String, Zxid)>),
     /// The nodes of a quota, the parent first.
     Quota([String; 3]),
@@ -91,6 +91,7 @@ impl Simulation {
         // With a generator of its own, skipping this refusal does not change later draws.
         let mut rng = self.refusals.rng.fork();
         if self.config_allows_refusal(refusal) {
+            // Drawing the upper bound first favours short refusals.
             let longest_ms = rng.choose(&[300, 3_000, 12_000]);
             let until = latest_end.min(now + rng.millis(20, longest_ms));
             self.begin_refusal(refusal, until, &mut rng);
@@ -107,6 +108,7 @@ impl Simulation {
         let now = self.now();
         let restriction = match refusal {
             Refusal::Throttling => {
+                // Servers stop throttling at `until` by themselves, so there is nothing to undo.
                 self.overload(until, rng);
                 self.record_refusal(refusal);
                 return;
@@ -195,6 +197,7 @@ impl Simulation {
             (1, Some(parent)) => vec![parent.to_owned()],
             _ => vec![chosen],
         };
+        // `end_refusal` restores the open ACL, so leave nodes with any other ACL alone.
         let open = paths.iter().filter_map(|path| self.ensemble.node(path)).filter(|node| node.acl == Acl::open());
         let nodes: Vec<_> = open.map(|node| (node.path, node.stat.czxid)).collect();
         let perms = Perms(Perms::ALL.0 & !rng.choose(&REVOKED_PERMS));
@@ -224,9 +227,10 @@ impl Simulation {
 
     /// Returns the paths of a tree, without the servers' own nodes.
     fn subtree_paths(&self, root: &str) -> Vec<String> {
-        let is_below = |path: &str, root: &str| path::ancestors(path).any(|above| above == root);
+        // `ancestors` includes the path itself.
+        let is_within = |path: &str, root: &str| path::ancestors(path).any(|above| above == root);
         let paths = self.ensemble.paths().into_iter();
-        paths.filter(|path| is_below(path, root) && !is_below(path, "/zookeeper")).collect()
+        paths.filter(|path| is_within(path, root) && !is_within(path, "/zookeeper")).collect()
     }
 }
 

@@ -1,7 +1,8 @@
 //! Producers that wait for room in a queue.
 //!
 //! `Cluster` is an in-memory server in virtual time. A queue's items are the children of
-//! `/q/entries`.
+//! `/q/entries`. With a limit above 20, as in all these tests, a waiting producer counts them by
+//! that node's `Stat`. It lists them only to find *foreign* children, which are not items.
 
 use std::time::Duration;
 
@@ -21,6 +22,7 @@ fn bounded_queue(client: &Client, limit: usize) -> WorkQueue {
 
 async fn filled_queue(client: &Client, items: usize) -> WorkQueue {
     let queue = WorkQueue::new(client, "/q").unwrap();
+    // Batches make filling fast. Their size is arbitrary.
     for part in vec![&b"x"[..]; items].chunks(500) {
         assert_eq!(queue.put_all(part).await, Ok(Put::Done));
     }
@@ -45,6 +47,7 @@ async fn waiting_producers_do_not_list_the_queue_for_each_item() {
             producers.spawn(async move { while queue.put(b"x").await == Ok(Put::Done) {} });
             clients.push(client);
         }
+        // With latency, the producers race for each free slot.
         cluster.delay_replies(ROUND_TRIP);
         sleep_secs(1).await;
         let received = || clients.iter().map(|client| client.metrics().bytes_received).sum::<u64>();
@@ -60,21 +63,24 @@ async fn waiting_producers_do_not_list_the_queue_for_each_item() {
         bytes_per_item.push((received() - before) / 20);
     }
     println!("bytes for an item: {bytes_per_item:?}");
-    // The bytes received per item stay below one bound, however long the child list is.
+    // Names have about 60 bytes, so listing even 100 of them per take would exceed this bound.
     assert!(bytes_per_item.iter().all(|bytes| *bytes < 4_000), "{bytes_per_item:?}");
 }
 
 #[tokio::test(start_paused = true)]
 async fn children_that_are_not_items_do_not_count_towards_the_limit() {
+    // 3.5 has no persistent watches, so there the producer falls back to listing the queue.
     for version in [Version::V3_5, Version::V3_8, Version::V3_9] {
         let cluster = Cluster::from_builder(TestServer::builder().version(version)).unwrap();
         let client = cluster.connect().await.unwrap();
         let queue = filled_queue(&client, 29).await;
         let producer = bounded_queue(&client, 30);
-        // Returns `None` if the put is still waiting for room.
+        // Returns `None` if the put is still waiting for room. A producer reuses its count of
+        // foreign children for 60 s, so the timeout leaves time for a recount.
         let put = async || timeout(Duration::from_secs(70), producer.put(b"x")).await.ok();
 
-        // The queue has one free slot. A child that is no item must not use it up.
+        // The queue has one free slot, which a foreign child must not use up. In the second round,
+        // the producer starts with an outdated count.
         for foreign in ["/q/entries/a", "/q/entries/b"] {
             client.create(foreign, b"").await.unwrap();
             assert_eq!(put().await, Some(Ok(Put::Done)), "{version:?}");
@@ -98,6 +104,7 @@ async fn a_waiting_producer_finds_room_although_an_acl_hid_the_event() {
     client.delete(&format!("/q/entries/{}", cluster.children("/q/entries").unwrap()[0])).await.unwrap();
     set_acl("world:anyone:cdrwa").await;
 
+    // A waiting producer also rereads the `Stat` every few seconds, and so notices the deletion.
     assert_eq!(timeout(Duration::from_secs(5), put).await.unwrap().unwrap(), Ok(Put::Done));
 }
 

@@ -7,9 +7,9 @@
 //!
 //! A reply that is too large for the network breaks the connection each time. To end that loop:
 //!
-//! 1. When a read is lost, the engine sets `resend_watched_reads`. The session then resends lost
-//!    reads even if they set a watch, and so can count how often each is lost. This lasts until the
-//!    mirror has caught up. Otherwise the mirror would queue a new read, whose count starts at 0.
+//! 1. Normally, the session does not resend a lost read that sets a watch. The mirror queues a new
+//!    read, so the session cannot count its losses. After a loss, the engine therefore sets
+//!    `resend_watched_reads` until the mirror has caught up.
 //! 2. The session fails a read that is lost too often.
 //! 3. The engine puts that read in [`Quarantine`](super::Quarantine). For a while, it only probes
 //!    the node with `exists`, to see whether it has shrunk.
@@ -28,12 +28,13 @@ use crate::{
     },
 };
 
+/// Limits the batch of replies that the cache's task applies at once.
 const MAX_REPLIES_PER_STEP: usize = 1024;
 
 pub(super) struct ReadInFlight {
     /// The mirror's record of what is being read.
     pending: PendingRead,
-    /// The number of the connection on which the read was sent.
+    /// The connection on which it was sent. Only a loss on the current one pauses further reads.
     connection_number: u32,
     response: Read,
     /// Whether an `exists` was sent in place of a quarantined read.

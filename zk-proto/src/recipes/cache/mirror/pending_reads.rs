@@ -26,6 +26,7 @@ use crate::{hash::HashKey, path};
 pub(crate) struct PendingRead {
     pub(crate) path: Arc<str>,
     pub(crate) read_kind: ReadKind,
+    /// The likely result. If an event has reported the node as `Deleted`, no request is sent.
     pub(super) expected: Expected,
     index: u32,
 }
@@ -75,12 +76,13 @@ impl PendingReads {
         self.resync_blockers == 0
     }
 
-    /// Begins a new resync, which waits for all pending reads. Replies to earlier requests do not
-    /// count.
+    /// Begins a new resync, which waits for all pending reads. Those in flight may predate the
+    /// missed changes, so they must be sent again.
     pub(super) fn begin_resync(&mut self) {
         self.resync_id += 1;
         for entry in self.table.entries() {
             entry.blocks_resync = true;
+            // A missed event may have been the node's recreation.
             if entry.expected == Expected::Deleted {
                 entry.expected = Expected::Anything;
             }
@@ -128,6 +130,7 @@ impl PendingReads {
     pub(super) fn queue_follow_up(&mut self, path: Arc<str>, read_kind: ReadKind, cause: &SentRead) {
         let index = self.table.find_or_insert(path, read_kind);
         let Some(entry) = self.table.at(index) else { return };
+        // A `cause` from an earlier resync is resent, and the current resync waits for that reply.
         if cause.blocks_resync && cause.resync_id == self.resync_id {
             entry.block_resync(&mut self.resync_blockers);
         }
@@ -136,6 +139,7 @@ impl PendingReads {
         } else {
             self.additions.insert(&mut entry.addition);
         }
+        // No change was reported, so a read in flight will do, unless it predates the resync.
         let is_already_sent = entry.sent.is_some_and(|sent| sent.resync_id == self.resync_id);
         if !is_already_sent {
             self.table.schedule(index);
@@ -148,6 +152,7 @@ impl PendingReads {
         }
     }
 
+    /// Lets later removals wait for a read that must be resent.
     pub(super) fn begin_addition(&mut self, pending: &PendingRead) {
         if let Some(entry) = self.table.at(pending.index) {
             self.additions.insert(&mut entry.addition);
@@ -204,6 +209,7 @@ impl PendingReads {
         self.table.schedule(pending.index);
     }
 
+    /// Keeps the entry if it is queued again, or if the resync still needs a newer reply.
     pub(super) fn remove_if_done(&mut self, pending: &PendingRead) {
         if self.table.at(pending.index).is_some_and(|entry| !entry.is_queued && !entry.blocks_resync) {
             self.table.remove(pending.index);
@@ -212,10 +218,11 @@ impl PendingReads {
 
     /// Returns whether the resync has yet to read `path` or its parent.
     ///
-    /// A read for a watch event does not block the resync, which might otherwise never end. But if
-    /// it lists the children of `/a` before the resync gets there, the resync skips that list. It
-    /// must then wait for the reads of those children. The same holds if the read finds an old node
-    /// before the resync has listed that node's parent.
+    /// A read for a watch event does not block the resync, which might otherwise never end. But it
+    /// can do the resync's work. Suppose that it lists `/a` first. The resync then finds that list
+    /// up to date and skips it, so it must wait for the child reads that the list has triggered.
+    /// Likewise, if it stores `/a/b` before the resync lists `/a`, the resync does not see `/a/b`
+    /// as new, and must wait for the reads below it.
     fn is_ahead_of_resync(&self, path: &str) -> bool {
         self.resync_waits_for(path) || path::parent(path).is_some_and(|parent| self.resync_waits_for(parent))
     }

@@ -1,9 +1,13 @@
 //! Keeps requests that were queued before a reconnect from replacing a persistent watch.
 //!
-//! Before 3.9, a server keeps only the last watch mode set on a path (ZOOKEEPER-4466). So a
-//! `getData` on a path with a persistent watch omits its watch flag, and the persistent watch
-//! *carries* its event. The session decides that when it queues and encodes the request. After a
-//! reconnect, the watches or the server's version may differ, so it decides again.
+//! Before 3.9, a server keeps only the last watch mode set on a path (ZOOKEEPER-4466). So a new
+//! watch may have to get its events from an existing persistent watch, which then *carries* it:
+//!
+//! * A read, such as `getData`, omits its watch flag.
+//! * An `addWatch` on a path with a recursive watch asks for the recursive mode too.
+//!
+//! The session decides that when it encodes the request. After a reconnect, the watches or the
+//! server's version may differ, so more requests may need this change.
 
 use alloc::collections::BTreeMap;
 
@@ -35,12 +39,14 @@ impl<W: Clone> Registry<W> {
             let queued = queued_kinds.get(&path).copied().unwrap_or(KindSet::EMPTY);
             let existing = persistent_kinds(self.paths.get(path).on_server).union(queued);
 
+            // The request of a carried watch has already been changed.
             let patch =
                 if watch.carried { None } else { last_byte_for(self.wire_mode_beside(existing, kind), entry.op) };
             if patch.is_some() {
                 self.change(id, path, |watch| watch.carried = true);
             }
             if kind.is_persistent() {
+                // Read the watch again: if it was just patched, it now requests the recursive kind.
                 queued_kinds.insert(path, queued.with(self.slots.get(id)?.requested_kind()));
             }
             patch
@@ -48,7 +54,7 @@ impl<W: Clone> Registry<W> {
     }
 }
 
-/// Returns `None` if the request can stay as it is.
+/// Returns the request's new last byte, or `None` if it can stay as it is.
 fn last_byte_for(wire_mode: WireMode, op: OpCode) -> Option<u8> {
     const NO_WATCH: u8 = 0;
     const MODE_RECURSIVE: u8 = 1;

@@ -4,7 +4,10 @@
 //! restore from a backup. To tell these apart, the session probes servers with `srvr`:
 //!
 //! 1. It probes one server, to name a cause in its loss report (`last_loss`).
-//! 2. If handshakes keep failing, it probes each server. If all are behind, it ends as `Rejected`.
+//! 2. If handshakes keep failing for three *rounds* (one dial of each server) and a whole session
+//!    timeout, it probes each server. If all are behind, it ends as `Rejected`.
+//!
+//! Where a test allows 100 or more links, the number only has to be large enough for step 2.
 //!
 //! Through a [`Pair`], each test plays both the application and the server of a session. A *link*
 //! is one connection to a server. `Handshake::default()` grants the session id `0x5E55`.
@@ -25,6 +28,7 @@ fn a_session_that_is_ahead_of_every_server_is_rejected() {
 
     assert_eq!(end, Some(End::Rejected));
     assert_eq!(probes, 1 + 3, "one server was asked for the report, and then each");
+    // `ahead_of_servers` sets a session timeout of 30 s.
     assert!(pair.now.saturating_since(begun) >= Duration::from_secs(30), "not before the timeout has passed");
     assert_eq!(pair.take_events().last().map(String::as_str), Some("Ended(Rejected)"));
     assert!(pair.with_session(|session| session.renew()));
@@ -35,6 +39,7 @@ fn a_session_that_is_ahead_of_every_server_is_rejected() {
 fn servers_without_a_quorum_or_an_answer_never_end_the_session() {
     for (list, srvr_response) in [
         ("a,b,c", Some("This ZooKeeper instance is not currently serving requests\n")),
+        // This server is behind, but it has no quorum, so it may still catch up.
         ("a", Some("Zxid: 0x1f\nMode: read-only\n")),
         ("a,b", Some("srvr is not executed because it is not in the whitelist.\n")),
         ("a,b", None),
@@ -65,15 +70,15 @@ fn a_session_that_has_seen_nothing_is_never_rejected() {
     );
 }
 
-/// The session counts unanswered handshakes before it concludes that it is rejected. Any response,
-/// even a refusal, restarts that count.
+/// Any response to a handshake, even an invalid one, restarts the wait for step 2. Five closed
+/// handshakes in a row are too few to end the session, but without the restarts, all 100 would.
 #[test]
 fn any_answer_of_a_server_resets_the_count() {
     let mut pair = ahead_of_servers("a");
     for _ in 0..20 {
         let Outcome { end, .. } = close_each_handshake(&mut pair, 5, |_| Some(BEHIND));
         assert_eq!(end, None);
-        // With an unknown protocol version, this fails the link but does not end the session.
+        // The unknown protocol version fails the link, so the session ignores the reported expiry.
         pair.connect(&Handshake { protocol_version: 42, ..Handshake::session_expired() });
     }
 }
@@ -92,11 +97,13 @@ fn a_server_that_cannot_be_reached_says_nothing_about_the_session() {
 fn with_a_server_down_the_report_suspects_data_loss_and_suggests_give_up_after() {
     for rounds_without_leader in [0, 10] {
         let mut pair = Pair::connected_with(config_with(|config| config.servers = servers("a,b,down")));
+        // The reply gives the session a zxid above 0, so that servers can be behind it.
         pair.submit(&Exists::new("/a"), 'a');
         pair.answer_next(&stat_body());
         pair.disconnect();
 
-        // Once `a` and `b` have a leader, they report zxid 0, as after a loss of all data.
+        // Once `a` and `b` have a leader, they report zxid 0, as after a loss of all data. If they
+        // have none at first, the session must probe again to find that out.
         let mut probes = fail_rounds(&mut pair, rounds_without_leader, "not currently serving");
         probes += fail_rounds(&mut pair, 40 - rounds_without_leader, "Zxid: 0x0\nMode: leader\n");
 
@@ -107,6 +114,7 @@ fn with_a_server_down_the_report_suspects_data_loss_and_suggests_give_up_after()
         assert!(!report.is_certain);
         assert_eq!(report.end, None);
         assert!(format!("{report:#}").contains("`give_up_after`"));
+        // Probes stay rare: one at the start, then after 4, 8, 16 and 32 rounds. One more is slack.
         assert!(probes <= 6, "{probes}");
     }
 }
@@ -161,6 +169,7 @@ fn close_each_handshake(
     for _ in 0..links {
         pair.start_handshake();
         pair.disconnect();
+        // `wants_probe` keeps returning a probe that got no answer. Count it only once.
         if let Some((probe, server)) = pair.session().wants_probe().filter(|(id, _)| last_probe != Some(*id)) {
             probes += 1;
             last_probe = Some(probe);
@@ -191,6 +200,7 @@ fn fail_rounds(pair: &mut Pair, rounds: usize, srvr_response: &str) -> usize {
         if let Some((probe, _)) = pair.session().wants_probe() {
             probes += 1;
             pair.open_link(probe);
+            // Discards the `srvr` command.
             pair.with_session(|session| session.poll_transmit(probe, Instant::ORIGIN).is_some());
             pair.deliver_on(probe, srvr_response.as_bytes());
         }

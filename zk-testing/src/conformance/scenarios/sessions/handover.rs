@@ -1,4 +1,5 @@
 //! Conformance scenarios for sessions that are closed, dropped, or handed over to another client.
+//! A handover uses the session's password, so one scenario checks that `Debug` hides secrets.
 
 use std::time::Duration;
 
@@ -16,7 +17,8 @@ async fn create_watched_ephemeral(owner: &Client, observer: &Client) -> Watcher 
     observer.exists("/own").watch().await.unwrap().1
 }
 
-/// Connects with a session timeout that is longer than any scenario waits.
+/// Connects with a session timeout that is longer than any scenario waits, so that an expiry cannot
+/// be mistaken for a close.
 async fn connect_with_long_timeout(context: &TestContext, servers: &str) -> Client {
     with_timeout(context.builder(servers).session_timeout(Duration::from_secs(60)).connect()).await.unwrap()
 }
@@ -59,6 +61,7 @@ pub async fn dropping_the_last_handle_closes_the_session(context: TestContext) {
     let watcher = owner.add_watch("/node", Persistent).await.unwrap();
 
     drop((owner, clone));
+    // This succeeds because a chrooted client keeps the session open too.
     chrooted.exists("/").await.unwrap();
     drop(chrooted);
     assert!(observer.exists("/own").await.unwrap().is_some(), "a watcher keeps it open");

@@ -28,6 +28,7 @@ pub async fn nodes_are_created_set_and_deleted_in_one_transaction(context: TestC
         client.create(path, data).await.unwrap();
     }
 
+    // Spawning also checks that the future of `transact` is `Send`.
     let moving = context.spawn({
         let client = client.clone();
         async move {
@@ -39,6 +40,7 @@ pub async fn nodes_are_created_set_and_deleted_in_one_transaction(context: TestC
                 nodes.write("/to/below", "b")?;
                 assert_eq!(nodes.read("/count").await?.unwrap(), "2", "it sees its own writes");
                 assert_eq!(nodes.read("/from").await?, None);
+                // An arbitrary value, which `transact` passes on.
                 Ok(7)
             })
             .await
@@ -104,6 +106,7 @@ pub async fn nodes_that_were_missing_must_still_be_missing(context: TestContext)
         assert_eq!(data(&client, "/act").await.unwrap(), written, "{missing}");
         client.delete("/missing").await.unwrap();
     }
+    // A transaction checks that a node is missing by creating and deleting it. Only `/act` remains.
     assert_eq!(client.get_children("/").await.unwrap().0.len(), 1, "reading creates no node");
 }
 
