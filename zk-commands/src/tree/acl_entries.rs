@@ -50,6 +50,7 @@ pub(crate) fn parse_new(arguments: &[String]) -> Result<Vec<Acl>, Failure> {
 /// `arguments`.
 fn warn_of_unmatchable_subjects(acl: &[Acl], arguments: &[String]) {
     let subjects = || acl.iter().filter(|entry| has_scheme(entry, "x509")).filter_map(|entry| entry.id.id.as_deref());
+    // An escaped comma is part of a value, so a space may follow it.
     let has_spaces = |subject: &str| subject.replace("\\,", "").contains(", ");
     if subjects().any(has_spaces) {
         warn_once(
@@ -68,8 +69,8 @@ fn warn_of_unmatchable_subjects(acl: &[Acl], arguments: &[String]) {
     }
 }
 
-/// Returns whether `CN` follows `C`, `DC` or `O` in a subject. Most certificates have `CN` last,
-/// and servers write the parts from the last to the first.
+/// Returns whether `CN` follows `C`, `DC` or `O` in a subject, as in `O=acme,CN=app`. Most
+/// certificates store the parts in that order, but servers reverse them: `CN=app,O=acme`.
 fn looks_reversed(subject: &str) -> bool {
     // Within a value, `=` is escaped.
     let keys = subject.split(',').filter_map(|part| part.split_once('=')).map(|(key, _)| key.trim());
@@ -78,6 +79,7 @@ fn looks_reversed(subject: &str) -> bool {
 
 /// Parses the value of `find --acl`, and returns each valid reading: as a list of entries, and as a
 /// single entry whose id may contain commas.
+/// The second reading finds an ACL that a program has [stored unsplit](looks_like_several).
 pub(crate) fn parse_searched(text: &str) -> Result<Vec<Vec<Acl>>, Failure> {
     // Servers store no entry of the scheme `auth`.
     let single_entry = text.trim().parse().ok().filter(|entry| !has_scheme(entry, "auth"));
@@ -104,6 +106,7 @@ pub(crate) fn lines(entry: &Acl) -> Vec<String> {
         return vec![entry.to_string()];
     }
     let [scheme, id] = [&entry.id.scheme, &entry.id.id].map(|part| part.as_deref().unwrap_or_default());
+    // zkCli escapes these characters in the same way, and `Acl::parse_list` restores them.
     let id = id.replace('%', "%25").replace(',', "%2C").replace('\n', "%0A").replace('\r', "%0D");
     vec![format!("'{scheme},'{id}"), format!(": {}", entry.perms)]
 }
@@ -150,6 +153,7 @@ pub(crate) fn hides_hashes(session: &Session, acl: &[Acl]) -> bool {
 }
 
 fn certainly_has_admin(session: &Session, acl: &[Acl]) -> bool {
+    // A server masks all hashes of an ACL, or none.
     let sees_a_hash = acl.iter().any(|entry| has_scheme(entry, "digest") && !is_masked(entry));
     sees_a_hash || grants_anyone(acl, Perms::ADMIN) || is_super_user(session)
 }
@@ -224,9 +228,12 @@ mod tests {
         let cases = [
             Case { acl: "world:anyone:r", other: "digest:bob:A:cdrwa", expected: true },
             Case { acl: "digest:bob:A:cdrwa", other: "world:anyone:ra", expected: false },
+            // All clients can already read under `other`.
             Case { acl: "digest:bob:A:ra", other: "world:anyone:r", expected: false },
+            // With `ADMIN`, bob could let other clients read.
             Case { acl: "digest:bob:A:ra", other: "digest:bob:A:r", expected: true },
             Case { acl: "digest:bob:A:r", other: "digest:eve:A:r", expected: true },
+            // Creating, deleting and writing reveal no data.
             Case { acl: "digest:bob:A:r world:anyone:cdw", other: "digest:bob:A:r", expected: false },
         ];
         for Case { acl, other, expected } in cases {

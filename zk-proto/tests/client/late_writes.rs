@@ -7,6 +7,7 @@
 //!
 //! With the fault `Lost::RequestUntilStallEnds`, the write is late. With
 //! `Lost::ReplyOfStalledServer`, the client sees the same stall, but the write is already applied.
+//! With `Lost::Request`, no server stalls: the connection breaks, and the write never arrives.
 //!
 //! Tests run against an in-memory server in virtual time. Faults affect only `env.client`. Its
 //! short session has a timeout of 10 s.
@@ -26,6 +27,11 @@ async fn with_late_write<T>(env: &TestEnv, op: OpCode, work: impl Future<Output 
     let (result, ()) = zip(work, stall).await;
     env.sleep_ms(60_000).await;
     result
+}
+
+/// Lets a recipe's background task send its first request.
+async fn let_task_start(env: &TestEnv) {
+    env.sleep_ms(1).await;
 }
 
 /// Returns a lock whose node names have no unique part, so that a name can be reused.
@@ -81,8 +87,9 @@ fn a_release_waits_only_if_names_are_reused_and_a_server_stalled() {
         loss: Lost,
         release_secs: u64,
     }
-    // Reconnecting past the stalled server takes 2 s. With reusable names, the release also waits
-    // until the late delete can no longer arrive (`late_write_wait`, 12 s).
+    // Reconnecting past the stalled server takes 2 s. With reusable names, the release waits until
+    // the late delete can no longer arrive: 12 s in all (`late_write_wait`). With a unique name, a
+    // late delete cannot hit another holder's node.
     let cases = [
         Case { reuses_names: true, loss: Lost::RequestUntilStallEnds, release_secs: 12 },
         Case { reuses_names: true, loss: Lost::Request, release_secs: 0 },
@@ -149,6 +156,7 @@ fn a_member_that_has_left_does_not_count_in_the_next_round_of_a_double_barrier()
             let [ours, theirs] =
                 [&env.client, &env.other_client].map(|client| DoubleBarrier::new(client, "/b", 2).unwrap());
             let enter_and_leave = async |barrier: &DoubleBarrier| {
+                // 5 s leave enough time for the reconnect, which takes 2 s.
                 let guard = barrier.enter_timeout(SECOND * 5).await.unwrap().unwrap();
                 if !drops_guard {
                     guard.leave().await.unwrap();
@@ -159,6 +167,7 @@ fn a_member_that_has_left_does_not_count_in_the_next_round_of_a_double_barrier()
             let entered_alone = with_late_write(&env, OpCode::Create2, async {
                 zip(enter_and_leave(&ours), enter_and_leave(&theirs)).await;
                 let first_round_end = env.zxid();
+                // Wait until the stalled create of our member node arrives.
                 env.other_client.sleep_until(stall_end).await.unwrap();
                 // Wait until the first round's member nodes are gone, or `theirs` would join that
                 // round.
@@ -177,6 +186,8 @@ fn a_member_that_has_left_does_not_count_in_the_next_round_of_a_double_barrier()
     }
 }
 
+/// An ack deletes the item and the worker's claim in one transaction. Without the item, the late
+/// transaction must fail too. So the result is certain: `Gone`, and not `Unknown`.
 #[test]
 fn an_ack_that_may_be_applied_late_still_reports_a_deleted_item() {
     run_with_short_session(async |env| {
@@ -231,11 +242,12 @@ fn a_late_create_does_not_leave_a_kept_node_after_its_removal() {
 
 #[test]
 fn an_exact_update_does_not_bring_a_deleted_node_back() {
-    for has_parent in [false, true] {
+    for has_marker_parent in [false, true] {
         run_with_short_session(async |env| {
             // With its write, an exactly-once update creates a marker node below `/x-ops`. After a
             // lost reply, the marker shows whether the write was applied.
-            if has_parent {
+            // The late transaction must not recreate `/x`, whether or not `/x-ops` existed before.
+            if has_marker_parent {
                 env.other_client.create("/x-ops", b"").await.unwrap();
             }
             let exact = Update::new(&env.client, "/x").unwrap().effect(Effect::ExactlyOnce);
@@ -263,6 +275,7 @@ fn an_exact_update_is_applied_once_whichever_write_creates_its_marker() {
             env.other_client.create("/n-ops", b"").await.unwrap();
             let number = AtomicNumber::new(&env.client, "/n").unwrap().effect(Effect::ExactlyOnce);
             let fail_marker_create = async {
+                // The fault lasts from 1 s, before the reconnect, to 10.5 s, just after the stall.
                 env.sleep_ms(1_000).await;
                 env.set_fault_filter(move |_, request| (request.op == OpCode::Create2).then_some(fault));
                 env.sleep_ms(9_500).await;
@@ -283,11 +296,13 @@ fn an_exact_update_is_applied_once_whichever_write_creates_its_marker() {
 #[test]
 fn an_update_retries_a_late_write_only_if_it_increments_a_version() {
     run_with_short_session(async |env| {
+        // Returns the outcome, and the node's version after the late write has arrived.
         let change = async |change: Change| {
             let outcome = with_late_write(&env, OpCode::Multi, update(&env.client, "/x", |_| change.clone())).await;
             (outcome.unwrap().map(drop), env.other_client.exists("/x").await.unwrap().map(|stat| stat.version))
         };
 
+        // A create, a `setData` and a delete. Each is applied exactly once.
         assert_eq!(change(Change::set("new")).await, (Outcome::Unknown, Some(0)));
         assert_eq!(change(Change::set("changed")).await, (Outcome::Applied(()), Some(1)));
         assert_eq!(change(Change::Delete).await, (Outcome::Unknown, None));
@@ -297,6 +312,7 @@ fn an_update_retries_a_late_write_only_if_it_increments_a_version() {
 #[test]
 fn a_transaction_retries_a_late_write_only_if_it_increments_a_version() {
     run_with_short_session(async |env| {
+        // As in the test above: the first round creates `/x`, and the second sets its data.
         for (expected, version) in [(Outcome::Unknown, 0), (Outcome::Applied(()), 1)] {
             let write = transact(&env.client, RetryPolicy::default(), async |transaction: &mut Transaction| {
                 transaction.write("/x", "data")
@@ -308,6 +324,8 @@ fn a_transaction_retries_a_late_write_only_if_it_increments_a_version() {
     });
 }
 
+/// The first addition creates the node. Unlike `update`, it can retry that create: an
+/// `AtomicNumber` never deletes its node, so the late create fails with `NodeExists`.
 #[test]
 fn the_first_addition_to_a_number_is_applied_once() {
     run_with_short_session(async |env| {
@@ -339,6 +357,7 @@ fn no_call_waits_for_a_write_that_is_already_applied() {
             (OpCode::Delete, async { prefixed_lock(client).acquire().await?.release().await }.boxed_local()),
         ];
         for (index, (op, call)) in calls.into_iter().enumerate() {
+            // Keep the previous call's stall from affecting this one.
             env.sleep_ms(60_000).await;
             env.disconnect_at_next(op, Lost::ReplyOfStalledServer);
 
@@ -370,7 +389,8 @@ fn a_late_removal_of_a_kept_node_spares_its_successor() {
     }
 }
 
-/// `set` waits for its late create. The barrier is set by then, so a timeout is no failure.
+/// `set` resends its create, and then waits until the late one can no longer arrive. The barrier is
+/// already set during that wait, so the call succeeds even if the timeout cuts it short.
 #[test]
 fn setting_a_barrier_succeeds_if_the_request_timeout_ends_the_wait() {
     run_with(
@@ -397,9 +417,11 @@ fn cleanup_of_a_late_join_spares_the_clients_next_node() {
             let join = || Group::new(&env.client, "/g").unwrap().join("me", "address").unwrap();
             env.disconnect_at_next(OpCode::Create2, Lost::ReplyOfStalledServer);
             let cancelled_join = join();
+            // Cancel after the create was sent, and before the reconnect at 2 s.
             env.sleep_ms(100).await;
             drop(cancelled_join);
             let _next = (!is_plain_create).then(join);
+            // At 8 s, the client has reconnected, but still expects late writes (for 12 s).
             env.sleep_ms(8_000).await;
             if is_plain_create {
                 env.client.create("/g/me", "address").ephemeral().await.unwrap();
@@ -419,25 +441,28 @@ fn a_late_create_of_a_removed_kept_node_is_deleted_even_if_the_retry_was_refused
         run_with_short_session(async |env| {
             with_late_write(&env, OpCode::Create2, async {
                 let kept = KeptNode::new(&env.client, "/n").unwrap().mode(mode).keep();
-                env.sleep_ms(1).await;
+                let_task_start(&env).await;
                 env.refuse_all(&[OpCode::Create2], ErrorCode::QuotaExceeded);
                 assert_eq!(kept.established().await.unwrap_err().code(), Some(ErrorCode::QuotaExceeded));
                 kept.remove().await.unwrap();
             })
             .await;
 
+            // The late create has made a node after `remove`, and the client has deleted it.
             assert_eq!(env.sent_count(OpCode::Delete), 1, "{mode:?}");
             assert_eq!(env.ephemerals(), [""; 0], "{mode:?}");
         });
     }
 }
 
+/// The resent create fails on the other client's node. That node is deleted, and then the late
+/// create succeeds. Its node belongs to our session, so `OnForeign::Fail` no longer applies.
 #[test]
 fn a_kept_node_adopts_its_late_create_after_a_conflict() {
     run_with_short_session(async |env| {
         let kept = with_late_write(&env, OpCode::Create2, async {
             let kept = KeptNode::new(&env.client, "/n").unwrap().on_foreign(OnForeign::Fail).keep();
-            env.sleep_ms(1).await;
+            let_task_start(&env).await;
             env.other_client.create("/n", b"").ephemeral().await.unwrap();
             assert_eq!(kept.established().await.unwrap_err().code(), Some(ErrorCode::NodeExists));
             env.other_client.delete("/n").await.unwrap();

@@ -1,6 +1,9 @@
 //! Which calls `Builder::request_timeout`, the default timeout, applies to.
 //!
 //! Tests run against an in-memory server in virtual time. Faults affect only `env.client`.
+//!
+//! Several tests end by checking that no ephemeral node is left, and that the session is the same.
+//! Together, these show that the nodes were deleted by the client, and not by an expiry.
 
 use crate::prelude::*;
 
@@ -11,6 +14,7 @@ fn with_request_timeout(builder: Builder) -> Builder {
     builder.request_timeout(LIMIT)
 }
 
+/// Awaits `call`, and asserts its duration on the clock of the client that gets no faults.
 async fn assert_takes<T>(env: &TestEnv, expected: Duration, call: impl IntoFuture<Output = T>) -> T {
     // Sleeping for no time lets the driver run, which updates `driver_time`.
     env.sleep_ms(0).await;
@@ -47,7 +51,7 @@ fn writes_and_walks_of_recipes_time_out_by_default() {
     run_with(with_request_timeout, async |env| {
         let client = &env.client;
         let held = Lock::new(client, "/lock").unwrap().acquire().await.unwrap();
-        let handle = Update::new(client, "/a").unwrap();
+        let updater = Update::new(client, "/a").unwrap();
         let calls = async {
             let gave_up = assert_takes(&env, LIMIT, update(client, "/a", |_| Change::set("1"))).await;
             assert_eq!(gave_up, Ok(Outcome::NotApplied(Reason::GaveUp)));
@@ -66,7 +70,8 @@ fn writes_and_walks_of_recipes_time_out_by_default() {
             let mut writes = BulkWrites::new(client, [Op::create("/a", b"")]);
             assert_eq!(assert_takes(&env, LIMIT, writes.next()).await.unwrap().result, Err(NOT_SENT));
             assert_eq!(assert_takes(&env, LIMIT, held.transaction().create("/a", b"")).await, Err(NOT_SENT));
-            assert_eq!(assert_takes(&env, LIMIT, handle.client().exists("/a")).await, Err(NOT_SENT));
+            // The client that a recipe exposes has the default timeout too.
+            assert_eq!(assert_takes(&env, LIMIT, updater.client().exists("/a")).await, Err(NOT_SENT));
         };
         env.while_disconnected(calls).await;
 
@@ -75,8 +80,10 @@ fn writes_and_walks_of_recipes_time_out_by_default() {
     });
 }
 
-/// Asserts that each call fails with `TimedOut`, exactly at the limit. These calls report
-/// `Sent::Perhaps` even while disconnected.
+/// Asserts that each call fails with `TimedOut`, exactly at the limit.
+///
+/// These calls have one timer around all their requests. It does not know which of them were sent,
+/// so it reports `Sent::Perhaps` even if the client was disconnected throughout.
 macro_rules! assert_time_out {
     ($env:expr, $($call:expr),+ $(,)?) => {$(
         let error = assert_takes($env, LIMIT, Box::pin($call)).await.err().map(|error| error.to_string());
@@ -119,6 +126,7 @@ fn calls_of_recipes_that_wait_for_no_other_client_time_out_by_default() {
         drop(candidate);
         env.wait_for_retries().await;
 
+        // The failed downgrade has consumed `writer`, so its node is gone too.
         assert_eq!(env.ephemerals(), [""; 0]);
         assert_eq!(client.session(), session);
     });
@@ -132,12 +140,14 @@ fn calls_of_queues_time_out_by_default_and_leave_the_items() {
         let queue = Queue::new(client, "/queue").unwrap();
         let work = WorkQueue::new(client, "/work").unwrap();
         let ids = IdQueue::new(client, "/ids").unwrap();
-        _ = (queue.put(b"").await.unwrap(), work.put_all(&[b"", b""]).await.unwrap());
+        _ = queue.put(b"").await.unwrap();
+        _ = work.put_all(&[b"", b""]).await.unwrap();
         let first = work.take().await.unwrap();
         let second = work.take().await.unwrap();
 
         let calls = async {
-            // A put times out with default options, with receipts (`exact`), and with a size limit.
+            // A put times out with default options, with receipts (`exact`), and with a size limit
+            // and retries (`put_again`). Any limit would do that leaves room in the queue.
             for queue in [queue.clone(), queue.clone().exact(), queue.clone().limit(9, WhenFull::Wait).put_again()] {
                 assert_eq!(assert_takes(&env, LIMIT, queue.put(b"")).await, Err(NOT_SENT));
             }
@@ -149,6 +159,7 @@ fn calls_of_queues_time_out_by_default_and_leave_the_items() {
         env.while_disconnected(calls).await;
         env.wait_for_retries().await;
 
+        // None of the calls has added or removed an item.
         assert_eq!(queue.len().await, Ok(1));
         assert_eq!(work.len().await, Ok(2));
         assert_eq!(env.ephemerals(), [""; 0]);
@@ -157,6 +168,7 @@ fn calls_of_queues_time_out_by_default_and_leave_the_items() {
 }
 
 /// Loses the reply to the next request of this operation, and throttles all requests after it.
+/// The request is applied, but the client cannot find that out.
 fn lose_reply_and_throttle(env: &TestEnv, op: OpCode) {
     let mut is_lost = false;
     env.set_fault_filter(move |_, request| {
@@ -177,10 +189,12 @@ fn a_put_or_take_that_times_out_after_its_write_is_unknown() {
         lose_reply_and_throttle(&env, OpCode::Create2);
         assert_eq!(assert_takes(&env, LIMIT, queue.put(b"")).await, Ok(Put::Unknown));
         assert_eq!(assert_takes(&env, LIMIT, queue.put(b"")).await, Err(NOT_SENT), "a throttled put was not applied");
+        // The items of the first put and of the `Unknown` one.
         assert_eq!(env.children("/queue").len(), 2);
 
         lose_reply_and_throttle(&env, OpCode::Delete);
         assert!(matches!(assert_takes(&env, LIMIT, queue.try_take()).await, Ok(Some(Taken::Unknown(_)))));
+        // The `Unknown` take has deleted its item.
         assert_eq!(env.children("/queue").len(), 1);
     });
 }
@@ -223,6 +237,7 @@ fn nodes_are_deleted_after_their_release_has_timed_out() {
                 assert_takes(&env, LIMIT, share.leave()).await,
             ];
             assert!(results.iter().all(|result| matches!(result, Err(Error::TimedOut { .. }))), "{results:?}");
+            // Stay disconnected well beyond `LIMIT`: the background deletes must not give up.
             env.sleep_ms(2_000).await;
         };
         env.while_disconnected(shutdown).await;
@@ -239,9 +254,12 @@ fn a_waiter_keeps_its_place_through_an_outage() {
         let rival = Lock::new(&env.other_client, "/a").unwrap().acquire().await.unwrap();
         let lock = Lock::new(&env.client, "/a").unwrap();
         let outage = async {
+            // Let `acquire` create its node.
             env.sleep_ms(1).await;
             let place = env.children("/a").into_iter().find(|name| !rival.path().ends_with(name)).unwrap();
-            env.while_disconnected(zip(rival.release(), env.sleep_ms(5_000))).await.0.unwrap();
+            // The lock becomes free during an outage of ten times `LIMIT`.
+            let (released, ()) = env.while_disconnected(zip(rival.release(), env.sleep_ms(5_000))).await;
+            released.unwrap();
             place
         };
 

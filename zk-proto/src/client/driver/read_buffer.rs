@@ -14,6 +14,7 @@ use bytes::BytesMut;
 pub(super) struct ReadBufferSizer {
     target_room: usize,
     small_reads_in_a_row: u32,
+    /// Whether `make_room` should free an oversized buffer once it is empty.
     should_free_excess: bool,
     /// Whether only replies to heartbeats have arrived since the last `shrink_if_quiet`.
     is_quiet: bool,
@@ -58,6 +59,7 @@ impl ReadBufferSizer {
     /// Adapts the target after a read of `count` bytes into `room` bytes of capacity.
     #[inline]
     pub(super) fn record_read(&mut self, count: usize, room: usize) {
+        // One heartbeat reply is below this limit, and two are above it.
         let may_be_heartbeat = count < Self::IDLE_ROOM / 2;
         if !may_be_heartbeat {
             self.is_quiet = false;
@@ -142,6 +144,7 @@ mod tests {
     fn the_buffer_grows_under_load_and_shrinks_when_little_comes() {
         let mut sizer = ReadBufferSizer::default();
         let mut input = BytesMut::new();
+        // Five reads grow the room to 256 KiB, and four more take the rest.
         assert!(read(&mut sizer, &mut input, 1 << 20) < 10);
         assert_eq!(sizer.target_room, ReadBufferSizer::MAX_ROOM);
 
@@ -191,6 +194,7 @@ mod tests {
     fn memory_for_large_frames_is_kept_until_little_comes() {
         let mut sizer = ReadBufferSizer::default();
         let mut input = BytesMut::new();
+        // Leave the idle state.
         read(&mut sizer, &mut input, 5000);
         // The session has reserved room for a large frame, which a slow network delivers in pieces.
         input = BytesMut::with_capacity(2_000_000);

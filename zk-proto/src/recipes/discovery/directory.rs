@@ -48,7 +48,7 @@ impl Deref for DiscoveredInstance {
 }
 
 impl DiscoveredInstance {
-    /// Returns the node's name and `czxid`, which tell it from a recreated node.
+    /// Returns the node's name and `czxid`, which distinguish it from a recreated node.
     pub(super) fn identity(&self) -> Identity {
         (self.node.clone(), self.created)
     }
@@ -194,7 +194,7 @@ impl ServiceView {
         })
     }
 
-    /// Returns whether all instances were read at least once.
+    /// Returns whether all instances have been read at least once.
     pub fn is_initialized(&self) -> bool {
         self.children.is_initialized()
     }

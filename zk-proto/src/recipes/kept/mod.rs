@@ -68,7 +68,7 @@ const TOUCH: &str = "touch";
 ///   reconnecting; reports [`Pending`](KeptState::Pending) once the session may have expired
 /// * **session expired**: creates the node in the next session, at once; a sequential node keeps
 ///   its number
-/// * **[`Kept`] dropped, or the future of [`Kept::remove`]**: deletes an ephemeral node of this
+/// * **[`Kept`] dropped, or [`Kept::remove`] cancelled**: deletes an ephemeral node of this
 ///   session in the background, even if its create is still in flight; other nodes stay
 /// * **the program [blocks](crate::recipes#blocking) the driver**: the session can expire, and the
 ///   server then deletes its ephemeral node
@@ -297,7 +297,7 @@ impl KeptNode {
     #[doc = burst_docs!(holds_node)]
     pub fn keep(self) -> Kept {
         let Self { client, mut spec, data } = self;
-        // The UUID depends on the session, so the name is final only once there is one.
+        // The UUID is derived from the session id, so the name is final only with a session.
         if spec.is_protected {
             let name = ProvisionalName::new(&client, path::name(&spec.path), |name, guid| {
                 format!("_c_{}-{name}", guid.dashed())

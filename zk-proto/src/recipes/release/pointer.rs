@@ -1,5 +1,7 @@
 //! Reads the *pointer*, the node that names the current release of a configuration, and sets it to
 //! an existing release.
+//!
+//! Reads go through `retry_step`, which returns `None` when the call's time limit has passed.
 
 use super::{
     read::read_settings,
@@ -46,12 +48,15 @@ pub(super) enum PointerCheck {
 
 #[derive(Clone, Copy, PartialEq)]
 pub(super) enum PointerState {
+    /// What the compare-and-set of the pointer will expect.
     Known(PriorState),
     /// The pointer's parent was just deleted. The next attempt creates it again.
     ParentDeleted,
 }
 
 impl Store {
+    /// Makes the release `name` current. Declines if the pointer is not as `expected`, or if the
+    /// release is missing, unpublished or damaged.
     pub(super) async fn point_to(&self, expected: ExpectedPointer, name: &str) -> Result<Outcome<()>, Error> {
         let mut retries = RetryLoop::begin(&self.client, self.retry).await?;
         loop {
@@ -75,12 +80,16 @@ impl Store {
                 return Ok(Outcome::NotApplied(Reason::Declined));
             }
 
+            // Another client may be about to prune this release. Rewriting it unchanged raises its
+            // version, which makes that client's write fail.
             let bump_version =
                 Op::SetData(SetData { path: &path, data: data.into(), version: Version::Exactly(stat.version) });
             let attempt = match before {
+                // A conflict makes the loop start again.
                 PointerState::ParentDeleted => WriteAttempt::Conflict,
                 PointerState::Known(before) => {
                     let release_write = ReleaseWrite::BumpVersion { from: stat.version };
+                    // Any session may send this transaction.
                     let switch = Switch { before, name, release_write, session: None };
                     self.switch(&retries, &switch, &[bump_version]).await?
                 }
@@ -91,6 +100,7 @@ impl Store {
         }
     }
 
+    /// Reads the pointer, and compares it with `expected`.
     pub(super) async fn check_pointer(
         &self,
         retries: &RetryLoop<'_>,
@@ -115,6 +125,7 @@ impl Store {
         // There is no pointer yet. Record its parent's `Stat`: after a lost reply, that shows
         // whether a child was created since.
         let stat_parent = || async {
+            // `root` is the parent of both the pointer and `releases`, so this creates it too.
             ensure_container(client, &paths.releases, self.acl.as_deref()).await?;
             client.exists(&paths.root).resend().await
         };

@@ -10,8 +10,8 @@ use std::{
 ///
 /// Each crate that awaits an `async fn` compiles its body again, with all that it awaits, and so
 /// does each codegen unit of this crate. A function that is not generic and returns this type is
-/// compiled once, here. The price is an allocation for each call, and that the function is compiled
-/// even for programs that never call it. `bench/build-times` measures the build time.
+/// compiled once, here. But each call allocates, and the function is compiled even for programs
+/// that never call it. `bench/build-times` measures the build time.
 ///
 /// The public call stays an `async fn`, so that it does nothing before its first poll.
 pub(crate) type BoxFuture<'a, T> = Pin<Box<dyn Future<Output = T> + Send + Sync + 'a>>;
@@ -75,7 +75,7 @@ pub(crate) fn now_or_never<F: Future>(future: F) -> Option<F::Output> {
 /// All futures are dropped, the last one first, before the arm runs. So an arm may use what they
 /// borrowed, and `return`, `break`, `continue`, `?` and `.await`. Pass `&mut future` to keep one.
 ///
-/// Patterns must be irrefutable. Every arm ends with a comma, also a block.
+/// Patterns must be irrefutable. Every arm ends with a comma, even if it is a block.
 macro_rules! first {
     // `@race` nests the futures: `a, b, c` becomes `Race(a, Race(b, c))`.
     (@race $last:expr) => { ::std::pin::pin!($last) };

@@ -1,8 +1,10 @@
 //! Tests of [`Liveness`], for a session with a timeout of 12 s whose connect request was sent at
 //! time 0. Times are milliseconds.
 //!
-//! The default margin is 3 s, so the session is valid for 9 s after the last confirmed message. A
-//! *holder* is a client with a lock or another guard. The [`ProofRule`] says which replies count.
+//! A reply *confirms* that the session was alive when its request was sent. The [`ProofRule`] says
+//! which replies count. A *holder* is a client with a lock or another guard. For safety, it loses
+//! its guards a *margin* before the session can expire. The default margin is 3 s, so guards are
+//! valid for 9 s after the last confirmed message.
 
 use super::*;
 
@@ -12,18 +14,22 @@ fn at(millis: u64) -> Instant {
 
 fn connected(proof: ProofRule) -> Liveness {
     let margin = None;
-    let connect_time = 0;
-    connected_with(proof, margin, connect_time)
+    let connect_duration = 0;
+    connected_with(proof, margin, connect_duration)
 }
 
-/// Returns a connected session that has last heard from the server at `connect_time / 2`.
-fn connected_with(proof: ProofRule, margin: Option<u64>, connect_time: u64) -> Liveness {
+/// Returns a session that took `connect_duration` to connect. That is two round trips, for TCP and
+/// for the handshake. So the connect response arrives half of that duration after its request.
+fn connected_with(proof: ProofRule, margin: Option<u64>, connect_duration: u64) -> Liveness {
     let mut config = Config::new("a".parse().unwrap());
     config.session_timeout = Duration::from_secs(12);
     config.validity_margin = margin.map(Duration::from_millis);
     let mut liveness = Liveness::new(&config);
-    liveness.handle_handshake(at(0), ProofRule::Replies);
-    liveness.handle_ready(Contact::new(proof, at(0), at(connect_time / 2)), Duration::from_millis(connect_time));
+    let request_sent = at(0);
+    let last_heard = at(connect_duration / 2);
+    // Confirm the session at time 0, even if `proof` would not.
+    liveness.handle_handshake(request_sent, ProofRule::Replies);
+    liveness.handle_ready(Contact::new(proof, request_sent, last_heard), Duration::from_millis(connect_duration));
     liveness
 }
 
@@ -44,8 +50,10 @@ fn a_reply_confirms_the_session_only_if_the_leader_hears_of_its_request() {
         Case { before: Replies, message: Write, error: SessionMoved, confirms: false, after: Replies },
         Case { before: Replies, message: Ping, error: SessionExpired, confirms: false, after: Replies },
         Case { before: Replies, message: Sync, error: ThrottledOp, confirms: true, after: Replies },
-        // After a throttled periodic `sync`, none counts until a `sync` or a write succeeds.
+        // A server throttles a periodic `sync` without asking its leader, so it may be cut off.
+        // This first reply still counts, because the margin covers the time between two `sync`s.
         Case { before: Replies, message: PeriodicSync, error: ThrottledOp, confirms: true, after: Throttled },
+        // Later replies do not count until a `sync` or a write succeeds, which needs the leader.
         Case { before: Throttled, message: PeriodicSync, error: ThrottledOp, confirms: false, after: Throttled },
         Case { before: Throttled, message: Ping, error: Ok, confirms: false, after: Throttled },
         Case { before: Throttled, message: Read, error: Ok, confirms: false, after: Throttled },
@@ -77,30 +85,34 @@ fn a_holder_leaves_a_silent_server_in_time_to_reconnect() {
     struct Case {
         has_guards: bool,
         margin: Option<u64>,
-        connect_time: u64,
+        connect_duration: u64,
         leave_at: u64,
     }
     let table = [
-        // Two thirds of the timeout after the server was last heard.
-        Case { has_guards: false, margin: None, connect_time: 0, leave_at: 8_000 },
-        Case { has_guards: false, margin: None, connect_time: 600, leave_at: 8_300 },
-        // 9 s, minus a sixth of the timeout, minus twice the connect time.
-        Case { has_guards: true, margin: None, connect_time: 0, leave_at: 7_000 },
-        Case { has_guards: true, margin: None, connect_time: 600, leave_at: 5_800 },
-        // But at least a third of the timeout after the server was last heard.
-        Case { has_guards: true, margin: None, connect_time: 3_000, leave_at: 5_500 },
-        Case { has_guards: true, margin: Some(5_000), connect_time: 600, leave_at: 4_300 },
-        // The margin is capped at 6 s. That is 3 s above the default, so the client leaves at 5 s
-        // instead of 8 s.
-        Case { has_guards: false, margin: Some(11_000), connect_time: 0, leave_at: 5_000 },
+        // Without guards, the client waits 8 s from when it last heard the server (0 or 300). That
+        // leaves a third of the timeout to reconnect.
+        Case { has_guards: false, margin: None, connect_duration: 0, leave_at: 8_000 },
+        Case { has_guards: false, margin: None, connect_duration: 600, leave_at: 8_300 },
+        // A holder must have reconnected at 9 s. For that, it reserves a sixth of the timeout
+        // (2 s), plus twice the duration of its last connect.
+        Case { has_guards: true, margin: None, connect_duration: 0, leave_at: 7_000 },
+        Case { has_guards: true, margin: None, connect_duration: 600, leave_at: 5_800 },
+        // But it tolerates 4 s of silence (from 1,500 or 300), so that the server can answer the
+        // heartbeat that is sent at 3 s.
+        Case { has_guards: true, margin: None, connect_duration: 3_000, leave_at: 5_500 },
+        Case { has_guards: true, margin: Some(5_000), connect_duration: 600, leave_at: 4_300 },
+        // A larger margin shortens the 8 s by its excess over the default. It counts only up to
+        // half the timeout, so the excess is 3 s.
+        Case { has_guards: false, margin: Some(11_000), connect_duration: 0, leave_at: 5_000 },
     ];
-    for row @ Case { has_guards, margin, connect_time, leave_at } in table {
-        let liveness = Liveness { has_guards, ..connected_with(ProofRule::Replies, margin, connect_time) };
+    for row @ Case { has_guards, margin, connect_duration, leave_at } in table {
+        let liveness = Liveness { has_guards, ..connected_with(ProofRule::Replies, margin, connect_duration) };
 
         assert_eq!(liveness.leave_at(), Some(at(leave_at)), "{row:?}");
     }
 }
 
+/// A periodic `sync` shows that the server still reaches its leader.
 #[test]
 fn a_sync_is_due_only_for_a_holder_or_after_throttling() {
     #[derive(Clone, Copy, Debug)]
@@ -108,13 +120,16 @@ fn a_sync_is_due_only_for_a_holder_or_after_throttling() {
         proof: ProofRule,
         has_guards: bool,
         sync_at: Option<u64>,
+        /// The reason to report if guards were lost now. Where replies count, it can only be that
+        /// they came too `Late`.
         lapse: Lapse,
     }
     let table = [
-        // A `sync` is due after an eighth of the timeout (1.5 s), a ping after a quarter (3 s).
+        // The margin has to cover two `sync` intervals (1.5 s each), or one ping interval (3 s).
         Case { proof: ProofRule::Replies, has_guards: false, sync_at: None, lapse: Lapse::Late },
         Case { proof: ProofRule::Replies, has_guards: true, sync_at: Some(1_500), lapse: Lapse::Late },
         Case { proof: ProofRule::Throttled, has_guards: false, sync_at: Some(1_500), lapse: Lapse::Throttled },
+        // Under these rules, the reply to a `sync` would confirm nothing.
         Case { proof: ProofRule::PingsAndWrites, has_guards: true, sync_at: None, lapse: Lapse::Late },
         Case { proof: ProofRule::ReadOnly, has_guards: true, sync_at: None, lapse: Lapse::ReadOnly },
     ];
@@ -136,6 +151,7 @@ fn an_outage_keeps_its_beginning_and_its_cause() {
 
     assert_eq!(liveness.suspended_at(), Some(at(8_000)));
     assert_eq!(liveness.why_unconfirmed(), Lapse::Stalled);
+    // Guards stay valid during the outage, but there is no server to ping or to leave.
     assert_eq!(liveness.valid_until(), Some(at(9_000)));
     assert_eq!(liveness.ping_at(), None);
     assert_eq!(liveness.leave_at(), None);

@@ -90,6 +90,7 @@ async fn check_exclusive(env: &TestEnv, recipe: &Exclusive, damage: Damage) -> b
         assert_eq!(env.czxid(&node), created);
         assert!(!waiter.is_finished(), "there are two holders");
     } else {
+        // Only a deletion may make the holder lose its node.
         assert!(!damage.is_overwrite());
         env.expect_lost(&*holder).await;
     }
@@ -115,6 +116,7 @@ async fn check_watching(env: &TestEnv, recipe: &Watching, damage: Damage) -> boo
     let fresh = (fresh_view.state)();
     let kept_earlier_release = running == ViewState::text("good") && fresh == ViewState::Unreliable;
     assert!(running == fresh || kept_earlier_release, "{running:?}, {fresh:?}");
+    // Start from an empty tree, so that the damage cannot make the write fail.
     delete_recursive(&env.other_client, "/a").await.unwrap();
     (recipe.write)(&env.other_client, "next").await;
     env.wait_for_retries().await;

@@ -79,7 +79,8 @@ pub(super) struct FaultySession {
     wall_time: Duration,
     time_suspended: Duration,
     link: Option<Link>,
-    /// When a server last received a message from the client.
+    /// When the servers begin to count the session timeout: at the client's last message, or at the
+    /// end of an election, which may be in the future.
     last_contact: Duration,
     is_killed: bool,
     /// Whether the operating system reports which bytes were acknowledged.
@@ -110,10 +111,10 @@ impl FaultySession {
             // The next one begins in the second half of this one, or at its end.
             from += random_percent_of(length, 50..101, &mut rng);
         }
-        let mut bytes = [0; 32];
-        bytes[..8].copy_from_slice(&seed.to_le_bytes());
+        let mut session_seed = [0; 32];
+        session_seed[..8].copy_from_slice(&seed.to_le_bytes());
         Self {
-            session: Session::new(config, bytes),
+            session: Session::new(config, session_seed),
             timeout,
             periods,
             wall_time: Duration::ZERO,
@@ -121,6 +122,7 @@ impl FaultySession {
             link: None,
             last_contact: Duration::ZERO,
             is_killed: false,
+            // Not every system reports them, so half of the runs do without.
             reports_tcp_acks: seed % 2 == 0,
             retransmissions: 3,
         }
@@ -147,9 +149,10 @@ impl FaultySession {
     /// Runs until the session has lost a connection, and has then reconnected or ended. Returns its
     /// report.
     pub(super) fn run(&mut self) -> Option<SessionReport> {
+        // Allow ample time to reconnect after the last fault.
         let end = self.periods.last()?.to + 3 * self.timeout;
         while self.wall_time < end {
-            self.run_once();
+            self.run_until_idle();
             while self.session.poll_event().is_some() {}
             let is_outage_over = matches!(self.session.state(), State::Connected { .. } | State::Ended(_));
             match self.session.last_loss() {
@@ -210,6 +213,7 @@ impl FaultySession {
         }
     }
 
+    /// Does what the server has left undone while it was unresponsive or time was skipped.
     fn let_server_catch_up(&mut self) {
         if self.is_expired() && self.is_handshake_done() {
             self.close_from_server();
@@ -233,7 +237,8 @@ impl FaultySession {
         }
     }
 
-    fn run_once(&mut self) {
+    /// Fires timers, dials and exchanges messages until the session has nothing more to send.
+    fn run_until_idle(&mut self) {
         loop {
             let now = self.now();
             if self.session.poll_timeout().is_some_and(|due| due <= now) {
@@ -262,9 +267,10 @@ impl FaultySession {
         if is_wanted || !self.reports_tcp_acks {
             return;
         }
-        // Without a network, TCP keeps retransmitting pings. A ping has 12 bytes.
+        // Without a network, TCP keeps retransmitting pings: say three, of 12 bytes each.
         let (unacknowledged, retransmissions) =
             if self.is_active(Fault::NoNetwork) { (3 * 12, self.retransmissions) } else { (0, 0) };
+        // The time since the last TCP acknowledgement. The model uses a fixed, plausible value.
         let last_acknowledged = self.timeout / 3;
         self.session.handle_delivery(id, Delivery { unacknowledged, retransmissions, last_acknowledged });
     }
@@ -297,6 +303,7 @@ impl FaultySession {
         }
         while let Some(link) = &mut self.link {
             let Ok(Some(_)) = split_frame(&mut link.to_server, usize::MAX) else { return };
+            // A client without an id asks for a new session, which cannot have expired.
             let handshake = if is_expired && self.session.id().is_some() {
                 Handshake::session_expired()
             } else {

@@ -20,6 +20,7 @@ pub(super) struct Entry<T> {
 }
 
 impl<T> Registry<T> {
+    /// Lists `value` until the returned entry is dropped.
     pub(super) fn add(&self, task: &Task, value: T) -> Rc<Entry<T>> {
         let entry = Rc::new(Entry { task: task.clone(), value });
         let mut entries = self.0.borrow_mut();
@@ -28,7 +29,8 @@ impl<T> Registry<T> {
         entry
     }
 
-    /// Returns the entries, oldest first. The caller must not keep them across an await.
+    /// Returns the entries, oldest first. The caller must not keep them across an await, or they
+    /// would stay listed after their tasks have dropped them.
     pub(super) fn all(&self) -> Vec<Rc<Entry<T>>> {
         self.0.borrow().iter().filter_map(Weak::upgrade).collect()
     }
@@ -71,7 +73,7 @@ impl<T> Deref for Entry<T> {
     }
 }
 
-/// The locks or leases that clients believe to hold, by the paths of their nodes. Cheap to clone.
+/// The locks or leases that clients think they hold, by the paths of their nodes. Cheap to clone.
 #[derive(Clone)]
 pub(super) struct AssumedHolds<T>(Rc<RefCell<BTreeMap<String, T>>>);
 
@@ -88,7 +90,7 @@ impl<T> Default for AssumedHolds<T> {
 }
 
 impl<T: Copy> AssumedHolds<T> {
-    /// Records that a client believes to hold `what` from now on.
+    /// Records that a client thinks it holds `what` from now on.
     pub(super) fn insert(&self, path: &str, what: T) -> HoldGuard<T> {
         self.0.borrow_mut().insert(path.to_owned(), what);
         HoldGuard { assumed_holds: self.clone(), path: path.to_owned() }

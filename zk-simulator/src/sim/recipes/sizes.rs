@@ -30,14 +30,14 @@ const OTHER_SIZES: [usize; 8] = [0, 0, 1, 20, 100, 100, 5_000, 70_000];
 /// The maximum node size that clients declare, to enable batched reads.
 const DECLARED_NODE_SIZE: usize = 70_000;
 
-/// More large nodes than fit the budget of one reply.
+/// More large nodes than fit the budget of one reply, which is 17 MiB.
 const MANY_LARGE: usize = 20;
 
 /// How many rounds of work a process does. They are few, because each may transfer every node.
 const STEPS: usize = 4;
 
 /// How many nodes `create_with_large_acls` creates. Together, their ACLs exceed the budget of one
-/// transaction.
+/// transaction, about 1 MiB: 200 nodes with 30 identities of 400 bytes make 2.4 MB.
 const LARGE_ACL_NODES: usize = 200;
 /// How many long identities the client of `create_with_large_acls` authenticates with.
 const IDENTITIES: usize = 30;
@@ -55,6 +55,7 @@ impl Workload for Sizes {
     }
 
     fn counters(&self) -> &'static [&'static str] {
+        // "protected" counts the nodes that were created with large ACLs.
         &["read", "read 1 MB", "read before a write", "read after a write", "walked", "cached", "protected", "batched"]
     }
 
@@ -104,14 +105,15 @@ impl Script for Nodes {
             }
         }
         let mut limits = Limits::default();
+        // Some clients accept a single `LARGE` node, but not a batch of five.
         let low_reply_limit = 4 << 20;
         limits.receive_frame_bytes = process.choose(&[low_reply_limit, limits.receive_frame_bytes]);
         builder.limits(limits)
     }
 
     fn start(mut worker: Worker<Self>) {
-        // `LARGE` nodes exceed the declared size. A batch has so few reads that its reply still
-        // stays within the budget.
+        // `LARGE` nodes exceed the declared size. But the declared sizes of a batch add up to at
+        // most one large node. That allows about 15 reads, so even 15 MB stay within the budget.
         if !worker.once_in(3) {
             worker.task.client = worker.client.with_small_nodes(DECLARED_NODE_SIZE);
         }
@@ -156,7 +158,8 @@ impl Worker<Nodes> {
 
     async fn create_missing_nodes(&self) {
         // Only one process does this at a time. The creates of a second one would fail, but still
-        // transfer all their data. `detect_hang` adds the label to the shared `pending_calls`.
+        // transfer all their data. The hang detector doubles as the lock: `detect_hang` lists the
+        // label in `pending_calls`, which all processes share, until its guard is dropped.
         const LABEL: &str = "to fill";
         if self.pending_calls.all().iter().any(|call| call.value == LABEL) {
             return;
@@ -224,8 +227,10 @@ impl Worker<Nodes> {
             self.count_if(matches!(result, Some(Ok(OpResult::DataSet(_)))), "batched");
             let is_consistent = match &result {
                 Some(Ok(OpResult::DataSet(stat))) if zxids == [stat.mzxid] => {
-                    let previous_version = last_version.replace(stat.version);
-                    previous_version.is_none_or(|previous| previous < stat.version)
+                    // The writes of one batch share a zxid, so only versions show their order.
+                    let is_in_order = last_version.is_none_or(|last| last < stat.version);
+                    last_version = Some(stat.version);
+                    is_in_order
                 }
                 Some(Ok(_)) => false,
                 Some(Err(error)) if error.is_certainly_not_applied() => zxids.is_empty(),
@@ -292,6 +297,8 @@ impl Worker<Nodes> {
         let read = |node| self.client.get_data(&path(node)).send();
         let read_once_or_twice = |node| {
             if self.once_in(10) {
+                // Identical reads in a batch share a result. Cancelling one must not harm the
+                // other.
                 drop(read(node));
             }
             read(node)

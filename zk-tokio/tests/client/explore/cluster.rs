@@ -1,5 +1,5 @@
 //! `Cluster`, the in-memory server on tokio's clock: virtual time, the skipped heartbeats of idle
-//! clients, and session expiry at a chosen request.
+//! clients, session expiry at a chosen request, and configuration.
 //!
 //! To make long sleeps cheap, a `Cluster` accounts for an idle client's heartbeats without
 //! exchanging them. Sessions have the default timeout of 10 s, with a heartbeat every third of it.
@@ -56,8 +56,8 @@ async fn the_time_of_an_idle_client_passes_as_if_it_sent_heartbeats() -> TestRes
 
     sleep_secs(3601).await;
 
-    // The driver's time is that of the last heartbeat. From there, the session counts as valid for
-    // three quarters of its timeout.
+    // The driver's time is that of the last heartbeat, at 3,600 s. From there, the session counts
+    // as valid for three quarters of its timeout.
     assert_eq!(client.driver_time().saturating_since(before).as_secs_f64().round(), 3600.0);
     assert_eq!(client.valid_until(), Some(client.driver_time() + Duration::from_millis(7500)));
     let start = Instant::now();
@@ -152,6 +152,7 @@ async fn recipes_check_for_withheld_events_once_an_acl_denies_a_read() -> TestRe
     writer.set_data("/node", b"2").await?;
     writer.set_acl("/node", &Acl::open()).await?;
 
+    // The write has sent no event, so only a recheck can find it. The limit prevents a hang.
     timeout(Duration::from_secs(20), cache.when(|node| (node.data()? == "2").then_some(()))).await??;
     Ok(())
 }
@@ -167,6 +168,7 @@ async fn empty_containers_and_ttl_nodes_are_deleted_on_time() -> TestResult {
     let start = Instant::now();
     client.delete("/box/item").await?;
     container.changed().await?;
+    // The server's next cleanup deletes the empty container, 1 s later.
     assert_eq!(start.elapsed(), Duration::from_secs(1));
 
     client.create("/brief", b"").ttl(Duration::from_secs(30)).await?;
@@ -209,8 +211,8 @@ async fn time_passes_for_a_loop_that_polls() -> TestResult {
 
     while client.exists("/ready").await?.is_none() {}
 
-    // After 100 instant replies, the cluster delays each reply by 1 ms. So the second takes about
-    // 1,100 polls.
+    // After 100 instant replies, the cluster delays each reply by 1 ms. So it takes about 1,100
+    // polls for 1 s to pass.
     assert!(cluster.requests()[&OpCode::Exists] < 1200);
     Ok(())
 }
@@ -226,6 +228,7 @@ async fn builders_configure_the_server_and_its_clients() -> TestResult {
 
     assert!(cluster.get("/app/node").is_some());
     assert!(matches!(client.state(), State::Connected { timeout, .. } if timeout == Duration::from_secs(6)));
+    // `getEphemerals` was added in ZooKeeper 3.6.
     assert_eq!(client.get_ephemerals("/").await.unwrap_err().code(), Some(ErrorCode::Unimplemented));
     Ok(())
 }
@@ -271,13 +274,16 @@ macro_rules! check_expiry_at_request {
         $server.expire_before(OpCode::Create);
         assert_eq!($client.exists("/early").await?, None, "other operations pass");
         let error = $client.create("/early", b"").await.unwrap_err();
+        // The error depends on whether the client learns of the disconnect or the expiry first.
         assert!(matches!(error, Error::Lost | Error::Ended { end: End::Expired, sent: Sent::Perhaps }), "{error}");
         assert!($server.get("/early").is_none());
 
+        // Wait for the next session.
         retry_on_fault(|| $client.exists("/")).await?;
         $server.expire_after(OpCode::Multi);
         let ephemeral = zk_tokio::request::Create2::new("/mine", b"").mode(zk_tokio::CreateMode::Ephemeral);
         $client.multi().create("/late", b"").create_with(ephemeral).await?;
+        // The transaction was applied, and then the expiry has deleted its ephemeral node.
         assert!($server.get("/late").is_some() && $server.get("/mine").is_none());
 
         retry_on_fault(|| $client.exists("/")).await?;
@@ -300,8 +306,8 @@ async fn a_test_server_expires_a_session_before_or_after_a_request() -> TestResu
     Ok(())
 }
 
-// A follower of ClickHouse Keeper does not report reads to its leader, so they replace no
-// heartbeat.
+/// A follower of ClickHouse Keeper does not report reads to its leader. So the client has to send
+/// heartbeats even while it is busy reading.
 #[tokio::test(start_paused = true)]
 async fn a_session_that_only_reads_stays_alive_on_keeper() -> TestResult {
     const TIMEOUT: Duration = Duration::from_secs(6);
@@ -309,6 +315,7 @@ async fn a_session_that_only_reads_stays_alive_on_keeper() -> TestResult {
     let client = cluster.connect_with(zk_tokio::builder("keeper")?.session_timeout(TIMEOUT)).await?;
     let session = client.session();
 
+    // Read for four session timeouts, so often that the connection is never idle.
     for _ in 0..200 {
         client.exists("/").await?;
         tokio::time::sleep(TIMEOUT / 50).await;

@@ -7,6 +7,9 @@
 //!
 //! `Cluster` is an in-memory server. `cluster.process` runs a task that a fault can crash and
 //! restart. Clients from `cluster.reliable()` and `set_up_nodes` get no faults.
+//!
+//! The session timeout is 10 s. `Fault::Slow` delays one message by about 3 to 6 s, so it outlasts
+//! the sleeps and timeouts of 1 s in these programs.
 
 use std::{
     future::pending,
@@ -43,6 +46,7 @@ where
     F: Future<Output = Result<(), Error>> + Send,
 {
     cluster.process("broker", move |process| async move { broker(process.connect().await.unwrap()).await.unwrap() });
+    // Ample time for a fault to end, and for the old session to expire.
     sleep_secs(150).await;
     assert!(cluster.get("/broker").is_some(), "not registered");
     Ok(())
@@ -118,6 +122,7 @@ async fn creates_and_then_fills(cluster: Cluster, version: Version) -> TestResul
             ensure_node(&client, "/job").await?;
             retry_on_fault(|| client.set_data("/job", b"running")).await?;
         } else {
+            // A retry after a lost reply fails with `NodeExists`. The node is checked below.
             _ = retry_on_fault(|| client.create("/job", b"running")).await;
         }
         Ok::<_, Error>(())
@@ -151,6 +156,7 @@ async fn sweeps_without_sync(cluster: Cluster, version: Version) -> TestResult {
 /// Reported in pravega/pravega#3985.
 #[test]
 fn a_lagging_server_hides_a_task() {
+    // The sweeper's server lacks the latest writes until the sweeper syncs.
     assert_fault_finds_bug(sweeps_without_sync, Fault::Lagging, "a task is forgotten");
 }
 
@@ -263,23 +269,27 @@ fn a_partition_outlasts_all_retries() {
     assert_fault_finds_bug(retries_twice, Fault::Isolated, "no reply in time");
 }
 
-/// A leader works for a session timeout after it has noticed that its connection is lost.
+/// A leader works for a session timeout after it has noticed that its connection is lost. That is
+/// too long: the server counts the timeout from the leader's last message, which was earlier.
 async fn counts_from_suspension(cluster: Cluster, version: Version) -> TestResult {
     // A leader logs its fencing token for each second of work. If leaders overlap, an older token
     // follows a newer one.
     let work_log = Arc::new(Mutex::new(Vec::new()));
+    let session_timeout = Duration::from_secs(10);
     let lead = |client: Client| {
         let work_log = work_log.clone();
         async move {
             let lock = Lock::new(&client, "/leader")?;
             let guard = retry_on_fault(|| lock.acquire()).await?;
             let mut last_connected = Instant::now();
+            // Work for two session timeouts, so that a successor can take over meanwhile.
             for _ in 0..20 {
                 if matches!(client.state(), State::Connected { session, .. } if session == guard.session()) {
                     last_connected = Instant::now();
                 }
                 let end = match version {
-                    Buggy => Some(last_connected + Duration::from_secs(10)),
+                    Buggy => Some(last_connected + session_timeout),
+                    // `to_clock` converts the client's time to tokio's.
                     Corrected => guard.valid_until().and_then(|end| client.to_clock(end)),
                 };
                 let is_still_leader = end.is_some_and(|end| Instant::now() < end);
@@ -319,6 +329,7 @@ async fn writes_without_a_fence(cluster: Cluster, version: Version) -> TestResul
         // A pause injected at this read lets the other controller take over before the write.
         retry_on_fault(|| client.get_data("/state")).await?;
         if let Err(error) = transaction.set_data("/state", token.to_string(), None).await {
+            // `NoNode` is the fence at work: the transaction checks that the lock's node exists.
             assert!(is_caused_by_fault(&error) || error.code() == Some(ErrorCode::NoNode), "{error}");
             return Ok(None);
         }
@@ -331,6 +342,7 @@ async fn writes_without_a_fence(cluster: Cluster, version: Version) -> TestResul
     let (first_token, second_token) = tokio::try_join!(control(first), control(second))?;
     let written: i64 = node_text(&cluster, "/state").unwrap_or_default().parse()?;
     let newest: i64 = first_token.max(second_token).ok_or("the second controller writes")?.to_string().parse()?;
+    // `written` can be greater: a write whose reply is lost is applied, but returns no token.
     assert!(written >= newest, "an old leader has written behind a new one");
     Ok(())
 }

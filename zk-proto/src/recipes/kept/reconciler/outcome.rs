@@ -1,7 +1,8 @@
 //! Records what the background task of a `KeptNode` has learned from one step, and continues.
 //!
-//! A *step* is a create, write or read, whose result is an [`Effect`]. It is usually pipelined with
-//! a *check*: a watched `exists`. A `generation` numbers the data that the caller has set.
+//! A *step* is a create, write, read or *touch* (a TTL renewal), whose result is an [`Effect`].
+//! Most creates and writes are pipelined with a *check*: a watched `exists`. A `generation` numbers
+//! the data that the caller has set, and `known_data` says which generation the node has.
 
 use super::{Effect, KeptMode, KnownData, Outcome, Reconciler, StepKind, failures::LastStat};
 use crate::{Zxid, client::Error};
@@ -11,7 +12,10 @@ const RENEWALS_PER_TTL: u32 = 2;
 
 impl Reconciler {
     pub(super) fn handle_outcome(&mut self, Outcome { effect, check }: Outcome) {
+        // Removal needs to know whether this session may have a node to delete. To be safe, any
+        // write counts, and so does any node that a check sees.
         self.may_own_node |= effect.may_have_written();
+        // After a failed step, a fresh `last_stat` saves another check.
         let freshness = if matches!(check, Some(Ok(_))) { LastStat::Fresh } else { LastStat::Stale };
         let mut check_error = None;
         match check {
@@ -30,10 +34,13 @@ impl Reconciler {
                 self.record_write(generation, mzxid);
                 self.continue_after_check(check_error);
             }
+            // The next three steps have no check, and so no `check_error`.
             Effect::SequentialCreated { path, stat, generation } => {
                 self.path = Some(path.into());
                 self.may_exist_at_unknown_path = false;
+                // A node that was found after a lost reply has unknown data: no `generation`.
                 self.known_data = generation.map(|generation| KnownData { generation, mzxid: stat.mzxid });
+                // Only now is there a path to watch.
                 self.start_check();
             }
             Effect::Read { data, stat } => self.adopt_or_overwrite(data, stat),
@@ -41,6 +48,7 @@ impl Reconciler {
                 self.schedule_ttl_renewal();
                 self.act_on_last_stat();
             }
+            // The step's own error takes precedence over `check_error`.
             Effect::Failed { error, step } => self.handle_failure(&error, step, freshness),
         }
     }

@@ -82,8 +82,10 @@ where
             (Transmission::First, reply) => return reply,
             (Transmission::Resend, reply) => match reply {
                 Ok(WriteAttempt::Applied(_)) => return reply,
+                // This copy was not applied, but the lost one still may be. Send another.
                 Ok(WriteAttempt::Retry) => continue,
                 Ok(WriteAttempt::Conflict) => Undecided::ResendConflicted,
+                // A timeout or error of the resend says nothing about the lost copy.
                 _ => return Ok(WriteAttempt::Unknown),
             },
         };
@@ -93,7 +95,8 @@ where
             outcome => return Ok(outcome),
         }
 
-        // No copy was applied so far. The caller may retry only if none ever will be.
+        // No copy was applied so far. The caller may retry only if none ever will be. Even a
+        // conflict does not ensure that for a reversible write, as its conditions may hold again.
         if resend_effect == ResendEffect::Reversible && can_stalled_server_deliver(client, tracker) {
             return Ok(WriteAttempt::Unknown);
         }
@@ -111,6 +114,7 @@ fn may_arrive_after_check(client: &Client, session: Option<SessionId>, tracker: 
     !is_same_session || tracker.may_be_late(client)
 }
 
+/// Unlike `may_be_late`, which stays true after a stall, this ends when the stall must be over.
 fn can_stalled_server_deliver(client: &Client, tracker: LateWriteTracker) -> bool {
     tracker.landing_deadline(client).is_some_and(|deadline| client.driver_time() < deadline)
 }

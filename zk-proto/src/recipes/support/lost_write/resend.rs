@@ -22,8 +22,8 @@ impl LateWriteTracker {
     /// * `has_receipt` checks, after a `sync`, whether the receipt exists.
     /// * `resend` sends the same transaction again. It is only called if the lost one may be late.
     /// * `remove_cause` gets the error of a failed resend, and removes its cause, such as a missing
-    ///   parent. It returns false if the cause is permanent, so that the lost transaction must fail
-    ///   too.
+    ///   parent, so that the next resend can succeed. It returns false if the cause is permanent:
+    ///   the lost transaction must then fail too.
     ///
     /// # Errors
     ///
@@ -63,7 +63,8 @@ impl LateWriteTracker {
     /// delete too. Resends the delete, in any session, if the lost one may still arrive.
     ///
     /// `exists` checks, after a `sync`, whether the same node still exists. If the node is gone,
-    /// the verdict is `Unknown`, because any client may have deleted it.
+    /// the verdict is `Unknown`, because any client may have deleted it. It is also `Unknown` if
+    /// `exists` fails.
     ///
     /// # Errors
     ///

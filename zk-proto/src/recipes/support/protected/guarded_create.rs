@@ -1,6 +1,7 @@
 //! Sends the create of an [`OwnNode`], and records what that guard must delete when it is dropped.
 //!
-//! If a reply is lost, a stalled server may still deliver that copy: a *late create*.
+//! If the reply to a create is lost, a stalled server may still apply that create after the client
+//! has resent it. The guard also has to delete the node of such a *late create*.
 
 use super::OwnNode;
 use crate::{
@@ -15,7 +16,8 @@ use crate::{
 };
 
 impl OwnNode {
-    /// Creates the node with `write`. After a lost reply, calls `find` before resending.
+    /// Creates the node with `write`. Calls `find` to search for the node before a resend, and if
+    /// `write` returns `None` because the reply does not identify the node.
     pub(crate) async fn create<T, W, F>(
         &mut self,
         mut write: impl FnMut() -> W,
@@ -34,11 +36,13 @@ impl OwnNode {
         match &result {
             Ok(_) => self.forget_late_create_if_impossible(attempts),
             Err(WriteError::Failed(error)) => {
+                // The node is ephemeral, so it ends with its session.
                 let has_no_node = error.is_certainly_not_applied() || ErrorClass::of(error) == ErrorClass::SessionOver;
                 if has_no_node {
                     self.to_delete = None;
                 }
             }
+            // The node may exist, so `to_delete` stays.
             Err(WriteError::InDoubt(_)) => {}
         }
         result.map_err(Error::from)
@@ -46,19 +50,21 @@ impl OwnNode {
 
     /// Called when the node exists, after this many `attempts` to create it.
     fn forget_late_create_if_impossible(&mut self, attempts: usize) {
-        // After a lost reply, `find` may have returned another caller's node with the same prefix.
+        // A single attempt may have lost its reply too. If other callers use the same name prefix,
+        // `find` may then have returned their node, while this create has yet to arrive.
         let may_be_other_callers_node = matches!(self.to_delete, Some(NodeToDelete::ByCommonPrefix { .. }));
         if attempts == 1 && !may_be_other_callers_node {
             // The only copy of the create has arrived.
             self.late_create = None;
         } else if let Some(tracker) = self.late_create() {
+            // Only a stalled server delivers a create late. Forget it if none has stalled.
             tracker.clear_unless_may_be_late(&self.client, &mut self.late_create);
         }
     }
 
-    /// Like [`create`](Self::create), but gives up after a few disconnects, because the program's
-    /// data may be too large for the server. `send` must pass its [`DisconnectCount`] value to the
-    /// session.
+    /// Like [`create`](Self::create), but gives up after a few disconnects: a server closes the
+    /// connection each time that it gets oversized data. `send` must pass the [`DisconnectCount`]
+    /// to the session, which judges whether this write causes the disconnects.
     ///
     /// # Errors
     ///
@@ -93,8 +99,9 @@ impl OwnNode {
         self.created = created;
     }
 
-    /// Records a created node with a common prefix. From now on its `czxid` identifies it, and
-    /// the search for orphans covers its prefix.
+    /// Records a created node whose name prefix other callers use too. Its `czxid` identifies it,
+    /// and `reservation` tells them that it is in use. From now on, the client also searches this
+    /// prefix for [orphans], the nodes that no guard owns.
     pub(super) fn set_reserved_path(&mut self, path_prefix: &str, path: String, reservation: NodeReservation) {
         self.created = reservation.created();
         orphans::record_created_nodes(
@@ -112,6 +119,7 @@ impl OwnNode {
     /// its creation zxid, because other clients can change its data.
     pub(crate) fn identify_by_czxid(&mut self, created: Zxid) {
         self.created = created;
+        // `None` if another caller of this client has reserved the node.
         if let Some(reservation) = NodeReservation::new(&self.client, self.session, created) {
             self.to_delete = Some(NodeToDelete::by_zxid(&self.client, self.path.clone(), reservation));
         }

@@ -41,6 +41,7 @@ const MAX_REQUEST_BYTES: usize = 64 << 10;
 
 /// What the send queue borrows from the session to build bundles.
 pub(in crate::session) struct Bundler<'a> {
+    /// Keeps bundles small after a connection loss.
     pub(in crate::session) bundling: &'a mut Bundling,
     pub(in crate::session) limits: &'a Limits,
     pub(in crate::session) hash_key: HashKey,
@@ -85,7 +86,7 @@ impl<T> SendQueue<T> {
     }
 
     /// Sends one request for at most `limit` of the reads at the front, and passes their entries to
-    /// `sent`. Returns `None` if the gate holds them back.
+    /// `on_sent`. Returns `None` if the gate holds them back.
     pub(super) fn send_reads(
         &mut self,
         transmit: &mut Transmit,
@@ -93,13 +94,14 @@ impl<T> SendQueue<T> {
         gate: &mut Gate,
         limit: usize,
         now: Instant,
-        sent: &mut impl FnMut(Entry<T>),
+        on_sent: &mut impl FnMut(Entry<T>),
     ) -> Option<SentReads> {
         let plan = self.plan(bundler, limit);
         let reads = plan.result_indices.len();
         let first = self.entries.front()?;
-        let last = self.entries.get(reads.checked_sub(1)?)?.id;
-        let is_admitted = if plan.multi_read.is_some() { gate.admit_bundle(first.id, last) } else { gate.admit(first) };
+        let last_id = self.entries.get(reads.checked_sub(1)?)?.id;
+        let is_admitted =
+            if plan.multi_read.is_some() { gate.admit_bundle(first.id, last_id) } else { gate.admit(first) };
         if !is_admitted {
             return None;
         }
@@ -114,16 +116,19 @@ impl<T> SendQueue<T> {
                 first.required_op = OpSet::of(OpCode::MultiRead);
                 frame
             }
+            // `kept_frame` returns chunks. A read has only one.
             None => first.kept_frame().first()?.clone(),
         };
-        // In a second pass, because copying an entry right after changing it stalls the processor.
-        self.entries.drain(..reads).for_each(sent);
+        // `mark_reads_sent` does not move the entries out itself, because copying an entry right
+        // after changing it stalls the processor.
+        self.entries.drain(..reads).for_each(on_sent);
         let bytes = frame.len();
         transmit.push(frame);
         Some(SentReads { bytes, reads })
     }
 
-    /// Also moves each frame into its entry, in case the read has to be resent singly.
+    /// Marks the reads as sent. Moves each frame from the queue's shared buffer (`Buffered`) into
+    /// its entry (`Kept`), in case the read has to be resent singly.
     fn mark_reads_sent(&mut self, result_indices: Vec<u8>, now: Instant) {
         let buffered = self.entries.iter().take(result_indices.len()).map(|entry| entry.frame.buffered()).sum();
         let mut frames = self.buffer.split_to(buffered).freeze();
@@ -214,10 +219,12 @@ mod tests {
         wire::Encoder,
     };
 
+    const XID: i32 = 7;
+
     fn frame(request: &impl Request) -> Vec<u8> {
         let mut frame = BytesMut::new();
         frame.put_bytes(0, 4);
-        frame.put_i32(7);
+        frame.put_i32(XID);
         frame.put_i32(request.op().code());
         request.encode(&mut Encoder::new(&mut frame));
         let len = i32::try_from(frame.len() - 4).unwrap();
@@ -231,7 +238,7 @@ mod tests {
         let children = GetChildren::new("/long/path");
         let single_frames = [frame(&data), frame(&children)];
 
-        let bundle = encode_multi_read(7, single_frames.iter().map(Vec::as_slice));
+        let bundle = encode_multi_read(XID, single_frames.iter().map(Vec::as_slice));
 
         let expected = frame(&MultiRead { ops: vec![ReadOp::GetData(data), ReadOp::GetChildren(children)] });
         assert_eq!(bundle, expected);

@@ -40,6 +40,7 @@ workload! {
     name: "discovery",
     script: Registrations::default(),
     counters: [
+        // An operator has deleted an instance's node.
         "disturbed",
         "dropped",
         "garbage seen",
@@ -52,6 +53,7 @@ workload! {
         "type Permanent",
         "unregistered",
         "updated",
+        // The instance was updated while its registration was not `Present`.
         "updated while away",
     ],
 }
@@ -90,13 +92,14 @@ impl Script for Registrations {
     }
 
     fn check_at_rest(&self, oracle: &Oracle) -> Result<(), Violation> {
-        let mut wanted = BTreeSet::new();
+        let mut registered_paths = BTreeSet::new();
         for entry in self.registered.of_live_clients() {
-            wanted.insert(check_registered(&entry, oracle)?);
+            registered_paths.insert(check_registered(&entry, oracle)?);
         }
         let instances = oracle.children(BASE).flat_map(|service| oracle.children(service));
+        // A permanent instance may outlive its process, so only ephemeral nodes can be leaks.
         let ephemeral = instances.filter(|path| oracle.node(path).is_some_and(|node| node.owner != SessionId(0)));
-        check_none_left(ephemeral.filter(|path| !wanted.contains(*path)), "no process has registered it")?;
+        check_none_left(ephemeral.filter(|path| !registered_paths.contains(*path)), "no process has registered it")?;
         self.directories.of_live_clients().iter().try_for_each(|entry| {
             let (service, directory) = &entry.value;
             check_directory(oracle, &format!("{BASE}/{service}"), directory)
@@ -187,6 +190,7 @@ impl Worker<Registrations> {
                 }
                 None => {
                     self.count("nothing picked");
+                    // `note_error` cannot cause this: if all instances are down, any is picked.
                     self.require(usable == 0, || format!("none of {usable} is picked of {view:?}"));
                 }
             }
@@ -244,6 +248,7 @@ impl Worker<Registrations> {
         // A permanent instance outlives its session, so always wait until it is unregistered.
         let mode =
             self.choose(if service_type == ServiceType::Permanent { &[ReleaseMode::Await] } else { &RELEASE_MODES });
+        // The tree in which `unregister` works. A sequential node is a sibling of `path`.
         let affected_tree = match service_type {
             ServiceType::DynamicSequential => path::parent(path).unwrap_or(BASE),
             _ => path,
@@ -251,12 +256,14 @@ impl Worker<Registrations> {
         let was_unregistered =
             self.release(&[affected_tree], registration, mode, UNREGISTER, ServiceRegistration::unregister).await;
         if was_unregistered {
+            // This cannot find a sequential node. `check_at_rest` reports those that are left.
             self.require(self.czxid_of(path).is_none(), || format!("{id} was unregistered, and is there"));
         }
     }
 
     fn register(&self) -> Rc<Entry<Registered>> {
         let mut ledger = self.shared.deletions.borrow_mut();
+        // The last dash keeps `instance-1-` from matching the name of `instance-12-`.
         let id = format!("instance-{}-", ledger.next_number());
         let service = self.choose(&SERVICES);
         let (service_type, counter) = match self.below(4) {
@@ -267,8 +274,10 @@ impl Worker<Registrations> {
         self.count(counter);
         self.note(|| format!("registers {id} of {service} as {service_type:?}"));
         if service_type == ServiceType::DynamicSequential {
+            // The ledger checks that at most one node at a time has this id in its name.
             ledger.sequential_tags.insert(id.clone());
         }
+        // The port doubles as the weight for `Strategy::Weighted`.
         let instance = ServiceInstance::new(service, &id).port(self.between(1, 9) as u16).service_type(service_type);
         let registration = self.discovery().register(&instance).expect("the names are valid");
         let path = format!("{BASE}/{service}/{id}");
