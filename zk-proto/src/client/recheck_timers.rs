@@ -46,9 +46,9 @@ impl Client {
         self.fill_random(&mut random);
         // Between half of the longest pause and all of it.
         let pause = half + half / 256 * u32::from(random[0]);
+        let shared = &self.session_ref.shared;
         // A test cluster suspends rechecks until an ACL denies a read. Before that, its server
         // cannot withhold events.
-        let shared = &self.session_ref.shared;
         #[cfg(feature = "test-hooks")]
         if shared.lock().are_rechecks_suspended {
             return Some(Sleep::new(shared, When::Suspended(pause)));

@@ -50,8 +50,11 @@ impl<'a> WritePlan<'a> {
     }
 
     fn check_all(mut self, max_counter_steps: u64) -> Result<CheckedPlan<'a>, Failure> {
+        // Turn the last input nodes into writes, so that the plan is complete.
         self.plan_pending_nodes()?;
         let mut parents = self.changes_by_parent()?;
+        // Finds the sequence counters that will still be too low. This also sets `advances_counter`
+        // in `parents`, which the checks below read.
         let counter_gaps = self.counter_gaps(&mut parents, max_counter_steps)?;
         self.check_quotas(&parents)?;
         // A denial need not be fatal: `schedule_acls` may grant the permission temporarily.
@@ -62,7 +65,8 @@ impl<'a> WritePlan<'a> {
         Ok(CheckedPlan { plan: self, counter_gaps, acls })
     }
 
-    /// Fails if the plan deletes a node, but not all of its children.
+    /// Fails if the plan deletes a node, but not all of its children. This is separate from
+    /// `check`, because `zk mirror --follow` tolerates such children: they may disappear later.
     pub(crate) fn check_deletions(&self) -> Result<(), Failure> {
         let parents = self.changes_by_parent().map_err(with_nothing_changed_note)?;
         for (path, stat) in &self.deletions {
@@ -133,6 +137,8 @@ impl<'a> WritePlan<'a> {
 
     /// Returns whether the deletions run before the writes, to make room in a quota. Otherwise they
     /// come last, so that a node that has moved is never missing in both places.
+    ///
+    /// Only a mirror may delete first. A move deletes its source, which must be copied before.
     pub(super) fn deletes_first(&self) -> bool {
         self.options.is_mirror && !self.quotas.is_empty()
     }
@@ -183,6 +189,7 @@ impl<'a> WritePlan<'a> {
         let mut paths: BTreeSet<&str> = replaced.chain(parents.keys().map(String::as_str)).collect();
         paths.retain(|path| match self.write_at(path) {
             Some(write) => {
+                // A node that the plan creates has no `existing` state, and gets no trial.
                 write.existing.as_ref().is_some_and(|old| !grants_anyone(&old.acl, self.needed_perms(path, parents)))
             }
             // A parent outside the plan, whose ACL is unknown.

@@ -38,7 +38,7 @@ pub use view::{MapEntry, SharedMapView};
 /// # use zk_proto::recipes::{Outcome, SharedMap, Utf8};
 /// # async fn example(client: Client) -> Result<(), Error> {
 /// let settings = SharedMap::new(&client, "/app/settings", Utf8)?;
-/// // Unless another client has set it already. This is the node /app/settings/db/host.
+/// // Sets a default in /app/settings/db/host. An unknown outcome is safe to retry.
 /// while settings.set_if_missing("db/host", &"db-7".into()).await? == Outcome::Unknown {}
 ///
 /// let mut seen = settings.ready().await?;
@@ -249,6 +249,7 @@ impl<C: ValueCodec> SharedMap<C> {
     ///
     #[doc = burst_docs!(conflicts)]
     pub async fn set(&self, key: &str, value: &C::Value) -> Result<Outcome<Option<Stat>>, Error> {
+        // Writing again after a lost reply could overwrite another client's newer value.
         self.write_if(key, value, Effect::AtMostOnce, |_| true).await
     }
 

@@ -66,6 +66,7 @@ mod tests {
             Case { layout: CuratorLong, data: b"\xFF\xFF\xFF\xFF\xFF\xFF\xFF\xFEwhat follows", number: -2 },
             Case { layout: CuratorLong, data: &i64::MIN.to_be_bytes(), number: i64::MIN },
             Case { layout: CuratorInt, data: b"\0\0\0\x07", number: 7 },
+            // The fifth byte is ignored.
             Case { layout: CuratorInt, data: b"\x80\0\0\0\0", number: -0x8000_0000 },
             Case { layout: Decimal, data: b"-17", number: -17 },
             Case { layout: Decimal, data: b"+17", number: 17 },
@@ -79,6 +80,7 @@ mod tests {
     #[test]
     fn malformed_data_and_numbers_out_of_range_are_refused() {
         let table: [(NumberLayout, &[u8]); 9] = [
+            // The first three are too short.
             (CuratorLong, b"1234567"),
             (CuratorLong, b"\0"),
             (CuratorInt, b"\0\0\0"),

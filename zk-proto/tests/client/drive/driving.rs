@@ -17,12 +17,15 @@ fn connected() -> DrivenClient {
     driven
 }
 
+/// Neither server replies. But the host of a `Silent` one still acknowledges TCP segments, while an
+/// `Unreachable` one drops them. The client sees that in the socket's retransmission count.
 #[test]
 fn tcp_acks_distinguish_a_silent_server_from_an_unreachable_one() {
     for (listener, expected) in [(Listener::Silent, "server-silent"), (Listener::Unreachable, "server-unreachable")] {
         let mut driven = connected();
         driven.net.set_listener(&["10.0.0.1:1"], listener);
 
+        // Any step that is much shorter than the timeout would do.
         while driven.is_connected() {
             driven.advance(TIMEOUT / 30);
         }
@@ -57,19 +60,23 @@ fn many_answered_callers_send_their_next_requests_in_one_write() {
     assert!(more.iter().all(Result::is_ok));
 }
 
+/// After a read of 1 KiB or more, the loop yields to callers before it writes. It must not yield
+/// twice in a row, or a steady stream of input would starve the writes.
 #[test]
 fn a_server_that_never_stops_sending_still_gets_requests() {
     let mut driven = connected();
     let request = driven.client.get_data("/").send();
 
+    // Each poll finds enough new input to make the loop want to yield.
     for _ in 0..3 {
-        // An event for which there is no watch.
+        // The event matches no watch. Only its size matters.
         let path = format!("/{}", "a".repeat(2000));
         driven.net.socket(0).borrow_mut().connection.send_event(EventType::NodeDataChanged, &path);
-        assert!(driven.event_loop.is_pending());
+        assert!(driven.event_loop.poll().is_pending());
     }
 
     assert!(!driven.net.socket(0).borrow().connection.to_server.is_empty(), "the request was sent");
+    // Kept until here, because dropping the future cancels an unsent request.
     drop(request);
 }
 
@@ -87,12 +94,15 @@ fn a_large_payload_is_written_at_once_and_its_reply_takes_few_reads() {
 
     assert_eq!(read.result().unwrap().0.len(), 1_000_000);
     let reads = driven.net.socket(0).borrow().reads - before;
+    // Once the session knows the frame's length, it reserves room for all of it. The exact bound
+    // is not important. For comparison, a fixed buffer of 64 KiB would need 16 reads.
     assert!(reads <= 8, "{reads} reads");
 }
 
 #[test]
 fn a_busy_session_does_not_set_its_timer_anew_for_every_request() {
     let mut driven = connected();
+    // The fake network logs every deadline to which the client sets its timer.
     let before = driven.net.state().deadlines.len();
 
     for _ in 0..100 {
@@ -103,6 +113,8 @@ fn a_busy_session_does_not_set_its_timer_anew_for_every_request() {
 
     let set = driven.net.state().deadlines.len() - before;
     assert!(set <= 1, "set {set} times");
+    // The timer must still fire. The client disconnects after two thirds of the timeout without a
+    // reply, so it stays connected only if it pings after the first step.
     driven.advance(TIMEOUT / 3);
     driven.advance(TIMEOUT / 3);
     assert!(driven.is_connected(), "pings are still sent");

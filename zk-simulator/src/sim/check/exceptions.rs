@@ -11,14 +11,15 @@
 //! A holder may consider its guard lost although a server was reachable in time, if its session was
 //! throttled within the last session timeout.
 //!
-//! A stalled server can hold back a write, and leave a handshake of the same session unanswered.
-//! This *late write* can be committed after later requests. So the recipes' checks also allow:
+//! A stalled server can hold back a write while the session moves to another server. This *late
+//! write* can be committed after later requests. The sign of such a stall is that one of the
+//! session's handshakes went unanswered. So the recipes' checks also allow:
 //!
 //! | recipe | exception | condition |
 //! |---|---|---|
 //! | exactly-once counter, work queue | an add or an ack returns `Unknown` | [`RefusalLog::has_refused_resend`] |
 //! | `KeptNode` | it has two sequential nodes | one session created both, one by a late write |
-//! | barrier | its node appears after an abandoned `set` | at most once after a later call has succeeded |
+//! | barrier | an abandoned `set` creates its node after a later call has succeeded | it happens at most once |
 
 use std::collections::BTreeMap;
 
@@ -126,6 +127,7 @@ mod tests {
     fn a_refusal_applies_only_to_its_client_node_time_and_code() {
         let log = refused(ErrorCode::NoAuth);
 
+        // The refused `/a/b` is a descendant of the root, the root itself, or an ancestor.
         for root in ["/a", "/a/b", "/a/b/c"] {
             assert!(log.has_refused(&scope(1, root, 10), ErrorCode::NoAuth), "{root}");
         }
@@ -139,6 +141,7 @@ mod tests {
     fn an_unknown_outcome_needs_an_unanswered_handshake_before_the_refusal() {
         struct Case {
             session: SessionId,
+            /// When a handshake of `session` goes unanswered.
             at: u64,
             is_allowed: bool,
         }

@@ -37,6 +37,7 @@ const SERVERS: &str = "zk1,zk01,zk001";
 ///
 /// When the script hangs, or a check fails that applies to every run.
 pub fn run<T: 'static>(seed: u64, script: impl AsyncFnOnce(Controls, Client) -> T + 'static) -> Result<T, Violation> {
+    // After the `trouble` phase, the simulator ends all faults. It must cover the whole script.
     let config =
         Config { clients: 0..=0, servers: 1..=1, trouble: TIME_LIMIT, faults: Faults::NONE, ..Config::default() };
     let mut simulation = Simulation::new(seed, &config, &NoWorkload);
@@ -54,6 +55,7 @@ pub fn run<T: 'static>(seed: u64, script: impl AsyncFnOnce(Controls, Client) -> 
     let slot = output.clone();
     let main = async move {
         // The first client gets the process number `OPERATOR`, and a connection without latency.
+        // Later connections have no latency either, until the script sets a round trip.
         controls.set_round_trip(Duration::ZERO);
         let operator = controls.connect().await.expect("no fault has happened");
         slot.set(Some(script(controls, operator).await));
@@ -122,6 +124,7 @@ impl Controls {
 
     /// Sets the round trip of new connections.
     pub fn set_round_trip(&self, time: Duration) {
+        // The minimum and maximum one-way latency.
         self.net.borrow_mut().conditions.latency = (time / 2, time / 2);
     }
 
@@ -137,7 +140,7 @@ impl Controls {
 
     /// Returns the peak total size of any one session's ephemeral paths on the server.
     pub async fn peak_ephemeral_bytes(&self) -> usize {
-        // Wait until `run` has copied the current value from the server.
+        // `run` copies the value from the server after each step. Two steps include a whole one.
         self.sleep(2 * STEP).await;
         self.peak_ephemeral_bytes.get()
     }
@@ -178,7 +181,8 @@ impl Controls {
     }
 
     fn io(&self, process: u32) -> SimIo {
-        SimIo { net: self.net.clone(), process, clock: Clock::new(0, Clock::EXACT) }
+        let origin = 0;
+        SimIo { net: self.net.clone(), process, clock: Clock::new(origin, Clock::EXACT) }
     }
 }
 

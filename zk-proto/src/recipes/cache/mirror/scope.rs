@@ -12,7 +12,7 @@ type Filter = Arc<dyn Fn(&str) -> bool + Send + Sync>;
 #[derive(Clone)]
 pub(crate) struct Scope {
     pub(crate) root: Arc<str>,
-    /// Whether the cache contains the root itself, or only nodes below it.
+    /// Whether callers see the root itself, or only nodes below it.
     pub(crate) shows_root: bool,
     /// How many levels below the root are cached. `usize::MAX` means no limit.
     pub(crate) depth: usize,
@@ -32,7 +32,7 @@ impl Scope {
         !self.shows_root && path == &*self.root
     }
 
-    /// Returns whether callers see this node.
+    /// Returns whether callers see this node, given that it belongs to the scope.
     pub(crate) fn shows(&self, path: &str) -> bool {
         !self.is_hidden_root(path) && passes(self.accept.as_ref(), path)
     }
@@ -62,6 +62,7 @@ impl Scope {
     fn level(&self, path: &str) -> Option<usize> {
         let below = path.strip_prefix(if &*self.root == "/" { "" } else { &*self.root })?;
         match below {
+            // `below` is `/` only if both the root and `path` are `/`.
             "" | "/" => Some(0),
             below if below.starts_with('/') => Some(below.matches('/').count()),
             _ => None,
@@ -129,6 +130,7 @@ mod tests {
             Case { path: "/a/hidden", shows: false, includes: true },
             Case { path: "/a/hidden/b", shows: true, includes: true },
             Case { path: "/a/closed", shows: true, includes: true },
+            // `shows` ignores ancestors, so only `includes` notices the closed one.
             Case { path: "/a/closed/b", shows: true, includes: false },
             Case { path: "/a/closed/b/c", shows: true, includes: false },
         ];

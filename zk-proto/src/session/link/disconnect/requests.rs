@@ -21,6 +21,8 @@ impl<T, W: Clone> Session<T, W> {
     /// the queued requests that concern only this link, or may depend on a lost write.
     pub(super) fn requeue_or_fail_requests(&mut self, ready: Ready<T>) {
         let refused_ops = ready.refused_ops;
+        // A read that is lost on many links eventually fails, as the likely cause. But it is not
+        // blamed for a link that never replied, which may have been broken from the start.
         let has_replied = ready.has_replied;
         let is_resent = |entry: &Entry<T>| should_resend(entry, refused_ops, has_replied);
         let (mut to_resend, lost): (Vec<_>, Vec<_>) = ready.in_flight.into_iter().partition(is_resent);
@@ -41,9 +43,12 @@ impl<T, W: Clone> Session<T, W> {
 
     /// Returns the id from which queued writes have to fail, given the `lost` requests.
     ///
-    /// The program's direct writes may rely on earlier writes. So if any write is lost, all queued
-    /// direct writes fail. A recipe's write fails only if it follows a failed direct write. For
-    /// example, a queue's `put` may announce a node that the program has just tried to create.
+    /// The program may pipeline its own writes (`WriteKind::Program`), such as creates of `/a` and
+    /// `/a/b`. So if any write is lost, all of those in the queue fail, unless they allow a resend.
+    ///
+    /// A recipe awaits the writes that it relies on, so its write fails only behind a failed
+    /// program write. For example, a queue's `put` may announce a node that the program has just
+    /// tried to create.
     fn first_write_to_fail(&self, lost: &[Entry<T>]) -> Option<RequestId> {
         if !lost.iter().any(Entry::is_write) {
             return None;
@@ -57,9 +62,12 @@ impl<T, W: Clone> Session<T, W> {
     pub(super) fn shrink_combined_requests(&mut self, ready: &mut Ready<T>) {
         /// Frames up to this size are not shrunk: any usable `jute.maxbuffer` admits them.
         const SMALL_FRAME_BYTES: usize = 2 << 10;
-        if ready.dissolve_bundles() {
+        // This also marks the reads to be resent one by one.
+        let had_batch = ready.dissolve_bundles();
+        if had_batch {
             self.bundling.note_lost_bundle();
         }
+        // The server works in order, so the oldest unanswered frame is the suspect.
         let watches = ready.in_flight.front().filter(|oldest| oldest.xid == xid::SET_WATCHES);
         if let Some(frame) = watches.filter(|frame| frame.bytes() > SMALL_FRAME_BYTES) {
             let chunk_bytes = &mut Arc::make_mut(&mut self.config).limits.watch_chunk_bytes;
@@ -71,24 +79,28 @@ impl<T, W: Clone> Session<T, W> {
 /// Returns whether to resend a request that was in flight on a lost link. `refused_ops` are those
 /// that the server has refused as unknown; a suspected lack of support is not enough.
 fn should_resend<T>(entry: &Entry<T>, refused_ops: OpSet, server_has_replied: bool) -> bool {
-    let is_wanted = matches!(entry.owner, Owner::Caller { .. }) && !entry.is_prioritized;
-    if !is_wanted || entry.lost_repeatedly_error(server_has_replied).is_some() {
+    // A prioritized request gave up its id to overtake others, so it has no place to return to.
+    let can_requeue = matches!(entry.owner, Owner::Caller { .. }) && !entry.is_prioritized;
+    if !can_requeue || entry.lost_repeatedly_error(server_has_replied).is_some() {
         return false;
     }
     if entry.resend {
         return true;
     }
-    // If the server has refused an operation and closed the connection, two more kinds of request
-    // are safe to resend: those with that operation, which it cannot have applied, and those that
-    // only set a watch.
+    // A server closes the connection after it refuses an unknown operation. The session hides that
+    // disconnect from callers where it safely can: it resends requests with that operation, which
+    // cannot have been applied, and those that only set a watch.
     let closed_after_refusal = refused_ops != OpSet::EMPTY;
     let is_harmless = refused_ops.contains(entry.op) || entry.watch().is_some();
+    // A sent frame is kept only if the send queue foresaw a resend: see `must_keep_frame`.
     let still_has_bytes = entry.keeps_frame();
     closed_after_refusal && is_harmless && still_has_bytes
 }
 
-/// Returns whether a queued request fails with `Lost` too. If writes behind a lost one were
-/// reported as not sent, their callers would resubmit them at once, without the lost write.
+/// Returns whether a queued request fails too.
+///
+/// An unsent write fails with `Lost` as well. If it were reported as not sent, its caller would
+/// resubmit it at once, without the lost write that it may rely on.
 fn is_unsendable<T>(entry: &Entry<T>, first_write_to_fail: Option<RequestId>) -> bool {
     let is_for_lost_link = matches!(entry.owner, Owner::Session(_));
     let follows_lost_write = first_write_to_fail.is_some_and(|first| entry.id >= first);

@@ -41,7 +41,8 @@ pub(in crate::session::requests) fn adapt(unsupported: OpSet, op: OpCode, frame:
         OpCode::Multi => Some(Adapted { op, frame: adapt_multi(unsupported, flatten(frame))?, stat_fields: None }),
         _ if unsupported.contains(op) => None,
         OpCode::AddWatch if is_recursive(&flatten(frame.clone())) => None,
-        // The server lacks only recursive watches, so a plain `addWatch` stays as it is.
+        // Only a non-recursive `addWatch` gets here, for a server that lacks just the recursive
+        // mode (ClickHouse Keeper).
         _ => Some(Adapted { op, frame: flatten(frame).freeze(), stat_fields: None }),
     }
 }
@@ -61,6 +62,7 @@ fn adapt_multi(unsupported: OpSet, frame: BytesMut) -> Option<Bytes> {
             _ => {}
         }
     }
+    // Only opcodes have changed, so the old length prefix is still right.
     let mut adapted = BytesMut::from(&frame[..BODY_OFFSET]);
     request.encode(&mut Encoder::new(&mut adapted));
     Some(adapted.freeze())
@@ -98,8 +100,8 @@ pub(in crate::session) struct StatFields {
 }
 
 impl StatFields {
-    /// Reads the fields from a create frame, which has the header, path, data, ACL and mode. Path
-    /// and data each begin with a 4-byte length.
+    /// Reads the fields from a create frame, which has the header, path, data, ACL and a 4-byte
+    /// mode. Path and data each begin with a 4-byte length, which is -1 for null data.
     fn of(frame: &[u8]) -> Option<Self> {
         let path_len = usize::try_from(int_at(frame, BODY_OFFSET)?).ok()?;
         let data_length = int_at(frame, BODY_OFFSET + LENGTH_BYTES + path_len)?.max(0);
@@ -109,7 +111,7 @@ impl StatFields {
 
     /// Completes the reply to a create, so that it reads as the reply to a create2. Everything
     /// about a new node is known except its creation time, which stays zero.
-    pub(in crate::session::requests) fn complete(self, path: &Bytes, zxid: Zxid, session: SessionId) -> Bytes {
+    pub(in crate::session::requests) fn complete(self, reply: &Bytes, zxid: Zxid, session: SessionId) -> Bytes {
         let stat = Stat {
             czxid: zxid,
             mzxid: zxid,
@@ -118,8 +120,8 @@ impl StatFields {
             ephemeral_owner: if self.ephemeral { session } else { SessionId(0) },
             ..Stat::default()
         };
-        let mut body = BytesMut::with_capacity(path.len() + Stat::MIN_BYTES);
-        body.put_slice(path);
+        let mut body = BytesMut::with_capacity(reply.len() + Stat::MIN_BYTES);
+        body.put_slice(reply);
         stat.encode(&mut Encoder::new(&mut body));
         body.freeze()
     }

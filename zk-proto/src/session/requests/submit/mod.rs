@@ -2,8 +2,10 @@
 //!
 //! A request is validated, and then encoded into the queue's buffer as a [`Draft`]. Only then is
 //! its size known, so the draft is either enqueued or discarded. The caller's *tag* comes back with
-//! the reply. These steps are inlined, here and in the client, because copying a value that was
-//! just written stalls the processor.
+//! the reply.
+//!
+//! These steps are inlined, here and in the client. A call would copy structs whose fields were
+//! just written, and the processor would stall until those stores complete.
 //!
 //! [`checks`] validates a request, [`draft`] encodes it, and [`withdraw`] takes it back.
 //! `client_hooks` has the controls that only `Client` needs.
@@ -53,11 +55,12 @@ pub struct SubmitOptions {
     /// Whether to send the request again if the link is lost before the reply and the session is
     /// resumed. For reads: a write may have been applied already.
     ///
-    /// A request is not sent again if the server broke the protocol twice while it was the oldest
-    /// request. Its reply would break the next link too, so it fails with
-    /// [`RequestError::Lost`](crate::session::RequestError::Lost). One that keeps being in flight
-    /// when links are lost is sent alone, and then fails with
-    /// [`LostRepeatedly`](crate::session::RequestError::LostRepeatedly).
+    /// There are two exceptions. If the server broke the protocol twice while this was the oldest
+    /// request, its reply would break the next link too, so it fails with
+    /// [`RequestError::Lost`](crate::session::RequestError::Lost).
+    ///
+    /// If links are repeatedly lost with the request in flight, it is sent alone. If the losses
+    /// continue, it fails with [`LostRepeatedly`](crate::session::RequestError::LostRepeatedly).
     pub resend: bool,
 }
 
@@ -106,6 +109,7 @@ impl<T, W: Clone> Session<T, W> {
         mut options: SubmitOptions,
     ) -> Result<RequestId, SubmitError<T>> {
         let promised_size = PromisedSize::new(bytes).filter(|_| request.can_be_bundled());
+        // A batch may cause a disconnect by its size, which must not fail its reads.
         options.resend |= promised_size.is_some();
         let root = options.root.take().unwrap_or_else(|| self.config.root.clone());
         let checked = self.check_submission(request, &options);
@@ -123,6 +127,7 @@ impl<T, W: Clone> Session<T, W> {
             Err(reason) => return Err(SubmitError { tag, reason }),
         };
 
+        // The operation that needs the newest server release. It may be inside a multi.
         draft.newest_op = request.latest_op();
         draft.promised_size = promised_size.filter(|_| self.bundling.trusts_promise(request.op(), bytes));
         // The session tracks which ephemeral nodes it owns.
@@ -199,6 +204,7 @@ impl<T, W: Clone> Session<T, W> {
         ops: Option<Box<[OpCode]>>,
         options: &SubmitOptions,
     ) -> RequestId {
+        // The draft already contains this xid, but uses it up only now.
         self.take_xid();
         let id = self.take_request_id();
         let pin = options.pin;

@@ -1,8 +1,12 @@
 //! The *window* is the adaptive limit on requests in flight: a minimum of 32 reads, plus one for
 //! each read that was answered recently.
 //!
-//! "Recently" means within a sixteenth of the session timeout plus one round trip. The minimum
-//! assumes messages of up to 16 KiB, and admits fewer if they are larger.
+//! "Recently" means within a sixteenth of the session timeout (about 1.9 s here) plus one round
+//! trip.
+//!
+//! The minimum assumes messages of up to 16 KiB. For larger replies, it is divided by the number of
+//! times that 16 KiB fits into their moving average. That average starts at zero, and each reply
+//! replaces 1/32 of it.
 //!
 //! Through a [`Pair`], each test plays both the application and the server of a session. Each
 //! request is tagged with a character, and `take_events` reports its result as `<tag>: <result>`. A
@@ -38,6 +42,7 @@ fn the_window_doubles_with_each_round_trip_and_shrinks_when_idle() {
     // The last round has only the 8 reads that remain.
     assert_eq!(window_sizes::<6>(&mut pair, SECOND / 20), [32, 64, 128, 256, 512, 8]);
 
+    // After 2 s, none of those replies is recent.
     pair.advance_answering_pings(2 * SECOND);
     queue_reads(&mut pair, 100);
     assert_eq!(pair.take_requests().len(), 32);
@@ -53,7 +58,8 @@ fn the_window_grows_on_a_link_that_is_slower_than_a_sixteenth_of_the_timeout() {
     pair.deliver(&Handshake::default().frame());
     queue_reads(&mut pair, 1_000);
 
-    // From the fourth round on, the oldest replies no longer count as recent.
+    // A reply is recent for 1.9 s + 3 s, so only the last two rounds count.
+    // The fourth window is 32 + 64 + 128 = 224, and the fifth is 32 + 128 + 224 = 384.
     assert_eq!(window_sizes::<5>(&mut pair, 3 * SECOND), [32, 64, 128, 224, 384]);
 }
 
@@ -68,6 +74,8 @@ fn a_new_connection_begins_at_the_minimum() {
     assert_eq!(pair.take_requests().len(), 5);
 }
 
+/// A read's reply can have any size, while a write's is small. Also, a server with a slow disk
+/// keeps up only if it can commit many writes together.
 #[test]
 fn a_small_write_weighs_a_sixteenth_of_a_read() {
     let mut pair = Pair::connected();
@@ -84,6 +92,7 @@ fn a_small_write_weighs_a_sixteenth_of_a_read() {
 fn one_large_reply_does_not_lower_the_minimum() {
     let mut pair = Pair::connected();
     queue_reads(&mut pair, 1);
+    // This raises the average to only 100 kB / 32, about 3 kB.
     complete_round_trip(&mut pair, NANOSECOND, &vec![0; 100_000]);
 
     queue_reads(&mut pair, 100);
@@ -103,8 +112,10 @@ fn large_replies_lower_the_minimum_while_they_are_recent() {
         pair.take_requests().len()
     };
 
-    // The moving average of the reply size has risen to about twice the assumed 16 KiB.
+    // 32 replies move the average about two thirds of the way to 60 kB. 16 KiB fits twice into
+    // those 38 kB, which halves the minimum.
     assert_eq!(in_flight_after(SECOND), 32 / 2 + 32, "half of the minimum, and what was answered");
+    // After more than 1.9 s without requests, the session forgets the replies and their average.
     assert_eq!(in_flight_after(3 * SECOND), 32, "the whole minimum");
 }
 
@@ -116,6 +127,7 @@ fn large_writes_count_by_their_size() {
         pair.submit(&SetData { path: "/a", data: data.clone().into(), version: Version::Any }, 'w');
     }
 
-    // The sixth write exceeds the minimum of 32 times 16 KiB.
+    // The minimum is 32 times 16 KiB, or 524 kB. A request is sent while any room is left, so the
+    // sixth write still goes out. Answered bytes then add to the window, which doubles it.
     assert_eq!(window_sizes::<3>(&mut pair, NANOSECOND), [6, 12, 24]);
 }

@@ -68,7 +68,8 @@ impl RandomRun {
         let tag = self.new_tag();
         let options = self.options(read.is_some());
         let read = read.map(|(read, path)| (read, self.server_path(&options, path)));
-        // The session may batch reads whose caller declares a small maximum node size.
+        // The session may batch reads whose caller declares a small maximum node size. Declaring
+        // one implies `resend`, so only reads with that option do it. Any small sizes would do.
         let max_node_bytes =
             if options.resend { self.rng.choose(&[0, 1000, 1000, NEVER_BATCHED]) } else { NEVER_BATCHED };
         if let Ok(id) = self.session.submit_small(request, max_node_bytes, tag, options) {
@@ -99,6 +100,7 @@ impl RandomRun {
 
     /// Cancels a random pending request, which succeeds only if it has not been sent.
     pub(crate) fn withdraw_random(&mut self) {
+        // Pending credentials have no id, and cannot be withdrawn.
         let pending: Vec<_> =
             self.ledger.pending.iter().filter_map(|(tag, pending)| Some((*tag, pending.id?))).collect();
         if !pending.is_empty() {

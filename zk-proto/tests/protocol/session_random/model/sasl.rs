@@ -29,10 +29,12 @@ impl Mechanism for Exchange {
     fn step(&mut self, _: Option<bytes::Bytes>) -> Step {
         let Self::Tokens(left) = self else { return Step::Deferred };
         match *left {
-            0 => return Step::Done,
-            1 => return Step::SendLast("last".into()),
-            _ => *left -= 1,
+            0 => Step::Done,
+            1 => Step::SendLast("last".into()),
+            _ => {
+                *left -= 1;
+                Step::Send("more".into())
+            }
         }
-        Step::Send("more".into())
     }
 }

@@ -46,7 +46,8 @@ impl ConnectionChecker {
         clients: &mut ClientRecords,
         recorder: &mut Recorder<'_>,
     ) -> Result<(), Violation> {
-        // A read-only server without local sessions refuses by a bare header.
+        // A read-only server without local sessions refuses the client by sending only a reply
+        // header, instead of a connect response.
         if frame.len() == ReplyHeader::MIN_BYTES {
             recorder.trace_line(|| format!("{self} < turned away"));
             recorder.coverage.count("connect response", "turned away");
@@ -172,7 +173,8 @@ impl ConnectionChecker {
         if has_zxid && zxid < *last {
             return Err(self.violation(format!("is told {zxid} behind {last}")));
         }
-        // The client does not advance its last seen zxid on a `setWatches` reply.
+        // The client does not advance its last seen zxid on a `setWatches` reply, because further
+        // `setWatches` frames may still need the old one.
         if xid != SET_WATCHES_XID {
             *last = zxid.max(*last);
         }
@@ -183,6 +185,8 @@ impl ConnectionChecker {
     /// such requests ahead of others.
     fn take_in_flight(&mut self, xid: i32, err: ErrorCode) -> Option<InFlight> {
         let index = self.in_flight.iter().position(|request| request.xid == xid)?;
+        // The server sends these replies without passing the request through its whole pipeline,
+        // where earlier requests may still be waiting.
         let may_overtake = err == ErrorCode::Unimplemented
             || (err == ErrorCode::NotReadOnly && self.is_read_only)
             || self.in_flight[index].op == OpCode::Sasl;

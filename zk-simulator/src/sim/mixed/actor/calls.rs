@@ -79,6 +79,7 @@ async fn make_call<R: Request, T>(client: &Client, call: Call<'_, R, T>, mode: C
             CallOutcome::Ignored
         }
         Style::Drop => {
+            // The simulator has one thread, so the driver cannot run between these two steps.
             drop(call.send());
             CallOutcome::Cancelled
         }
@@ -141,8 +142,8 @@ impl Actor {
         }
     }
 
-    /// Awaits a future, and lists it in the ledger meanwhile, so that a call that hangs is
-    /// reported.
+    /// Awaits a future. Meanwhile it is listed in the *ledger*, the workload's record of calls and
+    /// writes, so that a call that hangs is reported.
     pub(super) async fn track_pending<T>(&self, what: &str, future: impl Future<Output = T>) -> T {
         let number = self.shared.borrow_mut().ledger.begin_call(self.process.number(), what, self.process.now());
         let output = future.await;
@@ -163,6 +164,7 @@ impl Actor {
     pub(super) async fn call<R: Request, T>(&self, what: &str, call: Call<'_, R, T>, mode: CallMode) -> CallOutcome<T> {
         let begun = self.process.now();
         let outcome = self.track_pending(what, make_call(&self.client, call, mode)).await;
+        // A process that the simulator has paused cannot meet its deadlines.
         if !self.process.has_paused_since(begun) {
             self.process.expect(check_time(what, mode.timeout, self.process.now().saturating_since(begun)));
         }

@@ -15,6 +15,9 @@ use crate::{
 };
 
 /// The leaves of the test tree. `/tree-top` shares a prefix with `/tree`, but is outside of it.
+///
+/// Two names test the order. `a-b` must follow all of `a`'s subtree, although `-` sorts before `/`,
+/// and `é` is not ASCII.
 const PATHS: [&str; 6] = ["/tree/a/x", "/tree/a/y/z", "/tree/a-b", "/tree/b", "/tree/é", "/tree-top"];
 
 async fn create_tree(client: &Client) {
@@ -73,6 +76,7 @@ pub async fn a_walk_can_go_children_first_skip_nodes_and_end_early(context: Test
 
     let filtered = collect(walk().filter(|path| path != "/tree/a" && path != "/tree/é")).await;
     assert_eq!(paths(&filtered), ["/tree", "/tree/a-b", "/tree/b"]);
+    // The only sibling after `/tree/b` was filtered out.
     assert!(filtered[2].is_last);
 
     assert_eq!(paths(&collect(walk().max_depth(1)).await), ["/tree", "/tree/a", "/tree/a-b", "/tree/b", "/tree/é"]);
@@ -93,6 +97,7 @@ pub async fn a_walk_can_go_children_first_skip_nodes_and_end_early(context: Test
 pub async fn a_node_that_cannot_be_read_does_not_end_the_walk(context: TestContext) {
     let client = context.client().await;
     create_tree(&client).await;
+    // This ACL lacks `READ`.
     client.set_acl("/tree/a", &[Acl::anyone(Perms::ADMIN)]).await.unwrap();
 
     for walked in [
@@ -103,6 +108,7 @@ pub async fn a_node_that_cannot_be_read_does_not_end_the_walk(context: TestConte
         assert_eq!(&*unreadable[0].path, "/tree/a");
         assert_eq!(unreadable.len(), 1);
         assert_eq!(unreadable[0].node, Err(Error::Server(ErrorCode::NoAuth)));
+        // The root and its four children.
         assert_eq!(walked.len(), 5, "nodes below it cannot be listed");
     }
     let walked = collect(TreeWalk::new(&client, "/tree/a").unwrap()).await;
@@ -115,6 +121,7 @@ pub async fn a_walk_from_a_missing_node_is_an_error(context: TestContext) {
     let mut walk = TreeWalk::new(&client, "/missing").unwrap();
     assert_eq!(with_timeout(walk.next()).await, missing);
     assert_eq!(with_timeout(walk.next()).await, None);
+    // A walk that needs neither data nor children must still notice that its root is missing.
     let mut walk = TreeWalk::new(&client, "/missing").unwrap().paths_only().max_depth(0);
     assert_eq!(
         with_timeout(walk.next()).await.map(|walked| walked.map(|_| ())),

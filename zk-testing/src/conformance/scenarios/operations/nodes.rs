@@ -54,6 +54,8 @@ pub async fn a_node_is_deleted_only_without_children_and_at_the_expected_version
     assert_eq!(error_code(client.delete("/node").await), ErrorCode::NotEmpty);
     assert_eq!(error_code(client.delete("/node/child").version(3).await), ErrorCode::BadVersion);
     assert_eq!(error_code(client.delete("/missing").await), ErrorCode::NoNode);
+    // The client protects the chroot by sending this `/` untranslated, and the server refuses to
+    // delete its own root.
     assert_eq!(error_code(client.delete("/").await), ErrorCode::BadArguments);
     client.delete("/node/child").version(0).await.unwrap();
     client.delete("/node").await.unwrap();
@@ -214,6 +216,7 @@ pub async fn all_fields_of_a_new_node_name_one_transaction(context: TestContext)
 pub async fn every_read_returns_the_same_stat(context: TestContext) {
     let client = context.client().await;
     client.create("/node", b"").await.unwrap();
+    // Change the children, the ACL and the data, so that no version in the `Stat` is zero.
     client.create("/node/child", b"").await.unwrap();
     client.set_acl("/node", &Acl::open()).await.unwrap();
     let set = client.set_data("/node", b"data").await.unwrap();

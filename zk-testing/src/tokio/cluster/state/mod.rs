@@ -8,7 +8,8 @@
 //! that injects them.
 //!
 //! So that virtual time passes quickly, idle clients skip their `heartbeats`, and the server keeps
-//! their sessions alive. Heartbeats must resume before a client is disconnected.
+//! their sessions alive. Such a session cannot expire, so heartbeats must resume before a client is
+//! disconnected.
 
 mod heartbeats;
 mod shared;
@@ -211,9 +212,10 @@ impl ClusterState {
         }
     }
 
-    /// Handles the server's due timeouts. Call it before any input, because the server's periodic
-    /// check for empty containers may be overdue. The timer task does not wake for checks that
-    /// would find nothing.
+    /// Handles the server's due timeouts. Call it before any input.
+    ///
+    /// The timer task sleeps through the server's periodic checks for empty containers if they
+    /// would find nothing. Such an overdue check must run before the input changes the tree.
     pub(super) fn handle_server_timeouts(&mut self, now: Instant) {
         if !self.is_paused {
             self.server.handle_timeout(now);
@@ -238,6 +240,7 @@ impl ClusterState {
 
     /// Handles the timeouts and delayed bytes that are due. Returns when to call this again.
     fn handle_timer(&mut self, waker: &Waker) -> Option<Instant> {
+        // The timer task is the caller. Remove its waker for now, so that `flush` does not wake it.
         self.timer_task = None;
         let now = self.now();
         self.handle_server_timeouts(now);
@@ -293,6 +296,7 @@ impl ClusterState {
 
     /// Moves the server's output for a connection to its link, and closes it if it has ended.
     fn transmit(&mut self, id: ConnectionId, now: Instant) {
+        // The tap may inject a fault that has to expire the session.
         self.resume_heartbeats_if_tapped(id, now);
         let Some(Connection { link, tap }) = self.connections.get_mut(&id) else { return };
         if link.is_closed_by_server {
@@ -318,6 +322,7 @@ impl ClusterState {
         if !is_cut && !self.server.wants_close(id) {
             return;
         }
+        // `wants_drop` means an abrupt close, which loses the bytes that have not arrived yet.
         let is_aborted_by_server = !is_cut && self.server.wants_drop(id);
         if is_aborted_by_server {
             connection.link.discard_delayed(now);
@@ -354,6 +359,7 @@ impl ClusterState {
 
 impl Drop for ClusterState {
     fn drop(&mut self) {
+        // Lets the timer task see that the cluster is gone, and exit.
         self.wake_timer_task();
     }
 }

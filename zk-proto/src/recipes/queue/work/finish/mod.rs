@@ -69,7 +69,8 @@ pub(super) struct ClaimedItem<'a> {
     /// Whether the queue counts how often an item was claimed. Each claim then raises the entry's
     /// version.
     pub(super) counts_claims: bool,
-    /// Remembers this worker's recent items by name, so a move has to report the new name.
+    /// Detects that this worker keeps getting the same item. It knows items by their entry names,
+    /// so a move has to tell it the new name.
     pub(super) offers: &'a OfferHistory,
 }
 
@@ -100,7 +101,8 @@ enum ClaimState {
 impl ClaimedItem<'_> {
     /// Deletes or moves the item and deletes the claim, if the claim is still held.
     pub(super) fn finish<'a>(&'a self, disposition: Disposition<'a>) -> BoxFuture<'a, Result<Settled, Error>> {
-        // The tracker knows whether a stalled server may still deliver a lost transaction.
+        // `confirm` gets the result of `send`, even an error. The tracker tells it whether a
+        // stalled server may still deliver a lost transaction.
         let send = move || self.send_with_retries(disposition);
         let confirm = move |tracker, outcome| self.account_for_late_write(tracker, outcome);
         Box::pin(with_late_write_tracker(&self.store.client, send, confirm))

@@ -36,7 +36,7 @@ pub(super) struct ItemRecord {
 pub(super) struct ClientReports {
     /// The items by their data.
     pub(super) items: BTreeMap<String, ItemRecord>,
-    /// Entries that were acknowledged with success.
+    /// The path and `czxid` of each entry that was acknowledged successfully.
     pub(super) acked: BTreeSet<(String, Zxid)>,
     /// Entries and claims that operators tried to delete.
     pub(super) operator_deletes: BTreeSet<String>,
@@ -62,10 +62,11 @@ impl ClientReports {
         }
     }
 
-    /// Checks that an item is put once, and moved to the dead letters only after `max_claims`
-    /// claims.
+    /// Checks that an item is put once, and moved to the dead letters only if it has been claimed
+    /// more than `max_claims` times.
     fn check_created(&mut self, script: &WorkScript, change: &Change, oracle: &Oracle) -> Result<(), Violation> {
         let WorkScript { paths, max_claims, .. } = script;
+        // Skip nodes that hold no client's item, such as claims and parents.
         let Some(item) = self.items.get_mut(&item_text(oracle.data_at(&change.path, change.zxid))) else {
             return Ok(());
         };
@@ -97,6 +98,8 @@ impl ClientReports {
         let is_parent = |paths: &&QueuePaths| parent == Some(&paths.entries) || parent == Some(&paths.claims);
         let Some(paths) = script.paths.iter().find(is_parent) else { return Ok(()) };
         let zxid_before = Zxid(change.zxid.0 - 1);
+        // The deleted node is an entry or its claim. Both have the same name, under different
+        // parents.
         let entry = format!("{}/{}", paths.entries, path::name(&change.path));
         let has_known_item = self.items.contains_key(&item_text(oracle.data_at(&entry, zxid_before)));
         if !has_known_item {
@@ -126,6 +129,8 @@ impl ClientReports {
             if let (Some(take), Some((text, path))) = (waiting_take, entries.first_key_value()) {
                 return Err(take.violation("liveness", format!("waits at {queue}, where {text} is: {path}")));
             }
+            // `FOREIGN_CHILD` is not a claim: the workload plants it to test that the recipe
+            // ignores it.
             let claims = oracle.children(&paths.claims).filter(|claim| path::name(claim) != FOREIGN_CHILD);
             check_none_left(claims, "no client works")?;
             for (text, item) in self.items.iter().filter(|(_, item)| item.queue == queue) {
