@@ -36,7 +36,8 @@ impl Sleep {
         let timer = shared.with(|state, wakes| {
             state.wake_driver(wakes);
             let timer = state.timers.start(when);
-            // The session counts locks as held while there is a `When::Lapse` timer.
+            // Each held lock has a `When::Lapse` timer, which fires when the session may be about
+            // to expire. The session learns from these timers whether any lock is held.
             state.update_session_has_guards();
             timer
         });
@@ -92,6 +93,7 @@ pub(super) async fn with_timeout<F: Future>(sleep: Sleep, future: F) -> Result<F
         }
         match Pin::new(&mut sleep).poll(cx) {
             Poll::Pending => Poll::Pending,
+            // `future` is opaque, so it may have sent a request.
             Poll::Ready(Ok(())) => Poll::Ready(Err(Error::TimedOut { sent: Sent::Perhaps })),
             // The session may have ended since the future was polled. Poll it again, because its
             // own error may say why.

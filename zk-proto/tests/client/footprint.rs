@@ -1,4 +1,5 @@
-//! The memory that results keep alive, and the sizes of futures.
+//! The memory that results keep alive, the copies and allocations of calls, and the sizes of
+//! futures. Size limits without a stated reason are budgets that catch regressions.
 //!
 //! `run` gives a test two clients, `env.client` and `env.other_client`, on an in-memory server.
 //! With a `ScriptedServer`, the test writes the replies itself.
@@ -66,6 +67,8 @@ fn an_event_keeps_no_read_buffer_alive() {
     });
 }
 
+/// Data of 64 KiB or more may share the read buffer of a busy client, which has four times that
+/// size (256 KiB). The sizes lie on both sides of these two values.
 #[test]
 fn data_keeps_at_most_four_times_its_size_alive() {
     for data_bytes in [60_000, 70_000, 200_000, 260_000, 900_000] {
@@ -127,6 +130,8 @@ fn large_data_is_not_copied() {
     }
 }
 
+/// Unlike a plain read, a cache copies large data too. It keeps the data for long, and a slice
+/// would keep the whole read buffer alive.
 #[test]
 fn a_cache_copies_data_once() {
     for data_bytes in [60_000, 70_000] {
@@ -200,6 +205,7 @@ fn a_plain_call_is_not_boxed() {
     assert_eq!(used.count_total, 0);
 }
 
+/// Recipes keep their futures small by boxing the work. They must still be lazy like any future.
 #[test]
 fn a_boxed_call_does_nothing_before_its_first_poll() {
     run(async |env| {
@@ -207,6 +213,7 @@ fn a_boxed_call_does_nothing_before_its_first_poll() {
         let lock = Lock::new(&env.client, "/lock").unwrap();
         let queue = Queue::new(&env.client, "/queue").unwrap();
         let number = AtomicNumber::new(&env.client, "/number").unwrap();
+        // Both waits just give the client ample time to send whatever it has queued.
         env.wait_for_retries().await;
         // The holder sends a `sync` regularly.
         let requests = || env.requests().iter().filter(|request| request.op != OpCode::Sync).count();

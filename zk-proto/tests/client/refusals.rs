@@ -5,7 +5,7 @@
 //! once the server accepts writes again.
 //!
 //! Tests run against an in-memory server in virtual time. Faults affect only `env.client`. Upper
-//! bounds on request counts check that retries back off.
+//! bounds on request counts check that retries back off; their exact values do not matter.
 
 use std::{convert::identity, mem};
 
@@ -15,11 +15,16 @@ use crate::{
 };
 
 const MINUTE_MS: u64 = 60_000;
+/// The longest back-off between two checks of a lock holder's node.
+const MAX_HOLDER_BACKOFF_MS: u64 = 5_000;
+/// The longest back-off between two attempts to delete a node, while there are few such nodes.
+const MAX_DELETE_BACKOFF_MS: u64 = 10_000;
 
 impl TestEnv {
     /// Sets a hard limit for the number of nodes at and below `/a`.
     async fn set_quota(&self, nodes: usize) {
         let other = &self.other_client;
+        // ZooKeeper's own format, including the odd `=;`. A limit of -1 means none.
         let limits = format!("count=-1,bytes=-1=;byteHardLimit=-1;countHardLimit={nodes}");
         ensure_path(other, "/a", None).await.unwrap();
         delete_recursive(other, "/zookeeper/quota/a").await.unwrap();
@@ -41,6 +46,12 @@ impl TestEnv {
         self.sleep_ms(millis).await;
         self.requests().len() - before
     }
+}
+
+/// As `run`, but `env.client` connects only in `lose_quorum`. A read-only server would not resume
+/// an earlier session.
+fn run_without_session<F: Future<Output = ()>>(script: impl FnOnce(TestEnv) -> F) {
+    run_unconnected(Version::default(), identity, script);
 }
 
 async fn put_and_take(queue: &WorkQueue) -> Delivery {
@@ -65,6 +76,8 @@ fn a_dropped_guard_whose_delete_is_throttled_releases_the_lock() {
     });
 }
 
+/// A holder reads its own node to set a watch on it. Until that succeeds, it would not notice a
+/// deletion, so it reports the lock as *in doubt*.
 #[test]
 fn a_holder_is_in_doubt_while_the_server_throttles_its_reads() {
     run(async |env| {
@@ -76,7 +89,7 @@ fn a_holder_is_in_doubt_while_the_server_throttles_its_reads() {
         assert!(matches!(held.status(), LockStatus::InDoubt { .. }));
 
         env.clear_fault_filter();
-        env.sleep_ms(5_000).await;
+        env.sleep_ms(MAX_HOLDER_BACKOFF_MS).await;
 
         assert_eq!(held.status(), LockStatus::Held);
     });
@@ -91,8 +104,10 @@ fn a_leader_that_leads_in_doubt_stops_when_its_reads_stay_throttled() {
         let candidate = latch.campaign();
         let first = wait_for_term(&candidate).await;
         env.refuse_all(&[OpCode::GetData], ErrorCode::ThrottledOp);
-        // This writes to the leader's node, which makes the leader read the node again.
+        // `revoke` only asks the leader to step down, by writing to its node. That fires the
+        // leader's watch, and makes it read the node again.
         revoke(&env.other_client, first.path()).await.unwrap();
+        // The session timeout is 60 s. The first check is well within it, the second beyond it.
         env.sleep_ms(10_000).await;
         assert!(candidate.is_leading());
         env.sleep_ms(MINUTE_MS).await;
@@ -100,6 +115,7 @@ fn a_leader_that_leads_in_doubt_stops_when_its_reads_stay_throttled() {
 
         env.clear_fault_filter();
 
+        // The node was never deleted, so the same term continues.
         assert_eq!(wait_for_term(&candidate).await, first);
     });
 }
@@ -114,8 +130,9 @@ fn a_holder_that_may_not_read_its_node_holds_the_lock_and_learns_of_its_loss() {
         assert_eq!(held.status(), LockStatus::Held);
 
         env.other_client.delete(held.path()).await.unwrap();
-        // Without read permission the holder gets no watch event. It must notice within 5 s anyway.
-        env.sleep_ms(5_001).await;
+        // Without read permission the holder gets no watch event. Instead, it polls the list of its
+        // session's ephemeral nodes, which needs no permission.
+        env.sleep_ms(MAX_HOLDER_BACKOFF_MS + 1).await;
 
         assert_eq!(held.status(), LockStatus::Lost(Loss::Removed));
     });
@@ -127,6 +144,8 @@ fn nodes_that_may_not_be_deleted_show_in_the_metrics_until_they_are_gone() {
         let held = Lock::new(&env.client, "/a").unwrap().acquire().await.unwrap();
         let kept = KeptNode::new(&env.client, "/a/kept").unwrap().keep();
         kept.established().await.unwrap();
+        // A worker holds an item with an ephemeral node, its *claim*. With the claims below `/a`,
+        // one ACL protects the nodes of all three recipes.
         let queue = WorkQueue::new(&env.client, "/queue").unwrap().claims_below("/a").unwrap();
         _ = queue.put(b"item").await.unwrap();
         let delivery = queue.take().await.unwrap();
@@ -140,13 +159,14 @@ fn nodes_that_may_not_be_deleted_show_in_the_metrics_until_they_are_gone() {
         assert_eq!(env.client.metrics().undeleted_nodes, 3);
         assert_eq!(env.ephemerals().len(), 3);
         env.allow_everything("/a").await;
-        env.sleep_ms(10_001).await;
+        env.sleep_ms(MAX_DELETE_BACKOFF_MS + 1).await;
         assert_eq!(env.client.metrics().undeleted_nodes, 0);
         assert_eq!(env.ephemerals().len(), 0);
     });
 }
 
-/// A *claim* is the ephemeral node with which a worker holds a queue item.
+/// An ack is a transaction that checks the worker's claim node, and deletes the item and the claim.
+/// Losing its reply must not hide that the server has refused it.
 #[test]
 fn an_ack_whose_reply_is_lost_reports_an_unreadable_claim() {
     run(async |env| {
@@ -168,12 +188,15 @@ fn an_ack_of_a_deleted_item_reports_an_unreadable_claim() {
         env.forbid(delivery.claim(), Perms::READ).await;
         env.other_client.delete(delivery.item().path()).await.unwrap();
 
+        // The claim is checked first, so the error takes precedence over `Settled::Gone`.
         assert_eq!(delivery.ack().await, Err(Error::Server(ErrorCode::NoAuth)));
     });
 }
 
+/// Another version has two possible causes: another worker has claimed the item, or a new item has
+/// taken its name. Only reading the item can tell which, so the ack reports the refused read.
 #[test]
-fn an_ack_does_not_guess_why_a_hidden_item_has_another_version() {
+fn an_ack_does_not_guess_why_an_unreadable_item_has_another_version() {
     run(async |env| {
         // `divert_after` counts deliveries by writing to the item, which raises its version. The
         // replacement below therefore has another version than the ack expects.
@@ -232,6 +255,8 @@ fn a_kept_node_that_may_not_be_read_says_so_and_backs_off() {
     });
 }
 
+/// The client renews the TTL by writing to a child of the node, which the node's ACL does not
+/// cover. The unchanged `created` shows that the node did not expire in between.
 #[test]
 fn a_node_with_a_ttl_stays_while_its_new_data_is_refused() {
     run(async |env| {
@@ -259,6 +284,7 @@ fn throttled_calls_back_off_and_keep_their_time_limits() {
         let held = Lock::new(&env.client, "/a").unwrap().acquire_timeout(limit).await;
         assert!(held.unwrap().is_none());
         assert!(env.requests().len() < 75);
+        // `never` allows one attempt, and the deadline limits how long the call may take.
         let number = AtomicNumber::new(&env.client, "/b").unwrap().retry(RetryPolicy::never().deadline(limit));
         assert_eq!(number.add(1).await, Ok(Outcome::NotApplied(Reason::GaveUp)));
     });
@@ -295,6 +321,7 @@ async fn calls_without_writes(env: TestEnv, refuse_writes: impl AsyncFnOnce(&Tes
     // Attempts to acquire what the other client holds.
     assert!(Lock::new(client, "/a/lock").unwrap().try_acquire().await.unwrap().is_none());
     assert!(Semaphore::new(client, "/a/semaphore", 1).unwrap().try_acquire().await.unwrap().is_none());
+    // `Leased::Held` means that another holder has the lease.
     assert!(matches!(lease(client, "us").try_obtain(SECOND).await, Ok(Leased::Held { .. })));
     assert_eq!(lease(client, "us").give_up().await, Ok(false));
 
@@ -315,7 +342,7 @@ async fn calls_without_writes(env: TestEnv, refuse_writes: impl AsyncFnOnce(&Tes
 
 #[test]
 fn calls_that_need_no_write_succeed_on_a_read_only_server() {
-    run_unconnected(Version::default(), identity, |env| calls_without_writes(env, TestEnv::lose_quorum));
+    run_without_session(|env| calls_without_writes(env, TestEnv::lose_quorum));
 }
 
 #[test]
@@ -333,9 +360,11 @@ fn a_barrier_that_is_set_can_be_set_without_the_right_to_create_it() {
     });
 }
 
+/// The barrier's node `/a` is missing, which normally ends the wait at once. But a read-only server
+/// is cut off from the ensemble, where the barrier may have been set since.
 #[test]
 fn a_barrier_waiter_does_not_trust_a_read_only_server() {
-    run_unconnected(Version::default(), identity, async |env| {
+    run_without_session(async |env| {
         env.lose_quorum().await;
         let barrier = Barrier::new(&env.client, "/a").unwrap();
         let mut wait = Box::pin(barrier.wait());
@@ -371,7 +400,7 @@ async fn waiters_resume(env: TestEnv, admit_writes: impl AsyncFnOnce(&TestEnv)) 
 
 #[test]
 fn waiters_resume_when_the_server_has_a_quorum_again() {
-    run_unconnected(Version::default(), identity, async |env| {
+    run_without_session(async |env| {
         env.lose_quorum().await;
         waiters_resume(env, async |env| env.regain_quorum()).await;
     });
@@ -390,7 +419,8 @@ fn consumers_that_take_in_turn_empty_a_queue_that_fills_the_quota() {
     run(async |env| {
         let queue = Queue::new(&env.client, "/a/queue").unwrap().in_turn();
         assert_eq!(queue.put(b"item").await, Ok(Put::Done));
-        // `/a`, the queue and its item fill the quota, so the consumer cannot create its lock node.
+        // `/a`, the queue and its item fill the quota, so the consumer cannot create the lock node
+        // with which consumers take turns. That lock only saves wake-ups, so the take skips it.
         env.set_quota(3).await;
 
         assert!(queue.take().await.is_ok());
@@ -406,6 +436,7 @@ fn a_release_that_exceeds_the_quota_leaves_room_for_a_smaller_one() {
         let releases = ConfigReleases::new(&env.client, "/a", RawSettings).unwrap().batch(1);
         let large: Settings = (0..20).map(|key| (key.to_string(), "value".into())).collect();
         assert_eq!(releases.publish(&large).await.unwrap_err().code(), Some(ErrorCode::QuotaExceeded));
+        // The client deletes the incomplete release in the background.
         env.sleep_ms(100).await;
 
         assert!(releases.publish(&settings("small")).await.unwrap().applied().is_some());
@@ -418,7 +449,8 @@ fn an_abandoned_draft_that_fills_the_quota_is_pruned() {
         let releases = ConfigReleases::new(&env.client, "/a", RawSettings).unwrap();
         let name = releases.publish(&settings("first")).await.unwrap().applied().unwrap();
         env.wait_for_retries().await;
-        // A draft: a release whose publisher stopped while writing it.
+        // A draft is an incomplete release, here with an arbitrary number and id as its name. A
+        // live publisher would also have an ephemeral marker node, so this draft is abandoned.
         env.other_client.create(&format!("/a/releases/0000000009-{:032}", 0), b"writing").await.unwrap();
         env.set_quota(1).await;
 

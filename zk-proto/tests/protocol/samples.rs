@@ -63,9 +63,9 @@ fn add_nested_samples(samples: &mut Vec<Sample>) {
         Nested { inner: "MultiHeader", outer: "MultiRequest", path: &["entries", "0", "header"] },
     ];
     for Nested { inner, outer, path } in nested {
-        let outer = samples.iter().find(|sample| sample.record.name == outer).expect("such a record was captured");
-        let value = path.iter().fold(&outer.value, |value, step| child(value, step));
-        let vector = outer.vector.clone();
+        let container = samples.iter().find(|sample| sample.record.name == outer).expect("such a record was captured");
+        let value = path.iter().fold(&container.value, |value, step| child(value, step));
+        let vector = container.vector.clone();
         let value = value.clone();
         let record = record_type(inner).expect("every record is in the table");
         samples.push(Sample { vector, record, bytes: encode(record, &value), value });

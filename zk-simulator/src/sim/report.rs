@@ -119,6 +119,7 @@ impl Trace {
     /// Mixes numbers into the digest.
     fn mix(&mut self, numbers: impl IntoIterator<Item = u64>) {
         for number in numbers {
+            // Multiplying only carries upwards. The rotation lets high bits affect low ones too.
             self.digest = (self.digest ^ number).wrapping_mul(FNV_PRIME).rotate_left(17);
         }
     }

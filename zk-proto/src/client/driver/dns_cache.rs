@@ -156,7 +156,8 @@ impl<F: Future<Output = io::Result<Vec<SocketAddr>>> + Unpin> DnsCache<F> {
                 Ok(Resolved { addresses: entry.last_addresses.clone(), error: None })
             }
             None => {
-                // The dial must be polled again, even if no lookup is in progress.
+                // The dial must be polled again, even if no lookup is in progress because another
+                // dial has taken the answer.
                 self.is_busy = true;
                 return LookupStatus::Pending { fallback_at: has_fallback.then_some(entry.fallback_at) };
             }
@@ -304,6 +305,7 @@ mod tests {
         poll(&mut cache, at(0));
 
         assert_eq!(try_take(&mut cache, &server, at(0)), Ok(vec![address(1)]));
+        // The second dial gets the same address, but only as its fallback.
         assert_eq!(try_take(&mut cache, &server, at(0)), Err(Some(at(0) + LOOKUP_HEAD_START)));
         assert!(cache.is_busy(), "the other dial waits");
         assert_eq!(try_take(&mut cache, &server, at(1)), Ok(vec![address(1)]));

@@ -1,4 +1,4 @@
-//! Keeps a cache from retrying reads that cause a disconnect.
+//! Keeps a cache from retrying reads that cause a disconnect, as an oversized reply does.
 //!
 //! The session detects such a read, and fails it with [`Error::LostRepeatedly`]. But after each
 //! disconnect the cache checks every node, which would send the same read again. So the cache sends

@@ -53,6 +53,7 @@ async fn warn_when_blocked(client: &Client, parent: &str) -> Result<(), Error> {
         // Start counting at the next connection: until then, the outage is what blocks the acquire.
         let Some(timeout) = session_timeout_once_connected(client).await else { return Ok(()) };
         client.sleep(timeout).await?;
+        // `connection` is `None` while the client is disconnected or its server is read-only.
         let has_quorum = client.record_lapse_and_snapshot().connection.is_some();
         if has_quorum && is_keeping_node(client, &guard) {
             let has_warned = guard.shared.with(|shared| {
@@ -97,6 +98,7 @@ async fn wait_for_possible_blocker(client: &Client, parent: &str) -> StatusReade
 fn is_keeping_node(client: &Client, guard: &StatusReader) -> bool {
     let shared = guard.shared.get();
     let is_gone = matches!(shared.status, LockStatus::Lost(Loss::SessionOver | Loss::Removed));
+    // In both cases, the node will be deleted without further help from the program.
     let is_given_up = shared.is_abandoned || shared.deleter.is_some();
     !is_gone && !is_given_up && client.session() == Some(shared.session)
 }

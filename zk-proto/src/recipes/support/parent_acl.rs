@@ -42,10 +42,12 @@ pub(super) async fn derive_from_child<'a>(
     let with_caller = [acl, &Acl::creator_all()].concat();
     match could_create_children(client, path, &with_caller).await {
         Ok(true) => return Ok(with_caller.into()),
-        // The client has not authenticated.
+        // `creator_all` is an `InvalidAcl` if the client has not authenticated.
         Ok(false) | Err(Error::Server(ErrorCode::InvalidAcl)) => {}
         Err(error) => return Err(error),
     }
+    // The client can still match an entry such as `world:anyone`. But if `acl` names creators,
+    // widening it would override that choice.
     let widened: Vec<Acl> = acl.iter().map(|entry| Acl { perms: Perms::ALL, ..entry.clone() }).collect();
     if !has_creators && could_create_children(client, path, &widened).await? {
         return Ok(widened.into());

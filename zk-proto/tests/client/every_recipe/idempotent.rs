@@ -3,8 +3,14 @@
 //! A stalled server may still apply the original request after the resent one. This *late copy*
 //! could undo the caller's next write, so the call returns only when none can arrive any more.
 //!
+//! A resend can fail just because the original was applied. So after a refused resend, the client
+//! reads the node to find out. If it cannot tell, the call fails with `Error::Lost`.
+//!
 //! Tests run against an in-memory server in virtual time. Faults affect only `env.client`. The
 //! `with_each_*` functions rerun a test, with a fault at another request each time.
+//!
+//! `zip(a, b)` starts `a` first. Tests use it to apply another client's write `b` between the lost
+//! attempt of `a` and its resend.
 
 use super::fault_injection::{with_each_fault, with_each_write_applied_late};
 use crate::prelude::*;
@@ -15,10 +21,14 @@ fn lose_at_position(env: &TestEnv, target: usize, loss: Lost) {
 }
 
 /// Checks the result of a write that changes the data of `/a/b`. Returns whether it has succeeded.
-async fn check_write<T>(env: &TestEnv, data: Option<&str>, write: impl IntoFuture<Output = Result<T, Error>>) -> bool {
+async fn check_write<T>(
+    env: &TestEnv,
+    expected_data: Option<&str>,
+    write: impl IntoFuture<Output = Result<T, Error>>,
+) -> bool {
     let before = env.data("/a/b");
     let Err(error) = write.await else {
-        assert_eq!(env.data("/a/b").as_deref(), data.map(str::as_bytes));
+        assert_eq!(env.data("/a/b").as_deref(), expected_data.map(str::as_bytes));
         return true;
     };
     let was_refusal_injected = env.faults().iter().any(|fault| !matches!(fault, Fault::Disconnect(_)));
@@ -60,8 +70,9 @@ fn a_set_without_a_version_returns_the_version_that_its_late_copy_has_left() {
 
 #[test]
 fn an_outage_during_the_wait_for_a_stall_does_not_fail_a_confirmed_write() {
-    // The outage begins after the resent write has succeeded, while a late copy can still arrive.
-    // The call returns when that risk ends (13 s), or at its timeout (12.5 s).
+    // The call waits 12 s for a late copy, and then up to 1 s for a read that refreshes its `Stat`.
+    // The outage begins at 11 s, after the resend has succeeded, and blocks that read. So the call
+    // returns the resend's `Stat` after 13 s, or at its timeout of 12.5 s.
     for (limit, seconds) in [(Duration::MAX, 13), (SECOND * 25 / 2, 12)] {
         run_with_short_session(async |env| {
             lose_at_position(&env, 0, Lost::RequestUntilStallEnds);
@@ -104,6 +115,8 @@ fn a_node_that_another_client_has_created_first_stays_deleted() {
 fn an_answered_write_costs_one_request_and_a_sequential_create_none() {
     run(async |env| {
         let missing = env.client.delete("/a").idempotent().detailed().await.unwrap_err();
+        // Each resend would create another node, so the client rejects this without sending it. The
+        // message suggests alternatives.
         let sequential = env.client.create("/a", b"").sequential().parents().idempotent().await.unwrap_err();
 
         assert_eq!(missing.to_string().as_str(), "delete \"/a\": no such node");
@@ -114,6 +127,8 @@ fn an_answered_write_costs_one_request_and_a_sequential_create_none() {
 
 #[test]
 fn a_conflict_is_reported_only_if_the_lost_write_was_not_applied() {
+    // If the request is lost, "theirs" is version 1, which proves that ours was never applied. If
+    // the reply is lost, "theirs" is version 2, and the client cannot tell who wrote version 1.
     for (loss, expected) in [(Lost::Request, Error::Server(ErrorCode::BadVersion)), (Lost::Reply, Error::Lost)] {
         run(async |env| {
             env.other_client.create("/a", b"").await.unwrap();
@@ -130,7 +145,8 @@ fn a_conflict_is_reported_only_if_the_lost_write_was_not_applied() {
 
 #[test]
 fn a_lost_delete_reports_lost_if_the_node_was_recreated() {
-    // The new node has a child, or another version.
+    // The new node has a child, or another version, so the server refuses the resend. The node is
+    // newer than the call, so the client cannot tell whether its lost attempt deleted the old one.
     for obstacle in [Op::create("/a/child", b""), Op::set_data("/a", b"", None)] {
         run(async |env| {
             env.client.create("/a", b"").await.unwrap();
@@ -145,6 +161,8 @@ fn a_lost_delete_reports_lost_if_the_node_was_recreated() {
     }
 }
 
+/// The client has seen this node's creation before the call. The same node still exists, which
+/// proves that the lost attempt failed too.
 #[test]
 fn a_lost_delete_of_a_known_node_with_children_is_refused() {
     run(async |env| {
@@ -200,6 +218,7 @@ fn retries_stop_at_the_timeout_at_expiry_or_after_four_disconnects() {
         println!("{case:?}");
         let Case { loss, expected, writes, is_transient } = case;
         run_with(
+            // Keeps the client in its handshake with the stalled server beyond the call's 5 s.
             |builder| builder.link_timeout(20 * SECOND),
             async |env| {
                 env.set_fault_filter(move |_, request| {
@@ -208,6 +227,8 @@ fn retries_stop_at_the_timeout_at_expiry_or_after_four_disconnects() {
                 let write = env.client.set_data("/", b"").timeout(5 * SECOND).idempotent();
 
                 let took = timed(&env, async { assert_eq!(write.await.as_ref(), Err(&expected)) }).await;
+                // Leave time for a stray resend. Each write meets one fault, so faults count
+                // writes.
                 env.sleep_ms(30_000).await;
 
                 assert!(took <= 5 * SECOND);
@@ -224,6 +245,8 @@ fn a_burst_on_a_slow_server_outlives_many_connections() {
         let paths = Vec::from_iter((0..4_000).map(|number| format!("/t/{number}")));
         env.other_client.multi().create("/t", b"").ops(paths.iter().map(|path| Op::create(path, b""))).await.unwrap();
         env.limit_replies_per_second(250);
+        // A write gives up after four disconnects. One in every 700 requests adds up to more.
+        // They must not count against deletes that were only waiting in the send queue.
         env.set_fault_filter(|position, _| (position % 700 == 10).then_some(Fault::Disconnect(Lost::Reply)));
 
         let deletes = Vec::from_iter(paths.into_iter().map(|path| {
@@ -254,6 +277,8 @@ fn a_write_that_always_disconnects_does_not_fail_the_next_write() {
 fn an_equal_write_from_before_the_call_is_a_conflict() {
     run(async |env| {
         env.other_client.multi().create("/a", b"").create("/b", b"").set_data("/b", b"1", None).await.unwrap();
+        // A resend normally accepts equal data as its own. But this `sync` shows the client the
+        // zxid of the writes above, so it knows that they are older than its calls.
         env.client.sync("/").await.unwrap();
         let mut fault = Some(Fault::Disconnect(Lost::Reply));
         env.set_fault_filter(move |_, _| fault.take());
@@ -277,7 +302,8 @@ fn losses_in_a_row_count_only_against_a_few_writes_of_a_burst() {
         }
 
         // A resent write that meets another disconnect may have caused it. The client suspects the
-        // 32 oldest of them and the largest one, and sends a `sync` for each.
+        // 32 oldest of them and the largest one. It sends a `sync` for each, so the syncs count the
+        // suspects. Of the three disconnects, the first comes before any resend.
         let max_suspects = 32 + 1;
         let disconnects_after_a_resend = 2;
         let syncs = env.sent_count(OpCode::Sync);

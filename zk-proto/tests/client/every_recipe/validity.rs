@@ -18,6 +18,7 @@ pub(super) fn check(recipe: &Recipe) {
         run(async |env| check_expiry_during_acquire(&env, recipe, polls).await);
     }
     for fault in [Fault::StopAnswering, Fault::Refuse(ErrorCode::ThrottledOp)] {
+        // Steps of 4 s begin the fault at different points between two syncs, 7.5 s apart.
         for step in 0..sized(1, 4) {
             run(async |env| check_server_without_leader(&env, recipe, fault, step * 4_000).await);
         }
@@ -56,6 +57,7 @@ async fn check_server_without_leader(env: &TestEnv, recipe: &Exclusive, fault: F
     // A holder's client tests for a leader with a periodic `sync`. Only the reads before the next
     // one may extend the validity.
     let sync_interval = TIMEOUT / 8;
+    // The guard's safety margin is a quarter of the timeout, so a reply counts for the rest.
     let validity_per_reply = TIMEOUT * 3 / 4;
     let latest_valid_until = env.client.driver_time() + sync_interval + validity_per_reply;
     env.set_fault_filter(move |_, request| (request.op == OpCode::Sync).then_some(fault));
@@ -65,6 +67,7 @@ async fn check_server_without_leader(env: &TestEnv, recipe: &Exclusive, fault: F
         env.sleep_ms(1_000).await;
     }
 
+    // Only 30 s have passed, less than `validity_per_reply`, so the guard is still held.
     assert!(
         holder.reports_held() && env.client.valid_until() <= Some(latest_valid_until),
         "{fault:?} after {fault_delay_ms} ms"
@@ -72,6 +75,9 @@ async fn check_server_without_leader(env: &TestEnv, recipe: &Exclusive, fault: F
 }
 
 /// Checks that a 60 s session stays valid through 29 s of throttled syncs, but not through 55 s.
+///
+/// The last confirmation lies within one sync interval (7.5 s) of the start of the throttling, and
+/// is good for 45 s. So the validity ends after 37.5 s to 52.5 s.
 async fn check_throttled_syncs(env: &TestEnv, recipe: &Exclusive) {
     (recipe.prepare)(&env.other_client).await.unwrap();
     let holder = (recipe.acquire)(&env.client).await.unwrap();

@@ -53,8 +53,11 @@ impl Workload for Mixed {
             "leave by dropping",
             "pipeline",
             "read behind a sync",
+            // A process has resumed the session of an earlier one.
             "session taken up",
+            // Cancelled in time, so certainly not applied.
             "write taken back",
+            // In these two, the caller ignores the reply, so the write may have been applied.
             "write abandoned",
             "write detached",
         ]
@@ -225,10 +228,12 @@ async fn poll_watches(actor: Actor) {
     poll_fn(|cx| {
         watch_set.borrow_mut().waker = Some(cx.waker().clone());
         check_ready_events(process, watch_set, client.session());
+        // Another task can stop this one with `WatchSet::ask_to_close`.
         if watch_set.borrow().is_closed {
             return Poll::Ready(());
         }
-        // After a `Resync` event, the owner of a persistent watch must read again.
+        // A `Resync` event says that a persistent watch may have missed changes, so its owner must
+        // read the node again.
         let pending_resyncs = std::mem::take(&mut watch_set.borrow_mut().pending_resyncs);
         for resync in pending_resyncs {
             process.spawn(read_after_resync(actor.clone(), resync));
@@ -246,6 +251,8 @@ async fn poll_watches(actor: Actor) {
     drop(watchers);
 }
 
+/// Checks the events that have arrived. If `current_session` is given, also checks that the watches
+/// of earlier sessions have ended.
 fn check_ready_events(process: &Process, watch_set: &RefCell<WatchSet>, current_session: Option<SessionId>) {
     let checked = watch_set.borrow_mut().poll_events(process, current_session);
     process.expect(checked);
@@ -256,6 +263,7 @@ fn check_ready_events(process: &Process, watch_set: &RefCell<WatchSet>, current_
 async fn read_after_resync(Actor { process, client, shared, watch_set }: Actor, resync: Resync) {
     let path = watch_set.borrow().path(resync.watch);
     let Some((chroot, path)) = path else { return };
+    // `chroot` is a `Chroot`, not an `Option`: `is_none` means that it is `/`.
     let client = if chroot.is_none() { Ok(client) } else { client.chroot(chroot.as_str()) };
     let Ok(client) = client else { return };
     let call = shared.borrow_mut().ledger.begin_call(process.number(), &format!("read {path} again"), process.now());

@@ -15,8 +15,9 @@ use crate::sim::{
 };
 
 impl Simulation {
-    /// Checks a session that has expired for lack of heartbeats. Its client must have stopped
-    /// relying on it, and must have had no chance to reconnect in time.
+    /// Checks a session that the servers have ended. Unless it was closed or expired by an injected
+    /// fault, it has expired for lack of heartbeats. Its client must then have stopped relying on
+    /// it, and must have had no chance to reconnect in time.
     pub(super) fn check_ended_session(&self, session: SessionId) -> Result<(), Violation> {
         let net = self.net.borrow();
         if self.expired_by_fault.contains(&session) || net.checker.is_closing(session) {
@@ -34,6 +35,7 @@ impl Simulation {
             }
             let valid_until = inspection.valid_until.map(|local_time| running.clock.simulated_time(local_time));
             sessions::check_validity(*process, session, valid_until, net.now)?;
+            // A client that has given up the session is not expected to keep it alive.
             if matches!(inspection.state, State::Ended(_)) {
                 continue;
             }
@@ -66,7 +68,8 @@ impl Simulation {
         // If the workload changes the clients' timeouts, the time to reconnect has no known limit.
         let must_be_connected = self.have_faults_ended && self.run_state.has_default_timing.get();
         for (process, running) in &mut self.running {
-            // The timer runs only while the client is disconnected without a reason.
+            // `reconnect_timer_start` is this check's stopwatch. Keep resetting it, except while
+            // the client should be connected and is not.
             if !must_be_connected || matches!(running.states.inspect().state, State::Connected { .. } | State::Ended(_))
             {
                 running.reconnect_timer_start = net.now;
@@ -79,6 +82,7 @@ impl Simulation {
     }
 
     /// Checks that load alone causes neither a long backlog of replies nor a disconnect.
+    /// Only load tests run this check.
     pub(super) fn check_load(&self) -> Result<(), Violation> {
         self.net.borrow().check_held_replies()?;
         self.running.iter().try_for_each(|(process, running)| {
@@ -92,6 +96,8 @@ impl Simulation {
     pub(super) fn check_at_rest(&mut self) -> Result<(), Violation> {
         sessions::check_tree(&self.net.borrow().checker.oracle, &self.ensemble)?;
         let application_result = self.application.check_at_rest(&self.net.borrow().checker.oracle);
+        // `net` keeps only the first violation reported to it, so one from earlier in the run takes
+        // precedence over this one.
         self.net.borrow_mut().report(application_result);
         self.check_all_idle()?;
         self.net.borrow_mut().take_violation()

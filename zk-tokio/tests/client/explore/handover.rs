@@ -2,8 +2,13 @@
 //! first waiter gets the lock.
 //!
 //! Normally, a waiter lists the queue after its predecessor's node is deleted. With the *fast
-//! hand-over*, it lists the queue and reads its own node beforehand, so the deletion event alone
-//! gives it the lock. It trusts that read for 20 round trips, and only on the same connection.
+//! hand-over*, it does so beforehand. In a queue of A (the holder), B and C, the waiter C watches
+//! A, the second node ahead. When A leaves, C lists the queue, watches B, and reads and watches its
+//! own node to be sure that it still exists. The event of B's deletion then gives C the lock.
+//!
+//! C could miss the deletion of its own node, because an ACL can make the server withhold the
+//! event. So it trusts its read for only 20 round trips, and only on the same connection. A
+//! hand-over thus takes one round trip for the event, and a second if C must read again.
 //!
 //! A `Cluster` is an in-memory server. Here, each reply and event takes one `ROUND_TRIP`.
 
@@ -88,6 +93,7 @@ async fn the_next_holder_reads_its_node_again_only_after_a_long_wait() {
         let (released, (_guard, round_trips)) = tokio::join!(guard.release(), waiter.acquired());
 
         released.unwrap();
+        // Let any follow-up request arrive, so that it is counted.
         sleep(ROUND_TRIP * 5).await;
         assert_eq!(round_trips, case.round_trips, "after {:?}", case.wait);
         assert_eq!(request_count(&cluster) - before, case.requests, "after {:?}", case.wait);
@@ -103,6 +109,7 @@ async fn the_next_holder_reads_its_node_again_after_a_reconnect() {
     cluster.cut_session(waiter.client.session().unwrap());
     // The state before the cut, and the one that it causes.
     _ = (states.next().await, states.next().await);
+    // Returns once the client has reconnected.
     waiter.client.sync("/").resend().await.unwrap();
     assert!(began.elapsed() < ROUND_TRIP * 15, "the read must still be recent");
 
@@ -126,6 +133,7 @@ async fn a_leader_after_a_long_term_leads_in_two_round_trips() {
     drop(leader);
     next.gained().await.unwrap();
 
+    // After 60 s, `next` no longer trusts the read of its node, and repeats it.
     assert_eq!(began.elapsed(), ROUND_TRIP * 2);
 }
 
@@ -142,6 +150,7 @@ async fn a_waiter_whose_node_was_deleted_goes_to_the_end_of_the_queue() {
             sleep(ROUND_TRIP * 20).await;
         }
 
+        // Send both deletes at once, so that `evicted` cannot react between them.
         let (deleted, released) = tokio::join!(client.delete(&evicted.node).into_future(), guard.release());
         assert_eq!(deleted, Ok(()));
         assert_eq!(released, Ok(()));
@@ -177,9 +186,11 @@ async fn waiters_that_withdraw_pass_no_lock_on() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_waiter_that_may_not_read_the_second_node_ahead_watches_the_first() {
+async fn a_waiter_that_may_not_read_the_second_node_ahead_watches_its_predecessor() {
     let (cluster, client, guard) = held_lock().await;
     let predecessor = Waiter::join(&cluster).await;
+    // For `last`, the holder's node is the second one ahead. It is unreadable only while `last`
+    // chooses what to watch.
     deny_reads(&client, guard.path()).await;
     let last = Waiter::join(&cluster).await;
     client.set_acl(guard.path(), &Acl::open()).await.unwrap();
@@ -190,6 +201,8 @@ async fn a_waiter_that_may_not_read_the_second_node_ahead_watches_the_first() {
     assert_eq!(last.acquired().await.0.status(), LockStatus::Held);
 }
 
+/// The holder and the waiter share a session. Closing it deletes the holder's node, which looks
+/// like a hand-over, but deletes the waiter's node too.
 #[tokio::test(start_paused = true)]
 async fn a_waiter_gets_no_lock_from_the_end_of_its_own_session() {
     let (cluster, client, _guard) = held_lock().await;

@@ -20,6 +20,7 @@ async fn an_unreadable_value_reports_no_auth() {
     operator.create("/config", b"").await.unwrap();
     operator.create("/config/current", b"").acl(&Acl::creator_all()).await.unwrap();
 
+    // `/config/current` is the pointer. A plain `SharedValue` on it must report the same error.
     let value = SharedValue::new(&client, "/config/current", Utf8).unwrap();
     let followed = ConfigReleases::new(&client, "/config", RawSettings).unwrap().follow().unwrap();
 
@@ -33,6 +34,7 @@ async fn an_unreadable_value_reports_no_auth() {
     operator.set_acl(&format!("/open-pointer/releases/{name}"), &Acl::creator_all()).await.unwrap();
     let followed = releases(&client).follow().unwrap();
     assert_eq!(timeout(SECOND, followed.ready()).await.map(|view| view.map(drop)), refused);
+    // A reconnect must not clear the error.
     cluster.cut_connections();
     sleep(MINUTE).await;
     assert_eq!(timeout(SECOND, followed.ready()).await.map(|view| view.map(drop)), refused);
@@ -45,6 +47,7 @@ fn settings() -> Settings {
 #[tokio::test(start_paused = true)]
 async fn publishers_that_race_write_a_large_release_once_each() {
     let (cluster, client, _) = cluster_and_two_clients().await;
+    // With some latency, the publishers overlap, and conflict when they set the pointer.
     cluster.delay_replies(SECOND / 100);
     // One setting per transaction, and no old release is deleted.
     let releases = ConfigReleases::new(&client, "/config", RawSettings).unwrap().batch(1).keep(100);
@@ -55,18 +58,19 @@ async fn publishers_that_race_write_a_large_release_once_each() {
 
     assert!(publishers.join_all().await.iter().all(|outcome| matches!(outcome, Ok(Outcome::Applied(_)))));
 
-    let created = cluster.get("/config/releases").unwrap().1;
-    assert_eq!(created.num_children, 10);
+    let parent_stat = cluster.get("/config/releases").unwrap().1;
+    assert_eq!(parent_stat.num_children, 10);
     // Ten child changes in all: no release was deleted and written again.
-    assert_eq!(created.cversion, 10);
+    assert_eq!(parent_stat.cversion, 10);
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_release_that_is_completed_after_its_pointer_is_followed() {
+async fn a_subscriber_accepts_a_rejected_release_once_it_is_complete() {
     let (_cluster, client, operator) = cluster_and_two_clients().await;
     let releases = ConfigReleases::new(&client, "/config", RawSettings).unwrap();
     let Ok(Outcome::Applied(name)) = releases.publish(&settings()).await else { panic!("not published") };
     let setting = format!("/config/releases/{name}/b");
+    // The pointer now names an incomplete release, which subscribers reject.
     operator.delete(&setting).await.unwrap();
     let followed = releases.follow().unwrap();
     assert!(followed.ready().await.unwrap().rejected().is_some());
@@ -91,6 +95,7 @@ async fn a_damaged_release_cannot_be_made_current() {
 #[tokio::test(start_paused = true)]
 async fn a_release_that_lost_its_session_is_published_in_the_next() {
     let (cluster, client, _) = cluster_and_two_clients().await;
+    // The pointer of the releases at `/`. It names no release yet.
     client.create("/current", b"").await.unwrap();
     let releases = ConfigReleases::new(&client, "/", RawSettings).unwrap();
 

@@ -26,7 +26,10 @@ impl Reconciler {
         self.back_off(Phase::BackingOff(sleep));
     }
 
-    /// Enters a waiting `phase`. Marks the caller's requests as handled, so only new ones end it.
+    /// Enters `phase`, which is `BackingOff` or `Refused`.
+    ///
+    /// The caller can end `Refused` early, by setting new data (which raises `generation`) or by
+    /// asking for a retry. This records both counters, so that only later calls do so.
     pub(super) fn back_off(&mut self, phase: Phase) {
         let status = self.status.get();
         self.handled_generation = status.generation;

@@ -35,6 +35,7 @@ fn container_and_ttl_creates_use_their_own_opcodes_also_in_a_multi() {
             let request: CreateTtlRequest = sent.record();
             assert_eq!((request.mode, request.ttl), (mode, 7_000));
         }
+        // The test ignores the result, so an empty body will do.
         pair.answer(&sent, &[]);
 
         pair.submit(&Multi { ops: vec![Op::Create(create)] }, 'm');
@@ -119,7 +120,8 @@ fn payloads_that_are_not_copied_are_sent_in_their_places() {
     let payloads = [vec![1; 9_000], vec![2; 7_000], vec![3; 8_000]];
     let write = |data| Op::SetData(SetData { path: "/a", data, version: Version::Any });
 
-    // The session copies borrowed payloads into the frame, but not large owned ones.
+    // The session copies borrowed payloads into the frame ('c'), but shares large owned ones, such
+    // as these clones ('s').
     pair.submit(&Multi { ops: payloads.iter().map(|data| write(data.into())).collect() }, 'c');
     pair.submit(&Multi { ops: payloads.iter().map(|data| write(data.clone().into())).collect() }, 's');
 

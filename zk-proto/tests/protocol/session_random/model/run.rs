@@ -30,6 +30,8 @@ const STEPS: usize = 500;
 const MAX_ITERATIONS_UNTIL_IDLE: usize = 2_000;
 const MAX_ITERATIONS_UNTIL_CLOSED: usize = 200;
 
+/// How long the session must stay idle before the final checks. It covers a heartbeat, which is due
+/// after a quarter of the 9 s session timeout.
 const IDLE_TIME: Duration = Duration::from_secs(4);
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -57,6 +59,7 @@ impl RandomRun {
     pub(crate) fn new(mut rng: Rng, behaviour: ServerBehaviour) -> Self {
         let config = config(&mut rng);
         let session = Session::new(config, rng.seed());
+        // Older servers keep only one watch mode for each path, and their events have no zxid.
         let is_before_3_9 = rng.once_in(2);
         let ensemble = Ensemble::new(is_before_3_9);
         let ledger = Ledger::new(behaviour == ServerBehaviour::Honest);
@@ -201,6 +204,7 @@ impl RandomRun {
                 self.session.unwatch(self.rng.choose(&ended_watches)).is_none(),
                 "removed a watch that had ended"
             ),
+            // A draw of 4, or one whose condition above is false.
             _ if is_old_link || self.behaviour == ServerBehaviour::Hostile => self.receive_garbage(id, past_time),
             _ => {}
         }
@@ -212,7 +216,7 @@ impl RandomRun {
             3..12 => self.session.set_servers(servers(self.rng.choose(&["a", "a,b", "b,c,d", "a,b,c,d,e"]))),
             12..20 => self.add_auth(),
             20..30 => self.ensemble.expire(),
-            30..40 => self.submit(&WhoAmI, None),
+            30..40 => self.submit(&WhoAmI, /* read to check */ None),
             40..55 => self.toggle_partition(),
             55..65 => self.move_session(),
             _ => self.renew_if_expired(),
@@ -292,8 +296,12 @@ impl RandomRun {
     }
 
     /// Runs without faults until the session has been idle on one link for `IDLE_TIME`.
+    ///
+    /// Gives up silently after `MAX_ITERATIONS_UNTIL_IDLE`. If that leaves a request to an honest
+    /// server unanswered, `close_and_check_for_leaks` reports it.
     fn run_until_idle(&mut self) {
         if self.behaviour == ServerBehaviour::Hostile {
+            // The current link may still carry corrupted bytes, so start with a new one.
             self.break_link();
         }
         let mut last_idle_link = None;
@@ -361,6 +369,8 @@ impl RandomRun {
             assert!(connection.has_watch(&watch.path, watch.kind), "the server has forgotten {watch:?}");
         }
         assert_eq!(self.session.watch_count(), self.ledger.watches.len());
+        // A watch is overdue if it has not reported the creation or deletion of an unreadable
+        // ("hidden") child, although a reply has already shown that transaction.
         assert!(
             self.ledger.overdue_watches.is_empty(),
             "no event for hidden children: {:?}",

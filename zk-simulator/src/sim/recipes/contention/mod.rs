@@ -1,7 +1,7 @@
 //! The workloads of locks and semaphores, and the steps that they share: acquire in a random way,
 //! write to a node that the lock guards, lose or release the guard, and begin again.
 //!
-//! Begin with `locks`.
+//! Read the module `locks` first.
 
 mod holders;
 mod locks;
@@ -62,23 +62,26 @@ fn check_all_free(parents: &[&str], oracle: &Oracle) -> Result<(), Violation> {
 /// # Locks and semaphores
 impl Task {
     fn draw_plan(&self, weights: AttemptWeights, max_polls_before_cancel: usize) -> AcquirePlan {
-        let mut operator_interferes = false;
-        let attempt = match self.below(3 + weights.waits_with_interference + weights.waits) {
+        // Draws 0 to 2 are `Try`, `Timeout` and `Cancel`. The waits with interference come next,
+        // and the plain waits last.
+        let interfering_draws = 3..3 + weights.waits_with_interference;
+        let draw = self.below(interfering_draws.end + weights.waits);
+        let attempt = match draw {
             0 => Attempt::Try,
             1 => Attempt::Timeout(self.millis(1, 3_000)),
             2 => Attempt::Cancel(self.below(max_polls_before_cancel)),
-            choice => {
-                operator_interferes = choice < 3 + weights.waits_with_interference;
-                Attempt::Wait
-            }
+            _ => Attempt::Wait,
         };
-        AcquirePlan { attempt, operator_interferes }
+        AcquirePlan { attempt, operator_interferes: interfering_draws.contains(&draw) }
     }
 
     /// Awaits `call`, or cancels it if `attempt` says so. Returns the guard if it succeeds.
     ///
     /// An error must be explained by a fault, such as a refusal in the subtrees at `roots`. Lock
     /// errors convert to `SemaphoreError`, so one match covers both recipes.
+    ///
+    /// `stays_in_session` says that the recipe was built with `stay_in_session`. It then fails with
+    /// `SessionChanged` after an expiry, instead of continuing in the next session.
     async fn acquire<G, E: Into<SemaphoreError>>(
         &self,
         roots: &[&str],
@@ -119,6 +122,7 @@ impl Task {
     /// Deletes the first node below some parents after a pause, as an operator might. `parents` is
     /// called after the pause.
     async fn delete_first_child_after(self, pause: Pause, parents: impl FnOnce(&Self) -> Vec<&'static str>) {
+        // The deletion is itself a fault, so it must not happen in the fault-free end of a run.
         if self.sleep_up_to_ms(pause.max_ms).await.is_err() || self.have_faults_ended() {
             return;
         }

@@ -72,6 +72,7 @@ pub async fn a_slow_reader_gets_the_newest_state_of_each_child(context: TestCont
         client.create("/parent/short", b"").await.unwrap();
         client.delete("/parent/short").await.unwrap();
     }
+    // Wait until the cache has seen the last update.
     loop {
         let view = wait_for_children(&cache, ["anew"]).await;
         if view.get("anew").unwrap().data == "100" {
@@ -80,6 +81,7 @@ pub async fn a_slow_reader_gets_the_newest_state_of_each_child(context: TestCont
         with_timeout(cache.changed(&view)).await.unwrap();
     }
 
+    // The recreated `anew` is a different node, so it is removed and added, not updated.
     expect_events(&mut events, ["-/parent/gone", "-/parent/anew", "+/parent/anew=100"]).await;
 }
 
@@ -94,6 +96,8 @@ pub async fn children_count_as_settled_after_a_time_without_changes(context: Tes
         }
     });
 
+    // `settled` waits for 300 ms without a change. Each create takes far less time, so the first
+    // such gap comes after the last one.
     let settled = with_timeout(cache.settled(Duration::from_millis(300))).await.unwrap();
 
     assert!(writer.is_finished());
@@ -152,8 +156,8 @@ pub async fn a_dropped_cache_ends_its_events_and_leaves_no_watch(context: TestCo
     expect_events(&mut events, ["stale"]).await;
     assert_eq!(with_timeout(events.next()).await, None);
     wait_until(|| context.watched_paths(session).is_empty()).await;
-    // `watched_paths` lists only data watches. If a child watch were left, this create would fire
-    // it, and the cache would read again.
+    // `watched_paths` lists only data watches. This create would fire a leftover child watch. The
+    // test checks only that the client still works and closes afterwards.
     client.create("/parent/b", b"").await.unwrap();
     with_timeout(Client::close(&client)).await;
 }

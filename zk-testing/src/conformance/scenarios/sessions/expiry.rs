@@ -83,6 +83,8 @@ pub async fn a_new_session_works_like_the_first(context: TestContext) {
         assert_eq!(stat.ephemeral_owner, session);
         let mut watcher = client.add_watch("/own", Persistent).await.unwrap();
         client.set_data("/mine", b"the credentials are there again").await.unwrap();
+        // Drops the connection once. After the reconnect, a persistent watch reports `Resync`,
+        // because it may have missed events.
         line.proxy.cut();
         assert_eq!(next_event(&mut watcher).await, (Resync, "/own".to_string()));
         client.delete("/own").await.unwrap();

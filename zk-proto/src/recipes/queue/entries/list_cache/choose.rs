@@ -30,6 +30,7 @@ pub(crate) enum Choice {
 #[derive(Debug)]
 pub(crate) struct ChosenEntry {
     list_cache: Arc<ListCache>,
+    /// Identifies the cached list that the entry came from.
     generation: u64,
     session: SessionId,
     /// `None` only after `mark_gone`, so that `drop` has nothing to reinsert.
@@ -44,9 +45,9 @@ pub(crate) struct ListHead {
 }
 
 impl Store {
-    /// Chooses the entry to take next from the cached list: a random one of the first `among`
-    /// entries that are due. `until_due` returns an entry's remaining delay, which is always zero
-    /// except in a delay queue.
+    /// Chooses the entry to take next from the cached list: a random one of the first `among` (at
+    /// least 1) entries that are due, so that consumers collide less often. `until_due` returns an
+    /// entry's remaining delay, which is always zero except in a delay queue.
     pub(crate) fn choose_from_cached_list(&self, among: usize, until_due: impl Fn(&Entry<'_>) -> Duration) -> Choice {
         // Drawn before `with_list`, which holds the list's lock.
         let random = random_below(&self.client, among);
@@ -68,7 +69,7 @@ impl Store {
                 key: Some(key),
             }))
         });
-        // An empty cached list is treated like a missing one.
+        // If the cached list is used up, the caller lists the queue again too.
         choice.flatten().unwrap_or(Choice::NoList)
     }
 
@@ -101,6 +102,8 @@ impl ChosenEntry {
 
     /// Returns whether another entry now comes before this one. Also returns true if the cached
     /// list is empty, or was dropped or replaced, so that the caller chooses again.
+    ///
+    /// Only for `among <= 1`, where this entry was the first when it was chosen.
     pub(crate) fn is_overtaken(&self) -> bool {
         let is_overtaken = |list: &mut CachedList| {
             let Some(first) = list.entries.first() else { return true };

@@ -50,7 +50,7 @@ fn a_multi_that_an_old_server_cannot_decode_is_resent_before_later_requests() {
 }
 
 #[test]
-fn a_multi_with_a_ttl_that_an_old_server_cannot_read_is_refused() {
+fn a_multi_with_a_ttl_that_an_old_server_cannot_decode_is_refused() {
     let ttl = Some(Duration::from_secs(1));
     let create = Create2 { ttl, ..Create2::new("/a", b"1").mode(CreateMode::PersistentWithTtl) };
     let mut pair = Pair::connected();
@@ -58,6 +58,7 @@ fn a_multi_with_a_ttl_that_an_old_server_cannot_read_is_refused() {
 
     pair.refuse_next(ErrorCode::MarshallingError);
 
+    // A plain `create` cannot carry a TTL, so the session has nothing to fall back on.
     assert_eq!(pair.take_ops(), []);
     assert_eq!(pair.take_events(), ["m: Server(Unimplemented)"]);
     pair.submit(&create, 'c');
@@ -66,7 +67,7 @@ fn a_multi_with_a_ttl_that_an_old_server_cannot_read_is_refused() {
 }
 
 #[test]
-fn an_unreadable_multi_of_old_operations_fails_and_says_nothing_about_the_server() {
+fn an_undecodable_multi_of_old_operations_fails_and_says_nothing_about_the_server() {
     for resend in [false, true] {
         let ops = vec![Op::Check { path: "/a", version: Version::Any }];
         let mut pair = Pair::connected();
