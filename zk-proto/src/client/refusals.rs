@@ -68,7 +68,7 @@ impl UndeletedNode {
         self.shared.lock().recipes.undeleted_nodes
     }
 
-    /// Reports that the node was deleted after all, or that its session has ended.
+    /// Logs that the node was deleted or its session has ended, and stops counting it.
     pub(crate) fn log_gone(self) {
         #[cfg(feature = "tracing")]
         tracing::info!(target: "zk::cleanup", path = ?self.path, "the node is gone");

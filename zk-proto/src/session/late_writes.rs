@@ -5,10 +5,10 @@
 //! the next link, a lost write normally has either been applied, or never will be.
 //!
 //! There is one exception: the old server has stalled, and the client has since abandoned a
-//! handshake with it. When the stall ends, that handshake makes the old server the owner again. The
-//! leader handles the handshake before the writes that it has queued, and so accepts the lost
-//! write. Behind a balancer, any address may lead to the old server, so every abandoned handshake
-//! counts.
+//! handshake with it. When the stall ends, that server forwards both the write and the handshake.
+//! The leader queues the write, but handles the handshake at once. So the old server owns the
+//! session again when the write is checked, and the write lands. Behind a balancer, any address may
+//! lead to the old server, so every abandoned handshake counts.
 //!
 //! `recipes::support::lost_write` has a step-by-step example, and the remedies.
 
@@ -65,14 +65,15 @@ impl<T, W: Clone> Session<T, W> {
     /// Returns until when a stalled server could deliver a write that was submitted since `mark`.
     /// These times may be in the past. Returns `None` if no such write can arrive late.
     pub(crate) fn stall_since(&self, mark: WriteMark) -> Option<Stall> {
-        let lost = self.late_writes.as_ref()?.may_land?;
-        let was_lost_before_write = lost.mark < mark;
+        let link = self.late_writes.as_ref()?.may_land?;
+        let was_lost_before_write = link.mark < mark;
         if was_lost_before_write {
             return None;
         }
-        Some(Stall { usual_end: lost.at + self.config.late_write_wait, latest_end: lost.at + self.longest_stall() })
+        Some(Stall { usual_end: link.at + self.config.late_write_wait, latest_end: link.at + self.longest_stall() })
     }
 
+    /// The clean-up blocks no caller, so it can afford to double the callers' wait as a margin.
     fn longest_stall(&self) -> Duration {
         LONGEST_STALL.max(self.config.late_write_wait.saturating_mul(2))
     }

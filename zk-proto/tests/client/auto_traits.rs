@@ -39,6 +39,7 @@ fn handles_and_values_are_send_and_sync() {
 #[test]
 fn driver_and_session_are_send() {
     // Not `Sync`, because a SASL mechanism need not be.
+    // Only the types matter, and `None` saves constructing a value.
     assert_send::<Option<Driver>>(None);
     assert_send::<Option<Session<u32>>>(None);
 }
@@ -157,9 +158,7 @@ methods! { |text|
 
 /// The `(type, function)` pairs that `methods!` does not list. A free function has an empty type.
 ///
-/// [`other_tasks`] covers all but the last three, which are exempt: spawned tasks use
-/// `transact_owned` instead of `transact`, and `connect` and `dial` are only `Send` if their
-/// runtime is.
+/// [`other_tasks`] covers those that are not marked as exempt.
 const OUTSIDE_METHODS_MACRO: [(&str, &str); 12] = [
     ("ConfigReleases", "prune"),
     ("TreeWalk", "next"),
@@ -170,7 +169,9 @@ const OUTSIDE_METHODS_MACRO: [(&str, &str); 12] = [
     ("", "update"),
     ("", "try_update"),
     ("", "transact_owned"),
+    // Exempt: spawned tasks use `transact_owned` instead.
     ("", "transact"),
+    // Exempt: these two are only `Send` if their runtime is.
     ("Builder", "connect"),
     ("", "dial"),
 ];
@@ -236,6 +237,7 @@ fn no_public_future_is_left_out() {
     assert!(public.len() > 150, "{public:?}");
 
     let is_covered = |(owner, name): &&(String, String)| {
+        // The scan cannot tell which types a macro expands to, so the method's name has to suffice.
         let is_in_macro = owner.starts_with('$');
         METHODS
             .iter()

@@ -1,7 +1,8 @@
 //! Work queue items that a worker returns unfinished.
 //!
 //! A worker that has returned the same item twice *offers* it: it waits briefly, so that another
-//! worker can claim it. A single worker must still make progress.
+//! worker can claim it. If none does, the worker may be the only one, and must still make progress.
+//! So it takes the item itself, and makes no offer during a *cooldown* of eight times the wait.
 //!
 //! Each test runs in a [`TestEnv`]: clients and an in-memory server, in virtual time.
 
@@ -46,9 +47,9 @@ struct Counts {
     failures: usize,
 }
 
-/// Runs three workers, of which one breaks. They first finish five items, after which the worker
-/// that won the last item tends to win the next too. The worker that gets the sixth item returns
-/// every item from then on, by `give_back`.
+/// Runs three workers, of which one breaks. They first finish five items. Workers that lose a race
+/// for an item back off, so the last winner tends to win again. The worker that gets the sixth item
+/// breaks: from then on, it returns every item by `give_back`.
 async fn with_a_broken_worker(
     env: &TestEnv,
     queue: impl Fn(&Client) -> WorkQueue,
@@ -78,6 +79,7 @@ async fn with_a_broken_worker(
 
     let producer = queue(&env.other_client);
     for _ in 0..WARM_UP + items {
+        // Longer than an offer, so that the workers compete for one item at a time.
         env.sleep_ms(800).await;
         assert_eq!(producer.put(b"job").await, Ok(Put::Done));
     }
@@ -110,6 +112,8 @@ fn a_broken_worker_gets_an_item_at_most_twice() {
             let Counts { done, failures } = with_a_broken_worker(&env, queue_of, give_back, 1).await;
 
             assert_eq!(done, 1, "{give_back:?}");
+            // A healthy worker may win the item after the first failure. After the second, the
+            // offer ensures it.
             assert!((1..=2).contains(&failures), "{give_back:?}: {failures} failures");
         });
     }
@@ -130,12 +134,13 @@ fn a_broken_worker_makes_no_dead_letters_if_three_claims_are_allowed() {
 
 #[test]
 fn a_single_worker_offers_at_most_once_in_6_s() {
-    // The client caches the child list of the longer queue.
+    // Covers both ways to find an item: a worker lists a short queue, but caches a long one.
     for items in [1, 150] {
         run(async |env| {
             let queue = queue_after_two_nacks(&env, items).await;
 
             assert_eq!(time_take_and_nack(&env, &queue).await, LONGEST_OFFER);
+            // The cooldown lasts 8 × 750 ms = 6 s.
             for _ in 0..6 {
                 assert_eq!(time_take_and_nack(&env, &queue).await, Duration::ZERO);
                 env.sleep_ms(1_000).await;
@@ -164,7 +169,7 @@ fn an_offer_ends_when_another_worker_claims_the_item() {
 }
 
 #[test]
-fn try_take_never_waits_and_take_timeout_for_half_its_limit() {
+fn try_take_makes_no_offer_and_take_timeout_offers_for_half_its_limit() {
     run(async |env| {
         let queue = queue_after_two_nacks(&env, 1).await;
 
@@ -192,6 +197,8 @@ fn cancelling_a_take_does_not_restart_the_offer() {
     });
 }
 
+/// A requeue gives the item a new node. The worker counts it as the same item only if it gets it
+/// twice in a row, which never happens while three items rotate.
 #[test]
 fn a_worker_that_postpones_several_items_in_turn_does_not_wait() {
     run(async |env| {
@@ -210,7 +217,7 @@ fn a_worker_that_postpones_several_items_in_turn_does_not_wait() {
 
 #[test]
 fn without_offers_a_worker_never_waits() {
-    // The client caches the child list of the longer queue.
+    // Covers both ways to find an item: a worker lists a short queue, but caches a long one.
     for items in [1, 150] {
         run(async |env| {
             let queue = queue_after_two_nacks(&env, items).await.without_offers();
@@ -294,6 +301,10 @@ fn dead_letters_beside_slow_workers(pause_millis: u64) -> usize {
 
 #[test]
 fn a_pause_after_a_failure_keeps_a_broken_worker_from_making_dead_letters() {
+    // The healthy workers are busy for longer than an offer lasts, so it expires. During the
+    // cooldown, the broken worker uses up the three claims of most items.
     assert!(dead_letters_beside_slow_workers(0) > 10);
+    // Now a third claim would come two pauses and an offer after the first, which is 2.75 s. A
+    // healthy worker is free within 2 s, and takes the item first.
     assert_eq!(dead_letters_beside_slow_workers(1_000), 0);
 }

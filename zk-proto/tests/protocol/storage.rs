@@ -1,6 +1,13 @@
 //! Decodes transaction logs and snapshots that real servers wrote (`tests/data/storage`), both
 //! intact and damaged. `zk-tests/tests/libraries/storage.rs` tests the files of running servers.
 //!
+//! The 3.4 and 3.9 servers got the same requests:
+//!
+//! * `/config/db` is created, set to `host=db2`, and deleted.
+//! * `/config/größe` gets a read-only ACL.
+//! * A multi that would create `/never` is refused with `NoNode`.
+//! * The session that owns the ephemeral node `/member` expires.
+//!
 //! A `Tree` replays the records for the nodes in its `Scope`. `Tree::fresh` starts as the tree of a
 //! new server, and `apply` returns the changes that one record makes.
 
@@ -22,11 +29,12 @@ use crate::size::sized;
 
 const V3_4: &str = "3.4.13";
 const V3_9: &str = "3.9.3";
-/// The files of this release come from a follower in an ensemble.
+/// The files of this release come from a follower in an ensemble, with ASCII as Java's default
+/// charset. They include the creation of `/zürich`.
 const FOLLOWER: &str = "3.8.0";
 
 #[test]
-fn each_release_logs_which_session_deleted_a_node_and_its_data() {
+fn the_logs_of_each_release_show_the_last_data_of_a_deleted_node() {
     for release in [V3_4, V3_9] {
         let mut tree = Tree::fresh(Scope::Node("/config/db".into()));
         let records = records(release);
@@ -75,7 +83,7 @@ fn refused_requests_change_nothing_and_say_why() {
 }
 
 #[test]
-fn a_snapshot_and_the_logs_behind_it_give_the_same_as_all_logs() {
+fn a_snapshot_and_the_logs_after_it_give_the_same_as_all_logs() {
     for (release, name) in [(V3_4, "snapshot.14"), (V3_9, "snapshot.20")] {
         let (mut tree, _) = decode_snapshot(&read_file(release, name)).unwrap();
         // A snapshot's file name ends with its zxid in hexadecimal.
@@ -105,7 +113,8 @@ fn digests_match_although_the_server_hashes_names_in_ascii() {
         tree.apply(&record);
 
         let mut digest = record.digest.unwrap();
-        // `matches_digest` tries the names in UTF-8, ASCII and ISO 8859-1.
+        // `matches_digest` tries the names in UTF-8, ASCII and ISO 8859-1. `&[]` adds no other
+        // charset.
         assert_eq!(tree.matches_digest(digest, &[]), Some(true), "after {}", record.header.zxid);
         // The plain `digest` differs from the logged one while a non-ASCII name exists.
         if tree.get("/zürich").is_some() {
@@ -118,6 +127,9 @@ fn digests_match_although_the_server_hashes_names_in_ascii() {
     }
 }
 
+/// The follower was down while a multi (`create /seven7`, `delete /missing`) was refused. On
+/// catching up, it logged the create with the type `Error` but its original bytes. The decoder must
+/// not read these bytes as an error code.
 #[test]
 fn a_follower_that_caught_up_has_the_error_of_a_failed_multi() {
     let errors: Vec<_> = records(FOLLOWER).iter().filter_map(LogRecord::error).collect();
@@ -163,6 +175,7 @@ fn digests_are_those_of_the_server() {
     // 2 is the version of the digest algorithm.
     assert_eq!(tree.digest(2), Some(end.digest.unwrap().digest));
     assert_eq!(end.last_zxid, Some(Zxid(0x20)));
+    // A snapshot of 3.4 has neither a digest nor a last zxid.
     assert_eq!(decode_snapshot(&read_file(V3_4, "snapshot.14")).unwrap().1, SnapshotEnd::default());
 }
 
@@ -259,6 +272,8 @@ fn a_half_written_record_is_reported_as_damaged() {
 
         assert_eq!(end, Ok(()), "{written}");
         let Some(LogItem::Damaged(StorageError { kind, .. })) = items.last() else { panic!("{written}: {items:?}") };
+        // Each record still yields an item, and there is one more boundary than records. The last
+        // record lacks the byte that marks its end.
         assert_eq!((items.len(), kind), (boundaries.len() - 1, &StorageErrorKind::EndMark));
     }
 }

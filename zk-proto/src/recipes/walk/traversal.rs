@@ -54,6 +54,7 @@ impl Traversal {
 
     /// Returns whether the caller has consumed enough nodes for another `request_ahead`.
     pub(super) fn needs_refill(&self) -> bool {
+        // A refill rescans all requested nodes, which is too costly to do for each node.
         self.returned_since_refill >= MAX_NODES_AHEAD / 4
     }
 
@@ -117,6 +118,7 @@ impl Traversal {
                         self.queue.push_front(Item::Unrequested { paths, depth });
                         break;
                     }
+                    // `paths` is never empty.
                     let Some(path) = paths.next() else { break };
                     let is_last = paths.len() == 0;
                     if !is_last {
@@ -127,6 +129,7 @@ impl Traversal {
                 }
             }
         }
+        // ACL reads come last, because only adjacent data reads can be batched.
         reader.request_acls();
         for item in scanned.into_iter().rev() {
             self.queue.push_front(item);

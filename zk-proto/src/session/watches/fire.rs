@@ -51,6 +51,7 @@ impl<W: Clone> Registry<W> {
         mut notify: impl FnMut(W, WatchedEvent),
     ) -> [Option<Removal>; 2] {
         // Only servers from 3.9 on send a zxid, and those also keep several modes per path.
+        // There are two flags because ClickHouse Keeper keeps them too, with or without zxids.
         self.server_keeps_all_modes |= zxid.is_some();
         self.events_have_zxid |= zxid.is_some();
 
@@ -78,9 +79,11 @@ impl<W: Clone> Registry<W> {
         let just_derived = self.derived_event_path.take();
         let key = self.paths.find(event.path)?;
         if !may_be_replayed {
+            // `on_server` mirrors which of the server's watch lists (data, child, …) have the path.
             self.paths.get_mut(key).on_server.remove_all(fired_lists(event.kind));
         }
-        // Persistent watches must not get an event again that step 3 has just derived.
+        // If the path also has a one-shot child watch, the server does send `NodeChildrenChanged`.
+        // That duplicates what step 3 has just derived, so `track_event` suppresses it.
         let for_persistent = self.track_event(event.kind, key, event.zxid, just_derived == Some(key));
         let gets_event = |watch: &Watch<W>| {
             let is_duplicate = watch.kind == WatchKind::Persistent && for_persistent == ForPersistent::Suppress;
@@ -120,6 +123,7 @@ impl<W: Clone> Registry<W> {
         }
         // The same transaction uses up the one-shot watch on the server.
         record.on_server.remove(List::Child);
+        // A server that keeps several modes has not replaced the watch, even if it is `carried`.
         let server_notifies_persistent = self.server_kept_persistent(key);
         let kind = WatchedEventKind::NodeChildrenChanged;
         let gets_event = |watch: &Watch<W>| match watch.kind {
@@ -129,6 +133,7 @@ impl<W: Clone> Registry<W> {
         };
         if !server_notifies_persistent {
             self.derived_event_path = Some(key);
+            // `child_tracking` counts the reported changes, to detect missed ones.
             self.track_reported_change(key);
         }
         self.notify_path(ServerEvent { kind, path: &Text::from(server_path), zxid }, key, gets_event, &mut notify)

@@ -14,10 +14,12 @@ use std::time::Duration;
 
 use zk_proto::{Instant, SessionId};
 
-/// The longest time until the leader has learned of a heartbeat.
+/// The longest time until the leader has learned of a heartbeat: a generous bound for half a tick
+/// (250 ms by default) plus the report's time in transit.
 const REPORT_DELAY: Duration = Duration::from_millis(1_200);
 
-/// After a silence of this share of the session timeout, the next report may come too late.
+/// After a silence of this share of the session timeout, the next report may come too late. With a
+/// timeout of 4 s, for example, 1.4 s remain, little more than `REPORT_DELAY`.
 const LONG_SILENCE_PERCENT: u32 = 65;
 
 /// The last heartbeat of a session.
@@ -86,6 +88,7 @@ impl Heartbeats {
 
     /// Returns whether the leader may not have learned of the last heartbeat of a session.
     pub(crate) fn may_be_unreported(&self, session: SessionId, now: Instant) -> bool {
+        // With no heartbeat on record, nothing shows that the leader has learned of one.
         let Some(heartbeat) = self.by_session.get(&session) else { return true };
         let has_just_resumed = now.saturating_since(heartbeat.resumed_at) <= REPORT_DELAY;
         heartbeat.is_lost || has_just_resumed
@@ -140,6 +143,7 @@ mod tests {
         heartbeats.record_server_rejoined(1);
         heartbeats.record_heartbeat(SESSION, 1, at(16_100));
 
+        // Heartbeats resumed at 16.1 s, so the report has arrived by 17.3 s.
         assert!(!heartbeats.may_be_unreported(SESSION, at(17_500)));
     }
 }

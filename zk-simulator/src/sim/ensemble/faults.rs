@@ -54,6 +54,7 @@ impl Ensemble {
         self.advance(now);
         let Some(member) = self.members.get_mut(server).filter(|member| member.is_isolated) else { return };
         member.is_isolated = false;
+        // Restart the time for which the server counts as continuously healthy.
         member.stable_since = self.now;
         match member.state {
             State::Serving { .. } => member.state = State::Serving { sync_deadline: None },

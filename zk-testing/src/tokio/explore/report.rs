@@ -132,6 +132,8 @@ impl Report<'_> {
                     .to_owned(),
             );
         }
+        // A task that outlives its halted process can fail the test. Mention that, unless an early
+        // check is the likelier cause. A panic in a task points to the task, not to such a check.
         let has_task_panicked = matches!(cause, FailureCause::Panic { is_in_task: true, .. });
         let may_have_checked_too_early = unrecovered_fault.is_some() && !has_task_panicked;
         let has_halted_process = injections.iter().any(|injection| self.halts_process(injection));
@@ -145,11 +147,14 @@ impl Report<'_> {
         matches!(injection.fault, Fault::Paused | Fault::Crashed) && self.process_name(injection.point.client).is_some()
     }
 
-    pub(super) fn stalled(&self, real: Duration, consequence: &str) -> Failure {
+    /// Reports a run that has sent nothing for `real_time`. `consequence` tells the user what the
+    /// explorer does about it.
+    pub(super) fn stalled(&self, real_time: Duration, consequence: &str) -> Failure {
         let mut lines = vec![format!("explore: the run {} seems stuck: {}", self.run.plan.name(), self.faults())];
         lines.extend(self.steps());
+        // Show an earlier failure too. The stall itself is explained below.
         lines.extend(self.run.cause.iter().filter(|cause| !matches!(cause, FailureCause::Stalled(_))).map(explain));
-        lines.extend([explain(&FailureCause::Stalled(real)), consequence.to_owned(), self.rerun_hint()]);
+        lines.extend([explain(&FailureCause::Stalled(real_time)), consequence.to_owned(), self.rerun_hint()]);
         self.failure(&lines)
     }
 
@@ -299,6 +304,7 @@ fn outcome(step: &Step) -> String {
     match injection.point.kind {
         PointKind::Request if injection.forwards_request() => format!("{}; {effect}", step.outcome),
         PointKind::Request => format!("not applied, {effect}"),
+        // A pause only delays an event.
         PointKind::Event if injection.fault != Fault::Paused => format!("not delivered, {effect}"),
         PointKind::Event | PointKind::Idle | PointKind::FirstConnect => effect.to_owned(),
     }

@@ -21,7 +21,13 @@ use crate::explore::{ROUND_TRIP, request_count};
 /// The numbers of competing workers that each throughput test measures.
 const WORKER_COUNTS: [usize; 4] = [1, 5, 20, 100];
 
-/// What workers get done in 60 round trips.
+/// Long enough for the workers to create the parent nodes and queue up.
+const WARM_UP_ROUND_TRIPS: u32 = 40;
+
+/// Divisible by 1, 2, 3 and 4, the numbers of round trips that an operation takes here.
+const MEASURED_ROUND_TRIPS: u32 = 60;
+
+/// What all workers together get done in [`MEASURED_ROUND_TRIPS`].
 #[derive(Clone, Copy, Debug)]
 struct Throughput {
     operations: u64,
@@ -63,10 +69,10 @@ where
         cluster.delay_replies(ROUND_TRIP);
         let _running: JoinSet<()> = clients.into_iter().map(|client| work(client, counter.clone())).collect();
         // Warm up. The extra half round trip keeps the counts away from the instants of replies.
-        sleep(ROUND_TRIP * 40 + ROUND_TRIP / 2).await;
+        sleep(ROUND_TRIP * WARM_UP_ROUND_TRIPS + ROUND_TRIP / 2).await;
         counter.0.store(0, Ordering::Relaxed);
         let before = request_count(&cluster);
-        sleep(ROUND_TRIP * 60).await;
+        sleep(ROUND_TRIP * MEASURED_ROUND_TRIPS).await;
         let operations = counter.0.load(Ordering::Relaxed);
         measured.push(Throughput { operations, requests: request_count(&cluster) - before });
     }
@@ -83,10 +89,17 @@ struct Expected {
 #[track_caller]
 fn assert_throughputs(measured: &[Throughput], Expected { operations, max_requests_per_operation }: Expected) {
     assert_eq!(measured.iter().map(|run| run.operations).collect::<Vec<_>>(), operations, "{measured:?}");
+    // Keeps a later update of the expected figures from accepting a slowdown under contention.
     assert!(operations.is_sorted(), "more workers must not get less done");
     assert!(measured.iter().all(|run| run.requests <= run.operations * max_requests_per_operation), "{measured:?}");
 }
 
+/// In the first round trip, the holder deletes its node and the next waiter gets the event. In the
+/// second, that waiter lists the queue. A single worker needs two as well: one for the pipelined
+/// create and list, and one for the delete.
+///
+/// The six requests: create, list, watch the predecessor, list again, watch the worker's own node,
+/// delete.
 #[tokio::test(start_paused = true)]
 async fn a_lock_handover_takes_two_round_trips() {
     let measured = measure_throughputs(Sessions::PerWorker, async |client, counter| {
@@ -96,6 +109,8 @@ async fn a_lock_handover_takes_two_round_trips() {
     assert_throughputs(&measured.await, Expected { operations: [30, 30, 30, 30], max_requests_per_operation: 6 });
 }
 
+/// A single worker never waits, so it gains nothing. The seventh request watches the node two
+/// places ahead, whose deletion tells a waiter to list the queue.
 #[tokio::test(start_paused = true)]
 async fn a_fast_lock_handover_takes_one_round_trip() {
     let measured = measure_throughputs(Sessions::PerWorker, async |client, counter| {
@@ -113,6 +128,8 @@ async fn lock_repeatedly(lock: Lock, counter: OperationCounter) {
     }
 }
 
+/// An election uses the same queue as a lock. But a candidate leads only after it has read its own
+/// node. Waiters do that in advance, whereas a single worker needs a third round trip for it.
 #[tokio::test(start_paused = true)]
 async fn a_leadership_is_passed_on_in_one_round_trip_for_seven_requests() {
     let measured = measure_throughputs(Sessions::PerWorker, async |client, counter| {
@@ -127,6 +144,13 @@ async fn a_leadership_is_passed_on_in_one_round_trip_for_seven_requests() {
     assert_throughputs(&measured.await, Expected { operations: [20, 60, 60, 60], max_requests_per_operation: 7 });
 }
 
+/// Although there are five leases, workers get them one at a time, under an internal lock. Creating
+/// a lease node and counting the leases takes one round trip, and handing over that lock another. A
+/// single worker needs four, because no other work overlaps its locking and its release of the
+/// lease.
+///
+/// The limit allows seven requests for the lock, and four to create, count, watch and delete
+/// leases.
 #[tokio::test(start_paused = true)]
 async fn a_semaphore_grants_a_lease_in_two_round_trips() {
     let measured = measure_throughputs(Sessions::PerWorker, async |client, counter| {
@@ -152,7 +176,8 @@ async fn all_tasks_of_a_client_add_to_a_number_in_two_round_trips() {
     })
     .await;
 
+    // A read and a write complete one addition for every task, so each task makes 30.
     assert_throughputs(&measured, Expected { operations: [30, 150, 600, 3_000], max_requests_per_operation: 2 });
     // The tasks share each read and each write, so there is one request per round trip.
-    assert!(measured.iter().all(|run| run.requests == 60), "{measured:?}");
+    assert!(measured.iter().all(|run| run.requests == u64::from(MEASURED_ROUND_TRIPS)), "{measured:?}");
 }

@@ -135,8 +135,10 @@ async fn all_callers_learn_of_a_corrupt_node_and_of_a_refusal() {
     assert_eq!(node_text(&cluster, "/n").unwrap(), "0");
 }
 
+/// The server applies the write of 1 + 2 + 4. `AtMostOnce` does not retry, `ExactlyOnce` finds out
+/// that the write was applied, and `AtLeastOnce` applies it again.
 #[tokio::test(start_paused = true)]
-async fn after_a_lost_reply_all_callers_have_the_outcome_of_their_effect() {
+async fn after_a_lost_reply_the_effect_setting_decides_the_outcome_for_all_callers() {
     struct Case {
         effect: Effect,
         expected: [AddResult; 3],
@@ -150,6 +152,7 @@ async fn after_a_lost_reply_all_callers_have_the_outcome_of_their_effect() {
         let (cluster, client, number) = start_with_number("0").await;
         // `ExactlyOnce` records its writes below this node.
         client.create("/n-ops", b"").await.unwrap();
+        // The conditional write is sent as a multi.
         cluster.cut_after(OpCode::Multi);
 
         assert_eq!(add_concurrently(&number.clone().effect(effect), [1, 2, 4]).await, expected, "{effect:?}");
@@ -181,6 +184,7 @@ async fn additions_keep_their_own_node_and_settings() {
     let (ours, theirs, misread) = tokio::join!(number.add(1), below.add(2), binary.add(4));
 
     assert_eq!([ours, theirs], [applied(0, 1), applied(0, 2)]);
+    // The default layout is binary, and cannot decode the decimal text.
     assert!(matches!(misread, Err(NumberError::Corrupt(_))), "{misread:?}");
     assert_eq!([node_text(&cluster, "/n").unwrap(), node_text(&cluster, "/app/n").unwrap()], ["1", "2"]);
 }
@@ -208,6 +212,7 @@ async fn a_timed_out_addition_does_not_affect_others_in_the_same_write() {
     let client = cluster.connect_with(builder).await.unwrap();
     client.create("/n", b"0").await.unwrap();
     let number = decimal_number(&client, "/n");
+    // A request timeout does not keep additions from sharing a write.
     assert_eq!(add_concurrently(&number, [1, 1, 1]).await.map(|added| added.unwrap().applied().is_some()), [true; 3]);
     assert_eq!(write_count(&cluster, "/n"), 1);
 
@@ -218,6 +223,8 @@ async fn a_timed_out_addition_does_not_affect_others_in_the_same_write() {
     let second = spawn_add(&number, 10);
     cluster.resume();
 
+    // `first` times out with the write in flight. Its 1 is still added to the 3, so `second` sees
+    // 4.
     assert_eq!([first.await.unwrap(), second.await.unwrap()], [Ok(Outcome::Unknown), applied(4, 14)]);
 }
 

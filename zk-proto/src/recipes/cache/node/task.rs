@@ -1,6 +1,7 @@
 //! The background task of a `NodeCache`: reads the node, publishes it, and waits for its watch.
 //!
-//! The watch is a [`CheckedWatcher`], which also polls for changes whose events a server withholds.
+//! A server sends no event for a node that the client may not read. So the watch is a
+//! [`CheckedWatcher`], which also polls for changes.
 
 use std::{
     future::{Future, pending},
@@ -61,6 +62,7 @@ struct Task {
     path: String,
     client: Background,
     is_connected: bool,
+    /// Uses the slow schedule for retries of many nodes, `Backoff::TREE`.
     backoff: Backoff,
     lost_reads: u32,
 }
@@ -129,6 +131,7 @@ impl Task {
         }
         self.backoff.reset();
         // The session restores the watch, but the server may not accept it. So read anyway.
+        // After an error, only a full read shows that the data is readable again.
         let cached = self.publisher.with(|view| view.trouble.is_none().then(|| view.node.clone()));
         self.start_read(cached, waiting)
     }
@@ -141,6 +144,7 @@ impl Task {
                 self.update_view(|view| *view = NodeView { node, is_stale: !self.is_connected, trouble: None });
                 Waiting::Change { watcher: Some(watcher), retry: None }
             }
+            // `get_data` was denied, but `exists` has set a watch.
             NodeRead::Denied(error, watcher) => self.retry_later(error, Some(watcher)),
         }
     }
@@ -161,7 +165,8 @@ impl Task {
     }
 
     /// Starts a new read. Drops the old watch only after the read has set a new one, so that the
-    /// node stays watched. After a reconnect, `cached` is the last known state.
+    /// node stays watched. After a reconnect, `cached` is the last known state: if an `exists`
+    /// confirms it, large data is not downloaded again.
     fn start_read(&self, cached: Option<NodeState>, before: Waiting) -> Waiting {
         let client = self.client.clone();
         let path = self.path.clone();

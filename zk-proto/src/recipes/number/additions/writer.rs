@@ -112,6 +112,7 @@ impl Batch {
         self.has_attempted = true;
         self.results.clear();
 
+        // If the node's data is corrupt, `total` is an error, which every addition gets.
         let mut total = layout.decode_node(found);
         let mut change = Change::None;
         for (&id, addition) in queue.additions.range(..self.end_id) {
@@ -132,6 +133,7 @@ impl Batch {
         Reply::Done(match result {
             // `Declined` means that every addition has failed. `results` contains their errors.
             Ok(Outcome::Applied(_) | Outcome::NotApplied(Reason::Declined)) => {
+                // An addition without a result was not part of the attempt.
                 let Some(counted) = self.results.get(&id) else { return Reply::NotBatched };
                 counted.clone().map(Outcome::Applied)
             }
@@ -143,13 +145,15 @@ impl Batch {
 }
 
 impl Addition {
-    /// Stores the reply, and wakes the caller by dropping the publisher. Do not hold the mutex of
-    /// the queues meanwhile, because a waker may start another addition.
+    /// Stores the reply in the one-shot channel `self.reply`, whose drop wakes the caller. Do not
+    /// hold the mutex of the queues meanwhile, because a waker may start another addition.
     fn send_reply(self, reply: Reply) {
         self.reply.with(|slot| *slot = Some(reply));
     }
 }
 
+/// Records that all writes so far have certainly failed. An addition that ends before the next
+/// attempt then need not report an unknown outcome.
 fn mark_all_unapplied(queues: &AdditionQueues, path: &str) {
     if let Some(queue) = queues.lock().queues.get_mut(path) {
         queue.maybe_applied_below_id = 0;

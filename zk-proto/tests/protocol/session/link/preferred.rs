@@ -19,6 +19,7 @@ fn config_preferring(list: &str, preferred: &'static str) -> Config {
 fn on_fallback_server() -> Pair {
     let mut pair = Pair::new(config_preferring("a,b,c", "c"));
     assert_eq!(&*pair.wait_for_dial().host, "c");
+    // The link is not open yet, so this fails the dial of `c`, and accepts the next one.
     pair.reconnect();
     assert_ne!(&*pair.session().server().unwrap().host, "c");
     pair.take_events();
@@ -47,11 +48,13 @@ fn a_session_returns_to_a_preferred_server_that_serves_again() {
     // Waits until the session wants a second link, `probe`, on which it will send `srvr`.
     let (probe, server) = wait_for_probe(&mut pair);
     assert_eq!(&*server.host, "c");
+    // The session has a working server, so it waits at least 10 s before its first probe.
     assert!(pair.now.saturating_since(before) >= Duration::from_secs(10));
     pair.open_link(probe);
     let word = pair.with_session(|session| session.poll_transmit(probe, Default::default()).map(bytes_of));
     assert_eq!(word.as_deref(), Some(&b"srvr"[..]));
 
+    // The session moves only to a server that is not behind it, hence the high zxid.
     pair.deliver_on(probe, b"Zxid: 0x7fffffff\nMode: follower\n");
 
     assert_eq!(pair.take_events(), ["Suspended(Left)"]);
@@ -74,6 +77,9 @@ fn a_session_stays_while_no_preferred_server_serves() {
     }
 }
 
+/// `last_loss` diagnoses a disconnect, and a probed server that is behind the session suggests an
+/// ensemble restored from a backup. But an answer that arrived while the session was still
+/// connected must not count as such evidence.
 #[test]
 fn a_preferred_server_that_lags_is_not_the_cause_of_a_later_loss() {
     let mut pair = on_fallback_server();
@@ -82,6 +88,7 @@ fn a_preferred_server_that_lags_is_not_the_cause_of_a_later_loss() {
     let (probe, _) = wait_for_probe(&mut pair);
     pair.open_link(probe);
     pair.flush_one_transmit(probe);
+    // Any delay below the probe's timeout of 1 s would do.
     pair.advance(SECOND / 10);
     pair.deliver_on(probe, b"Zxid: 0x0\nMode: follower\n");
 
@@ -90,6 +97,8 @@ fn a_preferred_server_that_lags_is_not_the_cause_of_a_later_loss() {
     assert_eq!(pair.session().last_loss().unwrap().cause.name(), "server-closed");
 }
 
+/// When the list changes, sessions normally move at random to balance the load (ZOOKEEPER-1355).
+/// With four new servers out of six, most of these seeds would move.
 #[test]
 fn a_new_list_is_no_reason_to_leave_a_preferred_server() {
     for seed in 0..20 {

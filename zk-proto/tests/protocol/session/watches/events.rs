@@ -38,8 +38,10 @@ struct Outcome {
 fn delete_after_reply(request: &impl Watched, code: ErrorCode) -> Outcome {
     let mut pair = Pair::connected();
     submit_watch(&mut pair, request);
-    // With `ErrorCode::Ok`, this is a successful reply.
-    pair.refuse_next(code);
+    // The session reads only the reply's header here, so even a success needs no body.
+    let sent = pair.take_request();
+    pair.zxid += 1;
+    pair.deliver(&reply(sent.xid, pair.zxid, code, &[]));
     pair.take_events();
     pair.deliver(&event_frame(EventType::NodeDeleted, "/a", 7));
     Outcome { events: pair.take_events().len(), watches_left: pair.session().watch_count() }
@@ -57,6 +59,7 @@ fn each_kind_of_watch_gets_its_own_events() {
         Case {
             name: "data",
             set: |pair| set_watch(pair, &GetData::new("/n")),
+            // A server keeps data and exists watches in one table, so they get the same events.
             events: &[NodeCreated, NodeDataChanged, NodeDeleted],
         },
         Case {
@@ -98,6 +101,7 @@ fn each_kind_of_watch_gets_its_own_events() {
     }
 }
 
+/// `mistakes.rs` also calls this test, to check that it detects an injected bug.
 #[test]
 pub(crate) fn an_event_comes_before_the_reply_that_shows_the_change() {
     let mut pair = Pair::connected();
@@ -195,6 +199,7 @@ fn submit_watch(pair: &mut Pair, request: &impl Watched) {
 /// Sets a watch with the tag "w", and consumes the result of its request.
 fn set_watch(pair: &mut Pair, request: &impl Watched) {
     submit_watch(pair, request);
+    // The session does not decode the body, so a `Stat` will do for every request.
     pair.answer_next(&stat_body());
     assert_eq!(pair.take_events(), ["a: Ok"]);
 }

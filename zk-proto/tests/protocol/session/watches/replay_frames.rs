@@ -11,8 +11,10 @@ use crate::size::sized;
 
 /// The default maximum size of a setWatches frame.
 const MAX_FRAME_BYTES: usize = 128 << 10;
+/// The length field in front of a frame or a string.
+const LENGTH_BYTES: usize = 4;
 /// The length field and the request header.
-const HEADER_BYTES: usize = 4 + 8;
+const HEADER_BYTES: usize = LENGTH_BYTES + 8;
 
 #[test]
 fn every_frame_of_watches_names_the_same_transaction_and_keeps_to_the_limit() {
@@ -22,25 +24,28 @@ fn every_frame_of_watches_names_the_same_transaction_and_keeps_to_the_limit() {
         let mut pair = with_three_kinds_of_watches(&paths);
         let seen = pair.session().last_zxid();
         pair.reconnect();
-        // The two other events report the disconnect and the reconnect.
+        // Every third watch is recursive. Servers do not report what such a watch has missed, so it
+        // gets a `Resync` event. The two other events report the disconnect and the reconnect.
         assert_eq!(pair.take_events().len(), 2 + paths.len() / 3, "a resync for each recursive watch");
 
         let frames: Vec<_> = std::iter::from_fn(|| pair.next_frame()).collect();
         let mut replayed = WatchPaths::default();
         for frame in &frames {
-            assert!(frame.len() + 4 <= MAX_FRAME_BYTES, "{} bytes", frame.len() + 4);
+            assert!(frame.len() + LENGTH_BYTES <= MAX_FRAME_BYTES, "{} bytes", frame.len() + LENGTH_BYTES);
             let request = ReceivedRequest::read(frame.clone());
             assert_eq!(request.relative_zxid(), seen);
             append(&mut replayed, request.watch_paths());
         }
         assert_each_path_is_in_its_list(replayed, &paths);
 
-        // The frames are well filled: there are only a few more than the paths alone need.
+        // The frames are well filled: there are only a few more than the paths alone need. The
+        // loose bound allows an eighth for headers and unused space, and two partly filled frames.
         let min_frames = total_bytes / MAX_FRAME_BYTES;
         assert!((min_frames..=min_frames + min_frames / 8 + 2).contains(&frames.len()), "{} frames", frames.len());
 
-        // All frames have the same xid, so replies are matched by order. Their zxid does not
-        // advance `last_zxid`.
+        // All frames have the same xid, so replies are matched by order. Their high zxid must not
+        // advance `last_zxid`: after a disconnect between two frames, the next server would skip
+        // the events that the remaining watches have missed.
         for index in 0..frames.len() {
             assert_eq!(pair.session().in_flight_len(), frames.len() - index);
             pair.deliver(&reply(SET_WATCHES_XID, 0x9_9999, ErrorCode::Ok, &[]));
@@ -52,12 +57,14 @@ fn every_frame_of_watches_names_the_same_transaction_and_keeps_to_the_limit() {
 
 #[test]
 fn a_long_path_that_is_watched_in_every_way_is_spread_over_frames() {
+    // The path fits into a frame twice, but has to be sent five times: once for each kind of watch.
     let path = format!("/{}", "x".repeat(60_000));
     let mut pair = Pair::connected();
-    // This watch is removed below, so the replay must skip it.
+    // Removing this watch below leaves a gap among the stored paths, which the replay must skip.
     let removed = pair.watch(&GetData::new("/leaves-a-gap"), 'a', "w");
     pair.take_requests().iter().for_each(|request| pair.answer(request, &stat_body()));
     register_watch(&mut pair, &GetData::new(&path));
+    // Only a `NoNode` reply makes an exist watch, so the server pretends that the node is missing.
     register_watch_on_missing_node(&mut pair, &path);
     register_watch(&mut pair, &GetChildren::new(&path));
     register_watch(&mut pair, &persistent(&path));
@@ -79,6 +86,7 @@ fn a_long_path_that_is_watched_in_every_way_is_spread_over_frames() {
 #[test]
 fn replay_frames_shrink_after_a_disconnect() {
     let mut pair = Pair::connected();
+    // 100 paths of 100 encoded bytes: one frame at first, but several of the minimum size.
     for node in 0..100 {
         register_watch(&mut pair, &GetData::new(&format!("/{node:095}")));
     }
@@ -100,7 +108,8 @@ fn replay_frames_shrink_after_a_disconnect() {
 #[test]
 fn a_frame_of_watches_of_2_kib_does_not_shrink() {
     let mut pair = Pair::connected();
-    // The two paths are just long enough for a frame of exactly 2 KiB.
+    // Each path takes 1,008 bytes with its slash and length. The header (12), the zxid (8) and the
+    // lengths of three lists (12) bring the frame to exactly 2 KiB.
     (0..2).for_each(|node| register_watch(&mut pair, &GetData::new(&format!("/{node:01003}"))));
 
     for _ in 0..2 {
@@ -111,7 +120,7 @@ fn a_frame_of_watches_of_2_kib_does_not_shrink() {
 
 /// Returns a session that has set data, exist and recursive watches on `paths`, in turn.
 fn with_three_kinds_of_watches(paths: &[String]) -> NumberedPair {
-    // A `Pair` with numbers as tags.
+    // A `Pair` with numbers as tags. It must send all requests before it gets any reply.
     let mut pair = NumberedPair::connected_with(without_adaptive_window());
     for (index, path) in paths.iter().enumerate() {
         let index = index as u32;
@@ -137,7 +146,7 @@ fn paths_totalling(bytes: usize) -> Vec<String> {
     match bytes {
         0 => Vec::new(),
         1 => vec!["/".to_owned()],
-        _ => (0..bytes / (each + 4)).map(|n| format!("/{n:0>width$}", width = each - 1)).collect(),
+        _ => (0..bytes / (each + LENGTH_BYTES)).map(|n| format!("/{n:0>width$}", width = each - 1)).collect(),
     }
 }
 

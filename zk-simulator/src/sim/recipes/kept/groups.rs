@@ -34,6 +34,7 @@ const GROUPS: [(&str, GroupLayout); 3] = [
 
 const COMMON_ID: &str = "common";
 
+/// `release` sometimes cancels a `leave` after a random number of polls, to interrupt it midway.
 const LEAVE: ReleaseSpec = ReleaseSpec { max_polls_before_cancel: 6, drop_counter: "dropped", success_counter: "left" };
 
 workload! {
@@ -241,6 +242,7 @@ impl Worker<Memberships> {
             if let Some(member) = self.join(&group, group_index) {
                 self.act_as_member(&member).await;
                 if self.have_faults_ended() {
+                    // Stay in the group, so that `check_at_rest` has members to check.
                     self.count("member at rest");
                     self.wait_for_shutdown().await;
                     drop(self.prepare_to_leave(&group, member));
@@ -269,12 +271,15 @@ impl Worker<Memberships> {
         let Memberships { ledger, active_members, observers } = &*self.shared;
         let unique_number = ledger.borrow_mut().next_number();
         let id = if self.once_in(3) { COMMON_ID.to_string() } else { format!("member-{unique_number}") };
+        // `number()` identifies the process. All tasks of a process share one `Group`.
         let has_joined_with_id =
             active_members.all().iter().any(|own| own.task.number() == self.number() && own.membership.id() == id);
         let needs_unique_ids = GROUPS[group_index].1 == GroupLayout::Curator;
         let payload = format!("first of {unique_number}");
         let membership = match group.join(&id, &payload) {
             Ok(membership) => membership,
+            // The `Group` itself refuses an id that one of its memberships has. This is possible
+            // even without `has_joined_with_id`: a member is unregistered here before it leaves.
             Err(Error::Server(ErrorCode::NodeExists)) if needs_unique_ids => {
                 self.count("refused to join twice");
                 return None;
@@ -312,6 +317,8 @@ impl Worker<Memberships> {
                 2 => {
                     let path = |other: &ActiveMember| {
                         let state = other.membership.state();
+                        // Spare `COMMON_ID`: the ledger records an operator's deletions by path,
+                        // and in Curator's layout several members share that path.
                         if other.membership.id() == COMMON_ID { None } else { path_if_present(state) }
                     };
                     if let Some(path) = self.pick_node_of_other_process(&self.shared.active_members, path) {

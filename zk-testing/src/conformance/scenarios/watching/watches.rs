@@ -28,6 +28,7 @@ pub async fn every_one_shot_watch_fires_once(context: TestContext) {
     let (_, _, mut children) = client.get_children("/node").watch().await.unwrap();
     assert!(found.is_some() && missing.is_none());
 
+    // Make two changes for each watch, so that a second event would show.
     for version in 0..2 {
         client.set_data("/node", b"").version(version).await.unwrap();
         client.create(&format!("/node/{version}"), b"").await.unwrap();
@@ -157,6 +158,8 @@ pub async fn watchers_that_come_and_go_leave_the_right_watches(context: TestCont
         drop(rest);
         // This also drops the watcher that the previous round kept.
         kept = vec![stays];
+        // Whichever kind of watch was kept, at least the deletion fires it. The create restores the
+        // node for the next round.
         client.set_data("/node", b"").await.unwrap();
         client.delete("/node").await.unwrap();
         client.create("/node", b"").await.unwrap();

@@ -1,5 +1,9 @@
 //! Persistent watches, and removing watches, on servers that support neither.
 //!
+//! `removeWatches` needs ZooKeeper 3.5. Persistent watches need 3.6: `addWatch` sets them, and
+//! `setWatches2` *replays* (restores) them after a reconnect. A newer server lacks them too if it
+//! uses `WatchManagerOptimized`, and then answers both requests with `MarshallingError`.
+//!
 //! Through a [`Pair`], each test plays both the application and the server of a session. Each
 //! request is tagged with a character, and `take_events` reports its result as `<tag>: <result>`. A
 //! watch is tagged with a string, which prefixes its events.
@@ -18,10 +22,13 @@ fn remove_watches_is_not_sent_to_a_server_without_it() {
     assert_eq!(pair.take_ops(), []);
 }
 
+/// A server without `addWatch` lacks `setWatches2` too. Having met such a server must not stop the
+/// session from replaying one-shot watches.
 #[test]
 fn one_shot_watches_are_replayed_with_set_watches_after_unsupported_operations() {
     let mut pair = Pair::connected_with(config_with(|config| config.servers = servers("a,b")));
-    // The session learns of two unsupported operations. Each refusal ends the connection.
+    // The server refuses an operation of 3.7, and then one of 3.6. Each refusal ends the
+    // connection, and the session redials the same server.
     pair.submit(&WhoAmI, 'w');
     pair.refuse_next_as_unimplemented();
     pair.reconnect();
@@ -29,7 +36,7 @@ fn one_shot_watches_are_replayed_with_set_watches_after_unsupported_operations()
     pair.refuse_next_as_unimplemented();
     pair.reconnect();
 
-    // On a later connection, it sets a one-shot watch.
+    // An ordinary disconnect lets the session move to the other server. It then sets a watch.
     pair.reconnect();
     pair.take_events();
     pair.watch(&GetData::new("/once"), 'a', "once");
@@ -48,9 +55,12 @@ fn a_marshalling_error_marks_add_watch_as_unsupported() {
     let mut pair = Pair::connected();
     pair.watch(&persistent, 'p', "p");
     let sent = pair.take_request();
+    // This is how `WatchManagerOptimized` refuses. The caller gets the clearer `Unimplemented`.
     pair.refuse(&sent, ErrorCode::MarshallingError);
     assert_eq!(pair.take_events(), ["p: Server(Unimplemented)"]);
 
+    // The second `addWatch` fails without being sent. But the refusal did not show that the server
+    // is old, so the even newer `whoAmI` is still sent.
     pair.watch(&persistent, 'q', "q");
     pair.submit(&WhoAmI, 'w');
     assert_eq!(pair.take_ops(), [OpCode::WhoAmI], "only addWatch is unsupported");
@@ -68,8 +78,11 @@ fn a_refused_replay_ends_only_the_persistent_watches() {
     pair.take_events();
 
     let sent = pair.expect_request(OpCode::SetWatches2);
+    // `WatchManagerOptimized` has already set the request's one-shot watches when it fails on the
+    // persistent ones. So "d" is active without a resend.
     pair.refuse(&sent, ErrorCode::MarshallingError);
 
-    pair.deliver(&event_frame(EventType::NodeDataChanged, "/a", -1));
+    let no_zxid = -1;
+    pair.deliver(&event_frame(EventType::NodeDataChanged, "/a", no_zxid));
     assert_eq!(pair.take_events(), ["p: Unsupported /a", "d: NodeDataChanged /a"]);
 }
