@@ -4,6 +4,10 @@
 //! prove that it was applied. The transaction that closes a session lists all its ephemeral paths,
 //! and must not become too large.
 //!
+//! Normally a background task deletes each receipt, but in a burst its requests wait behind all
+//! queued writes. So a session with 256 KiB of ephemeral paths deletes receipts *early*: right
+//! after the write's reply, ahead of the queue. It must spare the receipts that are still needed.
+//!
 //! Each test runs in a [`TestEnv`]: clients and an in-memory server, in virtual time.
 
 use std::cell::Cell;
@@ -26,6 +30,7 @@ fn long_path(number: usize) -> String {
 /// Returns the peak encoded size of all ephemeral paths while `work` runs.
 async fn peak_bytes(env: &TestEnv, work: impl Future<Output = ()>) -> usize {
     const LENGTH_PREFIX_BYTES: usize = 4;
+    // Spread the burst over virtual time, so that the samples see it in progress.
     env.limit_replies_per_second(10_000);
     let peak = Cell::new(0);
     let sample = async {
@@ -49,8 +54,7 @@ async fn put_all(queue: &Queue, items: usize) {
     assert!(join_all((0..items).map(|_| queue.put(b""))).await.iter().all(|put| *put == Ok(Put::Done)));
 }
 
-/// Creates nine ephemeral nodes with names of 30,000 characters. That exceeds 256 KiB, above which
-/// the client deletes receipts right after their write's reply.
+/// Turns on early deletes: nine ephemeral paths of 30,000 characters exceed 256 KiB.
 async fn create_many_ephemerals(env: &TestEnv) {
     for number in 0..9 {
         env.client.create(&format!("/{number:030000}"), b"").ephemeral().await.unwrap();
@@ -77,10 +81,13 @@ fn the_receipts_of_puts_stay_few_even_while_the_client_closes() {
 #[test]
 fn the_receipts_of_takes_stay_few_below_a_chroot() {
     run(async |env| {
+        // The paths are long only with their chroot, so the session must count that part too.
         env.other_client.create(&long_path(0), b"").await.unwrap();
         let client = env.client.chroot(&long_path(0)).unwrap();
+        // One queue for each take, so that the takes do not compete for an item.
         let queues = join_all((0..BURST).map(async |number| {
             let queue = exact_queue(&client, &format!("/{number}")).await;
+            // This handle is not `exact`, so the put leaves no receipt.
             put_all(&Queue::new(&client, queue.path()).unwrap(), 1).await;
             queue
         }))
@@ -103,6 +110,7 @@ fn a_marker_is_deleted_right_after_its_reply_only_in_a_session_with_many_ephemer
             let before = env.requests().len();
             assert!(update.run(|_| Change::set("new")).await.unwrap().applied().is_some());
             env.sleep_ms(1).await;
+            // The write is the first `Multi`.
             env.requests()[before..].iter().map(|request| request.op).skip_while(|op| *op != OpCode::Multi).nth(1)
         };
 
@@ -113,6 +121,8 @@ fn a_marker_is_deleted_right_after_its_reply_only_in_a_session_with_many_ephemer
     });
 }
 
+/// A dropped take puts its item back only if its receipt proves that it has deleted the item. An
+/// early delete of that receipt would lose the item.
 #[test]
 fn a_take_that_is_dropped_after_its_reply_puts_the_item_back_in_spite_of_many_ephemerals() {
     run(async |env| {
@@ -120,6 +130,7 @@ fn a_take_that_is_dropped_after_its_reply_puts_the_item_back_in_spite_of_many_ep
         put_all(&queue, 1).await;
         create_many_ephemerals(&env).await;
         let mut take = Box::pin(queue.take());
+        // Stop polling once the server has deleted the item, so the take never sees the reply.
         while !env.children("/q").is_empty() {
             assert!(poll_once(&mut take).await.is_none());
             env.sleep_ms(1).await;
@@ -143,6 +154,8 @@ fn the_receipt_of_a_resent_put_stays_to_make_the_late_copy_fail() {
         put_all(&queue, 1).await;
         env.sleep_ms(100).await;
 
+        // No early delete: both copies create the same receipt, so while it exists, the first copy
+        // fails with `NodeExists` instead of adding the item again.
         assert_eq!(env.children("/q-receipts").len(), 1);
     });
 }

@@ -1,7 +1,8 @@
 //! The exact requests that recipes send, and the node names that they choose.
 //!
-//! Each test plays the server through a `ScriptedServer`, which also runs the client's driver in
-//! virtual time. It answers the oldest pending request first. `reconnect` loses pending ones.
+//! Most tests play the server through a `ScriptedServer`, which also runs the client's driver in
+//! virtual time. It answers the oldest pending request first. `reconnect` loses pending ones. One
+//! test instead uses an in-memory server (`TestEnv`), to check the data that recipes write.
 
 use zk_proto::{
     Zxid,
@@ -35,6 +36,7 @@ fn an_uncontended_lock_costs_one_round_trip() {
     assert_eq!(ops, [OpCode::Create2, OpCode::GetChildren2], "both are sent before the first reply");
     let name = format!("{}0000000007", server.requests[0].path.strip_prefix("/lock/").unwrap());
     server.answer(&create_reply(&format!("/lock/{name}"), 42));
+    // The lock ignores a child that is not named like a contender.
     server.answer(&children_reply(&["unrelated", &name]));
 
     let held = acquire.result().unwrap();
@@ -47,6 +49,7 @@ fn an_uncontended_lock_costs_one_round_trip() {
     let stat = Stat { ephemeral_owner: SESSION, ..Stat::default() };
     server.answer(&GetDataResponse { data: None, stat });
     assert!(server.requests.is_empty());
+    // The guard knows its session. Zero would mean none.
     assert_ne!(held.session(), SessionId(0));
 }
 
@@ -115,6 +118,8 @@ fn cleanup_of_a_puts_first_attempt_spares_the_receipt_of_its_retry() {
     assert!(put.is_pending());
     server.run_until_idle();
 
+    // The oldest pending request is the retry. The first attempt's receipt is deleted in the
+    // background, so under the same name, that delete could remove the retry's proof.
     assert_ne!(receipt_path(&server.requests[0]), first);
     let deletes_another_receipt = |request: &ReceivedRequest| request.op == OpCode::Delete && request.path != first;
     assert!(
@@ -124,6 +129,8 @@ fn cleanup_of_a_puts_first_attempt_spares_the_receipt_of_its_retry() {
     );
 }
 
+/// After a lost create, the client searches for its node: it lists the session's ephemeral nodes,
+/// and reads the `Stat` of the match. If that read fails, another create would make a duplicate.
 #[test]
 fn a_sequential_node_is_not_created_again_while_its_search_fails() {
     let (mut server, client) = ScriptedServer::connected();
@@ -131,14 +138,15 @@ fn a_sequential_node_is_not_created_again_while_its_search_fails() {
     server.run_until_idle();
     assert_eq!(server.pending_ops(), [OpCode::Create2]);
     server.reconnect();
+    // Each round fails one search, and checks that it began without a create. Any count would do.
     for _ in 0..3 {
         server.run_until_idle();
         assert_eq!(server.pending_ops(), [OpCode::Sync, OpCode::GetEphemerals], "the client searches for the node");
         server.answer(&SyncResponse { path: Some(Text::from("/")) });
         server.answer(&GetEphemeralsResponse { ephemerals: Some(vec![Some(Text::from("/job-0000000007"))]) });
         server.run_until_idle();
-        // A reply with the wrong xid breaks the connection. After two of those, the request is not
-        // resent.
+        // Make the `exists` fail. A reply with the wrong xid breaks the connection, and after two
+        // of those, the session stops resending the request.
         for _ in 0..2 {
             assert_eq!((server.pending_ops(), server.pending_paths()), (vec![OpCode::Exists], vec!["/job-0000000007"]));
             let request = server.requests.pop_front().unwrap();
@@ -200,8 +208,9 @@ fn a_contender_that_looks_for_its_node_does_not_take_one_that_is_being_deleted()
     server.reconnect();
     assert!(waiter.is_pending());
     server.run_until_idle();
-    // Meanwhile the holder releases. Run both until each has an `exists` for the first node
-    // pending.
+    // Meanwhile the holder releases. A name with a fixed prefix can be reused, so the release
+    // checks the node's `czxid` before it deletes. The waiter's search checks the same node, which
+    // has the lowest name. Run both until each has its `exists` pending.
     let mut release = server.start(held.release());
     let is_exists = |request: &ReceivedRequest| request.op == OpCode::Exists;
     while server.requests.iter().filter(|request| is_exists(request)).count() < 2 {
@@ -234,6 +243,8 @@ fn a_contender_that_looks_for_its_node_does_not_take_one_that_is_being_deleted()
     assert_eq!(acquired.path(), format!("/lock/{second}"));
 }
 
+/// With a fixed prefix, several of the session's nodes can match the search after a lost create.
+/// Servers list them in any order (here, the highest first), and the choice must not depend on it.
 #[test]
 fn a_contender_that_looks_for_its_node_begins_with_the_lowest_name() {
     let (mut server, client) = ScriptedServer::connected();
@@ -263,7 +274,8 @@ fn all_recipes_take_a_string_as_data() {
             DoubleBarrier::new(client, "/e", 1)?.text(&host).enter().await?,
             LeaderLatch::new(client, "/f")?.text(&host).campaign(),
             KeptNode::new(client, "/g")?.text(&host).keep(),
-            // These calls would not compile if `data` were generic.
+            // If `data` were generic, `as_ref` could not infer its type, and the `Arc` would not
+            // coerce to `&[u8]`. This lock is never acquired, so only seven nodes exist.
             Lock::new(client, "/h")?.data(host.as_ref()).data(&Arc::new(vec![7])),
         );
         env.wait_for_retries().await;
@@ -314,6 +326,8 @@ fn names_depend_on_each_bit_of_the_session() {
     }
 }
 
+/// A member's name is provisional until the client has a session. If the caller asks for it before
+/// that, the node must get the name that the caller has seen.
 #[test]
 fn a_member_has_the_name_of_its_node_whenever_the_caller_asks_for_it() {
     for asks_early in [false, true] {

@@ -1,8 +1,11 @@
-//! How a client's sessions start, are renewed and end, and which cause it reports for a loss.
+//! How a client's sessions start, are renewed and end, and which cause it reports for a loss. Also
+//! covers what a session is set up with: the builder, credentials, the runtime and its clock.
 //!
 //! Each test plays the server through a `ScriptedServer`, and polls futures by hand as
 //! `ManualTask`s. The server grants a session timeout of 9 s (`TIMEOUT`). A granted timeout of zero
 //! tells the client that its session has expired.
+//!
+//! A stream from `states()` begins with the current state, which most tests skip.
 
 use zk_proto::{
     client::{DedicatedThread, Driver, Runtime},
@@ -31,7 +34,7 @@ fn a_slow_reader_of_states_sees_the_newest() {
         seen.push(state.unwrap());
     }
 
-    // Of about 200 state changes, the stream has dropped the older ones.
+    // Of about 200 state changes, the stream keeps only the newest 64 (`MAX_STATES`).
     assert!(seen.len() <= 64, "{} states were kept", seen.len());
     assert!(matches!(seen.last(), Some(State::Suspended { .. })));
 }
@@ -50,6 +53,7 @@ fn an_expired_session_is_followed_by_a_new_one() {
     // The server answers that the session has expired.
     server.accept_session(SessionId(0), Duration::ZERO);
 
+    // `resend` carries a request over to a new connection, but not to a new session.
     assert_eq!(sent.result(), Err(ended(End::Expired, Sent::Perhaps)));
     assert_eq!(unsent.result(), Err(ended(End::Expired, Sent::No)));
     let mut later = ManualTask::pending(chrooted.get_data("/later"));
@@ -79,6 +83,7 @@ fn accepted_credentials_complete_their_request() {
     server.run_until_idle();
     drop(dropped);
 
+    // Both requests were sent, so both get a reply. The one whose future is gone must do no harm.
     server.answer(&EmptyRecord);
     server.answer(&EmptyRecord);
 
@@ -162,6 +167,7 @@ fn no_caller_waits_for_ever_after_the_driver_was_dropped() {
 fn failing_to_connect_names_the_cause_for_each_server() {
     let runtime = ManualRuntime::default();
     let mut config = Config::new("h1,h2,h3".parse().unwrap());
+    // Longer than `connect_timeout`, so that no single attempt times out first.
     config.link_timeout = Some(Duration::from_secs(100));
     let builder = Builder::from_config(config).with_runtime(runtime.clone()).connect_timeout(Duration::from_secs(5));
     let mut connecting = ManualTask::pending(builder.connect());
@@ -178,6 +184,7 @@ fn failing_to_connect_names_the_cause_for_each_server() {
         }
         time = driver.poll_timeout().unwrap().max(time);
     }
+    // Start the third attempt, and then pass the connect timeout of 5 s.
     driver.handle_timeout(time);
     driver.handle_timeout(zk_proto::Instant::ORIGIN + Duration::from_secs(6));
 
@@ -185,6 +192,7 @@ fn failing_to_connect_names_the_cause_for_each_server() {
     assert_eq!(failure.servers.len(), 3);
     for (server, cause) in &failure.servers {
         let was_refused = refused.iter().any(|refused| refused.same_place(server));
+        // The attempt at the silent server has not failed, so it has no cause.
         assert_eq!(*cause, was_refused.then(|| format!("connection refused by {server}")));
     }
     // No client is left, so the driver is done.
@@ -236,6 +244,7 @@ fn a_state_prints_in_words_and_says_whether_it_is_connected() {
     assert_eq!(state(), ("closed".into(), false));
 }
 
+/// The driver counts time from zero. An *origin* is what another clock showed at that moment.
 #[test]
 fn times_convert_once_the_driver_has_an_origin() {
     let (mut server, client) = ScriptedServer::connected();
@@ -246,24 +255,29 @@ fn times_convert_once_the_driver_has_an_origin() {
     server.driver.set_origin(origin);
 
     assert_eq!(client.to_clock(valid_until), Some(origin + Duration::from_nanos(valid_until.as_nanos())));
+    // Each clock type needs its own origin, and `SystemTime` has none.
     assert_eq!(client.to_clock::<SystemTime>(valid_until), None);
 }
 
 #[test]
 fn each_client_reports_the_cause_of_its_own_expiry() {
+    // The server ends the first client's session, although the client has kept running.
     let (mut server, client) = ScriptedServer::connected_with(Builder::from_config(config()).on_expiry(OnExpiry::End));
     server.expire();
     assert_eq!(server.driver.wants(), Wants::Nothing(End::Expired));
     assert_eq!(expect_ready(client.sleep(TIMEOUT)), Err(ended(End::Expired, Sent::No)));
+    // A later `close` must not replace the expiry in errors, or as the cause.
     expect_ready(client.close());
     let error = expect_ready(client.exists("/")).unwrap_err();
 
+    // The second client's session expires because its program has stalled.
     let (mut stalled, other) = ScriptedServer::connected();
     // The clock jumps without the driver being run.
     stalled.now = stalled.now + 2 * TIMEOUT;
     stalled.dial();
     stalled.accept_session(SESSION, Duration::ZERO);
 
+    // The second loss changes neither the first client's error message nor its cause.
     assert_eq!(error.to_string(), "session expired; the request was not sent; `Client::last_loss` returns the cause");
     let causes = [client, other].map(|client| client.last_loss().unwrap().cause.name());
     assert_eq!(causes, ["ended-by-server", "program-stalled"]);
@@ -275,6 +289,8 @@ fn a_driver_that_is_dropped_or_panics_is_the_cause() {
         let (server, client) = ScriptedServer::connected();
 
         _ = catch_unwind(AssertUnwindSafe(move || {
+            // `server` owns the driver. If `panicked` is set, the assertion fails on purpose, so
+            // that the driver is dropped during unwinding.
             let _server = server;
             assert!(!panicked, "the loop panics");
         }));
@@ -289,6 +305,7 @@ fn a_client_that_was_detached_or_closed_has_lost_nothing() {
     let (server, detached) = ScriptedServer::connected();
     detached.detach();
     let (other_server, closed) = ScriptedServer::connected();
+    // Closing starts with the call, even if its future is never polled.
     drop(closed.close());
 
     drop((server, other_server));
@@ -309,7 +326,7 @@ fn connect_says_that_its_driver_has_stopped() {
 }
 
 #[test]
-fn a_runtime_that_offers_no_thread_still_gets_the_driver() {
+fn replacing_the_runtime_discards_the_dedicated_thread_setting() {
     struct WithThread;
 
     impl Runtime for WithThread {
@@ -327,8 +344,9 @@ fn a_runtime_that_offers_no_thread_still_gets_the_driver() {
     let builder = Builder::from_config(config()).with_runtime(WithThread).dedicated_thread();
 
     let runtime = ManualRuntime::default();
-    // Replacing the runtime discards `dedicated_thread`, so `take_driver` finds the driver.
+    // `ManualRuntime` offers no dedicated thread, so it must get the driver itself.
     let _client = builder.with_runtime(runtime.clone()).connect_lazy();
 
+    // Panics if the runtime did not get the driver.
     drop(runtime.take_driver());
 }

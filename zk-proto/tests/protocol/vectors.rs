@@ -27,6 +27,7 @@ fn every_vector_decodes_and_encodes_as_described() {
     let report = check_folder(Path::new(VECTORS));
 
     assert_eq!(report.failed, []);
+    // `others` lists the JSON files that are neither vectors nor transcripts.
     assert_eq!(report.others, [] as [PathBuf; 0]);
     assert_eq!(report.passed, all_vectors().len() + transcripts);
     assert!(all_vectors().len() > 250, "{} frames", all_vectors().len());
@@ -125,6 +126,7 @@ fn bytes_after_a_record_must_be_described() {
 
 #[test]
 fn a_connect_message_must_name_its_own_form() {
+    // The `Pre34` forms lack the final `readOnly` flag, which ZooKeeper 3.4 added.
     for (name, other) in [
         ("connect_new_request", "ConnectRequestPre34"),
         ("connect_new_response", "ConnectResponsePre34"),
@@ -195,6 +197,7 @@ fn a_malformed_vector_is_a_failure() {
         let line = failure_after(&|json| drop(json.as_object_mut().and_then(|vector| vector.remove(key))));
         assert_eq!(line, format!("{key}: missing"));
     }
+    // Length 8, xid 1 and opcode 4 (`getData`), but no body.
     let does_not_decode = failure_after(&|json| json["hex"] = "000000080000000100000004".into());
     assert!(does_not_decode.contains("GetDataRequest.path"), "{does_not_decode}");
 }
@@ -275,7 +278,7 @@ fn a_transcript_must_have_well_formed_frames_in_protocol_order() {
 }
 
 #[test]
-fn a_request_that_the_server_could_not_read_either_is_no_failure() {
+fn an_undecodable_request_passes_only_if_the_server_could_not_decode_it_either() {
     let failure_with_reply_code = |error: &str| {
         let client = |hex: &str| json!({"direction": "client_to_server", "hex": hex});
         let server = |hex: &str| json!({"direction": "server_to_client", "hex": hex});
@@ -285,13 +288,15 @@ fn a_request_that_the_server_could_not_read_either_is_no_failure() {
             // A getData request with a truncated body, and its reply with the code `error`.
             client("00000009000000010000000400"),
             server(&format!("00000010000000010000000000000005{error}")),
+            // A transcript may continue on a new connection, with any handshake.
             {"direction": "server_closes"},
             client(text(&vector_named("connect_read_only_server_without_local_sessions_request")["hex"])),
             server(text(&vector_named("connect_read_only_server_without_local_sessions_response")["hex"])),
         ]}))
     };
 
-    // The codes are those of `MarshallingError` (-5) and `NoNode` (-101).
+    // `MarshallingError` (-5) confirms that the request is malformed. `NoNode` (-101) shows that
+    // the server could decode it, so the codec should have too.
     assert_eq!(failure_with_reply_code("fffffffb"), None);
     assert!(failure_with_reply_code("ffffff9b").unwrap().contains("GetDataRequest"));
 }

@@ -1,5 +1,8 @@
 //! Buffers node data until a command writes it: the first 64 MiB in memory, the rest in a temporary
 //! file.
+//!
+//! A command collects and checks all nodes in a *plan* before it writes the first one, and their
+//! data may not fit in memory.
 
 use std::{
     env,
@@ -41,8 +44,8 @@ impl Spool {
             self.memory.extend_from_slice(data);
             return Ok(Spooled { start: Offset::Memory(start), len });
         }
-        let start = self.append_to_file(data).map_err(failure)?;
-        Ok(Spooled { start: Offset::File(start), len })
+        let file_offset = self.append_to_file(data).map_err(failure)?;
+        Ok(Spooled { start: Offset::File(file_offset), len })
     }
 
     /// Returns the offset at which `data` was written.
@@ -50,7 +53,7 @@ impl Spool {
         let file = match &mut self.file {
             Some(file) => file,
             None => {
-                // "plan" only labels the file's name.
+                // The argument becomes part of the file's name.
                 let (path, file) = file::temporary("plan")?;
                 fs::remove_file(path)?;
                 self.file.insert(file)

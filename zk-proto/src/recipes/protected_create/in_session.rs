@@ -38,6 +38,8 @@ impl ProtectedCreate<'_> {
         let unknown_path = String::new();
         let guard = OwnNode::before_create(client, session, unknown_path, to_delete);
 
+        // `create` is steps 1 and 2, and `finish` is step 3. `late_writes` tells `finish` whether a
+        // stalled server may still hold a request that `create` has sent.
         let create = || self.create_or_find(guard, parent, unique_name);
         let finish = |late_writes, result: Result<(OwnNode, Created), Error>| async move {
             // After an error the guard has been dropped, which removes any node of this call.
@@ -49,7 +51,7 @@ impl ProtectedCreate<'_> {
         with_late_write_tracker(client, create, finish).await
     }
 
-    /// Gives up if the create itself seems to cause the disconnects.
+    /// Steps 1 and 2. Gives up if the create itself seems to cause the disconnects.
     async fn create_or_find(&self, mut guard: OwnNode, parent: &str, name: &str) -> Result<(OwnNode, Created), Error> {
         let client = &guard.client().clone();
         let session = guard.session();
@@ -69,8 +71,9 @@ impl ProtectedCreate<'_> {
             late_writes.remove_late_duplicates(guard.client(), guard.session(), unique_name, path);
             return;
         }
-        // A late create would bring the node back after the program has deleted it, so wait for it.
-        // If the create was sent only once, that request has made the node, and no copy is left.
+        // A late create would bring the node back after the program has deleted it. So do not
+        // return until no copy can arrive any more. If the create was sent only once, that request
+        // has made the node, and no copy is left.
         let may_arrive_late = guard.late_create().is_some();
         if may_arrive_late {
             late_writes.wait_out_stall(guard.client()).await;
@@ -83,7 +86,7 @@ impl ProtectedCreate<'_> {
     /// This uses the caller's client, not the one for internal requests (`for_recipe`), so the
     /// create counts as a write of the program.
     async fn send(&self, path: &str, session: SessionId, disconnects: u8) -> Result<Created, Error> {
-        let (client, request, limit) = self.call.parts();
+        let (client, request, timeout) = self.call.parts();
         // Apply a default ACL rule here, to the path that the program asked for. The rule does not
         // expect the unique prefix.
         let chosen_acl = match (request.acl, client.default_acl()) {
@@ -95,7 +98,7 @@ impl ProtectedCreate<'_> {
         let create = || {
             let call = client.create(path, request.data.clone()).mode(request.mode);
             let call = call.optional_acl(request.acl.or(chosen_acl.as_deref()));
-            call.timeout(limit.unwrap_or(Duration::MAX)).in_session(session).with_lost_attempts(disconnects)
+            call.timeout(timeout.unwrap_or(Duration::MAX)).in_session(session).with_lost_attempts(disconnects)
         };
         if !self.creates_parents {
             return create().await;

@@ -1,6 +1,7 @@
 //! The paths and names of a semaphore's nodes, compatible with Curator or kazoo.
 //!
-//! A *lease* is one permit, held as an ephemeral node.
+//! A *lease* is one permit, held as an ephemeral node. Waiters queue at an *internal lock*, so that
+//! only one at a time tries to get leases.
 
 use crate::{
     code::CreateMode,

@@ -25,11 +25,12 @@ impl Guid {
     pub(crate) fn new(client: &Client, session: SessionId) -> Self {
         let mut bytes = [0; 16];
         client.fill_random(&mut bytes);
-        // The zxid distinguishes a client from the one whose session it has resumed.
         let session = session.0.to_le_bytes();
+        // The zxid distinguishes a client from the one whose session it has resumed.
         let zxid = client.last_zxid().0.to_le_bytes();
         let salt = session.into_iter().chain(zxid);
-        // Bytes 6 and 8 hold the UUID's version and variant, which are set below.
+        // Bytes 6 and 8 hold the UUID's version and variant, which are set below. That leaves no
+        // room for the zxid's two highest bytes.
         for (index, salt) in (0..16).filter(|index| !matches!(index, 6 | 8)).zip(salt) {
             bytes[index] ^= salt;
         }

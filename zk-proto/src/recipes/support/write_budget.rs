@@ -45,27 +45,28 @@ impl WriteBudget {
         op.logged_bytes(self.client.root(), self.default_acl.as_deref(), self.auth_bytes)
     }
 
-    /// Accounts for `ops`, which a server has applied in this many `transactions`. Sends padding
-    /// until the average size is down to [`AVERAGE_BYTES`], or to the size that unbatched writes
-    /// would have.
+    /// Accounts for `ops`, which a server has applied in `transaction_count` transactions. Sends
+    /// padding until the average size is down to [`AVERAGE_BYTES`], or to the size that unbatched
+    /// writes would have.
     ///
     /// A padding transaction is a `check` of `/zookeeper/config`. Every user may read that node, so
-    /// the check causes no failure entry in the audit log. A server without that node logs the
-    /// failed check as a transaction too.
+    /// the check causes no failure entry in the audit log. Padding also works without that node,
+    /// because a server logs a failed check as a transaction too.
     ///
     /// Sending smaller transactions instead would cost a round trip each. They cannot be pipelined:
     /// if one has to be resent, the next would overtake it.
-    pub(crate) fn send_padding_transactions(&self, ops: &[Op<'_>], transactions: usize) {
+    pub(crate) fn send_padding_transactions(&self, ops: &[Op<'_>], transaction_count: usize) {
         let bytes: usize = ops.iter().map(|op| self.size(op)).sum();
         let padding_count = self.client.with_write_credit(|credit| {
             // `credit` is the allowance that earlier transactions have left unused.
-            let allowed = *credit as usize + transactions * AVERAGE_BYTES;
+            let allowed = *credit as usize + transaction_count * AVERAGE_BYTES;
             let excess = bytes.saturating_sub(allowed);
             // Never send more transactions in total than one for each operation.
-            let max_padding = ops.len() - transactions;
+            let max_padding = ops.len() - transaction_count;
             // A padding transaction counts as empty, so it offsets `AVERAGE_BYTES`.
             let padding_count = excess.div_ceil(AVERAGE_BYTES).min(max_padding);
             let unused = (allowed + padding_count * AVERAGE_BYTES).saturating_sub(bytes);
+            // Without a cap, many small writes would pay for a long run of large ones.
             *credit = unused.min(TRANSACTION_BYTES) as u32;
             padding_count
         });

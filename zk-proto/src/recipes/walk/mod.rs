@@ -200,7 +200,7 @@ impl<N> Stream for TreeWalk<N> {
                 reader.clear();
                 return Poll::Ready(None);
             }
-            // The next node is not complete yet.
+            // The next node is not complete yet. If any replies have arrived, check it again.
             match reader.process_replies(cx) {
                 Ok(0) => {}
                 Ok(_) => continue,

@@ -83,13 +83,15 @@ impl Queries for (Candidate, Term) {
             getter("leadership", || candidate.leadership().is_leading()),
             getter("valid_until", || candidate.valid_until().is_some()),
             wait("changed", async { candidate.changed(&Leadership::Leading(term.clone())).await }),
+            // Unlike a lock guard's `lost`, this one only waits.
             wait("lost", candidate.lost(term)),
             wait("lead", candidate.lead(|_| pending::<()>())),
         ]
     }
 }
 
-/// A partition has the methods of the lock guard that it holds, and `ended`.
+/// A partition has the methods of the lock guard that it holds, and `ended`. The `Share` that it
+/// came from is only kept alive.
 impl Queries for (Partition, Share) {
     fn queries(&self) -> Vec<NamedQuery<'_>> {
         let (partition, _) = self;

@@ -159,6 +159,7 @@ impl Member {
     pub(super) fn join(&mut self, log: &Log, leader: &Server, now: Instant) {
         self.reset_to(State::Serving { sync_deadline: None }, ServerRole::Member, now);
         self.apply(log, log.end(), now);
+        // After an election, the leader's zxid is in a new epoch, which the log may not show yet.
         self.replica.set_zxid(leader.zxid());
     }
 

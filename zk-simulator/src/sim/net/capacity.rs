@@ -172,6 +172,7 @@ impl Net {
                 // The last bytes of a request also wait for the server and, in a write, its disk.
                 if let (Some(RequestEnd { is_write, .. }), Some(endpoint)) = (request_end, connection.endpoint) {
                     let server = self.servers.entry(endpoint.server).or_default();
+                    // The transfer and the server's work overlap, so the slower one decides.
                     done_at = done_at.max(server.occupy(self.now, 1, capacity.requests_per_second));
                     self.traffic.requests += 1;
                     if is_write {

@@ -53,7 +53,8 @@ impl NetworkConditions {
         self.max_chunk_size = usize::MAX;
     }
 
-    /// Returns whether a fault affects names, dials or latencies.
+    /// Returns whether a fault affects names, dials or latencies. Small chunks do not count,
+    /// because they keep no client from reaching a server.
     pub(crate) fn is_degraded(&self) -> bool {
         !self.failure_percents.is_empty() || self.latency != NORMAL_LATENCY
     }
@@ -103,6 +104,7 @@ impl NetworkConditions {
     /// Resolves a host name. `zkN` is the server with index `N - 1`. It listens at `10.0.0.N`, and
     /// its dead address, if it has one, is `10.0.1.N`.
     pub(super) fn addresses(&self, host: &str) -> Vec<SocketAddr> {
+        // Any other name gets the number 0, which no server has.
         let number = host.strip_prefix("zk").and_then(|number| number.parse::<u8>().ok()).unwrap_or_default();
         let Some(index) = self.server_index(number) else { return Vec::new() };
         let live = SocketAddr::new(IpAddr::V4(Ipv4Addr::new(10, 0, 0, number)), PORT);

@@ -87,7 +87,8 @@ pub(crate) enum FaultStep {
     ResetConnection(u32),
     /// This connection starts to lose all bytes to the server.
     BlackHoleToServer(u32),
-    /// A stalled server passes the write and the handshake that it has held back to the leader.
+    /// A stalled server resumes. It forwards to the leader what it has held back of one session: a
+    /// write, and a handshake that moves the session back to this server.
     EndServerStall,
     /// Ends DNS faults, dial faults and high latency.
     RestoreNetwork,
@@ -138,6 +139,7 @@ pub(crate) struct Net {
     pub(crate) coverage: Coverage,
     pub(crate) checker: WireChecker,
     pub(crate) violation: Option<Violation>,
+    /// How many faults and refusals were injected, for the run's fault limit and failure report.
     pub(crate) fault_count: usize,
     /// The kinds of refusals that have begun.
     pub(crate) injected_refusals: Faults,
@@ -209,7 +211,7 @@ impl Net {
         self.trace.add_line(self.now, line);
     }
 
-    /// Counts a fault that took effect.
+    /// Counts a fault that took effect, in the coverage report only.
     pub(crate) fn record_fault(&mut self, fault: Fault) {
         self.coverage.count("fault", fault.name());
     }

@@ -2,6 +2,8 @@
 //!
 //! `explore` reruns a test in virtual time, with a fault injected at each request. Each test here
 //! has a buggy and a corrected `Version`. `set_up_nodes` returns a client that gets no faults.
+//!
+//! An outage lasts two session timeouts, so the sessions of all other clients expire.
 
 use std::time::Duration;
 
@@ -30,6 +32,7 @@ fn assert_only_an_outage_finds_bug<F: Future<Output = TestResult>>(test: impl Fn
 fn a_service_that_starts_without_servers_keeps_its_defaults() {
     let report = assert_only_an_outage_finds_bug(|cluster, version| async move {
         set_up_nodes(&cluster, &[("/rate", "100")]).await?;
+        // An outage at the start outlasts 5 s, but not 60 s.
         let limit = Duration::from_secs(if version == Version::Buggy { 5 } else { 60 });
         let rate = match timeout(limit, cluster.connect()).await {
             Ok(client) => {
@@ -58,15 +61,18 @@ fn a_balancer_divides_by_zero_when_all_sessions_have_expired() {
             member.established().await?;
             members.push(member);
         }
+        // Rebalance for a minute: long enough for the members to expire and come back.
         for _ in 0..12 {
             sleep_secs(5).await;
-            let members = balancer.get_children("/members").await?.0.len();
-            if members > 0 || version == Version::Buggy {
-                // Spreads 12 shards over at most two members. The bug is that there may be none.
-                assert!(12 / members >= 6);
+            let member_count = balancer.get_children("/members").await?.0.len();
+            if member_count > 0 || version == Version::Buggy {
+                // Spreads the shards over at most two members. The bug: there may be none.
+                let shards = 12;
+                assert!(shards / member_count >= 6);
             }
         }
         assert_eq!(child_count(&cluster, "/members"), 2);
+        // The outage has spared the balancer, which is the client of `set_up_nodes`.
         assert_eq!(balancer.session(), session);
         Ok(())
     });

@@ -19,7 +19,7 @@ pub(super) struct ReadTable {
     hash_key: HashKey,
     /// The indices of `slots`, by the hashes of their paths.
     indices: Table,
-    /// The indices in the order in which to request them.
+    /// The indices in the order in which to request them. Their slots are always occupied.
     queue: VecDeque<u32>,
 }
 
@@ -31,8 +31,9 @@ pub(super) struct Entry {
     /// How many occurrences of this entry's index in `queue` must be skipped. Moving an entry to
     /// the end of `queue` pushes its index again, and leaves the old occurrence in place.
     stale_occurrences: u32,
+    /// What the read will probably show, which can make it cheaper or unnecessary.
     pub(super) expected: Expected,
-    /// Whether a reread of the tree waits for this read.
+    /// Whether the current *resync*, a reread of the tree after missed events, waits for this read.
     pub(super) blocks_resync: bool,
     /// Whether the read may add a node to the cache.
     pub(super) addition: Registration,
@@ -41,7 +42,9 @@ pub(super) struct Entry {
 
 #[derive(Clone, Copy)]
 pub(super) struct InFlight {
+    /// The latest resync when the read was sent. A later resync cannot rely on the reply.
     pub(super) resync_id: u32,
+    /// Whether the node may have changed since the read was sent.
     pub(super) is_outdated: bool,
 }
 
@@ -96,6 +99,8 @@ impl ReadTable {
         }
     }
 
+    /// Moves a queued read to the end. Deletions queue `/a/b` before `/a`, but if both nodes are
+    /// recreated, `/a` must be read first.
     pub(super) fn move_to_back(&mut self, index: u32) {
         if let Some(entry) = self.at(index).filter(|entry| entry.is_queued) {
             entry.stale_occurrences += 1;
@@ -115,6 +120,7 @@ impl ReadTable {
         }
     }
 
+    /// Removes a finished read. It must not be queued, because this leaves `queue` as it is.
     pub(super) fn remove(&mut self, index: u32) {
         let Some(entry) = self.slots[index as usize].take() else { return };
         self.indices.remove(entry.hash, index);

@@ -1,7 +1,8 @@
 //! The background task of a [`FollowedRelease`](super::FollowedRelease).
 //!
-//! It watches the *pointer*, the node that names the current release (see [`layout`]). Whenever the
-//! pointer changes, the task reads that release, decodes it, and publishes it to the subscribers.
+//! A *release* is an immutable version of a configuration, and the *pointer* is the node that names
+//! the current one (see [`layout`]). Whenever the pointer changes, the task reads that release,
+//! decodes it, and publishes it to the subscribers.
 
 mod publish;
 
@@ -26,8 +27,8 @@ use crate::{
     },
 };
 
-/// Owns the cache, which keeps the session open, so the task ends when the
-/// last handle is dropped.
+/// The task's state. Its cache keeps the session open, so the task must end when the last
+/// subscriber is dropped.
 pub(super) struct Follower<C: ReleaseCodec> {
     pub(super) client: Background,
     /// Watches the pointer.
@@ -47,6 +48,7 @@ enum ReadOutcome {
     Damaged(CodecError),
     /// The server refuses to show the release, perhaps only for now.
     Refused(ErrorCode),
+    /// The read has failed, but the release is no longer the current one.
     PointerChanged,
     /// The pointer is missing or unchanged.
     Skipped,
@@ -93,7 +95,7 @@ impl<C: ReleaseCodec> Follower<C> {
             let retry_timer = backoffs.retry_timer(&self.client, &outcome);
             self.publish(&pointer, &latest_pointer, outcome);
             if retry_timer.is_some() {
-                // Wake the callers of `ready` that wait for the result of this read.
+                // Wake the callers of `FollowedRelease::ready` that wait for this read.
                 self.cache.retry_trigger().report_failed_read();
             }
             let changed_during_read =
@@ -121,9 +123,11 @@ impl<C: ReleaseCodec> Follower<C> {
     fn pointer_to_read<'a>(&self, pointer: &'a NodeView) -> Option<&'a [u8]> {
         let shown = self.publisher.view();
         let has_pointer_changed = shown.revision != pointer.revision();
-        let retries_rejected = shown.rejected.is_some() && !pointer.is_stale;
+        // `rejected` means that the last read gave no usable release. A stale pointer may be out of
+        // date, so the retry waits until the cache has confirmed it.
+        let should_retry = shown.rejected.is_some() && !pointer.is_stale;
         let data: &[u8] = pointer.data()?;
-        (has_pointer_changed || retries_rejected).then_some(data)
+        (has_pointer_changed || should_retry).then_some(data)
     }
 
     /// Reads the release, and also returns the pointer's latest state. A change does not cancel

@@ -15,7 +15,9 @@ use crate::{
     record::Acl,
 };
 
-/// `modes[0]` is the mode of `path`, `modes[1]` that of its parent, and so on.
+/// Creates `path` and its missing ancestors. `modes[0]` is the mode of `path`, `modes[1]` that of
+/// its parent, and so on. `path_role` says whether the caller's ACL is meant for `path` itself
+/// (`Node`) or for a child of it (`Parent`).
 pub(super) fn create_missing<'a>(
     client: &'a Client,
     path: &'a str,
@@ -25,19 +27,23 @@ pub(super) fn create_missing<'a>(
 ) -> BoxFuture<'a, Result<(), Error>> {
     Box::pin(async move {
         path::validate(path)?;
+        // Use server paths, because the chroot itself may be missing.
         let root = client.root().as_str();
         let path = client.root().to_server(path);
         let client = client.for_recipe().without_chroot();
         // A stack: `NoNode` pushes the node's parent, and a successful create pops the node.
         let mut missing = vec![&*path];
+        // A new parent can be deleted again before its child exists, so `NoNode` can recur.
         let mut retries_left = MAX_ATTEMPTS * path::ancestors(&path).count();
         while let Some(next) = missing.last().copied() {
-            let is_chroot = next.len() <= root.len();
+            let is_chroot_or_above = next.len() <= root.len();
             let levels_above_path = missing.len() - 1;
-            let mode = if is_chroot { CreateMode::Persistent } else { mode_at(&client, modes, levels_above_path) };
+            // Other clients rely on the chroot, so it must not be a container.
+            let mode =
+                if is_chroot_or_above { CreateMode::Persistent } else { mode_at(&client, modes, levels_above_path) };
             let role = if path_role == Role::Node && levels_above_path == 0 {
                 Role::Node
-            } else if is_chroot {
+            } else if is_chroot_or_above {
                 Role::Chroot
             } else {
                 Role::Parent
@@ -59,6 +65,7 @@ pub(super) fn create_missing<'a>(
 fn mode_at(client: &Client, modes: &[CreateMode], level: usize) -> CreateMode {
     match modes.get(level) {
         Some(mode) => *mode,
+        // The program chooses whether the ancestors of a container are containers too.
         None if modes.contains(&CreateMode::Container) => client.ancestor_mode(),
         None => CreateMode::Persistent,
     }
@@ -80,18 +87,21 @@ async fn create_one(
         match attempt.await {
             Ok(_) => return Ok(()),
             Err(Error::Server(ErrorCode::NodeExists)) => return Ok(()),
+            // The server does not support containers.
             Err(Error::Server(ErrorCode::Unimplemented)) if mode == CreateMode::Container => {
                 mode = CreateMode::Persistent
             }
             // Servers may return `NoAuth`, for example, although the node exists.
             Err(error) if is_refusal(&error) => match client.exists(path).resend().await {
                 Ok(Some(_)) => return Ok(()),
+                // The check was inconclusive, for example throttled, so start over.
                 Err(exists_error) if ErrorClass::of(&exists_error) != ErrorClass::Definite => {
                     wait_if_retryable(client, exists_error).await?
                 }
                 Ok(None) | Err(_) => return Err(error),
             },
-            // It does not matter which client has created the node, or in which session.
+            // A retry is safe even after a lost reply: it does not matter which attempt, session or
+            // client has created the node.
             Err(error) => wait_if_retryable(client, error).await?,
         }
     }
@@ -130,6 +140,7 @@ impl<'a> AclSource<'a> {
             Self::Call(None) | Self::Recipe(None) => return Ok(None),
             Self::Call(Some(acl)) | Self::Recipe(Some(acl)) => acl,
         };
+        // `/` always exists, so there is no point in deriving an ACL for it.
         if role == Role::Node || path == "/" {
             return Ok(Some(acl.into()));
         }
@@ -138,6 +149,7 @@ impl<'a> AclSource<'a> {
             (Self::Recipe(_), Role::Parent) => default.chosen_for(path).is_some(),
             _ => default.for_node(path).is_some(),
         });
+        // `derive_from_child` extends `acl` if it would keep this client from creating the child.
         if takes_default { Ok(None) } else { parent_acl::derive_from_child(client, path, acl).await.map(Some) }
     }
 }

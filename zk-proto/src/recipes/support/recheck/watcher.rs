@@ -79,9 +79,11 @@ impl WatchedState {
                 (Revision::of(&now) != Revision::of(&seen)).then_some(WatchedEventKind::NodeDataChanged)
             }
             (Self::Children(seen), Some(now)) if now.czxid == seen.czxid => {
-                let child_counters = |stat: Stat| (stat.ctime, stat.pzxid, stat.cversion, stat.num_children);
-                (child_counters(now) != child_counters(seen)).then_some(WatchedEventKind::NodeChildrenChanged)
+                // Restored servers can reuse zxids. `ctime` then tells two nodes apart.
+                let list_state = |stat: Stat| (stat.ctime, stat.pzxid, stat.cversion, stat.num_children);
+                (list_state(now) != list_state(seen)).then_some(WatchedEventKind::NodeChildrenChanged)
             }
+            // The node is gone, or was deleted and created again.
             (Self::Data(_) | Self::Children(_), _) => Some(WatchedEventKind::NodeDeleted),
         }
     }
@@ -123,6 +125,7 @@ async fn poll_for_change(
             // The next check asks again, and the watcher reports the end of the session.
             Err(_) => {}
         }
+        // An unreadable node may never get an event. Make the recipe read it, and see the error.
         if denied_checks == MAX_DENIED_CHECKS {
             break WatchedEventKind::Resync;
         }

@@ -1,7 +1,8 @@
 //! Limits the size of a [bundle](super), a `multiRead` that combines queued reads.
 //!
 //! A huge reply can exhaust a server's heap, so callers *promise* a maximum size for each result.
-//! For example, tree walks and caches promise 16 KiB for a list that just had at most 64 children.
+//! For example, walks and caches promise 16 KiB for a child list if the node's last `Stat` showed
+//! at most 64 children.
 //!
 //! * After a result that is larger than promised, the session ignores promises below that size.
 //! * A bundle that was in flight when the connection broke may have caused the disconnect. So its
@@ -17,7 +18,7 @@ pub(super) const MAX_REPLY_BYTES: usize = 1 << 20;
 /// What the result of a read has besides the data: its length and the `Stat`.
 const RESULT_OVERHEAD: usize = 4 + Stat::MIN_BYTES;
 
-/// After a bundle was lost, the maximum bundle grows by one read each time this many are sent.
+/// After a bundle was lost, the session must send this many reads to raise `max_reads` by one.
 const READS_PER_STEP_AFTER_LOSS: usize = 32;
 
 /// The promised size of a read's result, with its overhead.
@@ -37,6 +38,7 @@ impl PromisedSize {
     }
 }
 
+/// What the session has learned from broken promises and lost bundles.
 #[derive(Debug, Default)]
 pub(in crate::session) struct Bundling {
     /// The size of the largest data that exceeded its promised size. Lower promises are ignored.
@@ -53,6 +55,7 @@ pub(in crate::session) struct Bundling {
 
 impl Bundling {
     pub(super) fn max_reads(&self, limits: &Limits) -> usize {
+        // A queue entry stores the number of reads in its frame as a `u16`.
         let configured = limits.bundled_reads.min(usize::from(u16::MAX));
         match self.reads_since_loss {
             Some(reads) => configured.min(1 + reads / READS_PER_STEP_AFTER_LOSS),
@@ -66,6 +69,7 @@ impl Bundling {
         }
     }
 
+    /// `bytes` excludes `RESULT_OVERHEAD`. Changes nothing, despite `&mut self`.
     #[inline]
     pub(in crate::session::requests) fn trusts_promise(&mut self, op: OpCode, bytes: usize) -> bool {
         bytes >= *self.oversized_bytes_mut(op)
@@ -97,6 +101,7 @@ impl<T, W: Clone> Session<T, W> {
         }
         let data_bytes = result_bytes - RESULT_OVERHEAD;
         let largest = self.bundling.oversized_bytes_mut(op);
+        // Promises below `largest` are already ignored, so only a new maximum affects the queue.
         if data_bytes > *largest {
             *largest = data_bytes;
             for entry in &mut self.send_queue.entries {

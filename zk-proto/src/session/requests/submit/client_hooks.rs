@@ -9,13 +9,15 @@ use crate::session::{
 };
 
 impl<T, W: Clone> Session<T, W> {
-    /// Sets whether the send queue accepts requests although it is full.
+    /// Sets whether the send queue accepts requests although it is full. A lock holder needs that
+    /// to check its own node.
     pub(crate) fn set_overfill(&mut self, may_overfill: bool) {
         self.may_overfill = may_overfill;
     }
 
-    /// Moves the read that was submitted last in front of the requests of callers. It must have no
-    /// time limit. It then cannot be withdrawn, and fails if its connection is lost.
+    /// Moves the read that was submitted last in front of the requests of callers. It then cannot
+    /// be withdrawn, and fails if its connection is lost. A read with a time limit stays in place,
+    /// because moving it would change the id to which its deadline refers.
     pub(crate) fn prioritize_last(&mut self) {
         self.send_queue.prioritize_last();
     }
@@ -37,8 +39,8 @@ impl<T, W: Clone> Session<T, W> {
     /// Returns how many requests may be in flight.
     pub(crate) fn window(&self) -> usize {
         let limits = &self.config.limits;
-        let min_reads = limits.min_in_flight_requests;
-        let size = if let Phase::Ready(ready) = &self.phase { ready.window.size(min_reads) } else { min_reads };
+        let min_size = limits.min_in_flight_requests;
+        let size = if let Phase::Ready(ready) = &self.phase { ready.window.size(min_size) } else { min_size };
         size.min(limits.in_flight_requests)
     }
 }

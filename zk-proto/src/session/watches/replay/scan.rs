@@ -1,8 +1,8 @@
 //! Chooses the watches for each `setWatches` frame after a reconnect.
 //!
-//! Usually one round over the watched paths is enough. But within a frame, the server sets child
-//! watches before recursive ones, which replace them before 3.9 (ZOOKEEPER-4466). So if a path has
-//! both, the session sends the child watch in a second round.
+//! Usually one round over the watched paths is enough. But on servers older than 3.9, a recursive
+//! watch replaces the child watch of its path (ZOOKEEPER-4466), and a server sets the recursive
+//! watches of a frame last. So if a path has both, its child watch is sent in a second round.
 
 use super::{ReplayFrame, frame::FrameBuilder};
 use crate::{
@@ -22,6 +22,8 @@ pub(super) struct ReplayCursor {
     /// frame became full in the middle of the path.
     kinds_done: usize,
     round: Round,
+    /// Set for the extra replay after a throttled frame was resent out of order. Order matters only
+    /// on *shared* paths, which have a persistent or recursive watch and also another kind.
     only_shared_paths: bool,
 }
 
@@ -46,6 +48,7 @@ impl ReplayCursor {
 }
 
 impl<W: Clone> Registry<W> {
+    /// Returns the next frame, if any. The server will fire its watches for changes after `since`.
     pub(super) fn next_replay_frame(
         &mut self,
         cursor: &mut ReplayCursor,
@@ -64,23 +67,26 @@ impl<W: Clone> Registry<W> {
     /// Returns `None` at the end of the round.
     fn fill_frame(&mut self, cursor: &mut ReplayCursor, since: Zxid, limit_bytes: usize) -> Option<ReplayFrame> {
         let mut frame = FrameBuilder::new(limit_bytes);
+        // `next` skips free slots, and returns the index that follows the path it has found.
         while let Some((path, next_index)) = self.paths.next(cursor.path_index) {
             let index = next_index - 1;
             if index != cursor.path_index {
                 // The path at the cursor was removed.
                 cursor.move_to(index);
             }
-            let kinds = self.kinds_for_round(path, cursor);
+            let kinds = self.choose_kinds(path, cursor);
             for kind in WatchKind::ALL.into_iter().skip(cursor.kinds_done).filter(|kind| kinds.contains(*kind)) {
                 if !frame.try_add(kind, self.paths.text(path)) {
+                    // A kind's discriminant is its index in `ALL`.
                     cursor.kinds_done = kind as usize;
                     return frame.finish(since);
                 }
+                // Record in which of the server's watch lists the path now is.
                 self.paths.get_mut(path).on_server.insert(List::of(kind));
             }
             cursor.move_to(next_index);
-            // Before 3.9, the recursive watch replaces the persistent one. The session then has to
-            // watch the child list itself, on behalf of the persistent watch.
+            // Before 3.9, the recursive watch replaces the persistent one, but does not report
+            // `NodeChildrenChanged`. The session then has to track the child list itself.
             if kinds.contains(WatchKind::PersistentRecursive) && kinds.contains(WatchKind::Persistent) {
                 self.track_children_if_replaced(path, since);
             }
@@ -88,7 +94,8 @@ impl<W: Clone> Registry<W> {
         frame.finish(since)
     }
 
-    fn kinds_for_round(&mut self, path: PathKey, cursor: &mut ReplayCursor) -> KindSet {
+    /// Returns the kinds to send now. Schedules a second round if it postpones a child watch.
+    fn choose_kinds(&mut self, path: PathKey, cursor: &mut ReplayCursor) -> KindSet {
         if cursor.only_shared_paths && !self.is_shared(path) {
             return KindSet::EMPTY;
         }
@@ -121,6 +128,7 @@ impl<W: Clone> Registry<W> {
         let mut kinds = KindSet::EMPTY;
         let mut needs_carrier = false;
         for watch in self.distinct_watches(path) {
+            // In the other stages, the request that sets the watch is still unanswered.
             if watch.stage == Stage::Confirmed {
                 kinds.insert(watch.kind);
             }
@@ -131,7 +139,8 @@ impl<W: Clone> Registry<W> {
         if needs_carrier && !can_carry(kinds, WatchKind::Data) && !self.persistent_unsupported {
             kinds.insert(WatchKind::Persistent);
         }
-        self.slots.set_carried(&mut self.paths.get_mut(path).watches, |kind| Some(can_carry(kinds, kind)));
+        let is_carried = |kind| Some(can_carry(kinds, kind));
+        self.slots.set_carried(&mut self.paths.get_mut(path).watches, is_carried);
         kinds
     }
 }
