@@ -2,7 +2,11 @@
 //!
 //! A disconnect leaves the outcome of all writes in flight unknown. So the client keeps their
 //! number (the *window*) low for writes that a recipe cannot retry, such as `Queue::put`. The queue
-//! options `exact` and `put_again` enable retries. A *plain* write is one that the caller composes.
+//! options `exact` and `put_again` enable retries. A *plain* write is one whose operation the
+//! application chooses itself, such as `client.create`.
+//!
+//! The metric `abandoned_writes` counts the application's writes that fail without a reply after
+//! `close` was called.
 //!
 //! Tests run against an in-memory server in virtual time. Faults affect only `env.client`.
 
@@ -19,7 +23,7 @@ type Spawned<T> = Vec<smol::Task<T>>;
 /// Returns the empty queue at `/q`.
 async fn prepare_idle_queue(env: &TestEnv) -> Queue {
     env.other_client.multi().create("/q", b"").create("/t", b"").await.unwrap();
-    // The session learns which operations its server supports.
+    // The session learns now which operations its server supports, rather than during the burst.
     env.client.create("/first", b"").await.unwrap();
     env.client.multi().check("/first", None).await.unwrap();
     env.sleep_ms(2_000).await;
@@ -114,6 +118,8 @@ fn a_disconnect_fails_only_the_updates_and_transactions_in_flight() {
             }
 
             let given_up = CALLS - applied;
+            // One window of writes is lost. The reads may have widened it a little beyond its
+            // minimum.
             assert!(
                 (UNRETRIED_WRITE_WINDOW..2 * UNRETRIED_WRITE_WINDOW).contains(&given_up),
                 "{given_up} were given up"
@@ -138,6 +144,7 @@ fn queued_puts_survive_a_disconnect_only_ahead_of_a_plain_write() {
         run(async |env| {
             let guard = Lock::new(&env.client, "/lock").unwrap().acquire().await.unwrap();
             let queue = prepare_idle_queue(&env).await;
+            // Lets the lock's background requests finish, so that only puts are in flight below.
             env.wait_for_retries().await;
             stop_answering_at_next_write(&env);
             let before = spawn_puts(&env, &queue, 100).await;
@@ -186,6 +193,7 @@ fn a_put_is_not_stored_behind_a_plain_write_that_was_lost_in_flight() {
 async fn spawn_puts_and_lose_replies(env: &TestEnv, puts: usize) -> Spawned<Result<Put, Error>> {
     env.limit_replies_per_second(1);
     let mut tasks = Vec::new();
+    // Each put has its own `Queue`, so they have only the client in common.
     for _ in 0..puts {
         tasks.extend(spawn_puts(env, &Queue::new(&env.client, "/q").unwrap(), 1).await);
     }
@@ -221,6 +229,7 @@ fn an_unpolled_put_neither_delays_others_nor_shares_a_stale_child_list() {
         // `stuck` requests the child list to look for its entry, and is never polled again.
         assert!(env.while_disconnected(poll_once(&mut stuck)).await.is_none());
 
+        // Its entry is not in the list, but that proves nothing: a consumer could have taken it.
         assert_eq!(same_loss.await, Ok(Put::Unknown));
 
         // A put that is lost later needs a new child list, though `stuck` still holds the old one.
@@ -252,6 +261,7 @@ fn close_counts_lost_puts_that_it_leaves_no_time_to_retry() {
         run_with_short_session(async |env| {
             let queue = with_retries(WorkQueue::new(&env.client, "/q").unwrap());
             assert_eq!(queue.put(b"first").await, Ok(Put::Done));
+            // Lets the first put's cleanup finish, so that the fault hits the second put.
             env.wait_for_retries().await;
             inject_at_next_write(&env, Fault::Disconnect(Lost::Request));
             let mut put = Box::pin(queue.put(b"second"));
@@ -283,6 +293,8 @@ fn close_counts_a_queued_write_that_times_out() {
 fn close_counts_neither_earlier_losses_nor_writes_that_a_recipe_retries() {
     run_with_short_session(async |env| {
         let guard = Lock::new(&env.client, "/lock").unwrap().acquire().await.unwrap();
+        // The first fault hits the create, before `close`. The second hits the delete of the lock's
+        // node, which the recipe retries.
         let mut faults = std::iter::repeat_n(Fault::Disconnect(Lost::Request), 2);
         env.set_fault_filter(move |_, request| if request.op.is_write() { faults.next() } else { None });
         assert_eq!(env.client.create("/a", b"").await, Err(Error::Lost));

@@ -42,7 +42,7 @@ fn after_a_reconnect_a_cache_reads_the_data_that_differs_or_is_small() {
         expected: Reads,
     }
     // One node changes during the outage. The cache compares large nodes by their `Stat`, and
-    // simply reads small ones again.
+    // simply rereads those of up to 128 bytes, which is about what an `exists` would cost.
     let cases = [
         Case { nodes: 20, bytes: 1_000, expected: Reads { get_data: 1, exists: 20 } },
         Case { nodes: 200, bytes: 1_000, expected: Reads { get_data: 1, exists: 200 } },
@@ -72,6 +72,7 @@ fn after_a_reconnect_a_cache_reads_the_data_that_differs_or_is_small() {
 fn reads_of_small_nodes_are_batched_after_a_reconnect() {
     run(async |env| {
         create_children(&env, 200, 1_000).await;
+        // The program declares that no node exceeds 1,000 bytes, which enables batched reads.
         let cache = TreeCache::new(&env.client.with_small_nodes(1_000), "/t").unwrap();
         cache.synced().await.unwrap();
         let before = env.requests().len();
@@ -79,6 +80,7 @@ fn reads_of_small_nodes_are_batched_after_a_reconnect() {
         env.drop_connection().await;
         cache.synced().await.unwrap();
 
+        // A loose bound: without batching, there would be over 200 requests.
         assert!(env.requests().len() - before < 20, "{:?}", env.requests());
     });
 }
@@ -92,11 +94,14 @@ fn a_node_cache_reads_large_data_again_only_if_it_differs() {
 
         assert_eq!(count_reads(&env, env.drop_connection()).await, Reads { get_data: 0, exists: 1 });
         assert_eq!(cache.current(), first);
+        // Here, `count_reads` only serves to wait until the cache has caught up.
         count_reads(&env, env.while_disconnected(env.other_client.set_data("/t/0", b"new"))).await;
         assert_eq!(cache.current().data().unwrap(), "new");
     });
 }
 
+/// A restored server reuses zxids, so the two writes below differ only in their data and `mtime`.
+/// The caches notice because they compare the timestamps too.
 #[test]
 fn a_resync_notices_a_restore_that_uses_the_same_zxids_and_versions() {
     run(async |env| {
@@ -150,8 +155,11 @@ fn in_a_burst_a_change_costs_one_read_and_deletions_cost_at_most_one() {
         assert_eq!(count_reads(&env, sets).await, Reads { get_data: 2 * 2_000, exists: 0 });
         assert_eq!(tree.snapshot().iter().filter(|(_, node)| node.data == "y").count(), 2_000);
         let deletes = env.other_client.multi().ops(child_paths(2_000).map(|path| Op::delete(path, None)));
+        // A deletion event needs no read. The children cache sends one anyway: the reply proves
+        // that all events of the transaction have arrived, including any for a replacement node.
         assert_eq!(count_reads(&env, deletes).await, Reads { get_data: 1, exists: 0 });
 
+        // The remaining 1,000 children, and the root.
         assert_eq!(tree.snapshot().len(), 1_001);
         assert_eq!(children_cache.snapshot().len(), 1_000);
         assert_eq!((tree.snapshot().synced(), children_cache.snapshot().synced()), synced_at, "neither was stale");
@@ -180,16 +188,19 @@ fn views_fail_until_they_may_read_their_root() {
         assert_eq!(sizes().await, [const { Err(NO_AUTH) }; 4]);
         assert!(map.current().is_stale() && !tree.snapshot().is_initialized());
         env.unhide("/t").await;
+        // An ACL change causes no event. A cache retries a denied read, at first within 1 s.
         env.sleep_ms(3_000).await;
         assert_eq!(sizes().await, [const { Ok(3) }; 4]);
 
         env.hide_by_acl("/t").await;
+        // Long enough for the periodic checks of all four caches to find the root unreadable.
         env.sleep_ms(60_000).await;
         // The map stays ready with its last entries, and only becomes stale.
         assert_eq!(sizes().await, [Err(NO_AUTH), Err(NO_AUTH), Ok(3), Err(NO_AUTH)]);
         assert!(map.current().is_stale() && children_cache.snapshot().len() == 3);
         env.other_client.create("/t/new", b"x").await.unwrap();
         env.unhide("/t").await;
+        // The back-off has grown by now, but never exceeds 64 s.
         env.sleep_ms(70_000).await;
         assert_eq!(sizes().await, [const { Ok(4) }; 4]);
     });
@@ -197,11 +208,13 @@ fn views_fail_until_they_may_read_their_root() {
 
 #[test]
 fn a_member_that_one_transaction_replaces_never_leaves_a_group_of_any_size() {
+    // Up to 100 members are watched one by one, and more with one recursive watch.
     for size in [20, 150] {
         run(async |env| {
             create_children(&env, size, 1).await;
             let mut events = Group::new(&env.client, "/t").unwrap().members().unwrap().events();
             while events.next().await != Some(GroupEvent::Synced) {}
+            // Replies arrive one at a time, so that an intermediate state would show.
             env.limit_replies_per_second(100);
 
             env.other_client
@@ -229,6 +242,7 @@ fn a_fresh_view_shows_a_pointer_only_with_the_node_that_was_created_before_it() 
         }
         let cache = TreeCache::new(&env.client, "/t").unwrap();
         let mut view = cache.synced().await.unwrap();
+        // Replies arrive one at a time, so that the loop below sees the intermediate views.
         env.limit_replies_per_second(100);
 
         for app in apps {
@@ -319,6 +333,8 @@ fn a_children_cache_stays_fresh_when_it_switches_to_one_watch() {
     });
 }
 
+/// A recursive watch also reports grandchildren, which this cache does not need. It tolerates 1,000
+/// such events a minute, plus one for each child: 1,150 here.
 #[test]
 fn a_large_children_cache_watches_each_child_only_while_grandchildren_are_busy() {
     run(async |env| {
@@ -334,13 +350,14 @@ fn a_large_children_cache_watches_each_child_only_while_grandchildren_are_busy()
             env.server().watches().len()
         };
 
+        // 1,000 events a minute stay below the limit.
         for _ in 0..5 {
             assert_eq!(watches_after(500, 30_000).await, 1);
         }
-        // A large burst makes the cache give up the recursive watch for a while. After the second
-        // burst, it waits twice as long before it switches back.
+        // 1,200 exceed it, so the cache gives up the recursive watch for 60 s.
         assert_eq!(watches_after(1_200, 1_000).await, 151);
         assert_eq!(watches_after(1, 60_000).await, 1);
+        // The second time, it does so for 120 s: they are over after 130 s, but not after 100 s.
         assert_eq!(watches_after(1_200, 100_000).await, 151, "twice as long");
         assert_eq!(watches_after(1, 30_000).await, 1);
     });

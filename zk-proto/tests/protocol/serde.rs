@@ -58,11 +58,13 @@ fn invalid_values_are_refused_with_a_reason() {
     assert!(reason(from_value::<Perms>(json!("rx")).unwrap_err()).contains("'x' is not a permission"));
     assert!(from_value::<ConnectString>(json!("zk1:port")).is_err());
     assert!(from_value::<Zxid>(json!("7")).is_err());
+    // The field must be called `secret`.
     assert!(from_value::<AuthInfo>(json!({ "scheme": "digest", "password": "bob:swordfish" })).is_err());
 }
 
 #[test]
 fn bad_credentials_are_not_shown_by_the_error() {
+    // Each value is malformed, and 4242 stands for the password.
     for value in [
         json!("digest:bob:4242"),
         json!({ "scheme": "digest", "secret": 4242 }),

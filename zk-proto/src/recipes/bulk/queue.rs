@@ -191,6 +191,8 @@ impl WriteQueue {
     }
 
     /// Waits until each caller of the latest batch has its result, or has dropped its future.
+    /// The sender uses this to abandon a batch without callers. It also waits briefly between
+    /// batches, so that callers who write again at once join the next one.
     pub(super) fn poll_callers_gone(&mut self, waker: &Waker) -> Poll<()> {
         if !self.latest_batch_has_callers() {
             return Poll::Ready(());

@@ -67,6 +67,7 @@ mod tests {
             layout: GroupLayout,
             name: &'static str,
             data: &'static str,
+            /// The id and the payload.
             expected: Option<(&'static str, &'static str)>,
         }
         let cases = [

@@ -88,6 +88,7 @@ impl StepContext {
         };
         let mut lost = self.spec.lost_creates.lock();
         if is_outcome_known {
+            // A kept node runs one step at a time, so the last entry is this create.
             lost.pop();
         }
         let excess = lost.len().saturating_sub(MAX_REMEMBERED);

@@ -10,7 +10,8 @@
 //! | the session *lapses*: no server has answered for so long that it may have expired | `Lost(Presumed)` |
 //! | the node is deleted, or the session ends | `Lost`, with that cause |
 //!
-//! An election's *leader* uses the same guard. Only a leader can recover from a presumed loss.
+//! An election's *leader* uses the same guard. Only a leader can recover from a presumed loss, so
+//! `policy` also tells leaders from lock holders.
 
 use super::{
     late_work::warn_of_late_work,
@@ -40,6 +41,7 @@ pub(super) struct StatusPublisher {
     /// first refusal. Later refusals do not extend it: they do not show that the node exists.
     refusal_deadline: Option<Instant>,
     /// Set after a presumed loss: the earliest time at which a server could expire the session.
+    /// The task needs it to clean up a node that has survived.
     earliest_expiry: Option<Instant>,
 }
 
@@ -80,6 +82,7 @@ impl StatusPublisher {
         status
     }
 
+    /// Lapses before `ignore_lapses_before` predate the guard, or its last recovery.
     fn record_presumed_loss(&mut self, ignore_lapses_before: Instant) {
         self.client.record_lapse_cause(ignore_lapses_before);
         self.earliest_expiry = Some(self.client.earliest_expiry(ignore_lapses_before));
@@ -96,6 +99,7 @@ impl StatusPublisher {
             let has_reconnected = shared.confirmed_connection != validity.connection;
             was_in_doubt = shared.status != LockStatus::Held || has_reconnected;
             // A leader has recovered, so the lapse that it has survived must no longer count.
+            // `confirmed` is the time of the session's latest confirmation.
             if shared.status == PRESUMED_LOST {
                 shared.ignore_lapses_before = validity.confirmed;
             }
@@ -119,6 +123,7 @@ impl StatusPublisher {
         }
     }
 
+    /// Publishes doubt about the node, or a presumed loss if a leader must stop.
     pub(super) fn publish_unconfirmed(&mut self, valid_until: Instant) {
         if self.is_election_guard() && self.must_leader_stop() {
             self.publish(Observation::Lapsed);
@@ -134,6 +139,7 @@ impl StatusPublisher {
         is_refused_too_long || self.detect_lapse()
     }
 
+    /// Publishes that another client has asked the holder to release the lock.
     pub(super) fn publish_revoked(&self) {
         self.shared.update(|shared| {
             let is_new = !shared.is_revoked;

@@ -44,7 +44,8 @@ impl Store {
         self.create_op(path, Bytes::clone(data), CreateMode::Persistent)
     }
 
-    /// Returns the names of all releases, complete or not. Creates their parent if it is missing.
+    /// Returns the names of all releases, complete or not. Creates their parent if it is missing,
+    /// because the caller is about to add a release.
     pub(super) async fn names(&self) -> Result<Vec<String>, Error> {
         match self.client.get_children(&self.paths.releases).resend().await {
             Ok((names, _)) => {
@@ -78,8 +79,10 @@ impl Store {
         });
         let mut releases = Vec::new();
         for read in join_all(reads).await {
+            // Skips a release that was deleted since the listing.
             releases.extend(read?);
         }
+        // Concurrent publishers can choose the same number.
         releases.sort_unstable_by(|one, other| (one.number, &one.name).cmp(&(other.number, &other.name)));
         Ok(releases)
     }

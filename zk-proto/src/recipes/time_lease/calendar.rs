@@ -14,6 +14,7 @@ const DAYS_TO_1970: u64 = 719_468;
 /// An *era* is 400 years, after which the Gregorian calendar repeats.
 const DAYS_PER_ERA: u64 = 146_097;
 
+/// In seconds since 1970.
 const END_OF_9999: u64 = 253_402_300_799;
 
 /// Returns the time `duration` after `now` in whole seconds, capped at the end of the year 9999.
@@ -164,6 +165,7 @@ mod tests {
             "2001-01-01 00:00:00",
             "2001-01-01T00:00:00.5",
             "+001-01-01T00:00:00",
+            // The first digit is not ASCII.
             "２00-01-01T00:00:00",
         ] {
             assert_eq!(parse(text), None, "{text}");

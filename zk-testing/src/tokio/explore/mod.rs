@@ -141,6 +141,7 @@ pub struct Explorer {
     without: Vec<Fault>,
     time_limit: Option<Duration>,
     allows_differences: bool,
+    /// The faults of the single run to make, instead of exploring.
     only: Option<FaultPlan>,
 }
 
@@ -306,6 +307,7 @@ impl Explorer {
             watchdog: Watchdog::start(if self.time_limit.is_some() { LONG_STALL_LIMIT } else { STALL_LIMIT }),
             fault_point_limit: if self.time_limit.is_some() { STEP_LIMIT } else { FAULT_POINT_LIMIT },
             time_limit: self.time_limit.unwrap_or(FIRST_TIME_LIMIT),
+            // So far, only the first run is planned.
             total: 1,
             summary: Summary::default(),
         };

@@ -1,5 +1,5 @@
-//! Edge cases of locks, elections, semaphores and barriers, and of the session deadline on which
-//! their holders rely.
+//! Edge cases of locks, elections, semaphores, barriers and partitions, and of the session deadline
+//! on which their holders rely.
 //!
 //! After a *sequence overflow*, several lock nodes have the number `i32::MAX`, so their names no
 //! longer show which contender came first.
@@ -30,6 +30,7 @@ async fn holders_give_up_when_bytes_arrive_but_no_recent_request_is_answered() {
     let mut replies = Vec::new();
     // Replies keep arriving, so the connection stays up. But they answer ever older requests, so
     // `valid_until` eventually passes, and the holders must presume that the session has expired.
+    // The delay grows to 12 s, in steps that are too small to look like a silent server.
     for step in 1..=60 {
         cluster.delay_replies(SECOND / 5 * step);
         replies.push(client.exists("/").send());
@@ -43,6 +44,7 @@ async fn holders_give_up_when_bytes_arrive_but_no_recent_request_is_answered() {
     assert!(matches!(client.state(), State::Connected { resumed: false, .. }));
     assert_eq!(guard.status(), LockStatus::Lost(Loss::Presumed));
 
+    // The session has survived. Unlike a lock holder, a leader recovers from a presumed loss.
     cluster.delay_replies(Duration::ZERO);
     timeout(MINUTE, candidate.gained()).await.unwrap().unwrap();
 }
@@ -52,6 +54,7 @@ async fn members_leave_a_double_barrier_only_after_those_that_entered_late() {
     let (_cluster, client, _) = cluster_and_two_clients().await;
     // Node names are random and decide which member watches which, so try several barriers.
     for round in 0..8 {
+        // One member is enough to open the barrier, so no `enter` has to wait.
         let barrier = DoubleBarrier::new(&client, &format!("/barrier-{round}"), 1).unwrap();
         let first = barrier.enter().await.unwrap();
         let late = barrier.enter().await.unwrap();
@@ -66,6 +69,8 @@ async fn members_leave_a_double_barrier_only_after_those_that_entered_late() {
     }
 }
 
+/// A waiter must read the nodes that share its number, to learn their age. Here, some are always
+/// gone by then. If the waiter started over each time, it would starve.
 #[tokio::test(start_paused = true)]
 async fn after_sequence_overflow_a_waiter_gets_the_lock_while_later_ones_keep_leaving() {
     let (cluster, client, other) = cluster_and_two_clients().await;
@@ -77,7 +82,8 @@ async fn after_sequence_overflow_a_waiter_gets_the_lock_while_later_ones_keep_le
     let lock = Lock::new(&client, "/lock").unwrap();
     let mut next = pin!(lock.acquire());
     assert!(timeout(MINUTE, &mut next).await.is_err());
-    // Later contenders come and go several times within each round trip of `next`.
+    // Later contenders come and go every 2/7 s: several times within each 1 s round trip of `next`,
+    // and out of step with it.
     tokio::spawn(async move { while let Ok(None) = impatient.acquire_timeout(SECOND * 2 / 7).await {} });
     sleep(SECOND).await;
 
@@ -86,6 +92,8 @@ async fn after_sequence_overflow_a_waiter_gets_the_lock_while_later_ones_keep_le
     drop(timeout(MINUTE, next).await.unwrap().unwrap());
 }
 
+/// A downgrade replaces the writer's node with a reader's. The second writer has listed only the
+/// old node, and then finds it deleted. Unless it lists again, it takes the lock beside the reader.
 #[tokio::test(start_paused = true)]
 async fn after_sequence_overflow_a_writer_does_not_overtake_a_downgrade() {
     let (cluster, client, other) = cluster_and_two_clients().await;
@@ -108,11 +116,13 @@ async fn after_sequence_overflow_a_writer_does_not_overtake_a_downgrade() {
 #[tokio::test(start_paused = true)]
 async fn a_deposed_leader_does_not_proclaim_in_its_successors_node() {
     let (_cluster, client, operator) = cluster_and_two_clients().await;
+    // With a custom prefix, names have no unique id, so a successor's node can get the same path.
     let candidate = LeaderLatch::new(&client, "/election").unwrap().node_prefix("V_").unwrap().campaign();
     let term = candidate.gained().await.unwrap();
     operator.multi().delete(term.path(), None).create(term.path(), b"successor").await.unwrap();
     candidate.lost(&term).await;
 
+    // The path exists, but the client knows that the node of its own term is gone.
     assert_eq!(candidate.proclaim(&term, b"deposed").await, Err(Error::Server(ErrorCode::NoNode)));
 }
 
@@ -135,35 +145,44 @@ async fn a_dropped_wait_keeps_no_waker() {
 async fn a_lost_partition_is_released_during_an_outage() {
     let (cluster, client, _) = cluster_and_two_clients().await;
     let member = Partitioner::new(&client, "/partitions", ["p0", "p1"]).unwrap().join("a").unwrap();
-    let in_doubt_partition = member.next().await.unwrap();
-    let lost_partition = member.next().await.unwrap();
+    let released_before_loss = member.next().await.unwrap();
+    let released_after_loss = member.next().await.unwrap();
     begin_outage(&cluster);
 
-    assert_eq!(timeout(MINUTE, in_doubt_partition.release()).await, Ok(Ok(())));
-    lost_partition.ended().await;
-    assert_eq!(timeout(SECOND, lost_partition.release()).await, Ok(Ok(())));
+    // No server can confirm this release. It waits until the session may have expired, and then
+    // succeeds, because the partition counts as lost.
+    assert_eq!(timeout(MINUTE, released_before_loss.release()).await, Ok(Ok(())));
+    released_after_loss.ended().await;
+    // This partition is already lost, so its release does not wait.
+    assert_eq!(timeout(SECOND, released_after_loss.release()).await, Ok(Ok(())));
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_lease_is_valid_although_the_session_expires_at_the_end_of_acquire() {
+async fn a_semaphore_acquires_again_if_the_session_expires_in_its_last_step() {
     let (cluster, client, _) = cluster_and_two_clients().await;
     // The last step of `acquire` deletes the node of the semaphore's internal lock.
     cluster.expire_before(OpCode::Delete);
 
     let lease = Semaphore::new(&client, "/semaphore", 1).unwrap().acquire().await.unwrap();
 
+    // The expiry has deleted the first lease node. `acquire` has noticed that and started over, so
+    // this lease belongs to the next session.
     assert_eq!(lease.status(), LockStatus::Held);
 }
 
+/// A waiter normally keeps the semaphore's internal lock, which blocks all later calls. It must not
+/// do so while it wants more leases than the maximum.
 #[tokio::test(start_paused = true)]
 async fn a_call_for_more_leases_than_the_maximum_lets_others_pass() {
+    // At 0, no call could pass, so `many` keeps the lock until the maximum rises to 2.
     for initial_max in [0_i32, 2] {
         let (_cluster, client, operator) = cluster_and_two_clients().await;
         operator.create("/max", &initial_max.to_be_bytes()).await.unwrap();
         let semaphore = Semaphore::new(&client, "/semaphore", Maximum::Node("/max".into())).unwrap();
         let mut many = pin!(semaphore.acquire_many(3));
         assert!(timeout(SECOND, &mut many).await.is_err());
-        // The maximum is rewritten many times, but stays below 3.
+        // The maximum stays below 3, and ends at 2. Each write wakes `many`, which must keep
+        // waiting however often that happens. The 40 writes stand for "many times".
         for max in [initial_max, 2].repeat(20) {
             operator.set_data("/max", &max.to_be_bytes()).await.unwrap();
             assert!(timeout(SECOND, &mut many).await.is_err());
@@ -176,8 +195,10 @@ async fn a_call_for_more_leases_than_the_maximum_lets_others_pass() {
     }
 }
 
+/// A client that resumes a session keeps the ticket's timeout if it is shorter than its own.
+/// Holders must not assume that the session now lives three times as long.
 #[tokio::test(start_paused = true)]
-async fn a_resumed_session_relies_on_no_longer_timeout_than_it_was_created_with() {
+async fn resuming_with_a_longer_timeout_does_not_extend_a_sessions_validity() {
     let (cluster, client, _) = cluster_and_two_clients().await;
     let ticket = client.detach().unwrap();
     let longer = zk_tokio::builder("cluster").unwrap().session_timeout(ticket.timeout * 3).resume(ticket.clone());

@@ -57,6 +57,7 @@ impl<'a> NewAcl<'a> {
         // `getACL` shows that the node exists, even to a client with `ADMIN` but without `READ`.
         session.read(session.client.get_acl(root)).about(root)?;
         let server_root = session.client.root().to_server(root);
+        // Tries out the ACL's ids on the server, in transactions that change nothing.
         let grants = Grants::probe(session, &server_root, [acl].into_iter())?;
         grants.check_accepted(acl).map_err(with_nothing_changed_note).about(root)?;
         Ok(Self { session, root, acl, grants })

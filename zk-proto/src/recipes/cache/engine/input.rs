@@ -43,6 +43,7 @@ pub(super) enum Input {
     /// Reads that failed with `NoAuth` should be retried now, because a caller is waiting for them
     /// or the client has new credentials.
     EarlyRetryRequested,
+    /// The engine may read again, after the server has throttled a read.
     ThrottlePauseOver,
     /// The recursive watch can be tried again. The engine had given it up for a while, because it
     /// reported too many irrelevant events ([`FallbackReason::IrrelevantEvents`]).
@@ -51,6 +52,7 @@ pub(super) enum Input {
     /// reads new nodes that may replace them, but only for
     /// [`REMOVAL_TIMEOUT`](super::REMOVAL_TIMEOUT).
     RemovalTimeout,
+    /// The periodic `exists` that looks for missed events has completed.
     NodeChecked(CheckResult),
 }
 

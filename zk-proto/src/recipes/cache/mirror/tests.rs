@@ -2,13 +2,17 @@
 //! the reads that it needs, and each test answers them by hand.
 //!
 //! A test simulates a watch event with `queue_read`, `queue_deletion` or `child_watch_fired`, and
-//! a reconnect with `start_resync(0)`. That argument limits the data size, and these nodes have no
-//! data.
+//! a reconnect with `start_resync`. A *resync* rereads every node, and the mirror is *complete*
+//! once it has all the answers. Reads are taken in the order in which they were queued.
 
 use bytes::Bytes;
 
 use super::{reads::Answer, *};
 use crate::{Zxid, code::ErrorCode, record::Stat};
+
+/// A resync compares the `Stat` of larger nodes first. The nodes here are empty, so any value
+/// works.
+const MAX_REREAD_BYTES: usize = 0;
 
 /// Returns an empty mirror of `/r` that has begun its first resync, with ample depth and window.
 fn mirror(watch_mode: WatchMode) -> Mirror {
@@ -16,18 +20,21 @@ fn mirror(watch_mode: WatchMode) -> Mirror {
     let scope = Scope { root, shows_root: true, depth: 9, keeps_data: true, accept: None, descend: None };
     let window = 64;
     let mut mirror = Mirror::new(scope, watch_mode, window, HashKey::new([1, 2]));
-    mirror.start_resync(0);
+    mirror.start_resync(MAX_REREAD_BYTES);
     mirror
 }
 
 impl Mirror {
     /// Takes the next queued read, which is then in flight.
     fn take_next_read(&mut self) -> Option<PendingRead> {
+        // `true` would ask the server even about a node that an event has reported as deleted.
         let force_request = false;
         self.pending_reads.take_next(force_request)
     }
 }
 
+/// For example, `stat(2, 10, 1, 3)` is a node that was created at zxid 2 and last set at zxid 10.
+/// It has 1 child, and its child list last changed at zxid 3.
 fn stat(czxid: i64, mzxid: i64, children: i32, pzxid: i64) -> Stat {
     let czxid = Zxid(czxid);
     let mzxid = Zxid(mzxid);
@@ -59,6 +66,7 @@ fn visible(mirror: &Mirror) -> Vec<(&str, i64, i64)> {
     mirror.nodes().map(|(path, node)| (&**path, node.stat.czxid.0, node.stat.mzxid.0)).collect()
 }
 
+/// Takes the paths that were added, updated or removed, with one entry for each change.
 fn changed(mirror: &mut Mirror) -> Vec<String> {
     mirror.take_changed().iter().map(|path| path.to_string()).collect()
 }
@@ -72,6 +80,7 @@ fn loaded(watch_mode: WatchMode) -> Mirror {
     answer(&mut mirror, "/r/a", ReadKind::Children, list(&["b"], stat(2, 2, 1, 3)));
     assert!(!mirror.is_complete());
     answer(&mut mirror, "/r/a/b", ReadKind::Node, node(stat(3, 3, 0, 3)));
+    // The `Stat` already shows that this is a leaf. Listing it only serves to set a child watch.
     if watch_mode == WatchMode::PerNode {
         answer(&mut mirror, "/r/a/b", ReadKind::Children, list(&[], stat(3, 3, 0, 3)));
     }
@@ -115,6 +124,8 @@ fn a_node_created_again_before_a_late_reply_is_read_again() {
 
     mirror.handle_answer(late, node(stat(3, 9, 0, 3)));
 
+    // The new read has superseded the queued deletion. So the old node stays visible until the new
+    // one replaces it in one step.
     assert_eq!(visible(&mirror)[2], ("/r/a/b", 3, 9));
     answer(&mut mirror, "/r/a/b", ReadKind::Node, node(stat(11, 11, 0, 11)));
     assert_eq!(visible(&mirror)[2], ("/r/a/b", 11, 11));
@@ -126,9 +137,10 @@ fn the_cache_is_not_complete_before_a_node_created_again_was_read() {
     // A resync starts while a read of the root is in flight, and the root is recreated.
     mirror.queue_read("/r", ReadKind::Node);
     let earlier = mirror.take_next_read().unwrap();
-    mirror.start_resync(0);
+    mirror.start_resync(MAX_REREAD_BYTES);
     mirror.queue_deletion("/r");
     mirror.queue_read("/r", ReadKind::Node);
+    // The lost read is queued again, behind the resync's reads of the descendants.
     mirror.handle_answer(earlier, Answer::Lost);
     for path in ["/r/a", "/r/a/b"] {
         answer(&mut mirror, path, ReadKind::Node, Answer::Absent);
@@ -149,7 +161,7 @@ fn the_cache_is_not_complete_before_a_node_created_again_was_read() {
 #[test]
 fn a_resync_waits_for_the_children_in_a_list_that_overtakes_the_read_of_its_node() {
     let mut mirror = loaded(WatchMode::PerNode);
-    mirror.start_resync(0);
+    mirror.start_resync(MAX_REREAD_BYTES);
     mirror.child_watch_fired("/r");
     // Throttling sends the root's data read to the end of the queue, behind its child list.
     answer(&mut mirror, "/r", ReadKind::Node, Answer::Refused(Error::Server(ErrorCode::ThrottledOp)));
@@ -183,8 +195,9 @@ fn many_events_during_a_read_cause_one_more_read() {
 fn a_replaced_node_is_removed_and_added_with_its_children() {
     for watch_mode in [WatchMode::Recursive, WatchMode::PerNode] {
         let mut mirror = loaded(watch_mode);
+        // Without their child watches, as after an expiry, the lists must be watched anew.
         mirror.forget_watches();
-        mirror.start_resync(0);
+        mirror.start_resync(MAX_REREAD_BYTES);
         // `/r/a` was deleted and recreated with another child. Only its zxids show that.
         answer(&mut mirror, "/r", ReadKind::Node, node(Stat { cversion: 3, ..stat(1, 1, 1, 12) }));
         answer(&mut mirror, "/r/a", ReadKind::Node, node(stat(12, 12, 1, 13)));
@@ -202,11 +215,13 @@ fn a_replaced_node_is_removed_and_added_with_its_children() {
     }
 }
 
+/// Servers that were restored from a backup show older states, and reuse zxids. Here, zxid 3 has
+/// now created `/r/a/c` instead of `/r/a/b`. Only the child list reveals that.
 #[test]
 fn a_resync_lists_again_and_accepts_older_states() {
     for watch_mode in [WatchMode::Recursive, WatchMode::PerNode] {
         let mut mirror = loaded(watch_mode);
-        mirror.start_resync(0);
+        mirror.start_resync(MAX_REREAD_BYTES);
         answer(&mut mirror, "/r", ReadKind::Node, node(stat(1, 1, 1, 2)));
         // The child counters are the same, and the data is older.
         answer(&mut mirror, "/r/a", ReadKind::Node, node(stat(2, 1, 1, 3)));
@@ -223,12 +238,14 @@ fn a_resync_lists_again_and_accepts_older_states() {
 }
 
 #[test]
-fn a_lost_read_is_repeated_and_a_list_counts_only_after_it_has_arrived() {
+fn a_lost_read_is_resent_and_keeps_the_mirror_incomplete() {
     let mut mirror = mirror(WatchMode::Recursive);
     answer(&mut mirror, "/r", ReadKind::Node, node(stat(1, 1, 1, 2)));
     answer(&mut mirror, "/r", ReadKind::Children, Answer::Lost);
     assert!(!mirror.is_complete());
-    mirror.start_resync(0);
+    mirror.start_resync(MAX_REREAD_BYTES);
+    // The lost list is still first in the queue. It is sent during the new resync, so the read of
+    // `/r` after it causes no second list.
     answer(&mut mirror, "/r", ReadKind::Children, list(&["a"], stat(1, 1, 1, 2)));
     answer(&mut mirror, "/r", ReadKind::Node, node(stat(1, 1, 1, 2)));
     answer(&mut mirror, "/r/a", ReadKind::Node, Answer::Lost);
@@ -251,7 +268,7 @@ fn the_cache_completes_without_a_deleted_or_a_forbidden_child() {
     // A retry is refused too. In the next resync `/r/b` is readable, which clears the error.
     mirror.retry_refused();
     answer(&mut mirror, "/r/b", ReadKind::Node, Answer::Refused(refused));
-    mirror.start_resync(0);
+    mirror.start_resync(MAX_REREAD_BYTES);
     answer(&mut mirror, "/r", ReadKind::Node, node(stat(1, 1, 2, 3)));
     assert!(!mirror.is_complete());
     answer(&mut mirror, "/r/b", ReadKind::Node, node(stat(3, 3, 0, 3)));

@@ -136,7 +136,8 @@ impl NodeState {
         }
     }
 
-    /// Returns whether both are the same state of the same node.
+    /// Returns whether both are the same state of the same node. Unlike [`Self::revision`], a
+    /// `Revision` also has the timestamps, version and data length.
     fn is_same_as(&self, other: &Self) -> bool {
         match (self, other) {
             (Self::Present { stat, .. }, Self::Present { stat: other, .. }) => {
@@ -271,6 +272,7 @@ mod tests {
             Case { one: present(1, 1, 0), other: present(1, 2, 1), is_same: false },
             Case { one: present(1, 2, 1), other: present(1, 3, 1), is_same: false },
             Case { one: present(1, 1, 0), other: present(2, 2, 0), is_same: false },
+            // A restored server can reuse zxids for another state.
             Case { one: present(1, 1, 0), other: present(1, 1, 7), is_same: false },
         ];
         for Case { one, other, is_same } in cases {

@@ -1,7 +1,7 @@
 //! Sessions that only one server knows (`localSessionsEnabled`).
 //!
-//! Other servers refuse such a session as expired, so the client first retries its *home* server,
-//! the one that it was last connected to.
+//! Other servers refuse such a session as expired. So after such a refusal, the client asks its
+//! *home* server, the one that it was last connected to, before it accepts the expiry.
 //!
 //! Through a [`Pair`], each test plays both the application and the server of a session. A *link*
 //! is one connection to a server. The session timeout is 30 s unless a test sets another.
@@ -14,7 +14,7 @@ fn three_servers() -> Config {
     config_with(|config| config.servers = servers("a,b,c"))
 }
 
-/// Returns a session that has been connected for a while, and its server.
+/// Returns a session that has been connected for a while (half its timeout), and its server.
 fn connected_to_home() -> (Pair, Server) {
     let mut pair = Pair::connected_with(three_servers());
     pair.advance_answering_pings(SECOND * 15);
@@ -45,6 +45,7 @@ fn a_local_session_returns_to_its_server_with_its_watches() {
 fn assert_returns_home_after(leave: Action, expected_loss_cause: Option<&str>) {
     let (mut pair, home) = connected_to_home();
     pair.watch(&Exists::new("/config"), 'e', "w");
+    // `exists` sets its watch on a missing node too.
     pair.refuse_next(ErrorCode::NoNode);
     leave(&mut pair);
 
@@ -61,8 +62,11 @@ fn assert_returns_home_after(leave: Action, expected_loss_cause: Option<&str>) {
 fn a_session_has_expired_unless_its_last_server_resumes_it_at_once() {
     let refuse: Action = |pair| _ = pair.connect(&Handshake::session_expired());
     let read_only: Action = |pair| _ = pair.connect(&Handshake::read_only());
+    // Longer than a connection attempt may take, but shorter than the session timeout.
     let silent: Action = |pair| pair.advance(SECOND * 12);
-    // How the home server reacts, and the probable cause that the session then reports.
+    // How the home server reacts, and the cause that the session then reports. If home answers
+    // without resuming the session, even as a read-only server, the session was probably closed. If
+    // home does not answer, it may have been local. The client can prove neither.
     for (answer, expected) in [
         (refuse, "ended-by-server"),
         (read_only, "ended-by-server"),
@@ -87,8 +91,9 @@ fn a_session_has_expired_unless_its_last_server_resumes_it_at_once() {
 }
 
 #[test]
-fn the_last_server_is_not_asked_if_it_cannot_have_the_session() {
-    // The client leaves a server that is silent for 20 s, two thirds of the timeout.
+fn the_home_server_is_not_asked_after_a_timeout_silence_or_its_removal() {
+    // The client leaves a server that is silent for 20 s, two thirds of the timeout. Waiting for
+    // that server again would delay the detection of an expiry.
     let silent: Action = |pair| pair.advance(SECOND * 21);
     let removed: Action = |pair| {
         pair.with_session(|session| session.set_servers(servers("x,y")));
@@ -126,10 +131,11 @@ fn a_slow_move_is_reported_as_a_lost_connection() {
     assert_eq!(pair.session().metrics().losses.len(), 1);
 }
 
-/// A move is slow if it takes over a third of the session timeout, which is 9 s here.
+/// The session timeout is 9 s here. A move is slow if it takes over a third of that, 3 s.
 fn after_move_that_took(handshake_time: Duration) -> Pair {
     let mut pair = Pair::new(config_with(|config| {
         config.servers = servers("a,b");
+        // By default, the client would give up on the slow handshake before it completes.
         config.link_timeout = Some(SECOND * 5);
     }));
     let handshake = Handshake { timeout_ms: 9_000, ..Handshake::default() };
@@ -147,11 +153,13 @@ fn refused_by_the_preferred_server() -> Pair {
     let mut config = three_servers();
     config.preferred = Some(Preference::new(|server| &*server.host == "c"));
     let mut pair = Pair::new(config);
+    // The first dial, which fails, goes to `c`.
     pair.connect_after_failed_dial();
     // The session probes `c` with `srvr` on an extra connection, finds it serving, and moves there.
     let (probe, _) = wait_for_probe(&mut pair);
     pair.open_link(probe);
     pair.flush_one_transmit(probe);
+    // The high zxid shows that `c` does not lag behind the client.
     pair.deliver_on(probe, b"Zxid: 0x7fffffff\nMode: follower\n");
     assert_eq!(&*pair.wait_for_dial().host, "c");
     pair.connect(&Handshake::session_expired());
@@ -161,6 +169,7 @@ fn refused_by_the_preferred_server() -> Pair {
 #[test]
 fn a_local_session_tries_a_preferred_server_once_and_then_stays_at_home() {
     let mut pair = refused_by_the_preferred_server();
+    // The home server resumes the session, so the client now knows that it is local.
     pair.connect(&Handshake::default());
     let dials = pair.session().metrics().dials;
 
@@ -179,6 +188,7 @@ fn a_local_session_tries_a_preferred_server_once_and_then_stays_at_home() {
 #[test]
 fn the_next_session_begins_at_a_preferred_server() {
     let mut pair = refused_by_the_preferred_server();
+    // The home server refuses the session too, so it has really expired.
     pair.connect(&Handshake::session_expired());
 
     assert!(pair.with_session(|session| session.renew()));

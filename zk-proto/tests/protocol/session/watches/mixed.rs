@@ -6,7 +6,10 @@
 //! the persistent one: the persistent watch *carries* it.
 //!
 //! A recursive watch cannot carry a child watch, because it gets no events for children that the
-//! session may not read.
+//! session may not read. So that child watch is set on the server too. It fires at whichever comes
+//! first: its own event, or the recursive watch's report of a created or deleted child.
+//!
+//! Once no watch on a path is needed, the session removes them all with `WatcherType::Any`.
 //!
 //! Through a [`Pair`], each test plays both the application and the server of a session. Requests
 //! are tagged with characters and watches with strings. `take_events` returns `<tag>: <outcome>`.
@@ -43,7 +46,9 @@ fn a_child_watch_does_not_replace_a_persistent_one_when_the_recursive_one_is_wit
     assert_eq!(pair.with_session(|session| session.withdraw(request)), Some('r'));
 
     // The queued getChildren has its watch flag, as is right beside a recursive watch. Sent alone,
-    // it would replace the persistent watch. So the withdrawn addWatch is still sent.
+    // it would replace the persistent watch in the child table, and later child events would be
+    // lost. So the withdrawn addWatch is still sent: the recursive watch then carries the
+    // persistent one, whose child events the session derives from creations and deletions.
     assert_eq!(pair.take_ops(), [OpCode::AddWatch, OpCode::GetChildren]);
 }
 
@@ -113,6 +118,8 @@ fn an_unanswered_set_watches_keeps_its_zxid_across_reconnects() {
         pair.reconnect();
 
         let sent = pair.take_requests();
+        // Within one request, the server would set the recursive watch last, and so replace the
+        // child watch. The child watch therefore follows in a second request.
         assert_eq!(ops(&sent), [OpCode::SetWatches2, OpCode::SetWatches]);
         assert!(sent.iter().all(|request| request.relative_zxid() == child_watch_zxid), "the zxid is unchanged");
     }
@@ -193,6 +200,7 @@ fn removing_a_carried_watch_sends_nothing() {
 #[test]
 fn a_server_before_3_9_gets_no_removal_while_a_persistent_watch_is_pending() {
     let mut pair = connected_to(Before3_9);
+    // This watch keeps the path in use, so a removal would be for `WatcherType::Children` only.
     set_watch(&mut pair, &GetData::new("/a"), "data");
     let child = set_watch(&mut pair, &GetChildren::new("/a"), "child");
     pair.watch(&persistent("/a"), 'p', "persistent");
@@ -201,8 +209,10 @@ fn a_server_before_3_9_gets_no_removal_while_a_persistent_watch_is_pending() {
     assert_eq!(pair.take_ops(), [OpCode::AddWatch]);
 }
 
+/// The server sets the recursive watch although its caller has dropped it. The session removes it
+/// only when both one-shot watches have fired.
 #[test]
-fn a_persistent_watch_that_was_dropped_in_flight_carries_the_watches_that_it_replaces() {
+fn a_recursive_watch_that_was_dropped_in_flight_still_fires_one_shot_watches() {
     let mut pair = connected_to(Before3_9);
     assert_eq!(pair.take_ops(), []);
     pair.watch(&GetChildren::new("/a"), 'c', "child");

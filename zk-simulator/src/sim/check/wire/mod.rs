@@ -92,6 +92,7 @@ struct ConnectionChecker {
     /// The lowest zxid from which `setWatches` may restore watches on this connection.
     min_set_watches_zxid: Zxid,
     /// The last transaction that the process has seen on read-only servers.
+    /// When it leaves such a server, it may send this zxid even in a request for a new session.
     read_only_zxid: Zxid,
     is_read_only: bool,
     /// Whether a reply was dropped in transit, so that later ones do not match.
@@ -112,6 +113,9 @@ impl ConnectionChecker {
     /// Returns how long the client may keep this connection without reading anything.
     fn allowed_silence(&self) -> Duration {
         const MIN_HANDSHAKE_ALLOWANCE: Duration = Duration::from_secs(5);
+        // Credentials are part of the handshake, where the timeout of a connection attempt applies.
+        // The client's longest attempts take up to the requested session timeout, or 5 s if that is
+        // more.
         if self.unanswered_auths > 0 {
             return self.requested_timeout.max(MIN_HANDSHAKE_ALLOWANCE);
         }
@@ -119,6 +123,7 @@ impl ConnectionChecker {
         self.timeout * 2 / 3
     }
 
+    /// Returns whether the client may still be restoring or setting watches.
     fn is_busy(&self, now: Instant) -> bool {
         // The client may yet react to a read at this very instant, by setting a watch.
         let has_just_read = self.read_at == now;
@@ -178,6 +183,7 @@ struct ClientRecords {
     interrupted_set_watches: BTreeMap<u32, Zxid>,
     /// The processes whose `setWatches` was throttled on their latest connection.
     throttled_set_watches: BTreeSet<u32>,
+    /// The errors that servers have sent. Other checks allow a recipe to fail only with these.
     refusal_log: RefusalLog,
 }
 
@@ -262,6 +268,7 @@ impl WireChecker {
     pub(crate) fn close(&mut self, id: u32, now: Instant) {
         let Some(connection) = self.connections.remove(&id) else { return };
         if let Stage::Connecting(session) = connection.stage {
+            // This is the sign of a stalled server, after which other checks tolerate late writes.
             self.clients.refusal_log.handle_unanswered_handshake(session, now);
         }
         if let Stage::Open(_) | Stage::OutOfOrder = connection.stage {

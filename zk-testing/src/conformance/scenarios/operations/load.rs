@@ -198,6 +198,7 @@ pub(crate) async fn assert_only_large_replies_fail(client: &Client) {
 
     let metrics = client.metrics();
     assert_eq!(metrics.links_lost, 0);
+    // A read that has failed leaves no watch behind.
     assert_eq!(metrics.watches, 0);
     assert_eq!(client.session(), session);
 }
@@ -214,10 +215,10 @@ pub async fn recipes_report_a_list_that_is_too_large(context: TestContext) {
     create_oversized_child_list(&client, "/queue").await;
     // `WorkQueue` lists `/queue/entries`; the other queues list `/queue` itself.
     create_oversized_child_list(&client, "/queue/entries").await;
-    let limit = Duration::from_secs(3600);
+    let long_wait = Duration::from_secs(3600);
 
     assert_too_large(with_timeout(WorkQueue::new(&client, "/queue").unwrap().take()).await);
-    assert_too_large(with_timeout(WorkQueue::new(&client, "/queue").unwrap().take_timeout(limit)).await);
+    assert_too_large(with_timeout(WorkQueue::new(&client, "/queue").unwrap().take_timeout(long_wait)).await);
     assert_too_large(with_timeout(WorkQueue::new(&client, "/queue").unwrap().try_take()).await);
     assert_too_large(with_timeout(IdQueue::new(&client, "/queue").unwrap().take()).await);
     assert_too_large(with_timeout(Queue::new(&client, "/queue").unwrap().take()).await);
@@ -264,7 +265,8 @@ pub async fn requests_are_counted_by_operation_and_outcome(context: TestContext)
     assert_eq!(latency.count(), 10);
     assert!(latency.longest() > Duration::ZERO && latency.sum() >= latency.longest(), "{latency:?}");
     assert!(latency.percentile(50) <= latency.percentile(99) && latency.percentile(99) <= Some(latency.longest()));
-    // Ten requests of at least 17 bytes each, and nine replies with a 68-byte `Stat`.
+    // Ten requests of 17 bytes (frame length, header, path length and watch flag) plus the path,
+    // and nine replies with a 68-byte `Stat`.
     assert!(metrics.bytes_sent > 10 * 17 && metrics.bytes_received > 9 * 68, "{metrics:?}");
     assert_eq!(metrics.queued, 0);
     assert_eq!(metrics.queued_bytes, 0);

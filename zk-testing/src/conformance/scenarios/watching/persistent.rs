@@ -66,6 +66,8 @@ pub async fn nested_recursive_watches_each_report_everything(context: TestContex
 
     assert_events(&mut all, [(NodeCreated, "/a/b"), (NodeCreated, "/a/b/c"), (NodeCreated, "/d")]);
     assert_events(&mut outer, [(NodeCreated, "/a/b"), (NodeCreated, "/a/b/c")]);
+    // These two share a path, so only the event that both kinds get is checked here. See
+    // `both_kinds_of_persistent_watches_work_on_one_path_in_either_order` for the others.
     assert_eq!(events_so_far(&mut inner).first(), Some(&(NodeCreated, "/a/b".to_string())));
     assert_eq!(events_so_far(&mut node).first(), Some(&(NodeCreated, "/a/b".to_string())));
 }
@@ -103,6 +105,7 @@ pub async fn a_recursive_watch_stays_when_one_shot_ones_on_its_path_fire(context
     let mut recursive = client.add_watch("/node", PersistentRecursive).await.unwrap();
 
     let (_, _, mut data) = client.get_data("/node").watch().await.unwrap();
+    // A one-shot watch that is dropped before it fires must not disturb the other two.
     let (_, exists) = client.exists("/node").watch().await.unwrap();
     drop(exists);
     client.set_data("/node", b"").await.unwrap();
@@ -168,6 +171,7 @@ pub async fn a_dropped_one_shot_watch_leaves_the_persistent_one_on_its_path(cont
     drop(client.get_children("/node").watch().await.unwrap());
     // This one is dropped without waiting for its reply.
     drop(client.get_data("/node").watch().send());
+    // A round trip, so that a wrongly sent `removeWatches` would take effect before the changes.
     client.sync("/").await.unwrap();
     client.set_data("/node", b"").await.unwrap();
     client.create("/node/child", b"").await.unwrap();
@@ -205,7 +209,8 @@ async fn assert_each_gets_its_events(client: &Client, node: &str, persistent: &m
 /// A recursive watch misses no event while one-shot watches on its path are set and dropped.
 pub async fn one_shot_watches_take_no_event_from_a_persistent_watch(context: TestContext) {
     const CHILDREN: usize = 250;
-    // Stops the writer early if the proxy forwards single bytes, which can take minutes.
+    // Scenarios also run through a proxy that forwards single bytes. The writes can then take
+    // minutes, so the writer stops early.
     const WRITER_TIME_LIMIT: Duration = Duration::from_secs(20);
     let servers = context.servers();
     let client = context.connect(&servers).await;

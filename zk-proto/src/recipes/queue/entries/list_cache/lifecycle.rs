@@ -125,6 +125,7 @@ impl Store {
         let listed_cversion = list.expected_cversion;
 
         let mut state = self.list_cache.lock();
+        // Entries chosen from an earlier list must not be mistaken for this one's.
         state.last_generation += 1;
         list.generation = state.last_generation;
         // A concurrent take may have installed a list meanwhile.
