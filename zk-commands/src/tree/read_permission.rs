@@ -29,8 +29,8 @@ use crate::{
     session::Session,
 };
 
-/// How long a watch may be silent before its node is checked again. At this rate, the checks cost
-/// less than the session's heartbeats.
+/// How long a watch may be silent before its node is checked again. A check takes one request, or
+/// two if it has to read the data.
 const RECHECK_INTERVAL: Duration = Duration::from_secs(8);
 /// The descendants of a watched node are checked only if there are at most this many. Each check
 /// takes a request, and no events are handled meanwhile.
@@ -86,6 +86,8 @@ impl<'a> ReadPermission<'a> {
         }
         // Lists the children of each node, which needs `READ`. `skip(1)` omits the watched node.
         let walk = walk_tree(&self.client, session, self.path)?.paths_only();
+        // An outer error ends the walk, whereas an error in `listing` concerns only that node.
+        // `take` applies the limit again, because the tree may have grown since it was counted.
         let mut descendants = walked_nodes(walk, self.path).map_while(Result::ok).skip(1).take(MAX_CHECKED_DESCENDANTS);
         let is_no_auth = |failure: &Failure| failure.code() == Exit::NoAuth as u8;
         if let Some((position, _)) = descendants.find(|(_, listing)| listing.as_ref().is_err_and(is_no_auth)) {

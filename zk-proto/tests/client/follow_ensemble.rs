@@ -28,6 +28,7 @@ fn a_client_follows_the_configuration_until_it_is_closed() {
     let mut followed = server.start(client.follow_ensemble());
     server.answer(&config_reply(1, &["a", "b", "c"]));
     assert_eq!(followed.result(), Ok(()));
+    // The background task must outlive the call.
     drop(followed);
     assert_eq!(client.servers().to_string(), "a:2181,b:2181,c:2181");
 
@@ -45,6 +46,7 @@ fn a_client_follows_the_configuration_until_it_is_closed() {
     assert_eq!(hosts, expected, "the third has left");
     assert_eq!(client.server().unwrap().host, current_host);
 
+    // Dropping the last handle closes the session.
     drop(client);
     server.run_until_idle();
     assert_eq!(server.pending_ops(), [OpCode::CloseSession], "following does not delay the close");
@@ -62,6 +64,7 @@ fn a_following_client_returns_to_its_connect_string_when_its_session_is_presumed
     server.disconnect();
     assert_eq!(client.servers().len(), 1);
 
+    // After a session timeout, the client dials the whole connect string, as a new client would.
     server.advance(TIMEOUT);
     server.run_until_idle();
 
@@ -77,6 +80,7 @@ fn set_servers_stops_following_the_ensemble() {
     server.run_until_idle();
 
     client.set_servers("a,new".parse().unwrap());
+    // Answers the background task's read, which was already in flight. It must not remove `new`.
     server.answer(&config_reply(1, &["a"]));
 
     assert_eq!(client.servers().to_string(), "a:2181,new:2181");

@@ -1,5 +1,6 @@
 //! When new nodes replace old ones, a cache delays the removals until it has read the additions, so
-//! that no fresh view lacks both.
+//! that no fresh view lacks both. After a second, it publishes the removals anyway, in a stale
+//! view.
 //!
 //! Each test runs in a [`TestEnv`]: clients and an in-memory server, in virtual time. `env.client`
 //! is the client under test, and `env.other_client` has a separate session.
@@ -24,6 +25,7 @@ async fn synced_children_cache(env: &TestEnv, siblings: usize) -> (ChildrenCache
 
 #[test]
 fn a_children_cache_publishes_a_removal_with_the_known_additions() {
+    // With more than 100 children, the cache switches from one-shot watches to a recursive watch.
     for siblings in [0, 200] {
         run(async |env| {
             let (cache, before) = synced_children_cache(&env, siblings).await;
@@ -62,9 +64,12 @@ fn no_view_of_a_tree_lacks_both_a_node_and_its_successor() {
 
 #[test]
 fn an_unreadable_new_node_holds_back_no_removal() {
+    // Of these two in-memory servers, only 3.9 checks the ACL for an `exists`.
     run_on_3_8_and_3_9(async |env| {
         let (cache, _) = synced_children_cache(env, 0).await;
 
+        // Only `other_client` passes this ACL. The two writes are pipelined, so that the cache
+        // learns of the removal while it still has to read the new node.
         let new_node = env.other_client.create("/t/new", b"").acl(&Acl::creator_all()).send();
         env.other_client.delete("/t/old").await.unwrap();
         new_node.await.unwrap();
@@ -98,7 +103,7 @@ fn a_removal_waits_a_second_for_slow_new_nodes_and_then_the_view_is_stale() {
 #[test]
 fn steady_changes_neither_hold_back_a_removal_nor_make_the_view_stale() {
     // A node is created every `interval` ms, and deleted `lifetime` steps later. In the first case,
-    // it is gone before the cache can read it.
+    // it is gone before the cache can read it. In the second, it lives long enough to be read.
     for (lifetime, interval) in [(1, 5), (20, 25)] {
         run(async |env| {
             let (cache, _) = synced_children_cache(&env, 0).await;
@@ -115,7 +120,7 @@ fn steady_changes_neither_hold_back_a_removal_nor_make_the_view_stale() {
                 env.sleep_ms(interval).await;
 
                 assert!(!cache.snapshot().is_stale());
-                // The cache must show the deletion of `/t/old` within 30 iterations.
+                // 30 steps sleep for at most 750 ms, less than the second that a removal may wait.
                 if number >= 130 {
                     assert!(cache.get("old").is_none());
                 }

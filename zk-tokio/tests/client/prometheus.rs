@@ -36,6 +36,7 @@ async fn counters_are_zero_before_their_first_event() {
     client.get_data("/missing").await.unwrap_err();
     cluster.cut_after(OpCode::SetData);
     client.set_data("/", b"").await.unwrap_err();
+    // Each sleep lets the client connect again. Any time that is long enough would do.
     tokio::time::sleep(Duration::from_secs(60)).await;
     cluster.expire_sessions();
     tokio::time::sleep(Duration::from_secs(60)).await;
@@ -61,10 +62,13 @@ async fn errors_of_batched_reads_and_transactions_count_by_code() {
     let cluster = Cluster::new();
     // Declaring that nodes have at most 100 bytes lets the client batch reads into `multiRead`.
     let client = cluster.connect().await.unwrap().with_small_nodes(100);
+    // A successful transaction counts no error. The failed one below counts only its cause.
     client.multi().create("/a", b"").await.unwrap();
 
     client.multi().check("/a", None).create("/a", b"").create("/b", b"").await.unwrap_err();
-    for read in Vec::from_iter((0..200).map(|_| client.get_data("/missing").send())) {
+    // Send many reads before awaiting any, so that they queue up and are batched.
+    let reads = Vec::from_iter((0..200).map(|_| client.get_data("/missing").send()));
+    for read in reads {
         read.await.unwrap_err();
     }
 

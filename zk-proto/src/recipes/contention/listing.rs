@@ -33,6 +33,7 @@ impl ContenderQueue {
         let second_list = OnceLock::new();
         let list_again = || _ = second_list.get_or_init(|| list_request().send());
         let create = protected::create_followed_by(&self.client, session, &spec, &list_again);
+        // `join` polls `create` first, so the list is sent behind it.
         let (own, first_list) = join(create, list_request().into_future()).await;
         let own = own?;
         let latest_list = match second_list.into_inner() {
@@ -43,9 +44,10 @@ impl ContenderQueue {
     }
 
     /// Lists the nodes of the queue. Returns `None` if the contender's own node is known to be
-    /// deleted.
+    /// deleted. The caller still has to look for the node's name in the list.
     pub(super) async fn list(&self, session: SessionId, own: &OwnNode) -> Result<Option<Children>, Error> {
         match retry_in_session(&self.client, || self.list_once(session, own)).await {
+            // The whole queue was deleted.
             Err(Error::Server(ErrorCode::NoNode)) => Ok(None),
             names => names,
         }

@@ -237,7 +237,7 @@ mod tests {
     }
 
     #[test]
-    fn a_waiter_is_next_only_with_one_node_ahead_and_no_tie() {
+    fn the_nodes_ahead_are_known_unless_the_waiter_is_tied() {
         let names = ["d#2147483647", "a#0000000003", "stranger", "c#0000000007", "b#0000000005", "e#2147483647"];
         let ahead_of = |own| ahead(own, contenders(&names));
         assert_eq!(ahead_of("a#0000000003"), None);
@@ -246,6 +246,7 @@ mod tests {
         let second = "a#0000000003";
         assert_eq!(ahead_of("c#0000000007"), Some(Ahead::Several { predecessor, second }));
         assert_eq!(ahead_of("d#2147483647"), None);
+        // A tie among the nodes ahead does not matter.
         let tied = ["a#0000000003", "b#0000000003", "c#0000000004"];
         assert!(matches!(ahead("c#0000000004", contenders(&tied)), Some(Ahead::Several { .. })));
     }
@@ -339,6 +340,7 @@ mod tests {
         assert_eq!(place("a#2147483647", contenders(&names)), Place::Tied(vec!["b#2147483647"]));
         let before = nearest_lower(Number::new(i32::MAX), contenders(&names));
         assert_eq!(before, Some("c#2147483646"));
+        // The numbers are `czxid`s.
         assert_eq!(break_tie(7, &[("b", 5), ("d", 6), ("e", 8)], before), Place::After("d"));
         assert_eq!(break_tie(4, &[("b", 5)], before), Place::After("c#2147483646"));
         assert_eq!(break_tie(4, &[("b", 5)], None), Place::First);

@@ -127,6 +127,7 @@ fn verdict_on_create(
     let is_child_list_unchanged = now.parent == Some(children_before);
     match now.node {
         None if is_child_list_unchanged => Verdict::NotApplied,
+        // A create changes the child list, so an unchanged list cannot confirm one.
         Some(node) if !is_child_list_unchanged && node.version == 0 && written == Some(node.data) => {
             content.verdict_on_match()
         }
@@ -201,6 +202,7 @@ mod tests {
         assert_eq!(create(None, PARENT), Verdict::NotApplied);
         assert_eq!(create(None, CHANGED), Verdict::Unknown, "it may have been deleted since");
         assert_eq!(create(Some((9, 0, b"ours")), CHANGED), Verdict::Applied(()));
+        // Our node may have been deleted before theirs was created.
         assert_eq!(create(Some((9, 0, b"theirs")), CHANGED), Verdict::Unknown);
         assert_eq!(create(Some((9, 1, b"ours")), CHANGED), Verdict::Unknown);
     }

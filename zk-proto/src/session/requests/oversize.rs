@@ -1,4 +1,4 @@
-//! Tracks a large reply while it arrives.
+//! Tracks a large reply while it arrives, and discards it if it exceeds the size limit.
 //!
 //! The session leaves a server that is silent for too long, but a large reply may need longer than
 //! that. If every byte restarted the timeout, a trickle could keep a useless connection open for
@@ -10,7 +10,7 @@ use crate::{record::ReplyHeader, session::stats::SessionStats, wire::Jute};
 
 const MIN_PART_BYTES: usize = 16 << 10;
 
-/// Parts grow with the frame, so that it can restart the timeout only about this often.
+/// Parts grow with the frame, so that it can restart the timeout only about this many times.
 const MAX_PARTS: usize = 256;
 
 /// A length field above this means that the peer does not speak ZooKeeper. The first four bytes of
@@ -37,7 +37,7 @@ fn part_bytes(frame_bytes: usize) -> usize {
 /// A reply above `Limits::receive_frame_bytes`, which is discarded as it arrives.
 ///
 /// Servers do not limit their replies, so it violates no protocol rule. The session fails its
-/// request, and keeps the connection. No other message may be that large.
+/// request, and keeps the connection. Only replies may be that large.
 #[derive(Debug)]
 pub(in crate::session) struct Skipping {
     /// The size of the whole frame with its length field.

@@ -23,7 +23,7 @@
 //! A write can cause disconnects too, but the session does not resend it. The write fails with
 //! `Lost`, and a recipe (such as an idempotent write) may retry it as a new request. So the recipe
 //! keeps the count, and passes it in with each retry ([`Session::mark_last_request_as_retry`]).
-//! From 3 losses, the session sends the retry alone.
+//! The first loss always counts. From 3 losses, the session sends the retry alone.
 //!
 //! If a retry is lost as well, the session's choice of error tells the recipe how to count:
 //!
@@ -112,7 +112,7 @@ fn count_loss_for_oldest_reads<T>(in_flight: &mut VecDeque<Entry<T>>) {
         }
         entry.losses = entry.losses.saturating_add(1);
         if entry.must_be_sent_alone() {
-            // Do not *bundle* it with other reads into one `multiRead` either.
+            // Also keep it out of any *bundle*: reads that the session merges into a `multiRead`.
             entry.never_bundle = true;
         }
     }
@@ -162,8 +162,9 @@ impl<T> Entry<T> {
         match self.loss_history() {
             LossHistory::Clean => false,
             LossHistory::RetriedWrite { losses } => losses >= WRITE_LOSSES_TO_SEND_ALONE,
-            // The reply to a lost `multiRead` of many nodes may have crashed the server. So the
-            // session measures the nodes with `exists`. Sending it alone makes it wait for that.
+            // A huge reply to a lost `multiRead` may have crashed the server. So the session first
+            // estimates the reply's size, with an `exists` for each node. Because the `multiRead`
+            // is sent alone, it waits for those results.
             LossHistory::ResentRead { losses } => losses >= READ_LOSSES_TO_SEND_ALONE || self.needs_measuring(),
         }
     }

@@ -1,8 +1,9 @@
 //! In-memory connections, which all fixtures of these tests share.
 //!
-//! A [`Connection`] has the bytes of both directions. At the client's end is a [`Link`], with which
-//! a test calls the driver step by step, or the library's own loop on an [`io::Network`]. At the
-//! other end is the in-memory [`server`], or the test itself.
+//! A [`Connection`] has the bytes of both directions. Each end has two forms:
+//!
+//! * The client is driven step by step through a [`Link`], or runs on an [`io::Network`].
+//! * The server is the in-memory [`server`], or the test itself.
 
 pub(crate) mod io;
 pub(crate) mod server;
@@ -123,10 +124,12 @@ impl Link {
         true
     }
 
+    /// Returns whether the server has sent bytes that the driver has not received yet.
     pub(crate) fn has_input(&self) -> bool {
         !self.connection.to_client.is_empty()
     }
 
+    /// Tells the driver that its connection has broken, and returns that connection.
     pub(crate) fn cut(&mut self, driver: &mut Driver, now: Instant) -> Connection {
         driver.handle_disconnected(self.id.take().expect("there is a link to cut"), now);
         mem::take(&mut self.connection)

@@ -50,9 +50,9 @@ struct ActiveWatch {
     known: KnownState,
     /// The last transaction that the client had seen when it asked for the watch.
     since: Zxid,
-    /// Whether the watch was set while the client still had to restore older watches after a
-    /// reconnect. Restoring them may fire this watch too, for a change that its owner already
-    /// knows.
+    /// Whether a server had throttled the client's `setWatches` when this watch was set. The client
+    /// then restores its older watches later, from an old zxid. That may fire this watch too, for a
+    /// change that its owner already knows.
     may_fire_for_known_change: bool,
 }
 
@@ -72,7 +72,7 @@ enum WatchStatus {
 #[derive(Default)]
 pub(super) struct WatchSet {
     active: BTreeMap<u64, ActiveWatch>,
-    /// Wakes the task that polls the watches.
+    /// Wakes the task that polls the watches. Without that task, `poll_events` does nothing.
     pub(super) waker: Option<Waker>,
     pub(super) pending_resyncs: Vec<Resync>,
     /// Whether the watches are no longer polled.
@@ -116,7 +116,7 @@ impl WatchSet {
         self.active.pop_first().map(|(_, active)| active.watcher)
     }
 
-    /// Asks the task that polls the watches to end.
+    /// Asks the task that polls the watches to end. The watches stay until `close` removes them.
     pub(super) fn ask_to_close(&mut self) {
         self.is_closed = true;
         self.waker.iter().for_each(Waker::wake_by_ref);
@@ -179,6 +179,9 @@ impl WatchSet {
     }
 
     /// Checks that every watch on an older state has fired before a read shows a newer one.
+    ///
+    /// Call `poll_events` first. It removes the one-shot watches that have fired, so any that is
+    /// still in `active` has not fired.
     pub(super) fn check_fired_before_read(
         &mut self,
         path: &str,
@@ -264,7 +267,8 @@ impl ActiveWatch {
     }
 
     /// Checks that the watch has not outlived its session. The exception is a local session of a
-    /// read-only server, which is not in the history: the next session takes over its watches.
+    /// read-only server, which is not in the history: the next session takes over its watches. In
+    /// that case, this updates `self.session`.
     fn check_session(&mut self, process: &Process, current_session: Option<SessionId>) -> Result<(), Violation> {
         if current_session.is_none() || self.session == current_session {
             return Ok(());
@@ -324,6 +328,9 @@ impl ActiveWatch {
             (KnownState::Children(_, pzxid), NodeChildrenChanged | NodeDeleted) => {
                 states_since(*pzxid).iter().any(|state| state.is_none_or(|state| state.pzxid > *pzxid))
             }
+            // A missing node has no `Stat`, so the stored zxid is the client's last one after the
+            // call. That may already be past the change that fired the watch. So this check is
+            // weaker than the others: the node must have existed at some time.
             (KnownState::Missing(_), NodeCreated) => states_since(Zxid(0)).iter().any(Option::is_some),
             _ => false,
         }

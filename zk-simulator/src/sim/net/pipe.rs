@@ -19,15 +19,17 @@ pub(crate) enum Close {
 pub(crate) struct Pipe {
     /// The chunks in transit, each with its arrival time.
     in_transit: VecDeque<(Instant, Bytes)>,
-    /// How many bytes are in transit, lost ones included.
+    /// How many bytes are in transit. Lost ones count too: as in TCP, they fill the send buffer.
     len: usize,
     /// The FIN or reset that follows the bytes in transit, with its arrival time.
     sent_close: Option<(Instant, Close)>,
     /// Nothing arrives before this time.
     held_until: Instant,
+    /// The latest arrival time so far. Nothing that is sent later may arrive before it.
     last_arrival: Instant,
     /// Whether everything that is sent gets lost.
     is_black_hole: bool,
+    /// The bytes that the receiver can read.
     pub(crate) arrived: BytesMut,
     /// The FIN or reset, once it has arrived.
     pub(crate) closed: Option<Close>,
@@ -65,7 +67,7 @@ impl Pipe {
     }
 
     /// Closes the pipe at time `at`. The first `delivered` bytes in transit arrive then, and the
-    /// rest is lost.
+    /// rest is lost. A `Reset` discards the delivered bytes too.
     pub(crate) fn cut(&mut self, delivered: usize, close: Close, at: Instant) {
         let mut left = delivered;
         let in_transit = std::mem::take(&mut self.in_transit);

@@ -47,7 +47,9 @@ impl Engine {
         self.handle_failed_reads(&replies);
         let summary = self.apply_replies(replies);
         if summary.progress == Progress::Complete {
-            // Resending was turned on after a lost read, to detect one that causes disconnects.
+            // Normally the mirror replaces a lost read with a new one. After a loss, the session
+            // resends reads instead, so that it can count their losses and fail a read that causes
+            // disconnects. The resync has succeeded, so that is no longer needed.
             self.resend_watched_reads = false;
         }
         self.schedule_retries(&summary);
@@ -72,7 +74,7 @@ impl Engine {
         }
     }
 
-    /// Ends the back-off early if the program calls the cache's `synced`, or adds credentials.
+    /// Arranges to end the back-off if the program calls the cache's `synced`, or adds credentials.
     fn listen_for_early_retry(&mut self) {
         self.early_retry.get_or_insert_with(|| {
             let client = self.client.clone();
@@ -106,7 +108,7 @@ impl Engine {
         ReplySummary { progress, is_throttled, has_long_list }
     }
 
-    /// Starts the timers for resending refused reads: a pause if throttled, otherwise a back-off.
+    /// Starts the timers for retries: `throttle_pause` for throttled reads, `backoff` for errors.
     fn schedule_retries(&mut self, summary: &ReplySummary) {
         let is_complete = summary.progress == Progress::Complete;
         // A complete mirror has no throttled read left to send, so it needs no pause.
@@ -141,8 +143,8 @@ impl Engine {
             return false;
         }
         match self.fallback_reason {
-            // With one-shot watches, a `ChildrenCache` would reread a long child list for every new
-            // or deleted child.
+            // A `ChildrenCache` starts with one-shot watches by choice. But with them, it would
+            // reread a long child list for every new or deleted child.
             None => summary.has_long_list && self.is_children_cache() && self.is_connected,
             // The client can read the root again, so it may be allowed to watch the root too.
             Some(FallbackReason::Denied) => summary.progress == Progress::RootReadableAgain,
@@ -188,7 +190,7 @@ fn apply_reply(reply: Reply, mirror: &mut Mirror, watch: &mut Watch) {
         }
     }
     let Some(watcher) = watcher else { return };
-    // Keep the watch only for a cached node, or to learn when the missing root is created.
+    // Keep the watch only for a cached node, or for the missing root (a `Presence` read).
     if read_kind == ReadKind::Presence || mirror.contains(&path) {
         watches.insert(path, read_kind, watcher);
     }

@@ -15,17 +15,21 @@ use crate::{path, record::Stat, request::Children};
 impl Mirror {
     /// Applies the child list of `path`. `stat` is the parent's, if the reply has one.
     pub(super) fn apply_child_list(&mut self, path: &Arc<str>, names: &Children, stat: Option<&Stat>, sent: &SentRead) {
-        // After an event or a new resync (a reread of the tree), the list is requested again.
+        // If an event or a new resync (a reread of the tree) has followed the request, the mirror
+        // lists the node again. This list is still applied, but does not count as up to date.
         let is_list_current = !sent.is_outdated && sent.resync_id == self.pending_reads.resync_id();
-        let is_parent_new = match (self.nodes.get(path), stat) {
-            (None, _) => true,
-            (Some(stored), Some(stat)) => stored.node.stat.czxid != stat.czxid,
-            (Some(_), None) if is_list_current => false,
-            // Without a `Stat`, nothing shows whether the parent was recreated meanwhile.
-            (Some(_), None) => return,
+        let stored = self.nodes.get(path);
+        if stored.is_some() && stat.is_none() && !is_list_current {
+            // The parent may have been recreated meanwhile, and only a `Stat` would show that.
+            return;
+        }
+        let is_parent_new = match stored {
+            None => true,
+            Some(stored) => stat.is_some_and(|stat| stored.node.stat.czxid != stat.czxid),
         };
         if is_parent_new {
             match stat {
+                // A `ChildrenCache` hides its root from callers, so it needs only the `Stat`.
                 Some(stat) if self.scope.is_hidden_root(path) => self.store_hidden_root(stat),
                 // The parent has to be read before its children.
                 _ => return self.pending_reads.queue_follow_up(path.clone(), ReadKind::Node, sent),
@@ -49,10 +53,13 @@ impl Mirror {
         let Some(stored) = self.nodes.get_mut(path) else { return };
         stored.list.mark_applied(stat, self.pending_reads.resync_id());
         if let Some(stat) = stat {
+            // The successful list proves that this version of the ACL allows reading.
             stored.acl_version = stat.aversion;
         }
     }
 
+    /// Queues reads of the new children. The missing ones wait in `removals` until those are read,
+    /// so that no view lacks both an old node and its replacement.
     fn reconcile_children(&mut self, path: &str, names: &Children, is_parent_new: bool, sent: &SentRead) {
         let mut names: Vec<&str> = names.iter().collect();
         names.sort_unstable();
@@ -64,7 +71,9 @@ impl Mirror {
             child.truncate(prefix_len);
             child.push_str(name);
             let is_new = before.binary_search_by(|stored| (**stored).cmp(&child)).is_err();
-            let needs_read = is_new || is_parent_new || self.removals.contains(&child);
+            let is_recreated = || self.removals.contains(&child);
+            let needs_read = is_new || is_parent_new || is_recreated();
+            // The parent is in the cache's scope, so only the child has to be checked.
             if needs_read && self.scope.includes_given_parent(&child) {
                 self.pending_reads.queue_follow_up(child.as_str().into(), ReadKind::Node, sent);
             }

@@ -1,7 +1,7 @@
 //! Schedules the background tasks that undo or prevent a late write.
 //!
 //! A write *lands late* if a stalled server delivers it after the client has reconnected and found
-//! it not applied.
+//! it not applied. That is possible only if the client has also abandoned a handshake.
 //!
 //! This file decides when the tasks run. [`late_nodes`](crate::recipes::support::late_nodes)
 //! defines what they do. No caller waits for them, so they allow for the longest stall (40 s by
@@ -53,6 +53,8 @@ impl LateWriteTracker {
 
     /// Calls `action` when the write can no longer land: at once if it never could land late, and
     /// otherwise from a background task. If the client closes first, `action` is dropped.
+    ///
+    /// For example, `action` deletes a node that was kept to make a late create fail.
     pub(in crate::recipes::support) fn after_longest_stall(
         self,
         client: &Client,

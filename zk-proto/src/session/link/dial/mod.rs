@@ -22,19 +22,25 @@ const ATTEMPTS_TO_CLOSE: u32 = 8;
 impl<T, W: Clone> Session<T, W> {
     pub(in crate::session) fn dial(&mut self) {
         if self.is_round_over(self.rotation.len()) {
+            // If the session's time ran out and no server answered, try a longer attempt next.
             self.allow_for_slow_servers();
             self.round_began = self.now;
         }
-        // Cancel a status probe, because simple IO loops support only one connection at a time.
+        // A probe asks a server `srvr` or `isro` on an extra connection, but simple IO loops
+        // support only one at a time. Cancel `IsServing`, whose answer is merely reported.
         self.probe.take_if(|probe| probe.question == Question::IsServing);
+        // Unlike the metric, this count restarts after a stable connection.
         self.dials = self.dials.saturating_add(1);
         self.stats.dials += 1;
         self.stats.note_outage_start(self.now);
-        // A session to resume counts as disconnected until a server accepts it.
+        // A session taken over from another client has had no disconnect, so its outage starts
+        // here. During an outage, the call changes nothing.
         if self.has_session_id() {
             self.liveness.handle_disconnected(self.now, Lapse::Disconnected);
         }
         let mut server = self.rotation.next(&mut self.rng);
+        // A dial for a new session must not use cached addresses. Having an id does not rule that
+        // out: a session that only a read-only server knows cannot be resumed.
         server.starts_session = Identity::resumable(self.identity.as_ref()).is_none();
         let deadline = self.now + self.attempt_timeout();
         let id = self.new_link_id();
@@ -62,7 +68,8 @@ impl<T, W: Clone> Session<T, W> {
         self.backoff_among(self.rotation.len())
     }
 
-    /// Returns how long to wait before the next dial, if a round consists of this many dials.
+    /// Returns how long to wait before the next dial, in a round of `targets` dials. A host name
+    /// with several addresses can make a round longer than the server list.
     pub(super) fn backoff_among(&mut self, targets: usize) -> Duration {
         let mut ordinary = self.config.backoff.delay(self.dials, targets, &mut self.rng);
         if self.closing.is_some() {
@@ -77,6 +84,7 @@ impl<T, W: Clone> Session<T, W> {
         let Some(identity) = &self.identity else { return ordinary };
         match self.time_left() {
             Some(time_left) => time_left.backoff(ordinary, round, &mut self.rng),
+            // Still hurry: a restarted ensemble keeps its sessions for one more timeout.
             None => after_expiry::backoff(identity.timeout, ordinary, round, &mut self.rng),
         }
     }

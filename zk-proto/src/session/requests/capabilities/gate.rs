@@ -36,8 +36,9 @@ enum Kind {
     TrialRead,
     /// Waits for both.
     TrialWrite,
-    /// Waits like a `Write`, because a server that cannot decode a multi keeps the connection.
-    /// The session may have to rewrite and resend it, so all later requests wait for its reply.
+    /// A multi that contains an unproven operation, such as `create2`. A server that cannot decode
+    /// it keeps the connection, so earlier writes are safe, and it waits only for trials. The
+    /// session may have to resend it with a plain `create`, so later requests wait for its reply.
     TrialMulti,
 }
 
@@ -45,7 +46,7 @@ enum Kind {
 pub(in crate::session) struct Gate {
     /// Operations that the server may or may not support.
     unproven: OpSet,
-    /// This and `last_write` may have been answered since the last `forget_answered`.
+    /// The last trial and write that were sent. `forget_answered` clears them after their replies.
     last_trial: Option<SentRequest>,
     last_write: Option<SentRequest>,
     /// The gate is closed while this request or an older one is in flight.
@@ -101,7 +102,8 @@ impl Gate {
         }
     }
 
-    /// Returns whether a request may be sent now, and if so counts it as sent.
+    /// Returns whether a request may be sent now. If so, counts it as sent; if not, closes the
+    /// gate.
     #[inline]
     pub(in crate::session::requests) fn admit<T>(&mut self, entry: &Entry<T>) -> bool {
         self.closed_until.is_none() && self.admit_as(self.kind_of(entry), SentRequest::from(entry))
@@ -114,6 +116,7 @@ impl Gate {
             return if is_write { Kind::Write } else { Kind::Read };
         }
         if entry.op == OpCode::Multi {
+            // A multi with `resend` set is safe to lose, and its refusal causes no disconnect.
             return if is_write { Kind::TrialMulti } else { Kind::Read };
         }
         if is_write { Kind::TrialWrite } else { Kind::TrialRead }
@@ -144,7 +147,7 @@ impl Gate {
     #[inline]
     fn request_to_wait_for(&self, kind: Kind, required_op: OpSet) -> Option<SentRequest> {
         // Trials of the same operation may be in flight together. A server that refuses the first
-        // has applied none of them.
+        // cannot apply the next either, because that needs the same operation.
         let has_other_op = |earlier: &SentRequest| earlier.required_op != required_op;
         match kind {
             Kind::Read => None,
@@ -183,6 +186,7 @@ impl Gate {
     /// Records the request that restores watches after a reconnect. `setWatches2` can be a trial.
     pub(in crate::session) fn note_replay(&mut self, op: OpCode) {
         if self.unproven.contains(op) {
+            // It has no id of its own, and precedes the queued requests.
             self.last_trial = Some(SentRequest { id: RequestId::BEFORE_ALL, required_op: OpSet::of(op) });
         }
     }
@@ -190,7 +194,9 @@ impl Gate {
     /// Notes that the server supports these operations, and therefore all older ones.
     pub(in crate::session::requests) fn mark_supported<T>(&mut self, ops: OpSet, in_flight: &VecDeque<Entry<T>>) {
         self.unproven = self.unproven.without(ops.and_older());
+        // The waiting request may now be free to go. If not, `admit` closes the gate again.
         self.closed_until = None;
+        // Requests in flight whose operation is now proven are no longer trials.
         self.last_trial = in_flight.iter().rev().find(|entry| self.is_trial(entry)).map(SentRequest::from);
     }
 

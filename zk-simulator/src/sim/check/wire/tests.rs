@@ -1,6 +1,7 @@
 //! Tests that [`WireChecker`] detects protocol violations by clients and servers.
 //!
 //! It sees the bytes that a client writes and reads, and compares them with the committed history.
+//! The history is empty unless a test sets one.
 
 use std::time::Duration;
 
@@ -70,7 +71,8 @@ impl Harness {
         harness
     }
 
-    /// Lets time pass first, because a connection does not count as idle at the instant of a read.
+    /// Reconnects a second later. The checker considers watches restored only if the old connection
+    /// ended idle: with nothing in flight, and no reply read at that same instant.
     fn reconnect_later(&mut self, seen: i64) {
         self.now = self.now + Duration::from_secs(1);
         self.send_connect_request(SESSION, seen).unwrap();
@@ -94,10 +96,11 @@ impl Harness {
         self.request(xid, OpCode::GetData, &get)
     }
 
-    /// Lets the client read a successful `getData` reply with an all-zero `Stat`.
-    fn reply(&mut self, xid: i32, zxid: i64) -> Result<(), Violation> {
+    /// Lets the client read a successful `getData` reply with an all-zero `Stat`. It also serves as
+    /// the reply to `setWatches`, where only the header matters.
+    fn reply(&mut self, xid: i32, zxid: Zxid) -> Result<(), Violation> {
         self.client_reads(&frame(|out| {
-            out.put(&ReplyHeader { xid, zxid: Zxid(zxid), err: ErrorCode::Ok });
+            out.put(&ReplyHeader { xid, zxid, err: ErrorCode::Ok });
             out.put(&GetDataResponse::default());
         }))
     }
@@ -112,7 +115,7 @@ fn a_connect_request_must_name_the_last_zxid_of_the_replies() {
     for (seen, is_valid) in [(4, false), (5, true), (6, false)] {
         let mut harness = Harness::connected();
         harness.get(1).unwrap();
-        harness.reply(1, 5).unwrap();
+        harness.reply(1, Zxid(5)).unwrap();
         assert_eq!(harness.send_connect_request(SESSION, seen).is_ok(), is_valid, "{seen}");
     }
 }
@@ -129,13 +132,13 @@ fn replies_out_of_order_or_with_an_older_zxid_are_violations() {
     let mut harness = Harness::connected();
     harness.get(1).unwrap();
     harness.get(2).unwrap();
-    assert!(violation_text(harness.reply(2, 1)).contains("out of order"));
+    assert!(violation_text(harness.reply(2, Zxid(1))).contains("out of order"));
 
     let mut harness = Harness::connected();
     harness.get(1).unwrap();
     harness.get(2).unwrap();
-    harness.reply(1, 5).unwrap();
-    assert!(violation_text(harness.reply(2, 4)).contains("is told 0x4 behind 0x5"));
+    harness.reply(1, Zxid(5)).unwrap();
+    assert!(violation_text(harness.reply(2, Zxid(4))).contains("is told 0x4 behind 0x5"));
 }
 
 #[test]
@@ -145,23 +148,26 @@ fn restoring_watches_from_a_zxid_that_the_client_has_not_seen_is_a_violation() {
 }
 
 #[test]
-fn watches_that_were_not_set_on_the_last_connection_may_be_set_from_an_earlier_zxid() {
+fn an_unanswered_set_watches_may_be_repeated_from_the_same_zxid() {
     let mut harness = restoring_watches_from_zxid_5();
 
     harness.reconnect_later(5);
 
+    // The first `setWatches` got no reply, so the client may repeat it with the same zxid.
     assert!(harness.restore_watches(5).is_ok());
 }
 
 #[test]
-fn watches_that_were_set_on_the_last_connection_must_not_be_set_from_an_earlier_zxid() {
+fn an_answered_set_watches_must_not_be_repeated_from_an_outdated_zxid() {
     let mut harness = restoring_watches_from_zxid_5();
-    harness.reply(SET_WATCHES_XID, 7).unwrap();
+    harness.reply(SET_WATCHES_XID, Zxid(7)).unwrap();
+    // An ordinary reply shows zxid 7 too, so the next connect request has to name it.
     harness.get(2).unwrap();
-    harness.reply(2, 7).unwrap();
+    harness.reply(2, Zxid(7)).unwrap();
 
     harness.reconnect_later(7);
 
+    // The restored watches have reported all changes up to 7. Starting at 5 could repeat events.
     assert!(harness.restore_watches(5).is_err());
 }
 
@@ -169,7 +175,7 @@ fn watches_that_were_set_on_the_last_connection_must_not_be_set_from_an_earlier_
 fn restoring_watches_from_zxid_5() -> Harness {
     let mut harness = Harness::connected();
     harness.get(1).unwrap();
-    harness.reply(1, 5).unwrap();
+    harness.reply(1, Zxid(5)).unwrap();
     harness.reconnect_later(5);
     harness.restore_watches(5).unwrap();
     harness
@@ -196,9 +202,11 @@ fn replies_must_agree_with_the_committed_history() {
     // In this history, zxid 1 creates `/b`, and zxid 2 creates `/a`.
     harness.checker.oracle = Oracle::with_history("+/b +/a");
     harness.get(1).unwrap();
-    assert!(violation_text(harness.reply(1, 2)).contains("getData / shows"), "it has a child by now");
+    // The reply's all-zero `Stat` claims that `/` has no children at zxid 2.
+    assert!(violation_text(harness.reply(1, Zxid(2))).contains("getData / shows"), "it has a child by now");
 
-    // The reply to a write must name a transaction that wrote its path. There is no zxid 3.
+    // The reply to a write must name a transaction that wrote its path. The checker ignores the
+    // kind of write, so the create of `/a` at zxid 2 passes for a delete. There is no zxid 3.
     for (zxid, is_valid) in [(2, true), (3, false)] {
         let mut harness = Harness::connected();
         harness.checker.oracle = Oracle::with_history("+/b +/a");

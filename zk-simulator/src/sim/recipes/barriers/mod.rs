@@ -103,7 +103,8 @@ impl RoomHistory {
         self.members.insert(node, Membership { since: at, until: None, is_admitted: false });
     }
 
-    /// Admits a latecomer if a member of the current round is still present.
+    /// Handles a member's write to its own node. Afterwards, the member counts as admitted if and
+    /// only if a member of the current round is still present.
     fn join_late(&mut self, node: &str, at: Zxid) {
         let is_occupied = self.members.values().any(|member| member.is_admitted && member.is_present(at));
         if let Some(latecomer) = self.members.get_mut(node) {
@@ -139,18 +140,20 @@ struct BarrierScript {
     rooms: RefCell<[RoomHistory; ROOMS.len()]>,
     /// The rooms that clients wait to enter.
     entering: Registry<&'static str>,
+    /// The clients that may still create a plain barrier.
     setters: Registry<single::Setter>,
 }
 
 impl Script for BarrierScript {
     const CHECK: &'static str = "barrier";
+    // It takes many server stalls to delay one of the writes that matter to a barrier.
     const LATE_WRITES: LateWrites = LateWrites::Frequent;
 
     fn start(worker: Worker<Self>) {
         worker.spawn(worker.clone().set_and_remove_barriers());
         worker.spawn(worker.clone().wait_at_barriers());
-        for room in 0..ROOMS.len() {
-            worker.spawn(worker.clone().enter_and_leave_repeatedly(room));
+        for room_index in 0..ROOMS.len() {
+            worker.spawn(worker.clone().enter_and_leave_repeatedly(room_index));
         }
     }
 
@@ -181,6 +184,8 @@ impl Script for BarrierScript {
         Ok(())
     }
 
+    /// Checks that each remaining node belongs to a waiting client, and that clients still wait
+    /// only because they are too few to open the room.
     fn check_at_rest(&self, oracle: &Oracle) -> Result<(), Violation> {
         for RoomSpec { path: room, required } in ROOMS {
             let members = oracle.children(room).filter(|path| !path.ends_with("/ready")).count();
@@ -193,12 +198,12 @@ impl Script for BarrierScript {
 }
 
 impl Worker<BarrierScript> {
-    async fn enter_and_leave_repeatedly(self, room: usize) {
-        let RoomSpec { path, required } = ROOMS[room];
+    async fn enter_and_leave_repeatedly(self, room_index: usize) {
+        let RoomSpec { path, required } = ROOMS[room_index];
         let visit = async || {
             let barrier = DoubleBarrier::new(&self.client, path, required).expect("the path is valid");
             let barrier = barrier.layout(self.choose(&LAYOUTS));
-            let Some(guard) = self.enter(room, &barrier).await else { return };
+            let Some(guard) = self.enter(room_index, &barrier).await else { return };
             let own_node = format!("{path}/{}", guard.name());
             if self.once_in(20) {
                 // An operator deletes the member's node.
@@ -212,11 +217,12 @@ impl Worker<BarrierScript> {
 
     /// Tries to enter a room with a call that is cancelled, has a timeout, or waits without limit.
     /// Returns `None` if it does not get in, at the latest when the run ends (`Phase::Leaving`).
-    async fn enter(&self, room: usize, barrier: &DoubleBarrier) -> Option<DoubleBarrierGuard> {
+    async fn enter(&self, room_index: usize, barrier: &DoubleBarrier) -> Option<DoubleBarrierGuard> {
         let zxid_before = self.last_committed();
         let session = self.client.session();
-        let entering = self.shared.entering.add(self, ROOMS[room].path);
-        let scope = self.call_scope(&[ROOMS[room].path]);
+        let entering = self.shared.entering.add(self, ROOMS[room_index].path);
+        // Lets `check_result` verify that a server really refused one of this call's requests.
+        let scope = self.call_scope(&[ROOMS[room_index].path]);
         // `Ok(None)` means that the call has timed out.
         let entered = match self.below(6) {
             0 => {
@@ -235,18 +241,18 @@ impl Worker<BarrierScript> {
         drop(entering);
         let guard = self.check_result(&scope, entered)?;
         match &guard {
-            Some(guard) => self.check_entered(room, guard, zxid_before),
-            None => self.check_withdrawn(room, session, zxid_before),
+            Some(guard) => self.check_entered(room_index, guard, zxid_before),
+            None => self.check_withdrawn(room_index, session, zxid_before),
         }
         guard
     }
 
     /// Checks that the member was admitted, and that the room was open at some time since
     /// `zxid_before`.
-    fn check_entered(&self, room: usize, guard: &DoubleBarrierGuard, zxid_before: Zxid) {
-        let path = ROOMS[room].path;
+    fn check_entered(&self, room_index: usize, guard: &DoubleBarrierGuard, zxid_before: Zxid) {
+        let path = ROOMS[room_index].path;
         let own_node = format!("{path}/{}", guard.name());
-        let member = self.shared.rooms.borrow()[room].members.get(own_node.as_str()).copied();
+        let member = self.shared.rooms.borrow()[room_index].members.get(own_node.as_str()).copied();
         let open_states = self.oracle(|oracle| open_states_since(oracle, path, zxid_before));
         let is_admitted = member.is_some_and(|member| member.is_admitted);
         self.require(is_admitted && !open_states.is_empty(), || {
@@ -257,17 +263,19 @@ impl Worker<BarrierScript> {
         let joined_after = |opening: Zxid| member.is_some_and(|member| member.since >= opening);
         let is_latecomer = open_states.iter().all(|state| joined_after(state.opened_by));
         self.count(if is_latecomer { "entered late" } else { "entered" });
+        // If the room was open when the call began, and opened again after the member's node was
+        // created, the member arrived during one round and was present at the start of a later one.
         let was_already_open = open_states.first().is_some_and(|state| state.at == zxid_before);
         self.count_if(was_already_open && !is_latecomer, "entered behind an earlier round");
     }
 
     /// Checks a member whose `enter_timeout` has timed out: the room must not have opened while the
     /// member's node existed.
-    fn check_withdrawn(&self, room: usize, session: Option<SessionId>, zxid_before: Zxid) {
+    fn check_withdrawn(&self, room_index: usize, session: Option<SessionId>, zxid_before: Zxid) {
         self.count("withdrew");
         // The end of a session deletes the node even if the room has opened, so there is no check.
         let Some(session) = session.filter(|session| self.oracle(|oracle| oracle.is_alive(*session))) else { return };
-        let room = &self.shared.rooms.borrow()[room];
+        let room = &self.shared.rooms.borrow()[room_index];
         for (path, member) in room.members.iter().filter(|(_, member)| member.since > zxid_before) {
             let owner = self.oracle(|oracle| oracle.node_at(path, member.since).map(|node| node.owner));
             if owner != Some(session) {

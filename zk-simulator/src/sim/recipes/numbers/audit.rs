@@ -44,17 +44,18 @@ impl Audit {
         reported: Reported,
         effect: Effect,
     ) -> usize {
-        let was_on_stalled_server = self.record_new_sessions(task);
-        if was_on_stalled_server {
+        let has_left_stalled_server = self.record_new_sessions(task);
+        if has_left_stalled_server {
             self.record_stall(path, reported, effect);
         }
-        let kinds = self.take_committed_changes(task, path);
+        let kinds = self.take_commits(task, path);
         let commits = kinds.len();
         let node = self.nodes.entry(path).or_default();
         task.note(|| format!("{reported:?} of {path}, changed {commits} times, {} may be late", node.unknown_writes));
 
-        let min_commits = commits - node.max_late_writes(&kinds);
-        let is_consistent = (min_commits..=commits).any(|count| reported.allows_commits(count, effect));
+        // Any number of commits from `min_own_commits` up may belong to this change.
+        let min_own_commits = commits - node.max_late_writes(&kinds);
+        let is_consistent = (min_own_commits..=commits).any(|count| reported.allows_commits(count, effect));
         task.ensure(is_consistent, "outcome", || {
             format!("{reported:?} of {path}, which was carried out {commits} times")
         });
@@ -62,21 +63,23 @@ impl Audit {
         commits
     }
 
-    /// Records the sessions since the last call. Returns whether one was on a stalled server.
+    /// Records the sessions since the last call. Returns whether one has left a stalled server: it
+    /// has connected again while that server still holds back its writes.
     fn record_new_sessions(&mut self, task: &Task) -> bool {
-        let mut was_on_stalled_server = false;
+        let mut has_left_stalled_server = false;
         while let Some(Some(state)) = now_or_never(self.states.next()) {
             if let State::Connected { session, .. } = state {
                 self.sessions.insert(session);
-                was_on_stalled_server |= task.oracle(|oracle| oracle.stalled_session == Some(session));
+                has_left_stalled_server |= task.oracle(|oracle| oracle.stalled_session == Some(session));
             }
         }
-        was_on_stalled_server
+        has_left_stalled_server
     }
 
-    /// Returns the changes to `path` that the client's sessions have committed since the last call.
-    fn take_committed_changes(&mut self, task: &Task, path: &'static str) -> Vec<WatchedEventKind> {
+    /// Returns the kind of each commit to `path` by the client's sessions since the last call.
+    fn take_commits(&mut self, task: &Task, path: &'static str) -> Vec<WatchedEventKind> {
         let node = self.nodes.entry(path).or_default();
+        // `deed` looks up the transaction with this zxid.
         let is_own = |oracle: &Oracle, zxid| oracle.deed(zxid).is_some_and(|txn| self.sessions.contains(&txn.session));
         let (kinds, last_zxid) = task.oracle(|oracle| {
             let commits = oracle.changes_since(node.counted_until).iter().filter(|change| &*change.path == path);
@@ -89,8 +92,10 @@ impl Audit {
 
     /// Records that the client has left a stalled server during this change.
     ///
-    /// A write that the server holds back expects an old version, so it can only succeed on a node
-    /// that is deleted and recreated. The workload does that to just one node.
+    /// Suppose that the server holds back a write that expects version 3. The client resends it to
+    /// another server, which raises the version to 4. The held-back copy can now succeed only if
+    /// the node is deleted, recreated, and reaches version 3 again. The workload recreates only
+    /// `RECREATED_NODE`, so only that node is allowed a late write, whatever `path` is.
     fn record_stall(&mut self, path: &str, reported: Reported, effect: Effect) {
         let node = self.nodes.entry(RECREATED_NODE).or_default();
         let stalled_write = if node.unknown_writes > 0 {
@@ -111,6 +116,7 @@ struct NodeChanges {
     counted_until: Zxid,
     /// The number of writes with an unknown outcome that may still be committed.
     unknown_writes: usize,
+    /// Never reset, because the audit does not track when the server delivers or drops the write.
     stalled_write: StalledWrite,
 }
 
@@ -155,8 +161,10 @@ impl StalledWrite {
         }
         match effect {
             Effect::AtLeastOnce => Self::Anything,
+            // The client relies on its resend to make a late `setData` fail, which does not hold on
+            // a recreated node. It does not rely on that for a create or delete of such a node.
             Effect::AtMostOnce => Self::SetData,
-            // An exactly-once change uses a marker node, which makes the late write fail.
+            // Only exactly-once remains. It uses a marker node, which makes the late write fail.
             _ => Self::Nothing,
         }
     }

@@ -119,7 +119,7 @@ impl Tap {
             Some(injection) => self.inject_at_request(injection, frame, server, link, now),
             None => server.handle_input(self.id, &mut frame, now),
         }
-        let has_changed_nodes = count_changes(server, zxid_before, 1) > 0;
+        let has_changed_nodes = count_changes(server, zxid_before, /* limit */ 1) > 0;
         let is_polling = is_repeated && !has_changed_nodes;
         link.repeated_requests = if is_polling { link.repeated_requests.saturating_add(1) } else { 0 };
         true
@@ -129,6 +129,8 @@ impl Tap {
     fn release_slow_request(&mut self, server: &mut Server, now: Instant) -> bool {
         let Some((_, mut frame)) = self.slow_request.take_if(|(due, _)| *due <= now) else { return false };
         if let Some(request) = self.pending {
+            // The report shows the arrival as a step of its own, and the reply belongs to that
+            // step.
             let arrival_step = self.recording.record_arrival(request.step);
             self.pending = arrival_step.map(|step| PendingRequest { step, ..request });
         }
@@ -167,6 +169,7 @@ impl Tap {
     fn client_context(&self, server: &Server) -> FaultContext {
         FaultContext {
             is_fault_exempt: self.peer.is_fault_exempt,
+            // Only a client of a simulated process (`Cluster::process`) has a name.
             is_in_process: self.peer.lifecycle.name.is_some(),
             has_ephemerals: self.granted.is_some_and(|session| server.has_ephemerals(session.id)),
             ..FaultContext::default()
@@ -182,7 +185,11 @@ impl Tap {
             is_write,
             is_repeated_read: is_repeated && !is_write,
             // `Fault::Lagging` only distinguishes none, one and several.
-            unseen_changes: if is_read { count_changes(server, last_seen, 2) } else { 0 },
+            unseen_changes: if is_read {
+                count_changes(server, last_seen, /* limit */ 2)
+            } else {
+                0
+            },
             ..self.client_context(server)
         }
     }
@@ -211,6 +218,7 @@ impl Tap {
             // the session has expired, but keeps the session and its nodes.
             *frame.get_mut(PASSWORD_OFFSET)? ^= 1;
         }
+        // The recording ignores all but the client's first connect request.
         self.recording.record_first_connect(self.peer.number, self.client_context(server))
     }
 
@@ -219,6 +227,8 @@ impl Tap {
         let RequestHeader { xid, op } = body.get().ok()?;
         let op = if self.detect_periodic(xid, op, body.clone()) { OpCode::Ping } else { op };
         let context = self.request_context(server, op, is_repeated);
+        // Only the reply to `pending` is recorded. It stays `None` for a heartbeat, and for a
+        // request that the recording skips.
         self.pending = None;
         let recorded = self.recording.record_request(self.peer.number, context, op, body)?;
         if op != OpCode::Ping {

@@ -1,7 +1,11 @@
 //! The reads that follow the create of a *claim*, the node that reserves a queue's entry.
 //!
-//! The worker needs the entry's item, and the claim's `czxid`. The claim's data is the worker's
-//! token, but other clients can change data, so the guard recognizes its node by that zxid.
+//! The worker needs the entry's item, and the claim's `czxid`. At first, it can recognize its claim
+//! only by the unique *token* in the node's data. But other clients can change data. So the guard
+//! ([`OwnNode`]), which deletes the claim when dropped, uses the `czxid` once that is known.
+//!
+//! The [`Strategy`] says when the entry is read: before the claim, right behind it, or after it has
+//! succeeded.
 
 use super::{ClaimOutcome, ClaimTarget, Item, OwnNode, Strategy};
 use crate::{
@@ -23,6 +27,7 @@ impl ReadBack {
     /// Takes the zxid from the transaction's `results`, or else from the read. In a transaction,
     /// servers before 3.9.0 answer a create2 without a `Stat` (ZOOKEEPER-4026).
     pub(super) fn claim_czxid(&self, results: &[OpResult]) -> Option<Zxid> {
+        // All operations of a transaction share one zxid, so the `mzxid` of any result will do.
         let from_transaction = results.iter().find_map(|result| match result {
             OpResult::Created { stat: Some(stat), .. } | OpResult::DataSet(stat) => Some(stat.mzxid),
             OpResult::Created { stat: None, .. } | OpResult::Deleted | OpResult::Checked => None,
@@ -35,7 +40,8 @@ impl ClaimTarget<'_> {
     /// Reads the claim's zxid, and with `PipelineRead` the entry. The server executes the
     /// requests of a session in order, so these reads see a claim that was sent just before them.
     ///
-    /// `ReadFirstAndCount` needs neither read, because its write returns the zxid.
+    /// `ReadFirstAndCount` needs neither read. It has the item, and its transaction writes the
+    /// entry back to count claims in the entry's version. That write returns the zxid.
     pub(super) async fn read_back(&self) -> ReadBack {
         let reads_entry = match self.strategy {
             Strategy::PipelineRead => true,
@@ -51,7 +57,7 @@ impl ClaimTarget<'_> {
         ReadBack { czxid: our_claim.map(|(_, stat)| stat.czxid), item }
     }
 
-    /// Reads the entry, unless the item is known already.
+    /// Gives the guard its `czxid`, and returns it with the item. Reads the entry if necessary.
     pub(super) async fn finish_won_claim(
         &self,
         mut guard: OwnNode,
@@ -61,6 +67,7 @@ impl ClaimTarget<'_> {
         guard.identify_by_czxid(czxid);
         let item = match (item, &self.strategy) {
             (Some(item), _) => Some(item),
+            // The item was read before the transaction raised its version.
             (None, Strategy::ReadFirstAndCount(item)) => Some(Item::clone(item).with_next_version()),
             (None, Strategy::PipelineRead | Strategy::ReadAfterWinning) => {
                 self.store.read_entry(self.session, self.name()).await?
@@ -90,6 +97,7 @@ impl ClaimTarget<'_> {
         };
         match czxid {
             Some(czxid) => self.finish_won_claim(guard, czxid, read_back.item).await,
+            // Another client has already deleted or overwritten the claim.
             None => Ok(ClaimOutcome::Changed),
         }
     }

@@ -50,6 +50,7 @@ fn a_plain_create_replaces_create2_on_servers_without_it() {
 
 #[test]
 fn a_plain_create_with_large_data_replaces_create2_too() {
+    // A frame can consist of several chunks. Rewriting its opcode must keep all of them.
     let data = vec![7; 100_000];
     let mut pair = on_server_before_3_5();
 
@@ -83,6 +84,7 @@ fn a_refused_create_that_awaits_its_resend_times_out_as_not_sent() {
 
     pair.advance(Duration::from_secs(2));
 
+    // The server has refused the `create2` without applying it, so it counts as not sent.
     assert_eq!(pair.take_events(), ["Suspended(Left)", "a: TimedOut { sent: No }"]);
     pair.connect(&Handshake::default());
     assert_eq!(pair.take_ops(), []);
@@ -90,10 +92,11 @@ fn a_refused_create_that_awaits_its_resend_times_out_as_not_sent() {
 }
 
 #[test]
-fn a_create_in_flight_on_a_server_that_knows_it_is_in_doubt() {
+fn a_create2_that_is_lost_without_a_refusal_is_not_resent() {
     let mut pair = Pair::connected();
     pair.submit(&Create2::new("/a", b""), 'a');
     pair.flush();
+    // Without an `Unimplemented` reply, the create may have been applied, and must not be resent.
     pair.reconnect();
     assert_eq!(pair.take_events(), ["a: Lost", "Suspended(Hangup)", "Connected resumed"]);
     assert_eq!(pair.take_ops(), []);
