@@ -1,4 +1,5 @@
-//! Programs that block every thread of their runtime, with and without a thread for the client.
+//! `dedicated_thread`, which keeps a session alive while the program blocks its runtime. Also tests
+//! how `connect` reports a driver that cannot start.
 
 use std::{
     thread,
@@ -49,6 +50,7 @@ async fn block_all_workers(time: Duration) {
 
 /// Blocks all workers of a program that has a client with its own thread and one without.
 fn assert_only_dedicated_client_survives(session_timeout: Duration, blocked: Duration) {
+    // Sessions expire at the end of a tick, so a short tick makes the expiry prompt.
     let server = TestServer::builder().tick_time(Duration::from_millis(100)).start().unwrap();
     let runtime = runtime::Builder::new_multi_thread().worker_threads(WORKERS).enable_all().build().unwrap();
     runtime.block_on(async {
@@ -79,10 +81,12 @@ fn assert_only_dedicated_client_survives(session_timeout: Duration, blocked: Dur
         stalled.lock.lost().await;
         stalled.client.connected().await.unwrap();
         let loss = stalled.client.last_loss().unwrap();
+        // `late` counts from the timer that the client missed, so it can be less than `blocked`.
         assert!(matches!(loss.cause, LossCause::ProgramStalled { late } if late >= blocked / 2), "{loss:#}");
         assert_ne!(stalled.client.session(), stalled.session, "the servers have let the old session expire");
         assert_ne!(owner("/stalled", &stalled_members), stalled.session, "its old entry is gone");
         assert_eq!(server.children("/stalled/lock").unwrap_or_default().len(), 0);
+        // Dropping a membership leaves the group, so both had to live until here.
         drop((dedicated.membership, stalled.membership));
     });
 }
@@ -139,6 +143,7 @@ fn connect_reports_the_os_error_without_file_descriptors() {
     const CHILD: &str = "ZK_TEST_WITHOUT_DESCRIPTORS";
     if std::env::var_os(CHILD).is_none() {
         let mut child = std::process::Command::new("sh");
+        // `$0` is this test binary, and its argument is a filter that selects only this test.
         child
             .args(["-c", "ulimit -n 64 && exec \"$0\" without_file_descriptors"])
             .arg(std::env::current_exe().unwrap());

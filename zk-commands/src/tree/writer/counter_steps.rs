@@ -33,7 +33,7 @@ const TRANSACTION_BYTES: usize = 32 << 10;
 /// `pipelined_by_size` allows 4 MiB in flight. Overstating each size by this factor lowers that to
 /// eight full transactions.
 const WINDOW_WEIGHT: usize = 16;
-/// From so many steps on, other clients notice the load, so the command announces it.
+/// With this many steps or more, other clients notice the load, so the command announces it.
 const MANY_STEPS: u64 = 100_000;
 
 /// The sequence numbers that a node's counter must skip, at one step each.
@@ -43,7 +43,8 @@ pub(super) struct CounterGap {
 }
 
 impl CounterGap {
-    /// Creates and deletes a temporary child for each number.
+    /// Creates and deletes a temporary child for each number. `trial::create` gives it the open
+    /// ACL, regardless of the configured default.
     pub(super) fn ops(&self) -> impl Iterator<Item = Op<'_>> {
         let children =
             self.numbers.clone().map(move |number| path::join(&self.server_path, &format!("zk-skip-{number}")));
@@ -95,8 +96,9 @@ impl WritePlan<'_> {
         let planned_creates = |path: &str| parents.get(path).map_or(0, |changes| changes.created);
         let (new, existing): (Vec<_>, Vec<_>) = paths.partition(|path| self.is_new(path));
         let mut predicted: HashMap<_, _> = new.into_iter().map(|path| (path, planned_creates(path))).collect();
-        // The last zxid if the server is ClickHouse Keeper, else `None`. `Counter::read` needs it
-        // to be taken before the `Stat`.
+        // The last zxid if the server is ClickHouse Keeper, else `None`. Keeper's `cversion` also
+        // counts data changes of children, which `Counter::read` subtracts. Taking the zxid first
+        // ensures that the `Stat` includes all changes up to it.
         let keeper_zxid = if existing.is_empty() { None } else { keeper_zxid(self.session)? };
         let Session { without_chroot: client, request_timeout, .. } = self.session;
         // Only the `Stat` is needed. Unlike `exists`, `getACL` also works with only the `ADMIN`

@@ -179,6 +179,7 @@ impl<D: Dialer> Connections<D> {
         let Some(service) = &mut self.service else { return false };
         if service.due().is_some_and(|due| due <= now) {
             let Some(server) = machine.service() else {
+                // The program has replaced the service with a fixed server list.
                 self.service = None;
                 return false;
             };
@@ -222,6 +223,7 @@ impl<D: Dialer> Connections<D> {
                     connection.fail(machine, &DialError::NoAddress, now);
                 }
                 Ok(Resolved { mut addresses, error }) => {
+                    // Each attempt at a server begins with its next address.
                     rotate_for_attempt(&mut addresses, server);
                     // A probe looks for a server that has come back, so it does not avoid silent
                     // addresses.
@@ -229,6 +231,7 @@ impl<D: Dialer> Connections<D> {
                         self.silent_addresses.sort(&mut addresses, now);
                     }
                     machine.handle_stage(connection.id, ReportedStage::Connect { addresses: addresses.len() }, now);
+                    // If the lookup has failed, `addresses` are those of an earlier one.
                     let lookup_error = error.map(|error| Box::new(DialError::Resolve(error)));
                     let order = DialOrder { addresses: addresses.clone(), started_at: now };
                     let dial = self.dialer.dial(server.clone(), addresses);

@@ -26,8 +26,9 @@ pub(super) enum Position<'a> {
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum TieBreak {
     ReadCzxids,
-    /// For the list that follows [`Position::ListOutdated`]. No tied node was older then, and
-    /// reading them again would cost yet another list for each tied waiter that leaves.
+    /// For the list that is read after [`Position::ListOutdated`]. The previous check found no
+    /// older tied node, and any node created since is younger. Checking again could return
+    /// `ListOutdated` again, each time that a tied waiter leaves.
     AssumeOwnIsOldest,
 }
 
@@ -57,8 +58,9 @@ impl ContenderQueue {
                 czxids.push((name, stat.czxid.0));
             }
         }
+        // Even the oldest node of a tie has to wait for a node with a lower number.
         let nearest_lower =
-            (self.naming.parse)(own.name()).and_then(|own| order::nearest_lower(own.number, contenders));
+            (self.naming.parse)(own.name()).and_then(|parsed| order::nearest_lower(parsed.number, contenders));
         if let Place::After(predecessor) = order::break_tie(own.created().0, &czxids, nearest_lower) {
             return Ok(Position::After(predecessor));
         }
@@ -66,6 +68,7 @@ impl ContenderQueue {
         Ok(if was_tied_node_deleted { Position::ListOutdated } else { Position::First })
     }
 
+    /// Returns the contender's own node, and all nodes of a kind that it may have to wait for.
     pub(super) fn own_and_blocking<'a>(
         &self,
         own: &OwnNode,

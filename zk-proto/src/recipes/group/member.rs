@@ -107,9 +107,9 @@ mod tests {
         COMPARISONS.set(0);
         let names: Vec<&str> = members.get("id-700").map(|member| &*member.name).collect();
 
-        assert_eq!(names, ["1401", "9"]);
+        assert_eq!(names, ["1401", "9"], "names sort as strings");
         // A balanced tree of 50,000 entries is at most 32 levels deep.
         assert!(COMPARISONS.get() < 100, "{} comparisons", COMPARISONS.get());
-        assert_eq!(members.get("id-").count(), 0);
+        assert_eq!(members.get("id-").count(), 0, "a prefix does not match");
     }
 }

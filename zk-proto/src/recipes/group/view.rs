@@ -98,6 +98,7 @@ impl Members {
             let (id, payload) = self.layout.read(name, &node.data)?;
             let member = Member { id, payload, name: name.into(), joined, updated };
             match known {
+                // Share an unchanged member with earlier views.
                 Some(known) if **known == member => Some(known.clone()),
                 _ => Some(Arc::new(member)),
             }
@@ -141,6 +142,7 @@ impl Members {
     fn view_with_pending_joins(&self, children: ChildrenView) -> GroupView {
         let mut view = self.server_view(children);
         for own in self.own.lock_active().iter() {
+            // Even a `Present` node is missing from the view until the cache has read it.
             let is_joining_or_joined = match own.observer.state() {
                 KeptState::Pending | KeptState::Present(_) => true,
                 KeptState::Blocked { .. } | KeptState::Failed(_) | KeptState::Ended => false,

@@ -9,8 +9,8 @@
 //! ```
 //!
 //! Normally a timer wakes the task at 7.5 s: [`sleep_until_lapse`]. But if the process is paused
-//! from 7 s to 9 s, a reply may wake the task before that timer has fired. So whenever it wakes,
-//! the task first checks the clock: [`already_lapsed`].
+//! from 7 s to 9 s, a reply may wake the task before that timer has fired. So that it does not
+//! overlook the lapse, the task checks the clock whenever it wakes: [`already_lapsed`].
 //!
 //! Both futures stay pending if the guard is already lost. The task of an election's leader keeps
 //! running after a loss, and would otherwise handle the same lapse in a busy loop.

@@ -38,7 +38,7 @@ pub(super) struct SharedState {
     pub(super) is_abandoned: bool,
     pub(super) loss_reported: LossReported,
     pub(super) deleter: Option<Deleter>,
-    /// Whether the guard has ever been in doubt or presumed lost.
+    /// Whether the guard has ever been presumed lost, or in doubt (as during a disconnect).
     pub(super) has_ever_been_in_doubt: bool,
     /// Whether an acquire has [warned](super::own_blocker) that it waits behind this guard.
     pub(super) has_warned_of_blocking: bool,

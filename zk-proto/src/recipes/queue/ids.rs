@@ -89,7 +89,7 @@ impl IdQueue {
         Self(self.0.keep_list_above(entries))
     }
 
-    /// Takes a random one of the first items: see [`WorkQueue::among`].
+    /// Picks at random among the first items: see [`WorkQueue::among`].
     pub fn among(self, first: usize) -> Self {
         Self(self.0.among(first))
     }
@@ -132,7 +132,7 @@ impl IdQueue {
     }
 
     /// Waits for a free item and claims it: see [`WorkQueue::take`].
-    /// [`Item::key`](super::Item::key) returns the id with which the item was put.
+    /// [`Item::key`](super::Item::key) returns the item's id, as stored in the node's name.
     ///
     /// # Errors
     ///

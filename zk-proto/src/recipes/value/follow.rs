@@ -49,7 +49,8 @@ impl<T> Observable<Published<T>> {
     }
 
     /// Waits until the node was read, and returns the view. Fails if the first read gets `NoAuth`
-    /// or `ReplyTooLarge`. An error from before this call is returned only after a retry or delay.
+    /// or `ReplyTooLarge`, which waiting is unlikely to fix. An error from before this call may be
+    /// outdated, so `retry_trigger` first gives the cache time to retry.
     pub(in crate::recipes) async fn ready(
         &self,
         client: &Client,
@@ -132,6 +133,7 @@ fn publish<C: ValueCodec>(
                 observed.value = Some(Arc::new(value));
                 observed.rejected = None;
             }
+            // Keep the last valid value.
             ValueChange::Rejected(error) => observed.rejected = Some(error),
             ValueChange::NodeMissing => {
                 observed.value = None;

@@ -28,13 +28,16 @@ impl<T, W: Clone> Session<T, W> {
     /// timeout, returns a pause that is long enough for the servers to expire the session.
     pub(super) fn backoff_after_failed_login(&mut self, cause: &DisconnectReason) -> Option<Duration> {
         let Phase::Sasl { outcome: handshake, .. } = &self.phase else { return None };
+        // `Deferred` means that the client's own SASL mechanism did not produce a token in time.
         let has_login_failed = matches!(cause, DisconnectReason::Sasl(_) | DisconnectReason::Deferred);
+        // A read-only server is cut off from the leader, so it cannot renew a session.
         let has_renewed_session = !handshake.read_only;
         if !has_login_failed || !has_renewed_session || !self.may_block_others_forever() {
             return None;
         }
-        // Early in an outage, the client divides the time left until expiry into short attempts.
-        // Their failures do not count, because a slow login may succeed with more time.
+        // `time_left` is `Some` until the session would have expired without these renewals. The
+        // client divides that time into short attempts. Their failures do not count, because a slow
+        // login may succeed with more time.
         if self.liveness.time_left(self.now).is_some() {
             return None;
         }

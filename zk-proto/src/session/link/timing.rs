@@ -59,8 +59,8 @@ pub(super) fn address_timeout(addresses: usize, dials: u32) -> Option<Duration> 
         return None;
     }
     let earlier_dials = dials.saturating_sub(1);
-    let completed_rounds = earlier_dials / u32::try_from(addresses).unwrap_or(u32::MAX);
-    Some(ADDRESS_TIMEOUT * (1 << completed_rounds.min(MAX_DOUBLINGS)))
+    let completed_passes = earlier_dials / u32::try_from(addresses).unwrap_or(u32::MAX);
+    Some(ADDRESS_TIMEOUT * (1 << completed_passes.min(MAX_DOUBLINGS)))
 }
 
 #[cfg(test)]
@@ -80,10 +80,14 @@ mod tests {
             expected_ms: u64,
         }
         let table = [
+            // An equal share.
             Case { timeout_secs: 30, servers: 10, expected_ms: 3_000 },
+            // At most a quarter of the timeout.
             Case { timeout_secs: 30, servers: 3, expected_ms: 7_500 },
             Case { timeout_secs: 30, servers: 1, expected_ms: 7_500 },
+            // At least `MIN_SHARE`.
             Case { timeout_secs: 10, servers: 50, expected_ms: 1_000 },
+            // If the two bounds conflict, the quarter wins.
             Case { timeout_secs: 1, servers: 3, expected_ms: 250 },
             Case { timeout_secs: 1, servers: 50, expected_ms: 250 },
         ];
@@ -118,6 +122,7 @@ mod tests {
         let limit = |addresses, dials| address_timeout(addresses, dials).map(|limit| limit.as_millis());
         assert_eq!([limit(0, 1), limit(1, 1)], [None; 2]);
         assert_eq!([1, 2, 3, 4, 6, 7].map(|dials| limit(3, dials).unwrap()), [500, 500, 500, 1_000, 1_000, 2_000]);
+        // The doubling does not overflow.
         assert!(limit(2, u32::MAX) > limit(2, 9));
     }
 }

@@ -3,19 +3,32 @@
 //!
 //! Each script is rerun many times, with a fault at another request of `env.client` each time.
 //! `retry_once` repeats a call only if that fault has made it fail.
+//!
+//! `with_each_refusal_or_write_fault` injects three kinds of fault:
+//!
+//! * The server refuses a request with an error code.
+//! * The server applies a write, but the reply is lost.
+//! * A *late write*: the server stalls, and applies the write after the client has disconnected.
+//!
+//! It never drops a request. So a test can expect to find a write on the server even if the client
+//! reports `Unknown`. Only `with_each_fault` also drops requests and expires the session.
+//!
+//! `wait_for_retries` sleeps for 12 s of virtual time, which outlasts both back-offs and stalls.
+//! `can_determine_outcome` is true if the run has had no fault, or nothing but a lost reply.
 
 use super::fault_injection::{with_each_fault, with_each_refusal_or_write_fault};
 use crate::prelude::*;
 
 impl TestEnv {
-    /// Checks that a write was applied, or that its reply was lost.
+    /// Checks that a write is reported as applied, or as `Unknown` after a lost connection.
     fn expect_applied<T>(&self, outcome: Outcome<T>) {
         let outcome = outcome.map(|_| ());
         let was_reply_lost = outcome == Outcome::Unknown && self.has_lost_connection();
         assert!(outcome == Outcome::Applied(()) || was_reply_lost, "{outcome:?}");
     }
 
-    /// As `expect_applied`, but first waits for a write that a stalled server still holds.
+    /// As `expect_applied`, but first waits until a stalled server has applied a late write. The
+    /// caller can then check the server's data.
     async fn expect_eventually_applied<T>(&self, outcome: Outcome<T>) {
         if matches!(outcome, Outcome::Unknown) && self.has_late_write() {
             self.wait_for_retries().await;
@@ -29,7 +42,8 @@ impl TestEnv {
         if result.as_ref().is_err_and(|error| !error.is_certainly_not_applied()) {
             assert!(self.has_lost_connection());
         } else {
-            assert_eq!(self.none_if_injected_error(result).is_some(), self.data(path).is_some(), "{path}");
+            let has_succeeded = self.none_if_injected_error(result).is_some();
+            assert_eq!(has_succeeded, self.data(path).is_some(), "{path}");
         }
     }
 }
@@ -69,7 +83,8 @@ fn additions_that_share_a_write() {
             assert!(total & delta != 0 || outcome == Outcome::Unknown, "{total}, {outcome:?}");
             env.expect_applied(outcome);
         }
-        // The additions share one write, so both are applied or neither is.
+        // The additions share one write, so both are applied or neither is. This test does not wait
+        // for a late write, so `get` may have read the total before it.
         assert!(total == 3 || total == 0, "{total}");
     });
 }
@@ -79,6 +94,8 @@ fn a_transaction() {
     with_each_refusal_or_write_fault(async |env| {
         env.other_client.create("/from", b"job").await.unwrap();
         let move_job = async |nodes: &mut Transaction| {
+            // The commit must also verify that this node, whose parent is missing too, is still
+            // absent.
             assert_eq!(nodes.read("/missing/too").await?, None);
             let job = nodes.read("/from").await?.expect("it is moved once");
             nodes.write("/to", job)?;
@@ -98,6 +115,7 @@ fn writes_of_a_shared_value_and_a_shared_map() {
     with_each_refusal_or_write_fault(async |env| {
         let value = SharedValue::new(&env.client, "/value", Utf8).unwrap();
         let outcome = env.retry_once(async || value.set_if_missing(&"first".into()).await).await;
+        // No need to wait for a late write: `set_if_missing` retries while the node is missing.
         env.expect_applied(outcome);
         let map = SharedMap::new(&env.client, "/map", Utf8).unwrap();
         let outcome = env.retry_once(async || map.set("a/b", &"first".into()).await).await;
@@ -109,12 +127,15 @@ fn writes_of_a_shared_value_and_a_shared_map() {
     });
 }
 
+/// `unique_writes` declares that no other client writes the same bytes. After a lost reply, the
+/// client can therefore recognize its own write, and must report `Applied` rather than `Unknown`.
 #[test]
 fn unique_writes_of_a_shared_value_and_a_shared_map() {
     with_each_refusal_or_write_fault(async |env| {
         let value = SharedValue::new(&env.client, "/value", Utf8).unwrap().unique_writes();
         let map = SharedMap::new(&env.client, "/map", Utf8).unwrap().unique_writes();
         for text in ["first", "second"].map(String::from) {
+            // Let both caches catch up, because `compare_and_set` needs an up-to-date view.
             env.wait_for_retries().await;
             let set = env.retry_once(async || value.compare_and_set(&value.current(), &text).await).await;
             assert!(set.applied().is_some() || !env.can_determine_outcome());
@@ -125,6 +146,7 @@ fn unique_writes_of_a_shared_value_and_a_shared_map() {
 }
 
 /// Publishes two releases of two settings each. A `batch` of 1 needs several transactions for each.
+/// A *draft* is a release that is not completely written yet.
 async fn publish_two_releases(env: TestEnv, batch: usize) {
     let ours = ConfigReleases::new(&env.client, "/a", RawSettings).unwrap().batch(batch).keep(1);
     let theirs = ConfigReleases::new(&env.other_client, "/a", RawSettings).unwrap().follow().unwrap();
@@ -132,6 +154,8 @@ async fn publish_two_releases(env: TestEnv, batch: usize) {
         let outcome = env.retry_once(async || ours.publish(&settings(value)).await).await;
         if outcome == Outcome::Unknown {
             assert!(!env.can_determine_outcome());
+            // The check below needs the old release to be gone. Only a `publish` that knows of its
+            // success is required to delete it.
             ours.prune().await.unwrap();
         }
         env.expect_applied(outcome);
@@ -170,8 +194,10 @@ fn batched_writes() {
     with_each_fault(async |env| {
         let batcher = WriteBatcher::new(&env.client);
         let write = async |path: &str| env.expect_created(path, batcher.write(Op::create(path, b"")).await);
+        // A write that fails must not affect the others in its batch.
         let fail = async { assert!(batcher.write(Op::delete("/missing", None)).await.is_err()) };
         zip(zip(write("/a"), write("/b")), zip(fail, write("/c"))).await;
+        // The batcher must still work afterwards.
         write("/d").await;
     });
 }

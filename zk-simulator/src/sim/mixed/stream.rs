@@ -145,8 +145,9 @@ impl Stream {
         if !is_in_scope {
             return Err(self.unexpected_event(&event));
         }
-        // If servers send zxids, an event without one may be a delayed event of a one-shot watch.
-        // All watches of the path get it, and it cannot be matched to a change.
+        // `tells_zxid` means that the servers put zxids into events (3.9 and later). An event may
+        // still lack one if it reports a past change, as when `setWatches` restores a one-shot
+        // watch. All watches of the path get such an event, and it cannot be matched to a change.
         if zxid.is_none() && oracle.tells_zxid() {
             return Ok(());
         }
@@ -247,6 +248,7 @@ mod tests {
     /// Transactions 1 to 5: `+` creates a node, `=` sets its data, and `-` deletes it.
     const HISTORY: &str = "+/a +/a/b =/a -/a/b -/a";
 
+    /// Returns the oracle as it is before transaction 1, for a watch that is set before any change.
     fn empty_history() -> Oracle {
         let events_have_zxids = true;
         Oracle::new(events_have_zxids)
@@ -339,17 +341,19 @@ mod tests {
     #[test]
     fn after_a_resync_a_watch_must_report_unread_changes() {
         let oracle = Oracle::with_history(HISTORY);
-        let resynced = || {
+        let resyncing_stream = || {
             let mut stream = Stream::new("/a", false, Zxid(0), &empty_history());
             stream.begin_resync();
             stream
         };
-        let mut silent = resynced();
+        let mut silent = resyncing_stream();
         assert_eq!(silent.check_reported_up_to(Zxid(5), &oracle), Ok(()), "its owner has not read yet");
         silent.finish_resync(Zxid(3), &oracle);
         assert_eq!(silent.check_reported_up_to(Zxid(5), &oracle).unwrap_err().check, "watches");
 
-        let mut during_resync = resynced();
+        // Events 3 and 4 arrive during the resync, and the read covers change 3. So only event 5 is
+        // still due.
+        let mut during_resync = resyncing_stream();
         check_events(&mut during_resync, &PERSISTENT[2..4], &oracle).unwrap();
         during_resync.finish_resync(Zxid(3), &oracle);
         assert!(during_resync.check_reported_up_to(Zxid(5), &oracle).is_err());

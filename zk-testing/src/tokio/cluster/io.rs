@@ -44,10 +44,12 @@ pub(super) async fn drive(mut driver: Driver, shared: Arc<Shared>, peer: Arc<Pee
         shared.lock().resume_heartbeats(peer.number);
         running.as_mut().poll(cx)
     });
+    // `run_unless_halted` returns `None` if the process ends before the driver does.
     let has_process_ended = ended.await.is_none();
     if has_process_ended {
         shared.lock().disconnect_client(peer.number);
-        // Dropping the driver would fail the calls of tasks that have outlived their process.
+        // Dropping the driver would fail the calls of tasks that have outlived their process. They
+        // would then handle errors that a dead process never sees, so keep the driver forever.
         pending::<()>().await;
     }
 }
@@ -60,11 +62,13 @@ fn install_clock(driver: &mut Driver, clock: Clock) -> Arc<dyn Fn() -> Instant +
     driver.set_origin(clock.origin().into_std());
     let runtime = Handle::current();
     let caller_clock = move || {
-        // Tokio's clock panics in the destructor of a thread-local, which aborts the process.
+        // Tokio's clock panics in the destructor of a thread-local, which aborts the process. Fall
+        // back to real time there.
         if Handle::try_current().is_err_and(|error| error.is_thread_local_destroyed()) {
             return Instant::ORIGIN + clock.origin().into_std().elapsed();
         }
-        let _clock = runtime.enter();
+        // Virtual time belongs to the runtime, so another thread has to enter it first.
+        let _runtime_guard = runtime.enter();
         clock.now()
     };
     driver.set_clock(caller_clock.clone());
@@ -113,6 +117,7 @@ impl Io for ClusterIo {
             if !outage.is_silent {
                 return Err(io::ErrorKind::ConnectionRefused.into());
             }
+            // A silent outage drops packets instead, so the attempt hangs until the outage ends.
             sleep(outage.until.saturating_since(self.now())).await;
         }
         let id = self.shared.lock().accept(&self.peer)?;

@@ -52,9 +52,10 @@ fn credentials_are_presented_on_every_link_and_their_tag_is_returned_once() {
     let mut pair = Pair::connected();
     pair.with_session(|session| session.add_auth(AuthInfo::digest("b", "2"), 'b').unwrap());
     // Only the first acceptance reports `b: Ok`.
-    for reported in
-        [&["Suspended(Hangup)", "b: Ok", "Connected resumed"][..], &["Suspended(Hangup)", "Connected resumed"]]
-    {
+    let first_reconnect: &[&str] = &["Suspended(Hangup)", "b: Ok", "Connected resumed"];
+    let second_reconnect: &[&str] = &["Suspended(Hangup)", "Connected resumed"];
+    for reported in [first_reconnect, second_reconnect] {
+        // Sends pending output. The first link thus breaks with its auth packet unanswered.
         pair.flush();
         pair.reconnect();
         assert_eq!(pair.take_ops(), [OpCode::Auth]);
@@ -133,7 +134,8 @@ fn refused_credentials_from_add_auth_end_the_session_for_good() {
     assert_eq!(reported.len(), 4, "the link, the read, `add_auth` and the session");
 }
 
-/// Returns the events that the refusal causes.
+/// Refuses the credentials. Returns the resulting events: one for the failed link, one for each
+/// unanswered request, and one for the end of the session.
 fn refuse_auth_expecting_final_end(pair: &mut Pair) -> Vec<String> {
     pair.flush();
     pair.deliver(&reply(AUTH_XID, 0, ErrorCode::AuthFailed, &[]));
@@ -142,6 +144,7 @@ fn refuse_auth_expecting_final_end(pair: &mut Pair) -> Vec<String> {
     assert_eq!(reported.last().map(String::as_str), Some("Ended(AuthFailed)"), "{reported:?}");
     let failure = AuthFailure::Credentials { scheme: "digest".into(), error: ErrorCode::AuthFailed };
     assert_eq!(pair.session().auth_failure(), Some(&failure));
+    // `renew` replaces an expired session. Here, a new session would be refused as well.
     assert!(!pair.with_session(|session| session.renew()), "never renewed");
     reported
 }

@@ -1,5 +1,10 @@
-//! Outages that end while the session is still alive: every client must reconnect in time, and not
-//! all at the same moment.
+//! How soon and how often clients redial after a disconnect. Every client must reconnect while the
+//! servers still have its session, but not all at the same moment. Slow servers must be reached
+//! too.
+//!
+//! A *round* is one dial to each server. By default, the back-off between rounds doubles from
+//! 100 ms to 2 s, and jitter takes off up to half. As expiry nears, the client shortens it: a round
+//! starts within half of the remaining time, down to a twentieth of the session timeout.
 //!
 //! Tests with an `Outage` simulate all servers. With a `Pair`, the test plays the server step by
 //! step. A *link* is one connection. `sized(a, b)` is `a` in a quick test run, and `b` if
@@ -32,7 +37,7 @@ enum Phase {
 struct Outage {
     /// The server names, separated by commas.
     list: &'static str,
-    /// The behaviour by the server's name. The others refuse connections.
+    /// The behaviour by the server's name. The default is `RefusesDuringOutage`.
     behaviors: BTreeMap<&'static str, Behavior>,
     /// The session timeout.
     timeout: Duration,
@@ -59,10 +64,10 @@ impl Outage {
         let mut config = Config::new(servers(self.list));
         config.session_timeout = self.timeout;
         (self.configure)(&mut config);
-        let mut bytes = [0; 32];
-        bytes[..4].copy_from_slice(&seed.to_le_bytes());
+        let mut seed_bytes = [0; 32];
+        seed_bytes[..4].copy_from_slice(&seed.to_le_bytes());
         let mut client =
-            Client { outage: self, session: Session::new(config, bytes), now: Instant::ORIGIN, link: None };
+            Client { outage: self, session: Session::new(config, seed_bytes), now: Instant::ORIGIN, link: None };
         client.run_until_connected(Instant::ORIGIN);
         client
     }
@@ -172,7 +177,7 @@ fn a_server_that_is_reachable_for_a_tenth_of_the_timeout_saves_the_session() {
                 let deadline = outage.timeout - outage.timeout / 100;
                 assert!(
                     reconnected_at <= deadline,
-                    "{}, seed {seed}: cut {disconnected_at:?}, back {outage_end:?}, served {reconnected_at:?}",
+                    "{}, seed {seed}: outage {disconnected_at:?} to {outage_end:?}, reconnected {reconnected_at:?}",
                     outage.list
                 );
             }
@@ -189,9 +194,10 @@ fn dials_stay_frequent_shortly_after_the_session_timeout() {
     for seed in 0..300 {
         let outage_end = Duration::from_millis(9_000 + u64::from(seed) * 15);
         let reconnected_at = outage.reconnect_time(seed, Duration::from_secs(1), outage_end);
+        // Rounds start at most 500 ms apart by now. The rest of the 900 ms is a margin.
         assert!(
             reconnected_at <= outage_end + Duration::from_millis(900),
-            "seed {seed}: back {outage_end:?}, served {reconnected_at:?}"
+            "seed {seed}: outage until {outage_end:?}, reconnected {reconnected_at:?}"
         );
     }
 }
@@ -214,6 +220,8 @@ fn a_connection_that_hangs_after_refused_ones_is_soon_replaced() {
         let hangs_since = client.now;
         let _replacement = client.wait_for_dial();
 
+        // An attempt gets a quarter of the session timeout, 7.5 s. Refusals must not double that to
+        // 15 s, as silence does. The bound lies between the two.
         let hung = client.now.saturating_since(hangs_since);
         assert!(hung <= Duration::from_secs(10), "after {refused} refused connections, one hung for {hung:?}");
     }
@@ -222,9 +230,13 @@ fn a_connection_that_hangs_after_refused_ones_is_soon_replaced() {
 #[test]
 fn thousands_of_clients_do_not_reconnect_at_the_same_moment() {
     let outage = Outage::new("a,b,c", 10_000);
-    // Each row has the length of the outage, and how soon after it all clients must be back. The
-    // first three outages end within the session timeout of 10 s. After the last, only a restarted
-    // ensemble would still have the session.
+    // Each row has the length of the outage, and how soon after it all clients must be back. That
+    // window is about the longest back-off at the time:
+    //
+    // * After 1 s, the back-off has grown to 800 ms.
+    // * After 4 s, it has reached its maximum of 2 s.
+    // * After 7 s, expiry is near, so it is cut to less than half of the remaining 3 s.
+    // * After 60 s, it is 2 s again. Only a restarted ensemble would still have the session.
     for (outage_secs, window_ms) in [(1, 1_000), (4, 2_000), (7, 1_300), (60, 2_000)] {
         let outage_end = Duration::from_secs(outage_secs);
         // How many clients reconnect in each tenth of `window_ms`.
@@ -237,6 +249,7 @@ fn thousands_of_clients_do_not_reconnect_at_the_same_moment() {
             arrivals[(lag_ms * 10 / window_ms).min(9)] += 1;
         }
         println!("an outage of {outage_end:?}: {clients} clients in tenths of {window_ms} ms: {arrivals:?}");
+        // An even spread would put 10 % of the clients into each tenth. Allow peaks of 25 %.
         assert!(arrivals.iter().all(|count| *count <= clients / 4), "an outage of {outage_end:?}: {arrivals:?}");
     }
 }
@@ -257,14 +270,19 @@ fn dials_become_rare_when_the_session_cannot_be_alive_any_more() {
     }
     let dials_between_secs = |from, to| dial_times_secs.iter().filter(|at| (from..to).contains(*at)).count();
 
+    // Back-offs of 0.1, 0.2, 0.4, 0.8, 1.6 and 2 s give about seven dials, depending on jitter.
     assert!((5..=9).contains(&dials_between_secs(0, 5)), "{dial_times_secs:?}");
+    // A session can outlive its timeout by a tick, at most 5 s. Until then, dials are at most
+    // 500 ms apart.
     assert!(dials_between_secs(10, 15) >= 10, "the session may end at any moment: {dial_times_secs:?}");
     assert!(dials_between_secs(20, 60) <= 30, "every 1 to 2 s: {dial_times_secs:?}");
 }
 
 #[test]
 fn a_restarted_ensemble_finds_the_session_within_its_timeout() {
-    // The ensemble keeps old sessions for one timeout, however long it was down.
+    // The ensemble keeps old sessions for one timeout, however long it was down. So the client must
+    // start a round every half timeout, even if its configured back-off (60 s) is far longer. The
+    // bound of three quarters adds a margin to that half.
     for timeout_ms in [2_000, 4_000, 10_000] {
         let mut outage = Outage::new("a,b,c", timeout_ms);
         outage.configure = |config| config.backoff = Backoff { max: Duration::from_secs(60), ..Backoff::default() };
@@ -273,7 +291,7 @@ fn a_restarted_ensemble_finds_the_session_within_its_timeout() {
             let reconnected_at = outage.reconnect_time(seed, Duration::ZERO, outage_end);
             assert!(
                 reconnected_at <= outage_end + outage.timeout * 3 / 4,
-                "{timeout_ms} ms, seed {seed}: served {reconnected_at:?}"
+                "{timeout_ms} ms, seed {seed}: reconnected {reconnected_at:?}"
             );
         }
     }
@@ -300,11 +318,16 @@ fn a_configured_back_off_of_zero_is_respected() {
 
 #[test]
 fn a_running_client_reaches_a_slow_server_about_as_soon_as_a_new_one() {
-    // The server list, and the servers' delay in seconds. The running client idles for 60 to 67 s,
-    // so that the disconnect falls at each second of its 7.5 s ping interval.
+    // A running client keeps its attempts short while it may still save its session, so they fail
+    // at a slow server. That may cost it up to one session timeout (30 s) more than a new client.
+    //
+    // Each case has the server list, and the servers' delay in seconds. An attempt gets up to 7.5,
+    // 15 or 30 s, depending on the round, so only the longest is enough for these delays.
     let cases = [("a", 16), ("a", 29), ("a,b,c", 16), ("a,b,c,d,e", 20)];
     for (list, delay_secs) in cases {
         let delay = delay_secs * SECOND;
+        // Idle for 60 to 67 s, so that the disconnect falls at each second of the 7.5 s ping
+        // interval.
         for idle in 60..68 {
             let config = config_with(|config| config.servers = servers(list));
             let mut running = Pair::connected_with(config.clone());

@@ -8,6 +8,7 @@
 //!
 //! Through a [`Pair`], each test plays both the application and the server of a session. Requests
 //! are tagged with characters and watches with strings. `take_events` returns `<tag>: <outcome>`.
+//! Each `answer` or `refuse` raises the server's zxid by one.
 
 use super::{NO_ZXID, Release, assert_removes, connected_to, persistent, recursive, set_watch, unwatch};
 use crate::session::support::*;
@@ -19,6 +20,7 @@ const ADD_WATCH_OK: &[u8] = &[0; 4];
 #[test]
 fn a_watch_is_set_separately_when_its_carrier_was_refused() {
     let mut pair = Pair::connected();
+    // An unrelated read gives the session a nonzero zxid to compare with. Any value would do.
     pair.submit(&GetData::new("/elsewhere"), 'x');
     pair.zxid = 0x20;
     pair.answer_next(&data_body(b""));
@@ -33,6 +35,8 @@ fn a_watch_is_set_separately_when_its_carrier_was_refused() {
     let sent = pair.expect_request(OpCode::SetWatches);
     let relative = sent.relative_zxid();
     assert_eq!(sent.watch_paths().child, ["/a"]);
+    // A missed change may be older than the read's reply, which has set `last_zxid`. So the watch
+    // starts from the last zxid that the session saw before that reply.
     assert!(relative >= zxid_before_read && relative < pair.session().last_zxid(), "changes since the read must fire");
     pair.answer(&sent, &[]);
 
@@ -44,6 +48,7 @@ fn a_watch_is_set_separately_when_its_carrier_was_refused() {
 #[test]
 fn a_throttled_set_watches_keeps_its_zxid_on_the_next_connection() {
     let mut pair = Pair::connected();
+    // An unrelated read gives the session a nonzero zxid to compare with.
     pair.complete_read("/earlier", 'x');
     let zxid_before_read = pair.session().last_zxid();
     pair.watch(&persistent("/a"), 'p', "persistent");
@@ -64,7 +69,7 @@ fn a_throttled_set_watches_keeps_its_zxid_on_the_next_connection() {
 #[test]
 fn all_watches_are_set_separately_when_their_carrier_was_refused() {
     let mut pair = Pair::connected();
-    assert_eq!(pair.take_ops(), []);
+    assert_eq!(pair.take_ops(), [], "no request is left over from connecting");
     pair.watch(&persistent("/a"), 'p', "persistent");
     pair.watch(&GetChildren::new("/a"), 'l', "list");
     pair.watch(&GetData::new("/a"), 'd', "data");
@@ -99,7 +104,7 @@ fn a_timed_out_persistent_watch_is_still_set_for_the_watches_that_depend_on_it()
 /// Queues the addWatch `p` with a timeout of 1 s, and a one-shot watch. Then cancels `p`.
 fn assert_carrier_is_sent_despite(cancel: fn(&mut Pair, RequestId)) {
     let mut pair = Pair::connected();
-    assert_eq!(pair.take_ops(), []);
+    assert_eq!(pair.take_ops(), [], "no request is left over from connecting");
     let add = persistent("/a");
     let (request, _) = pair.watch_with(&add, 'p', "persistent", with_timeout(Duration::from_secs(1)));
     pair.watch(&GetData::new("/a"), 'o', "once");
@@ -149,6 +154,7 @@ fn on_a_server_before_3_6_no_watch_depends_on_a_persistent_one() {
     pair.reconnect();
     let sent = pair.take_requests();
     assert_eq!(ops(&sent), [OpCode::SetWatches2, OpCode::GetData]);
+    // A server before 3.6 supports neither persistent watches nor setWatches2.
     pair.deliver(&reply(SET_WATCHES_XID, -1, ErrorCode::Unimplemented, &[]));
 
     pair.reconnect();
@@ -172,11 +178,15 @@ fn a_reconnect_replays_carried_watches_and_they_stay_carried() {
     let sent = pair.take_requests();
     assert_eq!(ops(&sent), [OpCode::SetWatches2, OpCode::SetWatches]);
     let only_a = || vec!["/a".to_string()];
+    // Although the data watch is carried, the replay includes it: a server reports the changes
+    // during the outage only to one-shot watches.
     assert_eq!(
         sent[0].watch_paths(),
         WatchPaths { data: only_a(), recursive: only_a(), ..WatchPaths::default() },
         "so that missed changes fire"
     );
+    // Within one request, the server sets child watches before recursive ones. Before 3.9, the
+    // child watch would thus be replaced, so it follows in a request of its own.
     assert_eq!(
         sent[1].watch_paths(),
         WatchPaths { child: only_a(), ..WatchPaths::default() },
@@ -188,6 +198,8 @@ fn a_reconnect_replays_carried_watches_and_they_stay_carried() {
     // The recursive watch stays on the server, because it still carries the data watch.
     unwatch(&mut pair, tree).unwrap();
     assert_eq!(pair.take_ops(), []);
+    // The child watch is not carried, but the server may lack it briefly while it sets a recursive
+    // watch. So the session also fires it when the recursive watch reports a deleted child.
     pair.deliver(&event_frame(EventType::NodeDeleted, "/a/child", NO_ZXID));
     pair.deliver(&event_frame(EventType::NodeDataChanged, "/a", NO_ZXID));
     assert_eq!(pair.take_events(), ["children: NodeChildrenChanged /a", "data: NodeDataChanged /a"]);
@@ -207,6 +219,7 @@ fn a_one_shot_request_that_is_sent_again_stays_carried() {
     let sent = pair.take_requests();
     assert_eq!(ops(&sent), [OpCode::SetWatches2, OpCode::GetData]);
     assert!(!sent[1].record::<GetDataRequest>().watch);
+    // The session does not decode these reply bodies, so any body will do.
     sent.iter().for_each(|request| pair.answer(request, &stat_body()));
     assert_eq!(pair.take_events(), ["o: Ok"]);
     pair.deliver(&event_frame(EventType::NodeDataChanged, "/a", NO_ZXID));
@@ -217,7 +230,9 @@ fn a_one_shot_request_that_is_sent_again_stays_carried() {
 fn a_one_shot_watch_whose_carrier_was_refused_waits_for_the_next_one() {
     let mut pair = Pair::connected();
     let add = persistent("/a");
-    set_watch(&mut pair, &persistent("/b"), "shows that the server supports it");
+    // The first addWatch also serves to find out whether the server supports the operation. Settle
+    // that on another path, so that it plays no part below.
+    set_watch(&mut pair, &persistent("/b"), "unrelated");
     pair.watch(&add, '1', "refused");
     pair.watch(&GetData::new("/a"), 'o', "once");
     pair.watch(&add, '2', "persistent");
@@ -227,6 +242,7 @@ fn a_one_shot_watch_whose_carrier_was_refused_waits_for_the_next_one() {
     pair.answer(&sent[1], &data_body(b""));
 
     assert_eq!(pair.take_ops(), [], "a one-shot watch would replace the persistent one");
+    // The second addWatch succeeds (its reply body does not matter), and becomes the carrier.
     pair.answer(&sent[2], &stat_body());
     pair.take_events();
     pair.deliver(&event_frame(EventType::NodeDataChanged, "/a", NO_ZXID));
@@ -238,12 +254,17 @@ fn a_child_watch_is_carried_if_the_recursive_one_was_lost_with_the_link() {
     for was_sent in [false, true] {
         let mut pair = Pair::connected();
         set_watch(&mut pair, &persistent("/a"), "persistent");
+        // This addWatch is sent but never answered. While it is pending, it may have replaced the
+        // persistent watch on the server, so the child watch has no carrier.
         pair.watch(&recursive("/a"), 'r', "tree");
         pair.take_request();
         pair.watch_with(&GetChildren::new("/a"), 'c', "once", with_resend());
         if was_sent {
             assert!(pair.take_request().record::<GetChildrenRequest>().watch, "a recursive watch cannot carry it");
         }
+        // The recursive addWatch fails with the link. Later requests must act as if it had never
+        // been made: the child watch is carried, and another persistent watch keeps its own mode
+        // instead of being requested as recursive.
         pair.disconnect();
         pair.watch(&persistent("/a"), '2', "second");
 

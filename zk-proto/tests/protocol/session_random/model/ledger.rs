@@ -101,7 +101,8 @@ pub(crate) struct Ledger {
     pub(crate) overdue_watches: BTreeSet<u32>,
     /// Ids of watches that have fired, were removed, or ended with their session.
     pub(crate) ended_watches: Vec<WatchId>,
-    /// Requests that were already sent when withdrawn. They may be lost without a disconnect.
+    /// Requests that were already sent when withdrawn. If such a request is queued for a resend,
+    /// withdrawing it fails it with `Lost` at once, without a new disconnect.
     pub(crate) withdrawn_too_late: BTreeSet<u32>,
 }
 
@@ -146,7 +147,7 @@ impl Ledger {
     /// Notes that another process continues the session, and numbers its requests and watches from
     /// the start.
     pub(crate) fn on_session_moved(&mut self) {
-        assert!(self.ended, "a detached session has ended here");
+        assert!(self.ended, "the session must be detached before it moves");
         self.ended = false;
         self.ended_watches.clear();
     }
@@ -193,8 +194,10 @@ impl Ledger {
     }
 
     fn on_suspended(&mut self, cause: &DisconnectReason) {
-        // A deliberate disconnect must lose no request. Only a hostile server can force a loss: it
-        // makes an operation seem supported, and later refuses it with other requests in flight.
+        // A deliberate disconnect must lose no request. One reason for such a disconnect is an
+        // `Unimplemented` reply, so the session holds back writes while it tries out an
+        // operation. But a hostile server can accept the operation first, and refuse it later, when
+        // writes are in flight.
         let is_deliberate = *cause == DisconnectReason::Left;
         if is_deliberate && !self.saw_hostile_refusal {
             assert!(!self.has_lost_request, "left with requests in flight");
@@ -268,8 +271,10 @@ impl Ledger {
             let only_children_differ = known.mzxid == shown.mzxid && known.pzxid != shown.pzxid;
             let is_unreadable_child = shown.pzxid.is_some_and(|zxid| self.unreadable_child_zxids.contains(&zxid));
             if only_children_differ && is_unreadable_child {
-                // Before 3.9, setting a recursive watch briefly replaces a child watch on its path.
-                // Only the child watch sees unreadable children, so the event may follow the reply.
+                // Before 3.9, setting a recursive watch replaces a child watch on its path, until
+                // the session sets that again. Meanwhile, the recursive watch gets no events for
+                // children that the session may not read. Only the restored child watch reports
+                // such a change, so the event may follow the reply.
                 self.overdue_watches.insert(*tag);
             } else {
                 assert_eq!(known, shown, "{watch:?} missed a change of {path}");
@@ -297,7 +302,8 @@ impl Ledger {
             self.ended_watches.extend(self.watches.remove(&tag).map(|watch| watch.id));
         } else {
             // Forget the node's state, because its change is now reported. The event's path lacks
-            // the chroot, so match by suffix.
+            // the chroot, so match by suffix. That may forget too much (everything, for `/`), which
+            // only makes the check more lenient.
             watch.last_read.retain(|path, _| !path.ends_with(event.path.trim_end_matches('/')));
         }
     }

@@ -42,6 +42,7 @@ impl ReceivedRequest {
         decode_set_watches(self).0
     }
 
+    /// Decodes the whole body as an `R`.
     pub(crate) fn record<R: Jute>(&self) -> R {
         let mut input = Decoder::new(self.body.clone());
         let record = input.get().expect("the record fits the operation");
@@ -107,6 +108,7 @@ pub(crate) fn frame(body: &[u8]) -> Bytes {
     out.freeze()
 }
 
+/// Encodes a record, without a length field.
 pub(crate) fn record<R: Jute>(record: &R) -> Bytes {
     let mut out = BytesMut::new();
     record.encode(&mut Encoder::new(&mut out));

@@ -18,7 +18,8 @@ fn a_session_can_be_resumed_at_a_server_that_has_not_applied_its_creation() {
     let follower = harness.followers()[0];
     let (old, session) = harness.connect_with(leader, &connect_request());
     harness.ensemble.handle_disconnected(old);
-    // Only new messages get faster. Those in transit keep their latency.
+    // The session's creation is still in transit to the follower, and keeps its latency. Only new
+    // messages get faster.
     harness.ensemble.set_lag(follower, Duration::ZERO);
 
     let (new, answer) = harness.resume_session(follower, session.as_ref().unwrap());
@@ -38,6 +39,7 @@ fn a_server_drops_the_writes_and_connection_of_a_session_that_has_moved() {
     let before = harness.ensemble.zxid();
 
     harness.send(old, OpCode::Create, &create("/a", CreateMode::Persistent));
+    // Time for the write to reach the leader, and for the refusal to come back.
     harness.advance(MAX_SERVER_LATENCY * 2);
 
     assert_eq!(harness.frames(old), []);
@@ -106,7 +108,8 @@ fn the_leader_learns_of_a_heartbeat_half_a_tick_late() {
 
         harness.call(client, OpCode::Ping, &NO_BODY);
         assert_eq!(harness.ensemble.expiry(session) > before, is_known_at_once, "server {server}");
-        // Half a tick until the follower reports, and the report's way to the leader.
+        // The follower reports within half a tick (250 ms). The report then has to reach the
+        // leader.
         harness.advance(Duration::from_millis(250) + MAX_SERVER_LATENCY);
 
         assert!(harness.ensemble.expiry(session) > before, "server {server}");
@@ -118,7 +121,8 @@ fn a_crashing_follower_loses_the_heartbeats_that_it_has_not_reported() {
     let mut harness = Harness::new();
     let follower = harness.followers()[0];
     let (client, session) = harness.connect_with(follower, &connect_request());
-    // Long enough that a reported ping would move the expiry.
+    // Long enough that a reported ping would move the expiry. Followers report at multiples of half
+    // a tick (250 ms), so the ping is meant to fall between two reports.
     harness.advance(Duration::from_millis(5010));
     let before = harness.ensemble.expiry(session.clone().unwrap().session_id);
     harness.call(client, OpCode::Ping, &NO_BODY);

@@ -24,7 +24,7 @@ async fn wait_for_fresh_view(cache: &NodeCache) -> NodeView {
 async fn wait_for_data(cache: &NodeCache, data: Option<&str>) -> NodeView {
     let is_met = |view: &NodeView| match (&view.node, data) {
         (NodeState::Absent, None) => true,
-        (NodeState::Present { data, .. }, Some(expected)) => data == expected,
+        (NodeState::Present { data: cached, .. }, Some(expected)) => cached == expected,
         _ => false,
     };
     with_timeout(cache.when(|view| is_met(view).then(|| view.clone()))).await.unwrap()

@@ -16,7 +16,7 @@ use crate::{
 /// Whether a client must send its heartbeats.
 pub(in crate::tokio::cluster) enum Heartbeats {
     Required,
-    /// The client may sleep until its next other timer is due.
+    /// The client may sleep until this deadline, its earliest one that is not for a heartbeat.
     SkippedUntil(Instant),
     SkippedIndefinitely,
 }
@@ -30,7 +30,8 @@ impl ClusterState {
     ) -> Heartbeats {
         let Some(client) = self.clients.get_mut(&peer.number) else { return Heartbeats::Required };
         let is_healthy = !self.is_paused && !peer.lifecycle.is_halted() && self.delay.is_zero();
-        // `explore` injects faults at the first heartbeat after a request, so that one is needed.
+        // `explore` reruns a test with a fault at each request, and at the first heartbeat after a
+        // request. So that heartbeat must really be sent.
         let is_fault_point =
             self.recording.as_ref().is_some_and(|recording| recording.wants_next_heartbeat(peer.number));
         let is_idle = self.connections.get(&client.connection).is_some_and(|connection| connection.link.is_idle());
@@ -85,6 +86,7 @@ impl Client {
         let (skipped_count, last_sent) = self.peer.idling.resume_heartbeats(now).unwrap_or((0, now));
         server.resume_heartbeats(self.connection, skipped_count, last_sent);
         if let Some(link) = link {
+            // Faults measure the server's silence from this time, so skipped replies must count.
             link.last_received = link.last_received.max(last_sent);
         }
     }
