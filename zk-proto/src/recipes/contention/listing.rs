@@ -47,7 +47,6 @@ impl ContenderQueue {
     /// deleted. The caller still has to look for the node's name in the list.
     pub(super) async fn list(&self, session: SessionId, own: &OwnNode) -> Result<Option<Children>, Error> {
         match retry_in_session(&self.client, || self.list_once(session, own)).await {
-            // The whole queue was deleted.
             Err(Error::Server(ErrorCode::NoNode)) => Ok(None),
             names => names,
         }

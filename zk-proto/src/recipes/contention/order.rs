@@ -246,7 +246,6 @@ mod tests {
         let second = "a#0000000003";
         assert_eq!(ahead_of("c#0000000007"), Some(Ahead::Several { predecessor, second }));
         assert_eq!(ahead_of("d#2147483647"), None);
-        // A tie among the nodes ahead does not matter.
         let tied = ["a#0000000003", "b#0000000003", "c#0000000004"];
         assert!(matches!(ahead("c#0000000004", contenders(&tied)), Some(Ahead::Several { .. })));
     }

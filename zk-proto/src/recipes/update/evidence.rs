@@ -127,7 +127,6 @@ fn verdict_on_create(
     let is_child_list_unchanged = now.parent == Some(children_before);
     match now.node {
         None if is_child_list_unchanged => Verdict::NotApplied,
-        // A create changes the child list, so an unchanged list cannot confirm one.
         Some(node) if !is_child_list_unchanged && node.version == 0 && written == Some(node.data) => {
             content.verdict_on_match()
         }

@@ -49,7 +49,7 @@ impl Engine {
         if summary.progress == Progress::Complete {
             // Normally the mirror replaces a lost read with a new one. After a loss, the session
             // resends reads instead, so that it can count their losses and fail a read that causes
-            // disconnects. The resync has succeeded, so that is no longer needed.
+            // disconnects. That ends here.
             self.resend_watched_reads = false;
         }
         self.schedule_retries(&summary);

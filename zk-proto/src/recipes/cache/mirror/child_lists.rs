@@ -16,7 +16,7 @@ impl Mirror {
     /// Applies the child list of `path`. `stat` is the parent's, if the reply has one.
     pub(super) fn apply_child_list(&mut self, path: &Arc<str>, names: &Children, stat: Option<&Stat>, sent: &SentRead) {
         // If an event or a new resync (a reread of the tree) has followed the request, the mirror
-        // lists the node again. This list is still applied, but does not count as up to date.
+        // lists the node again. Until then, this list is the best that it has.
         let is_list_current = !sent.is_outdated && sent.resync_id == self.pending_reads.resync_id();
         let stored = self.nodes.get(path);
         if stored.is_some() && stat.is_none() && !is_list_current {
@@ -73,7 +73,6 @@ impl Mirror {
             let is_new = before.binary_search_by(|stored| (**stored).cmp(&child)).is_err();
             let is_recreated = || self.removals.contains(&child);
             let needs_read = is_new || is_parent_new || is_recreated();
-            // The parent is in the cache's scope, so only the child has to be checked.
             if needs_read && self.scope.includes_given_parent(&child) {
                 self.pending_reads.queue_follow_up(child.as_str().into(), ReadKind::Node, sent);
             }

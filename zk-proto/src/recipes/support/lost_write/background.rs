@@ -53,8 +53,6 @@ impl LateWriteTracker {
 
     /// Calls `action` when the write can no longer land: at once if it never could land late, and
     /// otherwise from a background task. If the client closes first, `action` is dropped.
-    ///
-    /// For example, `action` deletes a node that was kept to make a late create fail.
     pub(in crate::recipes::support) fn after_longest_stall(
         self,
         client: &Client,

@@ -27,7 +27,7 @@ impl<T, W: Clone> Session<T, W> {
             self.round_began = self.now;
         }
         // A probe asks a server `srvr` or `isro` on an extra connection, but simple IO loops
-        // support only one at a time. Cancel `IsServing`, whose answer is merely reported.
+        // support only one connection. Cancel `IsServing`, whose answer is merely reported.
         self.probe.take_if(|probe| probe.question == Question::IsServing);
         // Unlike the metric, this count restarts after a stable connection.
         self.dials = self.dials.saturating_add(1);
@@ -39,8 +39,8 @@ impl<T, W: Clone> Session<T, W> {
             self.liveness.handle_disconnected(self.now, Lapse::Disconnected);
         }
         let mut server = self.rotation.next(&mut self.rng);
-        // A dial for a new session must not use cached addresses. Having an id does not rule that
-        // out: a session that only a read-only server knows cannot be resumed.
+        // A dial for a new session must not use cached addresses. A session that only a read-only
+        // server knows has an id, but cannot be resumed.
         server.starts_session = Identity::resumable(self.identity.as_ref()).is_none();
         let deadline = self.now + self.attempt_timeout();
         let id = self.new_link_id();

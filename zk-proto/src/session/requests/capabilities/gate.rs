@@ -37,7 +37,7 @@ enum Kind {
     /// Waits for both.
     TrialWrite,
     /// A multi that contains an unproven operation, such as `create2`. A server that cannot decode
-    /// it keeps the connection, so earlier writes are safe, and it waits only for trials. The
+    /// it keeps the connection, so earlier writes are safe, and only trials delay it. The
     /// session may have to resend it with a plain `create`, so later requests wait for its reply.
     TrialMulti,
 }
@@ -102,8 +102,7 @@ impl Gate {
         }
     }
 
-    /// Returns whether a request may be sent now. If so, counts it as sent; if not, closes the
-    /// gate.
+    /// Returns whether a request may be sent now. Counts it as sent, or else closes the gate.
     #[inline]
     pub(in crate::session::requests) fn admit<T>(&mut self, entry: &Entry<T>) -> bool {
         self.closed_until.is_none() && self.admit_as(self.kind_of(entry), SentRequest::from(entry))
@@ -116,7 +115,7 @@ impl Gate {
             return if is_write { Kind::Write } else { Kind::Read };
         }
         if entry.op == OpCode::Multi {
-            // A multi with `resend` set is safe to lose, and its refusal causes no disconnect.
+            // A resendable multi is no write, and its refusal causes no disconnect.
             return if is_write { Kind::TrialMulti } else { Kind::Read };
         }
         if is_write { Kind::TrialWrite } else { Kind::TrialRead }

@@ -184,12 +184,8 @@ impl Tap {
             is_closing: op == OpCode::CloseSession,
             is_write,
             is_repeated_read: is_repeated && !is_write,
-            // `Fault::Lagging` only distinguishes none, one and several.
-            unseen_changes: if is_read {
-                count_changes(server, last_seen, /* limit */ 2)
-            } else {
-                0
-            },
+            // `Fault::Lagging` only distinguishes none, one and several, so count up to 2.
+            unseen_changes: if is_read { count_changes(server, last_seen, 2) } else { 0 },
             ..self.client_context(server)
         }
     }
