@@ -2,7 +2,7 @@
 //! trips, no panics, and bounded allocation.
 //!
 //! A `Sample` is one captured record: its type (`record`), its `bytes`, and its decoded fields as a
-//! tree (`value`).
+//! tree (`value`). Its field `vector` names the test vector that it comes from.
 
 use std::{fmt::Debug, panic};
 
@@ -31,6 +31,7 @@ fn every_record_survives_any_value_in_any_field() {
             }
         }
     }
+    // A rough minimum, so that the test cannot pass by skipping nearly everything.
     assert!(tried > 10_000, "{tried} values");
 }
 
@@ -41,14 +42,14 @@ fn a_multi_needs_exactly_one_end_marker() {
         Value::Record(vec![("header", Value::Record(header.into()))])
     };
     let multi = record_type("MultiRequest").unwrap();
-    for (ends, is_multi) in [(&[true][..], true), (&[false], false), (&[true, true], false), (&[], false)] {
-        let entries = Value::Vector(ends.iter().copied().map(entry).collect());
+    for (done_flags, is_valid) in [(&[true][..], true), (&[false], false), (&[true, true], false), (&[], false)] {
+        let entries = Value::Vector(done_flags.iter().copied().map(entry).collect());
         let mut out = BytesMut::new();
 
         let encoded = multi.encode(&Value::Record(vec![("entries", entries)]), &mut Encoder::new(&mut out));
 
-        assert_eq!(encoded.is_ok(), is_multi, "{ends:?}");
-        assert_eq!(out.is_empty(), !is_multi, "{ends:?}");
+        assert_eq!(encoded.is_ok(), is_valid, "{done_flags:?}");
+        assert_eq!(out.is_empty(), !is_valid, "{done_flags:?}");
     }
 }
 
@@ -78,8 +79,8 @@ fn no_changed_byte_panics_or_allocates_more_than_the_frame_could_hold() {
         // Every seventh byte, or every byte if `ZK_TEST_FULL` is set.
         for at in (0..bytes.len()).step_by(sized(7, 1)) {
             let original = bytes[at];
-            // Each bit, and all of them. The fuzz targets `decode_request` and `decode_reply` try
-            // the rest.
+            // Flip each single bit, and then all eight. The fuzz targets `decode_request` and
+            // `decode_reply` try other changes.
             for change in [1, 2, 4, 8, 16, 32, 64, 128, u8::MAX] {
                 bytes[at] = original ^ change;
                 assert_decodes_safely(&sample, &Bytes::copy_from_slice(&bytes));
@@ -115,6 +116,7 @@ fn a_count_beyond_the_frame_fails_before_anything_is_allocated() {
         assert_eq!(error_without_allocation::<Option<Vec<Acl>>>(&bytes), count_error(12));
         assert_eq!(error_without_allocation::<Option<Vec<Option<Text>>>>(&bytes), count_error(4));
         assert_eq!(error_without_allocation::<GetChildrenResponse>(&bytes), count_error(4));
+        // Strings and buffers begin with a length in bytes instead of an item count.
         assert!(matches!(error_without_allocation::<Option<Text>>(&bytes), DecodeErrorKind::Truncated { .. }));
         assert!(matches!(error_without_allocation::<Option<Bytes>>(&bytes), DecodeErrorKind::Truncated { .. }));
     }
@@ -138,6 +140,7 @@ fn a_count_that_the_frame_could_hold_costs_no_more_than_a_multiple_of_it() {
         ("CreateRequest", peak_bytes_decoding::<CreateRequest>(&acl)),
         ("MultiResponse", peak_bytes_decoding::<MultiResponse>(&results)),
     ] {
+        // A loose bound: a decoded item is a struct, many times larger than its shortest encoding.
         assert!(peak < 64 * LEN as u64, "{name}: {} times the frame", peak / LEN as u64);
     }
 }
@@ -157,6 +160,7 @@ fn a_length_below_minus_one_is_malformed() {
 #[test]
 fn a_boolean_is_true_unless_it_is_0() {
     for (byte, watch) in [(0, false), (1, true), (2, true), (0x80, true), (0xFF, true)] {
+        // A null path (length -1), and then the watch flag.
         let request = from_bytes::<ExistsRequest>(&Bytes::from([&[0xFF; 4][..], &[byte]].concat()));
         assert_eq!(request, ExistsRequest { path: None, watch });
         assert_eq!(to_bytes(&request)[4], u8::from(watch));
@@ -284,6 +288,7 @@ fn changeable_positions(sample: &Sample) -> Vec<IndexPath> {
 
 /// Returns values that can replace another one. If no other value fits, returns the same one.
 fn replacements(value: &Value) -> Vec<Value> {
+    // This length does not fit in 16 bits, and the count of 300 below does not fit in 8.
     let long = "x".repeat(70_000);
     // The bytes from `\xED` on encode a UTF-16 surrogate pair and a lone surrogate. Neither is
     // valid UTF-8.

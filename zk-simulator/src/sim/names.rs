@@ -27,7 +27,8 @@ macro_rules! named_transitions {
     };
 }
 
-/// The state transitions of a connection, as `(from, to, name)`.
+/// The state transitions of a connection, as `(from, to, name)`. `Ended to Offline` occurs when the
+/// client replaces an ended session.
 const NAMED_TRANSITIONS: &[(&str, &str, &str)] = named_transitions! {
     Offline to Dialing,
     Offline to Ended,
@@ -166,6 +167,7 @@ pub fn expected(workload: &dyn Workload) -> Vec<(&'static str, &'static str)> {
     let mut expected = Vec::new();
     let mut expect =
         |class: &'static str, names: &[&'static str]| expected.extend(names.iter().map(|name| (class, *name)));
+    // A load test has slow connections and servers instead of faults.
     if !workload.is_load_test() {
         expect("fault", &Fault::ALL.map(Fault::name));
         expect("fault", &Refusal::ALL.iter().map(|refusal| refusal.name()).collect::<Vec<_>>());
@@ -185,6 +187,7 @@ fn expect_protocol_coverage(expect: &mut impl FnMut(&'static str, &[&'static str
     expect("operation", &["unknown to servers"]);
     // `Malformed` is not expected, because servers send only valid replies. Nor are `Watch`,
     // `Connect` and `ConnectString`, because no call of a client fails with them.
+    // `NoChroot`, `AuthFailed` and `ReplyTooLarge` are counted if they occur, but are not required.
     expect(
         "error",
         &["Server", "Multi", "Lost", "TimedOut, not sent", "TimedOut, perhaps carried out", "SessionChanged"],
@@ -198,6 +201,8 @@ fn expect_protocol_coverage(expect: &mut impl FnMut(&'static str, &[&'static str
         &["NoNode", "NoAuth", "BadVersion", "NoChildrenForEphemerals", "NodeExists", "NotEmpty", "InvalidAcl"],
     );
     expect("code", &["NotReadOnly", "NoWatcher", "ReconfigDisabled", "ThrottledOp", "QuotaExceeded"]);
+    // "refused" is a connect response that grants no session. "turned away" is the bare reply
+    // header that a read-only server sends if it has no local sessions.
     expect("connect response", &["new", "resumed", "refused", "read-only", "turned away"]);
     // Four-letter words.
     expect("word", &["isro", "srvr"]);
@@ -213,7 +218,8 @@ fn expect_protocol_coverage(expect: &mut impl FnMut(&'static str, &[&'static str
             "Ended",
         ],
     );
-    // Not `Rejected`: no ensemble loses what it has committed.
+    // `Rejected` means that all servers are behind what the client has seen. It is not expected,
+    // because no simulated ensemble loses what it has committed.
     expect("end", &["Closed", "Expired", "AuthFailed"]);
 }
 
@@ -221,6 +227,7 @@ fn expect_protocol_coverage(expect: &mut impl FnMut(&'static str, &[&'static str
 fn expect_watch_events(expect: &mut impl FnMut(&'static str, &[&'static str])) {
     const SESSION_ENDED: &str = "its session is over";
     expect("data", &["NodeDataChanged", "NodeDeleted", SESSION_ENDED]);
+    // An `exists` watch is on a missing node. On an existing node, the call sets a data watch.
     expect("exists", &["NodeCreated", SESSION_ENDED]);
     expect("children", &["NodeChildrenChanged", "NodeDeleted", SESSION_ENDED]);
     let changes = ["NodeCreated", "NodeDeleted", "NodeDataChanged", "Resync", SESSION_ENDED];

@@ -1,4 +1,4 @@
-//! The driver without TLS: passes input, output and time between a loop and the shared state.
+//! Passes plaintext input, output and time between an event loop and the client's shared state.
 
 use core::{
     fmt,
@@ -18,7 +18,7 @@ use crate::{
     system,
 };
 
-/// The part of a `Driver` inside its TLS layer. `Driver` documents the methods that it forwards.
+/// What a `Driver` wraps in its TLS layer. `Driver` documents the methods that it forwards.
 pub(crate) struct DriverCore {
     shared: Arc<Shared>,
     tasks: Tasks,
@@ -76,6 +76,7 @@ impl DriverCore {
     /// driver and never poll it again.
     #[cold]
     fn drop_tasks(&mut self) {
+        // Drop them outside the lock, which their destructors may take.
         let unstarted = self.shared.lock().task_queue.clear();
         drop(unstarted);
         self.tasks = Tasks::default();
@@ -103,11 +104,13 @@ impl DriverCore {
         move || shared.upgrade().map_or(0, |shared| shared.lock().session.in_flight_len())
     }
 
+    /// Returns a function that records why the client could not start.
     pub(crate) fn failure_reporter(&self) -> impl FnOnce(io::Error) + Send + use<> {
         let shared = self.shared.clone();
         move |error| shared.lock().start_failure = Some(format!("the client cannot start: {error}").into())
     }
 
+    /// Returns a handle with which tests skip an idle client's heartbeats.
     #[cfg(feature = "test-hooks")]
     pub(crate) fn idling(&self) -> crate::client::Idling {
         crate::client::Idling(Arc::downgrade(&self.shared))

@@ -24,7 +24,8 @@ impl Rotation {
     /// `next` returns. A client stays only with a server that is in the new list too.
     pub(crate) fn replace(&mut self, list: &Servers, rng: &mut Rng) -> bool {
         // The index of this client's server in the old list. A client without a current server
-        // counts as connected to the one that it is about to dial. `None` before the first dial.
+        // counts as connected to the one chosen for its next dial, either out of turn
+        // (`next_override`) or by an earlier list change. `None` if none has been chosen yet.
         let old_index = self.current.or(self.next_override).or_else(|| self.next_in_migration(rng));
 
         let new = Self::new(list, rng).with_preference(self.preference.clone());
@@ -40,7 +41,8 @@ impl Rotation {
         let ListChange { kept, added } = change;
         let lists = ListSizes { old: old.len(), new: self.len(), kept: kept.len() };
         let new_index = self.find(&old.servers[old_index].server);
-        let decision = if self.preferred_count == 0 {
+        let has_no_preference = self.preferred_count == 0;
+        let decision = if has_no_preference {
             lists.decide(new_index, rng)
         } else {
             // A preference outranks an even load, so there is no migration. A client whose server
@@ -67,6 +69,7 @@ impl Rotation {
             return;
         }
         self.current = Some(index);
+        // If the next server was already chosen, keep that choice too.
         self.next_override = old.next_override.and_then(|old_index| self.find(&old.servers[old_index].server));
     }
 

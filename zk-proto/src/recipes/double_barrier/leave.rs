@@ -72,8 +72,9 @@ impl DoubleBarrierGuard {
     ///
     /// When the client has ended, or the server returns an error.
     pub async fn leave(mut self) -> Result<(), Error> {
-        // Keep the node until a lost create can no longer arrive. While the node exists, that
-        // create fails. Later, it would add a node that counts as a member of the next round.
+        // If the node's create was lost and retried, keep the node until the lost request can no
+        // longer arrive. While the node exists, that request fails. Later, it would add a node that
+        // counts as a member of the next round.
         if let Some(create) = self.own.as_ref().and_then(OwnNode::late_create) {
             create.wait_out_stall(&self.barrier.client).await;
         }
@@ -84,6 +85,7 @@ impl DoubleBarrierGuard {
             let (listed, watched) = join(list.into_future(), watch_ready.into_future()).await;
             let ((names, barrier_stat), (ready_stat, ready_watcher)) = match (listed, watched) {
                 (Ok(list_reply), Ok(exists_reply)) => (list_reply, exists_reply),
+                // The barrier's node is gone, so there is no member to wait for.
                 (Err(Error::Server(ErrorCode::NoNode)), _) => return self.delete_own().await,
                 (Err(error), _) | (_, Err(error)) => {
                     wait_if_retryable(client, error).await?;
@@ -125,6 +127,7 @@ impl DoubleBarrierGuard {
         if inside.iter().all(|name| *name == self.name) {
             return Ok(Round::Over);
         }
+        // Another member is inside, so the step is never `Close`.
         Ok(Round::InProgress(leave_step(&self.name, inside.into_iter())))
     }
 
@@ -146,7 +149,7 @@ impl DoubleBarrierGuard {
         Ok(())
     }
 
-    /// Omits later members, which may be waiting for the next round.
+    /// Returns the members that are older than this round. Later ones may be waiting for the next.
     async fn members_from_before_opening<'a>(&self, names: &'a Children) -> Result<Vec<&'a str>, Error> {
         let mut inside = Vec::new();
         for name in members(names.iter()) {
@@ -188,7 +191,7 @@ impl DoubleBarrierGuard {
             // Dropping `own` would send another delete.
             Some(own) if is_own_node_gone => own.forget(),
             // Keep the node for another attempt.
-            still_there => self.own = still_there,
+            unchanged => self.own = unchanged,
         }
         result.map(|_| ())
     }

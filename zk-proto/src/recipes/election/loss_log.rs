@@ -12,8 +12,8 @@
 //! |---|---|---|---|
 //! | the candidate leads | 0 | 0 | `Leading(term)` |
 //! | the term is interrupted, and resumes | 1 | 0 | |
-//! | the program passes `Leading(term)` | 1 | 0 → 1 | `Lost(..)`, because the cursor was behind |
-//! | the program passes that `Lost(..)` | 1 | | `Leading(term)`, with a new cursor at 1 |
+//! | `changed(Leading(term))` | 1 | 0 → 1 | `Lost(..)`, because the cursor was behind |
+//! | `changed(Lost(..))` | 1 | | `Leading(term)`, with a new cursor at 1 |
 //!
 //! Several losses between two calls are reported as one, the latest.
 
@@ -56,6 +56,7 @@ impl LossLog {
     /// Returns `None` if the reader is up to date. Advances the cursor in `known`.
     pub(super) fn next_for_reader(&self, known: &Leadership, current: Leadership) -> Option<Leadership> {
         if let Leadership::Leading(known_term) = known {
+            // The cursor is an atomic, and comparisons of terms ignore it.
             let has_missed_loss = known_term.cursor.advance_to(self.count);
             // The reader must never go from `Leading` to `Leading` without the loss in between.
             let leads_again = current.term().is_some_and(|term| term != known_term || has_missed_loss);

@@ -213,7 +213,7 @@ async fn watch(client: Background, contenders: ContenderQueue, publisher: Publis
 async fn publish_states(contenders: &ContenderQueue, publisher: &Publisher<Observed>) {
     let mut backoff = Backoff::TASK;
     while wait_for_session(&contenders.client).await.is_ok() {
-        let mut connections = contenders.client.connection_count();
+        let mut connection_count = contenders.client.connection_count();
         let error = match read_state(contenders).await {
             // The election changed during the read.
             Ok(None) => {
@@ -227,7 +227,7 @@ async fn publish_states(contenders: &ContenderQueue, publisher: &Publisher<Obser
                 // state, and a watch also ends with its session. Read again after a reconnect too:
                 // the servers may have been restored from a backup with another leader.
                 first! {
-                    () = reconnected(&contenders.client, &mut connections) => {},
+                    () = reconnected(&contenders.client, &mut connection_count) => {},
                     _ = watcher.changed() => {},
                 }
                 continue;
@@ -257,6 +257,7 @@ struct WatchedState {
 /// Returns `None` if the election changed between two requests, so that the caller must read again.
 async fn read_state(contenders: &ContenderQueue) -> Result<Option<WatchedState>, Error> {
     let client = &contenders.client;
+    // List without a watch first: a child watch would fire whenever any participant joins.
     match client.get_children(&contenders.path).resend().await {
         Ok((names, _)) => {
             if let Some((leader, watcher)) = watch_first(contenders, &names).await? {

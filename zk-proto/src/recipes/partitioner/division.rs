@@ -12,7 +12,7 @@
 use std::sync::Arc;
 
 /// Returns the owner of each partition, as an index into `members`. All callers must pass both
-/// lists in the same order, and at least one member.
+/// lists in the same order. Without members, the result is empty.
 pub(super) fn divide<P: AsRef<str>, M: AsRef<str>>(partitions: &[P], members: &[M]) -> Vec<usize> {
     let min_share = partitions.len() / members.len().max(1);
     // Every member gets `min_share` partitions, and `surplus` members get one more.
@@ -47,7 +47,7 @@ fn pairs_by_score<P: AsRef<str>, M: AsRef<str>>(partitions: &[P], members: &[M])
 }
 
 /// Returns a fingerprint of the set of partitions, by which members see whether they divide the
-/// same set.
+/// same set. All members must pass it in the same order.
 pub(super) fn fingerprint(partitions: &[Arc<str>]) -> String {
     let hash = hash(partitions.iter().map(|name| &**name));
     format!("{} partitions, {hash:016x}", partitions.len())

@@ -53,13 +53,15 @@ impl WriteGuard {
     async fn downgrade_without_timeout(self) -> Result<LockGuard, Error> {
         let Self { guard, readers } = self;
         let number = guard.number();
-        // `write_node` and `read_node` delete their nodes if this call fails or is cancelled.
+        // Consume the guard, but keep its node. `write_node` and `read_node` delete their nodes if
+        // this call fails or is cancelled.
         let write_node = guard.into_own();
         // Name the reader's node: a reader's prefix with a unique id, then the writer's sequence
         // number. The create is not sequential, so the node keeps the writer's place in the queue.
         let prefix = (readers.naming.prefix)(new_node_guid(&readers.client, write_node.session(), &readers.path));
         let number = number.expect("it stands in line, so it has a number");
-        // `for_successor` changes the number only if it is `i32::MAX`.
+        // Once the counter is stuck at `i32::MAX`, the waiters have that number too, so
+        // `for_successor` subtracts one to stay ahead. `replacement_at` keeps the fencing token.
         let read_node = write_node.replacement_at(child(&readers.path, &format!("{prefix}{}", number.for_successor())));
         loop {
             let mut create = Create2::new(read_node.path(), &*readers.data);

@@ -1,6 +1,6 @@
 //! Wraps the handle of a cache or a similar recipe in a [`View`](super::kinds::View), so that one
-//! suite can test them all. A `View` reports the text that the handle currently shows, and can wait
-//! for the end of its client.
+//! suite can test them all. A `View` reports the node data (*text*) that the handle currently
+//! shows, and can wait for the end of its client.
 //!
 //! These are macros because the handles share method names, but no trait.
 
@@ -47,6 +47,7 @@ pub(super) struct EventReader<Events, Handle> {
     pub(super) events: Events,
     pub(super) text: Option<Bytes>,
     pub(super) is_stale: bool,
+    /// Keeps the recipe running.
     pub(super) _handle: Handle,
 }
 
@@ -64,8 +65,10 @@ macro_rules! view_from_events {
         };
         View {
             state: Box::new(move || {
-                // Apply the queued events. `wait_for_end` holds the lock until the stream ends.
+                // `wait_for_end` holds the lock until the stream ends, so tests must not read the
+                // state during that wait.
                 let EventReader { events, text, is_stale, .. } = &mut *reader.try_lock().expect("the stream has ended");
+                // Apply events until the stream is pending (`None`) or has ended (`Some(None)`).
                 while let Some(Some(event)) = smol::future::block_on(poll_once(events.next())) {
                     apply(event, text, is_stale);
                 }

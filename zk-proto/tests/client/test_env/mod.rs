@@ -177,11 +177,12 @@ impl TestEnv {
             .any(|fault| matches!(fault, Fault::Disconnect(Lost::RequestAndSession | Lost::ReplyAndSession)))
     }
 
+    /// Sleeps on the second client's timer, which works even if the first driver is blocked.
     pub(crate) async fn sleep_ms(&self, millis: u64) {
         self.other_client.sleep(Duration::from_millis(millis)).await.unwrap();
     }
 
-    /// Waits for longer than any back-off after a single refusal.
+    /// Waits for longer than any back-off after a single refusal. `Backoff::TASK` is at most 10 s.
     pub(crate) async fn wait_for_retries(&self) {
         self.sleep_ms(12_000).await;
     }
@@ -192,6 +193,7 @@ impl TestEnv {
         let meanwhile = Box::pin(meanwhile.into_future());
         async move {
             self.shared.is_cut_off.set(true);
+            // Let the event loop close the connection.
             self.sleep_ms(1).await;
             let result = meanwhile.await;
             self.shared.is_cut_off.set(false);
@@ -277,12 +279,14 @@ impl TestEnv {
         self.shared.first_admitted_client.set(self.shared.processes.borrow().len());
     }
 
+    /// Admits the clients from before a restore. Also undoes `cut_network`.
     pub(crate) fn let_old_clients_reconnect(&self) {
         self.shared.first_admitted_client.set(0);
         self.shared.is_cut_off.set(false);
     }
 
-    /// Sets the number of a node's next sequential child.
+    /// Sets the number of a node's next sequential child. The call is journaled, so that a restore
+    /// replays it.
     pub(crate) fn set_sequence(&self, path: &'static str, next: i32) {
         assert!(self.server().call_journaled(move |server| server.set_sequence(path, next)));
     }
@@ -295,8 +299,8 @@ impl TestEnv {
         self.server().node(path).map(|node| node.stat.czxid)
     }
 
-    /// Cuts the server off from its ensemble, and gives the first client a session there. It must
-    /// not have had one yet, because a read-only server resumes no session of the ensemble.
+    /// Makes the server read-only, and connects the first client to it. That client must not have
+    /// had a session yet, because a read-only server resumes no session of the ensemble.
     pub(crate) async fn lose_quorum(&self) {
         self.server().set_read_only(Some(ReadOnly::LocalSessions), self.shared.now.get());
         self.connect().await;
@@ -328,7 +332,7 @@ impl TestEnv {
     }
 
     /// Deletes the node of a lock holder, and waits until the holder must have noticed. The first
-    /// sleep lets the holder set its watch.
+    /// sleep lets the holder set its watch. The second lets it retry a read that a fault refused.
     pub(crate) async fn delete_holder_node(&self, path: &str) {
         self.sleep_ms(1).await;
         assert!(self.other_client.delete(path).await.is_ok() || self.has_lost_session(), "{path} is gone");
@@ -356,6 +360,7 @@ impl Shared {
     fn new(version: Version) -> Self {
         let mut options = Options::default();
         options.version = version;
+        // ZooKeeper 3.9.6 applies ACLs to the events that it sends after a reconnect too.
         options.withhold_replayed_events = version == Version::V3_9;
         options.enforce_quota = true;
         options.container_check_interval = Duration::from_secs(10);
@@ -367,6 +372,7 @@ impl Shared {
             filter: RefCell::new(Box::new(|_, _| None)),
             requests: RefCell::default(),
             faults: RefCell::default(),
+            // Until `TestEnv::connect`.
             is_cut_off: Cell::new(true),
             is_driver_blocked: Cell::new(false),
             first_admitted_client: Cell::new(0),
@@ -379,6 +385,7 @@ impl Shared {
     fn add_process(&self, configure: impl FnOnce(Builder) -> Builder) -> Client {
         let mut config = Config::new("server".parse().unwrap());
         config.recheck_interval = None;
+        // `read_only` only permits a read-only server, which `lose_quorum` needs.
         let builder = Builder::from_config(config).session_timeout(Duration::from_secs(60)).read_only();
         let mut processes = self.processes.borrow_mut();
         // Each client gets a different, fixed random seed.

@@ -1,4 +1,4 @@
-//! The fuzz targets' corpora, replayed without a fuzzer.
+//! Runs the fuzz targets without a fuzzer: on their corpora, on mutations, and on random input.
 //!
 //! `fuzz/checks/seeds.rs` generates most seeds. Only the others are committed, such as
 //! `regression-….seed` for an input that once caused a crash.
@@ -36,6 +36,7 @@ type Target = (&'static str, fn(&[u8]));
 const TARGETS: &[Target] = &[
     ("admin", checks::admin::check),
     ("client_server", server_checks::client_server::check),
+    // `SERVER` and `CLIENT` list the records that each side sends.
     ("decode_reply", |data| checks::decode::check(SERVER, data)),
     ("decode_request", |data| checks::decode::check(CLIENT, data)),
     ("documents", server_checks::documents::check),
@@ -59,6 +60,7 @@ const TARGETS: &[Target] = &[
 fn every_seed_passes_its_target() {
     for (target, check) in TARGETS {
         let seeds = corpus(target);
+        // An arbitrary minimum, which catches a missing corpus.
         assert!(seeds.len() >= 5, "{} seeds for {target}", seeds.len());
         for (path, data) in seeds {
             assert!(panic::catch_unwind(|| check(&data)).is_ok(), "{target} fails on {}", path.display());
@@ -68,12 +70,12 @@ fn every_seed_passes_its_target() {
 
 #[test]
 fn mutated_seeds_pass_their_target() {
-    // Initializes the random generator, so that another value gives other mutations.
-    let rotation = env::var("ZK_TEST_ROTATION").map_or(0, |number| number.parse().expect("it is a number"));
-    println!("the changes are those of ZK_TEST_ROTATION={rotation}");
+    // Another value gives other mutations.
+    let rng_seed = env::var("ZK_TEST_ROTATION").map_or(0, |number| number.parse().expect("it is a number"));
+    println!("the changes are those of ZK_TEST_ROTATION={rng_seed}");
     for (target, check) in TARGETS {
         let seeds: Vec<_> = corpus(target).into_values().collect();
-        let mut rng = Rng::new(rotation);
+        let mut rng = Rng::new(rng_seed);
         for seed in seeds.iter().cycle().take(sized(10, 300)) {
             let mut data = seed.clone();
             mutate(&mut data, &mut rng);
@@ -86,6 +88,7 @@ fn mutated_seeds_pass_their_target() {
 fn no_watch_is_lost_among_many_on_one_path() {
     let mut rng = Rng::new(1);
     for _ in 0..sized(100, 5_000) {
+        // Random input instead of a seed. The exact length does not matter.
         let data: Vec<_> = (0..rng.between(30, 120)).map(|_| u8::try_from(rng.between(0, 255)).unwrap()).collect();
         // Runs the `client_server` target with all of its watches on the same path.
         let outcome = panic::catch_unwind(|| server_checks::client_server::check_one_path(&data));

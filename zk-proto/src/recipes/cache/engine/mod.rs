@@ -30,8 +30,9 @@
 //! * `require_resync` keeps the mirror incomplete until a new resync has started and finished. That
 //!   is necessary whenever events may have been missed.
 //!
-//! With the recursive watch, a resync starts only once that watch is set, or it could miss changes.
-//! With one-shot watches, it starts as soon as the client is connected, because its reads set them.
+//! The engine uses either one recursive watch, or one-shot watches on each node. A resync starts
+//! only once the recursive watch is set, or it could miss changes. With one-shot watches, it starts
+//! as soon as the client is connected, because its reads set them.
 //!
 //! | situation | view | resync |
 //! |---|---|---|
@@ -129,9 +130,8 @@ struct Engine {
     client: Background,
     root: Arc<str>,
     states: States,
-    /// The mirror and the cache's status, shared with the cache's handles. `with` gives access to
-    /// them; `change` also publishes a new view if callers can see a difference. Queueing a read
-    /// makes no such difference, so it works with both methods.
+    /// The mirror and the cache's status, shared with the cache's handles. Both `with` and `change`
+    /// can modify them, but only `change` publishes a new view.
     shared: Publisher<CacheState>,
     watch: Watch,
     /// The reads in flight, oldest first. Replies arrive in the same order.
@@ -143,7 +143,8 @@ struct Engine {
     window_share: WindowShare,
     /// Reads that are suspended because they have repeatedly caused disconnects.
     quarantine: Quarantine,
-    /// Set from a lost read until the mirror is complete. [`reads`] explains why.
+    /// Set from a lost read until the mirror is complete. The session then resends lost reads
+    /// itself, and so can detect one that causes disconnects: see [`reads`].
     resend_watched_reads: bool,
     /// The session of the latest connection, to detect a new session.
     session: Option<SessionId>,
@@ -224,11 +225,13 @@ impl Engine {
                 self.handle_replies(replies);
                 self.update_removal_timer();
             }
-            // One timer serves both a failed `addWatch` and refused reads.
+            // One timer serves both a failed `addWatch` and refused reads. Each call does nothing
+            // if it has nothing to retry.
             Input::BackoffOver => {
                 self.add_recursive_watch();
                 self.shared.change(|state| state.mirror.retry_refused());
             }
+            // Retries only the reads that failed with `NoAuth`.
             Input::EarlyRetryRequested => self.shared.with(|state| state.mirror.retry_denied()),
             // `send_reads` runs after every input, and is no longer held back.
             Input::ThrottlePauseOver => {}
@@ -280,6 +283,7 @@ impl Engine {
 
     fn start_resync(&mut self) {
         self.resync_start_zxid = self.client.last_zxid();
+        // Above this size, comparing the `Stat` first is cheaper than rereading the data.
         let max_reread_bytes = reread_limit(&self.client);
         self.shared.change(|state| state.mirror.start_resync(max_reread_bytes));
     }

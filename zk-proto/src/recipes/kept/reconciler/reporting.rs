@@ -1,5 +1,5 @@
 //! Publishes the state of a [`KeptNode`](crate::recipes::KeptNode) to its handle. Logs failures,
-//! recoveries, and when another client's node blocks the path for too long.
+//! recoveries, and a path that another client's node blocks for too long.
 //!
 //! Each problem is logged once: `logged_error` remembers it until the node has the desired data.
 
@@ -20,6 +20,7 @@ const BLOCKED_TIMEOUTS: u32 = 2;
 const BLOCKED: Error = Error::Server(ErrorCode::NodeExists);
 
 impl Reconciler {
+    /// Publishes `state` without confirming any generation of the caller's data.
     pub(super) fn publish(&self, state: KeptState) {
         self.status.update(|status| status.publish(state, None));
     }
@@ -57,6 +58,7 @@ impl Reconciler {
         }
     }
 
+    /// Returns `None` while the number of a sequential node is unknown.
     fn present_state(&self, stat: Stat) -> Option<KeptState> {
         let path = self.path.clone()?;
         // `SharedStatus::publish` computes `is_current`.

@@ -14,16 +14,18 @@ use crate::{
 
 pub(super) struct NodeToRemove {
     context: StepContext,
+    /// Whether `context.path` is the full path, or lacks a sequence number whose reply was lost.
     known_path: KnownPath,
     /// The client's last zxid when the removal began.
     last_zxid: Zxid,
+    /// Knows how long a stalled server may still apply a lost delete of this job.
     tracker: LateWriteTracker,
 }
 
 impl NodeToRemove {
     pub(super) fn new(context: StepContext, known_path: KnownPath) -> Self {
         let last_zxid = context.client.last_zxid();
-        // The job owns its tracker, because a background task may continue the removal.
+        // Keep one tracker for all attempts, because a background task may continue the removal.
         let tracker = LateWriteTracker::begin(&context.client);
         Self { context, known_path, last_zxid, tracker }
     }
@@ -34,23 +36,28 @@ impl Removable for NodeToRemove {
         self.context.path.to_string()
     }
 
+    /// Uses the client and the session in `context`.
     async fn try_remove(&mut self, _: &Client, _: SessionId) -> Result<(), Error> {
         if self.known_path == KnownPath::Full {
+            // Another session may have reused the path, so check the owner.
             self.context.delete_if_owned(self.tracker).await?;
             self.context.sweep_late_creates(Naming::Fixed);
             return Ok(());
         }
-        // The node's sequence number is unknown, so search the parent's children for it.
+        // Search the parent's children for this session's node. Its sequence number makes the path
+        // unique, so a plain delete is safe.
         if let Some((path, _)) = self.context.find_sequential().await? {
             self.context.delete(&path, Version::Any).await?;
         }
+        // No node is kept any more, so the sweep spares none.
         self.context.sweep_late_creates(Naming::Sequential { except: None });
         Ok(())
     }
 }
 
-/// Records the path, so that the client deletes the node again if the servers are restored from a
-/// backup that contains it.
+/// However the job ends, records that a recipe created a node at this exact path, no later than
+/// `last_zxid`. If the servers are restored from a backup that contains the node, the client
+/// recognizes it by this record, and deletes it again.
 impl Drop for NodeToRemove {
     fn drop(&mut self) {
         let StepContext { client, session, path, .. } = &self.context;

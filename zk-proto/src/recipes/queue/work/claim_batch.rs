@@ -32,10 +32,10 @@
 //!   each possible claim get an [`OwnNode`] guard. The guard deletes its node unless a reply proves
 //!   that the node was not created. This cleanup does not rely on the marker, which an operator may
 //!   delete. All these nodes are ephemeral, so none outlives the session.
-//! * **Refusals, such as by a quota or an ACL.** A refused batch does not fail the take. The
-//!   worker continues with a single claim, which needs no marker. If the server refuses that too,
-//!   the take returns the error.
-//! * **Withheld watch events.** A claim batch waits for no event.
+//! * **Refusals, such as by a quota or an ACL.** A refused batch does not fail `take`. The worker
+//!   continues with a single claim, which needs no marker. If the server refuses that too, `take`
+//!   returns the error.
+//! * **Watch events that an ACL suppresses.** A claim batch waits for no event.
 
 use std::sync::atomic::{AtomicU32, Ordering::Relaxed};
 
@@ -50,7 +50,8 @@ use crate::{
 /// The most entries in a claim batch. Servers log failed transactions too, so each costs a write.
 pub(super) const MAX_CLAIM_BATCH_SIZE: usize = 8;
 
-/// How many entries a worker tries at once: 1, 2, 4 or 8. It starts at 1.
+/// How many entries a worker tries at once: 1, 2, 4 or 8. It starts at 1, doubles when no entry was
+/// free, and halves when the first one was.
 #[derive(Debug, Default)]
 pub(super) struct ClaimBatchSize {
     log2: AtomicU32,
@@ -177,6 +178,7 @@ fn evaluate(
                     // Keep the deleted entry out of the cached child list.
                     Some(ClaimOutcome::Gone) => target.store.list_cache.remove_entry(target.name()),
                     None if is_undecided => evaluation.interruption = Some(error),
+                    // The entry is claimed, or an earlier reply has decided the outcome.
                     Some(_) | None => {}
                 }
             }

@@ -1,13 +1,17 @@
 //! Restores the session's watches after a reconnect.
 //!
-//! A server forgets a connection's watches when it closes. So the session sends them to the next
+//! A server forgets the watches of a closed connection. So the session sends them to the next
 //! server in `setWatches` frames, which is called the *replay*. Each frame names the last
 //! transaction whose events were all delivered (`since`), and a change since then fires at once.
 //!
-//! A frame that the server has throttled is resent out of order. That matters on a *shared* path,
-//! which has a persistent or recursive watch and also another kind. The frame may replace the
-//! persistent watch (before 3.9), or set it too late for a one-shot watch that relies on it. So the
-//! session replays the shared paths once more afterwards.
+//! A path is *shared* if it has a persistent or recursive watch and also another kind. Before 3.9,
+//! a server keeps one watch mode per path, so the watch that is set last replaces the other. A
+//! one-shot watch on such a path may therefore get its events through the persistent watch.
+//!
+//! The order of frames thus matters, but a throttled frame is resent after later ones. If it has
+//! the one-shot watch of `/a`, it may replace the persistent watch of `/a`. If it has the
+//! persistent watch, the one-shot watch may miss a change until the resend. So the session then
+//! replays the shared paths once more, which restores the order and fires for missed changes.
 //!
 //! * [`scan`] chooses the watches for each frame, and [`frame`] encodes it.
 //! * [`retry`] handles a throttled or unanswered frame.
@@ -26,7 +30,9 @@ use super::Registry;
 use crate::{Instant, Zxid, code::OpCode, session::requests::entry::Internal};
 use scan::ReplayCursor;
 
-/// An encoded `setWatches` request. `internal` tells the session how to handle the reply.
+/// An encoded `setWatches` request. `internal` tells its purpose: `SetWatches` is part of the
+/// replay, whereas `SetWatch` restores a single one-shot watch that the server has lost. If
+/// throttled, both are resent in the same way.
 #[derive(Debug)]
 pub(in crate::session) struct ReplayFrame {
     pub(in crate::session) op: OpCode,
@@ -37,7 +43,7 @@ pub(in crate::session) struct ReplayFrame {
 /// The watches that still have to be set again.
 #[derive(Debug, Default)]
 pub(in crate::session) struct Replay {
-    /// Frames that a busy server has throttled.
+    /// Throttled frames whose back-off is over.
     pub(super) to_resend: VecDeque<ReplayFrame>,
     /// The position in the replay that follows a reconnect.
     all_paths: Option<ReplayCursor>,
@@ -68,6 +74,7 @@ impl Replay {
     }
 
     /// Returns the next frame. It has at most `limit_bytes`, unless a single path is longer.
+    /// `watches` is `None` if the session has never had a watch.
     pub(in crate::session) fn next<W: Clone>(
         &mut self,
         watches: Option<&mut Registry<W>>,
@@ -83,7 +90,7 @@ impl Replay {
     }
 }
 
-/// Frames that a busy server has throttled, and when to resend them.
+/// Frames that a busy server has throttled. They wait here until the back-off ends.
 #[derive(Debug)]
 pub(in crate::session) struct Throttled {
     pub(in crate::session) until: Instant,
@@ -91,7 +98,7 @@ pub(in crate::session) struct Throttled {
 }
 
 impl Throttled {
-    /// Returns whether a frame belongs to the replay after a reconnect.
+    /// Returns whether any frame is part of the replay, as opposed to a single `SetWatch`.
     pub(in crate::session) fn has_replay_frame(&self) -> bool {
         self.frames.iter().any(|frame| matches!(frame.internal, Internal::SetWatches { .. }))
     }

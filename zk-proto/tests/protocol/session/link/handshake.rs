@@ -3,11 +3,12 @@
 //! Through a [`Pair`], each test plays both the application and the server of a session. Each
 //! request is tagged with a character, and `take_events` reports its result as `<tag>: <result>`. A
 //! *link* is one connection to a server. The session timeout is 30 s unless a test sets another.
-//! `Handshake::default()` grants the session id `0x5E55`.
+//! The server is `a:2181`. `Handshake::default()` grants the session id `0x5E55` with the password
+//! `session-password`.
 //!
 //! `Handshake` is the server's connect response. `reply(xid, zxid, error, body)` builds a reply
-//! frame. `Unasked(xid)` reports a reply that matches no request, `TurnedAway` a refused
-//! handshake, and `Hangup` a connection that was closed.
+//! frame, whose zxid is arbitrary here. `Unasked(xid)` reports a reply that matches no request,
+//! `TurnedAway` a refused handshake, and `Hangup` a connection that was closed.
 
 use crate::session::support::*;
 
@@ -27,7 +28,7 @@ fn the_first_handshake_asks_for_a_new_session_with_a_password_of_sixteen_zero_by
 fn a_later_handshake_names_the_session_its_password_and_the_last_transaction_seen() {
     let mut pair = Pair::connected();
     pair.submit(&GetData::new("/a"), 'a');
-    // The reply has the next zxid, 0x778.
+    // `answer_next` increments the server's zxid, so the reply has 0x778.
     pair.zxid = 0x777;
     pair.answer_next(&[]);
 
@@ -38,6 +39,8 @@ fn a_later_handshake_names_the_session_its_password_and_the_last_transaction_see
     assert_eq!(pair.take_events(), ["a: Ok", "Suspended(Hangup)", "Connected resumed"]);
 }
 
+/// Servers log only the timeout that a session was created with, so a new leader would not know of
+/// a longer one that was granted later. The client therefore never raises its timeout.
 #[test]
 fn every_link_asks_for_the_wanted_timeout_and_the_shortest_granted_one_counts() {
     let mut pair = Pair::new(default_config());
@@ -53,10 +56,14 @@ fn every_link_asks_for_the_wanted_timeout_and_the_shortest_granted_one_counts() 
     }
 }
 
+/// A server reports an expiry with a connect response that grants no session. These responses grant
+/// none either, but say nothing about the session, so the client can still resume it.
 #[test]
 fn a_bare_error_header_or_another_protocol_version_is_no_expiry() {
     for (response, reason) in [
+        // A read-only server refuses a client with just a reply header.
         (reply(0, 5, ErrorCode::NotReadOnly, &[]), "ReadOnly"),
+        // ClickHouse Keeper answers with version 42 while it has no leader.
         (Handshake { protocol_version: 42, ..Handshake::session_expired() }.frame(), "ProtocolVersion(42)"),
     ] {
         let mut pair = Pair::connected();
@@ -75,13 +82,16 @@ fn a_bare_error_header_or_another_protocol_version_is_no_expiry() {
 fn after_a_refusal_or_an_invalid_response_a_new_session_is_asked_for_again() {
     let table: [(&[u8], &str); 7] = [
         (&reply(0, 5, ErrorCode::ThrottledOp, &[]), "TurnedAway(Error(ThrottledOp))"),
+        // The client has no session yet that could have expired.
         (&Handshake::session_expired().frame(), "TurnedAway(NoSession)"),
+        // By default, the client does not accept a read-only server.
         (&Handshake::read_only().frame(), "TurnedAway(ReadOnly)"),
         // One byte more than a connect response may have.
         (&1025_i32.to_be_bytes(), "Violation(Frame(TooLong { len: 1025, limit: 1024 }))"),
-        // A TLS alert, a TLS handshake record, and bytes with a version that TLS does not have.
+        // A TLS alert, and a TLS handshake record.
         (b"\x15\x03\x03\x00\x02\x02\x46", "Violation(Tls)"),
         (b"\x16\x03\x01\x00\x02\x02\x46", "Violation(Tls)"),
+        // TLS has no version 4.3, so the first four bytes count as a length: 0x15040300.
         (b"\x15\x04\x03\x00\x02\x02\x46", "Violation(Frame(TooLong { len: 352584448, limit: 1024 }))"),
     ];
     for (response, cause) in table {
@@ -98,7 +108,8 @@ fn after_a_refusal_or_an_invalid_response_a_new_session_is_asked_for_again() {
 
 #[test]
 fn another_session_than_asked_for_is_an_expiry() {
-    // ClickHouse Keeper omits the `read_only` flag, and never resumes a session.
+    // The client asks to resume 0x5E55 and gets 0xBAD, so its own session is over. The second case
+    // is ClickHouse Keeper, which omits the `read_only` flag and never resumes a session.
     for read_only in [Some(false), None] {
         let mut pair = Pair::connected();
         pair.disconnect();
@@ -120,13 +131,14 @@ fn a_client_can_ask_for_a_read_only_server() {
 #[test]
 fn a_truncated_connect_response_causes_a_disconnect() {
     let whole = Handshake::default().frame();
+    let body = &whole[size_of::<i32>()..];
     // Two lengths are valid, and so left out: 36 bytes are a response without the optional
     // `read_only` flag, and 16 bytes are a bare reply header.
     for len in (0..36).filter(|len| *len != 16) {
         let mut pair = Pair::new(default_config());
         pair.start_handshake();
 
-        pair.deliver(&frame(&whole[4..4 + len]));
+        pair.deliver(&frame(&body[..len]));
 
         let reported = pair.take_events();
         assert!(
@@ -144,6 +156,7 @@ fn a_response_before_the_connect_request_causes_a_disconnect() {
 
     pair.deliver(&Handshake::default().frame());
 
+    // A connect response begins with protocol version 0, where a reply has its xid.
     assert_eq!(pair.take_events(), ["LinkFailed a:2181 Violation(Unasked(0))"]);
 }
 
@@ -154,5 +167,6 @@ fn a_frame_in_the_same_read_as_the_handshake_is_handled() {
 
     pair.deliver(&[&Handshake::default().frame()[..], &reply(77, 1, ErrorCode::Ok, &[])].concat());
 
+    // No request has xid 77, so the violation proves that the session has read the second frame.
     assert_eq!(pair.take_events(), ["Connected new", "Suspended(Violation(Unasked(77)))"]);
 }

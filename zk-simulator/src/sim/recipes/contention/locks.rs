@@ -33,7 +33,9 @@ const GUARDED: [&str; LOCKS.len()] = ["/guarded-a", "/guarded-b", "/guarded-name
 const LAYOUTS: [LockLayout; 3] = [LockLayout::Curator, LockLayout::Kazoo, LockLayout::GoZookeeper];
 
 const MAX_TASKS: usize = 3;
+/// A plain wait is five times as likely as each of a try, a timeout and a cancellation.
 const ATTEMPT_WEIGHTS: AttemptWeights = AttemptWeights { waits: 5, waits_with_interference: 0 };
+/// A cancelled call is dropped after a random number of polls below this limit.
 const MAX_POLLS_BEFORE_CANCEL: usize = 12;
 
 workload! {
@@ -44,6 +46,7 @@ workload! {
     counters: [
         "acquired",
         "acquired after waiting",
+        // `try_acquire` succeeded or failed, the call timed out, or it was cancelled.
         "tried and taken",
         "tried in vain",
         "not had in time",
@@ -51,6 +54,7 @@ workload! {
         "stayed in its session",
         "released",
         "dropped",
+        // The guard became `InDoubt`, and then `Held` again.
         "in doubt",
         "held after all",
         "lost: Presumed",
@@ -117,15 +121,17 @@ impl Worker<Locks> {
         if path == FIXED_PREFIX_LOCK {
             lock = lock.node_prefix("worker_").expect("a number can follow it");
         }
+        // Every second process uses the fast handover.
         if self.number() % 2 == 0 {
             lock = lock.fast_handover();
         }
         lock
     }
 
-    /// Holds the lock for just one `sync`. With `fast_handover`, the next waiter then trusts its
-    /// watches instead of reading its own node again. Sometimes deletes that waiter's node before
-    /// the release, which the waiter must notice.
+    /// Holds the lock for just one `sync`, to exercise `fast_handover`. With that option, the next
+    /// waiter trusts its watches instead of reading its own node again, but only if the lock was
+    /// held briefly (at most a second). Sometimes deletes that waiter's node before the release,
+    /// which the waiter must notice.
     async fn hand_over_quickly(&self, guard: LockGuard, lock: &str) {
         _ = self.client.sync(lock).await;
         let next = self.oracle(|oracle| {
@@ -188,7 +194,7 @@ impl Worker<Locks> {
         }
     }
 
-    /// Revokes the lock, and waits for its guard to notice.
+    /// Revokes the lock, and waits for its guard to notice. Stops waiting if the lock is lost.
     async fn revoke_own_lock(&self, guard: &LockGuard) {
         if revoke(&self.client, guard.path()).await.is_ok() {
             let revoked = self.client.timeout(Duration::from_secs(3), cancel_on(guard.revoked(), guard.lost()));
@@ -209,8 +215,8 @@ fn sibling_always_ahead_of(oracle: &Oracle, own: &str) -> Option<String> {
     if oracle.withheld_since(created).any(|withheld| withheld == own) {
         return None;
     }
-    // Ignore the deletion of an earlier node with this name. A name reappears if its creator
-    // resends the request after the lock's parent node was created again.
+    // Ignore the deletion of an earlier node with this name. Sequence numbers restart when the
+    // lock's parent node is recreated, so a resent create can produce the same name again.
     let deletion = last_change(WatchedEventKind::NodeDeleted).filter(|deletion| deletion.zxid > created);
     let end = deletion.map_or(oracle.last(), |deletion| deletion.zxid);
     let is_always_ahead = |path: &str| oracle.node_at(path, end).is_some_and(|node| node.czxid < created);

@@ -34,7 +34,9 @@ pub async fn several_locks_are_held_all_or_none(context: TestContext) {
     let guards = with_timeout(locks.acquire()).await.unwrap();
     assert_eq!(guards.iter().map(|(path, _)| path).collect::<Vec<_>>(), BOTH);
     let token = |path| guards.get(path).unwrap().fencing_token();
-    assert!(token("/locks/a") < token("/locks/b") && guards.get("/locks/c").is_none());
+    // The locks are acquired in path order, so their tokens increase.
+    assert!(token("/locks/a") < token("/locks/b"));
+    assert!(guards.get("/locks/c").is_none());
     assert!(guards.valid_until().is_some());
     assert!(with_timeout(others.try_acquire()).await.unwrap().is_none());
     assert!(with_timeout(lock(&two, "/locks/b").try_acquire()).await.unwrap().is_none());
@@ -45,6 +47,7 @@ pub async fn several_locks_are_held_all_or_none(context: TestContext) {
     assert!(with_timeout(others.try_acquire()).await.unwrap().is_none());
     assert_eq!(lock(&one, "/locks/a").contenders().await.unwrap(), [""; 0], "the first was released");
     assert!(with_timeout(others.acquire_timeout(Duration::from_millis(20))).await.unwrap().is_none());
+    // After a timeout, the nodes are deleted in the background.
     wait_for_contenders(&lock(&one, "/locks/a"), 0).await;
     wait_for_contenders(&lock(&one, "/locks/b"), 1).await;
     with_timeout(guard.release()).await.unwrap();
@@ -81,6 +84,7 @@ pub async fn writes_under_several_locks_are_refused_when_one_is_lost(context: Te
     assert_eq!(error_code(guards.transaction().set_data("/guarded", b"not mine", None).await), ErrorCode::NoNode);
     assert_eq!(with_timeout(guards.lost()).await, ("/locks/b", Loss::Removed));
     assert_eq!(guards.valid_until(), None);
+    // A node that is already gone counts as released.
     with_timeout(guards.release()).await.unwrap();
     wait_for_contenders(&lock(&one, "/locks/a"), 0).await;
 }

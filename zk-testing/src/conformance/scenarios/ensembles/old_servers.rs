@@ -1,5 +1,8 @@
 //! Conformance scenarios for servers that do not support some operations: old ZooKeeper releases,
 //! and ClickHouse Keeper. The client must detect that without failing any of the caller's requests.
+//!
+//! The first two scenarios use the suite's server, and must pass whatever its version. The others
+//! start an imitation of Keeper.
 
 use std::time::Duration;
 
@@ -16,7 +19,8 @@ use crate::{
     server::Version,
 };
 
-/// The number of clients, each of which detects the server's capabilities anew.
+/// The number of clients, each of which detects the server's capabilities anew. The timing of
+/// requests varies, so the scenarios repeat. The exact number does not matter.
 const CLIENTS: usize = 40;
 
 pub async fn detecting_an_old_server_by_a_create_loses_no_request(context: TestContext) {
@@ -57,7 +61,8 @@ fn start_keeper() -> TestServer {
     TestServer::builder().version(Version::Keeper26).start().unwrap()
 }
 
-/// Keeper's recursive watch events do not name the changed node. A `TreeCache` works anyway.
+/// Keeper's recursive watch events name the watched path instead of the changed node, so deleting
+/// `/a/b` looks like deleting `/a`. A `TreeCache` therefore falls back to one-shot watches.
 pub async fn a_tree_is_followed_though_events_do_not_name_the_node(context: TestContext) {
     let server = start_keeper();
     let client = context.connect(&server.connect_string()).await;
@@ -82,6 +87,8 @@ pub async fn a_tree_is_followed_though_events_do_not_name_the_node(context: Test
     assert_eq!(refused.err(), Some(Error::Server(ErrorCode::Unimplemented)));
 }
 
+/// Keeper announces optional operations in feature flags, which the client queries by itself. This
+/// imitation has all flags on.
 pub async fn containers_and_nodes_with_ttl_are_created_if_the_server_announces_them(context: TestContext) {
     let server = start_keeper();
     let client = context.connect(&server.connect_string()).await;
@@ -93,10 +100,13 @@ pub async fn containers_and_nodes_with_ttl_are_created_if_the_server_announces_t
     assert_eq!(below.err(), Some(Error::Server(ErrorCode::BadArguments)), "Keeper's TTL nodes cannot have children");
 }
 
+/// In a `multiRead`, Keeper reports a failed read in the entry's header alone, without ZooKeeper's
+/// error record. The client must decode both that entry and the next one.
 pub async fn a_missing_node_among_other_reads_is_an_error(context: TestContext) {
     const NO_NODE: Error = Error::Server(ErrorCode::NoNode);
     let server = start_keeper();
     let client = context.connect(&server.connect_string()).await;
+    // The reads need only some node with data. Its mode does not matter to them.
     let container = Op::Create(Create2::new("/a", b"hello").mode(CreateMode::Container));
     client.multi().ops([container]).await.unwrap();
 

@@ -39,7 +39,7 @@ fn outcome_code<T>(outcome: Result<T, Error>) -> ErrorCode {
 
 const HOUR: Duration = Duration::from_secs(3600);
 
-/// Creates a tree on which every error can be caused.
+/// Creates a tree on which every error can be caused. `/own` is ephemeral.
 async fn create_tree(client: &Client) {
     client.create("/node", b"").await.unwrap();
     client.create("/node/child", b"").await.unwrap();
@@ -120,6 +120,7 @@ pub async fn changing_and_deleting(context: TestContext) {
         client.set_acl("/leaf", &Acl::creator_all()) => InvalidAcl,
         client.set_data("/leaf", b"").version(0) => Ok,
         client.set_data("/leaf", b"").version(0) => BadVersion,
+        // The ACL has its own version, which `set_data` has not changed.
         client.set_acl("/leaf", &open).version(0) => Ok,
         client.delete("/leaf").version(1) => Ok,
         client.delete("/leaf") => NoNode,
@@ -151,6 +152,7 @@ pub async fn reading(context: TestContext) {
 
 pub async fn without_permission(context: TestContext) {
     let client = context.client().await;
+    // An ACL cannot be empty, so grant one permission to another user.
     let no_access = [Acl::new(Perms::CREATE, "digest", "nobody:x")];
     client.create("/closed", b"").await.unwrap();
     client.create("/closed/child", b"").await.unwrap();
@@ -166,6 +168,7 @@ pub async fn without_permission(context: TestContext) {
         client.get_acl("/closed") => NoAuth,
         client.get_all_children_number("/closed") => NoAuth,
         client.set_data("/closed", b"") => NoAuth,
+        // Servers check the permission before the version, and before whether a child exists.
         client.set_data("/closed", b"").version(7) => NoAuth,
         client.set_acl("/closed", &open) => NoAuth,
         client.set_acl("/closed", &open).version(7) => NoAuth,
@@ -289,7 +292,7 @@ pub async fn beyond_a_quota(context: TestContext) {
     client.create("/limited", b"").await.unwrap();
     client.create("/zookeeper/quota/limited", b"").await.unwrap();
     // ZooKeeper's quota format: no soft limits, and hard limits of 20 bytes and 3 nodes. `/limited`
-    // itself counts as a node.
+    // itself counts as a node. The `=;` is part of the format.
     let limits = "count=-1,bytes=-1=;byteHardLimit=20;countHardLimit=3";
     client.create("/zookeeper/quota/limited/zookeeper_limits", limits).await.unwrap();
     client.create("/zookeeper/quota/limited/zookeeper_stats", b"").await.unwrap();

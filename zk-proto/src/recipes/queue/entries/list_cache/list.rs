@@ -27,19 +27,19 @@ use crate::{
 #[derive(Debug)]
 pub(super) struct CachedList {
     /// Distinguishes this list from earlier ones. Their keys are not valid in this list, because
-    /// they have another reference number.
+    /// they have another `reference_number`.
     pub(super) generation: u64,
     pub(super) session: SessionId,
     watcher: Watcher,
     path: Arc<str>,
     pub(super) name_format: NameFormat,
     /// Sequence numbers can wrap, so entries are sorted by their distance from this number, which
-    /// is that of an arbitrary entry.
+    /// is that of an arbitrary entry. `None` only for an empty listing, which is not cached.
     reference_number: Option<Number>,
     pub(super) entries: BTreeSet<EntryKey>,
     /// The same entries by their ids, if the names contain ids.
     by_id: BTreeSet<(Arc<str>, EntryKey)>,
-    /// Counts insertions since the listing. A waiting take watches it for a change.
+    /// Counts insertions since the listing. A waiting `take` call watches it for a change.
     pub(super) insertions: u64,
     /// The `cversion` of the queue's node when it was listed, plus one for each event about a child
     /// since. A higher `cversion` on the server means that an event is missing.
@@ -130,7 +130,7 @@ impl CachedList {
         }
     }
 
-    /// Returns the names of the entries with an id, in the order in which they are taken.
+    /// Returns the names of the entries with this `id`, in the order in which they are taken.
     pub(super) fn names_with_id(&self, id: &str) -> Vec<Arc<str>> {
         // The smallest possible key, so that the range begins at the first entry with this id.
         let first = EntryKey { rank: i64::MIN, distance: i32::MIN, name: "".into() };
