@@ -115,6 +115,7 @@ impl Counter {
         // A child that has changed since `keeper_zxid` may have changes that `cversion` lacks.
         let are_changes_counted = self.keeper_zxid.is_some_and(|zxid| child.mzxid <= zxid);
         let data_changes = child.version;
+        // Skip the correction if either number has wrapped around, or the result would be negative.
         if are_changes_counted && data_changes >= 0 && data_changes <= self.doubled {
             self.doubled -= data_changes;
         }
@@ -136,9 +137,10 @@ pub(crate) fn keeper_zxid(session: &Session) -> Result<Option<Zxid>, Failure> {
 pub(crate) struct LaggingCounter {
     pub(crate) path: String,
     pub(crate) in_source: u32,
-    /// The counter that the copy has at least, once all its children exist.
+    /// A lower bound for the copy's counter, once all its children exist.
     pub(crate) in_copy: u32,
-    /// The highest sequence number in the name of a child. Numbers from `in_source` on are ignored.
+    /// The highest sequence number in the name of a child. Numbers from `in_source` on are ignored,
+    /// because the source's counter had not issued them when it was read.
     highest_child_number: Option<u32>,
 }
 
@@ -224,6 +226,7 @@ impl LagFinder {
             Compared::MissingOrChanged { path, first, second } => {
                 self.visit(path, &first.node.stat, second.as_ref().map(|second| &second.node.stat));
             }
+            // None of these is copied. (`Occupied`: an ephemeral node has that path in the copy.)
             Compared::OnlyInSecond { .. } | Compared::Ephemeral | Compared::Occupied => {}
         }
     }
@@ -254,6 +257,8 @@ mod tests {
 
     #[test]
     fn the_counter_is_correct_even_after_cversion_wraps() {
+        // `cversion` is negative in all rows but the second. In the first, it is -1, so the sum
+        // wraps too.
         for (counter, num_children) in [(0, 1), (6, 3), (1 << 30, 0), (i32::MAX, 5)] {
             let cversion = i32::wrapping_mul(counter, 2).wrapping_sub(num_children);
             let stat = Stat { cversion, num_children, ..Stat::default() };

@@ -17,7 +17,7 @@ use crate::{
 
 /// A node in a file.
 pub(crate) struct Entry {
-    /// Relative to the exported node.
+    /// The path with the exported node as its root: `/a` for `/app/a` in an export of `/app`.
     pub(crate) path: String,
     pub(crate) data: Option<Bytes>,
     pub(crate) acl: Option<Vec<Acl>>,
@@ -42,7 +42,7 @@ pub(crate) fn node(path: &str, data: Option<&[u8]>, acl: Option<&[Acl]>, counter
     Value::Object(object)
 }
 
-/// Reads nodes one by one, without keeping all of them in memory. Errors contain the line.
+/// Reads nodes one by one, without keeping all of them in memory. Parse errors have a line number.
 pub(crate) fn read(input: impl Read, mut on_entry: impl FnMut(Entry) -> Result<(), Failure>) -> Result<(), Failure> {
     // A serde error cannot carry a `Failure`, so the callback's is kept here.
     let mut callback_failure = None;
@@ -118,6 +118,7 @@ fn parse_entry(object: &Map<String, Value>) -> Result<Entry, String> {
     Ok(Entry { path, data, acl, counter })
 }
 
+/// Parses a counter, which a server stores as an `i32`.
 fn parse_counter(value: &Value) -> Result<u32, &'static str> {
     let number = value.as_u64().and_then(|number| u32::try_from(number).ok());
     number

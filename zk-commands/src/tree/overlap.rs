@@ -1,8 +1,8 @@
 //! Detects whether the source and the target of `zk mirror --other` overlap.
 //!
 //! They do if one path contains the other, and both are on the same ensemble. Server names cannot
-//! show that, because an ensemble has many, also behind proxies. Nor can node contents, which are
-//! equal in an ensemble that was restored from a snapshot. So this module commits empty
+//! show that, because aliases and proxies give one ensemble many names. Nor can node contents,
+//! which are equal in an ensemble that was restored from a snapshot. So this module commits empty
 //! transactions through both sessions: within one ensemble, their zxids never decrease.
 
 use zk_proto::{Zxid, client::Error, code::ErrorCode, request::Op};
@@ -14,22 +14,26 @@ use crate::{
     session::Session,
 };
 
-/// How often a transaction is sent when the connection breaks or the server throttles it.
+/// How many times a transaction is sent if the connection breaks or the server throttles it.
 const ATTEMPTS: usize = 4;
 
 /// Returns whether one tree contains the other. Changes no node.
 pub(crate) fn overlap(first: TreeRoot<'_>, second: TreeRoot<'_>) -> Result<bool, Failure> {
-    let one = first.session.client.root().to_server(first.path);
-    let other = second.session.client.root().to_server(second.path);
-    let are_paths_nested = relative_path(&one, &other).is_some() || relative_path(&other, &one).is_some();
+    let first_path = first.session.client.root().to_server(first.path);
+    let second_path = second.session.client.root().to_server(second.path);
+    let are_paths_nested =
+        relative_path(&first_path, &second_path).is_some() || relative_path(&second_path, &first_path).is_some();
     Ok(are_paths_nested && is_same_ensemble(first, second)?)
 }
 
 /// Returns whether both sessions draw their zxids from one counter.
 ///
 /// With two counters, a switch to the one that is behind shows a lower zxid. Each side commits
-/// three times in a row, so that counters that began level drift apart. Writes of other clients
-/// can hide this by chance. The result is then wrongly true, which is the safe mistake.
+/// several times in a row, so that equal counters drift apart. If both start at 0, the first side
+/// gets zxid 1, the second gets 1, 2 and 3, and the first then gets 2.
+///
+/// Writes of other clients can hide this by chance. The result is then wrongly true, which is safe:
+/// the command refuses to run.
 fn is_same_ensemble(first: TreeRoot<'_>, second: TreeRoot<'_>) -> Result<bool, Failure> {
     let mut last = Zxid(0);
     for tree in [first, second, second, second, first, first, first, second] {

@@ -15,8 +15,8 @@ pub enum End {
     /// The client closed it, or detached from it.
     #[error("closed")]
     Closed,
-    /// The server expired it. Its ephemeral nodes are gone, or will be: a leader that was replaced
-    /// without knowing it can report an expiry before the ensemble ends the session.
+    /// The server expired it. Its ephemeral nodes may remain for a while: a leader that does not
+    /// know yet that it was replaced can report an expiry before the ensemble ends the session.
     #[error("expired")]
     Expired,
     /// A server refused the credentials or requires some, or a SASL mechanism failed. The
@@ -56,7 +56,7 @@ pub enum DisconnectReason {
     /// A SASL mechanism failed temporarily. The session retries on another connection.
     #[error("given up for now: {0}")]
     Sasl(SaslFailure),
-    /// The answer to a deferred SASL step did not come in time.
+    /// A SASL step was deferred, to be computed outside the session, and its answer came too late.
     #[error("no answer in time to a deferred SASL step")]
     Deferred,
     /// The client closed the link: to move to a writable server, because the list of servers
@@ -69,7 +69,7 @@ pub enum DisconnectReason {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 #[non_exhaustive]
 pub enum TurnedAway {
-    /// The server is read-only, has no local sessions, and cannot accept this one.
+    /// The server cannot accept the session, because it is read-only and has no local sessions.
     #[error("the server is read-only and cannot accept the session")]
     ReadOnly,
     /// The server answered with an error instead of a connect response.
@@ -223,8 +223,8 @@ pub enum SubmitErrorKind {
     /// The request is larger than servers accept.
     ///
     /// A transaction also gets this error if it may take more than twice the limit in a server's
-    /// log. It grows there because the client's ids replace each ACL entry of the scheme `auth`.
-    /// The fields then hold the size in the log and the doubled limit.
+    /// log. It grows there because the client's authenticated identities replace each ACL entry of
+    /// the scheme `auth`. The fields then hold the size in the log and the doubled limit.
     #[error("request of {bytes} bytes, the limit is {limit}")]
     TooLarge {
         /// The size of the encoded request.

@@ -1,4 +1,4 @@
-//! Connections in memory to a server in its own thread.
+//! In-memory connections to a server that runs in its own thread.
 //!
 //! For tests under `shuttle`, which explores thread schedules. The *driver* is the client's event
 //! loop.
@@ -149,6 +149,7 @@ impl Io for FrozenClockIo {
 
     fn poll_read(&self, stream: &mut Stream, cx: &mut Context<'_>, input: &mut BytesMut) -> Poll<io::Result<usize>> {
         let mut state = stream.0.state.lock().unwrap();
+        // Relies on the driver to reserve room in `input`.
         let count = state.to_client.len().min(input.capacity() - input.len());
         if count == 0 && !state.is_closed {
             let former = mem::replace(&mut state.reader, Some(cx.waker().clone()));

@@ -6,7 +6,7 @@ use core::net::Ipv6Addr;
 use super::error::ConnectStringErrorReason;
 use crate::hosts::{Security, Server};
 
-/// Checks the rules for servers that parsing and [`Servers::new`](crate::Servers::new) share.
+/// Validates a server, for both the parser and [`Servers::new`](crate::Servers::new).
 pub(in crate::hosts) fn check(server: &Server) -> Result<(), ConnectStringErrorReason> {
     let host = &*server.host;
     if server.security == Security::Tls && !cfg!(feature = "tls") {
@@ -60,7 +60,8 @@ pub(super) fn check_name(name: &str) -> Result<(), ConnectStringErrorReason> {
 /// contain them.
 pub(super) fn is_invalid_in_host(character: char) -> bool {
     match character {
-        // Besides ASCII: the zero-width non-joiner and joiner, and the fullwidth hyphen and dot.
+        // Exceptions to the arms below. The escapes are the zero-width non-joiner and joiner, and
+        // the fullwidth hyphen and dot.
         '-' | '.' | '_' | '\u{200c}' | '\u{200d}' | '\u{ff0d}' | '\u{ff0e}' => false,
         // The soft hyphen, quotes, general punctuation, a CJK comma and the byte-order mark.
         '\u{ad}' | '«' | '»' | '\u{2000}'..='\u{206f}' | '、' | '\u{feff}' => true,
@@ -70,7 +71,7 @@ pub(super) fn is_invalid_in_host(character: char) -> bool {
     }
 }
 
-/// Finds quotes, or a character between two servers that should be a comma.
+/// Finds a quote in one entry of the server list, or a separator that should be a comma.
 pub(super) fn find_quote_or_separator(entry: &str) -> Option<char> {
     if let Some(quote) = entry.chars().find(|c| matches!(c, '"' | '\'' | '`' | '\u{2018}'..='\u{201f}')) {
         return Some(quote);

@@ -30,8 +30,9 @@ impl<T> Default for Decoded<T> {
 impl<T: Clone> Decoded<T> {
     /// Returns the values of a view.
     ///
-    /// `decode` gets a child's name, its node, and the previous value for that name. It can reuse
-    /// that value if the node is unchanged. If it returns `None`, the child is left out.
+    /// `decode` gets a child's name, its node, and the previous value for that name. A rebuild also
+    /// passes unchanged nodes, so a value that records its node's state can be reused. If `decode`
+    /// returns `None`, the child is left out.
     pub(crate) fn values(
         &self,
         cache: &ChildrenCache,
@@ -59,7 +60,7 @@ impl<T: Clone> Decoded<T> {
             }
             updated
         } else {
-            // There is no previous view, or there were too many changes to remember.
+            // No view is stored, `view` is older than it, or the cache has forgotten the changes.
             let mut rebuilt = Values::<T>::default();
             for (name, node) in view.iter() {
                 if let Some((key, value)) = decode_entry(name, node) {

@@ -40,10 +40,11 @@
 // * `mirror` is the in-memory copy of the tree. It applies replies and watch events, and decides
 //   what to read next. It does no IO. Begin reading there.
 // * `engine` is the background task. It sends the reads, and receives the replies and watch events.
-//   It uses `periodic_check` to find changes whose events the server withheld, `list_watch` to
-//   choose the watches for a child list, and `quarantine` to suspend reads that cause disconnects.
+//   It uses `periodic_check` to find changes whose events the server withheld because of an ACL,
+//   `list_watch` to choose the watches for a child list, `watches` to poll one-shot watches, and
+//   `quarantine` to suspend reads that cause disconnects.
 // * `shared` is the state that the task shares with callers. Callers get a `view` of all nodes, or
-//   the changes as an `event_stream`.
+//   the changes as an `event_stream`. Recipes keep values parsed from a view in `decoded`.
 
 mod children;
 mod decoded;

@@ -25,8 +25,9 @@ pub(super) enum EntryState {
     TooFewMembers,
 }
 
-/// `names` are the barrier's children. `ready` is the `czxid` of the `ready` node, if that exists,
-/// and must be read after the names.
+/// `names` are the barrier's children. `ready` is the `czxid` of the `ready` node, if that exists.
+/// It must be read after the names. If the two then disagree, the version that came with the names
+/// is outdated, so a write based on them fails.
 pub(super) fn entry_state<'a>(
     own: &str,
     own_czxid: Zxid,
@@ -50,9 +51,9 @@ pub(super) fn entry_state<'a>(
 pub(super) enum LeaveStep<'a> {
     /// It is the last one, and deletes `ready` along with its own node.
     Close,
-    /// It waits for this member, and keeps its own node, because all others wait for it.
+    /// It waits for the named member. It keeps its own node, which all others wait for.
     WaitFor(&'a str),
-    /// It deletes its own node, then waits for this member.
+    /// It deletes its own node, then waits for the named member.
     DeleteAndWaitFor(&'a str),
 }
 
@@ -98,6 +99,7 @@ mod tests {
         assert_eq!(step_of("a", &["c", "a", READY, "b"]), LeaveStep::WaitFor("c"));
         assert_eq!(step_of("b", &["c", "a", READY, "b"]), LeaveStep::DeleteAndWaitFor("a"));
         assert_eq!(step_of("b", &["c", READY]), LeaveStep::DeleteAndWaitFor("c"), "its node is gone already");
+        // `ready` sorts before `z`, but is not a member.
         assert_eq!(step_of("a", &["z", READY]), LeaveStep::DeleteAndWaitFor("z"));
         assert_eq!(step_of("a", &["a", READY]), LeaveStep::Close);
         assert_eq!(step_of("a", &[READY]), LeaveStep::Close);

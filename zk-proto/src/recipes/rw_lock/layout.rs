@@ -16,8 +16,8 @@ use crate::recipes::{
 /// | this crate, with `Kazoo` | this crate, kazoo |
 /// | Curator or kazoo | this crate, with any layout |
 ///
-/// Do not use a plain [`Lock`](crate::recipes::Lock) on the same path. With kazoo's layout, a
-/// `Lock` acts as a writer that does not wait for readers. With any other layout, readers and
+/// Do not use a plain [`Lock`](crate::recipes::Lock) on the same path. A `Lock` that uses kazoo's
+/// layout acts as a writer that does not wait for readers. If it uses any other layout, readers and
 /// writers ignore it.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
 #[non_exhaustive]
@@ -58,12 +58,12 @@ enum Intent {
 }
 
 /// The markers that precede the sequence number in a node name, and what each of them means.
-const MARKS: [(&str, Intent); 4] =
+const MARKERS: [(&str, Intent); 4] =
     [("__READ__", Intent::Read), ("__WRIT__", Intent::Write), ("__rlock__", Intent::Read), ("__lock__", Intent::Write)];
 
 fn parse(name: &str) -> Option<(Intent, Number)> {
-    MARKS.iter().find_map(|(mark, intent)| {
-        let (_, number) = name.rsplit_once(mark)?;
+    MARKERS.iter().find_map(|(marker, intent)| {
+        let (_, number) = name.rsplit_once(marker)?;
         Some((*intent, Number::parse(number)?))
     })
 }

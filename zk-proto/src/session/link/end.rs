@@ -15,9 +15,12 @@ impl<T, W: Clone> Session<T, W> {
     pub(in crate::session) fn end(&mut self, end: End) {
         // While closing, an expiry may only mean that the reply to the close request was lost.
         let end = if self.closing.is_some() && end == End::Expired { End::Closed } else { end };
+        // `last_loss` explains an expiry or rejection, starting from the recorded disconnect. If
+        // the link is still up, there is none yet, so record a plain hangup.
         if matches!((&self.phase, end), (Phase::Ready(_), End::Expired | End::Rejected)) {
             self.record_link_end(&DisconnectReason::Hangup);
         }
+        // Completes the loss report. `stats` separately adds up the time without a connection.
         self.history.end_outage(Some(end), self.now);
         let old_phase = self.enter(Phase::Ended(end));
         self.fail_open_requests(old_phase, end);
@@ -36,9 +39,11 @@ impl<T, W: Clone> Session<T, W> {
             ready.in_flight.into_iter().for_each(|entry| self.fail_entry(entry, ended(sent)));
         }
         for entry in self.send_queue.remove_where(|_| true) {
+            // A request that was sent on a lost link may be back in the queue for a resend.
             let sent = if entry.sent.is_some() { Sent::Perhaps } else { Sent::No };
             self.fail_entry(entry, ended(sent));
         }
+        // Calls of `confirm` wait for a ping's reply, and have no request of their own.
         for tag in mem::take(&mut self.confirmations) {
             self.events.push_back(Event::Reply { tag, result: Err(ended(Sent::No)) });
         }
@@ -53,14 +58,17 @@ impl<T, W: Clone> Session<T, W> {
     /// Reports that a request has ended without a reply.
     pub(in crate::session) fn fail_entry(&mut self, entry: Entry<T>, error: RequestError) {
         self.send_queue.release_kept_frame(&entry);
-        if !self.may_be_retried(&entry, error) && !matches!(entry.owner, Owner::Session(_)) {
-            // The metrics count the writes that fail while the client closes.
+        // The metrics count the writes that are given up while the client closes. That excludes
+        // internal requests, and writes that a recipe will retry.
+        let is_given_up = !self.may_be_retried(&entry, error) && !matches!(entry.owner, Owner::Session(_));
+        if is_given_up {
             self.count_if_abandoned(entry.op);
         }
         if let Some(watch) = entry.watch() {
             let removal = self.watches.get_or_create().cancel(watch);
             self.remove_from_server(removal);
         }
+        // Needs no id, because deadlines of finished requests are pruned lazily.
         self.release_deadline(entry.has_timeout);
         if let Owner::Caller { tag, .. } = entry.owner {
             self.stats.failed(entry.op, error);
@@ -68,6 +76,7 @@ impl<T, W: Clone> Session<T, W> {
         }
     }
 
+    /// Resets what must not carry over if `renew` reuses this `Session` for a new session.
     fn clear_session_state(&mut self) {
         if let Some(watches) = self.watches.existing() {
             watches.clear();

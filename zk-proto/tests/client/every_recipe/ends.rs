@@ -80,9 +80,9 @@ async fn check_end_is_reported(env: &TestEnv, recipe: &Recipe, cause: Cause, mom
             let waiter = end_client_with_handle(env, cause, moment, || env.spawn((recipe.wait)(client))).await;
             assert!(env.expect_completes(waiter).await.is_err());
         }
-        Recipe::OneShot(new) | Recipe::CountedWrite(CountedWrite { new, .. }) => {
-            let call = new(client);
-            // Only a connected client can complete the call before it ends.
+        Recipe::OneShot(new_call) | Recipe::CountedWrite(CountedWrite { new: new_call, .. }) => {
+            let call = new_call(client);
+            // The call can succeed only if the client is connected for a while before its end.
             let can_complete = moment == Moment::Connected;
             if !can_complete {
                 env.cut_network();
@@ -94,6 +94,8 @@ async fn check_end_is_reported(env: &TestEnv, recipe: &Recipe, cause: Cause, mom
     }
 }
 
+/// Makes three causes end the client: `Expire` starts no new session, `FailAuth` has credentials to
+/// refuse, and `GiveUp` has a time limit.
 fn configure(builder: Builder) -> Builder {
     builder.on_expiry(OnExpiry::End).auth(AuthInfo::digest("user", "word")).give_up_after(Duration::from_secs(50))
 }
@@ -106,10 +108,12 @@ async fn end_client(env: &TestEnv, cause: Cause) {
         Cause::DropDriver => env.drop_driver(),
         Cause::Expire => {
             env.expire(client);
+            // The network may be cut, and only a server can tell the client of the expiry.
             env.heal_network();
         }
         Cause::FailAuth => {
             env.refuse_all(&[OpCode::Auth], ErrorCode::AuthFailed);
+            // This also heals a cut network.
             env.drop_connection().await;
         }
         Cause::GiveUp => env.cut_network(),
@@ -127,10 +131,12 @@ async fn end_client_with_handle<T>(env: &TestEnv, cause: Cause, moment: Moment, 
     }
     let handle = make();
     if moment != Moment::RightAfterCreation {
+        // Let the recipe settle: this sleeps for longer than any single back-off.
         env.wait_for_retries().await;
     }
     if moment == Moment::Disconnected {
         env.cut_network();
+        // Let the driver notice the disconnect.
         env.sleep_ms(1).await;
     }
     end_client(env, cause).await;

@@ -14,7 +14,7 @@ use crate::sim::{
     report::{Violation, ensure},
 };
 
-/// Checks that a client does not rely on a session that has expired at `now`.
+/// Checks that a client no longer relies on `session`, which the servers have expired by `now`.
 pub(crate) fn check_validity(
     process: u32,
     session: SessionId,
@@ -37,7 +37,7 @@ pub(crate) struct Expired {
     pub(crate) silent_for: Duration,
     /// How long the client could have reached a server, without a break.
     pub(crate) reachable_for: Duration,
-    /// The longest dial without an answer in that time.
+    /// The longest unanswered dial during `reachable_for`.
     pub(crate) longest_dial: Duration,
     /// Whether the client had taken over the session from another process, and never connected.
     pub(crate) is_taken_over: bool,
@@ -45,22 +45,29 @@ pub(crate) struct Expired {
 
 impl Expired {
     /// Returns how long the client may take to dial a server that has become reachable.
+    ///
+    /// The bounds follow from the client's reconnect schedule, in `timeout_fractions.rs` of
+    /// `zk-proto`. A *round* is one dial to each server. The times below are for a 10 s timeout.
     fn allowed_dial_delay(&self) -> Duration {
         let timeout = self.timeout;
-        // A session survives such a long silence only if the ensemble was restarted, so the client
-        // dials less often by then.
-        if self.silent_for > timeout * 14 / 10 {
+        // A session can outlive its timeout by a server tick, so the client assumes expiry after
+        // 15 s. This threshold is a little below that.
+        let may_assume_expiry = self.silent_for > timeout * 14 / 10;
+        if may_assume_expiry {
+            // The session can still exist, because a restarted ensemble gives it a fresh timeout.
+            // So the client now only aims at one round per timeout, which takes up to 8.625 s.
             let time_to_dial_all_servers = timeout * 9 / 10;
-            // That includes half a timeout for one unanswered dial. On every fourth pass over the
-            // servers, the client waits longer for an answer.
+            // That figure allows 5 s for the longest dial. Some rounds wait longer, in case a
+            // server is very slow, so add the excess.
             let extra_dial_time = self.longest_dial.saturating_sub(timeout / 2);
             return time_to_dial_all_servers + extra_dial_time;
         }
         if self.is_taken_over {
-            // The client cannot know when the session ends.
+            // The client does not know when the previous process last reached a server, and so when
+            // the session expires. It starts a round every 2.5 s. Allow for two.
             return timeout / 2;
         }
-        // A client that knows that the expiry is near must dial often.
+        // The client knows that expiry is near, and starts a round every 0.5 s. Allow for two.
         timeout / 10
     }
 }
@@ -157,8 +164,8 @@ mod tests {
 
     #[test]
     fn a_client_must_not_rely_on_an_expired_session() {
-        for (valid_until, is_valid) in [(None, true), (Some(at(4)), true), (Some(at(5)), true), (Some(at(6)), false)] {
-            assert_eq!(check_validity(1, SESSION, valid_until, at(5)).is_ok(), is_valid, "{valid_until:?}");
+        for (valid_until, passes) in [(None, true), (Some(at(4)), true), (Some(at(5)), true), (Some(at(6)), false)] {
+            assert_eq!(check_validity(1, SESSION, valid_until, at(5)).is_ok(), passes, "{valid_until:?}");
         }
     }
 
@@ -169,27 +176,30 @@ mod tests {
             silent_ms: u64,
             reachable_ms: u64,
             is_taken_over: bool,
-            is_valid: bool,
+            passes: bool,
         }
+        // A silence of 10.2 s is an ordinary expiry. After 15 s, the client assumes expiry, and a
+        // takeover makes no difference.
         // The limits are 0.1, 0.5 and 0.9 of the 10 s timeout, each plus 50 ms of latency.
         let cases = [
-            Case { silent_ms: 10_200, reachable_ms: 1_050, is_taken_over: false, is_valid: true },
-            Case { silent_ms: 10_200, reachable_ms: 1_051, is_taken_over: false, is_valid: false },
-            Case { silent_ms: 10_200, reachable_ms: 5_050, is_taken_over: true, is_valid: true },
-            Case { silent_ms: 10_200, reachable_ms: 5_051, is_taken_over: true, is_valid: false },
-            Case { silent_ms: 15_000, reachable_ms: 9_050, is_taken_over: true, is_valid: true },
-            Case { silent_ms: 15_000, reachable_ms: 9_051, is_taken_over: false, is_valid: false },
+            Case { silent_ms: 10_200, reachable_ms: 1_050, is_taken_over: false, passes: true },
+            Case { silent_ms: 10_200, reachable_ms: 1_051, is_taken_over: false, passes: false },
+            Case { silent_ms: 10_200, reachable_ms: 5_050, is_taken_over: true, passes: true },
+            Case { silent_ms: 10_200, reachable_ms: 5_051, is_taken_over: true, passes: false },
+            Case { silent_ms: 15_000, reachable_ms: 9_050, is_taken_over: true, passes: true },
+            Case { silent_ms: 15_000, reachable_ms: 9_051, is_taken_over: false, passes: false },
         ];
-        for Case { silent_ms, reachable_ms, is_taken_over, is_valid } in cases {
+        for Case { silent_ms, reachable_ms, is_taken_over, passes } in cases {
             let expired = Expired {
                 session: SESSION,
                 timeout: millis(10_000),
                 silent_for: millis(silent_ms),
                 reachable_for: millis(reachable_ms),
+                // Half the timeout, which adds no extra dial time.
                 longest_dial: millis(5_000),
                 is_taken_over,
             };
-            assert_eq!(check_expiry_was_unavoidable(1, expired).is_ok(), is_valid, "{expired:?}");
+            assert_eq!(check_expiry_was_unavoidable(1, expired).is_ok(), passes, "{expired:?}");
         }
     }
 

@@ -82,8 +82,9 @@ fn item_number(item: &Item) -> usize {
     std::str::from_utf8(&item.data()).unwrap().parse().unwrap()
 }
 
-/// Starts a server that answers a create in a transaction without a `Stat`, so that a worker does
-/// not learn the zxid of its claim from the reply (ZOOKEEPER-4026).
+/// Starts a server that answers a create in a transaction without a `Stat` (ZOOKEEPER-4026). That
+/// is the harder case for a worker, which needs the zxid of its claim and has to get it another
+/// way.
 fn cluster_v3_8() -> Cluster {
     Cluster::from_builder(TestServer::builder().version(Version::V3_8)).unwrap()
 }
@@ -139,6 +140,7 @@ async fn measure(
     let (items_after, requests_after) = counts();
 
     assert!(running.try_join_next().is_none(), "a consumer has failed");
+    // Consumers must keep all their helper nodes below `/q`.
     assert_eq!(cluster.children("/").unwrap(), ["q", "zookeeper"], "a node is beside the queue");
     let log = log.lock().unwrap().clone();
     let is_ordered = is_ordered_per_consumer(&log);
@@ -184,6 +186,8 @@ async fn workers_that_choose_at_random_rarely_need_a_third_round_trip() {
     let five = measure(worker_among_64, Load { sessions: 5, tasks_per_session: 1, items: 250 }).await;
     let twenty = measure(worker_among_64, Load { sessions: 20, tasks_per_session: 1, items: 650 }).await;
 
+    // At two round trips per item, 5 and 20 workers would reach 2.5 and 10 items per round trip. At
+    // three, they would reach 1.7 and 6.7.
     assert!(five.items_per_round_trip >= 2.1, "{five:?}");
     assert!(twenty.items_per_round_trip >= 7.5 && twenty.requests_per_item <= 7.0, "{twenty:?}");
 }
@@ -194,6 +198,8 @@ async fn more_consumers_take_more_if_they_choose_at_random() {
     let ordered = measure(plain_in_order, Load { sessions: 20, tasks_per_session: 1, items: 100 }).await;
     let at_random = measure(plain_among_8, Load { sessions: 20, tasks_per_session: 1, items: 350 }).await;
 
+    // A take is a read and a delete. In order, all 20 sessions compete for the same item, so each
+    // item costs up to 20 * 2 requests.
     assert!(one.items_per_round_trip >= 0.5 && one.requests_per_item <= 2.0, "{one:?}");
     assert!(
         ordered.items_per_round_trip >= one.items_per_round_trip
@@ -209,6 +215,8 @@ async fn more_tasks_of_one_client_get_more_done() {
     let consumers = measure(plain_in_order, Load { sessions: 1, tasks_per_session: 20, items: 700 }).await;
     let workers = measure(worker_in_order, Load { sessions: 1, tasks_per_session: 20, items: 400 }).await;
 
+    // A single task reaches 0.5. So 10 means that the plain consumers never compete for an item.
+    // The workers' lower figure is measured.
     assert!(consumers.items_per_round_trip >= 10.0 && consumers.requests_per_item <= 2.0, "{consumers:?}");
     assert!(workers.items_per_round_trip >= 2.0 && workers.is_ordered, "{workers:?}");
 }
@@ -243,13 +251,17 @@ async fn two_workers(cluster: &Cluster, consumed_by_first: usize) -> (WorkQueue,
 #[tokio::test(start_paused = true)]
 async fn a_worker_takes_an_urgent_item_before_its_watch_event_arrives() {
     let cluster = cluster_v3_8();
+    // These first takes make our worker cache the child list.
     let (ours, theirs) = two_workers(&cluster, 3).await;
     cluster.delay_replies(ROUND_TRIP);
+    // A lower number is more urgent.
     let put = tokio::spawn(async move { theirs.put_with_priority(-1, b"999").await });
     sleep(ROUND_TRIP / 2).await;
     // 20 items, minus 3 consumed, plus the urgent one. Its watch event is still in flight.
     assert_eq!(child_count(&cluster, "/q/entries"), 18);
 
+    // The cached list lacks the urgent item. But the server sends the event before any reply to
+    // this take, so the worker can still correct its choice.
     let delivery = ours.take().await.unwrap();
 
     assert_eq!(item_number(delivery.item()), 999);
@@ -263,10 +275,12 @@ async fn a_throttled_claim_lets_no_later_item_overtake() {
     let (first, second) = two_workers(&cluster, 0).await;
     cluster.delay_replies(ROUND_TRIP);
     // Both workers compete for item 0, and end up holding items 0 and 1. From then on, the loser
-    // sends claims for several items at once. A temporary marker node lets only one of them
-    // succeed.
+    // sends claims for several items at once. Each of these transactions also creates the same
+    // temporary *marker* node, so only one succeeds. If the first is throttled, the claim for a
+    // later item could be that one.
     let _deliveries = tokio::try_join!(first.take(), second.take()).unwrap();
 
+    // Either worker may be the loser, so test both.
     for (queue, next) in [(first, 2), (second, 3)] {
         // The server refuses the worker's first claim. The worker must still get the oldest free
         // item.

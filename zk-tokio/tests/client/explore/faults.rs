@@ -2,7 +2,8 @@
 //!
 //! Most tests select one run by its name, which says where the fault is injected: `c1r2-cut` cuts
 //! the connection of client 1 at its request 2. In place of `r`, `e` counts watch events and `i`
-//! idle periods.
+//! idle periods. An idle period begins at the first heartbeat after a request. A comma joins two
+//! faults of one run.
 //!
 //! Clients are numbered in the order in which they connect. Those from `set_up_nodes` and
 //! `Cluster::reliable` have numbers too, but get no faults. Sessions time out after 10 s.
@@ -38,6 +39,7 @@ fn write_outcome_and_recovery_time_per_fault() {
     }
     let cases = [
         Case {
+            // The connection is cut before the write reaches the server.
             fault: "cut",
             result: Err(Error::Lost),
             returns_after_secs: 0,
@@ -46,6 +48,7 @@ fn write_outcome_and_recovery_time_per_fault() {
             recovers_after_secs: 0,
         },
         Case {
+            // The server applies the write, and the connection is cut before the reply.
             fault: "lost",
             result: Err(Error::Lost),
             returns_after_secs: 0,
@@ -54,6 +57,8 @@ fn write_outcome_and_recovery_time_per_fault() {
             recovers_after_secs: 0,
         },
         Case {
+            // As "cut", but new connections are refused until the session has expired. That takes
+            // its timeout plus one server tick of 2 s.
             fault: "expired",
             result: Err(Error::Lost),
             returns_after_secs: 0,
@@ -62,6 +67,7 @@ fn write_outcome_and_recovery_time_per_fault() {
             recovers_after_secs: 12,
         },
         Case {
+            // The server applies the write, and the client is paused for two session timeouts.
             fault: "paused",
             result: Ok(()),
             returns_after_secs: 20,
@@ -70,6 +76,7 @@ fn write_outcome_and_recovery_time_per_fault() {
             recovers_after_secs: 20,
         },
         Case {
+            // The server refuses the write, as if overloaded.
             fault: "throttled",
             result: Err(Error::Server(ErrorCode::ThrottledOp)),
             returns_after_secs: 0,
@@ -78,7 +85,8 @@ fn write_outcome_and_recovery_time_per_fault() {
             recovers_after_secs: 0,
         },
         Case {
-            // All packets are dropped for four session timeouts.
+            // All packets are dropped for four session timeouts. The client gives up the silent
+            // connection after two thirds of a timeout.
             fault: "isolated",
             result: Err(Error::Lost),
             returns_after_secs: 6,
@@ -87,6 +95,7 @@ fn write_outcome_and_recovery_time_per_fault() {
             recovers_after_secs: 40,
         },
         Case {
+            // The same, but only after the server has applied the write.
             fault: "isolated-after",
             result: Err(Error::Lost),
             returns_after_secs: 6,
@@ -95,6 +104,7 @@ fn write_outcome_and_recovery_time_per_fault() {
             recovers_after_secs: 40,
         },
         Case {
+            // The write is delayed until just before the client would give up the connection.
             fault: "slow",
             result: Ok(()),
             returns_after_secs: 6,
@@ -103,6 +113,7 @@ fn write_outcome_and_recovery_time_per_fault() {
             recovers_after_secs: 6,
         },
         Case {
+            // The same delay, but for the reply.
             fault: "slow-after",
             result: Ok(()),
             returns_after_secs: 6,
@@ -111,7 +122,8 @@ fn write_outcome_and_recovery_time_per_fault() {
             recovers_after_secs: 6,
         },
         Case {
-            // The connection is cut, and the write is applied only after the client is back.
+            // The connection is cut. The write is applied only when the client next syncs or
+            // writes, or after 3 s. The read comes before that.
             fault: "late-commit",
             result: Err(Error::Lost),
             returns_after_secs: 0,
@@ -144,6 +156,7 @@ fn write_outcome_and_recovery_time_per_fault() {
             let has = |wanted| names.iter().any(|name| name == wanted);
             assert_eq!(has("node"), case.write_visible, "{fault}");
             assert_eq!(has("mine"), case.ephemeral_visible, "{fault}");
+            // Allow one session timeout for the back-offs of reconnects and retries.
             let recovery = case.recovers_after_secs..case.recovers_after_secs + 10;
             assert!(recovery.contains(&start.elapsed().as_secs()), "{fault}: {:?}", start.elapsed());
             Ok(())
@@ -180,6 +193,7 @@ fn a_session_expires_after_its_timeout_and_not_before() {
 
             deletion_watcher.changed().await?;
 
+            // The upper bound is generous. The slowest fault, "leftover", keeps the node for 24 s.
             assert!((10..40).contains(&start.elapsed().as_secs()), "{:?}", start.elapsed());
             Ok(())
         });
@@ -192,13 +206,15 @@ fn a_slow_event_causes_no_disconnect() {
         let writer = cluster.reliable().connect().await?;
         let client = cluster.connect().await?;
         let (_, mut watcher) = client.exists("/news").watch().await?;
-        // Stay idle for many heartbeats.
+        // Stay idle for many heartbeats. The event then comes some time after the last of them, so
+        // the fault has to allow for the silence that has already passed.
         sleep_secs(103).await;
 
         let start = Instant::now();
         writer.create("/news", b"").await?;
         watcher.changed().await?;
 
+        // The delay is 2.7 to 6 s, depending on when the client last heard from the server.
         assert!(start.elapsed() > Duration::from_secs(2));
         sleep_secs(60).await;
         assert_eq!(client.metrics().links_lost, 0);
@@ -213,6 +229,8 @@ fn a_slow_request_is_lost_with_its_connection() {
         let client = cluster.connect().await?;
         let _watcher = client.exists("/news").watch().await?;
 
+        // The create of `/slow` (request 2) is delayed. Meanwhile, `/news` fires the watch
+        // (event 1), which isolates the client before the create has reached the server.
         let (slow, news) = tokio::join!(async { client.create("/slow", b"").await }, async {
             sleep_secs(1).await;
             writer.create("/news", b"").await
@@ -242,7 +260,7 @@ fn a_lagging_server_lacks_all_recent_changes_or_only_the_newest() {
     });
 
     // The version read in each run: no fault, all three writes missing, the last one missing, no
-    // fault.
+    // fault. The explorer repeats the first run at the end, to check that the test is repeatable.
     assert_eq!(versions.into_inner(), [3, 0, 2, 3]);
 }
 
@@ -253,6 +271,7 @@ fn a_lagging_server_catches_up_and_then_fires_the_watches_that_it_has() {
         OnWrite,
         ByItself,
     }
+    // The fault ends when the client syncs or writes, or else after 3 s.
     for (catch_up, seconds) in [(CatchUp::OnSync, 0), (CatchUp::OnWrite, 0), (CatchUp::ByItself, 3)] {
         run_only("c2r2-lagging", async |cluster: Cluster| {
             let writer = set_up_nodes(&cluster, &[("/a", "1")]).await?;
@@ -292,6 +311,7 @@ fn a_client_reads_its_own_writes_and_notified_changes_under_any_fault() {
         let (_, mut watcher) = retry_on_fault(|| client.exists("/news").watch()).await?;
         writer.create("/news", b"").await?;
         let was_notified = watcher.changed().await.is_ok();
+        // A write that the client has not seen, so that a lagging server has something to hide.
         writer.create("/later", b"").await?;
 
         assert!(retry_on_fault(|| client.exists("/news")).await?.is_some() || !was_notified);
@@ -310,11 +330,15 @@ fn a_process_is_paused_and_crashed_with_its_tasks_and_clients() {
         sessions_at_19s: usize,
     }
     let cases = [
-        // The process has two sessions, and ticks every 8 s. A pause of 20 s expires both. After a
-        // crash it restarts with two new sessions, while the old ones have yet to expire.
+        // The process has two sessions, and ticks at its start and then every 8 s.
         Case { run: "none", ticks: vec![0, 8, 16, 24], sessions_at_9s: 2, sessions_at_19s: 2 },
+        // The idle period begins between 2 and 3 s. The pause of 20 s expires both sessions, and
+        // the overdue tick follows it.
         Case { run: "c1i1-paused", ticks: vec![0, 22], sessions_at_9s: 2, sessions_at_19s: 0 },
+        // The process restarts 1 s after a crash. It gets two new sessions, while the old ones have
+        // yet to expire.
         Case { run: "c1i1-crashed", ticks: vec![0, 3, 11, 19, 27], sessions_at_9s: 4, sessions_at_19s: 2 },
+        // This crash is at 0 s, right after the write.
         Case { run: "c1r1-crashed-after", ticks: vec![0, 1, 9, 17, 25], sessions_at_9s: 4, sessions_at_19s: 2 },
     ];
     for case in cases {
@@ -333,6 +357,8 @@ fn a_process_is_paused_and_crashed_with_its_tasks_and_clients() {
                             sleep_secs(8).await;
                         }
                     });
+                    // Let the task log its first tick. The write is then request 1, and the idle
+                    // period follows it.
                     sleep(Duration::from_millis(1)).await;
                     clients[0].set_data("/", b"").await?;
                     Ok::<_, Error>(ticks.await)

@@ -5,9 +5,10 @@
 //!
 //! | phase | waits for |
 //! |---|---|
+//! | `NoSession` | nothing else |
 //! | `Stepping` | the replies to its requests |
 //! | `Watching` | a watch event, the time to renew a TTL, new data, or a retry request |
-//! | `Refused` | the same, or the end of the delay |
+//! | `Refused` (by the server) | the same, or the end of the delay |
 //! | `BackingOff` | the end of the delay, or a retry request |
 
 use std::future::pending;
@@ -27,15 +28,16 @@ pub(super) enum Event {
     State(Option<State>),
     StepDone(Outcome),
     NodeChanged(Result<(), WatchEnd>),
-    /// It is time to renew the TTL.
+    /// It is time to *touch* the node, which renews its TTL.
     TouchDue,
     BackedOff,
+    /// It is time to report that another client's node blocks the path.
     BlockedTooLong,
 }
 
 impl Reconciler {
     pub(super) async fn next_event(&mut self, states: &mut States) -> Event {
-        let handled_generation = self.handled_generation;
+        let handled_data = self.handled_generation;
         let handled_retries = self.handled_retry_requests;
         let wants_data = matches!(self.phase, Phase::Watching | Phase::Refused(_));
         let wants_retries = wants_data || matches!(self.phase, Phase::BackingOff(_));
@@ -43,7 +45,7 @@ impl Reconciler {
             if let Some(reason) = status.ending {
                 return Some(Event::Stop(reason));
             }
-            let has_new_data = wants_data && status.generation != handled_generation;
+            let has_new_data = wants_data && status.generation != handled_data;
             let has_retry_request = wants_retries && status.retry_requests != handled_retries;
             (has_new_data || has_retry_request).then_some(Event::CallerRequest)
         });
@@ -94,7 +96,8 @@ async fn elapsed_if_set(sleep: &mut Option<Sleep>) {
     }
 }
 
-/// Waits for the end of a delay; for ever when the client has ended.
+/// Waits for the end of a delay. Stays pending if the client has ended: `Event::State` reports
+/// that.
 async fn elapsed(sleep: &mut Sleep) {
     if sleep.await.is_err() {
         pending().await

@@ -1,15 +1,16 @@
 //! Handles a `setWatches` that the server has throttled, or not answered before a disconnect.
 //!
-//! The session resends a throttled frame unchanged, and pauses all other requests until then.
-//! Requests that are already in flight are answered while the frame's watches are not set:
+//! After a reconnect, the session *replays* its watches in `setWatches` frames. It resends a
+//! throttled frame unchanged, and pauses all other requests until then. But requests already in
+//! flight are answered while the frame's watches are not set. Two anomalies are thus unavoidable:
 //!
 //! * A reply can show a change before the event for that change arrives.
-//! * A watch that such a request sets on one of the frame's paths can fire for a change that
-//!   its reply has already shown.
+//! * If such a request reads and watches `/a`, and the frame also names `/a`, the new watch can
+//!   fire for a change that the read has already shown.
 //!
-//! Persistent watches miss all changes until the resend, so they get another `Resync` event.
-//! The caller sees that event before those replies, and any reads that it then submits are sent
-//! after the resent frame.
+//! Persistent watches got a `Resync` event at the reconnect. They miss all changes until the
+//! resend, so they get a second one. The caller sees it before those replies, and any reads that it
+//! then submits are sent after the resent frame.
 
 use alloc::{boxed::Box, collections::VecDeque};
 use core::time::Duration;
@@ -28,18 +29,21 @@ use crate::{
 pub(in crate::session::watches) const THROTTLE_BACKOFF: Duration = Duration::from_millis(200);
 
 impl<T, W: Clone> Session<T, W> {
+    /// Stores a throttled `setWatches` for a resend. It is either part of the replay, or sets a
+    /// single one-shot watch (`SetWatch`, `TrackerWatch`). Both are stored as a `ReplayFrame`.
     #[cold]
     pub(in crate::session) fn handle_throttled_replay(&mut self, entry: &Entry<T>) {
         let (Phase::Ready(ready), &Owner::Session(internal)) = (&mut self.phase, &entry.owner) else { return };
         let until = self.now + THROTTLE_BACKOFF;
         let throttled =
             ready.throttled_replay.get_or_insert_with(|| Box::new(Throttled { until, frames: VecDeque::new() }));
-        let is_replay_frame = matches!(internal, Internal::SetWatches { .. });
-        if is_replay_frame && !throttled.has_replay_frame() {
-            // Start the `Resync` events over, once for each back-off.
-            let first_slot = 0;
-            let has_persistent_watch = self.watches.next_persistent(first_slot).is_some();
-            self.resync = has_persistent_watch.then_some(first_slot);
+        let is_part_of_replay = matches!(internal, Internal::SetWatches { .. });
+        if is_part_of_replay && !throttled.has_replay_frame() {
+            // Only the replay carries persistent watches. `resync` is the index of the next watch
+            // to get a `Resync` event, so rewind it, once for each back-off.
+            let first_index = 0;
+            let has_persistent_watch = self.watches.next_persistent(first_index).is_some();
+            self.resync = has_persistent_watch.then_some(first_index);
         }
         throttled.until = until;
         throttled.frames.push_back(ReplayFrame { op: entry.op, internal, frame: entry.kept_frame().into() });
@@ -48,7 +52,7 @@ impl<T, W: Clone> Session<T, W> {
         ready.pause_until_drained = true;
     }
 
-    /// Resumes sending when the back-off is over, starting with the throttled frames.
+    /// Ends the back-off if it is due. Once nothing is in flight, the throttled frames go first.
     pub(in crate::session) fn retry_replay_if_due(&mut self) {
         let Phase::Ready(ready) = &mut self.phase else { return };
         if let Some(throttled) = ready.throttled_replay.take_if(|throttled| throttled.until <= self.now) {
@@ -57,8 +61,8 @@ impl<T, W: Clone> Session<T, W> {
         }
     }
 
-    /// Returns the oldest zxid among the `setWatches` requests that have not succeeded on this
-    /// link. Returns `None` if there are none.
+    /// Each `setWatches` asks for the changes since some zxid. Returns the oldest such zxid among
+    /// those that have not succeeded on this link, if there are any.
     ///
     /// Other replies may have advanced `last_zxid` while those watches were not set. The next
     /// replay has to start from the returned zxid, or they would miss the changes in between.
@@ -72,6 +76,7 @@ impl<T, W: Clone> Session<T, W> {
         let to_resend = ready.replay.iter().flat_map(|replay| &replay.to_resend);
         let throttled = backing_off.chain(to_resend).filter_map(|frame| ready.zxid_if_set_watches(frame.internal));
 
+        // Frames that have yet to be built from the session's watch registry.
         let has_more_to_replay = ready.replay.as_ref().is_some_and(|replay| replay.scans_registry());
         let rest_of_replay = has_more_to_replay.then_some(ready.replay_zxid);
 

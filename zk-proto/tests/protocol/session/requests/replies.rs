@@ -4,7 +4,8 @@
 //! request is tagged with a character, and `take_events` reports its result as `<tag>: <result>`. A
 //! *link* is one connection to a server. The session timeout is 30 s unless a test sets another.
 //!
-//! `answer` and `refuse` increment `pair.zxid`, and put the result into the reply.
+//! `answer` and `refuse` increment `pair.zxid`, and put the new zxid into the reply. An idle
+//! session sends a ping within 10 s.
 
 use zk_proto::{
     request::{self, MultiRead, ReadOp},
@@ -50,6 +51,8 @@ fn an_unimplemented_reply_may_overtake_and_fails_no_read() {
     assert_eq!(pair.take_events(), ["w: Server(Unimplemented)", "Suspended(Left)"]);
     pair.connect(&Handshake::default());
 
+    // Both reads are resent: `a` asked for that, and after this kind of disconnect the session also
+    // resends reads that set a watch, such as `b`.
     for request in pair.take_requests() {
         pair.answer(&request, &data_body(b""));
     }
@@ -59,6 +62,7 @@ fn an_unimplemented_reply_may_overtake_and_fails_no_read() {
 #[test]
 fn the_refusal_of_a_write_by_a_read_only_server_overtakes() {
     let mut pair = Pair::connected_with(config_with(|config| config.read_only = true));
+    // The pair starts on a writable server. Move it to a read-only one.
     pair.disconnect();
     pair.connect(&Handshake::read_only());
     pair.take_events();
@@ -93,7 +97,7 @@ fn no_other_reply_may_overtake() {
 }
 
 #[test]
-fn an_error_with_a_body_or_without_a_name_fails_its_request_alone() {
+fn an_error_with_a_body_or_an_unknown_code_fails_its_request_alone() {
     for (error, body) in [(ErrorCode::NoAuth, &b"\xFF\xFF half a body"[..]), (ErrorCode::Unknown(-4711), b"")] {
         let mut pair = Pair::connected();
         let sent = pair.send_read("/a", 'a');
@@ -176,8 +180,8 @@ fn only_replies_to_callers_advance_last_zxid() {
     let seen = pair.session().last_zxid();
     assert_eq!(seen, Zxid(pair.zxid));
 
-    // An event's zxid does not count as seen: a reconnect could then lose other events of the same
-    // transaction.
+    // On a reconnect, `last_zxid` tells the server up to where the session has had its watch
+    // events. So an event's zxid must not count: more events of the same transaction may follow.
     pair.deliver(&event_frame(EventType::NodeDataChanged, "/a", 0x500));
     assert_eq!(pair.session().last_zxid(), seen, "a watch event");
     pair.zxid = 0x600;
@@ -190,11 +194,13 @@ fn only_replies_to_callers_advance_last_zxid() {
     assert_eq!(pair.session().last_zxid(), Zxid(0x701));
     pair.reconnect();
     assert_eq!(pair.session().last_zxid(), Zxid(0x701), "a handshake");
+    // More `setWatches` frames may follow this one, and their watches have not caught up yet.
     let set_watches = pair.take_request();
     pair.zxid = 0x800;
     pair.answer(&set_watches, &[]);
     assert_eq!(pair.session().last_zxid(), Zxid(0x701), "the answer to one frame of watches");
 
+    // The reply to `setWatches` had zxid 0x801, so the next one has 0x802.
     pair.submit(&SetData { path: "/a", data: (&[]).into(), version: 7.into() }, 's');
     pair.refuse_next(ErrorCode::BadVersion);
     assert_eq!(pair.session().last_zxid(), Zxid(0x802), "a refused write has a transaction too");
@@ -204,7 +210,7 @@ fn only_replies_to_callers_advance_last_zxid() {
 }
 
 #[test]
-fn a_header_that_cannot_be_read_leaves_the_last_transaction_alone() {
+fn a_header_that_cannot_be_read_leaves_last_zxid_unchanged() {
     let mut pair = Pair::connected();
     let sent = pair.send_read("/a", 'a');
     let whole = reply(sent.xid, 0x999, ErrorCode::Ok, &[]);
@@ -217,9 +223,11 @@ fn a_header_that_cannot_be_read_leaves_the_last_transaction_alone() {
 }
 
 #[test]
-fn xids_begin_at_one_count_up_and_are_never_one_of_the_protocols_own() {
-    // Reaching the end of the range, after which xids start at one again, would take two billion
-    // requests.
+fn xids_begin_at_one_and_count_up_across_reconnects() {
+    // The protocol's own xids are negative. This test does not reach the end of the range, where
+    // xids start at one again: that would take two billion requests.
+    //
+    // Without the adaptive window, all requests of a round are sent at once.
     let mut pair = Pair::connected_with(without_adaptive_window());
     for round in 0..20 {
         for _ in 0..50 {
@@ -229,6 +237,7 @@ fn xids_begin_at_one_count_up_and_are_never_one_of_the_protocols_own() {
             assert_eq!(sent.xid, round * 50 + 1 + index as i32);
             pair.answer(&sent, &[]);
         }
+        // The count continues on the next connection.
         pair.reconnect();
     }
 }

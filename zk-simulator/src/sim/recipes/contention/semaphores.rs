@@ -17,7 +17,8 @@ use crate::sim::recipes::script::{Script, Worker};
 use crate::sim::recipes::task::{Attempt, ClientEnded, Pause};
 use crate::sim::{Oracle, Phase, Violation};
 
-/// The node that sets the number of leases of the shared semaphore.
+/// The node that sets the number of leases of `/sem/shared`. The other semaphores have fixed
+/// limits.
 const LIMIT_NODE: &str = "/count";
 
 /// The number of leases of that semaphore once faults have ended: enough for any request.
@@ -32,7 +33,8 @@ struct SemaphoreSpec {
     layout: SemaphoreLayout,
     /// The number of leases; `None` if [`LIMIT_NODE`] sets it.
     max: Option<u32>,
-    /// The parents of its nodes.
+    /// The parents of its nodes: first for the internal lock at which waiters queue, then for
+    /// leases.
     parents: [&'static str; 2],
 }
 
@@ -58,6 +60,7 @@ const SEMAPHORES: [SemaphoreSpec; 3] = [
 ];
 
 const MAX_TASKS: usize = 3;
+/// Relative to trying, timing out and cancelling, which each have the weight 1.
 const ATTEMPT_WEIGHTS: AttemptWeights = AttemptWeights { waits: 5, waits_with_interference: 1 };
 const MAX_POLLS_BEFORE_CANCEL: usize = 20;
 
@@ -70,6 +73,7 @@ workload! {
         "got one",
         "got several",
         "got the last one",
+        // These three count an `Attempt::Try`, `Timeout` and `Cancel` that got no lease.
         "tried in vain",
         "not had in time",
         "given up",
@@ -144,6 +148,7 @@ impl Worker<Holders> {
             let set = client.set_data(LIMIT_NODE, &self.draw_count(MAX_LEASES).to_be_bytes()).await;
             self.count_if(set.is_ok(), "changed how many there are");
         }
+        // `Settling` is the fault-free phase in which all waiters have to finish.
         self.reached(Phase::Settling).await;
         // Retries until it succeeds. The first create may have failed.
         while !self.has_client_ended() {
@@ -152,6 +157,7 @@ impl Worker<Holders> {
                 break;
             }
         }
+        // Closing the client now would delete leaked ephemeral nodes before they are checked for.
         self.wait_for_shutdown().await;
     }
 
@@ -161,6 +167,7 @@ impl Worker<Holders> {
         let spec = &SEMAPHORES[spec_index];
         let max = spec.max.map_or_else(|| Maximum::Node(LIMIT_NODE.into()), Maximum::Fixed);
         let semaphore = Semaphore::new(&self.client, spec.path, max).expect("the paths are valid").layout(spec.layout);
+        // Every second client uses fast handover, so that both kinds contend with each other.
         let semaphore = if self.number() % 2 == 0 { semaphore.fast_handover() } else { semaphore };
         let stays_in_session = self.once_in(5);
         let semaphore = if stays_in_session { semaphore.stay_in_session() } else { semaphore };
@@ -177,7 +184,9 @@ impl Worker<Holders> {
                 Attempt::Cancel(_) | Attempt::Wait => semaphore.acquire_many(count).await.map(Some),
             }
         };
-        if let Some(leases) = self.acquire(&[spec.path, LIMIT_NODE], attempt, stays_in_session, call).await {
+        // An error is excused if it was injected into a request below one of these paths.
+        let used_paths = [spec.path, LIMIT_NODE];
+        if let Some(leases) = self.acquire(&used_paths, attempt, stays_in_session, call).await {
             self.count(if leases.len() == 1 { "got one" } else { "got several" });
             self.hold(spec_index, requested_after, leases).await;
         }
