@@ -40,7 +40,7 @@ impl PrivateNodes {
                 Err(Error::Server(ErrorCode::NoAuth)) => {
                     nodes.restricts_reading.insert(path.to_owned(), true);
                 }
-                // The write reports an invalid path.
+                // An invalid path is reported later, when the command creates the node.
                 Err(Error::Server(ErrorCode::NoNode) | Error::Invalid(_)) => {}
                 Err(error) => return Err(ReadError(error)).about(path),
             }
@@ -49,6 +49,7 @@ impl PrivateNodes {
     }
 
     pub(crate) fn record_acl(&mut self, path: &str, acl: &[Acl]) {
+        // ClickHouse Keeper returns an empty ACL for an open node.
         let is_world_readable = acl.is_empty() || grants_anyone(acl, Perms::READ);
         self.restricts_reading.insert(path.to_owned(), !is_world_readable);
     }

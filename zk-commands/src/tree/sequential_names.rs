@@ -10,7 +10,7 @@
 
 /// The number of digits that a server appends.
 const SEQUENCE_DIGITS: usize = 10;
-/// A number from here on is taken for a Unix time in seconds. This one is in the year 2001.
+/// The lowest number that is treated as a Unix time in seconds. It falls in the year 2001.
 const FIRST_UNIX_TIME: u32 = 1_000_000_000;
 /// Advancing a counter by fewer steps than this is cheap enough to do it on a guess.
 const FEW_STEPS: u32 = 10_000;
@@ -20,15 +20,18 @@ const HASH_DIGITS: usize = 16;
 const UUID_END_DIGITS: usize = 12;
 
 /// What the last ten digits of a name probably are.
+///
+/// An import has a limited number of steps. It first advances counters past the `Sequential` names.
+/// It spends any remaining steps on the guesses, cheap ones first, and none on the last two kinds.
 pub(super) enum NameKind {
     /// A sequence number, as in `job-0000000042`.
     Sequential,
     /// Possibly a sequence number, and a low one. In `node10000000042`, the prefix may be `node1`.
-    /// `node0000000042` is uncertain too: its last twelve characters could end a UUID.
+    /// `node0000000042` is uncertain too: `de0000000042` is hexadecimal, and could end a UUID.
     CheapGuess,
     /// Possibly a sequence number, but not known to be cheap to reach.
     CostlyGuess,
-    /// Part of a time or of a hash.
+    /// Part of a time or of a hash. The import prints a note about such names.
     TimestampOrHash,
     /// Not a sequence number, because it is far above the parent's known counter.
     Unrelated,
@@ -38,6 +41,8 @@ impl NameKind {
     /// Classifies a name whose last ten digits are `number`, if the parent's counter is unknown.
     pub(super) fn from_name(name: &str, number: u32) -> Self {
         let is_low = number < FEW_STEPS;
+        // With a low number, a name like a ClickHouse block stays a guess: being wrong costs
+        // little.
         if number >= FIRST_UNIX_TIME || (is_clickhouse_block(name) && !is_low) {
             Self::TimestampOrHash
         } else if trailing_digits(name) == SEQUENCE_DIGITS && !ends_like_uuid(name) {
@@ -54,7 +59,9 @@ impl NameKind {
         if number < counter {
             Self::Sequential
         } else if number < counter + FEW_STEPS {
-            // The child may have been created after the export read the parent's counter.
+            // The child may have been created after the export read the parent's counter. Here,
+            // `FEW_STEPS` only bounds how far ahead it can plausibly be. The number itself may be
+            // large, and a new parent counts up from zero, so it is not known to be cheap.
             Self::CostlyGuess
         } else {
             Self::Unrelated

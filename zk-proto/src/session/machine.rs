@@ -21,7 +21,8 @@ impl<T, W: Clone> Machine for Session<T, W> {
         if let Phase::Dialing(attempt) = &self.phase {
             if attempt.id == link {
                 let mut attempt = attempt.clone();
-                // Limit the wait, so that there is time for the name's other addresses.
+                // A host name may have several addresses. Limit the wait for this one, to leave
+                // time for the others. The limit depends on `dials`, the number of recent attempts.
                 attempt.start_address_timer(self.now, self.dials);
                 self.enter(Phase::Handshake { attempt, sent: None });
             }
@@ -38,15 +39,18 @@ impl<T, W: Clone> Machine for Session<T, W> {
         attempt.stage = Some(stage);
         match stage {
             Stage::Connect { addresses } => {
+                // `rotation` is the order in which servers are dialled.
                 let before = self.rotation.servers_per_name();
                 self.rotation.note_addresses(addresses);
-                // Past handshake failures identify servers by address index, which may now differ.
+                // `closed_handshakes` records the servers that hung up during the handshake. It
+                // identifies them by address index, which may now differ.
                 if self.rotation.servers_per_name() != before {
                     self.closed_handshakes = None;
                 }
                 attempt.addresses = addresses;
                 attempt.address_deadline = None;
             }
+            // The address timer runs only once the TCP connection is open.
             Stage::Tls => attempt.start_address_timer(self.now, dials),
             _ => attempt.address_deadline = None,
         }
@@ -84,6 +88,7 @@ impl<T, W: Clone> Machine for Session<T, W> {
     }
 
     fn handle_delivery(&mut self, link: LinkId, delivery: Delivery) {
+        // The kernel's count of unacknowledged bytes helps to explain a lost connection.
         self.history.record_delivery(link, delivery);
     }
 
@@ -129,13 +134,13 @@ impl<T, W: Clone> Machine for Session<T, W> {
     fn handle_servers(&mut self, servers: Servers, now: Instant) {
         self.advance_time(now);
         let uses_srv_records = self.service.is_some();
-        let is_unresolved = servers.service().is_some();
-        if !uses_srv_records || is_unresolved || self.config.servers.is_same_set(&servers) {
+        let is_still_a_service = servers.service().is_some();
+        if !uses_srv_records || is_still_a_service || self.config.servers.is_same_set(&servers) {
             return;
         }
         if self.phase.attempt().is_some_and(|attempt| attempt.server.is_service()) {
-            // This attempt only looked up the SRV records. Dial a real server at once, without
-            // back-off.
+            // This attempt only looked up the SRV records. Dial a real server at once
+            // (`until: None`), without back-off.
             self.enter(Phase::Offline { until: None });
             self.dials = 0;
         }

@@ -69,6 +69,7 @@ fn a_disconnect_ends_the_grace_period() {
 
     server.disconnect();
 
+    // The driver has not run between the read and the disconnect, so the read was never sent.
     assert_eq!(read.result(), Err(Error::Ended { end: End::Closed, sent: Sent::No }));
     closed.result();
     assert_eq!(server.driver.wants(), Wants::Nothing(End::Closed));
@@ -91,12 +92,12 @@ fn the_session_closes_as_soon_as_the_background_tasks_are_done() {
 
 #[test]
 fn a_disconnected_client_closes_without_a_grace_period() {
-    for is_dropped_first in [false, true] {
+    for is_dropped_before_disconnect in [false, true] {
         let (mut server, client) = ScriptedServer::connected();
         client.spawn(|background| async move { _ = background.delete("/mine").await });
         server.run_until_idle();
         let mut client = Some(client);
-        if is_dropped_first {
+        if is_dropped_before_disconnect {
             drop(client.take());
         }
         server.run_until_idle();
@@ -145,7 +146,7 @@ fn a_thousand_background_tasks_all_complete() {
 }
 
 #[test]
-fn a_panic_in_a_background_task_harms_no_other_task() {
+fn the_client_keeps_working_after_a_background_task_panics() {
     let (mut server, client) = ScriptedServer::connected();
     client.spawn(|_| async { panic!("this panic is part of a test") });
     server.run_until_idle();
@@ -169,8 +170,10 @@ impl Drop for CallsOnDrop {
 }
 
 #[test]
-fn a_background_task_may_use_the_client_while_it_is_dropped() {
+fn a_destructor_in_a_background_task_may_use_the_client() {
     let (mut server, client) = ScriptedServer::connected();
+    // The first task runs, and so owns a `CallsOnDrop`. The second is dropped before its first
+    // poll, when it owns only its client handle.
     for has_begun in [true, false] {
         client.spawn(|background| async move {
             let _calls_on_drop = CallsOnDrop(background);
@@ -234,11 +237,13 @@ fn sleep_until_a_past_time_completes_when_the_driver_runs() {
 fn a_timeout_returns_the_output_of_a_future_that_finishes_in_time() {
     let (mut server, client) = ScriptedServer::connected();
     let mut in_time = ManualTask::pending(client.timeout(SECOND, client.sleep(SECOND / 2)));
+    // `start` also runs the driver, which starts the timers of both futures.
     let mut late = server.start(client.timeout(SECOND / 2, client.sleep(SECOND)));
 
     server.advance(SECOND / 2);
 
     assert_eq!(in_time.result(), Ok(Ok(())));
+    // `timeout` accepts any future, so it cannot know whether that has sent a request.
     assert_eq!(late.result(), Err(Error::TimedOut { sent: Sent::Perhaps }));
 }
 
@@ -270,5 +275,6 @@ fn a_caller_can_sleep_until_the_session_may_have_expired() {
     server.driver.handle_timeout(until);
 
     assert_eq!(sleep.result(), Ok(()));
+    // The expiry is not certain, so the client keeps the session until a server rejects it.
     assert_eq!(client.session(), Some(SESSION));
 }

@@ -39,6 +39,7 @@ fn a_cancelled_acquire_spares_the_node_of_an_unpolled_one() {
                 env.client.create("/l", b"").await.unwrap();
                 let unpolled = start_acquire(&env).await;
                 if is_reply_lost {
+                    // 3.4 has no `Create2`, so there this fault never fires.
                     env.disconnect_at_next(OpCode::Create2, Lost::Reply);
                 }
 
@@ -75,6 +76,7 @@ fn an_acquire_that_lost_its_reply_does_not_take_the_node_of_an_unpolled_one() {
 
         let held = prefixed_lock(&env.client).acquire_timeout(10 * SECOND).await.unwrap();
 
+        // The node of `unpolled` is first in line. Only by adopting it could this acquire succeed.
         assert!(held.is_none());
         assert_keeps_node(&env, unpolled, 0).await;
     });
@@ -84,8 +86,9 @@ fn an_acquire_that_lost_its_reply_does_not_take_the_node_of_an_unpolled_one() {
 fn the_search_for_a_late_create_spares_the_node_of_an_unpolled_acquire() {
     run_with_short_session(async |env| {
         env.other_client.create("/l", b"").await.unwrap();
-        // A stalled server holds the create back, so the client must expect its node to appear
-        // late.
+        // A stalled server holds the first create back. The acquire retries, gets node 0, and
+        // releases it. The first create may still be applied, so the client keeps searching for its
+        // node, and must not mistake node 1 for it.
         env.disconnect_at_next(OpCode::Create2, Lost::RequestUntilStallEnds);
         drop(prefixed_lock(&env.client).acquire().await.unwrap());
 
@@ -121,6 +124,7 @@ fn an_acquire_that_is_cancelled_during_the_search_of_another_leaves_no_node() {
 #[test]
 fn a_try_right_after_a_cancelled_acquire_gets_the_lock() {
     run(async |env| {
+        // A reply takes 10 ms, so the acquire is cancelled before the client knows its node's name.
         env.limit_replies_per_second(100);
         env.client.create("/l", b"").await.unwrap();
 

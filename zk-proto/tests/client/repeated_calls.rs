@@ -20,22 +20,25 @@ fn bind<R: 'static, T>(recipe: R, method: impl AsyncFn(&R) -> Result<T, Error> +
 
 /// Runs a script for each cache-like recipe, after an ACL has hidden one of its nodes for two
 /// minutes. The script gets that node's path, and the call that waits for the recipe's data.
-fn with_each_denied_view(script: impl AsyncFn(&TestEnv, &str, Call)) {
+///
+/// The two minutes let the task's back-off grow. So an attempt that follows promptly is caused by
+/// the script, not by the task's own timer.
+fn with_each_denied_recipe(script: impl AsyncFn(&TestEnv, &str, Call)) {
     type Start = fn(&Client) -> Call;
-    let release: Start = |client| {
+    let follow_release: Start = |client| {
         bind(ConfigReleases::new(client, "/t", RawSettings).unwrap().follow().unwrap(), FollowedRelease::ready)
     };
     // Each row has the end of the denied node's path, and the function that starts the recipe.
-    let views: [(&str, Start); 7] = [
+    let recipes: [(&str, Start); 7] = [
         ("/t", |client| bind(TreeCache::new(client, "/t").unwrap(), TreeCache::synced)),
         ("/t", |client| bind(ChildrenCache::new(client, "/t").unwrap(), ChildrenCache::synced)),
         ("/t", |client| bind(Group::new(client, "/t").unwrap().members().unwrap(), Members::synced)),
         ("/t", |client| bind(SharedMap::new(client, "/t", Utf8).unwrap(), SharedMap::ready)),
         ("/t", |client| bind(SharedValue::new(client, "/t", Utf8).unwrap(), SharedValue::ready)),
-        ("/current", release),
-        ("/key", release),
+        ("/current", follow_release),
+        ("/key", follow_release),
     ];
-    for (path_suffix, start) in views {
+    for (path_suffix, start) in recipes {
         run_on_3_8_and_3_9(async |env| {
             // Creates `/t`, `/t/current`, and a node for the setting `key`.
             let settings = Settings::from([("key".into(), Bytes::new())]);
@@ -52,7 +55,7 @@ fn with_each_denied_view(script: impl AsyncFn(&TestEnv, &str, Call)) {
 
 #[test]
 fn a_repeated_call_makes_a_new_attempt_twice_a_second() {
-    with_each_denied_view(async |env, path, call| {
+    with_each_denied_recipe(async |env, path, call| {
         let began = env.now();
         let requests_before = env.requests().len();
 
@@ -64,6 +67,7 @@ fn a_repeated_call_makes_a_new_attempt_twice_a_second() {
         env.unhide(path).await;
 
         assert_eq!(call().await, Ok(()));
+        // The eleventh call adds at most half a second, which `as_secs` rounds off.
         assert_eq!(env.now().saturating_since(began).as_secs(), 5, "{path}");
         // Each of the ten attempts takes at least one request, and on average fewer than four.
         assert!((10..40).contains(&requests), "{path}: {requests}");
@@ -72,9 +76,10 @@ fn a_repeated_call_makes_a_new_attempt_twice_a_second() {
 
 #[test]
 fn new_credentials_cause_an_attempt() {
-    with_each_denied_view(async |env, path, call| {
+    with_each_denied_recipe(async |env, path, call| {
         env.unhide(path).await;
 
+        // These credentials grant nothing. But the client cannot know that, so the task retries.
         env.client.add_auth(AuthInfo::digest("new", "secret")).await.unwrap();
         env.sleep_ms(100).await;
 
@@ -88,6 +93,7 @@ fn new_credentials_make_a_cache_read_a_denied_child() {
         env.other_client.create("/t/a", b"").parents().await.unwrap();
         env.hide_by_acl("/t/a").await;
         let cache = TreeCache::new(&env.client, "/t").unwrap();
+        // Lets the back-off grow, so that only `add_auth` can explain a read within 100 ms.
         env.sleep_ms(120_000).await;
         env.unhide("/t/a").await;
 
@@ -100,7 +106,7 @@ fn new_credentials_make_a_cache_read_a_denied_child() {
 
 #[test]
 fn a_repeated_call_fails_during_an_outage_and_reports_the_end_of_the_client() {
-    with_each_denied_view(async |env, path, call| {
+    with_each_denied_recipe(async |env, path, call| {
         // `/key` is exempt: on a disconnect, a `ConfigReleases` subscriber forgets that a setting
         // was denied, so the call would wait.
         if !path.ends_with("/key") {
@@ -113,8 +119,10 @@ fn a_repeated_call_fails_during_an_outage_and_reports_the_end_of_the_client() {
     });
 }
 
+/// The loop awaits nothing but the call. If that returned the stored error without yielding, the
+/// background task would never get to retry.
 #[test]
-fn a_loop_lets_a_refused_kept_node_or_candidate_try_again() {
+fn calling_in_a_loop_lets_a_refused_kept_node_or_candidate_retry() {
     let recipes: [fn(&Client) -> Call; 2] = [
         |client| bind(KeptNode::new(client, "/t/a").unwrap().keep(), Kept::established),
         |client| bind(LeaderLatch::new(client, "/t").unwrap().campaign(), Candidate::gained),

@@ -92,6 +92,7 @@ impl WritePlan<'_> {
         let mut updates = Vec::new();
         for (path, read) in pipelined(paths, |path| client.get_acl(path).resend().timeout(*request_timeout).send()) {
             let (acl, stat) = read.map_err(|error| failure_at(self.session, path, ReadError(error)))?;
+            // ClickHouse Keeper returns an empty ACL for an open node.
             let acl = open_if_empty(acl);
             let final_request = SetAcl { path: path.as_str().into(), acl: acl.clone().into(), version: stat.aversion };
             updates.push(AclUpdate { old_acl: acl, final_request });
@@ -120,8 +121,9 @@ impl WritePlan<'_> {
         Ok(())
     }
 
-    /// Fails if the server would refuse a final ACL, or drop one of its entries. Returns the
-    /// [`Grants`], which tell what each final or old ACL allows the command to do.
+    /// Fails if the server would refuse a final ACL, or drop one of its entries, as old releases of
+    /// ClickHouse Keeper do with `world` entries. Returns the [`Grants`], which tell what each
+    /// final or old ACL allows the command to do.
     fn check_final_acls(&self, updates: &[AclUpdate]) -> Result<Grants, Failure> {
         let new_nodes = self.writes.iter().filter(|write| write.is_create());
         let of_new_nodes = new_nodes.filter_map(|write| Some((&*write.path, write.acl.as_deref()?)));
@@ -141,8 +143,8 @@ impl WritePlan<'_> {
     /// Removes the updates of nodes that an interrupted run seems to have finished.
     ///
     /// If the final ACL does not give the command `ADMIN`, the server hides its password hashes. A
-    /// second run then sees `digest:bob:x:r` where it wants `digest:bob:HASH:r`, and may not set
-    /// the ACL again. Such a node counts as finished if the plan has no other write for it.
+    /// second run then sees `digest:bob:x:r` where it wants `digest:bob:HASH:r`, and is not allowed
+    /// to set the ACL again. Such a node counts as finished if the plan has no other write for it.
     fn skip_finished_nodes(&self, updates: &mut Vec<AclUpdate>, grants: &Grants, parents: &ChangesByParent) {
         let seems_finished = |AclUpdate { old_acl, final_request }: &AclUpdate| {
             let is_equal_but_for_hashes =
@@ -183,6 +185,7 @@ impl WritePlan<'_> {
                 // `InvalidAcl` rejects the old ACL in the test, so the test is inconclusive. Carry
                 // on: if the permission is missing, the real `setACL` will fail.
                 Ok(_) | Err(Error::Server(ErrorCode::BadVersion | ErrorCode::InvalidAcl)) => {}
+                // As with a read, it does not matter whether the server has processed the test.
                 Err(error) => return Err(failure_at(self.session, &update.final_request.path, ReadError(error))),
             }
         }

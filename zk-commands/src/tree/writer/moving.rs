@@ -44,7 +44,8 @@ const DELETE_BATCH_BYTES: usize = 64 << 10;
 /// A source node's server path, and its `Stat` when it was copied.
 type SourceNode = (String, Stat);
 
-/// A move: the plan's `writes` are the copies, and its `deletions` are the source nodes.
+/// A move: the plan's `writes` are the copies, and its `deletions` are the source nodes, parents
+/// first.
 pub(crate) struct Move<'a> {
     checked: &'a CheckedPlan<'a>,
     /// The source nodes on which the command lacks `WRITE`. They are deleted without being emptied.
@@ -109,6 +110,7 @@ impl<'a> Move<'a> {
         let plan = &self.checked.plan;
         self.checked.write(totals)?;
         verify()?;
+        // Each batch is checked again below. This check can still fail with the source intact.
         self.check_unchanged(&plan.deletions).map_err(|failure| failure.with_note("both trees stay"))?;
         let largest = plan.deletions.iter().map(deletion_bytes).max().unwrap_or(1);
         let batch_bytes = DELETE_BATCH_BYTES.min(plan.max_request_bytes / 2);
@@ -117,6 +119,7 @@ impl<'a> Move<'a> {
         let mut progress = Progress::with_total("deleting", plan.deletions.len() as u64);
         for nodes in plan.deletions.rchunks(batch_len) {
             interrupt::check()?;
+            // Start no further batch while a signal handler is ending the process.
             interrupt::park_if_process_is_ending();
             self.commit_deletion(nodes, Vec::new())?;
             progress.advance(nodes.len() as u64);
@@ -182,6 +185,7 @@ impl<'a> Move<'a> {
         for (node @ (path, copied), now) in pipelined(nodes, read) {
             match now {
                 Ok(Some(now)) if now.mzxid == copied.mzxid && self.has_same_acl_and_counter(node, &now) => {}
+                // The command could read the node for the copy, so `NoAuth` means a new ACL.
                 Ok(_) | Err(Error::Server(ErrorCode::NoAuth)) => {
                     return Err(plan.refusal(path, Exit::Conflict, CHANGED_BY_OTHER_CLIENT));
                 }
@@ -192,6 +196,7 @@ impl<'a> Move<'a> {
     }
 
     /// Returns whether this is the copied node, with the same ACL and the same counter.
+    /// `has_same_acl` also compares the `czxid`, so it detects a recreated node.
     fn has_same_acl_and_counter(&self, (path, copied): &SourceNode, now: &Stat) -> bool {
         // `cversion` is creates plus deletes of children, and `num_children` is creates minus
         // deletes. So their sum is twice the creates, and the move's own deletes do not change it.

@@ -101,6 +101,7 @@ mod on {
                 (None, Error::Lost | Error::TimedOut { .. } | Error::Ended { .. } | Error::Full) => {
                     self.span.record("error", field::display(error))
                 }
+                // The message of another error may contain a path.
                 (None, _) => self.span.record("error", "not sent, or not understood"),
             };
             let Some(context) = self.context else { return };

@@ -13,7 +13,7 @@ use crate::Instant;
 /// stale limits than this.
 const MAX_IGNORED_STALE: usize = 64;
 
-/// The time limits. `None` until there is one.
+/// The time limits. `None` until there is one, so a session without any stays small.
 #[derive(Debug, Default)]
 pub(in crate::session) struct Deadlines(Option<Box<Queues>>);
 
@@ -133,7 +133,7 @@ mod tests {
                 other != RequestId(0)
             });
             let kept = deadlines.0.as_ref().unwrap().running.len();
-            // About twice `MAX_IGNORED_STALE`.
+            // Up to `MAX_IGNORED_STALE` stale limits may stay. The bound is generous.
             assert!(kept <= 130, "{kept} are kept");
         }
         // The amortized cost is constant: at most four checks per request.

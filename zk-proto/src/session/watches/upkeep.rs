@@ -7,8 +7,8 @@
 //! * `Internal::SetWatches`: after a reconnect, the [replay](super::replay) restores all watches.
 //! * `Internal::SetWatch`: the server has lost a single one-shot watch. Before 3.9, for example, a
 //!   recursive watch replaces the other watches of its path.
-//! * `Internal::TrackerWatch`: a [child tracker](super::child_tracking) renews its watch. It stands
-//!   in for a persistent watch that was replaced in that way.
+//! * `Internal::TrackerWatch`: a [child tracker](super::child_tracking) renews its watch. The
+//!   tracker stands in for a persistent watch that was replaced in that way.
 
 use super::{Registry, TrackerId, WatchId, confirm::FollowUp, replay::frame::encode_single_watch};
 use crate::{
@@ -39,6 +39,7 @@ impl<T, W: Clone> Session<T, W> {
         };
         let zxid = (header.zxid.0 > 0).then_some(header.zxid);
         // An event that a `setWatches` triggers has no zxid, and arrives before the reply to it.
+        // The registry must know, because such an event consumes no one-shot watch on the server.
         let may_be_past_change =
             zxid.is_none() && matches!(&self.phase, Phase::Ready(ready) if ready.awaits_single_watch_reply());
         let emit_event = |watch, event| {
@@ -68,13 +69,15 @@ impl<T, W: Clone> Session<T, W> {
             (_, ErrorCode::Ok) => self.watches.kind(watch),
             _ => None,
         };
+        // The server may now have a watch that no caller wants, or lack one that a caller needs.
         let FollowUp { unused, missing } = match kind {
             Some(kind) => self.watches.get_or_create().confirm(watch, kind, self.last_zxid),
             None => FollowUp { unused: self.watches.get_or_create().cancel(watch), missing: None },
         };
         self.remove_from_server(unused);
         if let Some((path, kind)) = missing {
-            // Start from `zxid_before`, because a missed change may be older than this reply.
+            // The server reports only changes after the given zxid. The node may have changed
+            // before this reply, while the watch was missing, so start from `zxid_before`.
             self.submit_internal(OpCode::SetWatches, Internal::SetWatch { since: zxid_before }, |out| {
                 encode_single_watch(&path, kind, zxid_before, out);
             });
@@ -82,7 +85,8 @@ impl<T, W: Clone> Session<T, W> {
         self.check_child_trackers();
     }
 
-    /// Queues an `exists` for each child tracker that may have missed a change.
+    /// Queues an `exists` for each child tracker that may have missed a change. The `cversion` in
+    /// the reply shows whether it has. A closing session discards these checks.
     #[inline]
     pub(in crate::session) fn check_child_trackers(&mut self) {
         if !self.watches.trackers_to_check.is_empty() {
@@ -123,11 +127,12 @@ impl<T, W: Clone> Session<T, W> {
             });
         }
         self.check_child_trackers();
+        // Like any reply, this one may say that the server requires SASL.
         self.check_auth_required(error);
         Ok(())
     }
 
-    /// Tells the owners of persistent watches if the server of this link does not support them.
+    /// Drops the persistent watches, and tells their owners, if this server does not support them.
     pub(in crate::session) fn drop_unsupported_watches(&mut self) {
         if matches!(&self.phase, Phase::Ready(ready) if ready.unsupported.contains(OpCode::SetWatches2)) {
             self.drop_persistent_watches();

@@ -8,8 +8,9 @@
 //! server. The session timeout is 30 s unless a test sets another. `Handshake::default()` grants
 //! the session id `0x5E55`.
 //!
-//! After an expiry, `renew` starts a new session. `detach` stops without closing the session, and
-//! returns a *ticket*: the credentials to resume it.
+//! After an expiry, `renew` starts a new session. `detach` stops without closing the session on the
+//! server, and returns a *ticket*: the credentials to resume it. Locally, a detached session still
+//! ends as `Closed`.
 
 use crate::session::support::*;
 
@@ -32,6 +33,7 @@ fn expiry_fails_every_open_request_once_and_is_reported_last() {
 
     pair.connect(&Handshake::session_expired());
 
+    // Credentials wait outside the send queue, so `e` fails after the queued requests.
     let reported = [
         "c: Ended { end: Expired, sent: Perhaps }",
         "d: Ended { end: Expired, sent: No }",
@@ -42,6 +44,7 @@ fn expiry_fails_every_open_request_once_and_is_reported_last() {
     assert_eq!(pair.take_events(), reported);
     assert_eq!(pair.session().watch_count(), 0);
     assert_eq!(pair.session().backlog_len(), 0);
+    // The timeout of `c` passes, and must not fail it a second time.
     pair.advance(1000 * SECOND);
     pair.assert_no_events();
 }
@@ -76,8 +79,9 @@ fn a_renewed_session_keeps_the_clients_settings_and_drops_the_old_sessions_state
     pair.deliver(&reply(AUTH_XID, 0, ErrorCode::Ok, &[]));
     pair.with_session(|session| session.set_servers(servers("a,b,c")));
     pair.disconnect();
-    // It takes two refusals to expire the session. After the first, the client retries its previous
-    // server, because a local session (`localSessionsEnabled`) is known only there.
+    // With several servers, it takes two refusals to expire the session. After the first, the
+    // client retries its previous server, because a local session (`localSessionsEnabled`) is known
+    // only there.
     pair.connect(&Handshake::session_expired());
     pair.connect(&Handshake::session_expired());
     pair.take_events();
@@ -99,7 +103,7 @@ fn a_renewed_session_keeps_the_clients_settings_and_drops_the_old_sessions_state
 }
 
 #[test]
-fn only_a_session_that_has_expired_or_was_rejected_is_renewed() {
+fn a_live_or_detached_session_is_not_renewed() {
     let mut pair = Pair::connected();
     assert!(!pair.with_session(|session| session.renew()), "while it lives");
     pair.with_session(|session| session.detach().is_some());
@@ -124,7 +128,7 @@ fn sessions_that_keep_expiring_are_renewed_with_back_off() {
 }
 
 #[test]
-fn a_pinned_request_is_refused_in_another_session_and_fails_unsent_when_that_begins() {
+fn a_pinned_request_is_never_sent_in_another_session() {
     let mut pair = Pair::after_handshake(config_with(|config| config.read_only = true), &Handshake::read_only());
     let pinned = |session| SubmitOptions { pin: Some(SessionId(session)), ..SubmitOptions::default() };
     let refused = pair.submit_with(&GetData::new("/a"), 'x', pinned(0xBAD)).unwrap_err();
@@ -186,6 +190,8 @@ fn closing_ends_at_its_time_limit() {
         pair.submit(&GetData::new("/a"), 'a');
         pair.advance_clock_only(SECOND);
         pair.with_session(|session| session.close());
+        // `close` takes no time argument, and the session has not seen the last second pass. So it
+        // asks for an immediate timer, and starts the time limit when that fires.
         assert!(pair.session().poll_timeout().unwrap() <= pair.now, "due at once, to learn the time");
         pair.run_timers();
         if is_sent {
@@ -288,7 +294,7 @@ fn a_detached_session_is_resumed_by_another_process() {
     assert_eq!(handshake.passwd.as_bytes(), b"session-password");
     assert_eq!(other.take_events(), ["Connected resumed"]);
     other.submit(&GetData::new("/c"), 'c');
-    // The first process has submitted two requests.
+    // The first process has used xids 1 and 2, and the second continues after them.
     assert!(other.take_request().xid > 2, "a reused xid could match a reply to the first process");
 }
 

@@ -1,4 +1,4 @@
-//! Which runs `explore` makes.
+//! Which runs `explore` makes, which tests it rejects, and the server and limits of each run.
 //!
 //! `explore` runs a test without faults (the run `none`), and then once for each fault at each
 //! injection point: a request, a watch event or an idle period. The run `c1r2-cut` cuts the
@@ -32,6 +32,8 @@ async fn create_nodes(cluster: Cluster, nodes: usize) -> TestResult {
     Ok(())
 }
 
+/// The ten are the default faults that apply to a write. A fault that is injected both before and
+/// after the write counts twice.
 #[test]
 fn each_write_gets_ten_faults_unless_some_are_excluded() {
     let summary = Explorer::new().run(|cluster| create_nodes(cluster, 3));
@@ -48,6 +50,7 @@ fn each_write_gets_ten_faults_unless_some_are_excluded() {
 fn an_exploration_without_a_fault_fails() {
     let reliable = Explorer::new().try_run(|cluster: Cluster| create_nodes(cluster.reliable(), 3));
     let unconnected = Explorer::new().try_run(async |_| {});
+    // A client that only closes its session counts as unused.
     let unused = Explorer::new().try_run(async |cluster: Cluster| _ = cluster.connect().await.unwrap().close().await);
 
     for failure in [reliable, unconnected, unused] {
@@ -58,11 +61,15 @@ fn an_exploration_without_a_fault_fails() {
 
 #[test]
 fn an_exploration_fails_when_all_its_faults_are_left_out() {
+    // `Crashed` applies only to clients in a `Cluster::process`, and this test has none. So every
+    // fault that could apply is left out.
     let failure = explorer_with_only(Fault::Crashed).try_run(|cluster| create_nodes(cluster, 1)).unwrap_err();
 
     assert!(failure.to_string().contains("Explorer::without leaves out each one"), "{failure}");
 }
 
+/// A *process* is a part of the test that `explore` can crash, at the requests of the clients that
+/// it has started. This one only borrows a client, so it has no point at which to crash.
 #[test]
 fn a_process_without_a_client_of_its_own_fails() {
     let failure = Explorer::new().try_run(async |cluster: Cluster| -> TestResult {
@@ -161,6 +168,8 @@ fn pairs_find_what_single_faults_do_not() {
     assert!(Explorer::new().only(" C1R1-cut, c1r2-cut,\r\n").try_run(tries_twice).is_err());
 }
 
+/// `Isolated` drops all packets of `client` for four session timeouts. Meanwhile, `poller` loops
+/// without sleeping. The test passes if the run neither hangs nor fails as an endless loop.
 #[test]
 fn a_loop_may_poll_through_the_outage_of_another_client() {
     explorer_with_only(Fault::Isolated).run(async |cluster: Cluster| -> TestResult {
@@ -183,6 +192,7 @@ fn polls_do_not_count_while_a_fault_lasts() {
         let mut polls = 0;
         while poller.exists("/ready").await?.is_none() {
             polls += 1;
+            // At 250 polls a second, the limit is passed after 32 s. The isolation lasts longer.
             sleep(Duration::from_millis(4)).await;
         }
         assert!(polls > 8_000, "{polls}");
@@ -272,8 +282,15 @@ fn periodic_checks_are_not_injection_points() {
         summary.runs + summary.skipped
     };
 
-    // Neither the checks nor a longer idle time add runs. The budget does not affect the sum.
-    assert_eq!(possible_runs(usize::MAX, PeriodicChecks::On, 60), possible_runs(3, PeriodicChecks::Off, 600));
+    // A run that exceeds the budget counts as skipped, so any budget gives the same sum.
+    let small_budget = 3;
+    let one_minute_with_checks = possible_runs(usize::MAX, PeriodicChecks::On, 60);
+    let ten_minutes_without_checks = possible_runs(small_budget, PeriodicChecks::Off, 600);
+    // Neither the checks nor a longer idle time add runs.
+    assert_eq!(one_minute_with_checks, ten_minutes_without_checks);
+
+    // The workers also stay registered under the other kinds of fault: `run` panics if the
+    // assertion in `idle_workers` fails. The budget only limits the size of the sample.
     Explorer::new().budget(40).run(|cluster| idle_workers(cluster, PeriodicChecks::Off, 60));
 }
 

@@ -1,7 +1,8 @@
 //! Edge cases of queues: lost claims, restrictive ACLs and interrupted takes.
 //!
-//! A claim is the node with which a worker reserves an item. An `exact` queue writes a receipt node
-//! with each operation, to learn its outcome after a lost reply.
+//! A claim is the node with which a worker reserves an item. `WorkQueue::take` returns a
+//! *delivery*: the item, and a guard for its claim. An `exact` queue writes a receipt node with
+//! each operation, to learn its outcome after a lost reply.
 //!
 //! The tests run on an in-memory server. `cut_after(op)` makes it apply the next such request and
 //! disconnect without a reply. `expire_before(op)` expires the session instead of applying the
@@ -27,11 +28,14 @@ async fn a_presumed_lost_delivery_cannot_ack_the_next_workers_claim() {
     _ = queue.put(b"job").await.unwrap();
     let old = WorkQueue::new(&client, "/queue").unwrap().take().await.unwrap();
     begin_outage(&cluster);
+    // A guard presumes its loss a quarter of the timeout before the session can expire. The outage
+    // ends right then, so the session survives.
     assert_eq!(old.lost().await, Loss::Presumed);
     cluster.refuse_connections(false);
     client.connected().await.unwrap();
     assert_eq!(client.session(), Some(old.session()));
 
+    // The old claim has survived with its session. Deleting it frees the item for the next worker.
     operator.delete(old.claim()).await.unwrap();
     let new = queue.take().await.unwrap();
 
@@ -77,13 +81,16 @@ async fn a_worker_without_an_acl_keeps_moved_items_protected() {
     client.add_auth(AuthInfo::digest("app", "secret")).await.unwrap();
     let producer = WorkQueue::new(&client, "/queue").unwrap().acl(&Acl::creator_all());
     _ = producer.put(b"private").await.unwrap();
-    // After one failed delivery, this worker moves an item to the dead-letter queue.
+    // This worker delivers an item only once. The next take moves it to the dead-letter queue.
     let worker = WorkQueue::new(&client, "/queue").unwrap().divert_after(1);
 
+    // The first move. A requeue creates a new node, whose delivery count restarts at zero.
     assert_eq!(worker.take().await.unwrap().requeue_at_tail().await, Ok(Settled::Done));
     let requeued = worker.take().await.unwrap();
     assert_eq!(stranger.get_data(requeued.item().path()).await, Err(Error::Server(ErrorCode::NoAuth)));
     requeued.nack().await.unwrap();
+    // The second move. The item has had its one delivery, so this take diverts it and finds no
+    // other.
     assert!(worker.try_take().await.unwrap().is_none());
 
     let dead_letters = WorkQueue::new(&stranger, "/queue").unwrap().dead_letters();
@@ -112,6 +119,7 @@ async fn a_take_is_unknown_if_its_former_sessions_delete_may_have_applied() {
     let path = format!("/queue/{}", client.get_children("/queue").await.unwrap().0.iter().next().unwrap());
     let first_session = client.session();
     cluster.expire_before(OpCode::Delete);
+    // Slow replies leave the operator time to act between two requests of the take.
     cluster.delay_replies(SECOND);
 
     // The session expires at the take's delete, and the next session still finds the item. Then the
@@ -120,6 +128,8 @@ async fn a_take_is_unknown_if_its_former_sessions_delete_may_have_applied() {
         while client.session().is_none() || client.session() == first_session {
             sleep(SECOND / 10).await;
         }
+        // Half a round trip: the new session's check has found the item, but the reply is still
+        // delayed, so the client has not resent its delete yet.
         sleep(SECOND / 2).await;
         operator.delete(&path).await.unwrap();
     };
@@ -132,6 +142,7 @@ async fn a_take_is_unknown_if_its_former_sessions_delete_may_have_applied() {
 async fn an_item_that_is_put_back_stays_protected() {
     let (cluster, client, stranger) = cluster_and_two_clients().await;
     client.add_auth(AuthInfo::digest("app", "secret")).await.unwrap();
+    // The parent gets an open ACL, so only the item's own ACL can keep the stranger out.
     client.create("/queue", b"").await.unwrap();
     _ = Queue::new(&client, "/queue").unwrap().exact().acl(&Acl::creator_all()).put(b"private").await.unwrap();
     let path = format!("/queue/{}", client.get_children("/queue").await.unwrap().0.iter().next().unwrap());
@@ -160,6 +171,7 @@ async fn an_exact_take_whose_time_is_up_after_the_deletion_returns_the_item() {
 #[tokio::test(start_paused = true)]
 async fn an_exact_take_that_cannot_confirm_its_deletion_in_time_is_unknown() {
     let takes = exact_takes_with_growing_timeouts(|cluster| {
+        // The open connection works until the take's delete, a `multi`. No reconnect succeeds.
         cluster.refuse_connections(true);
         cluster.cut_after(OpCode::Multi);
     })
@@ -174,6 +186,7 @@ async fn exact_takes_with_growing_timeouts(inject_fault: fn(&Cluster)) -> Vec<Ta
     let mut takes = Vec::new();
     for round_trips in 1..6 {
         let (cluster, client, _) = cluster_and_two_clients().await;
+        // With both parents in place, no request is spent on creating them.
         client.multi().create("/queue", b"").create("/queue-receipts", b"").await.unwrap();
         let queue = Queue::new(&client, "/queue").unwrap().exact();
         _ = queue.put(b"payment").await.unwrap();
@@ -188,8 +201,11 @@ async fn exact_takes_with_growing_timeouts(inject_fault: fn(&Cluster)) -> Vec<Ta
     takes
 }
 
+/// An exact take may wait beyond its limit for the outcome of its delete, but only while its
+/// session may be alive. Here, the client treats the session as expired after 1 s without a
+/// connection. So the take must return after its 5 s, instead of waiting for a new session.
 #[tokio::test(start_paused = true)]
-async fn an_exact_take_ends_at_its_limit_when_the_client_has_given_its_session_up() {
+async fn an_exact_take_ends_at_its_limit_when_the_client_has_abandoned_its_session() {
     let cluster = Cluster::new();
     let client = cluster.connect_with(zk_tokio::builder("cluster").unwrap().give_up_after(SECOND)).await.unwrap();
     let queue = Queue::new(&client, "/queue").unwrap().exact();
@@ -207,9 +223,11 @@ async fn an_item_is_removed_by_its_id_although_the_first_claim_ends_with_the_ses
     let (cluster, client, _) = cluster_and_two_clients().await;
     let queue = IdQueue::new(&client, "/queue").unwrap();
     _ = queue.put("order", b"").await.unwrap();
+    // With the claims' parent in place, the first attempt to claim succeeds.
     client.create("/queue-claims", b"").await.unwrap();
     // `remove` claims the item and then syncs, so the session expires right after the claim.
     cluster.expire_before(OpCode::Sync);
 
+    // `remove` claims the item again in the next session, and reports one removed item.
     assert_eq!(queue.remove("order").await, Ok(1));
 }

@@ -129,6 +129,7 @@ impl Engine {
         let root = &*self.root;
         events.retain(|event| &*event.path == root || crate::path::parent(&event.path) == Some(root));
         let discarded = received - events.len();
+        // `noise` keeps the counts across calls.
         self.noise.record_events(self.client.driver_time(), events.len(), discarded, cached_nodes)
     }
 

@@ -28,7 +28,7 @@ pub(crate) enum NameFormat {
     Curator,
     /// `queue-<priority>`
     CuratorPriority,
-    /// `queue-|<milliseconds>|`, as in Curator
+    /// `queue-|<milliseconds in hex>|`, as in Curator
     Delay,
     /// `queue-|<id>|`, as in Curator
     Id,
@@ -168,6 +168,7 @@ impl Entry<'_> {
 
     /// Returns the rank, then the sequence number. That can wrap, so it is given as a distance from
     /// `reference`: any entry's number, but the same for all keys that are compared.
+    /// Numbers just past the wrap count as `i32::MAX`.
     pub(crate) fn sort_key(&self, reference: Option<Number>) -> (i64, i32) {
         (self.rank(), reference.map_or(0, |reference| self.number.offset_from(reference)))
     }
@@ -302,6 +303,7 @@ mod tests {
         let table = [
             (NameFormat::Native, "e-0000000007"),
             (NameFormat::Native, "e-zbe498f4-e420-4aaa-bb40-031367eba665-0000000007"),
+            // The sign digit contradicts the number.
             (NameFormat::NativePriority, "e-1FFFFFFFF-3be498f4-e420-4aaa-bb40-031367eba665-0000000007"),
             (NameFormat::NativePriority, "e-3be498f4-e420-4aaa-bb40-031367eba665-0000000007"),
             (NameFormat::Simple, "qn-7"),

@@ -117,6 +117,7 @@ impl Log {
     fn report_on(&self, lost: &LostLink, end: Option<End>, now: Instant) -> SessionReport {
         let Verdict { cause, is_certain } = diagnose(&self.facts, lost, end, now);
         let mut timeline: Vec<_> = self.facts.iter().map(Fact::observation).collect();
+        // What the operating system knew about unacknowledged bytes on the lost connection.
         let delivery = lost.delivery.map(|delivery| Observation { at: lost.at, text: delivery.to_string().into() });
         timeline.extend(delivery);
         timeline.sort_by_key(|observation| observation.at);
@@ -152,8 +153,8 @@ impl Fact {
             }
             FactKind::DialsFailed { server, stage, reason, took, times, .. } => {
                 let step = stage.map(|stage| format!(" at the {stage}")).unwrap_or_default();
-                let often = if *times > 1 { format!(", {times} times") } else { String::new() };
-                format!("could not connect to {server}: {reason}{step}, after {}{often}", Span(*took))
+                let repeats = if *times > 1 { format!(", {times} times") } else { String::new() };
+                format!("could not connect to {server}: {reason}{step}, after {}{repeats}", Span(*took))
             }
             FactKind::Probed { server, status } => {
                 let outcome = match status {

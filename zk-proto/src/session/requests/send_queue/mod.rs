@@ -6,8 +6,8 @@
 //! A sent frame that may have to be resent is *kept* in its entry until the reply. It counts
 //! towards the queue's size until then.
 //!
-//! * [`priority`] lets a lock holder's check overtake queued requests.
-//! * [`receipts`] lets the deletes of receipts overtake them during a burst. A *receipt* is a node
+//! * [`priority`] lets an urgent read, such as a lock holder's check of its node, go first.
+//! * [`receipts`] lets the deletes of receipts go first during a burst. A *receipt* is a node
 //!   that shows whether a write was applied, in case its reply is lost.
 
 mod priority;
@@ -34,7 +34,7 @@ pub(in crate::session) struct SendQueue<T> {
     pub(super) entries: VecDeque<Entry<T>>,
     /// The number of withdrawn requests that are still in `entries`.
     pub(super) holes: usize,
-    /// The bytes of withdrawn frames that are still in the buffer.
+    /// The full size of the holes' frames, including any bytes outside `buffer`.
     pub(super) hole_bytes: usize,
     /// The bytes of the frames that wait or are kept.
     pub(in crate::session) bytes: usize,
@@ -90,7 +90,8 @@ impl<T> SendQueue<T> {
     /// Queues a sent request again, in its original position.
     pub(in crate::session) fn put_back(&mut self, mut entry: Entry<T>) {
         debug_assert!(entry.keeps_frame(), "there is nothing to send again");
-        // The entry was the first read of a `multiRead`. Make it a plain read again.
+        // The entry was the first read of a `multiRead`. Make it a plain read again, which every
+        // server supports.
         if entry.starts_bundle() {
             entry.requests_in_frame = 1;
             entry.required_op = OpSet::EMPTY;
@@ -104,9 +105,10 @@ impl<T> SendQueue<T> {
         }
     }
 
-    /// Patches the watch flag or watch mode of queued requests, which is their last byte. Visits
-    /// the entries in order, and skips one if `new_byte` returns `None`. A patched frame must have
-    /// no payload.
+    /// Patches the watch flag or watch mode of queued requests, which is their last byte, so that
+    /// they do not replace a restored watch on the server. Visits the entries in order, and skips
+    /// one if `new_byte` returns `None`. A patched frame must have no spliced payload, because that
+    /// is not in `buffer`.
     pub(in crate::session) fn change_last_bytes(&mut self, mut new_byte: impl FnMut(&Entry<T>) -> Option<u8>) {
         let mut end = 0;
         for entry in &mut self.entries {
@@ -228,14 +230,17 @@ mod tests {
     }
 
     #[test]
-    fn an_entry_is_small_enough_to_be_moved_without_a_call() {
+    fn an_entry_is_small_enough_to_be_moved_without_memcpy() {
         // Compilers copy up to 128 bytes in place. Each request is moved six times.
         assert!(size_of::<Entry<usize>>() <= 128, "{}", size_of::<Entry<usize>>());
     }
 
     fn push(send_queue: &mut SendQueue<char>, number: u64, tag: char, payload: &Payload<'_>) {
-        let draft = send_queue.draft(1, OpCode::SetData, &Chroot::default(), None, false, |out| out.payload(payload));
-        send_queue.push(draft, id(number), caller(tag), false, false);
+        let watch = false;
+        let resend = false;
+        let has_timeout = false;
+        let draft = send_queue.draft(1, OpCode::SetData, &Chroot::default(), None, watch, |out| out.payload(payload));
+        send_queue.push(draft, id(number), caller(tag), resend, has_timeout);
     }
 
     fn drain_into(
@@ -301,6 +306,7 @@ mod tests {
         }
         let each = frame(&[0; 16]).len();
         assert_eq!(drain_into(&mut send_queue, 3 * each, usize::MAX).1.len(), 3 * each);
+        // The first frame is sent even if it exceeds the limit.
         assert_eq!(drain_into(&mut send_queue, 1, usize::MAX).1.len(), each);
         assert_eq!(drain_into(&mut send_queue, usize::MAX, 4).0.len(), 4);
         assert_eq!(send_queue.len(), 2);
@@ -316,7 +322,7 @@ mod tests {
             send_queue.remove(id(number));
         }
         assert_eq!(send_queue.len(), 1);
-        // About twice `MAX_IGNORED_HOLES`.
+        // Up to `MAX_IGNORED_HOLES` holes may stay. The bound is generous.
         assert!(send_queue.entries.len() < 70, "{} entries left for one request", send_queue.entries.len());
         assert_eq!(drain_into(&mut send_queue, usize::MAX, usize::MAX).1, frame(&[3; 10]));
     }

@@ -1,7 +1,11 @@
 //! Batched reads: the session sends consecutive queued reads as one `multiRead`, a *bundle*.
 //!
-//! Only reads with a declared maximum node size (`submit_small`) are bundled. Callers see no
-//! difference, but the server has less work.
+//! Only reads with a declared maximum node size (`submit_small`) are bundled. Each still gets its
+//! own result, but the server has less work.
+//!
+//! A bundle can itself cause a disconnect, which must not fail its reads. So `submit_small` turns
+//! on `resend`, even for a read that ends up being sent alone. In contrast, a request from
+//! `Pair::submit` fails with `Lost` if it is in flight at a disconnect.
 //!
 //! Through a [`Pair`], each test plays both the application and the server of a session. Each
 //! request is tagged with a character, and `take_events` reports its result as `<tag>: <result>`.
@@ -15,11 +19,15 @@ use zk_proto::record::{
 
 use crate::session::support::*;
 
+/// The zxid of hand-made replies. No test depends on its value.
+const ANY_ZXID: i64 = 200;
+
 /// Returns a session that knows that its server supports bundles, because it has answered one.
 fn supporting_bundles_with(change: impl FnOnce(&mut Config)) -> Pair {
     let mut pair = Pair::connected_with(config_with(change));
     submit_reads(&mut pair, "xy");
     let sent = pair.take_request();
+    // `y` has exactly its declared size. If that counted as oversized, bundling would stop.
     answer_bundle(&mut pair, &sent, &[Ok(b""), Ok(&[0; 100])]);
     assert_eq!(pair.take_events(), ["x: Ok", "y: Ok"]);
     assert_eq!(pair.session().metrics().oversized_node_bytes, 0, "a node may be as large as declared");
@@ -205,6 +213,7 @@ fn reads_without_a_declared_size_are_not_bundled() {
     // Turns off the adaptive limit on requests in flight, so that all are sent at once.
     let mut pair = Pair::connected_with(without_adaptive_window());
     for _ in 0..1000 {
+        // With `resend`, these differ from bundled reads only in having no declared size.
         pair.submit_with(&GetData::new("/a"), 'a', with_resend()).unwrap();
     }
     submit_write(&mut pair, 'w');
@@ -231,6 +240,7 @@ fn the_declared_sizes_limit_a_bundle() {
 
 #[test]
 fn an_oversized_node_stops_bundling_for_smaller_declared_sizes() {
+    // The limit keeps `c` and `d` queued, to show that reads already in the queue are affected too.
     let mut pair = supporting_bundles_with(|config| config.limits.in_flight_requests = 2);
     submit_reads(&mut pair, "abcd");
     let sent = pair.take_request();
@@ -250,8 +260,10 @@ fn an_oversized_node_stops_bundling_for_smaller_declared_sizes() {
     assert_eq!(abbreviate(&pair.take_requests()), ["(gh)"]);
 }
 
+/// The size of a lost bundle may have caused the disconnect, so the session starts small again.
 #[test]
 fn after_a_lost_bundle_bundles_grow_by_one_read_in_32() {
+    // Turns off the adaptive limit on requests in flight, so that all are sent at once.
     let mut pair = supporting_bundles_with(|config| config.limits.min_in_flight_requests = usize::MAX);
     submit_reads(&mut pair, "ab");
     pair.flush();
@@ -303,6 +315,7 @@ fn a_read_that_was_withdrawn_is_not_in_the_bundle() {
 
     let frames = abbreviate(&pair.take_requests()).concat();
 
+    // `b` leaves a hole in the send queue. The session is free to end a bundle at the hole.
     assert!(["a(cd)", "(acd)"].contains(&frames.as_str()), "{frames}");
 }
 
@@ -318,6 +331,7 @@ fn the_reads_of_a_lost_bundle_are_resent_singly_and_in_order() {
 
     pair.reconnect();
 
+    // `c` and `w` have no `resend`. `d` has, because its size is declared. `e` was never sent.
     assert_eq!(pair.take_events(), ["c: Lost", "w: Lost", "Suspended(Hangup)", "Connected resumed"]);
     let sent = pair.take_requests();
     assert_eq!(abbreviate(&sent), ["a", "b", "d", "e"]);
@@ -345,6 +359,7 @@ fn a_write_waits_for_the_reply_to_the_first_bundle_for_a_server() {
     let sent = pair.take_request();
     assert_eq!(abbreviate(std::slice::from_ref(&sent)), ["(ab)"]);
     pair.assert_no_events();
+    // Only pings are exempt from the wait. One is due within a third of the session timeout.
     pair.advance(10 * SECOND);
     assert_eq!(pair.take_ops(), [OpCode::Ping]);
     pair.answer_ping();
@@ -388,6 +403,7 @@ fn an_old_server_causes_one_disconnect_and_fails_no_request() {
 
     assert_eq!(pair.take_events(), ["Suspended(Left)", "Connected resumed"]);
     assert_eq!(abbreviate(&pair.take_requests()), ["a", "b", "c", "="]);
+    // A second, unrelated disconnect loses the write. The three unanswered reads are resent.
     pair.reconnect();
     submit_reads(&mut pair, "de");
     assert_eq!(abbreviate(&pair.take_requests()), ["a", "b", "c", "d", "e"], "the session remembers this server");
@@ -406,7 +422,7 @@ fn a_refused_or_malformed_bundle_falls_back_to_single_reads() {
         submit_reads(&mut pair, "abc");
         let sent = pair.take_request();
 
-        pair.deliver(&reply(sent.xid, 200, err, &body));
+        pair.deliver(&reply(sent.xid, ANY_ZXID, err, &body));
 
         let again = pair.take_requests();
         assert_eq!(abbreviate(&again), ["a", "b", "c"], "{err} {body:?}");
@@ -428,6 +444,7 @@ fn results_that_end_early_are_used_and_the_rest_is_asked_for() {
     assert_eq!(abbreviate(&pair.take_requests()), ["b", "c"]);
 }
 
+/// A throttling server would refuse single reads too, so the session does not resend them.
 #[test]
 fn an_error_of_the_whole_request_is_that_of_each_read() {
     let mut pair = supporting_bundles();
@@ -436,6 +453,7 @@ fn an_error_of_the_whole_request_is_that_of_each_read() {
     assert_eq!(pair.take_events(), ["a: Server(ThrottledOp)", "b: Server(ThrottledOp)"]);
 }
 
+/// An unexpected error may be due to the bundle itself, such as its size. Single reads may succeed.
 #[test]
 fn a_bundle_that_gets_a_system_error_is_resent_as_single_reads() {
     let mut pair = supporting_bundles();
@@ -449,18 +467,19 @@ fn a_bundle_that_gets_a_system_error_is_resent_as_single_reads() {
 }
 
 #[test]
-fn reads_are_never_repeated_behind_a_later_request() {
+fn reads_are_never_resent_after_a_later_request() {
     for (err, body) in [(ErrorCode::SystemError, Bytes::new()), (ErrorCode::Ok, reply_body(&[]))] {
         let mut pair = supporting_bundles();
         submit_reads(&mut pair, "ab");
         submit_write(&mut pair, 'w');
         let sent = pair.take_requests();
 
-        pair.deliver(&reply(sent[0].xid, 200, err, &body));
+        pair.deliver(&reply(sent[0].xid, ANY_ZXID, err, &body));
 
         // Resent reads would see the later write, so both fail instead.
         let is_failed = |event: &Event<_, _>| match event {
             Event::Reply { result: Err(_), .. } => true,
+            // A read whose result is missing gets an empty body, which fails to decode.
             Event::Reply { result: Ok(reply), .. } => reply.clone().decode::<GetData<'_>>().is_err(),
             _ => false,
         };
@@ -471,7 +490,7 @@ fn reads_are_never_repeated_behind_a_later_request() {
 }
 
 #[test]
-fn a_result_with_an_error_in_its_header_is_no_data() {
+fn an_error_in_a_results_header_fails_only_that_read() {
     let mut pair = supporting_bundles();
     submit_reads(&mut pair, "abc");
     let sent = pair.take_request();
@@ -525,12 +544,13 @@ fn the_reads_of_a_bundle_are_sent_one_by_one_after_its_reply_broke_the_protocol(
 }
 
 #[test]
-fn a_bundle_keeps_to_the_limit_of_frames() {
+fn a_bundle_does_not_exceed_the_maximum_frame_size() {
     let mut pair = supporting_bundles_with(|config| config.limits.send_frame_bytes = 60);
 
     submit_reads(&mut pair, "abcdef");
 
     let sizes: Vec<_> = std::iter::from_fn(|| pair.next_frame()).map(|frame| frame.len()).collect();
+    // 60 bytes have room for several reads, but not all. Fewer than six frames prove bundling.
     assert!(sizes.len() < 6 && sizes.iter().all(|size| *size <= 60), "{sizes:?}");
 }
 
@@ -538,6 +558,7 @@ fn a_bundle_keeps_to_the_limit_of_frames() {
 fn a_request_that_is_refused_as_too_large_leaves_the_queue_intact() {
     let mut pair = supporting_bundles();
     submit_reads(&mut pair, "a");
+    // 2 MiB exceeds the default frame limit. The queued read must survive the failed submission.
     let large = vec![7; 2 << 20];
     let request = SetData { path: "/w", data: large[..].into(), version: Version::Any };
 

@@ -61,7 +61,8 @@ impl ConnectionChecker {
         clients: &ClientRecords,
     ) -> Result<(), Violation> {
         // A client that leaves its local session on a read-only server asks for a new session
-        // (id 0), but keeps the zxid that it saw there.
+        // (id 0), but keeps the zxid that it saw there. `read_only_zxid` is that zxid, carried
+        // over from the earlier connections of the same process.
         let follows_local_session = session == SessionId(0) && claimed == self.read_only_zxid;
         let received = clients.last_reply_zxid_of(session);
         if claimed != received && !follows_local_session {
@@ -99,6 +100,7 @@ impl ConnectionChecker {
                 let since = Zxid(Decoder::new(body.clone()).long().unwrap_or_default());
                 self.check_set_watches(since, clients.last_reply_zxid_of(session))?;
             }
+            // The session sends these two itself, so they do not count as application requests.
             (OpCode::CloseSession, _) => _ = clients.closing.insert(session),
             (OpCode::Sasl, _) => {}
             _ if xid <= 0 => return Err(self.violation(format!("writes {op} with xid {xid}"))),
@@ -128,7 +130,8 @@ impl ConnectionChecker {
     }
 }
 
-/// Returns the path of a request, or an empty string if it has none.
+/// Returns the string with which a request's body starts, which is the path for operations on a
+/// node. Returns an empty string if there is none.
 fn path_of(op: OpCode, body: &Bytes) -> String {
     match op {
         OpCode::Ping | OpCode::CloseSession | OpCode::Multi | OpCode::MultiRead | OpCode::WhoAmI => String::new(),

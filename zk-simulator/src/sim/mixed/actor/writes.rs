@@ -2,6 +2,8 @@
 //!
 //! Each created or set value is unique, so that the checks can find it in the committed history.
 //! The shared ledger records each such value, and what the client was told about its write.
+//!
+//! `process.below`, `between` and `once_in` draw from the simulation's seeded random numbers.
 
 use std::time::Duration;
 
@@ -38,8 +40,9 @@ impl Actor {
             8 => (&child[..], client.create(&child, payload.clone()).ttl(Duration::from_millis(700))),
             _ => (&child[..], client.create(&child, payload.clone()).ephemeral()),
         };
-        let mode = self.draw_call_mode();
-        if let Some((created, stat)) = self.checked_write(format!("create {path}"), &payload, call, mode).await {
+        let call_mode = self.draw_call_mode();
+        if let Some((created, stat)) = self.checked_write(format!("create {path}"), &payload, call, call_mode).await {
+            // The reply must match a committed state. `NOTHING` rules out no state as too old.
             self.check_against_history(&created, Observed::Data(&payload, &stat), &KnownBeforeCall::NOTHING);
         }
     }

@@ -34,8 +34,8 @@ pub async fn a_holder_learns_how_many_numbers_are_left(context: TestContext) {
         with_timeout(guard.release()).await.unwrap();
     }
 
-    // Servers delete empty containers by themselves. Then the numbers begin again at zero, and the
-    // tokens still grow.
+    // A server eventually deletes an empty container, which the `delete` below imitates. The
+    // numbers then restart at zero, but the tokens still grow.
     let last = with_timeout(lock.acquire()).await.unwrap();
     let token = last.fencing_token();
     with_timeout(last.release()).await.unwrap();
@@ -63,6 +63,7 @@ pub async fn a_lock_without_numbers_goes_by_the_order_of_creation(context: TestC
     let sixth = queue_waiter(&context, &lock, LockLayout::Curator, 6).await;
 
     let fourth_after_overflowed = async {
+        // A round trip gives the waiter time to acquire the lock, if it wrongly could.
         with_timeout(client.sync("/")).await.unwrap();
         assert!(!fourth.is_finished(), "another waiter is ahead of it");
         client.delete(overflowed).await.unwrap();
@@ -99,11 +100,11 @@ pub async fn a_writer_without_a_number_downgrades_before_the_waiters(context: Te
     create_with_numbers_left(&server, &client, "/lock", 0).await;
     let lock = RwLock::new(&client, "/lock").unwrap();
     let writer = with_timeout(lock.write()).await.unwrap();
-    let reading = lock.clone();
-    let writing = lock.clone();
-    let reading = context.spawn(async move { reading.read().await.unwrap() });
+    let readers_lock = lock.clone();
+    let writers_lock = lock.clone();
+    let reading = context.spawn(async move { readers_lock.read().await.unwrap() });
     while with_timeout(lock.contenders()).await.unwrap().len() < 2 {}
-    let writing = context.spawn(async move { writing.write().await.unwrap() });
+    let writing = context.spawn(async move { writers_lock.write().await.unwrap() });
     while with_timeout(lock.contenders()).await.unwrap().len() < 3 {}
 
     // The queue is: `writer`, a waiting reader, a waiting writer. The downgrade admits the reader,
@@ -111,6 +112,7 @@ pub async fn a_writer_without_a_number_downgrades_before_the_waiters(context: Te
     let downgraded = with_timeout(writer.downgrade()).await.unwrap();
     let reader = with_timeout(reading).await;
     with_timeout(reader.release()).await.unwrap();
+    // A round trip gives the writer time to acquire the lock, if it wrongly could.
     with_timeout(client.sync("/")).await.unwrap();
     assert!(!writing.is_finished(), "a reader is ahead of it");
 

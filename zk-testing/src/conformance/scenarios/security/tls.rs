@@ -31,6 +31,8 @@ fn start_server(context: &TestContext, clients: Clients) -> SecureServer {
     context.secure_server(clients, |authority| authority.issue(LOCAL_NAMES))
 }
 
+/// Returns the message of a connect that must fail. The client retries until its connect timeout,
+/// so that is short.
 async fn connect_error(context: &TestContext, servers: &str, tls: Option<Tls>) -> String {
     loop {
         let mut builder = context.builder(servers).connect_timeout(Duration::from_millis(700));
@@ -81,6 +83,7 @@ pub async fn a_client_without_a_certificate_is_anonymous_where_none_is_required(
 
     alice.create("/mine", b"").acl(&[Acl::creator(Perms::ALL)]).await.unwrap();
     assert_eq!(error_code(anonymous.get_data("/mine").await), ErrorCode::NoAuth);
+    // A creator ACL stands for the client's identities, and an anonymous client has none.
     assert_eq!(
         error_code(anonymous.create("/theirs", b"").acl(&[Acl::creator(Perms::ALL)]).await),
         ErrorCode::InvalidAcl
@@ -127,6 +130,7 @@ pub async fn a_client_without_a_certificate_is_refused_where_one_is_required(con
     }
 }
 
+/// After a reconnect over TLS, the client keeps its session and restores its watches.
 pub async fn tls_connections_are_replaced_with_their_watches(context: TestContext) {
     let server = start_server(&context, Clients::Certified);
     let proxy = context.proxy_to(server.address());
@@ -190,7 +194,8 @@ pub async fn plain_text_and_tls_are_told_apart_by_clear_errors(context: TestCont
     // mistake a closed connection for a missing leader.
     let plain = connect_error(&context, &server.address().to_string(), None).await;
     assert!(!plain.contains("no leader"), "{plain}");
-    // A `tls://` server for a client without TLS settings. Nothing listens on port 1.
+    // A `tls://` server for a client without TLS settings. The second server, on whose port nothing
+    // listens, keeps `connect` from rejecting the list at once.
     let unconfigured = connect_error(&context, &format!("tls://{},tcp://127.0.0.1:1", server.address()), None).await;
     assert!(unconfigured.contains("not configured for it"), "{unconfigured}");
     // If that is the only server, `connect` fails at once, in spite of its unlimited timeout.
