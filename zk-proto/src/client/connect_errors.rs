@@ -9,7 +9,8 @@ use super::{Client, ConnectFailure, Error, state::shared::Readiness};
 use crate::session::{LossCause, State};
 
 impl Client {
-    /// Waits until each server has failed once, and returns the error of `connect`.
+    /// For a `connect` that fails fast: waits until each server has failed once, and returns the
+    /// error.
     pub(super) fn poll_all_servers_failed(&self, cx: &Context<'_>) -> Poll<Error> {
         let failed = self.session_ref.shared.poll(cx, |state| {
             if !state.session.has_failed_round() {
@@ -18,7 +19,8 @@ impl Client {
             let time_disconnected = state.session.metrics().disconnected;
             Readiness::Ready(time_disconnected)
         });
-        // In whole milliseconds, for the message. Rounded up, to include the first attempt.
+        // The message shows whole milliseconds. The diagnosis looks back by the same duration, so
+        // rounding down could make it miss the first attempt.
         let rounded = |waited: Duration| Duration::from_millis(waited.as_nanos().div_ceil(1_000_000) as u64);
         failed.map(|waited| self.connect_failure(rounded(waited)).into())
     }
@@ -38,9 +40,10 @@ impl Client {
     /// Returns the error of `connect` if the system could not start the driver.
     pub(super) fn start_failure(&self) -> Option<Error> {
         let state = self.session_ref.shared.lock();
-        let cause = state.start_failure.as_deref()?;
+        let reason = state.start_failure.as_deref()?;
         let servers =
-            state.session.config().servers.iter().map(|server| (server.clone(), Some(cause.into()))).collect();
+            state.session.config().servers.iter().map(|server| (server.clone(), Some(reason.into()))).collect();
+        // The system's error is the certain reason. It is not a `LossCause`, so `servers` has it.
         Some(ConnectFailure { waited: Duration::ZERO, servers, cause: None, is_certain: true }.into())
     }
 
@@ -51,7 +54,7 @@ impl Client {
     }
 
     /// Collects each server's last error, and the session's diagnosis of why it has had no
-    /// connection for `waited`.
+    /// connection for `waited`. The diagnosis `is_certain` if all other causes are ruled out.
     pub(super) fn connect_failure(&self, waited: Duration) -> ConnectFailure {
         let state = self.session_ref.shared.lock();
         let last_error =

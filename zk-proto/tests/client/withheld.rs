@@ -5,6 +5,12 @@
 //! `exists`. These tests cover special cases and the cost of those checks;
 //! `every_recipe::withheld_events` has the basic case for each recipe.
 //!
+//! By default, a client checks one node per `CHECK_INTERVAL_MS`, a sixth of the session timeout.
+//! Recipes take turns: each lock has its own turn, and all caches share one. A recipe also pauses
+//! for up to half an interval before it queues for its turn. So with `n` nodes, a change is found
+//! within `n + 1` intervals. `MAX_DETECTION_MS` is that bound for four nodes. `DELIVERY_MS` is much
+//! shorter, and only lets requests and events arrive.
+//!
 //! Nodes are hidden only from `env.client`, the client under test. `assert_notices` changes hidden
 //! nodes while a call waits, and asserts that the call still completes.
 
@@ -47,6 +53,8 @@ fn a_worker_takes_an_item_that_was_put_while_hidden() {
 fn a_busy_consumer_of_a_long_queue_finds_an_item_that_was_hidden_at_first() {
     run_on_3_8_and_3_9(async |env| {
         let [consumer, producer] = [&env.client, &env.other_client].map(|one| PriorityQueue::new(one, "/a").unwrap());
+        // Above 100 items, a consumer caches the child list, and relies on events to update it. The
+        // first takes fill that cache.
         for _ in 0..200 {
             _ = producer.put(5, b"later").await.unwrap();
         }
@@ -80,16 +88,19 @@ async fn wait_at_barrier(env: &TestEnv) -> impl Future<Output = Result<(), Optio
 
 #[test]
 fn a_wait_survives_one_denied_check_and_fails_after_the_second() {
+    // Unlike 3.8, a 3.9 server checks the ACL for `exists`, and so denies the check itself.
     run_on(Version::V3_9, default_builder(), async |env| {
         let mut wait = wait_at_barrier(env).await;
         let before = env.sent_count(OpCode::Exists);
 
+        // One denial is tolerated, so that a wait survives a brief change of the ACL.
         env.hide_by_acl("/a").await;
         while env.sent_count(OpCode::Exists) == before {
             assert_eq!(env.timeout_ms(DELIVERY_MS, &mut wait).await, None);
         }
         env.unhide("/a").await;
         assert_eq!(env.timeout_ms(3 * MAX_DETECTION_MS, &mut wait).await, None);
+        // The successful checks have reset the count. It now takes two denials in a row.
         env.hide_by_acl("/a").await;
 
         assert_eq!(env.timeout_ms(2 * MAX_DETECTION_MS, wait).await, Some(Err(Some(ErrorCode::NoAuth))));
@@ -98,11 +109,14 @@ fn a_wait_survives_one_denied_check_and_fails_after_the_second() {
 
 #[test]
 fn a_cache_finds_a_change_whose_replayed_event_was_withheld() {
+    // After a reconnect, the server replays the events that the client has missed. Both versions
+    // filter live events by ACL, but only 3.9 filters replayed ones too.
     for (version, is_withheld) in [(Version::V3_8, false), (Version::V3_9, true)] {
         run_on(version, default_builder(), async |env| {
             env.other_client.create("/a", b"old").await.unwrap();
             env.other_client.create("/b", b"old").await.unwrap();
             let cache = NodeCache::new(&env.client, "/a").unwrap();
+            // A plain watch has no checks, so `/b` shows whether the server withholds the event.
             let (_, _, mut watch) = env.client.get_data("/b").watch().await.unwrap();
             env.sleep_ms(DELIVERY_MS).await;
 
@@ -212,7 +226,7 @@ fn a_large_cache_finds_a_change_of_its_last_node_within_its_bound() {
 
         // The last one in the order of names.
         env.change_without_events(async |owner| _ = owner.set_data("/app/99", b"new").await.unwrap()).await;
-        // The bound is one interval for each of the 200 nodes, plus one.
+        // The bound of `n + 1` intervals, for `/app` and its 199 children.
         env.sleep_ms(CHECK_INTERVAL_MS * (1 + 200)).await;
 
         assert_eq!(cache.get("99").unwrap().data, "new");
@@ -246,9 +260,12 @@ fn a_cache_repeats_throttled_reads_with_back_off_and_is_stale_meanwhile() {
     for watches in [Watches::Recursive, Watches::PerNode] {
         run(async |env| {
             env.create_app_with_children(0).await;
+            // The initial load must survive a throttled read too.
             env.server().throttle_request(OpCode::GetData);
             let cache = tree_cache(&env, watches).await;
 
+            // The back-off doubles from 20 ms up to 1 s, and jitter takes off up to half. So seven
+            // delays add up to more than 1 s, and less than 5 s.
             (0..7).for_each(|_| env.server().throttle_request(OpCode::GetData));
             env.other_client.set_data("/app", b"new").await.unwrap();
             env.sleep_ms(1_000).await;
@@ -260,8 +277,8 @@ fn a_cache_repeats_throttled_reads_with_back_off_and_is_stale_meanwhile() {
     }
 }
 
-/// Counts the `exists` requests during `millis`. Asserts that the only other requests are pings,
-/// and `syncs` syncs.
+/// Counts the `exists` requests during `millis`. Asserts that the only other requests are `syncs`
+/// syncs. `env.requests()` does not include pings.
 async fn count_checks(millis: u64, syncs: u64, env: &TestEnv) -> u64 {
     env.sleep_ms(DELIVERY_MS).await;
     let before = env.requests().len();
@@ -297,7 +314,12 @@ fn an_idle_client_sends_few_requests_whatever_it_holds_and_watches() {
         syncs: u64,
         max_checks_and_pings: u64,
     }
-    // All counts are per session timeout. Checks replace pings, and only lock holders send syncs.
+    // All counts are per session timeout:
+    //
+    // * A client with locks sends 8 syncs, to verify that its server still reaches the leader.
+    // * Checks keep the session alive, so they replace the 4 pings.
+    // * The interval allows 6 checks. A single lock makes fewer, because no other recipe uses the
+    //   time in which it pauses.
     const PINGS_WITHOUT_RECIPES: u64 = 4;
     const TIMEOUTS: u64 = 20;
     let cases = [
@@ -335,6 +357,7 @@ fn detection_takes_one_more_interval_per_lock_and_one_for_all_caches() {
 
                 env.delete_hidden(guards[0].path()).await;
 
+                // One turn for each lock and one for all caches, plus an interval for the pause.
                 let intervals = 1 + locks + u64::from(has_caches);
                 assert_eq!(env.timeout_ms(CHECK_INTERVAL_MS * intervals, guards[0].lost()).await, Some(Loss::Removed));
             }
@@ -347,11 +370,12 @@ fn lock_checks_do_not_starve_cache_checks() {
     run_on_3_8_and_3_9(async |env| {
         let _guards = hold_locks(env, 5).await;
         let cache = NodeCache::new(&env.client, "/node").unwrap();
+        // Any time will do that lets the recipes take several turns each.
         env.sleep_ms(60_000).await;
 
         env.other_client.create("/node", b"").acl(&Acl::creator_all()).await.unwrap();
         env.unhide("/node").await;
-        // One interval for each of the five locks, one for the cache, and one more.
+        // One interval for each of the five locks, one for the cache, and one for its pause.
         env.sleep_ms(CHECK_INTERVAL_MS * 7).await;
 
         assert!(cache.current().data().is_some());
@@ -360,8 +384,9 @@ fn lock_checks_do_not_starve_cache_checks() {
 
 #[test]
 fn the_recheck_interval_is_configurable_with_a_lower_bound() {
-    // The expected checks in 10 s. A client checks up to 32 nodes in each configured interval, and
-    // raises the interval to at least 100 ms.
+    // Unlike the default interval, which has one check, a configured interval has up to 32. So in
+    // 10 s, an interval of 8 s allows 40 checks. Zero is raised to 100 ms, which allows 3,200.
+    // These are upper limits, so the ranges leave some slack below them.
     for (interval, expected) in [
         (None, 0..=0),
         (Some(Duration::MAX), 0..=0),
@@ -370,6 +395,7 @@ fn the_recheck_interval_is_configurable_with_a_lower_bound() {
     ] {
         run_on(Version::V3_9, default_builder().recheck_interval(interval), async |env| {
             let _caches = watch_200_nodes(env).await;
+            // Recipes pause before their first check. Skip that, to measure the steady rate.
             env.sleep_ms(8_000).await;
 
             let syncs = 0;
@@ -385,6 +411,7 @@ fn recipes_that_are_dropped_or_not_polled_delay_no_other_check() {
     run_on_3_8_and_3_9(async |env| {
         let caches = watch_200_nodes(env).await;
         let mut forgotten = wait_at_barrier(env).await;
+        // Lets this wait take part in the checks for a while. It is never polled again.
         env.timeout_ms(MAX_DETECTION_MS, &mut forgotten).await;
         drop(caches);
         let wait = wait_at_barrier(env).await;

@@ -1,5 +1,5 @@
 //! Behaviour on tokio alone: its kinds of runtimes, its clock, drivers in tasks of the program, and
-//! connections that the program opens.
+//! the ways to connect, with their errors.
 
 use std::{io, time::Duration};
 
@@ -24,6 +24,7 @@ fn many_threads() -> Runtime {
 }
 
 fn builder(server: &TestServer) -> Builder {
+    // These tests run in real time, so keep any retries short.
     let backoff = Backoff { initial: Duration::from_millis(10), max: Duration::from_millis(100) };
     zk_tokio::builder(&server.connect_string()).unwrap().backoff(backoff)
 }
@@ -66,6 +67,7 @@ fn dropping_the_runtime_ends_its_clients_but_keeps_their_sessions() {
         // The driver ended with its runtime, and no call may wait for it.
         let outcome = one_thread().block_on(in_time(client.exists("/").send()));
         assert_eq!(outcome.unwrap_err(), Error::Ended { end: End::Closed, sent: Sent::No });
+        // The driver had no chance to close the session, so it remains until it expires.
         assert_eq!(server.sessions().len(), 1);
     }
 }
@@ -76,6 +78,7 @@ fn the_driving_future_moves_between_threads() {
     many_threads().block_on(async {
         // `build` takes a random seed, and leaves it to the caller to run the driver.
         let (client, driver) = builder(&server).build([3; 32]);
+        // This compiles only if the future is `Send`.
         let driving = tokio::spawn(zk_tokio::drive(driver));
         in_time(client.connected()).await.unwrap();
         drop(client);
@@ -107,6 +110,7 @@ async fn a_connector_gets_unresolved_names_and_its_stream_is_flushed() -> Result
         async move {
             assert_eq!(host.as_str(), "zk1.not-known-here");
             assert_eq!(port, 2181);
+            // A `BufStream` holds small writes back, so requests arrive only if the driver flushes.
             Ok(BufStream::new(TcpStream::connect(address).await?))
         }
     });

@@ -3,7 +3,7 @@
 //! A node's [counter](crate::tree::counters) numbers its sequential children. A *step* raises it by
 //! one, by creating and deleting a child. An import skips a counter that needs more steps than
 //! `--max-counter-steps` allows, and advises a second run with a higher limit. But by then, the
-//! nodes have their imported ACLs. If `/queue` has got `world:anyone:r`, the second run may not
+//! nodes have their imported ACLs. If `/queue` now has `world:anyone:r`, the second run cannot
 //! create and delete the children that advance its counter.
 //!
 //! This module finds such a node before the first write, so that the import can warn the user and
@@ -39,7 +39,8 @@ impl ImportedNode<'_> {
         if has(Perms::ADMIN) {
             return true;
         }
-        // The run only has to see that the node is up to date.
+        // The run only has to see that the node is up to date. If it has nothing else to write
+        // there, it accepts an ACL that matches except for password hashes.
         if !self.has_skipped_counter {
             return has(Perms::READ);
         }
@@ -49,7 +50,7 @@ impl ImportedNode<'_> {
         has(Perms::READ | Perms::CREATE | Perms::DELETE) && !has_hashes
     }
 
-    /// Like [`permits_second_run`](Self::permits_second_run), for a client with the id of `user`.
+    /// Like [`permits_second_run`](Self::permits_second_run), for the user that an ACL entry names.
     fn permits_second_run_by(&self, user: &Acl) -> bool {
         let matching = self.acl.iter().filter(|entry| entry.id == user.id || has_scheme(entry, "world"));
         let granted = matching.fold(Perms::NONE, |perms, entry| perms | entry.perms);
@@ -80,10 +81,11 @@ impl CheckedPlan<'_> {
         let nodes = self.imported_nodes(skipped);
         // Asks the server which ids in these ACLs match the command's credentials.
         let grants = Grants::probe(self.plan.session, &self.plan.root, nodes.iter().map(|node| node.acl))?;
+        // `may_allow` also counts ids that might match, so only a certain denial is reported.
         let blocking = nodes.iter().find(|node| !node.permits_second_run(|needed| grants.may_allow(node.acl, needed)));
         let Some(blocking) = blocking else { return Ok(None) };
 
-        // Suggest those users in the blocking ACL that no other node would stop either.
+        // Of the users in the blocking ACL, suggest those that every node permits.
         let users = blocking.acl.iter().filter(|user| nodes.iter().all(|node| node.permits_second_run_by(user)));
         let mut names: Vec<_> = users.map(user_name).collect();
         names.dedup();
@@ -105,7 +107,7 @@ impl CheckedPlan<'_> {
     }
 
     /// Returns the nodes that get an ACL from the plan. Of consecutive nodes that differ only in
-    /// their paths, it returns only the first.
+    /// their paths, it returns only the first, because the same checks would pass or fail for all.
     fn imported_nodes(&self, skipped: &BTreeSet<String>) -> Vec<ImportedNode<'_>> {
         // `write.acl` may include a temporary entry for the command. For such a node, the final ACL
         // is in `acls.after`, the `setACL` requests that end the import.
@@ -125,7 +127,7 @@ impl CheckedPlan<'_> {
     }
 }
 
-/// Returns the scheme and the id of an entry without a password hash, such as `digest:bob`.
+/// Returns the scheme and the id of an entry, such as `digest:bob`. Omits any password hash.
 fn user_name(entry: &Acl) -> String {
     let scheme = entry.id.scheme.as_deref().unwrap_or_default();
     let id = entry.id.id.as_deref().unwrap_or_default();

@@ -1,8 +1,8 @@
 //! The requests by which a guard's background task checks the holder's node, and deletes it.
 //!
-//! A node's name normally contains a GUID, so its path identifies it. A name without a GUID can be
-//! reused: after the node is deleted, another one can appear at the same path. Reads then have to
-//! compare the `czxid` as well.
+//! A node's name normally contains a GUID, so its path identifies it. A name without a GUID, such
+//! as a work queue's claim, can be reused: after the node is deleted, another one can appear at the
+//! same path. Reads then have to compare the `czxid` as well.
 
 use crate::{
     SessionId, Zxid,
@@ -104,6 +104,7 @@ impl GuardedNode {
         };
 
         // The read was refused. Listing the session's ephemeral nodes needs no permission or watch.
+        // The search is by prefix, and passes the rest of each name to this filter.
         let is_exact_name = |suffix: &str| suffix.is_empty();
         match find_own_ephemeral(client, self.session, self.parent(), path::name(&self.path), &is_exact_name).await? {
             None => Ok(NodeState::Removed),
@@ -144,7 +145,8 @@ impl GuardedNode {
         Ok(NodeState::Removed)
     }
 
-    /// Counts the `tied` nodes, those with this node's sequence number, that were created before it.
+    /// Counts the `tied` nodes, those with this node's sequence number, that were created before
+    /// it. Numbers repeat once the parent's counter is exhausted.
     async fn count_older(&self, client: &Client, tied: Vec<&str>) -> Result<usize, Error> {
         let mut older = 0;
         for name in tied {

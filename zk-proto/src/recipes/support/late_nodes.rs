@@ -44,8 +44,8 @@ impl LateWriteTracker {
     }
 }
 
-/// Removes the node if it exists. `run` is called every 2 s, and may fail because another call
-/// follows. `run_last` is called when the stall is over, and so has to retry.
+/// Removes the node if it exists. `run` is called every 2 s, so it can ignore errors. `run_last` is
+/// called when the stall is over, and so has to retry.
 #[derive(Clone)]
 struct RemoveIfPresent<R>(R);
 
@@ -61,8 +61,8 @@ impl<R: Removable + Clone> PeriodicCheck for RemoveIfPresent<R> {
 
 /// Removes a node, and removes it again if a late write recreates it.
 ///
-/// The order matters. The write may still be in flight when the removal begins, so the client knows
-/// only after the removal whether the write can arrive late.
+/// The checks for a late copy start after the removal. Before it, the write may still be in flight,
+/// so the client does not yet know whether it can arrive late.
 pub(crate) struct RemoveWithLateCopy<R> {
     node: R,
     tracker: LateWriteTracker,

@@ -21,12 +21,13 @@ use crate::{
 
 pub(super) struct Preconditions<'a> {
     pub(super) must_stay_absent: BTreeSet<String>,
-    /// The states to compare after a lost reply. For a new node, that of its parent's child list.
+    /// The states to compare after a lost reply. A new node uses its parent's child list.
     pub(super) prior_states: Vec<(&'a str, PriorState)>,
 }
 
 pub(super) struct Plan<'a> {
     pub(super) ops: Vec<Op<'a>>,
+    /// How many of the first `ops` only check. An absence check takes two.
     check_count: usize,
 }
 
@@ -43,6 +44,7 @@ impl Plan<'_> {
 impl Commit {
     /// Checks come first, then writes from the top down, then deletions from the bottom up.
     pub(super) fn plan<'a>(&'a self, must_stay_absent: &'a BTreeSet<String>) -> Plan<'a> {
+        // `nodes` is sorted by path, so parents come first. The commit has read them all by now.
         let mut ops = Vec::new();
         for path in must_stay_absent {
             ops.push(Op::Create(Create2::new(path, b"")));
@@ -107,6 +109,7 @@ impl Commit {
             if matches!(self.nodes.get(highest), Some(Node { intent: Intent::Write(_), .. })) {
                 return Ok(None);
             }
+            // If even `/` is missing, the chroot does not exist.
             let parent = path::parent(highest).ok_or_else(|| Error::NoChroot(self.client.root().clone()))?;
             if self.client.exists(parent).resend().retry_throttled().await?.is_some() {
                 return Ok(Some(highest.to_string()));

@@ -39,8 +39,8 @@ impl<T> SharedView<T> {
         self.value.clone()
     }
 
-    /// Returns why the codec could not read the node's data. [`value`](Self::value) is an older one
-    /// then.
+    /// Returns why the codec could not read the node's data. [`value`](Self::value) then returns
+    /// the last readable value, if any.
     pub fn rejected(&self) -> Option<&CodecError> {
         self.rejected.as_ref()
     }

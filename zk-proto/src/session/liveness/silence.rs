@@ -1,8 +1,9 @@
 //! Decides when to leave a server that has stopped answering.
 //!
-//! The client needs time to reach another server before the session expires. With a timeout of
-//! 12 s, it leaves after 8 s of silence. Guards, such as held locks, are lost a *margin* before the
-//! session (by default at 9 s), so a client with guards leaves earlier.
+//! The client needs time to reach another server before the session expires. With a 12 s timeout,
+//! it leaves after 8 s of silence. Guards, such as held locks, *lapse* (count as lost) a safety
+//! *margin* before the session can expire. The default margin is 3 s here, so they lapse at 9 s,
+//! and a client with guards leaves earlier.
 
 use core::time::Duration;
 
@@ -10,6 +11,7 @@ use super::{Contact, Liveness};
 use crate::{Instant, session::loss::MIN_LATENESS};
 
 impl Liveness {
+    /// Returns when to leave. `handle_late_driver` can postpone that, by setting `grace_until`.
     #[inline]
     pub(crate) fn leave_at(&self) -> Option<Instant> {
         let contact = self.contact()?;
@@ -27,8 +29,10 @@ impl Liveness {
     }
 
     /// Returns when to leave a silent server in order to reach another one before guards are lost.
-    /// With a 12 s timeout and a connect time of 0.5 s, it reserves 3 s, and so leaves at 6 s. It
-    /// never leaves before 4 s, so that the server can answer the heartbeat sent at 3 s.
+    ///
+    /// It reserves twice the duration of the last connect, plus a sixth of the timeout as slack.
+    /// With a 12 s timeout and a 0.5 s connect, that is 3 s, so it leaves at 6 s. It never leaves
+    /// before 4 s, so that the server can answer the heartbeat sent at 3 s.
     #[inline]
     fn leave_to_save_guards_at(&self, contact: &Contact) -> Option<Instant> {
         if !self.has_guards || !contact.has_other_address {
@@ -44,14 +48,16 @@ impl Liveness {
     /// half is for reaching another server.
     #[cold]
     pub(crate) fn handle_late_driver(&mut self, now: Instant) {
-        let (Some(ping), Some(leave), Some(expiry)) = (self.ping_at(), self.leave_at(), self.earliest_expiry()) else {
+        let (Some(ping_at), Some(leave_at), Some(expiry)) = (self.ping_at(), self.leave_at(), self.earliest_expiry())
+        else {
             return;
         };
-        let late = now.saturating_since(ping);
+        let delay = now.saturating_since(ping_at);
         let Some(contact) = self.contact_mut() else { return };
-        if late >= MIN_LATENESS && contact.pings_in_flight.is_empty() {
+        // If an earlier ping is unanswered, the silence is not the event loop's fault.
+        if delay >= MIN_LATENESS && contact.pings_in_flight.is_empty() {
             let halfway_to_expiry = now + expiry.saturating_since(now) / 2;
-            contact.grace_until = (leave + late).min(halfway_to_expiry);
+            contact.grace_until = (leave_at + delay).min(halfway_to_expiry);
         }
     }
 }

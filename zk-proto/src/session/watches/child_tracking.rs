@@ -11,9 +11,11 @@
 //! * sends an `exists` for the parent;
 //! * compares the `cversion` in the reply, which counts the changes of the child list, with the
 //!   number of changes that it has reported, and emits an event if one was missed;
-//! * sets the child watch again, starting from the `pzxid` in the reply.
+//! * sets the child watch again, with a `setWatches` that carries the `pzxid` of the reply. If the
+//!   list has changed since that zxid, the server fires the watch at once: a *catch-up* event.
 //!
-//! None of this is needed if the server is known to keep several modes per path.
+//! None of this is needed if the server keeps several modes per path. But the session recognizes a
+//! 3.9 server only by its first event with a zxid, so it may have started trackers by then.
 
 use alloc::sync::Arc;
 
@@ -56,7 +58,7 @@ enum Baseline {
 enum ChildWatch {
     /// An `exists` is to be sent, or was not answered yet.
     AwaitingStat,
-    /// The one-shot watch is being set. An event that arrives now may be for an earlier change.
+    /// The `setWatches` is in flight. An event that arrives now may be a catch-up event.
     Setting,
     /// The one-shot watch is set: it will report the next change.
     Set,
@@ -151,8 +153,8 @@ impl<W: Clone> Registry<W> {
                 self.trackers_to_check.push(id);
                 return None;
             }
-            // A session that may not read the parent gets no events for its list until an ACL
-            // allows it.
+            // Normally `NoAuth`. A session that may not read the parent is owed no events for its
+            // list, so none was missed.
             Err(_) => {
                 tracker.baseline = Baseline::Zxid(last_zxid);
                 (last_zxid, false)
@@ -185,9 +187,10 @@ impl<W: Clone> Registry<W> {
         }
     }
 
-    /// Updates the tracker of `path`, if any, for an event on that path.
+    /// Updates the tracker of `path`, if any, for an event that the server has sent for that path.
     ///
-    /// If a `NodeChildrenChanged` `was_derived` just now, the server's own event is a duplicate.
+    /// `was_derived` says that the session has derived a `NodeChildrenChanged` for `path` from the
+    /// previous event. The child watch then reports the same change a second time.
     pub(super) fn track_event(
         &mut self,
         kind: WatchedEventKind,
@@ -196,12 +199,9 @@ impl<W: Clone> Registry<W> {
         was_derived: bool,
     ) -> ForPersistent {
         if self.server_kept_persistent(path) {
+            // The server has turned out to keep several modes, so it reports every change itself.
             self.child_trackers.remove(&path);
-            return if self.is_past_child_change(kind, zxid) {
-                ForPersistent::Suppress
-            } else {
-                ForPersistent::Deliver
-            };
+            return if self.is_catch_up_event(kind, zxid) { ForPersistent::Suppress } else { ForPersistent::Deliver };
         }
         match kind {
             WatchedEventKind::NodeChildrenChanged => return self.track_children_changed(path, was_derived),
@@ -212,9 +212,9 @@ impl<W: Clone> Registry<W> {
         ForPersistent::Deliver
     }
 
-    /// If this server normally sends a zxid, an event without one comes from setting the one-shot
-    /// watch. The persistent watch has already got that change.
-    fn is_past_child_change(&self, kind: WatchedEventKind, zxid: Option<Zxid>) -> bool {
+    /// Detects the catch-up event of a tracker's child watch. Since 3.9, only catch-up events lack
+    /// a zxid. The persistent watch has already received its own event for that change.
+    fn is_catch_up_event(&self, kind: WatchedEventKind, zxid: Option<Zxid>) -> bool {
         kind == WatchedEventKind::NodeChildrenChanged && zxid.is_none() && self.events_have_zxid
     }
 
@@ -222,7 +222,7 @@ impl<W: Clone> Registry<W> {
         let may_be_duplicate =
             was_derived || self.child_trackers.get(&path).is_some_and(|tracker| tracker.child_watch != ChildWatch::Set);
         if may_be_duplicate {
-            // The reply shows whether a change went unreported.
+            // If it was not a duplicate, the reply to the `exists` reveals the missed change.
             self.schedule_exists(path);
             return ForPersistent::Suppress;
         }
@@ -230,6 +230,7 @@ impl<W: Clone> Registry<W> {
         ForPersistent::Deliver
     }
 
+    /// Counts a delivered `NodeChildrenChanged`, whether derived or sent by the server.
     pub(super) fn track_reported_change(&mut self, path: PathKey) {
         let Some(tracker) = self.child_trackers.get_mut(&path) else { return };
         tracker.reported_changes = tracker.reported_changes.wrapping_add(1);
@@ -246,6 +247,7 @@ impl<W: Clone> Registry<W> {
     fn track_deletion(&mut self, path: PathKey) {
         let Some(tracker) = self.child_trackers.get_mut(&path) else { return };
         tracker.restart();
+        // If an `exists` is pending, its reply sets the next state.
         if tracker.child_watch != ChildWatch::AwaitingStat {
             tracker.child_watch = ChildWatch::NoNode;
         }

@@ -20,7 +20,8 @@ type FaultPlan = Vec<(usize, Fault)>;
 /// The server applies a write, and the connection breaks before the reply.
 const LOST_REPLY: Fault = Fault::Disconnect(Lost::Reply);
 
-/// The server stalls, and applies a write only after the client has given up the connection.
+/// The server stalls, and applies a write only after the client has given up the connection. The
+/// request is delayed, not lost.
 const LATE_WRITE: Fault = Fault::Disconnect(Lost::RequestUntilStallEnds);
 
 /// How many of the requests that follow a lost reply are tested with a refusal. They include the
@@ -61,9 +62,10 @@ pub(super) fn with_faults_and_rechecks<F: Future<Output = ()>>(interval: Duratio
 
 /// As [`with_each_fault`], but the only fault is [`LATE_WRITE`].
 pub(super) fn with_each_write_applied_late<F: Future<Output = ()>>(script: impl Fn(TestEnv) -> F) {
-    for (position, request) in run_plan(None, &script, Vec::new()).iter().enumerate() {
+    let recheck_interval = None;
+    for (position, request) in run_plan(recheck_interval, &script, Vec::new()).iter().enumerate() {
         if request.op.is_write() {
-            run_plan(None, &script, vec![(position, LATE_WRITE)]);
+            run_plan(recheck_interval, &script, vec![(position, LATE_WRITE)]);
         }
     }
 }
@@ -81,8 +83,8 @@ fn inject_at_each_request<F: Future<Output = ()>>(options: Options, script: impl
     let run = |plan| run_plan(options.recheck_interval, &script, plan);
     let requests = run(Vec::new());
     assert!(!requests.is_empty());
-    // A quick run tests every 23rd sampled plan, and a full run all. The stride is prime so that it
-    // does not keep hitting the same kind of fault.
+    // `run_if_sampled` runs every 23rd plan, or every plan with `ZK_TEST_FULL`. The stride is prime
+    // so that it does not keep hitting the same kind of fault.
     let stride = sized(23, 1);
     let mut sample_counter = (0..stride).cycle();
     let mut run_if_sampled = |plan| {
@@ -129,8 +131,8 @@ fn run_plan<F: Future<Output = ()>>(
         script(env.clone()).await;
         env.wait_for_retries().await;
         if env.has_late_write() {
-            // After a stall, recipes keep the ephemeral nodes that guard against a late write
-            // (markers and receipts) for 40 s.
+            // Recipes keep the ephemeral nodes that guard against a late write for at least 40 s
+            // (`LONGEST_STALL`), even if `late_write_wait` is shorter.
             env.sleep_ms(40_000).await;
         }
 

@@ -17,7 +17,7 @@ use crate::server::ServerRole;
 pub(super) enum Leadership {
     /// While the leader has no majority, it commits nothing, and it steps down at `sync_deadline`.
     Established { leader: usize, sync_deadline: Option<Instant> },
-    /// A majority elects a leader until `until`. It prefers any other server to the last leader.
+    /// An election that ends at `until`. The majority prefers any other server to the last leader.
     Electing { until: Instant, last_leader: Option<usize> },
     /// There is no connected majority, so no election.
     NoQuorum { last_leader: Option<usize> },
@@ -50,17 +50,18 @@ impl Ensemble {
 
     /// Returns when the leadership or the state of a server changes next.
     pub(super) fn next_state_change(&self) -> Option<Instant> {
-        let leader = match self.leadership {
+        let leadership_change = match self.leadership {
             Leadership::Established { sync_deadline, .. } => sync_deadline,
             Leadership::Electing { until, .. } => Some(until),
             Leadership::NoQuorum { .. } => None,
         };
-        let members = self.members.iter().map(|member| match member.state {
+        let member_changes = self.members.iter().map(|member| match member.state {
             State::Crashed | State::Looking => None,
             State::Joining(at) => Some(at),
+            // A server that is cut off drops its clients at this deadline.
             State::Serving { sync_deadline } => sync_deadline,
         });
-        members.chain([leader]).flatten().min()
+        member_changes.chain([leadership_change]).flatten().min()
     }
 
     pub(super) fn apply_due_state_changes(&mut self, now: Instant) {
@@ -105,7 +106,8 @@ impl Ensemble {
         }
         let was_without_quorum = sync_deadline.is_some();
         if was_without_quorum {
-            // This is read only while there is a quorum, so it may be set before that is back.
+            // The quorum may be back now. If it is not, setting this does no harm: nothing reads
+            // the field without a quorum.
             self.can_commit_since = now;
         }
         let has_quorum = self.members[leader].is_connected() && self.is_majority(|member| member.is_connected());
@@ -190,7 +192,7 @@ impl Ensemble {
         }
     }
 
-    fn is_majority(&self, counts: impl Fn(&super::Member) -> bool) -> bool {
-        self.members.iter().filter(|member| counts(member)).count() * 2 > self.members.len()
+    fn is_majority(&self, is_included: impl Fn(&super::Member) -> bool) -> bool {
+        self.members.iter().filter(|member| is_included(member)).count() * 2 > self.members.len()
     }
 }

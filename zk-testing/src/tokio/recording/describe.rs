@@ -48,6 +48,7 @@ impl Description {
     }
 
     fn push_version(&mut self, version: i32) {
+        // -1 stands for any version.
         if version >= 0 {
             self.text.push_str(&format!(" (if version {version})"));
         }
@@ -69,8 +70,10 @@ impl Description {
             OpCode::SetData => self.push_entry(op, MultiOp::SetData(body.get()?)),
             OpCode::Delete => self.push_entry(op, MultiOp::Delete(body.get()?)),
             OpCode::Exists | OpCode::GetData | OpCode::GetChildren | OpCode::GetChildren2 => {
-                self.push_operation(op, body.text()?);
-                if body.boolean()? {
+                let path = body.text()?;
+                self.push_operation(op, path);
+                let sets_watch = body.boolean()?;
+                if sets_watch {
                     self.push(" (watch)");
                 }
             }
@@ -91,16 +94,16 @@ impl Description {
     fn push_multi(&mut self, op: OpCode, request: MultiRequest) {
         self.push_operation(op, None);
         let count = request.entries.len();
-        let mut shown_len = None;
+        let mut shown_bytes = None;
         for (index, entry) in request.entries.into_iter().enumerate() {
             if index == OPERATIONS_SHOWN {
-                shown_len = Some(self.text.len());
+                shown_bytes = Some(self.text.len());
             }
             self.push(if index == 0 { ": " } else { ", " });
             self.push_entry(entry.header.op, entry.body);
         }
-        if let Some(shown_len) = shown_len {
-            self.text.truncate(shown_len);
+        if let Some(shown_bytes) = shown_bytes {
+            self.text.truncate(shown_bytes);
             self.text.push_str(&format!(" and {} more", count - OPERATIONS_SHOWN));
         }
     }
@@ -167,13 +170,13 @@ fn describe_result(op: OpCode, frame: &mut Decoder, is_lost: bool) -> Result<Str
     if err != ErrorCode::Ok {
         return Ok(err.to_string());
     }
-    let applied = || if is_lost { "applied" } else { "ok" }.to_owned();
+    let write_success = if is_lost { "applied" } else { "ok" };
     Ok(match op {
         OpCode::Create | OpCode::Create2 | OpCode::CreateContainer | OpCode::CreateTtl => {
             format!("{}{}", if is_lost { "applied as " } else { "" }, frame.required_text()?)
         }
-        OpCode::SetData | OpCode::Delete | OpCode::SetAcl => applied(),
-        OpCode::Multi => multi_failure(&frame.get()?).unwrap_or_else(applied),
+        OpCode::SetData | OpCode::Delete | OpCode::SetAcl => write_success.to_owned(),
+        OpCode::Multi => multi_failure(&frame.get()?).unwrap_or_else(|| write_success.to_owned()),
         OpCode::GetData => {
             let data = frame.buffer()?.unwrap_or_default();
             match as_decimal(&data) {
@@ -189,6 +192,7 @@ fn describe_result(op: OpCode, frame: &mut Decoder, is_lost: bool) -> Result<Str
 /// Describes the first failed operation of a multi, if there is one.
 fn multi_failure(response: &MultiResponse) -> Option<String> {
     response.entries.iter().zip(1..).find_map(|(entry, position)| match &entry.body {
+        // The operations before the failed one are rolled back, as errors with the code `Ok`.
         MultiResult::Error(failed) if failed.err != ErrorCode::Ok => {
             Some(format!("operation {position} failed: {}", failed.err))
         }

@@ -39,8 +39,9 @@ async fn submits_twice(cluster: Cluster) -> TestResult {
 fn a_report_has_the_fault_the_steps_the_failure_and_a_command() {
     let report = failure_report(submits_twice);
 
-    // There are 22 runs: ten faults for each of two writes, and two runs without a fault. `>` marks
-    // the step with the fault.
+    // There are 22 runs: ten faults for each of two writes, and a first and a last run without a
+    // fault, which must match. Runs 2 to 11 cover request 1, so run 13 is the second fault of
+    // request 2. `>` marks the step with the fault. The times are virtual, and so repeatable.
     let lines: Vec<_> = report.lines().filter(|line| !line.starts_with("  at ")).collect();
     let expected = [
         "failed in run 13 of 22: the reply to request 2 of client 1 was lost",
@@ -97,6 +98,7 @@ fn an_error_is_a_failure() {
 
     assert!(report.contains("not applied, connection cut\n"));
     assert!(report.contains("  the test returned an error: connection lost before the reply"));
+    // The report advises a client without faults, in case the call only prepares the test.
     assert!(report.contains("cluster.reliable().connect()"));
 }
 
@@ -123,6 +125,7 @@ fn a_test_that_waits_for_ever_is_a_failure() {
     });
 
     assert!(report.contains("c1r1-cut") && report.contains("did not end within 3600 s of virtual time"));
+    // The report names a common cause: virtual time does not wait for threads or real IO.
     assert!(report.contains("does not wait for a thread"));
 }
 
@@ -143,6 +146,7 @@ fn a_report_names_the_process() {
     });
 
     assert!(report.contains(": the process crashed before request 1 of client 1 (installer)\n"));
+    // A crashed process restarts after 1 s, and then connects with a new client.
     assert!(report.contains("  1.000 s  client 2 (installer)  connect "));
 }
 
@@ -151,6 +155,7 @@ fn a_report_names_the_process() {
 fn tests_that_never_end_are_reported_with_the_likely_cause() {
     let retrying = failure_report(async |cluster: Cluster| {
         let client = cluster.connect().await.unwrap();
+        // After a lost reply, the node exists, so every retry fails with `NodeExists`.
         while client.create("/a", b"").await.is_err() {}
     });
 
@@ -168,12 +173,16 @@ fn a_task_that_panics_fails_the_run_although_the_program_has_replaced_the_hook()
         assert!(String::from_utf8_lossy(&output.stdout).contains("ok. 1 passed"), "{output:?}");
         return;
     }
+    // `explore` records panics with a hook of its own. It reinstalls a replaced hook at the next
+    // request, which is the purpose of the `exists`.
     let after_set_hook = failure_report(async |cluster: Cluster| {
         std::panic::set_hook(Box::new(|_| {}));
         _ = cluster.connect().await.unwrap().exists("/").await;
         _ = tokio::spawn(async { panic!("in a task") }).await;
     });
     let after_take_hook = failure_report(async |cluster: Cluster| {
+        // This hook is removed but stays alive, so `explore` does not notice. `cluster.spawn`
+        // reports the panic without it.
         let _hook = std::panic::take_hook();
         _ = cluster.connect().await.unwrap().exists("/").await;
         _ = cluster.spawn(async { panic!("in a task") }).await;
@@ -199,8 +208,17 @@ fn a_run_that_never_yields_is_reported_while_it_lasts() {
 
     let mut lines = BufReader::new(child.stderr.as_mut().unwrap()).lines().map(Result::unwrap);
     // The child's warning must contain these texts, in this order.
-    let parts = ["the run c1r1-lost seems stuck", "applied as /a, reply lost", "returns at once", "std::time::Instant"];
-    for part in parts.into_iter().chain(["spawn_blocking", "ZK_EXPLORE=c1r1-lost cargo test"]) {
+    let parts = [
+        "the run c1r1-lost seems stuck",
+        "applied as /a, reply lost",
+        // Usual causes: retrying an error that returns at once, a real clock, a blocking task.
+        "returns at once",
+        "std::time::Instant",
+        "spawn_blocking",
+        // The command that repeats the run.
+        "ZK_EXPLORE=c1r1-lost cargo test",
+    ];
+    for part in parts {
         assert!(lines.any(|line| line.contains(part)), "{part}");
     }
 
@@ -270,6 +288,7 @@ fn data_may_differ_between_runs() {
 #[test]
 fn a_long_report_is_cut_around_the_fault_and_has_no_secrets() {
     let report = failure_report(async |cluster: Cluster| -> TestResult {
+        // This client gets no faults. It only adds steps before the last write, which fails.
         let client = set_up_nodes(&cluster, &[("/password", "hunter2")]).await?;
         client.add_auth(AuthInfo::digest("anna", "hunter2")).await?;
         for _ in 0..100 {
@@ -280,6 +299,7 @@ fn a_long_report_is_cut_around_the_fault_and_has_no_secrets() {
         Ok(())
     });
 
+    // Of more than 100 steps, most are omitted. The lock's name is shortened too.
     assert!(report.contains(" steps …\n") && report.lines().count() < 25);
     assert!(report.contains("getData /password") && report.contains("7 bytes") && !report.contains("hunter2"));
     assert!(report.contains("…-lock-0000000000"));
@@ -293,6 +313,8 @@ fn the_report_says_how_long_to_wait_if_a_test_ends_during_its_fault() {
         /// How much longer the fault lasts when the test ends after 1 s.
         secs_left: u64,
     }
+    // The session timeout is 10 s. `Expired` lasts until the session has expired (12 s), `Paused`
+    // for two timeouts, `Isolated` for four, and `Slow` for up to 60 % of one.
     for Case { name, fault, secs_left } in [
         Case { name: "expired", fault: "Expired", secs_left: 11 },
         Case { name: "paused", fault: "Paused", secs_left: 19 },
@@ -323,6 +345,7 @@ fn the_report_says_how_long_to_wait_if_a_test_ends_during_its_fault() {
                 "{report}"
             );
             assert!(report.contains(&format!("without(Fault::{fault})")), "{report}");
+            // The advice for other kinds of failure would mislead here.
             assert!(!report.contains("reliable()") && !report.contains("tokio::spawn"), "{report}");
             // The report suggests a wait as `from_secs(N)`. With that much more time, the test
             // passes.

@@ -38,11 +38,10 @@ impl Risks {
 impl NewAcl<'_> {
     /// Returns the risks of setting the ACL on the root, or on the whole tree. Changes nothing.
     pub(crate) fn risks(&self, is_recursive: bool) -> Result<Risks, Failure> {
-        let mut messages = Vec::new();
-        messages.extend(self.risk_of_opening(is_recursive)?);
-        messages.extend(self.risk_of_dropped_entry());
-        let may_open_nodes = !messages.is_empty();
-        messages.extend(self.risk_of_lockout());
+        let opening = self.risk_of_opening(is_recursive)?;
+        let dropped_entry = self.risk_of_dropped_entry();
+        let may_open_nodes = opening.is_some() || dropped_entry.is_some();
+        let messages = [opening, dropped_entry, self.risk_of_lockout()].into_iter().flatten().collect();
         Ok(Risks { messages, may_open_nodes })
     }
 
@@ -65,8 +64,8 @@ impl NewAcl<'_> {
         Ok(opened.into_warning())
     }
 
-    /// Compares the new ACL with that of every node in the tree. Children that the command may not
-    /// list yet cannot be compared, so they count as a risk too.
+    /// Compares the new ACL with that of every node in the tree. If a current ACL forbids listing a
+    /// node's children, they cannot be compared, so they count as a risk too.
     fn risk_of_opening_tree(&self) -> Result<Option<String>, Failure> {
         let mut progress = Progress::of_walk("checking", self.session, self.root);
         let mut opened = OpenedNodes::default();

@@ -28,6 +28,7 @@ impl WorkQueue {
                 match self.claim(session, &name).await {
                     Ok(Some(delivery)) => match delivery.ack().await? {
                         Settled::Done => removed += 1,
+                        // The ack changed nothing, so the item may still be there.
                         Settled::ClaimLost => continue 'list_again,
                         // Only certain removals count. After `Gone`, another client has deleted the
                         // item. After `Unknown`, the ack may not have been applied.
@@ -36,6 +37,7 @@ impl WorkQueue {
                     // A worker holds the item, or it is gone.
                     Ok(None) => {}
                     Err(error) if ErrorClass::of(&error) == ErrorClass::SessionOver => {
+                        // The list belongs to the old session.
                         self.store.list_cache.drop_cached_list();
                         continue 'list_again;
                     }
@@ -49,7 +51,7 @@ impl WorkQueue {
     /// Returns the names of the entries with this id, and the session in which they were listed.
     async fn names_with_id(&self, id: &str) -> Result<(SessionId, Vec<Arc<str>>), Error> {
         let store = &self.store;
-        // The child list is cached if the queue was long when it was last listed.
+        // True if the child list is cached, as it is for more than `keep_list_above` entries.
         if store.prepare_cached_list().await? {
             // A round trip brings the cached list up to date: the server sends the events of all
             // earlier changes before the reply.

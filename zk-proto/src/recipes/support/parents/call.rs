@@ -12,7 +12,7 @@ use crate::{
 };
 
 impl<'a, T> Call<'a, Create2<'a>, T> {
-    /// Also creates the missing nodes above, as persistent nodes. Call it last.
+    /// Also creates the missing ancestors, as persistent nodes. Call it last.
     ///
     /// They get the ACL from [`parents_acl`](CreateWithParents::parents_acl), or else the
     /// client's [`default_acl`](crate::client::Builder::default_acl).
@@ -22,7 +22,7 @@ impl<'a, T> Call<'a, Create2<'a>, T> {
     /// 1. The node's ACL.
     /// 2. The node's ACL, plus all permissions for the client's own identities.
     /// 3. If the node's ACL lets no client create children: all permissions for the identities that
-    ///    it names. The parents of a [read-only](Acl::read_only) node are then open.
+    ///    it names. [`Acl::read_only`] names all clients, so such a node's parents are open.
     ///
     /// If none does, the call fails with [`NoAuth`](ErrorCode::NoAuth) and creates nothing.
     ///
@@ -57,8 +57,8 @@ pub struct CreateWithParents<'a, T> {
 }
 
 impl<'a, T> CreateWithParents<'a, T> {
-    /// Sets the ACL of the missing nodes above, the chroot included. They get it as
-    /// it is, so it must let this client create children.
+    /// Sets the ACL of the missing ancestors, the chroot included. It is used unchanged, so it must
+    /// let this client create children.
     pub fn parents_acl(mut self, acl: &'a [Acl]) -> Self {
         self.parents_acl = Some(acl);
         self
@@ -90,16 +90,17 @@ impl<'a, T: 'a> IntoFuture for CreateWithParents<'a, T> {
 
 async fn create_with_parents<T>(create: CreateWithParents<'_, T>) -> Result<T, Error> {
     let CreateWithParents { call, parents_acl } = create;
+    // A new parent can be deleted again before the node is created.
     for _ in 0..MAX_ATTEMPTS {
         let error = match call.clone_for_retry().await {
             Err(error) if error.code() == Some(ErrorCode::NoNode) => error,
             result => return result,
         };
-        let (client, create, limit) = call.parts();
+        let (client, create, timeout) = call.parts();
         let Some(parent) = path::parent(create.path) else { return Err(error) };
         let create_parents = ensure_parent_of_call(client, parent, create.acl, parents_acl);
-        match limit {
-            Some(limit) => client.timeout(limit, create_parents).await??,
+        match timeout {
+            Some(timeout) => client.timeout(timeout, create_parents).await??,
             None => create_parents.await?,
         }
     }

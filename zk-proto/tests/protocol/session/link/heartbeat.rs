@@ -9,6 +9,8 @@
 //! after 20 s of silence.
 //!
 //! `advance` runs the session's timers. `advance_clock_only` does not, as in a paused process.
+//!
+//! The zxids in replies and events (7 and 9) are arbitrary.
 
 use crate::session::support::*;
 
@@ -41,6 +43,7 @@ fn a_request_postpones_the_ping() {
 
 #[test]
 fn a_steady_stream_of_replies_does_not_replace_the_ping() {
+    // Only what the server receives keeps a session alive, not what it sends.
     let mut pair = Pair::connected();
     for _ in 0..30 {
         pair.submit(&GetData::new("/a"), 'a');
@@ -72,6 +75,7 @@ fn a_ping_goes_ahead_of_requests_that_wait_for_room() {
 
     pair.advance(10 * SECOND);
     pair.flush_one_transmit(link);
+    // Four of the ten requests are sent, so six still wait.
     assert_eq!(pair.session().backlog_len(), 6, "two write batches of two requests");
 
     // The ping comes first in the second batch.
@@ -83,20 +87,24 @@ fn a_ping_goes_ahead_of_requests_that_wait_for_room() {
 fn credentials_do_not_keep_the_session_alive() {
     // A server does not count auth packets as activity, so they must not postpone the ping.
     let mut pair = Pair::connected();
+    let mut has_pinged = false;
     for password in ["1", "2", "3"] {
         pair.advance(4 * SECOND);
         pair.with_session(|session| session.add_auth(AuthInfo::digest("bob", password), 'x').unwrap());
         let sent = pair.take_requests();
         pair.deliver(&reply(AUTH_XID, 0, ErrorCode::Ok, &[]));
         if sent.iter().any(|request| request.op == OpCode::Ping) {
-            return;
+            has_pinged = true;
+            break;
         }
     }
-    panic!("no ping in 12 s, with a timeout of 30 s");
+    assert!(has_pinged, "no ping in 12 s, with a timeout of 30 s");
 }
 
 #[test]
 fn the_first_ping_counts_from_the_handshake_however_late_its_answer() {
+    // The ping is due 7.5 s after the connect request, although the response takes 7 s. The long
+    // `link_timeout` keeps the limit for connecting out of this test.
     let mut pair = Pair::new(config_with(|config| config.link_timeout = Some(15 * SECOND)));
     pair.start_handshake();
     pair.advance(7 * SECOND);
@@ -120,8 +128,9 @@ fn a_server_that_is_silent_for_two_thirds_of_the_timeout_is_given_up() {
 #[test]
 fn a_silent_server_is_noticed_in_every_phase_before_the_session_is_up() {
     struct Case {
+        /// The name of the case in failure messages.
         phase: &'static str,
-        /// The step at which the session must say that it stalled.
+        /// Where the session must say that it stalled. `None` if the driver has reported no stage.
         stage: Option<Stage>,
         /// Brings a new session to this phase.
         enter: Action,
@@ -149,7 +158,7 @@ fn a_silent_server_is_noticed_in_every_phase_before_the_session_is_up() {
         let mut pair = Pair::new(with_auth());
         enter(&mut pair);
 
-        // With one server, the limit is a quarter of the timeout.
+        // By default, an attempt to connect to the only server may take a quarter of the timeout.
         pair.advance(30 * SECOND / 4 - NANOSECOND);
         assert_eq!(pair.take_events(), [""; 0], "{phase}");
         pair.advance(NANOSECOND);
@@ -159,7 +168,7 @@ fn a_silent_server_is_noticed_in_every_phase_before_the_session_is_up() {
     }
 }
 
-/// Starts to dial, and reports the step that the link has reached.
+/// Starts to dial, and reports the stage that the link has reached, as a driver does.
 fn enter_stage(pair: &mut Pair, stage: Stage) {
     pair.wait_for_dial();
     let link = pair.link_id();
@@ -193,6 +202,7 @@ fn a_frame_that_begins_behind_another_one_is_waited_for_as_well() {
     let small = reply(sent[0].xid, 7, ErrorCode::Ok, &data_body(&[]));
     let large = reply(sent[1].xid, 7, ErrorCode::Ok, &data_body(&[0; 60_000]));
 
+    // One read has the small frame and the first third of the large one. The rest takes 45 s.
     pair.deliver(&[&small[..], &large[..20_000]].concat());
     for piece in large[20_000..].chunks(16 << 10) {
         pair.advance(15 * SECOND);
@@ -208,7 +218,8 @@ fn a_frame_that_arrives_a_byte_at_a_time_does_not_keep_the_link() {
     let sent = pair.send_read("/a", 'a');
     let reply = reply(sent.xid, 7, ErrorCode::Ok, &data_body(&[0; 60]));
 
-    // The first byte arrives after a second. After twenty more, the limit for silence is reached.
+    // The start of a frame restarts the silence timer, here at 1 s. The later bytes stay far below
+    // the 16 KiB that would restart it again, so it expires at 21 s.
     for byte in reply.chunks(1).take(20) {
         pair.advance(SECOND);
         pair.deliver(byte);
@@ -237,7 +248,8 @@ fn a_process_pause_within_a_frame_does_not_count_as_silence() {
     let sent = pair.send_read("/a", 'a');
     let reply = reply(sent.xid, 7, ErrorCode::Ok, &data_body(b""));
 
-    // First the beginning of the frame arrives, then more of it, then the rest.
+    // The pieces are far below 16 KiB, but the delay between them is the client's own pause. It
+    // does not show that the server is slow.
     for piece in [&reply[..10], &reply[10..20], &reply[20..]] {
         pair.assert_no_events();
         pair.advance_clock_only(1000 * SECOND);
@@ -252,6 +264,7 @@ fn a_process_pause_within_a_frame_does_not_count_as_silence() {
 fn a_late_heartbeat_gets_half_of_the_time_that_the_session_has_left() {
     let mut pair = Pair::connected();
     // After a pause of 22 s, the session has 8 s left. So it waits 4 s for the reply to its ping.
+    // The other 4 s are for reaching another server.
     pair.advance_clock_only(22 * SECOND);
     pair.advance(4 * SECOND - NANOSECOND);
     assert_eq!(pair.take_ops(), [OpCode::Ping]);
@@ -265,6 +278,7 @@ fn a_paused_process_that_finds_nothing_to_read_disconnects() {
     let mut pair = Pair::connected();
     pair.advance_clock_only(1000 * SECOND);
     pair.run_timers();
+    // The pause was longer than the timeout, so the client also presumes that its session expired.
     assert_eq!(pair.take_events(), ["Suspended(Silence)", "PresumedLost"]);
 }
 
@@ -301,6 +315,7 @@ fn silence_counts_again_once_the_queue_has_room() {
 
 #[test]
 fn a_queue_that_was_full_once_does_not_hide_a_later_silence() {
+    // Unlike above, the server sends one more event after the queue has drained.
     let mut pair = full_queue();
     drain_queue(&mut pair);
     pair.advance(5 * SECOND);

@@ -1,7 +1,8 @@
 //! The [`SharedMap`] workload: clients watch a map as they write, corrupt and delete its entries.
 //! Each view of the map must be a committed state, and views never go backwards.
 //!
-//! An entry is a node with non-empty data. Its `set_by` is that node's `mzxid`.
+//! An entry is a node with non-empty data. Its `set_by` is that node's `mzxid`. An entry is
+//! *rejected* if the codec cannot read its data. It then keeps its older value, if it had one.
 //!
 //! [`script`](crate::sim::recipes::script) explains the structure and the terms of a workload.
 
@@ -18,7 +19,7 @@ use crate::sim::{NodeState, Oracle};
 
 const MAP: &str = "/settings";
 
-/// The keys of the map. One is the parent of another.
+/// The keys of the map, sorted as a view lists them. One is the parent of another.
 const KEYS: [&str; 3] = ["a", "a/b", "c"];
 
 /// The most changes that a subscriber checks before it starts over.
@@ -129,6 +130,7 @@ impl Worker<Maps> {
         // Gives other clients a chance to write.
         _ = self.sleep_up_to_ms(300).await;
         let Some(zxid) = self.count_compare_and_set(scope, map.compare_and_set(&seen, key, &new).await) else {
+            // The write was not applied, or its zxid is unknown.
             return;
         };
         let path = format!("{MAP}/{key}");

@@ -21,6 +21,7 @@ use crate::{
     ensemble::Direction,
 };
 
+/// Waits until the node exists and has the latest data.
 async fn wait_until_present(kept: &Kept) -> Presence {
     with_timeout(kept.established()).await.unwrap()
 }
@@ -71,6 +72,7 @@ pub async fn dropping_a_kept_node_before_its_number_is_known_deletes_no_other_no
     let keep = || KeptNode::new(&client, "/beside/node-").unwrap().mode(KeptMode::EphemeralSequential).keep();
     let wait_for_child_count = async |number| while child_names(&other, "/beside").await.len() != number {};
 
+    // The two recipes run concurrently, so the timing can differ in each round.
     for _ in 0..8 {
         // The server applies both creates, but the client does not yet learn which node is whose.
         line.proxy.black_hole(Direction::ToClient);
@@ -81,9 +83,9 @@ pub async fn dropping_a_kept_node_before_its_number_is_known_deletes_no_other_no
         drop(dropped);
         line.proxy.allow().unwrap();
 
-        let before = wait_until_present(&kept).await;
+        let presence = wait_until_present(&kept).await;
         with_timeout(wait_for_child_count(1)).await;
-        assert_eq!(child_names(&other, "/beside").await, [before.path.strip_prefix("/beside/").unwrap()]);
+        assert_eq!(child_names(&other, "/beside").await, [presence.path.strip_prefix("/beside/").unwrap()]);
         with_timeout(kept.remove()).await.unwrap();
         assert_eq!(child_names(&other, "/beside").await, [""; 0]);
     }
@@ -98,14 +100,15 @@ pub async fn a_kept_node_is_recreated_in_the_next_session_with_the_same_number(c
     let mut before = [wait_until_present(&kept[0]).await, wait_until_present(&kept[1]).await];
     let all = child_names(&other, "/next").await;
 
+    // The number must survive more than one expiry.
     for _ in 0..3 {
         line.expire(&client).await;
         kept[0].set_data(b"newer");
         line.mend();
         for (kept, before) in kept.iter().zip(&mut before) {
-            let path = before.path.clone();
-            *before = wait_until_recreated(kept, before.created).await;
-            assert_eq!(before.path, path);
+            let after = wait_until_recreated(kept, before.created).await;
+            assert_eq!(after.path, before.path);
+            *before = after;
         }
         assert_eq!(child_names(&other, "/next").await, all);
         assert_eq!(other.get_data("/next/node").await.unwrap().0, "newer");
@@ -176,6 +179,7 @@ pub async fn a_refused_creation_is_a_failure_until_a_retry_succeeds(context: Tes
     let kept = KeptNode::new(&client, "/closed/node").unwrap().keep();
     assert_eq!(with_timeout(kept.established()).await.unwrap_err().code(), Some(ErrorCode::NoAuth));
     owner.set_acl("/closed", &Acl::open()).await.unwrap();
+    // The recipe retries by itself.
     let mut state = kept.state();
     while !matches!(state, KeptState::Present(_)) {
         state = with_timeout(kept.changed(&state)).await;
@@ -199,6 +203,7 @@ pub async fn a_kept_node_does_not_delay_the_end_of_its_client(context: TestConte
 
     with_timeout(client.close()).await;
     wait_for_kept_state(&kept, |state| *state == KeptState::Ended).await;
+    // A closed client cannot send a delete, but the node was deleted with its session.
     assert!(with_timeout(kept.remove()).await.is_err());
     with_timeout(other.sync("/")).await.unwrap();
     assert_eq!(other.exists("/end").await.unwrap(), None);

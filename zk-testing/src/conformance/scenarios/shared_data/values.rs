@@ -79,7 +79,8 @@ pub async fn a_value_is_set_only_if_it_is_unchanged_since_it_was_read(context: T
     wait_for_value(&shared, has_value(2)).await;
 }
 
-/// `compare_and_set` fails if the node was recreated, even though its version is the same.
+/// `compare_and_set` fails if the node was recreated, even though its version is the same. The
+/// client notices that, because a view also records the zxid that set the data.
 pub async fn a_recreated_value_is_another_one_at_any_version(context: TestContext) {
     let client = context.client().await;
     client.create("/anew", b"old").await.unwrap();
@@ -118,7 +119,7 @@ pub async fn a_dropped_value_keeps_no_session_and_no_watch(context: TestContext)
 }
 
 pub async fn whichever_reply_is_lost_a_value_is_set_once(context: TestContext) {
-    losing_replies(&context, async |client, path, _| {
+    losing_replies(&context, async |client, path, _lost_write_index| {
         // `unique_writes` lets the client recognize its own write by the data, after a lost reply.
         let shared = SharedValue::new(&client, &format!("{path}/value"), Utf8).unwrap().unique_writes();
         let empty = with_timeout(shared.ready()).await.unwrap();

@@ -7,6 +7,7 @@
 //!
 //! * `exact` also writes a node that shows the outcome after a lost reply.
 //! * `put_again` retries a put whose outcome is unknown.
+//! * `limit(2, …)` makes a put wait or fail while the queue has two items.
 //! * `among(3)` takes any of the first three items.
 //! * `in_turn` makes consumers wait at a lock.
 
@@ -41,6 +42,9 @@ const PRIORITY_LAYOUTS: [PriorityLayout; 3] = [PriorityLayout::Native, PriorityL
 
 const CANCEL_PUT: CancelOdds = CancelOdds { once_in: 8, max_polls: 12 };
 
+/// A take with more polls probably had to wait for an item. This estimate only feeds a counter.
+const MAX_POLLS_WITHOUT_WAITING: usize = 6;
+
 /// Queues that clients put into and take from.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct Queues;
@@ -51,6 +55,7 @@ impl Workload for Queues {
     }
 
     fn counters(&self) -> &'static [&'static str] {
+        // "Perhaps" is an unknown outcome, and "twice on demand" a duplicate from `put_again`.
         &[
             "put",
             "put perhaps",
@@ -102,7 +107,8 @@ impl Script for PlainScript {
         worker.spawn(async move { shared.clients.record_sessions(number, states).await });
         let wall_clock = WallClock::default();
         for name in QUEUES {
-            // The run can come to rest only if the servers stop deleting the empty queue.
+            // Servers delete an empty queue, which is a container, and a waiting take recreates it.
+            // Unless that cycle is broken, the run never comes to rest.
             worker.spawn(worker.task.clone().prevent_container_deletion(name.to_owned()));
             if worker.once_in(2) {
                 worker.spawn(worker.clone().produce(name, worker.queue(name, wall_clock.clone())));
@@ -185,7 +191,7 @@ impl Worker<PlainScript> {
     async fn put_once(&self, name: &'static str, queue: &AnyQueue) {
         let rank = match name {
             FIFO => 0,
-            // Includes the priorities that kazoo supports.
+            // Kazoo's layout supports 0 to 999, and raises the negative priorities to 0.
             PRIORITY => self.choose(&[-2, -1, 0, 1, 5, 700]),
             _ => to_millis(self.now() + self.millis(0, 4_000)),
         };
@@ -208,6 +214,7 @@ impl Worker<PlainScript> {
         if let Some(item) = self.shared.history.borrow_mut().items.get_mut(&data) {
             self.count_if(item.times_put > 1, "put twice on demand");
             item.outcome = outcome;
+            // For the priority check: a client is sure to see its own put only in that session.
             item.session_count = self.session_count();
         }
     }
@@ -260,10 +267,10 @@ impl Worker<PlainScript> {
         };
         let take = self.shared.clients.take(self, name, attempt, call, on_poll);
         let Some(taken) = self.checked_call(&[name], take).await else { return };
-        // More than a few polls indicate that the call had to wait for an item.
-        self.count_if(taken.is_some() && polls > 6, "taken after waiting");
+        self.count_if(taken.is_some() && polls > MAX_POLLS_WITHOUT_WAITING, "taken after waiting");
         match taken {
             Some(Taken::Item(item)) => {
+                // For the delay queue, this also checks that the item is due.
                 self.check_taken(name, &item);
                 if is_ordered && name == FIFO {
                     order.check_next(self, &item);
@@ -278,7 +285,10 @@ impl Worker<PlainScript> {
             // A take that timed out or was dropped may already have deleted an item's node.
             None => match attempt {
                 Attempt::Try => {}
+                // If its delete is in doubt, `take_timeout` returns `Unknown`. So `None` does not
+                // allow it to lose an item, even without `exact`.
                 Attempt::Timeout(_) => self.record_cancelled_take(start, CancelledTake::PutsItemBack),
+                // `Wait` is dropped too, when the run ends.
                 Attempt::Cancel(_) | Attempt::Wait => self.record_cancelled_take(start, if_cancelled),
             },
         }
@@ -297,6 +307,7 @@ impl Worker<PlainScript> {
         if self.once_in(6) {
             queue = map_queue!(queue, Fifo | Priority | Delay, queue => queue.in_turn());
         }
+        // Putting an item back needs the extra node that only `exact` writes.
         let if_cancelled = if is_exact { CancelledTake::PutsItemBack } else { CancelledTake::MayLoseItem };
         TakeOptions { queue, if_cancelled, is_ordered }
     }
