@@ -20,11 +20,13 @@ pub fn check(data: &[u8]) {
         return;
     }
     let server: Server = "zk1:2181".parse().expect("a server");
+    // The array stands in for random bytes. Any value would do.
     let mut mechanism = DigestMd5::new("bob", PASSWORD).start(&server, [7; 16]);
     assert!(check_step(mechanism.step(None)), "the exchange does not start");
     let mut rounds = 0;
     for token in tokens(data) {
         if let Ok(directives) = Directives::parse(&token) {
+            // Parsing only removes quotes and escapes, so a value cannot outgrow its token.
             assert!(directives.all("nonce").all(|nonce| nonce.len() <= token.len()));
         }
         let continues = check_step(mechanism.step(Some(token)));
@@ -41,6 +43,7 @@ fn check_step(step: Step) -> bool {
     match step {
         Step::Send(token) | Step::SendLast(token) => {
             assert!(!contains(&token, PASSWORD.as_bytes()), "the password is on the wire");
+            // A generous bound: a server must not be able to provoke a huge response.
             assert!(token.len() < 16 << 10, "{} bytes", token.len());
             true
         }

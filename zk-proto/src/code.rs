@@ -103,7 +103,7 @@ codes! {
     pub enum OpCode {
         /// A watch event. Servers send it, clients never do.
         Notification = 0 => "notification",
-        /// Creates a node, answered by its path.
+        /// Creates a node, and returns its path.
         Create = 1 => "create",
         /// Deletes a node.
         Delete = 2 => "delete",
@@ -129,7 +129,7 @@ codes! {
         Check = 13 => "check",
         /// Several writes and checks as one. Since 3.4.0.
         Multi = 14 => "multi",
-        /// Creates a node, answered by its path and `Stat`. Since 3.5.0.
+        /// Creates a node, and returns its path and `Stat`. Since 3.5.0.
         Create2 = 15 => "create2",
         /// Changes the members of the ensemble. Since 3.5.0.
         Reconfig = 16 => "reconfig",
@@ -161,7 +161,7 @@ codes! {
         AddWatch = 106 => "addWatch",
         /// Asks for the credentials of the connection. Since 3.7.0.
         WhoAmI = 107 => "whoAmI",
-        /// Marks an error and the end inside of a multi.
+        /// In a multi: marks a failed result, or the end of the entries.
         Error = -1 => "error",
         /// Internal to the server. A client must not send it.
         CreateSession = -10 => "createSession",

@@ -67,7 +67,8 @@ fn use_lock(client: &Client, session: usize, folder: &Path) {
 fn drain_queue(client: &Client, session: usize) {
     let queue = Queue::new(client, "/queue").unwrap();
     while let Some(taken) = queue.try_take().wait().unwrap() {
-        // Only a lost reply could leave a take in doubt, and this test injects no faults.
+        // Only a lost reply could leave a take in doubt. This test injects no faults, so any result
+        // other than an item is a bug.
         let Taken::Item(item) = taken else { panic!("no reply was lost") };
         println!("{session} {} {}", item.id().0, String::from_utf8_lossy(&item.data()));
     }

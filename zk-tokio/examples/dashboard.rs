@@ -58,6 +58,7 @@ async fn main() -> Result<(), Box<dyn Error>> {
 
 /// Joins, reports its load for a while, and leaves, or disappears like a process that crashes.
 pub(crate) async fn work(name: &str, number: usize, client: Client) -> Result<(), zk_tokio::Error> {
+    // The members join one after another.
     time::sleep(PERIOD * 2 * u32::try_from(number).unwrap_or(0)).await;
     let membership = Group::new(&client, "/workers")?.join(name, b"0")?;
     for step in 1..20 {

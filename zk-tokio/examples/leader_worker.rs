@@ -48,6 +48,7 @@ async fn lead(
         if piece == PIECES {
             return Ok(());
         }
+        // The sleep stands in for the actual work.
         time::sleep(Duration::from_millis(20)).await;
         // The server checks in the same transaction that this worker still leads.
         candidate.transaction(&term).create(&format!("/done/{piece}"), name.as_bytes()).await?;

@@ -114,7 +114,8 @@ impl Args {
         })
     }
 
-    /// Returns the number of operations before the measurement.
+    /// Returns the number of operations before the measurement. Workloads with slow operations get
+    /// fewer.
     pub fn warm_up(&self) -> usize {
         match self.workload {
             Workload::OneByOne => 2000,

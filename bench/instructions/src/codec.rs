@@ -110,6 +110,7 @@ pub(crate) fn event(path: &str) -> Vec<u8> {
     out.int(3);
     out.int(3);
     out.text(path);
+    // The xid -1 marks a watch event.
     framed(&[&body(&ReplyHeader { xid: -1, zxid: Zxid(-1), err: ErrorCode::Ok }), &encoded])
 }
 

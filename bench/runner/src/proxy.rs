@@ -26,12 +26,13 @@ pub(crate) struct Traffic {
 }
 
 impl Traffic {
-    /// Returns the requests without handshakes and heartbeats. A transaction is one request.
+    /// Returns the number of requests, excluding handshakes and heartbeats. A transaction is one
+    /// request.
     pub(crate) fn requests(&self) -> u64 {
         self.requests.load(Ordering::Relaxed)
     }
 
-    /// Returns the requests with handshakes, heartbeats and four-letter words.
+    /// Returns the number of requests, including handshakes, heartbeats and four-letter words.
     pub(crate) fn frames(&self) -> u64 {
         self.frames.load(Ordering::Relaxed)
     }

@@ -65,7 +65,7 @@ impl Results {
     /// Returns the best median of a metric among the clients of other projects: the highest rate,
     /// or the lowest cost.
     pub(crate) fn best_peer(&self, workload: &str, metric: &str) -> Option<f64> {
-        // The baseline is no client library: it only sends pre-encoded requests.
+        // The baseline is not a client library: it only sends pre-encoded requests.
         let peers = self.clients(workload).filter(|client| !is_ours(client) && *client != BASELINE);
         let better = if metric.ends_with("_per_s") { f64::max } else { f64::min };
         peers.filter_map(|client| Some(self.spread(workload, client, metric)?.median)).reduce(better)

@@ -14,7 +14,8 @@ const PASSWORD: &str = "swordfish-and-chips";
 pub fn check(data: &[u8]) {
     // Skip three-byte DER integers (tag 0x02). One may request a million key derivation iterations,
     // which the fuzzer would report as a hang.
-    // A first byte above 0x2D exceeds the parser's own limit of 3,000,000 iterations.
+    // Those whose first byte is above 0x2D need no skipping: they exceed the parser's limit of
+    // 3,000,000 iterations, so it refuses them at once.
     if data.windows(3).any(|bytes| matches!(bytes, [0x02, 3, 0x01..=0x2D])) {
         return;
     }

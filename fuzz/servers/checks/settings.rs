@@ -39,12 +39,14 @@ fn check_variables(text: &str) {
     assert_printable_error(parse_auth(text.as_bytes()));
 }
 
+/// Checks only that parsing does not panic.
 fn parse_json<T: DeserializeOwned>(text: &[u8]) {
     _ = serde_json::from_slice::<T>(text);
 }
 
 fn check_password_roundtrip(text: &str) {
-    // The outer letters prevent trimming. The removed characters are special in JAAS files.
+    // The outer letters prevent trimming. In a JAAS file, `$` may begin a variable, and the parser
+    // takes U+FFFD as a sign of invalid UTF-8, so both are removed.
     let password = format!("a{}z", text.replace(['$', char::REPLACEMENT_CHARACTER], ""));
 
     // Properties: each UTF-16 unit becomes a `\uXXXX` escape on a continuation line of its own.

@@ -87,13 +87,17 @@ pub(crate) fn last_forwarded_signal() -> Option<Interrupt> {
     *FORWARDED.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
+/// Records a forwarded signal. `zk shell` clears it with `None` before each of its commands.
 pub(crate) fn set_forwarded(interrupt: Option<Interrupt>) {
     *FORWARDED.lock().unwrap_or_else(PoisonError::into_inner) = interrupt;
 }
 
-/// Forwards a signal of this process to the command. Returns false if no command runs. If the
-/// signal ends this process, no command can be started afterwards.
-pub(crate) fn try_forward(interrupt: Interrupt, ends_process: bool) -> bool {
+/// Handles a signal that `zk` has received, usually by forwarding it to the command. Returns false
+/// if there is no command, in which case the caller must handle the signal.
+///
+/// `caller_would_exit` says whether the caller then ends `zk`, so that no command may start any
+/// more. It is false for a Ctrl-C that only cancels the current line of `zk shell`.
+pub(crate) fn try_forward(interrupt: Interrupt, caller_would_exit: bool) -> bool {
     let mut slot = lock_slot();
     match *slot {
         // A signal other than SIGINT and SIGTERM ends only `zk`. The command keeps running, so `zk`
@@ -108,11 +112,12 @@ pub(crate) fn try_forward(interrupt: Interrupt, ends_process: bool) -> bool {
             true
         }
         CommandSlot::Exited => {
+            // The process was reaped and cannot be signalled, so only record the signal.
             set_forwarded(Some(interrupt));
             true
         }
         CommandSlot::Free | CommandSlot::Interrupted => {
-            if ends_process {
+            if caller_would_exit {
                 *slot = CommandSlot::Interrupted;
             }
             false

@@ -38,6 +38,7 @@ pub(super) fn check_server(report: &ServerReport, client: &ClientFacts, findings
 fn check_session(report: &ServerReport, session: &SessionReport, client: &ClientFacts, findings: &mut Vec<Finding>) {
     check_granted_timeout(report, session, client, findings);
     check_read_latency(report, session, findings);
+    // A read-only server has no leader to lag behind.
     if !session.is_read_only {
         check_lag(report, session, findings);
     }
@@ -51,6 +52,7 @@ fn check_granted_timeout(
     findings: &mut Vec<Finding>,
 ) {
     let server = Some(&report.server);
+    // The protocol carries whole milliseconds, so a smaller difference is only rounding.
     if session.timeout.abs_diff(client.timeout) >= Duration::from_millis(1) {
         let bound = |name| {
             let ms = report.configuration.as_ref()?.number(name)?;
@@ -154,6 +156,7 @@ fn check_timings(report: &ServerReport, findings: &mut Vec<Finding>) {
     check(timings.lookup, "slow-lookup", "the lookup of its name", "check the name servers, or use addresses");
     check(timings.connect, "slow-connect", "a TCP connection", "check the network for lost packets");
     check(timings.tls.unwrap_or_default(), "slow-tls", "a TLS handshake", "check the load of the server");
+    // `connect_time` covers all steps of opening the session, including the three above.
     let connect_time = report.session.as_ref().map_or(Duration::ZERO, |session| session.connect_time);
     let handshake = connect_time.saturating_sub(timings.lookup + timings.connect + timings.tls.unwrap_or_default());
     check(

@@ -20,6 +20,7 @@ pub(crate) async fn a_refused_ticket_is_replaced_once_and_only_in_the_clients_ow
     realm: &Realm,
 ) {
     let kdc = Kdc::start().unwrap();
+    // Point this process's Kerberos configuration at the new KDC.
     fs::copy(kdc.configuration(), realm.directory.join("krb5.conf")).unwrap();
     kdc.add(SERVICE, HOUR).unwrap();
     kdc.add("app", HOUR).unwrap();
@@ -37,6 +38,7 @@ pub(crate) async fn a_refused_ticket_is_replaced_once_and_only_in_the_clients_ow
     for gssapi in &used_before {
         adapter.connect(&servers, gssapi.clone()).await.unwrap().close().await;
     }
+    // `reused` connects again after the first key change, and `refused_twice` after the second.
     let [reused, refused_twice] = used_before;
 
     server.stop().unwrap();
@@ -46,6 +48,7 @@ pub(crate) async fn a_refused_ticket_is_replaced_once_and_only_in_the_clients_ow
 
     // The server refuses the old tickets. Logins with an in-memory cache replace them.
     running.exists("/").resend().timeout(MINUTE).await.unwrap();
+    // The client has kept its first session.
     assert_eq!(running.metrics().sessions, 1);
     adapter.connect(&servers, reused).await.unwrap();
     // The user's cache must not be changed, so this session ends. `running` only lends its timer.

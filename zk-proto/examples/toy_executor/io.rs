@@ -28,7 +28,7 @@ pub(crate) struct ToyIo {
     origin: std::time::Instant,
 }
 
-/// A socket, and a zeroed buffer for reads.
+/// A socket, and a buffer for reads, because `Read` cannot fill uninitialized memory.
 pub(crate) struct Stream {
     socket: Rc<TcpStream>,
     buffer: Vec<u8>,
@@ -103,6 +103,7 @@ impl Io for ToyIo {
 
     fn poll_read(&self, stream: &mut Stream, cx: &mut Context<'_>, input: &mut BytesMut) -> Poll<io::Result<usize>> {
         let Stream { socket, buffer } = stream;
+        // The driver always leaves spare capacity in `input`, so `room` is never zero.
         let room = (input.capacity() - input.len()).min(buffer.len());
         self.poll_io(socket, PollFlags::IN, cx, |mut socket| {
             let count = socket.read(&mut buffer[..room])?;

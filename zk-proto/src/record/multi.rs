@@ -34,7 +34,7 @@ records! {
         op = "type": OpCode,
         /// Whether this is the end.
         done = "done": bool,
-        /// The error of a result. −1 elsewhere.
+        /// The error of a result. −1 in a request, and at the end.
         err = "err": ErrorCode,
     }
 }
@@ -262,7 +262,7 @@ bodies! {
 bodies! {
     /// A result of a multi or a multiRead.
     pub enum MultiResult {
-        /// The result of a create, and of a create2 on servers before 3.9.0 (3.8.2, 3.7.2).
+        /// The result of a create. Also that of a create2, until the fix in 3.7.2, 3.8.2 and 3.9.0.
         Create(CreateResponse = "CreateResponse") = Create,
         /// The result of a create2, createContainer or createTTL.
         Create2(Create2Response = "Create2Response") = Create2 | CreateContainer | CreateTtl,

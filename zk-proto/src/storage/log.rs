@@ -97,7 +97,8 @@ impl LogDecoder {
         Err(self.error(StorageErrorKind::Truncated { inside }))
     }
 
-    /// Enters `State::Padding` at the end of the records.
+    /// Takes one record. Returns `None` if that needs more input, or if the records have ended. At
+    /// their end, enters `State::Padding`.
     fn take_record(&mut self, input: &mut BytesMut) -> Result<Option<LogItem>, StorageError> {
         let Some(mut prefix) = input.get(..PREFIX_BYTES) else { return Ok(None) };
         let checksum = prefix.get_i64();
@@ -109,7 +110,7 @@ impl LogDecoder {
             if checksum == 0 {
                 return Ok(None);
             }
-            // Only the prefix of this record was written.
+            // Writing stopped before the length, which still consists of preallocated zeros.
             input.advance(PREFIX_BYTES);
             self.offset += PREFIX_BYTES as u64;
             return damaged(StorageErrorKind::EndMark);
@@ -138,6 +139,7 @@ impl LogDecoder {
         }
     }
 
+    /// Skips zeros. Any other byte after the end of the log is an error.
     fn take_padding(&mut self, input: &mut BytesMut) -> Result<(), StorageError> {
         let zeros = input.iter().position(|byte| *byte != 0).unwrap_or(input.len());
         self.offset += zeros as u64;

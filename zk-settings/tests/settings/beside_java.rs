@@ -18,6 +18,7 @@ fn properties_are_read_as_java_reads_them() {
 
     compare("properties", &files, |file| match Settings::from_properties(file).ok()?.tls.key_store_password {
         Some(Password::Text(password)) => Some(password),
+        // The file is valid, but sets no password. That compares equal to an empty one.
         _ => Some(String::new()),
     });
 }
@@ -39,7 +40,8 @@ fn jaas_is_read_as_java_reads_it() {
     });
 }
 
-/// Returns files with up to eight random `pieces` between `start` and `end`.
+/// Returns files with up to eight random `pieces` between `start` and `end`. A piece that is listed
+/// twice is twice as likely.
 fn random_files([start, end]: [&str; 2], pieces: &[&str]) -> Vec<String> {
     let mut rng = Rng::new(1);
     let mut below = |limit: usize| rng.between(0, limit - 1);

@@ -29,7 +29,8 @@ fn main() -> ExitCode {
     if failed == 0 { ExitCode::SUCCESS } else { ExitCode::FAILURE }
 }
 
-/// Checks the rows on all processors, and prints each failure. Returns how many rows have failed.
+/// Checks the rows on all processors, with larger bursts if `is_large`, and prints each failure.
+/// Returns how many rows have failed.
 fn check_all(rows: &[Row], is_large: bool) -> usize {
     let rows = Mutex::new(rows.iter());
     let next_row = || rows.lock().unwrap().next();

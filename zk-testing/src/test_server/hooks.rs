@@ -40,7 +40,7 @@ macro_rules! hooks {
                     self.with_state(|state| state.server.connections().len())
                 }
 
-                /// Closes the connection of a session without a notice. Returns whether it had one.
+                /// Closes the connection of a session without warning. Returns whether it had one.
                 pub fn cut_session(&self, session: SessionId) -> bool {
                     self.with_state(|state| {
                         let mut sessions = state.server.sessions().into_iter();
@@ -51,7 +51,7 @@ macro_rules! hooks {
                     })
                 }
 
-                /// Closes all connections without a notice. Their sessions stay.
+                /// Closes all connections without warning. Their sessions stay.
                 pub fn cut_connections(&self) {
                     self.with_state(|state| state.server.cut_all());
                 }

@@ -11,7 +11,8 @@ use zk_testing::conformance::{self, Setting};
 // `conformance_groups!([callback] [arguments])` expands to one call for each group:
 // `callback! { [arguments] group group_needs { scenario needs ... } }`.
 
-/// Inserts `group::name` into `$tests` for each scenario whose needs `$setting` meets.
+/// Inserts `group::name` into `$tests` for each scenario that can run in `$setting`. The *needs* of
+/// a scenario or group are what it requires of a setting.
 macro_rules! collect_for_setting {
     ([$tests:ident $setting:ident] $group:ident $group_needs:tt { $($name:ident $needs:tt)+ }) => {
         $(zk_testing::conformance_if_for! { $setting $group_needs $needs {
@@ -64,5 +65,6 @@ fn every_scenario_that_is_written_is_in_the_table() {
 
     // Guards against a scan that silently misses the scenarios.
     assert!(written.len() > 200, "only {} scenarios were found", written.len());
+    // The difference must be empty. Comparing it with an empty array prints the unlisted names.
     assert_eq!(written.difference(&listed).collect::<Vec<_>>(), [""; 0]);
 }

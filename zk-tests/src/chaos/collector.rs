@@ -15,6 +15,7 @@ pub(crate) struct Collector {
     address: SocketAddr,
     history: Mutex<History>,
     processes: Mutex<Vec<ProcessState>>,
+    /// Signals a change in `processes`.
     changed: Condvar,
 }
 
@@ -89,7 +90,7 @@ impl Collector {
         is_met(&waited.unwrap_or_else(PoisonError::into_inner).0)
     }
 
-    /// Reads the number of a client process, and then its records to their end.
+    /// Reads the index of a client process, and then its records to their end.
     fn read_records(&self, stream: TcpStream) -> io::Result<()> {
         let control = stream.try_clone()?;
         let mut lines = BufReader::with_capacity(1 << 16, stream).lines().map_while(Result::ok);

@@ -101,8 +101,8 @@ impl Testbed {
         let mut dropped_ports = None;
         let mut previous = None;
         for fault in injection_order(faults, round) {
-            // The second fault begins halfway through the first. After `ConnectionsCut` it begins
-            // at once, because the clients would otherwise have reconnected already.
+            // The second fault begins `length / 2` after the first. After `ConnectionsCut` it
+            // begins at once, because the clients would otherwise have reconnected already.
             if previous.is_some_and(|previous| previous != Fault::ConnectionsCut) {
                 thread::sleep(length / 2);
             }

@@ -1,4 +1,4 @@
-//! Every exit code, with its message.
+//! The exit codes 1 to 6 with their messages, and how `zk` interprets its options.
 //!
 //! `zk.run` runs a `zk` command line in a child process, and `fails` asserts its exit code and
 //! parts of its standard error. `zk.ok` asserts success, and returns the output. `on_each_server`
@@ -90,6 +90,7 @@ fn unreachable_servers_exit_with_6_and_are_named_with_the_cause() {
         ["no session within 300ms", &first.to_string(), &second.to_string(), "; cause: no server accepted connections"];
     zk.run("--timeout 300ms get /a").fails(exit::CONNECTION, &message);
 
+    // While it still tries, `zk` names the servers (without the chroot) and its default timeout.
     let mut running = Zk::on(format!("{first},{second}/app")).start("get /a");
     assert_eq!(running.stderr_line(), format!("zk: no session yet; trying {first}, {second} for 10s"));
 }
@@ -125,6 +126,7 @@ fn a_timed_out_read_is_not_reported_as_possibly_applied() {
         let outcome = zk.run(&format!("--timeout 300ms {line}"));
 
         assert_eq!(outcome.code, Some(exit::CONNECTION), "{outcome}");
+        // For a write, "; the request may have been applied" would come before the parenthesis.
         assert!(outcome.stderr.contains("no reply in time (server"), "{outcome}");
     }
 }
@@ -146,6 +148,7 @@ fn a_mistyped_option_is_not_taken_as_data() {
         assert_eq!(zk.ok("ls"), "x\n");
         assert_eq!(zk.ok("get /x"), "1");
 
+        // Data may begin with a dash if it follows `--`, or if it is a negative number.
         zk.ok("set /x -- --versoin=3");
         assert_eq!(zk.ok("get /x"), "--versoin=3");
         zk.ok("set /x -5");
@@ -179,6 +182,7 @@ fn an_error_in_json_is_json_too() {
 #[test]
 fn an_option_overrides_the_environment() {
     let (server, _) = in_memory();
+    // This sets `ZK_SERVERS` to a closed port, so the commands succeed only if the option wins.
     let elsewhere = Zk::without_server();
 
     assert_eq!(elsewhere.ok(&format!("-s {} ls /", server.connect_string())), "zookeeper\n");
@@ -212,5 +216,6 @@ fn a_timeout_during_an_outage_names_its_cause() {
         reading.join().unwrap()
     });
 
+    // The disconnect does not fail the read: `zk` waits to resend it, until the timeout passes.
     outcome.fails(exit::CONNECTION, &["no reply in time (connection lost: "]);
 }

@@ -33,6 +33,8 @@ const OTHER_TAG: u32 = 0;
 const SEED: [u8; 32] = [7; 32];
 
 /// The data sizes of the nodes `/large` and `/small` that [`create_large_and_small_node`] creates.
+/// Even `/small` exceeds 64 KiB, the size from which a value may stay a slice of the receive buffer
+/// instead of being copied.
 const LARGE_BYTES: usize = 1_000_000;
 const SMALL_BYTES: usize = 70_000;
 
@@ -184,7 +186,8 @@ fn a_kept_value_does_not_pin_the_large_reply_before_it() {
     const ROUNDS: usize = 15;
     let server = VirtualServer::new();
     create_large_and_small_node(&server);
-    let (client, mut driver) = zk_proto::client::Builder::new("zk1").unwrap().build([8; 32]);
+    let any_seed = [8; 32];
+    let (client, mut driver) = zk_proto::client::Builder::new("zk1").unwrap().build(any_seed);
     let mut pump = Pump::default();
     let mut kept = Vec::new();
     for _ in 0..ROUNDS {
@@ -337,10 +340,12 @@ fn a_hanging_dial_times_out_and_its_late_stream_is_closed() {
     let server = VirtualServer::new();
     let mut session = session("zk1:2181,zk2:2181");
     let mut pump = Pump::default();
+    // A new session's timer is due at once. The first turn handles it, and the second asks to dial.
     let Next::Work = pump.turn(&mut session, server.now()) else { panic!("the session is due at once") };
     let Next::Dial { link, server: first_server, timeout } = pump.turn(&mut session, server.now()) else {
         panic!("a new session wants a link")
     };
+    // A loose bound: the first server must not use up the time that the second one needs.
     assert!(timeout < Duration::from_secs(15), "{timeout:?}");
 
     // The dial hangs: the test neither opens a stream nor reports an error. The session's own timer

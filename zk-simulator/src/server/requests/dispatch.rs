@@ -23,6 +23,7 @@ impl Server {
         if self.faults.take_throttling(op) {
             return self.refuse(slot, xid, op, self.zxid, ErrorCode::ThrottledOp);
         }
+        // The session may be on a simulated follower that lags behind, and answers with older data.
         if self.try_serve_on_lagging_follower(slot, session, xid, op, &body) {
             return;
         }
@@ -57,6 +58,7 @@ impl Server {
             OpCode::SetWatches => self.set_watches(slot, &to_set_watches2(decode(body)?))?,
             OpCode::SetWatches2 => self.set_watches(slot, &decode::<SetWatches2>(body)?)?,
             OpCode::CheckWatches => self.check_watches(slot, &decode::<CheckWatchesRequest>(body)?)?,
+            // This request has the same fields as `checkWatches`.
             OpCode::RemoveWatches => self.remove_watches(slot, &decode::<CheckWatchesRequest>(body)?)?,
             OpCode::AddWatch => {
                 self.add_watch(slot, &decode::<AddWatchRequest>(body)?)?;

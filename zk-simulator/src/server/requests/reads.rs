@@ -1,7 +1,8 @@
 //! Read requests, which change nothing but watches.
 //!
-//! A malformed path is treated as the path of a missing node. A read leaves a watch only if it
-//! succeeds, except for `exists`, which also leaves one on a missing node.
+//! A malformed path is treated as the path of a missing node, except that `exists` refuses a NUL
+//! character. A read leaves a watch only if it succeeds, but `exists` also leaves one on a missing
+//! node.
 
 use std::borrow::Cow;
 
@@ -35,6 +36,7 @@ use crate::server::{
 pub(crate) struct Reader<'a, 'b> {
     pub(crate) tree: &'a Tree,
     pub(crate) options: &'b Options,
+    /// The client's session, if the server has it. Only `getEphemerals` needs it.
     pub(crate) session: Option<&'b Session>,
     pub(crate) identities: &'b [Identity],
     /// Orders the lists in replies, for which real servers promise no order.
@@ -126,6 +128,7 @@ impl<'a> Reader<'a, '_> {
 
     fn get_data(&self, path: &str) -> Result<ReplyBody<'a>, ErrorCode> {
         let node = self.permitted_node(path, Perms::READ)?;
+        // ClickHouse Keeper returns empty data where ZooKeeper returns null.
         Ok(if self.options.version.is_keeper() { ReplyBody::NeverNullData(node) } else { ReplyBody::Data(node) })
     }
 

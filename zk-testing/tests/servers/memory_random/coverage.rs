@@ -59,7 +59,7 @@ impl Coverage {
     pub(crate) fn count_handshake(&mut self, answer: Option<&Bytes>) {
         let outcome = match answer {
             None => "hung up",
-            // A read-only server refuses with a bare reply header.
+            // A read-only server refuses a client that is not read-only with a bare reply header.
             Some(answer) if answer.len() == HEADER_BYTES => "not read-only",
             // The negotiated timeout is zero.
             Some(answer) if answer[4..8] == [0; 4] => "refused",
@@ -310,6 +310,7 @@ pub(crate) fn rare_required_outcomes(coverage: &Coverage, version: Version) -> V
     for (op, _) in REQUIRED_OUTCOMES {
         let has_body = !matches!(op, "whoAmI" | "ping" | "closeSession");
         if has_body {
+            // "flipped" is not required, because the generator flips bits only in some requests.
             require(DAMAGES, op, &["cut", "lengthened"]);
         }
     }

@@ -47,6 +47,7 @@ fn answers_in_json_have_types() {
         let status = answer("srvr");
         assert_eq!(status["mode"].as_str(), Some("standalone"));
         assert_eq!(status["readOnly"].as_bool(), Some(false));
+        // An empty server counts five nodes: the root twice, `/zookeeper` and its two children.
         assert!(status["nodeCount"].as_i64().is_some_and(|count| count >= 5), "{status}");
         assert!(status["latency"]["avg"].is_number(), "{status}");
         assert!(status["zxid"].as_str().unwrap().starts_with("0x"));

@@ -1,6 +1,8 @@
-//! `zk create -e`, which keeps running so that its ephemeral node stays.
+//! `zk create -e`, which keeps running so that its ephemeral node stays. Other commands close their
+//! session at once.
 //!
-//! `holder` is that running process. `on_each_server` uses an in-memory server and a real one.
+//! `holder` is the running `zk create -e`. A bare `stderr_line()` skips its note "zk: /a is there
+//! until …". `on_each_server` uses an in-memory server and a real one.
 
 use crate::prelude::*;
 

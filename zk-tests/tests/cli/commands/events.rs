@@ -16,6 +16,7 @@ fn watch_prints_one_line_per_event_until_interrupted() {
             zk.ok(line);
         }
 
+        // Without `-R`, setting the child's data causes no event. `rm -r` causes the last two.
         for event in ["NodeCreated", "NodeDataChanged", "NodeChildrenChanged", "NodeChildrenChanged", "NodeDeleted"] {
             assert_eq!(watch.stdout_line(), format!("{event} /a"));
         }
@@ -133,6 +134,8 @@ fn wait_continues_after_a_session_expiry() {
 fn a_command_is_run_for_each_event() {
     on_each_server("watch-command", |zk| {
         zk.ok("create /a");
+        // The script fails for the first event, and succeeds for the second. `zk` must continue
+        // after the failure, and exit with the code of the last run.
         let script = "echo $ZK_EVENT $ZK_PATH; test $ZK_EVENT = NodeDeleted";
         let mut watching = zk.start_words(&["watch", "/a", "-n", "2", "--", "sh", "-c", script]);
         assert_eq!(watching.stderr_line(), "zk: watching /a");
@@ -157,6 +160,7 @@ fn a_command_that_is_interrupted_ends_the_watch() {
     watching.signal("INT");
 
     let status = watching.wait_for_exit().status;
+    // A shell reports both of these endings as the status 130.
     assert!(status.code() == Some(128 + SIGINT) || status.signal() == Some(SIGINT), "{status}");
 }
 
@@ -197,6 +201,7 @@ fn a_watch_of_an_unreadable_node_warns() {
             assert!(warning.starts_with(&format!("zk: warning: {node}: ")) && warning.contains(UNREADABLE));
         }
         zk.run_with_stdin("shell", "addWatch /t").warns(&["/t/secret: ", UNREADABLE]);
+        // Bob may read the node. `ok` also asserts that stderr is empty, so he gets no warning.
         zk.run_with_stdin("--auth digest:bob:pw shell", "addWatch /t\naddWatch -m PERSISTENT /t/secret").ok();
     });
 }
@@ -216,9 +221,12 @@ fn a_node_that_is_unreadable_for_a_time_causes_a_warning_and_then_a_resync() {
 
     zk.ok("--auth digest:bob:pw acl set /a auth::cdrwa");
 
+    // An ACL change causes no event. The commands notice it because they check the node again after
+    // 8 s without events.
     assert!(watch.stderr_line().contains(UNREADABLE));
     assert!(mirror.stderr_line().contains(UNREADABLE));
     zk.ok("--auth digest:bob:pw set /a withheld");
+    // `acl set` warns because this opens a protected node to all clients.
     zk.run("--auth digest:bob:pw acl set /a world:anyone:cdrwa").warns(&["/a is protected"]);
     assert_eq!(watch.stdout_line(), "Resync /a");
     zk.ok("wait /b --data withheld");

@@ -1,10 +1,11 @@
-//! Closed pipes, the help texts, and the progress display.
+//! Closed or full outputs, the help texts, the documented command lines, and the progress display.
 
 use crate::prelude::*;
 
 #[test]
 fn output_to_a_closed_pipe_ends_quietly() {
     let (_server, zk) = in_memory();
+    // Enough nodes that the commands still have output to write after the first line.
     let nodes: Vec<String> = (0..5_000).map(|n| format!("{{\"path\":\"/node-{n:04}\"}}")).collect();
     zk.run_with_stdin("import /t -", format!("[{{\"path\":\"/\"}},{}]", nodes.join(","))).ok();
     for line in ["ls -R /", "ls /t", "ls -l /t", "tree /", "export /", "--json ls -R /"] {
@@ -74,6 +75,7 @@ fn the_command_help_prints_what_the_option_prints() {
     }
     assert_eq!(zk.run_with_stdin("shell", "help acl set").ok(), zk.ok("acl set --help"));
     zk.run("help frobnicate").fails(exit::USAGE, &["unrecognized subcommand"]);
+    // `deleteall` is a zkCli command, so the error names its equivalent.
     zk.run("help deleteall").fails(exit::USAGE, &["zk rm -r"]);
 }
 
@@ -120,6 +122,7 @@ fn the_tour_in_the_docs_consists_of_command_lines() {
     for line in &lines {
         let words = isolated_arguments(line, &nowhere, &root.display().to_string());
         // There is no server, and the files do not exist, but each command line must be valid.
+        // So it may fail, but not with `USAGE`. Commands that run a program fail with `ZK_FAILED`.
         let output = zk.command(&["--timeout", "1ms"]).args(words).current_dir(&root).output().unwrap();
         let outcome = Outcome::of(output);
         assert!(
@@ -131,7 +134,7 @@ fn the_tour_in_the_docs_consists_of_command_lines() {
 }
 
 #[test]
-fn a_long_walk_shows_its_progress_on_a_terminal_alone() {
+fn a_long_walk_shows_its_progress_only_on_a_terminal() {
     if skip::without_program("script") {
         return;
     }

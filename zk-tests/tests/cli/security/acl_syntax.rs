@@ -1,4 +1,4 @@
-//! Access control lists as operators write them.
+//! ACLs in `zk`: the syntaxes that it accepts and prints, and Kafka's default ACL.
 //!
 //! `in_memory` returns a server and `zk`, which runs command lines against it. `ok` asserts success
 //! and returns stdout. `fails` asserts an exit code and parts of stderr.
@@ -31,6 +31,8 @@ fn an_id_keeps_its_commas_in_a_command_of_zkcli() {
     let (_server, zk) = in_memory();
     let entry = format!("digest:{}:r", zk_blocking::acl::digest_id("CN=a, O=b", "pw"));
 
+    // The first comma is part of the user name, and the second separates the entries. The trailing
+    // one is ignored, because `setAcl` imitates zkCli.
     zk.run_with_stdin("shell", format!("create /a\nsetAcl /a '{entry},world:anyone:ra,'")).ok();
 
     assert_eq!(zk.ok("acl get /a"), format!("{entry}\nworld:anyone:ra\n"));
@@ -40,7 +42,10 @@ fn an_id_keeps_its_commas_in_a_command_of_zkcli() {
 fn the_error_for_a_mistyped_acl_hides_its_password() {
     let zk = Zk::without_server();
     // The password is `§§`, so any `§` in the message is a leak.
+    // In `create /a data`, the ACL follows the data without `--acl`, as it does in zkCli.
     for command in ["acl set /a", "create /a --acl", "create /a data", "upload . /a --acl", "find / --acl"] {
+        // The mistakes, in order: no permissions, the unknown permission `x`, a space in place of a
+        // comma, a trailing comma, and no entry at all.
         for acl in ["digest:bob:§§", "digest:bob:§§:rx", "auth:bob:§§:cdrwa world:anyone:r", "auth:bob:§§:r,", ""]
         {
             let outcome = zk.run_words(&command.split(' ').chain([acl]).collect::<Vec<_>>());
@@ -85,6 +90,8 @@ fn a_password_may_have_a_comma() {
 fn an_x509_subject_is_normalized_in_arguments_but_not_in_imports() {
     let server = TestServer::builder().options(|options| options.certificates = true).start().unwrap();
     let zk = Zk::on(server.connect_string());
+    // A server compares subjects as text, in Java's spelling, which has no space after a comma. So
+    // `zk` corrects what a user types. An import restores stored ACLs, and keeps them as they are.
     let typed = "x509:CN=app, O=Lab:w";
 
     zk.run_words(&["create", "/a", "--acl", typed, "--acl", "world:anyone:r"]).ok();
@@ -92,7 +99,10 @@ fn an_x509_subject_is_normalized_in_arguments_but_not_in_imports() {
 
     assert_eq!(zk.ok("acl get /a"), "x509:CN=app,O=Lab:w\nworld:anyone:r\n");
     assert_eq!(zk.ok("acl get /b"), format!("{typed}\nworld:anyone:r\n"));
+    // `find` looks for both spellings.
     assert_eq!(zk.run_words(&["find", "/", "--acl", typed]).ok(), "/a\n/b\n");
+    // Java spells `GIVENNAME` as the hex digits of its encoding, which only the certificate shows.
+    // So `zk` cannot correct this subject, and says so.
     let with_rare_attribute = zk.run_words(&["create", "/c", "--acl", "x509:GIVENNAME=Jo, CN=app:r"]);
     assert!(with_rare_attribute.stderr.contains("matches no client"), "{with_rare_attribute}");
 }
@@ -129,6 +139,8 @@ fn recursive_acl_get_prints_acls_and_reports_unreadable_nodes() {
         )
         .ok();
 
+        // Reading an ACL needs `r` or `a`, and listing children needs `r`. So the ACL of `/t/b` is
+        // printed, but its child is left out. `/t/c` grants neither permission.
         let message = ["/t/b: permission missing", "below it are left out", "/t/c: permission missing"];
         zk.run("acl get -R /t").exits_with(exit::NO_AUTH, &format!("{readable}/t/b world:anyone:a\n"), &message);
     });

@@ -25,6 +25,7 @@ fn recursive_acl_set_skips_a_node_that_it_may_not_change() {
     let outcome = zk.run(&format!("{AUTH_AS_BOB} acl set -R /a auth::cdrwa"));
 
     outcome.fails(exit::NO_AUTH, &["/a/001: permission missing", "400 nodes have the new list; 1 were skipped"]);
+    // No node has kept its original, open ACL.
     assert_eq!(zk.ok(&format!("{AUTH_AS_BOB} find /a --acl world:anyone:w")), "");
 }
 
@@ -70,6 +71,7 @@ fn assert_signal_is_reported(line: &str, message: &str) {
         let mut stalled = stall_after_first_write(line, "60s");
 
         stalled.running.signal(name);
+        // Wait until `zk` has reacted to the signal, so that the outage cannot end it first.
         let first_message = next_message(&mut stalled.running);
         drop(stalled.outage_trigger);
 
@@ -95,7 +97,9 @@ fn a_signal_or_an_outage_after_the_first_write_is_reported_with_the_state() {
     let backup = temp_file("unfinished.json", br#"[{"path":"/"},{"path":"/child"}]"#);
     for (line, message) in [
         (&*format!("import /b {backup}"), "a second run with --overwrite finishes"),
+        // The size limit keeps the move from fitting into one atomic transaction.
         ("--max-size 1k mv /a /b", "the move is unfinished"),
+        // `zk` counts only confirmed writes, and gets no reply. The tree has `/a` and 30 children.
         ("cp -r /a /b", "0 nodes were written before, and up to 31 were not"),
         ("rm -r /a", "the rest of /a may be left"),
         ("rm /a/000 /a/001", "up to 2 were not"),
@@ -156,7 +160,7 @@ fn an_interrupted_export_prints_no_more_nodes_than_it_says() {
 
     let message = next_message(&mut running);
     let printed = before + &std::io::read_to_string(running.stdout.take().unwrap()).unwrap();
-    // The first number in the message is the most nodes that were printed.
+    // The first number in the message is an upper bound on the nodes that were printed.
     let reported_max: usize = message.split(' ').find_map(|word| word.parse().ok()).unwrap();
     let nodes = printed.matches("\"path\"").count();
     assert!(nodes <= reported_max, "{nodes} nodes: {message}");

@@ -25,6 +25,7 @@ fn the_examples_skip_unreachable_servers_and_clean_up() {
     let server = TestServer::start().unwrap();
     let servers = format!("{},{},{}", refusing_address(), server.address(), refusing_address());
 
+    // Clients shuffle the servers, so a single run might not meet an unreachable one.
     for _ in 0..5 {
         assert_eq!(one_thread::run(&servers).unwrap(), End::Closed);
     }
@@ -50,7 +51,8 @@ fn heartbeats_go_out_while_replies_are_late() {
 /// Drives a client in calloop's loop, while the test uses it in another thread.
 fn with_client(servers: &str, test: impl FnOnce(Client) + Send + 'static) -> End {
     let builder = Builder::new(servers).unwrap().session_timeout(Duration::from_secs(1));
-    let (client, driver) = builder.build([7; 32]);
+    let seed = [7; 32];
+    let (client, driver) = builder.build(seed);
     let testing = thread::spawn(|| test(client));
     let end = run_calloop(driver);
     testing.join().unwrap();
@@ -73,6 +75,7 @@ pub(super) fn run_calloop(driver: Driver) -> End {
 
 #[test]
 fn a_client_in_a_calloop_survives_a_cut_connection_and_leaves_a_silent_server() {
+    // A session timeout is at least two ticks, so the client's 1 s needs a short tick.
     let server = TestServer::builder().tick_time(Duration::from_millis(50)).start().unwrap();
     let server = Arc::new(server);
 

@@ -8,6 +8,11 @@
 //! sends the batch and compares the replies before another client may send. So both servers handle
 //! requests in the same order. A client's watch events are compared with its next reply, which they
 //! precede. A ping forces such a reply.
+//!
+//! A step that `runs_alone` gets a batch of its own. It may close the connection, or a real server
+//! may handle it before earlier requests are applied, so pipelining would make its outcome depend
+//! on timing. Before a step that may close a connection, a ping collects the pending events, which
+//! could otherwise be lost.
 
 mod handshake;
 
@@ -42,8 +47,8 @@ pub(crate) const CLIENTS: usize = 6;
 /// The most requests in flight.
 const MAX_BATCH: usize = 64;
 
-/// The clock of the in-memory server advances by this with each step: enough to be seen, and too
-/// little for any expiry.
+/// The clock of the in-memory server advances by this with each step: enough for timestamps to
+/// change during a run, and too little for any expiry.
 const CLOCK_STEP: Duration = Duration::from_micros(100);
 
 pub(crate) struct ServerPair {
@@ -53,6 +58,7 @@ pub(crate) struct ServerPair {
     reply_timeout: Duration,
     clients: [Client; CLIENTS],
     sessions: Vec<Session>,
+    /// The servers give a session different ids, so lines show a shared serial number instead.
     next_session_number: usize,
     memory_normalizer: Normalizer,
     real_normalizer: Normalizer,
@@ -89,6 +95,8 @@ struct OpenConnection {
     stream: FrameStream,
     /// The session's id on the in-memory server.
     session_id: SessionId,
+    /// Whether the client has authenticated with `digest`, the only scheme that these tests ever
+    /// configure a server to require.
     has_auth: bool,
 }
 
@@ -203,6 +211,7 @@ impl ServerPair {
         let is_open = self.is_open(step.client);
         match &step.action {
             Action::Connect(handshake) if !is_open => {
+                // Resuming a session closes its old connection, which may be any client's.
                 self.compare_all_pending()?;
                 self.handshake(step.client, handshake)?;
             }

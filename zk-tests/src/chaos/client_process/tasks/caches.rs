@@ -9,7 +9,7 @@ use super::{Phase, RecordedClient, Task};
 use crate::chaos::history::Observation;
 use crate::chaos::{REGISTERS, TREE};
 
-/// How long a cache may take to show the final state.
+/// How long a cache may take to show the final state. Taking longer is reported as a violation.
 const SYNC_TIMEOUT: Duration = Duration::from_secs(20);
 
 /// Returns two tasks: one caches a tree, the other a node. Each records the contents of its cache
@@ -58,6 +58,7 @@ async fn wait_until_quiet(client: &RecordedClient) {
         }
     }
     // After a sync this server has all transactions, and its events come before the reply.
+    // The loop only retries a failed sync.
     for _ in 0..10 {
         if client.zk.sync(TREE).await.is_ok() {
             break;

@@ -108,6 +108,7 @@ impl Case {
         match &self.command {
             Command::Upload { acl, .. } if acl.is_empty() => self.inherited_acl(copy_path),
             Command::Upload { acl, .. } => acl.clone(),
+            // The test gives one node a different ACL when it writes the file to import.
             Command::Import { acl_override, .. } if acl_override.path == original.path => acl_override.acl.clone(),
             _ => original.acl.clone(),
         }
@@ -115,6 +116,7 @@ impl Case {
 
     fn min_counter_of_copy(&self, original: &NodeInfo) -> i32 {
         match self.command {
+            // A directory of files stores no counters.
             Command::Upload { .. } => 0,
             // The file has no counters, so `import` infers them from the children's names.
             Command::Import { .. } => {
