@@ -181,7 +181,8 @@ impl DedicatedThread for AsyncStd {
     /// sockets and timers. Neither runs the program's tasks, so those cannot delay the client.
     fn drive_here(mut driver: Driver) {
         let io = AsyncStdIo::for_driver(&mut driver);
-        // `OwnThread` tells the driver that no caller shares its thread, so it need not yield.
+        // Wrapping the IO in `OwnThread` tells the driver that no caller shares its thread, so it
+        // need not yield.
         async_std::task::block_on(zk_proto::client::drive(driver, OwnThread(io)));
     }
 }

@@ -48,14 +48,16 @@ const TAKEOVER_DELAY: Duration = Duration::from_millis(2);
 const TURNS_PER_POLL: u32 = 8;
 
 /// After sleeping this many times in a row without an interruption, a caller sleeps in a
-/// blocking socket read instead of the poll. That saves a system call, but cannot be interrupted.
+/// blocking socket read ([`MioDriver::read_ahead`]) instead of the poll. That saves a system call,
+/// but cannot be interrupted.
 const SLEEPS_BEFORE_BLOCKING_READ: u32 = 64;
 
 /// The states of the thread that owns the event loop.
 mod state {
     /// The owner runs the driver, or is about to.
     pub(super) const AWAKE: u8 = 0;
-    /// The owner has to run the driver once more.
+    /// The driver has to run once more. If the loop had no owner, the background thread has been
+    /// told to take over, and already counts as the owner.
     pub(super) const NOTIFIED: u8 = 1;
     /// The owner sleeps in the poll, or is about to.
     pub(super) const ASLEEP: u8 = 2;
@@ -69,8 +71,9 @@ pub(crate) struct ClientThread {
     event_loop: Mutex<Option<EventLoop>>,
     /// One of the constants in [`state`].
     owner_state: AtomicU8,
-    /// Whether a caller has owned the loop since the background thread last checked.
-    has_caller_driven: AtomicBool,
+    /// Keeps the background thread away from the loop for another [`TAKEOVER_DELAY`]. A caller sets
+    /// it when it drives the client, and the background thread clears it at each check.
+    is_reserved_for_callers: AtomicBool,
     /// Whether the background thread sleeps without a timeout, until a caller releases the loop.
     is_background_parked: AtomicBool,
     /// How many callers wait for the loop. Its owner releases it for them.
@@ -119,8 +122,8 @@ impl ClientThread {
     /// Starts the background thread. `drive` creates the future that runs the driver. If the thread
     /// or the poll cannot be created, the client fails with the OS error.
     pub(crate) fn start(driver: Driver, drive: impl FnOnce(Driver, MioIo) -> DriverFuture) {
-        let report = driver.failure_reporter();
-        Self::try_start(driver, drive).unwrap_or_else(report);
+        let report_failure = driver.failure_reporter();
+        Self::try_start(driver, drive).unwrap_or_else(report_failure);
     }
 
     fn try_start(driver: Driver, drive: impl FnOnce(Driver, MioIo) -> DriverFuture) -> io::Result<()> {
@@ -128,7 +131,7 @@ impl ClientThread {
         let client_thread = Arc::new(Self {
             event_loop: Mutex::new(None),
             owner_state: AtomicU8::new(state::NO_OWNER),
-            has_caller_driven: AtomicBool::new(false),
+            is_reserved_for_callers: AtomicBool::new(false),
             is_background_parked: AtomicBool::new(false),
             waiting_callers: AtomicUsize::new(0),
             undisturbed_sleeps: AtomicU32::new(0),
@@ -148,14 +151,14 @@ impl ClientThread {
         *self.lock_loop() = Some(event_loop);
         loop {
             // Stays out of the way while callers keep taking over the loop.
-            while self.has_caller_driven.swap(false, SeqCst) || self.waiting_callers.load(SeqCst) > 0 {
+            while self.is_reserved_for_callers.swap(false, SeqCst) || self.waiting_callers.load(SeqCst) > 0 {
                 thread::park_timeout(TAKEOVER_DELAY);
             }
             let Some(mut event_loop) = self.try_lock_in_background() else {
                 thread::park();
                 continue;
             };
-            self.run_loop_until(&mut event_loop, Owner::Background, || self.has_caller_driven.load(SeqCst));
+            self.run_loop_until(&mut event_loop, Owner::Background, || self.is_reserved_for_callers.load(SeqCst));
             if event_loop.is_none() {
                 return;
             }
@@ -177,7 +180,7 @@ impl ClientThread {
         let mut event_loop = self.take_over();
         self.run_loop_until(&mut event_loop, Owner::Caller { deadline }, should_stop);
         // The background thread may have cleared the flag meanwhile.
-        self.has_caller_driven.store(true, SeqCst);
+        self.is_reserved_for_callers.store(true, SeqCst);
         drop(event_loop);
 
         // If work remains, the background thread takes over at once. Otherwise it only has to
@@ -223,7 +226,7 @@ impl ClientThread {
         self.interrupt();
         let event_loop = self.lock_loop();
         self.waiting_callers.fetch_sub(1, SeqCst);
-        self.has_caller_driven.store(true, SeqCst);
+        self.is_reserved_for_callers.store(true, SeqCst);
         event_loop
     }
 
@@ -250,6 +253,8 @@ impl ClientThread {
             }
             // The state is already `ASLEEP`, so an `interrupt` after this check wakes the poll.
             let should_stop = is_done() || self.waiting_callers.load(SeqCst) > 0;
+            // If the release fails, `notify` has also woken the poll, so the driver soon runs
+            // again.
             if should_stop && self.try_release() {
                 return;
             }
@@ -332,7 +337,7 @@ impl ClientThread {
 
     /// Makes the background thread take over as soon as the loop is free.
     fn hand_over_to_background(&self) {
-        self.has_caller_driven.store(false, SeqCst);
+        self.is_reserved_for_callers.store(false, SeqCst);
         self.unpark_background();
     }
 

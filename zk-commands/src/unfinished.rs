@@ -56,12 +56,14 @@ pub(crate) fn report_on_early_end<T>(
     let _signal_guard =
         interrupt::on_fatal_signal(move |_| note(format_args!("zk: interrupted: {}", signal_message())));
     let outcome = work();
+    // If a signal is ending the process, its handler prints the report. Do not print a second one.
     interrupt::park_if_process_is_ending();
     outcome.map_err(|failure| match failure {
         Failure::Details(_) if done() > 0 || failure.code() == Exit::Connection as u8 => {
             failure.with_note(progress_message())
         }
-        // The error is already printed, so there is no message to append the progress to.
+        // The error is already printed, so there is no message to append the progress to. Print it
+        // separately, whatever the count.
         Failure::Silent(_) => {
             note(format_args!("zk: {}", progress_message()));
             failure

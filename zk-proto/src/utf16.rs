@@ -46,6 +46,7 @@ mod tests {
 
     #[test]
     fn both_byte_orders_are_read_with_and_without_a_mark() {
+        // "ÿþ" is U+00FF U+00FE, which must not be mistaken for the mark FF FE.
         for text in ["a", "ä😀", "ÿþ", "\u{feff}", "\u{feff}中"] {
             for order in [u16::to_le_bytes, u16::to_be_bytes] {
                 let bytes: Vec<_> = text.encode_utf16().flat_map(order).collect();

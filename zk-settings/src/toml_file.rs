@@ -16,7 +16,8 @@ impl Settings {
     /// When the file cannot be read, is too large or is blank, or with the line of a syntax
     /// error, an unknown key or an invalid value.
     pub fn from_file(path: impl AsRef<Path>) -> Result<Self, SettingsError> {
-        let (name, bytes) = file::read(path.as_ref(), None)?;
+        let timeout = None;
+        let (name, bytes) = file::read(path.as_ref(), timeout)?;
         let settings = parse(&name, &bytes)?;
         // A file that sets nothing causes a warning, or an error if it is blank.
         if settings == Self::default() { Self::from_file_without_settings(path.as_ref(), &bytes) } else { Ok(settings) }
@@ -38,6 +39,7 @@ fn parse(name: &str, bytes: &[u8]) -> Result<Settings, SettingsError> {
         let line = 1 + text.bytes().take(offset).filter(|byte| *byte == b'\n').count();
         SettingsError::at_line(name, line, reason)
     };
+    // `decode` has put this character in place of each invalid byte sequence.
     if let Some(offset) = text.find(char::REPLACEMENT_CHARACTER) {
         return Err(error_at(offset, "this is not UTF-8: save the file as UTF-8"));
     }

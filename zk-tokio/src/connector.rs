@@ -85,6 +85,7 @@ where
     }
 }
 
+// Makes `Builder::dedicated_thread` available with this runtime.
 impl<C> OffersThread for Connector<C> where Self: Runtime {}
 
 #[doc(hidden)]

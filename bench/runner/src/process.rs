@@ -15,6 +15,7 @@ pub(crate) struct Process {
 impl Process {
     pub(crate) fn start(command: &mut Command) -> Result<Self> {
         let mut child = command.stdin(Stdio::piped()).stdout(Stdio::piped()).spawn()?;
+        // Both streams are piped, so neither this `ok_or` nor the one in `ask` can fail.
         let output = BufReader::new(child.stdout.take().ok_or("it is piped")?);
         Ok(Self { child, output })
     }

@@ -49,7 +49,7 @@ impl DnsServer {
         Ok(Self { address, records })
     }
 
-    /// Replaces the records, each a target and its port.
+    /// Sets the SRV records that the server lists from now on, each a target host and its port.
     pub(crate) fn list(&self, records: &[(&str, u16)]) {
         *self.records.lock().unwrap() = records.iter().map(|(host, port)| ((*host).to_owned(), *port)).collect();
     }

@@ -28,7 +28,7 @@ impl Request for GetConfig {
     }
 
     fn encode(&self, out: &mut Encoder<'_>) {
-        // `path` adds no chroot to this one node.
+        // `Encoder::path` adds no chroot to this one node.
         out.path(CONFIG_NODE);
         out.watch_flag();
     }
@@ -55,7 +55,7 @@ pub struct Reconfig<'a> {
     /// Servers to add or change: `server.3=host:quorum:election:role;clientport`, separated by
     /// commas.
     pub joining: Option<&'a str>,
-    /// The numbers of servers to remove, separated by commas.
+    /// The ids of the servers to remove, separated by commas.
     pub leaving: Option<&'a str>,
     /// The whole new list, instead of the two fields above.
     pub members: Option<&'a str>,

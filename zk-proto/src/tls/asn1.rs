@@ -13,6 +13,7 @@ pub(super) const SET: u8 = 0x31;
 /// The tag `[0]` around another value.
 pub(super) const EXPLICIT_0: u8 = 0xA0;
 
+/// Stands in for an OID that the `der` crate cannot represent.
 pub(super) const UNREADABLE_OID: &str = "?";
 
 /// A cursor over the unread values.
@@ -74,7 +75,7 @@ impl<'a> Der<'a> {
             }
             self.read_any()?;
         }
-        Ok(self)
+        Ok(Self(&[]))
     }
 
     /// Finds an extension among those of a certificate or a revocation list, and returns its value.

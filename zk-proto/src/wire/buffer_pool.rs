@@ -24,13 +24,14 @@ pub(crate) struct BufferPool {
     buffers: VecDeque<PooledBuffer>,
     /// The buffer that was lent last. The caller may have replaced its `input` since.
     lent: Option<Extent>,
-    /// The pool was cleared, and nothing has arrived since.
+    /// Set by `clear`, until the caller's `input` has been released or replaced too.
     was_cleared: bool,
 }
 
 #[derive(Debug)]
 struct PooledBuffer {
     buffer: BytesMut,
+    /// The size of the allocation. `buffer.capacity()` shrinks as frames are cut off.
     total_bytes: usize,
 }
 
@@ -78,6 +79,7 @@ impl BufferPool {
 
     /// As [`reserve_frame`](super::reserve_frame), but reuses memory for large frames.
     pub(crate) fn reserve_frame(&mut self, input: &mut BytesMut, limit_bytes: usize) -> Result<(), FrameError> {
+        // A length field may lie, so `missing` stays small until enough of the frame has arrived.
         let missing = missing_bytes(input, limit_bytes)?;
         let needed = input.len() + missing;
         if input.capacity() >= needed {
@@ -90,8 +92,8 @@ impl BufferPool {
             self.take_back(partial_frame);
             self.lend(large, input);
         } else if self.is_lent(input) {
-            // The lent buffer is used up, and the frame is small or too little of it has arrived
-            // to trust its length field. Continue in an ordinary buffer.
+            // The lent buffer is used up, and little room is needed. Continue in an ordinary
+            // buffer.
             let partial_frame = core::mem::take(input);
             input.reserve(needed);
             input.extend_from_slice(&partial_frame);
@@ -102,7 +104,8 @@ impl BufferPool {
         Ok(())
     }
 
-    /// Returns the size of the pool's buffer that `part` is a slice of, if there is one.
+    /// Returns the size of the pool's buffer that `part` is a slice of, if there is one. That is
+    /// how much memory `part` keeps alive.
     pub(crate) fn bytes_around(&self, part: &[u8]) -> Option<usize> {
         let address = part.as_ptr().addr();
         let pooled =
@@ -144,7 +147,7 @@ impl BufferPool {
     /// be in the processor's cache.
     ///
     /// Skips buffers of more than twice the size: a payload would keep all of that memory alive,
-    /// and a read would fill it with more frames than the cache holds.
+    /// and a read would fill it with more frames than the processor's cache holds.
     fn reuse_or_allocate(&mut self, bytes: usize) -> PooledBuffer {
         // `try_reclaim` fails while a frame still refers to the memory that is needed.
         let index = self
@@ -171,7 +174,7 @@ mod tests {
 
     /// Receives a frame in pieces, as from a socket. Also returns how many of its bytes were moved.
     fn receive(buffer_pool: &mut BufferPool, input: &mut BytesMut) -> (Bytes, usize) {
-        // In Miri, `resize` would take minutes.
+        // `vec!` is fast in Miri, where filling a vector with `resize` would take minutes.
         let mut stream = alloc::vec![7; 4 + FRAME_BYTES];
         stream[..4].copy_from_slice(&u32::try_from(FRAME_BYTES).unwrap().to_be_bytes());
         let mut rest = &stream[..];
@@ -219,7 +222,7 @@ mod tests {
     }
 
     #[test]
-    #[cfg_attr(miri, ignore = "eleven megabytes take it minutes")]
+    #[cfg_attr(miri, ignore = "eleven megabytes take minutes")]
     fn memory_is_used_again_when_frames_are_of_several_sizes() {
         let mut buffer_pool = BufferPool::default();
         let mut input = BytesMut::new();
@@ -228,8 +231,10 @@ mod tests {
             sizes.flat_map(|size: u32| size.to_be_bytes().into_iter().chain((0..size).map(|_| 7))).collect();
         let mut rest = &stream[..];
         let mut places = Vec::new();
+        // Keeps each frame alive until the next arrives, like a caller that still uses its reply.
         let mut held = None;
         while places.len() < 40 {
+            // Fill the spare capacity, as a socket read does. Take at least 64 bytes, to advance.
             let room = input.capacity() - input.len();
             let (piece, after) = rest.split_at(rest.len().min(room.max(64)));
             input.extend_from_slice(piece);
@@ -244,7 +249,8 @@ mod tests {
         places.sort();
         places.dedup();
 
-        // Check the pool too: the allocator might repeat addresses even without a pool.
+        // A few buffers serve all 40 frames: at most three in the pool, and the lent one. Check the
+        // pool too, because the allocator might repeat addresses even without it.
         assert!((1..4).contains(&buffer_pool.buffers.len()), "{} kept", buffer_pool.buffers.len());
         assert!(places.len() <= 4, "{} places for 40 frames", places.len());
     }
@@ -262,6 +268,7 @@ mod tests {
             input.capacity()
         });
 
+        // The first buffer is more than twice as large as these frames, so it is not lent again.
         assert_eq!(capacities, [4 + FRAME_BYTES; 4]);
     }
 
@@ -269,6 +276,7 @@ mod tests {
     fn frames_of_one_size_are_read_into_their_final_place() {
         let mut buffer_pool = BufferPool::default();
         let mut input = BytesMut::new();
+        // Keeps each frame alive until the next arrives.
         let mut held = None;
         let moved: Vec<usize> = (0..10)
             .map(|_| {
@@ -278,6 +286,7 @@ mod tests {
             })
             .collect();
 
+        // Only the first frame begins in an ordinary buffer, because its size was not expected.
         assert!(moved[0] > 0);
         assert_eq!(moved[1..], [0; 9]);
     }
@@ -291,6 +300,7 @@ mod tests {
             input = BytesMut::with_capacity(100);
         }
 
+        // The pool may keep the buffer of the last frame, but none of the ten replaced ones.
         assert!(buffer_pool.buffers.len() <= 1, "{} kept", buffer_pool.buffers.len());
     }
 
@@ -313,7 +323,7 @@ mod tests {
     }
 
     #[test]
-    #[cfg_attr(miri, ignore = "thirty megabytes take it a quarter of an hour")]
+    #[cfg_attr(miri, ignore = "thirty megabytes take a quarter of an hour")]
     fn the_pool_is_bounded_and_clear_empties_it() {
         let mut buffer_pool = BufferPool::default();
         let mut input = BytesMut::new();

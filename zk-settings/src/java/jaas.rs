@@ -144,6 +144,7 @@ impl Tokens<'_> {
 
     /// Skips what follows a slash. In Java, a single slash begins a comment too.
     fn skip_comment(&mut self) {
+        // Like Java, this consumes the next character even if it is a line break.
         let is_line_comment = self.next_char() != Some('*');
         if is_line_comment {
             while self.rest.next_if(|character| *character != '\n').is_some() {}

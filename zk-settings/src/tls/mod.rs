@@ -98,6 +98,8 @@ impl TlsSettings {
     /// Merges two sources of settings, of which `lower` has the lower precedence. Takes unset
     /// fields from `lower`, except those that conflict with a field of `self`.
     pub(crate) fn or(self, mut lower: Self) -> Self {
+        // A setting of `self` that implies TLS, such as `ca`, overrides `enabled = false` in
+        // `lower`. Those of `lower` need no such step: they still imply TLS after the merge.
         let enabled = self.enabled_or_implied().or(lower.enabled);
         self.unset_conflicts_in(&mut lower);
         Self {
@@ -136,11 +138,13 @@ impl TlsSettings {
         if self.accept_common_name.is_some() {
             lower.is_common_name_implied = false;
         }
-        // The client's identity is either a key store, or `cert` and `key`. A replaced `key` takes
-        // its password with it.
+        // `key_password` also applies to a key in a store. If a store replaces the PEM key of
+        // `lower`, that key's password must not be tried on the store's key.
         if self.key_store.is_some() && lower.key.is_some() {
             lower.key_password = None;
         }
+        // The client's identity is either a key store, or `cert` and `key`. An alias names a key in
+        // a store, so setting one also chooses the store.
         if self.key_store.is_some() || self.key_alias.is_some() {
             lower.cert = None;
             lower.key = None;

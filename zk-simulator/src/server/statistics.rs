@@ -18,6 +18,7 @@ pub(super) struct Statistics {
     /// The size of the largest transaction that was applied.
     pub(super) largest_transaction: usize,
     /// The largest total size that the encoded paths of one session's ephemeral nodes have had.
+    /// The transaction that closes a session lists all of these paths.
     pub(super) peak_ephemeral_bytes: usize,
     /// Request counts, indexed by the operation code minus `FIRST_OP`.
     requests: [u64; OPS],

@@ -7,7 +7,8 @@ use std::{future::Future, pin::Pin};
 
 use super::{Need, TestContext};
 
-/// The layer that a scenario tests, which decides how often it runs on which adapter.
+/// The layer that a scenario tests, which decides where it runs by default. For example, recipes do
+/// no IO, so one adapter is enough for them.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Layer {
     /// The decisions of the core: requests, replies, watches, authentication.

@@ -106,6 +106,7 @@ impl Process {
 
     #[cfg(not(unix))]
     fn set_running(&self, _: bool) {
+        // `needs [Linux]` is the syntax of the scenario table.
         panic!("a scenario that pauses a process needs [Linux]");
     }
 }
@@ -208,6 +209,7 @@ async fn create_and_drop_clients(context: &TestContext, servers: &str) {
     // The first client creates the permanent resources: the threads of the runtime and the timer
     // thread.
     let first = context.connect(servers).await;
+    // Uses a timer, so that the timer thread exists before the resources are counted.
     sleep(Duration::from_millis(1)).await;
     with_timeout(first.close()).await;
     drop(first);
@@ -264,7 +266,8 @@ async fn wait_for_resources(context: &TestContext, is_met: impl Fn(ResourceCount
             sleep(Duration::from_millis(20)).await;
         }
     };
-    // Gives up before the scenario's time limit, so that the message can name the resources.
+    // Gives up before the parent's `wait_for_line` does, so that the message can name the
+    // resources.
     if within(EVENT_TIMEOUT / 2, settled).await.is_none() {
         panic!("leaked resources: {:?}", ResourceCounts::now(context));
     }

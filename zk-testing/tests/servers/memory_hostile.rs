@@ -42,7 +42,8 @@ impl ClockedServer {
     /// Opens a connection and a session.
     fn connect(&mut self) -> ConnectionId {
         let connection = self.dial();
-        assert!(self.input(connection, &framed(&encoded(&connect_request(10_000)))) > 0);
+        let response_bytes = self.input(connection, &framed(&encoded(&connect_request(10_000))));
+        assert!(response_bytes > 0);
         connection
     }
 
@@ -71,7 +72,8 @@ impl ClockedServer {
     /// Returns whether a well-behaved client is served.
     fn still_serves(&mut self) -> bool {
         let connection = self.connect();
-        // A successful reply has a header of 16 bytes and a `Stat` of 68. An error has no `Stat`.
+        // An error reply has 20 bytes: a length and a header. Only a successful one, which adds a
+        // `Stat` of 68 bytes, exceeds 80.
         let is_served = self.input(connection, &request(1, OpCode::GetData, &read_request("/"))) > 80;
         self.input(connection, &request(1, OpCode::CloseSession, &EMPTY_BODY));
         is_served
@@ -106,6 +108,7 @@ fn corrupted_requests_close_at_most_their_own_connection() {
         let mut fixture = ClockedServer::new(VERSIONS[usize::try_from(seed % 5).unwrap()]);
         let mut connection = fixture.connect();
         for _ in 0..40 {
+            // `wants_close` stays true after `input` has closed the connection.
             if fixture.server.wants_close(connection) {
                 connection = fixture.connect();
             }
@@ -139,6 +142,7 @@ fn a_request_for_a_gigabyte_reply_closes_the_connection() {
 
     fixture.input(connection, &request(1, OpCode::MultiRead, &MultiRequest { entries, end: MultiHeader::END }));
 
+    // The reply exceeds the fixture's `output_limit_bytes` of 1 MiB.
     assert!(fixture.server.wants_close(connection));
     assert!(fixture.still_serves());
 }

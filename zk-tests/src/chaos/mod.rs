@@ -62,5 +62,6 @@ fn try_main() -> Result<ExitCode, Box<dyn Error>> {
         return Ok(ExitCode::SUCCESS);
     }
     let plan = Plan::parse(env::args().skip(1)).map_err(|error| format!("{error}\n\n{HELP}"))?;
-    Ok(if run::run(&plan)? { ExitCode::SUCCESS } else { ExitCode::FAILURE })
+    let has_passed = run::run(&plan)?;
+    Ok(if has_passed { ExitCode::SUCCESS } else { ExitCode::FAILURE })
 }

@@ -52,6 +52,7 @@ fn run_in_parallel(cases: &[Vec<Fault>], rounds: u32, ensembles: u32) -> io::Res
         let run_cases = || -> io::Result<()> {
             let mut testbed = Testbed::new()?;
             loop {
+                // A `while let` would keep the mutex locked while the case runs.
                 let next = work.lock().unwrap().next();
                 let Some((faults, round)) = next else { return Ok(()) };
                 let reported_causes = run_case_with_retry(&mut testbed, faults, round)?;
@@ -79,14 +80,14 @@ fn run_case_with_retry(testbed: &mut Testbed, faults: &[Fault], round: u32) -> i
 /// causes are right.
 fn evaluate(cases: &[Vec<Fault>], reported: &[Report<'_>]) -> bool {
     let is_right = |faults: &[Fault], cause: &str| faults.iter().any(|fault| fault.accepted_causes().contains(&cause));
-    let wrong: Vec<_> = reported.iter().filter(|(faults, reported)| !is_right(faults, &reported.cause)).collect();
+    let wrong: Vec<_> = reported.iter().filter(|(faults, report)| !is_right(faults, &report.cause)).collect();
     let without_reports: Vec<_> =
         cases.iter().filter(|case| reported.iter().all(|(faults, _)| *faults != case.as_slice())).collect();
-    wrong.iter().for_each(|(faults, reported)| println!("{faults:?}: wrongly {reported:?}"));
+    wrong.iter().for_each(|(faults, report)| println!("{faults:?}: wrongly {report:?}"));
     without_reports.iter().for_each(|faults| println!("{faults:?}: no client has named a cause"));
     let all = reported.len();
     let right = reported.len() - wrong.len();
-    let wrong_and_certain = wrong.iter().filter(|(_, reported)| reported.is_certain).count();
+    let wrong_and_certain = wrong.iter().filter(|(_, report)| report.is_certain).count();
     println!("{right} of {all} named a cause that was there, {wrong_and_certain} a wrong one with certainty");
     without_reports.is_empty() && right * 100 >= all * MIN_PERCENT_RIGHT && wrong_and_certain == 0
 }

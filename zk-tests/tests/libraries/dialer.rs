@@ -152,6 +152,7 @@ fn a_lookup_outlasts_its_dials_and_is_named_as_the_slow_stage() {
     event_loop.network.lookup_hangs.store(false, SeqCst);
     event_loop.connect();
 
+    // Two dials timed out and a third succeeded, but all three waited for the same lookup.
     assert_eq!(event_loop.network.lookups.load(SeqCst), 1);
 }
 
@@ -160,8 +161,9 @@ fn silent_addresses_delay_once_and_a_hanging_lookup_delays_by_100_ms() {
     let mut event_loop = EventLoop::new("zk1");
 
     let delays = event_loop.connect().delay + (0..4).map(|_| event_loop.reconnect()).sum::<Duration>();
-    // The dialer waits 250 ms for an address before it tries the next. In five dials, each of the
-    // two silent addresses causes that delay only once.
+    // The dialer waits 250 ms for an address before it tries the next. Dials start at different
+    // addresses, so five dials meet both silent ones. Each causes the delay only once, because
+    // later dials try it last.
     assert_eq!(delays, 2 * Duration::from_millis(250));
 
     event_loop.network.lookup_hangs.store(true, SeqCst);
@@ -179,6 +181,7 @@ fn a_loop_without_a_waker_polls_only_while_it_dials() {
     event_loop.network.lookup_hangs.store(false, SeqCst);
     event_loop.connect();
 
+    // Polling has stopped. The next timer is the session's heartbeat, which is seconds away.
     assert!(event_loop.run_until_idle() > Duration::from_secs(1));
 }
 
@@ -201,6 +204,7 @@ fn a_tls_server_is_not_dialled_for_a_bare_session() {
 
         let Some(Event::LinkFailed { cause, .. }) = session.poll_event() else { panic!("the link has failed") };
         assert!(cause.to_string().contains("the loop does not encrypt"), "{cause}");
+        // No connection has reached the listener.
         assert_eq!(listener.accept().unwrap_err().kind(), io::ErrorKind::WouldBlock);
     }
 }

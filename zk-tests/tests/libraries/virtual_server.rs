@@ -80,7 +80,8 @@ pub(crate) struct Stream {
 
 impl VirtualServer {
     pub(crate) fn new() -> Self {
-        let server = Rc::new(RefCell::new(Server::new(Options::default(), 1)));
+        let seed = 1;
+        let server = Rc::new(RefCell::new(Server::new(Options::default(), seed)));
         Self { inner: server, now: Rc::new(RefCell::new(Instant::ORIGIN)) }
     }
 
@@ -96,6 +97,7 @@ impl VirtualServer {
 
     /// Runs the machine and advances the time until it has opened a connection.
     pub(crate) fn run_until_dialled<M: Machine>(&self, machine: &mut M, pump: &mut Pump<Stream>) {
+        // The limit is arbitrary. It makes a test fail instead of hang.
         for _ in 0..10 {
             match self.run_until_idle(machine, pump, StreamBehaviour::default()) {
                 // No dial yet: skip to the machine's next timer.
@@ -164,6 +166,7 @@ impl Stream {
 impl Read for Stream {
     fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
         self.inject_error()?;
+        // The server has no thread. It handles the written bytes now, when the client reads.
         let mut server = self.server.inner.borrow_mut();
         server.handle_input(self.connection, &mut self.to_server, self.server.now());
         while let Some(bytes) = server.poll_transmit(self.connection) {

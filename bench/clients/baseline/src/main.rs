@@ -78,6 +78,7 @@ fn idle(args: &Args) -> io::Result<()> {
     let resident_before = resident_bytes();
     let mut connections = Vec::with_capacity(args.operations);
     for _ in 0..args.operations {
+        // An idle session needs only a small read buffer.
         connections.push(Connection::connect_small(&args.server)?);
     }
     // The benchmark's server reports its count of pings as the data of the node `PINGS`.
@@ -107,9 +108,10 @@ fn rewatch(args: &Args) -> io::Result<()> {
     connection.send_in_batches(&watched_reads, args.operations, WINDOW)?;
     let set_watches: Vec<Vec<u8>> = paths.chunks(PATHS_PER_FRAME).map(requests::set_watches).collect();
     let measurement = Measurement::begin();
-    // This write makes the benchmark's server close the connection.
+    // One write, which makes the benchmark's server close the connection.
     connection.pipeline(&requests::set_data(DROP, b""), 1, 1)?;
     let mut connection = Connection::connect(&args.server)?;
+    // The window equals the number of requests, so all are sent at once.
     connection.send_in_batches(&set_watches.concat(), set_watches.len(), set_watches.len())?;
     let (cpu, _) = measurement.end();
     // The server has measured the time from the disconnect until all watches were set again.

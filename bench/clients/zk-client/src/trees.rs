@@ -42,8 +42,7 @@ pub(crate) async fn cache(client: &Client, args: &Args) {
     }
 }
 
-/// Fills a `TreeCache`, and prints the cost. The closure counts the nodes that have the expected
-/// data.
+/// Fills a `TreeCache`. Prints the cost, and how many nodes have the expected data.
 async fn fill(client: &Client) {
     let measurement = Measurement::begin();
     let cache = TreeCache::new(client, TREE).expect("the path is valid");
@@ -90,7 +89,7 @@ pub(crate) async fn write_in_bulk(client: &Client, ops: Vec<Op<'static>>) {
     }
 }
 
-/// Reads each path, [`WINDOW`] of them in flight. Returns the reads a second.
+/// Reads each path, [`WINDOW`] of them in flight. Returns the reads per second.
 async fn read_each(client: &Client, paths: &[String]) -> f64 {
     let began = Instant::now();
     pipeline(

@@ -8,6 +8,9 @@ use zk_tokio::{
 
 use crate::{Result, Worker, count_operations};
 
+/// A worker takes any of this many items at the head of the queue, so that fewer workers collide.
+const QUEUE_CANDIDATES: usize = 8;
+
 pub(crate) async fn lock(worker: Worker, configure: fn(Lock) -> Lock) -> Result {
     let lock = configure(Lock::new(&worker.client, &worker.path)?);
     loop {
@@ -17,7 +20,8 @@ pub(crate) async fn lock(worker: Worker, configure: fn(Lock) -> Lock) -> Result 
 }
 
 pub(crate) async fn semaphore(worker: Worker) -> Result {
-    let semaphore = Semaphore::new(&worker.client, &worker.path, 5)?.fast_handover();
+    let max_holders = 5;
+    let semaphore = Semaphore::new(&worker.client, &worker.path, max_holders)?.fast_handover();
     loop {
         semaphore.acquire().await?.release().await?;
         count_operations(1);
@@ -37,7 +41,7 @@ pub(crate) async fn work_queue(worker: Worker, among: Option<usize>) -> Result {
 }
 
 pub(crate) async fn queue(worker: Worker) -> Result {
-    let queue = Queue::new(&worker.client, &worker.path)?.among(8);
+    let queue = Queue::new(&worker.client, &worker.path)?.among(QUEUE_CANDIDATES);
     loop {
         count_operations(usize::from(matches!(queue.take().await?, Taken::Item(_))));
     }

@@ -1,4 +1,13 @@
 //! Moves a tree: `mv`.
+//!
+//! ZooKeeper cannot rename a node, so `mv` copies the tree and deletes the source. If another
+//! client changes the source during the copy, nothing is deleted. If it does so during the
+//! deletion, the nodes that are not yet deleted stay.
+//!
+//! A server refuses a delete only if the node's data version differs or it has children. That
+//! misses a recreated node, a new ACL (a "list" in the help text) and a used sequence number. A
+//! `Stat` shows these, but a delete returns none. So [`Move`] empties each node with `setData` in
+//! the transaction that deletes it, and examines the `Stat` of that write.
 
 use clap::Args;
 use serde_json::json;
@@ -73,8 +82,8 @@ impl Mv {
         session::run(options, |session| {
             let [source, target] = [from, to].map(|path| TreeRoot { session, path });
             let plan = self.plan(options, source, target)?;
-            // Nothing is written yet. Fail now if a deleted node would still have children, or if
-            // another check of the planned writes fails.
+            // Nothing is written yet, so fail now if the plan cannot succeed. For example, a source
+            // node cannot be deleted if it has a child that the walk did not see.
             plan.check_deletions()?;
             let checked = plan.check(self.counters.max_counter_steps)?;
             let mut tree_move = Move::new(&checked)?;
@@ -126,10 +135,11 @@ impl Mv {
         let mut progress = Progress::of_walk("reading", session, from);
         // A parent's counter numbers its sequential children. If it were lower in the copy (a
         // *lag*), numbers would repeat. So find these parents, and plan to raise their counters.
-        let mut counter_lags = LagFinder::new(session, session)?;
+        let mut counter_lags = LagFinder::new(source.session, target.session)?;
         let walk = walk_tree(&session.client, session, from)?;
         let with_acl = true;
-        // Reads the data and the ACL of each node, without opening extra connections.
+        // Reads the data and the ACL of each node. Each ACL takes a request, so other commands
+        // spread these reads over several connections. `mv` uses only its own.
         for walked in AclOptions::ONE_CONNECTION.contents(session, walk, from, with_acl) {
             let (Position { path, .. }, content) = walked?;
             let content = content?;
@@ -139,10 +149,12 @@ impl Mv {
             }
             progress.step();
             let copy = rebase(&path, from, target.path);
-            counter_lags.visit(&copy, &content.node.stat, None);
+            let existing_copy = None;
+            counter_lags.visit(&copy, &content.node.stat, existing_copy);
             plan.delete(&path, content.node.stat);
             plan.add(content.into_copy(session, copy))?;
         }
+        // `visit` got absolute paths, so the root that they are relative to is `/`.
         for lag in self.counters.lags_to_advance(counter_lags, "/") {
             plan.advance_counter(&lag.path, lag.in_source);
         }
@@ -160,6 +172,7 @@ fn refuse_differences(source: TreeRoot<'_>, target: TreeRoot<'_>) -> Result<(), 
         }
         None => Ok(()),
     })?;
-    // The comparison reports unreadable nodes without failing, so fail here.
+    // `compare` only records an unreadable node in `failures`, and continues. `command_result`
+    // turns such a record into an error, so that an unverified source is not deleted.
     source.session.failures.command_result(Ok(()))
 }

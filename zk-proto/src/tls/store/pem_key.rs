@@ -11,7 +11,8 @@ use super::{
 };
 use crate::tls::pem;
 
-/// Decrypts the body of a PEM object, which has no white space.
+/// Decrypts the body of a PEM object, which has no white space. `budget` limits the key derivation
+/// iterations that one file can demand.
 pub(super) fn decrypt(
     label: &str,
     body: &[u8],

@@ -18,6 +18,7 @@ pub(super) struct Reply<'a> {
     pub(super) op: OpCode,
     pub(super) zxid: Zxid,
     pub(super) err: ErrorCode,
+    /// What follows the header.
     pub(super) answer: &'a ReplyBody<'a>,
 }
 
@@ -44,7 +45,8 @@ impl Server {
         outcome: Result<ReplyBody<'_>, ErrorCode>,
     ) {
         match op {
-            // 3.8 and older never answer a successful check.
+            // ZooKeeper 3.8 and older never answer a successful `check` outside a multi. 3.9 does
+            // not get here, because it refuses such a request as unimplemented.
             OpCode::Check if outcome.is_ok() && !self.options.version.is_keeper() => {}
             OpCode::CloseSession => {
                 if !self.options.version.is_keeper() {
@@ -90,7 +92,7 @@ impl Server {
         }
     }
 
-    /// Answers a request that is not carried out.
+    /// Answers a request that is not carried out. Injected reply faults do not apply to it.
     pub(crate) fn refuse(&mut self, slot: ConnectionSlot, xid: i32, op: OpCode, zxid: Zxid, err: ErrorCode) {
         self.send_reply(slot, Reply { xid, op, zxid, err, answer: &ReplyBody::Empty });
     }

@@ -74,7 +74,8 @@ pub(crate) enum CreateKind {
     Ttl,
 }
 
-/// A change that is certain to succeed.
+/// A change that is certain to succeed. `version` and `parent_sequence` (the parent's counter for
+/// sequential names) are the values after the change.
 #[derive(Clone, Debug)]
 pub(crate) enum Change {
     Create { kind: CreateKind, path: String, data: Option<Bytes>, acl: AclList, owner: Owner, parent_sequence: i32 },
@@ -123,11 +124,13 @@ impl<'a> WriteValidator<'a> {
             Operation::SetAcl(request) => self.set_acl(request),
             Operation::Check(request) => self.check(request),
             Operation::CreateWithMissingTtl(_) => Err(ErrorCode::MarshallingError),
+            // A single server always refuses `reconfig`. The option only selects the error.
             Operation::Reconfig if self.options.reconfig_enabled => Err(ErrorCode::Unimplemented),
             Operation::Reconfig => Err(ErrorCode::ReconfigDisabled),
         }
     }
 
+    /// Makes a prepared change visible to the later operations of the same multi.
     pub(crate) fn record_pending(&mut self, change: &Change) {
         match change {
             Change::Create { path, data, acl, owner, parent_sequence, .. } => {
@@ -167,6 +170,7 @@ impl<'a> WriteValidator<'a> {
     }
 
     fn update_pending_parent(&mut self, path: &str, change: impl FnOnce(&mut NodeState)) {
+        // `parent` returns the text before the last slash, which is empty for `/a`.
         let parent = parent(path).unwrap_or_default();
         self.update_pending(if parent.is_empty() { "/" } else { parent }, change);
     }
@@ -178,7 +182,7 @@ impl<'a> WriteValidator<'a> {
         }
     }
 
-    /// Looks up a node as it will be after the pending changes.
+    /// Looks up a node as it will be after the pending changes. An empty path means the root.
     fn lookup(&self, path: &str) -> Result<NodeState, ErrorCode> {
         let path = if path.is_empty() { "/" } else { path };
         if let Some(pending) = self.pending.get(path) {
@@ -212,6 +216,8 @@ impl<'a> WriteValidator<'a> {
     fn create(&self, create: &Create) -> Result<Change, ErrorCode> {
         self.check_mode(create)?;
         let mut path = non_null_path(create.path.as_ref())?.into_owned();
+        // The full validation comes later: a path such as `/a/` is valid only with its sequence
+        // number.
         if path.contains('\0') {
             return Err(ErrorCode::BadArguments);
         }
@@ -227,6 +233,7 @@ impl<'a> WriteValidator<'a> {
         if self.lookup(&path).is_ok() {
             return Err(ErrorCode::NodeExists);
         }
+        // This version of ClickHouse Keeper allows no children under a TTL node.
         if self.options.version == Version::Keeper26 && matches!(parent_node.owner, Owner::Ttl(_)) {
             return Err(ErrorCode::BadArguments);
         }
@@ -281,6 +288,7 @@ impl<'a> WriteValidator<'a> {
         let parent_node = self.lookup(parent)?;
         self.check_permission(&parent_node, Perms::DELETE)?;
         let node = self.lookup(&path)?;
+        // Only the check matters: a deleted node has no next version.
         check_and_bump_version(node.version, request.version)?;
         if node.children > 0 {
             return Err(ErrorCode::NotEmpty);

@@ -47,7 +47,8 @@ pub(crate) fn rows() -> Vec<Row> {
 struct Table(Vec<Row>);
 
 impl Table {
-    /// Begins the rows of a recipe. `open` runs before the burst, and its cost is not counted.
+    /// Begins the rows of a recipe. `open` creates the recipe from a `Target`, which has the client
+    /// and the path. It runs before the burst, and its cost is not counted.
     fn setup<R, O: AsyncFn(Target) -> Fallible<R>>(&mut self, name: &'static str, open: O) -> Recipe<'_, O> {
         Recipe { table: self, name, open }
     }
@@ -97,6 +98,7 @@ impl<O: Copy + Send + Sync + 'static> Recipe<'_, O> {
     }
 }
 
+/// A clock for the recipes that need one. It stands still at an arbitrary time.
 fn wall_clock() -> SystemTime {
     SystemTime::UNIX_EPOCH + HOUR
 }

@@ -1,4 +1,5 @@
-//! Programs for the cost table that use counters, updates, tree walks and batched writes.
+//! Workloads ("programs") that use counters, updates, tree walks and batched writes. The cost table
+//! stores what each one costs, so that regressions are noticed.
 
 use std::num::NonZeroU32;
 
@@ -61,6 +62,7 @@ pub(super) async fn updates(run: &Run) -> Fallible {
 
 /// Client `n` swaps the data of nodes `n` and `n + 1`, so each repetition makes two writes.
 pub(super) async fn transactions(run: &Run) -> Fallible {
+    // The eight clients use the first nine nodes.
     let paths = run.create_tree(20, NodeBytes(100)).await?;
     repeat_on_contenders(run, async |client, number| {
         let swap = async |nodes: &mut Transaction| {
@@ -92,6 +94,7 @@ pub(super) async fn large_walk(run: &Run, client: &Client) -> Fallible {
 }
 
 async fn walk(run: &Run, client: &Client, children: usize, size: NodeBytes) -> Fallible {
+    // Creates `/tree` and its children.
     run.create_tree(children, size).await?;
     run.start_measuring_with_fault_at_ms(MID_WALK_MS).await;
     let began = run.now();

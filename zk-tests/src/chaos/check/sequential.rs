@@ -47,6 +47,7 @@ fn check_sequence_numbers(creates: &[Create<'_>], violations: &mut Vec<Violation
             continue;
         };
         if id != op.id {
+            // The name has the id of a different operation, so this one got the wrong reply.
             violations.push(Violation::new("numbers", format!("{path} is another's"), [op]));
         }
         by_parent.entry(parent).or_default().insert(*czxid, CreatedNode { op, number });

@@ -11,8 +11,8 @@ use crate::chaos::history::{Call, History, NodeRevision, Op, OpId};
 /// The writes to one node, by the version that each produced.
 type WritesByVersion<'a> = BTreeMap<i32, &'a Op>;
 
-/// Checks every state of a node that a client has read, and at the end that a known operation wrote
-/// each of its versions. Returns the number of comparisons.
+/// Checks each revision of a node that a client has seen. If the run has ended, also checks that
+/// the recorded writes explain each node's final version. Returns the number of comparisons.
 pub(super) fn check(history: &History, violations: &mut Vec<Violation>) -> usize {
     check_seen_revisions(history, violations) + check_final_versions(history, violations)
 }
@@ -65,10 +65,11 @@ fn check_final_versions(history: &History, violations: &mut Vec<Violation>) -> u
     }
     for (path, revision) in &final_state.nodes {
         let Some(acked) = acked_by_path.get(path.as_str()) else { continue };
+        // One operation can write several nodes, so only its writes to `path` count.
         let mut acked_writes = acked.values().flat_map(|op| op.revisions_written());
-        let was_recreated = acked_writes.any(|(other, write)| other == path && write.czxid != revision.czxid);
+        let was_recreated = acked_writes.any(|(written, write)| written == path && write.czxid != revision.czxid);
         if was_recreated {
-            // Its versions began anew.
+            // The version restarted at 0, so it no longer counts all writes to this path.
             continue;
         }
         compared += 1;
@@ -102,6 +103,7 @@ fn check_no_extra_write(
     unknown_writes: usize,
     violations: &mut Vec<Violation>,
 ) {
+    // A node starts at version 0, and each applied write adds one.
     let applied = usize::try_from(final_version).unwrap_or(0);
     if applied > acked.len() + unknown_writes {
         let what = format!(
@@ -131,15 +133,18 @@ fn check_against_writer(
         }
         return;
     };
-    let mut acked_writes = writer.revisions_written().filter(|(other, _)| *other == path);
+    let mut acked_writes = writer.revisions_written().filter(|(written, _)| *written == path);
+    // When `op` saw the revision, at the latest. An operation with a result always has an end.
     let end = op.end.as_ref().map_or(op.start_time, |(end, _)| *end);
     let what = if !written_paths(&writer.call).contains(&path) {
+        // The data belongs to a different node, so `op` got the reply to another request.
         "another's reply: it was not written there"
     } else if writer.is_refused() {
         "it was reported as refused"
     } else if writer.start_time > end {
         "it was not written yet"
     } else if acked_writes.any(|(_, acked)| acked != revision) {
+        // The writer's own reply showed a different revision for the same data.
         "it was reported in another state"
     } else {
         return;

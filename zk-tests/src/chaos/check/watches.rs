@@ -1,8 +1,10 @@
 //! Checks that watches report every change, and before any reply that shows it.
 //!
 //! If two reads of a node show versions 4 and 7, a persistent watch must have reported at most 3
-//! changes when the second read began, and at least 3 when it ended. Periods in which the watch
-//! said that it may have missed changes are exempt.
+//! changes when the second read began, and at least 3 when it ended. Clients record no observation
+//! for a period in which the watch said that it may have missed changes.
+//!
+//! A one-shot watch must have fired by the time a read shows other zxids than when it was set.
 
 use super::Violation;
 use crate::chaos::history::{History, Observation};

@@ -44,11 +44,12 @@ impl Report {
         let outcome = zk.run(&format!("--json doctor {options}"));
         assert_eq!(outcome.stderr, "", "{outcome}");
         let report = Self { code: outcome.code, json: json_lines(outcome.stdout_text()).remove(0) };
-        let has_problem = report.findings().any(|finding| finding["severity"] != "note");
+        let has_risk_or_problem = report.findings().any(|finding| finding["severity"] != "note");
+        // `noSession` says why no session could be opened on a server. It is null after success.
         let has_session = report.json["servers"].as_array().unwrap().iter().any(|server| server["noSession"].is_null());
         let expected = if !has_session {
             exit::CONNECTION
-        } else if has_problem {
+        } else if has_risk_or_problem {
             exit::PROBLEMS_FOUND
         } else {
             0
@@ -181,6 +182,7 @@ fn a_terminal_shows_empty_lines_between_the_parts_of_the_report() {
         shown.stdout_text().contains("\r\n\r\n1. ") && shown.stdout_text().contains("\r\n\r\nNot available"),
         "{shown}"
     );
+    // `zk` escapes control characters on a terminal, but must not escape its own line breaks.
     assert!(!shown.stdout_text().contains("\\u{"), "{shown}");
 }
 
@@ -216,6 +218,8 @@ fn the_status_of_clickhouse_keeper_is_understood() {
 
 #[test]
 fn a_long_election_is_reported_as_harmless_to_sessions() {
+    // The election took 12 s, three times the session timeout. Sessions survive that, because only
+    // a leader expires them, and a new leader restarts their timeouts.
     let server = fake_server(&[("mntr", "zk_max_leader_unavailable_time\t12000\n")]);
 
     let report = Report::run(&Zk::on(&server), "--timeout 2s --session-timeout 4s");
@@ -226,7 +230,8 @@ fn a_long_election_is_reported_as_harmless_to_sessions() {
 
 #[test]
 fn a_sync_limit_beyond_the_wait_for_late_writes_is_reported() {
-    // A write can be applied up to (`syncLimit` + 1) ticks late: 11 times 2 s.
+    // A write can be applied up to (`syncLimit` + 1) ticks late: 11 times 2 s. The default of
+    // `--late-write-wait` is only 12 s.
     let zk = Zk::on(fake_server(&[("conf", "tickTime=2000\nsyncLimit=10\n")]));
     let finding = |options| Report::run(&zk, options).findings().find(|one| one["name"] == "long-sync-limit").cloned();
 
@@ -258,6 +263,7 @@ fn a_session_timeout_that_is_not_granted_is_reported_with_the_bounds() {
     let report = Report::run(&zk, "--session-timeout 20s");
 
     let text = report.finding_about("session-timeout", &server.connect_string())["text"].as_str().unwrap().to_owned();
+    // The minimum of 1 s is the test server's default: two ticks of 500 ms.
     assert_eq!(text, "grants a session timeout of 5 s instead of the requested 20 s; it allows 1 s to 5 s");
     assert!(!Report::run(&zk, "--session-timeout 4s").finding_names().contains(&"session-timeout"));
 }
@@ -288,6 +294,7 @@ fn certificates_that_expire_soon_are_reported() {
     let authority = Authority::new("an authority");
     let ca = temp_file("doctor-ca.pem", authority.pem().as_bytes());
     for (days, severity) in [(5, Some("problem")), (20, Some("risk")), (100, None)] {
+        // The report rounds down to whole days. The extra half day keeps the result at `days`.
         let identity = authority.issue_for(["127.0.0.1"], DAY * days + DAY / 2);
         let server = TestServer::builder().tls(&identity).start().unwrap();
         let zk = Zk::on(server.connect_string());
@@ -310,6 +317,7 @@ fn a_missing_chroot_and_a_server_without_a_quorum_are_reported() {
     let report = Report::run(&Zk::on(format!("{}/none", zk.servers())), "");
     assert_eq!(report.finding_about("no-root", zk.servers())["severity"], "problem");
 
+    // A real server becomes read-only when it has lost its quorum.
     server.set_read_only(Some(ReadOnly::LocalSessions));
     let report = Report::run(&zk, "--read-only");
     assert_eq!(report.finding_about("read-only", zk.servers())["severity"], "problem");
@@ -360,6 +368,7 @@ fn report_while_follower_lags(zk: &Zk, ensemble: &Ensemble, leader: usize, follo
                 ensemble.peers().unwrap().silence(leader, follower);
                 thread::sleep(Duration::from_millis(700));
                 ensemble.peers().unwrap().heal().unwrap();
+                // Lets the delayed packets through before the next delay begins.
                 thread::sleep(Duration::from_millis(2));
             }
         });

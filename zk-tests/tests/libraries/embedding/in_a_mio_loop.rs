@@ -1,7 +1,8 @@
 //! Tests of the example `mio_loop`: a TCP echo service that shares a mio loop with the client, and
 //! sends the data of `/greeting` to its visitors.
 //!
-//! The service creates `/greeting` with the data "hello".
+//! The service creates `/greeting` with the data "hello". The node is ephemeral, so it is deleted
+//! when the session expires or is closed.
 
 use std::{
     io::{BufRead, BufReader, ErrorKind, Write},
@@ -30,6 +31,7 @@ fn with_service(test: impl FnOnce(SocketAddr, &Client, &TestServer)) {
         move || mio_loop::serve(client, driver, listener).map_err(|error| error.to_string())
     });
     test(address, &client, &server);
+    // The call starts closing, even if its future is never polled.
     drop(client.close());
     assert_eq!(service.join().unwrap(), Ok(End::Closed));
     assert_no_sessions_or_nodes(&server);
@@ -65,6 +67,8 @@ fn visitors_receive_the_greeting_their_echo_and_each_change() {
         assert_eq!(first.read_line(), "one");
         assert_eq!(first.read_line(), "two");
 
+        // `send` queues the write at once. The visitors' lines show that it was applied, so the
+        // test need not await the reply.
         let writing = client.set_data("/greeting", b"good night").send();
         assert_eq!(first.read_line(), "good night");
         assert_eq!(second.read_line(), "good night");
@@ -112,6 +116,7 @@ fn a_large_node_passes_in_pieces_through_all_sockets() {
 
         smol::block_on(client.set_data("/greeting", text.as_bytes()).send()).unwrap();
 
+        // `assert_eq!` would print megabytes on failure.
         assert!(visitor.read_line() == text);
     });
 }

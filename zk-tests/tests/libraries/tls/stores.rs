@@ -60,7 +60,9 @@ fn the_mutual_tls_server_refuses_a_client_without_a_key() {
 }
 
 #[test]
-fn a_key_on_an_elliptic_curve_needs_no_public_key_as_java_writes_none() {
+fn an_ec_key_from_java_is_matched_to_its_certificate_without_a_public_key() {
+    // Java omits the optional public key from an EC private key. This file has such a key and its
+    // self-signed certificate, which the server trusts.
     let pem = read_fixture("generated-ec.pem");
     let attempt = |options| {
         connect(
@@ -71,6 +73,8 @@ fn a_key_on_an_elliptic_curve_needs_no_public_key_as_java_writes_none() {
     };
 
     assert_eq!(attempt(trusting_fixture_root().identity_store(fixture_store("generated-ec.p12"))), Ok(()));
+    // `client.pem` belongs to another key. The client must skip it and find the matching
+    // certificate, or fail if there is none.
     assert_eq!(
         attempt(trusting_fixture_root().identity([read_fixture("client.pem"), pem.clone()].concat(), &pem)),
         Ok(())
@@ -122,6 +126,7 @@ fn a_key_may_have_its_own_password() {
 
 #[test]
 fn the_alias_chooses_among_several_keys() {
+    // Aliases are case-insensitive, as in Java.
     assert_eq!(connect_with_key_store(fixture_store("two-keys.p12").alias("Client")), Ok(()));
     assert_eq!(connect_with_key_store(fixture_store("keytool.jks").alias("client")), Ok(()));
     // This key exists, but the server rejects its certificate.
@@ -138,6 +143,7 @@ fn the_alias_chooses_among_several_keys() {
 
 #[test]
 fn encrypted_pem_keys_are_read() {
+    // `client.key` is not encrypted, so the password is ignored.
     for name in ENCRYPTED_KEYS.into_iter().chain(["pkcs8-default.key", "client.key"]) {
         assert_eq!(connect("zk1", with_key(name, PASSWORD), mutual_tls_server()), Ok(()), "{name}");
     }
@@ -187,9 +193,13 @@ fn the_error_of_an_unusable_store_names_the_cause() {
         (fixture_store("missing.p12"), "cannot read"),
         (bytes(b""), "the key store given: it is empty"),
         (bytes(&vec![0x30; (4 << 20) + 1]), "it is larger than 4 MiB"),
+        // The start of PKCS #12 in BER, where the length byte 0x80 means "indefinite".
         (bytes(b"\x30\x80\x02\x01\x03\x30\x80"), "indefinite lengths"),
+        // Two nested sequences, as in a certificate. PKCS #12 begins with a version number.
         (bytes(b"\x30\x82\x01\x0B\x30\x81"), "it is DER but not PKCS #12"),
+        // The magic number of JKS, version 2, and an impossible number of entries.
         (bytes(b"\xFE\xED\xFE\xED\0\0\0\x02\xFF\xFF\xFF\xFF"), "damaged or truncated"),
+        // The start of a PKCS #12 store in Base64, and then that of a JKS store.
         (bytes(b"MIIKTAIBAzCCCfYGCSqGSIb3"), "base64 -d"),
         (KeyStore::file(format!("/u3+7QAAAAIAAAAB{}", "A".repeat(64))), "given as the name of a file: it is Base64"),
         (as_text("keytool.jks"), "took it for text"),
@@ -223,6 +233,7 @@ fn the_error_of_an_unusable_encrypted_key_names_the_cause() {
 fn a_truncated_store_is_not_blamed_on_its_password() {
     for name in ["keytool.jks", "keytool-sha512.p12"] {
         let whole = read_fixture(name);
+        // The first 8 bytes stay, so that the format is recognized. The step is arbitrary.
         for end in (8..whole.len()).step_by(37).chain([whole.len() - 1]) {
             assert_fails(
                 connect_with_key_store(KeyStore::bytes(&whole[..end]).password(PASSWORD)),

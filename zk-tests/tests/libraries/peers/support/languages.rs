@@ -48,7 +48,7 @@ impl Library {
             }
             // `-B` keeps Python from writing bytecode next to the sources, and `-u` unbuffers its
             // output.
-            Self::Kazoo => Process::start(python().args(["-B", "-u", "-X", "utf8"]).arg(scripts("kazoo/peer.py"))),
+            Self::Kazoo => Process::start(python().args(["-B", "-u", "-X", "utf8"]).arg(script_path("kazoo/peer.py"))),
         }
     }
 
@@ -59,10 +59,11 @@ impl Library {
     }
 }
 
-fn scripts(name: &str) -> PathBuf {
+fn script_path(name: &str) -> PathBuf {
     Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/libraries/peers/scripts").join(name)
 }
 
+/// Returns the class path of Curator. Panics if a jar is not installed.
 fn class_path() -> String {
     JARS.iter().for_each(|jar| require(jar.as_ref()));
     JARS.join(":")
@@ -73,7 +74,7 @@ fn class_path() -> String {
 fn curator_classes() -> &'static Path {
     static CLASSES: OnceLock<PathBuf> = OnceLock::new();
     CLASSES.get_or_init(|| {
-        let entries = fs::read_dir(scripts("curator")).expect("the sources are there");
+        let entries = fs::read_dir(script_path("curator")).expect("the sources are there");
         let mut sources: Vec<_> = entries.map(|entry| entry.expect("the sources can be listed").path()).collect();
         sources.sort();
         let mut hasher = DefaultHasher::new();
