@@ -40,6 +40,7 @@ fn main() -> ExitCode {
 }
 
 fn run(servers: &str) -> Result<(), Error> {
+    // With `OnExpiry::End`, an expired session ends the client instead of being replaced.
     let client = zk_blocking::builder(servers)?
         .connect_timeout(TIMEOUT)
         .give_up_after(TIMEOUT)
@@ -84,6 +85,7 @@ fn tour(client: &Client) -> Result<(), Error> {
     println!("joined        {member}");
 
     // A transaction: all operations or none. The error contains the failed operation.
+    // `check` requires version 1 of the node, and `None` accepts any version.
     let done = client
         .multi()
         .check("/greeting", 1)

@@ -1,9 +1,12 @@
 //! Blocks a thread on a future.
 //!
-//! Handing each request to the client's background thread would cost two thread switches. So a
-//! request that is queued inside `wait` records its client in a thread-local, and wakes no thread
-//! if the client's event loop is free. The waiting thread must then either *drive* that client (do
-//! its socket IO), or notify the background thread.
+//! A client's event loop is behind a mutex. The thread that holds it *drives* the client: it does
+//! the socket IO. By default that is the client's background thread, but handing each request to it
+//! would cost two thread switches.
+//!
+//! So a request that is queued inside `wait` records its client in a thread-local, and wakes no
+//! thread if none is driving. Once the waiting thread has called `take_client_to_drive`, it must
+//! either drive that client itself, or notify the background thread.
 
 use std::{
     fmt,
@@ -59,8 +62,9 @@ pub trait Wait: IntoFuture + Sized {
     /// then withdrawn. One that was sent may be applied or not, as with
     /// [`timeout`](crate::Call::timeout).
     ///
-    /// This call can overrun `limit` by 2 ms plus up to two kernel ticks. That happens if another
-    /// thread, until now the client's only user, is blocked in a socket read for a late reply.
+    /// This call can overrun `limit` by 2 ms plus up to two kernel ticks. A thread that has been
+    /// the client's only user waits for its replies in a socket read that cannot be interrupted. If
+    /// its reply is late, a call from another thread has to wait until that read times out.
     ///
     /// # Errors
     ///
@@ -214,6 +218,7 @@ fn block_on<F: Future>(future: F, deadline: Option<Instant>) -> Result<F::Output
     let waker = Waker::from(parker.clone());
     let mut future = pin!(future);
     loop {
+        // Reads the clock first, so that a result that was ready by the deadline is still polled.
         let has_timed_out = deadline.is_some_and(|deadline| deadline <= Instant::now());
         parker.is_notified.store(false, SeqCst);
         let polled = {
@@ -222,6 +227,8 @@ fn block_on<F: Future>(future: F, deadline: Option<Instant>) -> Result<F::Output
         };
         let client_to_drive = take_client_to_drive();
         if let Poll::Ready(output) = polled {
+            // The future may have queued a request without awaiting it. Another thread must send
+            // it.
             if let Some(client_thread) = client_to_drive {
                 client_thread.notify();
             }

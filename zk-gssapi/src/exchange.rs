@@ -54,6 +54,7 @@ impl Mechanism for Exchange {
         let state = self.state.clone();
         let token = self.token.take();
         let outcome = self.helper.run(move || lock(&state).step(token.as_deref()));
+        // `Step::Abort` gives up only this connection, whereas `Step::Fail` ends the session.
         let no_thread =
             || Step::Abort(SaslFailure("GSSAPI: cannot create a thread for the library's calls".to_owned()));
         Some(Box::pin(async move { outcome.await.unwrap_or_else(no_thread) }))
@@ -65,8 +66,9 @@ impl Mechanism for Exchange {
         let Ok(state) = self.state.try_lock() else { return false };
         let Some(refused) = &state.credentials else { return false };
         state.login.discard(refused);
-        // A retry helps only if it fetches a newer ticket. It does not if the ticket stays in the
-        // user's cache, or if this login has just fetched it.
+        // A retry helps only if it fetches a newer ticket. Only an in-memory cache can be
+        // discarded: the user's own cache would supply the refused ticket again. And if the cache
+        // is new, this login has only just fetched the ticket.
         refused.memory_cache.is_some() && !refused.is_cache_new
     }
 }
@@ -112,7 +114,8 @@ impl ExchangeState {
                 step
             }
             Err(failure) if is_first_step => {
-                // The first step gets the ticket.
+                // The first step gets the ticket. If the library cannot replace an expired ticket,
+                // it reports only the expiry. Look for the real cause, such as a KDC outage.
                 let tickets = &self.login.tickets;
                 let cause = tickets.cause_behind_expiry(&failure).unwrap_or(failure);
                 if tickets.should_retry(&cause) {
@@ -160,6 +163,8 @@ fn false_if_unknown(property: Result<bool, Error>) -> Result<bool, Failure> {
 
 /// Chooses the token to send and the next stage, after the library has produced `answer`.
 fn after_context_step(context: ClientCtx, answer: Option<Buf>) -> Result<(Step, Stage), Failure> {
+    // `is_complete` is the state that the `libgssapi` crate tracks. `open` asks the system's
+    // library whether the context is fully established.
     let is_established = context.is_complete() && false_if_unknown(context.open())?;
     let answer = answer.map(|answer| Bytes::copy_from_slice(&answer));
     if !is_established {

@@ -134,6 +134,7 @@ impl Network {
             match self.dialer.turn(&mut self.pump, &mut self.session, now) {
                 Next::Wait { .. } => break,
                 Next::End(end) => return Ok(Some(end)),
+                // There is more to do, such as new events to handle.
                 _ => {}
             }
         }

@@ -1,6 +1,7 @@
 //! Switches for *mistakes*: bugs that `.ci/with-mistakes` injects into a copy of the client, to
 //! check that tests detect them.
 
+// This file is compiled into the client, which is `no_std`.
 extern crate std;
 
 use core::cell::Cell;
@@ -43,7 +44,7 @@ pub fn set_everywhere(name: &str) {
     assert_eq!(*SELECTED_EVERYWHERE.get_or_init(|| name), name, "another mistake is selected already");
 }
 
-/// Returns whether the client has reached the place of the mistake since it was [`set`].
+/// Returns whether this thread has reached the place of the mistake since it was [`set`].
 pub fn was_reached() -> bool {
     REACHED.get()
 }

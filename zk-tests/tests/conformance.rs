@@ -30,6 +30,7 @@ impl Adapter for OnTokio {
 }
 
 impl AdapterWithIo for OnTokio {
+    /// Starts `driver` on IO that injects `fault`.
     fn start_bent(&self, driver: Driver, fault: IoFault) {
         tokio::spawn(drive(driver, FaultyIo::new(TokioIo::new(), fault)));
     }

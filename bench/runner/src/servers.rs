@@ -36,6 +36,7 @@ impl Server {
     /// Starts `bench-server` on the core that the plan gives it.
     pub(crate) fn start_mock(plan: &Plan) -> Result<Self> {
         let (certificate, key) = certificate()?;
+        // A single-threaded client runs on core 0.
         let core = if plan.placement == Placement::SharedCore { "0" } else { "1" };
         let mut command = Command::new("taskset");
         command.args(["-c", core]);

@@ -1,9 +1,10 @@
 //! A TLS client never connects to a server without a certificate. It also survives garbage instead
 //! of TLS, garbage inside TLS, and records that are corrupted in transit.
 //!
-//! If the first input byte is even, the server speaks TLS. Each step then starts with a byte `op`.
-//! Below 0x80, the server sends the next `op` input bytes. Otherwise, `op` selects a disconnect, a
-//! delay, a bit flip, or the delivery of all bytes in transit.
+//! If the first input byte is even, the server has a certificate and speaks TLS. If it is odd, the
+//! server sends raw bytes. Each step then starts with a byte `op`. Below 0x80, the server sends the
+//! next `op` input bytes. Otherwise, `op` selects a disconnect, a delay, a bit flip, or the
+//! delivery of all bytes in transit.
 
 use std::{
     io::{Read, Write},
@@ -85,8 +86,9 @@ impl TlsPair {
         let (authority, _) = &*CERTIFICATES;
         let tls = Tls::builder().roots(authority.pem()).build().expect("the options fit");
         let config = Config::from("tls://localhost".parse::<ConnectString>().expect("a server"));
+        let seed = [7; 32];
         Self {
-            client: Secured::new(Session::new(config, [7; 32]), Some(tls)),
+            client: Secured::new(Session::new(config, seed), Some(tls)),
             has_certificate,
             link: None,
             to_client: BytesMut::new(),
@@ -120,6 +122,7 @@ impl TlsPair {
             Some(tls) => _ = tls.writer().write_all(bytes),
             None => self.to_client.extend_from_slice(bytes),
         }
+        // This also moves the server's new TLS records into `to_client`.
         self.deliver_to_server();
     }
 

@@ -71,7 +71,7 @@ fn eventually(condition: impl Fn() -> bool) {
     let deadline = Instant::now() + TIMEOUT;
     while !condition() {
         assert!(Instant::now() < deadline, "timed out");
-        // Inspecting the server delays its thread, which must make progress.
+        // Inspecting the server delays its thread, so sleep to let it make progress.
         std::thread::sleep(Duration::from_millis(1));
     }
 }

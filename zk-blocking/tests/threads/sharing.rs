@@ -1,7 +1,8 @@
 //! One client, used by many threads.
 //!
 //! A thread that waits for the only outstanding reply drives the client: it does the socket I/O in
-//! place of the background thread.
+//! place of the background thread. The background thread checks periodically whether the caller has
+//! stopped driving, and then takes over again.
 
 use std::sync::{
     Barrier,
@@ -106,7 +107,9 @@ fn an_event_after_the_last_reply_is_delivered() {
     wait_or_panic(client.create("/a", b"")).unwrap();
 
     for _ in 0..20 {
-        // After this many requests, this thread blocks in socket reads instead of the mio poll.
+        // After many requests in a row, this thread waits for replies in blocking socket reads
+        // instead of the mio poll. The event arrives after the last such read, with no request
+        // outstanding, so the client must return to the poll to notice it.
         make_serial_requests(&client, 100);
         let (_, _, mut watcher) = wait_or_panic(client.get_data("/a").watch()).unwrap();
         wait_or_panic(other.set_data("/a", b"")).unwrap();
@@ -117,8 +120,10 @@ fn an_event_after_the_last_reply_is_delivered() {
 #[test]
 fn the_background_thread_takes_over_again_after_a_slow_reply() {
     let (server, client) = server_and_client();
+    // A few requests are enough for this thread to take over from the background thread.
     make_serial_requests(&client, 10);
-    // This thread drives the client for so long that the background thread parks.
+    // This thread drives the client for so long that the background thread stops its periodic
+    // checks and parks. This thread must unpark it after the reply.
     server.delay_replies(Duration::from_millis(50));
     wait_or_panic(client.exists("/")).unwrap();
 
@@ -131,8 +136,10 @@ fn the_background_thread_takes_over_again_after_a_slow_reply() {
 
 #[test]
 fn closing_reaches_a_thread_that_waits() {
+    // This client stays open, to show that closing the others ends only their own sessions.
     let (server, client) = server_and_client();
 
+    // Repeats the race between `close` and the other thread's requests.
     for _ in 0..50 {
         let client = connect(&server);
         let (sender, receiver) = mpsc::channel();

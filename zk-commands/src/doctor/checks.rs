@@ -48,6 +48,7 @@ pub(crate) enum Severity {
     Note,
 }
 
+/// Clocks that differ by at least this much are reported.
 const CLOCKS_APART_MS: i64 = 1_000;
 const DAY: Duration = Duration::from_secs(86_400);
 /// A certificate that expires within this time is a `Severity::Problem`.
@@ -92,6 +93,8 @@ fn check_servers_down(reports: &[ServerReport], findings: &mut Vec<Finding>) {
     let voters = members.voters().unwrap_or_else(|| voting().count());
     let voters_down = voting().filter(|report| report.session.is_err()).count();
     // A majority survives the loss of at most `(voters - 1) / 2` voters.
+    // Warn of the next failure only if the ensemble still runs. With one or two voters, the first
+    // failure has already stopped it.
     let has_no_spare_voter = voters > 2 && serving > 0 && voters_down >= (voters - 1) / 2;
     if serving == 0 && reports.len() > 1 {
         let text = format!("none of {} servers serves a session", reports.len());
@@ -183,6 +186,7 @@ fn check_sync_limit(reports: &[ServerReport], client: &ClientFacts, findings: &m
 /// too much. Each offset (`ahead_ms`) has a measurement error (`error_ms`), which is deducted.
 fn check_clocks(reports: &[ServerReport], findings: &mut Vec<Finding>) {
     let of_server = |report: &ServerReport| Some((report.server.to_string(), report.clock?));
+    // The leader sets the times of writes, so the `ctime` of the probe's node shows its clock.
     let leader = |report: &ServerReport| Some(("the leader".to_string(), report.session.as_ref().ok()?.leader_clock?));
     let mut clocks: Vec<_> = reports.iter().filter_map(of_server).collect();
     clocks.extend(reports.iter().find_map(leader));

@@ -119,7 +119,7 @@ pub struct Options {
     pub min_session_timeout: Option<Duration>,
     /// The longest session timeout that is granted; twenty ticks if `None`.
     pub max_session_timeout: Option<Duration>,
-    /// The longest request, in bytes after its length field.
+    /// The longest request, in bytes after its length field. By default 1 MiB less one byte.
     pub jute_max_buffer: usize,
     /// The super user: `user:` and the Base64 of the SHA-1 of `user:password`, as for real servers.
     pub super_digest: Option<String>,
@@ -151,7 +151,7 @@ pub struct Options {
     pub enforce_quota: bool,
     /// How often the server checks for overdue containers and TTL nodes.
     pub container_check_interval: Duration,
-    /// The time after which containers are deleted that never had a child; `None` for never.
+    /// The time after which a container that never had a child is deleted; `None` for never.
     pub container_max_never_used: Option<Duration>,
     /// Whether the server starts cut off from its ensemble, and how it then serves clients.
     pub read_only: Option<ReadOnly>,

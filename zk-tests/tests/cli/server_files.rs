@@ -2,7 +2,10 @@
 //!
 //! The files are zk-proto's test data, written by real servers of 3.4.13, 3.8.0 and 3.9.3. The
 //! zxids, session ids and counts below are those of these files. In the files of `OLD` and `NEW`,
-//! `/config/db` is created with `host=db1`, set to `host=db2`, and deleted.
+//! `/config/db` is created with `host=db1`, set to `host=db2`, and deleted. A multi creates
+//! `/config/m` with `m`, which then becomes `n`. The session that owns `/member` expires.
+//!
+//! A file's suffix is a zxid in hex: `log.16` begins at 0x16, and `snapshot.14` was taken at 0x14.
 
 use zk_testing::ensemble::Builder;
 
@@ -44,6 +47,7 @@ fn a_line_describes_the_change_and_server_log_adds_the_client_address() {
     let changes =
         json_lines(&run_offline(&["--json", "log", "--path", "/config/db", "--server-log", &log, &folder]).ok());
     assert_eq!(changes[2]["addresses"], json!(["10.0.0.7:40370"]));
+    // Another session created the node, and the server log does not mention that one.
     assert_eq!(changes[0]["addresses"], json!([]));
 }
 
@@ -71,6 +75,7 @@ fn the_history_can_be_filtered() {
     assert_eq!(lines(&["--session", "0x100001b38f1000a"]), 3);
     run_offline(&["log", "--path", "/config/nothing", &folder])
         .fails(exit::NO_NODE, &["/config/nothing", "no transaction"]);
+    // The error shows an example of a valid time.
     run_offline(&["log", "--since", "yesterday", &folder]).fails(exit::USAGE, &["2026-11-22T10:00:00Z"]);
 }
 
@@ -96,8 +101,11 @@ fn times_may_be_relative_or_in_a_zone() {
     run_offline(&["log", &folder, "--tz", "Mars/Olympus"]).fails(exit::USAGE, &["unknown time zone"]);
 }
 
+/// A server stores a digest of its tree, which hashes each path in the JVM's default charset. The
+/// files do not record that charset, so `zk` has to try the common ones.
 #[test]
 fn names_that_are_not_ascii_match_in_the_default_charset_of_any_server() {
+    // This server used ASCII, and has the node `/zürich`.
     assert!(run_offline(&["snapshot", &fixture_dir("3.8.0")]).ok().contains("digest matches\n"));
     if skip::without_server() {
         return;
@@ -111,6 +119,9 @@ fn names_that_are_not_ascii_match_in_the_default_charset_of_any_server() {
     assert!(summary.contains("digest matches\n"), "{summary}");
 }
 
+/// The 3.8.0 follower was down while a multi of a create and a delete failed at the delete. When it
+/// caught up, it logged both parts as errors, but with the create's original bytes. `zk` must
+/// report the error of the delete, and not read those bytes as an error code.
 #[test]
 fn a_failed_multi_in_the_log_of_a_follower_has_its_own_error() {
     let log = run_offline(&["log", "--refused", &fixture_dir("3.8.0")]).ok();
@@ -128,7 +139,8 @@ fn missing_and_damaged_pieces_are_named() {
     let path = folder.to_str().unwrap();
     run_offline(&["log", path]).ok();
 
-    // Flip a bit in the last record of the first log. Only zero padding follows that record.
+    // Flip a bit in the last record of the first log, transaction 0x15. Only zero padding follows
+    // that record, so `end` is its end marker, and `end - 2` is inside its body.
     let mut log = fs::read(folder.join("log.1")).unwrap();
     let end = log.iter().rposition(|byte| *byte != 0).unwrap();
     log[end - 2] ^= 1;
@@ -140,7 +152,9 @@ fn missing_and_damaged_pieces_are_named() {
     // The missing record may have changed the node.
     assert!(outcome.stdout_text().contains("delete /config/db, the state before is not in these files"), "{outcome}");
 
-    // A record that is incomplete after a crash.
+    // Zero the tail of that record, as if the server had crashed while writing it. That is normal
+    // at the end of the newest log, so it only causes a warning. `log.16` is removed, because a
+    // later log would show that a transaction is missing.
     log[end - 20..=end].fill(0);
     fs::write(folder.join("log.1"), &log).unwrap();
     fs::remove_file(folder.join("log.16")).unwrap();
@@ -173,6 +187,8 @@ fn snapshot_rebuilds_the_tree_at_any_transaction() {
     for release in [OLD, NEW] {
         let folder = fixture_dir(release);
         let export = |options: &[&str]| {
+            // An export warns of what an import would lose. `--counters` keeps the counters that
+            // number sequential nodes, so only the warning about data versions remains.
             let outcome = run_offline(&[&["snapshot", &folder, "--export", "--counters"], options].concat());
             let has_only_version_notes =
                 outcome.stderr.lines().all(|line| line.contains("does not restore the data version"));
@@ -195,6 +211,8 @@ fn snapshot_rebuilds_the_tree_at_any_transaction() {
 #[test]
 fn an_exported_snapshot_is_imported_with_its_access_control_lists() {
     let (server, zk) = in_memory();
+    // An import cannot restore data versions, and the export notes that. Without `--counters`, it
+    // also warns that two parents would reuse the numbers of sequential children.
     let tree = run_offline(&["snapshot", &fixture_dir(NEW), "--export", "--counters"]).ok_with_version_note();
     assert!(run_offline(&["snapshot", &fixture_dir(NEW), "--export"]).stderr.starts_with("zk: 2 counters are lost"));
 
@@ -217,27 +235,28 @@ fn an_exported_snapshot_names_the_quotas_that_it_lacks() {
     let export = |below| run_offline(&["snapshot", &folder, "--export", "--counters", "--below", below]);
 
     assert!(export("/a").stderr.contains("/a/b: an import does not restore the quota"));
+    // `/c` has no quota, and `ok` asserts that there is no warning.
     export("/c").ok();
 }
 
 #[test]
 fn differences_are_printed_node_by_node() {
     // One folder gets the log of `NEW`, and the other its snapshot. Both give the same tree.
-    let old = empty_folder("old");
-    let new = empty_folder("new");
-    fs::copy(Path::new(&fixture_dir(NEW)).join("log.1"), old.join("log.1")).unwrap();
-    fs::copy(Path::new(&fixture_dir(NEW)).join("snapshot.20"), new.join("snapshot.20")).unwrap();
-    let old = old.to_str().unwrap();
-    let new = new.to_str().unwrap();
-    assert_eq!(run_offline(&["snapshot", "--diff", old, &format!("{new}/snapshot.20")]).ok(), "");
+    let log_only = empty_folder("old");
+    let snapshot_only = empty_folder("new");
+    fs::copy(Path::new(&fixture_dir(NEW)).join("log.1"), log_only.join("log.1")).unwrap();
+    fs::copy(Path::new(&fixture_dir(NEW)).join("snapshot.20"), snapshot_only.join("snapshot.20")).unwrap();
+    let log_only = log_only.to_str().unwrap();
+    let snapshot_only = snapshot_only.to_str().unwrap();
+    assert_eq!(run_offline(&["snapshot", "--diff", log_only, &format!("{snapshot_only}/snapshot.20")]).ok(), "");
 
     // Up to transaction 0x8, the files of both releases have the same nodes.
-    let differences = run_offline(&["snapshot", "--diff", "--at", "0x8", old, &fixture_dir(OLD)]).ok();
+    let differences = run_offline(&["snapshot", "--diff", "--at", "0x8", log_only, &fixture_dir(OLD)]).ok();
     assert_eq!(differences, "");
     let before = Path::new(&fixture_dir(OLD)).join("snapshot.14");
     let differences = run_offline(&["snapshot", "--diff", before.to_str().unwrap(), &fixture_dir(OLD)]).ok();
     assert_eq!(differences, "- /config/db \"host=db2\"\n+ /config/m \"n\"\n");
-    run_offline(&["snapshot", "--diff", old]).fails(exit::USAGE, &["takes two"]);
+    run_offline(&["snapshot", "--diff", log_only]).fails(exit::USAGE, &["takes two"]);
 }
 
 #[test]

@@ -59,6 +59,7 @@ fn main() {
         return runtime.block_on(burst_in_wide_window(&args));
     }
     if args.workload == Workload::Growth {
+        // This future is not `Send`, so it cannot be spawned.
         return runtime.block_on(zk_client::growth::run::<Tokio>(args));
     }
     // Only a spawned task runs on the workers.

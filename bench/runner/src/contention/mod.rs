@@ -62,7 +62,8 @@ pub(crate) struct Bench {
 }
 
 impl Bench {
-    /// Fails if no selected client takes part, or the server does not start.
+    /// Fails if the server does not start, or if the command line names this workload but none of
+    /// its clients.
     pub(crate) fn start(options: &Options) -> Result<Self> {
         // Having no variant to run is an error only if the command line names this workload.
         let is_requested_by_name = !options.workloads.is_empty();
@@ -130,7 +131,8 @@ impl Bench {
     fn warm_server_up(&self, case: &Case, variant: Variant, program: &[String]) -> Result<()> {
         const WORKERS: usize = 5;
         let path = format!("/{}-warm-up", case.name);
-        // Prepares a queue as long as for 100 workers, and uses at most 90 % of it.
+        // Without the proxy's delay, workers drain a queue much faster. So this prepares a queue as
+        // long as for 100 workers, and uses at most 90 % of it.
         let queue_len = case.prepare(&self.client, &path, variant, 100)?;
         let mut command = with_timeout(program, SERVER_WARM_UP);
         command.args([case.recipe(), &self.server.address().to_string(), &path, &WORKERS.to_string()]);

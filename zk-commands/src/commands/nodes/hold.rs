@@ -17,6 +17,7 @@ use crate::{
 
 thread_local! {
     /// The path and owner session of the first ephemeral node that was created in `zk shell`.
+    /// One node is enough to check: later nodes belong to the same session until that one expires.
     static SHELL_NODE: RefCell<Option<(String, SessionId)>> = const { RefCell::new(None) };
 }
 
@@ -27,6 +28,7 @@ pub(crate) fn fail_if_shell_ephemerals_expired(session: &Session) -> Result<(), 
     // This process may have been stopped for longer than the session timeout, so ask the server.
     // `in_session` makes the `sync` fail if `owner` is no longer the client's session.
     match session.read(session.without_chroot.sync("/").in_session(owner)) {
+        // The client has closed the session on purpose, so `End::Closed` is not a failure.
         Ok(_) | Err(ReadError(Error::Ended { end: End::Closed, .. })) => Ok(()),
         Err(ReadError(Error::SessionChanged | Error::Ended { end: End::Expired, .. })) => {
             Err(node_deleted_failure(session, &path, End::Expired))
@@ -36,8 +38,13 @@ pub(crate) fn fail_if_shell_ephemerals_expired(session: &Session) -> Result<(), 
 }
 
 fn node_deleted_failure(session: &Session, path: &str, end: End) -> Failure {
-    let why = session::why_lost(&session.client);
-    Failure::new(Exit::Connection, format_args!("the session has ended ({end}), and the node is gone{why}")).about(path)
+    // The cause of the last disconnect, as " (cause)", or empty if it is unknown.
+    let disconnect_cause = session::why_lost(&session.client);
+    Failure::new(
+        Exit::Connection,
+        format_args!("the session has ended ({end}), and the node is gone{disconnect_cause}"),
+    )
+    .about(path)
 }
 
 /// Keeps the session open until Ctrl-C, and prints its state changes. With `ends_with_input`, the
@@ -50,7 +57,8 @@ pub(crate) fn keep_session_open(
 ) -> Result<(), Failure> {
     // Keep the node even if the reader of standard output has gone.
     session.output.flush().or_else(Failure::ignore_closed_pipe)?;
-    if session::is_shared() {
+    let is_in_shell = session::is_shared();
+    if is_in_shell {
         if SHELL_NODE.with_borrow(Option::is_none) {
             SHELL_NODE.set(Some((path.into(), owner)));
         }
@@ -85,8 +93,8 @@ fn print_states_until_end(session: &Session, path: &str) -> Result<(), Failure> 
             State::Connected { .. } => {
                 if is_disconnected {
                     is_disconnected = false;
-                    let why = session::why_lost(&session.client);
-                    note(format_args!("zk: connected again, {path} is there{why}"));
+                    let disconnect_cause = session::why_lost(&session.client);
+                    note(format_args!("zk: connected again, {path} is there{disconnect_cause}"));
                 }
             }
             State::Suspended { cause, .. } => {

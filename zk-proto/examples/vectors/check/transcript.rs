@@ -174,6 +174,9 @@ impl Connection {
 }
 
 /// Returns whether the server always answers this operation, and does so in request order.
+///
+/// Authentication bypasses the server's request queue, and so can the refusal of an unknown
+/// operation. Some releases never answer a successful `check` outside of a multi.
 fn is_answered_in_order(op: OpCode) -> bool {
     !matches!(op, OpCode::Auth | OpCode::Sasl | OpCode::Check | OpCode::Unknown(_))
 }

@@ -26,12 +26,15 @@ pub(super) async fn observers(run: &Run) -> Fallible {
     for client in run.connect_clients(20).await? {
         observations.push(LeaderObserver::new(&client, "/election")?.observe());
     }
+    // Only the observers are measured, so the candidates use a client whose requests cost nothing.
     let latch = LeaderLatch::new(&run.unmetered_client, "/election")?;
     let mut candidates = Vec::from_iter((0..5).map(|_| latch.campaign()));
+    // This first waits for the clients to become idle. By then, all observers see the first leader.
     run.start_measuring_with_fault_at_ms(MID_WORK_MS).await;
     while !candidates.is_empty() {
         let former_leader = observations[0].leader();
-        // Only the leader has a term. Dropping it makes it leave the election.
+        // Drops the leader, the only candidate that has a term. A dropped candidate leaves the
+        // election.
         candidates.retain(|candidate| candidate.leadership().term().is_none());
         let has_successor = !candidates.is_empty();
         let all_see_the_change = || {
@@ -72,7 +75,8 @@ pub(super) async fn terms(run: &Run) -> Fallible {
     let observe_changes = async {
         let observation = observer.observe();
         let mut last_seen = observation.now();
-        // List the participants after each change, until the candidates have finished.
+        // Lists the participants after each change. `with_background` cancels this loop when the
+        // candidates have finished, and fails the run if an error ends it sooner.
         while observer.participants().await.is_ok() {
             last_seen = observation.changed(&last_seen).await;
         }

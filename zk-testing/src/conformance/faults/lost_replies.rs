@@ -42,7 +42,7 @@ struct ProxiedRun {
 ///
 /// # Panics
 ///
-/// When the scenario makes no write, or more than 100.
+/// When the scenario makes no write, or 100 or more.
 pub async fn losing_replies(context: &TestContext, mut scenario: impl AsyncFnMut(Client, String, usize)) {
     for target_write in 0..MAX_WRITES {
         let path = format!("/lost-reply-{target_write}");
@@ -98,9 +98,10 @@ impl ProxiedRun {
         }
     }
 
-    /// Forwards replies up to the one that must be dropped.
+    /// Forwards replies, and returns at the one to drop. The caller then cuts the connection.
     fn forward_replies(&self, from: &TcpStream, mut to: &TcpStream) -> io::Result<()> {
         let mut from = io::BufReader::new(from);
+        // The first frame is the connect response.
         to.write_all(&read_frame(&mut from)?)?;
         loop {
             let frame = read_frame(&mut from)?;

@@ -25,7 +25,7 @@ use self::{
 };
 use super::launch::ports::{free_port, loopback};
 
-/// How often a listener tries to open its port when another process has taken it.
+/// How many ports a proxy tries. Another process can take a free port before the proxy binds it.
 const PORT_TRIES: usize = 5;
 
 /// A TCP proxy in front of one server. Dropping it closes all of its connections.

@@ -25,6 +25,8 @@ pub(super) fn check(history: &History, violations: &mut Vec<Violation>) -> usize
         while let Some(create) = creates.next_if(|create| is_acknowledged_before(create, list.op.start_time)) {
             expected.insert(create.id, create);
         }
+        // A dropped node stays dropped, even if a later read ends sooner. That can skip a
+        // comparison, but cannot cause a false violation.
         expected.retain(|_, create| lifetimes.certainly_survives(create, list.end_time));
         check_none_missing(&list, &expected, violations);
         compared += expected.len();
@@ -161,7 +163,7 @@ fn check_none_left(history: &History, violations: &mut Vec<Violation>) -> usize 
     1
 }
 
-/// Returns the operation that created a node, from the node's name.
+/// Returns the operation that created a node, from the node's name, or 0 if that is not a number.
 fn creator_of(path: &str) -> OpId {
     path.rsplit('/').next().and_then(|name| name.parse().ok()).unwrap_or(0)
 }

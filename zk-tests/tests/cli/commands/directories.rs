@@ -1,4 +1,4 @@
-//! `upload` and `download`.
+//! `upload` and `download`, which copy between a directory of files and a tree of nodes.
 //!
 //! `on_each_server` runs a test on an in-memory server and on a real one. `zk.ok` runs a command
 //! that must succeed, and returns its output. `warns` expects success with these texts on standard
@@ -73,6 +73,8 @@ fn nothing_is_replaced_without_overwrite() {
     zk.run(&format!("download /a {old}")).fails(exit::CONFLICT, &["not empty"]);
     zk.ok(&format!("download --overwrite /a {old}"));
 
+    // `--overwrite` replaces only contents: the node keeps its ACL, and the file its mode and
+    // owner. `/a` keeps its data, because the new folder has no `zknode.data`.
     assert_eq!(zk.ok("get /a"), "{\"trusted\":true}");
     assert_eq!(zk.ok("acl get /a/solrconfig.xml"), "world:anyone:crwa\n");
     assert_eq!(fs::read(&config).unwrap(), b"new");
@@ -143,6 +145,8 @@ fn an_upload_follows_links_within_its_directory_and_other_links_on_request() {
     assert_eq!([zk.ok("get /t/a"), zk.ok("get /u/..data/a"), zk.ok("get /u/key")], ["1", "1", "secret"]);
 }
 
+/// A node is *protected* if its ACL restricts access. Files cannot store ACLs, so a download makes
+/// the files of such nodes private to the user.
 #[test]
 fn a_protected_tree_stays_protected_after_download_and_upload() {
     on_each_server("protected-files", |zk| {
@@ -158,11 +162,17 @@ fn a_protected_tree_stays_protected_after_download_and_upload() {
 
         // The group and other users have no permissions.
         assert_eq!([&target, &target.join("password")].map(|file| fs::metadata(file).unwrap().mode() & 0o77), [0, 0]);
+        // A new node gets the ACL of its nearest existing ancestor within the upload's target.
         assert_eq!(zk.ok(&format!("{bob} acl get /conf/keys/new")), zk.ok(&format!("{bob} acl get /conf")));
+        // Here `/conf` is above the target, so the new nodes get the open ACL, and `zk` warns of
+        // that.
         zk.run(&format!("{bob} upload {} /conf/other", target.display())).warns(&["/conf is protected"]);
     });
 }
 
+/// A node's *counter* numbers its sequential children, and rises with each child that is created.
+/// `zk import` advances it past the numbers in child names, by creating and deleting extra
+/// children. An upload only warns that a later sequential create may collide with such a name.
 #[test]
 fn an_upload_advances_no_counter_and_batches_its_reads() {
     let (server, zk) = in_memory();
@@ -171,9 +181,11 @@ fn an_upload_advances_no_counter_and_batches_its_reads() {
     (0..300).for_each(|number| fs::create_dir(source.join(number.to_string())).unwrap());
     zk.run(&format!("upload {} /t", source.display())).warns(&["/t: the counter stays below"]);
 
+    // The second upload finds that all nodes exist, so it has 301 children to read.
     zk.run(&format!("upload --overwrite {} /t", source.display())).warns(&["/t: the counter stays below"]);
 
-    // One create for the file and for each of the 300 directories, and none to advance the counter.
+    // `cversion` counts creates and deletes of children. There is one create for the file and for
+    // each of the 300 directories, and none to advance the counter.
     assert_eq!(server.node("/t").unwrap().stat.cversion, 301);
     // `exists` cannot be batched, so the upload must not call it for each node.
     let exists_calls = server.requests().get(&OpCode::Exists).copied().unwrap_or(0);

@@ -151,7 +151,8 @@ fn the_grace_period_ends_before_the_session_may_expire() {
     let paused = std::time::Instant::now();
 
     assert_eq!(holders.each_mut().map(|running| running.stdout_line()), ["signalled"; 2]);
-    // The signal is due 4 s before the session's 15 s of validity end. Allow 1 s of delay.
+    // A guard is valid for three quarters of the session timeout: 15 s of 20 s. The signal is due
+    // the 4 s of `--grace` before that, so within 11 s. Allow 1 s of delay.
     assert!(paused.elapsed() < Duration::from_secs(12), "the session is valid for 15 s");
 }
 
@@ -168,6 +169,8 @@ fn commands_end_when_a_changed_password_ends_the_client() {
         .max_session_timeout(Duration::from_secs(600));
     let server = server.start().unwrap();
     let zk = Zk::on(server.connect_string());
+    // Only the refused password may end the commands. The long session timeout and
+    // `--on-suspend expired` keep the restart itself from doing so.
     let holders = ["lock /lock", "elect /election --again --on-suspend expired"].map(|line| {
         let mut running =
             start_script(&zk, &format!("--sasl digest-md5:app:first --session-timeout 600s {line}"), EXITS_ON_SIGNAL);
@@ -179,6 +182,8 @@ fn commands_end_when_a_changed_password_ends_the_client() {
     write_jaas_file("second");
     server.start_again().unwrap();
 
+    // `lock` reports its lost lock. `elect --again` treats a loss as normal and campaigns again,
+    // which fails because the client has ended.
     for (running, code) in holders.into_iter().zip([exit::LOCK_LOST, exit::ZK_FAILED]) {
         let Ended { code: found, stdout, stderr } = wait_with_output(running);
         assert_eq!(found, Some(code), "{stderr}");
@@ -199,16 +204,19 @@ fn on_loss_warn_lets_the_command_continue() {
     assert_eq!(wait_with_output(running).code, Some(STDIN_ENDED));
 }
 
+/// A lock is *presumed lost* after a disconnect so long that the session may have expired. If the
+/// session survives after all, the node must keep other clients out while the command runs.
 #[test]
 fn a_command_that_runs_on_after_a_presumed_loss_keeps_its_node() {
     let (server, zk) = in_memory();
+    // With `--on-loss warn`, the value of `--grace` does not change when the loss is reported.
     let mut running = start_script(&zk, "--session-timeout 4s lock /a --grace 900ms --on-loss warn", WAITS_FOR_STDIN);
     let node = running.stdout_line();
 
     server.refuse_connections(true);
     server.cut_connections();
     while !running.stderr_line().ends_with("the command continues") {}
-    // A restarted server gives the session a new timeout.
+    // A restart resets the session's expiry timer, so the session survives the outage.
     server.restart();
     server.refuse_connections(false);
 
@@ -265,6 +273,8 @@ fn a_signal_while_waiting_ends_it_and_nothing_is_run() {
     let (server, zk) = in_memory();
     let mut holder = start_script(&zk, "lock /locks/a", WAITS_FOR_STDIN);
     holder.stdout_line();
+    // With the layout `curator-selector`, a candidate names its node as a lock does. So it queues
+    // behind the holder too.
     for line in ["lock /locks/a", "elect /locks/a --layout curator-selector"] {
         let mut waiting = start_script(&zk, line, "echo run");
         wait_until(|| server.children("/locks/a").is_some_and(|children| children.len() == 2));
@@ -357,7 +367,7 @@ fn the_holder_and_the_waiters_of_a_lock_are_shown() {
         assert_eq!(shown[0]["role"], "holds");
         assert_eq!(shown[1]["role"], "waits");
         let id = shown[0]["id"].as_str().unwrap();
-        // The default id is `<host>:<process id>`.
+        // The default id is `<host>:<process id>`. The length is only a rough sanity check.
         assert!(id.ends_with(&format!(":{}", holder.child.id())) && id.len() > 4, "{id}");
         assert_eq!(shown[1]["id"], "me");
         // "20" is the beginning of the year.
@@ -404,6 +414,7 @@ fn assert_nothing_runs_after_sigterm(mut running: Running, exit_code: i32) {
 
     running.signal("TERM");
 
+    // An empty line means that the output has ended.
     assert_eq!(running.stdout_line(), "");
     assert_eq!(running.wait_for_exit().status.code(), Some(exit_code));
 }
@@ -413,6 +424,7 @@ fn elect_again_ends_after_a_signal_that_the_command_has_handled() {
     let (_server, zk) = in_memory();
     let script = temp_file("graceful-elect", SUCCEEDS_ON_SIGTERM);
 
+    // `elect` passes on the exit code of its command, which is 0 here.
     assert_nothing_runs_after_sigterm(zk.start(&format!("elect /a --again -- sh {script}")), 0);
 }
 
@@ -424,6 +436,7 @@ fn watch_ends_after_a_signal_that_the_command_has_handled() {
     wait_until(|| !server.watches().is_empty());
     zk.ok("create /w");
 
+    // Unlike `elect`, `watch` reports the signal that interrupted it, as 128 plus its number.
     assert_nothing_runs_after_sigterm(watch, 128 + SIGTERM);
 }
 
@@ -435,6 +448,7 @@ fn the_shell_ends_after_a_signal_that_the_command_has_handled() {
     let input = format!("lock /a -- sh {script}\ncreate /after\n");
     shell.stdin.as_mut().unwrap().write_all(input.as_bytes()).unwrap();
 
+    // The shell skips `create /after`. It reports the signal, because its script is unfinished.
     assert_nothing_runs_after_sigterm(shell, 128 + SIGTERM);
 }
 

@@ -1,4 +1,7 @@
 //! Access control lists of large trees, which are read over several connections.
+//!
+//! Each ACL needs a request of its own. So `zk` walks the tree and reads the data in one session,
+//! and opens extra sessions to share the ACL reads.
 
 use crate::prelude::*;
 
@@ -48,6 +51,7 @@ fn more_sessions_are_opened_only_for_the_acls_of_a_large_tree() {
 
     let lines = ["export --acl /t", "export --acl --connections 2 /t", "export --no-acl /t", "export --acl /t/1"];
 
+    // The default, the requested number, no ACLs to read, and a tree of only one node.
     assert_eq!(lines.map(|line| count_sessions(&server, &zk, line)), [8, 2, 1, 1]);
     assert_eq!(server.sessions(), []);
 }
@@ -60,6 +64,7 @@ fn an_acl_read_that_times_out_is_not_retried() {
 
     zk.run("--timeout 300ms cp /t /u").fails(exit::CONNECTION, &["zk: /t", "no reply in time"]);
 
+    // Only a read that fails in an extra session is retried. This small tree has no such session.
     assert_eq!(server.requests()[&OpCode::GetAcl], 1);
 }
 
@@ -71,7 +76,9 @@ fn a_walk_that_times_out_ends_the_command_before_it_reads_acls() {
     for child in 0..200 {
         Wait::wait(client.create(&format!("/t/{child}"), b"")).unwrap();
     }
-    // The data of so many children is read in one batch, after the walk has returned their parent.
+    // With `--small-nodes`, the walk reads the children in a `multiRead`. When that times out, `/t`
+    // is already waiting for its ACL. `zk` must not request it: on an unresponsive server, that
+    // would take another timeout.
     server.swallow_reply(OpCode::MultiRead);
 
     zk.run("--timeout 300ms --small-nodes 1K cp -r /t /u").fails(exit::CONNECTION, &["zk: /t", "no reply in time"]);
@@ -94,6 +101,7 @@ fn a_server_that_refuses_more_connections_gives_the_same_result() {
 fn a_process_with_few_file_descriptors_gives_the_same_result() {
     let (_server, zk) = in_memory();
     create_tree(&zk, 0);
+    // `zk` allows five descriptors for each extra session, so 20 are too few for all seven.
     let mut shell = isolated_command("sh");
     shell.args(["-c", r#"ulimit -n 20 && exec "$0" export --acl /t"#, crate::zk_binary()]);
 
@@ -104,14 +112,19 @@ fn a_process_with_few_file_descriptors_gives_the_same_result() {
 
 #[test]
 fn acls_from_a_server_with_another_state_are_read_again() {
-    // Two unrelated servers with the same paths but different ACLs and zxids. An export that took
-    // data from one and ACLs from the other would not match.
+    // An extra session may reach a server whose state differs from that of the walk's server. `zk`
+    // detects this by comparing the `czxid` and `aversion` of the two reads, and then rereads the
+    // node in the walk's session.
+    //
+    // Two unrelated servers imitate that, with the same paths but different ACLs. A new epoch gives
+    // the nodes of the second server different `czxid`s.
     let [(first, on_first), (second, on_second)] = [in_memory(), in_memory()];
     second.begin_epoch();
     create_tree(&on_first, 0);
     create_tree(&on_second, 1);
     let zk = Zk::on(format!("{},{}", first.connect_string(), second.connect_string()));
 
+    // The maximum of 32 sessions makes it almost certain that both servers get some.
     assert_each_acl_matches_data(&zk.ok("export --acl --connections 32 /t"));
 
     assert!([first, second].iter().all(|server| server.requests().contains_key(&OpCode::GetAcl)));

@@ -1,4 +1,4 @@
-//! Nodes that the credentials do not allow to read, or to create children of.
+//! Nodes that the client may not read, or create children of.
 //!
 //! `on_each_server` runs a test on an in-memory server and on a real one. `zk.ok` runs a command
 //! that must succeed, and returns its output.
@@ -10,6 +10,7 @@ fn create_nodes(zk: &Zk) {
     for line in ["create /t top", "create /t/a 1", "create /t/b 2", "create /t/b/x", "create /t/c 3", "create /t/c/y"] {
         zk.ok(line);
     }
+    // The test is not authenticated as bob, so it cannot undo this.
     zk.set_irreversible_acl("/t/b", "digest:bob:fvtaJ0hPgm0K1S2mCOcQkMxB1yQ=:cdrwa");
 }
 
@@ -35,6 +36,8 @@ fn a_walk_continues_after_an_unreadable_node() {
         assert_eq!(exported.code, Some(exit::NO_AUTH), "{exported}");
         let nodes: Vec<Value> = serde_json::from_str(exported.stdout_text()).unwrap();
         let paths: Vec<&str> = nodes.iter().map(|node| node["path"].as_str().unwrap()).collect();
+        // A listing gets the name `b` from its parent. An export needs the data, so it omits the
+        // node.
         assert_eq!(paths, ["/", "/a", "/c", "/c/y"]);
     });
 }
@@ -71,7 +74,7 @@ fn protected_nodes_stay_protected_in_a_copy() {
         zk.ok("create /t");
         zk.ok("create /t/inner secret");
         zk.ok("create /t/inner/leaf secret");
-        // The copied ACL forbids to create nodes there, but the copy must still be complete.
+        // The copied ACL forbids creating children, but the copy must still be complete.
         for path in ["/t/inner/leaf", "/t/inner"] {
             zk.ok(&format!("acl set {path} world:anyone:ra"));
         }

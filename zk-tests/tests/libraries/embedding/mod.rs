@@ -51,7 +51,7 @@ use self::{
     proto_examples::{frame_loop, mio_loop, no_std, one_thread, toy_executor},
 };
 
-/// Returns an address that refuses connections.
+/// Returns an address that refuses connections, because its listener has been dropped.
 fn refusing_address() -> SocketAddr {
     TcpListener::bind((Ipv4Addr::LOCALHOST, 0)).unwrap().local_addr().unwrap()
 }

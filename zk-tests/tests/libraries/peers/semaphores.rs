@@ -6,7 +6,7 @@
 //! as `semaphore try PATH MAX_LEASES`.
 //!
 //! An `Acquisition` is an acquire in progress: `assert_waiting` checks that it is blocked, and
-//! `wait_for_guard` waits for its guard.
+//! `wait_for_guard` waits for its guard. Dropping a peer's guard does not release its lease.
 
 use zk_blocking::{
     Client, Wait,
@@ -36,6 +36,7 @@ const KINDS: [ContenderKind; 5] = [
 ///
 /// In kazoo's layout, every child of the path counts as a lease, even the two parents that Curator
 /// creates for locks and leases. So kazoo's layout waits for Curator's, but not the reverse.
+/// Those parents are containers, so the wait ends when the server deletes them after the release.
 fn waits_for(challenger: ContenderKind, holder: ContenderKind) -> bool {
     let has_kazoo_layout = |kind| matches!(kind, ContenderKind::Kazoo | ContenderKind::Ours(SemaphoreLayout::Kazoo));
     has_kazoo_layout(challenger) || !has_kazoo_layout(holder)
@@ -139,10 +140,13 @@ fn simultaneous_tries_get_the_leases_that_curator_has_left() {
 
     let mut ours = try_simultaneously(&semaphore);
 
+    // Curator holds one of the five leases.
     assert_eq!(ours.len(), 4);
     let mut waiting = start_peer_acquire(&waiter, "/leases", 5);
     waiting.assert_waiting();
     ours.pop().unwrap().release().wait().unwrap();
+    // Curator's waiter has created its lease node in advance. That node is older than those of our
+    // tries, so the freed lease goes to the waiter.
     assert!(try_simultaneously(&semaphore).is_empty());
     waiting.wait_for_guard().release();
 }
@@ -158,6 +162,8 @@ fn simultaneous_tries_of_our_client_and_curator_keep_the_limit() {
         let ours = try_simultaneously(&Semaphore::new(&client, &path, 3).unwrap());
 
         let theirs = requests.map(|request| request.answer()).iter().filter(|answer| *answer == "yes").count();
+        // Fewer than three may succeed, because a try also counts the nodes of tries that then
+        // fail.
         assert!(ours.len() + theirs <= 3, "round {round}: {} and {theirs}", ours.len());
     }
 }
@@ -170,7 +176,8 @@ fn leases_are_free_when_a_session_ends() {
         let first = context.killable_peer(library);
         let second = context.killable_peer(library);
         start_peer_acquire(&first, "/leases", 1).wait_for_guard();
-        // The second peer may have its lease already when it is killed too.
+        // Our client queues behind a holder and a waiter, and both are killed. Their sessions can
+        // expire in either order, so the dead waiter may briefly be next in line for the lease.
         let mut middle = start_peer_acquire(&second, "/leases", 1);
         middle.assert_waiting();
         let mut waiting = acquire_by_client(&client, semaphore(&client));
@@ -233,7 +240,10 @@ fn a_shared_count_sets_the_number_of_leases() {
     let (context, client) = context_and_client();
     let curator = context.curator();
     let count_setter = context.curator();
+    // Our semaphore reads its maximum, at first 1, from a Curator `SharedCount` at `/count`.
     count_setter.request("count start /count 1");
+    // This peer only has to occupy one lease. Its own maximum of 2 does not matter, because
+    // Curator's layout does not store it.
     start_peer_acquire(&curator, "/leases", 2).wait_for_guard();
     let semaphore = Semaphore::new(&client, "/leases", Maximum::Node("/count".into())).unwrap();
     let mut waiting = PolledFuture::new(&client, async move { semaphore.acquire().await.unwrap() });

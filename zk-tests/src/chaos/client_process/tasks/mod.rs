@@ -25,7 +25,8 @@ pub(super) const REGISTER_TASKS: u32 = 3;
 
 pub(super) type Task = Pin<Box<dyn Future<Output = ()> + Send>>;
 
-/// Returns all work of a client, except that of caches.
+/// Returns all tasks of a client except those of [`caches()`], which run on until the caches have
+/// been compared.
 pub(super) fn workers(client: &Arc<RecordedClient>, rng: &mut Rng) -> Vec<Task> {
     let mut tasks: Vec<Task> = Vec::new();
     let mut task_rng = || Rng::new(rng.number());

@@ -13,7 +13,8 @@ use super::{
     polled_future::{PolledFuture, block_on},
 };
 
-/// A lock or lease that a contender holds, with the way to release it.
+/// A lock or lease that a contender holds, with the way to release it. A peer releases only on
+/// [`Guard::release`], not on drop.
 pub(crate) struct Guard(Box<dyn FnOnce()>);
 
 /// A request for a lock or lease.
@@ -85,9 +86,9 @@ impl Acquisition {
     pub(crate) fn wait_for_guard(self) -> Guard {
         match self {
             Self::Ours(future) => future.finish(),
-            Self::Theirs(request, release) => {
+            Self::Theirs(request, guard) => {
                 assert_eq!(request.answer(), "held");
-                release
+                guard
             }
         }
     }
