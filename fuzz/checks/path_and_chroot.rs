@@ -55,13 +55,14 @@ fn check_chroot(root: &Chroot, path: &str) {
     // `server_parts` returns the same path in two pieces.
     let (first, second) = root.server_parts(path);
     assert_eq!(format!("{first}{second}"), server_path, "{path:?} under {root:?}");
-    // The other direction: a server path that is inside the chroot maps back to itself.
+    // The other direction: a server path that is inside the chroot maps back to itself. The
+    // exception is a path such as `/app/zookeeper/config`, which does not get `/app` back.
     if let Some(client_path) = root.to_client(path) {
         assert!(validate(client_path).is_ok(), "{path:?} is {client_path:?} under {root:?}");
         let is_same = root.to_server(client_path) == path || client_path == CONFIG_NODE;
         assert!(is_same, "{path:?} is {client_path:?} under {root:?}");
     }
-    // `join` nests chroots: `/a` joined with `/b` is `/a/b`.
+    // `join` nests chroots: `/a` joined with `/b` is `/a/b`. Without a chroot, `as_str` is empty.
     let deeper = root.join(path).expect("a path below a root is a root");
     let expected = if path == "/" { root.as_str().to_owned() } else { format!("{}{path}", root.as_str()) };
     assert_eq!(deeper.as_str(), expected);

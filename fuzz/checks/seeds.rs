@@ -143,13 +143,15 @@ fn add_storage_seeds(add: AddSeed<'_>) {
         let path = format!("{}/../zk-proto/tests/data/storage/{name}", env!("CARGO_MANIFEST_DIR"));
         add("storage", &format!("{index:02}"), fs::read(path).expect("the file is committed")[..len].to_vec());
     }
-    // Two truncated files, in which a length prefix announces 64 MiB but only three bytes follow.
-    // Each starts with a header: magic, version 2 and database id.
+    // Two truncated files, which end with a length of 64 MiB and only three more bytes. Each starts
+    // with a header: magic, version 2 and database id.
     let checksum = &1_u64.to_be_bytes()[..];
-    let counts = &1_u64.to_be_bytes().repeat(2)[..];
+    // A snapshot decoder reads these 16 bytes as 0 sessions, 1 ACL, and that ACL's key. `claim` is
+    // then the ACL's number of entries.
+    let up_to_first_acl = &1_u64.to_be_bytes().repeat(2)[..];
     let claim = &b"\x03\xff\xff\xffabc"[..];
     add("storage", "log-claims-much", [b"ZKLG\0\0\0\x02".as_slice(), &[0; 8], checksum, claim].concat());
-    add("storage", "snapshot-claims-many", [b"ZKSN\0\0\0\x02".as_slice(), &[0xff; 8], counts, claim].concat());
+    add("storage", "snapshot-claims-many", [b"ZKSN\0\0\0\x02".as_slice(), &[0xff; 8], up_to_first_acl, claim].concat());
 }
 
 /// Adds seeds for the targets that use their input as a source of random choices.
@@ -179,7 +181,8 @@ fn add_random_seeds(add: AddSeed<'_>) {
     }
 }
 
-/// Files of real servers, and how many of their bytes to take. The third ends within a record.
+/// Files of real servers, and how many of their bytes to take. The snapshots are whole. The logs
+/// are cut short, the third within a record.
 const STORAGE_FILES: [(&str, usize); 5] = [
     ("3.4.13/log.1", 1284),
     ("3.9.3/log.1", 2456),
@@ -403,14 +406,15 @@ fn frame_seeds() -> Vec<(&'static str, Vec<u8>)> {
             "giant-then-small",
             [limit(512 * KIB), announce(512 * KIB), vec![FILLER_128_KIB; 4], read(&[0, 0, 0, 1, 7])].concat(),
         ),
-        // Sends enough of a large frame for the reader to reserve memory for all of it.
+        // The reader does not trust an announced length. This peer earns that trust: it sends
+        // enough of a large frame for the reader to reserve memory for all of it.
         ("earned", [limit(512 * KIB), announce(512 * KIB), vec![FILLER_32_KIB; 3], read(b"x")].concat()),
     ]
 }
 
 /// Makes seeds from captured requests, split or invalid frames, and a four-letter word.
 fn server_seeds() -> Vec<(String, Vec<u8>)> {
-    // The first byte selects the server version.
+    // The first byte selects the server version: 3.8 if it is even, and 3.9 if it is odd.
     const V3_8: u8 = 0;
     const V3_9: u8 = 1;
     // A control byte says how to send the payload that follows it.
@@ -426,6 +430,7 @@ fn server_seeds() -> Vec<(String, Vec<u8>)> {
     for (index, chunk) in requests.chunks(12).enumerate() {
         let pieces = chunk.iter().filter(|frame| frame.body.len() < 256);
         let pieces: Vec<u8> = pieces.flat_map(|frame| length_prefixed(&[FRAMED], &frame.body)).collect();
+        // The seeds alternate between the two versions.
         let version = index_byte(index);
         seeds.push((format!("captured-{index}"), [vec![version], pieces].concat()));
     }
@@ -460,6 +465,8 @@ fn tls_seeds() -> Vec<(&'static str, Vec<u8>)> {
     let send_handshake = [&length_prefixed(&[], &handshake)[..], &[DELIVER_ALL]].concat();
     // A TLS record with the fatal alert `handshake_failure`.
     let alert = length_prefixed(&[], &[21, 3, 3, 0, 2, 2, 40]);
+    // Each `DELIVER_ALL` is one exchange between client and server. The first two in a seed let the
+    // TLS handshake finish, before `send_handshake` sends ZooKeeper's connect response.
     vec![
         ("honest", [&[SPEAKS_TLS, DELIVER_ALL, DELIVER_ALL][..], &send_handshake[..]].concat()),
         (
@@ -496,7 +503,8 @@ fn connect_response_frame() -> Vec<u8> {
     frame
 }
 
-/// Returns `tag`, a length byte, and `bytes`.
+/// Returns `tag`, a length byte, and `bytes`. The length stays below 255, which has a special
+/// meaning for the target `sasl`.
 fn length_prefixed(tag: &[u8], bytes: &[u8]) -> Vec<u8> {
     let len = u8::try_from(bytes.len()).ok().filter(|len| *len < 255).expect("a short piece");
     [tag, &[len], bytes].concat()

@@ -25,6 +25,7 @@ pub(crate) fn recv_large(stream: &TcpStream, input: &mut BytesMut) -> Option<io:
     }
     let room = input.capacity() - input.len();
     let mut memory = Vec::from(mem::take(input));
+    // If the conversion had to copy, the vector has lost the spare capacity.
     memory.reserve(room);
     let received = recv(stream, spare_capacity(&mut memory), RecvFlags::DONTWAIT);
     *input = BytesMut::from(Bytes::from(memory));

@@ -29,7 +29,8 @@ const AHEAD_TIMEOUT: Duration = Duration::from_millis(2);
 /// The longest time that [`Socket::read_ahead`] really blocks, if a kernel tick is 10 ms.
 pub(crate) const LONGEST_READ_AHEAD: Duration = Duration::from_millis(20);
 
-/// A socket, and what was read from it before the driver asked.
+/// A socket, and what was read from it before the driver asked. The reactor and the connection
+/// share it, hence the mutex.
 #[derive(Debug)]
 pub(crate) struct Socket {
     pub(crate) stream: TcpStream,

@@ -131,6 +131,7 @@ impl LoginState {
                     self.refresh_if_due();
                     return Ok(step);
                 }
+                // A new handle would need the same unreachable KDCs.
                 Err(failure) if failure.is_kdc_outage() => return Err(failure),
                 // For example, the cache was emptied, or now belongs to another principal.
                 Err(_) => *lock(&self.cached) = None,
@@ -147,7 +148,8 @@ impl LoginState {
         }
     }
 
-    /// Returns unexpired credentials of an earlier login, marked as reused.
+    /// Returns unexpired credentials of an earlier login. Their cache no longer counts as new,
+    /// because it may hold an old ticket by now.
     fn valid_credentials(&self) -> Option<Credentials> {
         let cached = lock(&self.cached);
         let valid = cached.as_ref().filter(|cached| !cached.remaining().is_zero())?;
@@ -178,8 +180,8 @@ impl LoginState {
         }
         cached.refresh_threshold = cached.remaining() / 2;
         let login = self.clone();
-        // After a failure, the old tickets stay. The first login after their expiry reports the
-        // cause.
+        // Not on `helper`, where later logins would queue behind the refresh. After a failure, the
+        // old tickets stay. The first login after their expiry reports the cause.
         _ = thread::Builder::new().name("zk-gssapi".to_owned()).spawn(move || drop(login.acquire_and_begin()));
     }
 }

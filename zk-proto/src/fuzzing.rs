@@ -107,6 +107,7 @@ enum Ttl {
 #[derive(Clone, Copy, Debug, Arbitrary)]
 enum AnyVersion {
     Any,
+    /// Far more likely to match a node's version than a random `i32`.
     Small(u8),
     Exactly(i32),
 }
@@ -167,8 +168,8 @@ impl MultiKind {
     }
 }
 
-/// A separate module keeps the trait out of scope, so that its methods do not conflict with those
-/// of [`Request`].
+/// A separate module keeps `ErasedRequest` out of scope, so that its methods do not conflict with
+/// those of [`Request`].
 mod erased {
     use crate::{
         code::OpCode,

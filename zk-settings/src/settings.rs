@@ -172,13 +172,17 @@ impl Settings {
         }
     }
 
+    /// Unsets the SASL settings of `lower` that would defeat those of this layer.
     fn unset_sasl_conflicts_in(&self, lower: &mut Self) {
+        // This layer names a login. A lower `jaas` beside its `sasl` would be an error.
         if self.sasl.is_some() || self.jaas.is_some() {
             lower.jaas = None;
         }
+        // This layer wants the login from a `jaas.conf`, even if it names only the section.
         if self.jaas.is_some() || self.jaas_section.is_some() {
             lower.sasl = None;
         }
+        // This layer asks for SASL, so a lower `jaas_enabled = false` must not turn it off.
         if self.jaas.is_some() || self.setting_that_needs_login().is_some() {
             lower.jaas_enabled = None;
         }
@@ -196,6 +200,7 @@ impl Settings {
     /// world-readable, so nodes with Kafka's secrets need another. Public for the `zk` command.
     #[doc(hidden)]
     pub fn has_acl_of_kafka(&self) -> bool {
+        // `default_acl` is public, so the program may have replaced it since the flag was set.
         self.is_kafka_acl && self.default_acl == Some(Acl::creator_all_others_read())
     }
 
@@ -219,7 +224,7 @@ impl Settings {
 
     /// Reads the files `client_config` and `jaas`, and returns settings that have their contents
     /// instead of their names. [`builder`](Self::builder) does this itself; call it to see the
-    /// settings in effect.
+    /// settings in effect. A file may be a pipe, so `connect_timeout` limits the wait for it.
     ///
     /// # Errors
     ///
@@ -257,8 +262,11 @@ impl Settings {
         Ok(())
     }
 
-    /// Reads `client_config`, and takes from it what these settings do not set. `is_tls_decided`
-    /// says whether a higher layer already turns TLS on or off. Public for the `zk` command.
+    /// Reads `client_config`, and takes from it what these settings do not set. Public for the `zk`
+    /// command.
+    ///
+    /// `is_tls_decided` says whether a higher layer already turns TLS on or off. If none does, a
+    /// file that configures TLS without turning it on or off is an error.
     #[doc(hidden)]
     pub fn over_client_config(mut self, is_tls_decided: bool) -> Result<Self, SettingsError> {
         let Some(path) = self.client_config.take() else { return Ok(self) };
@@ -295,6 +303,8 @@ impl Settings {
         for warning in &settings.warnings {
             tracing::warn!(target: "zk::settings", "{warning}");
         }
+        // The flag dates from `or`. Since then, a higher layer or the program may have turned TLS
+        // off, or replaced the servers.
         if settings.has_tls_conflict && settings.tls.is_enabled() && settings.has_only_plain_servers() {
             let reason = "it applies to no server, because servers, ZK_SERVERS or zookeeper.connect of a lower \
                           layer marks all as tcp://: delete that, or set the servers in the layer that turns TLS on";

@@ -42,8 +42,9 @@ impl<T: Serialize + DeserializeOwned + Send + Sync + 'static> MetadataStore<T> {
         }
     }
 
-    /// Writes a document, if it still has the version that the caller has read, or is still missing
-    /// if that is `None`. Returns the new version, or `None` when another client was faster.
+    /// Writes a document, unless it has changed. `read` is the version that the caller has read, or
+    /// `None` if the document was missing. Returns the new version, or `None` when another client
+    /// was faster.
     pub(crate) async fn put(
         &self,
         name: &str,

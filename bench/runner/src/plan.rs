@@ -132,6 +132,7 @@ pub(crate) const PLANS: &[Plan] = &[
         name: "tasks",
         title: "Tasks: 256 tasks or threads share a session, each reads one by one",
         workload: Workload::Tasks,
+        // Both counts divide evenly among the 256 tasks.
         operations: 512_000,
         slow_operations: 20_480,
         placement: Placement::ClientOnAllCores,
@@ -268,7 +269,7 @@ impl Plan {
     pub(crate) fn operations(&self, speed: Speed, options: &Options) -> usize {
         let scaled = |operations: usize| (operations as f64 * options.scale) as usize;
         if self.workload.needs_real_server() {
-            // The smallest tree is one parent with its children.
+            // These workloads share the minimum of `tree`: one parent with its children.
             return scaled(self.operations).max(TREE_CHILDREN + 1);
         }
         // The cost per watch or session depends on how many there are. So these workloads ignore

@@ -16,6 +16,8 @@ const VALUE_WIDTH: f64 = 70.0;
 const BAR_HEIGHT: f64 = 16.0;
 const ROW_HEIGHT: f64 = 22.0;
 const HEADER_HEIGHT: f64 = 64.0;
+/// The room below the bars, for the labels of the axis.
+const FOOTER_HEIGHT: f64 = 30.0;
 
 /// Colours that are distinct for colour-blind readers too, and legible on white and on near-black.
 pub(crate) const STYLE: &str = "text{font:13px system-ui,sans-serif;fill:#24292f}.title{font-weight:600;font-size:15px}.note{fill:#57606a}\
@@ -27,11 +29,11 @@ pub(crate) const STYLE: &str = "text{font:13px system-ui,sans-serif;fill:#24292f
 pub(crate) fn draw(results: &Results, folder: &Path, uses_real_server: bool) -> Result<()> {
     let pictures = if uses_real_server {
         vec![
-            ("real-tree-1ms.svg", bars(results, "tree-1ms")),
+            ("real-tree-1ms.svg", bar_chart(results, "tree-1ms")),
             ("real-contention.svg", contention::report::picture(results)),
         ]
     } else {
-        vec![("reads.svg", bars(results, "reads"))]
+        vec![("reads.svg", bar_chart(results, "reads"))]
     };
     for (name, picture) in pictures {
         if let Some(picture) = picture {
@@ -43,7 +45,7 @@ pub(crate) fn draw(results: &Results, folder: &Path, uses_real_server: bool) -> 
 
 /// Returns a logarithmic bar chart of a workload's first metric, with the best client on top. A bar
 /// shows the median, and a line the range. Returns `None` if fewer than two clients have results.
-fn bars(results: &Results, name: &str) -> Option<String> {
+fn bar_chart(results: &Results, name: &str) -> Option<String> {
     let plan = find(name)?;
     let metric = plan.metrics[0];
     let mut bars: Vec<_> = results
@@ -58,7 +60,7 @@ fn bars(results: &Results, name: &str) -> Option<String> {
     let min = bars.iter().map(|(_, spread)| spread.min).reduce(f64::min)?.max(f64::MIN_POSITIVE);
     let max = bars.iter().map(|(_, spread)| spread.max).fold(min, f64::max);
     let axis = LogAxis::covering(min, max);
-    let height = HEADER_HEIGHT + ROW_HEIGHT * bars.len() as f64 + 30.0;
+    let height = HEADER_HEIGHT + ROW_HEIGHT * bars.len() as f64 + FOOTER_HEIGHT;
 
     let mut svg = format!(
         "<svg xmlns=\"http://www.w3.org/2000/svg\" viewBox=\"0 0 {WIDTH} {height}\" width=\"{WIDTH}\" height=\"{height}\" role=\"img\" \
@@ -97,7 +99,8 @@ impl LogAxis {
 
 /// Draws a labelled grid line at each power of ten.
 fn draw_grid(svg: &mut String, axis: &LogAxis, height: f64) {
-    let bottom = height - 26.0;
+    // The lines reach a little beyond the rows at both ends.
+    let bottom = height - FOOTER_HEIGHT + 4.0;
     for decade in axis.first_decade as i32..=axis.last_decade as i32 {
         let value = 10_f64.powi(decade);
         let x = axis.x_of(value);

@@ -59,7 +59,7 @@ impl<'a> Responder<'a> {
         // Created and modified by transaction 1; some clients look at the length of the data.
         stat[7] = 1; // low byte of czxid
         stat[15] = 1; // low byte of mzxid
-        stat[55] = 100; // low byte of dataLength
+        stat[55] = 100; // low byte of dataLength: the size of `SMALL_DATA`
         Self { state, has_session: false, watches: Vec::new(), stat }
     }
 
@@ -122,6 +122,7 @@ impl<'a> Responder<'a> {
     /// Answers a `multiRead` of data.
     fn multi_read(&mut self, xid: i32, mut input: Input<'_>, output: &mut Vec<u8>) {
         let mut results = Vec::new();
+        // The header that ends the request has the opcode -1.
         while input.int() == op::GET_DATA {
             input.skip(5); // rest of the multi header
             self.get_data(&mut input, |data, stat| {

@@ -15,6 +15,7 @@ use zk_testing::TestServer;
 #[test]
 fn a_client_with_its_own_thread_keeps_its_session_while_all_workers_are_blocked() {
     const SESSION_TIMEOUT: Duration = Duration::from_secs(2);
+    // A session timeout is at least two ticks, so a short timeout needs a short tick.
     let server = TestServer::builder().tick_time(Duration::from_millis(100)).start().unwrap();
     let builder = || zk_async_std::builder(&server.connect_string()).unwrap().session_timeout(SESSION_TIMEOUT);
     block_on(async {
@@ -22,7 +23,8 @@ fn a_client_with_its_own_thread_keeps_its_session_while_all_workers_are_blocked(
         let on_runtime = builder().on_expiry(OnExpiry::End).connect().await.unwrap();
         let session = dedicated.session();
 
-        // Blocks every worker thread of async-std for twice the session timeout.
+        // Blocks every worker thread of async-std for twice the session timeout. There are far more
+        // tasks than workers, so that none stays free. All tasks end at the same instant.
         let end = Instant::now() + 2 * SESSION_TIMEOUT;
         let block = move || thread::sleep(end.saturating_duration_since(Instant::now()));
         let workers = thread::available_parallelism().map_or(1, usize::from);

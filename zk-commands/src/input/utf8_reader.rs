@@ -8,8 +8,9 @@ use zk_proto::Utf16;
 pub(crate) struct Utf8Reader<R> {
     raw: R,
     utf_16: Option<Utf16>,
-    /// Converted text, and how many of its bytes were read.
+    /// Converted text.
     decoded: Vec<u8>,
+    /// How many bytes of `decoded` the caller has read.
     read_position: usize,
     /// The first half of a surrogate pair, whose second half was not read yet.
     high_surrogate: Option<u16>,
@@ -119,6 +120,7 @@ mod tests {
                 [b"\xef\xbb\xbf", text.as_bytes()].concat(),
                 [b"\xff\xfe", &little[..]].concat(),
                 [b"\xfe\xff", &big[..]].concat(),
+                // UTF-16 is detected even without a byte-order mark.
                 little,
                 big,
             ] {

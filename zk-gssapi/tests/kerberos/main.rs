@@ -76,7 +76,8 @@ macro_rules! scenarios {
     };
 }
 
-// Each scenario, with its source of tickets.
+// Each scenario, with its source of tickets. An `EmptyCache` is empty only until the scenario fills
+// it.
 scenarios! {
     a_ticket_authenticates_every_connection: Tickets::EmptyCache,
     the_principal_selects_the_key_of_a_keytab: Tickets::DefaultKeytab,

@@ -67,7 +67,7 @@ impl Executor {
     pub(crate) fn run(&self) -> io::Result<()> {
         loop {
             for id in self.run_queue.take() {
-                // Removed while it is polled, because it may spawn other tasks.
+                // Removed while it is polled, because it may call `spawn`, which borrows `tasks`.
                 let Some(mut task) = self.tasks.borrow_mut().remove(&id) else { continue };
                 let waker = Waker::from(Arc::new(TaskWaker { id, run_queue: self.run_queue.clone() }));
                 if task.as_mut().poll(&mut Context::from_waker(&waker)).is_pending() {

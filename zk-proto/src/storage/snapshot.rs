@@ -38,7 +38,7 @@ const SESSION_BYTES: usize = 8 + 4;
 const ACL_HEADER_BYTES: usize = ACL_KEY_BYTES + LENGTH_BYTES;
 /// The key with which a node refers to the open ACL.
 const OPEN_ACL_KEY: i64 = -1;
-/// A limit for the parts after the tree. All known ones are smaller together.
+/// A limit for the parts after the tree, well above the total size of all known ones.
 const TRAILER_LIMIT_BYTES: usize = 1024;
 
 /// An access control list, shared by all nodes with the same list.
@@ -244,6 +244,7 @@ impl SnapshotDecoder {
             State::Trailer if input.len() > TRAILER_LIMIT_BYTES => {
                 return Err(self.error(StorageErrorKind::BehindEnd));
             }
+            // The trailer stays in `input`, for `finish`.
             State::Trailer => return Ok(Step::NeedMoreInput),
         }
         Ok(Step::Continue)

@@ -163,6 +163,7 @@ impl Tree {
                     return Err(StorageErrorKind::Orphan(path.as_str().into()));
                 }
                 if self.scope.contains(&path) {
+                    // A copy does not keep the decoder's read buffer alive.
                     let data = data.map(|data| Bytes::copy_from_slice(&data));
                     self.insert(path.as_str().into(), Node { data, acl, stat, children: 0 });
                 }
@@ -191,6 +192,7 @@ impl Tree {
         self.knows_all_in_scope
     }
 
+    /// Returns whether all nodes of the server are known, as a digest requires.
     pub(super) fn has_all_nodes(&self) -> bool {
         self.knows_all_in_scope && self.scope == Scope::All
     }
@@ -233,6 +235,7 @@ impl Tree {
             }
             Txn::CreateSession(txn) => _ = self.sessions.insert(session, txn.timeout_ms),
             Txn::CloseSession(txn) => {
+                // The record, its list and each path in the list are optional.
                 let logged = txn.iter().flat_map(|txn| txn.paths.iter().flatten().flatten());
                 let logged: Vec<Arc<str>> = logged.map(|path| path.as_str().into()).collect();
                 self.close_session(session, record.header.zxid, &logged, changes);
@@ -266,7 +269,7 @@ impl Tree {
         let parent = parent(path)?;
         match self.nodes.get_mut(parent) {
             Some(parent) => parent.handle_child_created(zxid, parent_cversion, exists),
-            // The parent is known not to exist.
+            // A later transaction deletes the parent, and the fuzzy snapshot already lacks it.
             None if self.knows_all_in_scope && self.scope.contains(parent) => return None,
             None => {}
         }
@@ -275,7 +278,8 @@ impl Tree {
         }
         let acl = acl.map(|acl| self.intern_acl(acl));
         if let Some(node) = self.nodes.get_mut(path) {
-            // The snapshot already contains the node, so its data and `Stat` are kept.
+            // The snapshot already contains the node, so its data and `Stat` are kept. Its ACL may
+            // be missing there, because a server writes the ACL table before the nodes.
             node.acl = acl;
         } else {
             let stat = StatPersisted {
@@ -295,6 +299,7 @@ impl Tree {
 
     fn delete(&mut self, zxid: Zxid, path: &str) -> Option<Change> {
         if let Some(parent) = parent(path).and_then(|parent| self.nodes.get_mut(parent)) {
+            // `cversion` stays, because on disk it counts only creates.
             parent.stat.pzxid = parent.stat.pzxid.max(zxid);
         }
         let node = self.remove(path);
@@ -321,6 +326,7 @@ impl Tree {
         let directly_follows = match op {
             // A reconfig does not increment the version.
             OpCode::Reconfig => node.stat.mzxid < zxid,
+            // The zxids are equal if an earlier operation of the same multi wrote the node.
             _ => node.stat.mzxid <= zxid && node.stat.version.wrapping_add(1) == txn.version,
         };
         let before =

@@ -31,6 +31,7 @@ struct State {
 }
 
 enum Reload {
+    /// The files are as the last reload found them, whether usable or not.
     Unchanged,
     Updated,
 }
@@ -49,7 +50,7 @@ impl Reloading {
     }
 
     /// Reads the files, and rebuilds `state.config` if they have changed. A new configuration has
-    /// no tickets for resuming TLS sessions.
+    /// no TLS session tickets, so the next handshake with each server is a full one.
     ///
     /// Unusable files are not retried until they change: deriving a key from a password is slow,
     /// and this runs in the client's event loop.

@@ -45,13 +45,14 @@ impl Sasl {
     /// `serviceName`, `storeKey`, `storePass` and a server's `user_…` have no effect. Values may
     /// contain `${user.home}`, `${user.name}`, `${user.dir}` and `${/}`.
     ///
-    /// `renewTGT=true` needs a keytab, by which the client gets new tickets. GSSAPI cannot renew
-    /// those in a cache: settings with such a file have a [warning](crate::Settings::warnings).
+    /// `renewTGT=true` needs a keytab, from which the client gets new tickets, because GSSAPI
+    /// cannot renew those in a cache. Without a keytab, the option causes a
+    /// [warning](crate::Settings::warnings).
     ///
     /// # Errors
     ///
-    /// With the line of a syntax error. When the section is missing or has several modules. With
-    /// the name of any other module or option.
+    /// When the file has a syntax error, the section is missing or has several modules, or a module
+    /// or option is not listed above. The error names the line, module or option.
     pub fn from_jaas(contents: &[u8], section: &str) -> Result<Self, SettingsError> {
         parse("jaas.conf", contents, section, &mut Vec::new())
     }

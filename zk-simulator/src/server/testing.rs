@@ -48,7 +48,8 @@ impl Harness {
     pub(super) fn with(change: impl FnOnce(&mut Options)) -> Self {
         let mut options = Options::default();
         change(&mut options);
-        Self { server: Server::new(options, 1), now: Instant::ORIGIN, last_xid: 0 }
+        let seed = 1;
+        Self { server: Server::new(options, seed), now: Instant::ORIGIN, last_xid: 0 }
     }
 
     /// Advances virtual time, and fires the server's timers on the way.
@@ -122,7 +123,7 @@ impl Harness {
         self.frames(connection)
     }
 
-    /// Sends a request, and returns the reply.
+    /// Sends a request, and returns the reply. Discards any watch events that come before it.
     pub(super) fn call<T: Jute>(&mut self, connection: ConnectionId, op: OpCode, request: &T) -> Frame {
         self.exchange(connection, op, request).pop().expect("a request is answered")
     }
@@ -149,7 +150,7 @@ impl Harness {
         self.frames(connection).iter().map(|reply| reply.header.xid).collect()
     }
 
-    /// Sends a read that sets a watch.
+    /// Sends a read that sets a watch. `exists` and `getChildren` have the same body as `getData`.
     pub(super) fn watch(&mut self, connection: ConnectionId, op: OpCode, path: &str) -> ErrorCode {
         self.call(connection, op, &GetDataRequest { path: text(path), watch: true }).header.err
     }

@@ -135,6 +135,7 @@ impl EventLoop {
             }
         }
         if self.is_paused {
+            // `ready` can be dropped, because `resume` serves every connection.
             return;
         }
         self.accept();
@@ -233,7 +234,7 @@ impl EventLoop {
 
     /// Reads once, and writes the replies. Returns whether any bytes moved.
     fn read_and_write(&mut self, index: usize, id: ConnectionId) -> Result<bool, Disconnected> {
-        let now = Instant::ORIGIN + self.started.elapsed();
+        let now = self.now();
         let Some(Some(socket)) = self.sockets.get_mut(index) else { return Ok(false) };
         let mut made_progress = false;
         if self.server.wants_input(id) {
@@ -273,6 +274,7 @@ impl EventLoop {
 
     fn close(&mut self, index: usize, id: ConnectionId) {
         if let Some(socket) = self.sockets.get_mut(index).and_then(Option::take) {
+            // Drains unread input into `scratch`, which avoids a TCP reset.
             socket.close(&mut self.scratch);
         }
         self.server.handle_disconnected(id);

@@ -2,7 +2,8 @@
 //! that ran for three epochs. `/m` and `/zürich` were created in the first, `/epoch2` in the second
 //! and `/epoch3` in the third.
 //!
-//! File names end in a hexadecimal zxid, whose first digit here is the epoch.
+//! File names end in a hexadecimal zxid, whose first digit here is the epoch. A log is named after
+//! its first transaction, and a snapshot after the last one that it certainly contains.
 
 use crate::{
     prelude::*,
@@ -12,9 +13,9 @@ use crate::{
 const LOGS: [&str; 4] = ["log.100000001", "log.100000004", "log.200000001", "log.300000001"];
 const SNAPSHOTS: [&str; 3] = ["snapshot.0", "snapshot.100000016", "snapshot.200000003"];
 
-/// Copies all files except `missing` into a folder called `name`, and returns its path.
-fn copy_without(name: &str, missing: &[&str]) -> String {
-    let folder = empty_folder(name);
+/// Copies all files except `missing` into a folder called `folder_name`, and returns its path.
+fn copy_without(folder_name: &str, missing: &[&str]) -> String {
+    let folder = empty_folder(folder_name);
     for name in LOGS.iter().chain(&SNAPSHOTS).filter(|name| !missing.contains(name)) {
         fs::copy(Path::new(&fixture_dir("3.8.0")).join(name), folder.join(name)).unwrap();
     }
@@ -26,20 +27,27 @@ fn time_of_creation(path: &str) -> String {
     changes[0]["time"].as_str().unwrap().to_string()
 }
 
+/// A server can keep its logs in a separate folder, its `dataLogDir`. When `zk` finds no logs, it
+/// suggests adding that folder.
 #[test]
 fn without_logs_only_the_states_of_snapshots_are_available() {
     let data = copy_without("data", &LOGS);
     let logs = copy_without("logs", &SNAPSHOTS);
 
+    // Only logs can resolve a time, reach a zxid between two snapshots, or go past the newest one.
     for at in ["2100-01-01", "0x100000005", "0x300000002"] {
         run_offline(&["snapshot", &data, "--at", at, "--export"]).fails(exit::ERROR, &["dataLogDir"]);
     }
     run_offline(&["log", &data]).fails(exit::ERROR, &["dataLogDir"]);
+    // Without `--at`, the newest snapshot is printed with a note. Its exact zxid needs no log
+    // either.
     let newest = run_offline(&["snapshot", &data, "--list"]);
     assert!(newest.stdout_text().contains("/epoch2\n") && newest.stderr.contains("dataLogDir"), "{newest}");
     assert!(run_offline(&["snapshot", &data, "--at", "0x200000003", "--list"]).ok().contains("/epoch2\n"));
+    // With both folders, the time that failed above works.
     assert!(run_offline(&["snapshot", &data, &logs, "--at", "2100-01-01", "--list"]).ok().contains("/epoch3\n"));
 
+    // `snapshot.0` precedes every transaction, so its export would be an empty backup.
     let only_first = copy_without("first", &[&LOGS[..], &SNAPSHOTS[1..]].concat());
     run_offline(&["snapshot", &only_first, "--export"]).fails(exit::ERROR, &["dataLogDir"]);
 }
@@ -56,6 +64,7 @@ fn snapshot_at_fails_inside_a_gap_of_the_logs() {
     }
 }
 
+/// The replay starts from `snapshot.100000016`, which already contains what the missing logs had.
 #[test]
 fn snapshot_at_works_after_a_gap_of_the_logs() {
     for (name, missing) in [("after-middle", &LOGS[1..2]), ("after-start", &LOGS[..2])] {
@@ -66,6 +75,12 @@ fn snapshot_at_works_after_a_gap_of_the_logs() {
     }
 }
 
+/// The counter of a zxid restarts in each epoch, so zxids alone do not show whether the end of an
+/// epoch is missing. `zk log` fails if other evidence proves a gap, and otherwise prints at most a
+/// note.
+///
+/// One kind of evidence is the digest of the whole tree, which is logged with each transaction.
+/// `--path` turns the digest check off, because `zk` then tracks only one node.
 #[test]
 fn a_missing_log_is_reported_across_an_epoch_change() {
     struct Case<'a> {
@@ -78,6 +93,8 @@ fn a_missing_log_is_reported_across_an_epoch_change() {
     }
     let gap_message = "the logs lack the transactions between";
     for Case { name, missing, options, code, message } in [
+        // The remaining log of epoch 1 ends at 0x100000003, but the name `snapshot.100000016`
+        // proves that the epoch went on.
         Case {
             name: "by-snapshot",
             missing: &["log.100000004"],
@@ -85,6 +102,8 @@ fn a_missing_log_is_reported_across_an_epoch_change() {
             code: exit::ERROR,
             message: gap_message,
         },
+        // Without that snapshot, the proof is that the replayed tree does not match the next
+        // digest.
         Case {
             name: "by-digest",
             missing: &["log.100000004", "snapshot.100000016"],
@@ -92,6 +111,7 @@ fn a_missing_log_is_reported_across_an_epoch_change() {
             code: exit::ERROR,
             message: gap_message,
         },
+        // The logs jump from epoch 1 to 3. That proves nothing: epoch 2 may have had no writes.
         Case {
             name: "by-epoch",
             missing: &["log.200000001", "snapshot.200000003"],
@@ -99,6 +119,7 @@ fn a_missing_log_is_reported_across_an_epoch_change() {
             code: 0,
             message: "or their logs are missing",
         },
+        // The logs end in epoch 1, but there is a snapshot from epoch 2.
         Case {
             name: "at-end",
             missing: &LOGS[2..],
@@ -106,6 +127,8 @@ fn a_missing_log_is_reported_across_an_epoch_change() {
             code: exit::ERROR,
             message: "the server has reached 0x200000003",
         },
+        // Servers purge their oldest logs routinely, so this is no error. There is a note only
+        // because `--since` asks for earlier changes.
         Case {
             name: "purged",
             missing: &LOGS[..2],
@@ -122,6 +145,8 @@ fn a_missing_log_is_reported_across_an_epoch_change() {
 
 #[test]
 fn a_damaged_snapshot_does_not_hide_an_older_one() {
+    // Even the export of the intact files has a note: that an import does not restore data
+    // versions.
     let expected = run_offline(&["snapshot", &fixture_dir("3.8.0"), "--export", "--counters"]).ok_with_version_note();
     let whole = fs::read(Path::new(&fixture_dir("3.8.0")).join(SNAPSHOTS[2])).unwrap();
     // Truncated, empty, only the start of a gzip header, text, and zeros.

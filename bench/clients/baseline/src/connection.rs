@@ -58,6 +58,7 @@ impl Connection<StreamOwned<ClientConnection, TcpStream>> {
         let config = ClientConfig::builder().with_root_certificates(roots).with_no_client_auth();
         let name = ServerName::try_from("localhost").map_err(io::Error::other)?;
         let mut tls = ClientConnection::new(Arc::new(config), name).map_err(io::Error::other)?;
+        // By default, rustls accepts only 64 KiB at a time, which would split large writes.
         tls.set_buffer_limit(None);
         Self::handshake(StreamOwned::new(tls, open(server)?), BUFFER_BYTES)
     }
@@ -107,6 +108,8 @@ impl<S: Read + Write> Connection<S> {
             while sendable > 0 {
                 let in_this_write = sendable.min((batch.len() - offset) / request_len);
                 self.send(&batch[offset..offset + in_this_write * request_len])?;
+                // `batch` consists of copies of `requests`, so the next write can start at the same
+                // position in the first copy.
                 offset = (offset + in_this_write * request_len) % requests.len();
                 sendable -= in_this_write;
             }

@@ -33,7 +33,7 @@ fn main() {
     let write = |path: &str, data: &[u8]| client.set_data(path, data.to_vec(), None).expect("the request succeeds");
     match args.workload {
         Workload::OneByOne => one_by_one(args, || read(SMALL_NODE)),
-        // `on_threads` measures threads that each make one call at a time. Their number is the one
+        // `on_threads` measures threads that each make one call at a time. It uses the thread count
         // that gives the highest throughput.
         Workload::Reads | Workload::Tasks => on_threads(args, TASKS, || read(next_node())),
         Workload::Writes => on_threads(args, TASKS, || write(SMALL_NODE, &SMALL_DATA)),
@@ -82,6 +82,7 @@ fn idle(args: &Args) {
     let resident_before = resident_bytes();
     let timeout = Duration::from_millis(IDLE_TIMEOUT_MS);
     let clients: Vec<_> = (0..args.operations).map(|_| connect(args, timeout)).collect();
+    // Keeps the handshakes out of the measurement.
     thread::sleep(Duration::from_secs(1));
     let pings_before = pings(&clients[0]);
     let cpu_before = cpu_time();
@@ -92,7 +93,7 @@ fn idle(args: &Args) {
     print_metric("cpu_ms_per_s", cpu.as_secs_f64() * 1e3 / IDLE_TIME.as_secs_f64());
     print_metric("bytes_per_session", (resident_bytes() - resident_before) as f64 / args.operations as f64);
     print_metric("threads", thread_count());
-    // Closing a thousand clients takes long.
+    // Skips the destructors, because closing a thousand clients is slow.
     std::process::exit(0);
 }
 

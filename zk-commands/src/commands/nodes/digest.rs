@@ -21,11 +21,11 @@ impl Digest {
     pub(crate) fn run(self, options: &Options) -> Result<(), Failure> {
         let credentials = match self.credentials.as_str() {
             "-" => {
-                let source = Source::new(None);
-                let mut lines = source.lines()?;
+                let stdin = Source::new(None);
+                let mut lines = stdin.lines()?;
                 match (lines.next(), lines.next()) {
                     (Some(line), None) => line.map(|(_number, text)| text)?,
-                    _ => return Err(Failure::usage("expected one line, USER:PASSWORD").about(&source)),
+                    _ => return Err(Failure::usage("expected one line, USER:PASSWORD").about(&stdin)),
                 }
             }
             given => given.to_string(),

@@ -20,7 +20,7 @@ use crate::{
     tree::acl_entries,
 };
 
-/// How often `set --create` starts again while other clients create and delete the node.
+/// How many times `set --create` starts again while other clients create and delete the node.
 const ATTEMPTS: usize = 16;
 
 /// Replace a node's data
@@ -101,7 +101,8 @@ fn set_or_create(
             Err(error) if error.code() == Some(ErrorCode::NoNode) => {}
             outcome => return outcome.about(path),
         }
-        // Kafka's default ACL is too open for nodes that hold secrets.
+        // The default ACL may come from Kafka's setting `zookeeper.set.acl`. That ACL is
+        // world-readable, so nodes that hold Kafka's secrets get a stricter one.
         let stricter_acl = stricter_default_acl(session, options, path)?;
         match try_create(session, &Create2 { acl: acl.or(stricter_acl.as_deref()), ..Create2::new(path, data) }) {
             Err(Error::Server(ErrorCode::NodeExists)) => {}

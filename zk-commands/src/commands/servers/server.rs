@@ -44,10 +44,10 @@ pub(crate) struct WhoAmI {}
 impl WhoAmI {
     pub(crate) fn run(self, options: &Options) -> Result<(), Failure> {
         session::run(options, |session| {
-            let credentials = session.read(session.client.who_am_i())?;
-            credentials.iter().try_for_each(|credential| {
-                let scheme = credential.auth_scheme.as_deref().unwrap_or_default();
-                let user = credential.user.as_deref().unwrap_or_default();
+            let identities = session.read(session.client.who_am_i())?;
+            identities.iter().try_for_each(|identity| {
+                let scheme = identity.auth_scheme.as_deref().unwrap_or_default();
+                let user = identity.user.as_deref().unwrap_or_default();
                 session
                     .output
                     .print_json_or_text(|| json!({ "scheme": scheme, "user": user }), || format!("{scheme}: {user}"))

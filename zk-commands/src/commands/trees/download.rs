@@ -91,13 +91,14 @@ impl Download {
         let walk = walk_tree(&session.client, session, &self.path)?;
         // Skip the servers' own nodes, such as `/zookeeper`.
         let walk = walk.filter(Reserved::in_tree(session, &self.path)?.filter());
+        // The walk borrows its session, so it gets a clone, and `session` stays free for printing.
         let reader = session.clone_for_reading(options);
         let with_acl = true;
         let mut nodes = skip_unreadable(self.acls.contents(&reader, walk, &self.path, with_acl), session).peekable();
         // The current node's ancestors, indexed by depth.
         let mut ancestors: Vec<WrittenNode> = Vec::new();
         let mut ephemeral = 0_u64;
-        let mut protected = 0_u64;
+        let mut private = 0_u64;
         while let Some(found) = nodes.next() {
             let (Position { path, depth, .. }, source) = found?;
             progress.step();
@@ -106,6 +107,7 @@ impl Download {
                 // An ancestor could not be written, which has been reported.
                 continue;
             }
+            // The root is written even if it is ephemeral, because the user has named it.
             if source.is_ephemeral() && depth > 0 {
                 ephemeral += 1;
                 continue;
@@ -128,11 +130,11 @@ impl Download {
                 self.directory.clone()
             };
             written.add_one();
-            protected += u64::from(is_private);
+            private += u64::from(is_private);
             ancestors.push(WrittenNode { node_path: path, file });
         }
         drop(progress);
-        print_notes(ephemeral, protected);
+        print_notes(ephemeral, private);
         session.output.print_if_json(|| json!({ "path": &*self.path, "written": written.count() }))
     }
 
@@ -193,13 +195,13 @@ fn report_skipped(session: &Session, failure: Failure, is_directory: bool) {
     session.failures.report(failure);
 }
 
-fn print_notes(ephemeral: u64, protected: u64) {
+fn print_notes(ephemeral: u64, private: u64) {
     if ephemeral > 0 {
         note(format_args!("zk: {ephemeral} ephemeral nodes were left out"));
     }
-    if protected > 0 {
+    if private > 0 {
         note(format_args!(
-            "zk: {protected} nodes are protected: their new files are only for this user, replaced files keep \
+            "zk: {private} nodes are protected: their new files are only for this user, replaced files keep \
                  their permissions, and \"zk upload\" needs --acl to protect them again"
         ));
     }

@@ -104,6 +104,8 @@ impl Ls {
         }
     }
 
+    /// Prints a node. JSON always has its `path`. Text shows `label`, which is the path or the
+    /// name.
     fn print(&self, output: &mut Output, path: &str, label: &str, stat: &Stat) -> Result<(), Failure> {
         let value = || {
             if self.long { json!({ "path": path, "stat": json::stat(stat) }) } else { json!({ "path": path }) }
@@ -162,9 +164,10 @@ impl Tree {
     }
 }
 
-fn draw(levels: &[bool], is_last: bool, name: &str) -> String {
+/// Draws a node's line. A vertical bar continues past it for each ancestor with a later sibling.
+fn draw(has_next_sibling_by_level: &[bool], is_last: bool, name: &str) -> String {
     let mut line: String =
-        levels.iter().map(|has_more_siblings| if *has_more_siblings { "│   " } else { "    " }).collect();
+        has_next_sibling_by_level.iter().map(|has_next| if *has_next { "│   " } else { "    " }).collect();
     line.push_str(if is_last { "└── " } else { "├── " });
     line.push_str(name);
     line

@@ -31,7 +31,7 @@ pub(crate) fn allows(list: &[Acl], wanted: Perms, identities: &[Identity]) -> bo
 ///
 /// # Errors
 ///
-/// `InvalidAcl` for lists that real servers refuse, `MarshallingError` for null ids, which make
+/// `InvalidAcl` for ACLs that real servers refuse, `MarshallingError` for null ids, which make
 /// real servers fail.
 pub(crate) fn to_stored(
     list: Option<&[Acl]>,
@@ -61,8 +61,9 @@ pub(crate) fn to_stored(
             scheme @ ("digest" | "ip" | "sasl" | "x509") => {
                 let id = id()?;
                 // 3.4 can match addresses against networks, but does not accept networks in a new
-                // list.
+                // ACL.
                 let is_unsupported = options.version < Version::V3_5 && scheme == "ip" && id.contains('/');
+                // `is_valid` returns `None` only for an unknown scheme.
                 if is_unsupported || identities::is_valid(scheme, &id) != Some(true) {
                     return Err(ErrorCode::InvalidAcl);
                 }
@@ -75,12 +76,13 @@ pub(crate) fn to_stored(
 }
 
 /// As [`to_stored`], for ClickHouse Keeper (`fixupACL`). It drops the entries that it cannot use,
-/// and refuses a list only if none was usable. An open list is stored as an empty one.
+/// and refuses an ACL if none was usable. An open ACL is stored as an empty one.
 fn to_stored_by_keeper(list: &[Acl], identities: &[Identity], version: Version) -> Result<Vec<Acl>, ErrorCode> {
     let mut stored = Vec::new();
     for acl in list {
         match scheme_and_id(&acl.id) {
             ("auth", _) => stored.extend(expand_auth(acl.perms, identities)),
+            // The id of a digest must be `user:hash`.
             ("digest", id) if id.matches(':').count() != 1 => return Err(ErrorCode::InvalidAcl),
             ("digest", _) | ("world", "anyone") => stored.push(acl.clone()),
             _ => {}
@@ -89,7 +91,7 @@ fn to_stored_by_keeper(list: &[Acl], identities: &[Identity], version: Version) 
     if stored.is_empty() && !list.is_empty() {
         return Err(ErrorCode::InvalidAcl);
     }
-    // Old Keeper (up to 23.2) stores no `world` entries at all.
+    // `Version::Keeper` is the old Keeper (up to 23.2), which stores no `world` entries at all.
     if version == Version::Keeper {
         stored.retain(|acl| scheme_and_id(&acl.id).0 != "world");
     } else if stored.iter().all(|acl| *acl == Acl::anyone(Perms::ALL)) {
@@ -168,6 +170,8 @@ mod tests {
             old: Option<&'static str>,
             current: Option<&'static str>,
         }
+        // The connection has not authenticated, so an `auth` entry expands to nothing.
+        let identities = [Identity::of_address([127, 0, 0, 1].into())];
         let cases = [
             Case { given: "", old: Some(""), current: Some("") },
             Case { given: "world:anyone:cdrwa", old: Some(""), current: Some("") },
@@ -177,19 +181,21 @@ mod tests {
                 old: Some("digest:a:1:r"),
                 current: Some("world:anyone:cdrwa digest:a:1:r"),
             },
+            // Keeper does not support the scheme `ip`, so only the digest is usable.
             Case {
                 given: "ip:127.0.0.1:r auth::r digest:a:1:r",
                 old: Some("digest:a:1:r"),
                 current: Some("digest:a:1:r"),
             },
+            // No entry is usable.
             Case { given: "ip:127.0.0.1:r auth::r", old: None, current: None },
+            // The digest `a` lacks its hash, which invalidates the whole ACL.
             Case { given: "world:anyone:r digest:a:r", old: None, current: None },
         ];
         let parse = |text: &str| text.split_whitespace().map(|entry| entry.parse().unwrap()).collect::<Vec<Acl>>();
         for Case { given, old, current } in cases {
-            let stored = [Version::Keeper, Version::Keeper26].map(|version| {
-                to_stored_by_keeper(&parse(given), &[Identity::of_address([127, 0, 0, 1].into())], version).ok()
-            });
+            let stored = [Version::Keeper, Version::Keeper26]
+                .map(|version| to_stored_by_keeper(&parse(given), &identities, version).ok());
             assert_eq!(stored, [old.map(parse), current.map(parse)], "{given}");
         }
     }

@@ -13,6 +13,7 @@ use crate::server::{
 
 impl Server {
     /// Returns when the next check for overdue nodes is due, if there are containers or TTL nodes.
+    /// Only a standalone server runs this check.
     pub(crate) fn reaping_due(&self) -> Option<Instant> {
         let has_no_candidates = self.tree.containers.is_empty() && self.tree.with_ttl.is_empty();
         if has_no_candidates || self.is_in_ensemble() { None } else { Some(self.next_reaping) }
@@ -32,6 +33,7 @@ impl Server {
         if self.next_reaping > self.now {
             return Vec::new();
         }
+        // With an interval of zero, the timer would always be due.
         self.next_reaping = self.now + self.options.container_check_interval.max(Duration::from_millis(1));
         // A server without a quorum deletes nothing, and in an ensemble the leader decides.
         if self.is_read_only() || self.is_in_ensemble() {

@@ -1,13 +1,25 @@
 //! The burst table's rows for locks, semaphores, leases and barriers.
 //!
-//! Each `burst` starts one call many times at once. It states how the cost must grow with the
-//! number of calls, if they use one `Shared` path or `Separate` ones. Its closure gets the result
-//! of the `setup` before it, and a string that is unique per call. Guards are dropped at once.
+//! Each `burst` starts one call many times at once, on one client. Its closure gets the result of
+//! the `setup` before it, and a string that is unique per call. Guards are dropped at once.
+//!
+//! A row states how the traffic (requests and bytes) grows with the number of calls, if they use
+//! one `Shared` path or `Separate` ones. It fails if the measured growth differs, even for the
+//! better.
+//!
+//! * Calls that queue at a shared path are `Superlinear`: each of N contenders creates a node, and
+//!   then lists up to N nodes to find its place.
+//! * On separate paths, nothing contends, and the calls are `NodePerCall`: the traffic is linear,
+//!   but the session holds an ephemeral node for each call. That limits the size of a burst,
+//!   because the transaction that ends the session must have room for all their paths.
+//! * Tries such as `try_acquire` are `Linear` even at a shared path, because the client lets only
+//!   as many of its tries create a node as can succeed together.
 
 use zk_proto::recipes::locks::*;
 
 use super::*;
 
+/// The capacity of each semaphore. It is below the size of any burst, so the calls contend.
 const LEASES: u32 = 4;
 
 pub(super) fn add(table: &mut Table) {
@@ -17,9 +29,11 @@ pub(super) fn add(table: &mut Table) {
         Ok(Semaphore::new(&target.client, &target.path, LEASES)?.layout(SemaphoreLayout::Kazoo))
     });
     semaphore(table, "Semaphore(node)", async |target| {
-        let (maximum, _) =
+        // This semaphore reads its capacity from a node. The requests of `unmetered_client` do not
+        // count as traffic.
+        let (maximum_path, _) =
             target.unmetered_client.create(&format!("{}-max", target.path), &LEASES.to_be_bytes()).await?;
-        Ok(Semaphore::new(&target.client, &target.path, Maximum::Node(maximum.into()))?)
+        Ok(Semaphore::new(&target.client, &target.path, Maximum::Node(maximum_path.into()))?)
     });
     time_leases(table);
     barriers(table);
@@ -43,6 +57,7 @@ fn locks(table: &mut Table) {
         .setup("Lock(prefix)", async |target| Ok(Lock::new(&target.client, &target.path)?.node_prefix("lock_")?))
         .burst("acquire", &[Shared(Superlinear)], async |lock, _| lock.acquire().await)
         .burst("try_acquire", &[Shared(Linear)], async |lock, _| lock.try_acquire().await);
+    // These calls add no contender, so the queue has one node however many of them run.
     table
         .setup("Lock(held)", async |target| {
             let lock = Lock::new(&target.client, &target.path)?;
@@ -58,6 +73,7 @@ fn locks(table: &mut Table) {
         .setup("RwLock", async |target| Ok(RwLock::new(&target.client, &target.path)?))
         .burst("read", &[Shared(Superlinear), Separate(NodePerCall)], async |lock, _| lock.read().await)
         .burst("read_timeout", &[Shared(Superlinear)], async |lock, _| lock.read_timeout(HOUR).await)
+        // Unlike other tries, all of these can succeed together, so each joins the queue.
         .burst("try_read", &[Shared(Superlinear)], async |lock, _| lock.try_read().await)
         .burst("write+release", &[Shared(Superlinear)], async |lock, _| lock.write().await?.release().await)
         .burst("write+downgrade", &[Shared(Superlinear), Separate(NodePerCall)], async |lock, _| {
@@ -95,6 +111,8 @@ fn semaphore(
         .burst("leases", &[Shared(Linear)], async |pool, _| pool.leases().await);
 }
 
+/// A time lease is a record that a `Lock` protects. Every call waits for that lock, even
+/// `try_obtain` and `give_up`, so they grow as `Lock::acquire` does.
 fn time_leases(table: &mut Table) {
     table
         .setup("TimeLease", async |target| Ok(TimeLease::new(&target.client, &target.path, "host", wall_clock)?))
@@ -110,7 +128,8 @@ fn time_leases(table: &mut Table) {
         .burst("give_up", &[Shared(Superlinear)], async |lease, _| lease.give_up().await);
     table
         .setup("MultiTimeLease", async |target| {
-            Ok(MultiTimeLease::new(&target.client, &target.path, 2, "host", wall_clock)?)
+            let lease_count = 2;
+            Ok(MultiTimeLease::new(&target.client, &target.path, lease_count, "host", wall_clock)?)
         })
         .burst("try_obtain", &[Shared(Superlinear)], async |leases, _| leases.try_obtain(HOUR).await);
 }
@@ -134,6 +153,8 @@ fn barriers(table: &mut Table) {
             let remove = async { Ok(barrier.is_set().await? && barrier.remove().await?) };
             futures_util::future::try_join(barrier.wait(), remove).await
         });
+    // The barrier opens when all calls on its path have entered: `target.calls` is the size of the
+    // burst on a shared path, and 1 on separate paths. Members list each other, as contenders do.
     table
         .setup("DoubleBarrier", async |target| Ok(DoubleBarrier::new(&target.client, &target.path, target.calls)?))
         .burst("enter+leave", &[Shared(Superlinear), Separate(NodePerCall)], async |barrier, _| {

@@ -85,7 +85,7 @@ impl Normalizer {
         if zxid > self.zxid_offset { zxid - self.zxid_offset } else { zxid }
     }
 
-    /// Returns this server's zxid for a normalized one.
+    /// Returns this server's zxid for the normalized zxid of a transaction of the comparison.
     pub(crate) fn server_zxid(&self, zxid: i64) -> i64 {
         self.zxid_offset + zxid
     }

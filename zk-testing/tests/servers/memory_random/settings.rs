@@ -13,7 +13,8 @@ use crate::memory_random::server_pair::ServerPair;
 /// Longer than any run, so that nothing expires and no container is deleted.
 const FOREVER: Duration = Duration::from_secs(86_400);
 
-/// The tick of [`Settings::EdgeCases`].
+/// The tick of [`Settings::EdgeCases`]. A session timeout is at least two ticks, so no session
+/// expires within 40 s.
 const LONG_TICK: Duration = Duration::from_secs(20);
 
 /// The longest session timeout.
@@ -56,7 +57,8 @@ impl Settings {
         (real, servers)
     }
 
-    /// Applies these settings to a real server.
+    /// Applies these settings to a real server. `property` writes to its `zoo.cfg`, and
+    /// `system_property` passes an option to its JVM.
     pub(crate) fn configure(self, builder: ensemble::Builder) -> ensemble::Builder {
         let builder = builder
             .super_digest(SUPER)
@@ -88,6 +90,8 @@ impl Settings {
             (6..=8, _) => Version::V3_8,
             (9.., _) => Version::V3_9,
         };
+        // Since 3.9.6, a client that reconnects is not told of changes to nodes that it may not
+        // read.
         options.withhold_replayed_events = release >= (9, 6);
         options.super_digest = Some(SUPER.into());
         options.max_session_timeout = Some(MAX_SESSION_TIMEOUT);
@@ -103,6 +107,7 @@ impl Settings {
             Self::RequiredAuth => options.required_auth = vec!["digest".into()],
             Self::EdgeCases => {
                 options.tick_time = LONG_TICK;
+                // The real server's builder always adds `srvr`, because the harness needs it.
                 options.four_letter_words = Some(vec!["srvr".into(), "ruok".into()]);
             }
             Self::Timers => options.container_check_interval = Duration::from_secs(1),

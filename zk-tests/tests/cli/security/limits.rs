@@ -1,4 +1,4 @@
-//! Files of settings and secrets that are too large, or pipes.
+//! How `zk` reads settings and secrets from oversized files and from pipes.
 //!
 //! `Zk::without_server()` runs the `zk` binary against a closed port. `fails(code, parts)` asserts
 //! the exit code of `zk`, and that its stderr contains each part.
@@ -44,6 +44,7 @@ fn every_file_has_a_size_limit_and_a_timeout() {
     ] {
         for Case { path, timeout, message } in [
             Case { path: &silent, timeout: "50ms", message: "did not end within 50ms" },
+            // This file is endless. The long timeout lets it reach the size limit first.
             Case { path: "/dev/zero", timeout: "60s", message: "the limit of" },
         ] {
             let line =
@@ -56,6 +57,7 @@ fn every_file_has_a_size_limit_and_a_timeout() {
 
 #[test]
 fn the_limit_of_credentials_applies_after_unpacking() {
+    // Tiny when compressed, but one byte over the limit of 1 MiB when unpacked.
     let path = temp_file("packed-auth", &gzip(&vec![b'#'; (1 << 20) + 1]));
 
     Zk::without_server().run(&format!("--auth-file {path} ls")).fails(exit::USAGE, &["limit of 1048576 bytes"]);

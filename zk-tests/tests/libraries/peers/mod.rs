@@ -1,9 +1,10 @@
 //! Our recipes beside those of kazoo, Apache Curator and `zookeeper-client`, on a real ZooKeeper.
 //!
-//! The test controls processes of the other libraries by requests, one a line. It never concludes
-//! from the time that passes that a client waits: it asks a peer for its state, and polls a future
-//! of our client until each request that the future has sent has a reply.
-//! `docs/interoperability.md` promises what these tests show.
+//! The other libraries run in separate processes, which a test controls with one-line text
+//! requests. `docs/interoperability.md` promises what these tests show.
+//!
+//! No test sleeps to show that a client is blocked. For another library, it asks the process for
+//! its state. For our client, it polls the future until all of that future's requests have replies.
 //!
 //! The feature `foreign` enables these tests. `.ci/install foreign` installs the other libraries;
 //! without them the tests fail and say so.

@@ -154,6 +154,7 @@ fn our_downgraded_writer_admits_only_readers() {
         let mut next_write = start_peer_acquire(&writer, "/lock", Write);
         next_write.assert_waiting();
 
+        // Our read node keeps the write node's sequence number, so it stays ahead of `next_write`.
         let reading = block_on(writing.downgrade()).unwrap();
         let early_read = early_read.wait_for_guard();
         next_write.assert_waiting();
@@ -171,7 +172,7 @@ fn our_downgraded_writer_admits_only_readers() {
 
 /// A Curator writer downgrades by acquiring the read lock and then releasing the write lock. Before
 /// Curator 5.5, its read node gets a new sequence number, behind our waiting writer (CURATOR-621).
-/// So our writer gets the lock although Curator still reads.
+/// The tests run such a version, so our writer gets the lock although Curator still reads.
 #[test]
 fn a_downgraded_writer_of_curator_does_not_block_our_writer() {
     let (context, client) = context_and_client();
@@ -197,6 +198,7 @@ fn waiters_get_the_lock_when_a_session_ends() {
         let killable_peer = context.killable_peer(library);
         let reader = context.peer(library);
         let lock = |client: &Client| RwLock::new(client, "/lock").unwrap().layout(compatible_layout(library));
+        // Dropping a peer's guard sends it no request, so the peer keeps the lock.
         start_peer_acquire(&killable_peer, "/lock", Write).wait_for_guard();
         let mut reading = acquire_by_client(&client, lock(&client), Read);
         reading.assert_waiting();

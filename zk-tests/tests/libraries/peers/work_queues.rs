@@ -38,6 +38,7 @@ fn our_client_and_kazoo_respect_each_others_claims() {
     let queue = kazoo_work_queue(&client);
     assert_eq!(block_on(queue.put(b"one")).unwrap(), Put::Done);
     kazoo.request("locking put /queue two");
+    // Lower numbers go first, and kazoo's default priority is 100.
     assert_eq!(block_on(queue.put_with_priority(7, b"urgent")).unwrap(), Put::Done);
 
     assert_eq!(kazoo.request("locking get /queue"), "urgent");
@@ -65,8 +66,9 @@ fn our_client_and_kazoo_respect_each_others_claims() {
     assert!(block_on(queue.is_empty()).unwrap());
 }
 
-/// A competing worker briefly creates a marker node among the claims. In this test the marker
-/// stays.
+/// When one of our workers tries to claim several items at once, it briefly adds a node
+/// `marker-<id>` to the claims. This test creates one with an arbitrary id and leaves it there, so
+/// that the other libraries are sure to see it.
 #[test]
 fn kazoo_and_curator_ignore_the_marker_of_a_worker() {
     let (context, client) = context_and_client();
@@ -111,8 +113,8 @@ fn kazoo_takes_the_item_of_our_expired_session() {
     let context = TestContext::new();
     let proxied_client = context.proxied_client();
     let kazoo = context.kazoo();
-    // kazoo creates the queue, because its parent nodes are persistent. kazoo would not recover if
-    // the parent of the claims were deleted with the last claim.
+    // Let kazoo create the queue, because it makes the parent of the claims a persistent node.
+    // kazoo would not recover if that parent were deleted with the last claim.
     kazoo.request("locking put /queue item");
     let delivery = block_on(kazoo_work_queue(&proxied_client.client).take()).unwrap();
     let waiting = kazoo.start_request("locking get /queue");
@@ -155,9 +157,9 @@ fn our_client_and_curator_respect_each_others_claims() {
     while !block_on(queue.is_empty()).unwrap() {}
 }
 
-/// Curator checks claims again only when the queue changes.
+/// Curator checks claims again only when an item is added to the queue or removed from it.
 #[test]
-fn curator_takes_returned_items_when_the_next_one_comes() {
+fn curator_takes_returned_items_when_the_queue_changes() {
     let (context, client) = context_and_client();
     let consumer = context.curator();
     let queue = curator_work_queue(&client);
@@ -169,6 +171,8 @@ fn curator_takes_returned_items_when_the_next_one_comes() {
     assert_eq!(block_on(queue.put(b"three")).unwrap(), Put::Done);
     assert_eq!(consumer.request("queue next /queue"), "three", "it has seen that the first is claimed");
 
+    // `nack` deletes only the claim. Curator notices that when `done` removes "three" from the
+    // queue.
     block_on(both.nack()).unwrap();
     consumer.request("queue done /queue");
     for item in ["one", "two"] {
@@ -183,6 +187,7 @@ fn items_with_ids_are_removed_by_either_side_unless_they_are_worked_on() {
     let curator = context.curator();
     let queue = IdQueue::new(&client, "/queue").unwrap().claims_below("/claims").unwrap();
     curator.request("id open /queue /claims");
+    // The last two arguments are the item's data and its id.
     curator.request("id put /queue one first/id");
     assert_eq!(block_on(queue.put("second/id", b"two")).unwrap(), Put::Done);
     curator.request("id put /queue three third");
@@ -190,10 +195,10 @@ fn items_with_ids_are_removed_by_either_side_unless_they_are_worked_on() {
 
     let one = block_on(queue.take()).unwrap();
     assert_eq!(item_text(&one).as_str(), "one");
-    assert_eq!(one.item().key(), Some("first_id"));
     // Curator writes slashes as underscores when it puts, but not when it searches.
-    assert_eq!(curator.request("id remove /queue first_id"), "0", "it is worked on");
+    assert_eq!(one.item().key(), Some("first_id"));
     // The answer is the number of removed items.
+    assert_eq!(curator.request("id remove /queue first_id"), "0", "it is worked on");
     assert_eq!(curator.request("id remove /queue second_id"), "1");
     assert_eq!(block_on(one.ack()).unwrap(), Settled::Done);
     assert!(block_on(queue.is_empty()).unwrap());

@@ -27,7 +27,8 @@ pub(super) enum NextStep {
 
 /// One way to drive the machine of a [`Program`], the application code under test.
 pub(super) trait EventLoop<P: Program> {
-    /// Whether the machine reads the clock of the [`Network`] instead of the real one.
+    /// Whether the machine reads the clock of the [`Network`] instead of the real one. It is false
+    /// for `MioLoop`, which uses a real socket.
     const HAS_VIRTUAL_TIME: bool = true;
     /// The number of passes within which a result or a watch event must arrive. A large write or a
     /// burst of events takes three passes, and several of those can queue up.
@@ -108,15 +109,18 @@ enum Input {
 
 impl<M: Machine> ManualLoop<M> {
     fn open(&mut self, link: LinkId) {
+        // `dial` only counts the connection. The stream that it returns is `network` itself.
         self.network.dial();
         self.link = Some(link);
         self.machine.handle_connected(link, self.network.now());
     }
 
-    /// Passes received bytes to the machine, for as long as it wants them.
+    /// Passes received bytes to the machine, for as long as it wants them. The stream is
+    /// non-blocking, so a read error means that no bytes are waiting.
     fn receive(&mut self) -> Input {
         let Some(link) = self.link else { return Input::Drained };
         let mut buffer = [0; 4096];
+        // After backpressure, `input` may still hold frames from the previous pass.
         self.machine.handle_input(link, &mut self.input, self.network.now());
         while self.machine.wants_input() {
             let Ok(count) = self.network.read(&mut buffer) else { return Input::Drained };
@@ -126,7 +130,8 @@ impl<M: Machine> ManualLoop<M> {
         Input::Backpressured
     }
 
-    /// Writes the pending output. Returns whether the stream has accepted all of it.
+    /// Writes the pending output. Returns whether the stream has accepted all of it. A write error
+    /// means that the stream is full.
     fn flush(&mut self) -> bool {
         while let Some(bytes) = self.output.as_mut().filter(|bytes| bytes.has_remaining()) {
             let Ok(count) = self.network.write(bytes.chunk()) else { return false };

@@ -26,6 +26,9 @@ use super::{
     network::{Network, WATCHED_PATH, WRITTEN_PATH},
 };
 
+/// Seeds the session's random choices. Any value would do.
+const SEED: [u8; 32] = [1; 32];
+
 /// What a program has seen.
 #[derive(Clone, Copy, Default)]
 pub(super) struct Progress {
@@ -75,7 +78,7 @@ impl Program for SessionProgram {
     fn new(network: &Network, conditions: Conditions, tls: Option<Tls>) -> (Self, Self::Machine) {
         let mut config = Config::from(network.connect_string().parse::<ConnectString>().unwrap());
         config.limits.events = EVENT_QUEUE_CAPACITY;
-        let mut session = Session::new(config, [1; 32]);
+        let mut session = Session::new(config, SEED);
         let options = SubmitOptions { timeout: conditions.request_timeout, ..SubmitOptions::default() };
         let watch = AddWatch { path: WATCHED_PATH, mode: AddWatchMode::Persistent };
         session.submit_watched(&watch, Tag::Watch, (), options.clone()).unwrap();
@@ -108,6 +111,8 @@ impl Program for SessionProgram {
                 Event::Reply { tag: Tag::Write, result: Ok(_) } => self.progress.results += 1,
                 Event::Watch { .. } => self.progress.events += 1,
                 Event::State(State::Ended(End::Closed)) => self.progress.has_closed = true,
+                // Only closing may cause other events. Before that, one means a failed call or a
+                // lost connection.
                 other => assert!(self.wants_close, "{other:?}"),
             }
         }
@@ -180,7 +185,7 @@ impl Program for ClientProgram {
         if let Some(tls) = tls {
             builder = builder.tls(tls);
         }
-        let (client, mut driver) = builder.build([1; 32]);
+        let (client, mut driver) = builder.build(SEED);
         driver.set_clock(network.clock());
         let (write_sender, sent_writes) = mpsc::channel();
         let mut program = Self {

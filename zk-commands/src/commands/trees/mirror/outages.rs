@@ -10,8 +10,9 @@ use zk_proto::{client::Client, session::State};
 
 use crate::{note::note, session::why_lost};
 
-/// How often the connections are checked, and how often an outage is reported again.
+/// How often the connections are checked.
 const CHECK_INTERVAL: Duration = Duration::from_millis(200);
+/// How often a continuing outage is reported again.
 const REMINDER_INTERVAL: Duration = Duration::from_secs(10);
 
 struct Outage {
@@ -32,6 +33,7 @@ pub(super) fn report_outages(sides: [(&str, &Client); 2], ended: &Receiver<Infal
                     let outage_cause = why_lost(client);
                     note(format_args!("zk: the {side}, {}, is reachable again{outage_cause}", client.servers()));
                 }
+                // A client that has ended will not reconnect, so there is no outage to wait out.
                 State::Connected { .. } | State::Ended(_) => {}
                 _ => {
                     let Outage { start, next_report } = outage.get_or_insert(Outage { start: now, next_report: now });
