@@ -93,6 +93,7 @@ pub fn check(records: &[&str], data: &[u8]) {
     let value = match decoded {
         Ok(value) => value,
         Err(error) => {
+            // An error names its record, and an offset within the input.
             assert!(error.at <= bytes.len() && !error.record.is_empty(), "{name}: {error:?}");
             return;
         }
@@ -108,6 +109,7 @@ pub fn check(records: &[&str], data: &[u8]) {
     let mut again = Decoder::new(encoded.clone());
     assert_eq!(record.decode(&mut again).as_ref(), Ok(&value), "{name}");
     assert_eq!(again.remaining(), 0, "{name}");
+    // Encoding is deterministic.
     assert_eq!(encode(record, &value), encoded, "{name}");
 }
 

@@ -155,6 +155,7 @@ mod tests {
         let helper = Arc::new(Helper::default());
         let here = thread::current().id();
         let (sender, receiver) = mpsc::channel();
+        // The first job blocks until the `send` below, so the second is queued behind it.
         let first = helper.run(move || receiver.recv().unwrap());
         let second = helper.run(move || thread::current().id() != here);
         sender.send(7).unwrap();
@@ -177,6 +178,7 @@ mod tests {
         let helper = Arc::new(Helper::default());
         let (sender, receiver) = mpsc::channel::<()>();
         let (signal, signals) = mpsc::channel();
+        // This job blocks the thread, so the next cannot start before its future is dropped.
         let first = helper.run(move || receiver.recv().is_ok());
         drop(helper.run(move || signal.send(()).unwrap()));
         sender.send(()).unwrap();

@@ -30,7 +30,7 @@ impl Instant {
         self.0.get() - 1
     }
 
-    /// Returns the time since `earlier`, or zero where that is later.
+    /// Returns the time since `earlier`, or zero if that is later.
     pub const fn saturating_since(self, earlier: Self) -> Duration {
         Duration::from_nanos(self.nanos_since(earlier))
     }

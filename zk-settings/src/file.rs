@@ -31,7 +31,8 @@ pub(crate) fn name_of(path: &Path) -> String {
     display_name(&name)
 }
 
-/// Reads a file, and returns its name for messages and its contents. [`decode`] checks their size.
+/// Reads a file, and returns its name for messages and its contents. An oversized file is cut off
+/// one byte past the limit, so that [`decode`] refuses it.
 pub(crate) fn read(path: &Path, timeout: Option<Duration>) -> Result<(String, Vec<u8>), SettingsError> {
     let name = name_of(path);
     match system::read_file(path, MAX_FILE_BYTES, timeout.unwrap_or(PIPE_TIMEOUT)) {
@@ -50,6 +51,7 @@ pub(crate) fn decode(name: &str, bytes: &[u8], default_encoding: DefaultEncoding
         None => Some(decode_8_bit(bytes, default_encoding)),
     };
     match text {
+        // Almost any bytes decode, so a NUL serves as the sign of a binary file.
         Some(text) if !text.contains('\0') => Ok(text.replace("\r\n", "\n").replace('\r', "\n")),
         _ => Err(SettingsError::new(name, "it is not a text in UTF-8, UTF-16 or ISO 8859-1")),
     }

@@ -26,7 +26,8 @@ pub struct LimitSettings {
     /// How many requests may be in flight.
     #[serde(deserialize_with = "field::count")]
     pub in_flight_requests: Option<usize>,
-    /// How many requests may be in flight before the server has answered any.
+    /// How many requests may be in flight before the server has answered any. The limit rises from
+    /// this minimum as replies arrive.
     #[serde(deserialize_with = "field::count")]
     pub min_in_flight_requests: Option<usize>,
     /// How many reads the client may batch into one `multiRead` request.

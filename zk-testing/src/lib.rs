@@ -24,8 +24,8 @@
 //! [`TestServer`] serves it on a port of the loopback interface: the same answers in a millisecond,
 //! without Java, and with faults on demand.
 //!
-//! [`sim`] runs clients, servers and a network in virtual time, from one seed. How to test a
-//! program with all this is a chapter of the guide, in the documentation of `zk-tokio`.
+//! [`sim`] runs clients, servers and a network in virtual time, from one seed. The guide in the
+//! documentation of `zk-tokio` has a chapter on testing a program with these tools.
 //!
 //! # Features
 //!

@@ -69,6 +69,7 @@ pub(crate) async fn work(name: &'static str, client: Client, done: Done) -> Resu
             continue;
         };
         let order = text(&delivery);
+        // A real worker would process the order here, before it acknowledges it.
         match delivery.ack().await? {
             // `Unknown` means that the order is gone, but another worker may have acknowledged it.
             Settled::Done | Settled::Unknown => {

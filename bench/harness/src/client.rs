@@ -26,7 +26,8 @@ pub trait Client: Clone + Send + Sync + 'static {
     fn connect(server: &str, timeout: Duration) -> impl Future<Output = Self> + Send;
     /// Reads a node, for a caller that awaits it at once.
     fn read<'a>(&'a self, path: &'a str) -> impl Future<Output = Self::Data> + Send + 'a;
-    /// Reads a node, for a caller that awaits it later.
+    /// Reads a node, for a caller that awaits it later. Unlike `read`, this must queue the request
+    /// at once if the client is [`EAGER`](Self::EAGER).
     fn start_read<'a>(&'a self, path: &'a str) -> impl Future<Output = Self::Data> + Send + 'a;
     /// Writes a node.
     fn start_write<'a>(&'a self, path: &'a str, data: &'static [u8]) -> impl Future<Output = ()> + Send + 'a;
@@ -67,6 +68,7 @@ pub fn run_on_tokio<C: Client>() {
 /// Runs a workload, and prints the results.
 pub async fn run<C: Client>(args: Args) {
     const TIMEOUT: Duration = Duration::from_secs(30);
+    // These two workloads have their own session timeouts.
     if args.workload == Workload::Idle {
         return idle::run::<C>(&args).await;
     }

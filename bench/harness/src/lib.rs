@@ -57,7 +57,7 @@ pub const IDLE_TIMEOUT_MS: u64 = 3000;
 
 /// The root of the tree that caches are filled with.
 pub const TREE: &str = "/bench/tree";
-/// The number of children of each node below the root of the tree.
+/// The number of leaves under each child of [`TREE`].
 pub const TREE_CHILDREN: usize = 100;
 
 /// Returns the paths of a tree with about this many nodes, parents first.

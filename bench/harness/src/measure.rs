@@ -57,7 +57,8 @@ impl Measurement {
         print_metric("bytes_per_watch", resident_bytes().saturating_sub(resident) as f64 / args.operations as f64);
     }
 
-    /// Ends the measurement, and prints the cost of an event.
+    /// Ends the measurement, and prints the cost of an event. One event is expected per operation,
+    /// and `events` is how many have arrived.
     pub fn print_events(self, args: &Args, events: usize) {
         let (cpu, _) = self.end();
         print_metric("event_cpu_us", cpu.as_secs_f64() * 1e6 / args.operations as f64);
@@ -65,7 +66,7 @@ impl Measurement {
     }
 
     /// Ends the measurement, and prints the cost of reading a tree. `count_nodes` returns how many
-    /// nodes the client has, with their data.
+    /// nodes the client has, with their data. It runs afterwards, so its cost is not measured.
     pub fn print_tree(self, count_nodes: impl FnOnce() -> usize) {
         let (cpu, wall) = self.end();
         let nodes = count_nodes();

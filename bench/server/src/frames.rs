@@ -5,11 +5,13 @@ use std::io::{self, Read};
 /// The limit of a real server, `jute.maxbuffer`. A larger frame closes the connection.
 const LIMIT_BYTES: usize = 1_048_575;
 
+/// The initial size of the buffer.
 const MIN_BUFFER_BYTES: usize = 4 * 1024;
+/// Larger than any valid frame, so a buffer of this size never needs to grow.
 const MAX_BUFFER_BYTES: usize = 2 << 20;
 
-/// Bytes that were read and not handled yet. The buffer is small for idle connections, and large
-/// for busy ones.
+/// Bytes that were read and not handled yet: `buffer[start..end]`. The buffer starts small, and
+/// grows only when a single frame does not fit.
 #[derive(Default)]
 pub(crate) struct Frames {
     buffer: Vec<u8>,
@@ -18,7 +20,8 @@ pub(crate) struct Frames {
 }
 
 impl Frames {
-    /// Reads once. Returns false at the end of the stream.
+    /// Reads once. Returns false at the end of the stream. The caller must have taken all complete
+    /// frames with `next`.
     pub(crate) fn fill(&mut self, stream: &mut impl Read) -> io::Result<bool> {
         if self.start > 0 {
             self.buffer.copy_within(self.start..self.end, 0);
@@ -26,9 +29,8 @@ impl Frames {
             self.start = 0;
         }
         if self.end == self.buffer.len() {
-            let grown_len = (self.buffer.len() * 4).min(MAX_BUFFER_BYTES);
-            let needed_len = self.end + MIN_BUFFER_BYTES;
-            self.buffer.resize(grown_len.max(needed_len), 0);
+            let grown_len = (self.buffer.len() * 4).clamp(MIN_BUFFER_BYTES, MAX_BUFFER_BYTES);
+            self.buffer.resize(grown_len, 0);
         }
         let count = stream.read(&mut self.buffer[self.end..])?;
         self.end += count;

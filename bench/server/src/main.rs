@@ -76,9 +76,9 @@ fn serve(stream: &mut (impl Read + Write), state: &State) -> io::Result<()> {
     let mut responder = Responder::new(state);
     let mut output = Vec::new();
     while frames.fill(stream)? {
-        let mut next = Next::Continue;
-        while let (Next::Continue, Some(frame)) = (next, frames.next()?) {
-            next = responder.answer(frame, &mut output);
+        let mut step = Next::Continue;
+        while let (Next::Continue, Some(frame)) = (step, frames.next()?) {
+            step = responder.answer(frame, &mut output);
             if output.len() > FLUSH_BYTES {
                 stream.write_all(&output)?;
                 output.clear();
@@ -86,7 +86,7 @@ fn serve(stream: &mut (impl Read + Write), state: &State) -> io::Result<()> {
         }
         stream.write_all(&output)?;
         output.clear();
-        if next == Next::Close {
+        if step == Next::Close {
             break;
         }
     }

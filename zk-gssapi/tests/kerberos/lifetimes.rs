@@ -74,7 +74,8 @@ pub(crate) async fn every_login_outlives_tickets_of_a_minute_and_an_outage(adapt
         assert!(matches!(error, Error::Connect(_)) && error.to_string().contains("Cannot contact any KDC"), "{error}");
     }
 
-    // Once the KDC is back, every client recovers.
+    // Once the KDC is back, every client recovers. The one without a keytab cannot get new tickets
+    // by itself, so `kinit` refills its cache.
     fs::write(&configuration, original_config).unwrap();
     run_kinit();
     for client in &clients {
@@ -90,6 +91,8 @@ pub(crate) async fn a_refused_key_ends_the_session(adapter: impl Adapter, realm:
     let gssapi = Gssapi::new().keytab(&keytab).principal(SHORT_LIVED_PRINCIPAL).ticket_cache(realm.default_cache());
     let client = adapter.connect(&servers, gssapi).await.unwrap();
 
+    // A login needs the key only to get new tickets, so let the old ones expire. They remain in the
+    // ticket cache.
     corrupt_keys(&mut keys, b"short");
     fs::write(&keytab, &keys).unwrap();
     client.sleep(SHORT_LIFETIME + Duration::from_secs(1)).await.unwrap();
@@ -117,7 +120,8 @@ fn keytab_logins(realm: &Realm) -> [Gssapi; 3] {
     [named(), named().ticket_cache(realm.directory.join("filled")), Gssapi::new()]
 }
 
-/// Connects with each login, in less time than the GSS library waits for a silent KDC.
+/// Connects with each login, and panics if one takes over 8 s. The GSS library waits longer than
+/// that for a silent KDC, so a login that waits for the KDC fails the test.
 async fn connect_each(adapter: impl Adapter, realm: &Realm, logins: &[Gssapi]) -> Vec<Client> {
     let mut clients = Vec::new();
     for gssapi in logins {
@@ -135,12 +139,14 @@ pub(crate) async fn silent_kdcs_do_not_delay_a_login_with_valid_tickets(adapter:
     replace_kdc(&realm.directory.join("krb5.conf"), silent.local_addr().unwrap());
     clients[0].sleep(REFRESH_DUE).await.unwrap();
 
-    // A login at another server of the ensemble has no ticket, and blocks in the library.
+    // Leave one login blocked in the GSS library, which must not hold up the others. It names
+    // another server's principal, for which it has no ticket, so it has to ask the silent KDC.
     let elsewhere = logins[0].clone().service_principal("zookeeper/elsewhere@EXAMPLE.COM");
     let blocked = clients[0].timeout(Duration::from_secs(1), adapter.connect(&realm.servers, elsewhere)).await;
     assert!(blocked.is_err());
 
-    // The first round starts the refreshes, and the second runs while they block.
+    // `connect_each` asserts that no login is delayed. The first round starts the refreshes, and
+    // the second runs while they block.
     for _ in 0..2 {
         connect_each(adapter, realm, &logins).await;
     }

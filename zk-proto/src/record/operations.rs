@@ -102,7 +102,7 @@ mod tests {
     }
 
     #[test]
-    fn every_record_belongs_to_an_operation_or_to_none() {
+    fn every_record_belongs_to_an_operation_or_is_exempt() {
         let named = named();
         for record in RECORDS {
             let has_operation = named.contains(&record.name);

@@ -33,7 +33,7 @@ pub enum Owner {
     Session(SessionId),
     /// When its last child is gone.
     Container,
-    /// After so many milliseconds without changes and children.
+    /// After this many milliseconds without changes and children.
     Ttl(i64),
 }
 
@@ -95,11 +95,11 @@ impl Node {
     }
 
     /// Raises `cversion`, but never lowers it: the snapshot may already contain this create.
-    pub(super) fn handle_child_created(&mut self, zxid: Zxid, logged_cversion: i32, is_child_in_tree: bool) {
+    pub(super) fn handle_child_created(&mut self, zxid: Zxid, logged_cversion: i32, child_already_exists: bool) {
         // Logs from before 3.4 do not have the parent's `cversion`.
         const NOT_LOGGED: i32 = -1;
         let cversion = match logged_cversion {
-            NOT_LOGGED if is_child_in_tree => self.stat.cversion,
+            NOT_LOGGED if child_already_exists => self.stat.cversion,
             NOT_LOGGED => self.stat.cversion.wrapping_add(1),
             cversion => cversion,
         };

@@ -37,8 +37,8 @@ pub(super) fn pair_with_key(
     let mut key_error = None;
     for stored in &keys {
         let Some(signer) = load_key(stored, &chain, provider) else {
-            // `load_key` completes an EC key that lacks its public key from the certificates. If
-            // none of them fits, the error below blames the certificates, not the key.
+            // A `PartialEcKey` loads only with the public key of its own certificate. So unless its
+            // curve is unsupported, this failure means that no certificate matches.
             let only_lacks_public_key = PartialEcKey::new(stored).is_some() && pem::uncommon_key_type(stored).is_none();
             if !only_lacks_public_key {
                 key_error.get_or_insert_with(|| describe_bad_key(stored));
@@ -74,7 +74,8 @@ fn load_key(
     chain.iter().filter_map(|certificate| partial.with_public_key_of(certificate)).find_map(load)
 }
 
-/// Returns the index of the certificate with the signer's public key. Damaged ones are `None`.
+/// Returns the index of the certificate with the signer's public key. In `certificates`, `None`
+/// stands for a damaged one.
 fn find_certificate(certificates: &[Option<Certificate<'_>>], signer: &dyn SigningKey) -> Option<usize> {
     let Some(public_key) = signer.public_key() else {
         // Some providers cannot tell the public key. Use the first readable certificate.
@@ -119,6 +120,7 @@ impl<'a> PartialEcKey<'a> {
         let _version = rest.read(INTEGER).ok()?;
         let _secret = rest.read(OCTET_STRING).ok()?;
         let _curve = rest.read_if(EXPLICIT_0).ok()?;
+        // The public key would be the next field.
         rest.is_empty().then_some(Self(fields))
     }
 

@@ -103,6 +103,8 @@ pub(super) fn read<T: PemObject>(text: &[u8], kind: Kind) -> Result<Vec<T>, Stri
     let objects = parse_objects(&text)?;
     let mut found = Vec::new();
     for object in objects.iter().filter(|object| object.is(kind)) {
+        // Only OpenSSL's traditional encryption keeps a plain key's label. `describe_missing`
+        // reports the label `ENCRYPTED PRIVATE KEY`.
         if object.is_encrypted_key() {
             return Err(ENCRYPTED.into());
         }
@@ -225,7 +227,7 @@ impl Object<'_> {
         let mut bytes = self.body.iter().copied().peekable();
         while let Some(byte) = bytes.next() {
             match byte {
-                // A line break that was written out, or escaped for a shell.
+                // A literal `\n`, `\r` or `\t`, or a shell's line continuation.
                 b'\\' => _ = bytes.next_if(|next| matches!(next, b'n' | b'r' | b't')),
                 b'"' | b'\'' => {}
                 _ if byte.is_ascii_whitespace() || !byte.is_ascii() => {}
@@ -289,7 +291,7 @@ fn find(text: &[u8], wanted: &[u8]) -> Option<usize> {
 
 /// Returns the name of a private key's algorithm, if few rustls crypto providers support it.
 pub(super) fn uncommon_key_type(key: &PrivateKeyDer<'_>) -> Option<&'static str> {
-    // Object identifiers with their DER prefix.
+    // Object identifiers in DER. For Brainpool, only the part that all its curves share.
     const KINDS: [(&[u8], &str); 7] = [
         (b"\x06\x05\x2b\x81\x04\x00\x23", "ECDSA on the curve P-521"),
         (b"\x06\x05\x2b\x81\x04\x00\x21", "ECDSA on the curve P-224"),

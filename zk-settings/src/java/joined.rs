@@ -7,6 +7,8 @@
 //!
 //! The backslash joins both lines, so TLS would stay off. A password that is joined in this way
 //! could appear in an error message about the first property.
+//!
+//! The client's keys all contain a dot. The checks use that to tell a key from an ordinary word.
 
 use super::{
     properties::{self, Property},

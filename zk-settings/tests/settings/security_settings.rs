@@ -1,4 +1,7 @@
 //! The security settings whose precedence is tested, each in every format that can express it.
+//!
+//! In TOML and in the environment, the settings of [`IMPLYING_TLS`] turn TLS on by themselves. Java
+//! needs `zookeeper.client.secure=true` for that, so the equivalent properties include it.
 
 /// One setting as TOML, as an environment variable and as a Java property. A text is empty if that
 /// format cannot express the setting.
@@ -110,5 +113,6 @@ pub(crate) const REQUIRING_CREDENTIALS: [Setting; 6] = [
         property: "zookeeper.sasl.client.canonicalize.hostname=false",
     },
 ];
+/// Settings that turn TLS on.
 pub(crate) const IMPLYING_TLS: [Setting; 11] =
     [TLS_ON, CA, TRUST_STORE, CERT, KEY_STORE, ALIAS, CRL, NAME, COMMON_NAME, VERSIONS, SUITES];

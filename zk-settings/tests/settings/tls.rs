@@ -20,8 +20,11 @@ fn the_handshake_keeps_to_the_allowed_versions_and_suites() {
     };
 
     assert!(negotiated("").starts_with("TLS13_"));
+    // Unsupported names, here `TLSv1.1` and `OTHER`, are ignored. The suite reveals the version:
+    // rustls's names begin with `TLS13_` for TLS 1.3, and with `TLS_ECDHE_` for TLS 1.2.
     assert!(negotiated("versions = 'TLSv1.1,TLSv1.2'").starts_with("TLS_ECDHE_"));
     assert_eq!(negotiated("cipher_suites = 'OTHER,TLS_AES_128_GCM_SHA256'"), "TLS13_AES_128_GCM_SHA256");
+    // It is an error if nothing usable is left. `TLS_AES_128_GCM_SHA256` exists only in TLS 1.3.
     assert_error_contains(build("versions = 'TLSv1.1'"), &["zookeeper.ssl.protocol", "TLSv1.3, TLSv1.2"]);
     assert_error_contains(build("versions = 'TLSv1.2'\ncipher_suites = 'TLS_AES_128_GCM_SHA256'"), &["ciphersuites"]);
 }
@@ -41,6 +44,8 @@ fn properties_check_names_as_java_does() {
     };
 
     assert!(connect(&settings("")).is_err(), "the certificate names another host");
+    // The certificate has this name only as its common name. Java accepts that, so a trust store
+    // from Java properties makes this client accept it too.
     assert!(connect(&toml("tls.name = 'elsewhere'").or(settings(""))).is_ok());
     assert!(connect(&settings("zookeeper.ssl.hostnameVerification=false")).is_ok());
 }

@@ -34,7 +34,8 @@ pub(crate) struct Args {
     pub(crate) workload: String,
     /// The settings of each run.
     pub(crate) config: Config,
-    /// Whether no flag has set the clients, servers or faults. Only such runs must cover all cases.
+    /// Whether no flag has set the clients, servers or faults. Only then can `simulate` require
+    /// full coverage, because other settings may make some situations unreachable.
     pub(crate) has_default_config: bool,
     /// Whether to print a hash of each run instead of the coverage.
     pub(crate) prints_digests: bool,

@@ -191,12 +191,16 @@ mod tests {
         let leader = Some(Mode::Leader);
         let follower = Some(Mode::Follower);
 
+        // The second argument is the number of running members. `None` is a member that does not
+        // serve, which is fine if it is stopped, but not if it is running.
         assert_eq!(agreed_leader(&[follower, leader, follower], 3), Some(1));
         assert_eq!(agreed_leader(&[None, follower, leader], 2), Some(2));
         assert_eq!(agreed_leader(&[None, follower, leader], 3), None);
+        // Two leaders, a member that does not follow, and no leader.
         assert_eq!(agreed_leader(&[leader, follower, leader], 3), None);
         assert_eq!(agreed_leader(&[leader, Some(Mode::ReadOnly), follower], 3), None);
         assert_eq!(agreed_leader(&[follower, follower, None], 2), None);
+        // A lone leader is a majority only in an ensemble of one.
         assert_eq!(agreed_leader(&[None, leader, None], 1), None);
         assert_eq!(agreed_leader(&[leader], 1), Some(0));
     }

@@ -151,6 +151,7 @@ impl Server {
         };
         self.wait_until(START_TIMEOUT, "come up", is_up).map_err(|error| {
             let error = self.detect_port_conflict(error);
+            // Dropping the run kills the process.
             *self.current_run() = None;
             error
         })
@@ -250,7 +251,8 @@ impl Server {
         self.current_run().as_ref().is_some_and(|run| !run.process.is_paused())
     }
 
-    /// Fails if the server was stopped, or if its process has exited by itself.
+    /// Fails if the server was stopped, or if its process has exited by itself. Unlike
+    /// `is_running`, this accepts a paused server.
     pub(super) fn check_running(&self) -> io::Result<()> {
         let status = match self.current_run().as_mut() {
             Some(run) => run.process.exit_status()?,

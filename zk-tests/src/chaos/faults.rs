@@ -72,6 +72,9 @@ impl Fault {
     ];
 
     /// Returns whether an old leader may continue for a while after another one has taken over.
+    ///
+    /// This includes every fault that isolates a server without ending its process. Even the
+    /// "follower" may be the leader: `inject_server_fault` guesses the roles if no leader answers.
     pub(crate) fn may_leave_old_leader(self) -> bool {
         matches!(
             self,
@@ -97,6 +100,9 @@ impl Partition {
 }
 
 /// Causes a server fault, calls `sleep` to wait for its duration, and ends it.
+///
+/// Partitions need proxies between the servers, which exist only on Linux. Elsewhere, those faults
+/// do nothing.
 pub(super) fn inject_server_fault(
     testbed: &Testbed,
     fault: Fault,
@@ -105,11 +111,13 @@ pub(super) fn inject_server_fault(
 ) -> io::Result<()> {
     let ensemble = &testbed.ensemble;
     let server_count = testbed.ensemble.servers().len();
+    // If no member reports that it leads, treat the first as the leader.
     let leader = ensemble.leader().unwrap_or(0);
-    let follower_count = server_count.saturating_sub(1).max(1);
+    // Pick any other member. A chaos test has at least three.
+    let follower_count = server_count - 1;
     let follower = (leader + rng.between(1, follower_count)) % server_count;
     let duration = rng.millis(2_000, 8_000);
-    let restart = |member: usize| {
+    let kill_and_restart = |member: usize| {
         ensemble.server(member).kill()?;
         sleep(duration);
         ensemble.server(member).start_again()
@@ -134,10 +142,10 @@ pub(super) fn inject_server_fault(
         peer_proxies.heal()
     };
     match fault {
-        Fault::LeaderKilled => restart(leader),
+        Fault::LeaderKilled => kill_and_restart(leader),
         Fault::LeaderPaused => pause(leader),
         Fault::LeaderCutOff => cut_off(leader, Partition::random(rng)),
-        Fault::FollowerKilled => restart(follower),
+        Fault::FollowerKilled => kill_and_restart(follower),
         Fault::FollowerStopped => {
             ensemble.server(follower).stop()?;
             ensemble.server(follower).start_again()
@@ -152,9 +160,7 @@ pub(super) fn inject_server_fault(
         Fault::OneWayBetweenServers => {
             let Some(peer_proxies) = ensemble.peers() else { return Ok(()) };
             let (from, to) = if rng.once_in(2) { (leader, follower) } else { (follower, leader) };
-            if from != to {
-                peer_proxies.silence(from, to);
-            }
+            peer_proxies.silence(from, to);
             sleep(duration);
             peer_proxies.heal()
         }
@@ -166,6 +172,7 @@ pub(super) fn inject_server_fault(
             sleep(duration);
             dead.iter().try_for_each(|member| ensemble.server(*member).start_again())
         }
+        // The rest are client faults.
         _ => Ok(()),
     }
 }
@@ -203,6 +210,7 @@ pub(super) fn inject_client_fault(
             cut();
         }
         Fault::ClientsCutOff => {
+            // Old connections close, and new ones are accepted but stay silent.
             process.proxies.iter().for_each(|proxy| proxy.black_hole(Direction::Both));
             process.proxies.iter().for_each(|proxy| proxy.cut());
             sleep(session_timeout + rng.millis(2_000, 5_000));
@@ -220,7 +228,9 @@ pub(super) fn inject_client_fault(
             sleep(rng.millis(100, 3_000));
             testbed.start_process(process_index)?;
         }
+        // The rest are server faults.
         _ => {}
     }
+    // End the fault: resume the process if it is paused, and let its proxies forward again.
     process.heal()
 }

@@ -28,15 +28,16 @@ fn the_log_alone_or_a_snapshot_alone_rebuilds_the_tree() {
     // Replay the log onto the tree of a new server. A record's digest is the server's checksum of
     // its whole tree after that transaction.
     let mut tree = Tree::fresh(Scope::All);
-    let mut digests = 0;
+    let mut digest_count = 0;
     for record in &records {
         tree.apply(record);
         if let Some(digest) = record.digest {
             assert_eq!(tree.digest(digest.version), Some(digest.tree_digest), "after {record:?}");
-            digests += 1;
+            digest_count += 1;
         }
     }
-    assert!(digests > 10, "{digests} records have a digest");
+    // Ensures that the loop has compared digests. The exact bound does not matter.
+    assert!(digest_count > 10, "{digest_count} records have a digest");
     assert_eq!(nodes_of_tree(&tree), expected);
     assert_history_of_a_node(&records, session);
     assert_end_of_a_session(&records, session);
@@ -56,6 +57,7 @@ fn any_snapshot_with_the_later_log_records_rebuilds_the_tree() {
     if skip::without_server() {
         return;
     }
+    // A snapshot is due after at most about 40 transactions, and the loop below makes 100.
     let server = Builder::new().system_property("zookeeper.snapCount", "40").start().unwrap();
     let client = connect(&server);
     for round in 0..30 {
@@ -125,6 +127,7 @@ fn write_every_record_kind(server: &Server) -> SessionId {
     client.create("/container", b"").container().wait().unwrap();
     client.create("/container/child", b"").wait().unwrap();
     client.create("/brief", b"").ttl(Duration::from_secs(3600)).wait().unwrap();
+    // Refused writes are logged too: this create, and the second multi.
     client.create("/config/db", b"").wait().unwrap_err();
     let multi = client.multi().check("/config/db", 1).create("/config/m", b"m").set_data("/config/m", b"n", 0);
     multi.delete("/config/null", 0).wait().unwrap();
@@ -142,7 +145,7 @@ fn connect(server: &Server) -> Client {
 }
 
 /// The data, ACL and stat of each node, by path.
-type Nodes = BTreeMap<String, (Option<Vec<u8>>, Vec<Acl>, Stat)>;
+type Nodes = BTreeMap<String, (Vec<u8>, Vec<Acl>, Stat)>;
 
 /// Returns all nodes as a client sees them, except `/zookeeper`, because servers change its counts
 /// themselves.
@@ -155,7 +158,7 @@ fn fetch_nodes(client: &Client) -> Nodes {
         let (children, _) = client.get_children(&path).wait().unwrap();
         let base = path.trim_end_matches('/');
         waiting.extend(children.iter().map(|child| format!("{base}/{child}")).filter(|path| path != "/zookeeper"));
-        nodes.insert(path, (Some(data.to_vec()), acl, stat));
+        nodes.insert(path, (data.to_vec(), acl, stat));
     }
     nodes
 }
@@ -165,7 +168,7 @@ fn fetch_nodes(client: &Client) -> Nodes {
 fn nodes_of_tree(tree: &Tree) -> Nodes {
     let nodes = tree.nodes().filter(|(path, _)| !path.starts_with("/zookeeper"));
     let view = nodes.map(|(path, node)| {
-        let data = Some(node.data.as_deref().unwrap_or_default().to_vec());
+        let data = node.data.as_deref().unwrap_or_default().to_vec();
         (path.to_string(), (data, node.acl.as_ref().unwrap().to_vec(), node.client_stat()))
     });
     view.collect()

@@ -121,6 +121,7 @@ impl Member {
         for is_write in [false, true].into_iter().cycle() {
             *self.call_began.lock().expect("the mutex is not poisoned") = Some(Instant::now());
             let has_failed = if is_write {
+                // `idempotent` lets the client retry the write after a lost connection.
                 client.set_data(&path, &SMALL_DATA).idempotent().await.is_err()
             } else {
                 client.get_data(&path).await.is_err()

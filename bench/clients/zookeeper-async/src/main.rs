@@ -34,7 +34,8 @@ impl bench_harness::Client for Peer {
     }
 
     async fn read<'a>(&'a self, path: &'a str) -> Vec<u8> {
-        // Requests in flight fail when the connection is lost.
+        // Requests in flight fail when the connection is lost. The workload `rewatch` causes that
+        // on purpose, and polls until a read returns data.
         self.0.get_data(path, false).await.map(|(data, _)| data).unwrap_or_default()
     }
 

@@ -96,7 +96,7 @@ impl Fleet {
         };
         // Check the contents of the caches too, not only the views built from their events.
         let wrong = self.count_wrong("caches")?;
-        // Hashing all caches has delayed the clients' periodic calls. Lets those calls finish, so
+        // Hashing all caches has delayed the clients' periodic calls. Let those calls finish, so
         // that they do not count as slow calls of the next event.
         thread::sleep(Duration::from_secs(1));
         Ok(Figures {
@@ -112,6 +112,8 @@ impl Fleet {
     }
 
     /// Waits until all views show what was written. The time counts from `since`.
+    ///
+    /// This polls `views`, because the command `caches` hashes every node, and delays the clients.
     pub(super) fn wait_for_caches(&mut self, since: Instant) -> Result<CacheRecovery> {
         loop {
             match self.count_wrong("views")? {

@@ -8,7 +8,8 @@ use super::{Line, ZkCommand};
 use crate::{failure::Failure, platform};
 
 impl Line {
-    /// Returns the equivalent `zk` command, if there is one.
+    /// Returns the equivalent `zk` command, if there is one. The parser has already checked the
+    /// number of arguments.
     pub(super) fn translate(&self) -> Result<Option<ZkCommand>, Failure> {
         // zkCli's old syntax has a positional version: `set PATH DATA 3`, `delete PATH 3`.
         let version_at =
@@ -42,6 +43,7 @@ impl Line {
             "ls" | "ls2" => self.zk_command("ls", &[("R", "-R"), ("r", "-R")], []),
             "stat" => self.zk_command("stat", &[], []),
             "listquota" => self.zk_command("quota", &[], []),
+            // Deleting only some limits has no equivalent command, and is implemented separately.
             "delquota" if !self.has_quota_limit() => self.zk_command("quota --delete", &[], []),
             "setquota" if !self.has_quota_limit() => return Err(Failure::usage("no limit: add -n, -b, -N or -B")),
             "setquota" => {
@@ -58,7 +60,7 @@ impl Line {
     }
 
     /// Builds the `zk` command `name` for this line's path. `options` maps zkCli's option names to
-    /// `zk`'s, as in `("v", "--version=")`.
+    /// `zk`'s, as in `("v", "--version=")`. The option's value is appended; a flag's is empty.
     pub(super) fn zk_command(
         &self,
         name: &str,

@@ -98,6 +98,7 @@ fn decodes_to(wire: &Text, text: &str) -> bool {
     if wire == text {
         return true;
     }
+    // `wire.as_str()` decodes Java's surrogate pairs (CESU-8), whereas this replaces them.
     let lossy = String::from_utf8_lossy(wire.as_wire());
     let expected = dedup_replacements(text);
     is_malformed(wire) && (dedup_replacements(wire.as_str()) == expected || dedup_replacements(&lossy) == expected)

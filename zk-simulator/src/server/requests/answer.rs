@@ -43,6 +43,7 @@ impl ReplyBody<'_> {
             // 72 bytes for the data's length field and the `Stat`.
             Self::Data(node) | Self::NeverNullData(node) => node.data_len() + 72,
             Self::Children(names, _) => names.iter().map(|name| name.len() + 4).sum(),
+            // An error result, rounded up: a multi header of 9 bytes, and at most an error code.
             _ => 16,
         }
     }

@@ -35,7 +35,8 @@ impl Server {
                 }
                 Phase::AwaitingLeader { .. } => return,
                 Phase::Open { session, timeout_ms } => {
-                    // In an ensemble, input also pauses until the last write has been forwarded.
+                    // In an ensemble, input also pauses while a request waits to be sent to the
+                    // leader.
                     if !connection.has_room(self.options.output_pause_bytes) || self.has_requests_to_forward() {
                         return;
                     }
@@ -65,6 +66,7 @@ impl Server {
         if op == OpCode::Auth {
             return self.serve_auth(slot, xid, body);
         }
+        // ClickHouse Keeper has no SASL. There, it counts as an unsupported operation below.
         if op == OpCode::Sasl && !self.options.version.is_keeper() {
             return self.serve_sasl(slot, xid, body);
         }
@@ -72,8 +74,8 @@ impl Server {
             self.refuse(slot, xid, op, NO_ZXID, ErrorCode::SessionClosedRequireSaslAuth);
             return self.close_connection(slot);
         }
-        // A follower of ClickHouse Keeper answers reads without reporting the session to the
-        // leader.
+        // A follower of current ClickHouse Keeper answers reads without reporting the session to
+        // the leader, so reads do not keep it alive. `Keeper26` imitates that in every role.
         let is_keeper_read = self.options.version == Version::Keeper26 && op != OpCode::Ping && !is_write_or_sync(op);
         if !is_keeper_read {
             self.extend_session(session, timeout_ms);
@@ -112,9 +114,11 @@ impl Server {
     }
 
     /// Refuses an unknown operation as real servers do: they answer while they decode it, ahead of
-    /// pending replies, which are lost. Then they close the connection.
+    /// pending replies, which are lost. `take_input` then sees `has_sent_unknown_op`, and closes
+    /// the connection with `serve_one_more_and_close`.
     fn refuse_unknown(&mut self, slot: ConnectionSlot, xid: i32, op: OpCode) {
         if let Some(connection) = self.connections.get_mut(slot) {
+            // A second unknown operation must not erase the reply to the first.
             if !connection.has_sent_unknown_op {
                 connection.out.clear();
             }
@@ -174,6 +178,7 @@ mod tests {
 
     #[test]
     fn an_unknown_operation_is_answered_and_closes_the_connection() {
+        // `DeleteContainer` is internal to real servers, and this server does not imitate it.
         for op in [OpCode::Notification, OpCode::Error, OpCode::Unknown(99), OpCode::DeleteContainer] {
             let mut harness = Harness::new();
             let connection = harness.connect();

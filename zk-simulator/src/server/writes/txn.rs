@@ -15,7 +15,7 @@ const INT_BYTES: usize = 4;
 #[derive(Clone, Debug)]
 pub(crate) struct Txn {
     pub(crate) zxid: Zxid,
-    /// The wall clock of the server that decided it, which becomes `ctime` and `mtime`.
+    /// The wall-clock time of the server that created it, which becomes `ctime` and `mtime`.
     pub(crate) wall_ms: i64,
     /// The session that requested it, or that it creates or ends. Zero for the server's own
     /// transactions.
@@ -80,6 +80,7 @@ impl Txn {
             Action::Multi(changes) => {
                 INT_BYTES + changes.iter().map(|change| OPERATION_BYTES + change_bytes(change)).sum::<usize>()
             }
+            // Each operation is logged as an error code.
             Action::FailedMulti { len, .. } => INT_BYTES + len * (OPERATION_BYTES + INT_BYTES),
         };
         FRAME_BYTES + body

@@ -1,10 +1,16 @@
 //! The burst table's rows for updates, numbers, shared values, releases, nodes and trees.
 //!
-//! Each `burst` starts one call many times at once. It states how the cost must grow with the
-//! number of calls, if they use one `Shared` path or `Separate` ones. Its closure gets the result
-//! of the `setup` before it, and a string that is unique per call.
+//! Each `burst` starts one call many times at once on one client. It states how the traffic grows
+//! with the number of calls, if they use one `Shared` path or `Separate` ones. A row fails if the
+//! measured growth is faster or slower than that:
 //!
-//! `NodePerCall` means that the traffic is linear, but each call holds an ephemeral node.
+//! * `Superlinear`: each call reads a node, writes it with a version check, and retries after a
+//!   conflict. On a shared path, one call wins each round, and the others retry.
+//! * `Linear`: the calls do not conflict, or the losers give up, as in `compare_and_set`.
+//! * `NodePerCall`: the traffic is linear, but each call holds an ephemeral node.
+//!
+//! A burst's closure gets the result of the `setup` before it, and a string that is unique per
+//! call. Their two labels form the row's name, such as `data::update` or `AtomicNumber::add`.
 
 use std::num::NonZeroU32;
 
@@ -57,7 +63,9 @@ fn numbers(table: &mut Table) {
     table
         .setup("AtomicNumber", async |target| Ok(AtomicNumber::new(&target.client, &target.path)?))
         .burst("get", &[Shared(Linear)], async |number, _| number.get().await)
+        // The client merges concurrent additions into one write, so they do not conflict.
         .burst("add", &[Shared(Linear)], async |number, _| number.add(1).await)
+        // These two are not merged, and each call retries until its own write wins.
         .burst("set", &[Shared(Superlinear), Separate(Linear)], async |number, _| number.set(1).await)
         .burst("update", &[Shared(Superlinear)], async |number, _| number.update(|old| Some(old + 1)).await)
         .burst("compare_and_set", &[Shared(Linear)], async |number, _| number.compare_and_set(0, 1).await);
@@ -69,6 +77,7 @@ fn numbers(table: &mut Table) {
     table.setup("IdAllocator", async |target| Ok(AtomicNumber::new(&target.client, &target.path)?)).burst(
         "take",
         &[Shared(Linear)],
+        // With blocks of one id, every call has to add to the number.
         async |number, _| IdAllocator::new(number.clone(), NonZeroU32::MIN).take().await,
     );
 }
@@ -94,6 +103,7 @@ fn values(table: &mut Table) {
             Ok((map.ready().await?, map))
         })
         .burst("set(one key)", &[Shared(Superlinear)], async |(_, map), text| map.set("key", &text).await)
+        // From here on, each call has its own key, so there are no conflicts.
         .burst("set+remove", &[Shared(Linear)], async |(_, map), key| {
             _ = map.set(&key, &key).await?;
             map.remove(&key).await
@@ -115,6 +125,8 @@ fn settings(value: &str) -> Settings {
     Settings::from([("key".to_owned(), value.to_owned().into())])
 }
 
+/// All writers compete for the pointer to the current release. `publish` and `switch_to` retry
+/// after a conflict. The `_after` variants give up once another call has set the pointer.
 fn releases(table: &mut Table) {
     table
         .setup("ConfigReleases", async |target| {

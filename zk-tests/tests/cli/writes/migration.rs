@@ -1,5 +1,5 @@
 //! Migration with `mirror`, `cp` and `import`. A copy keeps the sequence counters, ACLs and quotas
-//! that applications depend on.
+//! that applications depend on. `mirror` also reports its progress, and outages of either side.
 //!
 //! A node's *counter* is the number that its next sequential child gets. `zk` advances a counter in
 //! *steps*, each of which creates and deletes a child.
@@ -59,7 +59,9 @@ fn counters_that_are_behind_are_differences() {
     stderr_of_success(zk.run("mirror /old /new --no-counters"));
     let between_ensembles = format!("diff /old /new --other {}", server.connect_string());
 
-    // The counter of a node without children is compared only with `--other`.
+    // Each counter of the copy equals the number of copied children: 3 for `log`, and 0 for `ids`.
+    // Within one ensemble, `diff` reports a counter only if it is behind an existing child, as 3 is
+    // behind `e-0000000005`. With `--other`, it reports every counter that is behind the source's.
     zk.run("diff /old /new").exits_with(exit::CONFLICT, "~ /log counter 6 -> 3\n", &[]);
     zk.run(&between_ensembles).exits_with(exit::CONFLICT, "~ /ids counter 6 -> 0\n~ /log counter 6 -> 3\n", &[]);
     assert_eq!(zk.ok("mirror /old /new --dry-run"), "~ /ids counter 0 -> 6\n~ /log counter 3 -> 6\n");
@@ -91,6 +93,8 @@ fn a_counter_that_would_take_too_long_is_refused() {
 fn a_name_that_ends_with_a_time_does_not_fail_an_import() {
     let (_server, zk) = in_memory();
 
+    // The file has no counters, so `import` infers them from names that end with ten digits. This
+    // name would need 1.7 billion steps. `import` takes it for a Unix time, and only prints a note.
     let stderr = stderr_of_success(zk.run_with_stdin("import /t", r#"[{"path":"/"},{"path":"/backup-1700000000"}]"#));
 
     assert!(stderr.starts_with("zk: /t: names with numbers from"), "{stderr}");
@@ -103,20 +107,24 @@ fn trees_move_between_keeper_and_zookeeper_with_acls_and_counters() {
         let (zookeeper, zk) = in_memory();
         let on_keeper = Zk::on(keeper.connect_string());
         create_sequences(&on_keeper);
+        // `zk` derives a counter from `cversion`, which on Keeper also counts changes of the
+        // children's data. These changes must not raise the copy's counter above 6.
         on_keeper.run_with_stdin("multi", "set /old/log/e-0000000005 x\n".repeat(10)).ok();
 
         stderr_of_success(on_keeper.run(&format!("mirror /old /new --other {}", zookeeper.connect_string())));
         zk.run_with_stdin("import /imported", on_keeper.run("export --acl --no-counters /old").ok_with_version_note())
             .ok();
         // Keeper reports an open ACL as an empty one, so an import must treat `[]` as open.
-        zk.run_with_stdin("import /released", r#"[{"path":"/","acl":[]}]"#).ok();
+        zk.run_with_stdin("import /empty-acl", r#"[{"path":"/","acl":[]}]"#).ok();
         on_keeper.ok("cp -r /old /copy");
 
-        for path in ["/new/log", "/imported/log", "/released"] {
+        for path in ["/new/log", "/imported/log", "/empty-acl"] {
             assert_eq!(acl_of(&zookeeper, path), ["world:anyone:cdrwa"]);
         }
         assert_eq!(on_keeper.ok("acl get /copy"), "world:anyone:cdrwa\n");
         assert_eq!(zk.ok("create -s /new/log/e-"), "/new/log/e-0000000006\n");
+        // That create has raised the counter to 7. Delete the child, so that mirroring back to
+        // Keeper has to advance the counter without it.
         zk.ok("rm /new/log/e-0000000006");
         stderr_of_success(zk.run(&format!("mirror /new /old --other {}", keeper.connect_string())));
         assert_eq!(on_keeper.ok("create -s /old/log/e-"), "/old/log/e-0000000007\n");
@@ -139,12 +147,14 @@ fn quotas_are_compared_and_copied_with_their_protection() {
     assert_eq!(zk.ok(&format!("diff {trees}")), "");
     assert_eq!(on_new.ok("quota /moved/jobs"), zk.ok("quota /app/jobs"));
     assert_eq!(acl_of(&new, "/zookeeper/quota/moved/jobs/zookeeper_limits"), ["world:anyone:r"]);
-    // The source's quota is raised, and its tree grows beyond the target's old quota.
+    // The source's quota is raised, and its tree grows beyond the target's old quota. Both quota
+    // nodes are read-only by now, so only the super user can change them.
     zk.ok(&format!("{AUTH_AS_SUPER} quota /app/jobs --hard-nodes 3"));
     zk.ok("create /app/jobs/y");
     stderr_of_success(zk.run(&format!("{AUTH_AS_SUPER} mirror {trees}")));
     assert_eq!(on_new.ok("quota /moved/jobs"), zk.ok("quota /app/jobs"));
-    // The root cannot have a quota.
+    // The chroot maps `/app/jobs` to the target's root, which cannot have a quota. So `mirror`
+    // refuses before it copies anything.
     let (empty, _) = in_memory();
     zk.run(&format!("-s {}/app/jobs mirror / / --other {}", zk.servers(), empty.connect_string()))
         .fails(exit::USAGE, &["--no-quotas"]);
@@ -158,6 +168,7 @@ fn commands_for_trees_check_hard_quotas_before_they_write() {
         zk.run_with_stdin("multi", format!("create /big\ncreate /q\n{nodes}")).ok();
         let export = zk.ok("export /big");
 
+        // A copy needs 22 nodes (`/q`, `/q/copy` and 20 children) and 100 bytes (5 per child).
         for (limits, message) in [
             ("--hard-nodes 21", "/q: the tree would have 22 nodes, and its hard quota is 21"),
             ("--hard-nodes 22 --hard-bytes 99", "/q: the tree would have 100 bytes, and its hard quota is 99"),
@@ -185,6 +196,7 @@ fn a_tree_too_large_to_keep_in_memory_is_checked_and_copied() {
     let client = zk_blocking::connect(&server.connect_string()).unwrap();
     zk.ok("create /big");
     zk.ok("create -p /q/mirrored/old");
+    // 70 MB exceed the 64 MiB of data that `zk` keeps in memory.
     for number in 0..70 {
         client.create(&format!("/big/{number}"), vec![number; 1_000_000]).wait().unwrap();
     }

@@ -1,4 +1,5 @@
-//! Java's command line, `zkCli.sh`, as packages install it.
+//! Checks that the in-memory server works with Java's command line, `zkCli.sh`, as packages install
+//! it.
 
 use std::{ffi::OsString, process::Command};
 
@@ -48,6 +49,8 @@ fn the_command_line_runs_its_commands() {
     shell.run("get /cli/acl", "Insufficient permission : /cli/acl");
     shell.send("delete /cli/acl");
     shell.send("setquota -n 9 /cli");
+    // Five nodes are left: `/cli` with "three", `e` and `s-0000000001` with "x", and the empty `c`
+    // and `t`.
     shell.run("listquota /cli", "Output stat for /cli count=5,bytes=7");
     // A watch survives a reconnect.
     shell.run("get -w /cli", "three");

@@ -70,12 +70,12 @@ fn a_lease_that_has_run_out_is_obtained_by_the_other_side() {
     killable_peer.kill();
     assert_eq!(obtain_for_an_hour(&lease(&client, "ours")), LeaseAttempt::HeldBy("victim".into()));
     // On a clock that is an hour ahead, the victim's 30 minutes are over.
-    let late = TimeLease::new(&client, "/lease", "late", || SystemTime::now() + HOUR).unwrap();
-    assert_eq!(obtain_for_an_hour(&late), LeaseAttempt::Obtained);
+    let ahead = TimeLease::new(&client, "/lease", "late", || SystemTime::now() + HOUR).unwrap();
+    assert_eq!(obtain_for_an_hour(&ahead), LeaseAttempt::Obtained);
     assert_eq!(kazoo.request("lease obtain /lease kazoo 3600"), "no");
 
     // The same holder renews with a clock that is two hours behind, so the lease ends in the past.
-    let early = TimeLease::new(&client, "/lease", "late", || SystemTime::now() - 2 * HOUR).unwrap();
-    assert_eq!(obtain_for_an_hour(&early), LeaseAttempt::Obtained, "the holder shortens its own lease");
+    let behind = TimeLease::new(&client, "/lease", "late", || SystemTime::now() - 2 * HOUR).unwrap();
+    assert_eq!(obtain_for_an_hour(&behind), LeaseAttempt::Obtained, "the holder shortens its own lease");
     assert_eq!(kazoo.request("lease obtain /lease kazoo 3600"), "yes");
 }

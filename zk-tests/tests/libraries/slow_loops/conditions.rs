@@ -6,7 +6,8 @@ use zk_testing::sim::Rng;
 
 use super::TRAFFIC_PASSES;
 
-/// The longest pause. It is below a third of the session timeout, even with a pass added.
+/// The longest pause. Even with a pass added, it is below a third of the session timeout, so a
+/// heartbeat that it delays is still in time.
 const MAX_PAUSE: Duration = Duration::from_millis(2_500);
 
 /// The load and the timing of one run.
@@ -16,7 +17,7 @@ pub(super) struct Conditions {
     pub(super) pass_time: Duration,
     /// How often another session changes the watched node in each pass.
     pub(super) events_per_pass: usize,
-    /// The program makes a call in one of this many passes. A run has `TRAFFIC_PASSES` with calls.
+    /// The number of passes from one call to the next. `TRAFFIC_PASSES` means one call per run.
     pub(super) call_interval: usize,
     pub(super) request_timeout: Option<Duration>,
     /// Whether a client has a timer that is due in each pass.

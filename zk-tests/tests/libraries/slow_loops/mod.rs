@@ -33,7 +33,8 @@ const TRAFFIC_PASSES: usize = 400;
 
 /// The capacity of the session's event queue.
 const EVENT_QUEUE_CAPACITY: usize = 16;
-/// The number of extra watch events in one random pass. They overflow the event queue.
+/// The number of extra watch events in one random pass: more than the event queue holds. None is
+/// lost, because the session stops reading while the queue is full. It must resume afterwards.
 const BURST_EVENTS: usize = 40;
 
 #[test]
@@ -99,6 +100,8 @@ fn check<P: Program, L: EventLoop<P>>() {
             let mut rng = Rng::new(seed);
             let mut conditions = Conditions::draw(&mut rng);
             if !L::HAS_VIRTUAL_TIME {
+                // This client times its heartbeats by the real clock, but the server uses virtual
+                // time. With long passes, the server would run ahead and could expire the session.
                 conditions.pass_time = Duration::from_millis(1);
             }
             println!("seed {seed}, TLS {has_tls}: {conditions:?}");
@@ -136,6 +139,8 @@ fn run<P: Program, L: EventLoop<P>>(
             let pause = if pass == pause_at { conditions.pause } else { Duration::ZERO };
             network.advance(conditions.pass_time + pause);
             if pass % conditions.call_interval == 0 {
+                // A large write exceeds the stream's limits in `Conditions`, if it has any. The
+                // loop must then continue a partial write.
                 let data_bytes = if rng.once_in(50) { 5_000 } else { 10 };
                 program.write(data_bytes);
                 results.add(pass);
@@ -164,6 +169,8 @@ fn run<P: Program, L: EventLoop<P>>(
         assert!(events.oldest_age(pass) < L::MAX_DELAY_PASSES, "an event is late in pass {pass}");
         if matches!(next_step, NextStep::End) {
             assert!(progress.has_closed, "the loop has ended before the code after `close` ran");
+            // The first connection has lasted for the whole run, and `close` has reached the
+            // server.
             assert_eq!(network.dials(), 1);
             assert!(!network.has_client_session());
             return;
@@ -178,6 +185,7 @@ fn run_until_ready<P: Program, L: EventLoop<P>>(event_loop: &mut L, program: &mu
     while !program.progress().is_ready {
         assert!(start.elapsed() < Duration::from_secs(60), "the program does not start");
         event_loop.run_once(program);
+        // Even without time passing, this lets the server answer.
         network.advance(Duration::ZERO);
     }
 }

@@ -58,7 +58,8 @@ pub(crate) fn mutual_tls_server() -> ServerProtocol {
     tls_server_from_pem(&read_fixture("server.pem"), &read_fixture("server.key"), Some(read_fixture("root.pem")))
 }
 
-/// Opens a session, or returns why the configuration or the connection fails.
+/// Opens a session on an in-memory server, or returns why the configuration or the connection
+/// fails.
 pub(crate) fn connect(host: &str, options: TlsBuilder, server: ServerProtocol) -> Result<(), String> {
     connect_with(host, &options.build().map_err(|error| error.to_string())?, server)
 }
@@ -98,7 +99,7 @@ pub(crate) fn assert_fails(result: Result<(), String>, expected: &str) {
     assert!(result.as_ref().is_err_and(|message| message.contains(expected)), "{result:?} lacks {expected:?}");
 }
 
-/// Asserts that a real server answers through TLS.
+/// Asserts that a real server answers over TLS. `host` is the name to verify, and is not dialled.
 pub(crate) fn assert_served(server: &zk_testing::ensemble::Server, host: &str, options: &TlsBuilder) {
     let connection = options.clone().build().unwrap().connection(&host.parse().unwrap()).unwrap();
     let mut stream = StreamOwned::new(connection, TcpStream::connect(server.secure_address().unwrap()).unwrap());

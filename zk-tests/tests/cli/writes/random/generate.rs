@@ -79,6 +79,7 @@ impl Case {
             }
             CommandKind::Download => {
                 let directory = empty_folder("random-download");
+                // The test later checks that the download has kept this unrelated file.
                 fs::write(directory.join("older"), "kept").unwrap();
                 Command::Download(directory)
             }
@@ -143,6 +144,8 @@ impl Random {
         }
     }
 
+    /// Draws an ACL that the server may refuse: a creator ACL needs an authenticated client, and a
+    /// digest id needs the form `user:hash`.
     fn possibly_invalid_acl(&mut self) -> Vec<Acl> {
         match self.below(8) {
             0 | 1 => Acl::creator_all(),
@@ -181,6 +184,7 @@ enum CommandKind {
 /// Creates a random tree of up to `levels` levels. Every level uses the same names, so that a copy
 /// often meets existing nodes at its target.
 fn create_random_tree(client: &Client, random: &mut Random, parent: &str, levels: u32) {
+    // The name `zookeeper` is reserved only at the top level. Elsewhere, it is an ordinary node.
     // Each name is drawn with a chance of 1 in `one_in`, or a quarter less below the top level.
     for (name, one_in) in [("a", 1), ("b", 1), ("zookeeper", 8), ("n-", 4), ("n-", 4)] {
         let is_skipped = random.below(one_in) > 0 || (parent != "/" && random.below(4) == 0);
