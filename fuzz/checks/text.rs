@@ -25,6 +25,7 @@ pub fn check(data: &[u8]) {
     if let Some(parsed) = check_roundtrip::<ConnectString>(text) {
         assert!(parsed.servers.iter().all(|server| server.port != 0 && !server.host.is_empty()), "{text:?}");
     }
+    // A `Member` is a server's line in the ensemble's configuration.
     if let Some(member) = Member::parse(text) {
         let mut addresses = member.plain.into_iter().chain(member.secure);
         assert!(addresses.all(|(host, port)| text.contains(host) && port != 0), "{text:?}");

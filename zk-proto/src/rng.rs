@@ -16,7 +16,8 @@ impl Rng {
         let mut carry = 0_u64;
         for (word, bytes) in state.iter_mut().zip(seed.chunks_exact(8)) {
             let bytes = bytes.try_into().expect("chunks of 32 bytes by 8 are 8 bytes long");
-            carry = split_mix(&mut carry.wrapping_add(u64::from_le_bytes(bytes)));
+            let mut input = carry.wrapping_add(u64::from_le_bytes(bytes));
+            carry = split_mix(&mut input);
             *word = carry;
         }
         // The mixing is a bijection, so exactly one seed gives the all-zero state, in which xoshiro

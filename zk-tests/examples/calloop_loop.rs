@@ -61,6 +61,7 @@ pub(crate) fn run(servers: &str) -> Result<End, Box<dyn Error>> {
         let timeout = match zookeeper.turn(&events.handle()) {
             Next::End(end) => return outcome.map(|()| end).map_err(Into::into),
             Next::Wait { timeout, .. } => timeout,
+            // More work is ready, so calloop must not block.
             _ => Some(Duration::ZERO),
         };
         events.dispatch(timeout, &mut outcome)?;
@@ -81,7 +82,8 @@ impl Wake for LoopWaker {
 /// Creates a node, watches another thread change it, and closes the session.
 async fn work(client: Client) -> Outcome {
     let outcome = client.timeout(TIMEOUT, create_and_watch(&client)).await;
-    // Not awaited: the loop ends with the session, and must have the outcome by then.
+    // `close` acts without being awaited. The loop ends with the session, so this future must
+    // return its outcome before that.
     drop(client.close());
     outcome?
 }

@@ -1,4 +1,5 @@
-//! Blocking waits inside futures, background tasks and thread-local destructors.
+//! Blocking waits in combination with futures, wakers, background tasks and thread-local
+//! destructors.
 //!
 //! A waiting thread may drive the client, doing the socket I/O in place of the background thread.
 
@@ -37,6 +38,7 @@ fn requests_of_a_future_are_sent_while_it_does_other_work() {
             created.await
         })
         .unwrap();
+        // An ordinary request, which counts towards those requests in a row.
         wait_or_panic(client.exists("/")).unwrap();
     }
 }
@@ -100,6 +102,8 @@ fn a_wake_from_another_thread_interrupts_a_wait_on_the_socket() {
             sender.send(()).unwrap();
             waker.lock().unwrap().take().unwrap().wake();
         });
+        // The request gives this thread a reason to wait on the socket. The paused server never
+        // replies, so only the other thread's wake can end that wait.
         let mut request = pin!(client.exists("/").send());
         wait_or_panic(poll_fn(|cx| {
             assert!(request.as_mut().poll(cx).is_pending());
@@ -173,7 +177,10 @@ fn a_panicking_waker_ends_the_client_but_not_the_waiting_thread() {
     let waker = Waker::from(Arc::new(PanickingWaker));
     assert!(Pin::new(&mut request).poll(&mut Context::from_waker(&waker)).is_pending());
 
+    // The reply makes the driver call the waker. Whichever thread drives the client catches the
+    // panic, and ends the client as `Closed`.
     server.resume();
+    // The stream of states ends when the client has ended.
     while wait_or_panic(states.next()).is_some() {}
 
     assert!(matches!(wait_or_panic(client.exists("/")), Err(Error::Ended { end: End::Closed, .. })));
@@ -206,6 +213,8 @@ fn a_thread_local_destructor_can_wait_and_drop_clients() {
     ending.join().unwrap();
     let mut states = client.states();
     assert!(server.get("/last-words").is_some());
+    // The destructor has dropped its handle, so this is the last one. Dropping it closes the
+    // session, which ends the stream of states.
     drop(client);
     while wait_or_panic(states.next()).is_some() {}
 

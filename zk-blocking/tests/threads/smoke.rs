@@ -1,4 +1,5 @@
-//! One basic test for each feature that only the blocking adapter has.
+//! Basic tests of the blocking adapter: waits with timeouts, event iterators, large replies,
+//! connectors, and its independence of async runtimes.
 
 use std::{env, io, net::TcpStream, process::Command};
 
@@ -15,6 +16,7 @@ fn next_timeout_returns_the_next_event_or_times_out() {
     assert_eq!(watcher.next_timeout(Duration::from_millis(20)), Err(Elapsed));
     wait_or_panic(client.create("/a", b"")).unwrap();
 
+    // The wait has not timed out, there is an item, and that item is not a `WatchEnd`.
     let event = watcher.next_timeout(Duration::from_secs(10)).unwrap().unwrap().unwrap();
     assert_eq!(event.kind, WatchedEventKind::NodeCreated);
     assert_eq!(&event.path[..], "/a");
@@ -47,8 +49,8 @@ fn large_data_round_trips() {
     let data: Vec<u8> = (0..1_000_000_u32).map(|index| index.to_le_bytes()[index as usize % 4]).collect();
     wait_or_panic(client.create("/large", &data)).unwrap();
 
-    // This thread reads the replies to single requests itself. The background thread reads those to
-    // the pipelined requests below.
+    // After several requests in a row, this thread reads the replies itself. The background thread
+    // reads the replies to the pipelined requests below. The exact counts do not matter.
     for _ in 0..20 {
         assert!(wait_or_panic(client.get_data("/large")).unwrap().0 == data, "byte for byte");
     }
@@ -59,7 +61,7 @@ fn large_data_round_trips() {
 }
 
 #[test]
-fn a_reply_near_the_size_limit_is_received() {
+fn a_child_list_of_four_megabytes_is_received() {
     let (_server, client) = server_and_client();
     wait_or_panic(client.create("/list", b"")).unwrap();
     let name = "n".repeat(200);

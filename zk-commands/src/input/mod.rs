@@ -1,7 +1,7 @@
 //! Reads text from files and standard input.
 //!
-//! Editors and shells save text as UTF-8 with a byte-order mark, or as UTF-16, and end lines by CR
-//! LF or CR. [`Source`] reads all of these. Data of nodes is read elsewhere, unchanged.
+//! Editors and shells may save text as UTF-8 with a byte-order mark, or as UTF-16, and may end
+//! lines with CR LF or CR. [`Source`] reads all of these. Node data is read elsewhere, unchanged.
 //!
 //! The modules below parse particular inputs: data, paths and command lines.
 

@@ -30,8 +30,8 @@ pub(super) fn sasl(given: &OsStr) -> Result<Sasl, Failure> {
     text.parse().map_err(|error: SettingsError| invalid(error.reason()))
 }
 
-/// Reads credentials, one per line. Skips empty lines and comments. Refuses a blank at the end of a
-/// line, because it may or may not belong to the password.
+/// Reads credentials, one per line. Skips empty lines and comments. Refuses a trailing space or
+/// tab, because it may or may not belong to the password.
 fn from_file(path: &Path, timeout: Duration) -> Result<Vec<AuthInfo>, Failure> {
     // A `Source` reads a file, or standard input for `-`, and decompresses gzip.
     let file = Source::new(Some(path.to_path_buf()));

@@ -7,7 +7,11 @@
 //! 3. environment variables;
 //! 4. the Java client's files (`--client-config`, `--jaas`).
 //!
-//! `option_settings` holds sources 1 and 2. `merged_settings` adds the others.
+//! `option_settings` holds sources 1 and 2. `merged_settings` adds the others. In `a.or(b)`, the
+//! settings of `a` win.
+//!
+//! The options of the process go through `load`. Those of a shell line go through `inherit_from`,
+//! which copies the shell's settings and then calls `load`.
 
 use zk_settings::Settings;
 
@@ -31,14 +35,17 @@ impl Options {
         Ok(self)
     }
 
-    /// Completes a line's settings from its `--client-config` file, which replaces the shell's.
+    /// Completes a line's settings from its `--client-config` file. The file is read now, because
+    /// it must override the shell's options, unlike a file that `merge_all_sources` reads.
     fn add_client_config_of_shell_line(&mut self, line: Settings) -> Result<Settings, Failure> {
-        // The file may have `zookeeper.ssl.*` keys without saying whether TLS is on.
-        let is_tls_decided = true;
-        let line = line.over_client_config(is_tls_decided)?;
+        // A file with `zookeeper.ssl.*` keys is normally refused unless it also turns TLS on or
+        // off. A line's file is exempt from that check.
+        let allows_implied_tls = true;
+        let line = line.over_client_config(allows_implied_tls)?;
         if self.servers.is_none() {
             self.servers = line.servers.as_ref().map(ToString::to_string);
         }
+        // The line's file replaces the shell's, so `merge_all_sources` must not read that one.
         self.option_settings.client_config = None;
         Ok(line)
     }
@@ -56,6 +63,8 @@ impl Options {
             option_settings.sasl = None;
             option_settings.jaas = None;
         }
+        // `--container-ancestors` is fixed when a client is built, like servers and credentials. So
+        // a line that changes any of these cannot use the shell's session.
         let turns_on_containers = self.container_ancestors && !shell.container_ancestors;
         let options = Self {
             has_own_session: has_own_settings || self.servers.is_some() || turns_on_containers,
@@ -93,6 +102,8 @@ impl Options {
 
     /// Returns whether an option or environment variable names a file of the Java client.
     fn has_java_files(&self) -> bool {
+        // A shell line's own file is only in `self.client_config`, and a file that it inherits is
+        // only in `option_settings`.
         self.option_settings.jaas.is_some()
             || self.client_config.is_some()
             || self.option_settings.client_config.is_some()
@@ -100,14 +111,16 @@ impl Options {
     }
 
     fn is_shell_line_with_client_config(&self) -> bool {
-        // Only `inherit_from` sets `has_own_session`.
+        // `has_own_session` is false for the options of the process. `inherit_from` sets it for
+        // every line with `--client-config`, so it tells the two apart.
         self.has_own_session && self.client_config.is_some()
     }
 
     /// Merges options, environment variables and Java's files, in this order of priority.
     fn merge_all_sources(&self) -> Result<Settings, Failure> {
-        // `from_variables` fails on an invalid value. That is wrong for an overridden variable,
-        // and for the servers, which each command validates itself.
+        // `from_variables` fails on an invalid value, but an overridden variable must not cause an
+        // error. Nor must `ZK_SERVERS`, which each command validates itself. So it is parsed
+        // separately, and ignored here if it is invalid.
         let is_skipped = |name: &str| name == "ZK_SERVERS" || self.overrides_variable(name);
         let mut variables = Settings::from_variables(|name| if is_skipped(name) { None } else { env_variable(name) })?;
         variables.servers = env_variable("ZK_SERVERS").and_then(|servers| servers.to_str()?.parse().ok());

@@ -1,7 +1,8 @@
 //! Starts the KDC and the ZooKeeper servers that all scenarios share, and runs each scenario in a
 //! child process. Also has helpers that make the KDC unreachable for one scenario.
 //!
-//! A *scenario* is one Kerberos test. The child is this test binary again: its ignored test
+//! A *scenario* is one Kerberos test. It needs its own process, because Kerberos finds its tickets
+//! through environment variables. The child is this test binary again: its ignored test
 //! `a_process_of_its_own` runs the scenario that the environment names.
 
 use std::{
@@ -23,8 +24,8 @@ const USERS: [&str; 2] = ["bob", "ann"];
 const SHORT_LIVED_USER: &str = "short";
 /// A user whose tickets last a minute.
 const ONE_MINUTE_USER: &str = "minute";
-/// Like `ONE_MINUTE_USER`, but with a keytab of its own, which can serve as the default keytab.
-const DEFAULT_KEYTAB_USER: &str = "keyed";
+/// Like `ONE_MINUTE_USER`, but alone in its keytab, which [`Realm::fill_default_keytab`] installs.
+const OWN_KEYTAB_USER: &str = "keyed";
 /// The principal of the ZooKeeper server.
 pub(crate) const SERVICE: &str = "zookeeper/localhost";
 /// A principal that the KDC knows, but that no server uses.
@@ -43,7 +44,8 @@ pub(crate) const SHORT_LIFETIME: Duration = Duration::from_secs(4);
 pub(crate) enum Tickets {
     /// A separate ticket cache, which is empty until the scenario fills it.
     EmptyCache,
-    /// A keytab with all users, and an empty cache.
+    /// The shared [`Realm::keytab`], which `KRB5_CLIENT_KTNAME` makes the default. The ticket cache
+    /// is empty.
     DefaultKeytab,
     /// The files that the scenario names. `KRB5CCNAME` and `KRB5_CLIENT_KTNAME` are unset. The
     /// scenario's `krb5.conf` puts the default cache and keytab into the scenario's directory.
@@ -59,7 +61,7 @@ pub(crate) struct Realm {
     pub(crate) servers: String,
     /// The address of a server without SASL.
     pub(crate) without_sasl: String,
-    /// The keys of all users but `DEFAULT_KEYTAB_USER`.
+    /// The keys of all users but `OWN_KEYTAB_USER`.
     pub(crate) keytab: PathBuf,
     /// The directory for the scenario's files.
     pub(crate) directory: PathBuf,
@@ -89,7 +91,7 @@ impl Realm {
         assert!(status.success(), "kinit {user}");
     }
 
-    /// Creates the scenario's default keytab, with only the key of `DEFAULT_KEYTAB_USER`.
+    /// Creates the scenario's default keytab, with only the key of `OWN_KEYTAB_USER`.
     pub(crate) fn fill_default_keytab(&self) {
         fs::copy(self.keytab.with_file_name("keyed.keytab"), self.directory.join(DEFAULT_KEYTAB)).unwrap();
     }
@@ -151,8 +153,8 @@ fn shared() -> &'static Shared {
         USERS.into_iter().chain([SERVICE, OTHER_SERVICE]).for_each(|principal| kdc.add(principal, HOUR).unwrap());
         kdc.add(SHORT_LIVED_USER, SHORT_LIFETIME).unwrap();
         kdc.add(ONE_MINUTE_USER, MINUTE).unwrap();
-        kdc.add(DEFAULT_KEYTAB_USER, MINUTE).unwrap();
-        kdc.keytab("keyed.keytab", &[DEFAULT_KEYTAB_USER]).unwrap();
+        kdc.add(OWN_KEYTAB_USER, MINUTE).unwrap();
+        kdc.keytab("keyed.keytab", &[OWN_KEYTAB_USER]).unwrap();
         let server_keys = kdc.keytab("server.keytab", &[SERVICE]).unwrap();
         let keytab = kdc.keytab("client.keytab", &[USERS[0], USERS[1], SHORT_LIVED_USER, ONE_MINUTE_USER]).unwrap();
         let server = Builder::new().kerberos(&kdc, SERVICE, &server_keys).required_sasl().start().unwrap();

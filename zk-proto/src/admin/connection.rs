@@ -59,6 +59,7 @@ pub(super) fn parse(line: &str) -> Option<Connection> {
 
 /// Parses `0x…` as 64 bits, with the highest bit as the sign.
 pub(super) fn parse_hex(text: &str) -> Option<i64> {
+    // `from_str_radix` would accept a plus sign.
     let digits = text.strip_prefix("0x").filter(|digits| !digits.starts_with('+'))?;
     u64::from_str_radix(digits, 16).ok().map(|bits| i64::from_ne_bytes(bits.to_ne_bytes()))
 }
@@ -79,7 +80,7 @@ mod tests {
         assert_eq!(with.session(), Some(SessionId(0x0100_000f_0a0b_0001)));
         assert_eq!(with.get("lop"), Some("GETD"));
         assert_eq!(with.number("to"), Some(10_000));
-        assert_eq!(with.number("lcxid"), None);
+        assert_eq!(with.number("lcxid"), None, "it is hexadecimal");
         assert_eq!(without.peer.as_str(), "10.0.0.9:5");
         assert_eq!(without.session(), None);
     }

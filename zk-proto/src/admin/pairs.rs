@@ -11,8 +11,8 @@ use alloc::{
 pub struct Pairs(Vec<(String, String)>);
 
 impl Pairs {
-    /// Parses an answer. Returns `None` when a line has another form. Skips empty lines and
-    /// headings.
+    /// Parses an answer. Returns `None` if a line has another form, or there are no pairs. Skips
+    /// empty lines and headings.
     pub(super) fn parse(text: &str) -> Option<Self> {
         let mut pairs = Vec::new();
         for line in text.lines() {

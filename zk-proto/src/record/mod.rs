@@ -27,7 +27,7 @@
 //! | multi, multiRead | [`MultiRequest`] | [`MultiResponse`] |
 //! | reconfig | [`ReconfigRequest`] | [`GetDataResponse`] |
 //! | checkWatches, removeWatches | [`CheckWatchesRequest`], [`RemoveWatchesRequest`] | – |
-//! | addWatch | [`AddWatchRequest`] | [`ErrorResponse`] |
+//! | addWatch | [`AddWatchRequest`] | [`ErrorResponse`], with code 0 |
 //! | setWatches, setWatches2 | [`SetWatches`], [`SetWatches2`] | – |
 //! | getEphemerals | [`GetEphemeralsRequest`] | [`GetEphemeralsResponse`] |
 //! | getAllChildrenNumber | [`GetAllChildrenNumberRequest`] | [`GetAllChildrenNumberResponse`] |

@@ -81,8 +81,8 @@ records! {
         version = "version": i32,
     }
 
-    /// The request for deleteContainer. Internal to the server, decoded for proxies and servers
-    /// that want to refuse it by name.
+    /// The request for deleteContainer. It is internal to the server, and defined here so that
+    /// proxies and servers can recognize and refuse it.
     pub struct DeleteContainerRequest = "DeleteContainerRequest" {
         /// The path.
         path = "path": Option<Text>,
@@ -92,7 +92,7 @@ records! {
     pub struct ExistsRequest = "ExistsRequest" {
         /// The path.
         path = "path": Option<Text>,
-        /// Whether to leave a watch.
+        /// Whether to set a watch.
         watch = "watch": bool,
     }
 
@@ -100,7 +100,7 @@ records! {
     pub struct GetDataRequest = "GetDataRequest" {
         /// The path.
         path = "path": Option<Text>,
-        /// Whether to leave a watch.
+        /// Whether to set a watch.
         watch = "watch": bool,
     }
 
@@ -108,7 +108,7 @@ records! {
     pub struct GetChildrenRequest = "GetChildrenRequest" {
         /// The path.
         path = "path": Option<Text>,
-        /// Whether to leave a watch.
+        /// Whether to set a watch.
         watch = "watch": bool,
     }
 
@@ -116,7 +116,7 @@ records! {
     pub struct GetChildren2Request = "GetChildren2Request" {
         /// The path.
         path = "path": Option<Text>,
-        /// Whether to leave a watch.
+        /// Whether to set a watch.
         watch = "watch": bool,
     }
 

@@ -41,9 +41,9 @@ pub enum Txn {
     CreateTtl(CreateTtlTxn),
     /// A container is created.
     CreateContainer(CreateContainerTxn),
-    /// A node is deleted. If the operation is `DeleteContainer`, by the servers themselves.
+    /// A node is deleted. The operation is `DeleteContainer` if the servers deleted it themselves.
     Delete(DeleteTxn),
-    /// A node's data is set. If the operation is `Reconfig`, that of `/zookeeper/config`.
+    /// A node's data is set. For the operation `Reconfig`, the node is `/zookeeper/config`.
     SetData(SetDataTxn),
     /// A node's ACL is set.
     SetAcl(SetAclTxn),
@@ -72,6 +72,7 @@ impl LogRecord {
         let mut input = Decoder::new(bytes);
         let header: TxnHeader = input.get()?;
         let txn = Txn::decode(header.op, &mut input, Nesting::TopLevel)?;
+        // No flag announces a digest, but it has a fixed size.
         let digest = if input.remaining() == TxnDigest::MIN_BYTES { Some(input.get()?) } else { None };
         Ok(Self { offset, header, txn, digest })
     }

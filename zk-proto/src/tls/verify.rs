@@ -49,6 +49,7 @@ impl Verifier {
         now: UnixTime,
     ) -> Result<ServerCertVerified, Error> {
         let webpki = self.webpki.as_ref().ok_or(CertificateError::UnknownIssuer)?;
+        // Fails if a certificate is revoked. Otherwise returns the CRLs that apply to this chain.
         let chain_crls = self.revocations.check(end_entity, intermediates, &self.provider)?;
         let verify =
             |webpki: &WebPkiServerVerifier| webpki.verify_server_cert(end_entity, intermediates, name, &[], now);
@@ -85,6 +86,7 @@ impl ServerCertVerifier for Verifier {
         };
         if !self.accepts_any_name {
             let Some(common_names) = &self.common_names else { return Err(name_error) };
+            // Returns `name_error` if the common name does not apply.
             common_names.verify(end_entity, intermediates, server_name, name_error)?;
         }
         Ok(ServerCertVerified::assertion())
@@ -122,7 +124,7 @@ fn is_name_mismatch(error: &Error) -> bool {
 fn verify_pinned(der: &CertificateDer<'_>, name: &ServerName<'_>, now: UnixTime) -> Result<ServerCertVerified, Error> {
     let certificate = ParsedCertificate::try_from(der)?;
     // Verify against no roots, and see how far webpki gets. It checks the dates, then that this is
-    // no CA, then the purpose, then the issuer. So both errors below imply valid dates.
+    // not a CA, then the purpose, then the issuer. So both errors below imply valid dates.
     match verify_server_cert_signed_by_trust_anchor(&certificate, &RootCertStore::empty(), &[], now, &[]) {
         Err(Error::InvalidCertificate(CertificateError::UnknownIssuer)) => {}
         // `openssl req -x509` marks all self-signed certificates as those of authorities.

@@ -40,6 +40,7 @@ fn each_variable_sets_its_key() {
         Case { name: "ZK_TLS_KEY_STORE_PASSWORD_FILE", value: "a", as_toml: "tls.key_store_password.file = 'a'" },
         Case { name: "ZK_TLS_TRUST_STORE_PASSWORD", value: "a", as_toml: "tls.trust_store_password = 'a'" },
     ] {
+        // A trailing line end is ignored.
         for end in ["", "\n", "\r\n"] {
             assert_eq!(from_variables(&[(name, &format!("{value}{end}"))]), Ok(toml(as_toml)), "{name}, {end:?}");
         }
@@ -68,24 +69,30 @@ fn an_invalid_variable_is_named() {
 }
 
 #[test]
-fn each_adapter_reads_the_environment() {
+fn each_adapter_reads_the_environment_and_misnamed_security_variables_are_refused() {
     let server = TestServer::builder().sasl_user("bob", "secret").required_sasl().start().unwrap();
     // Runs the ignored test below in a child process, which inherits no `ZK_…` variable.
     let mut process = child_test_command("environment::connects_by_each_adapter");
     process.env("ZK_SERVERS", server.connect_string()).env("ZK_SASL", "digest-md5:bob:secret");
 
-    // The client reads none of these, and takes them for variables of other programs.
+    // The client reads none of these, but has no reason to refuse them.
     let tolerated = [
+        // Other tools have ACL variables of their own.
         "ZK_ACL",
+        // Unrelated to security, although `ORACLE` contains `ACL`.
         "ZK_NODE",
         "ZK_ORACLE",
+        // Docker sets this for a service named `zk-tls`.
         "ZK_TLS_ENV_LANG",
+        // A script may have built `ZK_SASL`, which is set too, from this part.
         "ZK_SASL_PASSWORD",
+        // Kubernetes sets these for a service named `zk-tls`.
         "ZK_TLS_SERVICE_HOST",
         "ZK_TLS_SERVICE_PORT_A",
         "ZK_TLS_PORT_1_TCP",
     ];
-    // These look like misnamed security settings, so the client refuses them.
+    // These look like misnamed security settings. The client refuses them, because ignoring one
+    // could leave it without the protection that the user intended.
     let unknown = [
         "ZK_AUTH_FILE",
         "ZK_CLIENT_SECURE",

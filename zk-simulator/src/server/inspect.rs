@@ -246,6 +246,7 @@ mod tests {
         );
         harness.server.set_read_only(None, harness.now);
 
+        // An expired session would get a timeout of 0.
         assert!(harness.resume_session(&session.unwrap()).1.is_some_and(|answer| answer.timeout_ms > 0));
         let due = harness.server.poll_timeout();
         assert!(due.is_some() && harness.server.sessions()[0].expires == due);

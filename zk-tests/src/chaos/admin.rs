@@ -25,14 +25,14 @@ impl Admin {
 
     /// Creates the nodes that exist throughout a run: the parents, the registers (nodes that all
     /// clients overwrite), a node of its own for each client, and the node that each lock guards.
-    pub(crate) fn create_initial_nodes(&self, processes: usize, clients: u32) -> io::Result<()> {
+    pub(crate) fn create_initial_nodes(&self, processes: usize, clients_per_process: u32) -> io::Result<()> {
         let mut paths: Vec<String> =
             ["/chaos", "/chaos/reg", TREE, EPHEMERALS, SEQUENTIALS, "/chaos/own", "/chaos/locks", "/chaos/guarded"]
                 .map(str::to_owned)
                 .to_vec();
         paths.extend((0..REGISTERS).map(|register| format!("/chaos/reg/{register}")));
         for process in 0..processes {
-            paths.extend((0..clients).map(|client| format!("/chaos/own/{process}-{client}")));
+            paths.extend((0..clients_per_process).map(|client| format!("/chaos/own/{process}-{client}")));
         }
         paths.extend(LOCKS.map(|(_, guarded)| guarded.to_owned()));
         for path in paths {

@@ -118,6 +118,7 @@ mod tests {
 
     #[test]
     fn slow_steady_growth_is_found() {
+        // The samples after the warm-up run from 30 to 98. They rise by 272 KiB; the limit is 192.
         let leaking = |number: usize| 1e6 + number as f64 * 4096.0;
         assert_eq!(grown(&samples(leaking)), ["allocated bytes"]);
     }

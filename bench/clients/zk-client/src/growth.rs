@@ -16,7 +16,7 @@ use zk_proto::{
 use crate::{Runtime, trees::write_in_bulk};
 
 const ROOT: &str = "/growth";
-/// The smaller number of entries. The command line gives the larger one.
+/// The smaller number of entries. This workload takes the larger one from `Args::operations`.
 const FEW: usize = 500;
 /// The number of measured operations at each size.
 const OPERATIONS: usize = 200;
@@ -32,6 +32,7 @@ pub async fn run<R: Runtime>(args: Args) {
     let comparison = Comparison { client, many: args.operations.max(FEW) };
     // Entries are created in bulk, so their names must imitate those that each queue's `put` makes.
     comparison.run("queue", |number| format!("qn-{number:010}"), |path| queue(client, path)).await;
+    // The fields are the encoded priority 0, a stand-in for a UUID, and the sequence number.
     let work = |number| format!("entries/e-100000000-{number:036}-{number:010}");
     comparison.run("work_queue", work, |path| work_queue(client, path)).await;
     let child = |number| format!("n{number}");

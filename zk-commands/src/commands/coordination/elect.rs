@@ -56,6 +56,7 @@ pub(crate) struct Elect {
     guarded_command: GuardedCommand,
 }
 
+// The library whose node names the election uses, so that its candidates can take part too.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
 enum Layout {
     CuratorLatch,
@@ -114,6 +115,7 @@ impl Elect {
         let term_ended = announce_term_and_wait_for_end(client, &self.path, candidacy, &term);
         let outcome = self.guarded_command.run_until_lost(options, client, &held_node, term_ended)?;
 
+        // Stopping the command takes time, in which the candidate may have regained leadership.
         let is_still_lost = matches!(outcome, CommandOutcome::Lost(_)) && !candidacy.is_leading();
         if is_still_lost {
             // Do not step down: a term that a disconnect has only interrupted resumes on reconnect.
@@ -130,6 +132,7 @@ impl Elect {
 
     fn wait_for_term(&self, candidacy: &Candidate) -> Result<Term, Failure> {
         let gained = match self.wait {
+            // In `zk shell`, Ctrl-C ends this wait, which could otherwise last forever.
             None => interrupt::wait(candidacy.gained())?,
             Some(limit) => candidacy.gained().wait_timeout(limit).unwrap_or_else(|elapsed| Err(Error::from(elapsed))),
         };

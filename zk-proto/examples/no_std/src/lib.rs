@@ -3,6 +3,7 @@
 //!
 //! A *link* is one connection to a server. In `Session<T, W>`, the caller tags its requests with
 //! `T` and its watches with `W`, and gets the tags back in events.
+//! `Links` records which links the loop has opened, and whether a write is still in progress.
 #![no_std]
 
 use core::{fmt, time::Duration};

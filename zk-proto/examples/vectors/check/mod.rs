@@ -96,17 +96,17 @@ fn one_line(failures: &[String]) -> String {
 /// Collects the JSON files at and below a path, in order. Does not follow links to folders, which
 /// may form a cycle.
 fn find_files(path: &Path, files: &mut Vec<PathBuf>) -> Result<(), (PathBuf, io::Error)> {
-    let at = |error| (path.to_path_buf(), error);
+    let with_path = |error| (path.to_path_buf(), error);
     if path.is_file() {
         files.push(path.to_path_buf());
         return Ok(());
     }
-    let mut entries = fs::read_dir(path).map_err(at)?.collect::<Result<Vec<_>, _>>().map_err(at)?;
+    let mut entries = fs::read_dir(path).map_err(with_path)?.collect::<Result<Vec<_>, _>>().map_err(with_path)?;
     entries.sort_by_key(fs::DirEntry::path);
     for entry in entries {
         let path = entry.path();
         let is_json = path.extension().is_some_and(|extension| extension.eq_ignore_ascii_case("json"));
-        if entry.file_type().map_err(at)?.is_dir() {
+        if entry.file_type().map_err(with_path)?.is_dir() {
             find_files(&path, files)?;
         } else if is_json {
             files.push(path);

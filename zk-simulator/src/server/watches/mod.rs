@@ -78,7 +78,8 @@ impl Watches {
         }
     }
 
-    /// Returns whether a connection has such a watch.
+    /// Answers `checkWatches`: returns whether `path` has a watch of this kind. Here and below, the
+    /// `_` arms handle `WatcherType::Any`.
     pub(super) fn contains(&self, path: &str, connection: ConnectionSlot, kind: WatcherType) -> bool {
         if self.version < Version::V3_9 {
             // 3.8 finds the watches of any connection, but none on the empty path.
@@ -152,7 +153,9 @@ impl Watches {
         self.table(list).fire(path, event)
     }
 
-    /// Returns the connections to which ClickHouse Keeper sends an event, with the path in each.
+    /// Like [`fire`](Self::fire), for ClickHouse Keeper. Returns the path and the recipient of each
+    /// event. The path is the watched one, which for a recursive watch may be an ancestor of
+    /// `path`.
     pub(super) fn fire_per_mode(
         &mut self,
         list: WatchList,
@@ -215,6 +218,7 @@ mod tests {
         };
 
         assert_eq!(fire(NodeDataChanged), ["/a", "/a/b", "/a/b"]);
+        // The first change has used up the one-shot watch.
         assert_eq!(fire(NodeDataChanged), ["/a", "/a/b"]);
     }
 

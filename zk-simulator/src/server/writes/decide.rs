@@ -40,7 +40,7 @@ impl Server {
         let action = match op {
             OpCode::Multi => self.decide_multi(session, identities, body)?,
             // Real servers fail on this operation from a client, after they have given it a zxid.
-            OpCode::CreateSession => Action::Failure(ErrorCode::MarshallingError),
+            OpCode::CreateSession => MALFORMED,
             _ => self.decide_one(session, identities, op, body)?,
         };
         Ok(self.next_txn(session, action))

@@ -1,9 +1,11 @@
 //! The burst table's rows for elections, registrations and caches.
 //!
-//! Each `burst` starts one call many times at once. It states how the cost must grow with the
-//! number of calls, if they use one `Shared` path or `Separate` ones. Its closure gets the result
-//! of the `setup` before it, and a string that is unique per call. `NodePerCall` means linear
-//! traffic, and an ephemeral node for each call.
+//! `setup` prepares a recipe from a `target`, which has a client and a path. Each `burst` chained
+//! to it starts one call many times at once. The burst's closure gets the prepared recipe, and a
+//! string that is unique per call.
+//!
+//! A burst states how the cost must grow with the number of calls, if they use one `Shared` path or
+//! `Separate` ones. `NodePerCall` means linear traffic, and an ephemeral node for each call.
 
 use zk_proto::recipes::{
     discovery::{Discovery, ServiceInstance, Strategy},
@@ -26,6 +28,7 @@ struct Leader {
 }
 
 fn elections(table: &mut Table) {
+    // Each candidate lists all candidates of its election, so a shared path has quadratic traffic.
     table
         .setup("LeaderLatch", async |target| Ok(LeaderLatch::new(&target.client, &target.path)?))
         .burst("campaign+gained", &[Shared(Superlinear), Separate(NodePerCall)], async |latch, _| {
@@ -79,6 +82,7 @@ fn registrations(table: &mut Table) {
         .burst("directory+synced", &[Separate(Linear)], async |discovery, _| {
             discovery.directory("db")?.provider(Strategy::RoundRobin).synced().await
         });
+    // Each member needs the list of all members, so a shared path has superlinear traffic.
     table
         .setup("Partitioner", async |target| {
             Ok(Partitioner::new(&target.client, &target.path, (0..target.calls).map(|number| number.to_string()))?)

@@ -3,8 +3,8 @@
 //! When asked for a free port, the system picks one from the ephemeral range, which outgoing
 //! connections also use. Such a port may be taken when a killed server needs it again. Worse, a
 //! client that keeps connecting to the closed port may get that same port as its source port, and
-//! connect to itself. So ports come from the range below, 15000 to 31999, at random: with default
-//! settings, the system never gives these out.
+//! connect to itself. So ports are drawn at random from 15000 to 31999, which is below the default
+//! ephemeral range.
 //!
 //! Among test processes, each port is reserved by a UDP socket of the same number, which no other
 //! process can bind until this one ends. Otherwise a server that fails to get its port could be

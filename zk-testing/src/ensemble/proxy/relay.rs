@@ -99,8 +99,10 @@ impl Relay {
         if self.forwarder.is_some() {
             let relay = Arc::clone(self);
             thread::spawn(move || {
+                // Borrowed again here, because the thread cannot borrow from `self`.
                 if let Some(Forwarder(AssertUnwindSafe(forward))) = &relay.forwarder {
-                    // Either peer may close its connection at any time.
+                    // Errors are expected, because either peer may close its connection at any
+                    // time.
                     _ = forward(&from_client, &from_server);
                 }
                 relay.close(id);

@@ -17,7 +17,7 @@ pub(crate) trait Choose {
     /// Returns one of the items, of which there must be some.
     fn pick<T: Clone>(&mut self, items: &[T]) -> T;
 
-    /// Returns one of the items, each with the probability of its weight.
+    /// Returns one of the items, with a probability proportional to its weight.
     fn weighted<T: Clone>(&mut self, items: &[(usize, T)]) -> T;
 }
 
@@ -126,6 +126,7 @@ pub(crate) fn leaf(rng: &mut Rng, server: &Server) -> Option<Text> {
 
 /// Walks down from the root through random children, avoiding `/zookeeper`. At each node below the
 /// root, it stops with a probability of `stop_percent`.
+/// The result is always `Some`, to fit the nullable path of a request.
 fn walk(rng: &mut Rng, server: &Server, stop_percent: usize) -> Option<Text> {
     let mut top_level = server.children("/").unwrap_or_default();
     top_level.retain(|child| child != "zookeeper");

@@ -21,9 +21,9 @@ use crate::{
     },
 };
 
-/// A client that has authenticated.
+/// The main client. It is authenticated from `compare_credentials` on.
 const ALICE: usize = 0;
-/// A client that has not.
+/// A client that never authenticates.
 const ANONYMOUS: usize = 1;
 const SUPER_USER: usize = 2;
 /// A client whose connection the server may close.
@@ -75,7 +75,8 @@ fn compare_paths(servers: &mut ServerPair) {
 fn sample_paths() -> Vec<Option<Text>> {
     let initial = ["/", "", "/zookeeper", "/zookeeper/quota", "/zookeeper/config", "/zookeeper/x"];
     let malformed = [" ", "\t/ ", "p", "p/q", "/p/", "//", "//p", "/p//q", "/p/./q", "/p/.", "/p/..", "/./q", "/p\0"];
-    let parents = ["/p/q", "/p/q/", "/p/...", "/p/e/q", "/p/e/", "/none/q", "/p"];
+    // The parent is persistent (`/p`), ephemeral (`/p/e`), missing, or the root.
+    let by_parent_kind = ["/p/q", "/p/q/", "/p/...", "/p/e/q", "/p/e/", "/none/q", "/p"];
     let characters = "\u{1}\u{7f}\u{9f}\u{a0}\u{e000}\u{f8ff}\u{ffef}\u{fff0}\u{fffd}😀ä".chars();
     let not_utf_8: [&[u8]; 8] = [
         b"/\xED\xA0\xBD\xED\xB8\x80",
@@ -87,7 +88,7 @@ fn sample_paths() -> Vec<Option<Text>> {
         b"/a\xE2\x82",
         b"/\xF4\x90\x80\x80",
     ];
-    let mut paths: Vec<_> = initial.into_iter().chain(malformed).chain(parents).map(text).collect();
+    let mut paths: Vec<_> = initial.into_iter().chain(malformed).chain(by_parent_kind).map(text).collect();
     paths.extend(characters.map(|character| text(&format!("/p/{character}"))));
     paths.extend(not_utf_8.map(|bytes| Some(Text::from_wire(Bytes::from_static(bytes)))));
     paths.push(None);
@@ -114,6 +115,7 @@ fn compare_modes(servers: &mut ServerPair) {
         for (op, body) in [part.clone(), (OpCode::Multi, Body::Multi(vec![part]))] {
             servers.compare_request(ALICE, op, body);
             servers.compare_request(ALICE, OpCode::Exists, Body::Read(read_request("/mode")));
+            // Frees the path for the next create. If there is no node, both servers fail alike.
             servers.compare_request(ALICE, OpCode::Multi, Body::Multi(vec![delete("/mode")]));
         }
     }
@@ -210,6 +212,7 @@ fn compare_handshakes(servers: &mut ServerPair) {
     // `Settings::EdgeCases` grants timeouts from 40,000 to 60,000,000 ms.
     let timeouts = [i32::MIN, -1, 0, 1, 39_999, 40_000, 40_001, 60_000_000, 60_000_001, i32::MAX];
     let timeouts = timeouts.map(|timeout_ms| Handshake { timeout_ms, ..Handshake::new_session() });
+    // Only version 0 exists. This handshake also claims a last zxid far behind the server's.
     let other_version = Handshake { protocol_version: 77, zxids_ahead: Some(-1_000_000), ..Handshake::new_session() };
 
     servers.compare_request(OFFENDER, OpCode::CloseSession, Body::Nothing);

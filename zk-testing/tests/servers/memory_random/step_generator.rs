@@ -108,6 +108,7 @@ impl StepGenerator {
             30..60 => RequestedSession::Existing { number: session_count.saturating_sub(1), has_password: true },
             60..64 => RequestedSession::Existing { number: self.rng.below(session_count), has_password: false },
             64..67 => RequestedSession::Unknown(self.rng.pick(&[1, -1, i64::MAX, 0x1234])),
+            // `New` holds the password field, which normally has 16 zero bytes.
             67..70 => RequestedSession::New(self.rng.pick(&[None, Some(vec![]), Some(vec![7; 40])])),
             _ => RequestedSession::New(Some(vec![0; 16])),
         };
@@ -471,6 +472,7 @@ impl StepGenerator {
         // quota limits must stay numbers.
         let may_flip = !matches!(op, OpCode::CreateTtl | OpCode::Multi) && !body.touches(choices::QUOTA);
         match self.rng.below(100) {
+            // A real server may abort some invalid multis without a rollback. Do not damage them.
             _ if body.may_fail_midway() => Damage::None,
             0..2 => Damage::Truncate(self.rng.below(1000)),
             2..4 if may_flip => Damage::FlipBits(self.rng.below(1000), 1 << self.rng.below(7)),
@@ -499,8 +501,13 @@ fn must_run_alone(op: OpCode, body: &Body, damage: &Damage, servers: &ServerPair
         matches!(op, Auth | Sasl | CloseSession | CreateSession | Notification | Error | Unknown(_) | Check);
     // Real servers check ACLs and quotas before earlier requests are applied.
     let is_checked_early = op == SetAcl || options.enforce_quota && may_affect_quota(body, damage);
+    // A server also closes the connection if authentication is missing, or a frame is too long.
     let lacks_required_auth = !options.required_auth.is_empty() && !servers.has_auth(client);
-    let is_too_long = body.encoded(op, damage, &servers.memory, 0).len() + HEADER_BYTES > options.jute_max_buffer;
+    let zxids_ahead = 0;
+    let body_bytes = body.encoded(op, damage, &servers.memory, zxids_ahead).len();
+    let is_too_long = body_bytes + HEADER_BYTES > options.jute_max_buffer;
+    // After a multi that fails midway, or a `createContainer` with an ephemeral mode, pipelined
+    // requests could see a state that a real server never commits.
     ends_or_reorders
         || is_too_long
         || is_checked_early
@@ -509,6 +516,7 @@ fn must_run_alone(op: OpCode, body: &Body, damage: &Damage, servers: &ServerPair
         || lacks_required_auth
 }
 
+/// Any damaged request counts, because the damage may change its path.
 fn may_affect_quota(body: &Body, damage: &Damage) -> bool {
     body.touches(choices::QUOTA) || body.touches(choices::WITH_QUOTA) || !matches!(damage, Damage::None)
 }

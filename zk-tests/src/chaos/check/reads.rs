@@ -19,6 +19,7 @@ pub(super) fn check_sessions(history: &History, violations: &mut Vec<Violation>)
     let known_changes = known_changes(history);
     let mut compared = 0;
     for ops in ops_by_session(history).into_values() {
+        // Of the operations acknowledged before `later` began, `earlier` has the highest zxid.
         for HappensBefore { earlier, later } in happens_before_pairs(&ops) {
             let Some((path, revision)) = later.op.revision_read() else { continue };
             compared += 1;
@@ -83,6 +84,7 @@ fn newest_writes_by_path(history: &History) -> BTreeMap<&str, Vec<AckedOp<'_>>> 
     let mut by_path: BTreeMap<&str, Vec<AckedOp<'_>>> = BTreeMap::new();
     for op in history.ops.values() {
         for (path, revision) in op.revisions_written() {
+            // Only acknowledged writes have revisions, so the fallback is never used.
             let acked_at = op.acked_at().unwrap_or(Time::MAX);
             by_path.entry(path).or_default().push(AckedOp { op, acked_at, zxid: revision.mzxid });
         }

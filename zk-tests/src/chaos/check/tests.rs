@@ -7,7 +7,9 @@
 //! * `read(2, 7, 5, "/a", revision(10, 4, 1))`: operation 2, of session 7, reads that write at
 //!   second 5.
 //!
-//! Each table row begins with the number of violations that the checker must find.
+//! Checkers go by these times, so the order of the steps does not matter. The *final state* is what
+//! the servers hold after the run. Each table row, and each `assert_violations`, begins with the
+//! number of violations that the checker must find.
 
 use std::ops::Range;
 
@@ -124,6 +126,7 @@ fn a_cache_that_lacks_or_confuses_or_keeps_a_node_is_noticed() {
     for (violations, children) in
         [(0, &[("/t/a", 5)][..]), (1, &[]), (1, &[("/t/a", 4)]), (1, &[("/t/a", 5), ("/t/b", 6)])]
     {
+        // A cache reports `(czxid, mzxid)` for each node. Every czxid here is 1.
         let nodes = children.iter().chain(&[("/t", 1)]).map(|(path, mzxid)| (path.to_string(), (1, *mzxid))).collect();
         let cache = observed(Observation::CacheContents { client_id: 1, cache: "/t".into(), nodes });
         // `/ts` shares a prefix with `/t`, but is outside the cached tree.
@@ -139,6 +142,8 @@ fn an_ephemeral_node_exists_until_it_is_deleted_or_its_session_ends() {
     let present = |times| list(6, times, Returned::Names(["1".into()].into()));
     let expired = || observed(Observation::SessionEnded { client_id: 1, at: 13 * SECOND, session: 1 });
     let deleted = || op(3, 1, 4..5, Call::Delete { path: "/e/1".into() }, done());
+    // In every row, session 1 creates `/e/1` from second 1 to 2. It also writes at second 10, which
+    // proves that it lived until then. Session 2 lists the children.
     for (violations, mut steps) in [
         // The node is missing while its session lives.
         (1, vec![absent(3..4), present(3..4)]),
@@ -151,10 +156,9 @@ fn an_ephemeral_node_exists_until_it_is_deleted_or_its_session_ends() {
         // Either result is allowed during the delete, but not after it.
         (0, vec![deleted(), absent(4..6), present(4..6)]),
         (1, vec![deleted(), present(6..7)]),
-        // The node is left at the end.
+        // The node outlives all sessions. An unrelated write with an unknown outcome is no excuse.
         (1, vec![op(3, 1, 4..5, set("/a"), unknown()), edit_final_state(|state| state.ephemerals.insert("1".into()))]),
     ] {
-        // Session 1 creates a node, and lives until the tenth second.
         steps.push(op(1, 1, 1..2, create("/e/1", NodeKind::Ephemeral), created("/e/1", 10)));
         steps.push(write(2, 10..11, "/a", 20, 1));
         assert_violations(violations, ephemerals::check, steps);
@@ -170,14 +174,20 @@ fn nodes_outlive_an_expiry_by_a_replaced_leader_only_until_a_new_leader_has_had_
         /// The second at which another client still sees the session's node.
         listed: u64,
     }
+    // A replaced leader can report an expiry while its successor still has the session and its
+    // nodes.
+    //
     // The upper 32 bits of a zxid are the epoch. So the second leader serves from second 21 to 25,
     // and the third from 41 to 100. An expiry near a change of leader is certain only when one
     // leader has served for two session timeouts: at second 41 + 2 * 6 = 53.
     for Case { violations, reported, listed } in [
+        // Long before any change of leader, the report is reliable.
         Case { violations: 1, reported: 5, listed: 6 },
+        // The report comes just after a change, so the node may stay until second 53.
         Case { violations: 0, reported: 22, listed: 24 },
         Case { violations: 0, reported: 22, listed: 50 },
         Case { violations: 1, reported: 22, listed: 54 },
+        // Long after the last change, the report is reliable again.
         Case { violations: 1, reported: 70, listed: 71 },
     ] {
         let names = Outcome::Done(Returned::Names(["1".into()].into()));
@@ -201,6 +211,8 @@ fn nodes_outlive_an_expiry_by_a_replaced_leader_only_until_a_new_leader_has_had_
 fn a_lock_has_one_holder_at_a_time() {
     use locks::check;
     let lock = || "/l".to_owned();
+    // A holder is identified by its fencing token: 10 for the first, and 11 for its successor.
+    // `valid_until(10, 30)` means that the first holder's guard claims to be valid until second 30.
     let acquire =
         |id, times, token| op(id, 1, times, Call::Acquire { lock: lock() }, Outcome::Done(Returned::Token(token)));
     let valid_until = |token, until: u64| {
@@ -233,10 +245,12 @@ fn a_lock_has_one_holder_at_a_time() {
     // Tokens grow, and are not shared.
     assert_violations(1, check, [first(), acquire(2, 3..4, 9)]);
     assert_violations(1, check, [acquire(1, 1..4, 10), acquire(2, 2..5, 10)]);
-    // A former holder neither writes nor leaves its node.
+    // A former holder must not write. The versions give the order of the writes, so token 10 may
+    // write version 1 before token 11 writes version 2, but not the reverse.
     assert_violations(0, check, [guarded(1, 10, 1), guarded(2, 11, 2)]);
     assert_violations(1, check, [guarded(1, 11, 1), guarded(2, 10, 2)]);
     assert_violations(1, check, [guarded_after_loss(1, 10, 1)]);
+    // No lock node may remain after the run.
     assert_violations(1, check, [first(), final_children("/l", &["left"])]);
 }
 
@@ -258,6 +272,7 @@ fn sequential_nodes_that_are_lost_duplicate_refused_or_out_of_order_are_noticed(
         let creates = (1..).zip(outcomes).map(|(id, outcome)| create_sequential(id, outcome));
         assert_violations(violations, sequential::check, creates.chain([final_children("/log", names)]));
     }
+    // The later create has the lower sequence number.
     assert_violations(
         1,
         sequential::check,
@@ -273,9 +288,12 @@ fn writes_have_the_order_of_real_time_and_of_their_versions() {
         assert_violations(0, check, overlapping);
         assert_violations(1, check, [write(1, 1..4, "/a", 20, 2), write(2, 2..4, "/a", 20, 2)]);
     }
+    // A later write needs a higher zxid, even on another node.
     assert_violations(1, order::check, [write(1, 1..2, "/a", 20, 2), write(2, 3..4, "/b", 10, 1)]);
+    // A write with an unknown outcome has no zxid to compare.
     assert_violations(0, order::check, [write(1, 1..2, "/a", 20, 2), op(2, 1, 3..4, set("/a"), unknown())]);
 
+    // A write that expects version 5 must produce version 6, not 7.
     let expecting = |version| Call::Set(vec![Set { path: "/a".into(), expected: Some(version) }]);
     let next = op(1, 1, 1..2, expecting(4), Outcome::nodes([revision(20, 5, 1)]));
     let skipping = op(2, 1, 3..4, expecting(5), Outcome::nodes([revision(30, 7, 2)]));
@@ -294,6 +312,7 @@ fn an_item_of_a_queue_is_consumed_once() {
     let final_items =
         |items: &'static [u64]| edit_final_state(move |state| state.queue_items.insert("/q".into(), items.into()));
 
+    // Item 1 is taken, item 2 remains, and item 3 may never have been stored.
     assert_violations(0, check, [put(1, done()), put(2, done()), put(3, unknown()), take(4), final_items(&[2])]);
     // Only a take that is in doubt may lose an item.
     assert_violations(1, check, [put(1, done()), final_items(&[])]);
@@ -302,13 +321,15 @@ fn an_item_of_a_queue_is_consumed_once() {
     assert_violations(1, check, [put(1, done()), take(2), take(3)]);
     assert_violations(1, check, [put(1, done()), take(2), final_items(&[1])]);
     assert_violations(1, check, [put(1, refused()), take(2)]);
-    // Work may be delivered twice, and is finished once.
+    // The checker treats a queue with any `ack` as a work queue. There, only a successful `ack`
+    // consumes an item, so it may be taken twice, but not acknowledged twice.
     assert_violations(
         0,
         check,
         [put(1, done()), take(2), take(3), ack(4, refused()), ack(5, done()), final_items(&[])],
     );
     assert_violations(1, check, [put(1, done()), take(2), take(3), ack(5, done()), ack(6, done()), final_items(&[])]);
+    // After a refused `ack`, the item must remain, unless another `ack` may have succeeded.
     assert_violations(1, check, [put(1, done()), take(2), ack(4, refused()), final_items(&[])]);
     assert_violations(0, check, [put(1, done()), take(2), ack(4, refused()), ack(5, unknown()), final_items(&[])]);
 }
@@ -317,12 +338,14 @@ fn an_item_of_a_queue_is_consumed_once() {
 fn a_session_that_goes_back_on_the_same_node_or_another_is_noticed() {
     let old = revision(10, 1, 1);
     let new = revision(30, 2, 3);
+    // Every row follows three writes: `/a` at zxid 10 (`old`), `/b` at 20, and `/a` at 30 (`new`).
     for (violations, mut steps) in [
         // After session 7 has read the new state, session 8 may read the old one, but 7 may not.
         (0, vec![read(4, 7, 7, "/a", new), read(5, 8, 9, "/a", old), read(6, 7, 9, "/a", new)]),
         (1, vec![read(4, 7, 7, "/a", new), read(5, 7, 9, "/a", old)]),
-        // Zxid 20 is before the second write of `/a`, but zxid 30 is after the write of `/b`.
+        // Having seen zxid 20, the session may still read `old`, which was current then.
         (0, vec![read(4, 7, 7, "/b", revision(20, 1, 2)), read(5, 7, 9, "/a", old)]),
+        // Having seen zxid 30, it must not read `/b` as it was before zxid 20.
         (1, vec![read(4, 7, 7, "/a", old), read(5, 7, 9, "/a", new), read(6, 7, 11, "/b", revision(5, 0, 0))]),
     ] {
         steps.extend([write(1, 1..2, "/a", 10, 1), write(2, 3..4, "/b", 20, 1), write(3, 5..6, "/a", 30, 2)]);
@@ -344,8 +367,9 @@ fn a_stale_read_after_a_sync_is_noticed_unless_an_old_leader_may_answer() {
     assert_violations(1, check_syncs, one_leader().into_iter().chain([stale(4, 5..6, "/a")]));
     assert_violations(0, check_syncs, one_leader().into_iter().chain([stale(4, 5..6, "/a"), old_leader]));
 
-    // Zxid `1 << 32` begins a new epoch, which excuses stale reads for 10 s. `/b` has no newer
-    // write.
+    // Zxid `1 << 32` begins a new epoch, so the checker skips reads for 10 s, including read 3.
+    // Read 4 comes later and is checked. It is correct for `/b`, which has no newer write, and
+    // stale for `/a`.
     let two_leaders = || [write(1, 1..2, "/a", 10, 1), write(2, 3..4, "/a", 1 << 32, 2), stale(3, 5..6, "/a")];
     assert_violations(0, check_syncs, two_leaders().into_iter().chain([stale(4, 16..17, "/b")]));
     assert_violations(1, check_syncs, two_leaders().into_iter().chain([stale(4, 16..17, "/a")]));
@@ -363,16 +387,19 @@ fn data_is_written_once_and_is_not_lost() {
     let steps = [first(), failed(2, unknown()), write(3, 5..6, "/a", 30, 3), read(4, 2, 4, "/a", revision(20, 2, 2))];
     assert_violations(0, check, steps.into_iter().chain([final_node("/a", revision(30, 3, 3))]));
     assert_violations(1, check, [first(), write(2, 3..4, "/a", 20, 2), final_node("/a", written)]);
-    // A write was applied twice.
+    // A write was applied twice: the node has version 2, although there was only one write.
     assert_violations(1, check, [write(1, 1..2, "/a", 20, 2), final_node("/a", written_again)]);
+    // Likewise if the data of operation 1 is read at two versions.
     assert_violations(
         1,
         check,
         [failed(1, unknown()), read(2, 2, 3, "/a", written), read(3, 2, 5, "/a", written_again)],
     );
-    // The data was refused, belongs to another node, or has no writer.
+    // The data was refused, or belongs to another node.
     assert_violations(1, check, [failed(1, refused()), read(2, 2, 3, "/a", written)]);
     assert_violations(1, check, [first(), read(2, 2, 3, "/b", written)]);
+    // The data has no writer. During a run, the writer's record could still arrive, so this counts
+    // only once there is a final state, even an empty one.
     assert_violations(1, check, [read(2, 2, 3, "/b", written), edit_final_state(|_| ())]);
 }
 
@@ -397,9 +424,12 @@ fn a_watch_that_misses_a_change_or_repeats_one_is_noticed() {
     let at = 1;
     let session = 1;
     let recursive = false;
+    // The events for all changes that a read shows must arrive before its reply. And the read must
+    // show every change that was reported before it began. So `before <= to - 3 <= events`.
     for Persistent { violations, to, before, events } in [
         Persistent { violations: 0, to: 3, before: 0, events: 0 },
         Persistent { violations: 0, to: 5, before: 2, events: 2 },
+        // The read shows four changes. Two more may have happened after the server answered it.
         Persistent { violations: 0, to: 7, before: 3, events: 6 },
         // Two changes, but one event too few, and then one too many.
         Persistent { violations: 1, to: 5, before: 0, events: 1 },
@@ -413,7 +443,9 @@ fn a_watch_that_misses_a_change_or_repeats_one_is_noticed() {
     for OneShot { violations, read, fired } in [
         OneShot { violations: 0, read: (1, 1), fired: false },
         OneShot { violations: 0, read: (1, 2), fired: true },
+        // The node may have changed just after the read.
         OneShot { violations: 0, read: (1, 1), fired: true },
+        // The read shows a change, so the watch must have fired.
         OneShot { violations: 1, read: (1, 2), fired: false },
     ] {
         let path = "/a".into();

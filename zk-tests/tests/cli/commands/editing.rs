@@ -75,6 +75,7 @@ fn compressed_data_is_read_edited_and_written() {
     edit(&zk, "--gzip /a", "sed -i s/1/2/").ok();
     assert_eq!(stored(), "host=db2");
 
+    // This fits into a request only after compression.
     let large = "x".repeat(1 << 20);
     zk.run_with_stdin("set --gzip /a -", large.clone()).ok();
     assert!(stored() == large);
@@ -86,9 +87,8 @@ fn data_that_cannot_be_unpacked_is_an_error() {
     zk.ok("create /a");
     // Unpacks to 65 MiB; the limit is 64 MiB.
     let too_much = gzip(&vec![0; 1 << 20]).repeat(65);
-    for (data, message) in
-        [(&b"plain"[..], "not gzip"), (&too_much[..20], "cannot unpack"), (&too_much, "67108864 bytes")]
-    {
+    let truncated = &too_much[..20];
+    for (data, message) in [(&b"plain"[..], "not gzip"), (truncated, "cannot unpack"), (&too_much, "67108864 bytes")] {
         zk.run_with_stdin("set /a -", data).ok();
 
         zk.run("get --gzip /a").fails(exit::ERROR, &["zk: /a: ", message]);

@@ -168,6 +168,7 @@ fn set_with_create_creates_or_replaces_a_node() {
         }
         zk.run("set --create /none/a x").fails(exit::NO_NODE, &["the parent does not exist"]);
         zk.run("set --create --version 0 /a x").fails(exit::USAGE, &[]);
+        // Empty input may come from a program that has failed, so it needs an explicit option.
         zk.run_with_stdin("set --create /b -", "").fails(exit::ERROR, &["--allow-empty"]);
 
         let mut with_default = zk.command(&["set", "--create", "/b", "x"]);
@@ -186,6 +187,7 @@ fn set_with_create_protects_a_new_node_from_the_start() {
 
         // The ACL came with the create, not with a later `setACL`.
         assert_eq!(created["stat"]["aversion"], 0);
+        // The second `set` replaced only the data: `--acl` does not apply to an existing node.
         assert_eq!(as_bob("get /secret")["data"], "second");
         zk.run("get /secret").fails(exit::NO_AUTH, &[]);
         zk.run("set --acl world:anyone:r /secret x").fails(exit::USAGE, &["--create"]);

@@ -33,6 +33,7 @@ fn options_replace_variables_and_these_replace_properties() {
         server.connect_string()
     );
     let config = temp_file("kafka.properties", properties.as_bytes());
+    // An empty `ZK_SERVERS` counts as unset, so the servers come from `zookeeper.connect`.
     let zk = Zk::on("");
     let config_and_jaas = format!("--client-config {config} --jaas {jaas}");
     let ann_variables = [("ZK_SASL", "digest-md5:ann:hunter3"), ("ZK_CLIENT_CONFIG", &config)];
@@ -89,6 +90,8 @@ fn passwords_of_stores_and_keys_come_from_variables_and_files() {
     for (line, name) in [(&by_store, "ZK_TLS_KEY_STORE_PASSWORD"), (&by_key, "ZK_TLS_KEY_PASSWORD")] {
         assert_eq!(run_with_env(&zk, line, &[(name, "hunter2")]).ok(), "zookeeper\n");
         assert_eq!(run_with_env(&zk, line, &[(&format!("{name}_FILE"), &password)]).ok(), "zookeeper\n");
+        // `hunter3` is first a wrong password, and then a password mistaken for a file name.
+        // Neither error may print it.
         for name in [name, &format!("{name}_FILE")] {
             let refused = run_with_env(&zk, line, &[(name, "hunter3")]);
             assert!(!refused.stderr.contains("hunter3"), "{refused}");
@@ -137,6 +140,7 @@ fn kerberos_uses_the_keytab_or_the_cache_of_jaas() {
     for properties in
         [service, "zookeeper.server.principal=zk/localhost", &format!("{service}\nzookeeper.server.realm=EXAMPLE.COM")]
     {
+        // The JAAS file wins over `KRB5CCNAME`, whether that cache has ann's ticket or is empty.
         assert!(as_user(&by_keytab, properties, &cache, "whoami").ok().contains("bob@EXAMPLE.COM"));
         assert!(as_user(&by_cache, properties, "MEMORY:empty", "whoami").ok().contains("ann@EXAMPLE.COM"));
     }

@@ -1,5 +1,10 @@
 //! `zk mv`, also while another client changes the tree, or the connection is lost.
 //!
+//! `mv` copies a tree and deletes the source, in one transaction if that fits into a request. Just
+//! before it deletes nodes, it checks with `exists` that they have not changed. The deleting
+//! transaction itself can check only data versions. So if a node is recreated, or gets another ACL
+//! or counter, between these two requests, `mv` loses that change, and must report the loss.
+//!
 //! A reply hook runs after the server has applied a request, before `zk` gets the reply. A node's
 //! *counter* is the number that its next sequential child gets.
 
@@ -52,7 +57,9 @@ fn mv_changes_nothing_unless_it_can_move_the_whole_tree() {
     let before = server.dump("/");
 
     for Case { line, code, message } in [
+        // Only bob may read `/a/secret`.
         Case { line: "/a /b", code: exit::NO_AUTH, message: "/a/secret: permission missing" },
+        // The ACL of `/fixed` lacks `d`, so its child cannot be deleted.
         Case { line: "/fixed /b", code: exit::NO_AUTH, message: "/fixed: permission missing" },
         Case { line: "/members /b", code: exit::CONFLICT, message: "/members/me: the node is ephemeral" },
         Case { line: "/a/q /fixed", code: exit::CONFLICT, message: "/fixed: node exists" },
@@ -76,7 +83,7 @@ struct ConcurrentChange {
     apply: fn(&Client) -> bool,
     /// Returns whether the node at a path has the change.
     has_change: fn(&TestServer, &str) -> bool,
-    /// Whether `mv` may report the change instead of keeping it.
+    /// Whether `mv` may lose the change and report that. True if the data version stays the same.
     may_be_reported: bool,
 }
 
@@ -86,6 +93,7 @@ fn has_their_data(server: &TestServer, path: &str) -> bool {
 
 struct MoveResult {
     outcome: Outcome,
+    /// The operation of the request after which the change was made.
     /// `None` if no change was made, because `mv` sent fewer requests or `/a/q` was already gone.
     op_before_change: Option<OpCode>,
 }
@@ -128,13 +136,16 @@ fn assert_change_is_kept_or_reported(ConcurrentChange { apply, has_change, may_b
                 outcome.ok();
                 break;
             };
-            let is_reported = outcome.stderr.contains("/a/q: another client has replaced the node");
-            if is_reported {
+            // This is the start of the message for every kind of lost change.
+            let is_loss_reported = outcome.stderr.contains("/a/q: another client has replaced the node");
+            if is_loss_reported {
+                // Only a change after the final `exists` check can be lost.
                 assert!(may_be_reported, "{outcome}");
                 assert_eq!(op_before_change, OpCode::Exists, "a change at any other time must be kept: {outcome}");
                 assert_eq!(outcome.code, Some(exit::CONFLICT), "{outcome}");
                 continue;
             }
+            // Either the copy includes the change, or `mv` noticed it in time and kept the source.
             let final_path = match outcome.code {
                 Some(0) => "/b/q",
                 Some(exit::CONFLICT) => "/a/q",
@@ -178,6 +189,7 @@ fn an_acl_change_during_a_move_is_kept_or_reported() {
 
 #[test]
 fn a_number_that_is_taken_during_a_move_is_kept_or_reported() {
+    // Every create advances the parent's counter, even if the child is not sequential.
     let take = |other: &Client| other.create("/a/q/n", b"").wait().is_ok() && other.delete("/a/q/n").wait().is_ok();
     assert_change_is_kept_or_reported(ConcurrentChange {
         apply: take,
@@ -187,6 +199,7 @@ fn a_number_that_is_taken_during_a_move_is_kept_or_reported() {
     });
 }
 
+/// Creates `/a` with the 30 children `10` to `39`.
 fn create_wide_tree(zk: &Zk) {
     zk.ok("create /a");
     zk.run_with_stdin("multi", (10..40).map(|number| format!("create /a/{number} x\n")).collect::<Vec<_>>().concat())
@@ -200,6 +213,7 @@ fn mv_handles_wide_trees_and_read_only_nodes() {
         zk.ok("create /a/fixed --acl world:anyone:r");
 
         assert_eq!(zk.json("mv /a /b")[0]["atomic"], true);
+        // The root, its 30 numbered children, and `fixed`.
         assert_eq!(zk.json(&format!("{SMALL_REQUESTS} mv /b /c"))[0]["moved"], 32);
 
         zk.run("get /b").fails(exit::NO_NODE, &[]);
@@ -216,7 +230,8 @@ fn an_interrupted_move_says_how_to_finish_it() {
     let server = Arc::new(server);
     let export = zk.ok("export /a");
     let watched = server.clone();
-    // Cut the connection once `mv` has deleted this child of the source.
+    // `mv` deletes the source in batches, last child first. Cutting the connection once `/a/39` is
+    // gone leaves the source partly deleted.
     let proxy = proxy_with_reply_hook(server.address(), move |_| match watched.get("/a/39") {
         Some(_) => ReplyAction::Forward,
         None => ReplyAction::DisconnectPermanently,

@@ -86,6 +86,7 @@ const LOOPS: &[(&str, StartClient)] = &[
         spawn_loop_thread(servers, timeout, |client, driver| {
             compio::runtime::Runtime::new().unwrap().block_on(async {
                 zk_proto::client::Runtime::start(&OnCompio, driver);
+                // Keeps the runtime running until the client has ended.
                 let mut states = client.states();
                 while states.next().await.is_some() {}
             });
@@ -189,6 +190,7 @@ fn the_loops_of_clients_write_and_run_timers_under_steady_input() {
 
         block_on_with_timeout(name, async {
             flood.wait_for_more_events().await;
+            // During the flood, the loop must still write a request and fire a timer.
             client.create("/written", b"").await.unwrap();
             client.sleep(Duration::from_millis(10)).await.unwrap();
             flood.wait_for_more_events().await;
@@ -219,7 +221,7 @@ fn a_guard_ends_in_time_while_its_loop_is_blocked() {
         drop(unblock);
         block_on_with_timeout(name, client.close());
     };
-    // These two would block an executor that other tests share.
+    // async-std and smol are left out: the task would block an executor that other tests share.
     let own_threads = LOOPS.iter().filter(|(name, _)| !matches!(*name, "zk-async-std" | "smol_io"));
     thread::scope(|scope| {
         for (name, start) in own_threads {

@@ -34,6 +34,7 @@ fn the_examples_resolve_names_skip_unreachable_servers_and_clean_up() {
 #[test]
 fn clients_on_smol_and_compio_survive_a_cut_connection_and_a_silent_server() {
     async fn survive(runtime: impl zk_proto::client::Runtime) {
+        // A session timeout is at least two ticks, so a timeout of 1 s needs a short tick.
         let server = TestServer::builder().tick_time(Duration::from_millis(50)).start().unwrap();
         let builder = Builder::new(&server.connect_string()).unwrap().session_timeout(Duration::from_secs(1));
         let client = builder.with_runtime(runtime).connect().await.unwrap();
@@ -65,6 +66,7 @@ fn the_toy_executor_runs_heartbeats_and_timeouts() {
             while !matches!(states.next().await, Some(State::Connected { .. })) {}
             // Longer than the session would live without heartbeats.
             client.sleep(Duration::from_millis(1_500)).await.unwrap();
+            // `resumed` would be true after a reconnect.
             assert!(matches!(client.state(), State::Connected { resumed: false, .. }));
 
             server.pause();

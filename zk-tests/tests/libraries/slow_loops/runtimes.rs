@@ -50,6 +50,7 @@ impl EventLoop<ClientProgram> for IoLoop {
 
 /// An `Io` in virtual time. It registers no wakers, because the test itself checks the stream and
 /// `deadline` to decide when to poll again.
+/// The only error of a `Network` is `WouldBlock`, which becomes `Pending`.
 #[derive(Clone)]
 struct VirtualIo {
     network: Network,
@@ -92,7 +93,8 @@ impl Io for VirtualIo {
     }
 }
 
-/// A `MioDriver` has a real clock and a real socket. Each pass relays that socket to the network.
+/// A `MioDriver` has a real clock and a real socket. So `Network` also listens on a real port, and
+/// each pass relays the accepted socket to the in-memory server.
 pub(super) struct MioLoop {
     driver: MioDriver,
     poll: mio::Poll,

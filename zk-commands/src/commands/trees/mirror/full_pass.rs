@@ -115,9 +115,12 @@ impl MirroredTrees<'_> {
         if !self.args.no_quotas {
             comparison.quotas = compare_quotas(self.source, self.target)?;
         }
+        // This writes nothing. It makes the plan check its writes against the source's quota
+        // limits, which the target will have by then.
         apply_new_limits(&mut plan, &comparison.quotas);
         let in_target = |path: &str| join_path(self.target.path, path);
         let mut lag_finder = LagFinder::new(self.source.session, self.target.session)?;
+        // Both sessions share this count of non-fatal failures.
         let earlier_failures = self.source.session.failures.count();
         self.sync_and_compare(|compared| {
             progress.step();
@@ -174,6 +177,7 @@ impl MirroredTrees<'_> {
     fn check_delete_limit(&self, plan: &WritePlan<'_>, comparison: &Comparison) -> Result<(), Failure> {
         let Some(limit) = self.exceeded_delete_limit(plan) else { return Ok(()) };
         let deletions = comparison.describe_deletions();
+        // The limit covers the whole run, including earlier passes of `--follow`.
         let message = match self.totals.counts().deleted {
             0 => format!("{deletions}, and --max-deletes is {limit}"),
             before => format!("{deletions} after {before} others, and --max-deletes is {limit}"),
@@ -199,11 +203,15 @@ impl MirroredTrees<'_> {
             format!("{}{}", session.client.servers(), session.client.root().to_server(path))
         });
         let facts = format!("the source is {source}, the target {target}: {}", comparison.describe_deletions());
+        // With a chroot, a target of `/` is only a subtree, so this compares the path on the
+        // server.
         let replaces_ensemble =
             self.source.path != "/" && self.target.session.client.root().to_server(self.target.path) == "/";
-        // A redirected standard error suggests an unattended script, which is asked only if the
-        // target is `/`.
+        // A redirected standard error suggests an unattended script. It is asked only if the target
+        // is `/`, with or without a chroot, because an empty variable may have left that path.
         let should_ask = io::stderr().is_terminal() || self.target.path == "/";
+        // `confirm` also returns `None`, with `--yes` or if standard input is not a terminal.
+        // `Answer::No` is its answer if the question times out.
         let answer = if should_ask { self.prompt.confirm(&facts, Answer::No)? } else { None };
         if answer == Some(Answer::No) {
             return Err(self.refusal("the deletions were not confirmed"));

@@ -131,6 +131,7 @@ fn maybe_with_receipts(client: &RecordedClient, queue: Queue) -> Queue {
 fn should_stop(client: &RecordedClient, found_item: Result<bool, Error>) -> bool {
     match found_item {
         Ok(found_item) => client.phase() >= Phase::Finish && !found_item,
+        // This error may mean that only a session has ended, which the client then replaces.
         Err(Error::Ended { .. }) => client.has_ended(),
         Err(error) => {
             client.report_violation(format!("nothing can be taken: {error}"));
