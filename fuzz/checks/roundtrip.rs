@@ -172,6 +172,7 @@ fn arbitrary_value(u: &mut Unstructured<'_>, depth: usize) -> Result<Value> {
         3 => Value::Text(u.arbitrary()?),
         4 => Value::Buffer(Bytes::from(u.arbitrary::<Vec<u8>>()?)),
         5 => Value::Vector((0..u.int_in_range(0..=3)?).map(|_| arbitrary_value(u, depth - 1)).collect::<Result<_>>()?),
+        // The field names of an ACL entry, so that the encoder may accept the record.
         _ => Value::Record(vec![("id", arbitrary_value(u, depth - 1)?), ("perms", arbitrary_value(u, depth - 1)?)]),
     })
 }

@@ -46,7 +46,8 @@ pub(crate) struct Details {
     side: Option<&'static str>,
     /// Set after a lost connection or session, until [`Failure::explain_loss`] has run.
     needs_loss_cause: bool,
-    /// Whether `message` already says why it was lost.
+    /// Whether `message` already says why it was lost. Keeps a second call of `explain_loss` from
+    /// repeating the cause.
     has_loss_cause: bool,
 }
 

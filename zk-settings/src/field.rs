@@ -87,6 +87,7 @@ fn parse_scalar<'de, D: Deserializer<'de>, T, E: fmt::Display>(
     deserializer: D,
     parse: impl FnOnce(&str) -> Result<T, E>,
 ) -> Result<Option<T>, D::Error> {
+    // The angle brackets select the default type parameter.
     match <FieldValue>::deserialize(deserializer)? {
         FieldValue::Null => Ok(None),
         FieldValue::Text(text) | FieldValue::Unquoted(text) => parse(&text).map(Some).map_err(D::Error::custom),
@@ -177,6 +178,7 @@ pub(crate) fn password<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Opt
         file: Option<PathBuf>,
     }
 
+    // Serde's error is dropped, because it could quote an unknown key that is really a password.
     match FieldValue::deserialize(deserializer) {
         Ok(FieldValue::Null) => Ok(None),
         Ok(FieldValue::Text(text)) => Ok(Some(Password::Text(value::trim_line_breaks(&text).into()))),

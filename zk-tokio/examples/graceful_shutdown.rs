@@ -37,11 +37,13 @@ pub(crate) async fn serve(
     // Other processes find the service until its node is deleted, so it has to answer them until
     // then.
     let mut stopped = pin!(async {
+        // Waits for `stop`. Only a failed registration ends the wait early.
         tokio::select! {
             Err(error) = registration.joined() => return Err(error),
             _ = stop => {}
         }
-        // Without a limit, this waits for as long as no server answers.
+        // Without a limit, this waits for as long as no server answers. `and_then` merges the two
+        // possible errors: the timeout, and a failure of `leave`.
         if let Err(error) = client.timeout(LEAVE, registration.leave()).await.and_then(|left| left) {
             eprintln!("the registration stays until the session ends: {error}");
         }
@@ -53,11 +55,13 @@ pub(crate) async fn serve(
             Some(request) = requests.recv() => {
                 handlers.spawn(handle(request));
             }
+            // Removes finished handlers from the set.
             Some(_) = handlers.join_next() => {}
             outcome = &mut stopped => break outcome,
         }
     };
 
+    // Refuses new requests, but still serves those that are already in the channel.
     requests.close();
     while let Some(request) = requests.recv().await {
         handlers.spawn(handle(request));
@@ -94,6 +98,7 @@ async fn main() -> Result<(), Box<dyn Error>> {
         sender.send((number, answer)).await?;
         answers.push(answered);
     }
+    // Dropping the sender completes `stopped`, as Ctrl-C would in a real service.
     drop(stop);
     for answered in answers {
         println!("{}", answered.await?);

@@ -32,6 +32,8 @@ pub fn one_by_one<T>(args: &Args, mut call: impl FnMut() -> T) {
 pub fn on_threads<T>(args: &Args, threads: usize, call: impl Fn() -> T + Sync) {
     let run = |count: usize| {
         let worker = || {
+            // Times only a sample of the calls, so that reading the clock does not limit
+            // throughput.
             let mut sampler = LatencySampler::default();
             for _ in 0..count / threads {
                 sampler.begin();

@@ -42,6 +42,7 @@ pub fn set_data(path: &str, data: &[u8]) -> Vec<u8> {
 
 /// Returns a request that sets data watches.
 pub fn set_watches(paths: &[String]) -> Vec<u8> {
+    // The last zxid that the client claims to have seen. Nodes that changed later fire at once.
     let relative_zxid = 1_i64.to_be_bytes();
     let count = i32::try_from(paths.len()).expect("the paths fit in a frame").to_be_bytes();
     let list: Vec<u8> = paths.iter().flat_map(|path| [&length(path.as_bytes()), path.as_bytes()].concat()).collect();

@@ -192,6 +192,7 @@ impl SessionAndServer {
     fn submit_watched<R: Watched>(&mut self, request: &R, read: Option<Read>) {
         let tag = self.new_tag();
         let path = request.path().to_owned();
+        // `tag` identifies both the request and its watch.
         if let Ok((id, watch)) = self.session.submit_watched(request, tag, tag, SubmitOptions::default()) {
             self.ledger.on_watch(tag, watch, path.clone(), request.kind());
             self.ledger
@@ -333,10 +334,12 @@ impl SessionAndServer {
         }
         self.send_server_output();
         if let Some(link) = &mut self.link {
-            let outgoing = link.to_client.split();
-            link.client_input.unsplit(outgoing);
+            let received = link.to_client.split();
+            link.client_input.unsplit(received);
             self.session.handle_input(link.id, &mut link.client_input, self.now);
         }
+        // Nothing is in transit now, so the session notices if the server has closed the
+        // connection.
         self.send_server_output();
         self.advance(Duration::from_millis(20));
     }
@@ -386,6 +389,8 @@ impl SessionAndServer {
                 }
             }
             _ => {
+                // If the session has expired, let the ledger see its last events, and start a new
+                // one. Otherwise `renew` does nothing.
                 self.drain_events();
                 self.session.renew();
             }

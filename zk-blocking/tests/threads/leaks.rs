@@ -53,7 +53,8 @@ fn assert_no_leak(what: &str, server: &TestServer, act: impl FnOnce()) {
 #[test]
 fn clients_that_are_dropped_leave_nothing() {
     // The test counts the resources of a whole process, so it reruns itself in a child process.
-    // That needs no set-up, hence the shell command `true`.
+    // The arguments are a filter that selects this test, and a shell command that prepares the
+    // child. `true` does nothing.
     if !crate::enter_own_process("dropped_leave_nothing", "true") {
         return;
     }
@@ -65,6 +66,8 @@ fn clients_that_are_dropped_leave_nothing() {
         assert_eq!(Resources::now(&server).threads, ["zk-client\n"]);
         drop(client);
     });
+    // A thread in `wait` may do the client's socket IO in place of the background thread. The next
+    // two cases drop the client just after such waits (any large number would do), and during one.
     assert_no_leak("a client that was busy a moment ago", &server, || {
         let client = connect(&server);
         assert!((0..200).all(|_| client.exists("/").wait().is_ok()));

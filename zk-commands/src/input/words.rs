@@ -106,12 +106,14 @@ fn find_data_command(words: &[OsString]) -> Option<usize> {
     let index = words.iter().position(|word| word == "create" || word == "set" || word == "addauth")?;
     let before = &words[..index];
     let follows_other_command = before.iter().find(|word| *word != "zk").is_some_and(|first| !is_option(first));
+    // `zk -s host acl set` begins with an option, so the test above misses it.
     let is_acl_subcommand = before.last().is_some_and(|word| word == "acl");
     if follows_other_command || is_acl_subcommand { None } else { Some(index) }
 }
 
 /// Counts the positional arguments in `words`, which begin with the command's name.
 fn count_positional_arguments(words: &[OsString]) -> usize {
+    // `-s` is not listed: after `create`, it is a flag without a value.
     const OPTIONS_WITH_VALUE: [&str; 9] =
         ["-v", "--version", "-t", "--ttl", "--acl", "--servers", "--auth", "--auth-file", "--timeout"];
     let mut count = 0;
@@ -143,6 +145,7 @@ fn parse_double_quoted(quoted: &str) -> Result<(Vec<u8>, &str), String> {
                 Some(escaped @ ('"' | '\\')) => word.push(escaped as u8),
                 Some('x') => {
                     let digits: String = characters.by_ref().take(2).collect();
+                    // `from_str_radix` alone would also accept `+1`, or a single digit.
                     let is_byte = digits.len() == 2 && digits.bytes().all(|digit| digit.is_ascii_hexdigit());
                     match u8::from_str_radix(&digits, 16) {
                         Ok(byte) if is_byte => word.push(byte),
@@ -250,7 +253,7 @@ mod tests {
     }
 
     #[test]
-    fn quotes_inside_words_are_refused() {
+    fn malformed_quoting_and_quotes_inside_words_are_refused() {
         // Unclosed quotes, invalid escapes, and text directly after a closing quote.
         for bad in [r#"""#, r#""a"#, r#""\"#, r#""\q""#, r#""\x""#, r#""\xf""#, r#""\x+1""#, r#""a"b"#, "'a", "'a'b"] {
             assert!(split(bad).is_err(), "{bad}");

@@ -43,6 +43,7 @@ impl Addresses {
         let words = || line.split([' ', '\t', ',']);
         let socket_address = words().find_map(|word| word.strip_prefix('/').filter(|word| word.contains(':')));
         let audit_log_ip = words().find_map(|word| word.strip_prefix("ip="));
+        // Prefer `ip=`: in an audit log, a word that looks like an address may be part of a path.
         let Some(address) = audit_log_ip.or(socket_address) else { return };
         let known = self.0.entry(session).or_default();
         if !address.is_empty() && !known.iter().any(|known| known == address) {

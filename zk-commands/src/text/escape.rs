@@ -2,8 +2,8 @@
 //!
 //! Other clients choose names, data and access control lists, and servers choose messages. On a
 //! terminal, control characters could move the cursor or run commands, and direction marks could
-//! make a text look like another one. So all text for a terminal passes [`line()`] or [`lines`],
-//! and JSON passes [`json`]. Files and pipes get the unchanged text.
+//! make a text look like another one. So text for a terminal goes through [`line()`] or [`lines`],
+//! node data through [`data`], and JSON through [`json`]. Files and pipes get the unchanged text.
 
 use std::{borrow::Cow, fmt::Write};
 

@@ -71,6 +71,7 @@ fn groups<'a>(lines: impl Iterator<Item = &'a str>) -> Option<Vec<(&'a str, Vec<
     Some(groups)
 }
 
+/// Parses `0x10`, or `0x10:` as `dump` prints it.
 fn session_id(text: &str) -> Option<SessionId> {
     parse_hex(text.trim_end_matches(':')).map(SessionId)
 }

@@ -112,7 +112,7 @@ use watches::Watches;
 /// How long a connection that is being closed may take to send its queued output.
 const LINGER: Duration = Duration::from_secs(5);
 
-/// A ZooKeeper server of one node, without IO. See the [module](self).
+/// A single ZooKeeper server, without IO. See the [module](self).
 pub struct Server {
     options: Options,
     tree: Tree,
@@ -124,6 +124,8 @@ pub struct Server {
     now: Instant,
     /// When to look next for empty containers and expired TTL nodes.
     next_reaping: Instant,
+    /// The value of `zxid` at the last such check, or -1 before the first. If it is unchanged, no
+    /// container has become empty since.
     zxid_at_last_reaping: Zxid,
     shuffle: Shuffle,
     statistics: Statistics,
@@ -257,6 +259,7 @@ impl Server {
         let connection = self.connections.slot(connection).and_then(|slot| self.connections.get(slot));
         connection.is_some_and(|connection| match connection.phase {
             Phase::New | Phase::Open { .. } => connection.has_room(self.options.output_pause_bytes),
+            // The server has refused this client a session, but keeps its connection open.
             Phase::Ignored => true,
             Phase::AwaitingLeader { .. } | Phase::Closing | Phase::Closed => false,
         })
@@ -362,7 +365,8 @@ impl Server {
     }
 
     /// Restarts a session's timeout. In an ensemble, the leader expires sessions, so a member only
-    /// notes the session for its next report to the leader.
+    /// notes the session for its next report to the leader. A read-only member has no leader, so it
+    /// runs the timer itself, like a standalone server.
     fn extend_session(&mut self, session: SessionId, timeout_ms: i32) {
         let is_writable = !self.is_read_only();
         match &mut self.replica {

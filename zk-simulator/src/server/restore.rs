@@ -44,7 +44,7 @@ impl Server {
 impl Tree {
     /// Restores a node with its `Stat`. Its parent must exist.
     fn restore(&mut self, path: Arc<str>, node: &storage::Node) {
-        // A node without an ACL in the files was accessible to all clients.
+        // A node without an ACL in the files was open to all clients, as is one with an empty ACL.
         let acl = self.intern_acl(node.acl.clone().unwrap_or_default());
         let owner = match node.owner() {
             storage::Owner::Session(session) => Owner::Session(session),
@@ -60,6 +60,7 @@ impl Tree {
             child_data_changes: 0,
             mtime: stat.mtime,
             version: stat.version,
+            // Unlike the `cversion` that clients see, the stored one counts only creates.
             sequence_counter: stat.cversion,
             aversion: stat.aversion,
             ..Node::new(node.data.as_deref().map(Into::into), acl, owner, stat.czxid, stat.ctime)

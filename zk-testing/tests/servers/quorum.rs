@@ -66,8 +66,8 @@ fn a_follower_serves_again_after_a_partition_heals() -> io::Result<()> {
     let follower = (leader + 1) % 3;
     let other = (leader + 2) % 3;
 
-    // `silence` stalls traffic, and `sever` closes connections. Each fault is named by the node
-    // that is written during it.
+    // `silence` stalls the leader's traffic to the follower. `sever` closes connections, here to
+    // both other members. Each fault is named by the node that is written during it.
     for fault in ["/silenced", "/severed"] {
         if fault == "/silenced" {
             peers.silence(leader, follower);

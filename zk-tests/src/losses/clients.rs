@@ -66,7 +66,7 @@ impl Clients {
         rustix::process::Pid::from_child(&self.child)
     }
 
-    /// Waits until each client that has lost its connection has reported a cause.
+    /// Returns the reported causes, once every client has reported one or `timeout` has passed.
     pub(crate) fn reported_causes(&self, timeout: Duration) -> Vec<ReportedCause> {
         let deadline = Instant::now() + timeout;
         let mut reported_causes = Vec::new();
@@ -122,7 +122,8 @@ pub(crate) fn run_if_client_process() -> Result<bool, Box<dyn std::error::Error>
     Ok(true)
 }
 
-/// Waits until the client has lost its connection and reconnected, then prints the cause.
+/// Waits until the client has lost its connection and reconnected, then prints the cause. If
+/// `ZK_LOSSES_DETAILS` is set, also prints the full report on standard error.
 async fn report(client: Client) {
     let mut states = client.states();
     let mut is_lost = false;

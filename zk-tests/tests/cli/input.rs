@@ -6,7 +6,7 @@
 
 use crate::prelude::*;
 
-/// Returns a text in the forms in which editors save it.
+/// Returns a text in the forms in which editors save it. "Mark" means the byte order mark.
 fn encodings(text: &str) -> Vec<(&'static str, Vec<u8>)> {
     let with_crlf = text.replace('\n', "\r\n");
     let units = |text: &str| text.encode_utf16().collect::<Vec<u16>>();
@@ -26,6 +26,7 @@ fn text_is_read_in_the_encodings_in_which_it_is_saved() {
         let (server, zk) = in_memory();
         zk.ok(&format!("multi {}", temp_file("encoded-multi", &operations)));
         assert_eq!(server.node("/a").unwrap().data.unwrap(), "two words", "{name}");
+        // `/a` exists by now, so the conflict shows that standard input was decoded too.
         zk.run_with_stdin("multi", operations).fails(exit::CONFLICT, &["standard input, line 1: /a: node exists"]);
     }
     for (name, nodes) in encodings("[\n{\"path\":\"/\",\"data\":\"größe\"},\n{\"path\":\"/b\"}\n]\n") {
@@ -35,7 +36,7 @@ fn text_is_read_in_the_encodings_in_which_it_is_saved() {
         assert_eq!(server.node("/a").unwrap().data.unwrap(), "größe", "{name}");
         assert!(server.get("/b/b").is_some(), "{name}");
     }
-    for (name, credentials) in encodings("# whose\n\n  digest:bob:hunter2\n") {
+    for (name, credentials) in encodings("# a comment\n\n  digest:bob:hunter2\n") {
         let (_server, zk) = in_memory();
         zk.ok("--auth digest:bob:hunter2 create /a secret --acl auth::cdrwa");
         let credentials = temp_file("encoded-auth", &credentials);
@@ -47,8 +48,10 @@ fn text_is_read_in_the_encodings_in_which_it_is_saved() {
 fn credentials_that_may_be_misread_are_refused_with_their_line() {
     let (_server, zk) = in_memory();
     for (contents, message) in [
+        // A trailing space or tab may or may not be meant as part of the password.
         ("digest:a:b\ndigest:bob:hunter2 \n", "line 2"),
         ("digest:bob:hunter2\t\n", "line 1"),
+        // The colon after the scheme is missing.
         ("\ndigest bob:hunter2", "line 2"),
     ] {
         let credentials = temp_file("bad-credentials", contents.as_bytes());
@@ -61,6 +64,7 @@ fn credentials_that_may_be_misread_are_refused_with_their_line() {
 #[test]
 fn text_in_another_encoding_is_refused_with_its_line() {
     let (server, zk) = in_memory();
+    // "größe" in Latin-1.
     let operations = temp_file("latin", b"create /a\ncreate /b gr\xf6\xdfe\n");
     zk.run(&format!("multi {operations}")).fails(exit::USAGE, &["latin, line 2: ", "save the file as UTF-8"]);
     let utf32: Vec<u8> = "\u{feff}[]".chars().flat_map(|character| u32::from(character).to_le_bytes()).collect();
@@ -116,6 +120,7 @@ fn the_recursive_flag_may_be_lower_or_upper_case() {
 fn zkclis_server_flag_works_and_a_bare_host_gets_a_hint() {
     let (server, zk) = in_memory();
 
+    // After `--`, the second `-server` is the node's data, and must not be taken for the flag.
     Zk::without_server().ok(&format!("-server {} create /a -- -server", server.connect_string()));
 
     assert_eq!(zk.ok("get /a"), "-server");

@@ -2,7 +2,8 @@
 
 use std::{error::Error, fmt::Debug};
 
-/// This many consecutive bytes of a secret count as a leak.
+/// The length of the pieces of a secret that count as a leak. The pieces overlap by half, so any 11
+/// consecutive bytes contain one.
 const MIN_LEAK_BYTES: usize = 8;
 
 /// The text that a program could print.

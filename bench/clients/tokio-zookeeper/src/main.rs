@@ -21,6 +21,7 @@ impl bench_harness::Client for Peer {
         builder.set_timeout(timeout);
         let address: SocketAddr = server.parse().expect("the address is valid");
         let (client, events) = builder.connect(&address).await.expect("the server is reachable");
+        // Discard the default watcher's events. Each measured watch has a channel of its own.
         tokio::spawn(events.for_each(|_| async {}));
         Self(client)
     }

@@ -22,6 +22,8 @@ use crate::{Result, Worker, count_operations};
 pub(crate) async fn lock(Worker { client, path, .. }: Worker) -> Result {
     let prefix = format!("{path}/lock-");
     loop {
+        // Both requests share one round trip. The create is sent first, and a session's requests
+        // run in order, so the list has every node that is ahead of the new one.
         let create = client.create(&prefix, b"").mode(CreateMode::EphemeralSequential);
         let (created, names) = join!(create.into_future(), sorted_children(&client, &path));
         let (own, _) = created?;
@@ -32,9 +34,12 @@ pub(crate) async fn lock(Worker { client, path, .. }: Worker) -> Result {
 }
 
 /// Waits until no node is ahead of `own_name`. `names` are the sorted children of `lock`.
+///
+/// No worker gives up waiting, so nodes are deleted in order and the predecessor never changes.
+/// With the nodes 1, 2 and 3, the owner of 3 watches 2, waits for 1, lists again, and waits for 2.
 async fn wait_until_first(client: &Client, lock: &str, own_name: &str, mut names: Vec<String>) -> Result {
     let mut predecessor_watch = None;
-    // Waits until at most one node is ahead.
+    // Repeats until a child list shows at most one node ahead.
     loop {
         names.retain(|name| name.as_str() < own_name);
         let Some(predecessor) = names.pop() else { break };
@@ -101,8 +106,9 @@ fn ephemeral(path: &str) -> Op<'_> {
 
 /// Takes the items in order, always claiming the first free one.
 ///
-/// The worker pipelines a claim transaction for each of the next `worker.total` items. Every
-/// transaction also creates the same `marker` node, so all after the first successful one fail.
+/// Each worker holds at most one item, so this one tries the next `worker.total` items at once,
+/// with a pipelined claim transaction for each. It must win only one of them. So every transaction
+/// also creates the worker's own `marker` node, which makes all after the first success fail.
 pub(crate) async fn work_in_order(worker: Worker) -> Result {
     let client = &worker.client;
     let items = items(&worker).await?;
@@ -110,6 +116,8 @@ pub(crate) async fn work_in_order(worker: Worker) -> Result {
     let mut rest = &items[..];
     while !rest.is_empty() {
         let candidates = &rest[..worker.total.min(rest.len())];
+        // A finished item has no claim node either, so `check` makes sure that the item still
+        // exists.
         let attempt = |item: &Item| {
             client.multi().check(&item.entry, None).op(ephemeral(&item.claim)).op(ephemeral(&marker)).send()
         };

@@ -58,6 +58,7 @@ const fn case(name: &'static str, title: &'static str, variants: &'static [Varia
 /// In a title, `among(n)` means that each worker takes a random one of the first `n` items.
 pub(crate) const CASES: &[Case] = &[
     case("contention-lock-default", "Lock, default options", &[Recipe, Curator], Nodes::Nothing),
+    // This lock and the semaphore use the option `fast_handover`.
     case("contention-lock", "Lock", &[Recipe, Baseline, Curator], Nodes::Nothing),
     case("contention-semaphore", "Semaphore of 5", &[Recipe, Curator], Nodes::Nothing),
     case("contention-queue", "Queue, among(8)", &[Recipe, Curator], Nodes::Queue),
@@ -105,7 +106,8 @@ impl Case {
 
     /// Creates the nodes of a run. Returns the number of items, if the recipe is a queue.
     ///
-    /// A queue is no longer than its workers need, because some clients list it for each take.
+    /// A queue gets only as many items as its workers need, because some clients list all items
+    /// each time they take one.
     pub(super) fn prepare(&self, client: &Client, path: &str, variant: Variant, workers: usize) -> Result<Option<u64>> {
         client.create(path, b"").wait()?;
         let items = BASE_ITEMS + workers * ITEMS_PER_WORKER;

@@ -176,6 +176,7 @@ impl Exchange {
         response.extend_from_slice(b"nc=00000001,");
         quote(&mut response, "cnonce", &cnonce);
         quote(&mut response, "digest-uri", uri.as_bytes());
+        // 65536 is the RFC's default for `maxbuf`, which matters only with signing or encryption.
         response.extend_from_slice(b"maxbuf=65536,response=");
         response.extend_from_slice(&proof.response());
         response.extend_from_slice(b",qop=auth");
@@ -187,6 +188,7 @@ const NOT_LATIN_1: &str = "user or password is outside of Latin-1, and the serve
 
 /// Encodes text for the wire: as UTF-8 if the server has offered that, and otherwise as Latin-1.
 fn encode_wire(text: &str, is_utf8: bool) -> Result<Vec<u8>, Reason> {
+    // Without UTF-8, the bytes to send are the same as the bytes to hash.
     if is_utf8 { Ok(text.into()) } else { encode(text, false).ok_or_else(|| NOT_LATIN_1.into()) }
 }
 
@@ -380,6 +382,7 @@ mod tests {
 
     #[test]
     fn a_bad_challenge_is_refused_and_the_reason_says_why() {
+        // `Directives::parse` limits a token to 4 KiB.
         let long = format!("nonce=\"{}\",algorithm=md5-sess", "n".repeat(5000));
         let table = [
             ("", "no nonce"),

@@ -53,6 +53,7 @@ impl Contents {
             ([key], None) => Ok(key),
             (keys, None) => Err(Failure::SeveralKeys(keys.len())),
             (keys, Some(alias)) => {
+                // As in Java, aliases are case-insensitive.
                 let wanted = alias.to_lowercase();
                 let key = keys.iter().find(|key| key.alias.to_lowercase() == wanted);
                 key.ok_or_else(|| Failure::NoSuchAlias(alias.into()))

@@ -7,6 +7,8 @@ use crate::server::options::{Options, Version};
 impl Options {
     /// Returns whether the server supports an operation. Versions compare in the order `Keeper`
     /// (old ClickHouse Keeper), 3.4, 3.5, 3.8, 3.9, `Keeper26` (current ClickHouse Keeper).
+    ///
+    /// 3.6 and 3.7 are not imitated, so the operations that they introduced appear with 3.8.
     pub(super) fn supports(&self, op: OpCode) -> bool {
         let version = self.version;
         match op {
@@ -21,18 +23,21 @@ impl Options {
                 version >= Version::V3_8 && !version.is_keeper()
             }
             OpCode::MultiRead => version >= Version::V3_8,
-            // Outside of a multi.
+            // This is about a `check` on its own. Every release supports it inside a multi.
             OpCode::Check => version < Version::V3_9 || version.is_keeper(),
             OpCode::AddWatch | OpCode::SetWatches2 => self.persistent_watches && version >= Version::V3_8,
             // Internal, and not imitated. Real servers apply it or reply `BadArguments`.
             OpCode::DeleteContainer => false,
-            // Supported auth and SASL packets are handled before this check.
+            // A server that supports auth or SASL handles those packets before it calls this
+            // function, so only unsupported ones get here. The other codes are not requests.
             OpCode::Notification | OpCode::Error | OpCode::Auth | OpCode::Sasl | OpCode::Unknown(_) => false,
             _ => true,
         }
     }
 }
 
+/// Returns whether an operation needs the leader: a follower forwards it, and a read-only server
+/// refuses it. `CloseSession` is left out, because a read-only server accepts it.
 pub(crate) fn is_write_or_sync(op: OpCode) -> bool {
     matches!(
         op,
@@ -103,6 +108,7 @@ mod tests {
         }
     }
 
+    /// Sends the operation without a body. It may fail as malformed, but not as `Unimplemented`.
     fn assert_supported(version: Version, op: OpCode) {
         let mut harness = Harness::with(|options| options.version = version);
         let connection = harness.connect();
@@ -139,6 +145,7 @@ mod tests {
     #[test]
     fn a_standalone_check_is_unimplemented_in_3_9_and_succeeds_silently_in_3_8() {
         let check = CheckVersionRequest { path: text("/"), version: 0 };
+        // The default version is 3.9.
         let mut new = Harness::new();
         let connection = new.connect();
         assert_eq!(new.call(connection, OpCode::Check, &check).header.err, ErrorCode::Unimplemented);
@@ -152,7 +159,7 @@ mod tests {
     }
 
     #[test]
-    fn keeper_disconnects_on_invalid_requests_and_answers_a_check_but_no_close() {
+    fn keeper_answers_a_check_but_disconnects_silently_on_an_invalid_request_or_a_close() {
         let keeper = |options: &mut Options| options.version = Version::Keeper;
         let check = CheckVersionRequest { path: text("/"), version: -1 };
         let mut harness = Harness::with(keeper);

@@ -183,6 +183,7 @@ mod tests {
         let proof = harness.call(connection, OpCode::Sasl, &response).decode::<SetSaslResponse>();
 
         assert_eq!(bob.step(proof.token.0), Step::Done);
+        // This server requires SASL, and now serves the connection.
         assert_eq!(harness.call_without_body(connection, OpCode::Ping).header.err, ErrorCode::Ok);
         let again = harness.call(connection, OpCode::Sasl, &token(mechanism("secret").step(None)));
         assert_eq!(again.header.err, ErrorCode::SessionClosedRequireSaslAuth, "once for each connection");
@@ -210,6 +211,7 @@ mod tests {
         let mut bob = mechanism("secret");
         let challenge = harness.call(one, OpCode::Sasl, &token(bob.step(None))).decode::<SetSaslResponse>();
         let response = token(bob.step(challenge.token.0));
+        // The empty token starts a second exchange, which gets a different nonce.
         harness.call(other, OpCode::Sasl, &GetSaslRequest { token: Vec::new().into() });
 
         assert_eq!(harness.call(other, OpCode::Sasl, &response).header.err, ErrorCode::AuthFailed);

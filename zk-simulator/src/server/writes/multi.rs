@@ -1,8 +1,9 @@
 //! The operation `multi`: its sub-operations and its results.
 //!
-//! A real server decodes the sub-operations into the Java client's classes, which choose the kind
-//! of a create by its mode, not by the operation code in its header. For example, 3.8 treats a
-//! `create2` as a plain `create`. This module imitates such quirks, and the order of the checks.
+//! A real server decodes the sub-operations into the Java client's classes. Up to 3.8, these choose
+//! the kind of a create by its mode alone, so a `create2` becomes a plain `create`. 3.9 also looks
+//! at the operation code in the header. This module imitates such quirks, and the order of the
+//! checks.
 
 use zk_proto::{
     code::{CreateMode, ErrorCode, OpCode},
@@ -17,7 +18,8 @@ use crate::server::{
 
 const NO_TTL: i64 = -1;
 
-/// A multi that is refused as a whole.
+/// A multi that is refused as a whole, with `MarshallingError`. The variants differ in whether a
+/// real server uses up a zxid for it, which clients can see in later replies.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum MalformedMulti {
     /// The server commits an error transaction, which advances its zxid.
@@ -64,7 +66,9 @@ fn parse_operation(entry: MultiEntry<MultiOp>, options: &Options) -> Result<Oper
     if needs_3_5 && options.version < Version::V3_5 {
         return Err(MalformedMulti::TakesZxid);
     }
-    // 3.5 and 3.8 notice a missing TTL only when they check the operation against the tree.
+    // A `CreateRequest` has no TTL field, so it is invalid with a mode that needs a TTL. 3.9
+    // notices that while decoding, but 3.5 and 3.8 only when they check the operation against the
+    // tree.
     let defers_ttl_check = (Version::V3_5..Version::V3_9).contains(&options.version);
     Ok(match entry.body {
         MultiOp::Create(request) if request.mode.has_ttl() && defers_ttl_check => {
@@ -84,6 +88,7 @@ fn parse_operation(entry: MultiEntry<MultiOp>, options: &Options) -> Result<Oper
         MultiOp::Delete(request) => Operation::Delete(request),
         MultiOp::SetData(request) => Operation::SetData(request),
         MultiOp::Check(request) => Operation::Check(request),
+        // Not a write, such as a read after the first write.
         _ => return Err(MalformedMulti::TakesZxid),
     })
 }
@@ -106,9 +111,11 @@ fn create_kind_since_3_9(op: OpCode, request: &CreateRequest) -> Result<CreateKi
     if matches!(request.mode, CreateMode::Unknown(_)) {
         return Err(MalformedMulti::TakesZxid);
     }
+    // A null ACL is the only defect for which 3.9 commits no error transaction.
     if request.acl.is_none() {
         return Err(MalformedMulti::TakesNoZxid);
     }
+    // The mode needs a TTL, which this record cannot carry.
     if request.mode.has_ttl() {
         return Err(MalformedMulti::TakesZxid);
     }
@@ -179,7 +186,7 @@ mod tests {
     }
 
     #[test]
-    fn version_3_9_finds_a_missing_acl_before_earlier_reads() {
+    fn in_version_3_9_a_null_acl_in_the_first_write_takes_precedence_over_leading_reads() {
         let entry = |op, body| MultiEntry { header: MultiHeader { op, done: false, ..MultiHeader::END }, body };
         let read = || entry(OpCode::GetData, MultiOp::GetData(GetDataRequest { path: text("/a"), watch: false }));
         let write = |acl| {
@@ -192,6 +199,7 @@ mod tests {
             (vec![read()], MalformedMulti::TakesZxid),
             (vec![read(), write(Some(Acl::open()))], MalformedMulti::TakesZxid),
             (vec![read(), write(None)], MalformedMulti::TakesNoZxid),
+            // After a write, decoding stops at the read and never reaches the null ACL.
             (vec![write(Some(Acl::open())), read(), write(None)], MalformedMulti::TakesZxid),
         ];
 
@@ -217,6 +225,8 @@ mod tests {
         // The first create fails for lack of a parent, so the second is never checked. A multi
         // reports such a failure in its results, and has `Ok` in its header.
         assert_eq!(err([CreateMode::Persistent, CreateMode::PersistentWithTtl]), ErrorCode::Ok);
+        // Now the server reaches the missing TTL before it looks for a parent, and refuses the
+        // whole multi.
         assert_eq!(err([CreateMode::PersistentWithTtl, CreateMode::Persistent]), ErrorCode::MarshallingError);
     }
 }

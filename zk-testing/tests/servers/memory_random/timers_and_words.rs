@@ -34,6 +34,7 @@ fn sessions_and_nodes_expire_as_on_a_real_server() {
     let pass_time = |servers: &mut ServerPair| {
         servers.pass_time(Duration::from_secs(2)).expect("both servers expire the same things")
     };
+    // Each expiry fires this watch, and `pass_time` compares the events of both servers.
     let watch = AddWatchRequest { path: text("/"), mode: AddWatchMode::PersistentRecursive };
     servers.compare_request(WATCHER, OpCode::AddWatch, Body::AddWatch(watch));
 
@@ -67,6 +68,7 @@ fn sessions_and_nodes_expire_as_on_a_real_server() {
     pass_time(&mut servers);
 
     servers.compare_request(WATCHER, OpCode::GetChildren2, Body::Read(read_request("/")));
+    // These nodes must have expired. For `/c1` to `/c4`, it only matters that the servers agree.
     assert!(["/e", "/c", "/ttl"].iter().all(|path| servers.memory.node(path).is_none()));
 }
 
@@ -77,6 +79,7 @@ fn four_letter_words_are_answered_as_by_a_real_server() {
         return;
     }
     let (_real, mut servers) = Settings::Default.start(REPLY_TIMEOUT);
+    // First, the answers of servers that have no watches or ephemeral nodes yet.
     for word in ["wchs", "wchc", "wchp", "dump"] {
         // Repeated lines are removed, because `dump` has one for each expiry time of an earlier
         // connection.
@@ -98,6 +101,7 @@ fn four_letter_words_are_answered_as_by_a_real_server() {
     }
     // For these words, most values depend on the machine, so mainly the keys are compared.
     compare(&mut servers, "conf", |text| keys(text).collect());
+    // The heading, the version and the host name. The in-memory server lacks Java's properties.
     compare(&mut servers, "envi", |text| keys(text).take(3).collect());
     compare(&mut servers, "mntr", comparable_metrics);
 }

@@ -28,7 +28,7 @@ impl RunbookStep {
         shell.args(["-euc", blocks[self as usize]]);
         shell.env("SERVER", server.connect_string());
         shell.env("DATA_DIR", server.data_directory()).env("LOG_DIR", log_dir(server));
-        // `ReplaceData` moves the old files to this folder.
+        // `ReplaceData` moves the old files to this folder. The space tests the page's quoting.
         shell.env("OLD", empty_folder(&format!("old-{}", server.port())).join("old files"));
         let outcome = Outcome::of(shell.envs(variables.iter().copied()).output().unwrap());
         assert_eq!(outcome.code, Some(0), "{outcome}");
@@ -63,6 +63,8 @@ fn restore(ensemble: &Ensemble, backup: &str, zxid: &str, lost_disks: usize) {
     for server in ensemble.servers() {
         RunbookStep::ReplaceData.run(server, &[("BACKUP", backup)]);
     }
+    // The restored ensemble must start with a higher epoch than any that it has used. Otherwise it
+    // would reuse zxids, and with them fencing tokens.
     let survivors = &ensemble.servers()[lost_disks..];
     let printed: String = survivors.iter().map(|server| RunbookStep::PrintEpochs.run(server, &[])).collect();
     let epochs: Vec<u64> = printed.lines().map(|line| line.parse().unwrap()).collect();
@@ -89,6 +91,7 @@ fn fencing_token(zk: &Zk) -> u64 {
 #[test]
 #[ignore = "nightly"]
 fn a_restore_brings_back_the_data_and_fencing_tokens_keep_growing() {
+    // `preAllocSize` is in KiB. By default, each transaction log would take 64 MiB.
     let builder = Builder::new().property("dataLogDir", LOG_DIR).property("preAllocSize", "64");
     let ensemble = builder.start_ensemble(3).unwrap();
     let zk = Zk::on(ensemble.connect_string());

@@ -1,4 +1,5 @@
-//! Commands validate the whole tree before they write, so a failed check changes nothing.
+//! Commands validate the whole tree before they write, so a failed check changes nothing. The last
+//! tests cover two other preparations: ordering the writes to fit a quota, and the initial `sync`.
 //!
 //! `zk.run` runs a `zk` command line in a child process, and `fails` asserts its exit code and
 //! parts of its standard error. `zk.ok` asserts success, and returns the output. `on_each_server`
@@ -60,6 +61,7 @@ fn an_error_in_the_last_node_of_an_import_changes_nothing() {
                 code: exit::NO_AUTH,
                 message: "/t/fixed: permission missing",
             },
+            // The scheme `auth` stands for the caller's own identities, and this command has none.
             Case { last: with_acl("/mine", &["auth::cdrwa"]), code: exit::ERROR, message: "no credentials" },
             Case {
                 last: with_acl("/z", &["auth::cdrwa", "world:anyone:r"]),
@@ -67,7 +69,10 @@ fn an_error_in_the_last_node_of_an_import_changes_nothing() {
                 message: "no credentials",
             },
             Case { last: with_acl("/z", &["digest:no-hash:r"]), code: exit::ERROR, message: "scheme digest" },
+            // `x` is what a server shows in place of the hash to a client without `ADMIN`.
             Case { last: with_acl("/z", &["digest:bob:x:r"]), code: exit::NO_AUTH, message: "hides hashes" },
+            // An ACL for bob alone would lock this anonymous command out before it has finished the
+            // node. The message advises running it with any credentials.
             Case {
                 last: with_acl("/mine", &[&full_access_for("bob")]),
                 code: exit::NO_AUTH,
@@ -100,8 +105,10 @@ fn an_acl_that_keeper_would_alter_is_refused() {
         message: &'static str,
     }
     for Case { version, acl, message } in [
+        // Current Keeper rejects the scheme `ip`, and `auth` from a client without credentials.
         Case { version: Version::Keeper26, acl: ["world:anyone:r", "ip:10.0.0.1:cdrwa"], message: "scheme ip" },
         Case { version: Version::Keeper26, acl: ["world:anyone:r", "auth::cdrwa"], message: "no credentials" },
+        // Old Keeper accepts `world` entries but does not store them, which leaves the node open.
         Case { version: Version::Keeper, acl: ["world:anyone:r", "world:anyone:a"], message: "would drop it" },
     ] {
         let keeper = TestServer::builder().version(version).start().unwrap();
@@ -117,7 +124,8 @@ fn an_acl_that_keeper_would_alter_is_refused() {
 fn a_node_is_refused_exactly_if_its_request_is_too_large() {
     let (server, zk) = in_memory();
     let source = empty_folder("at-the-limit");
-    // `overhead` is the size of the request that creates or sets /p/t/z, without its data.
+    // The first round creates `/p/t/z`, and the second overwrites it. `overhead` is the size of
+    // that request without its data. A create is larger, because it carries an ACL.
     for (options, overhead) in [("-p", 71), ("--overwrite", 44)] {
         let upload = |more: &str, size| {
             fs::write(source.join("z"), vec![1; size]).unwrap();
@@ -125,6 +133,8 @@ fn a_node_is_refused_exactly_if_its_request_is_too_large() {
         };
         let before = server.dump("/");
 
+        // The default limit of both client and server is one byte less than 1 MiB. `--max-size`
+        // raises only the client's.
         upload("", (1 << 20) - overhead).fails(exit::ERROR, &["/p/t/z: ", "1048576 bytes"]);
         upload("--max-size 2M", (1 << 20) - overhead).fails(exit::ERROR, &["/p/t/z: ", "jute.maxbuffer"]);
         assert!(server.dump("/") == before);
@@ -136,6 +146,8 @@ fn a_node_is_refused_exactly_if_its_request_is_too_large() {
 #[test]
 fn the_default_acl_is_checked_and_applied() {
     let (server, zk) = in_memory();
+    // With this Kafka setting, the default ACL lets only a node's creator write, so it needs
+    // credentials. It applies to `/a`, which has no ACL in the export.
     let line = format!("--client-config {} import /t", temp_file("set-acl", b"zookeeper.set.acl=true\n"));
     let export = r#"[{"path":"/","acl":["world:anyone:cdrwa"]},{"path":"/a"}]"#;
 
@@ -149,6 +161,7 @@ fn the_default_acl_is_checked_and_applied() {
 #[test]
 fn a_password_in_the_place_of_its_hash_is_refused_and_not_shown() {
     for line in ["create /a --acl", "acl set /a", "acl set -R /a", "upload . /a --acl"] {
+        // None of these has a Base64 hash after the user name. Any part may be a password.
         for id in ["bob:hunter2", "bob:hunter22", "hunter2", "hunter:x"] {
             let outcome = Zk::without_server().run(&format!("{line} digest:{id}:cdrwa"));
 
@@ -175,6 +188,7 @@ fn nodes_that_shrink_make_room_in_a_quota_for_those_that_grow() {
         stderr_of_success(zk.run(line));
 
         zk.ok("diff /new /t");
+        // No order of writes helps `mv`: it copies the 10 bytes before it deletes them.
         zk.run("mv /t/a /t/c").fails(exit::ERROR, &["hard quota is 12", "both the source and its copy count"]);
     }
 }

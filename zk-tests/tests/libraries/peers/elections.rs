@@ -175,7 +175,7 @@ fn peers_see_proclaimed_data_but_it_stalls_curators_latch() {
         let term = block_on(candidacy.gained()).unwrap();
         election.join(&peer, "peer");
         election.wait_for_candidates(&client, &["ours", "peer"]);
-        // The leader's own watch, and that of the next candidate.
+        // The peer must be watching before the data changes. The other watch is the leader's own.
         context.wait_for_watches(term.path(), 2);
         // `proclaim` sets the data of the leader's node.
         block_on(candidacy.proclaim(&term, b"host:8080")).unwrap();

@@ -1,4 +1,5 @@
-//! Servers whose certificates have only a common name.
+//! Servers whose certificates have a common name (CN) but no subject alternative name. "Plain
+//! keytool", which is `keytool -genkeypair` without extensions, makes such certificates.
 
 use zk_proto::tls::Tls;
 use zk_testing::{Authority, ensemble};
@@ -12,6 +13,8 @@ fn server(certificates: &[&str]) -> ServerProtocol {
 
 #[test]
 fn certificates_of_plain_keytool_are_accepted_for_their_name_only() {
+    // This file has a self-signed certificate for `CN=zk1` and its key. The client uses the same
+    // identity, so the file is the server's chain, its key and its root for client certificates.
     let pem = read_fixture("generated-rsa.pem");
     let server = || tls_server_from_pem(&pem, &pem, Some(pem.clone()));
     let strict = Tls::builder()
@@ -43,6 +46,7 @@ fn a_common_name_is_compared_without_case_and_with_one_wildcard() {
         Case { common_name: "*.example.com", host: "example.com", is_accepted: false },
         Case { common_name: "zk*.example.com", host: "zk1.example.com", is_accepted: true },
         Case { common_name: "zk*.example.com", host: "db1.example.com", is_accepted: false },
+        // The host's only `k` cannot match on both sides of the wildcard.
         Case { common_name: "zk*k", host: "zk", is_accepted: false },
         Case { common_name: "*.*.com", host: "zk1.example.com", is_accepted: false },
         Case { common_name: "10.0.0.7", host: "10.0.0.7", is_accepted: true },
@@ -78,6 +82,8 @@ fn the_last_common_name_counts_unless_an_alternative_name_is_a_host() {
 
 #[test]
 fn a_common_name_does_not_evade_name_constraints() {
+    // The constrained authorities may certify only `example.com`, but have signed `CN=zk1`. webpki
+    // checks constraints only on alternative names, so the client must refuse these itself.
     let options = trusting_fixture_root().roots_file(fixture_path("constrained-root.pem")).accept_common_name();
     let attempt = |chain| connect("zk1", options.clone(), server(chain));
 

@@ -51,14 +51,19 @@ impl LoadedTree {
             }
         }
         let files = Files::find(paths)?;
+        // Only the logs can translate a time into a zxid. A zxid needs no logs if a snapshot ends
+        // exactly there, so `check_moment_reached` tests that case after the replay.
         if let Some(time @ Moment::Time(_)) = at {
             if !files.has_logs() {
                 return Err(Failure::new(Exit::Other, NO_LOGS).about(time));
             }
         }
+        // Only the final tree matters, so the callback ignores each transaction.
         let replayed = Replay::from_newest_snapshot(options, &files, at)?.run(|_, _| Ok(()))?;
         let last = replayed.last;
-        // If the logs end too early, the older tree can stand in for the latest, but not for `at`.
+        // `missing_end` holds a failure if a snapshot's name shows that the logs end too early.
+        // That is fatal if the user asked for a specific moment. Otherwise the older tree is still
+        // useful.
         match replayed.missing_end {
             None => check_moment_reached(&files, at, last)?,
             Some(failure) if at.is_some() => return Err(failure),
@@ -70,8 +75,8 @@ impl LoadedTree {
             Some(false) => DigestCheck::Differs,
             None => DigestCheck::NotChecked,
         };
-        // Only a matching digest proves that no log is missing. Without one, warn about epochs that
-        // have no transactions.
+        // If the logs skip an epoch, either its leader wrote nothing or a log is missing. Only a
+        // matching digest rules out the latter.
         if digest != DigestCheck::Matches {
             replayed.print_possible_gaps();
         }
@@ -82,9 +87,9 @@ impl LoadedTree {
     }
 
     fn of_single_snapshot(path: &Path) -> Result<Self, Failure> {
-        let (tree, end) = read_snapshot(path, Scope::All)?;
-        let last = last_possible_zxid(&tree, &end);
-        let digest = end.digest.map(|end| TxnDigest { version: end.version, tree_digest: end.digest });
+        let (tree, trailer) = read_snapshot(path, Scope::All)?;
+        let last = last_possible_zxid(&tree, &trailer);
+        let digest = trailer.digest.map(|stored| TxnDigest { version: stored.version, tree_digest: stored.digest });
         // Snapshots are fuzzy, so a mismatch does not prove damage: it counts as "not checked".
         let is_verified = matches_digest(&tree, digest) == Some(true);
         if digest.is_some() && !is_verified {
@@ -133,12 +138,15 @@ fn report_wrong_digest(last: Zxid, ignores_digest: bool) -> Result<(), Failure> 
 }
 
 /// Fails or warns if a replay that ended at `last` may not have reached the requested moment.
+///
+/// A time needs no warning, because it normally falls between two transactions.
 fn check_moment_reached(files: &Files, at: Option<Moment>, last: Zxid) -> Result<(), Failure> {
     if matches!(at, Some(Moment::Zxid(zxid)) if zxid == last) {
         return Ok(());
     }
     if !files.has_logs() {
-        // Without logs, `at` is out of reach, and the snapshot at zxid 0 is just an empty tree.
+        // Without logs, the replay cannot advance from the snapshot to `at`. And a server writes
+        // the snapshot at zxid 0 when it first starts, so all of its data is in the missing logs.
         if at.is_some() || last == Zxid(0) {
             return Err(Failure::new(Exit::Other, NO_LOGS));
         }

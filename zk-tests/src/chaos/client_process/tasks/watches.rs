@@ -43,6 +43,7 @@ async fn count_events(
     watcher: &mut Watcher,
     rng: &mut Rng,
 ) {
+    // `None` until a read gives a version from which to count, and again after a gap in the events.
     let mut count: Option<EventCount> = None;
     for _ in 0..rng.between(20, 200) {
         // The read must reflect every change whose event has arrived before it.
@@ -54,6 +55,7 @@ async fn count_events(
             if has_watch_ended || !client.is_workload_running() {
                 return;
             }
+            // The events taken above are not counted, so the count must start over.
             count = None;
             client.pause(rng.millis(50, 200)).await;
             continue;
@@ -155,6 +157,7 @@ pub(super) async fn watch_once(client: Arc<RecordedClient>, mut rng: Rng) {
             session: session.0,
             path,
             what: format!("{kind:?}"),
+            // The zxids when the watch was set, and at the later read.
             left: watched_zxids(stat_when_set, kind),
             read: watched_zxids(stat_when_read, kind),
             fired,
@@ -167,6 +170,7 @@ fn random_watch_target(rng: &mut Rng) -> (String, WatchKind) {
     match rng.below(4) {
         0 | 1 => (random_register(rng), WatchKind::Data),
         2 => (random_tree_node(rng), WatchKind::Presence),
+        // One of the three parents that `random_tree_node` uses.
         _ => (format!("/chaos/tree/{}", rng.below(3)), WatchKind::Children),
     }
 }
