@@ -1,4 +1,5 @@
 //! Parsing the response to a four-letter word either fails, or returns only what the server sent.
+//! Where a result cannot be compared with the input, the check is that formatting it works.
 //!
 //! The first input byte selects the word. The rest is the response.
 

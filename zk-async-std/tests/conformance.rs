@@ -32,5 +32,6 @@ impl AdapterWithIo for OnAsyncStd {
 }
 
 fn main() -> ExitCode {
+    // `through_io` adds the scenarios that inject I/O faults with `start_bent`.
     Suite::new(|| OnAsyncStd).through_io().run()
 }

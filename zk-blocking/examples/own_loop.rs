@@ -34,7 +34,8 @@ use zk_testing::TestServer;
 const WAKER: Token = Token(0);
 const LISTENER: Token = Token(1);
 const FIRST_VISITOR: usize = 2;
-/// The tokens of the client's sockets. Any range works that the visitors' tokens never reach.
+/// The tokens of the client's sockets. The bounds are arbitrary: any non-empty range will do, as
+/// long as the visitors' tokens never reach it.
 const CLIENT: std::ops::Range<usize> = usize::MAX - 17..usize::MAX - 1;
 
 /// How long the visitor waits for a write, and for its effect. The service itself waits through any
@@ -200,6 +201,8 @@ fn serve(visitor: &mut Option<TcpStream>, greeting: &Greeting) {
 
 /// Updates the greeting from the node, until the node is deleted.
 async fn update_greeting(client: Client, greeting: Greeting) -> Result<(), zk_blocking::Error> {
+    // `get_data` cannot watch a missing node, so first wait for its creation. Whatever ends that
+    // wait, `get_data` then returns the data or an error.
     let (found, mut watcher) = client.exists("/greeting").watch().resend().await?;
     if found.is_none() {
         _ = watcher.changed().await;

@@ -46,7 +46,7 @@ impl ServerConnection {
         let deadline = start + timeout;
         let addresses: Vec<SocketAddr> = (&*server.host, server.port).to_socket_addrs()?.collect();
         let lookup = start.elapsed();
-        let (socket, connect) = connect(&addresses, deadline)?;
+        let (socket, connect) = connect_to_any(&addresses, deadline)?;
         socket.set_nodelay(true)?;
         let timings = ConnectTimings { lookup, addresses: addresses.len(), connect, tls: None };
         let mut connection = Self { stream: Stream::Plain(socket), deadline, timings };
@@ -124,7 +124,7 @@ trait ReadWrite: Read + Write {}
 impl<S: Read + Write> ReadWrite for S {}
 
 /// Connects to the first address that answers, and returns how long that took.
-fn connect(addresses: &[SocketAddr], deadline: Instant) -> io::Result<(TcpStream, Duration)> {
+fn connect_to_any(addresses: &[SocketAddr], deadline: Instant) -> io::Result<(TcpStream, Duration)> {
     let mut last_error = io::Error::new(ErrorKind::NotFound, "the name has no address");
     for address in addresses {
         let start = Instant::now();

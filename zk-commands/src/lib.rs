@@ -40,7 +40,7 @@ use zk_proto::client::Runtime;
 use crate::args::Cli;
 pub use crate::runtime::BlockOn;
 
-/// Runs the command that the arguments of this process name, and returns its exit code.
+/// Parses this process's command line, runs the command, and returns its exit code.
 ///
 /// `runtime` drives the clients while the calling thread does other work, and `block_on` waits for
 /// their replies. The command owns the process: it uses the standard streams, handles signals, and

@@ -65,13 +65,13 @@ impl Settings {
     /// example, `ZK_USE_SSL=true` is redundant if TLS is on.
     fn is_redundant_switch(&self, name: &str) -> bool {
         let has_login = self.sasl.is_some() || self.jaas.is_some();
-        let is_on = |word| match word {
+        let asks_for_nothing_new = |word| match word {
             "TLS" | "SSL" | "SECURE" => self.tls.is_enabled(),
             "SASL" => has_login,
             "AUTH" => has_login || !self.auth.is_empty(),
             _ => NEUTRAL_WORDS.contains(&word),
         };
-        has_value(name, &["true", "1", "yes", "on"]) && name.split('_').all(is_on)
+        has_value(name, &["true", "1", "yes", "on"]) && name.split('_').all(asks_for_nothing_new)
     }
 }
 
@@ -103,10 +103,15 @@ fn has_value(name: &str, values: &[&str]) -> bool {
 /// Returns whether a name is only about ACLs or authorization, for which tools and servers have
 /// variables of their own.
 fn belongs_to_another_program(name: &str) -> bool {
-    // `_AUTHOR` is the start of `_AUTHORIZATION`, which would otherwise match `_AUTH`.
+    // Such a name is probably a misspelling of this client's own `ZK_DEFAULT_ACL`.
+    if name.contains("_DEFAULT_ACL") {
+        return false;
+    }
+    // Remove the two topics, and see whether a security word remains: none does in `ZK_ACL_MODE`,
+    // but one does in `ZK_TLS_ACL`. `_AUTHOR` is the start of `_AUTHORIZATION`, which would
+    // otherwise match `_AUTH`.
     let rest = name.replace("_ACL", "").replace("_AUTHOR", "");
-    // A name with `_DEFAULT_ACL` resembles this client's own `ZK_DEFAULT_ACL`.
-    !name.contains("_DEFAULT_ACL") && !SECURITY_WORDS.iter().any(|word| rest.contains(word))
+    !SECURITY_WORDS.iter().any(|word| rest.contains(word))
 }
 
 /// Returns whether an unknown variable asks for protection. `present` names all non-empty
@@ -121,13 +126,14 @@ fn is_security_setting(name: &str, present: &[String]) -> bool {
 }
 
 /// Kubernetes and Docker set these for a service `zk-tls`: `ZK_TLS_SERVICE_HOST`,
-/// `ZK_TLS_PORT_2281_TCP_ADDR` and the like.
+/// `ZK_TLS_PORT_2281_TCP_ADDR`, `ZK_TLS_ENV_LANG` and the like.
 fn is_container_variable(name: &str) -> bool {
     name.ends_with("_SERVICE_HOST") || name.split('_').any(|word| matches!(word, "PORT" | "ENV"))
 }
 
 /// A script may build `ZK_SASL` from parts such as `ZK_SASL_PASSWORD`, so the parts are harmless if
-/// `ZK_SASL` is set too. `ZK_SASL_FILE` is not a part.
+/// `ZK_SASL` is set too. `ZK_SASL_FILE` is not a part: it names a file of credentials, which the
+/// client would not read.
 fn is_part_of_credentials(name: &str, present: &[String]) -> bool {
     let mut credentials = present.iter().filter(|variable| matches!(variable.as_str(), "ZK_AUTH" | "ZK_SASL"));
     !name.ends_with("_FILE") && credentials.any(|variable| name.starts_with(variable.as_str()))

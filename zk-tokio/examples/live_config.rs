@@ -1,5 +1,5 @@
-//! JSON settings that a running program applies as soon as they change. It has defaults, and keeps
-//! the last valid settings when the new ones are invalid.
+//! JSON settings that a running program applies as soon as they change. The program has defaults,
+//! and keeps the last valid settings when the new ones are invalid.
 //!
 //! ```text
 //! cargo run -q -p zk-tokio --features json --example live_config

@@ -26,7 +26,7 @@ const ROOT: &str = "/bench/tree";
 /// The header that ends a multi: opcode -1, done, error -1.
 const MULTI_END: [u8; 9] = [0xFF, 0xFF, 0xFF, 0xFF, 1, 0xFF, 0xFF, 0xFF, 0xFF];
 
-/// Fills a cache with a node and `iterations` children.
+/// Fills a cache with a root node and its children. Each child is one iteration of the benchmark.
 pub(crate) fn cache_nodes(iterations: usize) {
     let (client, mut driver): (Client, Driver) = Builder::new("server").expect("the host name is valid").build(SEED);
     let link = handshake(&mut driver);

@@ -15,7 +15,7 @@ use zk_testing::{TestServer, ensemble::skip};
 
 // Cargo cannot link a test against an example, so this includes its source.
 #[path = "../../examples/ping_pong.rs"]
-#[expect(dead_code, reason = "the test calls what `main` calls")]
+#[expect(dead_code, reason = "the test calls `ping_pong` directly, so `main` is unused")]
 mod ping_pong;
 
 const REQUESTS: usize = 10_000;
@@ -34,8 +34,8 @@ struct Calls {
 /// The variable that passes the server's address to the child process under strace.
 const SERVERS: &str = "ZK_BLOCKING_TRACED";
 
-/// How often to measure. On a busy machine, threads may be interrupted in the middle of a request,
-/// which then costs more, but not in every measurement.
+/// How many measurements to try. On a busy machine, threads may be interrupted in the middle of a
+/// request, which then costs more. So one clean measurement is enough.
 const ATTEMPTS: usize = 10;
 
 #[test]
@@ -62,7 +62,9 @@ fn has_no_overhead(calls: &Calls) -> bool {
     let extra_calls = calls.counts.values().sum::<usize>().saturating_sub(2 * REQUESTS + polls);
     // On a slower machine, there are more of these checks for each request.
     let takeover_checks = (calls.seconds / TAKEOVER_CHECK_SECONDS) as usize;
-    // After each late reply, the thread uses `epoll_wait` for a while instead of a blocking read.
+    // A caller normally waits in a blocking read with a short timeout. If a reply takes longer, the
+    // caller uses `epoll_wait` for a while instead. That is common on a busy machine, so only half
+    // of the requests have to do without a poll.
     let max_polls = REQUESTS / 2;
     // A slack of 2 % allows for heartbeats.
     let max_extra_calls = takeover_checks + REQUESTS / 50;

@@ -108,6 +108,7 @@ fn information_from(word: Word) -> &'static str {
 fn summary(report: &ServerReport) -> String {
     let status = report.status.as_ref();
     let mode = status.and_then(|status| status.mode.as_ref()).map(|mode| format!(" {mode}")).unwrap_or_default();
+    // Keeps only the number of a version such as `3.8.4-9316c2a, built on …`.
     let version = status.and_then(|status| status.version.split([' ', '-', ',']).next());
     let version = version.map(|version| format!(" {version}")).unwrap_or_default();
     let mut text = format!("{}{mode}{version}", report.server);
@@ -116,7 +117,8 @@ fn summary(report: &ServerReport) -> String {
             text.push_str(&format!("  {name} {}", ShortDuration(took)));
         }
     };
-    // A measurement is the latencies of one kind of request, or its error.
+    // A measurement is the latencies of one kind of request, or its error. One that is missing or
+    // has failed has no median, and is left out of the line.
     let median = |measurement: Option<&Measurement>| Some(measurement?.as_ref().ok()?.median);
     let timings = report.timings.as_ref();
     let session = report.session.as_ref().ok();

@@ -1,4 +1,4 @@
-//! Opens and reads files within limits of size and time.
+//! Opens and reads files within limits of size and time, and creates temporary files.
 
 use std::{
     env,
@@ -61,7 +61,8 @@ impl Limit {
         let mut data = Vec::new();
         // One extra byte reveals an input that exceeds the limit.
         input.take(self.bytes as u64 + 1).read_to_end(&mut data)?;
-        self.check(data.len()).map(|()| data)
+        self.check(data.len())?;
+        Ok(data)
     }
 
     pub(crate) fn check(self, len: usize) -> io::Result<()> {

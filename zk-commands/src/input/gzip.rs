@@ -19,7 +19,7 @@ use crate::{
 pub(super) const GZIP_MAGIC: [u8; 2] = [0x1F, 0x8B];
 
 /// Bounds the decompressed size: a node of 1 MiB can unpack to 1 GiB.
-const UNPACKED: Limit = Limit::new(64 << 20, "for unpacked data");
+const UNPACKED_LIMIT: Limit = Limit::new(64 << 20, "for unpacked data");
 
 /// Whether a node's data is compressed.
 #[derive(Args, Clone, Copy, Debug)]
@@ -32,7 +32,7 @@ pub(crate) struct Gzip {
 impl Gzip {
     /// Returns the limit of the data that the user gives.
     pub(crate) fn limit(self, options: &Options) -> Limit {
-        if self.gzip { UNPACKED } else { node_limit(options) }
+        if self.gzip { UNPACKED_LIMIT } else { node_limit(options) }
     }
 
     /// Compresses `data` if `--gzip` is set.
@@ -53,7 +53,9 @@ impl Gzip {
         if !data.starts_with(&GZIP_MAGIC) {
             return Err(Failure::new(Exit::Other, "the data is not gzip: leave out --gzip"));
         }
-        let unpacked = UNPACKED.read(MultiGzDecoder::new(&data[..]));
-        Ok(unpacked.map_err(|error| Failure::new(Exit::Other, format_args!("cannot unpack the data: {error}")))?.into())
+        let unpacked = UNPACKED_LIMIT
+            .read(MultiGzDecoder::new(&data[..]))
+            .map_err(|error| Failure::new(Exit::Other, format_args!("cannot unpack the data: {error}")))?;
+        Ok(unpacked.into())
     }
 }

@@ -5,8 +5,8 @@ mod table;
 
 pub(crate) use table::Table;
 
-/// The key of a table, for SipHash-1-3: the keyed hash of the standard library's tables. Its
-/// results cannot be predicted without the key.
+/// The secret key for SipHash-1-3, the hash function of the standard library's `HashMap`. Hashes
+/// cannot be predicted without it.
 ///
 /// Any client that may create nodes can choose the paths that are watched or cached. With a known
 /// hash function, it could choose paths with equal hashes, and every lookup would search through
@@ -38,7 +38,7 @@ impl HashKey {
     }
 }
 
-/// SipHash's state, `v0` to `v3`. SipHash-1-3 runs one round per word, and three to finish.
+/// SipHash's four state words. SipHash-1-3 runs one round per input word, and three to finish.
 struct Sip([u64; 4]);
 
 impl Sip {
@@ -80,6 +80,7 @@ mod tests {
 
     #[test]
     fn hashes_match_the_standard_library() {
+        // Any distinct bytes will do.
         let bytes: [u8; 100] = core::array::from_fn(|index| (index * 37) as u8);
         for length in 0..=bytes.len() {
             // `DefaultHasher::new` is SipHash-1-3 with a key of zero.

@@ -14,7 +14,7 @@ pub(crate) struct Table {
 #[derive(Clone, Copy)]
 struct Slot {
     hash: u32,
-    /// [`NONE`] if the entry is free.
+    /// [`NONE`] if the slot is free.
     id: u32,
 }
 
@@ -60,7 +60,7 @@ impl Table {
         while self.slots[hole].id != id {
             hole = self.next_index(hole);
         }
-        // Move later entries up into the hole, because a search ends at a free entry. But never
+        // Move later entries up into the hole, because a search ends at a free slot. But never
         // move an entry before its ideal index.
         let mut index = self.next_index(hole);
         while self.slots[index].id != NONE {
@@ -149,6 +149,7 @@ mod tests {
     fn the_table_shrinks_when_most_ids_are_removed() {
         let mut table = Table::new();
         (0..10_000).for_each(|id| table.add(id, id));
+        // The first power of two that holds them at a load factor of 4/5.
         assert!(table.slots.len() <= 16_384);
 
         (0..9_990).for_each(|id| table.remove(id, id));
@@ -166,6 +167,7 @@ mod tests {
         let taken = table.slots.iter().enumerate().filter(|(_, slot)| slot.id != NONE);
         let steps: usize = taken.map(|(index, slot)| table.distance(table.ideal_index(slot.hash), index)).sum();
 
+        // A loose bound: in a half-full table, linear probing averages half a step per id.
         assert!(steps < 2_000, "{steps} steps for 1,000 ids");
     }
 }

@@ -64,12 +64,12 @@ records! {
         ctime = "ctime": i64,
         /// When its data was last set, likewise.
         mtime = "mtime": i64,
-        /// How often its data was set.
+        /// How many times its data was set.
         version = "version": i32,
         /// How many children were ever created. Unlike the `cversion` that clients see, it does not
         /// count deletions.
         cversion = "cversion": i32,
-        /// How often its ACL was set.
+        /// How many times its ACL was set.
         aversion = "aversion": i32,
         /// The session of an ephemeral node, or a special value for a container or a TTL. See
         /// [`Owner`](super::Owner).

@@ -13,7 +13,7 @@ use super::{
     certificate::{Certificate, bad_encoding},
 };
 
-/// The length of the longest DNS name. A message shows no more of a common name.
+/// The length of the longest DNS name. Error messages truncate a common name to this length.
 const LONGEST_NAME: usize = 253;
 
 /// Verifies the names of certificates without alternative names.
@@ -72,7 +72,7 @@ impl CommonNames {
     }
 }
 
-/// Compares without case. One `*` stands for any part of one label of a DNS name.
+/// Compares case-insensitively. One `*` stands for any part of one label of a DNS name.
 fn matches_host(server: &ServerName<'_>, common_name: &str) -> bool {
     let host = server.to_str().to_ascii_lowercase();
     if let Ok(address) = host.parse::<IpAddr>() {

@@ -107,8 +107,10 @@ impl LoadedFiles {
     fn read(&mut self, path: &Path, limit: usize) -> io::Result<Vec<u8>> {
         let full_path = self.folder.join(path);
         if system::is_regular(&full_path)? {
+            // The timeout applies only to pipes and devices.
             return read_limited(&full_path, limit, Duration::ZERO);
         }
+        // A reload has no timeout, and fails here. So below, `path` needs no saved base folder.
         let timeout = self.timeout.ok_or_else(|| io::Error::other("it is no longer a regular file"))?;
         self.pipes.insert(path.into());
         let contents = read_limited(path, limit, timeout)?;
@@ -123,6 +125,7 @@ impl LoadedFiles {
 }
 
 fn read_limited(path: &Path, limit: usize, timeout: Duration) -> io::Result<Vec<u8>> {
+    // `read_file` returns one extra byte if the file exceeds the limit.
     let contents = system::read_file(path, limit, timeout)?;
     if contents.len() > limit {
         return Err(io::Error::new(ErrorKind::FileTooLarge, format!("it is larger than the limit of {limit} bytes")));

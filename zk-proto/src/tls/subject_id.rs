@@ -19,6 +19,7 @@ const TEXT_TAGS: [u8; 5] = [0x0C, 0x13, 0x14, 0x16, 0x1E];
 ///
 /// What is wrong with the file, without its contents.
 pub fn subject_id(file: &[u8]) -> Result<String, String> {
+    // A file that does not parse as DER must be PEM.
     let der = match Certificate::parse(file) {
         Ok(_) => CertificateDer::from(file),
         Err(Malformed) => pem::read::<CertificateDer<'static>>(file, Kind::Certificate)?.swap_remove(0),
@@ -50,6 +51,7 @@ fn format_subject(mut subject: Der<'_>) -> Result<String, Malformed> {
 /// Formats an attribute as `name=text`. If its type has no name or its value is not text, the value
 /// is written as `#` and its DER in hexadecimal.
 fn attribute(oid: &str, mut value: Der<'_>) -> Result<String, Malformed> {
+    // The parser returns this placeholder for an OID that it cannot decode.
     if oid == UNREADABLE_OID {
         return Err(Malformed);
     }

@@ -25,7 +25,7 @@ pub trait Jute: Sized {
     fn decode(input: &mut Decoder) -> Result<Self, DecodeError>;
 
     /// Whether this is a number, or a record of fixed-size numbers. Such a value takes exactly
-    /// [`MIN_BYTES`](Self::MIN_BYTES), and any bytes are valid.
+    /// [`MIN_BYTES`](Self::MIN_BYTES), and any bytes are valid, which allows faster decoding.
     #[doc(hidden)]
     const IS_NUMBERS: bool = false;
 
@@ -141,7 +141,7 @@ impl Secret {
         self.0.as_deref().unwrap_or_default()
     }
 
-    /// Returns a copy in memory of its own.
+    /// Returns a copy that does not keep the receive buffer alive.
     pub(crate) fn detach(&self) -> Self {
         Self(self.0.as_deref().map(Bytes::copy_from_slice))
     }

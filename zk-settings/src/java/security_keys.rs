@@ -43,13 +43,15 @@ pub(super) fn is_security_setting(key: &str) -> bool {
     }
     let key = key.trim_start_matches("-D").to_ascii_lowercase();
     let resembles = |text: &str, wanted: &str| is_within_edit_distance(text.as_bytes(), wanted.as_bytes(), MAX_TYPOS);
+    // These two switches turn on TLS and ACLs. Comparing the whole key also catches a typo in the
+    // security word itself, as in `zookeeper.client.scure`.
     if resembles(&key, "zookeeper.client.secure") || resembles(&key, "zookeeper.set.acl") {
         return true;
     }
     let has_security_word = |text: &str| SECURITY_WORDS.iter().any(|word| text.contains(word));
     if let Some((before, after)) = key.split_once("zookeeper") {
         // `authorizer.zookeeper.ssl.protocol` configures another client. Anything else before the
-        // word, such as `-D`, a quote or an invisible character, is a mistake.
+        // word, such as a quote or an invisible character, is a typo in a key for this client.
         let is_for_another_client = before.ends_with('.');
         return !is_for_another_client && has_security_word(after);
     }

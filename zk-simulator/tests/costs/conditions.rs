@@ -1,4 +1,5 @@
-//! The conditions under which each program runs. A scale above 1 makes them harder.
+//! The network and server conditions under which the cost table measures each client program. A
+//! `scale` above 1 makes them harder.
 
 use std::time::Duration;
 

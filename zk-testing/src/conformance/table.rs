@@ -1,8 +1,13 @@
 //! The table of all scenarios, with their names and requirements.
 //!
-//! Each block is a module of [`scenarios`](super::scenarios), followed by the [`Layer`] that it
-//! tests. Each line is a function of that module. `needs` lists the [`Need`]s of a scenario, or of
-//! all scenarios in the block.
+//! A block `create: Core { … }` lists the functions of the module `create` in
+//! [`scenarios`](super::scenarios), which tests the [`Layer`] `Core`. `needs` lists the [`Need`]s
+//! of a scenario, or of all scenarios in the block.
+//!
+//! Most needs are server capabilities, but some only save time. A scenario with
+//! `DefaultServerAndTransport` is not repeated with other servers and transports. One with
+//! `OptInForCpuTime` runs only with a filter or `--include-ignored`. `OptInOnRealServers` means the
+//! same, but only for real servers, which are slow to start.
 
 use super::{
     Need,
@@ -77,6 +82,7 @@ define_scenarios! {
         a_path_is_ensured_below_existing_nodes_without_create_permission needs [UnmodifiedAcls],
         a_node_is_created_with_its_missing_parents needs [UnmodifiedAcls],
         the_parents_of_a_read_only_node_take_other_children needs [UnmodifiedAcls],
+        // Automatically created parents let no anonymous client create children.
         parents_admit_their_creator_and_no_stranger needs [DefaultServerAndTransport],
         a_missing_chroot_is_named_in_the_error_and_can_be_created,
         a_node_is_deleted_with_its_descendants_and_no_other,
@@ -95,6 +101,7 @@ define_scenarios! {
         nested_recursive_watches_each_report_everything,
         a_persistent_watch_stays_when_one_shot_ones_on_its_path_fire,
         a_recursive_watch_stays_when_one_shot_ones_on_its_path_fire,
+        // Child watches still fire for a child that the client may not read.
         a_recursive_watch_takes_no_hidden_child_from_a_watch_on_the_list,
         a_dropped_one_shot_watch_leaves_the_persistent_one_on_its_path,
         both_kinds_of_persistent_watches_work_on_one_path_in_either_order,
@@ -202,6 +209,7 @@ define_scenarios! {
     read_only: Adapter {
         readers_are_served_by_a_minority_and_move_when_there_is_a_quorum_again needs [Ensemble, OptInOnRealServers],
         a_session_of_the_quorum_is_kept_while_readers_are_served_elsewhere needs [Ensemble, ReadOnlyRefusesQuorumSessions, OptInOnRealServers],
+        // A client leaves its read-only server once the other members form a quorum.
         the_search_for_a_writable_server_finds_it_beside_the_present_one needs [Ensemble, OptInOnRealServers],
         a_server_cut_off_from_its_quorum_serves_readers_only needs [InMemoryServer],
     }
@@ -209,6 +217,7 @@ define_scenarios! {
         a_removed_member_disappears_from_the_configuration,
         a_local_session_survives_a_move_and_its_client_follows_the_members,
     }
+    // Recipes whose parent node runs out of sequence numbers.
     ceiling: Recipe needs [InMemoryServer] {
         a_holder_learns_how_many_numbers_are_left,
         a_lock_without_numbers_goes_by_the_order_of_creation,
@@ -276,6 +285,7 @@ define_scenarios! {
         whichever_reply_is_lost_a_lease_is_obtained,
     }
     lock_costs: Recipe needs [InMemoryServer] {
+        // A release wakes only the next two waiters, however many there are.
         a_released_lock_wakes_two_of_a_hundred_and_costs_no_more_than_with_a_few,
     }
     groups: Recipe {
@@ -336,6 +346,7 @@ define_scenarios! {
         both_kinds_of_caches_match_the_tree_after_any_edits,
         dropped_caches_leave_no_watch needs [WatchRemoval],
         a_tree_is_followed_on_a_server_without_persistent_watches needs [InMemoryServer],
+        // More than 2^16 nodes, which overflowed a counter in Curator (CURATOR-690).
         more_nodes_than_16_bits_count_are_read_and_followed needs [InMemoryServer, OptInForCpuTime],
         a_new_child_among_thousands_costs_one_read needs [InMemoryServer],
     }
@@ -405,6 +416,7 @@ define_scenarios! {
         the_first_initial_value_wins_and_all_clients_see_it,
         a_value_is_computed_from_the_current_one,
         a_value_is_set_only_if_it_is_unchanged_since_it_was_read,
+        // `compare_and_set` fails on a recreated node, even if the version is the same.
         a_recreated_value_is_another_one_at_any_version,
         a_dropped_value_keeps_no_session_and_no_watch needs [WatchRemoval],
         whichever_reply_is_lost_a_value_is_set_once,

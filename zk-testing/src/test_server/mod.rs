@@ -14,6 +14,7 @@
 //!
 //! server.cut_connections();
 //! assert!(server.sessions().is_empty(), "no client has connected yet");
+//! // The node exists, and its data is empty rather than null.
 //! assert_eq!(server.get("/zookeeper").map(|(data, _)| data), Some(Some("".into())));
 //! # Ok(())
 //! # }
@@ -95,6 +96,7 @@ impl TestServer {
         Builder::new()
     }
 
+    /// Starts the serving thread. The server's clock counts from `started`.
     fn serve(server: Server, started: std::time::Instant, address: SocketAddr) -> io::Result<Self> {
         let poll = Poll::new()?;
         let waker = Waker::new(poll.registry(), event_loop::WAKER)?;

@@ -156,6 +156,8 @@ fn the_shared_server_ends_when_its_process_does() -> io::Result<()> {
 #[ignore = "other tests run it as a child process"]
 fn a_process_with_a_shared_server() {
     let server = shared();
+    // The parent looks for a line that begins with "server". The newline ends any line that the
+    // test harness has begun.
     println!("\nserver {} {}", server.process_id().expect("it runs"), server.address());
     if std::env::var("ZK_TESTING_THEN").is_ok_and(|then| then == "wait") {
         thread::sleep(Duration::from_secs(600));
@@ -168,7 +170,7 @@ struct ServerOwner {
     /// Stays open, because the process writes more before it ends.
     _stdout: BufReader<ChildStdout>,
     /// The server's directory in `/proc`.
-    server: PathBuf,
+    proc_dir: PathBuf,
     address: SocketAddr,
     temp_dir: PathBuf,
 }
@@ -193,9 +195,9 @@ impl ServerOwner {
             .find_map(|line| line.strip_prefix("server ").map(str::to_owned))
             .expect("the process prints its server's id and address");
         let (process_id, address) = line.split_once(' ').expect("two words");
-        let server = Path::new("/proc").join(process_id);
+        let proc_dir = Path::new("/proc").join(process_id);
         let address = address.parse().map_err(io::Error::other)?;
-        Ok(Self { child, _stdout: stdout, server, address, temp_dir })
+        Ok(Self { child, _stdout: stdout, proc_dir, address, temp_dir })
     }
 
     fn is_listening(&self) -> bool {
@@ -204,7 +206,7 @@ impl ServerOwner {
 
     /// Returns whether the server's process exists, and is not a zombie (state `Z`).
     fn is_running(&self) -> bool {
-        std::fs::read_to_string(self.server.join("stat")).is_ok_and(|stat| !stat.contains(") Z "))
+        std::fs::read_to_string(self.proc_dir.join("stat")).is_ok_and(|stat| !stat.contains(") Z "))
     }
 
     /// Returns whether the server's files have been removed.

@@ -32,6 +32,7 @@ fn a_fixed_seed_range_passes_and_covers_every_fault() {
 
     // The simulator must have a name for every operation, error and event that occurred.
     assert!(!coverage.has_undecided(), "{coverage}");
+    // A `Refusal` is a fault in which servers refuse requests, for example by throttling.
     let names = Fault::ALL.map(Fault::name).into_iter().chain(Refusal::ALL.iter().map(|refusal| refusal.name()));
     let unseen = coverage.missing(names.map(|name| ("fault", name)));
     assert!(unseen.is_empty(), "faults that never occurred: {unseen:?}");
@@ -151,24 +152,31 @@ fn clients_work_with_a_small_jute_max_buffer() {
 
     let coverage = run_all(0..sized(2, 10), &config, &sim::Sizes);
 
+    // Small nodes still work. The workload's nodes of 1 MB exceed the limit, so they cannot be
+    // written, and no client ever reads one.
     assert!(coverage.get("workload", "read") > 0, "{coverage}");
     assert_eq!(coverage.get("workload", "read 1 MB"), 0);
 }
 
+/// After a lost reply, a client can reconnect, sync, and read whether its write was applied. But a
+/// stalled server may still hold the write and deliver it later, so recipes must not take "not
+/// applied" as final.
 #[test]
 fn recipes_allow_for_a_write_that_lands_after_a_sync() {
     let mut config = Config::default();
-    // `StallUp` can delay a write together with a handshake, so that the write commits after the
-    // session's later requests. The coverage counts that as "late-handshake".
+    // `StallUp` can make a server hold back a write and a handshake. When the stall ends, the old
+    // handshake moves the session back to that server, so the leader accepts the old write. The
+    // coverage counts that as "late-handshake".
     config.faults = Faults::NONE.with(Fault::StallUp);
     config.servers = 3..=3;
-    let runs: [(&dyn Workload, u64); 5] =
+    let seed_counts: [(&dyn Workload, u64); 5] =
         [(&sim::Locks, 100), (&sim::KeptNodes, 60), (&sim::Queues, 25), (&sim::WorkQueues, 20), (&sim::Numbers, 20)];
 
-    for (workload, seeds) in runs {
-        let coverage = run_all(0..sized(1, seeds), &config, workload);
+    for (workload, seed_count) in seed_counts {
+        let coverage = run_all(0..sized(1, seed_count), &config, workload);
         // Only a full run has enough seeds to require this rare fault.
-        assert!(coverage.get("fault", "late-handshake") >= sized(0, 1), "{}", workload.name());
+        let min_late_handshakes = sized(0, 1);
+        assert!(coverage.get("fault", "late-handshake") >= min_late_handshakes, "{}", workload.name());
     }
 }
 
@@ -213,6 +221,8 @@ fn the_load_workload_fails_without_an_in_flight_limit() {
         inner: sim::Load,
         configure: |builder| {
             let mut limits = Limits::default();
+            // The limit on requests in flight adapts to the server, but never falls below this
+            // minimum. So the largest minimum turns it off.
             limits.min_in_flight_requests = usize::MAX;
             builder.limits(limits)
         },
@@ -228,14 +238,16 @@ fn the_load_workload_fails_without_an_in_flight_limit() {
 #[test]
 fn a_holder_whose_writes_fill_the_socket_keeps_its_lock() {
     let seed_that_fills_the_socket = 886..887;
-    let coverage = run_all(seed_that_fills_the_socket, &Config::default(), sim::workload("load").unwrap());
+    let coverage = run_all(seed_that_fills_the_socket, &Config::default(), &sim::Load);
 
     // "held throughout" counts the clients that kept their lock until the end of the run.
-    assert!(coverage.missing([("workload", "held throughout")]).is_empty(), "{coverage}");
+    assert!(coverage.get("workload", "held throughout") > 0, "{coverage}");
 }
 
 #[test]
 fn the_default_limits_hold_in_the_hardest_known_runs_of_load() {
+    // `Load` lowers its clients' limits when the simulated server is slow. This undoes that, so
+    // holders must keep their locks with the defaults, whichever server the seed selects.
     let defaults = Reconfigured { inner: sim::Load, configure: |builder| builder.limits(Limits::default()) };
 
     for seed in [189, 729, 886] {
@@ -244,15 +256,16 @@ fn the_default_limits_hold_in_the_hardest_known_runs_of_load() {
     }
 }
 
+/// `Load` lowers its clients' limits when the simulated server is slow. If it did so in most runs,
+/// it would say little about the defaults.
 #[test]
 fn most_runs_of_load_use_only_the_default_limits() {
     let mut config = Config::default();
-    // Shortens the main phase of a run: long enough for all clients to start, and too short for
-    // their bursts of requests.
+    // `trouble` is the duration of a run's main phase. 3 s is long enough for all clients to start,
+    // and too short for their bursts of requests.
     config.trouble = Duration::from_secs(3);
     let seeds = sized(6, 20);
 
-    // The workload lowers the limits of its clients when the simulated server is slow.
     let uses_defaults = |seed: &u64| run_all(*seed..seed + 1, &config, &sim::Load).get("workload", "lower limits") == 0;
 
     assert!((0..seeds).filter(uses_defaults).count() as u64 >= seeds / 2);
@@ -260,6 +273,8 @@ fn most_runs_of_load_use_only_the_default_limits() {
 
 #[test]
 fn a_client_that_never_reconnects_fails_the_run() {
+    // `link_timeout` limits each connection attempt. With 1 ms, the client abandons its attempts
+    // before the handshake can complete.
     let short_timeout =
         Reconfigured { inner: sim::Holders, configure: |builder| builder.link_timeout(Duration::from_millis(1)) };
 

@@ -6,7 +6,7 @@ use std::sync::atomic::{AtomicU32, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 
-use rustix::process::{Pid, Signal, kill_process};
+use rustix::process::{Pid, Signal, kill_process as send_signal};
 use zk_testing::ensemble::{Builder, Ensemble, Proxy};
 
 use super::client_process::{Adapter, CONFIG_VARIABLE, ProcessConfig};
@@ -51,7 +51,8 @@ impl Testbed {
 
     /// Starts a client process.
     ///
-    /// It dies with the thread that calls this, where the system supports that.
+    /// Where the system supports it, the child sets a parent-death signal when it starts. It then
+    /// dies with the thread that calls this.
     pub(crate) fn start_process(&self, index: usize) -> io::Result<()> {
         let process = &self.processes[index];
         let incarnation = process.incarnation.fetch_add(1, Ordering::Relaxed);
@@ -98,11 +99,13 @@ impl Testbed {
                 if server.process_id().is_none() {
                     server.start_again()?;
                 } else if server.resume().is_err() {
-                    // `resume` accepts a running server, so this one has exited by itself.
+                    // `resume` accepts a running server, so this one has exited by itself. It still
+                    // counts as running, and cannot start again, until `kill` has cleaned up.
                     _ = server.kill();
                     server.start_again()?;
                 }
             }
+            // Wait in slices, so that the next pass restarts a server that exits in the meantime.
             let left = deadline.saturating_duration_since(Instant::now());
             match self.ensemble.wait_quorum(left.min(Duration::from_secs(10))) {
                 Ok(_) => return Ok(()),
@@ -161,6 +164,7 @@ impl ClientProcess {
             seed: plan.seed,
             clients: plan.clients,
             rate: plan.rate / u32::try_from(plan.adapters.len()).map_err(io::Error::other)?,
+            // The bug to inject into the clients, if any.
             mistake: plan.mistake.clone(),
         };
         let child = Mutex::new(None);
@@ -168,7 +172,7 @@ impl ClientProcess {
         Ok(Self { adapter, proxies, config, child, incarnation })
     }
 
-    /// Pauses the process: all its clients, with their clocks and timers.
+    /// Pauses the process. None of its clients runs or handles a timer until `heal`.
     pub(crate) fn pause(&self) {
         self.signal(Signal::STOP);
     }
@@ -188,7 +192,7 @@ impl ClientProcess {
         if let Some(child) = self.child().as_ref() {
             // Ignore errors: `has_ended` detects a process that has exited. Until it is reaped, no
             // other process can have its pid.
-            _ = kill_process(Pid::from_child(child), signal);
+            _ = send_signal(Pid::from_child(child), signal);
         }
     }
 

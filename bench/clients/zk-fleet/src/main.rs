@@ -34,6 +34,7 @@ async fn main() -> Result {
             "caches" => members.iter().map(|member| member.cache_digest()).collect(),
             "working" => vec![members.iter().filter(|member| member.is_working()).count() as u64],
             "counts" => {
+                // A call that is still running may be the slowest one, so count its time so far.
                 members.iter().for_each(|member| member.record_call_time());
                 counts.take().into()
             }

@@ -28,8 +28,9 @@ pub(super) struct Servers {
 
 impl Servers {
     pub(super) fn start() -> Result<Self> {
-        // The times are from ZooKeeper's sample configuration. `Builder` turns Java's optimizing
-        // compiler off, so it does not compete with the fleet for the cores after each restart.
+        // The times are from ZooKeeper's sample configuration. By default, `Builder` turns Java's
+        // optimizing compiler off, so it does not compete with the fleet for the cores after each
+        // restart.
         let ensemble = Builder::new()
             .tick_time(Duration::from_secs(2))
             .property("initLimit", "10")
@@ -37,7 +38,8 @@ impl Servers {
             .env("_JAVA_OPTIONS", "-Xmx1g")
             .start_ensemble(3)?;
         let traffic = Arc::default();
-        let proxy = |server: &Server| proxy::start(server.address(), Duration::ZERO, Arc::clone(&traffic));
+        let added_latency = Duration::ZERO;
+        let proxy = |server: &Server| proxy::start(server.address(), added_latency, Arc::clone(&traffic));
         let proxies = ensemble.servers().iter().map(proxy).collect::<io::Result<_>>()?;
         let leader = ensemble.wait_quorum(ELECTION_TIMEOUT)?;
         Ok(Self { traffic, admin_client: None, proxies, ensemble, leader })
@@ -89,6 +91,7 @@ impl Servers {
     }
 
     fn take_down(&mut self, index: usize, terminate: fn(&Server) -> io::Result<()>) -> Result<()> {
+        // The runner's client knows only the leader's address, so it could not reconnect.
         let client_to_close = if index == self.leader { self.admin_client.take() } else { None };
         if let Some(admin_client) = client_to_close {
             admin_client.close().wait();

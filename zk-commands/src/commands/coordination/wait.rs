@@ -46,7 +46,8 @@ impl Wait {
     pub(crate) fn run(self, options: &Options) -> Result<(), Failure> {
         session::run(options, |session| {
             let waiting = self.wait_for_state(&session.client);
-            // `interrupt::wait` blocks on the future. Its `?` returns on Ctrl-C.
+            // `interrupt::wait` blocks on the future. Its `?` returns on Ctrl-C. Inside is the
+            // result of `timeout`, if there is a limit, and inside that the result of `waiting`.
             let outcome = match options.timeout {
                 None => interrupt::wait(waiting)?,
                 Some(limit) => match interrupt::wait(session.client.timeout(limit, waiting))? {

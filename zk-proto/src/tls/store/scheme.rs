@@ -50,6 +50,7 @@ pub(super) fn decrypt(
         pkcs12::PKCS_12_PBEWITH_SHAAND40_BIT_RC2_CBC => Cipher::Rc2 { key_bytes: 5 },
         other => return Err(Failure::unsupported(other)),
     };
+    // PBES1 has the same two parameters as the PKCS #12 schemes.
     let Pkcs12PbeParams { salt, iterations } = parameters.decode_as()?;
     budget.spend(iterations)?;
     if scheme.oid == PBES1_MD5_DES {
@@ -87,6 +88,7 @@ fn decrypt_pbes2(
     let derivation = pbkdf2_parameters(kdf.parameters.ok_or(Failure::Damaged)?)?;
     budget.spend(derivation.iteration_count)?;
     let scheme = pbes2::Parameters { kdf: derivation.into(), encryption: cipher.try_into()? };
+    // The plaintext must be a DER sequence. This call tells a wrong password from damaged data.
     cipher::decrypt_sequence(data, block_bytes, || scheme.decrypt(password, data).ok())
 }
 

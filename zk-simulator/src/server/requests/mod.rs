@@ -30,8 +30,8 @@ pub(super) use faults::RequestFaults;
 pub(super) use operations::is_write_or_sync;
 pub use sasl::Users;
 
-/// The zxid of replies that the server sends while it still decodes a request, such as those to
-/// auth packets.
+/// The zxid in replies that the server sends as soon as it has decoded the request, such as the
+/// reply to an auth packet.
 pub(super) const NO_ZXID: Zxid = Zxid(0);
 
 pub(super) fn decode<T: Jute>(body: Bytes) -> Result<T, ErrorCode> {

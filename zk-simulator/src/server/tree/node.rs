@@ -45,7 +45,8 @@ pub(crate) struct Node {
     pub(crate) version: i32,
     /// How many children were ever created.
     pub(crate) sequence_counter: i32,
-    /// Only ClickHouse Keeper counts these.
+    /// How many times a child's data was set, which ClickHouse Keeper adds to `cversion`. Stays
+    /// zero when the server imitates ZooKeeper.
     pub(crate) child_data_changes: i32,
     pub(crate) aversion: i32,
     pub(crate) children: Children,

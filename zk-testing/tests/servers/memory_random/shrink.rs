@@ -6,7 +6,7 @@ use crate::memory_random::{server_pair::Difference, settings::Settings, step::St
 
 const TIME_LIMIT: Duration = Duration::from_secs(60);
 
-/// How long to wait for a reply. A reply that is only late may count as missing here.
+/// How long to wait for a reply. This is short, at the risk of taking a late reply for a lost one.
 const REPLY_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// Removes chunks of `steps`, first halves and in the end single steps, as long as the servers
@@ -23,6 +23,7 @@ pub(crate) fn shrink(settings: &Settings, steps: &[Step], kind: &str) -> (Vec<St
         // Keep the chunk length while it still removes steps, and then halve it.
         chunk_len = if len_after < len_before { chunk_len.min(len_after) } else { chunk_len / 2 };
     }
+    // If no step could be removed, the difference has to come from the original sequence.
     if shrinker.difference.is_none() {
         shrinker.difference = shrinker.reproduce(steps).map(|reproduction| reproduction.difference);
     }
@@ -68,6 +69,7 @@ impl Shrinker<'_> {
 
 /// Performs `steps` up to the first difference.
 fn replay_on_new_servers(settings: Settings, steps: &[Step]) -> Option<Reproduction> {
+    // `_real` keeps the real server running until this function returns.
     let (_real, mut servers) = settings.start(REPLY_TIMEOUT);
     for (index, step) in steps.iter().enumerate() {
         if let Err(difference) = servers.perform(step) {

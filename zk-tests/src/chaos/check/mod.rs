@@ -6,6 +6,7 @@
 
 mod caches;
 mod ephemerals;
+// Not a checker: `ephemerals` and `reads` look up the leaders' terms in it.
 mod leaders;
 mod locks;
 mod order;
@@ -77,7 +78,8 @@ pub(crate) fn check(history: &History) -> (Vec<Violation>, Checked) {
     (violations, checked.to_vec())
 }
 
-/// An acknowledged operation, with a zxid from its result. A fencing token is an unsigned zxid.
+/// An acknowledged operation, with a zxid from its result. `Z` is generic because a lock's fencing
+/// token is an unsigned zxid.
 #[derive(Clone, Copy)]
 struct AckedOp<'a, Z = i64> {
     op: &'a Op,
@@ -115,7 +117,7 @@ fn happens_before_pairs<'a, Z: Copy + Ord>(ops: &[AckedOp<'a, Z>]) -> Vec<Happen
     pairs
 }
 
-/// Reports violations that clients found themselves.
+/// Reports violations that clients found themselves. Each operation counts as one comparison.
 fn reported_by_clients(history: &History, violations: &mut Vec<Violation>) -> usize {
     for observation in &history.observations {
         if let Observation::Violation { what, .. } = observation {

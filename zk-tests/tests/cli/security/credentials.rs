@@ -1,4 +1,5 @@
-//! TLS, SASL, ids of users, and commands that need a super user.
+//! Options and commands that depend on how the server is configured: TLS, SASL, digest ids, the
+//! size limit for nodes, and `reconfig`, which needs a super user.
 
 use crate::prelude::*;
 
@@ -19,6 +20,7 @@ fn tls_uses_the_given_files() {
     by_environment.env("ZK_TLS_CA", &ca).env("ZK_TLS_CERT", &cert).env("ZK_TLS_KEY", &key);
     assert_eq!(by_environment.output().unwrap().stdout, b"secret");
 
+    // `zk lock` sets `ZK_TLS` for the program that it runs, so that a nested `zk` uses TLS too.
     assert_eq!(
         zk.run(&format!("{secure} lock /l -- printenv ZK_TLS")).stdout_text(),
         "true\n",
@@ -27,8 +29,9 @@ fn tls_uses_the_given_files() {
 
     let by_scheme = Zk::on(format!("tls://{}", server.connect_string()));
     assert_eq!(by_scheme.ok(&format!("{secure} get /a")), "secret");
-    // `tls://` without TLS options fails, and so does a four-letter word.
+    // `tls://` needs the TLS options.
     by_scheme.run("--timeout 300ms get /a").fails(exit::CONNECTION, &["not configured for it"]);
+    // `zk` sends four-letter words only in plain text, so it always refuses `tls://` for them.
     by_scheme.run("ruok").fails(exit::USAGE, &["plain-text port", "tls://127.0.0.1"]);
 }
 
@@ -39,13 +42,15 @@ fn an_untrusted_server_gets_no_request() {
     let zk = Zk::on(server.connect_string());
     let trusted = temp_file("trusted.pem", authority.pem().as_bytes());
     let other = temp_file("other.pem", Authority::new("another").pem().as_bytes());
-    let revoked = temp_file("none.crl", b"");
+    let empty_crl = temp_file("none.crl", b"");
 
     zk.run(&format!("--timeout 300ms --tls-ca {trusted} ls")).fails(exit::CONNECTION, &["not valid for name"]);
     zk.run(&format!("--timeout 300ms --tls-ca {other} ls")).fails(exit::CONNECTION, &["UnknownIssuer"]);
     assert_eq!(zk.ok(&format!("--tls-ca {trusted} --tls-name elsewhere ls /")), "zookeeper\n");
+    // Unusable settings fail before connecting: a missing file, a file that contains no revocation
+    // list, and a certificate without its key.
     zk.run("--tls-ca /no/such/file ls").fails(exit::USAGE, &["zk: TLS: cannot read /no/such/file"]);
-    zk.run(&format!("--tls-ca {trusted} --tls-crl {revoked} ls")).fails(exit::USAGE, &["zk: TLS: ", "none.crl"]);
+    zk.run(&format!("--tls-ca {trusted} --tls-crl {empty_crl} ls")).fails(exit::USAGE, &["zk: TLS: ", "none.crl"]);
     zk.run(&format!("--tls-cert {trusted} ls")).fails(exit::USAGE, &["--tls-key"]);
 }
 
@@ -75,7 +80,8 @@ fn digest_prints_the_id_for_a_password() {
 
     assert_eq!(zk.ok("digest bob:hunter2"), id);
     assert_eq!(zk.run_with_stdin("digest -", "bob:hunter2\n").ok(), id);
-    // A digest ACL needs such an id. `zk` refuses 64 hex digits, which could be a password.
+    // A digest ACL needs such an id, whose hash is in Base64. 64 hex digits are also valid Base64,
+    // with the length of a SHA-384 hash. `zk` still refuses them, because they could be a password.
     zk.run(&format!("create /b --acl digest:bob:{}:r", "0a".repeat(32))).fails(exit::USAGE, &["not a password"]);
     zk.run("digest bob").fails(exit::USAGE, &["expected USER:PASSWORD"]);
     zk.run("digest bob:").fails(exit::USAGE, &["expected USER:PASSWORD"]);
@@ -100,6 +106,8 @@ fn reconfig_reports_wrong_flags_and_missing_rights() {
     zk.run("reconfig").fails(exit::USAGE, &["--join"]);
     zk.run("reconfig --leave 1 --members x").fails(exit::USAGE, &["cannot be used with"]);
     let outcome = zk.run("reconfig --leave 1");
-    assert!(!outcome.code.is_some_and(|code| code == 0 || code == exit::USAGE), "{outcome}");
+    // These flags are valid, so the refusal comes from the server. Its exact code does not matter.
+    assert_ne!(outcome.code, Some(0), "{outcome}");
+    assert_ne!(outcome.code, Some(exit::USAGE), "{outcome}");
     assert!(outcome.stderr.contains("/zookeeper/config"), "{outcome}");
 }

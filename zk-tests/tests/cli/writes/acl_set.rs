@@ -1,9 +1,11 @@
 //! The checks of `acl set` before it writes, and how it handles a lost connection.
 //!
-//! The command warns of three risks: it opens a protected node to all clients, it covers the whole
-//! tree, or the caller loses the permission to undo it.
+//! The command warns of three risks: it opens a protected node, it covers the whole tree, or the
+//! caller loses the `ADMIN` permission (`a`) that it needs to undo the change. To *open a protected
+//! node* is to give all clients a permission that they lack now.
 //!
-//! `zk.ok(line)` runs the `zk` binary, asserts success, and returns its output.
+//! `zk.ok(line)` and `zk.run(line).ok()` run the `zk` binary, assert that it succeeds without any
+//! warning, and return its output.
 
 use super::*;
 
@@ -16,10 +18,12 @@ fn without_a_terminal_each_risk_is_only_a_warning() {
         }
         let set = |line: &str| zk.run(&format!("{AUTH_AS_BOB} acl set {line}"));
 
-        // Opening protected nodes warns, but only while they are still protected.
+        // Opening protected nodes warns. `/t/d` is opened first, so the "2 other nodes" of the
+        // second warning are `/t/b` and `/t/c`.
         set("/t/d auth::cdrwa,world:anyone:r").warns(&["/t/d is protected"]);
         set("-R /t auth::cdrwa,world:anyone:r").warns(&["/t/a is protected", "2 other nodes"]);
         assert_eq!(zk.ok("get /t/c"), "key");
+        // There is no risk in opening nodes that are already open, or in protecting them again.
         set("-R /t auth::cdrwa,world:anyone:r").ok();
         set(&format!("-R /t {}", full_access_for("bob"))).ok();
         // The other two risks: the whole tree, and bob locking himself out.
@@ -35,6 +39,8 @@ fn a_terminal_is_asked_once_before_any_change() {
         return;
     }
     let (server, zk) = in_memory();
+    // Replacing `a` with `r` has two risks: all clients gain `READ`, and the caller loses `ADMIN`.
+    // One question covers both.
     zk.ok("create /a --acl world:anyone:a");
     for (answer, acl) in [("n\n", "world:anyone:a"), ("y\n", "world:anyone:r")] {
         let shown = type_into(&zk.command(&["acl", "set", "/a", "world:anyone:r"]), answer);
@@ -44,13 +50,18 @@ fn a_terminal_is_asked_once_before_any_change() {
     }
 }
 
+/// The text of an ACL does not show whether it matches the caller. So `zk` first tries it out on
+/// the server, in transactions that change nothing.
 #[test]
 fn the_server_decides_whether_an_acl_is_valid_or_locks_the_caller_out() {
     let (_server, zk) = server_with_super_user_and_quotas();
     zk.ok("create /a");
 
+    // `auth` stands for the caller's credentials. There are none, so the server refuses the ACL.
     zk.run("acl set -R /a auth::cdrwa").fails(exit::ERROR, &["no credentials", "nothing was changed"]);
+    // No warning of a lock-out: the server sees the caller at this address.
     zk.ok("acl set /a ip:127.0.0.1:a");
+    // No warning either: the ACL names only bob, but ACLs do not restrict the super user.
     zk.ok(&format!("{AUTH_AS_SUPER} acl set /a {}", full_access_for("bob")));
 }
 
@@ -62,14 +73,20 @@ fn a_tree_that_may_be_administered_but_not_read_is_repaired() {
         zk.run(&format!("acl set -R /t {}", full_access_for("eve")))
             .fails(exit::NO_AUTH, &["0 nodes have the new list"]);
 
+        // This ACL grants `READ`, so `zk` can set a node and then list its children. It reaches all
+        // five nodes that way.
         let outcome = zk.run("--json acl set -R /t world:anyone:cdrwa");
 
         assert_eq!(json_lines(outcome.stdout_text())[0]["set"], 5);
+        // Before the change, `zk` could not see below `/t`. So it warns that it may open nodes
+        // whose old ACLs it has not checked.
         assert!(stderr_of_success(outcome).contains("cannot be checked, as those below /t"));
         assert_eq!(zk.ok("find /t --acl world:anyone:cdrwa").lines().count(), 5);
     });
 }
 
+/// After a lost reply, `zk` resends the `setACL`. The server may refuse that because it has applied
+/// the first one. `zk` then reads the ACL to find out.
 #[test]
 fn acl_set_continues_after_a_disconnect() {
     struct Case<'a> {
@@ -80,11 +97,16 @@ fn acl_set_continues_after_a_disconnect() {
     }
     let bob = full_access_for("bob");
     for Case { option, acl, code, changed_nodes } in [
+        // The caller keeps `ADMIN`, so the resent write succeeds.
         Case { option: "-R", acl: "world:anyone:ra", code: 0, changed_nodes: 3 },
+        // The resent write fails with `NoAuth`, but `zk` can read the new ACL.
         Case { option: "-R", acl: "world:anyone:r", code: 0, changed_nodes: 3 },
+        // The resent write fails with `BadVersion`, but `zk` can read the new ACL.
         Case { option: "--version 0", acl: "world:anyone:ra", code: 0, changed_nodes: 1 },
+        // The new ACL locks the anonymous caller out. But the walk of `-R` has read the node before
+        // the write, so the lock-out itself shows that the write was applied.
         Case { option: "-R", acl: bob.as_str(), code: 0, changed_nodes: 3 },
-        // The new ACL locks the caller out, so `zk` cannot check whether its write was applied.
+        // The same lock-out, but without a walk to compare with: the outcome remains unknown.
         Case { option: "--version 0", acl: bob.as_str(), code: exit::CONNECTION, changed_nodes: 1 },
     ] {
         let (server, zk) = in_memory();
@@ -110,6 +132,7 @@ fn a_node_whose_reply_was_lost_does_not_count_as_skipped() {
     }
     let bob = full_access_for("bob");
     for Case { old, new, code, reported_as_set, message } in [
+        // The node stays readable, so `zk` sees that it has the new ACL.
         Case {
             old: "world:anyone:cdrwa",
             new: format!("{bob},world:anyone:r"),
@@ -117,7 +140,8 @@ fn a_node_whose_reply_was_lost_does_not_count_as_skipped() {
             reported_as_set: 1,
             message: "",
         },
-        // The node is unreadable before and afterwards.
+        // The caller lacks `READ` both before and after the write, so a refused read proves
+        // nothing. The node counts as in doubt.
         Case {
             old: "world:anyone:a",
             new: bob.clone(),
@@ -142,10 +166,13 @@ fn a_node_whose_reply_was_lost_does_not_count_as_skipped() {
 #[test]
 fn writes_in_flight_at_a_disconnect_are_all_counted() {
     let (server, zk) = in_memory();
+    // Any number will do that puts many writes in flight at once.
     let children = Vec::from_iter((0..300).map(|number| format!("create /a/{number}\n")));
     zk.run_with_stdin("multi", format!("create /a\n{}", children.concat())).ok();
     server.cut_after(OpCode::SetAcl);
 
+    // This ACL removes the caller's `ADMIN`, so an applied write fails when it is resent. It keeps
+    // `READ`, so `zk` can still confirm the write for `/a` and each of its 300 children.
     let outcome = zk.run(&format!("--json acl set -R /a {} world:anyone:r", full_access_for("bob")));
 
     assert_eq!(outcome.code, Some(0), "{outcome}");

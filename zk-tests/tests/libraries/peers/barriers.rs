@@ -29,8 +29,8 @@ fn any_client_removes_a_barrier_for_all_waiters() {
             None => block_on(barrier.set()).unwrap(),
         }
         assert!(block_on(barrier.is_set()).unwrap());
-        let own = barrier.clone();
-        let mut ours = PolledFuture::new(&client, async move { own.wait().await.unwrap() });
+        let our_barrier = barrier.clone();
+        let mut ours = PolledFuture::new(&client, async move { our_barrier.wait().await.unwrap() });
         ours.assert_waiting();
         let theirs = waiters.each_ref().map(|peer| peer.start_request("barrier wait /barrier"));
         theirs.iter().for_each(|theirs| theirs.assert_waiting());
@@ -39,6 +39,7 @@ fn any_client_removes_a_barrier_for_all_waiters() {
             None => assert!(block_on(barrier.remove()).unwrap()),
         }
         ours.finish();
+        // A peer answers "yes" when it has passed the barrier.
         assert_eq!(theirs.map(|theirs| theirs.answer()), ["yes"; 2]);
     }
 }
@@ -58,6 +59,7 @@ enum Member {
 fn all_enter_and_leave_together(layout: DoubleBarrierLayout, order: [Member; 3]) {
     let (context, client) = context_and_client();
     let peers = Library::ALL.map(|library| context.peer(library));
+    // The second round shows that the first leaves the barrier reusable.
     for _round in 0..2 {
         let barrier = double_barrier(&client, layout, 3);
         let entering = PolledFuture::new(&client, async move { barrier.enter().await.unwrap() });
@@ -101,6 +103,7 @@ fn pass_together<T: Debug>(
 fn all_enter_and_leave_together_whichever_library_is_last() {
     let curator = Member::Theirs(Library::Curator);
     let kazoo = Member::Theirs(Library::Kazoo);
+    // Each library is last once, and our client uses both of its node layouts.
     all_enter_and_leave_together(DoubleBarrierLayout::Curator, [kazoo, Member::Ours, curator]);
     all_enter_and_leave_together(DoubleBarrierLayout::Kazoo, [Member::Ours, curator, kazoo]);
     all_enter_and_leave_together(DoubleBarrierLayout::Curator, [curator, kazoo, Member::Ours]);

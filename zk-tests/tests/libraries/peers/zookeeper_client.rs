@@ -1,9 +1,11 @@
 //! Locks that are shared with the crate `zookeeper-client`, as the guide's chapter "Coming from
 //! another client" recommends.
 //!
-//! That crate recognizes contenders by a *name* within their node names. Two locks exclude each
-//! other only if each recognizes the other's nodes. A *default* lock is our `Lock` without a
-//! `node_prefix`.
+//! Two locks exclude each other only if each recognizes the other's nodes as contenders:
+//!
+//! * That crate looks for a configured *name*, such as `job-`, within the node names.
+//! * Our `Lock` with a `node_prefix` accepts every node that ends with a sequence number.
+//! * A *default* lock, which has no `node_prefix`, accepts a prefix that ends with `lock-`.
 //!
 //! *Ours* is this project's client. A `PolledFuture` advances only in `assert_waiting` and
 //! `finish`.
@@ -21,7 +23,8 @@ use super::{prelude::*, support::polled_future::MAX_ROUND_TRIPS};
 
 const PATH: &str = "/lock";
 
-/// The constructors of `LockPrefix`.
+/// The constructors of `LockPrefix`, with which the other crate names its nodes: in Curator's
+/// style, with a prefix that all contenders share, or with a contender's own `prefix`.
 #[derive(Clone, Copy, Debug)]
 enum Prefix {
     Curator { name: &'static str },
@@ -101,6 +104,8 @@ fn the_recommended_prefix_excludes_the_other_crate_and_a_default_lock() {
         Prefix::Custom { prefix: "x-77-", name: "x-" },
     ];
     run_in_parallel(&prefixes, |prefix, context, client| {
+        // In `n-lock-`, for example, the other crate finds its name `n-`, and a default lock finds
+        // `lock-`.
         let recommended = format!("{}lock-", prefix.name());
         Theirs::connect(&context, prefix).assert_takes_turns_with(acquire(&client, Some(&recommended)));
 
@@ -154,6 +159,7 @@ fn a_default_lock_and_another_name_both_hold() {
 
     let held = block_on(theirs.acquire());
     let _ours = acquire(&client, None).finish();
+    // Now the other order. Deleting their node and awaiting the reply leaves only ours.
     block_on(theirs.client.delete(held.lock_path(), None)).unwrap();
 
     assert!(!theirs.is_waiting(pin!(theirs.acquire())));
