@@ -93,6 +93,7 @@ pub use crate::{
     wait::{Elapsed, Events, Wait, WaitForEvents},
 };
 
+// Re-exports the items of `zk-proto` that every adapter offers, such as `Client` and `Error`.
 zk_proto::adapter_exports! {
     /// The guide of `zk-tokio` explains these items in its chapter `embedding`.
     embedding: Dialer, MioDriver, mio_waker

@@ -122,6 +122,7 @@ impl MioDriver {
     /// Call this after events, after the waker was called, and when the [`timeout`](Self::timeout)
     /// has passed. Further calls are harmless.
     pub fn turn(&mut self) -> Option<End> {
+        // The future sets a new deadline when it is polled.
         self.reactor.clear_deadline();
         // The future is taken out while it is polled. If a waker panics, unwinding drops it, which
         // ends the clients. Later turns then find neither a future nor an `end`, and report
@@ -138,6 +139,7 @@ impl MioDriver {
 
     /// Returns the maximum time for which the poll may wait, or `None` for no limit.
     pub fn timeout(&self) -> Option<Duration> {
+        // A driver that has ended needs no more turns.
         self.driving.as_ref()?;
         self.reactor.timeout()
     }

@@ -30,7 +30,7 @@ pub fn is_regular(path: &Path) -> io::Result<bool> {
     Ok(fs::metadata(path)?.is_file())
 }
 
-/// Reads at most one byte more than `limit`, by which the caller knows that the file is too large.
+/// Reads at most `limit + 1` bytes. The extra byte tells the caller that the file is too large.
 /// Waits no longer than `timeout` for a pipe or a device.
 pub fn read_file(path: &Path, limit: usize, timeout: Duration) -> io::Result<Vec<u8>> {
     let owned = path.to_owned();

@@ -42,8 +42,8 @@ impl Settings {
     /// These cause only a [warning](Self::warnings):
     ///
     /// * names that only have `ACL` (but not `DEFAULT_ACL`) or `AUTHOR`, such as `ZK_ACL`;
-    /// * a switch for what known variables turn on anyway, such as `ZK_USE_TLS=true` beside
-    ///   `ZK_TLS_CA`.
+    /// * an unknown switch for something that is enabled anyway, such as `ZK_USE_TLS=true` when
+    ///   `ZK_TLS_CA` is set.
     ///
     /// Also fails if a value is invalid. The error names the variable.
     pub fn from_env() -> Result<Self, SettingsError> {

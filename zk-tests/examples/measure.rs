@@ -36,6 +36,7 @@ const REQUESTS_PER_WRITE: usize = 1000;
 const READS: usize = 5_000_000;
 const FRAME_LIMIT: usize = 1 << 20;
 const KIB: u64 = 1024;
+/// The session timeout of a `RawClient`, which sends no pings.
 const TIMEOUT_MS: i32 = 60_000;
 
 type Outcome<T> = Result<T, Box<dyn Error>>;
@@ -295,6 +296,7 @@ impl RawClient {
             for request in requests.by_ref().take(REQUESTS_PER_WRITE) {
                 count += 1;
                 put_frame(&mut output, |out| {
+                    // Replies are only counted, so all requests can share one xid.
                     out.put(&RequestHeader { xid: 1, op });
                     out.put(&request);
                 });

@@ -47,6 +47,7 @@ async fn run(servers: &str) -> Result<(), Error> {
     visit(&client).await
 }
 
+/// Runs the tour below a temporary node, then deletes that node and closes the client.
 pub(crate) async fn visit(client: &Client) -> Result<(), Error> {
     // Creates a node for this program, and a client with that node as its root. The server appends
     // a number to the name, so that several of these programs can run at the same time.
@@ -103,6 +104,7 @@ async fn tour(client: &Client) -> Result<(), Error> {
     println!("children      {}", children.to_sorted().join(" "));
 
     // An event arrives before the reply to any later request, so all events have arrived by now.
+    // The last change above was the creation of `/jobs/five`.
     while let Some(event) = tree.next().await.transpose()? {
         println!("watched       {:?} {}", event.kind, event.path);
         // `Resync` replaces the events that were missed while the client was disconnected.

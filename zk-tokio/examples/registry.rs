@@ -43,7 +43,8 @@ async fn main() -> Result<(), Box<dyn Error>> {
     println!("two are registered; requests go to {:?}", picked(&provider));
     assert_eq!(picked(&provider).len(), 2);
 
-    // The provider does not pick an instance for a while when requests to it fail.
+    // By default, the provider avoids an instance for a while after two errors within 30 s. Eight
+    // are more than enough.
     let failing = provider.pick().ok_or("no instance is registered")?;
     for _ in 0..8 {
         provider.note_error(&failing);
@@ -51,7 +52,8 @@ async fn main() -> Result<(), Box<dyn Error>> {
     println!("{} fails; requests go to {:?}", failing.id, picked(&provider));
     assert!(!picked(&provider).contains(&failing.id));
 
-    // If only failing instances are left, the provider picks them anyway.
+    // North unregisters. Once the provider has seen that, all requests go to south. That holds
+    // whichever instance failed above: if only failing ones are left, the provider picks them.
     let mut view = provider.synced().await?;
     registration.unregister().await?;
     while view.len() > 1 {

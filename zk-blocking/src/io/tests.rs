@@ -1,4 +1,4 @@
-//! Tests when `MioIo` reads its sockets, on loopback connections.
+//! Tests of `MioIo` on loopback connections: when it reads its sockets, and how it writes.
 //!
 //! To save system calls, `MioIo` does not read an empty socket again until mio reports an event,
 //! or 10 ms pass between two polls of the driver (*turns*). On Linux, it can also *read ahead*:
@@ -32,6 +32,7 @@ impl Harness {
 
     /// Opens a connection without anything to read. Returns both ends.
     fn connect(&mut self) -> (Connection, net::TcpStream) {
+        // A second handle to the reactor, so that the future does not borrow `self`.
         let io: MioIo = MioIo::new(self.io.reactor.clone(), None);
         let mut connecting = pin!(io.connect(self.listener.local_addr().unwrap()));
         let mut connection = loop {
@@ -40,6 +41,7 @@ impl Harness {
                 Poll::Pending => self.wait_for_events(),
             }
         };
+        // After this read, `MioIo` knows that the socket is empty.
         assert_eq!(self.read_at(&mut connection, 0), None);
         (connection, self.listener.accept().unwrap().0)
     }
@@ -139,6 +141,7 @@ fn a_read_ahead_passes_on_the_end_of_the_stream_and_its_error() {
     assert_eq!(read_after_close(Some(Duration::ZERO)), Poll::Ready(Err(ErrorKind::ConnectionReset)));
 }
 
+/// A thread that blocks in a read cannot notice input on another socket, or room to write.
 #[cfg(target_os = "linux")]
 #[test]
 fn read_ahead_needs_bytes_a_single_socket_and_no_blocked_write() {
@@ -190,6 +193,7 @@ fn a_write_to_a_closed_connection_raises_no_signal() {
     let (mut connection, _peer) = harness.connect();
     connection.socket.stream.shutdown(Shutdown::Write).unwrap();
 
+    // On Linux, one chunk is written with `send`, and several with `sendmsg`.
     for count in [1, 2] {
         let chunks = vec![IoSlice::new(b"request"); count];
         let written = harness.io.poll_write(&mut connection, &mut Context::from_waker(Waker::noop()), &chunks);

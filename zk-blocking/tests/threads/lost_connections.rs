@@ -1,4 +1,7 @@
 //! Connections that are lost while threads wait on them.
+//!
+//! A client that overlooked a disconnect would still notice it at its next heartbeat. To catch
+//! that, each wait is limited to `TIMEOUT`, which is no longer than the heartbeat interval.
 
 use std::{
     io::{Read, Write},
@@ -15,12 +18,13 @@ fn a_thread_blocked_on_the_socket_notices_a_disconnect() {
         // A caller waits in the mio poll at first, and in a blocking read after many uninterrupted
         // requests. So the number of requests before the disconnect varies.
         make_serial_requests(&client, round);
+        // A paused server does not answer, so the next request stays pending until the cut.
         server.pause();
         thread::scope(|scope| {
             let waiting = scope.spawn(|| wait_or_panic(client.exists("/")));
             server.cut_connections();
-            // Whether the request was sent before the cut or not, it is sent on the next
-            // connection, without waiting for a heartbeat.
+            // The client resends a read, so this one succeeds on the next connection, whether or
+            // not it was sent before the cut.
             server.resume();
             waiting.join().unwrap().unwrap();
         });
@@ -63,6 +67,7 @@ fn a_close_right_after_the_handshake_is_noticed_at_once() {
     let mut states = client.states();
 
     let begin = Instant::now();
+    // In each round, the server accepts the session and closes, and the client must notice that.
     for _ in 0..5 {
         receiver.recv_timeout(TIMEOUT).unwrap();
         while !matches!(wait_or_panic(states.next()), Some(State::Suspended { .. })) {}
@@ -80,11 +85,13 @@ fn waiting_threads_reconnect_to_a_restarted_server() {
         let workers: Vec<_> = (0..8).map(|_| scope.spawn(|| make_serial_requests(&client, 200))).collect();
         while workers.iter().any(|worker| !worker.is_finished()) {
             server.restart();
-            // Waits until a request succeeds again.
+            // Lets the client reconnect before the next restart. Without `resend`, the client gives
+            // up on a read that is in flight during repeated disconnects.
             wait_or_panic(client.exists("/").resend()).unwrap();
         }
     });
 
+    // Sessions survive a restart, so the client must have resumed its own instead of opening more.
     assert_eq!(server.sessions().len(), 1);
     client.close().wait();
 }

@@ -44,6 +44,7 @@ impl Data {
         if self.is_standard_input() {
             return Some("standard input".into());
         }
+        // `/dev/null` is not a regular file either, but it is empty on purpose.
         let is_pipe = |file: &&PathBuf| !file.is_file() && file.as_os_str() != "/dev/null";
         self.file.as_ref().filter(is_pipe).map(|file| file.display().to_string())
     }

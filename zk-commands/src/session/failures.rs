@@ -48,7 +48,7 @@ impl NonFatalFailures {
         Err(Failure::new(exit, "not all nodes and lists can be read; nothing was changed"))
     }
 
-    /// Prints a failure that does not affect the exit code, because the work is repeated.
+    /// Prints a failure without affecting the exit code. Use it for work that will be retried.
     pub(crate) fn print(&self, failure: Failure) {
         self.add_context(failure).print(self.json);
     }
@@ -76,7 +76,7 @@ impl NonFatalFailures {
         match (result, self.first_exit_code.get()) {
             (Ok(()), 0) => Ok(()),
             // `report` has printed the messages, so only the exit code is left. A closed stdout, as
-            // with `zk … | head`, is no failure of its own.
+            // with `zk … | head`, does not count as a failure.
             (Ok(()) | Err(Failure::ClosedPipe), code @ 1..) => Err(Failure::Silent(code)),
             (Err(failure), _) => Err(failure),
         }

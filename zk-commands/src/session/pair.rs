@@ -19,6 +19,7 @@ pub(crate) fn with_two_sessions(
     let mut is_connected = false;
     let outcome = super::run(options, |session| {
         is_connected = true;
+        // Each clone has its own output, so `work` can borrow `session.output` while it uses them.
         let first = session.clone_for_reading(options).on_side(first_side);
         let second = match other {
             Some(servers) => session.connect_to(options, servers).map_err(|failure| failure.on_side(second_side))?,

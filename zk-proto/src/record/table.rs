@@ -13,7 +13,7 @@ use crate::wire::{DecodeError, Decoder, Encoder, Jute};
 /// vectors.
 #[derive(Clone, Copy)]
 pub struct RecordType {
-    /// The protocol's name.
+    /// The record's name in ZooKeeper's protocol.
     pub name: &'static str,
     decode: fn(&mut Decoder) -> Result<Value, DecodeError>,
     encode: fn(&Value, &mut Encoder<'_>) -> Result<(), FromValueError>,
@@ -99,7 +99,7 @@ pub fn record_type(name: &str) -> Option<&'static RecordType> {
 macro_rules! table {
     ($($type:ident = $name:literal,)*) => {
         /// Every record of the protocol. `ConnectRequestPre34` and `ConnectResponsePre34` are the
-        /// forms without `readOnly`.
+        /// forms without `readOnly`. That field is optional, so one type serves both forms.
         pub const RECORDS: &[RecordType] = &[$(RecordType::new::<$type>($name)),*];
     };
 }

@@ -150,6 +150,7 @@ impl Request for Create<'_> {
     }
 
     fn validate(&self) -> Result<(), InvalidRequest> {
+        // Containers and TTL nodes have their own opcodes, which only the type `Create2` sends.
         if self.0.op() != OpCode::Create2 {
             return Err(InvalidRequest::ModeNeedsCreate2(self.0.mode));
         }

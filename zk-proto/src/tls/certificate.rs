@@ -65,8 +65,8 @@ impl<'a> Certificate<'a> {
         times.time()
     }
 
-    /// Returns whether this is a CA certificate: it has CA:TRUE, or is of version 1, which has no
-    /// extensions.
+    /// Returns whether this is a CA certificate: it has the extension CA:TRUE, or is of version 1,
+    /// which has no extensions and so cannot mark a CA.
     pub(super) fn is_authority(&self) -> Result<bool, Malformed> {
         let Some(mut extension) = self.extensions.extension(BASIC_CONSTRAINTS)? else { return Ok(self.is_version_1) };
         Ok(extension.enter(SEQUENCE)?.read_if(BOOLEAN)?.is_some_and(|is_ca| is_ca != [0]))
@@ -77,7 +77,7 @@ impl<'a> Certificate<'a> {
         issuer.has_signed(self.der.0, provider)
     }
 
-    /// Returns whether this key has signed a certificate or a revocation list.
+    /// Returns whether this certificate's key has signed `der`, a certificate or revocation list.
     pub(super) fn has_signed(&self, der: &[u8], provider: &CryptoProvider) -> bool {
         let Ok(Signed { body, algorithm_id, signature }) = Signed::parse(der) else { return false };
         // A bit string begins with its number of unused bits.

@@ -33,8 +33,10 @@
 //! That is the name in the connect string, unless [another](Tls::server_name) is given; the same
 //! name is sent to the server (SNI), unless it has an underscore, which Java's servers refuse
 //! there. An address is compared with the certificate's IP addresses.
+//! The certificate's common name counts only with [`TlsBuilder::accept_common_name`].
+//!
 //! ZooKeeper requires a client certificate by default (`ssl.clientAuth=need`), and gives the client
-//! the id `x509:<subject>`. The common name counts only with [`TlsBuilder::accept_common_name`].
+//! the id `x509:<subject>`.
 //!
 //! # Key stores
 //!
@@ -48,16 +50,16 @@
 //! it can use `aws-lc-rs`, including the FIPS build, which is a feature of [`rustls`] itself. If
 //! none was chosen, the client uses the one that rustls was built with.
 //!
-//! The feature `tls-ring` builds it with `ring`. An application that has rustls with its default
-//! features needs only `tls`. With both `ring` and `aws-lc-rs`, its own `ClientConfig::builder()`
-//! panics unless it has called `install_default`.
+//! The feature `tls-ring` builds rustls with `ring`. An application that has rustls with its
+//! default features needs only `tls`. With both `ring` and `aws-lc-rs`, its own
+//! `ClientConfig::builder()` panics unless it has called `install_default`.
 //!
 //! # When a connection ends
 //!
 //! A connection that ends without TLS's `close_notify` is treated as any lost connection. Frames
 //! contain their lengths, so a truncated one is never taken for complete. The time limits that
 //! [`Machine::handle_input`](crate::Machine::handle_input) documents also cover the TLS handshake,
-//! because the session learns of a connection only after it.
+//! because the session considers a connection unopened until that handshake is complete.
 //!
 //! # TLS 1.2 and busy connections
 //!

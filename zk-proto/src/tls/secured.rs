@@ -50,7 +50,8 @@ struct TlsLink {
     link: LinkId,
     /// The rustls connection, with its buffers.
     channel: Channel,
-    /// Why the link cannot continue. Reported once TLS's last messages were sent.
+    /// Why the link cannot continue. It is held until the next `handle_timeout` or disconnect, so
+    /// that the caller can still send the TLS alert.
     error: Option<ChannelError>,
 }
 
@@ -143,7 +144,7 @@ impl<M: Machine> Machine for Secured<M> {
         let server = match (self.machine.wants(), self.machine.wants_probe()) {
             (Wants::Link { id, server }, _) if id == link => server,
             (_, Some((id, server))) if id == link => server,
-            // The machine does not want this link any more, and will say so.
+            // The machine no longer wants this link, so it needs no TLS.
             _ => return self.machine.handle_connected(link, now),
         };
         let is_probe = self.machine.wants_probe().is_some_and(|(id, _)| id == link);
@@ -163,6 +164,8 @@ impl<M: Machine> Machine for Secured<M> {
             return self.machine.handle_input(link, input, now);
         };
         let was_established = channel.is_established();
+        // A machine that applies backpressure leaves the ciphertext in `input` for a later call.
+        // The TLS handshake needs nothing from the machine, so it continues.
         if error.is_some() || (was_established && !machine.wants_input()) {
             return;
         }
@@ -303,6 +306,7 @@ impl<M: Machine> Machine for Secured<M> {
     }
 
     fn has_tls_layer(&self) -> bool {
+        // Even without a configuration: `start_tls` then refuses servers that require TLS.
         true
     }
 

@@ -89,7 +89,8 @@ impl Server {
         if history.followers.contains_key(&session) {
             return;
         }
-        let mut server = Self::new(self.options.clone(), 0);
+        let seed = 0;
+        let mut server = Self::new(self.options.clone(), seed);
         server.tree = history.tree.clone();
         server.zxid = history.zxid;
         let applied_txn_count = history.required_txn_count(seen, self.now);

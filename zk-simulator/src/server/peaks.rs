@@ -2,9 +2,9 @@
 
 /// The largest reply and the largest transaction of a server.
 ///
-/// The in-memory server survives any size. A real one crashes on a reply that does not fit its heap
-/// a few times, and its followers leave the quorum over a transaction that they cannot read. So
-/// compare [`Server::peaks`](super::Server::peaks) with a budget:
+/// The in-memory server survives any size. A real one crashes unless its heap can hold several
+/// copies of a reply, and its followers leave the quorum over a transaction that they cannot read.
+/// So compare [`Server::peaks`](super::Server::peaks) with a budget:
 ///
 /// ```
 /// # use zk_simulator as zk_testing;

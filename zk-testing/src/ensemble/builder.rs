@@ -75,6 +75,7 @@ impl Builder {
             .property("admin.enableServer", "false")
             .property("extendedTypesEnabled", "true")
             .property("forceSync", "no")
+            // In ticks: a follower has 10 s to join its leader, and 3 s to answer it.
             .property("initLimit", "20")
             .property("syncLimit", "6")
             .property("maxClientCnxns", "0")
@@ -253,7 +254,8 @@ impl Default for Builder {
     }
 }
 
-/// Tries again on other ports as long as a server reports that its port is taken.
+/// Calls `start`, which picks new ports each time. Retries if a server reports that its port is
+/// taken, for at most `MAX_START_TRIES` attempts.
 fn on_free_ports<T>(mut start: impl FnMut() -> io::Result<T>) -> io::Result<T> {
     let mut tries = 1;
     loop {

@@ -61,6 +61,7 @@ impl TlsAcceptor {
 
     pub(super) fn accept(&self) -> io::Result<TlsConnection> {
         let mut connection = ServerConnection::new(self.0.clone()).map_err(io::Error::other)?;
+        // By default, rustls buffers only 64 KiB, and `encrypt` would fail on a larger reply.
         connection.set_buffer_limit(None);
         Ok(TlsConnection { connection: Box::new(connection), is_certificate_reported: false })
     }

@@ -95,6 +95,7 @@ fn a_black_hole_holds_back_a_connection_reset() -> io::Result<()> {
     // With unread bytes, closing the server's socket causes a reset, and the client's next bytes
     // arrive nowhere.
     client.write_all(b"unread")?;
+    // Waits until the bytes have arrived, without reading them.
     server.peek(&mut [0; 1])?;
     drop(server);
     assert!(is_silent(&mut client)?);

@@ -1,4 +1,4 @@
-//! A library that knows only `zk-proto`, on each adapter.
+//! A library that depends only on `zk-proto` must compile, and run with the client of each adapter.
 
 use std::{
     future::{Ready, ready},
@@ -11,6 +11,7 @@ use zk_testing::TestServer;
 
 const LIMIT: Duration = Duration::from_secs(60);
 
+/// Compiles only if `?` converts the `CallError` of `detailed` to a plain `Error`.
 async fn stat(client: &Client, path: &str) -> Result<Stat, Error> {
     Ok(client.get_data(path).detailed().await?.1)
 }
@@ -19,6 +20,7 @@ async fn library(client: Client) -> Result<(), Error> {
     let (path, _) = client.create("/node-", b"abc").sequential().await?;
 
     assert!(matches!(client.state(), State::Connected { .. }));
+    // `timeout` accepts a call as well as an ordinary future, whose type the caller may spell out.
     assert_eq!(client.timeout(LIMIT, client.get_data(&path)).await??.0, "abc");
     assert_eq!(client.timeout::<Ready<u8>>(LIMIT, ready(7)).await?, 7);
     assert_eq!(stat(&client, &path).await?.data_length, 3);
@@ -33,7 +35,9 @@ fn one_library_runs_on_every_adapter() -> Result<(), Box<dyn std::error::Error>>
     let tokio = tokio::runtime::Runtime::new()?;
 
     library(zk_blocking::connect(&servers)?).wait()?;
-    tokio.block_on(tokio.spawn(library(tokio.block_on(zk_tokio::connect(&servers))?)))??;
+    let tokio_client = tokio.block_on(zk_tokio::connect(&servers))?;
+    // `spawn` also proves that the library's future is `Send`.
+    tokio.block_on(tokio.spawn(library(tokio_client)))??;
     async_std::task::block_on(async { library(zk_async_std::connect(&servers).await?).await })?;
 
     // One node per adapter, and `/zookeeper`.

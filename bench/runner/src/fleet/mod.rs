@@ -53,7 +53,7 @@ pub(crate) fn run(options: &Options, machine: &str) -> Result<()> {
     Ok(())
 }
 
-/// Skips the libraries that cannot run here.
+/// Runs all rounds, and returns each library's results. Skips libraries that cannot run here.
 fn measure_rounds(
     libraries: &[&'static str],
     events: &[&Event],

@@ -75,15 +75,20 @@ impl Diff {
         let mut progress = Progress::of_printing_walk("comparing", first.session, first.path);
         // Finds the nodes whose next sequential child would get a lower number in the second tree.
         let mut counter_lags = LagFinder::new(first.session, second.session)?;
-        compare(first, Some(second), !self.no_acl, |compared| {
+        let with_acls = !self.no_acl;
+        compare(first, Some(second), with_acls, |compared| {
             progress.step();
             counter_lags.visit_compared(&compared);
             let Some((path, first, second)) = difference(&compared) else { return Ok(()) };
             *differs = true;
             change::print(output, path, first, second)
         })?;
+        // The progress display covers only the walk.
         drop(progress);
         let is_other_ensemble = self.other.is_some();
+        // A counter includes deleted children, so it can differ between trees with equal nodes.
+        // Within one ensemble, that is reported only if it is harmful: a sequential create could
+        // get the number of an existing child. `--other` compares all counters, and quotas too.
         for lag in &counter_lags.finish() {
             let is_behind_existing_child = lag.collides();
             if !self.no_counters && (is_other_ensemble || is_behind_existing_child) {
@@ -108,8 +113,8 @@ pub(crate) fn difference(compared: &Compared) -> Option<(&str, Option<change::St
             Some((path, Some(state(first)), second.as_ref().map(state)))
         }
         Compared::OnlyInSecond { path, second } => Some((path, None, Some(state(second)))),
-        // `Occupied` is a node that is ephemeral only in the second tree. `compare` has reported
-        // it.
+        // `Occupied` is a node that is ephemeral only in the second tree. `compare` has already
+        // reported it as a failure, so it gets no line here.
         Compared::Equal { .. } | Compared::Ephemeral | Compared::Occupied => None,
     }
 }

@@ -23,6 +23,7 @@ impl Server {
     /// Sends the answer to a word, and closes the connection.
     pub(crate) fn answer_word(&mut self, slot: ConnectionSlot, word: &'static str) {
         let answer = if self.options.answers_word(word) { self.execute_word(slot, word) } else { None };
+        // A word that this server does not implement gets the same answer as a disabled one.
         let text = answer.unwrap_or_else(|| format!("{word} is not executed because it is not in the whitelist.\n"));
         if let Some(connection) = self.connections.get_mut(slot) {
             connection.out.extend_from_slice(text.as_bytes());
@@ -129,6 +130,7 @@ impl Server {
                 let timeout = session.timeout_ms;
                 write!(text, ",sid={id},lop={name},est={established},to={timeout}")?;
                 if let Some(last) = stats.last {
+                    // Negative xids are reserved for special requests, such as pings.
                     if last.xid >= 0 {
                         write!(text, ",lcxid=0x{:x}", last.xid)?;
                     }
@@ -160,8 +162,8 @@ impl Server {
     fn write_metrics(&self, text: &mut String) -> std::fmt::Result {
         let statistics = &self.statistics;
         writeln!(text, "zk_version\t{}\nzk_server_state\t{}", self.version_text(), self.mode_text())?;
-        let locals = self.sessions.ids().into_iter().filter_map(|id| self.sessions.get(id));
-        let locals = locals.filter(|session| session.is_local).count();
+        let sessions = self.sessions.ids().into_iter().filter_map(|id| self.sessions.get(id));
+        let locals = sessions.filter(|session| session.is_local).count();
         let values = [
             ("znode_count", self.reported_node_count()),
             ("ephemerals_count", self.tree.ephemerals()),

@@ -47,6 +47,7 @@ impl ServerConfig {
         matches!(self.role, Role::Standalone { .. })
     }
 
+    /// Always false for a standalone server, whose configuration is the same for all versions.
     pub(crate) fn is_before_3_5(&self) -> bool {
         matches!(self.role, Role::Member { is_before_3_5: true, .. })
     }
@@ -85,6 +86,7 @@ impl ServerConfig {
         Some(text)
     }
 
+    /// Returns Java's system properties. `jaas` and `hosts` are the paths of those two files.
     pub(crate) fn system_properties(&self, jaas: &Path, hosts: &Path) -> BTreeMap<String, String> {
         let mut properties = self.settings.system_properties.clone();
         if self.hosts().is_some() {

@@ -14,6 +14,7 @@ pub(crate) fn gzip(text: &[u8]) -> Vec<u8> {
 }
 
 /// A sample tree as the program zk-shell exports it, with a child before its parent.
+/// `perms` is ZooKeeper's bit set: 17 is read and admin, and 31 is all permissions.
 const ZK_SHELL: &str = r#"{
     "/prod/app/binary": {
         "content": "/wA=",
@@ -81,11 +82,13 @@ fn other_formats_and_invalid_files_are_named_and_write_nothing() {
         (b"/a=key=value\n".to_vec(), "unknown format; expected"),
         (br#"{"name": "a", "children": []}"#.to_vec(), "unknown format of JSON"),
         (br#"[{"name": "a"}]"#.to_vec(), "unknown format of JSON"),
+        // This has a `path`, like `zk`'s own format, but that format does not nest `children`.
         (br#"[{"path": "/a", "children": []}]"#.to_vec(), "unknown format"),
         (br#"{"/a": "value"}"#.to_vec(), "/a: unknown format"),
-        // A small file that unpacks to one node with 8 MiB of data.
+        // A small file that unpacks to 8 MiB of data, which exceeds the size limit for one node.
         ([gzip(br#"[{"path":"/"},{"data":""#), gzip(&vec![b'x'; 1 << 20]).repeat(8)].concat(), "for a node in JSON"),
         (gzip(&snapshot), "zk snapshot --export"),
+        // The file ends within gzip's 8-byte trailer, so the JSON itself is complete.
         (compressed[..compressed.len() - 6].to_vec(), "standard input: "),
         (changed("aGVsbG8=", "hello!"), "/prod/app: \"content\" is not Base64"),
         (changed("17", "\"r\""), "/prod/app/binary: \"acls\" is not a valid access control list"),
@@ -96,5 +99,6 @@ fn other_formats_and_invalid_files_are_named_and_write_nothing() {
 
         assert!(server.get("/t").is_none(), "{message}");
     }
+    // For a directory, the error names the command that copies directories.
     zk.run(&format!("import /t {}", fixture_dir("3.9.3"))).fails(exit::USAGE, &["zk upload"]);
 }

@@ -1,4 +1,7 @@
-//! Output and prompts on a terminal.
+//! What `zk` does differently on a terminal: it escapes its output, and does not silently wait for
+//! input.
+//!
+//! `on_terminal` runs `zk` under `script`, whose pseudo-terminal merges stderr into stdout.
 
 use crate::prelude::*;
 
@@ -17,13 +20,17 @@ fn control_characters_are_escaped_on_a_terminal() {
     zk.run_words(&["create", "/a", CONTROL_SEQUENCES]).ok();
     let credentials = temp_file("harmful-auth", format!("digest:{CONTROL_SEQUENCES}:x").as_bytes());
     let nodes = temp_file("harmful.json", json!([{ "path": CONTROL_SEQUENCES }]).to_string().as_bytes());
+    // This is not a valid IP address, so the command may fail. No assertion depends on its result.
     zk.run_words(&["acl", "set", "/a", &acl, "world:anyone:cdrwa"]);
 
     for line in [
+        // The sequences appear as a node's data.
         "get /a",
         "--json get /a",
+        // They appear as the user's name.
         &format!("--auth-file {credentials} whoami"),
         &format!("--auth-file {credentials} --json whoami"),
+        // Error messages quote them: as a path in a file, a path argument, and a surplus argument.
         &format!("import /b {nodes}"),
         &format!("get '/none{CONTROL_SEQUENCES}'"),
         &format!("get /a '{CONTROL_SEQUENCES}'"),
@@ -34,6 +41,8 @@ fn control_characters_are_escaped_on_a_terminal() {
             !CONTROL_SEQUENCES.chars().filter(|character| !character.is_ascii_graphic()).any(|c| text.contains(c)),
             "{line}: {text:?}"
         );
+        // The text was escaped rather than omitted. Plain and JSON output escape U+202E
+        // differently, but both forms contain its digits.
         assert!(text.contains("202e"), "{line}: {text:?}");
     }
     assert!(zk.on_terminal("get /a").stdout_text().contains(ESCAPED));
@@ -41,6 +50,8 @@ fn control_characters_are_escaped_on_a_terminal() {
     assert_eq!(zk.json("get /a")[0]["data"], CONTROL_SEQUENCES);
 }
 
+/// Without a file argument, `import` and `multi` read standard input. On a terminal, that would
+/// look like a hang, so they print the correct usage instead.
 #[test]
 fn on_a_terminal_a_missing_argument_is_named_instead_of_read() {
     if skip::without_program("script") {
@@ -48,7 +59,9 @@ fn on_a_terminal_a_missing_argument_is_named_instead_of_read() {
     }
     let (_server, zk) = in_memory();
     for (line, message) in [
+        // The node path is missing, and the file name is not a valid one.
         ("import config.json", "zk import /PATH FILE"),
+        // This file name is a valid node path, so it is the file that seems to be missing.
         ("import /config.json", "zk import /PATH FILE"),
         ("multi", "zk multi -"),
     ] {

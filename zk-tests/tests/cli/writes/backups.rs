@@ -5,7 +5,7 @@
 //! `--max-counter-steps`, and advises a second run with `--overwrite` to finish them.
 //!
 //! `in_memory` returns a server and `zk`, which runs command lines against it. `ok` asserts success
-//! and returns stdout. `fails` asserts an exit code and parts of stderr.
+//! and an empty stderr, and returns stdout. `fails` asserts an exit code and parts of stderr.
 
 use super::*;
 
@@ -17,13 +17,16 @@ fn hashes_and_times_beside_a_sequence_do_not_stop_an_import() {
         next: u32,
     }
     let (_server, zk) = in_memory();
-    // `next` is the parent's counter after the import. The first three names end in a sequence
-    // number. The last three end in a hash or a time, so their parents only count one create.
+    // A plain export has no counters, so the import guesses them from the last ten digits of the
+    // children's names. `next` is the parent's counter after the import.
     let cases = [
+        // These end in 5, 42 and 12,000, which are plausible sequence numbers.
         Case { parent: "log", name: "log-0000000005", next: 6 },
         Case { parent: "nodes", name: "node10000000042", next: 43 },
         Case { parent: "jobs", name: "job-202612280000012000", next: 12_001 },
+        // The import recognizes the hash of a ClickHouse block, so only the child's create counts.
         Case { parent: "blocks", name: "202601_1234567890123456789_11223344550000345678", next: 1 },
+        // A UUID and a time. Their last ten digits exceed the default limit of a million steps.
         Case { parent: "uuids", name: "a5c25259-3e76-4bd0-ab73-4c0953598389", next: 1 },
         Case { parent: "rs", name: "rs1,16020,1700012345678", next: 1 },
     ];
@@ -51,18 +54,24 @@ fn an_export_keeps_the_counter_of_a_drained_queue_or_says_that_it_is_lost() {
         zk.run_with_stdin("shell", [drained, in_use, phone_number_and_sets].concat()).ok();
 
         let plain = zk.run("export /t");
+        // The `set` commands have raised a data version, which the export notes it cannot keep.
         zk.run_with_stdin("import /u", zk.run("export --counters /t").ok_with_version_note()).ok();
 
         assert!(!plain.stdout_text().contains("counter"));
         assert_eq!(plain.stdout_text(), zk.run("export --no-counters /t").stdout_text());
+        // An import of the plain export would have to guess counters from names. It would take the
+        // phone number for a sequence number, which needs too many steps.
         assert!(plain.stderr.contains("/t/phones: an import skips this counter"), "{plain}");
+        // It could guess the counter of `/t/r` from the remaining child, but `/t/q` has none.
         assert!(stderr_of_success(plain).starts_with("zk: 1 counter is lost, that of /t/q: "));
-        // Each counter is the number of children ever created under the original node.
+        // `/u` comes from the export with `--counters`, so nothing was guessed. Each counter is the
+        // number of children ever created under the original node.
         for (parent, next) in [("/u", 3), ("/u/q", 2), ("/u/r", 2), ("/u/phones", 1)] {
             assert_eq!(zk.ok(&format!("create -s {parent}/")), format!("{parent}/{next:010}\n"));
         }
     };
     on_each_server("counters", back_up);
+    // Keeper's `cversion`, from which counters are computed, also counts each `set` of a child.
     let keeper = TestServer::builder().version(Version::Keeper26).start().unwrap();
     back_up(&Zk::on(keeper.connect_string()));
 }
@@ -97,6 +106,7 @@ fn a_costly_counter_is_named_by_the_export_and_skipped_by_the_import() {
     let imported = zk.run_with_stdin("import /u", exported.stdout_text());
 
     assert!(stderr_of_success(exported).starts_with("zk: /t/lock: an import skips this counter"));
+    // The message explains the limit: each step sends two events to every recursive watcher.
     imported.fails(exit::COUNTER_SKIPPED, &["/u/lock: counter skipped", "0 instead of 1000100", "two events"]);
     assert_eq!(zk.ok("create -s /u/q/"), "/u/q/0000000010\n");
 }
@@ -146,7 +156,10 @@ fn an_export_names_the_options_that_its_import_needs() {
     zk.ok("create -p /fixed/child");
     zk.set_irreversible_acl("/fixed", "world:anyone:r");
     for Case { path, option, value } in [
+        // With its header, a request with 1 MiB of data exceeds the default size limit.
         Case { path: "/large", option: "--max-size", value: "2M" },
+        // The read-only ACL forbids creating the child. With any credentials, the import can give
+        // itself a temporary ACL entry.
         Case { path: "/fixed", option: "--auth", value: "digest:bob:pw" },
     ] {
         let exported = zk.run(&format!("--max-size 2M export --acl {path}"));
@@ -171,6 +184,8 @@ fn a_backup_names_the_versions_and_quotas_that_it_lacks() {
             let stderr = stderr_of_success(zk.run(&format!("export {option} /t")));
 
             assert!(stderr.contains("/t/brokers/seqid: an import does not restore the data version"), "{stderr}");
+            // The version note ends by counting `/t/config` as "1 other node". The quota note
+            // follows, and ignores `/other`, which is outside the tree.
             assert!(stderr.contains("1 other node\nzk: /t/brokers: an import does not restore the quota"), "{stderr}");
         }
         assert_eq!(zk.run("export --acl --counters /t").stdout_text(), unchanged);
@@ -184,6 +199,7 @@ fn a_backup_names_the_versions_and_quotas_that_it_lacks() {
 }
 
 const OPEN: &str = "world:anyone:cdrwa";
+/// Part of the advice for a second run: the steps that `/log` needs, and who may take them.
 const CREDENTIALS_ADVICE: &str = "--max-counter-steps 20 and the credentials of digest:bob or the super user before";
 
 /// Returns an export of `/log`, whose counter is 20, and `/other`.
@@ -209,8 +225,12 @@ fn import_as_eve_skipping_counter(server: &TestServer, zk: &Zk, export: &str) ->
 fn import_warns_early_if_a_second_run_needs_other_credentials() {
     let bob = full_access_for("bob");
     for export in [
+        // She cannot create and delete the children that advance the counter.
         export_with_acls(&[&bob, "world:anyone:r"], OPEN),
+        // She can, but without `a` (admin), the server hides Bob's password hash from her. The ACL
+        // then seems to differ from the file's, and she may not set it.
         export_with_acls(&[&bob, "world:anyone:cdr"], OPEN),
+        // She cannot read `/other` to see that it is up to date.
         export_with_acls(&[OPEN], &bob),
     ] {
         let (server, zk) = in_memory();
@@ -229,8 +249,10 @@ fn import_warns_early_if_a_second_run_needs_other_credentials() {
 fn import_does_not_warn_if_the_same_credentials_suffice_for_a_second_run() {
     let bob = full_access_for("bob");
     for export in [
+        // With `a` (admin), Eve can grant herself the rest. `/other` only has to be readable.
         export_with_acls(&[&bob, "world:anyone:a"], "world:anyone:r"),
         export_with_acls(&[&bob, &full_access_for("eve")], OPEN),
+        // Unlike in the previous test, `cdr` suffices, because this ACL has no hash to hide.
         export_with_acls(&["world:anyone:cdr"], OPEN),
     ] {
         let (server, zk) = in_memory();
@@ -250,6 +272,8 @@ fn import_warns_if_an_existing_acl_blocks_a_second_run() {
 
     let imported = zk.run_with_stdin("import /t --overwrite --max-counter-steps 5", r#"[{"path":"/","counter":20}]"#);
 
+    // The file has no ACL, so `/t` keeps `rw`. A second run needs a limit of 20 steps, and the
+    // permissions to create and delete children.
     imported.fails(
         exit::COUNTER_SKIPPED,
         &["zk: warning: /t: ", "20 and credentials with the permissions \"c\" and \"d\""],

@@ -1,4 +1,5 @@
-//! `--dry-run` prints what a command would do, and changes nothing.
+//! `--dry-run`, or `-n`, prints what a command would do, and changes nothing. It fails where the
+//! real run would fail.
 //!
 //! In the output, `+` marks a new node and `~` a change. A *counter* is the number that a node's
 //! next sequential child gets.
@@ -20,7 +21,9 @@ fn a_dry_import_prints_each_kind_of_change() {
         let changes = "~ /t/changed data\n~ /t/changed acl world:anyone:cdrwa -> world:anyone:ra\n+ /t/new\n";
 
         assert_eq!(import("--dry-run --overwrite /t").ok(), format!("{changes}~ /t/new counter 0 -> 7\n"));
+        // Without `--overwrite`, the existing nodes are a conflict.
         import("-n /t").fails(exit::CONFLICT, &["node exists"]);
+        // An import raises a counter by one per step, so one step cannot reach 7.
         import("-n --overwrite --max-counter-steps 1 /t").exits_with(
             exit::COUNTER_SKIPPED,
             changes,
@@ -29,6 +32,7 @@ fn a_dry_import_prints_each_kind_of_change() {
         assert_eq!(json_lines(&import("-n --json /u").ok())[0], json!({ "path": "/u", "change": "created" }));
 
         assert_eq!(zk.run("export --acl --counters /").stdout, before);
+        // After the real import, nothing is left to change.
         import("--overwrite /t").ok();
         assert_eq!(import("-n --overwrite /t").ok(), "");
     });
@@ -46,6 +50,9 @@ fn a_dry_acl_set_prints_changes_risks_and_skipped_nodes() {
         let root = "~ /t acl world:anyone:cdrwa -> world:anyone:ra\n";
         let own = format!("~ /t/own acl {} -> world:anyone:ra\n", full_access_for("bob"));
 
+        // `/t/same` has the new ACL already. `/t/fixed` is skipped, because its ACL lacks `a`, the
+        // permission to change it. The risk is `/t/own`: it "is protected" now, and the new ACL
+        // would open it to all clients.
         set("-R /t").exits_with(exit::NO_AUTH, &format!("{root}{own}"), &["/t/fixed: permission", "is protected"]);
         assert_eq!(set("/t --version 0").ok(), root);
         set("/t --version 1").fails(exit::CONFLICT, &[]);
@@ -92,6 +99,8 @@ fn a_dry_run_mentions_the_prompt_without_asking() {
     let (server, zk) = in_memory();
     zk.ok("create -p /t/a");
 
+    // The final slash is suspicious, as in `/t/$UNSET`. In a script, `zk` refuses it (see the
+    // previous test). On a terminal, a real run would ask "Go on?" instead.
     let shown = zk.on_terminal("rm -r --dry-run /t/").ok();
 
     assert!(shown.contains("zk asks") && shown.contains("/t/a") && !shown.contains("Go on?"), "{shown}");

@@ -14,8 +14,10 @@ pub(super) enum ReplyAction {
     DisconnectPermanently,
 }
 
-/// Calls `hook` when the server has answered a request, before the client has the reply. The
-/// server must send no events.
+/// Calls `hook` when the server has answered a request, before the client has the reply. Handshakes
+/// and pings bypass the hook.
+///
+/// The server must send no watch events, because the proxy takes its next frame for the reply.
 pub(super) fn proxy_with_reply_hook(
     server: SocketAddr,
     hook: impl FnMut(OpCode) -> ReplyAction + Send + 'static,

@@ -1,4 +1,8 @@
 //! Steady input must not starve the writes of the example loops that drive a bare `Session`.
+//!
+//! A loop that wrote only when it had nothing to read would never send a request while watch events
+//! keep arriving. Each test causes such a stream of events, and fails if its requests are still
+//! unanswered after `STARVATION_LIMIT` of them.
 
 use std::{
     io::{self, ErrorKind, Read, Write},
@@ -38,6 +42,7 @@ fn flooding_handler(server: &TestServer) -> impl FnMut(Event<&'static str, ()>, 
             result.unwrap();
             session.close();
         }
+        // The only other reply is that to `AddWatch`, which starts the chain of events.
         Event::Reply { .. } | Event::Watch { .. } => {
             assert!(events < STARVATION_LIMIT, "the request is not sent");
             events += 1;
@@ -81,17 +86,21 @@ fn the_frame_loop_writes_under_steady_input() {
     let mut network = frame_loop::Network::new(server.connect_string().parse().unwrap());
     let mut game = frame_loop::Game::default();
     let watch = AddWatch { path: BUSY, mode: AddWatchMode::Persistent };
+    // The example is a game that keeps publishing the position of a piece, in this node.
     frame_loop::create_piece(&mut network.session).unwrap();
-    // The example is a game that publishes a player's position. It has no tag for `AddWatch`, so
-    // this request borrows `Publish`, and its reply counts as one published position.
+    // The game has no tag for `AddWatch`, so this request borrows `Publish`, and its reply counts
+    // as one published position.
     network.session.submit_watched(&watch, frame_loop::Request::Publish, (), SubmitOptions::default()).unwrap();
 
+    // The game writes from the start, so there is no warm-up. The constant only sets the length.
+    let positions_to_publish = WARM_UP_EVENTS;
     let mut frames = 0;
-    while game.published < WARM_UP_EVENTS {
+    while game.published < positions_to_publish {
         frames += 1;
         assert!(frames < STARVATION_LIMIT, "the positions are not sent");
         writer.trigger_event();
-        assert_eq!(network.turn(&mut game).unwrap(), None);
+        let session_end = network.turn(&mut game).unwrap();
+        assert_eq!(session_end, None);
     }
 }
 
@@ -120,6 +129,7 @@ impl no_std::Target for OneStream {
 
     fn read(&mut self, buffer: &mut [u8], timeout: Option<Duration>) -> io::Result<usize> {
         self.stream.set_read_timeout(timeout.map(|timeout| timeout.max(Duration::from_millis(1))))?;
+        // Unlike `Read`, a `Target` returns 0 for a timeout, and fails at the end of the stream.
         match self.stream.read(buffer) {
             Ok(0) => Err(ErrorKind::UnexpectedEof.into()),
             Err(error) if error.kind() == ErrorKind::WouldBlock => Ok(0),

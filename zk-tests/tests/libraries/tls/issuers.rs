@@ -51,10 +51,14 @@ fn server_of_signer() -> ServerProtocol {
 
 #[test]
 fn only_an_authority_or_a_root_of_version_1_may_sign() {
+    // Three certificates for the key that has signed the server's. Only the first counts as a CA.
+    // The other two are merely pinned, so the client does not trust what they have signed.
     let [version_1, not_a_ca, without_basic_constraints] = pem_objects("signers.pem").try_into().unwrap();
 
     assert_eq!(connect("zk1", Tls::builder().roots(version_1), server_of_signer()), Ok(()));
     for pinned in [not_a_ca, without_basic_constraints] {
+        // The client builds its standard verifier only if it has a CA. Test without one, and with
+        // an unrelated one.
         for options in [Tls::builder(), trusting_second_root()] {
             assert_fails(connect("zk1", options.roots(&pinned), server_of_signer()), "UnknownIssuer");
         }
@@ -72,8 +76,10 @@ fn the_newest_crl_of_each_scope_counts() {
         is_refused_as_revoked(options, server_of_signer())
     };
 
+    // A scoped CRL never replaces the complete one, even if the scoped one is newer.
     assert!(is_revoked_by(&complete_revoking, &older_empty));
     assert!(is_revoked_by(&newer_empty, &complete_revoking));
+    // Within one scope, the newer CRL replaces the older.
     assert!(is_revoked_by(&older_empty, &scoped_revoking));
     assert!(!is_revoked_by(&scoped_revoking, &newer_empty));
     assert!(!is_revoked_by(&older_empty, &newer_empty));
@@ -86,20 +92,24 @@ fn each_key_of_an_authority_has_its_own_crl() {
 
     for (own, other) in [(&keys[0], &keys[1]), (&keys[1], &keys[0])] {
         let [good, revoked, of_other_key] = [own, own, other].map(|key| key.issue(["zk1"]));
-        // Of two equally new CRLs, the client tries the longer first. So the wrong key's CRL gets
-        // two entries.
+        // webpki uses the first CRL with the issuer's name, and the client must recover if that is
+        // the wrong key's. Of two equally new CRLs, the longer comes first, so the wrong one gets
+        // two entries. One of them is `good`, which the other key has no power to revoke.
         let with_other_crl = || roots().revocations(other.revoke([&of_other_key, &good]));
         let with_both_crls = || with_other_crl().revocations(own.revoke([&revoked]));
 
         assert_eq!(connect("zk1", with_both_crls(), tls_server(&good, None)), Ok(()));
+        // Recovering from the wrong CRL must not skip the name check.
         assert_fails(connect("zk2", with_both_crls(), tls_server(&good, None)), "not valid for name");
         assert_fails(connect("zk1", with_both_crls(), tls_server(&revoked, None)), "Revoked");
+        // With only the wrong key's CRL, the client fails rather than skip the revocation check.
         assert_fails(connect("zk1", with_other_crl(), tls_server(&good, None)), "BadSignature");
     }
 }
 
 #[test]
 fn the_newest_crl_of_an_authority_counts_also_after_it_has_expired() {
+    // Each CRL is valid for one day. The first three expired in 1999 and 2021.
     let lists = pem_objects("lists.pem");
     // Whether each CRL revokes the server. They are sorted by age, so the higher index decides.
     let revokes = [false, true, false, true];
@@ -131,15 +141,19 @@ fn a_pinned_certificate_needs_no_issuer_but_is_still_validated() {
     assert_fails(connect_with(pinned().revocations(crl())), "without revocation lists");
     assert_fails(connect_with(pinned().roots(authority.pem()).revocations(crl())), "Revoked");
 
+    // A CRL also counts if it is in the same PEM text as the roots.
     let root_and_crl = authority.pem() + &crl();
     assert_fails(connect_with(Tls::builder().roots(root_and_crl)), "Revoked");
 
+    // These are the first bytes of a DER file. The error says how to convert it.
     let with_der_instead_of_pem = trusting_second_root().revocations([0x30, 0x82, 1, 0x0B, 0x30]);
     assert_fails(connect_with(with_der_instead_of_pem), "`openssl crl -inform DER`");
 }
 
 #[test]
 fn the_client_sends_the_valid_signer_among_issuers_with_the_same_name() {
+    // The store has several intermediate CA certificates with one name. Only one of them is both
+    // unexpired and for the key that signed the client's. The server would refuse any other.
     let options = trusting_second_root().identity_store(fixture_store("rekeyed-issuer.p12"));
 
     assert_eq!(connect("zk1", options, server(Some("second-root.pem"))), Ok(()));
@@ -185,6 +199,8 @@ fn the_client_sends_a_certificate_of_version_1() {
 
 #[test]
 fn the_error_for_a_version_1_server_certificate_explains_the_fix() {
+    // `tls_server_from_pem` cannot build this server: rustls would parse the certificate to compare
+    // it with the key, and refuse version 1. A resolver skips that check.
     let chain = vec![CertificateDer::from_pem_slice(&read_fixture("version-1.pem")).unwrap()];
     let key =
         provider().key_provider.load_private_key(PrivateKeyDer::from_pem_slice(&read_fixture("client.key")).unwrap());
@@ -204,6 +220,7 @@ fn a_real_server_accepts_what_the_java_client_connects_with() {
 
     for (host, options) in [
         ("zk1", rekeyed(trusting_second_root())),
+        // Pins the server's certificate instead of trusting its root.
         ("zk1", rekeyed(Tls::builder().roots_file(fixture_path("second-server.pem")))),
         ("stack_zk1", rekeyed(trusting_second_root())),
         ("zk1", with_version_1_identity()),

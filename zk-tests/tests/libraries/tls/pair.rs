@@ -100,7 +100,7 @@ pub(crate) struct SessionAndServer {
     protocol: ServerProtocol,
     server: Server,
     server_end: Option<ServerEnd>,
-    /// Bytes that have arrived at the client and were not taken.
+    /// Bytes that have arrived at the client, and that it has not consumed yet.
     input: BytesMut,
     pub(crate) now: Instant,
     /// The size of the chunks in which bytes are delivered.
@@ -211,7 +211,7 @@ impl SessionAndServer {
 
     /// Exchanges bytes once, and records the session's events. Returns whether anything happened.
     pub(crate) fn step(&mut self) -> bool {
-        // The TLS layer's last error.
+        // Picks up a TLS failure of the previous step, which makes `run` stop.
         if let Some(failure) = self.tls_session.last_failure() {
             self.client_error = Some(failure.to_owned());
         }

@@ -51,14 +51,18 @@ impl ServerPair {
             self.clients[client].connection = Some(OpenConnection { memory_id, stream, session_id, has_auth: false });
         } else {
             self.memory.handle_disconnected(memory_id);
-            // Wait until the real server has closed the refused connection. That close has a side
-            // effect: the server also forgets the session's current connection.
+            // A real server that refuses with a connect response closes the connection afterwards.
+            // That close also makes it forget the session's current connection, so wait for it.
+            // Otherwise it would race with the test's next step.
             if real_response.is_some() {
-                compare_lines(client, "hung up".into(), self.real_normalizer.receive_line(&mut stream, None))?;
+                let pending_op = None;
+                compare_lines(client, "hung up".into(), self.real_normalizer.receive_line(&mut stream, pending_op))?;
             }
         }
-        // If the session was resumed, both servers must close its previous connection.
-        self.queue_expected_output(None);
+        // If the session was resumed, both servers must close its previous connection. So expect
+        // from the real server whatever the in-memory one has done on the other connections.
+        let sent_request = None;
+        self.queue_expected_output(sent_request);
         self.flush()
     }
 
@@ -140,7 +144,8 @@ fn grants_session(response: &ConnectResponse) -> bool {
     response.session_id != SessionId(0)
 }
 
-/// Returns `None` if the server has sent only a reply header with an error code.
+/// Returns `None` if the server has sent only a reply header with an error code. A read-only server
+/// without local sessions refuses a handshake that way.
 fn decode_response(answer: &Bytes) -> Option<ConnectResponse> {
     (answer.len() > HEADER_BYTES)
         .then(|| Decoder::new(answer.clone()).get().expect("the server answers with a connect response"))

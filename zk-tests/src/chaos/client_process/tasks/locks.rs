@@ -113,6 +113,7 @@ async fn write_while_held(
             break;
         }
     }
+    // The lock may also have been lost since the last wait.
     if let LockStatus::Lost(lost) = guard.status() {
         loss = Some(lost);
     }

@@ -72,8 +72,8 @@ impl TestContext {
     pub(crate) fn proxied_client(&self) -> ProxiedClient {
         let proxy = Proxy::start(shared().address()).expect("a port is free");
         let servers = format!("{}{}", proxy.address(), self.chroot);
-        let client = zk_blocking::builder(&servers).expect("these are servers").session_timeout(SHORT_SESSION_TIMEOUT);
-        ProxiedClient { client: block_on(client.connect()).expect("the server is there"), proxy }
+        let builder = zk_blocking::builder(&servers).expect("these are servers").session_timeout(SHORT_SESSION_TIMEOUT);
+        ProxiedClient { client: block_on(builder.connect()).expect("the server is there"), proxy }
     }
 
     /// Opens a session of another library.

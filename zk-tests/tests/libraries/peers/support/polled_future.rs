@@ -38,7 +38,7 @@ enum State<T> {
 }
 
 impl<T: Debug> PolledFuture<T> {
-    /// Creates it. Nothing is polled, so nothing is sent yet.
+    /// Wraps `future`. Nothing is polled, so nothing is sent yet.
     pub(crate) fn new(client: &Client, future: impl Future<Output = T> + 'static) -> Self {
         Self { client: client.clone(), state: State::Pending(Box::pin(future)) }
     }
