@@ -69,6 +69,8 @@ impl AsyncStdIo {
     /// Creates an `Io`, and tells the driver about its clock.
     pub(crate) fn for_driver(driver: &mut Driver) -> Self {
         let io = Self::new();
+        // The origin lets the client convert its instants to those of `std`. The clock lets guards
+        // expire on time, even while the driver does not run.
         driver.set_origin(io.origin);
         driver.set_clock(move || io.now());
         io
@@ -257,6 +259,7 @@ mod tests {
     async fn receive_large(input: &mut BytesMut) -> Vec<u8> {
         let io = AsyncStdIo::new();
         let (mut peer, mut stream) = connection(&io).await;
+        // A varying pattern reveals misplaced bytes.
         let frame: Vec<u8> = (0..10 * 64 * 1024).map(|index| index as u8 ^ (index >> 8) as u8).collect();
         let sent = frame.clone();
         let writing = std::thread::spawn(move || peer.write_all(&sent).unwrap());

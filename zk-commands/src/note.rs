@@ -66,7 +66,7 @@ impl Drop for BackgroundNotes {
     }
 }
 
-/// Prints JSON on standard error.
+/// Prints JSON on standard error. For a terminal, also escapes characters that could control it.
 pub(crate) fn note_json(value: &Value) {
     let encoded = value.to_string();
     let text = if io::stderr().is_terminal() { escape::json(&encoded) } else { encoded.into() };

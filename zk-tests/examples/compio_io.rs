@@ -1,6 +1,9 @@
 //! Runs the client on compio, a completion-based runtime (io_uring, IOCP): the kernel owns each
 //! buffer until its operation completes. `docs/embedding/runtimes.md` explains it.
 //!
+//! "The program's part" below uses the client. "The loop's part" adapts compio's sockets and
+//! timers.
+//!
 //! ```text
 //! cargo run -q -p zk-tests --example compio_io # on an in-memory server
 //! ZK_SERVERS=localhost:2181 cargo run -q -p zk-tests --example compio_io # on yours

@@ -32,7 +32,8 @@ pub(crate) async fn sync(source: &Client, target: &Client, root: &str) -> Result
     let mut wanted = original.synced().await?;
     let mut present = copy.synced().await?;
     loop {
-        // All changes of a batch are in flight at the same time.
+        // All changes of a batch are in flight at the same time. Each is a `multi` of its own,
+        // which accepts any kind of `Op`, and lets one change fail without affecting the others.
         let changes: Vec<_> =
             differences(&wanted, &present).take(BATCH).map(|change| target.multi().op(change).send()).collect();
         if changes.is_empty() {
@@ -77,6 +78,7 @@ fn differences<'a>(wanted: &'a CacheView, present: &'a CacheView) -> impl Iterat
     });
     let mut surplus: Vec<&str> =
         present.iter().map(|(path, _)| path).filter(|path| wanted.get(path).is_none()).collect();
+    // A view lists parents before their children, and deletions need the opposite order.
     surplus.reverse();
     writes.chain(surplus.into_iter().map(|path| Op::delete(path, None)))
 }
@@ -92,6 +94,8 @@ async fn main() -> Result<(), Box<dyn Error>> {
 
     let changes = async {
         let copied = NodeCache::new(&target, "/app/hosts/db")?;
+        // `when` waits until its closure returns `Some`. `data()` is `None` while the node is
+        // missing.
         copied.when(|node| (node.data()? == "10.0.0.7").then_some(())).await?;
         println!("copied");
 

@@ -70,17 +70,18 @@ pub(crate) fn build_java(class: &str, libraries: &[&str]) -> Result<Vec<String>,
     let jars: Vec<_> = jars.iter().chain(libraries).map(|jar| format!("/usr/share/java/{jar}.jar")).collect();
     let classes = binary_folder().join("client-java");
     fs::create_dir_all(&classes).map_err(|error| error.to_string())?;
-    let path = format!("{}:{}", classes.display(), jars.join(":"));
+    let class_path = format!("{}:{}", classes.display(), jars.join(":"));
     run_build(
         Command::new("javac")
-            .args(["-cp", &path, "-d"])
+            .args(["-cp", &class_path, "-d"])
             .arg(&classes)
             .arg("-sourcepath")
             .arg(sources().join("java"))
+            // Recompile the classes that this one uses, even if an earlier build left them.
             .arg("-Xprefer:source")
             .arg(sources().join(format!("java/{class}.java"))),
     )?;
-    Ok(["java", "-Xmx2g", "-cp", &path, class].map(str::to_owned).into())
+    Ok(["java", "-Xmx2g", "-cp", &class_path, class].map(str::to_owned).into())
 }
 
 /// Returns the command of the Python client, if kazoo is installed.

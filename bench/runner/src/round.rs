@@ -29,6 +29,7 @@ pub(crate) fn measure(plan: &Plan, clients: &[Client], options: &Options) -> Res
     let clients: Vec<&Client> = clients.iter().filter(|client| client.supports(plan.workload)).collect();
     let mut results: Vec<(String, Samples)> =
         clients.iter().map(|client| (client.name.clone(), Samples::new())).collect();
+    // `Tree` caches a tree, and `Bundles` reads its nodes with many reads in flight.
     let has_tree = matches!(plan.workload, Workload::Tree | Workload::Bundles);
     // Slower clients may get fewer operations, so size the server's tree for the fastest.
     let tree_nodes = if has_tree { plan.operations(Speed::Fast, options) } else { 0 };
@@ -86,6 +87,7 @@ fn client_command(plan: &Plan, client: &Client, server: &Server, operations: usi
     let mut command = Command::new("timeout");
     command.args([TIMEOUT_SECS, "taskset", "-c", cores]).args(&client.program);
     command.args([plan.workload.name(), &server.address(plan.workload), &operations.to_string()]);
+    // The flavour selects a variant of a program that has several.
     if !client.flavour.is_empty() {
         command.arg(client.flavour);
     }
@@ -105,8 +107,8 @@ fn check_result(workload: Workload, operations: usize, figures: &[(String, f64)]
     let (name, expected) = match workload {
         Workload::Tree => ("nodes", tree_paths(operations).count()),
         Workload::Watches => ("events", operations),
-        // A client that never restores its watches reports NaN. That is a valid result, which the
-        // table shows, so the events are checked only with a finite time.
+        // A client that never restores its watches reports NaN as `rewatch_ms`. That is a valid
+        // result, which the table shows, so the events are checked only with a finite time.
         Workload::Rewatch if figure("rewatch_ms").is_some_and(f64::is_finite) => ("events", operations),
         _ => return Ok(()),
     };

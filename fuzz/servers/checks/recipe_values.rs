@@ -42,7 +42,8 @@ pub fn check(data: &[u8]) {
     let _ = pair.block_on(choice, write_and_read(&client, choice, &parts));
 }
 
-/// Runs the check that `choice` selects. A check ends early if its write was not confirmed.
+/// Runs the check that `choice` selects. A check ends early if its write was not confirmed. The
+/// checks themselves use `choice` only in their failure messages.
 async fn write_and_read(client: &Client, choice: u8, parts: &Parts) -> Result<(), Error> {
     match choice % 8 {
         0 => check_shared_value(client, choice, parts).await,
@@ -74,6 +75,8 @@ async fn check_queue(client: &Client, choice: u8, parts: &Parts) -> Result<(), E
     let queue = Queue::new(client, "/r")?.layout(layouts[usize::from(layout % 4)]);
     let Put::Done = queue.put(data).await? else { return Ok(()) };
     let taken = queue.try_take().await?.map(|taken| taken.into_item());
+    // Curator's format can pack several items into a node, as its *parts*. Whatever bytes `data`
+    // has, it must come back as a single part.
     assert!(
         taken.as_ref().is_some_and(|item| item.data() == *data && item.parts().len() == 1),
         "{choice}: {taken:?} of {parts:?}"

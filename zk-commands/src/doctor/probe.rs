@@ -23,6 +23,7 @@ use crate::{
     session,
 };
 
+// How many requests of each kind are timed.
 const READS: usize = 10;
 const SYNCS: usize = 3;
 const WRITES: usize = 3;
@@ -240,6 +241,7 @@ fn measure_session(
     let request_timeout = options.timeout();
     let (session_timeout, is_read_only) = match without_chroot.state() {
         State::Connected { timeout, read_only, .. } => (timeout, read_only),
+        // The connection was lost right after the handshake, so report the requested timeout.
         _ => (options.session_timeout(), false),
     };
     let read = measure(READS, || read_root(without_chroot, request_timeout));

@@ -38,6 +38,7 @@ pub(crate) fn size(text: &str) -> Result<usize, String> {
         "m" | "M" => 1 << 20,
         _ => return Err(EXPECTED.into()),
     };
+    // `parse` would accept a leading plus sign.
     if digits.starts_with('+') {
         return Err(EXPECTED.into());
     }
@@ -49,8 +50,9 @@ pub(crate) fn size(text: &str) -> Result<usize, String> {
 /// Parses a session id in the format of servers, `0x10000f1b2c40001`.
 pub(crate) fn session(text: &str) -> Result<SessionId, String> {
     let digits = text.strip_prefix("0x").or_else(|| text.strip_prefix("0X"));
+    // `from_str_radix` alone would accept a leading plus sign.
     let digits = digits.filter(|digits| digits.bytes().all(|digit| digit.is_ascii_hexdigit()));
-    // Servers treat the id as a signed number.
+    // Servers treat the id as a signed number, and use zero for "no session".
     match digits.map(|digits| u64::from_str_radix(digits, 16)) {
         Some(Ok(number)) if number != 0 => Ok(SessionId(i64::from_ne_bytes(number.to_ne_bytes()))),
         _ => Err("expected a session id, such as 0x10000f1b2c40001".into()),

@@ -61,8 +61,9 @@ impl Chroot {
 
     /// Translates a valid path from the client's view to the server's.
     ///
-    /// `/` becomes the chroot itself, and [`CONFIG_NODE`] stays as it is. For the path of a
-    /// sequential create, use [`to_server_sequential`](Self::to_server_sequential).
+    /// `/` becomes the chroot itself. [`CONFIG_NODE`] stays as it is, so that a client can read the
+    /// ensemble's configuration under any chroot. For the path of a sequential create, use
+    /// [`to_server_sequential`](Self::to_server_sequential).
     pub fn to_server<'a>(&'a self, path: &'a str) -> Cow<'a, str> {
         join_parts(self.server_parts(path))
     }
@@ -196,6 +197,7 @@ mod tests {
 
         assert_eq!(app.to_server_sequential("/"), "/app/");
         assert_eq!(app.to_server_sequential("/job-"), "/app/job-");
+        // With a number appended, this is not the configuration node.
         assert_eq!(app.to_server_sequential("/zookeeper/config"), "/app/zookeeper/config");
         assert_eq!(root("").to_server_sequential("/"), "/");
         assert_eq!(app.to_client("/app/0000000000"), Some("/0000000000"));

@@ -49,7 +49,7 @@ records! {
     pub struct WatcherEvent = "WatcherEvent" {
         /// What happened.
         event_type = "type": EventType,
-        /// `SyncConnected` from every server.
+        /// Servers always send `SyncConnected`.
         state = "state": KeeperState,
         /// The path of the node, as the server names it.
         path = "path": Option<Text>,
@@ -125,7 +125,7 @@ records! {
 
     /// The reply to addWatch, and a result of type −1 in a multi.
     pub struct ErrorResponse = "ErrorResponse" {
-        /// The error.
+        /// The error, or `Ok` after a successful addWatch.
         err = "err": ErrorCode,
     }
 

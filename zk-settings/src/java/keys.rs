@@ -28,7 +28,7 @@ pub(super) struct Keys<'a> {
 }
 
 impl<'a> Keys<'a> {
-    /// Keeps the last value of each key, and trims both as ZooKeeper's `ZKConfig` does.
+    /// Keeps the last value of each key. Trims keys and values, as ZooKeeper's `ZKConfig` does.
     pub(super) fn new(file: &'a str, properties: Vec<Property>) -> Result<Self, SettingsError> {
         joined::refuse_joined_properties(file, &properties)?;
         let trim = |text: &str| text.trim_matches(|character| character <= ' ').to_owned();

@@ -66,8 +66,10 @@ fn both_spellings_mean_the_same_however_they_were_saved() {
     for contents in [ZOOKEEPER, KAFKA].into_iter().flat_map(encoding_variants) {
         let parsed = Settings::from_properties(&contents).unwrap();
         assert_eq!([parsed.tls.accept_common_name, parsed.tls.dangerous_without_name_check], [Some(true); 2]);
-        // A Java trust store implies `accept_common_name`, and `==` tells an implied value from an
-        // explicit one. So set the two values that were just checked explicitly before comparing.
+        // A Java trust store implies `accept_common_name`, whereas `AS_TOML` sets it explicitly,
+        // and `==` sees that difference. So override it with an explicit value. That override
+        // discards the parsed `dangerous_without_name_check`, which must therefore be set too. The
+        // assertion above has already checked both parsed values.
         let explicit = toml("tls = { accept_common_name = true, dangerous_without_name_check = true }");
         assert_eq!(explicit.or(parsed), toml(AS_TOML), "{contents:?}");
     }
@@ -81,8 +83,10 @@ fn each_property_sets_its_key() {
         ("zookeeper.session.timeout.ms=18000", "session_timeout = '18s'"),
         ("zookeeper.connection.timeout.ms=6000", "connect_timeout = '6s'"),
         ("zookeeper.request.timeout=250", "request_timeout = '250ms'"),
+        // Zero means no timeout.
         ("zookeeper.request.timeout=0", ""),
         ("zookeeper.max.in.flight.requests=10", "limits.in_flight_requests = 10"),
+        // Java accepts decimal, hexadecimal and octal numbers.
         ("jute.maxbuffer=4194304", "limits.send_frame_bytes = '4M'"),
         ("jute.maxbuffer=0x400000", "limits.send_frame_bytes = '4M'"),
         ("jute.maxbuffer=020000000", "limits.send_frame_bytes = '4M'"),
@@ -93,6 +97,7 @@ fn each_property_sets_its_key() {
         ("zookeeper.sasl.client.canonicalize.hostname=false", "kerberos.canonicalize_host = false"),
         ("zookeeper.server.principal=zk/a", "kerberos.server_principal = 'zk/a'"),
         ("zookeeper.server.realm=A", "kerberos.server_realm = 'A'"),
+        // A password file takes precedence over a password.
         (
             "zookeeper.ssl.keyStore.passwordPath=a\nzookeeper.ssl.keyStore.password=b",
             "tls.key_store_password.file = 'a'",
@@ -101,6 +106,7 @@ fn each_property_sets_its_key() {
             "zookeeper.client.secure=false\nzookeeper.ssl.protocol=TLSv1.3",
             "tls = { enabled = false, versions = 'TLSv1.3' }",
         ),
+        // These set nothing: `TLS` means all versions, and the other two keys are only for servers.
         ("zookeeper.ssl.protocol=TLS\nzookeeper.ssl.quorum.ocsp=true\nzookeeper.ssl.clientAuth=need", ""),
     ] {
         assert_eq!(parse_properties(properties), Ok(toml(meaning)), "{properties}");
@@ -112,20 +118,33 @@ fn the_syntax_is_that_of_java() {
     let key = b"zookeeper.ssl.keyStore.password";
     // Each case has the text after the key, and the password that it must give.
     for (rest, password) in [
+        // Only the first `:` or `=` is a separator.
         (&b" : = a"[..], "= a"),
+        // White space is a separator too, and the value is trimmed.
         (b"\ta b  ", "a b"),
+        // A comment can begin only at the start of a line.
         (b"=a # no comment", "a # no comment"),
+        // A trailing backslash appends the next line without its indentation, even if that line
+        // looks like a comment.
         (b"=a\\\n   b\\\r\n\t#c", "ab#c"),
+        // An escaped backslash does not continue the line.
         (b"=a\\\\\nother=b", "a\\"),
+        // A backslash at the end of the file is dropped.
         (b"=a\\", "a"),
+        // The unknown escape `\d` gives `d`, and the `\n` of `\new` gives a newline.
         (b"=C:\\dir\\new", "C:dir\new"),
+        // `\u` gives a UTF-16 unit, and the raw byte 0xe4 is read as Latin-1.
         (b"=\\u00e4\\uD83D\\ude00\xe4", "ä😀ä"),
+        // Quotes are a part of the value.
         (b"=\"a\"", "\"a\""),
+        // A backslash does not continue a comment, so the third line is a property. Its `\w` gives
+        // `w`, so it repeats the key, and the last value wins.
         (b"=a\n! comment \\\nzookeeper.ssl.keyStore.pass\\word=b", "b"),
     ] {
         let settings = Settings::from_properties(&[key, rest].concat()).unwrap();
         assert_eq!(settings.tls.key_store_password, Some(Password::Text(password.into())), "{}", rest.escape_ascii());
     }
+    // The `\u` of `\users` begins an invalid Unicode escape.
     assert_error_contains(
         parse_properties("\nzookeeper.ssl.keyStore.location=C:\\users"),
         &["line 2", r"write a backslash as \\"],
@@ -166,6 +185,7 @@ fn a_security_setting_is_never_ignored() {
             &[&format!("line 2: {key}: ")],
         );
     }
+    // Java would ignore this trust store and connect in plain text, because TLS is not enabled.
     assert_error_contains(
         parse_properties("zookeeper.ssl.trustStore.location=a"),
         &["without zookeeper.client.secure"],
@@ -174,6 +194,7 @@ fn a_security_setting_is_never_ignored() {
 
 #[test]
 fn a_security_key_with_a_stray_blank_is_refused() {
+    // A blank ends a key, so Java would read the unknown key `zookeeper.client`, and leave TLS off.
     assert_error_contains(
         parse_properties("zookeeper.client secure=true"),
         &["line 1: zookeeper.client: this security setting"],
@@ -184,6 +205,8 @@ fn a_security_key_with_a_stray_blank_is_refused() {
             &["line 1: zookeeper", "this security setting"],
         );
     }
+    // These values contain "secure", but the lines do not spell a security key, even without their
+    // blanks.
     for line in ["zookeeper.server secure ", "zookeeper.log.dir /mnt/secure disk/logs"] {
         assert!(parse_properties(line).is_ok(), "a value is no part of its key: {line}");
     }
@@ -224,6 +247,7 @@ fn two_properties_on_one_line_are_refused() {
         "zookeeper.ssl.trustStore.password=secret zookeeper.client.secure=true",
         "zookeeper.clientCnxnSocket=a -Dzookeeper.client.secure=true",
         "-Da=b -Dzookeeper.client.secure=true",
+        // In shell or YAML syntax, `export` or `-` becomes the key, and the property its value.
         "export zookeeper.client.secure = true",
         "- zookeeper.client.secure: true",
     ] {
@@ -253,6 +277,7 @@ fn kafkas_default_acl_is_world_readable_except_for_secrets() {
     let own = toml(&format!("servers = '{}/kafka'\nauth = 'digest:kafka:pw'", server.connect_string()));
     let client = crate::support::connect(&own.or(parse_properties("zookeeper.set.acl=true").unwrap())).unwrap();
 
+    // The first entry gives the creator all permissions. The rest applies to other clients.
     let acl_after_creator_entry = |path: &str| {
         client.create(path, b"").parents().wait().unwrap();
         let (acl, _) = client.get_acl(path).wait().unwrap();
@@ -262,5 +287,6 @@ fn kafkas_default_acl_is_world_readable_except_for_secrets() {
     for secret_path in ["/config/users/a", "/config/brokers/1", "/delegation_token/tokens"] {
         assert!(acl_after_creator_entry(secret_path).is_empty(), "{secret_path}");
     }
+    // A topic that happens to be named `users` is not a secret.
     assert_eq!(acl_after_creator_entry("/config/topics/users"), Acl::read_only());
 }

@@ -72,8 +72,8 @@ pub(super) fn split_colons(text: &str) -> impl Iterator<Item = &str> {
 
 /// Returns a session's password: sixteen bytes of `java.util.Random`, seeded by the session's id.
 pub(super) fn password(session: i64) -> [u8; 16] {
-    // `SECRET` is ZooKeeper's. The other numbers define Java's 48-bit linear congruential
-    // generator, of whose state each step outputs the upper 32 bits.
+    // `SECRET` is ZooKeeper's. The other numbers define Java's linear congruential generator. Each
+    // step outputs the upper 32 bits of its 48-bit state.
     const SECRET: u64 = 0xB341_5C00;
     const MULTIPLIER: u64 = 0x5_DEEC_E66D;
     const INCREMENT: u64 = 11;

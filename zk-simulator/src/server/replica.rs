@@ -60,6 +60,7 @@ enum AwaitingLeader {
 struct Handshake {
     id: SessionId,
     timeout_ms: i32,
+    /// Whether the client accepts a read-only server. Old clients omit this field.
     read_only: Option<bool>,
 }
 
@@ -89,6 +90,7 @@ impl Server {
         self.advance_clock(now);
         self.cut_all();
         self.sessions.forget_local();
+        // A real server restarts its session numbering whenever it starts serving in a new role.
         self.sessions.seed_ids(self.options.server_id, self.wall_ms());
         let read_only = match role {
             ServerRole::Member | ServerRole::NotServing => None,
@@ -135,6 +137,7 @@ impl Server {
         let Some(slot) = requester else { return };
         match self.take_awaiting_leader(slot) {
             Some(AwaitingLeader::Handshake(handshake)) => self.finish_handshake(slot, handshake),
+            // The session has reconnected to another server, so this connection is obsolete.
             Some(AwaitingLeader::Request(_)) if matches!(txn.action, Action::Failure(ErrorCode::SessionMoved)) => {
                 self.close_connection(slot);
             }
@@ -185,6 +188,7 @@ impl Server {
     /// Returns whether `id` may be a local session that this server has created. Only then can a
     /// read-only server report an unknown session as expired: for others, it would need the leader.
     pub(super) fn may_be_local(&self, id: SessionId) -> bool {
+        // A standalone server has created all sessions itself.
         let Some(replica) = &self.replica else { return true };
         let Some(first_id) = replica.first_local_session else { return false };
         let next_id = self.sessions.peek_id();
@@ -192,7 +196,8 @@ impl Server {
     }
 
     /// Closes a new connection because there is no leader. If `input` begins with a four-letter
-    /// word, sends the answer of a server that is not serving first.
+    /// word, sends the answer of a server that is not serving first. `input` must have at least
+    /// four bytes.
     pub(super) fn reject_without_leader(&mut self, slot: ConnectionSlot, input: &mut BytesMut) {
         let text = match &input[..4] {
             b"ruok" => "imok",
@@ -309,7 +314,8 @@ impl Server {
                 None => break,
             }
         }
-        // The connection takes input again, even if it got no reply.
+        // A connection stops taking input while it has too many unanswered requests. It may have
+        // room again now, so mark it as ready even if it got no reply.
         self.connections.mark_ready(slot);
     }
 

@@ -8,7 +8,8 @@ use crate::burst::{Burst, Cost, Fallible, Paths, Setup};
 /// The ratio between the numbers of calls in the two bursts of a pair.
 const FACTOR: usize = 10;
 
-/// The servers' default `jute.maxbuffer`, which limits the transaction that ends a session.
+/// The servers' default `jute.maxbuffer`. The transaction that ends a session lists the paths of
+/// all its ephemeral nodes, and must fit this limit.
 const MAX_EPHEMERAL_BYTES: usize = 1 << 20;
 
 /// The size of a pair of bursts.
@@ -22,6 +23,7 @@ struct Size {
     max_ephemeral_bytes: usize,
 }
 
+/// Exactly linear growth would give a ratio of `FACTOR`. 12 allows 20 % more.
 const SMALL: Size = Size { calls: 200, max_ratio: 12, max_ephemeral_bytes: MAX_EPHEMERAL_BYTES };
 /// For superlinear rows, which are slow.
 const TINY: Size = Size { calls: 60, ..SMALL };
@@ -32,7 +34,8 @@ const LARGE: Size = Size { calls: 30_000, max_ratio: 20, ..SMALL };
 /// send queue for each new guard. The byte limit is scaled down with the calls.
 const MEDIUM: Size = Size { calls: LARGE.calls / FACTOR, max_ephemeral_bytes: MAX_EPHEMERAL_BYTES / FACTOR, ..LARGE };
 
-/// How the cost of a burst grows. Unless it is `Linear`, the method's docs state a bound.
+/// How the cost of a burst grows, ordered from best to worst. If a recipe's method is not `Linear`,
+/// its API docs must state a bound for concurrent calls.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Growth {
     Linear,
@@ -65,6 +68,7 @@ impl Row {
         self.check_growth(size, self.growth)
     }
 
+    /// Measures with and without a server stall. The worse of the two results must be `expected`.
     fn check_growth(&self, size: Size, expected: Growth) -> Fallible {
         let measure = |has_stall| self.measure(size, has_stall);
         let without_stall = measure(false)?;

@@ -113,6 +113,7 @@ impl<R: Runtime + Clone> Task<'_, R> {
         let pending_reads: Vec<_> = (0..self.rng.below(20)).map(|_| client.get_data("/").send()).collect();
         let watched = client.get_data("/").watch().send();
         Timer::after(self.rng.millis(0, 3)).await;
+        // The read with a watch outlives the client's handle.
         drop((client, pending_reads));
         drop(watched);
         Ok(())
@@ -125,8 +126,10 @@ impl<R: Runtime + Clone> Task<'_, R> {
         let mut one_shot = Vec::new();
         let mut persistent = Vec::new();
         for _ in 0..20 {
-            one_shot.push(client.get_data(&node).watch().await?.2);
-            one_shot.push(client.exists(&format!("{node}-{}", self.rng.below(10))).watch().await?.1);
+            let (_, _, data_watcher) = client.get_data(&node).watch().await?;
+            one_shot.push(data_watcher);
+            let (_, exists_watcher) = client.exists(&format!("{node}-{}", self.rng.below(10))).watch().await?;
+            one_shot.push(exists_watcher);
             let mode = [AddWatchMode::Persistent, AddWatchMode::PersistentRecursive][self.rng.below(2)];
             persistent.push(client.add_watch(&node, mode).await?);
         }
@@ -149,6 +152,7 @@ impl<R: Runtime + Clone> Task<'_, R> {
             let read = client.get_data(&node).watch();
             with_timeout(self.rng.millis(0, 2), async { read.await.map(drop) }).await.transpose()?;
             for (index, pending) in sent.into_iter().enumerate() {
+                // Each write has an even chance of being awaited briefly before it is dropped.
                 if index % 2 == self.rng.below(2) {
                     with_timeout(self.rng.millis(0, 3), pending).await.transpose()?;
                 }

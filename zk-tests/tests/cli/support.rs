@@ -133,8 +133,8 @@ impl Zk {
     }
 }
 
-/// Returns a program that sees none of the user's variables for `zk`, shells and editors, and has
-/// another home folder.
+/// Returns a command for `program` with a temporary home folder, and without the user's variables
+/// for `zk`, shells and editors.
 pub(crate) fn isolated_command(program: &str) -> Command {
     const PREFIXES: [&str; 2] = ["ZK_", "XDG_"];
     const NAMES: [&str; 7] = ["BASH_ENV", "EDITOR", "ENV", "HISTFILE", "INPUTRC", "VISUAL", "ZDOTDIR"];

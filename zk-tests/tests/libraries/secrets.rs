@@ -167,7 +167,8 @@ fn a_password_of_sasl() {
         vec![challenge, "rspauth=00000000000000000000000000000000"],
         vec![challenge, "no proof"],
     ] {
-        let mut mechanism = login.start(&"zk1:2181".parse::<Server>().unwrap(), [7; 16]);
+        let nonce = [7; 16];
+        let mut mechanism = login.start(&"zk1:2181".parse::<Server>().unwrap(), nonce);
         printed.add_debug(&mechanism.step(None));
         let steps = server_tokens.iter().map(|token| mechanism.step(Some(Bytes::copy_from_slice(token.as_bytes()))));
         let steps: Vec<_> = steps.collect();
@@ -190,6 +191,7 @@ fn a_password_of_a_session() {
         print_failed_calls(&mut printed, &server, &resumed).await;
         credentials.password
     });
+    // The server has no such session, so resuming it fails.
     let credentials = SessionTicket {
         session: SessionId(7),
         password: Secret::from(SECRET),
@@ -285,6 +287,7 @@ fn the_password_of_a_key_store() {
         for options in [
             trusting().identity_store(store().password(&wrong)),
             trusting().identity_store(store().password(SECRET)).key_password(&wrong),
+            // The password is given by mistake as the name of its file.
             trusting().identity_store(store().password_file(SECRET)),
             trusting().roots_store(store().password(&wrong)),
             trusting().identity_files(file("client.pem"), file(name)).key_password(&wrong),
@@ -309,7 +312,10 @@ fn a_key_store_that_cannot_be_reloaded_is_traced_and_counted_without_its_passwor
     let store = KeyStore::file(file("keytool.jks")).password_file(&password_file);
     let tls = Tls::builder().roots(authority.pem()).identity_store(store).build().unwrap();
 
+    // The client reloads changed TLS files when it connects. That fails with the new, wrong
+    // password, so the client still uses the key that `build` has loaded.
     std::fs::write(&password_file, format!("new-{SECRET}")).unwrap();
+    // This connect must succeed even on a slow machine, so replace the short timeout.
     let builder = builder(&server.connect_string()).connect_timeout(Duration::from_secs(60));
     let client = block_on(builder.tls(tls).connect()).unwrap();
     std::fs::remove_file(&password_file).unwrap();
@@ -368,6 +374,7 @@ fn settings_in_properties() {
     {
         printed.add_settings(Settings::from_properties(text.as_bytes()));
     }
+    // Each separator makes the password a part of the location, which an error might quote.
     for separator in [" ", " -D", " \\\n"] {
         let text = format!("zookeeper.ssl.trustStore.location=a{separator}zookeeper.ssl.trustStore.password={SECRET}");
         printed.add_settings(Settings::from_properties(format!("zookeeper.client.secure=true\n{text}").as_bytes()));

@@ -1,7 +1,8 @@
 //! Shows the results of the benchmark `contention`, in which workers compete for a recipe, as a
 //! table and as an SVG diagram.
 //!
-//! A `Case` is a recipe with one set of options. A `Variant` is a client that implements it.
+//! A `Case` is a recipe with one set of options. A `Variant` is a client that implements it. The
+//! *baseline* variant uses a few plain calls, and handles no faults.
 
 use std::{collections::BTreeSet, fmt::Write};
 

@@ -72,6 +72,8 @@ _zk_nodes() {
 }
 "#;
 
+/// Added to the generated fish script. If the current word begins with `/`, possibly after a quote
+/// (`\x22` or `\x27`), it passes the line up to the cursor to `zk complete`.
 const FISH: &str = r#"
 complete -c zk -f -n 'string match -qr -- "^[\x22\x27]?/" (commandline -ct)' -a '(command zk complete --literal -- (commandline -cp) 2>/dev/null)'
 "#;
@@ -169,7 +171,8 @@ impl Complete {
     }
 
     /// Parses the options, such as servers and credentials, from the possibly incomplete line.
-    /// Returns `None` unless all of them are known.
+    /// Returns `None` if the line may have options that cannot be determined here. Completion could
+    /// otherwise connect to the wrong servers, or with the wrong security settings.
     fn options_in_line(&self, last: &LastWord, syntax: Command) -> Option<Options> {
         let before = &self.line[..last.start];
         let mut words = words(before).unwrap_or_else(|_| before.split_whitespace().map(Into::into).collect());

@@ -4,6 +4,9 @@
 //! last ACL decides. A one-shot watch is used up even if its event is withheld. Events that a
 //! reconnecting client has missed have no zxid, and their ACL is checked only with the option
 //! `withhold_replayed_events`.
+//!
+//! A real server replies with `MarshallingError` whenever handling a request throws an unexpected
+//! exception. So that code also stands for null fields and unsupported kinds of watch.
 
 use std::collections::BTreeSet;
 
@@ -234,6 +237,7 @@ mod tests {
         let frames = harness.exchange(connection, OpCode::SetData, &set("/a"));
 
         assert_eq!(frames[0].event(), (NodeDataChanged, "/a".into()));
+        // From 3.9 on, an event carries the zxid of the write that caused it.
         assert_eq!(frames[0].header.zxid, frames[1].header.zxid);
         assert_eq!(frames.len(), 2);
     }

@@ -46,6 +46,7 @@ pub(super) async fn changed_cache(run: &Run, client: &Client) -> Fallible {
         run.unmetered_client.set_data(path, data.clone()).await?;
     }
     let is_new = |path: &String| cache.get(path).is_some_and(|node| node.stat.version == 1);
+    // The last node was written last, so checking in reverse finds an outdated node sooner.
     run.measure_wait(run.wait_until(|| paths.iter().rev().all(is_new))).await;
     Ok(())
 }
@@ -84,6 +85,7 @@ pub(super) async fn shared_map(run: &Run) -> Fallible {
     run.create_tree(50, NodeBytes(100)).await?;
     let open = |client: &Client| SharedMap::new(client, "/tree", Utf8);
     let writer = open(&run.connect_client().await?)?;
+    // The map has 50 entries, and any one of them would do as the key that changes.
     follow_changes(
         run,
         open,
@@ -100,6 +102,7 @@ pub(super) async fn releases(run: &Run) -> Fallible {
         run,
         |client| open(client)?.follow(),
         async |text| writer.publish(&settings(10, text.clone().into())).await,
+        // All ten settings have the same value, so checking any one is enough.
         |release, text| release.current().value().is_some_and(|settings| settings["7"] == text),
     )
     .await
@@ -145,6 +148,7 @@ pub(super) async fn cache_waits(run: &Run, client: &Client) -> Fallible {
         }
         Ok(())
     };
+    // `when` waits until the closure returns `Some`: here, until the node exists.
     let by_condition = async { Ok(node.when(|view| view.data().map(drop)).await?) };
     let add_nodes = async {
         for number in 0..20 {

@@ -18,11 +18,11 @@ use crate::{
 /// Whether clients must show a certificate.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Clients {
-    /// The server does not ask for a certificate.
+    /// The server does not ask for a certificate: `ssl.clientAuth=none`.
     Anybody,
-    /// The server asks for a certificate of its authority, and accepts clients without one.
+    /// The server asks for a certificate, but accepts clients without one: `ssl.clientAuth=want`.
     Invited,
-    /// The server requires a certificate of its authority.
+    /// The server requires a certificate that its authority has issued: `ssl.clientAuth=need`.
     Certified,
 }
 

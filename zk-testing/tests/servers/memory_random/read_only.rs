@@ -44,16 +44,30 @@ fn random_operations_have_the_same_outcome_as_on_a_real_server_without_quorum() 
     let servers = run(ReadOnly::LocalSessions, STEPS);
 
     println!("{}", servers.coverage);
-    let writes = ["create", "create2", "createContainer", "createTTL", "delete", "setData", "setACL", "multi", "sync"];
+    // Writes, `sync` and `reconfig` all go through the leader, so the server refuses them.
+    let leader_ops = [
+        "create",
+        "create2",
+        "createContainer",
+        "createTTL",
+        "delete",
+        "setData",
+        "setACL",
+        "multi",
+        "sync",
+        "reconfig",
+    ];
     let reads = ["exists", "getData", "getACL", "getChildren", "getChildren2", "getAllChildrenNumber", "getEphemerals"];
     let other_allowed_ops =
         ["multiRead", "ping", "whoAmI", "addWatch", "setWatches", "setWatches2", "auth", "closeSession"];
-    for op in writes.into_iter().chain(["reconfig"]) {
+    for op in leader_ops {
         assert_ne!(servers.coverage.count_of(OPERATIONS, op, "NotReadOnly"), 0, "{op}");
     }
     for op in reads.into_iter().chain(other_allowed_ops) {
         assert_ne!(servers.coverage.count_of(OPERATIONS, op, "Ok"), 0, "{op}");
     }
+    // "refused" is a connect response with a timeout of zero, as for an expired session. "hung up"
+    // means that the server closed the connection without a response.
     for outcome in ["accepted", "refused", "hung up"] {
         assert_ne!(servers.coverage.count_of(HANDSHAKES, "handshake", outcome), 0, "{outcome}");
     }
@@ -61,9 +75,11 @@ fn random_operations_have_the_same_outcome_as_on_a_real_server_without_quorum() 
 
 #[test]
 #[ignore = "nightly"]
-fn a_server_without_quorum_and_local_sessions_accepts_no_client() {
+fn a_read_only_server_accepts_no_client_if_local_sessions_are_disabled() {
     let servers = run(ReadOnly::NoSessions, 60);
 
+    // Only a leader can create a global session, so the server hangs up even on a read-only client.
+    // "not read-only" is its answer to a client that does not allow read-only mode.
     for outcome in ["not read-only", "hung up"] {
         assert_ne!(servers.coverage.count_of(HANDSHAKES, "handshake", outcome), 0, "{outcome}");
     }
@@ -86,7 +102,8 @@ fn run(kind: ReadOnly, steps: usize) -> ServerPair {
     // Opening the next session takes a zxid on the in-memory server. A local session on the real
     // server takes none, which reduces its lead by one.
     let zxid_offset = if has_local_sessions { last_zxid - 1 } else { last_zxid };
-    let memory = Server::new(Settings::Default.options(real), 0);
+    let server_seed = 0;
+    let memory = Server::new(Settings::Default.options(real), server_seed);
     let mut servers = ServerPair::new(memory, real.address(), zxid_offset, REPLY_TIMEOUT);
     create_nodes(&mut servers);
 

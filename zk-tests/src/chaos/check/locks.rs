@@ -10,7 +10,8 @@ use crate::chaos::history::{Call, History, Observation, Op, Returned, Time, seco
 /// A successful acquisition. Its zxid is the fencing token.
 type Acquisition<'a> = AckedOp<'a, u64>;
 
-/// Runs all checks of locks. Returns the number of acquisitions and writes checked.
+/// Runs all checks of locks. Returns the number of acquisitions and writes checked. The messages of
+/// violations identify each holder by its token.
 pub(super) fn check(history: &History, violations: &mut Vec<Violation>) -> usize {
     let mut locks: BTreeMap<&str, Vec<Acquisition<'_>>> = BTreeMap::new();
     for op in history.ops.values() {
@@ -80,8 +81,11 @@ fn check_exclusion(
         until: Time,
     }
     acquisitions.sort_by_key(|acquisition| acquisition.acked_at);
+    // Of the holders so far, the one whose guard was valid until the latest time. An acquisition
+    // that overlaps any earlier holder also overlaps this one.
     let mut last_to_end: Option<Holder<'_>> = None;
     for AckedOp { op, acked_at: acquired, zxid: token } in acquisitions {
+        // A guard that never claimed to be valid counts as held for no time.
         let valid_until = times.valid_until.get(&token).copied().unwrap_or(acquired);
         let until = match times.ended_at.get(&token) {
             Some(ended_at) => valid_until.min(*ended_at),
@@ -111,8 +115,8 @@ fn check_exclusion(
     }
 }
 
-/// Checks that no write succeeded with a lost lock, or after a write with a greater token. Returns
-/// the number of writes.
+/// Checks that no write succeeded with a lock that its holder knew to be lost, or after a write
+/// with a greater token. Returns the number of writes.
 fn check_fencing(history: &History, violations: &mut Vec<Violation>) -> usize {
     struct Write<'a> {
         op: &'a Op,

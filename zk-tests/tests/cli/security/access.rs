@@ -95,22 +95,29 @@ fn recursive_acl_set_works_when_new_acl_denies_read() {
         zk.ok("create -p /a/b/c");
         zk.ok("create -p /a/d");
 
-        let set = &zk.json("acl set -R /a world:anyone:a")[0];
+        // Listing children needs `READ`, so `zk` must list each node before it sets this ACL.
+        let summary = &zk.json("acl set -R /a world:anyone:a")[0];
 
-        assert_eq!(set["set"], 4);
+        assert_eq!(summary["set"], 4, "the ACLs of `a`, `b`, `c` and `d` were set");
         zk.run("ls /a").fails(exit::NO_AUTH, &["/a"]);
+        // `ADMIN` is enough to read an ACL.
         assert_eq!(zk.ok("acl get /a/b/c"), "world:anyone:a\n");
     });
 }
 
 #[test]
-fn an_entry_in_the_wrong_place_or_without_an_id_is_named() {
+fn a_misplaced_or_incomplete_acl_entry_is_reported() {
     let (_server, zk) = in_memory();
 
+    // The first entry is taken for the path. It contains a password, so the error must not quote
+    // it.
     let without_path = zk.run("acl set auth:bob:hunter2:cdrwa world:anyone:r");
 
     assert!(!without_path.stderr.contains("hunter2"));
     without_path.fails(exit::USAGE, &["the path is missing"]);
+    // The id between the two colons is missing.
     zk.run("create /a --acl sasl::cdrwa").fails(exit::USAGE, &["is empty"]);
+    // `--acl` needs commas between entries. After a blank, the second entry becomes the node's
+    // data, and `zk` warns of that.
     assert!(zk.run("create /a --acl world:anyone:r ip:10.0.0.1:w").stderr.contains("looks like an entry"));
 }

@@ -52,7 +52,7 @@ fn every_page_is_checked_and_linked_from_the_index() {
     }
 }
 
-/// The most lines that a loop may take, without imports, comments and blank lines.
+/// The most lines that the loop of an example may take, without comments and blank lines.
 const LOOP_LINES: usize = 50;
 
 #[test]

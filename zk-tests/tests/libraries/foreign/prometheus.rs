@@ -11,12 +11,15 @@ use crate::foreign::script::{self, Process};
 fn prometheus_reads_every_sample_of_the_metrics() {
     let server = TestServer::start().unwrap();
     let client = zk_blocking::connect(&server.connect_string()).unwrap();
+    // Give the metrics something to count: a success, an error, a lost connection and a watch. The
+    // last call returns only after the client has reconnected, with the same session.
     client.get_data("/").wait().unwrap();
     client.get_data("/missing").wait().unwrap_err();
     server.cut_connections();
     let _watcher = client.exists("/").watch().resend().wait().unwrap();
     let text = client.metrics().to_prometheus();
 
+    // The script prints a line for each sample: its type, name, label values and value.
     let mut command = script::python();
     command.arg(script::file("metrics.py")).arg(&text);
     let mut process = Process::start(command);
@@ -35,5 +38,6 @@ fn prometheus_reads_every_sample_of_the_metrics() {
     ] {
         assert!(samples.iter().any(|sample| sample == expected), "no {expected:?} in {samples:#?}");
     }
+    // The lost connection is counted with its cause as a label. Any cause will do here.
     assert!(samples.iter().any(|sample| sample.starts_with("counter zk_losses_total ")), "{samples:#?}");
 }

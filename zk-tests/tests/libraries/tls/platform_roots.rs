@@ -27,6 +27,7 @@ fn only_authorities_in_the_platform_store_are_trusted() {
         return;
     }
 
+    // `root.pem` has signed this certificate, which is valid for `zk1`.
     let trusted_server = || tls_server_from_pem(&read_fixture("server.pem"), &read_fixture("server.key"), None);
     let untrusted = zk_testing::Authority::new("not in the store").issue(["zk1"]);
     // The platform's store is also the default.

@@ -21,7 +21,8 @@ impl MirroredTrees<'_> {
     pub(super) fn check_quota(&self, quota: &QuotaDifference) -> Result<(), Failure> {
         let exists_in_target = quota.second.is_some();
         if !exists_in_target && self.args.follow {
-            // `--follow` only updates existing quotas.
+            // With `--follow`, the mirror only updates existing quotas, so it will not call
+            // `copy_quota` for this one.
             return Ok(());
         }
         self.with_target_quota_nodes(quota, |nodes| {
@@ -34,6 +35,7 @@ impl MirroredTrees<'_> {
         })
     }
 
+    /// Gives the target's quota the source's limits, or creates it if it is missing.
     pub(super) fn copy_quota(&self, quota: &QuotaDifference) -> Result<(), Failure> {
         self.with_target_quota_nodes(quota, |nodes| match &quota.second {
             Some(old) => nodes.update(quota.first.limits, old.version),
@@ -64,6 +66,7 @@ impl MirroredTrees<'_> {
         }
         match QuotaNodes::new(session, server_path).and_then(|nodes| nodes.acl()) {
             Ok(acl) if hides_hashes(session, &acl) => Err(session.add_context(Failure::new(Exit::NoAuth, MASKED_ACL))),
+            // ClickHouse Keeper reports the ACL of an open node as empty.
             Ok(acl) => Ok(Some(open_if_empty(acl))),
             Err(failure) => Err(session.add_context(failure)),
         }

@@ -38,6 +38,7 @@ pub(super) async fn read_and_write(client: Arc<RecordedClient>, mut rng: Rng) {
     let mut last_read: Option<(String, i32)> = None;
     while let Some(session) = client.session_while_running().await {
         let path = random_register(&mut rng);
+        // Sometimes cancel a read, so that the client gets a reply for which no caller waits.
         if rng.once_in(20) {
             client.get_or_cancel(session, &path, rng.millis(0, 10)).await;
         }
@@ -55,7 +56,8 @@ pub(super) async fn read_and_write(client: Arc<RecordedClient>, mut rng: Rng) {
             }
             (Action::SetTwo, Some((read_path, version))) => {
                 if *read_path == path {
-                    // The transaction needs two different registers, so skip it.
+                    // The transaction needs two different registers, so skip it. Writes are then
+                    // unconditional until the next read.
                     last_read = None;
                 } else {
                     set_two(&client, session, read_path, *version, &path).await;

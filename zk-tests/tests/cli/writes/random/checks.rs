@@ -70,7 +70,8 @@ impl Case {
         let is_within_final_acl = |perms| self.grants_no_more(&node.acl, &expected.acl, perms);
         ensure(is_within_final_acl(Perms::ALL) || is_within_old_acl(Perms::ALL), path, "is more open than either ACL")?;
 
-        // New data may be read only as the final ACL allows, and old data as the old ACL did.
+        // New data may be read only as the final ACL allows, and old data as the old ACL did. If
+        // the old and the new data are equal, either ACL will do, which was checked above.
         let has_old_data = old.is_some_and(|old| old.data == node.data);
         if !has_old_data {
             ensure(is_within_final_acl(Perms::READ), path, "shows the new data to others")?;
@@ -88,10 +89,15 @@ impl Case {
         ensure(nodes_of(&self.target_server) == self.target_before, &self.target, "was changed by a refused command")
     }
 
+    /// Returns whether the command may have written nodes although it failed. Most commands check
+    /// all their writes before they send the first.
     fn may_fail_after_writing(&self, outcome: &Outcome) -> bool {
         match self.command {
             // These commands work node by node.
             Command::Remove | Command::SetAcls(_) | Command::Create(_) => true,
+            // `cp` skips source nodes that it cannot read, copies the rest, and then exits with an
+            // error. The test accepts such a partial copy only if it cannot overwrite existing
+            // nodes.
             Command::Copy { overwrites: false, .. } => has_only_skipped_unreadable_nodes(outcome),
             _ => false,
         }
@@ -112,6 +118,8 @@ impl Case {
         for (path, expected) in &expected {
             let node = now.get(path).ok_or_else(|| format!("{path} is missing"))?;
             ensure(node.data == expected.data && node.acl == expected.acl, path, "is not what was asked for")?;
+            // A copy must not give its sequential children numbers that the original has already
+            // used.
             ensure(sequence_counter(node) >= expected.min_counter, path, "would repeat numbers")?;
         }
         let deletes_other_nodes = matches!(self.command, Command::Mirror { .. } | Command::Remove | Command::Move);
@@ -129,10 +137,12 @@ impl Case {
         ensure(fs::read(directory.join("older")).unwrap() == b"kept", "the older file", "has changed")?;
         for (below, node) in copyable_nodes(&self.source_before, &self.source) {
             let mut file = directory.join(below.trim_start_matches('/'));
+            // A node with children becomes a directory, with the node's data in a file inside it.
             if file.is_dir() {
                 file.push("zknode.data");
             }
             let is_public = is_granted_to(&node.acl, Perms::READ, "world:anyone");
+            // A file that was not written exposes nothing.
             let is_private = fs::metadata(&file).map_or(true, |file| file.mode() & GROUP_AND_OTHER_MODE_BITS == 0);
             ensure(is_public || is_private, &node.path, "is in a file that others can read")?;
             if outcome.code == Some(0) {
@@ -168,6 +178,7 @@ impl Case {
     fn check_source(&self) -> Result<(), String> {
         let now = nodes_of(&self.source_server);
         let are_separate_servers = !Arc::ptr_eq(&self.source_server, &self.target_server);
+        // If the target is on another server, no node of the source's server may change.
         let is_source = |node: &&NodeInfo| are_separate_servers || is_within(&node.path, &self.source);
         match self.command {
             Command::Mirror { .. } | Command::Copy { is_recursive: true, .. } => {
@@ -190,8 +201,11 @@ impl Case {
     }
 }
 
+/// Returns whether the command failed only because it could not read some nodes or their ACLs.
 fn has_only_skipped_unreadable_nodes(outcome: &Outcome) -> bool {
     const UNREADABLE_NODE_ERROR: &str = "permission missing (";
+    // Servers mask password hashes for readers without `ADMIN`. The error of `zk` then ends with "a
+    // copy would grant nothing to these users (server …)".
     const END_OF_UNREADABLE_ACL_ERROR: &str = "these users (server";
     // Errors name their server; warnings do not.
     let mut errors = outcome.stderr.lines().filter(|line| line.contains("(server "));
@@ -209,7 +223,9 @@ fn is_untouched(node: &NodeInfo, old: &NodeInfo) -> bool {
 fn effective_perms(acl: &[Acl], entry: &Acl) -> Perms {
     let applies = |other: &&Acl| other.id == entry.id || other.id.scheme.as_deref() == Some("world");
     let granted = acl.iter().filter(applies).fold(Perms::NONE, |granted, other| granted | other.perms);
-    // A client that may change the ACL could grant itself the permissions to write.
+    // A command without credentials temporarily adds the write permissions to an entry that has
+    // `ADMIN`. That is safe, because such a client could grant them to itself. The command never
+    // adds `READ`, so that counts only if the ACL grants it explicitly.
     let all_but_read = Perms(!Perms::READ.0);
     if granted.contains(Perms::ADMIN) { granted | all_but_read } else { granted }
 }

@@ -52,7 +52,9 @@ struct ProxyState {
 #[derive(Debug)]
 struct Run {
     requests: u64,
+    /// The exit code, or `None` if a signal ended the command.
     code: Option<i32>,
+    /// The arguments of `zk`.
     line: String,
 }
 
@@ -79,12 +81,13 @@ fn random_commands_write_only_what_was_asked_for() {
 fn random_cases_have_each_command_and_each_outcome() {
     let results = run_with_interruptions(0..130, InterruptAt::OneRequest);
 
+    // The minimum counts are rough. They detect a generator whose cases nearly all end alike.
     let count = |code: i32| results.iter().filter(|run| run.code == Some(code)).count();
     let failures = [exit::USAGE, exit::CONFLICT, exit::NO_AUTH].map(count);
     assert!(count(0) >= 30 && failures.iter().all(|count| *count >= 3), "too uniform: {results:?}");
     for command in [" mirror ", " cp ", " mv ", " import ", " upload ", " download "] {
         let succeeded = results.iter().filter(|run| run.code == Some(0) && run.line.contains(command));
-        assert!(succeeded.count() >= 3, "{command} hardly succeeds");
+        assert!(succeeded.count() >= 3, "{command} succeeds too rarely");
     }
 }
 
@@ -111,6 +114,7 @@ fn run_with_interruptions(seeds: Range<u64>, interrupt_at: InterruptAt) -> Vec<R
     results
 }
 
+/// Runs the command of a case once, through proxies. Panics if it violates an invariant.
 fn run(seed: u64, interruption: Option<Interruption>) -> Run {
     let case = Arc::new(Case::new(seed));
     let state = Arc::new(Mutex::new(ProxyState::default()));
@@ -124,6 +128,7 @@ fn run(seed: u64, interruption: Option<Interruption>) -> Run {
         "--timeout {timeout} {}",
         case.command_line(proxies.each_ref().map(|proxy| proxy.address()), case.credentials)
     );
+    // The command line names the servers, so `Zk` needs no connect string.
     let mut command = Zk::on("").command(&line.split_whitespace().collect::<Vec<_>>());
     let child = command.stdout(Stdio::piped()).stderr(Stdio::piped()).spawn().unwrap();
     process.set(Pid::from_child(&child)).unwrap();
@@ -140,7 +145,8 @@ fn run(seed: u64, interruption: Option<Interruption>) -> Run {
     if interruption.is_none() {
         assert_holds(case.check_failure_changed_nothing(&outcome), &outcome);
     }
-    // Run the interrupted command again as the super user, and check that result too.
+    // Run the interrupted command again to complete its work, and check that result too. It runs as
+    // the super user, so that the ACLs that the first run has set cannot block it.
     if interruption.is_some() && case.is_repeatable() {
         let addresses = [&case.source_server, &case.target_server].map(|server| server.address());
         let repaired = Zk::on("").run(&case.command_line(addresses, AUTH_AS_SUPER));
