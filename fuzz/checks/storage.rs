@@ -11,15 +11,15 @@ type Snapshot = (Vec<SnapshotItem>, Result<SnapshotEnd, StorageError>);
 
 /// Checks one input, as a log and as a snapshot.
 pub fn check(data: &[u8]) {
-    let (items, end) = decode_log(data, data.len());
+    let (log, end) = decode_log(data, data.len());
     for chunk_len in [1, 1000] {
-        assert_eq!(decode_log(data, chunk_len), (items.clone(), end.clone()), "in chunks of {chunk_len}");
+        assert_eq!(decode_log(data, chunk_len), (log.clone(), end.clone()), "in chunks of {chunk_len}");
     }
-    let (nodes, end) = decode_snapshot(data, data.len());
+    let (snapshot, end) = decode_snapshot(data, data.len());
     for chunk_len in [1, 1000] {
-        assert_eq!(decode_snapshot(data, chunk_len), (nodes.clone(), end.clone()), "in chunks of {chunk_len}");
+        assert_eq!(decode_snapshot(data, chunk_len), (snapshot.clone(), end.clone()), "in chunks of {chunk_len}");
     }
-    check_replay(&items, nodes);
+    check_replay(&log, snapshot);
 }
 
 /// Replays the log on three trees: the snapshot's, one with unknown contents, and a new server's.

@@ -40,6 +40,7 @@ fn main() -> ExitCode {
 }
 
 async fn run(servers: &str) -> Result<(), Error> {
+    // `OnExpiry::End` ends the client when its session expires, instead of starting a new session.
     let client = zk_async_std::builder(servers)?
         .connect_timeout(TIMEOUT)
         .give_up_after(TIMEOUT)
@@ -83,7 +84,8 @@ async fn tour(client: &Client) -> Result<(), Error> {
     let (member, _) = client.create("/member-", b"").ephemeral().sequential().await?;
     println!("joined        {member}");
 
-    // A transaction: all operations or none. The error contains the failed operation.
+    // A transaction: all operations or none. The error contains the failed operation. `check`
+    // requires the node to be at version 1.
     let done = client
         .multi()
         .check("/greeting", 1)
@@ -119,6 +121,7 @@ async fn tour(client: &Client) -> Result<(), Error> {
     let guard = lock.acquire().await?;
     guard.transaction().set_data("/greeting", b"written by the holder", None).await?;
     println!("locked        {} with fencing token {}", lock.path(), guard.fencing_token());
+    // Locks are not reentrant, so even this client cannot acquire it a second time.
     println!("locked        another one gets {:?}", lock.try_acquire().await?.map(|guard| guard.fencing_token()));
     guard.release().await?;
     Ok(())

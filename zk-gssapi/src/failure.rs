@@ -35,6 +35,8 @@ impl Failure {
 
     /// Returns whether the ticket has expired during the exchange.
     pub(crate) fn is_context_expiry(&self) -> bool {
+        // GSSAPI's routine errors are numbers, not single bits, so `contains` would match others
+        // too.
         matches!(self, Self::Library(_, error) if error.major.bits() == MajorFlags::GSS_S_CONTEXT_EXPIRED.bits())
     }
 

@@ -1,4 +1,5 @@
-//! `serde` support for stats, ACLs, ids and connection settings.
+//! `serde` support for texts, permissions and connection settings. Stats, ACLs and ids implement it
+//! where they are defined.
 //!
 //! Ids are numbers, permissions are letters as in ZooKeeper's shell (`cdrwa`), texts are strings,
 //! and lists of servers have the format of connect strings. Credentials can be read from a

@@ -24,11 +24,13 @@
 //! | `jaas.conf` | [`Sasl::from_jaas`] |
 //!
 //! A security setting that this client, or this build of it, does not support is an error that
-//! names the setting. No error and no `Debug` output contains a password or a key. A file may have
-//! at most [`MAX_FILE_BYTES`], and may be UTF-16, begin with a byte-order mark, and end its lines
-//! with LF, CR LF or CR. A pipe must end within [`Settings::connect_timeout`], or 10 s if that is
-//! not set. Relative names of files start at the working directory, as in Java. Final line breaks
-//! are not part of a secret.
+//! names the setting. No error and no `Debug` output contains a password or a key.
+//!
+//! A file may have at most [`MAX_FILE_BYTES`], and may be UTF-16, begin with a byte-order mark, and
+//! end its lines with LF, CR LF or CR. Final line breaks are not part of a secret.
+//!
+//! Relative file names start at the working directory, as in Java. A pipe must end within
+//! [`Settings::connect_timeout`], or 10 s if that is not set.
 //!
 //! # Features
 //!

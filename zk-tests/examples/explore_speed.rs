@@ -34,11 +34,13 @@ async fn create(cluster: Cluster, nodes: usize) -> Result<(), Box<dyn Error>> {
     let client = cluster.connect().await?;
     for number in 0..nodes {
         let path = format!("/node-{number}");
+        // `NodeExists` means that an earlier attempt was applied, and only its reply was lost.
         while client.create(&path, b"").await.is_err_and(|error| error.code() != Some(ErrorCode::NodeExists)) {}
     }
     Ok(())
 }
 
+/// Runs a leader that creates one node, a "batch", each minute. Returns the number of batches.
 async fn lead_for_a_day() -> Result<usize, Box<dyn Error>> {
     let cluster = Cluster::new();
     tokio::spawn(lead(cluster.connect().await?));

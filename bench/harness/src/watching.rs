@@ -18,6 +18,9 @@ use crate::{
 /// A client that has not set its watches again after this time never will.
 const REWATCH_TIMEOUT: Duration = Duration::from_secs(10);
 
+/// How long to wait for the events of all watches.
+const EVENTS_TIMEOUT: Duration = Duration::from_secs(30);
+
 /// How long a connection works before it is cut.
 const CONNECTION_AGE: Duration = Duration::from_secs(3);
 
@@ -32,7 +35,7 @@ pub(crate) async fn watches<C: Client>(client: &C, args: &Args) {
     let watchers = set_watches(client, &paths).await;
     measurement.print_watches(args, resident);
 
-    give_up_after(Duration::from_secs(30), || print_metric("events", 0));
+    give_up_after(EVENTS_TIMEOUT, || print_metric("events", 0));
     let measurement = Measurement::begin();
     client.start_write(FIRE, b"").await;
     let events = C::all_fired(watchers).await;
@@ -64,6 +67,7 @@ async fn wait_for_rewatch_ms<C: Client>(client: &C) -> Option<f64> {
     loop {
         C::sleep(POLL_INTERVAL).await;
         let reported = client.read(REWATCHED).await;
+        // The data is empty until the client has set all its watches again.
         let time = str::from_utf8(reported.as_ref()).ok().and_then(|text| text.parse::<f64>().ok());
         if time.is_some() || began.elapsed() > REWATCH_TIMEOUT {
             return time;
@@ -96,6 +100,7 @@ fn give_up_after(time: Duration, print_failure: impl FnOnce() + Send + 'static) 
         thread::sleep(time);
         print_failure();
         _ = std::io::stdout().flush();
+        // The printed metrics report the failure, not the exit status.
         exit(0);
     });
 }

@@ -32,7 +32,7 @@ pub fn check(data: &[u8]) {
     match choice % 4 {
         0 => check_instance(text),
         1 => check_template(text),
-        2 => check_json(text),
+        2 => check_json_and_codecs(text),
         _ => check_pem(text),
     }
 }
@@ -76,7 +76,7 @@ fn check_template_roundtrip(spec: &UriSpec) {
     assert_eq!(build(&again), build(spec));
 }
 
-fn check_json(text: &[u8]) {
+fn check_json_and_codecs(text: &[u8]) {
     check_serde_roundtrip::<serde_json::Value>(text);
     check_serde_roundtrip::<Stat>(text);
     check_serde_roundtrip::<Vec<Acl>>(text);

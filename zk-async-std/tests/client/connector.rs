@@ -66,6 +66,7 @@ fn a_connector_gets_unresolved_names_and_its_stream_is_flushed() -> Outcome {
     task::block_on(async {
         let client = zk_async_std::builder("zk1.not-known-here")?.with_runtime(connector).connect().await?;
 
+        // These calls would get no reply if the driver did not flush the stream.
         client.create("/a", b"1").await?;
         assert_eq!(client.get_data("/a").await?.0, "1");
         Ok(())

@@ -166,6 +166,8 @@ pub(crate) async fn without_a_kdc_the_client_keeps_retrying(adapter: impl Adapte
 
     let error = builder.connect().await.unwrap_err();
 
+    // The client has retried until its connect timeout, instead of failing with `AuthFailed`.
+    // "Given up for now" describes one attempt.
     assert!(matches!(error, Error::Connect(_)), "{error:?}");
     assert!(error.to_string().contains("given up for now: SASL: GSSAPI: "), "{error}");
 }
@@ -175,5 +177,6 @@ pub(crate) async fn a_server_without_sasl_fails_the_login(adapter: impl Adapter,
 
     let error = adapter.connect(&realm.without_sasl, Gssapi::new()).await.unwrap_err();
 
+    // A server without SASL answers the client's first token with none of its own.
     assert_eq!(error, AuthFailure::NoToken.into());
 }

@@ -75,6 +75,7 @@ impl Greeter {
             self.visitors.values_mut().for_each(|visitor| visitor.is_greeted = false);
         }
         let mut is_busy = false;
+        // The greeting is empty until the client has read its node.
         if !self.greeting.is_empty() {
             self.visitors.retain(|_, visitor| {
                 let served = visitor.serve(&self.greeting);
@@ -118,6 +119,7 @@ impl Visitor {
                 Err(error) => return Err(error),
             }
         }
+        // While the socket is not writable, more input could not be echoed, so wait for an event.
         Ok(self.is_writable && (self.is_readable || self.output.has_remaining()))
     }
 }

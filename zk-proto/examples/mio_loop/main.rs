@@ -120,6 +120,7 @@ pub(crate) fn serve(client: Client, driver: Driver, listener: TcpListener) -> Re
         let timeout = match zookeeper.turn(poll.registry()) {
             Next::End(end) => return Ok(end),
             Next::Wait { timeout, .. } if !is_busy => timeout,
+            // The client or a visitor has more work, so collect events without blocking.
             _ => Some(Duration::ZERO),
         };
         match poll.poll(&mut events, timeout) {
@@ -148,6 +149,7 @@ async fn update_greeting(client: Client, greeting: &RefCell<Bytes>) -> Result<()
                 }
             }
             Err(ClientError::Ended { end: End::Closed, .. }) => return Ok(()),
+            // The client replaces an expired session, and the next read uses the new one.
             Err(ClientError::Ended { end: End::Expired, .. }) => {}
             Err(error) => return Err(error),
         }
@@ -166,7 +168,8 @@ fn visit(address: SocketAddr, client: &Client) -> io::Result<()> {
     assert_eq!(read_line()?, "an echo");
     println!("echoed    \"an echo\"");
 
-    // `send` queues the request at once, and wakes the loop in the other thread.
+    // `send` queues the request at once, and wakes the loop in the other thread. Dropping its
+    // future would withdraw an unsent request, so keep it until the new greeting has arrived.
     let written = client.set_data("/greeting", b"good evening").send();
     assert_eq!(read_line()?, "good evening");
     println!("told      \"good evening\"");

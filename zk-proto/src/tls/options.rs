@@ -136,8 +136,8 @@ impl TlsBuilder {
         self
     }
 
-    /// Sets the password of the private key: of an encrypted PEM key, or of a key that has another
-    /// password than its store. A key that is not encrypted ignores it.
+    /// Sets the password of the private key: of an encrypted PEM key, or of a key whose password
+    /// differs from its store's. A key that is not encrypted ignores it.
     ///
     /// A PEM key may be PKCS #8 (`ENCRYPTED PRIVATE KEY`), with the algorithms and limits of a
     /// [`KeyStore`], or in OpenSSL's traditional format (`DEK-Info`) with AES or triple DES in CBC
@@ -246,6 +246,7 @@ impl TlsBuilder {
             None => {}
         }
         #[cfg(feature = "tls-stores")]
+        // Without an identity, there is no key to decrypt.
         if let (Some(password), Some(_)) = (&self.key_password, &self.identity) {
             password
                 .load_into(&mut files)
@@ -340,6 +341,7 @@ impl TlsBuilder {
             pinned,
             accepts_any_name: self.accepts_any_name,
         };
+        // webpki refuses an empty root store. Only pinned certificates are trusted then.
         if !verifier.authorities.is_empty() {
             let webpki = verifier.webpki_with_crls(&verifier.revocations.crls);
             verifier.webpki = Some(webpki.map_err(|error| TlsError::Other(error.into()))?);

@@ -2,6 +2,8 @@
 //!
 //! `higher.or(lower)` merges two layers. `resolve` then reads the Java properties and the JAAS file
 //! that the result names.
+//!
+//! The last two tests cover layers whose file has no settings.
 
 use zk_settings::{Settings, SettingsError};
 
@@ -117,6 +119,7 @@ fn a_higher_layer_replaces_a_setting_its_alternatives_and_its_opposite() {
         (TLS_ON, TLS_OFF),
         (CA, ONLY_TRUST_STORE),
         (CERT, KEY_STORE),
+        // An alias names a key in a key store, so it chooses a store instead of PEM files.
         (CERT, ALIAS),
         (NAME, NO_NAME_CHECK),
         (NAME_CHECK, NO_NAME_CHECK),
@@ -125,10 +128,15 @@ fn a_higher_layer_replaces_a_setting_its_alternatives_and_its_opposite() {
     let both_ways = alternatives.into_iter().flat_map(|(one, other)| [(one, other), (other, one)]);
     let over_tls_off = IMPLYING_TLS.map(|setting| (setting, TLS_OFF));
     let one_way = [
+        // `JAVA_TRUST_STORE` exists only in properties, the lowest layer. Unlike
+        // `ONLY_TRUST_STORE`, it implies `accept_common_name`, which must disappear with it.
         (CA, JAVA_TRUST_STORE),
         (ONLY_TRUST_STORE, JAVA_TRUST_STORE),
+        // `only_a_higher_switch_turns_protection_off` tests `SASL_OFF` over a login.
         (JAAS, SASL_OFF),
         (SASL_OFF, SASL_ON),
+        // Configuring the name check turns it back on. In the other order, the lower
+        // `accept_common_name` stays set.
         (COMMON_NAME, NO_NAME_CHECK),
         (NO_COMMON_NAME, NO_NAME_CHECK),
     ];
@@ -177,6 +185,7 @@ fn a_sasl_setting_is_an_error_unless_some_layer_has_a_login() {
     for setting in REQUIRING_CREDENTIALS {
         // The error must name the setting by its TOML key and by its property key.
         let names = [setting.toml, setting.property].map(|text| text.split([' ', '=']).next().unwrap());
+        // These settings have no environment variables.
         for layer in [Layer::Code, Layer::File, Layer::Properties] {
             assert_error_contains(resolve_layers(&directory, &[(layer, setting, "a")]).unwrap(), &names);
         }
@@ -211,12 +220,14 @@ fn nothing_of_a_replaced_setting_overrides_the_higher_one() {
             kept: "kerberos.server_principal = 'b/c'",
         },
         Case { higher: "jaas_section = 'a'", lower: "sasl = 'kerberos'", kept: "" },
+        // The password belongs to the replaced PEM key, so it must not be tried on the store's key.
         Case { higher: "tls.key_store = 'a'", lower: "tls = { cert = 'b', key = 'b', key_password = 'p' }", kept: "" },
         Case {
             higher: "tls.ca = 'a'",
             lower: "tls = { trust_store = 'b', accept_common_name = true }",
             kept: "tls.accept_common_name = true",
         },
+        // Without a PEM key beside it, the password may be meant for the store's key.
         Case { higher: "tls.key_store = 'a'", lower: "tls.key_password = 'p'", kept: "tls.key_password = 'p'" },
     ] {
         let expected = with_explicit_tls_flag(toml(&format!("{higher}\n{kept}")));
@@ -238,13 +249,15 @@ fn tls_fails_if_a_lower_layer_leaves_it_no_server() {
         env: "ZK_SERVERS=tcp://<value>,b",
         property: "zookeeper.connect=tcp://<value>,b",
     };
-    let is_tls_unused =
+    let fails_for_unused_tls =
         |settings: Settings| settings.builder().is_err_and(|error| error.reason().contains("to no server"));
 
     for tls in [TLS_ON, CA] {
-        assert_in_all_layer_pairs(&directory, tls, all_plain, |merged, _| is_tls_unused(merged));
-        assert_in_all_layer_pairs(&directory, tls, mixed, |merged, _| !is_tls_unused(merged));
-        assert_in_all_layer_pairs(&directory, all_plain, tls, |merged, _| !is_tls_unused(merged));
+        // A lower layer must not silently defeat a higher layer's demand for TLS.
+        assert_in_all_layer_pairs(&directory, tls, all_plain, |merged, _| fails_for_unused_tls(merged));
+        assert_in_all_layer_pairs(&directory, tls, mixed, |merged, _| !fails_for_unused_tls(merged));
+        // A higher layer may opt out of TLS, as it may override any other setting.
+        assert_in_all_layer_pairs(&directory, all_plain, tls, |merged, _| !fails_for_unused_tls(merged));
     }
 }
 

@@ -111,24 +111,24 @@ pub(super) fn wait_until(is_met: impl Fn() -> bool) -> impl Future<Output = ()> 
     })
 }
 
-/// Returns the first snapshot of a recipe's state that meets a condition. `view` is the current
-/// snapshot, and `changed` waits for the one after it.
+/// Returns the first snapshot of a recipe's state that meets a condition. Starts with `snapshot`;
+/// `changed` waits for the one after it.
 #[track_caller]
 pub(super) fn wait_for_snapshot<V>(
-    mut view: V,
+    mut snapshot: V,
     changed: impl AsyncFn(&V) -> V,
     mut is_met: impl FnMut(&V) -> bool,
 ) -> impl Future<Output = V> {
     with_timeout(async move {
-        while !is_met(&view) {
-            view = changed(&view).await;
+        while !is_met(&snapshot) {
+            snapshot = changed(&snapshot).await;
         }
-        view
+        snapshot
     })
 }
 
-/// Returns the current names of a node's children, sorted. Returns none if the node is a container
-/// that the server has deleted.
+/// Returns the current names of a node's children, sorted. The list is empty if the node is
+/// missing, because the server deletes empty containers.
 pub(super) async fn child_names(client: &Client, path: &str) -> Vec<String> {
     client.sync(path).resend().await.unwrap();
     match client.get_children(path).resend().await {

@@ -139,6 +139,8 @@ impl Kdc {
         let realm = Self::REALM;
         let port = self.port;
         // Turns off DNS lookups and host name canonicalization, and uses a short KDC timeout.
+        // `udp_preference_limit = 1` makes clients use TCP, the only protocol that the KDC listens
+        // on.
         format!(
             "[libdefaults]\n default_realm = {realm}\n dns_lookup_realm = false\n dns_lookup_kdc = false\n \
              dns_canonicalize_hostname = false\n rdns = false\n udp_preference_limit = 1\n kdc_timeout = 2s\n\
@@ -150,8 +152,8 @@ impl Kdc {
     fn kdc_conf(&self) -> String {
         let realm = Self::REALM;
         let port = self.port;
-        // The KDC listens on TCP only, because `free_port` keeps the UDP port of that number bound.
         let [database, stash, acl] = ["principal", "stash", "acl"].map(|file| self.path(file).display().to_string());
+        // The KDC listens on TCP only, because `free_port` keeps the UDP port of that number bound.
         format!(
             "[kdcdefaults]\n kdc_listen = \"\"\n kdc_tcp_listen = 127.0.0.1:{port}\n\
              [realms]\n {realm} = {{\n  database_name = {database}\n  key_stash_file = {stash}\n  acl_file = {acl}\n }}\n\

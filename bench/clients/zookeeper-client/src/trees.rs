@@ -12,6 +12,7 @@ use zookeeper_client::{Acls, AddWatchMode, Client, CreateMode, MultiReadResult};
 /// Measures reads of different nodes, single and batched ("bundled" in the metric names).
 pub(crate) async fn bundles(client: &Client, args: &Args) {
     let paths: Vec<String> = tree_paths(args.operations).collect();
+    // Single reads cover half of the nodes, as in the Java benchmark. Only rates are compared.
     let first_half = &paths[..paths.len() / 2];
     // Warms up the server's JIT compiler.
     read_batched(client, &paths).await;

@@ -101,6 +101,7 @@ impl Line {
                     .output
                     .print_json_or_text(|| json!({ "path": &*path, "descendants": count }), || count.to_string())?;
             }
+            // Without a limit, `delquota` is translated to `zk quota --delete`.
             "delquota" if self.has_quota_limit() => {
                 let selected = quota::LimitSelection {
                     nodes: self.has_option("n"),
@@ -122,6 +123,7 @@ impl Line {
 
     fn get_config(&self, session: &mut Session, watches: &mut Watches) -> Result<(), Failure> {
         const PATH: &str = "/zookeeper/config";
+        // Without `-w`, the watcher is dropped, and reports nothing.
         let (data, stat, watcher) = session.read(session.client.get_config().watch()).about(PATH)?;
         if self.has_option("w") {
             watches.add(PATH, WatchKind::Data, watcher);

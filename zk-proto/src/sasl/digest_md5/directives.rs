@@ -46,7 +46,7 @@ impl Directives {
         Ok(Self(directives))
     }
 
-    /// Returns all values with this name.
+    /// Returns all values with this name, which is case-insensitive.
     pub fn all(&self, name: &str) -> impl Iterator<Item = &[u8]> {
         let named = move |found: &&Directive| found.0.eq_ignore_ascii_case(name.as_bytes());
         self.0.iter().filter(named).map(|(_, value)| value.as_slice())

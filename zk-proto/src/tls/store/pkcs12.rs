@@ -110,6 +110,7 @@ fn add_bag(bag: &SafeBag, contents: &mut Contents) -> Result<(), Failure> {
     let attribute = |id| bag.bag_attributes.as_ref()?.iter().find(|attribute| attribute.oid == id);
     let attribute_bytes = |id| attribute(id)?.values.get(0).map(Any::value);
     let key_id = attribute_bytes(LOCAL_KEY_ID).map(<[u8]>::to_vec);
+    // Strip the explicit `[0]` tag around the value.
     let value = AnyRef::from_der(&bag.bag_value)?.value();
     match bag.bag_id {
         pkcs12::PKCS_12_KEY_BAG_OID | pkcs12::PKCS_12_PKCS8_KEY_BAG_OID => {
@@ -118,6 +119,7 @@ fn add_bag(bag: &SafeBag, contents: &mut Contents) -> Result<(), Failure> {
             let pairs = attribute_bytes(FRIENDLY_NAME).unwrap_or_default().chunks_exact(2);
             let units: Vec<_> = pairs.map(|pair| u16::from_be_bytes([pair[0], pair[1]])).collect();
             let alias = String::from_utf16_lossy(&units);
+            // This is the RFC's `pkcs8ShroudedKeyBag`.
             let is_encrypted = bag.bag_id == pkcs12::PKCS_12_PKCS8_KEY_BAG_OID;
             contents.keys.push(StoredKey { alias, id: key_id, der: value.to_vec(), is_encrypted });
         }

@@ -53,7 +53,7 @@ impl ConnectionSlot {
     }
 }
 
-// Not derived, because the name appears in the `Debug` output of the public `ConnectionId`.
+// Not derived, so that the public `ConnectionId` prints `Slot` whatever this private type is named.
 impl std::fmt::Debug for ConnectionSlot {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         f.debug_tuple("Slot").field(&self.0).finish()
@@ -65,7 +65,8 @@ impl std::fmt::Debug for ConnectionSlot {
 pub(super) enum Phase {
     /// The server has not received the whole first message yet.
     New,
-    /// It waits until the leader has decided about its session.
+    /// It waits until the leader has decided about its session. `read_only` is the handshake's
+    /// flag, which old clients omit.
     AwaitingLeader { session: SessionId, timeout_ms: i32, read_only: Option<bool> },
     /// It has a live session.
     Open { session: SessionId, timeout_ms: i32 },
@@ -95,7 +96,7 @@ pub(super) struct Connection {
     /// Whether it is queued in `Connections::ready`.
     is_ready: bool,
     /// The size of `out` when `poll_transmit` last emptied it.
-    last_transmit: usize,
+    last_transmit_bytes: usize,
 }
 
 /// The statistics of a connection for four-letter words.
@@ -132,7 +133,7 @@ impl Connection {
     /// Allocates a new output buffer, about as large as the one that `poll_transmit` took.
     fn reserve_output(&mut self) {
         if self.out.capacity() == 0 {
-            self.out.reserve(self.last_transmit.min(MAX_RESERVE_BYTES));
+            self.out.reserve(self.last_transmit_bytes.min(MAX_RESERVE_BYTES));
         }
     }
 }
@@ -176,7 +177,7 @@ impl Connections {
             stats: ConnectionStats { established_ms, ..ConnectionStats::default() },
             deadline: None,
             is_ready: false,
-            last_transmit: 0,
+            last_transmit_bytes: 0,
         }));
         id
     }
@@ -267,7 +268,7 @@ impl Connections {
         if connection.out.len() > TRANSMIT_BYTES {
             return Some(connection.out.split_to(TRANSMIT_BYTES).freeze());
         }
-        connection.last_transmit = connection.out.len();
+        connection.last_transmit_bytes = connection.out.len();
         Some(std::mem::take(&mut connection.out).freeze())
     }
 

@@ -35,6 +35,7 @@ pub(super) enum ReplyFault {
 impl RequestFaults {
     /// Returns whether a fault is pending for the next heartbeat.
     pub(crate) fn awaits_heartbeat(&self) -> bool {
+        // `throttled` is left out, because pings are never throttled.
         let lists = [&self.swallowed, &self.cut_after, &self.expire_before, &self.expire_after];
         lists.iter().any(|list| list.contains(&OpCode::Ping))
     }
@@ -141,6 +142,7 @@ mod tests {
         let mut harness = Harness::new();
         let connection = harness.connect();
         let nodes = [(OpCode::CreateContainer, "/a"), (OpCode::Create, "/b"), (OpCode::Create2, "/c")];
+        // No create may trigger this fault for another operation.
         harness.server.cut_after(OpCode::SetData);
         harness.server.cut_after(OpCode::Create2);
 

@@ -141,7 +141,7 @@ impl Table {
         for (watched, mode) in matching {
             recipients.extend(self.watchers(watched, mode).map(|connection| (watched.to_owned(), connection)));
         }
-        // The one-shot watches are now used up.
+        // The one-shot watches are now used up. Entries without one stay as they are.
         let watchers: Vec<ConnectionSlot> =
             self.by_path.get(path).into_iter().flatten().map(|(slot, _)| *slot).collect();
         for connection in watchers {
@@ -153,6 +153,7 @@ impl Table {
 
 /// Returns the parent's path: `/` for `/a`, and `None` for the root.
 fn parent_path(path: &str) -> Option<&str> {
+    // `parent` returns the text before the last slash, which is empty for both `/a` and `/`.
     match parent(path)? {
         "" if path.len() > 1 => Some("/"),
         "" => None,

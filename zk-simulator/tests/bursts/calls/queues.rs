@@ -6,6 +6,10 @@
 //!
 //! `NodePerCall` means that the traffic is linear, but each call holds an ephemeral node.
 //! `target.calls` is the number of calls that the queue will get.
+//! The traffic of `target.unmetered_client` does not count.
+//!
+//! A name such as `Queue(exact)` lists the queue's options. With `exact`, a call finds out its
+//! result after a lost reply. With `in_turn`, consumers take turns through a lock.
 
 use zk_proto::recipes::queue::*;
 
@@ -13,8 +17,8 @@ use super::*;
 
 const ITEM: &[u8] = b"item";
 
-/// Extra items that keep a queue long throughout a burst. The consumer of a long queue reuses its
-/// child list, instead of listing the children for each take.
+/// Extra items that keep a queue long throughout a burst. Above 100 items, a consumer keeps and
+/// reuses its child list, instead of listing the children for each take.
 const BACKLOG: usize = 110;
 
 /// The items in a queue that is only read.
@@ -94,12 +98,15 @@ fn puts(table: &mut Table) {
     );
 }
 
+/// Takes from a shared queue are `Superlinear`, because they compete for the same items: `n` calls
+/// make up to `n²` attempts, each of which may list the queue.
 fn takes(table: &mut Table) {
     table
         .setup("Queue", async |target| queue_with_items(&target, target.calls).await)
         .burst("take", &[Shared(Superlinear), Separate(Linear)], async |queue, _| queue.take().await)
         .burst("take_timeout", &[Shared(Superlinear)], async |queue, _| queue.take_timeout(HOUR).await)
         .burst("try_take", &[Shared(Superlinear)], async |queue, _| queue.try_take().await);
+    // Taking turns avoids the competition, but each of the `n` takes still lists up to `n` items.
     table.setup("Queue(in_turn)", async |target| Ok(queue_with_items(&target, target.calls).await?.in_turn())).burst(
         "take",
         &[Shared(Superlinear)],
@@ -110,6 +117,7 @@ fn takes(table: &mut Table) {
         &[Shared(Superlinear), Separate(Linear)],
         async |queue, _| queue.take().await,
     );
+    // The exception: takes are `Linear` if they share a kept child list. See `BACKLOG`.
     table
         .setup("Queue(exact,kept)", async |target| {
             let queue = queue_with_items(&target, target.calls + BACKLOG).await?.exact();
@@ -145,6 +153,8 @@ async fn ack(delivery: Option<Delivery>) -> Fallible {
     Ok(())
 }
 
+/// A take from these queues claims its item with an ephemeral node, hence `NodePerCall`. On a
+/// shared queue, the calls compete as in [`takes`]. `remove` also claims each item that it deletes.
 fn claims(table: &mut Table) {
     table
         .setup("WorkQueue", async |target| work_queue_with_items(&target, target.calls).await)

@@ -2,7 +2,9 @@
 //! with a stored table. An item contains the time of its put, so that the consumer can measure how
 //! long it has waited.
 //!
-//! Each program times the run's fault, such as a server restart, to hit the middle of its work.
+//! A run may have a fault, such as a server restart. Each program chooses a time for it at which
+//! its clients are active. The exact times are part of the scenario: the stored costs depend on
+//! them.
 
 use std::{
     cell::{Cell, RefCell},
@@ -89,6 +91,7 @@ impl<'a> Jobs<'a> {
     async fn serve(&self, load: Load, wanted: usize) -> Fallible {
         let clients = self.run.connect_clients(load.workers).await?;
         with_background(try_join_all(clients.iter().map(|client| self.work(client, load.millis_per_item))), async {
+            // The fault comes while the workers handle the first put.
             self.run.start_measuring_with_fault_at_ms(52).await;
             for _ in 0..load.puts {
                 self.put(load.items_per_put).await?;
@@ -141,6 +144,7 @@ pub(super) async fn failing_worker(run: &Run) -> Fallible {
     };
     let all_workers = try_join_all(run.connect_clients(3).await?.into_iter().enumerate().map(worker));
     with_background(all_workers, async {
+        // With a put every 800 ms, the fault comes after the sixth item, when a worker has broken.
         run.start_measuring_with_fault_at_ms(6_052).await;
         for _ in 0..ITEMS {
             jobs.put(1).await?;
@@ -174,7 +178,8 @@ pub(super) async fn requeue(run: &Run) -> Fallible {
                 continue;
             };
             let is_new = seen.borrow_mut().insert(delivery.item().data()[0]);
-            // Works for 10 ms, and fails if the claim on the item is lost meanwhile.
+            // Works for 10 ms. Stops early if the status of the item's claim changes, and fails if
+            // the claim is lost.
             delivery.run(work_under_guard(run, delivery.lost(), delivery.changed(LockStatus::Held))).await??;
             let settled = if is_new { delivery.requeue_at_tail().await? } else { delivery.ack().await? };
             run.record_call_outcome(settled == Settled::Done);
@@ -199,6 +204,7 @@ async fn wait_on_empty_queue<T>(
     workers: usize,
     take: impl AsyncFn(&WorkQueue) -> Result<T, Error>,
 ) -> Fallible {
+    // Called only to create the queue's nodes.
     Jobs::new(run).await?;
     let worker = async |client| -> Fallible {
         let queue = WorkQueue::new(&client, PATH)?;
@@ -243,6 +249,7 @@ pub(super) async fn deploy(run: &Run) -> Fallible {
                 run.sleep_ms(50).await;
             }
             killed.set(round);
+            // Lets the worker stop before the next put.
             run.sleep_ms(20).await;
         }
         Ok(())
@@ -308,6 +315,7 @@ async fn pass_items<Q>(
     let producer = open(&run.connect_client().await?)?;
     let all_consumers = try_join_all(run.connect_clients(10).await?.into_iter().map(consumer));
     with_background(all_consumers, async {
+        // The fault comes after the first few puts.
         run.start_measuring_with_fault_at_ms(302).await;
         let mut puts = 0;
         let mut stored = 0;
@@ -320,7 +328,8 @@ async fn pass_items<Q>(
         }
         run.wait_until(|| taken.get() >= stored).await;
         // The item of each applied put was either taken or is still in the queue.
-        run.record_missing_writes(puts, taken.get() + run.child_count(PATH).await?);
+        let applied_puts = taken.get() + run.child_count(PATH).await?;
+        run.record_missing_writes(puts, applied_puts);
         Ok(())
     })
     .await

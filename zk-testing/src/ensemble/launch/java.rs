@@ -47,7 +47,8 @@ impl Java {
         Ok(Self { program: program()?, class_path: class_path()? })
     }
 
-    /// Returns whether this is ZooKeeper 3.4 or older. Caches the answer.
+    /// Returns whether this is ZooKeeper 3.4 or older. An unrecognized version counts as newer.
+    /// Caches the answer.
     ///
     /// # Errors
     ///

@@ -38,6 +38,7 @@ impl<'a> LeaderTerms<'a> {
 
     /// Returns whether a replaced leader may have answered between these times.
     pub(super) fn may_have_two_leaders(&self, start: Time, end: Time) -> bool {
+        // These periods come from the run's fault schedule, whereas terms are inferred from writes.
         let overlaps_recorded_period =
             self.history.old_leader_periods.iter().any(|(from, to)| *from <= end && start <= *to);
         overlaps_recorded_period || self.is_near_leader_change(start, end)

@@ -88,6 +88,7 @@ fn check_versions_follow_zxids(path: &str, writes: &mut [Write<'_>], violations:
 fn acked_write(op: &Op) -> Option<AckedOp<'_>> {
     let zxid = match (&op.call, op.returned()?) {
         (Call::Create { .. }, Returned::Created { czxid, .. }) => *czxid,
+        // All writes of one transaction have the same zxid, so any of them would do.
         _ => op.revisions_written().map(|(_, revision)| revision.mzxid).max()?,
     };
     Some(AckedOp { op, acked_at: op.acked_at()?, zxid })

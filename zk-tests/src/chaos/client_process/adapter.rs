@@ -50,7 +50,7 @@ impl AdapterRuntime {
     pub(super) fn client(&self, builder: Builder) -> Client {
         match self {
             Self::Tokio(runtime) => {
-                let _inside = runtime.enter();
+                let _runtime_context = runtime.enter();
                 builder.with_runtime(zk_tokio::Tokio).connect_lazy()
             }
             Self::AsyncStd => builder.with_runtime(zk_async_std::AsyncStd).connect_lazy(),

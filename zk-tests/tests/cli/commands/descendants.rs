@@ -2,6 +2,8 @@
 //!
 //! Tests take the lock away by deleting its node. `--grace` is the time that processes then have
 //! between SIGTERM and SIGKILL.
+//!
+//! The program `script` provides a terminal. Cases that need one are skipped if it is missing.
 
 #![cfg(target_os = "linux")]
 
@@ -64,9 +66,11 @@ fn workers_have_ended_when_zk_reports_the_loss() {
 #[test]
 fn a_worker_may_use_the_grace_period_after_its_parent_has_ended() {
     let (_server, zk) = in_memory();
-    // On SIGTERM, the script exits at once, but its worker needs 0.3 s to print "saved".
+    // On SIGTERM, the script exits at once, but its worker needs 0.3 s to print "saved". The final
+    // `true` keeps the script's shell from replacing itself with the worker.
     let worker =
         r#"sh -c 'trap "sleep 0.3; echo saved; exit" TERM; echo $$ $ZK_NODE; while sleep 0.1; do :; done'; true"#;
+    // The grace period must be less than a quarter of the session timeout, or `zk` warns.
     let mut running =
         zk.start(&format!("--session-timeout 20s lock /a --grace 4s -- sh {}", temp_file("polite", worker.as_bytes())));
     let (_, node) = read_worker_pid_and_lock_node(&mut running);
@@ -80,6 +84,7 @@ fn a_worker_may_use_the_grace_period_after_its_parent_has_ended() {
 #[test]
 fn workers_have_ended_when_a_signal_releases_the_lock() {
     let (_server, zk) = in_memory();
+    // `setsid -w` runs the script in a new Unix session, and so in another process group.
     for wrapper in ["", "setsid -w "] {
         let mut running =
             zk.start(&format!("lock /a --grace 200ms -- {wrapper}sh {}", write_job_script("job-signal", "WORKER &")));
@@ -99,9 +104,13 @@ fn workers_that_outlive_a_command_are_reported_and_ended_orphans_are_reaped() {
     let (first, _) = read_worker_pid_and_lock_node(&mut running);
     let (second, _) = read_worker_pid_and_lock_node(&mut running);
     let kill = |process: &str| Command::new("sh").args(["-c", &format!("kill -9 {process}")]).status();
+    // Both workers are orphans, because their subshells have exited. `zk` adopts orphans, so it
+    // must reap this one.
     kill(&first).unwrap();
     wait_until(|| is_reaped(&first));
 
+    // The script reads this line and exits normally. `zk` stops workers only after a lost lock or a
+    // signal, so the second one survives, with a warning.
     running.stdin.take().unwrap().write_all(b"end\n").unwrap();
 
     assert_eq!(running.child.wait().unwrap().code(), Some(0));
@@ -114,11 +123,15 @@ fn workers_that_outlive_a_command_are_reported_and_ended_orphans_are_reaped() {
 #[test]
 fn a_grace_period_that_outlasts_the_session_gets_a_warning() {
     let (_server, zk) = in_memory();
+    // `zk` reports a loss early enough for the grace period to end before the session can expire.
+    // It sets aside at most a quarter of the session timeout for that, here 2 s.
     for command in ["lock", "elect"] {
         let outcome = zk.run(&format!("--session-timeout 8s {command} /a --grace 3s -- true"));
         outcome.warns(&["--grace 3s is too long for the session timeout of 8s", "less than 2s"]);
     }
+    // `ok` also asserts that there is no warning.
     zk.ok("--session-timeout 8s lock /a --grace 1s -- true");
+    // With `--on-loss warn`, `zk` does not stop the command on a loss, so no limit applies.
     zk.ok("--session-timeout 8s lock /a --grace 3s --on-loss warn -- true");
 }
 
@@ -146,6 +159,8 @@ fn workers_have_ended_after_a_second_signal() {
 
     running.signal("TERM");
     wait_until(|| is_reaped(&script_pid));
+    // `zk` now waits out the worker's grace period. Another signal must not make it exit and leave
+    // the worker running.
     running.signal("TERM");
 
     assert!(!running.child.wait().unwrap().success());
@@ -154,7 +169,7 @@ fn workers_have_ended_after_a_second_signal() {
 
 // The terminal sends Ctrl-Z to one process group, and lets only that group read.
 #[test]
-fn at_a_terminal_a_command_with_other_input_stays_in_the_foreground() {
+fn at_a_terminal_a_command_with_redirected_stdin_stays_in_the_foreground() {
     if skip::without_program("script") {
         return;
     }

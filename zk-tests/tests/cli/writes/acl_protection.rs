@@ -1,4 +1,5 @@
-//! No command gives a node a more permissive ACL than its source has.
+//! No command gives a node a more permissive ACL than its source has. A command warns if a node
+//! loses its protection because the source is open, or has no ACL.
 //!
 //! If an ACL would keep `zk` from finishing a copy, it adds a temporary entry for its own
 //! credentials, and removes that entry at the end.
@@ -44,6 +45,7 @@ fn nodes_that_lock_the_importer_out_are_complete_in_any_order() {
         zk.run_with_stdin(&format!("{AUTH_AS_EVE} import /t"), export.clone()).ok();
 
         let imported: Vec<Value> = serde_json::from_str(&zk.ok(&format!("{AUTH_AS_BOB} export --acl /t"))).unwrap();
+        // The other five are `/`, `/a`, `/b`, `/a/x` and `/a/x/y`.
         assert_eq!(imported.len(), leaves.len() + 5);
         assert_eq!(imported.iter().find(|node| **node != secret_node(node["path"].as_str().unwrap())), None);
     };
@@ -55,6 +57,8 @@ fn nodes_that_lock_the_importer_out_are_complete_in_any_order() {
 #[test]
 fn the_scheme_auth_means_only_the_credentials_of_the_command() {
     on_each_server("auth-scheme", |zk| {
+        // The server expands `auth` to all identities of the session. Eve needs a temporary entry
+        // on bob's root to create `/a`, and that must not add an identity to her session.
         let export = json!([secret_node("/"), { "path": "/a", "acl": ["auth::cdrwa"] }]);
 
         zk.run_with_stdin("--auth digest:eve:pw import /t", export.to_string()).ok();
@@ -77,6 +81,8 @@ fn an_interrupted_import_is_open_to_its_own_credentials_and_no_others() {
     let outcome =
         Zk::on(proxy.connect_string()).run_with_stdin(&format!("{AUTH_AS_EVE} --timeout 2s import /t"), export.clone());
 
+    // `zk` writes the root `/t` alone first, and gets a reply to only that write. `/t` and `/t/a`
+    // need a temporary entry, so that eve can create their children. The leaf `/t/a/b` needs none.
     outcome.fails(exit::CONNECTION, &["1 nodes were written before", "up to 2 nodes keep an entry"]);
     // Eve's temporary entry is left, so she can still delete the node.
     assert_eq!(acl_of(&server, "/t/a"), [full_access_for("bob"), full_access_for("eve")]);
@@ -92,6 +98,7 @@ fn a_user_in_both_the_old_and_the_new_acl_never_loses_access() {
     let (server, zk) = server_with_super_user_and_quotas();
     let export =
         |data, owner| json!([{ "path": "/", "data": data, "acl": [full_access_for(owner), full_access_for("app")] }]);
+    // This needs no credentials: a create depends only on the parent's ACL.
     zk.run_with_stdin("import /t", export("old", "bob").to_string()).ok();
     let server = Arc::new(server);
     let app = full_access_for("app");
@@ -151,6 +158,8 @@ fn a_concurrent_change_never_pairs_secret_data_with_an_open_acl() {
 
         stderr_of_success(Zk::on(proxy.connect_string()).run(&format!("{AUTH_AS_BOB} {line}")));
 
+        // `zk` has noticed the change between its reads of the data and the ACL, and has read both
+        // again.
         assert_eq!(zk.ok("get /b"), "public");
     }
 }
@@ -166,8 +175,10 @@ fn an_acl_with_masked_hashes_is_neither_compared_nor_written() {
     for line in ["mirror /old /new", "diff /old /new"] {
         zk.run(line).fails(exit::NO_AUTH, &["/old/secret: the server hides hashes"]);
     }
+    // Bob can still write, so the failed mirror has not replaced his hash with the mask.
     zk.ok(&format!("{AUTH_AS_BOB} set /new/secret t"));
 
+    // An anonymous export has masked hashes. The import takes bob's real hash from the target.
     let masked = String::from_utf8(zk.run("export --acl /old").stdout).unwrap();
     zk.run_with_stdin(&format!("{AUTH_AS_SUPER} import --overwrite /new"), masked).ok();
     assert_eq!(acl_of(&server, "/new/secret"), acl_of(&server, "/old/secret"));
@@ -187,6 +198,8 @@ fn an_import_interrupted_while_setting_final_acls_can_be_rerun() {
 
     let stderr = stderr_of_success(zk.run_with_stdin(&format!("{AUTH_AS_BOB} import --overwrite /t"), export));
 
+    // Two nodes already have their final ACL, which does not give bob `ADMIN`. He can neither see
+    // eve's hash there nor set the ACL again, so `zk` takes them as finished, and says so.
     assert!(stderr.contains("2 nodes keep their lists"), "{stderr}");
     for path in ["/t", "/t/a", "/t/a/b"] {
         assert_eq!(acl_of(&server, path), acl);
@@ -218,6 +231,8 @@ fn import_warns_of_open_nodes_below_a_protected_parent() {
 
         let stderr = stderr_of_success(zk.run_with_stdin(&format!("{AUTH_AS_BOB} import --overwrite /t"), export));
 
+        // A new node without an ACL inherits none from a parent whose ACL comes from the export. So
+        // both children are open, and one warning covers them.
         assert_eq!(acl_of(&server, "/t/a"), ["world:anyone:cdrwa"]);
         assert_eq!(stderr.matches("/t is protected, but new nodes without a list are open").count(), 1, "{stderr}");
     }

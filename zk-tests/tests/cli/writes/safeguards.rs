@@ -37,6 +37,8 @@ fn a_mirror_refuses_an_overlap_behind_chroots_and_other_names() {
     });
 }
 
+// One ensemble can have many names, so `mirror` recognizes it by comparing the zxids of both
+// sessions. Two ensembles whose zxids happen to be equal must not look like one.
 #[test]
 fn two_ensembles_with_the_same_history_do_not_overlap() {
     let [(_old, on_old), (new, on_new)] = [in_memory(), in_memory()];
@@ -72,6 +74,7 @@ fn following_leaves_the_servers_own_nodes_alone() {
 
     on_old.ok(&format!("{AUTH_AS_SUPER} set /zookeeper/config server.1=old"));
     on_old.ok("create /zookeeper/quota/x");
+    // Once this later change is mirrored, the mirror has also seen the two above.
     on_old.ok("create /mark");
     on_new.ok("wait /mark --timeout 30s");
 
@@ -92,6 +95,7 @@ fn no_command_for_trees_writes_the_servers_own_nodes() {
     on_new.run(&format!("{AUTH_AS_SUPER} cp -r --overwrite /app /")).fails(exit::CONFLICT, &refusal);
     zk.run(&format!("{AUTH_AS_SUPER} -s {}/app mirror / / --other {}", zk.servers(), new.connect_string()))
         .fails(exit::CONFLICT, &refusal);
+    // `import` only warns and skips these nodes, because exports of other programs include them.
     assert!(
         stderr_of_success(on_new.run_with_stdin(&format!("{AUTH_AS_SUPER} import --overwrite /"), export.clone()))
             .contains(refusal[0])
@@ -170,6 +174,8 @@ struct RootReplacement {
 }
 
 /// Starts a server, and calls `run` with `line`, in which its address replaces the word `SERVER`.
+///
+/// Each `line` overwrites a root: the chroot `/all`, or the server's own. Either changes `/all`.
 fn replace_root(line: &str, run: impl FnOnce(&Zk, &str) -> String) -> RootReplacement {
     let (server, zk) = in_memory();
     zk.run_with_stdin("shell", "create -p /template/app/new x\ncreate -p /all/app/new").ok();
@@ -213,9 +219,12 @@ fn mirroring_a_subtree_over_a_root_needs_max_deletes() {
     let [(_old, zk), (new, on_new)] = [in_memory(), in_memory()];
     let line = format!("mirror /app / --other {}", new.connect_string());
     zk.ok("create -p /app/x");
+    // The first run is allowed, because it deletes nothing.
     stderr_of_success(zk.run(&line));
     on_new.ok("create -p /other/app");
 
+    // Now it would delete most of the ensemble's nodes, two of three. That looks like an accident:
+    // `mirror /app /$TARGET` with an empty variable.
     zk.run(&line).fails(exit::USAGE, &["empty variable", "--max-deletes"]);
     assert!(new.get("/other/app").is_some());
 
@@ -278,6 +287,7 @@ fn a_source_that_is_missing_or_ephemeral_changes_nothing() {
 
     zk.run("mirror /none /new/copy").fails(exit::NO_NODE, &["/none", "source)"]);
     zk.run("mirror /member /prod").fails(exit::CONFLICT, &["/member: the node is ephemeral"]);
+    // Without `--overwrite`, a copy onto an existing node changes nothing either.
     zk.run("cp /empty /").fails(exit::CONFLICT, &["node exists"]);
 
     assert_eq!(server.dump("/"), before);

@@ -71,6 +71,7 @@ fn all_libraries_list_the_same_contenders() {
 
     let queue = contenders(&client);
     assert_eq!(queue.len(), 2);
+    // `curator` is blocked in its acquire, so ask a new peer.
     assert_eq!(context.curator().request("lock contenders /lock"), queue.join(" "));
     assert_eq!(kazoo.request("lock contenders /lock"), "", "kazoo counts its own only");
     assert_eq!(kazoo.request("lock try /lock kazoo lock-"), "no");
@@ -105,6 +106,8 @@ fn our_client_and_curator_revoke_each_others_locks() {
     block_on(held.revoked());
 }
 
+// `election` is kazoo's `Election`, and `selector` Curator's `LeaderSelector`. `stand` makes the
+// peer a candidate.
 #[test]
 fn an_election_of_another_library_is_a_lock() {
     let (context, client) = context_and_client();
@@ -236,7 +239,7 @@ fn our_cancelled_waiter_lets_no_waiter_overtake() {
         first.request("lock release /lock");
         assert_eq!(waiting.answer(), "held");
 
-        // The same again, with the lock held by our client.
+        // Dropping our guard must also remove our node, as dropping the waiter did.
         let mut ours = start_acquire(&client, compatible_layout(library));
         ours.assert_waiting();
         last.request("lock release /lock");
@@ -276,7 +279,11 @@ const KINDS: [ContenderKind; 7] = [
 /// name of the holder's node.
 fn waits_for(challenger: ContenderKind, holder: ContenderKind) -> bool {
     match challenger {
+        // The pattern `lock-` matches the nodes of Curator and go-zookeeper, in addition to kazoo's
+        // own.
         Ours(_) | KazooWithPattern => true,
+        // kazoo's names have `__lock__` instead of `lock-`, so these two find no sequence number in
+        // them. Curator then compares the whole name, which sorts after a zero-padded number.
         Curator | KazooAsCurator => {
             matches!(holder, Curator | KazooAsCurator | Ours(LockLayout::Curator | LockLayout::GoZookeeper))
         }

@@ -56,6 +56,8 @@ fn our_members_and_curators_see_each_others_data() {
 #[test]
 fn our_members_and_kazoos_see_each_other() {
     let context = TestContext::new();
+    // A `Party` stores the id as the node's data, so it has no payload. A `ShallowParty` names the
+    // node `<uuid>-<id>`, so a dash in the id tests how that name is split.
     for (layout, kind, payload) in
         [(GroupLayout::KazooParty, "party", ""), (GroupLayout::KazooShallowParty, "shallow", "x")]
     {
@@ -125,14 +127,14 @@ fn curator_recreates_the_node_when_our_session_ends() {
     let curator = context.curator();
     let kept = KeptNode::new(&proxied_client.client, "/node").unwrap().data("ours").keep();
     block_on(kept.established()).unwrap();
-    let ours = client.get_data("/node").wait().unwrap().1.ephemeral_owner;
+    let our_session = client.get_data("/node").wait().unwrap().1.ephemeral_owner;
     curator.request("node keep /node theirs");
     proxied_client.disconnect_permanently();
     // Wait until another session owns the node.
     loop {
         let (stat, mut watcher) = client.exists("/node").watch().wait().unwrap();
         match stat {
-            Some(stat) if stat.ephemeral_owner != ours => break,
+            Some(stat) if stat.ephemeral_owner != our_session => break,
             Some(_) | None => _ = block_on(watcher.changed()),
         }
     }
@@ -227,6 +229,7 @@ fn our_client_reads_curators_instances() {
     assert_eq!(&*found.node, "one");
     // Later than 2017, so the unit is milliseconds.
     assert!(found.registered_at_ms > 1_500_000_000_000);
+    // The instance has all the template's variables, so the closure supplies none.
     assert_eq!(found.uri(|_| None).as_deref(), Some("http://host:80"));
 
     peer.request("service update /s web one host 81 other");

@@ -127,11 +127,12 @@ fn the_error_of_an_unusable_text_names_the_cause() {
 }
 
 #[test]
-fn a_self_signed_certificate_is_trusted_when_it_is_given_itself() {
+fn a_self_signed_certificate_is_trusted_when_it_is_among_the_roots() {
     struct Case<'a> {
-        name: &'a str,
+        host: &'a str,
         builder: TlsBuilder,
         presented: &'a Identity,
+        /// A part of the error message: the cause, or the advice on what to do.
         expected: &'a str,
     }
     let server = Identity::self_signed(["zk1"]);
@@ -144,14 +145,16 @@ fn a_self_signed_certificate_is_trusted_when_it_is_given_itself() {
 
     let expired = Identity::self_signed_expired(["zk1"]);
     let other = Identity::self_signed(["zk1"]);
+    // Once there is any revocation list, a certificate is no longer trusted just for being among
+    // the roots. So `server` is refused, although this list revokes only `other`.
     let revoking = trusting(&server).revocations(Authority::new("an authority").revoke([&other]));
-    for Case { name, builder, presented, expected } in [
-        Case { name: "zk2", builder: trusting(&server), presented: &server, expected: "not valid for name" },
-        Case { name: "zk1", builder: trusting(&expired), presented: &expired, expected: "expired" },
-        Case { name: "zk1", builder: trusting(&server), presented: &other, expected: "trust that very certificate" },
-        Case { name: "zk1", builder: revoking, presented: &server, expected: "without revocation lists" },
+    for Case { host, builder, presented, expected } in [
+        Case { host: "zk2", builder: trusting(&server), presented: &server, expected: "not valid for name" },
+        Case { host: "zk1", builder: trusting(&expired), presented: &expired, expected: "expired" },
+        Case { host: "zk1", builder: trusting(&server), presented: &other, expected: "trust that very certificate" },
+        Case { host: "zk1", builder: revoking, presented: &server, expected: "without revocation lists" },
     ] {
-        assert_fails(connect(name, builder, tls_server(presented, None)), expected);
+        assert_fails(connect(host, builder, tls_server(presented, None)), expected);
     }
     assert_eq!(connect("zk2", trusting(&server).dangerous_without_name_check(), tls_server(&server, None)), Ok(()));
 }

@@ -145,8 +145,10 @@ impl Snapshot {
         } else if self.mode.list {
             self.list(&mut output, &loaded.tree)
         } else {
-            loaded.print_summary(&mut output, None)
+            let last_transaction_time = None;
+            loaded.print_summary(&mut output, last_transaction_time)
         };
+        // Incomplete logs make the command fail, but only after it has printed what it has.
         result_after_printing(printed.and_then(|()| output.flush()), loaded.incomplete_log_failure)
     }
 

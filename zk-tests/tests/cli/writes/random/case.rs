@@ -32,7 +32,7 @@ pub(super) enum Command {
         overwrites: bool,
         acl: Vec<Acl>,
     },
-    /// Downloads the source tree into a directory with an older file.
+    /// Downloads the source tree into a directory with an unrelated file, which must survive.
     Download(PathBuf),
     Move,
     Remove,
@@ -68,6 +68,7 @@ pub(super) struct Case {
     pub(super) command: Command,
     /// The `--auth` option of the command. Empty for an anonymous user.
     pub(super) credentials: &'static str,
+    /// Keeps the sessions open that own the trees' ephemeral nodes.
     pub(super) _ephemeral_owners: Vec<Client>,
 }
 
@@ -116,6 +117,7 @@ impl Case {
             Command::Set => format!("set {target} {DATA_ARGUMENT}"),
             Command::Create(acl) => format!("create -p {target} {DATA_ARGUMENT} --acl {}", entries(acl, " --acl ")),
         };
+        // Without `--other`, the source and the target are on the same server.
         format!("{options} -s {source_address} {command}")
     }
 }
@@ -127,6 +129,7 @@ impl fmt::Display for Case {
             writeln!(f, "{title}:")?;
             for NodeInfo { path, data, stat, acl, .. } in nodes.values() {
                 let acl: Vec<_> = acl.iter().map(entry_text).collect();
+                // Show only the length and the first few bytes, to keep the line short.
                 let data = data.as_ref().map(|data| (data.len(), data.slice(..data.len().min(6))));
                 writeln!(f, "  {path} {data:?} {acl:?} owner {} cversion {}", stat.ephemeral_owner, stat.cversion)?;
             }
