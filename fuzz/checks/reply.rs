@@ -69,7 +69,8 @@ pub fn check(record: &str, body: &Bytes, value: Option<&Value>) {
     assert!(header_only.iter().all(|decode| decode(&mut Decoder::new(body.clone())).is_ok()));
 }
 
-/// Returns whether a path or a name is null. Null data, users and lists are valid.
+/// Returns whether a path or a child's name is null. Other fields may be null: node data, a whole
+/// list, and the user in a `whoAmI` reply.
 fn has_null_text(value: &Value) -> bool {
     match value {
         Value::Record(fields) => fields.iter().any(|(name, value)| match value {

@@ -43,6 +43,7 @@ fn main() -> Result<(), Box<dyn Error>> {
 pub(crate) fn run(servers: &str) -> Result<(), Box<dyn Error>> {
     let executor = Arc::new(Executor::new());
     smol::block_on(executor.run(async {
+        // With `OnExpiry::End`, a client that gives up its session does not start another one.
         let builder =
             zk_async_std::builder(servers)?.connect_timeout(TIMEOUT).give_up_after(TIMEOUT).on_expiry(OnExpiry::End);
         let client = builder.with_runtime(OnSmol(executor.clone())).connect().await?;

@@ -15,8 +15,8 @@ use domain::{
 };
 use zk_proto::{Server, Servers};
 
-/// Returns the servers that the SRV records of a name list. Blocks the thread until the answer has
-/// come, for 5 s a query at most unless the system is configured otherwise.
+/// Returns the servers that the SRV records of a name list. Blocks the thread until the answer
+/// arrives. Each query times out after 5 s, unless the system is configured otherwise.
 ///
 /// It treats names and records as ZooKeeper's own client does:
 ///
@@ -143,6 +143,7 @@ mod tests {
     fn a_short_name_is_found_in_a_search_domain() {
         let server = serving("_client._tcp.zk.data.svc.cluster.local");
 
+        // The last file has CRLF line ends, and begins with an unknown line that must be skipped.
         for resolv_conf in [POD, "domain svc.cluster.local", "lookup file bind\r\nsearch a.test svc.cluster.local.\r\n"]
         {
             assert_eq!(servers(&server, "_client._tcp.zk.data", resolv_conf).unwrap(), ["zk1.example.com:2181"]);
@@ -158,6 +159,8 @@ mod tests {
 
     #[test]
     fn the_dots_of_a_name_decide_the_order_of_the_search() {
+        // No lookup finds this name, so each error lists all names that were tried. A name is tried
+        // first as it stands if it has at least `ndots` dots, by default one.
         let server = serving("other.test");
 
         struct Case {
@@ -178,6 +181,7 @@ mod tests {
                 resolv_conf: "search a.test\noptions ndots:2",
                 tried: " (tried zk.data.a.test, zk.data)",
             },
+            // The final dot turns off the search, which would have found `other.test`.
             Case { name: "other.", resolv_conf: "search test", tried: "" },
             Case { name: "zk", resolv_conf: "", tried: "" },
         ] {

@@ -35,6 +35,7 @@ fn a_response_too_long_for_udp_arrives_complete() {
 #[test]
 fn a_service_that_is_not_available_has_no_servers() {
     let server = DnsServer::start(NAME).unwrap();
+    // The name exists, but has no records yet.
     assert_eq!(servers(&server, NAME).unwrap(), [""; 0]);
 
     // In an SRV record, the target `.` means that the service is not available.

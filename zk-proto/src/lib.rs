@@ -82,7 +82,7 @@
 //! let submitted = session.submit(&request, "my first request", SubmitOptions::default());
 //! submitted.map_err(|refused| refused.reason)?;
 //!
-//! // The session wants a link to a server. The loop opens the connection and reports it.
+//! // Once it knows the time, the session wants a link. The loop connects, and reports that.
 //! let mut now = Instant::ORIGIN;
 //! session.handle_timeout(now);
 //! let Wants::Link { id, server } = session.wants() else { panic!("a new session wants a link") };
@@ -91,6 +91,7 @@
 //!
 //! // Write the session's bytes to the socket, and pass in received bytes, in pieces of any size.
 //! let mut input = BytesMut::new();
+//! // The connect request has 49 bytes.
 //! assert_eq!(session.poll_transmit(id, now).map(|bytes| bytes.remaining()), Some(49));
 //! input.extend_from_slice(&connect_response());
 //! session.handle_input(id, &mut input, now);
@@ -109,7 +110,7 @@
 //! assert_eq!(tag, "my first request");
 //! assert_eq!(reply.decode::<GetData>()?.data.as_deref(), Some(&b"hello"[..]));
 //!
-//! // In between, the loop sleeps until the next deadline.
+//! // In between, the loop sleeps until the next deadline. Then a 12-byte ping is due.
 //! now = session.poll_timeout().expect("a connected session has a heartbeat");
 //! session.handle_timeout(now);
 //! assert_eq!(session.poll_transmit(id, now).map(|ping| ping.remaining()), Some(12));

@@ -167,6 +167,7 @@ mod tests {
         let cx = Context::from_waker(Waker::noop());
         let mut filter = PollFilter::default();
 
+        // Use up the task's cooperative budget, until tokio makes the operation return `Pending`.
         while filter.poll(&cx, |cx| pin!(coop::consume_budget()).poll(cx)).is_ready() {}
 
         assert!(filter.poll(&cx, |_| Poll::Ready(())).is_ready());

@@ -20,6 +20,7 @@ pub(crate) enum Speed {
     Slow,
 }
 
+/// Whether a client is pinned to one core or gets both, under `Placement::SeparateCores`.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Threads {
     One,

@@ -12,7 +12,7 @@ const FIRST_SESSION_ID: i64 = 0x1000;
 
 #[derive(Default)]
 pub(crate) struct State {
-    sessions: AtomicI64,
+    session_count: AtomicI64,
     pub(crate) pings: AtomicU64,
     rewatch: Mutex<Rewatch>,
 }
@@ -32,7 +32,7 @@ enum Rewatch {
 
 impl State {
     pub(crate) fn new_session(&self) -> i64 {
-        self.sessions.fetch_add(1, Relaxed) + FIRST_SESSION_ID
+        self.session_count.fetch_add(1, Relaxed) + FIRST_SESSION_ID
     }
 
     /// Records that a connection with this many watches is about to be cut.

@@ -268,6 +268,7 @@ fn one_of_two<T: Copy>(choice: u8, options: [T; 2]) -> T {
 }
 
 fn one_of_three<T: Copy>(choice: u8, options: [T; 3]) -> T {
+    // `RECIPE_COUNT` is not divisible by 3, so here the remainder does vary for each recipe.
     options[usize::from(choice % 3)]
 }
 
@@ -315,7 +316,8 @@ impl ClientAndServer {
                 break;
             }
             let parent = *u.choose(PARENTS)?;
-            // The root exists already.
+            // Create the parent and its ancestors from the top down, skipping the root. For those
+            // that exist already, the create fails harmlessly.
             let parent_to_root: Vec<&str> = path::ancestors(parent).collect();
             parent_to_root.iter().rev().skip(1).for_each(|path| create(path, Vec::new(), CreateMode::Persistent));
             let mode = if u.ratio(1, 4)? { CreateMode::Ephemeral } else { CreateMode::Persistent };
@@ -397,6 +399,7 @@ impl ClientAndServer {
 
     fn advance_to_next_timer(&mut self) {
         let due = [self.driver.poll_timeout(), self.server.poll_timeout()].into_iter().flatten().min();
+        // Always advance a little, so that a hanging call reaches `TIME_LIMIT` even without timers.
         let earliest = self.now + Duration::from_millis(1);
         self.now = due.unwrap_or(earliest).max(earliest);
         self.server.handle_timeout(self.now);

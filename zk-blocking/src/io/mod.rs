@@ -36,8 +36,8 @@ use crate::{
 /// it concludes that the server is silent.
 const LONG_PAUSE: Duration = Duration::from_millis(10);
 
-/// Whether the socket is empty after a read that did not fill the buffer. On other systems, the
-/// poll only reports new bytes after a read that returned none.
+/// Whether a read that does not fill the buffer counts as having emptied the socket. On Unix, later
+/// bytes cause a new event. Elsewhere, mio reports them only after a read has hit `WouldBlock`.
 const SHORT_READ_DRAINS_SOCKET: bool = cfg!(unix);
 
 /// What a driver shares with the loop that polls for it: events go in, and a deadline comes out.
@@ -47,6 +47,7 @@ const SHORT_READ_DRAINS_SOCKET: bool = cfg!(unix);
 #[derive(Debug)]
 pub(crate) struct Reactor {
     registry: Registry,
+    /// The mio tokens that the program has set aside for this driver. Sockets use only the first.
     tokens: Range<usize>,
     pub(crate) origin: std::time::Instant,
     state: Mutex<State>,
@@ -106,7 +107,8 @@ impl Reactor {
     /// Blocks briefly in a socket read, which saves the system call of a poll. Returns whether it
     /// got bytes, an error or the end of the stream for the driver's next turn.
     ///
-    /// Does nothing unless there is exactly one socket and no write is blocked.
+    /// Does nothing unless there is exactly one socket and no write is blocked: a blocking read
+    /// would not notice another socket's events, or that there is room to write again.
     pub(crate) fn read_ahead(&self) -> bool {
         let mut state = self.state();
         let read = match &state.sockets[..] {
@@ -172,8 +174,8 @@ impl Connection {
         polled
     }
 
-    /// Returns how many bytes to read. A large frame gets all spare capacity, which `Socket::read`
-    /// can fill on Unix without zeroing it.
+    /// Returns how many bytes to read. `Socket::read` normally zeroes that many bytes first, so the
+    /// size is capped. A large frame gets all spare capacity, which Unix can fill without zeroing.
     fn read_size(&self, input: &BytesMut) -> usize {
         let is_inside_large_frame = input.len() >= SMALL_READ_BYTES;
         // After consuming a large frame, the session makes room for another one of that size.
@@ -231,7 +233,8 @@ impl<const BY_NAME: bool> MioIo<BY_NAME> {
         let connection =
             Connection { reactor: self.reactor.clone(), socket, drained_generation, has_filled_large_buffer: false };
         poll_fn(|_| {
-            // The socket is checked only after the first event since its registration.
+            // mio reports the end of a connection attempt with an event. Until there has been one,
+            // the system calls below would be wasted.
             if self.reactor.state().generation == drained_generation {
                 return Poll::Pending;
             }
@@ -310,6 +313,7 @@ impl<const BY_NAME: bool> Io for MioIo<BY_NAME> {
         _: &mut Context<'_>,
         input: &mut BytesMut,
     ) -> Poll<io::Result<usize>> {
+        // What `Reactor::read_ahead` has already taken from the socket comes first.
         if let Some(read) = connection.socket.take_buffered(input) {
             return Poll::Ready(read);
         }

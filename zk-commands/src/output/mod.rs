@@ -1,7 +1,7 @@
 //! Writes results to standard output.
 //!
-//! All text from servers passes through [`escape`]. The modules below format particular
-//! results.
+//! On a terminal, text passes through [`escape`], so that a server cannot send it control
+//! sequences. Files and pipes get the text unchanged. The modules below format particular results.
 
 pub(crate) mod change;
 pub(crate) mod json;
@@ -17,6 +17,7 @@ use serde_json::Value;
 use crate::{failure::Failure, options::Options, text::escape};
 
 thread_local! {
+    // Not a field of `Output`, because it must last from one command of `zk shell` to the next.
     static LAST_LINE: Cell<LastLine> = const { Cell::new(LastLine::Ended) };
 }
 
@@ -40,7 +41,8 @@ pub(crate) fn end_command() {
     }
 }
 
-/// Ends the line that an earlier command has left open. Must precede all output.
+/// Ends the line that an earlier command has left open. Must precede all output to a file or pipe.
+/// On a terminal, node data never leaves a line open.
 pub(crate) fn end_open_line() -> io::Result<()> {
     match LAST_LINE.replace(LastLine::Ended) {
         LastLine::LeftOpenByEarlierCommand => io::stdout().write_all(b"\n"),

@@ -1,4 +1,4 @@
-//! Finds logs and snapshots, and sorts them by their transactions.
+//! Finds a server's transaction logs and snapshots, and sorts them by zxid.
 
 use std::{
     collections::BTreeSet,
@@ -26,8 +26,10 @@ pub(crate) struct Files {
 }
 
 impl Files {
-    /// Finds the files. A folder may be a server's `dataDir`, its `dataLogDir`, or the folder
-    /// `version-2` in one of these.
+    /// Finds the logs and snapshots in `paths`, which may be files or folders. A folder may be a
+    /// server's `dataDir`, its `dataLogDir`, or the folder `version-2` in one of these.
+    ///
+    /// Opens each log to read its first zxid, and leaves out empty logs.
     pub(crate) fn find(paths: &[PathBuf]) -> Result<Self, Failure> {
         let mut files = Self::default();
         for path in paths {
@@ -69,7 +71,7 @@ impl Files {
         !self.logs.is_empty()
     }
 
-    /// Returns the transaction of the newest snapshot.
+    /// Returns the zxid of the newest snapshot.
     pub(super) fn newest_snapshot(&self) -> Option<Zxid> {
         self.snapshots.last().map(|snapshot| snapshot.zxid)
     }
@@ -160,13 +162,13 @@ fn has_prefix(path: &Path, kind: &str) -> bool {
     name.strip_prefix(kind).is_some_and(|rest| rest.starts_with('.'))
 }
 
-/// Parses the transaction in `snapshot.1a` or `snapshot.1a.gz`.
+/// Parses the hexadecimal zxid in a name such as `log.1a` or `snapshot.1a.gz`.
 fn zxid_in_name(path: &Path) -> Option<Zxid> {
     let mut parts = path.file_name()?.to_str()?.split('.').skip(1);
     i64::from_str_radix(parts.next()?, 16).ok().map(Zxid)
 }
 
-/// Returns the first transaction of a log, or `None` when it is empty.
+/// Returns the zxid of a log's first transaction, or `None` when the log is empty.
 fn first_transaction(path: &Path) -> Result<Option<Zxid>, Failure> {
     let mut log = LogReader::open(path)?;
     loop {
@@ -175,7 +177,8 @@ fn first_transaction(path: &Path) -> Result<Option<Zxid>, Failure> {
             Ok(Some(LogItem::Damaged(_))) => {}
             Ok(None) => return Ok(None),
             Err(LogError::Io(error)) => return Err(error).about(path.display()),
-            // The damage is reported when the whole log is read. Its name has the first zxid too.
+            // The damage is reported when the whole log is read. A server names each log after its
+            // first zxid, so use that. A log with no zxid in its name sorts first.
             Err(LogError::Incomplete(_) | LogError::Damaged(_)) => {
                 return Ok(Some(zxid_in_name(path).unwrap_or_default()));
             }

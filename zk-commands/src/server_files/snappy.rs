@@ -63,6 +63,7 @@ impl<R: Read> SnappyStream<R> {
         if compressed.len() < length {
             return Err(io::ErrorKind::UnexpectedEof.into());
         }
+        // The decoder allocates the length that the block claims, so refuse an impossible claim.
         let decompressed_length = decompress_len(&compressed).map_err(|_| damaged())?;
         if decompressed_length > length.saturating_mul(MAX_COMPRESSION_RATIO) {
             return Err(damaged());

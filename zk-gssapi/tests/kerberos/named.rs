@@ -72,6 +72,7 @@ pub(crate) async fn a_named_cache_is_read_and_a_keytab_fills_it(adapter: impl Ad
     assert_eq!(principal_of(&adapter.connect(&realm.servers, by_cache.clone()).await.unwrap()).await, ANN);
     let with_type = Gssapi::new().ticket_cache(format!("FILE:{}", cache.display()));
     assert_eq!(principal_of(&adapter.connect(&realm.servers, with_type).await.unwrap()).await, ANN);
+    // The cache belongs to Ann, so Bob cannot log in with it.
     let text = expect_auth_failure(adapter.connect(&realm.servers, by_cache.principal(BOB)).await);
     assert!(text.contains("does not match"), "{text}");
 }
@@ -106,6 +107,7 @@ pub(crate) async fn reconnects_reuse_the_tickets_of_a_named_keytab(adapter: impl
 }
 
 pub(crate) async fn a_named_keytab_outlives_its_tickets_and_a_kdc_outage(adapter: impl Adapter, realm: &Realm) {
+    // This user's tickets expire after `SHORT_LIFETIME`, a few seconds.
     let short = || Gssapi::new().keytab(&realm.keytab).principal("short@EXAMPLE.COM");
     // Both get tickets now. Only `during_outage` also tries to log in while the KDC is down.
     let [during_outage, after_outage] = [short(), short()];
@@ -128,6 +130,7 @@ pub(crate) async fn a_named_keytab_outlives_its_tickets_and_a_kdc_outage(adapter
 }
 
 pub(crate) async fn the_error_names_an_unusable_keytab(adapter: impl Adapter, realm: &Realm) {
+    // The default cache gets valid tickets, but the logins must not fall back to them.
     realm.kinit("bob");
     let missing = realm.directory.join("missing");
     let other_format = realm.directory.join("krb5.conf");
@@ -142,6 +145,7 @@ pub(crate) async fn the_error_names_an_unusable_keytab(adapter: impl Adapter, re
         Case { keytab: &missing, principal: Some(BOB), cause: "No such file" },
         Case { keytab: &realm.directory, principal: Some(BOB), cause: "Is a directory" },
         Case { keytab: &other_format, principal: None, cause: "is not a keytab with a key" },
+        // The keytab is valid, but has no key for Eve.
         Case { keytab: &realm.keytab, principal: Some("eve@EXAMPLE.COM"), cause: "is not a keytab with a key" },
     ] {
         let mut gssapi = Gssapi::new().keytab(keytab);
@@ -189,6 +193,7 @@ pub(crate) async fn jaas_names_the_keytab_or_the_cache(adapter: impl Adapter, re
 }
 
 pub(crate) async fn jaas_with_both_sources_falls_back_to_the_users_cache(adapter: impl Adapter, realm: &Realm) {
+    // At first, neither this keytab nor the default cache exists.
     let keytab = realm.directory.join("keytab");
     let options = format!("useKeyTab=true useTicketCache=true keyTab={keytab:?}");
     let text = expect_auth_failure(connect_with_jaas(adapter, realm, &options).await);

@@ -81,6 +81,7 @@ fn attribute(text: &str) -> Option<String> {
     let value = unescape(value)?;
     match key.as_str() {
         key if NAMED.iter().any(|(name, _)| *name == key) => Some(format!("{key}={}", escape(&value))),
+        // Another name for the state or province.
         "S" => Some(format!("ST={}", escape(&value))),
         // Java writes these attributes in DER. Each has a fixed string type, so the text is enough
         // to encode it.

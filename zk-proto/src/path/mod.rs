@@ -75,6 +75,7 @@ pub fn join(parent: &str, name: &str) -> String {
 pub fn sequence(path: &str) -> Option<u32> {
     let name = name(path);
     let digits = name.get(name.len().checked_sub(10)?..)?;
+    // `parse` alone would accept a leading `+`.
     let is_number = digits.bytes().all(|byte| byte.is_ascii_digit());
     let number = digits.parse().ok().filter(|number| *number <= i32::MAX.unsigned_abs());
     if is_number { number } else { None }
@@ -124,10 +125,13 @@ mod tests {
             ("/a/0000000042", Some(42)),
             ("/2147483647", Some(2_147_483_647)),
             ("/v20000000007", Some(7)),
+            // Above `i32::MAX`.
             ("/a-2147483648", None),
+            // Only nine digits.
             ("/a/job-000000042", None),
             ("/a/job-+000000042", None),
             ("/0000000042/job", None),
+            // The last ten bytes begin inside the `ä`.
             ("/ä000000042", None),
             ("/größe0000000042", Some(42)),
             ("/", None),

@@ -53,8 +53,8 @@ impl Tree {
         Some(matches_builtin || other_charsets.iter().any(|encode| matches(encode)))
     }
 
-    /// Returns the nodes that count, with their paths as servers write them. Servers change the
-    /// nodes below `/zookeeper` by themselves, so the digest excludes them.
+    /// Returns the nodes that count, with their paths as servers write them: the root's is empty.
+    /// Servers change the nodes below `/zookeeper` by themselves, so the digest excludes them.
     fn hashed_nodes(&self) -> impl Iterator<Item = (&str, &Node)> {
         let nodes = self.nodes().filter(|(path, _)| !path.starts_with("/zookeeper/"));
         nodes.map(|(path, node)| (if &**path == "/" { "" } else { &**path }, node))

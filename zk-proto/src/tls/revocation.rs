@@ -47,7 +47,7 @@ impl Revocations {
     }
 
     /// Fails if an effective CRL revokes a certificate of the chain. Otherwise returns the chain's
-    /// effective CRLs.
+    /// effective CRLs, with which the caller can retry if webpki has picked a wrong one.
     pub(super) fn check(
         &self,
         end_entity: &CertificateDer<'_>,
@@ -79,6 +79,7 @@ impl Revocations {
                 if crl.issuer != authority.subject || checked_scopes.contains(&ca_scope) {
                     continue;
                 }
+                // Otherwise the next check would skip this CRL, and miss its revocations.
                 if !crl.has_supported_algorithm(provider) {
                     return Err(Error::General("a revocation list has an unsupported signature algorithm".into()));
                 }
@@ -100,6 +101,7 @@ impl Revocations {
 /// Orders CRLs by their time, and within one second by their CRL number.
 #[derive(PartialEq, Eq, PartialOrd, Ord)]
 struct IssueOrder {
+    /// As `YYYYMMDDHHMMSSZ`, which sorts by time.
     this_update: Vec<u8>,
     /// Compared before `number`, so that the big-endian bytes sort numerically.
     number_len: usize,

@@ -23,6 +23,9 @@ pub(super) struct Property {
     pub(super) key: String,
     /// The key that the author probably meant. In `zookeeper.client secure=true`, the stray blank
     /// makes `key` just `zookeeper.client`, and this is `zookeeper.client.secure`.
+    ///
+    /// The caller refuses security settings that it does not know, and checks this key too.
+    /// Otherwise such a typo would silently leave TLS off.
     pub(super) intended_key: String,
     pub(super) value: String,
     /// The value with its escapes.
@@ -58,14 +61,18 @@ pub(super) fn parse(name: &str, text: &str) -> Result<Vec<Property>, SettingsErr
 
 /// Returns `Property::intended_key` for a line whose key, by Java's rules, is `key`.
 fn guess_intended_key(line: &str, key: &str) -> String {
-    // A security key is recognized even without `=` or `:`, as in `zookeeper.client secure true`.
+    // A blank has cut a security key short if the line spells out a prefix that is longer than
+    // `key`. This works even without `=` or `:`, as in `zookeeper.client secure true`.
     let letters = line.replace(BLANKS, "").replace('.', "");
-    // Find a security prefix that the line spells out, but that is longer than Java's key.
     let broken_prefix = SECURITY_PREFIXES
         .into_iter()
         .find(|prefix| key.len() < prefix.len() && letters.starts_with(&prefix.replace('.', "")));
+    if let Some(prefix) = broken_prefix {
+        return prefix.to_owned();
+    }
+    // Otherwise take the blanks before `=` or `:` for dots: `a.b c=1` gives `a.b.c`.
     let before_separator = line.split_once(['=', ':']).map_or(key, |(before, _)| before);
-    broken_prefix.unwrap_or(before_separator).split_whitespace().collect::<Vec<_>>().join(".")
+    before_separator.split_whitespace().collect::<Vec<_>>().join(".")
 }
 
 /// Drops comments and empty lines, and groups a line that ends with a backslash with the next one.
@@ -83,7 +90,8 @@ fn logical_lines(text: &str) -> Vec<(usize, Vec<String>)> {
             }
             first = number;
         }
-        // Each pair of backslashes is an escaped backslash. An unpaired one continues the line.
+        // Each pair of backslashes is an escaped backslash. An unpaired one continues the line. A
+        // line with only a backslash adds no text, so it does not begin a group.
         let backslashes = line.len() - line.trim_end_matches('\\').len();
         if backslashes % 2 == 0 {
             parts.push(line.into());

@@ -49,7 +49,8 @@ pub(crate) fn differences() -> Fallible<Vec<String>> {
 }
 
 fn measure() -> Fallible<Vec<String>> {
-    let rows = scripted::run(0, async |controls, unmetered_client| {
+    let seed = 0;
+    let rows = scripted::run(seed, async |controls, unmetered_client| {
         controls.set_round_trip(ROUND_TRIP);
         let meter = Meter { controls, unmetered_client, rows: RefCell::default() };
         let client = meter.measure_after_idling("connect", meter.controls.connect()).await?;
@@ -102,6 +103,7 @@ impl Meter {
 async fn locks(meter: &Meter, client: &Client) -> Fallible {
     ensure_path(&meter.unmetered_client, "/locks/existing", None).await?;
     let acquire = async |path: &str| -> Fallible<_> { Ok(Lock::new(client, path)?.acquire().await?) };
+    // The client's very first lock has its own row, so that no other row includes a one-time cost.
     _ = meter.measure_after_idling("Lock: the client's first new path", acquire("/locks/first")).await?;
     let guard = meter.measure_after_idling("Lock: existing path", acquire("/locks/existing")).await?;
     meter.measure_now("Lock: release", guard.release()).await?;
@@ -181,6 +183,8 @@ async fn service_parts(meter: &Meter, client: &Client) -> Fallible {
     }
     let discovery = Discovery::new(client, "/app/services")?;
 
+    // These three recipes start in the background as soon as they are constructed. Idling before
+    // the measurement would let them finish unmeasured, so they use `measure_now`.
     let registration = discovery.register(&ServiceInstance::new("web", "0"))?;
     meter.measure_now("Discovery: register", registration.registered()).await?;
     meter.measure_after_idling("Discovery: unregister", registration.unregister()).await?;
@@ -213,7 +217,10 @@ async fn service_lifecycle(meter: &Meter) -> Fallible {
 
     // A short outage causes a reconnect. The back-off before it is random, so the next rows count
     // from the end of the handshake.
-    join(meter.controls.restart(ROUND_TRIP), meter.wait_until(|| guard.status() != LockStatus::Held)).await;
+    // `restart` returns when the downtime is over. Meanwhile, wait until the guard has noticed the
+    // disconnect, so that the `Held` below is not the old status.
+    let downtime = ROUND_TRIP;
+    join(meter.controls.restart(downtime), meter.wait_until(|| guard.status() != LockStatus::Held)).await;
     client.connected().await?;
     let ready = meter.measure_now("service: ready after a reconnect", service.ready(meter));
     let held =

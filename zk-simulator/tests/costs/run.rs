@@ -28,8 +28,8 @@ const MAX_BUFFERED_REPLY_BYTES: usize = 16 << 20;
 /// The row of a run that violated an invariant of the simulator: only the `harm` column is set.
 const ONLY_HARM: Costs = [1, 0, 0, 0, 0, 0, 0, 0, 0];
 
-/// Each measurement starts at a multiple of this time. So it starts at the same point in the
-/// disk's commit cycle, however long the setup has taken.
+/// Each measurement starts at a multiple of this time, which is ten of the slow disk's 600 ms
+/// commits. So it starts at the same point in the commit cycle, however long the setup has taken.
 const START_ALIGNMENT_MS: usize = 6_000;
 
 /// The result of a program, or of a part of it. An error that ends a program counts as harm.
@@ -55,7 +55,7 @@ pub(crate) fn measure(program: Program, condition: Condition, scale: f64) -> Mea
     let seed = (scale * 1_000.0) as u64;
     let measured = scripted::run(seed, async move |controls, unmetered_client| {
         controls.set_round_trip(condition.round_trip(scale));
-        // The setup runs with ample capacity, whatever the condition.
+        // The setup always has the ample capacity of `Near`, the condition without a bottleneck.
         controls.set_capacity(Condition::Near.capacity(scale));
         let run = Run {
             unmetered_client,
@@ -219,6 +219,7 @@ impl Run {
 
     fn finish(&self, result: Fallible) -> Measured {
         let traffic = self.controls.take_traffic();
+        // `held_bytes` is the most that the server has buffered for one connection at any time.
         let result =
             result.and(ensure(traffic.held_bytes <= MAX_BUFFERED_REPLY_BYTES, "replies pile up in the server"));
         // In the order of `table::COLUMNS`.

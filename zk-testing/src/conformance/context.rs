@@ -161,6 +161,7 @@ impl TestContext {
             ServerKind::Memory(Version::V3_5) => with_timeout(client.get_ephemerals("/")).await.map(|_| ()),
             ServerKind::Memory(_) | ServerKind::Real => return,
         };
+        // Both probes must fail. The client falls back from `create2` to `create`, but `/` exists.
         assert!(probe.is_err(), "the operation is unsupported, or the node exists");
         // Waits until the client has reconnected.
         with_timeout(client.exists("/").resend()).await.unwrap();
@@ -315,7 +316,7 @@ impl fmt::Debug for AdapterRuntime {
 
 /// Returns the in-memory server that all scenarios of the process share.
 fn shared_memory_server(version: Version) -> &'static TestServer {
-    // One server for each imitated version up to 3.9, started on first use.
+    // One server each for Keeper, 3.4, 3.5, 3.8 and 3.9, started on first use.
     static SHARED: [OnceLock<TestServer>; 5] = [const { OnceLock::new() }; 5];
     SHARED[version as usize].get_or_init(|| TestServer::builder().version(version).start().unwrap())
 }

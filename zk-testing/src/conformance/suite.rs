@@ -2,6 +2,9 @@
 //! kind of server, and a way to reach it. An *adapter* runs the client on one runtime, such as
 //! tokio.
 //!
+//! Scenarios come in groups, and each group tests one [`Layer`]: the adapter, the protocol core or
+//! the recipes. The layer decides in which settings the group runs.
+//!
 //! The hidden functions `run`, `run_through_io` and `selected` serve the `conformance!` macros,
 //! which run the same scenarios under the standard test harness.
 
@@ -25,7 +28,7 @@ use super::{
     table::GROUPS,
 };
 
-/// Of the scenarios that do not always run, a default run samples one in this many.
+/// A default run has a fixed set of scenarios, plus one in this many of the others.
 const SAMPLE_ONE_IN: u64 = 50;
 
 type ScenarioRunner<A> = fn(A, Setting, fn(TestContext) -> ScenarioFuture);
@@ -176,7 +179,11 @@ impl<A: AdapterWithIo> Suite<A> {
     }
 }
 
-/// Returns the scenarios of a setting, including those that its servers do not support.
+/// Returns the scenarios that get a test in this setting.
+///
+/// A scenario that does not apply gets none, such as one for ensembles on an in-memory server. A
+/// scenario that only needs a feature that the server lacks does get a test, which is reported as
+/// ignored, with the reason.
 fn scenarios(setting: Setting) -> impl Iterator<Item = (&'static Group, &'static Scenario)> {
     let groups = GROUPS.iter().filter(move |group| setting.tests_layer(group.layer));
     let all = groups.flat_map(|group| group.scenarios.iter().map(move |scenario| (group, scenario)));

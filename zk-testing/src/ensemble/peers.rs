@@ -1,10 +1,10 @@
 //! The network between the members of an ensemble, with faults on demand.
 //!
 //! A member connects to another at two ports: the election port and the quorum port. During
-//! elections it also announces its own address, so the configuration uses host names, and each
+//! elections it also announces its own address. If that were an IP address, the others could
+//! connect to it directly and bypass the proxies. So the configuration uses host names, and each
 //! member has its own hosts file. That file maps the member's own name to the loopback address, and
-//! each other name to the proxies for that pair of members. So no traffic between members can
-//! bypass the proxies.
+//! each other name to the proxies for that pair of members.
 
 use std::{
     collections::BTreeMap,

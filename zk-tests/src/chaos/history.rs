@@ -10,7 +10,7 @@ use rustix::time::{ClockId, clock_gettime};
 use serde::{Deserialize, Serialize};
 use zk_proto::record::Stat;
 
-/// Nanoseconds of the monotonic clock.
+/// Nanoseconds: a reading of the monotonic clock, or a duration.
 pub(crate) type Time = u64;
 
 /// The number of an operation, unique among all processes. The data of its writes contain this
@@ -59,7 +59,8 @@ pub(crate) enum Call {
     Delete {
         path: String,
     },
-    /// Lists the names of a node's children, after a write of the same session.
+    /// Lists the names of a node's children, after a write of the same session. The write makes the
+    /// server catch up, so the list includes every change that was acknowledged earlier.
     List {
         path: String,
     },
@@ -85,7 +86,8 @@ pub(crate) enum Call {
     },
     Ack {
         queue: String,
-        item: u64,
+        /// The operation that put the item.
+        item: OpId,
     },
 }
 
@@ -129,8 +131,9 @@ pub(crate) enum Returned {
     Token(u64),
     Item {
         /// The operation that put the item.
-        item: u64,
-        /// Whether this operation certainly took it.
+        item: OpId,
+        /// `false` if the reply to the delete was lost, and the client could not find out which
+        /// consumer deleted the item. Another consumer may then have it too.
         is_certain: bool,
     },
 }
@@ -142,7 +145,7 @@ pub(crate) struct NodeRevision {
     pub(crate) mzxid: i64,
     pub(crate) version: i32,
     /// The operation that wrote its data, or zero for none.
-    pub(crate) value: u64,
+    pub(crate) value: OpId,
 }
 
 /// Facts that a client records in addition to its operations.
@@ -295,7 +298,9 @@ impl Op {
 }
 
 impl Call {
-    /// Returns whether it is a single write in its session, which needs the vote of a majority.
+    /// Returns whether it is a single write in its session. A write needs the vote of a majority,
+    /// so its success proves that the session was alive. Recipe calls such as `Acquire` do not
+    /// count, because they may consist of several requests.
     pub(crate) fn is_write(&self) -> bool {
         matches!(self, Self::Set(_) | Self::Create { .. } | Self::Delete { .. } | Self::Guarded { .. })
     }

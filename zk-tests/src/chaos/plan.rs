@@ -73,6 +73,7 @@ impl Plan {
             "--servers" => self.servers = parse_in_range(value, 3, 7)?,
             "--adapter" if value == "all" => self.adapters = Adapter::ALL.to_vec(),
             "--adapter" => self.adapters = value.split(',').map(adapter).collect::<Result<_, _>>()?,
+            // A client id has two decimal digits for the client's number.
             "--clients" => self.clients = parse_in_range(value, 1, 90)?,
             "--rate" => self.rate = parse_in_range(value, 3, 100_000)?,
             "--trouble" if matches!(value, "servers" | "clients" | "all") => {

@@ -8,7 +8,7 @@ use std::{
     sync::atomic::{AtomicU32, Ordering},
 };
 
-/// The variable that marks the program inside of its network.
+/// The environment variable that tells the re-executed program that it is in the namespace.
 const IN_NAMESPACE: &str = "ZK_LOSSES_OWN_NETWORK";
 
 /// Arguments that set up the loopback device: the first line for `ip`, the others for `tc`. Class
@@ -27,6 +27,7 @@ pub(crate) fn enter_own_network() -> io::Result<()> {
     if env::var_os(IN_NAMESPACE).is_none() {
         let mut command = Command::new("unshare");
         command.args(["--map-root-user", "--net"]).arg(env::current_exe()?).args(env::args_os().skip(1));
+        // `exec` returns only if it fails.
         return Err(command.env(IN_NAMESPACE, "yes").exec());
     }
     let [up, queues @ ..] = LOOPBACK_SETUP;

@@ -1,5 +1,13 @@
 //! Concurrent and batched requests do not make real servers run out of memory. As under
 //! `zkServer.sh`, the servers exit if they do.
+//!
+//! A server keeps each reply in its heap until it has sent it, so a few hundred pipelined reads of
+//! 1 MB can fill the heap. The client's flow control prevents that by limiting the reads in flight.
+//! It cannot know a reply's size in advance, and allows more reads after many small replies. So the
+//! hardest case is large nodes that follow small ones.
+//!
+//! The read tests pass if all calls succeed and the servers survive. The last test covers another
+//! memory limit: the largest transaction that a follower accepts.
 
 use std::sync::Barrier;
 
@@ -101,7 +109,8 @@ fn run_clients(name: &str, servers: &[&Server], work: impl Fn(usize, &Client, &s
             thread::park_timeout(Duration::from_millis(50));
         }
     });
-    assert!(servers.iter().all(|server| server.mode().is_ok_and(|mode| mode.is_some())), "{name}");
+    let are_all_serving = servers.iter().all(|server| server.mode().is_ok_and(|mode| mode.is_some()));
+    assert!(are_all_serving, "{name}");
 }
 
 #[test]
@@ -109,9 +118,12 @@ fn run_clients(name: &str, servers: &[&Server], work: impl Fn(usize, &Client, &s
 fn many_reads_of_one_large_node() {
     let server = with_heap(256).start().unwrap();
     let paths = create_nodes(&connect(&server.connect_string()), &[1, LARGE]);
+    // The small node is never read.
+    let large_node = &paths[1];
 
+    // Ten clients ask for 128 MB each, which adds up to five times the heap.
     run_clients("one node", &[&server], |_, client, _| {
-        read_concurrently(client, &vec![paths[1].clone(); 128]);
+        read_concurrently(client, &vec![large_node.clone(); 128]);
     });
 }
 
@@ -136,8 +148,10 @@ impl Workload {
     }
 }
 
-/// Returns sequences of node sizes in which earlier sizes do not predict later ones.
+/// Returns sequences of node sizes that would mislead a client that expects the next replies to be
+/// as small as the last ones.
 fn unpredictable_sizes() -> Vec<(&'static str, Vec<usize>)> {
+    // Ten clients read 40 MB each, which is more than the heap holds at once.
     const LARGE_NODES: usize = 40;
     let mut at_random = vec![100; 3_000];
     let mut rng = Rng::new(1);
@@ -178,10 +192,13 @@ fn ten_clients_read_nodes_again_that_have_grown_on_an_ensemble() {
     let have_grown = Barrier::new(CLIENTS);
 
     run_clients("grown", &ensemble.servers().iter().collect::<Vec<_>>(), |number, client, _| {
+        // The cache watches all nodes, so it also rereads those that grow.
         let cache = TreeCache::new(client, "/t").unwrap();
         cache.synced().wait().unwrap();
+        // Several rounds of small replies make flow control allow many reads in flight.
         (0..3).for_each(|_| read_concurrently(client, &paths));
         have_read.wait();
+        // One thread grows 30 nodes to 1 MB. For ten clients, that is 300 MB of replies.
         if number == 0 {
             bulk_write(&writer, paths[1_000..1_030].iter().map(|path| Op::set_data(path.as_str(), data(LARGE), None)));
         }
@@ -190,17 +207,19 @@ fn ten_clients_read_nodes_again_that_have_grown_on_an_ensemble() {
     });
 }
 
+// The tree is shaped like one of Solr's. The heap has `zkServer.sh`'s default size.
 #[test]
 #[ignore = "moves 150 MB through JSON; the nightly run has it"]
-fn export_of_a_tree_as_solr_keeps_one() {
+fn a_server_survives_the_export_of_150_large_nodes_after_small_ones() {
     let server = with_heap(1000).start().unwrap();
     create_nodes(&connect(&server.connect_string()), &[vec![100; 300], vec![LARGE; 150]].concat());
 
     export_tree(&server.connect_string());
 }
 
-// The leader expands `auth` into one ACL entry per identity, so a transaction is much larger than
-// its request. A follower rejects an oversized transaction with "Unreasonable length".
+// `Acl::creator_all` is a single `auth` entry. The leader expands it into one entry per identity,
+// so a transaction is much larger than its request. A follower rejects an oversized transaction
+// with "Unreasonable length". `BulkWrites` avoids that by sizing its batches with the expanded ACL.
 #[test]
 #[ignore = "starts an ensemble; the nightly run has it"]
 fn followers_read_the_transactions_of_bulk_writes_with_many_ids() {
@@ -211,6 +230,8 @@ fn followers_read_the_transactions_of_bulk_writes_with_many_ids() {
     }
     let acl = Acl::creator_all();
 
+    // As requests, these creates would fit in one batch of 512 KiB. With 30 ACL entries each, they
+    // take over 2 MB, which is twice the followers' limit.
     bulk_write(
         &client,
         (0..1_000).map(|node| Op::Create(Create2::new(&format!("/{node}"), data(380)).acl(&acl)).into_owned()),

@@ -20,6 +20,7 @@ fn main() {
         Workload::OneByOne => blocking::one_by_one(&args, || read(SMALL_NODE)),
         Workload::Reads => pipeline(&args, || client.get_data(next_node()).send()),
         Workload::Writes => pipeline(&args, || client.set_data(SMALL_NODE, &SMALL_DATA).send()),
+        // Only `Workload::Tasks` is left.
         _ => blocking::on_threads(&args, TASKS, || read(next_node())),
     }
 }

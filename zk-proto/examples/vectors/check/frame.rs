@@ -104,8 +104,8 @@ fn record_types(names: &str) -> Result<Vec<&'static RecordType>, String> {
 }
 
 /// Returns an error if a handshake record has the wrong name. The decoder accepts a handshake with
-/// or without its last field, `readOnly`. But a vector must name the form without it `…Pre34`, for
-/// "before ZooKeeper 3.4".
+/// or without its last field, `readOnly`. But if the field is missing, the record's name in the
+/// vector must end in `Pre34`, for "before ZooKeeper 3.4".
 fn handshake_mismatch(record: &RecordType, value: &Value) -> Option<String> {
     let name = record.name;
     let has_read_only = value.get("readOnly").is_some();

@@ -56,8 +56,8 @@ use crate::Utf16;
 ///
 /// # Limits
 ///
-/// A store may have 4 MiB, and may ask for 3,000,000 iterations of key derivation in all. `keytool`
-/// asks for 30,000 to 200,000.
+/// A store may be up to 4 MiB, and may ask for 3,000,000 iterations of key derivation in all.
+/// `keytool` asks for 30,000 to 200,000.
 ///
 /// Deriving keys takes milliseconds, but up to a second in a build without optimization. It happens
 /// in [`build`](super::TlsBuilder::build), and then in the client's driver once after each change
@@ -168,6 +168,7 @@ impl KeyStore {
     fn open(&self, files: &LoadedFiles, budget: &mut IterationBudget) -> Result<Format, TlsError> {
         let password = self.password_in(files);
         let bytes = self.input.contents(files);
+        // `load_into` limits only files, not stores that were given as bytes.
         if bytes.len() > MAX_FILE_BYTES {
             return Err(self.invalid(&format_args!("it is larger than {} MiB", MAX_FILE_BYTES >> 20)));
         }
@@ -255,6 +256,7 @@ impl Password {
     /// key.
     pub(super) fn load_into(&self, files: &mut LoadedFiles) -> Result<(), String> {
         let Self::File(file) = self else { return Ok(()) };
+        // `load` has no other error. Leave out its path, which may be the password.
         if let Err(TlsError::Unreadable { error, .. }) = files.load(file, MAX_PASSWORD_BYTES) {
             return Err(format!("cannot read its password file: {error}"));
         }
@@ -274,6 +276,7 @@ impl Password {
             Some(encoding) => encoding.decode(bytes),
             None => String::from_utf8(bytes.into()).ok(),
         };
+        // A NUL indicates a binary file or another encoding.
         let text = text.filter(|text| !text.contains('\0'))?;
         Some(text.trim_start_matches('\u{feff}').trim_end_matches(['\r', '\n']).into())
     }

@@ -25,7 +25,7 @@ use prepare::{Change, CreateKind};
 use txn::{Action, Txn};
 
 impl Server {
-    /// Applies the next transaction. Returns the answer.
+    /// Applies the next transaction. Returns the body of the reply, or its error code.
     pub(super) fn apply_txn(&mut self, txn: Txn) -> Result<ReplyBody<'static>, ErrorCode> {
         self.statistics.largest_transaction = self.statistics.largest_transaction.max(txn.logged_bytes());
         if let Some(history) = &mut self.history {
@@ -113,7 +113,7 @@ impl Server {
     }
 }
 
-/// Returns the parent's path, as events name it.
+/// Returns the parent's path, as events name it: the root is `/` there, but empty in `parent`.
 fn parent_of(path: &str) -> &str {
     parent(path).filter(|parent| !parent.is_empty()).unwrap_or("/")
 }
@@ -133,7 +133,8 @@ mod tests {
 
     #[test]
     fn an_invalid_write_takes_a_zxid_only_in_3_8() {
-        // Creating the session takes zxid 1.
+        // Creating the session takes zxid 1. ZooKeeper 3.8 assigns the next zxid before it decodes
+        // a write, so even a malformed one uses it up. 3.9 decodes first.
         for (version, zxid) in [(Version::V3_8, 2), (Version::V3_9, 1)] {
             let mut harness = Harness::with(|options: &mut Options| options.version = version);
             let connection = harness.connect();
@@ -167,7 +168,8 @@ mod tests {
     fn a_malformed_ttl_is_refused_without_a_crash() {
         let mut harness = Harness::new();
         let connection = harness.connect();
-        // Modes 0, 1 and 4 take no TTL. Modes 5 and 6 need one from 1 to 2^40 - 1. 9 is no mode.
+        // `CreateTtl` accepts only the TTL modes, 5 and 6, with a TTL from 1 to 2^40 - 1 ms. So it
+        // refuses modes 0, 1 and 4 whatever the TTL. Mode 9 does not exist.
         for (mode, ttl) in [(0, -1), (1, i64::MIN), (4, -5), (5, 0), (6, -1), (5, 1 << 40), (9, 5)] {
             let CreateRequest { path, data, acl, .. } = create("/a", CreateMode::Persistent);
             let request = CreateTtlRequest { path, data, acl, mode: CreateMode::from(mode), ttl };

@@ -15,6 +15,10 @@ use crate::run::{Fallible, NodeBytes, Run, ensure};
 
 const TIMEOUT: Duration = Duration::from_secs(5);
 
+/// Less than the session timeout of 10 s. If an ephemeral node disappears within this time, its
+/// session was closed and has not just expired.
+const CLOSE_TIME_LIMIT: Duration = Duration::from_secs(8);
+
 pub(super) async fn steady_reads(run: &Run, client: &Client) -> Fallible {
     steady(run, || client.get_data("/node").timeout(TIMEOUT).send()).await.map(drop)
 }
@@ -45,7 +49,8 @@ pub(super) async fn read_burst(run: &Run, client: &Client) -> Fallible {
     Ok(())
 }
 
-/// Reads a large index, and then 30 nodes of 100 bytes at once.
+/// Reads a large index, and then 30 nodes of 100 bytes at once. Shows whether one large reply makes
+/// flow control delay the small reads.
 pub(super) async fn large_then_small(run: &Run, client: &Client) -> Fallible {
     run.unmetered_client.create("/index", vec![0; 900_000]).await?;
     let paths = run.create_tree(run.scaled(30), NodeBytes(100)).await?;
@@ -90,6 +95,8 @@ async fn write_burst(run: &Run, client: &Client, count: usize, data: &[u8]) -> F
     let began = run.now();
 
     let results = join_all(paths.iter().copied().map(write)).await;
+    // A disconnect may fail some writes, but the marker must not overtake them. Check that now,
+    // because the retries will fill any gap.
     let is_marker_early = run.data_write_count("/marker").await? > 0 && run.data_write_count("/node").await? < count;
 
     let failed = paths.iter().zip(results).filter(|(_, result)| result.is_err());
@@ -112,7 +119,7 @@ pub(super) async fn close(run: &Run, client: &Client) -> Fallible {
         while run.unmetered_client.exists("/member").await?.is_some() {
             run.sleep_ms(20).await;
         }
-        ensure(run.now() < began + Duration::from_secs(8), "the session was left to expire")
+        ensure(run.now() < began + CLOSE_TIME_LIMIT, "the session was left to expire")
     };
     let (_closed, takeover) = join(client.close(), run.measure_wait(successor)).await;
     takeover?;

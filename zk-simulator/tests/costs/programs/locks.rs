@@ -13,6 +13,8 @@ use crate::run::{Fallible, Run, ensure};
 
 const CONTENDERS: usize = 8;
 const REPETITIONS: usize = 4;
+/// The time of the fault: early enough that the clients are still contending.
+const MID_CONTENTION_MS: usize = 102;
 
 /// Returns the number of repetitions that [`repeat_on_contenders`] runs.
 pub(super) fn total_repetitions(run: &Run) -> usize {
@@ -23,7 +25,7 @@ pub(super) fn total_repetitions(run: &Run) -> usize {
 /// Measures the time until all have finished.
 pub(super) async fn repeat_on_contenders(run: &Run, action: impl AsyncFn(&Client, usize) -> Fallible) -> Fallible {
     let clients = run.connect_clients(CONTENDERS).await?;
-    run.start_measuring_with_fault_at_ms(102).await;
+    run.start_measuring_with_fault_at_ms(MID_CONTENTION_MS).await;
     let repeat = async |(number, client)| {
         for _ in 0..REPETITIONS {
             action(client, number).await?;

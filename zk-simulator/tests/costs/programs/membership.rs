@@ -81,6 +81,7 @@ pub(super) async fn rolling_deploy(run: &Run) -> Fallible {
     let deploy = async {
         for (number, client) in clients.iter().enumerate() {
             let next = register(client, number)?;
+            // Wait until the new instance's node exists. Unlike `registered`, this never fails.
             let mut state = next.state();
             while !matches!(state, KeptState::Present(_)) {
                 state = next.changed(&state).await;

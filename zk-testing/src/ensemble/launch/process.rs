@@ -52,6 +52,7 @@ impl Process {
         log: &File,
     ) -> io::Result<Self> {
         let child = Command::new("/bin/sh")
+            // The argument after the script becomes its `$0`.
             .args(["-c", SCRIPT, "zk-testing"])
             .arg(directory)
             .args(command)

@@ -86,6 +86,7 @@ fn run(seed: u64, operations: usize) {
         version = server_version;
     }
     println!("{coverage}");
+    // Required outcomes with a low count are only printed. A count of zero fails a full run.
     let rare = coverage::rare_required_outcomes(&coverage, version);
     println!("rare: {rare:#?}");
     if is_full_run {
@@ -108,6 +109,7 @@ fn compare_servers(settings: &Settings, seed: u64, operations: usize) -> (Covera
     }
     let outcome = outcome.and_then(|()| servers.compare_all_pending());
     if let Err(difference) = outcome {
+        // Stop the real server: shrinking replays the steps on new servers.
         drop(real);
         shrink_and_panic(settings, seed, &steps, &difference);
     }

@@ -12,6 +12,7 @@ fn nodes_are_found_by_name_size_and_kind() {
             "create /t",
             "create /t/a.conf host=db1",
             "create /t/b.conf host=db2",
+            // Any file of more than 1 KiB would do.
             "create /t/big -f /etc/services",
             "create /t/mine x --acl world:anyone:ra",
             "create /t/sub",
@@ -40,6 +41,7 @@ fn nodes_are_found_by_name_size_and_kind() {
         ] {
             assert_eq!(zk.ok(&format!("find /t {line}")), found, "{line}");
         }
+        // The column before the path has `e` for an ephemeral node, and otherwise `-`.
         assert!(zk.ok("find /t --name big -l").ends_with("- /t/big\n"));
         zk.run("find / --bytes xyz").fails(exit::USAGE, &["hexadecimal"]);
         zk.run("find / --name [").fails(exit::USAGE, &["invalid value"]);

@@ -14,6 +14,8 @@ fn all_operations_are_applied_in_one_transaction() {
         let operations = "# a comment\ncheck --version 0 /a\n\nset --version 0 /a \"two words\\n\\xff\"\n\
                           create /a/b data\ncreate -s /a/job- \ndelete /old\n";
 
+        // `multi` prints the created paths. The sequence number is 1, because it counts all
+        // children that were created before, and `/a/b` was the first.
         assert_eq!(zk.run_with_stdin("multi", operations).ok(), "/a/b\n/a/job-0000000001\n");
 
         assert_eq!(zk.run("get /a").stdout, b"two words\n\xff");
@@ -44,6 +46,7 @@ fn an_invalid_line_is_refused_before_anything_is_sent() {
         ("frobnicate /a", "unrecognized subcommand 'frobnicate'"),
         ("set /a", "<DATA>"),
         ("create \"/a", "a quote is not closed"),
+        // Quotes must enclose a whole word. Removing inner ones, as shells do, would corrupt JSON.
         ("set /a {\"a\":1}", "quote"),
         ("set /a it's", "quote"),
         ("check --version x /a", "invalid value 'x'"),
@@ -96,6 +99,8 @@ fn blank_lines_take_no_memory_of_their_own() {
 fn too_many_operations_or_words_are_refused_before_the_rest_is_parsed() {
     let zk = Zk::without_server();
 
+    // The operations exceed 1 KiB before the last line. If `zk` went on to parse that line, it
+    // would fail with a usage error instead.
     zk.run_with_stdin("--max-size 1k multi", "check /a\n".repeat(100) + "nonsense").fails(exit::ERROR, &["--max-size"]);
     zk.run_with_stdin("multi", "a ".repeat(1_000_001)).fails(exit::USAGE, &["1000000 words"]);
 }

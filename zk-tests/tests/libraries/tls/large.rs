@@ -2,6 +2,9 @@
 //!
 //! A `pair` is a session and its server, and `run` moves bytes between them.
 //! All reads and writes address one node, and each has a number that identifies its result.
+//!
+//! `measure` counts a closure's allocations: `bytes_total` is their sum, `bytes_max` their peak,
+//! and `bytes_current` the net change, which is negative if the closure frees older memory.
 
 use allocation_counter::measure;
 use bytes::Bytes;
@@ -60,6 +63,8 @@ fn memory_for_large_messages_is_reused_and_released_when_the_link_is_idle() {
     (0..3).for_each(|_| read_large_node(&mut pair));
 
     let further_reads = measure(|| (0..10).for_each(|_| read_large_node(&mut pair)));
+    // The session releases its spare buffers when a heartbeat is due, and its input buffer after
+    // the next small reply. Four timer rounds are enough for both.
     let idle_period = measure(|| {
         for _ in 0..4 {
             pair.now = pair.tls_session.poll_timeout().expect("a heartbeat is due");
@@ -86,6 +91,8 @@ fn small_requests_are_sent_in_one_transmit() {
 #[test]
 fn keys_are_changed_amid_a_large_request() {
     let mut pair = connected();
+    // The write takes about 14 transmits of 64 KiB. At one transmit a step, it is still incomplete
+    // after the ten steps below, so all five key changes happen in the middle of it.
     pair.transmits_per_step = 1;
     pair.submit_write(1, &large_data());
     for _ in 0..5 {
@@ -115,6 +122,8 @@ fn a_partly_sent_message_is_lost_with_its_link() {
     // Nothing of the first link is sent on the second one.
     assert_eq!(pair.server_error, None);
     assert!(matches!(pair.failed_requests[..], [(1, RequestError::Lost)]), "{:?}", pair.failed_requests);
+    // The read had not been sent, so it uses the second link. It finds the node's old data, because
+    // the server never received the whole write.
     assert!(matches!(&pair.reads[..], [(2, data)] if *data != large_data()), "{:?}", pair.reads);
 }
 
@@ -129,5 +138,6 @@ fn a_length_that_is_merely_claimed_reserves_little() {
         pair.run();
     });
 
+    // The session reserves only 64 KiB for now. The rest of the limit is a margin.
     assert!(claimed.bytes_max < 200 << 10, "{} bytes for a claim", claimed.bytes_max);
 }
