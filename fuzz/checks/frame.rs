@@ -4,7 +4,7 @@
 //! The first four input bytes are the frame size limit. Each read then starts with one byte `n`:
 //!
 //! * Below 0x80, the read is the next `n` input bytes.
-//! * Otherwise, it is `(n & 0x7F) + 1` KiB of 0x01: valid as a frame body, but not as a length.
+//! * Otherwise, it is `(n & 0x7F) + 1` KiB of 0x01. As a length, 0x01010101 exceeds every limit.
 
 use bytes::{Bytes, BytesMut};
 use zk_proto::wire::{FrameError, reserve_frame, split_frame};
@@ -29,6 +29,7 @@ pub fn check(data: &[u8]) {
     let expected = reference_split(&stream, limit);
     assert_eq!(split(reads.iter().map(Vec::as_slice), limit), expected);
     assert_eq!(split([&stream[..]], limit), expected);
+    // One read per byte is slow, so only short streams get this check.
     if stream.len() <= 4096 {
         assert_eq!(split(stream.chunks(1), limit), expected);
     }
@@ -60,6 +61,7 @@ fn parse_reads(mut data: &[u8]) -> Vec<Vec<u8>> {
 fn split<'a>(reads: impl IntoIterator<Item = &'a [u8]>, limit: usize) -> Frames {
     let mut input = BytesMut::new();
     let mut frames = Vec::new();
+    // A running maximum, because the buffer may keep the capacity that an earlier frame needed.
     let mut allowed_capacity = 0;
     for read in reads {
         input.extend_from_slice(read);

@@ -48,7 +48,8 @@ fn ping_pong_raw(server: &str, count: u32) -> Result<(), Box<dyn Error>> {
     measure(count, || Ok(socket.exists()?))
 }
 
-/// Prints latency percentiles. The lines `begin` and `end` mark the measured part in a trace.
+/// Prints latency percentiles. The lines `begin` and `end` mark the measured part in a trace of
+/// system calls.
 fn measure(count: u32, mut request: impl FnMut() -> Result<(), Box<dyn Error>>) -> Result<(), Box<dyn Error>> {
     for _ in 0..WARM_UP {
         request()?;
@@ -97,8 +98,9 @@ impl RawSocket {
         let stream = TcpStream::connect(server)?;
         stream.set_nodelay(true)?;
         let mut socket = Self { stream, xid: 0 };
-        // Protocol version 0, last zxid 0, a timeout of 30 s, no session yet, a password of zeros,
-        // not read-only.
+        // The fields and their bytes: protocol version (4), last zxid (8), timeout in ms (4),
+        // session id (8), password length (4), password (16), read-only (1). Only the timeout and
+        // the password length are not zero.
         let mut connect_request = vec![0; 45];
         connect_request[12..16].copy_from_slice(&30_000_i32.to_be_bytes());
         connect_request[24..28].copy_from_slice(&16_i32.to_be_bytes());
@@ -131,6 +133,7 @@ impl RawSocket {
                 0 => return Err(io::ErrorKind::UnexpectedEof.into()),
                 count => received += count,
             }
+            // While the length prefix is incomplete, `received` is below 4, so the loop continues.
             let frame_len = reply.first_chunk().map_or(0, |len| u32::from_be_bytes(*len) as usize);
             if received >= 4 + frame_len {
                 return Ok(());

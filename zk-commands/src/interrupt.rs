@@ -67,7 +67,8 @@ pub(crate) fn close_on_signal(client: &Client, json: bool) -> Result<ExitTaskGua
 fn handle_interrupt(interrupt: Interrupt, json: bool) {
     let ends_only_command = interrupt.is_ctrl_c() && state().ctrl_c_ends_only_command;
     let ends_process = !ends_only_command;
-    // If a child process takes the signal, `zk` keeps running until that child ends.
+    // If a child process takes the signal, `zk` keeps running until that child ends. If there is no
+    // child, `ends_process` prevents one from starting while `zk` exits.
     if child::try_forward(interrupt, ends_process) {
         return;
     }
@@ -120,6 +121,8 @@ fn tasks() -> MutexGuard<'static, Tasks> {
 }
 
 /// If a signal is about to end the process, blocks this thread until the handler has ended it.
+/// The handler runs on another thread. Without this call, a command could meanwhile start more
+/// work, or report the closed session as an error.
 pub(crate) fn park_if_process_is_ending() {
     while state().is_process_ending {
         thread::park();
@@ -134,14 +137,14 @@ pub(crate) fn begin_shell_command() {
     state.is_command_interrupted = false;
 }
 
-/// Calls `wait`, which blocks until a script's next line arrives. No command runs meanwhile, so
-/// Ctrl-C ends the whole shell.
-pub(crate) fn between_commands<T>(wait: impl FnOnce() -> T) -> T {
+/// Calls `read_line`, which blocks until a script's next line arrives. No command runs meanwhile,
+/// so Ctrl-C ends the whole shell.
+pub(crate) fn between_commands<T>(read_line: impl FnOnce() -> T) -> T {
     state().ctrl_c_ends_only_command = false;
-    let waited = wait();
+    let line = read_line();
     park_if_process_is_ending();
     state().ctrl_c_ends_only_command = true;
-    waited
+    line
 }
 
 /// Fails if a signal was forwarded to a child process. The child's exit code does not show that,

@@ -130,6 +130,7 @@ impl Tickets {
     /// Gives new handles an empty cache instead of this one. Existing handles keep their tickets.
     pub(crate) fn discard_cache(&self, cache: &Arc<MemoryCache>) {
         let mut current = lock(&self.memory);
+        // Another thread may have replaced `cache` already. Its replacement must stay.
         if Arc::ptr_eq(&current, cache) {
             *current = Arc::default();
         }
@@ -159,7 +160,8 @@ impl Tickets {
         if failure.is_kdc_refusal() {
             return false;
         }
-        // If a login has worked, new tickets may still arrive. Otherwise the setup is wrong.
+        // If a login has worked before, another program such as `kinit` may still renew the
+        // tickets. Otherwise the setup is wrong.
         self.has_worked.load(Ordering::Relaxed)
     }
 
@@ -201,7 +203,7 @@ mod tests {
 
     /// The integration tests do not reach `check_environment`, because they use MIT Kerberos.
     #[test]
-    fn without_acquire_cred_from_the_variables_must_name_the_same_files() {
+    fn the_environment_must_name_the_configured_keytab_and_cache() {
         let file = concat!(env!("CARGO_MANIFEST_DIR"), "/Cargo.toml");
         let same_file = concat!("FILE:", env!("CARGO_MANIFEST_DIR"), "/src/../Cargo.toml");
         let [keytab, cache] = [file, "KCM:7"].map(|name| Some(StoreName::new(name.as_ref())));

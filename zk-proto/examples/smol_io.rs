@@ -61,7 +61,8 @@ fn main() -> Result<(), Box<dyn Error>> {
     smol::block_on(run(&server.connect_string()))
 }
 
-/// Creates, watches, changes and deletes a node.
+/// Creates, watches, changes and deletes a node. The node is ephemeral, so the client ends if its
+/// session expires, instead of starting a new one.
 pub(crate) async fn run(servers: &str) -> Result<(), Box<dyn Error>> {
     let builder = Builder::new(servers)?.connect_timeout(TIMEOUT).give_up_after(TIMEOUT).on_expiry(OnExpiry::End);
     let client = builder.with_runtime(OnSmol).connect().await?;
@@ -88,6 +89,8 @@ pub(crate) async fn run(servers: &str) -> Result<(), Box<dyn Error>> {
 }
 
 // The loop's part.
+// This is the code to copy: it gives the driver's I/O loop what it needs from a runtime. The driver
+// always passes `poll_read` a buffer with spare capacity.
 
 /// Provides smol's sockets and timers to a driver.
 struct SmolIo {

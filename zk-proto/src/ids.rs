@@ -35,6 +35,7 @@ macro_rules! id {
                 input.long().map(Self)
             }
 
+            // Any eight bytes are a valid id, which allows faster decoding.
             const IS_NUMBERS: bool = true;
 
             #[inline]
@@ -52,7 +53,6 @@ id! {
 }
 
 id! {
-    /// A session id. Zero means none. Displayed in hexadecimal, as servers do; an opaque
-    /// value otherwise.
+    /// An opaque session id. Zero means none. Displayed in hexadecimal, as servers do.
     SessionId
 }

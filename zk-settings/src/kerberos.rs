@@ -29,8 +29,8 @@ pub struct KerberosLogin {
     pub(crate) is_keytab_optional: bool,
 }
 
-/// The principal of the servers: the table `kerberos`. Default: `zookeeper/HOST`, where the
-/// system's library finds the host's canonical name and its realm as `krb5.conf` says.
+/// The principal of the servers: the section `kerberos` of the settings. Default: `zookeeper/HOST`,
+/// where the system's library finds the host's canonical name and its realm as `krb5.conf` says.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Deserialize)]
 #[serde(default, deny_unknown_fields)]
 #[non_exhaustive]
@@ -189,6 +189,7 @@ mod with_library {
 
     impl Mechanism for WithoutKeytab {
         fn step(&mut self, token: Option<Bytes>) -> Step {
+            // GSSAPI defers every step, so failures occur only in `deferred`.
             self.mechanism.step(token)
         }
 

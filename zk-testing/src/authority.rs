@@ -128,6 +128,7 @@ fn params<const N: usize>(names: [&str; N], expiry_year: i32) -> (CertificatePar
     params.extended_key_usages = vec![ExtendedKeyUsagePurpose::ServerAuth, ExtendedKeyUsagePurpose::ClientAuth];
     let key = KeyPair::generate().expect("there is randomness");
     // As in rcgen, the serial number is derived from the key, so it differs for each certificate.
+    // It uses the last bytes, because the key begins with a constant format byte.
     let mut serial = key.public_key_raw().iter().rev().take(16).copied().collect::<Vec<u8>>();
     // Clears the sign bit, and sets the next one: the number is positive, without a leading zero.
     serial[0] = serial[0] & 0x7F | 0x40;
@@ -174,7 +175,7 @@ impl Identity {
         Ok((certificates, key))
     }
 
-    /// Returns certificate and key in one text, as ZooKeeper needs its key stores.
+    /// Returns key and certificate in one text, which is ZooKeeper's format for a PEM key store.
     pub fn key_store(&self) -> String {
         format!("{}{}", self.key, self.certificates)
     }

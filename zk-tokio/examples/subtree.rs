@@ -1,7 +1,8 @@
 //! A program that creates the nodes of a new cluster, and deletes them with the cluster.
 //!
-//! A multi creates all nodes or none, so `NodeExists` is no failure. `delete_recursive` also
-//! deletes nodes that others create meanwhile, and succeeds when there are none.
+//! Both steps are safe to repeat. A multi creates all nodes or none, so `NodeExists` means that an
+//! earlier call has created them all. `delete_recursive` also deletes nodes that other clients
+//! create meanwhile, and succeeds if the tree is already gone.
 //!
 //! ```text
 //! cargo run -q -p zk-tokio --example subtree
@@ -52,6 +53,7 @@ async fn main() -> Result<(), Box<dyn Error>> {
     client.create("/clusters/orders/brokers/1", b"10.0.0.1:9092").await?;
     let deleted = remove(&client, "orders").await?;
     println!("deleted {deleted} nodes");
+    // The cluster's root, its three directories, and the broker.
     assert_eq!(deleted, 5);
     assert_eq!(remove(&client, "orders").await?, 0);
     Ok(())

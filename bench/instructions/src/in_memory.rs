@@ -28,25 +28,29 @@ pub(crate) const SEED: [u8; 32] = [7; 32];
 /// The number of requests in flight.
 const WINDOW: usize = 1000;
 
-const XID: std::ops::Range<usize> = 4..8;
+/// The position of the xid in a reply frame, after the length prefix.
+const XID_RANGE: std::ops::Range<usize> = 4..8;
+
+/// The xid with which replies are encoded. `Server` overwrites it.
+const PLACEHOLDER_XID: i32 = 1;
 
 pub(crate) fn session_one_by_one(iterations: usize) {
-    session(iterations, 1, &GetData::new(PATH), &get_data_reply(1));
+    session(iterations, 1, &GetData::new(PATH), &get_data_reply(PLACEHOLDER_XID));
 }
 
 pub(crate) fn session_batch(iterations: usize) {
-    session(iterations, WINDOW, &GetData::new(PATH), &get_data_reply(1));
+    session(iterations, WINDOW, &GetData::new(PATH), &get_data_reply(PLACEHOLDER_XID));
 }
 
 pub(crate) fn session_writes(iterations: usize) {
     let request = SetData { path: PATH, data: (&DATA).into(), version: Version::Any };
-    session(iterations, WINDOW, &request, &set_data_reply(1));
+    session(iterations, WINDOW, &request, &set_data_reply(PLACEHOLDER_XID));
 }
 
 /// Sets a watch and receives its event.
 pub(crate) fn session_watches(iterations: usize) {
     let (mut session, link) = connected();
-    let mut server = Server::new(&get_data_reply(1));
+    let mut server = Server::new(&get_data_reply(PLACEHOLDER_XID));
     let mut input = BytesMut::new();
     let paths: Vec<String> = (0..WINDOW).map(|number| format!("/watched/{number:09}")).collect();
     for _ in 0..iterations.div_ceil(WINDOW) {
@@ -104,15 +108,15 @@ fn connected() -> (Session<usize>, LinkId) {
 }
 
 pub(crate) fn client_one_by_one(iterations: usize) {
-    client(iterations, 1, &get_data_reply(1), |client| client.get_data(PATH).send());
+    client(iterations, 1, &get_data_reply(PLACEHOLDER_XID), |client| client.get_data(PATH).send());
 }
 
 pub(crate) fn client_batch(iterations: usize) {
-    client(iterations, WINDOW, &get_data_reply(1), |client| client.get_data(PATH).send());
+    client(iterations, WINDOW, &get_data_reply(PLACEHOLDER_XID), |client| client.get_data(PATH).send());
 }
 
 pub(crate) fn client_writes(iterations: usize) {
-    client(iterations, WINDOW, &set_data_reply(1), |client| client.set_data(PATH, &DATA).send());
+    client(iterations, WINDOW, &set_data_reply(PLACEHOLDER_XID), |client| client.set_data(PATH, &DATA).send());
 }
 
 /// Makes `call` in batches of `window`. Polls the futures and the driver by hand, without an
@@ -135,6 +139,7 @@ fn client<T>(iterations: usize, window: usize, reply: &[u8], call: impl Fn(&Clie
         for _ in 0..window {
             calls.push_back(call(black_box(&client)));
         }
+        // A caller that awaits the batch in order polls only the first call before replies arrive.
         let first = calls.front_mut().expect("the window is not empty");
         assert!(Pin::new(first).poll(cx).is_pending(), "nothing was sent yet");
         server.exchange(&mut driver, link, window, &mut input);
@@ -175,7 +180,7 @@ impl Server {
             assert!(black_box(sent).has_remaining());
         }
         for reply in self.replies.chunks_mut(self.reply_bytes).take(count) {
-            reply[XID].copy_from_slice(&self.next_xid.to_be_bytes());
+            reply[XID_RANGE].copy_from_slice(&self.next_xid.to_be_bytes());
             self.next_xid += 1;
         }
         input.extend_from_slice(&self.replies[..count * self.reply_bytes]);

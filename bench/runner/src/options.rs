@@ -67,7 +67,7 @@ fn default_out() -> PathBuf {
     PathBuf::from(env!("CARGO_MANIFEST_DIR")).join("../results")
 }
 
-/// Returns the name of a workload or client, given that name or an alias.
+/// Returns the name of a workload or client. Also accepts their former names, such as `w1`.
 fn resolve_alias(name: &str) -> String {
     let name = match name {
         "w1" => "latency",

@@ -70,6 +70,7 @@ fn dropping_the_executor_ends_the_client() {
     let executor = Arc::new(Executor::new());
     let (server, client) = smol::block_on(executor.run(connect(&executor)));
 
+    // The executor owns the driver's task, so this drops the driver.
     drop(executor);
 
     let refused = smol::block_on(client.create("/a", b"").send());

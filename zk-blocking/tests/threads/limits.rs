@@ -9,6 +9,11 @@ const LIMIT: Duration = Duration::from_millis(50);
 /// How much later a timeout may end a call on a busy machine.
 const GRACE: Duration = Duration::from_millis(400);
 
+/// After this many serial requests, callers read the socket instead of the background thread.
+fn let_callers_read_the_socket(client: &Client) {
+    make_serial_requests(client, 100);
+}
+
 fn assert_elapsed(begin: Instant, limit: Duration) {
     let elapsed = begin.elapsed();
     assert!(limit <= elapsed && elapsed < limit + GRACE, "{elapsed:?} for a limit of {limit:?}");
@@ -17,10 +22,11 @@ fn assert_elapsed(begin: Instant, limit: Duration) {
 #[test]
 fn a_timeout_fires_while_the_caller_blocks_on_the_socket() {
     let (server, client) = server_and_client();
-    // After this many requests, this thread reads the socket instead of the background thread.
-    make_serial_requests(&client, 100);
+    let_callers_read_the_socket(&client);
     server.pause();
 
+    // Tries an ordinary limit and a very short one. `timeout` limits the request, whereas
+    // `wait_timeout` limits this thread's wait for any future.
     for limit in [LIMIT, Duration::from_millis(3)] {
         let begin = Instant::now();
         let error = client.exists("/").timeout(limit).wait().unwrap_err();
@@ -37,7 +43,7 @@ fn a_timeout_fires_while_the_caller_blocks_on_the_socket() {
 #[test]
 fn a_timeout_fires_while_another_thread_blocks_on_the_socket() {
     let (server, client) = server_and_client();
-    make_serial_requests(&client, 100);
+    let_callers_read_the_socket(&client);
     server.pause();
     let (sender, receiver) = mpsc::channel();
 

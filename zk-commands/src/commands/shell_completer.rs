@@ -44,6 +44,7 @@ impl Completer for ShellCompleter {
 impl ShellCompleter {
     /// Returns the words that may follow `preceding_text`. Not all of them begin with `prefix`.
     fn possible_words(&self, preceding_text: &str, prefix: &str) -> Vec<String> {
+        // The shell accepts `zk ls` as well as `ls`.
         let mut words = preceding_text.split_whitespace().filter(|word| *word != "zk").peekable();
         // clap does not know these commands, so their arguments are completed as paths.
         if words.peek().copied().is_some_and(is_shell_only_command) {
@@ -105,6 +106,7 @@ fn is_shell_only_command(word: &str) -> bool {
 
 fn subcommand_names(command: &Command) -> impl Iterator<Item = String> + use<'_> {
     let shown = command.get_subcommands().filter(|command| !command.is_hide_set());
+    // The user is already in a shell.
     shown.map(|command| command.get_name().to_string()).filter(|name| name != "shell")
 }
 

@@ -69,6 +69,10 @@ mod tests {
             let Value::Object(object) = serde_json::from_str(bad).unwrap() else { panic!("{bad}") };
             assert!(data(&object).is_err(), "{bad}");
         }
+    }
+
+    #[test]
+    fn an_object_without_either_field_has_null_data() {
         assert_eq!(data(&Map::new()), Ok(None));
     }
 }

@@ -68,6 +68,7 @@ impl FromStr for When {
         // `10:00:00` would be ten hours, but looks like a time of day.
         if !text.contains(':') {
             if let Ok(span) = text.parse::<Span>() {
+                // jiff parses `2 hours ago` as a negative span. Here it means the same as `2h`.
                 return Ok(Self::Ago(span.abs()));
             }
         }
@@ -197,14 +198,15 @@ mod tests {
         Zone { time_zone: Some(time_zone(name).unwrap()) }
     }
 
-    /// Parses `text` with `--time-zone name`, as if the present time were `LEAP_DAY`.
-    fn moment(text: &str, name: &str) -> Result<Moment, String> {
-        zone(name).moment_at(&text.parse()?, Timestamp::from_millisecond(LEAP_DAY).unwrap())
+    /// Parses `text` with `--time-zone zone_name`, as if the present time were `LEAP_DAY`.
+    fn moment(text: &str, zone_name: &str) -> Result<Moment, String> {
+        zone(zone_name).moment_at(&text.parse()?, Timestamp::from_millisecond(LEAP_DAY).unwrap())
     }
 
     #[test]
     fn printed_times_can_be_parsed() {
         for name in ["UTC", "Europe/Berlin", "-03:30"] {
+            // The epoch, and times around the end of February in 2000, 2024 and 2100.
             for ms in [0, 951_782_399_123, 951_868_800_000, 1_709_251_199_999, 4_107_542_400_000] {
                 let text = zone(name).format(ms);
                 // The text has its own offset, so the default zone must not matter.

@@ -20,7 +20,7 @@ use super::{executor::Executor, io::ToyIo};
 
 type Outcome<T> = Result<T, Box<dyn Error + Send + Sync>>;
 
-/// The number of tasks, and of increments by each.
+/// The number of tasks that count on the executor.
 const TASKS: i32 = 3;
 const INCREMENTS_PER_TASK: i32 = 10;
 
@@ -62,6 +62,7 @@ async fn count_together(executor: &Executor, client: &Client) -> Outcome<i32> {
             }
         });
     }
+    // The client also works outside of the executor that runs its driver.
     let thread = thread::spawn({
         let client = client.clone();
         let path = path.clone();
@@ -71,8 +72,10 @@ async fn count_together(executor: &Executor, client: &Client) -> Outcome<i32> {
     // The thread counts as often as each task does.
     let goal = (TASKS + 1) * INCREMENTS_PER_TASK;
     loop {
+        // `resend` sends the read again if the connection is lost before the reply.
         let (data, stat, mut watcher) = client.get_data(&path).watch().resend().await?;
         let counted = from_utf8(&data)?.parse::<i32>()?;
+        // Counter and version both start at 0, and each write adds 1 to both.
         assert_eq!(stat.version, counted, "each write was one step");
         if counted == goal {
             // The thread has made all of its increments, so it is about to end.

@@ -73,6 +73,7 @@ impl Watched for AddWatch<'_> {
     fn kind(&self) -> WatchKind {
         match self.mode {
             AddWatchMode::PersistentRecursive => WatchKind::PersistentRecursive,
+            // `validate` rejects `Unknown`, so its kind does not matter.
             AddWatchMode::Persistent | AddWatchMode::Unknown(_) => WatchKind::Persistent,
         }
     }
@@ -129,7 +130,7 @@ watch_requests! {
     /// 3.5.0.
     CheckWatches
 
-    /// Removes watches from the server only. Since 3.5.0. To cancel a watch, drop or
-    /// [`unwatch`](crate::session::Session::unwatch) it: the session does the rest.
+    /// Removes watches from the server, but not from the session. Since 3.5.0. To cancel a watch,
+    /// drop or [`unwatch`](crate::session::Session::unwatch) it: the session does the rest.
     RemoveWatches
 }

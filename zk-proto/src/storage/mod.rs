@@ -17,8 +17,9 @@
 //! | [`SnapshotDecoder`] | decodes a snapshot into [`SnapshotItem`]s |
 //! | [`Tree`] | builds the nodes from these, and returns the changes of each transaction |
 //!
-//! This module opens no files. Both decoders take pieces of any size, allocate nothing by a claimed
-//! length, and verify all checksums. Missing or damaged data is reported as an error or an item.
+//! This module opens no files. Both decoders take pieces of any size, never allocate from an
+//! unverified length, and verify all checksums. They report missing or damaged data as an error, or
+//! as an item such as [`LogItem::Damaged`].
 //!
 //! Decompress compressed snapshots (`.gz`, `.snappy`) first.
 //!
@@ -67,8 +68,8 @@ pub use snapshot::{AclList, SnapshotDecoder, SnapshotEnd, SnapshotItem, ZxidDige
 pub use tree::{Before, Change, ChangeKind, Scope, Tree};
 pub use txn::{LogRecord, SubTxn, Txn};
 
-/// The maximum length of a record, path or node's data. Servers accept requests of 1 MiB, unless
-/// `jute.maxbuffer` sets another limit.
+/// The maximum length of a record, path or node's data. It is far above the servers' default
+/// request limit of 1 MiB, because `jute.maxbuffer` can raise that.
 const LIMIT_BYTES: usize = 64 << 20;
 
 /// An error in a log or snapshot, and its position.

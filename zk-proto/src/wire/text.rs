@@ -207,6 +207,7 @@ mod tests {
 
     #[test]
     fn invalid_bytes_read_as_replacement_characters() {
+        // A stray byte, a lone surrogate, a reversed pair, a truncated character, an overlong NUL.
         for raw in [&b"a\xFFb"[..], b"a\xED\xA0\xBD", b"\xED\xB8\x80\xED\xA0\xBD", b"\xF0\x9F", b"\xC0\x80"] {
             let text = Text::from_wire(Bytes::copy_from_slice(raw));
             assert!(text.contains(char::REPLACEMENT_CHARACTER), "{raw:x?} reads as {text:?}");

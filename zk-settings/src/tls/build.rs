@@ -180,7 +180,7 @@ fn version_of(suite: &SupportedCipherSuite) -> String {
     if suite.tls13().is_some() { "TLSv1.3" } else { "TLSv1.2" }.into()
 }
 
-/// Returns IANA's name, from which rustls differs for TLS 1.3.
+/// Returns the suite's IANA name. rustls writes `TLS13_AES_…` where IANA has `TLS_AES_…`.
 fn iana_name(suite: &SupportedCipherSuite) -> String {
     format!("{:?}", suite.suite()).replace("TLS13_", "TLS_")
 }

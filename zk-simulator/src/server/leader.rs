@@ -61,7 +61,7 @@ pub(crate) enum LeaderReply {
 }
 
 impl Server {
-    /// Resumes a session with its full timeout. Returns whether it lives.
+    /// Resumes a session with its full timeout. Returns `false` if there is no such session.
     pub(crate) fn resume_session(&mut self, id: SessionId, timeout_ms: i32, now: Instant) -> bool {
         self.advance_clock(now);
         let Some(session) = self.sessions.get_mut(id) else { return false };
@@ -88,6 +88,8 @@ impl Server {
 
     /// Returns the transaction of a write. `has_moved` says that the session has since been resumed
     /// at another server, which makes the write fail.
+    ///
+    /// As in ZooKeeper, a failed write normally gets a transaction too, so it is returned as `Ok`.
     ///
     /// # Errors
     ///
@@ -132,8 +134,9 @@ impl Server {
     /// Applies a transaction that was just decided here.
     pub(crate) fn commit_as_leader(&mut self, txn: &Txn) {
         let session = txn.session;
-        // There is no client to answer here.
+        // The client's own server replies, when it applies the transaction in turn.
         _ = self.apply_txn(txn.clone());
+        // `apply_txn` only adds a new session. Starting its timeout is the leader's job.
         if let Action::CreateSession { timeout_ms } = txn.action {
             self.extend_session(session, timeout_ms);
         }

@@ -18,6 +18,7 @@ impl Shuffle {
         match self.order {
             Order::Sorted => {}
             Order::Shuffled => {
+                // The Fisher-Yates shuffle, in which an item may keep its place.
                 for end in (1..items.len()).rev() {
                     items.swap(end, self.rng.below(end + 1));
                 }

@@ -50,9 +50,11 @@ macro_rules! conformance_on_imitations {
 }
 
 /// Generates a test for each scenario that needs an
-/// [`AdapterWithIo`](crate::conformance::AdapterWithIo): `io::…` has names that resolve to several
-/// addresses. `io_by_single_bytes::…` runs some of the others again with one byte at each read,
-/// which no network can be made to do.
+/// [`AdapterWithIo`](crate::conformance::AdapterWithIo).
+///
+/// The module `io` runs the scenarios in which a host name resolves to several addresses.
+/// `io_by_single_bytes` repeats some ordinary scenarios with exactly one byte per read. A proxy
+/// cannot guarantee that, because TCP may merge its writes.
 #[macro_export]
 macro_rules! conformance_through_io {
     ($adapter:expr) => {
@@ -64,7 +66,8 @@ macro_rules! conformance_through_io {
     };
 }
 
-/// Generates a module of tests for each setting.
+/// Generates a module of tests for each setting. `$run` is the function that each test calls to run
+/// its scenario: `run` or `run_through_io`.
 #[doc(hidden)]
 #[macro_export]
 macro_rules! conformance_settings {
@@ -73,6 +76,8 @@ macro_rules! conformance_settings {
             #[allow(unused_imports)]
             use super::*;
 
+            // `conformance_groups!` has the list of all scenarios. For each group, it calls the
+            // macro in the first brackets, and passes it the second brackets and the group.
             $crate::conformance_groups!([$crate::conformance_group] [$run $adapter, $setting]);
         }
     )+};
@@ -119,7 +124,12 @@ macro_rules! conformance_if_for {
     // In other settings, the scenario runs if no item has excluded it.
     ($setting:ident [] { $($body:tt)* }) => { $($body)* };
 
-    // The items that exclude a scenario, by setting.
+    // The items that exclude a scenario, by setting. Most are features that the setting lacks, but
+    // three only avoid repeating a scenario:
+    //
+    // * `InMemoryServer` runs only in `Memory`, although other settings are in memory too.
+    // * `DefaultServerAndTransport` runs only in `Memory` and `Real`.
+    // * `Recipe` is not repeated on 3.8, nor on a split stream, since recipes do no IO themselves.
     (Memory [Ensemble $($rest:ident)*] $body:tt) => {};
     (Memory [Throttling $($rest:ident)*] $body:tt) => {};
     (Memory [Resolver $($rest:ident)*] $body:tt) => {};
@@ -178,7 +188,8 @@ macro_rules! conformance_if_for {
     (MemoryKeeper [NullData $($rest:ident)*] $body:tt) => {};
     (MemoryKeeper [UnmodifiedAcls $($rest:ident)*] $body:tt) => {};
 
-    // Settings that run the same scenarios as another one.
+    // Settings that run the same scenarios as another one. The last two borrow the rules of
+    // `MemoryBySingleBytes` because they do not count as a `FastConnection` either.
     (MemoryInRandomPieces $needs:tt $body:tt) => { $crate::conformance_if_for! { Memory38 $needs $body } };
     (MemoryByIoOfSingleBytes $needs:tt $body:tt) => { $crate::conformance_if_for! { MemoryBySingleBytes $needs $body } };
     (RealInRandomPieces $needs:tt $body:tt) => { $crate::conformance_if_for! { MemoryBySingleBytes $needs $body } };

@@ -8,7 +8,8 @@ use crate::{ensemble, server::Version};
 pub(super) enum Need {
     /// `addWatch`. ClickHouse Keeper has it behind a flag.
     PersistentWatches,
-    /// `multiRead`, `getEphemerals`, `getAllChildrenNumber` or `whoAmI`.
+    /// `multiRead`, `getEphemerals`, `getAllChildrenNumber` or `whoAmI`. The last came only with
+    /// 3.7, so despite the name, the whole group requires 3.7.
     ReadOpsSince36,
     ContainersAndTtls,
     WatchRemoval,
@@ -25,9 +26,9 @@ pub(super) enum Need {
     EnforcedQuotas,
     /// A real server that throttles requests under load.
     Throttling,
-    /// A server that supports every operation that the client sends. An unsupported one causes a
-    /// disconnect, and the outcome of other requests in flight is unknown. Scenarios that count
-    /// replies, or have several requests in flight, would fail on such a disconnect.
+    /// A server that keeps the connection while the client probes for unsupported operations.
+    /// Version 3.4 disconnects, which leaves the outcome of other requests unknown. That would fail
+    /// scenarios that count replies or have several requests in flight.
     NoDisconnectOnUnsupportedOp,
     /// Sessions that outlive their connections, which those of ClickHouse Keeper do not.
     ResumableSessions,
@@ -36,14 +37,16 @@ pub(super) enum Need {
     /// Access control lists that are stored as given. ClickHouse Keeper drops entries.
     UnmodifiedAcls,
     Ensemble,
-    /// An in-memory server, which injects faults on request.
+    /// An in-memory server, which injects faults on request. Such a scenario runs once, in the
+    /// setting `Memory`, and is not repeated in the other in-memory settings.
     InMemoryServer,
     /// A resolver that gives the answers that the scenario sets.
     Resolver,
     /// The setting `Memory` or `Real`. This marks scenarios that are not worth repeating in other
     /// settings: they take seconds, or configure their own servers, and would test nothing new.
     DefaultServerAndTransport,
-    /// A connection that is fast enough for large amounts of data.
+    /// A connection that is fast enough for large amounts of data. Splitting the stream into many
+    /// small writes slows it down.
     FastConnection,
     /// Many seconds of processor time. The scenario runs only with a filter or
     /// `--include-ignored`.

@@ -1,10 +1,10 @@
 //! Real ZooKeeper servers for integration tests, with faults on demand.
 //!
-//! A [`Server`] is one ZooKeeper process with data, configuration and log in a temporary directory
-//! of its own; an [`Ensemble`] is several that elect a leader; [`shared()`] is the one that all
-//! tests of a process use together, each below a chroot of its own. A [`Proxy`] in front of a
-//! server cuts, stalls or refuses connections. Everything here blocks; asynchronous tests call it
-//! directly or on a blocking thread. Servers start only on Unix.
+//! A [`Server`] is one ZooKeeper process, with data, configuration and log in its own temporary
+//! directory. An [`Ensemble`] is several servers that elect a leader. [`shared()`] returns a server
+//! that all tests of a process use, each below its own chroot. A [`Proxy`] in front of a server
+//! cuts, stalls or refuses connections. Everything here blocks; asynchronous tests call it directly
+//! or on a blocking thread. Servers start only on Unix.
 //!
 //! ```no_run
 //! use std::time::Duration;
@@ -35,8 +35,8 @@
 //!
 //! Dropping a server kills it and removes its directory. But a server is never dropped if it is in
 //! a static, or if the test process is killed. For these cases, a helper shell waits on a pipe from
-//! the test process, and cleans up when the pipe closes. Only the directory of a server that was
-//! not running at that moment stays.
+//! the test process, and cleans up when the pipe closes. If the server is not running at that
+//! moment, its directory remains.
 
 mod builder;
 mod kerberos;

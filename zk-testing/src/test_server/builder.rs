@@ -58,7 +58,7 @@ impl Builder {
         self
     }
 
-    /// Sets address and port. The server has no secrets and no limits, so do not expose it to an
+    /// Sets address and port. The server is not hardened against attacks, so do not expose it to an
     /// untrusted network.
     pub fn address(mut self, address: SocketAddr) -> Self {
         self.address = address;
@@ -175,6 +175,7 @@ impl Builder {
 
     #[cfg(feature = "tls")]
     fn verified_tls(mut self, identity: &crate::Identity, clients: ClientAuth) -> Self {
+        // Lets client certificates count as ids of the scheme `x509`.
         self.options.certificates = true;
         self.tls = Some((identity.clone(), Some(clients)));
         self

@@ -22,6 +22,7 @@ const TIME_LIMIT: Duration = Duration::from_secs(20);
 /// Larger than any reply in these tests.
 pub(crate) const FRAME_LIMIT: usize = 64 << 20;
 
+/// The length of a reply header: xid, zxid and error code.
 pub(crate) const HEADER_BYTES: usize = 16;
 
 pub(crate) const PING_XID: i32 = -2;
@@ -92,7 +93,7 @@ impl FrameStream {
         }
     }
 
-    /// Returns the text up to the end of the connection, which must come.
+    /// Reads text until the server closes the connection. Panics if the read times out first.
     pub(crate) fn receive_text(mut self) -> String {
         let mut text = String::new();
         if let Err(error) = self.socket.read_to_string(&mut text) {
@@ -163,6 +164,8 @@ impl Client {
         self.call(OpCode::Create, &create_request(path, data, mode)).header.err
     }
 
+    /// Returns the pending watch events. The server sends them before its reply to a later ping, so
+    /// that reply marks their end.
     pub(crate) fn ping_and_collect_events(&mut self) -> Vec<Frame> {
         self.send(OpCode::Ping, &EMPTY_BODY);
         std::iter::repeat_with(|| self.receive()).take_while(|frame| frame.header.xid != PING_XID).collect()

@@ -31,6 +31,8 @@ const QUIET_TIME: Duration = Duration::from_secs(3);
 const FINISH_TIMEOUT: Duration = Duration::from_secs(90);
 /// The most violations of one guarantee that are printed.
 const MAX_PRINTED_VIOLATIONS: usize = 20;
+/// The most unfinished operations that a violation lists as evidence.
+const MAX_LISTED_OPS: usize = 20;
 
 /// Runs a plan, checks the history, and prints the result. Returns whether all guarantees held.
 ///
@@ -53,6 +55,7 @@ pub(crate) fn run(plan: &Plan) -> io::Result<bool> {
     // In these periods, a deposed leader may still have answered.
     history.old_leader_periods = schedule.old_leader_periods();
     history.session_timeout = plan.session_timeout.as_nanos().try_into().map_err(io::Error::other)?;
+    // `checked` says for each guarantee how many comparisons its checker has made.
     let (found, checked) = check(&history);
     violations.extend(found);
     violations.sort();
@@ -170,19 +173,22 @@ fn finish(plan: &Plan, testbed: &Testbed, admin: &Admin, violations: &mut Vec<Vi
     testbed.restore_servers(RECOVERY_TIMEOUT)?;
     thread::sleep(QUIET_TIME);
     // The clients first finish their operations, and then report their caches for comparison.
-    for (command, phase_number) in [(FINISH, 1), (COMPARE, 2)] {
+    // Each command starts a phase, and the collector counts the phases that a process has finished.
+    for (command, phases_done) in [(FINISH, 1), (COMPARE, 2)] {
         testbed.collector.send_command(command);
-        let unfinished = testbed.collector.wait_phase_done(phase_number, FINISH_TIMEOUT);
+        let unfinished = testbed.collector.wait_phase_done(phases_done, FINISH_TIMEOUT);
         for process in unfinished {
             let what = format!(
                 "the clients on {} have not finished within {FINISH_TIMEOUT:?} although all is well ({command})",
                 testbed.processes[process].adapter.name()
             );
             let history = testbed.collector.history();
-            violations.push(Violation::new("liveness", what, hanging_ops(&history, process).take(20)));
+            violations.push(Violation::new("liveness", what, hanging_ops(&history, process).take(MAX_LISTED_OPS)));
         }
     }
-    // Ephemeral nodes of killed processes stay until their sessions expire.
+    // Ephemeral nodes of killed processes stay until their sessions expire. So allow a session
+    // timeout and a generous margin: first for the lock nodes, which `read_final_state` waits for,
+    // and then for the nodes below `EPHEMERALS`.
     let timeout = plan.session_timeout * 2 + Duration::from_secs(20);
     let mut final_state = admin.read_final_state(timeout)?;
     testbed.collector.send_command(EXIT);
@@ -190,6 +196,7 @@ fn finish(plan: &Plan, testbed: &Testbed, admin: &Admin, violations: &mut Vec<Vi
         violations.push(Violation::new("liveness", format!("the process on {adapter} does not end"), []));
     }
     final_state.ephemerals = admin.wait_until_childless(EPHEMERALS, Instant::now() + timeout)?;
+    // `history()` returns a mutex guard, so this changes the collector's own history.
     testbed.collector.history().final_state = Some(final_state);
     Ok(())
 }

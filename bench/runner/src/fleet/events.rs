@@ -11,6 +11,7 @@ use std::{
 use super::{WORKLOAD, members::Fleet, report::CacheRecovery};
 use crate::{Result, options::Options};
 
+/// How long the follower is paused. The event's title repeats this value.
 const PAUSE: Duration = Duration::from_secs(4);
 
 /// The time between the return of one server and the stop of the next.
@@ -32,6 +33,7 @@ pub(crate) const EVENTS: &[Event] = &[
     Event { name: "fleet-burst", title: "burst of 3,000 changes", run: burst },
 ];
 
+/// Returns the events to run. They need a real ensemble, so there are none without `--real`.
 pub(super) fn selected(options: &Options) -> Vec<&'static Event> {
     if !options.uses_real_server {
         return Vec::new();

@@ -150,7 +150,8 @@ fn query_all(servers: &[&Server], word: Word, timeout: Duration) -> Vec<Result<S
 }
 
 fn query(server: &Server, word: Word, timeout: Duration) -> Result<String, Failure> {
-    let received = ServerConnection::open(server, None, timeout)
+    let tls = None;
+    let received = ServerConnection::open(server, tls, timeout)
         .and_then(|connection| connection.query(word))
         .map_err(|error| Failure::new(Exit::Connection, error))?;
     // The server may have refused the word, for example because it is not on the whitelist.
@@ -200,7 +201,7 @@ fn status_value(status: &Status) -> Value {
         "mode": status.mode.as_ref().map(ToString::to_string),
         "nodeCount": status.node_count,
     });
-    // `stat` also lists the client connections, whereas `srvr` does not.
+    // `stat` also lists the client connections, with less detail than `cons`. `srvr` does not.
     if !status.connections_in_short.is_empty() {
         value["clients"] = status.connections_in_short.iter().map(connection_value).collect();
     }

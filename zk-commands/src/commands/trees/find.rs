@@ -129,6 +129,7 @@ fn hexadecimal(text: &str) -> Result<SearchedBytes, &'static str> {
 
 impl Find {
     pub(crate) fn run(self, options: &Options) -> Result<(), Failure> {
+        // A comma makes `--acl` ambiguous, so this has one ACL for each possible reading.
         let searched_acls = self.acl.as_deref().map(acl_entries::parse_searched).transpose()?;
         session::run(options, |session| {
             let mut progress = Progress::of_printing_walk("looking", session, &self.path);
@@ -153,6 +154,7 @@ impl Find {
     /// Reads only those parts of the nodes that the conditions need, because data may be large.
     fn read_needed_parts(&self, walk: TreeWalk) -> Box<dyn Iterator<Item = Walked<NodeFields>>> {
         if self.acl.is_some() {
+            // A walk with ACLs always includes the data.
             boxed_walk(walk.with_acl(), &self.path, |(node, acl)| NodeFields {
                 // ClickHouse Keeper returns an empty ACL for an open node; this makes it the open
                 // ACL.

@@ -51,8 +51,11 @@ impl Quota {
     pub(crate) fn run(self, options: &Options) -> Result<(), Failure> {
         path::validate(&self.path).map_err(|error| Failure::usage(error).about(&self.path))?;
         session::run(options, |session| {
-            let reader = session.clone_for_reading(options);
-            let quota = QuotaNodes::new(&reader, &session.client.root().to_server(&self.path)).about(&self.path)?;
+            // `quota` borrows a session while `print` needs one mutably, so `quota` gets a clone.
+            let quota_session = session.clone_for_reading(options);
+            // Servers store a quota under the tree's full path, which includes the chroot.
+            let quota =
+                QuotaNodes::new(&quota_session, &session.client.root().to_server(&self.path)).about(&self.path)?;
             // `StatsTrack` is ZooKeeper's quota record. Here `UNLIMITED` marks an omitted option.
             let wanted = StatsTrack {
                 nodes: self.nodes.unwrap_or(UNLIMITED),
@@ -94,13 +97,14 @@ impl Quota {
         if session.read(session.client.exists(&self.path)).about(&self.path)?.is_none() {
             return Err(Failure::new(Exit::NoNode, ErrorCode::NoNode).about(&self.path));
         }
-        let Some((current, version)) = quota.limits()? else { return quota.create(wanted, None) };
-        let keep_unset = |wanted: i64, current: i64| if wanted == UNLIMITED { current } else { wanted };
+        let acl = None;
+        let Some((current, version)) = quota.limits()? else { return quota.create(wanted, acl) };
+        let wanted_or_current = |wanted: i64, current: i64| if wanted == UNLIMITED { current } else { wanted };
         let merged = StatsTrack {
-            nodes: keep_unset(wanted.nodes, current.nodes),
-            bytes: keep_unset(wanted.bytes, current.bytes),
-            hard_nodes: keep_unset(wanted.hard_nodes, current.hard_nodes),
-            hard_bytes: keep_unset(wanted.hard_bytes, current.hard_bytes),
+            nodes: wanted_or_current(wanted.nodes, current.nodes),
+            bytes: wanted_or_current(wanted.bytes, current.bytes),
+            hard_nodes: wanted_or_current(wanted.hard_nodes, current.hard_nodes),
+            hard_bytes: wanted_or_current(wanted.hard_bytes, current.hard_bytes),
         };
         quota.update(merged, version)
     }

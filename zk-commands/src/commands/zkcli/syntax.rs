@@ -12,6 +12,7 @@ use crate::failure::Failure;
 
 struct Syntax {
     name: &'static str,
+    /// The text for help and errors. It omits some accepted forms, such as `-r` for `-R`.
     usage: &'static str,
     /// The option names, separated by spaces. A final `=` marks an option that takes a value:
     /// `"s v="` accepts `-s` and `-v 3`.
@@ -34,7 +35,9 @@ const ZKCLI_ONLY: &[Syntax] = &[
     syntax("addauth", "SCHEME SECRET", "", 1..=2),
     syntax("addWatch", "[-m PERSISTENT|PERSISTENT_RECURSIVE] PATH", "m=", 1..=1),
     syntax("close", "", "", 0..=0),
+    // Before 3.5, the version came after the path, as a second argument.
     syntax("delete", "[-v VERSION] PATH", "v=", 1..=2),
+    // zkCli's batch size, `-b`, is accepted and ignored.
     syntax("deleteall", "PATH", "b=", 1..=1),
     syntax("delquota", "[-n|-b|-N|-B] PATH", "n b N B", 1..=1),
     syntax("getAcl", "[-s] PATH", "s", 1..=1),
@@ -43,6 +46,7 @@ const ZKCLI_ONLY: &[Syntax] = &[
     syntax("listquota", "PATH", "", 1..=1),
     syntax("ls2", "PATH", "", 1..=1),
     syntax("printwatches", "on|off", "", 1..=1),
+    // zkCli's `-l`, for local removal, is accepted and ignored.
     syntax("removewatches", "PATH [-c|-d|-p|-r|-a]", "c d p r a l", 1..=1),
     syntax("rmr", "PATH", "", 1..=1),
     syntax("setAcl", "[-s] [-v VERSION] [-R] PATH ACL,ACL", "s v= R r", 2..=2),
@@ -89,6 +93,7 @@ pub(crate) fn replacement(name: &str) -> Option<&'static str> {
         "ls2" => "zk ls -l",
         "setAcl" => "zk acl set",
         "version" => "zk --version",
+        // The other commands, such as `printwatches`, make sense only within a shell.
         _ => "zk shell",
     })
 }
@@ -137,7 +142,8 @@ impl Line {
             "create" => self.has_option("t") || self.arguments.len() == 3,
             // In `zk`, `-s` takes the servers: `ls -s host:2181` is valid, but `ls -s /app` is not.
             "ls" => self.has_option("w") || (self.has_option("s") && is_absolute()),
-            // Before 3.5, the version came after the data.
+            // Before 3.5, the version came after the data: `set /app text 3`. zkCli has only
+            // absolute paths, so a line with a relative one is not zkCli's.
             "set" if self.arguments.len() == 3 => is_absolute() && self.argument_text(2).parse::<i32>().is_ok(),
             _ => !self.options.is_empty(),
         }

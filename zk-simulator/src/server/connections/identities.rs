@@ -138,6 +138,7 @@ impl Network {
             None => (text, 32),
             Some((address, bits)) => (address, bits.parse::<u32>().ok().filter(|bits| *bits <= 32)?),
         };
+        // For `/0`, the shift overflows. The mask is then 0, which matches every address.
         let mask = u32::MAX.checked_shl(32 - bits).unwrap_or(0);
         Some(Self { address: parse_ipv4(address)?, mask })
     }

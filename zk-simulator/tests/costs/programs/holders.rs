@@ -2,6 +2,11 @@
 //!
 //! A [`Run`] measures a program's requests, waiting time and failed calls, which the test compares
 //! with `table.txt`. A `try_acquire` that misses a free lock counts as a failed call.
+//!
+//! Together, the cost programs call every public `async fn` of the lock recipes. So some calls here
+//! are redundant, such as `guard.run` around work that also waits for `guard.lost()`.
+//!
+//! `run.scaled(n)` is `n`, unless the test runs with `--scale`.
 
 use std::{cell::Cell, pin::pin, time::Duration};
 
@@ -23,8 +28,8 @@ const FAULT_DELAY_MS: usize = 102;
 /// The same for a program whose clients make a single call.
 const SHORT_FAULT_DELAY_MS: usize = 22;
 
-/// Simulates 10 ms of work. `lost` and `changed` are a guard's futures of the same names: `changed`
-/// ends the work early, and `lost` makes it fail.
+/// Simulates 10 ms of work. `lost` and `changed` are a guard's futures of the same names. `lost`
+/// makes the work fail. `changed(Held)` ends it early, once the status is no longer `Held`.
 pub(super) async fn work_under_guard(run: &Run, lost: impl Future, changed: impl Future) -> Fallible {
     match select(pin!(lost), select(pin!(changed), pin!(run.sleep_ms(10)))).await {
         Either::Left(_) => Err("a guard is lost".into()),
@@ -84,6 +89,7 @@ pub(super) async fn revocation(run: &Run) -> Fallible {
     let revoke_holders = async {
         while remaining.get() > 0 {
             run.sleep_ms(50).await;
+            // `participants` alone would do, but `contenders` must be measured too.
             if lock.contenders().await?.is_empty() {
                 continue;
             }

@@ -1,11 +1,16 @@
-//! Programs for the cost table in which one client makes 800 independent calls that each create a
-//! node, and does not retry them.
+//! Simulated programs in which one client makes 800 independent calls that each create a node, and
+//! does not retry them.
+//!
+//! A [`Run`] measures a program's requests, waiting time and failed calls, which the test compares
+//! with `table.txt`. It may inject a fault, such as a server restart, at a time that the program
+//! chooses.
 
 use futures_util::future::try_join_all;
 use zk_proto::recipes::{Change, Put, WorkQueue, update};
 
 use crate::run::{Fallible, Run, ensure};
 
+/// The number of calls. `Run::scaled` raises it if the test runs with `--scale`.
 const CALLS: usize = 800;
 /// A time at which the first writes of a burst are in flight.
 const FIRST_WRITE_MILLIS: usize = 7;
@@ -23,15 +28,17 @@ pub(super) enum Pace {
 /// Runs `call` once for each index, and returns the number of calls. `call` returns `true` on
 /// success.
 ///
-/// A burst gets its fault after `first_write_millis`, a steady run after about a second.
+/// In a burst, the fault comes after `burst_fault_millis`, so that it hits the first writes. A
+/// steady run writes all the time, so all programs get the fault at the same time, after about a
+/// second.
 async fn make_calls(
     run: &Run,
     pace: Pace,
-    first_write_millis: usize,
+    burst_fault_millis: usize,
     call: impl AsyncFn(usize) -> Fallible<bool>,
 ) -> Fallible<usize> {
     let (interval_millis, fault_millis) = match pace {
-        Pace::Burst => (0, first_write_millis),
+        Pace::Burst => (0, burst_fault_millis),
         Pace::Steady => (10, 1_000 + FIRST_WRITE_MILLIS),
     };
     run.start_measuring_with_fault_at_ms(fault_millis).await;

@@ -115,7 +115,7 @@ impl OwnServer {
                 // Imitates the downtime: this cuts all connections, and stops sessions from
                 // expiring.
                 server.set_read_only(Some(ReadOnly::NoSessions));
-                // A paused server must run again to close connections.
+                // The scenario may have paused the server, which must run to close connections.
                 server.resume();
             }
             Self::Real(server) => server.kill().unwrap(),

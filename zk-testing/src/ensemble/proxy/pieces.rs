@@ -23,8 +23,8 @@ pub enum Pieces {
     AsTheyCome,
     /// One write for each byte.
     SingleBytes,
-    /// With random lengths from this seed, for each connection and direction anew: mostly up to 48
-    /// bytes, some up to 4096.
+    /// Writes of random length, from this seed: mostly up to 48 bytes, some up to 4096. Each
+    /// connection and direction gets its own sequence of lengths.
     Random(u64),
 }
 
@@ -36,6 +36,7 @@ impl Pieces {
             Direction::ToClient => 2,
             Direction::Both => 3,
         };
+        // Scramble the seed first. Otherwise the XOR below would make nearby seeds share sequences.
         let seed = if let Self::Random(seed) = self { Rng::new(seed).number() } else { 0 };
         Splitter { pieces: self, rng: Rng::new(seed ^ (connection << 2 | direction_bits)) }
     }

@@ -32,7 +32,8 @@ const UNMEASURED: u64 = u64::MAX;
 pub(super) struct RecordedClient {
     pub(super) zk: Client,
     pub(super) client_id: u32,
-    /// The node that only this client writes.
+    /// The path of the register that only this client writes. A *register* is a node that the
+    /// workload keeps reading and overwriting.
     pub(super) own_register: String,
     /// The average pause between operations on the nodes that all clients overwrite.
     pub(super) mean_pause: Duration,
@@ -51,9 +52,12 @@ impl RecordedClient {
         recorder: Arc<Recorder>,
         phase: Arc<SharedPhase>,
     ) -> Self {
+        // The register tasks of this process share `config.rate` operations per second. For
+        // example, 6 tasks reach a rate of 60 if each pauses for 0.1 s.
         let tasks = super::tasks::REGISTER_TASKS * config.clients;
         Self {
             zk,
+            // `config.process` counts from 0, but the history numbers processes from 1.
             client_id: client_id(config.incarnation, config.process + 1, number),
             own_register: format!("/chaos/own/{}-{number}", config.process),
             mean_pause: Duration::from_secs_f64(f64::from(tasks) / f64::from(config.rate.max(1))),
@@ -178,12 +182,11 @@ impl RecordedClient {
     pub(super) async fn set(&self, session: SessionId, path: &str, expected: Option<i32>) -> Result<Stat, Error> {
         let (id, data) = self.next_op_id_and_data();
         let set = Set { path: path.to_owned(), expected };
-        let call = self.zk.set_data(path, data.as_bytes()).in_session(session).timeout(REQUEST_TIMEOUT);
-        let call = match expected {
-            Some(version) => call.version(version),
-            None => call,
-        };
-        self.run_recorded(id, Some(session), Call::Set(vec![set]), call.into_future(), |stat| {
+        let mut request = self.zk.set_data(path, data.as_bytes()).in_session(session).timeout(REQUEST_TIMEOUT);
+        if let Some(version) = expected {
+            request = request.version(version);
+        }
+        self.run_recorded(id, Some(session), Call::Set(vec![set]), request.into_future(), |stat| {
             Outcome::nodes([NodeRevision::new(stat, id)])
         })
         .await
@@ -211,7 +214,8 @@ impl RecordedClient {
         self.run_recorded(id, Some(session), call, work, |revision| Outcome::nodes([*revision])).await
     }
 
-    /// Reads a node, and drops the request after some time, so that no caller gets the reply.
+    /// Reads a node, but drops the request if it takes longer than `limit`. The client must then
+    /// handle a reply for which no caller waits.
     pub(super) async fn get_or_cancel(&self, session: SessionId, path: &str, limit: Duration) {
         let id = self.next_op_id();
         let call = Call::Get { path: path.to_owned(), sync: false };
@@ -238,6 +242,8 @@ impl RecordedClient {
     }
 
     fn measure_clock_offset(&self) {
+        // `driver_time` is the driver's last reading of its clock, and may be stale. That makes the
+        // difference too large, so the smallest one is the most accurate.
         let behind = now().saturating_sub(self.zk.driver_time().as_nanos());
         self.clock_offset.fetch_min(behind, Ordering::Relaxed);
     }

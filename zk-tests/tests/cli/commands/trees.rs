@@ -1,7 +1,11 @@
 //! Many nodes: listing, drawing, copying, deleting, exporting, importing.
 //!
-//! `zk.ok(line)` runs the `zk` binary, asserts success, and returns its output. `on_each_server`
-//! runs a test on an in-memory server, and on a real one below a chroot of its own.
+//! `zk.ok(line)` runs the `zk` binary, asserts that it succeeds without a warning, and returns its
+//! output. `on_each_server` runs a test on an in-memory server, and on a real one below a chroot of
+//! its own.
+//!
+//! An export warns if it loses ACLs or the counters of sequential nodes. Tests pass `--no-acl` and
+//! `--no-counters` to silence these warnings.
 
 use crate::prelude::*;
 
@@ -87,6 +91,7 @@ fn rm_of_a_chroot_keeps_its_root_but_deletes_a_child_named_zookeeper() {
     zk.ok("create /t/zookeeper");
     let below = Zk::on(format!("{}/t", server.connect_string()));
 
+    // The five nodes below `/t`, and `/t/zookeeper`.
     assert_eq!(below.json("rm -r --no-preserve-root /")[0]["deleted"], 6);
 
     assert_eq!(zk.ok("ls -R /t"), "/t\n");
@@ -116,6 +121,7 @@ fn recursive_rm_retries_after_a_disconnect() {
     create_nodes(&zk);
     // The server applies the first batch of deletes, but never replies to it.
     server.swallow_reply(OpCode::Multi);
+    // A later reply would reveal the missing one. The delay lets the disconnect come first.
     server.delay_replies(Duration::from_millis(200));
     let removing = zk.start("rm -r /t");
     wait_until(|| server.requests().contains_key(&OpCode::Multi));
@@ -180,6 +186,7 @@ fn cp_replaces_a_restrictive_acl_before_it_creates_children() {
 
         let outcome = zk.run("--json cp -r --overwrite /t /u");
 
+        // The copy succeeds, but warns that it has given `/u/a` the more open ACL of `/t/a`.
         assert!(outcome.code == Some(0) && outcome.stderr.contains("/u/a is protected"), "{outcome}");
         assert_eq!(json_lines(outcome.stdout_text())[0]["written"], 7);
         assert_eq!(zk.ok("ls -R /u"), "/u\n/u/a\n/u/a/x\n/u/a/x/deep\n/u/a/y\n/u/b\n/u/b/z\n");
@@ -197,6 +204,7 @@ fn reads_are_batched_only_with_small_nodes() {
         serde_json::to_string(&[node("/".into(), data)].into_iter().chain(below).collect::<Vec<_>>()).unwrap()
     };
     zk.run_with_stdin("import /t", export("old")).ok();
+    // With one node missing, the second import must create a node as well as overwrite the others.
     zk.ok("rm /t/7");
     let batches = || server.requests().get(&OpCode::MultiRead).copied().unwrap_or_default();
     let exported = zk.ok("export --no-acl --no-counters /t");
@@ -233,7 +241,9 @@ fn a_long_walk_mentions_small_nodes_at_a_terminal() {
     zk.run_with_stdin("import /t", serde_json::to_string(&nodes).unwrap()).ok();
     let mentions = |line| String::from_utf8(zk.on_terminal(line).stdout).unwrap().matches("--small-nodes").count();
 
+    // `diff` walks two trees, but gives the hint only once.
     assert_eq!(mentions("diff /t /t"), 1);
+    // There is no hint if the option is already given, or if the walk is short.
     assert_eq!(mentions("du --small-nodes 4 /t"), 0);
     assert_eq!(mentions("du /t/0"), 0);
     // Without a terminal there is no hint: `ok` asserts that standard error is empty.
@@ -341,6 +351,7 @@ fn an_export_of_the_root_imports_into_another_root() {
     let other = TestServer::start().unwrap();
     let there = Zk::on(other.connect_string());
 
+    // The root always exists, so it is not a conflict. In the second import, `/t` is one.
     there.run_with_stdin("import /", exported.clone()).ok();
     there.run_with_stdin("import /", exported).fails(exit::CONFLICT, &["zk: /t: node exists"]);
 
@@ -348,7 +359,7 @@ fn an_export_of_the_root_imports_into_another_root() {
 }
 
 #[test]
-fn a_file_that_is_no_export_is_refused() {
+fn a_file_that_is_not_an_export_is_refused() {
     let (server, zk) = in_memory();
     for (contents, message) in [
         ("", "EOF"),
@@ -385,6 +396,8 @@ fn ten_thousand_nodes_make_the_round_trip() {
 
         // One line per node, and two for the brackets of the array.
         assert_eq!(exported.lines().count(), 10_003);
+        // For up to 1,000 nodes, a plain export reads the ACLs, and warns only if it loses a
+        // restrictive one. This tree is too large for that check, so the export always warns.
         zk.run("export /u").exits_with(0, &exported, &["no access control lists were read"]);
         assert_eq!(zk.ok("ls -R /u").lines().count(), 10_001);
         assert_eq!(zk.json("cp -r /t /v")[0]["written"], 10_001);
@@ -410,7 +423,9 @@ fn nodes_deleted_during_a_walk_are_omitted() {
     server.delay_replies(Duration::from_millis(500));
     let mut listing = zk.start("ls -R /t");
     wait_until(|| server.requests().contains_key(&OpCode::GetChildren2));
-    // The root's child list was already sent, and contains the node.
+    // The server has already built the child list of `/t`, which contains `b`. The deletes race
+    // with the rest of the walk, and their replies are delayed too. The four lines that are read
+    // below come before `/t/b` in either case.
     zk.ok("rm /t/b/z");
     zk.ok("rm /t/b");
 

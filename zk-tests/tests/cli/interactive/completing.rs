@@ -48,6 +48,7 @@ fn bash_and_zsh_complete_nodes_options_and_commands() {
         ] {
             let file = temp_file("completed", b"");
 
+            // `>|` overwrites the file even if the shell has `noclobber` set.
             let shown = type_into(&command, &format!("{setup}\n{line}>| {file}\nexit\n"));
 
             assert_eq!(fs::read_to_string(&file).unwrap(), data, "{program}: {line:?}\n{shown}");
@@ -65,6 +66,7 @@ fn fish_completes_nodes_options_and_commands() {
     for (line, expected) in [
         ("zk get /ap", "/app/\n"),
         ("zk get /app/con", "/app/config\n/app/confirm\n"),
+        // In fish's output, a tab separates a candidate from its description.
         ("zk mirr", "mirror\t"),
         ("zk rm --no-pres", "--no-preserve-root\t"),
     ] {
@@ -89,13 +91,18 @@ fn the_shell_of_zk_completes_and_keeps_its_history() {
     command.arg("shell").env("XDG_STATE_HOME", &home).env("TERM", "xterm");
 
     let lines = [
+        // Becomes `get /app/config`, which prints `wanted`.
         "ge\t/ap\tconfig",
+        // Changes the prompt to `/app> `. The following paths are relative to that node.
         "cd ap\t",
         "set config\tone",
         "set tw\ttwo",
         "set ../app/ot\tthree",
+        // Becomes `acl set`. Only bob may then read the node, so `get` fails below.
         "acl s\tother digest:bob:fvtaJ0hPgm0K1S2mCOcQkMxB1yQ=:r world:anyone:ca",
+        // This line contains a password, so it must stay out of the history.
         "zk digest bob:secret",
+        // Becomes `rm --recursive confirm`.
         "rm --recu\tconfirm",
         "exit",
     ];
@@ -127,6 +134,8 @@ fn create_names_that_need_quoting(zk: &Zk) -> Vec<(String, usize)> {
         zk.run_words(&["create", "-p", &format!("/{number}/{name}"), &number.to_string()]).ok();
         prefixes.extend(["", "\"", "'"].map(|quote| (format!("{quote}/{number}/"), number)));
     }
+    // These prefixes already contain special characters: `:`, `=` and `@`, at which bash splits
+    // words, and characters that the user has escaped.
     let partly_typed =
         [("/6/h:", 6), ("/6/h:1", 6), ("/6/h:1=ü@", 6), ("'/6/h:", 6), ("/0/\\$\\(echo\\ ", 0), ("\"/5/a\\\\b ", 5)];
     prefixes.extend(partly_typed.map(|(word, number)| (word.to_owned(), number)));

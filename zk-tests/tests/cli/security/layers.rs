@@ -1,5 +1,8 @@
 //! The precedence of security settings. From highest to lowest, the layers are: options on a line
 //! of `zk shell`, options of the process, environment variables, and Java properties.
+//!
+//! The last tests cover settings that `zk` cannot use. Such a setting is an error if ignoring it
+//! could weaken security, and causes at most a warning otherwise.
 
 use super::java_files::{DIGEST_LOGIN_MODULE, run_with_env};
 use crate::prelude::*;
@@ -9,6 +12,9 @@ const SHELL_LINE: usize = 0;
 const OPTIONS: usize = 1;
 const VARIABLES: usize = 2;
 const PROPERTIES: usize = 3;
+
+/// Part of the error for TLS that is turned on while all addresses are `tcp://`.
+const TLS_APPLIES_TO_NO_SERVER: &str = "to no server";
 
 /// A setting as options, as variables and as properties; empty where a layer does not have it.
 #[derive(Debug, Default)]
@@ -157,6 +163,8 @@ fn each_setting_of_tls_takes_effect_over_a_lower_layer_that_works() {
         for outcome in whoami_for_each_layer_pair(&tls.zk, "tls", &higher, &tls.working_setting) {
             outcome.fails(exit::USAGE, &["TLS: ", "/no/such"]);
         }
+        // A TLS setting must not be ignored just because a lower layer has TLS off. If it were,
+        // `whoami` would succeed on this plain-text server.
         for outcome in whoami_for_each_layer_pair(&plain, "tls", &higher, &tls_off) {
             outcome.fails(exit::USAGE, &["TLS: "]);
         }
@@ -171,10 +179,11 @@ fn a_tcp_address_conflicts_only_with_tls_from_a_higher_layer() {
     // if the address and the TLS option are in the same layer.
     let with_tcp_scheme = format!("tcp://{}", plain.servers());
     run_with_env(&plain, &format!("--tls-ca {ca} whoami"), &[("ZK_SERVERS", &with_tcp_scheme)])
-        .fails(exit::USAGE, &["to no server"]);
+        .fails(exit::USAGE, &[TLS_APPLIES_TO_NO_SERVER]);
     run_with_env(&plain, &format!("--tls-ca {ca} -s {with_tcp_scheme} whoami"), &[]).ok();
     let script = format!("whoami --tls-ca {ca}\n");
-    assert!(plain.run_with_stdin(&format!("-s {with_tcp_scheme} shell"), script).to_string().contains("to no server"));
+    let shell = plain.run_with_stdin(&format!("-s {with_tcp_scheme} shell"), script);
+    assert!(shell.to_string().contains(TLS_APPLIES_TO_NO_SERVER));
 }
 
 #[test]
@@ -190,6 +199,8 @@ fn properties_on_a_shell_line_override_a_variable_that_turns_tls_off() {
 #[test]
 fn a_tls_option_turns_tls_on_although_a_variable_names_the_same_file() {
     let (_server, plain) = in_memory();
+    // The option changes no value, but it must still count as a request for TLS from a higher layer
+    // than `ZK_TLS`. The error shows that `zk` has tried to read the file.
     let variables = [("ZK_TLS", "false"), ("ZK_TLS_CA", "/no/such")];
     run_with_env(&plain, "--tls-ca /no/such whoami", &variables).fails(exit::USAGE, &["/no/such"]);
 }
@@ -199,6 +210,7 @@ fn a_tls_option_on_a_shell_line_keeps_the_other_tls_options() {
     let tls = start_tls_server("shell-line");
     let shell =
         tls.zk.run_with_stdin(&format!("{} shell", tls.working_setting.options), "whoami --tls-name 127.0.0.1\n");
+    // Every connection has an `ip` identity, so this output shows that the TLS handshake succeeded.
     assert!(shell.ok().contains("ip: "), "the line keeps the authority of the shell");
 }
 
@@ -208,6 +220,7 @@ fn an_explicit_tls_name_is_verified_although_properties_turn_verification_off() 
     let any_name =
         format!("{}\nzookeeper.ssl.hostnameVerification=false", TRUST_STORE_PROPERTIES.replace("VALUE", &tls.ca_file));
     let config = temp_file("any-name.properties", any_name.as_bytes());
+    // The wrong name comes first from the option, then from the variable. Empty means unset.
     for (option, variable) in [("--tls-name other", ""), ("", "other")] {
         let line = format!("--client-config {config} {option} doctor");
         let outcome = run_with_env(&tls.zk, &line, &[("ZK_TLS_NAME", variable)]);
@@ -225,10 +238,12 @@ fn properties_on_a_line_of_the_shell_replace_its_options() {
     let staging = temp_file("staging.properties", format!("zookeeper.connect={}/staging", zk.servers()).as_bytes());
     let secure = temp_file("line-secure.properties", b"zookeeper.client.secure=true");
 
+    // The shell starts with the server's address without a chroot. The line's file adds one.
     assert_eq!(zk.run_with_stdin("shell", format!("ls / --client-config {staging}\n")).ok(), "app\n");
+    // The line's file turns TLS on, in a higher layer than the shell's `tcp://` address.
     let with_tcp_scheme =
         zk.run_with_stdin(&format!("-s tcp://{} shell", zk.servers()), format!("whoami --client-config {secure}\n"));
-    with_tcp_scheme.fails(exit::USAGE, &["to no server"]);
+    with_tcp_scheme.fails(exit::USAGE, &[TLS_APPLIES_TO_NO_SERVER]);
 }
 
 #[test]
@@ -236,13 +251,18 @@ fn a_setting_that_cannot_take_effect_is_named_before_any_connection() {
     let zk = Zk::without_server();
     let config = temp_file("sasl-on.properties", b"zookeeper.sasl.client=true");
 
+    // `zk` reads none of these variables, but each looks like a misspelled security setting.
     for name in ["ZK_TLS_TRUSTSTORE", "ZK_SSL", "ZK_AUTH_FILE", "ZK_SASL_PASSWORD"] {
         run_with_env(&zk, "ls", &[(name, "a")]).fails(exit::USAGE, &[&format!("zk: {name}: unknown variable")]);
     }
+    // `false` normally makes an unknown variable harmless, but with this name it asks for TLS.
     run_with_env(&zk, "ls", &[("ZK_TLS_DISABLED", "false")]).fails(exit::USAGE, &["ZK_TLS_DISABLED: unknown variable"]);
+    // The option gets the contents of a file instead of its name.
     let misplaced = zk.command(&["--auth-file", "digest:a:b\ndigest:c:d", "ls"]).output().unwrap();
     Outcome::of(misplaced).fails(exit::USAGE, &["--auth-file: expected the name of a file"]);
     zk.run(&format!("--client-config {} ls", temp_file("blank", b""))).fails(exit::USAGE, &["it has no settings"]);
+    // `--auth` overrides the variables for credentials, so it exempts `ZK_AUTH_FILE` from the
+    // check. It does not exempt a TLS variable.
     run_with_env(&zk, "--auth a:b ls", &[("ZK_AUTH_FILE", "a"), ("ZK_TLSCA", "a")]).fails(exit::USAGE, &["ZK_TLSCA"]);
     zk.run(&format!("--client-config {config} ls"))
         .fails(exit::USAGE, &["zookeeper.sasl.client is set, but no jaas.conf"]);
@@ -250,16 +270,19 @@ fn a_setting_that_cannot_take_effect_is_named_before_any_connection() {
         .fails(exit::USAGE, &["no credentials in "]);
 }
 
-// Kubernetes sets `ZK_TLS_PORT` for a service named `zk-tls`, and a secret may end in a newline.
 #[test]
 fn variables_of_kubernetes_and_of_scripts_change_nothing() {
     let (_server, zk) = in_memory();
+    // A script that reads `ZK_AUTH` from a file may leave a newline at its end. Kubernetes sets
+    // `ZK_TLS_PORT` for a service named `zk-tls`. The default ACL admits only the node's creator.
     let variables =
         [("ZK_AUTH", "digest:bob:hunter2\n"), ("ZK_DEFAULT_ACL", "auth::cdrwa"), ("ZK_TLS_PORT", "tcp://a")];
 
     run_with_env(&zk, "create /a secret", &variables).ok();
 
     zk.run("get /a").fails(exit::NO_AUTH, &[]);
+    // The password works without the newline. `ZK_AUTH_FILE` is an unknown variable, but causes no
+    // error because `--auth` overrides it.
     assert_eq!(run_with_env(&zk, "--auth digest:bob:hunter2 get /a", &[("ZK_AUTH_FILE", "a")]).ok(), "secret");
 }
 
@@ -272,9 +295,12 @@ fn an_ignored_but_harmless_setting_causes_one_warning() {
     }
     let (_server, zk) = in_memory();
     for Case { options, name, value } in [
+        // These two names probably belong to another program.
         Case { options: "", name: "ZK_ACL", value: "a" },
         Case { options: "", name: "ZK_AUTHORIZER", value: "a" },
+        // This asks for authentication, which `--auth` already provides.
         Case { options: "--auth digest:a:b", name: "ZK_ENABLE_AUTH", value: "yes" },
+        // An empty file has no setting that could be lost.
         Case { options: "", name: "ZK_CLIENT_CONFIG", value: "/dev/null" },
     ] {
         let outcome = run_with_env(&zk, &format!("{options} lock /a -- true"), &[(name, value)]);

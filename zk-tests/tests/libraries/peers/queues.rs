@@ -3,8 +3,8 @@
 //!
 //! A *peer* is a session of Curator or kazoo in another process. It takes text requests of the form
 //! `RECIPE OPERATION PATH ARGUMENTS`, and answers with an empty text if there is no item. For
-//! Curator, `consume` starts a consumer, `next` returns the item that the consumer is working on,
-//! and `done` ends that work.
+//! Curator, `open` starts a queue that only produces, `consume` starts a consumer, `next` returns
+//! the item that the consumer is working on, and `done` ends that work.
 
 use std::time::{Duration, SystemTime};
 
@@ -12,7 +12,8 @@ use zk_blocking::recipes::{DelayQueue, PriorityLayout, PriorityQueue, Put, Queue
 
 use super::prelude::*;
 
-/// Returns the text of what was taken.
+/// Returns the text of a taken item. A lost reply can leave it uncertain which client has taken an
+/// item, but these tests lose no replies.
 #[track_caller]
 fn text(taken: Taken) -> String {
     assert!(taken.is_certain(), "{taken:?}");
@@ -59,6 +60,7 @@ fn each_item_is_taken_by_one_of_many() {
     for item in 0..ITEMS {
         assert_eq!(block_on(queue.put(item.to_string().as_bytes())).unwrap(), Put::Done);
     }
+    // Each of the three consumers polls often enough to empty the queue alone.
     let theirs: Vec<_> = (0..ITEMS)
         .flat_map(|_| [one.start_request("simple poll /queue"), two.start_request("simple poll /queue")])
         .collect();
@@ -78,6 +80,8 @@ fn kazoos_queue_is_filled_and_emptied_by_either_side() {
     let kazoo = context.kazoo();
     let queue = Queue::new(&client, "/queue").unwrap().layout(QueueLayout::Kazoo);
     let urgent = PriorityQueue::new(&client, "/queue").unwrap().layout(PriorityLayout::Kazoo);
+    // Lower numbers are taken first. `one` and `two` get kazoo's default priority of 100, so they
+    // come after the items with the priorities 0, 5 and 6.
     assert_eq!(block_on(queue.put(b"one")).unwrap(), Put::Done);
     kazoo.request("queue put /queue two");
     kazoo.request("queue put /queue urgent 5");

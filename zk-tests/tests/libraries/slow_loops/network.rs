@@ -43,7 +43,8 @@ pub(super) struct Network {
     state: Rc<RefCell<State>>,
     now: Arc<Mutex<Instant>>,
     woken: Arc<WakeFlag>,
-    /// Accepts the connections of the loops that open real sockets.
+    /// Accepts the connections of the loops that open real sockets. The test then copies bytes
+    /// between the accepted socket and this stream.
     listener: Rc<TcpListener>,
 }
 
@@ -80,7 +81,8 @@ impl Wake for WakeFlag {
 impl Network {
     pub(super) fn new(conditions: Conditions, identity: Option<&Identity>) -> Self {
         let now = Instant::ORIGIN;
-        let mut server = Server::new(Options::default(), 1);
+        let seed = 1;
+        let mut server = Server::new(Options::default(), seed);
         let tls = identity.map(|identity| {
             let ServerProtocol::Tls(config) = tls_server(identity, None) else { unreachable!() };
             ServerConnection::new(config).unwrap()
@@ -123,10 +125,11 @@ impl Network {
         let (socket, _) = self.listener.accept().ok()?;
         socket.set_nonblocking(true).unwrap();
         socket.set_nodelay(true).unwrap();
-        self.dial();
+        self.state.borrow_mut().dials += 1;
         Some(socket)
     }
 
+    /// Counts a connection attempt, and returns the client's stream.
     pub(super) fn dial(&self) -> Self {
         self.state.borrow_mut().dials += 1;
         self.clone()
@@ -174,6 +177,7 @@ impl Network {
     /// `deadline` has passed. Clears `woken` and `was_blocked`.
     pub(super) fn take_wakeup(&self, deadline: Option<Instant>) -> bool {
         let mut state = self.state.borrow_mut();
+        // Each pass makes room for more bytes, so a stream that was blocked is now writable again.
         let is_writable = std::mem::take(&mut state.was_blocked);
         let is_woken = self.woken.0.swap(false, SeqCst);
         is_woken || is_writable || !state.to_client.is_empty() || deadline.is_some_and(|due| due <= self.now())
@@ -206,6 +210,7 @@ impl State {
             let mut bytes = BytesMut::new();
             bytes.put(transmit);
             self.server.handle_input(self.writer_connection, &mut bytes, now);
+            // The server has consumed the requests, so the same buffer can take the replies.
             while let Some(reply) = self.server.poll_transmit(self.writer_connection) {
                 bytes.put(reply);
             }

@@ -57,6 +57,7 @@ fn connect_error(tls: Tls, protocol: ServerProtocol) -> String {
 #[test]
 fn a_session_works_over_tls_with_chunks_of_any_size() {
     let (authority, identity) = authority_and_server_identity(["zk1", "zk2"]);
+    // The sizes include those of a TLS record's header (5) and of its largest payload (16,384).
     for chunk_size in [1, 2, 5, 6, 7, 100, 16_384, usize::MAX] {
         let mut pair = SessionAndServer::new("zk1:2281", Some(trusting(&authority)), tls_server(&identity, None));
         pair.chunk_size = chunk_size;
@@ -107,6 +108,7 @@ fn an_untrusted_server_loses_the_link_and_gets_an_alert() {
         let failure = pair.run_to_failure();
 
         assert!(failure.starts_with("TLS: ") && failure.contains(expected), "{failure:?} lacks {expected:?}");
+        // `failure` is the TLS layer's error. The session inside must also emit `LinkFailed`.
         assert!(pair.reported_failures > 0, "a bare session reports it too");
         let alert = pair.server_error.expect("the server gets an alert");
         assert!(alert.contains("alert"), "{alert}");
@@ -118,6 +120,7 @@ fn revocation_lists_can_be_combined_with_an_explicit_server_name() {
     let (authority, identity) = authority_and_server_identity(["zk1", "zk2"]);
     let tls = Tls::builder().roots(authority.pem()).revocations(authority.revoke([&identity])).build().unwrap();
 
+    // This only builds the configuration. A revoked certificate is refused later, in a handshake.
     assert!(tls.server_name("zk1").is_ok());
 }
 
@@ -203,6 +206,7 @@ fn a_server_that_is_silent_in_the_handshake_loses_the_link() {
     pair.now = due;
     pair.run();
 
+    // The exact deadline does not matter here, so 10 s is only a rough upper bound.
     assert!(due < zk_proto::Instant::ORIGIN + Duration::from_secs(10), "{due:?}");
     let next_link = pair.tls_session.wants();
     assert_ne!(next_link, first_link);
@@ -255,6 +259,7 @@ fn the_scheme_tcp_disables_tls_and_the_scheme_tls_requires_it() {
 #[test]
 fn an_idle_link_does_not_enlarge_the_input_buffer() {
     let mut pair = connected();
+    // Heavy traffic first, so that the TLS layer's own buffers grow.
     (0..500).for_each(|number| pair.submit_read(number));
     pair.run();
 
@@ -278,6 +283,7 @@ fn invalid_options_are_reported_by_build() {
     for (builder, expected) in [
         (Tls::builder().roots_file("/no/such/file.pem"), "/no/such/file.pem"),
         (Tls::builder().roots(not_pem), "the roots given"),
+        // If a valid key does not match the certificate, the error names the certificate.
         (trusting().identity(&identity.certificates, &foreign.key), "the certificates given"),
         (trusting().identity(&identity.certificates, not_pem), "the key given"),
         (trusting().identity(not_pem, &identity.key), "the certificates given"),
