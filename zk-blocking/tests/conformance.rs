@@ -5,11 +5,12 @@ use std::{future::Future, pin::Pin, process::ExitCode, sync::Arc, thread};
 use zk_blocking::{Blocking, Runtime, Wait};
 use zk_testing::conformance::{Adapter, Suite};
 
-/// Runs each scenario, and each future beside it, in a thread that [waits](Wait). Such a thread
-/// sends and receives itself when no other thread does.
+/// Gives each scenario, and each task that it spawns, a thread that [waits](Wait) for it. A waiting
+/// thread does the client's IO itself, unless another thread is already doing it.
 #[derive(Clone, Default)]
 struct OnThreads {
     /// Counts the running tasks: each holds a weak reference to this.
+    /// Strong references would also count the clones of this adapter.
     spawned: Arc<()>,
 }
 

@@ -2,6 +2,7 @@
 //! same workloads that check the client in CI. `.ci/nightly mistakes` builds and runs this.
 //!
 //! A build with `--cfg zk_broken` contains the bugs, and `mistakes::set` switches one on by name.
+//! That switch is thread-local, so each thread can search for a different bug.
 #![cfg(zk_broken)]
 
 use std::env;
@@ -23,7 +24,8 @@ fn runs_in_ci(workload: &dyn Workload) -> u64 {
 /// `.ci/nightly interleavings` does.
 const HANDOVERS: &str = "handovers";
 
-/// The group of bugs that the cost table finds.
+/// The group of bugs that only make the client do extra work. They violate no invariant, so they
+/// are left to the cost table, the test that checks what each operation costs.
 const COSTS: &str = "costs";
 
 /// Bugs that the simulator need not catch, because an application rarely sees them. The client
@@ -84,6 +86,7 @@ fn search_in_parallel(mistakes: &[(&'static str, &'static dyn Workload)]) -> Vec
                 Some((seed, failure)) => format!("seed {seed}: {failure}"),
                 None => "NOT CAUGHT".to_owned(),
             };
+            // "NEVER MADE" means that no run executed the buggy code.
             eprintln!("{mistake:?}: {how}{}", if outcome.was_reached { "" } else { ", NEVER MADE" });
             outcomes.push(outcome);
         }
@@ -119,6 +122,7 @@ fn a_mistake_changes_the_digest_of_a_run_that_still_passes() {
         mistakes::set(mistake);
         run(seed, &Config::default(), locks).ok().map(|report| report.digest)
     };
+    // Any bug would do that changes the client's behaviour but lets some runs pass.
     let mistake = Some("liveness: takes only handshakes as proof that the session lives");
 
     // The digests with and without the bug, for each seed that passes both times.

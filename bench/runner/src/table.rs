@@ -67,9 +67,10 @@ struct Column {
 enum Format {
     Median,
     MedianAndRange,
-    /// The baseline sends pre-encoded requests without a client library.
+    /// Holds the divisor, which is the baseline's median. The baseline sends pre-encoded
+    /// requests without a client library.
     RatioToBaseline(f64),
-    /// A peer is another project's client.
+    /// Holds the divisor, which is the best peer's figure. A peer is another project's client.
     RatioToBestPeer(f64),
 }
 
@@ -117,6 +118,8 @@ mod tests {
         results.replace("reads", run(&[("zk-tokio-ct", 6.0), ("java", 24.0)]));
 
         let text = render(&results);
+        // The only ratio is "× best peer": 6 / 24, against `java`. The earlier figures of `c` and
+        // of the baseline are gone.
         assert!(text.contains("| zk-tokio-ct | 6.000 (6.000–6.000) | 0.25 |\n"), "{text}");
         assert!(!text.contains(BASELINE), "{text}");
     }
@@ -130,6 +133,7 @@ mod tests {
         results.replace("bundles", vec![samples("zk-tokio-ct", 20.0), samples("c", 10.0), samples("java", 40.0)]);
 
         let text = render(&results);
+        // For a rate, the best peer is `java`, not `c`. So "× best peer" is 20 / 40.
         assert!(text.contains("| zk-tokio-ct | 20 (20–20) | 0.50 |\n"), "{text}");
     }
 
@@ -139,10 +143,12 @@ mod tests {
         results.replace("reads", run(&[(BASELINE, 1.0), ("zk-tokio-ct", 2.0)]));
         let before = render(&results);
 
+        // Neither a run without clients nor one without samples replaces the figures.
         results.replace("reads", run(&[]));
         results.replace("reads", vec![("java".to_owned(), Samples::new())]);
         results.replace("writes", run(&[("java", 3.0)]));
 
+        // The table of reads is unchanged, and the new table of writes follows it.
         assert!(render(&results).starts_with(&before));
     }
 }

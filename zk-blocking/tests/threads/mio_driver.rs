@@ -29,6 +29,7 @@ impl EventLoop {
         let poll = Poll::new().unwrap();
         let waker = mio_waker(Arc::new(mio::Waker::new(poll.registry(), WAKER_TOKEN).unwrap()));
         let builder = zk_blocking::builder(&server.connect_string()).unwrap();
+        // Any timeout would do that keeps the session from expiring during a test.
         let (client, driver) = builder.session_timeout(Duration::from_secs(60)).build(Blocking.seed());
         let driver_tokens = 10..20;
         let driver = MioDriver::new(driver, poll.registry(), driver_tokens, waker.clone()).unwrap();
@@ -130,6 +131,7 @@ fn dropping_the_driver_ends_its_clients_but_keeps_the_session() {
 
     let error = client.exists("/").wait().unwrap_err();
     assert_eq!(error, Error::Ended { end: End::Closed, sent: Sent::No });
+    // The stream of states must end too. Otherwise this loop hangs.
     while states.next().wait().is_some() {}
     assert_eq!(server.sessions().len(), 1);
 }
@@ -143,6 +145,7 @@ fn wait_panics_in_a_background_task_of_the_loop() {
         let waiting = catch_unwind(AssertUnwindSafe(|| client.exists("/").wait()));
         sender.send(*waiting.unwrap_err().downcast::<&str>().unwrap()).unwrap();
     });
+    // This request only keeps the loop running, so that the driver polls the task.
     event_loop.run_until(client.exists("/")).unwrap();
 
     let message = receiver.try_recv().unwrap();

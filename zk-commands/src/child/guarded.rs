@@ -1,5 +1,5 @@
 //! Runs the user's command for `zk lock` and `zk elect`, and stops it if the lock or leadership is
-//! lost. Here, a *loss* never means that of a connection.
+//! lost. In this file, a *loss* is always a lost lock or leadership, never a lost connection.
 //!
 //! To stop a command, `zk` sends `--signal` to it and its [`Descendants`], waits for `--grace`, and
 //! kills what still runs. Only then does it release the lock.
@@ -188,14 +188,17 @@ impl GuardedCommand {
         kill_descendants(running, descendants, path);
     }
 
-    /// Leaves the command `--grace` to exit before another client can get the lock. Warns if the
-    /// session timeout is too short for that.
+    /// Makes the client report a loss earlier, so that the command's `--grace` period ends before
+    /// another client can get the lock. Warns if the session timeout is too short for that.
     ///
     /// A lock guard reports a loss some time before its session can expire: the *validity margin*,
-    /// usually a quarter of the session timeout. A failing server can use up that margin, so this
-    /// adds `--grace` to it, up to another quarter.
+    /// usually a quarter of the session timeout. The command cannot count on that time, because the
+    /// session may expire earlier than the client expects if its server fails. So this adds
+    /// `--grace` to the margin, up to another quarter. With a 20 s timeout and `--grace 2s`, the
+    /// margin grows from 5 s to 7 s.
     pub(crate) fn add_grace_to_validity_margin(&self, client: &Client, path: &str) {
         let State::Connected { timeout, .. } = client.state() else { return };
+        // A command that is left running, or is killed at once, has no grace period.
         if self.on_loss == OnLoss::Warn || self.signal == StopSignal::Kill {
             return;
         }

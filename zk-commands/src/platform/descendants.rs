@@ -99,7 +99,7 @@ impl Descendants {
         }
     }
 
-    /// Returns the command and its descendants as far as they are running, and stores them in
+    /// Returns the running processes among the command and its descendants, and stores them in
     /// `known`. Returns `None` on a system without `/proc`.
     fn find_running(&mut self) -> Option<Vec<Process>> {
         let all = processes();
@@ -147,6 +147,8 @@ fn with_descendants(all: Vec<Process>, is_root: impl Fn(&Process) -> bool) -> Ve
 }
 
 /// Waits until a process has ended, without reaping it. Reaps adopted orphans meanwhile.
+/// The caller reaps the process once no other thread can signal it, because reaping frees its id
+/// for reuse.
 pub(crate) fn wait_until_exited(child: &mut Child) {
     let id = Pid::from_child(child);
     reap_orphans_while_running(id);
@@ -155,11 +157,12 @@ pub(crate) fn wait_until_exited(child: &mut Child) {
 
 /// Returns when `command` has exited, or earlier if an orphan cannot be reaped.
 fn reap_orphans_while_running(command: Pid) {
-    let is_running =
+    let is_command_running =
         || matches!(waitid(WaitId::Pid(command), exit_without_reaping() | WaitIdOptions::NOHANG), Ok(None));
     loop {
         let has_orphan_exited = match waitid(WaitId::All, exit_without_reaping()) {
-            Ok(_) => is_running(),
+            // Some child has exited. If the command is still running, that child was an orphan.
+            Ok(_) => is_command_running(),
             Err(Errno::INTR) => continue,
             Err(_) => return,
         };
@@ -238,7 +241,7 @@ fn own_id() -> i32 {
 
 #[cfg(target_os = "linux")]
 fn adopt_orphans(is_adopting: bool) {
-    // If this fails, only descendants whose parents run are found.
+    // If this fails, another process adopts the orphans, and `zk` may not find them.
     _ = rustix::process::set_child_subreaper(is_adopting.then(getpid));
 }
 

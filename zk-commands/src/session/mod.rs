@@ -39,7 +39,8 @@ pub(crate) fn run(options: &Options, work: impl FnOnce(&mut Session) -> Result<(
     run_with(options, OnExpiry::default(), work)
 }
 
-/// Runs a command in a session, with a policy for its expiry.
+/// Runs a command in a session. `on_expiry` applies only if the command opens its own session: that
+/// of the shell keeps its policy.
 pub(crate) fn run_with(
     options: &Options,
     on_expiry: OnExpiry,
@@ -56,6 +57,8 @@ pub(crate) fn run_with(
     let (client, outcome) = run_connected(options, without_chroot, builder, &servers.root, work);
     // If closing takes too long, the session expires on the server.
     _ = client.close().wait_timeout(CLOSE_TIMEOUT);
+    // If a signal has closed the session, `outcome` may be an error caused by that. Let the signal
+    // handler end the process, instead of reporting the error.
     interrupt::park_if_process_is_ending();
     outcome
 }
@@ -109,7 +112,8 @@ impl Session {
     }
 
     /// Returns the same session with a separate output, so that a command can read trees while it
-    /// prints results.
+    /// prints results. Printing borrows `output` mutably, which rules out a reader that borrows the
+    /// whole session.
     pub(crate) fn clone_for_reading(&self, options: &Options) -> Self {
         Self {
             client: self.client.clone(),
@@ -162,7 +166,8 @@ pub(crate) fn why_lost(client: &Client) -> String {
     client.last_loss().map(|report| format!(" ({report})")).unwrap_or_default()
 }
 
-/// Returns why a lock or leadership is presumed lost.
+/// Returns why a lock or leadership is presumed lost. The client records a cause with each such
+/// loss, so the default is only a fallback.
 pub(crate) fn why_presumed_lost(client: &Client) -> Lapse {
     client.last_lapse().unwrap_or(Lapse::Disconnected)
 }
@@ -190,7 +195,7 @@ pub(crate) fn add_shared_auth(session: &Session, auth: AuthInfo) -> Result<(), F
     Ok(())
 }
 
-/// Returns whether the session outlives the command.
+/// Returns whether the command runs inside `zk shell`, whose session outlives the command.
 pub(crate) fn is_shared() -> bool {
     SHELL_SESSION.with_borrow(Option::is_some)
 }

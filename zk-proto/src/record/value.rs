@@ -104,6 +104,7 @@ macro_rules! numbers {
             fn from_value(value: &Value) -> Result<Self, FromValueError> {
                 let Value::Number(number) = value else { return Err(FromValueError::expected("a number")) };
                 let make: fn($int) -> Self = $make;
+                // Only the conversion to `i32` can fail.
                 <$int>::try_from(*number).map(make).map_err(|_| FromValueError::expected("a number of 32 bits"))
             }
         }

@@ -80,7 +80,7 @@ impl Channel {
             encrypt_buffer: Bytes::new(),
             is_established: false,
         };
-        // Queues the `ClientHello`.
+        // Queues the `ClientHello`. There is no plaintext to consume yet.
         channel.process_or_queue_alert(&mut |_| {})?;
         Ok(channel)
     }
@@ -222,6 +222,7 @@ impl Channel {
         let mut written = 0;
         while left > 0 {
             let chunk = &queued.chunk()[..left.min(queued.chunk().len())];
+            // Only this call hands out the `WriteTraffic` state, which can encrypt.
             let state = connection.process_tls_records(incoming).state.map_err(ChannelError::Rustls)?;
             let ConnectionState::WriteTraffic(mut traffic) = state else {
                 let what = format!("cannot write in state {state:?}, {} bytes are left", queued.remaining());
@@ -275,6 +276,7 @@ fn encode_tls_message(
 ) -> Result<(), ChannelError> {
     let end = write_growing(tls_messages, tls_messages.len(), |room| match data.encode(room) {
         Err(EncodeError::InsufficientSize(size)) => Err(WriteError::BufferTooSmall(size)),
+        // Cannot happen: `write_growing` stops at the first success.
         Err(EncodeError::AlreadyEncoded) => Err(WriteError::Fatal),
         Ok(written) => Ok(written),
     })?;
@@ -295,6 +297,7 @@ fn write_growing(
             Err(WriteError::BufferTooSmall(size)) if size.required_size > buffer.len() - start => {
                 buffer.resize(start + size.required_size, 0);
             }
+            // In practice, only `EncryptExhausted` gets here.
             Err(_) => return Err(ChannelError::Exhausted),
         }
     }

@@ -96,6 +96,7 @@ fn an_error_names_the_problem_and_its_line() {
         ("tls.key_password = 1234", "in quotes"),
         ("auth = 'bob'", "SCHEME:SECRET"),
         ("sasl = 'plain:a:b'", "digest-md5:USER:PASSWORD"),
+        // An empty ACL is invalid. Only the line number is checked here, not the wording.
         ("default_acl = []", ""),
         ("servers = 'zk1:port'", "port"),
         ("servers = zk1", "quoted"),
@@ -125,6 +126,7 @@ fn encoding_and_line_endings_do_not_matter() {
         assert_eq!(Settings::from_toml(&contents), Ok(toml(EXAMPLE)), "{contents:?}");
     }
     assert_error_contains(Settings::from_toml(b"\njaas = 'caf\xe9'"), &["line 2", "not UTF-8"]);
+    // These are the first bytes of a JKS key store, as if the user had named the wrong file.
     assert_error_contains(Settings::from_toml(b"\xfe\xed\xfe\xed\0\0\0\x02"), &["not a text"]);
 }
 
@@ -146,7 +148,7 @@ fn deep_nesting_is_an_error_and_not_a_stack_overflow() {
 }
 
 #[test]
-fn a_final_line_break_is_no_part_of_a_secret() {
+fn a_final_line_break_is_not_part_of_a_secret() {
     for (key, secret) in [("auth", "digest:a:b"), ("sasl", "digest-md5:a:b"), ("tls.key_password", "b")] {
         let ending_with = |end: &str| toml(&format!("{key} = \"{secret}{end}\""));
         for end in [r"\n", r"\r\n", r"\n\n"] {
@@ -171,6 +173,7 @@ fn higher_settings_replace_lower_ones_and_their_alternatives() {
     assert_eq!(both.close_timeout, Some(Duration::from_secs(1)));
     assert_eq!(both.auth, [AuthInfo::new("ip", b"2")]);
     assert!(matches!(both, Settings { sasl: Some(Sasl::Kerberos(_)), jaas: None, .. }));
+    // Setting `ca` or `key_store` implies TLS, so `higher` also overrides `enabled = false`.
     assert_eq!(
         both.tls,
         toml("tls = { enabled = true, ca = 'ca.pem', key_store = 'b.p12', key_store_password = 'p' }").tls
@@ -185,6 +188,8 @@ fn the_java_files_fill_in_what_is_not_set() {
     let module = "org.apache.zookeeper.server.auth.DigestLoginModule required";
     let mut settings = toml("servers = 'b'\ntls = { enabled = true, key_store_password = 'new' }");
     settings.client_config = Some(directory.write("client.properties", properties));
+    // The properties name the JAAS section `Other`, so they are an error until there is a JAAS
+    // file.
     assert_error_contains(settings.clone().resolve(), &["zookeeper.sasl.clientconfig", "no jaas.conf"]);
     settings.jaas = Some(directory.write("jaas.conf", format!("Other {{ {module} username=bob password=secret; }};")));
 

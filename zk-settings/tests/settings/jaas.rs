@@ -41,6 +41,7 @@ fn values_are_read_as_java_reads_them() {
         (r#""""#, ""),
         // Neither `${{…}}` nor an unclosed `${` is expanded.
         (r#""${{a}}b${c""#, "${{a}}b${c"),
+        // `${/}` is Java's shorthand for the file separator.
         (r#""a${/}""#, &format!("a{}", std::path::MAIN_SEPARATOR)),
         // Of a repeated option, the last value counts.
         ("old password=new", "new"),
@@ -66,11 +67,12 @@ fn kerberos_has_a_keytab_or_a_cache() {
 }
 
 #[test]
-fn a_keytab_needs_the_feature_and_no_variable() {
+fn a_keytab_needs_the_kerberos_feature_but_no_environment_variable() {
     let mut settings = crate::support::toml("servers = 'a'");
     settings.sasl = parse_client_section(KERBEROS, r#"useKeyTab=true keyTab="/a.keytab""#).ok();
 
     if cfg!(feature = "kerberos") {
+        // The path in `jaas.conf` is enough: `KRB5_CLIENT_KTNAME` need not be set as well.
         assert_eq!(settings.builder().err(), None);
     } else {
         assert_error_contains(settings.builder(), &["feature `kerberos`"]);
@@ -98,6 +100,7 @@ fn errors_name_unsupported_modules_and_options() {
             options: "username=a password=b; other.Module optional",
             message: "other.Module: a second",
         },
+        // Names are case-sensitive, and the second one has a lower-case `t`.
         Case { module: KERBEROS, options: "useKeyTab=true useKeytab=true", message: "useKeytab: this option" },
         Case { module: KERBEROS, options: "useKeyTab=yes", message: "useKeyTab: expected true or false" },
         Case { module: KERBEROS, options: "useKeyTab=true useFirstPass=true", message: "useFirstPass: only false" },
@@ -121,10 +124,12 @@ fn a_syntax_error_has_its_line() {
         ("Client {\na required b=\"c\"\n};", "line 3: expected an option, or ;"),
         ("Client {\na required;\n}", "line 3: expected ; after the } of a section, but the file ends"),
         ("Client {\na b=c; };", "line 2: expected required"),
+        // Java accepts an unquoted word as a value, but not a number, or single quotes.
         ("Client { a required\nb=1234; };", "line 2: expected a value in double quotes"),
         ("Client { a required\nb='c'; };", "line 2: expected a value in double quotes"),
         ("/*\n*/ # a\nClient { };", "line 2: expected the name of a section; a comment begins with //"),
         ("Client { };\nClient { };", "line 2: an earlier section"),
+        // Section names are case-sensitive, and an empty section counts as missing.
         ("client { a required; };", "no section Client"),
         ("Client { };", "no section Client"),
     ] {

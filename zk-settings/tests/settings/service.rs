@@ -23,11 +23,14 @@ use zk_testing::{
 
 use crate::support::{Directory, child_test_command, is_child_process, run};
 
-/// Closing takes up to 4 s. The rest is for a busy machine.
+/// Closing takes up to twice the `close_timeout` in `service.toml`, which makes 4 s. The rest is
+/// for a busy machine.
 const SHUTDOWN_LIMIT: Duration = Duration::from_secs(8);
 /// After this time, a service is killed, so that a test fails instead of hanging.
 const LIFETIME: Duration = Duration::from_secs(120);
 
+/// Both clients must understand Java's syntax here: a Unicode escape, `:` in place of `=`, and a
+/// hexadecimal number. FIPS mode is off because newer releases refuse DIGEST-MD5 in it.
 const PROPERTIES: &str = "zookeeper.client.secure=true
 zookeeper.clientCnxnSocket=org.apache.zookeeper.ClientCnxnSocketNetty
 zookeeper.ssl.keyStore.location=client.p12

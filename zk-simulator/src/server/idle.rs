@@ -9,13 +9,15 @@ use super::{ConnectionId, Phase, Server};
 impl Server {
     /// Like [`poll_timeout`](Self::poll_timeout), but skips the periodic check for expired
     /// containers and TTL nodes while none can expire. That saves most wake-ups of an idle server.
-    /// In return, the caller must handle any elapsed timeout before it passes input.
+    /// A skipped check stays due, so the caller must handle any elapsed timeout before it passes
+    /// input. Otherwise that check would run late, and see nodes that the input has changed.
     pub fn poll_next_change(&self) -> Option<Instant> {
         if self.may_have_overdue_nodes() { self.poll_timeout() } else { self.next_deadline() }
     }
 
     /// Returns whether any ACL so far has restricted reading. If so, the server may have withheld a
-    /// watch event from a client.
+    /// watch event from a client. Until then, `Cluster` can suspend the periodic reads with which
+    /// idle clients look for such unreported changes.
     pub fn may_withhold_events(&self) -> bool {
         self.tree.has_denied_reads
     }
@@ -40,7 +42,8 @@ impl Server {
             return;
         };
         if let Phase::Open { session, timeout_ms } = connection.phase {
-            self.sessions.touch(session, timeout_ms, last.as_nanos() / 1_000_000);
+            let last_ms = last.as_nanos() / 1_000_000;
+            self.sessions.touch(session, timeout_ms, last_ms);
             (0..count).for_each(|_| self.statistics.count(OpCode::Ping));
         }
     }

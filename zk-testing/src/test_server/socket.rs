@@ -94,7 +94,7 @@ impl Socket {
     }
 
     /// Encrypts bytes that are due, if everything encrypted before has been written. Returns
-    /// whether any bytes were sent.
+    /// whether it took any bytes from `outgoing`.
     #[cfg(feature = "tls")]
     fn write_tls(&mut self, now: Instant) -> Result<bool, Disconnected> {
         let mut made_progress = false;
@@ -127,7 +127,7 @@ impl Socket {
         Ok(false)
     }
 
-    /// Returns whether there is room for more bytes of the server.
+    /// Returns whether `outgoing` can take more of the server's output.
     pub(super) fn has_room(&self) -> bool {
         self.outgoing_bytes < MAX_OUTGOING_BYTES
     }

@@ -84,10 +84,12 @@ fn refused_connections_end_at_once_and_others_stay() {
 
     server.refuse_connections(true);
     let mut refused = TcpStream::connect(server.address()).unwrap();
+    // The server accepts the connection and closes it. The read sees either EOF or a reset.
     assert_eq!(refused.read(&mut [0; 1]).unwrap_or(0), 0);
     assert_answers_ping(&mut client);
 
     server.refuse_connections(false);
+    // `connect` panics unless the server grants a session.
     Client::connect(server.address());
 }
 
@@ -153,6 +155,8 @@ fn nodes_and_watches_can_be_inspected() {
 
 #[test]
 fn a_slow_reader_blocks_no_other_client_and_loses_no_reply() {
+    // The replies total 150 MB, far more than the socket buffers hold, so the server cannot write
+    // them all until `slow` reads.
     const READS: usize = 300;
     let server = TestServer::start().unwrap();
     let mut slow = Client::connect(server.address());

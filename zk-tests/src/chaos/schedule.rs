@@ -1,7 +1,8 @@
 //! Decides when which fault happens.
 //!
-//! One thread injects server faults and another client faults, each one fault at a time. Each draws
-//! from a deck of all its faults, shuffled by the seed, and refills the deck when it is empty.
+//! One thread injects server faults, and a second thread injects client faults. Each ends one fault
+//! before it begins the next. It draws from a deck of all its faults, shuffled by the seed, and
+//! refills the deck when it is empty.
 
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Condvar, Mutex, MutexGuard, PoisonError};
@@ -24,6 +25,7 @@ pub(crate) struct FaultPeriod {
     target: &'static str,
     from: Time,
     /// When the fault and its consequences ended: for servers, when there was a quorum again.
+    /// `None` if the harness failed to inject the fault or to recover from it.
     to: Option<Time>,
 }
 
@@ -40,6 +42,7 @@ pub(crate) struct FaultSchedule {
     periods: Mutex<Vec<FaultPeriod>>,
     has_ended: Mutex<bool>,
     changed: Condvar,
+    /// Whether one of the two threads has stopped with an error. The run then ends early.
     has_failed: AtomicBool,
 }
 
@@ -92,12 +95,14 @@ impl FaultSchedule {
             let fault = draw(&mut deck, &Fault::SERVER_FAULTS, &mut rng);
             self.record_period(fault, "servers", || {
                 let outcome = inject_server_fault(testbed, fault, &mut rng, |span| _ = self.sleep_unless_ended(span));
-                // If the fault's own steps failed, restore the servers instead of giving up.
+                // An injection that failed halfway may have left servers stopped or paused. Its
+                // error does not end the run, as long as those servers can be restored.
                 if outcome.is_err() {
                     testbed.restore_servers(ELECTION_TIMEOUT)?;
                 }
-                // Wait for a quorum in any case. This also restarts servers that exited by
-                // themselves, for instance because they had no quorum.
+                // Every period ends with a quorum. Even after a successful injection, that may need
+                // a restart, because a server without a quorum can exit by itself. After a failed
+                // one, this second call normally finds nothing left to do.
                 testbed.restore_servers(ELECTION_TIMEOUT)
             })?;
         }

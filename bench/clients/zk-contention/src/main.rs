@@ -52,6 +52,8 @@ async fn main() -> Result {
         return Err("usage: client-contention VARIANT ROW HOST:PORT PATH WORKERS".into());
     };
     let total = workers.parse()?;
+    // These two rows measure concurrent callers of one client. In the others, each worker stands
+    // for a separate process.
     let shares_session = matches!(row.as_str(), "number" | "writes");
     let clients = connect(server, total, shares_session).await?;
     let batcher = WriteBatcher::new(&clients[0]);

@@ -26,6 +26,8 @@ impl bench_harness::Client for Peer {
         Self(connector.connect(server).await.expect("the server is reachable"))
     }
 
+    // The harness awaits `read` at once. It awaits the `start_*` methods later, so those must queue
+    // their request before they return.
     async fn read<'a>(&'a self, path: &'a str) -> Vec<u8> {
         self.0.get_data(path).await.expect("the node exists").0
     }
@@ -61,6 +63,7 @@ async fn run(args: Args) {
         Workload::Tree => trees::cache(&connect.await.0).await,
         Workload::Bundles => trees::bundles(&connect.await.0, &args).await,
         Workload::Bulk => trees::bulk(&connect.await.0, &args).await,
+        // The harness opens its own sessions, so `connect` is never polled here.
         _ => bench_harness::run::<Peer>(args.clone()).await,
     }
 }

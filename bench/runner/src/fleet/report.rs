@@ -26,9 +26,12 @@ pub(super) struct Figures {
     pub(super) presumed_lost: u64,
     pub(super) failed_calls: u64,
     pub(super) slowest_call: Duration,
+    /// The column "views right after, s": the seconds until all views were correct.
     pub(super) views: CacheRecovery,
     pub(super) requests: u64,
     pub(super) bytes: u64,
+    /// Whether the whole fleet, not only its views, was back to normal when the runner stopped
+    /// waiting.
     pub(super) has_recovered: bool,
 }
 
@@ -149,7 +152,7 @@ mod tests {
         Ok(())
     }
 
-    /// Returns a round without failures, in which the views were right after `seconds`.
+    /// Returns a round without failures, in which the views took `seconds` to become correct.
     fn recovered_after(seconds: u64) -> Figures {
         Figures {
             locks_lost: 0,

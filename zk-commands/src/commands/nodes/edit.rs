@@ -88,6 +88,7 @@ impl Edit {
     fn write(&self, session: &Session, data: &[u8], before_edit: &Stat) -> Result<Stat, Error> {
         let Session { client, request_timeout, .. } = session;
         // A node that was deleted and created again may have the same version, so compare `czxid`.
+        // `sync` comes first, because a lagging server could still show the old node.
         client.sync(&self.path).timeout(*request_timeout).wait()?;
         let current = client.exists(&self.path).timeout(*request_timeout).wait()?;
         let was_recreated = current.is_some_and(|stat| stat.czxid != before_edit.czxid);

@@ -48,6 +48,7 @@ pub(crate) struct Multi {
     file: Option<PathBuf>,
 }
 
+// clap parses each line of the input as if it were a command line.
 /// A line.
 #[derive(Debug, Parser)]
 #[command(no_binary_name = true, disable_help_flag = true, disable_help_subcommand = true)]
@@ -97,7 +98,8 @@ impl Multi {
             // The paths as the server sees them, with the chroot.
             let paths: Vec<_> =
                 lines.iter().map(|(_, operation)| session.client.root().to_server(operation.path())).collect();
-            // For each path, the ACL that a new node gets instead of the default ACL, if any.
+            // With Kafka's settings, the default ACL lets all clients read. A new node that must
+            // stay private gets a creator-only ACL instead. For all other paths, this has `None`.
             let acls = private_nodes::acl_overrides(session, options, &paths)?;
             let mut multi = session.client.multi().timeout(session.request_timeout);
             for ((_, operation), acl) in lines.iter().zip(&acls) {
@@ -255,6 +257,7 @@ mod tests {
             "frobnicate /a",
             "set /a",
             "set /a # x",
+            // There is no `-e` here, and `c` is one argument too many.
             "create -e /a b c",
             "check --version x /a",
             "help",

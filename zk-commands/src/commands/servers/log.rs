@@ -242,6 +242,7 @@ impl Printer<'_> {
                 object.insert("was".into(), Value::Object(fields));
                 text = format!("{text}, was {before}");
             }
+            // Neither an earlier record nor a snapshot shows the previous state.
             _ => {
                 object.insert("was".into(), Value::Null);
                 text.push_str(", the state before is not in these files");

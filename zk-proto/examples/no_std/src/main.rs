@@ -101,6 +101,7 @@ impl Write for Log {
 
 /// One connection, which is open from the start.
 struct Stdio {
+    /// Whether `open` has been called. The connection cannot be opened again.
     is_used: bool,
 }
 
@@ -134,6 +135,7 @@ impl Target for Stdio {
         // -1 waits forever. The extra millisecond rounds up, so that `poll` does not return early.
         let timeout_ms = timeout.map_or(-1, |timeout| timeout.as_millis() as c_int + 1);
         if unsafe { poll(&mut poll_fd, 1, timeout_ms) } == 0 {
+            // For a `Target`, zero bytes mean a timeout. A closed connection is an error.
             return Ok(0);
         }
         match unsafe { read(STDIN, buffer.as_mut_ptr().cast(), buffer.len()) } {

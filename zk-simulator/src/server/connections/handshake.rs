@@ -113,6 +113,7 @@ impl Server {
         let other_connection = session.and_then(|session| session.connection);
         let may_be_local = match session {
             Some(session) => session.is_local,
+            // An unknown id may belong to a local session of this server that has expired.
             None => self.may_be_local(id),
         };
         // A read-only server has no leader to ask, so it can resume only its local sessions.
@@ -253,6 +254,7 @@ mod tests {
         let frames = harness.frames(connection);
         assert_eq!(frames[0].header, ReplyHeader { xid: 0, zxid: Zxid(0), err: ErrorCode::NotReadOnly });
         assert!(frames[0].body.is_empty() && !harness.wants_close(connection));
+        // Any time beyond the requested session timeout of 10 s would do.
         harness.advance(Duration::from_secs(60));
         assert!(harness.wants_close(connection));
     }
@@ -263,6 +265,7 @@ mod tests {
         harness.advance(Duration::from_secs(5));
         let connection = harness.dial();
 
+        // The connection opened at 5 s. Its deadline of 15 s is rounded up to 20 s.
         harness.advance(Duration::from_secs(14));
         assert!(!harness.wants_close(connection));
         harness.advance(Duration::from_secs(1));

@@ -51,8 +51,8 @@ pub(super) fn is_system_node(path: &str, version: Version) -> bool {
     }
 }
 
-/// Returns the part before the last slash: the parent's path, which is empty for the root. Returns
-/// `None` without a slash.
+/// Returns the parent's path, the part before the last slash: `/a` for `/a/b`, and the empty path
+/// for `/a`. Returns `None` without a slash.
 pub(super) fn parent(path: &str) -> Option<&str> {
     path.rsplit_once('/').map(|(parent, _)| parent)
 }
@@ -107,6 +107,7 @@ impl Tree {
     }
 
     fn add_system_nodes(&mut self, version: Version) {
+        // Keeper's system nodes have an empty ACL, which restricts nothing.
         let open = self.intern_acl(if version.is_keeper() { Vec::new() } else { Acl::open() }.into());
         let read_only = self.intern_acl(Acl::read_only().into());
         let empty = |acl: &AclList| Node::new(Some(Box::default()), acl.clone(), Owner::None, Zxid(0), 0);
@@ -130,6 +131,7 @@ impl Tree {
             flags.data = Some(Box::from([0b1111_1111, 0b1111_1100]));
         }
         if let Some(config) = self.get_mut(CONFIG_PATH) {
+            // A real server sets this node's ACL at startup with version -1, and stores that.
             config.aversion = -1;
         }
     }
@@ -226,6 +228,7 @@ impl Tree {
         let node = self.nodes.remove(key(path))?;
         let parent = self.nodes.get_mut(key(parent_path))?;
         parent.children.remove(path);
+        // Unlike ZooKeeper, Keeper leaves the parent's `pzxid` unchanged at a deletion.
         if !self.is_keeper {
             parent.pzxid = parent.pzxid.max(zxid);
         }
@@ -333,8 +336,9 @@ mod tests {
     #[test]
     fn keeper_counts_changes_of_children_and_keeps_the_pzxid_at_a_deletion() {
         let mut tree = Tree::new(Version::Keeper26);
-        create(&mut tree, "/a", 1, 5);
-        create(&mut tree, "/a/b", 1, 6);
+        let parent_sequence = 1;
+        create(&mut tree, "/a", parent_sequence, Zxid(5));
+        create(&mut tree, "/a/b", parent_sequence, Zxid(6));
 
         tree.set_data("/a/b", None, 1, Zxid(7), 0).unwrap();
         tree.delete("/a/b", Zxid(8)).unwrap();
@@ -357,12 +361,14 @@ mod tests {
             tree.intern_acl([Acl::new(Perms::READ, "digest", &format!("user:{number}"))].into());
         }
 
+        // No node uses these ACLs. The exact count depends on the map's capacity, so any bound far
+        // below 1000 would do.
         assert!(tree.interned_acls.len() < 100, "{} ACLs are kept", tree.interned_acls.len());
     }
 
-    fn create(tree: &mut Tree, path: &str, parent_sequence: i32, zxid: i64) {
+    fn create(tree: &mut Tree, path: &str, parent_sequence: i32, zxid: Zxid) {
         let acl = tree.intern_acl(Acl::open().into());
         let creation = Creation { path: path.into(), data: None, acl, owner: Owner::None, parent_sequence };
-        assert!(tree.create(creation, Zxid(zxid), 0).is_some());
+        assert!(tree.create(creation, zxid, 0).is_some());
     }
 }

@@ -44,6 +44,7 @@ pub(crate) struct Handshake {
     pub(crate) timeout_ms: i32,
     pub(crate) read_only: Option<bool>,
     /// The number of transactions that the client claims to have seen beyond the server's last one.
+    /// With `None`, it sends zxid 0, like a client that has never connected.
     pub(crate) zxids_ahead: Option<i64>,
 }
 
@@ -111,12 +112,13 @@ pub(crate) enum Damage {
 }
 
 impl Body {
-    /// Encodes the body for a server in the same state as `server`, but with zxids that are higher
-    /// by `zxids_ahead`. Then applies `damage`.
-    pub(crate) fn encoded(&self, op: OpCode, damage: &Damage, server: &Server, zxids_ahead: i64) -> BytesMut {
+    /// Encodes the body, and then applies `damage`. Versions come from the in-memory `server`. The
+    /// receiver has the same nodes, but it may be the real server, with a different last zxid. So
+    /// `zxid_offset`, the difference between the two, is added to each zxid in the request.
+    pub(crate) fn encoded(&self, op: OpCode, damage: &Damage, server: &Server, zxid_offset: i64) -> BytesMut {
         let mut bytes = BytesMut::new();
         let out = &mut Encoder::new(&mut bytes);
-        let shifted = |zxid: Zxid| Zxid(zxid.0 + zxids_ahead);
+        let shifted = |zxid: Zxid| Zxid(zxid.0 + zxid_offset);
         match self {
             Self::SetWatches(request) => {
                 out.put(&SetWatches { relative_zxid: shifted(request.relative_zxid), ..request.clone() });
@@ -221,6 +223,7 @@ impl Body {
     }
 
     /// Returns whether its path, or that of any of its parts, is null.
+    /// This check is meant for the parts of a multi, and ignores the paths of watch requests.
     pub(crate) fn has_null_path(&self) -> bool {
         match self {
             Self::Create(request) => request.path.is_none(),

@@ -15,6 +15,8 @@ struct QueueHistory<'a> {
     puts: BTreeMap<OpId, &'a Op>,
     /// The operations that certainly took each item.
     taken: BTreeMap<OpId, Vec<&'a Op>>,
+    /// Items that a take returned without knowing whether it had deleted them itself, as after a
+    /// lost reply.
     maybe_taken: BTreeSet<OpId>,
     /// The operations that certainly acknowledged each item.
     acked: BTreeMap<OpId, Vec<&'a Op>>,

@@ -45,6 +45,8 @@ fn differences_are_printed_and_then_removed() {
         let changes = "~ /closed \"4\" world:anyone:cdrwa -> \"4\" world:anyone:ra\n\
                        + /new \"\"\n+ /new/below \"3\"\n- /old \"\"\n- /old/below \"y\"\n~ /other \"x\" -> \"2\"\n";
 
+        // `diff OLD NEW` prints what turns `OLD` into `NEW`. `mirror SOURCE TARGET` turns `TARGET`
+        // into `SOURCE`, so the same changes need the paths in the opposite order.
         let outcome = zk.run("diff /b /a");
         assert_eq!(outcome.code, Some(exit::CONFLICT));
         assert_eq!(outcome.stdout_text(), changes);
@@ -67,7 +69,7 @@ fn differences_are_printed_and_then_removed() {
 }
 
 #[test]
-fn a_tree_is_not_mirrored_into_itself() {
+fn overlapping_trees_and_a_missing_source_are_refused() {
     let (_server, zk) = in_memory();
     zk.ok("create /a");
     for line in ["mirror /a /a", "mirror /a /a/b", "mirror /a/b /a", "mirror / /a"] {
@@ -181,6 +183,7 @@ fn moving_to_another_ensemble_loses_nothing_while_others_write() {
     mirror(&zk, &format!("/ / --other {new}"));
 
     assert_eq!(zk.ok(&format!("diff / / --other {new}")), "");
+    // Checks that the writer really ran. The exact threshold does not matter.
     assert!(written.len() > 10, "{written:?}");
     for (path, data) in written {
         match data {

@@ -160,6 +160,7 @@ fn a_script_continues_after_a_lock_and_after_failures_if_wanted() {
 
     let outcome = zk.run_with_stdin("shell --keep-going", "create /a\nget /none\ncreate /b\n");
 
+    // The script runs to its end, and exits with the code of its first failure: `/a` exists.
     outcome.exits_with(exit::CONFLICT, "/b\n", &["line 1: /a", "line 2: /none"]);
     // A failed `cd` or `connect` ends the script despite `--keep-going`, so `/b` survives.
     zk.run_with_stdin("shell --keep-going", "cd /none\nrm b\n").fails(exit::NO_NODE, &[]);
@@ -175,37 +176,49 @@ fn data_is_not_taken_for_help() {
     zk.run_with_stdin("shell", "set /a -host\n").fails(exit::USAGE, &["after --"]);
 }
 
+/// Runs the lines as one indented script, and asserts that it prints the given outputs in order.
+#[track_caller]
+fn assert_script_prints(zk: &Zk, lines_and_outputs: &[(&str, &str)]) {
+    let lines: Vec<_> = lines_and_outputs.iter().map(|(line, _)| format!("    {line}")).collect();
+    let expected: String = lines_and_outputs.iter().map(|(_, output)| *output).collect();
+    assert_eq!(zk.run_with_stdin("shell", lines.join("\n")).ok(), expected);
+}
+
 #[test]
 fn a_script_for_zkcli_runs() {
     on_each_server("zkcli", |zk| {
         let run = |script: &str| zk.run_with_stdin("shell", script);
-        let script = r#"
-            addauth digest bob:se"cret
-            create /app {"a":1} auth::cdrwa,world:anyone:r
-            create -s /app/n- "two words" world:anyone:cdrwa
-            create -c /box
-            set -v 0 /app two
-            set /app three 1
-            set -b /app/n-0000000000 /wA=
-            setAcl -R /box world:anyone:cdra,ip:10.0.0.1:w
-            getAcl /box
-            get -x /app/n-0000000000
-            getAllChildrenNumber /app
-            delete -v 1 /app/n-0000000000
-            create /box/a
-            deleteall /box
-            ls /
-            quit
-            create /never
-        "#;
-
-        let expected = "/app\n/app/n-0000000000\n/box\nworld:anyone:cdra\nip:10.0.0.1:w\nff00\n1\n/box/a\napp\n";
-        assert_eq!(run(script).ok(), expected);
+        let script = [
+            // As in zkCli, a quote inside a word is an ordinary character.
+            (r#"addauth digest bob:se"cret"#, ""),
+            (r#"create /app {"a":1} auth::cdrwa,world:anyone:r"#, "/app\n"),
+            (r#"create -s /app/n- "two words" world:anyone:cdrwa"#, "/app/n-0000000000\n"),
+            ("create -c /box", "/box\n"),
+            // The expected version follows `-v` or, in the older syntax, the data.
+            ("set -v 0 /app two", ""),
+            ("set /app three 1", ""),
+            // `-b` takes Base64. `/wA=` encodes the bytes ff 00, which `get -x` prints below.
+            ("set -b /app/n-0000000000 /wA=", ""),
+            ("setAcl -R /box world:anyone:cdra,ip:10.0.0.1:w", ""),
+            ("getAcl /box", "world:anyone:cdra\nip:10.0.0.1:w\n"),
+            ("get -x /app/n-0000000000", "ff00\n"),
+            ("getAllChildrenNumber /app", "1\n"),
+            ("delete -v 1 /app/n-0000000000", ""),
+            ("create /box/a", "/box/a\n"),
+            ("deleteall /box", ""),
+            ("ls /", "app\n"),
+            ("quit", ""),
+            ("create /never", ""),
+        ];
+        assert_script_prints(zk, &script);
 
         let stat = zk.ok("stat /app");
+        // `-s` adds the stat. `/app` has no children any more, so `ls` prints nothing else.
         assert_eq!(run("get -s /app").ok(), format!("three\n{stat}"));
         assert_eq!(run("ls -s /app").ok(), stat);
+        // Only bob may write `/app`, and each script has a new session, without his credentials.
         run("set /app x").fails(exit::NO_AUTH, &["/app"]);
+        // With his credentials, these fail only because the versions are wrong.
         run("addauth digest bob:se\"cret\nset -v 0 /app x").fails(exit::CONFLICT, &["line 2: /app"]);
         run("addauth digest bob:se\"cret\nsetAcl -v 7 /app world:anyone:r").fails(exit::CONFLICT, &["line 2: /app"]);
         run("create /open x ''").fails(exit::USAGE, &["the access control list is empty"]);
@@ -218,12 +231,29 @@ fn zkclis_watches_quotas_and_sessions_work() {
     let (_server, zk) = in_memory();
     let run = |script: &str| zk.run_with_stdin("shell", script);
 
-    let watching = "create /a 1\nget -w /a\nset /a 2\nset /a 3\nls -w /a\ncreate /a/b\n\
-                    addWatch /a\ndelete /a/b\nremovewatches /a\nset /a 4";
-    assert_eq!(run(watching).ok(), "/a\n1\nNodeDataChanged /a\n/a/b\nNodeChildrenChanged /a\nNodeDeleted /a/b\n");
+    let watching = [
+        ("create /a 1", "/a\n"),
+        // `-w` sets a one-shot watch, so only the first change is reported.
+        ("get -w /a", "1\n"),
+        ("set /a 2", "NodeDataChanged /a\n"),
+        ("set /a 3", ""),
+        ("ls -w /a", ""),
+        ("create /a/b", "/a/b\nNodeChildrenChanged /a\n"),
+        // This watch is recursive, and lasts until it is removed.
+        ("addWatch /a", ""),
+        ("delete /a/b", "NodeDeleted /a/b\n"),
+        ("removewatches /a", ""),
+        ("set /a 4", ""),
+    ];
+    assert_script_prints(&zk, &watching);
+
+    // `-n` is the soft limit on nodes, and `-B` the hard limit on bytes. `delquota -n` removes only
+    // the former, and a plain `delquota` removes the whole quota.
     let limited = run("setquota -n 5 /a\nsetquota -B 90 /a\ndelquota -n /a\nlistquota /a\ndelquota /a").ok();
     assert_eq!(limited, "nodes 1, limit none, hard limit none\nbytes 1, limit none, hard limit 90\n");
     zk.run("quota /a").fails(exit::NO_NODE, &["there is no quota"]);
+
+    // `create` and `getEphemerals` each print `/me`. After `close`, `get` has no session.
     run("create -e /me\ngetEphemerals\nclose\nget /a").exits_with(
         exit::CONNECTION,
         "/me\n/me\n",
@@ -279,7 +309,9 @@ fn data_gets_a_line_end_only_before_the_output_of_another_command() {
     for (script, printed) in [
         ("get /a\nsync\nquit", "7"),
         ("get /a\nsync\nls /a", "7\n1\n"),
+        // `/a/1` has no data, which gives an empty line. `/line` already ends with a line end.
         ("get /a\nget /a/1\nget /line\nget /a", "7\n\nx\n7"),
+        // 37 is the character `7` in hexadecimal.
         ("get /a\nget -x /a\npwd", "7\n37\n/\n"),
         ("get /a\nlock /l -- echo 1", "7\n1\n"),
     ] {

@@ -43,6 +43,8 @@ fn the_id_of_a_certificate_is_that_of_java_and_is_stored_unchanged() {
         for format in ["PEM", "DER"] {
             assert_eq!(zk.run_with_stdin("x509 -", certificate(subject, format)).ok(), format!("{id}\n"));
         }
+        // The second entry lets this client, which has no certificate, set the next ACL.
+        // `warns(&[])` asserts success, and allows any warning.
         zk.run_words(&["acl", "set", "/a", &format!("x509:{id}:r"), "world:anyone:a"]).warns(&[]);
         assert_eq!(server.node("/a").unwrap().acl[0].id.id.as_deref(), Some(id));
     }
@@ -66,15 +68,18 @@ fn a_file_gives_the_id_of_its_first_certificate_or_says_what_it_contains() {
 fn a_subject_in_the_order_of_openssl_causes_a_warning() {
     let (_server, zk) = with_certificates();
     // OpenSSL prints a subject's parts in the reverse of the servers' order, so `CN` comes last.
-    // With spaces around `=`, `zk` recognizes OpenSSL's format and corrects the order itself.
+    // Such an id matches no client, so `zk` warns if `CN` follows `C`, `DC` or `O`.
     for (subject, is_warned) in [
         ("C=US, O=Lab, CN=app", true),
         ("DC=org,DC=lab,CN=app", true),
         ("o=Lab, cn=app", true),
         ("CN=app, O=Lab, C=US", false),
         ("CN=app,CN=Users,DC=lab", false),
+        // With spaces around `=`, `zk` recognizes OpenSSL's format and reverses the parts itself.
+        // The result is then right, wherever `CN` ends up.
         ("O = Lab, CN = app", false),
         ("CN = app, O = Lab", false),
+        // Inside quotes, `CN=x` is just part of the organization's name.
         (r#"O="Lab,CN=x""#, false),
     ] {
         let outcome = zk.run_words(&["create", "-s", "/a", "--acl", &format!("x509:{subject}:r")]);

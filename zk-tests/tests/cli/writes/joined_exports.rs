@@ -8,12 +8,18 @@ use super::*;
 
 const NOTE: &str = "zk: 1 ephemeral nodes were left out\n";
 
+/// Part of the message with which `import` refuses a file that contains an error of the export.
+const EXPORT_FAILED: &str = "an error message";
+
 /// The script `data/joined-exports/make` wrote these files with earlier releases of `zk`, which are
-/// named by their commits.
+/// named by their commits. The tree had an ephemeral node, which causes a note. It also had a node
+/// that overflows the output buffer, so that the note can land inside a line.
 #[test]
 fn the_joined_exports_of_each_release_are_imported() {
     let folder = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/cli/data/joined-exports");
     for release in ["b406eb0", "6a56e9e", "ad585795", "acb670b1", "cbbb3e25", "f82d07eb", "04cd2c54"] {
+        // Only the export on a terminal was made with `--acl`. From the other one, `/t/protected`
+        // gets the default ACL.
         for (output, acl) in [("file", "world:anyone:cdrwa"), ("terminal", "world:anyone:ra")] {
             let (server, zk) = in_memory();
             let file = format!("{folder}/{release}-{output}.txt");
@@ -29,9 +35,12 @@ fn the_joined_exports_of_each_release_are_imported() {
     }
 }
 
+/// An export normally warns that an import does not restore data versions. Nearly every tree has
+/// such versions, so this note would make nearly every joined export invalid JSON.
 #[test]
 fn joined_outputs_omit_the_advice_on_versions() {
     let (_server, zk) = in_memory();
+    // The `set` gives `/t` a data version other than 0.
     zk.run_with_stdin("shell", "create /t\nset /t new").ok();
     let snapshot = format!("snapshot --export --counters '{}'", crate::server_files::fixture_dir("3.9.3"));
     for line in ["export --acl /t", &snapshot] {
@@ -39,6 +48,7 @@ fn joined_outputs_omit_the_advice_on_versions() {
 
         let joined = zk.run_in_bash(&format!("zk {line} 2>&1")).ok();
 
+        // Other notes may precede the JSON, but none follows it.
         assert!(joined.ends_with(&separate) && !joined.contains("data version"), "{joined}");
     }
 }
@@ -46,6 +56,8 @@ fn joined_outputs_omit_the_advice_on_versions() {
 #[test]
 fn an_import_repeats_the_warnings_of_a_joined_export() {
     let (_server, zk) = in_memory();
+    // A plain export loses two things here, and warns of both: the ACL of `/t/a`, and the sequence
+    // counter of `/t/q`, which its deleted child has advanced.
     zk.run_with_stdin("shell", "create -p /t/a x --acl world:anyone:ra\ncreate -p -s /t/q/\nrm /t/q/0000000000").ok();
 
     zk.run_in_bash("zk export /t 2>&1 | zk import /u").warns(&["/t/a is protected", "counter is lost"]);
@@ -59,13 +71,13 @@ fn an_export_that_skipped_a_snapshot_is_imported_only_if_it_is_complete() {
     let stored = crate::server_files::fixture_dir("3.8.0");
     let copy = crate::server_files::empty_folder("joined");
     let run = |script: &str| zk.run_in_bash(&format!("cd '{}' && {script}", copy.display()));
-    // Damage the newest snapshot. An older one and the logs still give the whole tree, until the
-    // second import below deletes the newer logs.
+    // Damage the newest snapshot. An older one and the logs still give the whole tree.
     run(&format!("cp '{stored}'/* . && truncate -s 200 snapshot.200000003")).ok();
     let import = "zk snapshot --export . 2>&1 | zk import --no-acl";
 
     run(&format!("{import} /complete")).warns(&["this snapshot is left out"]);
-    run(&format!("rm log.[23]* && {import} /partial")).fails(exit::ERROR, &["an error message"]);
+    // Without the logs of epochs 2 and 3, the export fails, and its error reaches the import.
+    run(&format!("rm log.[23]* && {import} /partial")).fails(exit::ERROR, &[EXPORT_FAILED]);
 
     assert!(server.get("/complete").is_some());
     assert!(server.get("/partial").is_none());
@@ -84,9 +96,11 @@ fn a_note_is_removed_at_any_byte() {
     }
 }
 
+/// A real note ends with a raw line break, which a JSON string cannot contain.
 #[test]
 fn data_that_looks_like_a_note_is_kept() {
     let (_server, zk) = in_memory();
+    // The last case is longer than the 64 KiB that `zk` searches at the end of each line.
     for data in [NOTE, NOTE.trim_end(), "zk: warning: x", &NOTE.repeat(5000)] {
         zk.run_with_stdin("import --overwrite /t", format!("{:#}", json!([{ "path": "/", "data": data }]))).ok();
 
@@ -99,7 +113,8 @@ fn a_failed_truncated_or_ambiguous_export_is_refused() {
     let (server, zk) = in_memory();
     zk.ok("create -p /t/unreadable --acl world:anyone:a");
 
-    zk.run_in_bash("zk export /t 2>&1 | zk import /u").fails(exit::ERROR, &["an error message"]);
+    zk.run_in_bash("zk export /t 2>&1 | zk import /u").fails(exit::ERROR, &[EXPORT_FAILED]);
+    // The closing `]` is missing.
     zk.run_with_stdin("import /u", format!("[\n{{\"path\":\"/\"}}\n{NOTE}")).fails(exit::ERROR, &["EOF"]);
     // The data contains `zk: ` too, so it is unclear where the note begins.
     zk.run_with_stdin("import /u", format!(r#"[{{"path":"/","data":"zk: 10.{NOTE}0"}}]"#)).fails(exit::ERROR, &[]);

@@ -3,7 +3,7 @@
 //!
 //! The other libraries run in their own processes, and take text requests of the form `RECIPE
 //! OPERATION PATH ARGUMENTS`. `hear` waits until Curator has seen a value, and `try` is its
-//! compare-and-set.
+//! compare-and-set. `start` writes its argument only if the node does not exist yet.
 //!
 //! The recipe `curator-counter` is kazoo's `Counter` in Curator's data format.
 
@@ -49,6 +49,7 @@ fn a_count_is_set_and_seen_by_all() {
     let seen = ours.current();
     assert_eq!(curator.request("count hear /value 10"), "10");
     assert!(block_on(ours.compare_and_set(&seen, &11)).unwrap().applied().is_some());
+    // That write has made `seen` outdated, so a second write based on it is refused.
     assert!(
         block_on(ours.compare_and_set(&seen, &12)).unwrap().applied().is_none(),
         "it was seen before the last write"

@@ -20,43 +20,48 @@ struct FileOption {
 
 /// Returns the options whose `contents` let the client connect to `mutual_tls_server`.
 fn connectable_options() -> [FileOption; 7] {
-    fn complete() -> TlsBuilder {
+    /// Returns options that can connect as they are. Each case sets one file on top of them.
+    fn valid_options() -> TlsBuilder {
         trusting_fixture_root()
             .identity_files(fixture_path("client.pem"), fixture_path("pkcs8-md5-des.key"))
             .key_password(PASSWORD)
     }
     [
         FileOption {
-            configure: |file| complete().roots_file(file),
+            configure: |file| valid_options().roots_file(file),
             contents: read_fixture("root.pem"),
             limit: 4 << 20,
         },
         FileOption {
-            configure: |file| complete().roots_store(KeyStore::file(file)),
+            configure: |file| valid_options().roots_store(KeyStore::file(file)),
             contents: read_fixture("trust.jks"),
             limit: 4 << 20,
         },
         FileOption {
-            configure: |file| complete().identity_files(file, fixture_path("client.key")),
+            configure: |file| valid_options().identity_files(file, fixture_path("client.key")),
             contents: read_fixture("client.pem"),
             limit: 4 << 20,
         },
         FileOption {
-            configure: |file| complete().identity_files(file, file),
+            configure: |file| valid_options().identity_files(file, file),
             contents: [read_fixture("client.pem"), read_fixture("client.key")].concat(),
             limit: 4 << 20,
         },
         FileOption {
-            configure: |file| complete().identity_store(KeyStore::file(file).password(PASSWORD)),
+            configure: |file| valid_options().identity_store(KeyStore::file(file).password(PASSWORD)),
             contents: read_fixture("keytool.jks"),
             limit: 4 << 20,
         },
         FileOption {
-            configure: |file| complete().identity_store(fixture_store("keytool.jks").password_file(file)),
+            configure: |file| valid_options().identity_store(fixture_store("keytool.jks").password_file(file)),
             contents: PASSWORD.into(),
             limit: 4096,
         },
-        FileOption { configure: |file| complete().key_password_file(file), contents: PASSWORD.into(), limit: 4096 },
+        FileOption {
+            configure: |file| valid_options().key_password_file(file),
+            contents: PASSWORD.into(),
+            limit: 4096,
+        },
     ]
 }
 
@@ -92,6 +97,7 @@ fn every_file_has_a_limit() {
 #[test]
 fn a_silent_pipe_times_out_and_an_empty_pipe_is_an_error() {
     for (number, FileOption { configure, .. }) in every_file_option().enumerate() {
+        // No writer ever opens `silent`. A writer opens `empty`, and closes it without any data.
         let [silent, empty] = ["silent", "empty"].map(|name| TempFile::new(&format!("{name}-{number}"), ""));
         replace_by_pipe(&silent);
         replace_by_pipe(&empty);

@@ -27,6 +27,7 @@ fn a_store_and_its_password_are_read_again() {
     password.write("Größe 🔑");
 
     assert!(is_accepted(&tls));
+    // The one failure was the attempt to open the new store with the old password.
     assert_eq!(tls.reload_failures(), 1);
 }
 
@@ -34,6 +35,8 @@ fn a_store_and_its_password_are_read_again() {
 fn a_key_and_its_password_are_read_again() {
     let chain = TempFile::new("renewed-chain", read_fixture("client.pem"));
     let key = TempFile::new("renewed-key", read_fixture("client.key"));
+    // `client.key` is not encrypted, so any password will do. The key that replaces it below is
+    // encrypted with `PASSWORD`.
     let password = TempFile::new("key-password", "old");
     let tls = trusting_fixture_root()
         .identity_files(&chain.path, &key.path)
@@ -54,6 +57,7 @@ fn a_trust_store_is_read_again() {
     let file = TempFile::new("trust", read_fixture("trust-generated.jks"));
     let options = Tls::builder().roots_store(KeyStore::file(&file.path).password(PASSWORD));
     let tls = options.identity_store(fixture_store("keytool.jks")).build().unwrap();
+    // The first store lacks the root of the server's certificate, so the client refuses the server.
     assert!(!is_accepted(&tls));
 
     file.write(read_fixture("trust.jks"));

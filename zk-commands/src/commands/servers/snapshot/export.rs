@@ -1,6 +1,9 @@
 //! Prints a tree from a server's files in the format of `zk import`: `snapshot --export`.
 
-use zk_proto::storage::{Node, Owner, Tree};
+use zk_proto::{
+    Zxid,
+    storage::{Node, Owner, Tree},
+};
 
 use super::Snapshot;
 use crate::{
@@ -16,6 +19,9 @@ use crate::{
         unexported::Unexported,
     },
 };
+
+/// ClickHouse Keeper's counters need a correction, based on a zxid. These files are ZooKeeper's.
+const NOT_KEEPER: Option<Zxid> = None;
 
 impl Snapshot {
     /// Runs `--export`: prints the subtree at the path `self.below` as a JSON array, then warns
@@ -49,6 +55,8 @@ impl Snapshot {
             if skips_reserved && is_reserved(path) {
                 continue;
             }
+            // Ephemeral nodes are left out, unless the user has named one as the root: it has no
+            // children, so the export would be empty.
             let is_export_root = **path == *self.below;
             match node.owner() {
                 Owner::Session(_) if !is_export_root => {
@@ -64,7 +72,7 @@ impl Snapshot {
             }
             let acl = if with_acl { node.acl.as_deref() } else { None };
             // The number that the node's next sequential child would get.
-            let counter = self.counters.then(|| Counter::new(&node.client_stat(), None).next_number());
+            let counter = self.counters.then(|| Counter::new(&node.client_stat(), NOT_KEEPER).next_number());
             report.import_problems.add(path, node.data.as_deref(), acl, counter);
             report.add_exported(tree, path, node);
 
@@ -83,8 +91,10 @@ impl Snapshot {
         if ephemerals > 0 {
             note(format_args!("zk: {ephemerals} ephemeral nodes were left out"));
         }
-        let omitted_counters = if self.counters { None } else { Some(find_lagging_counters(report.exported)) };
-        report.import_problems.warn(omitted_counters);
+        // Without `--counters`, an imported node may hand out a sequence number a second time.
+        let lagging_counters = if self.counters { None } else { Some(find_lagging_counters(report.exported)) };
+        report.import_problems.warn(lagging_counters);
+        // Lost versions and quotas matter in a backup, but not if the user wants only the data.
         let looks_like_backup = !self.no_acl || self.counters;
         if looks_like_backup {
             report.versions_and_quotas.warn();
@@ -144,8 +154,7 @@ impl<'a> ExportReport<'a> {
 fn find_lagging_counters(mut nodes: Vec<(&str, &Node)>) -> LagFinder {
     // `LagFinder` needs the nodes in depth-first order.
     nodes.sort_by(|(one, _), (other, _)| one.split('/').cmp(other.split('/')));
-    let clickhouse_keeper = None;
-    let mut finder = LagFinder::of_source(clickhouse_keeper);
+    let mut finder = LagFinder::of_source(NOT_KEEPER);
     for (path, node) in nodes {
         let existing_copy = None;
         finder.visit(path, &node.client_stat(), existing_copy);

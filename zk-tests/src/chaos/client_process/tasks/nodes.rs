@@ -16,6 +16,9 @@ use crate::chaos::{EPHEMERALS, SEQUENTIALS};
 /// The number of ephemeral nodes that a client keeps.
 const MAX_NODES: usize = 4;
 
+/// The expected version of an unconditional write.
+const ANY_VERSION: Option<i32> = None;
+
 /// Creates ephemeral nodes, and deletes the oldest when the session has more than `MAX_NODES`.
 pub(super) async fn create_ephemerals(client: Arc<RecordedClient>, mut rng: Rng) {
     let mut own: VecDeque<(SessionId, String)> = VecDeque::new();
@@ -40,7 +43,7 @@ pub(super) async fn list_ephemerals(client: Arc<RecordedClient>, mut rng: Rng) {
         let call = Call::List { path: EPHEMERALS.to_owned() };
         let work = async {
             // This write goes to a node that no other client writes.
-            client.set(session, &client.own_register, None).await?;
+            client.set(session, &client.own_register, ANY_VERSION).await?;
             let (names, _) = client.zk.get_children(EPHEMERALS).in_session(session).timeout(REQUEST_TIMEOUT).await?;
             Ok(names.iter().map(|name| name.to_string()).collect())
         };
@@ -64,14 +67,14 @@ pub(super) async fn change_tree(client: Arc<RecordedClient>, mut rng: Rng) {
         let path = random_tree_node(&mut rng);
         match rng.below(5) {
             0 | 1 => drop(client.create(session, NodeKind::Plain, |_| path).await),
-            2 | 3 => drop(client.set(session, &path, None).await),
+            2 | 3 => drop(client.set(session, &path, ANY_VERSION).await),
             _ => client.delete(session, &path).await,
         }
         client.pause(rng.millis(50, 500)).await;
     }
 }
 
-/// Returns the path of a node of the tree that may exist.
+/// Returns one of the twelve paths that `change_tree` uses. The node may not exist at present.
 pub(super) fn random_tree_node(rng: &mut Rng) -> String {
     let parent = rng.below(3);
     match rng.below(4) {

@@ -20,7 +20,7 @@ use std::{
 use super::languages::Library;
 use crate::foreign::script::HANG_TIMEOUT;
 
-/// How long a test waits for an event, once its peers have connected.
+/// How long a test waits for an answer or an event, once its peers have connected.
 pub(crate) const TIMEOUT: Duration = Duration::from_secs(30);
 
 /// The number of error lines that a failure quotes.
@@ -141,7 +141,7 @@ impl Peer {
     }
 }
 
-/// A request that a peer was sent.
+/// A request that has been sent to a peer, and whose answer can be awaited.
 #[must_use]
 pub(crate) struct PeerRequest {
     process: Arc<Process>,
