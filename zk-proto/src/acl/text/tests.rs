@@ -1,0 +1,100 @@
+//! Unit tests of `acl::text`.
+
+use alloc::string::ToString;
+
+use super::*;
+
+#[test]
+fn entries_survive_a_round_trip() {
+    for entry in ["world:anyone:cdrwa", "auth::cdrwa", "digest:bob:aGFzaA==:rw", "ip:::1:r", "world:anyone:"] {
+        assert_eq!(entry.parse::<Acl>().unwrap().to_string(), entry);
+    }
+    assert_eq!("world:anyone:awrdc".parse(), Ok(Acl::anyone(Perms::ALL)));
+}
+
+#[test]
+fn invalid_entries_are_refused() {
+    for bad in ["", "world", "world:anyone", ":anyone:r", "world:anyone:x", "world:anyone:R"] {
+        assert!(bad.parse::<Acl>().is_err(), "{bad}");
+    }
+}
+
+#[test]
+fn a_list_is_split_at_commas_outside_of_subjects() {
+    let entries = [
+        "x509:CN=a,O=Lab\\, Inc.,C=US:r",
+        "auth:bob:p,w:cdrwa",
+        "auth:bob:rw",
+        "digest:Doe, Jo:AA==:w",
+        "x509:CN=system:node:b,O=system:nodes:a",
+        "ip:fe80::a:r",
+        "world:anyone:r",
+    ];
+    for separator in [",", " , ", ",\r\n", "\n,", "\n", "\r\n\r\n"] {
+        let list = Acl::parse_list(&entries.join(separator)).unwrap();
+        assert_eq!(list.iter().map(Acl::to_string).collect::<Vec<_>>(), entries);
+    }
+}
+
+#[test]
+fn a_subject_gets_the_spelling_of_java() {
+    for (typed, stored) in [
+        ("CN=app, O=Lab", "CN=app,O=Lab"),
+        ("cn=app ; s=CA", "CN=app,ST=CA"),
+        ("O = Lab, CN = app", "CN=app,O=Lab"),
+        ("CN=a + OU=b  c", "CN=a+OU=b  c"),
+        (r#"CN=a, O="Lab, Inc.""#, r"CN=a,O=Lab\, Inc."),
+        (r#"CN="a=b#c<d>;+\"""#, r#"CN=a\=b\#c\<d\>\;\+\""#),
+        (r##"CN="a ", O="#b""##, r"CN=a\ ,O=\#b"),
+        (r"CN=M\C3\BCller", "CN=Müller"),
+        // Java writes attributes that RFC 2253 does not name as an OID and hex-encoded DER.
+        ("EMAILADDRESS=a@b.c, SERIALNUMBER=12", "1.2.840.113549.1.9.1=#16056140622e63,2.5.4.5=#13023132"),
+        ("GIVENNAME=Jo, CN=a", "GIVENNAME=Jo, CN=a"),
+        ("spiffe://lab/app", "spiffe://lab/app"),
+    ] {
+        for subject in [typed, stored] {
+            let list = Acl::parse_list(&alloc::format!("x509:{subject}:r, world:anyone:r")).unwrap();
+            assert_eq!(list, [Acl::x509(Perms::READ, stored), Acl::anyone(Perms::READ)], "{subject}");
+        }
+    }
+}
+
+#[test]
+fn a_stored_subject_keeps_its_spelling() {
+    let entry = Acl::x509(Perms::READ, "CN=a, O=b");
+    assert_eq!("x509:CN=a, O=b:r".parse().as_ref(), Ok(&entry));
+    assert_eq!(Acl::parse_list("'x509,'CN=a%2C O=b\n: r").unwrap(), [entry]);
+}
+
+#[test]
+fn a_list_is_read_as_zkcli_prints_it() {
+    let printed = "\u{feff}'x509,'CN=a b%2CO=5%252C%7D\r\n: cdrwa\r\n'world,'anyone\r\n: r\r\n";
+    let expected = [Acl::x509(Perms::ALL, "CN=a b,O=5%2C}"), Acl::anyone(Perms::READ)];
+    assert_eq!(Acl::parse_list(printed).unwrap(), expected);
+    assert_eq!(Acl::parse_list("'world,'anyone"), Err(AclError::Format));
+}
+
+#[test]
+fn an_entry_that_may_be_two_is_refused() {
+    for bad in [
+        "sasl:kafka:cdrwa world:anyone:r",
+        "sasl:kafka:cdrwa;own:bob:r",
+        "sasl:kafka:cdrwaworld:anyone:r",
+        "sasl:kafka:cdrwa\\nworld:anyone:r",
+        "sasl:kafka:cdrwa.world:anyone:r",
+        "sasl:kafka:cdrwa:world:anyone:r",
+        "sasl:kafka world:anyone:r",
+        // `cdrwa,world` could be a password, but it begins like permissions.
+        "auth:bob:cdrwa,world:r",
+        "x509:CN=a:cdrwa,CN=b:r",
+    ] {
+        assert_eq!(Acl::parse_list(bad), Err(AclError::Ambiguous), "{bad}");
+    }
+}
+
+#[test]
+fn a_mistyped_entry_does_not_merge_with_the_next() {
+    for bad in ["", " ", "auth::r,", ",auth::r", "sasl:bob,auth::r", "sasl:bob:x,auth::r", "x509:CN=a,auth::r"] {
+        assert!(Acl::parse_list(bad).is_err(), "{bad}");
+    }
+}

@@ -1,0 +1,116 @@
+//! Unit tests of `path::validation`.
+
+use alloc::format;
+use alloc::string::String;
+use alloc::string::ToString;
+use alloc::vec::Vec;
+
+use super::*;
+
+#[test]
+fn each_error_names_its_position() {
+    use PathErrorReason::*;
+    let table = [
+        ("", Empty),
+        ("a/b", NotAbsolute),
+        ("./a", NotAbsolute),
+        ("//", EmptyComponent { at: 1 }),
+        ("/a/", TrailingSlash { at: 2 }),
+        ("//a", EmptyComponent { at: 1 }),
+        ("/ä//b", EmptyComponent { at: 4 }),
+        ("/a//", EmptyComponent { at: 3 }),
+        ("/.", RelativeComponent { at: 1 }),
+        ("/..", RelativeComponent { at: 1 }),
+        ("/a/./b", RelativeComponent { at: 3 }),
+        ("/a/../b", RelativeComponent { at: 3 }),
+        ("/a/b/..", RelativeComponent { at: 5 }),
+        ("/a\0", ForbiddenCharacter { at: 2, character: '\0' }),
+        ("/ä/b\u{7f}c", ForbiddenCharacter { at: 5, character: '\u{7f}' }),
+        ("/😀", ForbiddenCharacter { at: 1, character: '😀' }),
+    ];
+
+    for (path, reason) in table {
+        let error = validate(path).unwrap_err();
+        assert_eq!((error.path(), error.reason()), (path, reason));
+    }
+}
+
+#[test]
+fn every_short_path_is_judged_as_java_judges_it() {
+    const ALPHABET: [char; 5] = ['/', '.', 'a', 'é', '\u{1f}'];
+    let mut paths = Vec::from([String::new()]);
+    for _ in 0..6 {
+        let longer = paths.iter().flat_map(|path| ALPHABET.map(|c| format!("{path}{c}"))).collect::<Vec<_>>();
+        paths.extend(longer);
+        paths.sort();
+        paths.dedup();
+    }
+
+    for path in &paths {
+        assert_eq!(validate(path).is_ok(), java_accepts(path), "{path:?}");
+        assert_eq!(validate_sequential(path).is_ok(), java_accepts(&format!("{path}1")), "{path:?} sequential");
+    }
+}
+
+#[test]
+fn the_fast_path_treats_a_byte_the_same_at_every_position() {
+    for (before, byte) in (0..=u8::MAX).flat_map(|byte| [(b'/', byte), (b'a', byte)]) {
+        let is_good = matches!(byte, b' '..=b'~') && !(before == b'/' && matches!(byte, b'/' | b'.'));
+        for at in 1..20 {
+            let mut path = [b'a'; 21];
+            path[0] = b'/';
+            path[at] = before;
+            path[at + 1] = byte;
+            let starts_with_two_slashes = at == 1 && before == b'/';
+            // As the last byte of the path, `byte` must not be a slash.
+            let is_plain_at_end = is_plain(&path[..at + 2]);
+            assert_eq!(
+                is_plain_at_end,
+                is_good && byte != b'/' && !starts_with_two_slashes,
+                "{before} and {byte} at {at}"
+            );
+            // In the middle of the path, a single slash is fine. At 19, `byte` is the last one.
+            if at < 19 {
+                assert_eq!(is_plain(&path), is_good && !starts_with_two_slashes);
+            }
+        }
+    }
+}
+
+#[test]
+fn every_character_is_judged_as_java_judges_it() {
+    for character in '\0'..=char::MAX {
+        let path = format!("/x{character}x");
+        assert_eq!(validate(&path).is_ok(), java_accepts(&path), "{character:?}");
+    }
+}
+
+#[test]
+fn messages_name_path_reason_and_place() {
+    let error = validate("/a/b\n").unwrap_err();
+
+    assert_eq!(error.to_string(), r#"invalid path "/a/b\n": character U+000A at byte 4 is not allowed"#);
+}
+
+#[test]
+fn only_the_message_shortens_a_very_long_path() {
+    let path = format!("/{}/", "ä".repeat(500));
+
+    let error = validate(&path).unwrap_err();
+
+    assert_eq!(error.path(), path);
+    // The slash and 119 letters make up `Excerpt::LIMIT`.
+    let expected = format!("invalid path \"/{}\"… (1002 bytes): it ends with '/' at byte 1001", "ä".repeat(119));
+    assert_eq!(error.to_string(), expected);
+}
+
+/// The Java server's rule, which works on UTF-16 units. 0x2e is a dot.
+fn java_accepts(path: &str) -> bool {
+    let units = path.encode_utf16().collect::<Vec<_>>();
+    let is_legal = |unit: &u16| !matches!(unit, 0..=0x1f | 0x7f..=0x9f | 0xd800..=0xf8ff | 0xfff0..);
+    let components_are_legal = || {
+        let mut components = units[1..].split(|unit| *unit == u16::from(b'/'));
+        components.all(|component| !matches!(component, [] | [0x2e] | [0x2e, 0x2e]))
+    };
+    path == "/" || path.starts_with('/') && units.iter().all(is_legal) && components_are_legal()
+}

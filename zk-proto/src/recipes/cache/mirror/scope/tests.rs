@@ -1,0 +1,57 @@
+//! Unit tests of `recipes::cache::mirror::scope`.
+
+use super::*;
+
+fn scope(root: &str, depth: usize) -> Scope {
+    Scope { root: root.into(), shows_root: true, depth, keeps_data: true, accept: None, descend: None }
+}
+
+#[test]
+fn a_depth_counts_from_the_root() {
+    struct Case<'a> {
+        root: &'a str,
+        depth: usize,
+        path: &'a str,
+        expected: bool,
+    }
+    let cases = [
+        Case { root: "/a", depth: 0, path: "/a", expected: true },
+        Case { root: "/a", depth: 0, path: "/a/b", expected: false },
+        Case { root: "/a", depth: 1, path: "/a/b", expected: true },
+        Case { root: "/a", depth: 1, path: "/a/b/c", expected: false },
+        Case { root: "/a", depth: 9, path: "/ab", expected: false },
+        Case { root: "/a", depth: 9, path: "/", expected: false },
+        Case { root: "/", depth: 0, path: "/", expected: true },
+        Case { root: "/", depth: 1, path: "/a", expected: true },
+        Case { root: "/", depth: 1, path: "/a/b", expected: false },
+        Case { root: "/", depth: 2, path: "/a/b", expected: true },
+    ];
+    for Case { root, depth, path, expected } in cases {
+        assert_eq!(scope(root, depth).includes(path), expected, "{path} from {root} to {depth}");
+    }
+}
+
+#[test]
+fn a_node_that_is_not_accepted_still_leads_to_its_children() {
+    struct Case<'a> {
+        path: &'a str,
+        shows: bool,
+        includes: bool,
+    }
+    let accept: Filter = Arc::new(|path| !path.ends_with("hidden"));
+    let descend: Filter = Arc::new(|path| !path.ends_with("closed"));
+    let scope = Scope { accept: Some(accept), descend: Some(descend), ..scope("/a", 9) };
+    let cases = [
+        Case { path: "/a/hidden", shows: false, includes: true },
+        Case { path: "/a/hidden/b", shows: true, includes: true },
+        Case { path: "/a/closed", shows: true, includes: true },
+        // `shows` ignores ancestors, so only `includes` notices the closed one.
+        Case { path: "/a/closed/b", shows: true, includes: false },
+        Case { path: "/a/closed/b/c", shows: true, includes: false },
+    ];
+    for Case { path, shows, includes } in cases {
+        assert_eq!((scope.shows(path), scope.includes(path)), (shows, includes), "{path}");
+    }
+    // At depth 1 the node's children are out of scope too, so there is no reason to read it.
+    assert!(!Scope { depth: 1, ..scope }.includes("/a/hidden"), "neither shown nor entered");
+}

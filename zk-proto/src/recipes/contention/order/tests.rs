@@ -1,0 +1,155 @@
+//! Unit tests of `recipes::contention::order`.
+
+use super::*;
+
+/// Parses test names of the form `<label>#<sequence number>`, and skips all others.
+fn contenders<'a>(names: &'a [&'a str]) -> impl Iterator<Item = Contender<'a>> + Clone {
+    names.iter().filter_map(|name| {
+        let number = Number::parse(name.rsplit_once('#')?.1)?;
+        Some(Contender { name, number })
+    })
+}
+
+#[test]
+fn numbers_are_read_as_the_server_writes_them() {
+    for (text, expected) in [
+        ("0000000000", Some(0)),
+        ("2147483647", Some(i32::MAX)),
+        ("-2147483648", Some(i32::MIN)),
+        ("2147483648", None),
+        ("000000001", None),
+        ("00000000001", None),
+        ("-1000000000", Some(-1_000_000_000)),
+        ("-999999999", Some(-999_999_999)),
+        ("-000000007", Some(-7)),
+        ("-0000000007", None),
+        ("+000000001", None),
+        ("", None),
+        ("-", None),
+        ("--00000000", None),
+    ] {
+        assert_eq!(Number::parse(text), expected.map(Number::new), "{text}");
+        if let Some(number) = expected {
+            assert_eq!(Number::new(number).to_string(), text);
+        }
+    }
+}
+
+#[test]
+fn each_contender_waits_for_the_next_ahead_and_ignores_other_nodes() {
+    let names = ["c#0000000007", "a#0000000003", "stranger", "b#0000000005", "x#5"];
+    assert_eq!(place("a#0000000003", contenders(&names)), Place::First);
+    assert_eq!(place("b#0000000005", contenders(&names)), Place::After("a#0000000003"));
+    assert_eq!(place("c#0000000007", contenders(&names)), Place::After("b#0000000005"));
+    assert_eq!(place("d#0000000009", contenders(&names)), Place::Missing);
+    assert_eq!(place("stranger", contenders(&names)), Place::Missing);
+}
+
+#[test]
+fn the_nodes_ahead_are_known_unless_the_waiter_is_tied() {
+    let names = ["d#2147483647", "a#0000000003", "stranger", "c#0000000007", "b#0000000005", "e#2147483647"];
+    let ahead_of = |own| ahead(own, contenders(&names));
+    assert_eq!(ahead_of("a#0000000003"), None);
+    assert_eq!(ahead_of("b#0000000005"), Some(Ahead::Only("a#0000000003")));
+    let predecessor = "b#0000000005";
+    let second = "a#0000000003";
+    assert_eq!(ahead_of("c#0000000007"), Some(Ahead::Several { predecessor, second }));
+    assert_eq!(ahead_of("d#2147483647"), None);
+    let tied = ["a#0000000003", "b#0000000003", "c#0000000004"];
+    assert!(matches!(ahead("c#0000000004", contenders(&tied)), Some(Ahead::Several { .. })));
+}
+
+#[test]
+fn every_name_that_ends_with_a_number_is_a_contender() {
+    for (name, expected) in [
+        ("V_0000000007", Some(7)),
+        ("V_-000000007", Some(-7)),
+        ("V_-2147483648", Some(i32::MIN)),
+        ("größe:3181_2147483647", Some(i32::MAX)),
+        ("x-lock-2147483647", Some(i32::MAX)),
+        ("x-latch--000000007", Some(-7)),
+        ("0000000007", Some(7)),
+        ("host-7", None),
+        ("V_", None),
+        ("", None),
+    ] {
+        assert_eq!(parse_sequential(name).map(|contender| contender.number.value), expected, "{name}");
+    }
+}
+
+#[test]
+fn creation_decides_if_a_hyphen_may_be_a_sign() {
+    let names = ["ours_1000000001", "theirs-1000000000", "ours_1000000002"];
+    let contenders = names.into_iter().filter_map(parse_sequential);
+
+    assert_eq!(place("ours_1000000001", contenders.clone()), Place::Tied(vec!["theirs-1000000000"]));
+    assert_eq!(lowest_numbered(contenders), names);
+}
+
+#[test]
+fn numbers_stay_in_order_after_the_counter_wraps() {
+    // These negative numbers are more than `MAX_OVERSHOOT` past the wrap, so they are not tied.
+    let names = ["new#-2140000000", "old#2147483646", "newer#-2139999999"];
+    assert_eq!(place("old#2147483646", contenders(&names)), Place::First);
+    assert_eq!(place("new#-2140000000", contenders(&names)), Place::After("old#2147483646"));
+    assert_eq!(place("newer#-2139999999", contenders(&names)), Place::After("new#-2140000000"));
+    let order: Vec<_> = sort_by_number(contenders(&names)).iter().map(|contender| contender.name).collect();
+    assert_eq!(order, ["old#2147483646", "new#-2140000000", "newer#-2139999999"]);
+}
+
+#[test]
+fn the_maximum_and_numbers_just_past_the_wrap_are_equal() {
+    let names = ["a#2147483646", "b#-2147483648", "c#2147483647", "d#-2147483647", "e#-2140000000"];
+    assert_eq!(place("a#2147483646", contenders(&names)), Place::First);
+    assert_eq!(place("b#-2147483648", contenders(&names)), Place::Tied(vec!["c#2147483647", "d#-2147483647"]));
+    assert_eq!(place("c#2147483647", contenders(&names)), Place::Tied(vec!["b#-2147483648", "d#-2147483647"]));
+    assert_eq!(nearest_lower(Number::new(i32::MIN), contenders(&names)), Some("a#2147483646"));
+    assert!(matches!(
+        place("e#-2140000000", contenders(&names)),
+        Place::After("b#-2147483648" | "c#2147483647" | "d#-2147483647")
+    ));
+}
+
+#[test]
+fn a_successor_comes_before_all_waiters_of_the_node_it_replaces() {
+    for (number, successor) in
+        [(7, 7), (i32::MAX - 1, i32::MAX - 1), (i32::MAX, i32::MAX - 1), (i32::MIN, i32::MAX - 1)]
+    {
+        assert_eq!(Number::new(number).for_successor(), Number::new(successor));
+        let names = [format!("new#{}", Number::new(successor)), format!("behind#{}", Number::new(i32::MAX))];
+        let names = [names[0].as_str(), names[1].as_str()];
+        assert_eq!(place(names[1], contenders(&names)), Place::After(names[0]), "{number}");
+    }
+}
+
+#[test]
+fn remaining_counts_up_to_the_maximum() {
+    for (number, left) in [(0, 2_147_483_647), (i32::MAX - 3, 3), (i32::MAX, 0), (i32::MIN, 0)] {
+        assert_eq!(Number::new(number).remaining(), left, "{number}");
+    }
+}
+
+#[test]
+fn the_nodes_with_the_lowest_number_come_first() {
+    assert_eq!(lowest_numbered(contenders(&["stranger"])), [""; 0]);
+    assert_eq!(lowest_numbered(contenders(&["c#0000000007", "stranger", "b#0000000005"])), ["b#0000000005"]);
+    assert_eq!(lowest_numbered(contenders(&["new#-2147483648", "old#2147483646"])), ["old#2147483646"]);
+    // Numbers around the end of the counter are equal.
+    assert_eq!(
+        lowest_numbered(contenders(&["new#-2147483648", "old#2147483647"])),
+        ["new#-2147483648", "old#2147483647"]
+    );
+    assert_eq!(lowest_numbered(contenders(&["a#2147483647", "b#2147483647"])), ["a#2147483647", "b#2147483647"]);
+}
+
+#[test]
+fn equal_numbers_are_ordered_by_creation() {
+    let names = ["a#2147483647", "b#2147483647", "c#2147483646"];
+    assert_eq!(place("a#2147483647", contenders(&names)), Place::Tied(vec!["b#2147483647"]));
+    let before = nearest_lower(Number::new(i32::MAX), contenders(&names));
+    assert_eq!(before, Some("c#2147483646"));
+    // The numbers are `czxid`s.
+    assert_eq!(break_tie(7, &[("b", 5), ("d", 6), ("e", 8)], before), Place::After("d"));
+    assert_eq!(break_tie(4, &[("b", 5)], before), Place::After("c#2147483646"));
+    assert_eq!(break_tie(4, &[("b", 5)], None), Place::First);
+}

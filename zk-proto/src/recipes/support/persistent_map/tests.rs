@@ -1,0 +1,54 @@
+//! Unit tests of `recipes::support::persistent_map`.
+
+use std::collections::BTreeMap;
+
+use super::*;
+use crate::rng::Rng;
+
+fn assert_same(map: &PersistentMap<u64>, expected: &BTreeMap<Arc<str>, u64>) {
+    assert_eq!(map.len(), expected.len());
+    assert!(map.iter().eq(expected), "{map:?}\n{expected:?}");
+    for bounds in [(Bound::Excluded("5"), Bound::Unbounded), (Bound::Included("300"), Bound::Excluded("7"))] {
+        assert!(map.range(bounds).eq(expected.range::<str, _>(bounds)), "{bounds:?}: {map:?}");
+    }
+    // The test inserts keys below 1000, so the last 100 are always absent.
+    for key in (0..1100).map(|key: u64| key.to_string()) {
+        assert_eq!(map.get(&key), expected.get(&*key), "{key}");
+    }
+}
+
+#[test]
+fn random_changes_match_a_btree_map_and_do_not_affect_copies() {
+    for seed in 0..8 {
+        let mut rng = Rng::new([seed as u8; 32]);
+        let mut expected: BTreeMap<Arc<str>, u64> = (0..seed * 100).map(|key| (key.to_string().into(), 0)).collect();
+        let mut map: PersistentMap<u64> = expected.iter().map(|(key, value)| (key.clone(), *value)).collect();
+        for step in 1..40 {
+            let copy = map.clone();
+            let before = expected.clone();
+            for _ in 0..rng.below(50) {
+                let key: Arc<str> = rng.below(1000).to_string().into();
+                if rng.below(3) == 0 {
+                    assert_eq!(map.remove(&key), expected.remove(&key).is_some());
+                } else {
+                    map.insert(key.clone(), step);
+                    expected.insert(key, step);
+                }
+            }
+            assert_same(&map, &expected);
+            assert_same(&copy, &before);
+        }
+    }
+}
+
+#[test]
+fn a_change_of_a_large_map_copies_no_list() {
+    let mut map: PersistentMap<u64> = (0..50_000).map(|key| (format!("{key:05}").into(), key)).collect();
+    let copy = map.clone();
+
+    map.insert("00007".into(), 1);
+    assert!(map.remove("00008"));
+
+    assert!(Arc::ptr_eq(&map.list, &copy.list));
+    assert_eq!((copy.len(), map.len()), (50_000, 49_999));
+}

@@ -1,0 +1,56 @@
+//! Unit tests of `session::watches::paths`.
+
+use alloc::format;
+
+use super::*;
+
+#[test]
+fn a_path_is_found_until_it_is_forgotten() {
+    let mut paths = Paths::new(HashKey::new([1, 2]));
+    let names: Vec<String> = (0..3_000).map(|number| format!("/{}/{number}", "ä".repeat(number % 7))).collect();
+    let keys: Vec<PathKey> = names.iter().map(|name| paths.add(paths.locate(name), name)).collect();
+    assert_eq!(paths.add(paths.locate(&names[7]), &names[7]), keys[7], "it is there already");
+
+    (0..3_000).filter(|number| number % 3 > 0).for_each(|number| paths.forget(keys[number]));
+    let late = paths.add(paths.locate("/late"), "/late");
+
+    assert_eq!((paths.find("/late"), paths.text(late)), (Some(late), "/late"));
+    for (number, name) in names.iter().enumerate() {
+        assert_eq!(paths.find(name), (number % 3 == 0).then_some(keys[number]), "{name}");
+    }
+    // A third of the 3,000 paths remain, plus "/late".
+    assert!(core::iter::successors(paths.next(0), |(_, from)| paths.next(*from)).count() == 1_001);
+    assert!(paths.text.len() < names.concat().len(), "holes were closed");
+}
+
+#[test]
+fn the_memory_of_many_forgotten_paths_is_released() {
+    let mut paths = Paths::new(HashKey::new([1, 2]));
+    let names = (0..5_000).map(|number| format!("/{number}"));
+    let keys: Vec<PathKey> = names.map(|name| paths.add(paths.locate(&name), &name)).collect();
+
+    keys.into_iter().for_each(|key| paths.forget(key));
+
+    assert_eq!((paths.records.capacity(), paths.text.capacity()), (0, 0));
+    assert_eq!(paths.find("/1"), None);
+}
+
+#[test]
+fn forgetting_all_paths_copies_no_more_than_their_length() {
+    let mut paths = Paths::new(HashKey::new([1, 2]));
+    let names = (0..5_000).map(|number| format!("/{number:020}"));
+    let keys: Vec<PathKey> = names.map(|name| paths.add(paths.locate(&name), &name)).collect();
+    let length = paths.text.len();
+
+    let mut copied = 0;
+    for key in keys {
+        paths.forget(key);
+        // No holes right after a `forget` means that the remaining text was just copied.
+        if paths.hole_bytes == 0 {
+            copied += paths.text.len();
+        }
+    }
+
+    // Each copy is less than half as long as the previous one: 1/2 + 1/4 + … < 1.
+    assert!((1..=length).contains(&copied), "{copied} of {length} bytes");
+}

@@ -1,0 +1,172 @@
+//! Unit tests of `wire::buffer_pool`.
+
+use alloc::vec::Vec;
+
+use super::*;
+
+const FRAME_BYTES: usize = 300_000;
+const LIMIT_BYTES: usize = 4 << 20;
+
+/// Receives a frame in pieces, as from a socket. Also returns how many of its bytes were moved.
+fn receive(buffer_pool: &mut BufferPool, input: &mut BytesMut) -> (Bytes, usize) {
+    // `vec!` is fast in Miri, where filling a vector with `resize` would take minutes.
+    let mut stream = alloc::vec![7; 4 + FRAME_BYTES];
+    stream[..4].copy_from_slice(&u32::try_from(FRAME_BYTES).unwrap().to_be_bytes());
+    let mut rest = &stream[..];
+    let mut moved_bytes = 0;
+    loop {
+        let place = input.as_ptr();
+        buffer_pool.reserve_frame(input, LIMIT_BYTES).unwrap();
+        if input.as_ptr() != place {
+            moved_bytes += input.len();
+        }
+        let (piece, after) = rest.split_at(rest.len().min(100_000));
+        input.extend_from_slice(piece);
+        rest = after;
+        if let Some(frame) = buffer_pool.split_frame(input, LIMIT_BYTES).unwrap() {
+            assert!(rest.is_empty());
+            return (frame, moved_bytes);
+        }
+    }
+}
+
+#[test]
+fn memory_is_used_again_when_the_frame_in_it_is_dropped() {
+    let mut buffer_pool = BufferPool::default();
+    let mut input = BytesMut::new();
+    let [first, second, third, fourth] = [(); 4].map(|()| receive(&mut buffer_pool, &mut input).0.as_ptr());
+
+    // Two buffers alternate, because the next is chosen while the last frame is still alive.
+    assert_eq!([third, fourth], [first, second]);
+}
+
+#[test]
+fn memory_that_was_used_last_is_used_first() {
+    let mut buffer_pool = BufferPool::default();
+    let mut input = BytesMut::new();
+    let held: Vec<Bytes> = (0..5).map(|_| receive(&mut buffer_pool, &mut input).0).collect();
+    let last = held[4].as_ptr();
+    drop(held);
+
+    // The buffer for `next` was chosen before `held` was dropped. So only the frame after
+    // `next` can reuse `last`.
+    let (next, _) = receive(&mut buffer_pool, &mut input);
+
+    assert_ne!(next.as_ptr(), last);
+    assert_eq!(receive(&mut buffer_pool, &mut input).0.as_ptr(), last);
+}
+
+#[test]
+#[cfg_attr(miri, ignore = "eleven megabytes take minutes")]
+fn memory_is_used_again_when_frames_are_of_several_sizes() {
+    let mut buffer_pool = BufferPool::default();
+    let mut input = BytesMut::new();
+    let sizes = [300_000, 290_000, 250_000, 299_000].into_iter().cycle().take(40);
+    let stream: Vec<u8> =
+        sizes.flat_map(|size: u32| size.to_be_bytes().into_iter().chain((0..size).map(|_| 7))).collect();
+    let mut rest = &stream[..];
+    let mut places = Vec::new();
+    // Keeps each frame alive until the next arrives, like a caller that still uses its reply.
+    let mut held = None;
+    while places.len() < 40 {
+        // Fill the spare capacity, as a socket read does. Take at least 64 bytes, to advance.
+        let room = input.capacity() - input.len();
+        let (piece, after) = rest.split_at(rest.len().min(room.max(64)));
+        input.extend_from_slice(piece);
+        rest = after;
+        while let Some(frame) = buffer_pool.split_frame(&mut input, LIMIT_BYTES).unwrap() {
+            places.push(frame.as_ptr());
+            held = Some(frame);
+        }
+        buffer_pool.reserve_frame(&mut input, LIMIT_BYTES).unwrap();
+    }
+    drop(held);
+    places.sort();
+    places.dedup();
+
+    // A few buffers serve all 40 frames: at most three in the pool, and the lent one. Check the
+    // pool too, because the allocator might repeat addresses even without it.
+    assert!((1..4).contains(&buffer_pool.buffers.len()), "{} kept", buffer_pool.buffers.len());
+    assert!(places.len() <= 4, "{} places for 40 frames", places.len());
+}
+
+#[test]
+fn the_memory_of_a_much_larger_frame_is_not_used_again() {
+    let mut buffer_pool = BufferPool::default();
+    let mut input = BytesMut::new();
+    input.extend_from_slice(&u32::try_from(3 * FRAME_BYTES).unwrap().to_be_bytes());
+    input.extend_from_slice(&alloc::vec![7; 3 * FRAME_BYTES]);
+    assert!(buffer_pool.split_frame(&mut input, LIMIT_BYTES).unwrap().is_some());
+
+    let capacities = [(); 4].map(|()| {
+        receive(&mut buffer_pool, &mut input);
+        input.capacity()
+    });
+
+    // The first buffer is more than twice as large as these frames, so it is not lent again.
+    assert_eq!(capacities, [4 + FRAME_BYTES; 4]);
+}
+
+#[test]
+fn frames_of_one_size_are_read_into_their_final_place() {
+    let mut buffer_pool = BufferPool::default();
+    let mut input = BytesMut::new();
+    // Keeps each frame alive until the next arrives.
+    let mut held = None;
+    let moved: Vec<usize> = (0..10)
+        .map(|_| {
+            let (frame, moved_bytes) = receive(&mut buffer_pool, &mut input);
+            held = Some(frame);
+            moved_bytes
+        })
+        .collect();
+
+    // Only the first frame begins in an ordinary buffer, because its size was not expected.
+    assert!(moved[0] > 0);
+    assert_eq!(moved[1..], [0; 9]);
+}
+
+#[test]
+fn a_buffer_that_its_owner_has_replaced_is_not_kept() {
+    let mut buffer_pool = BufferPool::default();
+    let mut input = BytesMut::new();
+    for _ in 0..10 {
+        drop(receive(&mut buffer_pool, &mut input));
+        input = BytesMut::with_capacity(100);
+    }
+
+    // The pool may keep the buffer of the last frame, but none of the ten replaced ones.
+    assert!(buffer_pool.buffers.len() <= 1, "{} kept", buffer_pool.buffers.len());
+}
+
+#[test]
+fn the_first_small_frame_after_clear_releases_the_large_input_buffer() {
+    let mut buffer_pool = BufferPool::default();
+    let mut input = BytesMut::new();
+    receive(&mut buffer_pool, &mut input);
+    assert!(input.capacity() > FRAME_BYTES);
+    let mut receive_small = |buffer_pool: &mut BufferPool| {
+        input.extend_from_slice(b"\0\0\0\x01a");
+        assert_eq!(buffer_pool.split_frame(&mut input, LIMIT_BYTES).unwrap().unwrap(), "a");
+        input.capacity()
+    };
+    assert!(receive_small(&mut buffer_pool) >= LARGE_BYTES);
+
+    buffer_pool.clear();
+
+    assert_eq!(receive_small(&mut buffer_pool), 0);
+}
+
+#[test]
+#[cfg_attr(miri, ignore = "thirty megabytes take a quarter of an hour")]
+fn the_pool_is_bounded_and_clear_empties_it() {
+    let mut buffer_pool = BufferPool::default();
+    let mut input = BytesMut::new();
+    let frames: Vec<Bytes> = (0..100).map(|_| receive(&mut buffer_pool, &mut input).0).collect();
+    assert_eq!(frames.len(), 100);
+    assert!(buffer_pool.buffers.len() <= MAX_POOL_BYTES / FRAME_BYTES);
+
+    buffer_pool.clear();
+
+    assert!(buffer_pool.buffers.is_empty());
+}
