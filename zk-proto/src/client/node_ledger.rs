@@ -5,10 +5,12 @@
 //! session ends. So after each reconnect, a background task deletes the session's nodes that a
 //! recipe has created and that are not in use. There are two kinds of nodes:
 //!
-//! * A *tagged name* has a GUID that ends with a *tag*, a keyed hash of the parent's path, which
-//!   shows that a recipe has created the node. It is in use while it has an [`Ownership`].
-//! * For other nodes, the ledger records where ([`Place`]) and at which zxids recipes have created
-//!   them. Such a node is in use while it has a [`NodeReservation`].
+//! * Most names contain a GUID. In a *tagged name*, it ends with a *tag*: a keyed hash of the
+//!   parent's path, by which the client recognizes its recipes' nodes. Such a node is in use while
+//!   it has an [`Ownership`].
+//! * Other names, such as those that the program chooses, reveal nothing. So the ledger records
+//!   where ([`Place`]) and at which zxids recipes have created them. Such a node is in use while it
+//!   has a [`NodeReservation`].
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -191,6 +193,7 @@ impl Drop for NodeReservation {
     fn drop(&mut self) {
         self.shared.with(|state, _| {
             state.recipes.reserved_nodes.remove(&(self.session, self.created));
+            // This node has no tagged name, so `Released::Below` would not find it.
             state.recipes.ledger.get_or_insert_default().released = Released::Anywhere;
         });
     }

@@ -1,6 +1,7 @@
 //! Background tasks (`Client::spawn`) and timers, which the client's driver runs.
 //!
-//! When the client closes, its background tasks get a grace period to finish.
+//! When the client closes, its background tasks get a grace period to finish their requests. A
+//! closing client does not wait for a new connection, so a disconnect ends that period.
 //!
 //! Each test plays the server through a `ScriptedServer`, which also runs the client's driver in
 //! virtual time.
@@ -19,6 +20,7 @@ fn the_driver_polls_background_tasks() {
     let (mut server, client) = ScriptedServer::connected();
     let read = Arc::new(Mutex::new(None));
     let result = read.clone();
+    // Reset the count, to ignore the wakes from connecting.
     server.driver_wakes.take_count();
 
     client.chroot("/app").unwrap().spawn(|background| async move {
@@ -142,6 +144,7 @@ fn a_thousand_background_tasks_all_complete() {
     drop(client);
     server.run_until_idle();
 
+    // An unfinished task would have delayed the close for the grace period.
     assert_eq!(server.pending_ops(), [OpCode::CloseSession], "no task is left");
 }
 
@@ -212,6 +215,7 @@ fn sleep_completes_at_the_drivers_deadline() {
 fn sleep_wakes_the_driver_and_is_forgotten_when_dropped() {
     let (mut server, client) = ScriptedServer::connected();
     let before = server.driver.poll_timeout();
+    // Reset the count, to ignore the wakes from connecting.
     server.driver_wakes.take_count();
 
     let sleep = client.sleep(Duration::from_millis(1));
@@ -261,6 +265,8 @@ fn a_timeout_returns_the_output_of_a_future_that_finishes_with_the_session() {
         Poll::Pending
     });
 
+    // The timer fails because the client has ended. `timeout` then polls the future once more, and
+    // prefers its output, which may be a more specific error.
     assert_eq!(expect_ready(client.timeout(SECOND, future)), Ok("output"));
 }
 

@@ -105,7 +105,7 @@ fn cleanup_of_a_puts_first_attempt_spares_the_receipt_of_its_retry() {
     let mut put = server.start(queue.put(b"once"));
     let first = receipt_path(&server.requests[0]);
 
-    // The request has not reached the server, and the client finds that out.
+    // The request is lost. The client looks for the receipt, finds none, and so retries the put.
     server.reconnect();
     assert!(put.is_pending());
     server.run_until_idle();
@@ -171,7 +171,8 @@ fn serve_lock(server: &mut ScriptedServer, nodes: &[(&str, i64)], stop_at: Optio
         match (request.op, stat) {
             (OpCode::Sync, _) => server.answer(&SyncResponse { path: Some(Text::from("/lock")) }),
             (OpCode::GetChildren2, _) => server.answer(&children_reply(&names)),
-            // The client's session-wide search for leftover nodes, which these tests do not need.
+            // After a reconnect, the client may search the whole session for leftover nodes. An
+            // error ends that search, and keeps its further requests out of these tests.
             (OpCode::GetEphemerals, _) if request.path == "/" => server.refuse(ErrorCode::NoAuth),
             (OpCode::GetEphemerals, _) => {
                 let paths = names.iter().map(|name| Some(Text::from(format!("/lock/{name}")))).collect();
@@ -252,6 +253,8 @@ fn a_contender_that_looks_for_its_node_begins_with_the_lowest_name() {
     let mut waiter = server.start(lock.acquire());
     server.reconnect();
 
+    // The waiter sends its `exists` only when it is polled, which is after `serve_lock` has
+    // returned. So that request stays pending.
     while !server.pending_ops().contains(&OpCode::Exists) {
         serve_lock(&mut server, &[("job_0000000001", 11), ("job_0000000000", 10)], None);
         assert!(waiter.is_pending());
@@ -301,6 +304,8 @@ fn first_created_path(session: i64, recipe: impl AsyncFn(&Client)) -> String {
 fn assert_depends_on_session(recipe: impl AsyncFn(&Client) + Copy) {
     let first = first_created_path(1, recipe);
     assert_eq!(first_created_path(1, recipe), first, "a run can be repeated");
+    // Compare session 1 with each id that differs in one bit. Flipping bit 0 would give id 0, which
+    // means no session.
     for bit in 1..64 {
         assert_ne!(first_created_path(1 | 1 << bit, recipe), first, "bit {bit}");
     }

@@ -77,8 +77,9 @@ pub(crate) fn zkcli_only_names() -> impl Iterator<Item = &'static str> {
 
 /// Returns the `zk` command to suggest for a command that only zkCli has.
 pub(crate) fn replacement(name: &str) -> Option<&'static str> {
-    let name =
-        zkcli_only_names().chain(["connect", "history", "redo", "quit"]).find(|own| own.eq_ignore_ascii_case(name))?;
+    // These commands control zkCli's shell itself, and have no `Syntax` here.
+    let shell_commands = ["connect", "history", "redo", "quit"];
+    let name = zkcli_only_names().chain(shell_commands).find(|known| known.eq_ignore_ascii_case(name))?;
     Some(match name {
         "addauth" => "zk --auth SCHEME:SECRET",
         "addWatch" => "zk watch",
@@ -145,6 +146,8 @@ impl Line {
             // Before 3.5, the version came after the data: `set /app text 3`. zkCli has only
             // absolute paths, so a line with a relative one is not zkCli's.
             "set" if self.arguments.len() == 3 => is_absolute() && self.argument_text(2).parse::<i32>().is_ok(),
+            // Without options, as in `get /app`, both syntaxes agree. So only one of zkCli's
+            // options, as in `get -w /app`, makes the line zkCli's.
             _ => !self.options.is_empty(),
         }
     }

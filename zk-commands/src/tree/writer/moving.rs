@@ -32,6 +32,7 @@ use crate::{
     tree::{bulk, progress::Progress, reserved::is_keeper, walk::has_same_acl, window::pipelined},
 };
 
+/// The report of the second check. "Its list" is the node's ACL.
 const CHANGED_LATE: &str = "another client has replaced the node, changed its list or created a child just before its \
                             deletion; the copy does not have that change";
 /// The most bytes that an operation takes in the servers' log or in the reply, besides its path and
@@ -81,8 +82,9 @@ impl<'a> Move<'a> {
         let counter_steps = counter_gaps.iter().map(CounterGap::log_bytes);
         let bytes = writes.chain(deletions).chain(counter_steps).fold(0, usize::saturating_add);
         let limit = Limits::default().send_frame_bytes.min(plan.max_request_bytes);
-        // No transaction can set an ACL.
-        acls.before.is_empty() && acls.after.is_empty() && bytes <= limit
+        // A `multi` cannot contain `setAcl`, which the plan may need before or after its writes.
+        let needs_set_acl = !acls.before.is_empty() || !acls.after.is_empty();
+        !needs_set_acl && bytes <= limit
     }
 
     /// Writes and deletes all nodes in one transaction.
@@ -110,9 +112,11 @@ impl<'a> Move<'a> {
         let plan = &self.checked.plan;
         self.checked.write(totals)?;
         verify()?;
-        // Each batch is checked again below. This check can still fail with the source intact.
+        // Check the whole source first, so that a change during the copy stops the move before
+        // anything is deleted. Each batch is checked again below.
         self.check_unchanged(&plan.deletions).map_err(|failure| failure.with_note("both trees stay"))?;
         let largest = plan.deletions.iter().map(deletion_bytes).max().unwrap_or(1);
+        // If the request limit is low, stay well below it.
         let batch_bytes = DELETE_BATCH_BYTES.min(plan.max_request_bytes / 2);
         // Each node takes two operations: `setData` and `delete`.
         let batch_len = (batch_bytes / largest).clamp(1, bulk::BATCH_OPERATIONS / 2);

@@ -38,8 +38,9 @@ impl<T, W: Clone> Session<T, W> {
             return Ok(());
         };
         let zxid = (header.zxid.0 > 0).then_some(header.zxid);
-        // An event that a `setWatches` triggers has no zxid, and arrives before the reply to it.
-        // The registry must know, because such an event consumes no one-shot watch on the server.
+        // Normally, an event means that the server has used up its one-shot watch on the path. But
+        // `setWatches` reports a past change directly, and any watch already on the path stays set.
+        // Such an event has no zxid, and arrives just before the reply to the `setWatches`.
         let may_be_past_change =
             zxid.is_none() && matches!(&self.phase, Phase::Ready(ready) if ready.awaits_single_watch_reply());
         let emit_event = |watch, event| {
@@ -69,7 +70,9 @@ impl<T, W: Clone> Session<T, W> {
             (_, ErrorCode::Ok) => self.watches.kind(watch),
             _ => None,
         };
-        // The server may now have a watch that no caller wants, or lack one that a caller needs.
+        // `unused`: the caller has dropped its watch meanwhile, so the server's is not needed.
+        // `missing`: a new recursive watch has replaced a child watch. Or this read omitted its
+        // watch flag to spare a persistent watch, which has since been removed.
         let FollowUp { unused, missing } = match kind {
             Some(kind) => self.watches.get_or_create().confirm(watch, kind, self.last_zxid),
             None => FollowUp { unused: self.watches.get_or_create().cancel(watch), missing: None },
@@ -132,13 +135,14 @@ impl<T, W: Clone> Session<T, W> {
         Ok(())
     }
 
-    /// Drops the persistent watches, and tells their owners, if this server does not support them.
+    /// Drops the persistent watches if this server cannot restore them, which takes `setWatches2`.
     pub(in crate::session) fn drop_unsupported_watches(&mut self) {
         if matches!(&self.phase, Phase::Ready(ready) if ready.unsupported.contains(OpCode::SetWatches2)) {
             self.drop_persistent_watches();
         }
     }
 
+    /// Ends each persistent watch with an `Unsupported` event.
     pub(in crate::session) fn drop_persistent_watches(&mut self) {
         for (watch, path) in self.watches.get_or_create().drop_persistent() {
             let event = WatchedEvent { kind: WatchedEventKind::Unsupported, path, zxid: None };
@@ -158,6 +162,7 @@ impl<T, W: Clone> Session<T, W> {
 }
 
 impl<T> Ready<T> {
+    /// Returns whether the next reply is for a `setWatches` that adds one watch to existing ones.
     fn awaits_single_watch_reply(&self) -> bool {
         let owner = self.in_flight.front().map(|entry| &entry.owner);
         matches!(owner, Some(Owner::Session(Internal::SetWatch { .. } | Internal::TrackerWatch(_))))

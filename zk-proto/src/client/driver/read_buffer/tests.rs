@@ -1,9 +1,16 @@
-//! Unit tests of `client::driver::read_buffer`.
+//! Tests of `ReadBufferSizer`, which chooses how much spare capacity (*room*) a socket read gets.
+//!
+//! A new sizer is *idle*, with a target of 64 bytes (`IDLE_ROOM`). Each read that fills the room
+//! raises the target: first to 1 KiB (`MIN_ROOM`), then fourfold, up to 256 KiB (`MAX_ROOM`). A
+//! read is *small* if it uses at most a quarter of the target. 16 small reads in a row lower the
+//! target by one step, but not below `MIN_ROOM`.
 
 use super::*;
 
 const HEARTBEAT_REPLY_BYTES: usize = 20;
 const CONNECT_RESPONSE_BYTES: usize = 41;
+/// Shrinking from `MAX_ROOM` to `MIN_ROOM` takes four steps, or 64 small reads.
+const ENOUGH_READS_TO_SHRINK: usize = 100;
 
 /// Reads this many bytes in as few reads as the sizer allows, consumes them, and returns the
 /// number of reads.
@@ -21,24 +28,27 @@ fn read(sizer: &mut ReadBufferSizer, input: &mut BytesMut, mut bytes: usize) -> 
     reads
 }
 
+/// The sizer frees a buffer only if it is more than one growth step above the target.
+#[track_caller]
+fn assert_has_shrunk(input: &BytesMut) {
+    let max_kept = ReadBufferSizer::GROWTH_FACTOR * ReadBufferSizer::MIN_ROOM;
+    assert!(input.capacity() <= max_kept, "{} kept", input.capacity());
+}
+
 #[test]
-fn the_buffer_grows_under_load_and_shrinks_when_little_comes() {
+fn the_buffer_grows_under_load_and_shrinks_after_many_small_reads() {
     let mut sizer = ReadBufferSizer::default();
     let mut input = BytesMut::new();
-    // Five reads grow the room to 256 KiB, and four more take the rest.
+    // 1 MiB takes nine reads: 64 bytes, then 1, 4, 16 and 64 KiB, then four of up to 256 KiB.
     assert!(read(&mut sizer, &mut input, 1 << 20) < 10);
     assert_eq!(sizer.target_room, ReadBufferSizer::MAX_ROOM);
 
-    for _ in 0..100 {
+    for _ in 0..ENOUGH_READS_TO_SHRINK {
         read(&mut sizer, &mut input, HEARTBEAT_REPLY_BYTES);
     }
 
     assert_eq!(sizer.target_room, ReadBufferSizer::MIN_ROOM);
-    assert!(
-        input.capacity() <= ReadBufferSizer::GROWTH_FACTOR * ReadBufferSizer::MIN_ROOM,
-        "{} kept",
-        input.capacity()
-    );
+    assert_has_shrunk(&input);
 }
 
 #[test]
@@ -46,54 +56,60 @@ fn a_connection_with_only_heartbeats_keeps_next_to_no_buffer() {
     let mut sizer = ReadBufferSizer::default();
     let mut input = BytesMut::new();
     read(&mut sizer, &mut input, CONNECT_RESPONSE_BYTES);
+    // The driver calls `shrink_if_quiet` whenever its timer fires. It takes two calls to see that
+    // only heartbeats have arrived in between.
     for _ in 0..2 {
         sizer.shrink_if_quiet(&mut input);
         read(&mut sizer, &mut input, HEARTBEAT_REPLY_BYTES);
     }
     assert!(input.capacity() <= ReadBufferSizer::IDLE_ROOM, "{} kept", input.capacity());
+    // The driver calls this when a read would block. An idle connection waits without a buffer.
     sizer.free_if_idle(&mut input);
     assert_eq!(input.capacity(), 0);
 
-    // A reply above `IDLE_ROOM` takes two reads. That grows the buffer, so the next takes one.
-    assert_eq!(read(&mut sizer, &mut input, 192), 2);
-    assert_eq!(read(&mut sizer, &mut input, 192), 1);
+    // A reply above `IDLE_ROOM` takes two reads. That raises the target to `MIN_ROOM`, so the next
+    // reply takes one.
+    let reply_bytes = 3 * ReadBufferSizer::IDLE_ROOM;
+    assert_eq!(read(&mut sizer, &mut input, reply_bytes), 2);
+    assert_eq!(read(&mut sizer, &mut input, reply_bytes), 1);
 }
 
 #[test]
 fn the_beginning_of_a_large_frame_stays_where_it_is() {
     let mut sizer = ReadBufferSizer { target_room: ReadBufferSizer::MAX_ROOM, ..ReadBufferSizer::default() };
+    // The session has reserved room for a whole frame, and all but 1,000 bytes have arrived.
     let mut input = BytesMut::with_capacity(1_000_000);
     input.resize(999_000, 0);
     let place = input.as_ptr();
 
     let room = sizer.make_room(&mut input);
 
+    // The room is far below the target, but enough for the frame. Making more could copy 999 kB.
     assert_eq!((room, input.as_ptr()), (1_000, place));
 }
 
 #[test]
-fn memory_for_large_frames_is_kept_until_little_comes() {
+fn memory_for_large_frames_is_kept_until_reads_become_small() {
     let mut sizer = ReadBufferSizer::default();
     let mut input = BytesMut::new();
-    // Leave the idle state.
+    // Raise the target to 4 KiB, so that it can shrink later.
     read(&mut sizer, &mut input, 5000);
     // The session has reserved room for a large frame, which a slow network delivers in pieces.
-    input = BytesMut::with_capacity(2_000_000);
-    for _ in 0..100 {
+    // The buffer is far above the target, but stays, because these reads are not small.
+    let reserved_bytes = 2_000_000;
+    let piece_bytes = 60_000;
+    input = BytesMut::with_capacity(reserved_bytes);
+    for _ in 0..ENOUGH_READS_TO_SHRINK {
         sizer.make_room(&mut input);
-        sizer.record_read(60_000, 2_000_000);
-        assert!(input.capacity() >= 2_000_000);
+        sizer.record_read(piece_bytes, reserved_bytes);
+        assert!(input.capacity() >= reserved_bytes);
     }
 
-    for _ in 0..100 {
+    for _ in 0..ENOUGH_READS_TO_SHRINK {
         read(&mut sizer, &mut input, HEARTBEAT_REPLY_BYTES);
     }
 
-    assert!(
-        input.capacity() <= ReadBufferSizer::GROWTH_FACTOR * ReadBufferSizer::MIN_ROOM,
-        "{} kept",
-        input.capacity()
-    );
+    assert_has_shrunk(&input);
 }
 
 #[test]

@@ -1,4 +1,7 @@
-//! Unit tests of `recipes::time_lease::calendar`.
+//! Tests of the text format in which a lease stores its end time.
+//!
+//! The format is kazoo's: `2026-11-22T19:00:00`, in UTC and whole seconds. This client supports the
+//! years 1970 to 9999.
 
 use super::*;
 
@@ -8,6 +11,8 @@ fn at(seconds: u64) -> SystemTime {
 
 #[test]
 fn known_times_are_formatted_and_parsed() {
+    // The first and last supported second, and leap days: 1972 and 2000 have one, but 2100 does
+    // not.
     let table = [
         (0, "1970-01-01T00:00:00"),
         (68_169_599, "1972-02-28T23:59:59"),
@@ -23,15 +28,19 @@ fn known_times_are_formatted_and_parsed() {
         assert_eq!(parse(text), Some(at(seconds)), "{text}");
     }
     assert_eq!(format(at(1) + Duration::from_millis(999)), "1970-01-01T00:00:01", "the part of a second is dropped");
+    // An earlier time is clamped to the start of 1970.
     assert_eq!(format(SystemTime::UNIX_EPOCH - Duration::from_secs(5)), "1970-01-01T00:00:00");
 }
 
 #[test]
 fn every_day_of_four_centuries_is_written_as_by_jiff_and_read_back() {
+    // The calendar repeats after an era of 400 years, so this covers every case.
     for day in 0..DAYS_PER_ERA {
-        // `day % DAY` varies the time of day too.
-        let time = at(day * DAY + day % DAY);
-        let expected = jiff::Timestamp::from_second(i64::try_from(day * DAY + day % DAY).unwrap()).unwrap();
+        // `DAY` is in seconds. Vary the time of day too.
+        let second_of_day = day % DAY;
+        let seconds = day * DAY + second_of_day;
+        let time = at(seconds);
+        let expected = jiff::Timestamp::from_second(i64::try_from(seconds).unwrap()).unwrap();
         let text = format(time);
         assert_eq!(format!("{text}Z"), expected.to_string());
         assert_eq!(parse(&text), Some(time));
@@ -39,9 +48,12 @@ fn every_day_of_four_centuries_is_written_as_by_jiff_and_read_back() {
 }
 
 #[test]
-fn an_end_is_a_whole_second_that_can_be_written() {
+fn a_lease_ends_at_a_whole_second_within_the_supported_years() {
+    // A lease of 0.2 s that starts at 5.9 s ends at 6.1 s, which is rounded down.
     assert_eq!(lease_end(at(5) + Duration::from_millis(900), Duration::from_millis(200)), at(6));
+    // An endless lease is capped, so that its year still has four digits.
     assert_eq!(parse(&format(lease_end(at(5), Duration::MAX))), Some(at(END_OF_9999)));
+    // A start before 1970 counts as second 0.
     assert_eq!(lease_end(SystemTime::UNIX_EPOCH - Duration::from_secs(9), Duration::from_secs(2)), at(2));
 }
 
@@ -50,7 +62,7 @@ fn invalid_times_are_refused() {
     for text in [
         "",
         "1970-01-01",
-        "1969-12-31T23:59:59",
+        "1969-12-31T23:59:59", // a real time, but before 1970
         "2001-02-29T00:00:00",
         "2001-13-01T00:00:00",
         "2001-00-01T00:00:00",

@@ -27,7 +27,7 @@ impl<T> SendQueue<T> {
         if is_already_first || last.has_timeout {
             return;
         }
-        // Any other new frame has a large payload, so it is not a read.
+        // A new read is always `Buffered`. Only requests with a large payload are not.
         let Frame::Buffered { len } = last.frame else { return };
         let start = self.buffer.len() - len;
         // If the read overtook a `removeWatches` or `addWatch` for its path, that request would
@@ -56,6 +56,7 @@ impl<T> SendQueue<T> {
     }
 
     fn has_watch_change_for(&self, path: Option<&[u8]>) -> bool {
+        // Entries store no offsets, so walk through the buffer in step with them.
         let mut buffer = &self.buffer[..];
         self.entries.iter().any(|entry| {
             let (buffered, rest) = buffer.split_at(entry.frame.buffered());

@@ -22,6 +22,9 @@ use super::wire::{AUTH_XID, Handshake, PING_XID, ReceivedRequest, event_frame, r
 /// The name of nodes that another client creates, and that the session may not read.
 pub(crate) const UNREADABLE_NAME: &str = "hidden";
 
+/// The zxid of an event that names no transaction.
+const NO_ZXID: i64 = -1;
+
 // Watch modes, as bit flags.
 const ONE_SHOT: u8 = 1;
 const PERSISTENT: u8 = 2;
@@ -74,7 +77,7 @@ impl Connection {
     /// Returns whether some watch on the server gets the events that a watch of this kind needs.
     pub(crate) fn has_watch(&self, path: &str, kind: WatchKind) -> bool {
         let has = |table: &WatchTable, modes: u8| table.get(path).is_some_and(|present| present & modes != 0);
-        // A recursive watch cannot replace a child watch: it gets no event when an unreadable
+        // A recursive watch does not count as a child watch: it gets no event when an unreadable
         // child is created or deleted.
         let children = has(&self.child_watches, ONE_SHOT | PERSISTENT);
         match kind {
@@ -83,7 +86,8 @@ impl Connection {
             // The check is weaker for a persistent watch: a recursive watch on the same path is
             // enough. A server before 3.9 cannot keep both modes for one path.
             WatchKind::Persistent => {
-                has(&self.data_watches, PERSISTENT | RECURSIVE) && (children || has(&self.data_watches, RECURSIVE))
+                let is_in_both_tables = has(&self.data_watches, PERSISTENT) && children;
+                is_in_both_tables || has(&self.data_watches, RECURSIVE)
             }
             WatchKind::PersistentRecursive => has(&self.data_watches, RECURSIVE),
         }
@@ -381,7 +385,7 @@ impl Ensemble {
             _ => None,
         };
         if let Some(event_type) = missed {
-            return connection.send(&event_frame(event_type, path, -1));
+            return connection.send(&event_frame(event_type, path, NO_ZXID));
         }
         let table = if kind == WatchKind::Child { &mut connection.child_watches } else { &mut connection.data_watches };
         add_mode(table, path, ONE_SHOT, self.is_before_3_9);
@@ -399,8 +403,9 @@ impl Ensemble {
             }
             _ => connection.trigger_data_watches(path),
         };
-        let zxid = if self.is_before_3_9 { -1 } else { self.zxid };
-        // The model hides only events about the unreadable node itself, not child list events.
+        let zxid = if self.is_before_3_9 { NO_ZXID } else { self.zxid };
+        // The model hides the creation, deletion and data changes of an unreadable node. It never
+        // hides `NodeChildrenChanged`, even for that node's own children.
         let is_unreadable = path::name(path) == UNREADABLE_NAME && kind != EventType::NodeChildrenChanged;
         if is_watched && !is_unreadable {
             connection.send(&event_frame(kind, path, zxid));

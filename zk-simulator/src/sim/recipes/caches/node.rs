@@ -57,8 +57,8 @@ impl Script for NodeCaches {
         let task = worker.task.clone();
         worker.spawn(async move {
             task.create_empty_nodes(&["/above"]).await;
-            // At depth 0, each edit targets one of `NODES`. The names are for the one kind of edit
-            // that recreates a node together with a child.
+            // Edit only `NODES` themselves, zero levels below them. Child names are still needed,
+            // because one kind of edit recreates a node together with a child.
             let child_names = ["x", "y"];
             let child_depth = 0;
             edit_randomly(task, &NODES, &child_names, child_depth).await;
@@ -120,8 +120,11 @@ impl Worker<NodeCaches> {
             if self.have_faults_ended() {
                 break;
             }
+            // Cancel one wait in four after a few polls: a dropped `changed` must not lose an
+            // update.
             let max_polls = self.draw_poll_limit(CancelOdds { once_in: 4, max_polls: 4 });
             let changed = cancel_after_polls(cache.changed(view), max_polls);
+            // Faults and edits stop at `Settling`, so another change may never come.
             let Some(result_unless_cancelled) = until_phase(self, Phase::Settling, changed).await else { break };
             match result_unless_cancelled {
                 Some(Ok(next)) => {
@@ -138,7 +141,8 @@ impl Worker<NodeCaches> {
         }
     }
 
-    /// Registers a cache for `check_at_rest`, and keeps checking its views.
+    /// Registers a cache for `check_at_rest`, and checks its views until all processes must end
+    /// (`Phase::Leaving`).
     async fn keep_until_the_end(&self, cache: NodeCache, path: &str, mut view: NodeView) {
         self.count("kept until the end");
         let entry = self.shared.final_caches.add(self, (cache, RefCell::new(view.clone())));
@@ -154,6 +158,7 @@ impl Worker<NodeCaches> {
 /// Checks that `next` is a committed state, and not older than `view`.
 fn check_next_view(task: &Task, path: &str, view: &NodeView, next: &NodeView) {
     let checked = task.oracle(|oracle| match &next.node {
+        // A view must equal the committed node as of the view's own `mzxid`.
         NodeState::Present { stat, .. } if !view_matches(oracle.node_at(path, stat.mzxid), &next.node) => {
             Err(Violation::new("node cache", format!("{path} was never so: {next:?}")))
         }

@@ -6,6 +6,8 @@
 //!
 //! With the `exact` option, a take also creates a receipt node, to learn its outcome after a lost
 //! reply. If such a take is cancelled, the client puts the item back at the same path.
+//!
+//! A run has three queues, identified by their paths: `FIFO`, `PRIORITY` and `DELAY`.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -34,7 +36,8 @@ pub(super) struct ItemRecord {
     pub(super) rank: i64,
     /// The result of the put, or `None` if it is pending or was cancelled.
     pub(super) outcome: Option<Result<Put, Error>>,
-    /// How many sessions the process had had when it put the item.
+    /// How many sessions the process had had when it put the item. A take with the same count runs
+    /// in the same session, and so must see the put.
     pub(super) session_count: usize,
     /// The paths of its entries. There are several only if it was put more than once.
     pub(super) paths: BTreeSet<Arc<str>>,
@@ -204,8 +207,8 @@ impl History {
     /// Returns whether a kill or a cancelled take excuses the loss of an item in `session`.
     fn may_lose_items(&self, clients: &Clients, session: SessionId, oracle: &Oracle) -> bool {
         let sessions_by_process = clients.sessions.borrow();
-        // A session has at most one owner. `all` is also true if none was recorded, so losses in
-        // such a session are allowed too.
+        // A process records a session only once it sees it connected, so a session has one recorded
+        // owner or none. With none, `all` is true, and the loss is allowed too.
         let mut owners = sessions_by_process.iter().filter(|(_, sessions)| sessions.contains(&session));
         let was_owner_killed = owners.all(|(process, _)| self.killed.contains(process));
         let has_cancelled = |take: CancelledTake| self.cancelled_takes.contains(&(session, take));
@@ -215,10 +218,10 @@ impl History {
     }
 }
 
-/// Returns whether the deletion of `deleted` in session `deleter` can be the take of `entry` that
-/// `process` has reported.
-fn take_explains_deletion(clients: &Clients, entry: &Entry, process: u32, deleted: &Entry, deleter: SessionId) -> bool {
-    deleted.is_same_or_recreated(entry) && clients.sessions_of(process).contains(&deleter)
+/// Returns whether a reported take (`process` got `taken`) matches a committed deletion (session
+/// `deleter` removed `deleted`).
+fn take_explains_deletion(clients: &Clients, taken: &Entry, process: u32, deleted: &Entry, deleter: SessionId) -> bool {
+    deleted.is_same_or_recreated(taken) && clients.sessions_of(process).contains(&deleter)
 }
 
 pub(super) fn to_millis(at: Instant) -> i64 {
@@ -244,7 +247,8 @@ impl Worker<PlainScript> {
         let is_due = queue != DELAY || record.rank <= to_millis(self.now());
         self.ensure(is_due, "due", || format!("{} is taken before its time, {}", item.path(), record.rank));
 
-        // An earlier node at the item's path shows that the taken entry had been put back.
+        // For coverage, count the items that had been put back. They have an earlier node at their
+        // path.
         let has_predecessor = |oracle: &Oracle| {
             let Some(first_path) = record.paths.first() else { return false };
             oracle.states(first_path, Zxid(0), item.id()).into_iter().flatten().any(|state| state.czxid < item.id())
