@@ -1,8 +1,8 @@
 //! Splits the bytes from the server into frames, and dispatches each by the connection's phase.
 //!
-//! A server that trickles bytes must still time out. So within a frame, the read timeout restarts
-//! only after each whole *part*: 16 KiB, or 1/256 of the frame if that is more. `contact` holds the
-//! connection's timestamps for this timeout.
+//! A server must time out if it is silent, but also if it only trickles bytes. So `contact` keeps
+//! two timestamps: when any bytes last arrived, and when the current frame last made *progress*.
+//! Progress is the arrival of another whole *part*: 16 KiB, or 1/256 of the frame if that is more.
 //!
 //! A reply above the size limit is *skipped*: its bytes are discarded as they arrive.
 
@@ -24,7 +24,7 @@ pub(super) const LENGTH_FIELD_BYTES: usize = 4;
 impl<T, W: Clone> Session<T, W> {
     /// Takes whole frames off the front of `input`, as long as there is room for their events.
     pub(super) fn handle_frames(&mut self, input: &mut BytesMut) {
-        self.note_arrived_bytes(input);
+        self.handle_arrived_bytes(input);
         let Some((link, _)) = self.phase.link() else { return };
         let mut has_taken_frame = false;
         // Stop if a frame has made the session drop this link.
@@ -61,33 +61,34 @@ impl<T, W: Clone> Session<T, W> {
         }
     }
 
-    /// Records that the server is alive, and whether a partial frame has made progress. Discards
-    /// the bytes of a reply that is being skipped.
+    /// Updates both timestamps. Discards the bytes of a reply that is being skipped.
     #[inline(always)]
-    fn note_arrived_bytes(&mut self, input: &mut BytesMut) {
+    fn handle_arrived_bytes(&mut self, input: &mut BytesMut) {
         let now = self.now;
         let max_silence = self.liveness.max_silence_nanos();
         let (Phase::Ready(ready), Some(contact)) = (&mut self.phase, self.liveness.contact_mut()) else { return };
         let has_new_bytes = input.len() > ready.unparsed_len;
-        // After backpressure, the timeout must restart even without new bytes.
+        // `backpressured` means that a full event queue has kept the session from reading. The
+        // server is not to blame for that time, so its timeout restarts even without new bytes.
         if !has_new_bytes && !ready.backpressured {
             return;
         }
-        // The server is not to blame for time in which the client did not read. Either the event
-        // queue was full (`backpressured`), or the process was suspended: a running client would
-        // have dropped the connection after `max_silence`.
-        let was_not_reading = ready.backpressured || contact.last_heard().plus_nanos(max_silence) <= now;
+        // Nor is it to blame if this process was suspended. A running client would have dropped the
+        // connection after `max_silence`, so a longer silence reveals that case.
+        let was_suspended = contact.last_heard().plus_nanos(max_silence) <= now;
+        let was_not_reading = ready.backpressured || was_suspended;
         contact.handle_bytes(now);
 
-        let part_count = if ready.skipping.is_none() {
+        let parts_received = if ready.skipping.is_none() {
             parts(input)
         } else {
             ready.continue_skipping(input, contact, &mut self.stats)
         };
         let is_new_frame = !contact.is_in_frame();
-        if is_new_frame || was_not_reading || part_count > ready.frame_parts {
+        let has_new_part = parts_received > ready.frame_parts;
+        if is_new_frame || was_not_reading || has_new_part {
             contact.handle_frame_progress(now);
-            ready.frame_parts = part_count;
+            ready.frame_parts = parts_received;
         }
     }
 
@@ -118,11 +119,12 @@ impl<T, W: Clone> Session<T, W> {
         }
     }
 
-    /// Remembers what is left in `input`, for the next `note_arrived_bytes`.
+    /// Remembers what is left in `input`, for the next `handle_arrived_bytes`.
     #[inline(always)]
     fn note_unparsed_input(&mut self, input: &BytesMut, has_taken_frame: bool) {
         let backpressured = !self.has_event_room();
         if let (Phase::Ready(ready), Some(contact)) = (&mut self.phase, self.liveness.contact_mut()) {
+            // While a reply is skipped, `input` is empty although the frame has not ended.
             if ready.skipping.is_none() {
                 if has_taken_frame {
                     // What is left belongs to the next frame, whose timeout starts now.
@@ -170,8 +172,9 @@ impl<T> Ready<T> {
         match self.in_flight.front() {
             // Bytes 4 to 7 of a frame are its xid.
             Some(oldest) if oldest.starts_bundle() && input.get(4..8) == Some(&oldest.xid.to_be_bytes()) => {
-                // The cap only restricts the increase: a higher configured `limit` still applies.
-                limit.saturating_mul(oldest.requests_in_frame.into()).min(oversize::MAX_PLAUSIBLE_BYTES).max(limit)
+                let bundle_limit = limit.saturating_mul(oldest.requests_in_frame.into());
+                // Cap the product, but never go below the configured limit.
+                bundle_limit.min(oversize::MAX_PLAUSIBLE_BYTES).max(limit)
             }
             _ => limit,
         }

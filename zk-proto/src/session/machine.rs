@@ -1,8 +1,11 @@
 //! Implements [`Machine`], the methods through which an event loop drives a session.
 //!
 //! A `LinkId` names a connection: either the session's main one, whose state is in `phase`, or a
-//! *probe*, which sends a four-letter word to a server. A *service* is a DNS name whose SRV records
-//! list the servers.
+//! *probe*, which sends a four-letter word to a server.
+//!
+//! While it dials, the loop reports each [`Stage`]: DNS lookup, TCP connect, TLS. A host name may
+//! have several addresses, of which one accepts TCP connections but then stays silent. So the
+//! *address timer* limits the TLS and ZooKeeper handshakes, to leave time for the other addresses.
 
 use alloc::string::ToString;
 use core::{fmt, time::Duration};
@@ -21,8 +24,7 @@ impl<T, W: Clone> Machine for Session<T, W> {
         if let Phase::Dialing(attempt) = &self.phase {
             if attempt.id == link {
                 let mut attempt = attempt.clone();
-                // A host name may have several addresses. Limit the wait for this one, to leave
-                // time for the others. The limit depends on `dials`, the number of recent attempts.
+                // The limit depends on `dials`, the number of attempts since a link last worked.
                 attempt.start_address_timer(self.now, self.dials);
                 self.enter(Phase::Handshake { attempt, sent: None });
             }
@@ -39,18 +41,18 @@ impl<T, W: Clone> Machine for Session<T, W> {
         attempt.stage = Some(stage);
         match stage {
             Stage::Connect { addresses } => {
-                // `rotation` is the order in which servers are dialled.
-                let before = self.rotation.servers_per_name();
+                // `rotation` is the dialling order. If it has only one host name, each address of
+                // that name counts as a server.
+                let previous_count = self.rotation.servers_per_name();
                 self.rotation.note_addresses(addresses);
-                // `closed_handshakes` records the servers that hung up during the handshake. It
-                // identifies them by address index, which may now differ.
-                if self.rotation.servers_per_name() != before {
+                // `closed_handshakes` records, by index, the servers that hung up during the
+                // handshake. A different number of addresses invalidates those indices.
+                if self.rotation.servers_per_name() != previous_count {
                     self.closed_handshakes = None;
                 }
                 attempt.addresses = addresses;
                 attempt.address_deadline = None;
             }
-            // The address timer runs only once the TCP connection is open.
             Stage::Tls => attempt.start_address_timer(self.now, dials),
             _ => attempt.address_deadline = None,
         }
@@ -131,11 +133,13 @@ impl<T, W: Clone> Machine for Session<T, W> {
         self.service.as_deref().cloned()
     }
 
+    /// Adopts the result of looking up the *service*: the DNS name whose SRV records list the
+    /// servers.
     fn handle_servers(&mut self, servers: Servers, now: Instant) {
         self.advance_time(now);
         let uses_srv_records = self.service.is_some();
-        let is_still_a_service = servers.service().is_some();
-        if !uses_srv_records || is_still_a_service || self.config.servers.is_same_set(&servers) {
+        let is_unresolved = servers.service().is_some();
+        if !uses_srv_records || is_unresolved || self.config.servers.is_same_set(&servers) {
             return;
         }
         if self.phase.attempt().is_some_and(|attempt| attempt.server.is_service()) {
@@ -167,9 +171,9 @@ impl<T, W: Clone> Session<T, W> {
         }
     }
 
-    /// As [`handle_failure`](Machine::handle_failure), except that the loss of an established link
-    /// is reported as [`Hangup`](DisconnectReason::Hangup), because programs match on that. `error`
-    /// then appears only in the loss report.
+    /// As [`handle_failure`](Machine::handle_failure), except for an established link. Programs
+    /// expect the reason [`Hangup`](DisconnectReason::Hangup) when such a link is lost, so `error`
+    /// then appears only in the report of `last_loss`.
     #[cfg(feature = "client")]
     pub(crate) fn handle_hangup(&mut self, link: LinkId, error: &str, now: Instant) {
         if !matches!(&self.phase, Phase::Ready(ready) if ready.id == link) {
@@ -179,7 +183,7 @@ impl<T, W: Clone> Session<T, W> {
         self.history.record_transport_error(link, DisconnectReason::Transport(error.into()));
     }
 
-    /// Notes for the report that the driver is gone although the program has not closed the client.
+    /// Notes for `last_loss` that the driver is gone although the client was not closed.
     #[cfg(feature = "client")]
     pub(crate) fn note_driver_stopped(&mut self, panicked: bool) {
         self.history.record_driver_stop(panicked, self.timeout(), self.now);

@@ -47,9 +47,11 @@ struct Counts {
     failures: usize,
 }
 
-/// Runs three workers, of which one breaks. They first finish five items. Workers that lose a race
-/// for an item back off, so the last winner tends to win again. The worker that gets the sixth item
-/// breaks: from then on, it returns every item by `give_back`.
+/// Runs three workers, of which one breaks: it then returns every item by `give_back`.
+///
+/// Workers that lose a race for an item back off, so the last winner tends to win again. The worst
+/// case is that this worker breaks. So a warm-up of five items establishes a winner, and the worker
+/// that gets the sixth item breaks.
 async fn with_a_broken_worker(
     env: &TestEnv,
     queue: impl Fn(&Client) -> WorkQueue,
@@ -83,6 +85,7 @@ async fn with_a_broken_worker(
         env.sleep_ms(800).await;
         assert_eq!(producer.put(b"job").await, Ok(Put::Done));
     }
+    // Ample time to finish the last item, even after an offer.
     env.sleep_ms(2_000).await;
     Counts { done: tally.done.get() - WARM_UP, failures: tally.failures.get() }
 }
@@ -182,6 +185,7 @@ fn try_take_makes_no_offer_and_take_timeout_offers_for_half_its_limit() {
 
         let took = timed(&env, async { drop(queue.take_timeout(SECOND / 5).await.unwrap().unwrap()) }).await;
 
+        // The other half of the limit is reserved for claiming the item.
         assert_eq!(took, SECOND / 10);
     });
 }
@@ -197,8 +201,8 @@ fn cancelling_a_take_does_not_restart_the_offer() {
     });
 }
 
-/// A requeue gives the item a new node. The worker counts it as the same item only if it gets it
-/// twice in a row, which never happens while three items rotate.
+/// A requeue gives the item a new node. The worker recognizes the item only if its very next take
+/// returns it. With three items in rotation, that never happens, so the worker makes no offer.
 #[test]
 fn a_worker_that_postpones_several_items_in_turn_does_not_wait() {
     run(async |env| {
@@ -271,6 +275,7 @@ fn without_offers_bad_items_do_not_idle_a_fast_worker() {
     let without_idling = Duration::from_millis(90 * 20 + 500);
 
     assert!(time_for_unequal_workers(WorkQueue::without_offers) <= without_idling);
+    // By default, the fast worker offers bad items, and idles while the slow worker is busy.
     assert!(time_for_unequal_workers(|queue| queue) > without_idling);
 }
 
@@ -301,8 +306,8 @@ fn dead_letters_beside_slow_workers(pause_millis: u64) -> usize {
 
 #[test]
 fn a_pause_after_a_failure_keeps_a_broken_worker_from_making_dead_letters() {
-    // The healthy workers are busy for longer than an offer lasts, so it expires. During the
-    // cooldown, the broken worker uses up the three claims of most items.
+    // The offer expires, because the healthy workers are still busy. During the cooldown that
+    // follows, the broken worker uses up the three claims of most items.
     assert!(dead_letters_beside_slow_workers(0) > 10);
     // Now a third claim would come two pauses and an offer after the first, which is 2.75 s. A
     // healthy worker is free within 2 s, and takes the item first.

@@ -1,8 +1,8 @@
-//! Decides when which fault happens.
+//! Chooses the faults of a chaos run, and their timing.
 //!
 //! One thread injects server faults, and a second thread injects client faults. Each ends one fault
-//! before it begins the next. It draws from a deck of all its faults, shuffled by the seed, and
-//! refills the deck when it is empty.
+//! before it begins the next. Each thread draws its faults at random from a deck, and refills the
+//! deck only when it is empty, so that every fault occurs once before any repeats.
 
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Condvar, Mutex, MutexGuard, PoisonError};
@@ -25,7 +25,7 @@ pub(crate) struct FaultPeriod {
     target: &'static str,
     from: Time,
     /// When the fault and its consequences ended: for servers, when there was a quorum again.
-    /// `None` if the harness failed to inject the fault or to recover from it.
+    /// `None` if the harness failed to restore the servers, or to inject a client fault.
     to: Option<Time>,
 }
 
@@ -41,7 +41,7 @@ impl fmt::Display for FaultPeriod {
 pub(crate) struct FaultSchedule {
     periods: Mutex<Vec<FaultPeriod>>,
     has_ended: Mutex<bool>,
-    changed: Condvar,
+    end_signal: Condvar,
     /// Whether one of the two threads has stopped with an error. The run then ends early.
     has_failed: AtomicBool,
 }
@@ -54,7 +54,7 @@ impl FaultSchedule {
     /// Ends the present faults, and lets no more begin.
     pub(crate) fn end(&self) {
         *self.has_ended.lock().unwrap_or_else(PoisonError::into_inner) = true;
-        self.changed.notify_all();
+        self.end_signal.notify_all();
     }
 
     pub(crate) fn mark_failed(&self) {
@@ -68,20 +68,20 @@ impl FaultSchedule {
     /// Sleeps for `span`, or until `end` is called. Returns `false` once the schedule has ended.
     fn sleep_unless_ended(&self, span: Duration) -> bool {
         let has_ended = self.has_ended.lock().unwrap_or_else(PoisonError::into_inner);
-        let waited = self.changed.wait_timeout_while(has_ended, span, |has_ended| !*has_ended);
+        let waited = self.end_signal.wait_timeout_while(has_ended, span, |has_ended| !*has_ended);
         let (has_ended, _) = waited.unwrap_or_else(PoisonError::into_inner);
         !*has_ended
     }
 
-    /// Causes a fault, and records and prints its period.
+    /// Calls `run_fault`, which blocks until the fault is over. Records and prints that period.
     fn record_period(
         &self,
         fault: Fault,
         target: &'static str,
-        cause: impl FnOnce() -> io::Result<()>,
+        run_fault: impl FnOnce() -> io::Result<()>,
     ) -> io::Result<()> {
         let from = now();
-        let outcome = cause();
+        let outcome = run_fault();
         let period = FaultPeriod { fault, target, from, to: outcome.is_ok().then(now) };
         eprintln!("{period}");
         self.periods().push(period);
@@ -95,14 +95,13 @@ impl FaultSchedule {
             let fault = draw(&mut deck, &Fault::SERVER_FAULTS, &mut rng);
             self.record_period(fault, "servers", || {
                 let outcome = inject_server_fault(testbed, fault, &mut rng, |span| _ = self.sleep_unless_ended(span));
-                // An injection that failed halfway may have left servers stopped or paused. Its
-                // error does not end the run, as long as those servers can be restored.
+                // A failed injection does not end the run, but it may have left servers stopped or
+                // paused. Undo that, and then continue as after a successful one.
                 if outcome.is_err() {
                     testbed.restore_servers(ELECTION_TIMEOUT)?;
                 }
-                // Every period ends with a quorum. Even after a successful injection, that may need
-                // a restart, because a server without a quorum can exit by itself. After a failed
-                // one, this second call normally finds nothing left to do.
+                // The period lasts until there is a quorum again. This call waits for one, and
+                // restarts any server that has exited by itself meanwhile.
                 testbed.restore_servers(ELECTION_TIMEOUT)
             })?;
         }
@@ -121,8 +120,8 @@ impl FaultSchedule {
             let fault = draw(&mut deck, &Fault::CLIENT_FAULTS, &mut rng);
             let process = rng.below(testbed.processes.len());
             let sleep = |span| _ = self.sleep_unless_ended(span);
-            let cause = || inject_client_fault(testbed, fault, process, session_timeout, &mut rng, sleep);
-            self.record_period(fault, testbed.processes[process].adapter.name(), cause)?;
+            let run_fault = || inject_client_fault(testbed, fault, process, session_timeout, &mut rng, sleep);
+            self.record_period(fault, testbed.processes[process].adapter.name(), run_fault)?;
         }
         Ok(())
     }

@@ -1,4 +1,5 @@
-//! Unit tests of `client::error`.
+//! Tests the client's `Error`: its size, its messages, and whether it rules out that the server has
+//! applied the request.
 
 use super::*;
 

@@ -21,8 +21,8 @@ impl ClientState {
     }
 
     fn distribute_pending(&mut self, wakes: &mut DeferredWakes) {
-        // This loops because `close_if_drained` can queue further events. It closes the session
-        // once a closing client's last background task has ended, which an event may cause.
+        // A closing client waits for its background tasks, and an event may end the last one.
+        // `close_if_drained` then closes the session, which queues more events: hence the loop.
         while self.distribute_once(wakes) {
             // The send queue may have room again. Callers that wait for it are served in order.
             self.wait_queue.wake_first(wakes);
@@ -55,14 +55,14 @@ impl ClientState {
     #[cold]
     fn defer_sasl_step(&mut self, challenge: Challenge, wakes: &mut DeferredWakes) {
         let link = challenge.link;
-        let Some(work) = self.session.deferred(link) else {
+        let Some(pending_step) = self.session.deferred(link) else {
             self.challenge = Some(Box::new(challenge));
             wakes.wake(self.challenge_waker.take());
             return;
         };
         let shared = self.shared.clone();
         self.task_queue.add(Box::pin(async move {
-            let step = work.await;
+            let step = pending_step.await;
             if let Some(shared) = shared.upgrade() {
                 shared.with(|state, wakes| state.answer_challenge(link, step, wakes));
             }
@@ -100,8 +100,8 @@ impl ClientState {
         }
     }
 
-    /// Counts connections, so that recipes can detect a reconnect. After one, also searches for
-    /// nodes that recipes have already deleted: servers restored from a backup may have them again.
+    /// Counts connections, so that recipes can detect a reconnect. Also starts a search for nodes
+    /// that recipes have already deleted: servers restored from a backup may have them again.
     #[cfg(feature = "recipes")]
     fn update_recipe_state(&mut self, state: &State, wakes: &mut DeferredWakes) {
         if matches!(state, State::Connected { .. }) {
@@ -128,6 +128,7 @@ impl ClientState {
             _ => cause.to_string(),
         };
         wakes.trace.record_link_failed(&self.session, &mut self.warning_rates, &server, &text);
+        // Replace the earlier failure of this host and port.
         self.server_failures.retain(|(known, _)| !known.same_place(&server));
         // Keep only as many failures as there are servers. Otherwise those of removed servers would
         // accumulate as the server list changes.

@@ -1,9 +1,11 @@
 //! Stores a session's watches, and finds those that receive an event.
 //!
+//! A watch has a `kind` and a `stage` (whether the server has confirmed it). It is `carried` if it
+//! gets its events through a persistent watch on the same path.
+//!
 //! There may be a hundred thousand watches, many on one path. To avoid visiting them all, a path's
-//! watches are split into a few *groups* with equal `kind`, `stage` and `carried`. A query checks
-//! only the first watch of each group, its *head*. (`stage` says whether the server has confirmed a
-//! watch, and `carried` whether it gets its events through a persistent watch on the same path.)
+//! watches are split into *groups* that agree in those three fields. A query checks only the first
+//! watch of each group, its *head*.
 //!
 //! To save memory, the watches live in one `Vec`, and link to each other by index. A group is a
 //! doubly linked list. Its head has no predecessor, so it uses that field for the next group:
@@ -209,7 +211,7 @@ impl<W> Slots<W> {
     /// Returns the field that points to the head of the group of the watch at `index`. If the group
     /// does not exist, returns the field at the end of the chain, which holds `NO_SLOT`.
     #[inline]
-    fn link_to_group<'a>(&'a mut self, index: u32, chain: &'a mut Chain) -> &'a mut u32 {
+    fn head_pointer<'a>(&'a mut self, index: u32, chain: &'a mut Chain) -> &'a mut u32 {
         if chain.is_empty() || chain.0 == index {
             return &mut chain.0;
         }
@@ -223,7 +225,7 @@ impl<W> Slots<W> {
     /// Makes a watch the head of its group.
     #[inline]
     fn join_group(&mut self, index: u32, chain: &mut Chain) {
-        let old_head = core::mem::replace(self.link_to_group(index, chain), index);
+        let old_head = core::mem::replace(self.head_pointer(index, chain), index);
         // The old head now points back to this watch, which takes over its link to the next group.
         let next_group = if old_head == NO_SLOT {
             NO_SLOT
@@ -238,7 +240,7 @@ impl<W> Slots<W> {
     #[inline]
     fn leave_group(&mut self, index: u32, chain: &mut Chain) {
         let &Watch { next, prev_or_next_group, .. } = self.at(index);
-        let head = self.link_to_group(index, chain);
+        let head = self.head_pointer(index, chain);
         if *head == index {
             // The next watch becomes the head. Without one, the chain skips to the next group.
             *head = to_option(next).unwrap_or(prev_or_next_group);
@@ -294,8 +296,8 @@ pub(super) mod tests {
     fn the_remaining_watches_fire_oldest_first_whatever_their_groups() {
         // Each mask has one bit per watch. Try every combination of carried and removed watches.
         let has_bit = |mask: u8, place: usize| mask & (1 << place) != 0;
-        for masks in 0..=0b11_1111_u8 {
-            let (carried_mask, removed_mask) = (masks >> 3, masks & 0b111);
+        let masks = || 0..=0b111_u8;
+        for (carried_mask, removed_mask) in masks().flat_map(|carried| masks().map(move |removed| (carried, removed))) {
             let (mut slots, mut chain, ids) = three_watches_on_one_path();
             // Join the groups in another order than that of creation.
             for place in [1, 2, 0] {
@@ -324,6 +326,7 @@ pub(super) mod tests {
     #[test]
     fn many_slots_are_released_only_with_the_last_watch() {
         let (mut slots, mut chain, ids) = three_watches_on_one_path();
+        // Only a table with more capacity than this releases its memory.
         slots.slots.reserve(KEPT_SLOTS);
 
         let left = ids.map(|id| {

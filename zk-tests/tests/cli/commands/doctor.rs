@@ -77,6 +77,7 @@ impl Report {
     }
 }
 
+/// A client with a chroot needs no access to `/`.
 #[test]
 fn an_unreadable_root_is_no_problem() {
     let (server, zk) = in_memory();
@@ -94,6 +95,7 @@ fn a_healthy_server_is_measured_and_keeps_no_node() {
     on_each_server("doctor", |zk| {
         let report = Report::run(zk, "");
 
+        // The only finding is that one server has no redundancy.
         assert_eq!(report.finding_names(), ["single-server"]);
         let server = &report.json["servers"][0];
         for figure in ["lookupMs", "connectMs", "sessionMs"] {
@@ -110,6 +112,7 @@ fn a_healthy_server_is_measured_and_keeps_no_node() {
             let ahead = server[clock]["aheadMs"].as_i64().unwrap();
             assert!(ahead.abs() <= server[clock]["errorMs"].as_i64().unwrap(), "{clock}: {server}");
         }
+        // The server has answered every four-letter word.
         assert_eq!(server["unanswered"], Value::Array(Vec::new()));
         assert_eq!(zk.ok("ls /"), "", "its node is gone");
         let text = zk.run("doctor");
@@ -163,6 +166,7 @@ fn unrelated_servers_are_a_problem_but_two_names_of_one_server_are_not() {
             assert!(finding["text"].as_str().unwrap().contains(&second), "{finding}");
         }
     }
+    // With two entries in the connect string, not even `single-server` is reported.
     for port in [one.port(), real.port()] {
         assert_eq!(Report::run(&Zk::on(format!("127.0.0.1:{port},localhost:{port}")), "").finding_names(), NO_FINDINGS);
     }
@@ -173,6 +177,7 @@ fn a_terminal_shows_empty_lines_between_the_parts_of_the_report() {
     if skip::without_program("script") {
         return;
     }
+    // Allowing only `srvr` adds the part "Not available" after the numbered findings.
     let server = TestServer::builder().options(|options| options.four_letter_words = Some(vec!["srvr".into()]));
     let server = server.start().unwrap();
 
@@ -327,9 +332,9 @@ fn a_missing_chroot_and_a_server_without_a_quorum_are_reported() {
 #[ignore = "nightly"]
 fn a_follower_that_lags_or_is_down_is_reported() {
     // Three voters, and a fourth member: an observer that is configured but never started.
-    let [quorum, election, client] = &[(); 3].map(|()| ClosedPort::new());
-    let observer = client.address.to_string();
-    let member = format!("{}:{}:observer;{observer}", quorum.address, election.address.port());
+    let [quorum_port, election_port, client_port] = &[(); 3].map(|()| ClosedPort::new());
+    let observer = client_port.address.to_string();
+    let member = format!("{}:{}:observer;{observer}", quorum_port.address, election_port.address.port());
     let ensemble = Builder::new().proxied_peers().property("server.4", member).start_ensemble(3).unwrap();
     let zk = Zk::on(ensemble.connect_string());
     let healthy = Report::run(&zk, "");
@@ -361,8 +366,9 @@ fn report_while_follower_lags(zk: &Zk, ensemble: &Ensemble, leader: usize, follo
     let is_done = AtomicBool::new(false);
     thread::scope(|scope| {
         scope.spawn(|| {
-            // Hold back the leader's packets for 700 ms at a time. The time limit lets the scope
-            // end if the test panics before it sets `is_done`.
+            // Hold back the leader's packets for 700 ms at a time: long enough to count as lag, but
+            // too short to disconnect the follower. The time limit lets the scope end if the test
+            // panics before it sets `is_done`.
             let start = Instant::now();
             while !is_done.load(Ordering::Relaxed) && start.elapsed() < Duration::from_secs(60) {
                 ensemble.peers().unwrap().silence(leader, follower);

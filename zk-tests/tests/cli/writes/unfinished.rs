@@ -19,7 +19,8 @@ fn create_tree(zk: &Zk, children: usize) {
 fn recursive_acl_set_skips_a_node_that_it_may_not_change() {
     let (_server, zk) = in_memory();
     create_tree(&zk, 400);
-    // This ACL lacks `ADMIN`, so it cannot be changed again. That leaves `/a` and 399 children.
+    // This ACL lacks `ADMIN`, so it cannot be changed again. The other 400 nodes can be changed:
+    // `/a` and 399 children.
     zk.set_irreversible_acl("/a/001", "world:anyone:r");
 
     let outcome = zk.run(&format!("{AUTH_AS_BOB} acl set -R /a auth::cdrwa"));
@@ -46,6 +47,7 @@ fn stall_after_first_write(line: &str, timeout: &str) -> StalledCommand {
     let (server, zk) = in_memory();
     create_tree(&zk, 30);
     let before = server.dump("/");
+    // Through this channel, the proxy announces the stall, and hands over the trigger that ends it.
     let (first_write_sender, first_write) = mpsc::channel();
     // This proxy calls the closure before it forwards each reply.
     let proxy = proxy_with_reply_hook(server.address(), move |_| {
@@ -103,6 +105,7 @@ fn a_signal_or_an_outage_after_the_first_write_is_reported_with_the_state() {
         ("cp -r /a /b", "0 nodes were written before, and up to 31 were not"),
         ("rm -r /a", "the rest of /a may be left"),
         ("rm /a/000 /a/001", "up to 2 were not"),
+        // The message is about the nodes' old ACLs.
         ("acl set -R /a world:anyone:ra", "may still have their old ones"),
     ] {
         assert_signal_is_reported(line, message);
@@ -118,6 +121,7 @@ fn a_command_under_nohup_outlasts_its_terminal() {
     let mut running = Running::of(command);
     assert_eq!(running.stdout_line(), "/a");
 
+    // `create -e` keeps running to hold its node. If SIGTERM ends it, it has survived SIGHUP.
     running.signal("HUP");
     running.signal("TERM");
 
@@ -125,7 +129,7 @@ fn a_command_under_nohup_outlasts_its_terminal() {
 }
 
 #[test]
-fn a_closed_output_hides_no_finding() {
+fn a_closed_stdout_does_not_change_the_exit_code() {
     let (_server, zk) = in_memory();
     create_tree(&zk, 1);
     let closed = ClosedPort::new();
@@ -150,7 +154,8 @@ fn an_interrupted_export_prints_no_more_nodes_than_it_says() {
     let lines = (0..300).map(|number| format!("create /a/{number} {}\n", "x".repeat(2000)));
     zk.run_with_stdin("multi", "create /a\n".to_owned() + &lines.collect::<String>()).ok();
     let mut running = zk.start("export /a");
-    // The full pipe keeps the export from finishing.
+    // Read enough to know that the export is under way. The remaining 200 kB or so do not fit into
+    // the pipe, so the export cannot finish.
     let before = std::iter::repeat_with(|| running.stdout_line()).take(200).collect::<String>();
     // With the server paused, `zk` waits a while for its session to close after it has reported
     // the interruption. It must print no further nodes in that time.

@@ -1,8 +1,10 @@
 //! Records what the background task of a `KeptNode` has learned from one step, and continues.
 //!
-//! A *step* is a create, write, read or *touch* (a TTL renewal), whose result is an [`Effect`].
-//! Most creates and writes are pipelined with a *check*: a watched `exists`. A `generation` numbers
-//! the data that the caller has set, and `known_data` says which generation the node has.
+//! The task works in *steps*: it creates, writes or reads the node, or renews its TTL. Most creates
+//! and writes are pipelined with a *check*, which is an `exists` that sets a watch.
+//!
+//! Each time the caller sets new data, the `generation` grows. `known_data` says which generation
+//! the node has, and is `None` if the task cannot tell.
 
 use super::{Effect, KeptMode, KnownData, Outcome, Reconciler, StepKind, failures::LastStat};
 use crate::{Zxid, client::Error};
@@ -12,10 +14,10 @@ const RENEWALS_PER_TTL: u32 = 2;
 
 impl Reconciler {
     pub(super) fn handle_outcome(&mut self, Outcome { effect, check }: Outcome) {
-        // Removal needs to know whether this session may have a node to delete. To be safe, any
-        // write counts, and so does any node that a check sees.
+        // When the caller removes the `KeptNode`, this flag says whether there may be a node to
+        // delete. To be safe, any write counts, and so does any node that a check sees.
         self.may_own_node |= effect.may_have_written();
-        // After a failed step, a fresh `last_stat` saves another check.
+        // Tells `handle_failure` whether it can use `last_stat` without another check.
         let freshness = if matches!(check, Some(Ok(_))) { LastStat::Fresh } else { LastStat::Stale };
         let mut check_error = None;
         match check {
@@ -38,7 +40,7 @@ impl Reconciler {
             Effect::SequentialCreated { path, stat, generation } => {
                 self.path = Some(path.into());
                 self.may_exist_at_unknown_path = false;
-                // A node that was found after a lost reply has unknown data: no `generation`.
+                // No `generation` if the reply was lost, and a search found the node.
                 self.known_data = generation.map(|generation| KnownData { generation, mzxid: stat.mzxid });
                 // Only now is there a path to watch.
                 self.start_check();

@@ -12,7 +12,7 @@ use crate::{
     recipes::{queue::entries::list_cache::choose::Choice, support::session::ErrorClass},
 };
 
-/// In a delay queue, an entry is *due* once its delay has passed.
+/// How long to wait if no entry of a delay queue is due yet.
 pub(super) struct Wait {
     until_due: Duration,
     /// The list's count of added entries. The wait ends early if it changes.
@@ -41,7 +41,7 @@ impl Store {
         options: &TakeOptions,
         wait_limit: &mut WaitLimit,
     ) -> Result<Search<Wait>, Error> {
-        // A random choice `among` several entries keeps no exact order anyway.
+        // With `among` above 1, the consumer picks at random, so order does not matter.
         let mut checks_overtaking = options.among <= 1;
         loop {
             let chosen = match self.choose_from_cached_list(options.among, |entry| options.until_due(entry)) {
@@ -57,12 +57,13 @@ impl Store {
                     chosen.mark_gone();
                     return Ok(Search::Taken(Taken::Item(item)));
                 }
-                // The entry may still exist. Dropping `chosen` puts it back on the list.
+                // The delete's outcome is unknown. Dropping `chosen` puts it back on the list.
                 Ok(TakeOutcome::Unknown(item)) => return Ok(Search::Taken(Taken::Unknown(item))),
                 Ok(TakeOutcome::Gone) => chosen.mark_gone(),
                 Ok(TakeOutcome::Overtaken) => {}
                 Ok(TakeOutcome::TimedOut) => return Ok(Search::TimedOut),
                 Err(error) if ErrorClass::of(&error) == ErrorClass::SessionOver => {
+                    // The list's watch has ended with the session.
                     self.list_cache.drop_cached_list();
                     return Ok(Search::ListAgain);
                 }

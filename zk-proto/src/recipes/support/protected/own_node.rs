@@ -43,7 +43,7 @@ pub(crate) struct OwnNode {
 impl OwnNode {
     pub(crate) fn before_create(client: &Client, session: SessionId, path: String, to_delete: NodeToDelete) -> Self {
         // A node that is recognized by its data is a work queue's claim. Tell the search for
-        // orphans to read the data of the nodes below this parent. It ignores the zxids of claims.
+        // orphans to read the nodes below this parent. The zxid range is unused for claims.
         if let (NodeToDelete::ByToken { .. }, Some(parent)) = (&to_delete, path::parent(&path)) {
             orphans::record_created_nodes(client, session, Place::ClaimsBelow, parent, Zxid(0)..=client.last_zxid());
         }
@@ -80,7 +80,7 @@ impl OwnNode {
     ///
     /// As [`cleanup::remove`]: the client then retries in the background.
     pub(crate) async fn delete(mut self) -> Result<(), Error> {
-        match self.release() {
+        match self.take_removal() {
             Some(node) => cleanup::remove(&self.client, self.session, node).await,
             None => Ok(()),
         }
@@ -92,17 +92,18 @@ impl OwnNode {
         // Without a late create, dropping `self` starts the delete at once.
         let Some(tracker) = self.late_create() else { return };
         let session = self.session;
-        let Some(node) = self.release() else { return };
+        let Some(node) = self.take_removal() else { return };
         self.client.spawn(move |client| async move {
             tracker.wait_out_stall(&client).await;
             cleanup::remove_in_background(&client, session, node);
         });
     }
 
-    /// As `delete_after_stall`, but waits for the longest possible stall (40 s by default).
-    /// `tracker` belongs to the lost transaction that this node blocks.
+    /// As `delete_after_stall`, but waits for the longest possible stall (40 s by default). This is
+    /// for a marker node that makes the lost transaction of `tracker` fail. That transaction was
+    /// reported as not applied, so it must never succeed.
     pub(crate) fn delete_after_longest_stall(mut self, tracker: LateWriteTracker) {
-        if let Some(node) = self.release() {
+        if let Some(node) = self.take_removal() {
             tracker.remove_after_longest_stall(&self.client, self.session, node);
         }
     }
@@ -125,14 +126,15 @@ impl OwnNode {
     }
 
     /// Moves the duty to delete the node out of this guard.
-    fn release(&mut self) -> Option<ReleasedNode> {
-        Some(ReleasedNode {
+    fn take_removal(&mut self) -> Option<Removal> {
+        Some(Removal {
             to_delete: self.to_delete.take()?,
             late_create: self.late_create.take(),
             _ownership: self.ownership.take(),
         })
     }
 
+    /// Has the client delete any node that a late create makes.
     pub(super) fn remove_late_nodes(&mut self) {
         if let Some((tracker, to_delete)) = self.late_create.take().as_deref() {
             tracker.remove_if_created_late(&self.client, self.session, to_delete);
@@ -183,7 +185,7 @@ impl OwnNode {
 
 impl Drop for OwnNode {
     fn drop(&mut self) {
-        if let Some(node) = self.release() {
+        if let Some(node) = self.take_removal() {
             cleanup::remove_in_background(&self.client, self.session, node);
         } else {
             // There is no node now, but a late create may still make one.
@@ -194,20 +196,20 @@ impl Drop for OwnNode {
 
 /// A node that is being deleted. It keeps its `Ownership` meanwhile, so that it is not taken for an
 /// [orphan](orphans) and deleted twice.
-struct ReleasedNode {
+struct Removal {
     to_delete: NodeToDelete,
     late_create: Option<LateCreate>,
     _ownership: Option<Box<Ownership>>,
 }
 
-impl Removable for ReleasedNode {
+impl Removable for Removal {
     fn path(&self) -> String {
         self.to_delete.path()
     }
 
     async fn try_remove(&mut self, client: &Client, session: SessionId) -> Result<(), Error> {
         self.to_delete.try_remove(client, session).await?;
-        // Check this last: the create may still have been in flight when the removal began.
+        // Only now look for a late create: it may have been in flight when the removal began.
         if let Some((tracker, to_delete)) = self.late_create.as_deref() {
             tracker.remove_if_created_late(client, session, to_delete);
         }

@@ -1,4 +1,5 @@
-//! Unit tests of `recipes::time_lease::record`.
+//! Tests the JSON record in a time lease's node, which names the holder and the end of the lease.
+//! The format is kazoo's, so that both clients can share a lease.
 
 use std::time::Duration;
 
@@ -20,7 +21,7 @@ fn a_record_is_written_as_kazoo_writes_it_and_read_back() {
 }
 
 #[test]
-fn other_orders_and_spaces_are_accepted_and_other_versions_are_recognized() {
+fn any_key_order_and_spacing_are_accepted_and_other_versions_are_recognized() {
     let spaced = br#" {"end":"2001-09-09T01:46:40" , "more": -1.5e3, "holder":"a\/\u00e9","version":1} "#;
     assert_eq!(Record::parse(spaced), Parsed::Record(record("a/é")));
     assert_eq!(Record::parse(br#"{"version": 2}"#), Parsed::OtherVersion);

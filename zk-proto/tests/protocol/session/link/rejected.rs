@@ -70,15 +70,16 @@ fn a_session_that_has_seen_nothing_is_never_rejected() {
     );
 }
 
-/// Any response to a handshake, even an invalid one, restarts the wait for step 2. Five closed
-/// handshakes in a row are too few to end the session, but without the restarts, all 100 would.
+/// Step 2 needs an unbroken series of closed handshakes that lasts a whole session timeout. A
+/// series of 100 would be long enough. Here, a response breaks the series after every five.
 #[test]
-fn any_answer_of_a_server_resets_the_count() {
+fn any_handshake_response_postpones_the_rejection() {
     let mut pair = ahead_of_servers("a");
     for _ in 0..20 {
         let Outcome { end, .. } = close_each_handshake(&mut pair, 5, |_| Some(BEHIND));
         assert_eq!(end, None);
-        // The unknown protocol version fails the link, so the session ignores the reported expiry.
+        // Even an invalid response counts. Its unknown protocol version fails the link, so the
+        // session neither connects nor believes the reported expiry.
         pair.connect(&Handshake { protocol_version: 42, ..Handshake::session_expired() });
     }
 }
@@ -102,13 +103,14 @@ fn with_a_server_down_the_report_suspects_data_loss_and_suggests_give_up_after()
         pair.answer_next(&stat_body());
         pair.disconnect();
 
-        // Once `a` and `b` have a leader, they report zxid 0, as after a loss of all data. If they
-        // have none at first, the session must probe again to find that out.
+        // At first, `a` and `b` may have no leader. Once they have one, they report zxid 0, as
+        // after a loss of all data. The session must keep probing to notice that.
         let mut probes = fail_rounds(&mut pair, rounds_without_leader, "not currently serving");
         probes += fail_rounds(&mut pair, 40 - rounds_without_leader, "Zxid: 0x0\nMode: leader\n");
 
-        // `Restored` means that the ensemble has lost data. The server that is down cannot confirm
-        // that, so the session does not end, and the report suggests `give_up_after`.
+        // The report suspects a restore from a backup. But the server that is down might still have
+        // the data, so the session keeps trying. The report therefore suggests `give_up_after`, the
+        // setting that limits how long it tries.
         let report = pair.session().last_loss().unwrap();
         assert_eq!(&report.cause, &LossCause::Restored);
         assert!(!report.is_certain);

@@ -4,9 +4,12 @@
 //! "Recently" means within a sixteenth of the session timeout (about 1.9 s here) plus one round
 //! trip.
 //!
-//! The minimum assumes messages of up to 16 KiB. For larger replies, it is divided by the number of
-//! times that 16 KiB fits into their moving average. That average starts at zero, and each reply
-//! replaces 1/32 of it.
+//! The window keeps heartbeats from waiting behind a backlog, and replies from piling up in the
+//! server's memory. So the size of messages matters too:
+//!
+//! * Request bytes have a window of their own, with a minimum of 32 times 16 KiB.
+//! * Large replies lower the minimum of 32 reads: to half if they average 32 KiB, to a third at 48
+//!   KiB, and so on. This moving average starts at zero, and each reply replaces 1/32 of it.
 //!
 //! Through a [`Pair`], each test plays both the application and the server of a session. Each
 //! request is tagged with a character, and `take_events` reports its result as `<tag>: <result>`. A
@@ -53,7 +56,7 @@ fn the_window_doubles_with_each_round_trip_and_shrinks_when_idle() {
 fn the_window_grows_on_a_link_that_is_slower_than_a_sixteenth_of_the_timeout() {
     let mut pair = Pair::new(default_config());
     pair.start_handshake();
-    // The handshake takes 3 s, as does each round trip below.
+    // The handshake shows the session that a round trip takes 3 s.
     pair.advance(3 * SECOND);
     pair.deliver(&Handshake::default().frame());
     queue_reads(&mut pair, 1_000);
@@ -74,8 +77,8 @@ fn a_new_connection_begins_at_the_minimum() {
     assert_eq!(pair.take_requests().len(), 5);
 }
 
-/// A read's reply can have any size, while a write's is small. Also, a server with a slow disk
-/// keeps up only if it can commit many writes together.
+/// Writes need less of the window, because their replies are small, while a read's can have any
+/// size. Also, a server with a slow disk keeps up only if it can commit many writes together.
 #[test]
 fn a_small_write_weighs_a_sixteenth_of_a_read() {
     let mut pair = Pair::connected();
@@ -127,7 +130,7 @@ fn large_writes_count_by_their_size() {
         pair.submit(&SetData { path: "/a", data: data.clone().into(), version: Version::Any }, 'w');
     }
 
-    // The minimum is 32 times 16 KiB, or 524 kB. A request is sent while any room is left, so the
-    // sixth write still goes out. Answered bytes then add to the window, which doubles it.
+    // The window for request bytes starts at 524 kB. A request is sent while any room is left, so
+    // the sixth write still goes out. Answered bytes then add to the window, which doubles it.
     assert_eq!(window_sizes::<3>(&mut pair, NANOSECOND), [6, 12, 24]);
 }

@@ -65,12 +65,14 @@ const LOG: &str = "/logs/log";
 /// Two accounts with transfers between them. Their sum is always 0.
 const ACCOUNTS: [&str; 2] = ["/accounts/a", "/accounts/b"];
 
-/// A node that never exists, which a transaction reads.
+/// A node that never exists, nor does its parent. A transaction that has read it must verify at its
+/// commit that the node is still missing.
 const ABSENT: &str = "/accounts/nobody/at/all";
 
 /// The size in bytes at which the log starts over.
 const LOG_LIMIT: usize = 60;
 
+// How often calls are cancelled, and how late. A transfer reads several nodes, so it takes longer.
 const CANCEL_CALL: CancelOdds = CancelOdds { once_in: 8, max_polls: 8 };
 const CANCEL_TRANSFER: CancelOdds = CancelOdds { once_in: 8, max_polls: 12 };
 
@@ -80,8 +82,8 @@ workload! {
     name: "numbers",
     script: NumberScript::default(),
     counters: [
-        "added",
-        "added once",
+        "added", // with `Effect::AtMostOnce` or `Effect::AtLeastOnce`
+        "added once", // with `Effect::ExactlyOnce`
         "added twice",
         "not added: gave up",
         "not added: declined",
@@ -112,15 +114,19 @@ struct NumberRecord {
     applied: i64,
     /// The sum of additions that are under way, or have an unknown outcome.
     maybe_applied: i64,
-    /// Values that only one addition may claim. A single addition claims its result. Concurrent
-    /// ones may share a write, which the recipe divides among them, so each claims all of
-    /// `before..after`.
-    claimed_values: BTreeSet<i64>,
+    /// Detects lost updates: no two additions may report the same value.
+    ///
+    /// `add` records only the result. `add_concurrently` records all of `before..after`, because
+    /// the recipe may combine additions. If +2 and +3 share one write from 10 to 15, they must
+    /// report ranges that do not overlap, such as `10..12` and `12..15`.
+    reported_values: BTreeSet<i64>,
 }
 
 impl NumberRecord {
+    /// Settles an addition, whose `delta` was added to `maybe_applied` before the call began.
     fn record_outcome(&mut self, delta: i64, reported: Reported) {
-        if !matches!(reported, Reported::Unknown | Reported::Dropped) {
+        let stays_in_doubt = matches!(reported, Reported::Unknown | Reported::Dropped);
+        if !stays_in_doubt {
             self.maybe_applied -= delta;
         }
         if reported == Reported::Applied {
@@ -164,7 +170,8 @@ impl Script for NumberScript {
         // An exactly-once change creates a marker node below `<path>-ops`, and must delete it.
         // At rest, no change is under way, so no marker may be left.
         let mut paths = NUMBERS.iter().map(|number| number.path).chain([LOG]);
-        paths.try_for_each(|path| check_none_left(oracle.children(&format!("{path}-ops")), "nothing is changed"))
+        let why_none = "nothing is changed";
+        paths.try_for_each(|path| check_none_left(oracle.children(&format!("{path}-ops")), why_none))
     }
 }
 
@@ -176,6 +183,8 @@ impl Worker<NumberScript> {
         let mut ids = IdAllocator::new(self.atomic(IDS), block);
         self.create_empty_nodes(&["/accounts"]).await;
         while self.is_active() {
+            // If this guard still exists at the end of the run, a call has hung. The text labels it
+            // in the report.
             let hang_guard = self.detect_hang("to count");
             if self.once_in(25) {
                 self.spawn_concurrent_adds();
@@ -218,6 +227,7 @@ impl Worker<NumberScript> {
         let retry = self.rng(random_policy);
         let number = self.atomic(path).layout(layout).effect(effect).retry(retry);
         let delta = self.choose(&[1, 1, 1, 2]);
+        // The closure of `update` can decline the change by returning `None`.
         let declines = self.once_in(20);
 
         let session = self.client.session();
@@ -235,7 +245,7 @@ impl Worker<NumberScript> {
             self.check_unknown_is_allowed(path, retry, &scope, session);
         }
         if let Some(Ok(Outcome::Applied(counted))) = outcome {
-            let is_new = record.borrow_mut().claimed_values.insert(counted.after);
+            let is_new = record.borrow_mut().reported_values.insert(counted.after);
             let is_valid = is_new && counted.after == counted.before + delta;
             self.require(is_valid, || {
                 format!("adding {delta} to {path} gives {counted:?}, which another client has got")
@@ -246,12 +256,9 @@ impl Worker<NumberScript> {
     /// An exactly-once change may be `Unknown` only if its policy gave up, a server refused the
     /// resend, or the session or client ended.
     fn check_unknown_is_allowed(&self, path: &str, retry: RetryPolicy, scope: &CallScope, session: Option<SessionId>) {
-        // A policy that still retries after an endless time never gives up.
-        let failures = 1;
-        let random = 0;
-        let may_give_up = retry.pause(failures, Duration::MAX, random).is_none();
         let was_refused = self.has_refused_resend(scope);
-        let is_allowed = may_give_up || was_refused || self.client.session() != session || self.has_client_ended();
+        let is_allowed =
+            may_give_up(retry) || was_refused || self.client.session() != session || self.has_client_ended();
         self.ensure(is_allowed, "exactly once", || {
             format!("the outcome of {path} is unknown, in the same session and with time enough")
         });
@@ -296,7 +303,7 @@ impl Worker<NumberScript> {
             Some(Ok(Outcome::Applied(counted))) => {
                 self.count("added beside others");
                 let is_new =
-                    (counted.before..counted.after).all(|step| record.borrow_mut().claimed_values.insert(step));
+                    (counted.before..counted.after).all(|step| record.borrow_mut().reported_values.insert(step));
                 let is_valid = is_new && counted.after == counted.before + delta;
                 self.require(is_valid, || format!("adding {delta} beside others gives {counted:?}"));
             }
@@ -356,13 +363,16 @@ impl Worker<NumberScript> {
 
     /// Appends a line to the log. Sometimes deletes the log instead, or declines to change it.
     async fn change_log(&self, audit: &mut Audit) {
+        // A unique line has this worker's number and a random one. With `unique_writes`, the recipe
+        // can recognize its own write by the data, after a lost reply.
         let is_unique = self.once_in(2);
         let line = if is_unique { format!("{}.{}\n", self.number(), self.rng(Rng::number)) } else { "x\n".into() };
         let effect = self.choose(&[Effect::AtMostOnce, Effect::AtMostOnce, Effect::AtLeastOnce, Effect::ExactlyOnce]);
         let update =
             Update::new(&self.client, LOG).expect("the path is valid").effect(effect).retry(self.rng(random_policy));
         let update = if is_unique { update.unique_writes() } else { update };
-        // Drawn outside the closure, so that each retry makes the same kind of change.
+        // Drawn outside the closure, so that each retry makes the same kind of change. Of 12 calls,
+        // three delete the log, one declines, and the others write the line.
         let choice = self.below(12);
 
         let mut is_deletion = false;
@@ -401,6 +411,15 @@ fn decode_number(layout: NumberLayout, data: &[u8]) -> Option<i64> {
         NumberLayout::Decimal => std::str::from_utf8(data).ok()?.parse().ok(),
         _ => None,
     }
+}
+
+/// Returns whether a policy can give up after one failure: it has a deadline, or never retries.
+fn may_give_up(retry: RetryPolicy) -> bool {
+    let failures = 1;
+    let elapsed = Duration::MAX;
+    let random = 0;
+    // `pause` returns the delay before the next attempt, or `None` to give up.
+    retry.pause(failures, elapsed, random).is_none()
 }
 
 fn random_policy(rng: &mut Rng) -> RetryPolicy {

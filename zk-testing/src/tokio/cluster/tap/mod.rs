@@ -4,6 +4,13 @@
 //! [`Recording`], which returns the fault that is planned for that frame, if any. [`inject`]
 //! applies that fault.
 //!
+//! Two faults need more help from the tap:
+//!
+//! * `Fault::Lagging` hides recent writes from a read. ZooKeeper never shows a client an older
+//!   state than it has already seen, so the tap tracks the client's `last_seen_zxid`.
+//! * `Fault::Leftover` tells a client that its session has expired, while the session's ephemeral
+//!   nodes stay. It marks the session as unresumable, and the tap makes the reconnect fail.
+//!
 //! The tap also detects a client that polls, such as one that calls `exists` in a loop until a
 //! fault ends. The link delays that client's replies, so that the run stays short.
 
@@ -77,7 +84,8 @@ pub(super) struct Tap {
 
 impl Tap {
     pub(super) fn new(recording: Arc<Recording>, peer: Arc<Peer>, id: ConnectionId) -> Self {
-        // Makes the client track its recipes' periodic `exists` requests, for `detect_periodic`.
+        // On the wire, a recipe's periodic `exists` looks like one from the test. So ask the
+        // client, through its test hook `idling`, to keep a list of them for `detect_periodic`.
         peer.idling.note_checks();
         Self {
             recording,
@@ -138,8 +146,8 @@ impl Tap {
         true
     }
 
-    /// Passes bytes of the server to the client, unless a fault prevents that. Returns when they
-    /// arrive, if that is not now.
+    /// Passes bytes of the server to the client, unless a fault prevents that. Returns when the
+    /// last of them will reach the client, or `None` if none is delayed.
     pub(super) fn handle_output(
         &mut self,
         bytes: &[u8],
@@ -184,7 +192,8 @@ impl Tap {
             is_closing: op == OpCode::CloseSession,
             is_write,
             is_repeated_read: is_repeated && !is_write,
-            // `Fault::Lagging` only distinguishes none, one and several, so count up to 2.
+            // `Fault::Lagging` needs one change to hide. If there are several, a second run hides
+            // only the newest. So counting up to 2 is enough.
             unseen_changes: if is_read { count_changes(server, last_seen, 2) } else { 0 },
             ..self.client_context(server)
         }
@@ -221,6 +230,8 @@ impl Tap {
     /// Records a request, and returns the fault to inject there.
     fn record_request(&mut self, server: &Server, mut body: Decoder, is_repeated: bool) -> Option<Injection> {
         let RequestHeader { xid, op } = body.get().ok()?;
+        // Periodic requests are recorded as heartbeats. They continue until the test ends, so a
+        // fault at the last one would leave the test no time to recover.
         let op = if self.detect_periodic(xid, op, body.clone()) { OpCode::Ping } else { op };
         let context = self.request_context(server, op, is_repeated);
         // Only the reply to `pending` is recorded. It stays `None` for a heartbeat, and for a
@@ -234,10 +245,9 @@ impl Tap {
     }
 
     /// Returns whether the library sends this request on a timer: a lock holder's `sync`, or a
-    /// recipe's periodic `exists`. A second call for the same `exists` does not detect it.
+    /// recipe's periodic `exists`.
     ///
-    /// Such requests are recorded as heartbeats. They continue until the test ends, so a fault at
-    /// the last one would leave the test no time to recover.
+    /// Call this only once per request, because it removes an `exists` from the client's list.
     fn detect_periodic(&self, xid: i32, op: OpCode, mut body: Decoder) -> bool {
         match op {
             OpCode::Sync => self.peer.idling.is_holders_sync(xid),
@@ -254,6 +264,7 @@ impl Tap {
         }
         let xid = (&frame[..]).try_get_i32().ok()?;
         if !self.is_cut {
+            // The frame may reveal anything that the server has applied so far.
             self.peer.fault_state().last_seen_zxid = server.zxid();
         }
         if xid == EVENT_XID && !self.is_cut {

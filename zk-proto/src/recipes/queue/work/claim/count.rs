@@ -1,8 +1,9 @@
-//! Counts a worker's claim of a queue entry, for queues that limit deliveries (`divert_after`).
+//! Counts how often a queue entry was claimed, for queues that limit deliveries (`divert_after`).
 //!
-//! The worker rewrites the entry's data unchanged, so the entry's version is the number of its
-//! claims. Usually the transaction that creates the claim does that. But when many workers compete,
-//! each would have to read and send the data. In that case only the winner counts, after its claim.
+//! A *claim* is an ephemeral node that reserves an entry for one worker. The counter is the entry's
+//! version, which the worker increments by rewriting the data unchanged. Usually the transaction
+//! that creates the claim does that. But when many workers compete, each would have to read and
+//! send the data. So they claim first, and only the winner rewrites the entry, here.
 
 use super::{ClaimOutcome, ClaimTarget, Item, OwnNode};
 use crate::{
@@ -25,7 +26,8 @@ impl ClaimTarget<'_> {
             let data = SetData { path: &self.entry_path, data: item.raw().into(), version: item.version() };
             client.request(data).in_session(session)
         };
-        // If the claim has lasted since the entry was read, no other worker has counted in between.
+        // Another client may delete the claim, and another worker may then claim and rewrite the
+        // entry. Finding our claim intact rules that out, up to the time of the check.
         let still_holds_claim = || async {
             let claim = retry_in_session(client, || client.exists(&self.claim_path).in_session(session)).await?;
             Ok::<_, Error>(claim.is_some_and(|claim| claim.czxid == guard.created()))
@@ -34,8 +36,9 @@ impl ClaimTarget<'_> {
         let (rewritten, is_held) = join(retry_in_session(client, rewrite_entry), still_holds_claim()).await;
         let updated_item = match rewritten {
             Ok(_) => is_held?.then(|| item.with_next_version()),
-            // An earlier attempt of this write may have been applied, and its reply lost. Read the
-            // entry again; another id means that a new entry has reused the name.
+            // If the claim is still ours, the new version comes from an earlier attempt whose reply
+            // was lost. Read the entry again; another id means that a new entry has reused the
+            // name.
             Err(Error::Server(ErrorCode::BadVersion)) => {
                 let current =
                     self.store.read_entry(session, self.name()).await?.filter(|current| current.id() == item.id());
@@ -47,6 +50,7 @@ impl ClaimTarget<'_> {
         };
         match updated_item {
             Some(item) => Ok(ClaimOutcome::Won(guard, Box::new(item))),
+            // If only the entry is gone, the claim must still be deleted.
             None => guard.delete().await.map(|()| ClaimOutcome::Changed),
         }
     }

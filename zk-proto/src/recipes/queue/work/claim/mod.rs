@@ -64,7 +64,7 @@ impl Created {
 #[derive(Debug)]
 pub(super) enum Strategy {
     /// Sends the read right behind the claim. That saves a round trip, but the read is wasted if
-    /// the claim fails. Does not count.
+    /// the claim fails. Leaves the entry's version unchanged.
     PipelineRead,
     /// For a *contested* entry, which many workers claim at once. Only the winner reads it, and can
     /// then count its claim with [`ClaimTarget::count_won_claim`].
@@ -74,6 +74,7 @@ pub(super) enum Strategy {
     ReadFirstAndCount(Box<Item>),
 }
 
+/// An entry that a worker is about to claim.
 #[derive(Debug)]
 pub(super) struct ClaimTarget<'a> {
     pub(super) store: &'a Store,
@@ -153,8 +154,8 @@ impl<'a> ClaimTarget<'a> {
     /// Makes one attempt to create the claim. Returns `None` if no reply shows its `czxid`, which
     /// the guard needs. The caller then searches for the claim, as after a lost reply.
     async fn try_create(&self) -> Result<Option<Created>, Error> {
-        // Before 3.9, a create in a transaction returns no `Stat`. So `read_back` pipelines a read
-        // of the claim, if the strategy needs one. That read may fail on its own.
+        // Before 3.9, a create in a transaction returns no `Stat`. Unless the entry's rewrite
+        // returns the zxid, `read_back` pipelines a read of the claim. That read may fail.
         let (written, read_back) = join(self.transaction().into_future(), self.read_back()).await;
         let results = match written {
             Ok(results) => results,
