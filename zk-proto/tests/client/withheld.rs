@@ -6,10 +6,13 @@
 //! `every_recipe::withheld_events` has the basic case for each recipe.
 //!
 //! By default, a client checks one node per `CHECK_INTERVAL_MS`, a sixth of the session timeout.
-//! Recipes take turns: each lock has its own turn, and all caches share one. A recipe also pauses
-//! for up to half an interval before it queues for its turn. So with `n` nodes, a change is found
-//! within `n + 1` intervals. `MAX_DETECTION_MS` is that bound for four nodes. `DELIVERY_MS` is much
-//! shorter, and only lets requests and events arrive.
+//! Recipes take turns, and each turn checks one node. Each lock has its own turn, and all caches
+//! share one. A recipe also pauses for up to half an interval before it queues for its turn. So
+//! with `n` nodes, a change is found within `n + 1` intervals.
+//!
+//! `MAX_DETECTION_MS` is that bound for four nodes. Tests in which a check or read is refused allow
+//! twice as long, for the retry. `DELIVERY_MS` is much shorter, and only lets requests and events
+//! arrive.
 //!
 //! Nodes are hidden only from `env.client`, the client under test. `assert_notices` changes hidden
 //! nodes while a call waits, and asserts that the call still completes.
@@ -193,6 +196,7 @@ fn a_tree_cache_finds_nodes_that_were_deleted_created_and_changed_while_hidden()
             env.sleep_ms(MAX_DETECTION_MS).await;
 
             assert_current(&cache, env);
+            // The watches must work again too: `DELIVERY_MS` is too short to rely on a check.
             env.other_client.set_data("/app/0", b"newer").await.unwrap();
             env.other_client.create("/app/4", b"").await.unwrap();
             env.sleep_ms(DELIVERY_MS).await;
@@ -298,6 +302,8 @@ async fn hold_locks(env: &TestEnv, count: u64) -> Vec<LockGuard> {
     guards
 }
 
+/// Gives the client 200 nodes to check: 100 in a tree cache (`/app` and 99 children), and one in
+/// each of 100 node caches. `/app/99` does not exist, but a cache checks a missing node too.
 async fn watch_200_nodes(env: &TestEnv) -> (TreeCache, Vec<NodeCache>) {
     env.create_app_with_children(99).await;
     let nodes = (0..100).map(|number| NodeCache::new(&env.client, &format!("/app/{number}")).unwrap());
@@ -317,7 +323,7 @@ fn an_idle_client_sends_few_requests_whatever_it_holds_and_watches() {
     // All counts are per session timeout:
     //
     // * A client with locks sends 8 syncs, to verify that its server still reaches the leader.
-    // * Checks keep the session alive, so they replace the 4 pings.
+    // * A client without recipes sends 4 pings. Checks keep the session alive, and so replace them.
     // * The interval allows 6 checks. A single lock makes fewer, because no other recipe uses the
     //   time in which it pauses.
     const PINGS_WITHOUT_RECIPES: u64 = 4;
@@ -384,9 +390,10 @@ fn lock_checks_do_not_starve_cache_checks() {
 
 #[test]
 fn the_recheck_interval_is_configurable_with_a_lower_bound() {
-    // Unlike the default interval, which has one check, a configured interval has up to 32. So in
-    // 10 s, an interval of 8 s allows 40 checks. Zero is raised to 100 ms, which allows 3,200.
-    // These are upper limits, so the ranges leave some slack below them.
+    // `Config::recheck_interval` allows up to 32 checks per configured interval. Only the default
+    // is slower, to keep idle clients cheap. So in 10 s, an interval of 8 s allows 40 checks. Zero
+    // is raised to 100 ms, which allows 3,200. These are upper limits, so the ranges leave some
+    // slack below them. `None` turns the checks off.
     for (interval, expected) in [
         (None, 0..=0),
         (Some(Duration::MAX), 0..=0),

@@ -3,6 +3,8 @@
 //!
 //! A vector is a JSON object: `hex` is the frame, `record` names its types, and `fields` has the
 //! expected values. A *transcript* lists the frames of both directions in order.
+//!
+//! In the checker's messages, "expected" refers to `fields`, and "found" to the decoded frame.
 
 use std::{
     fs,
@@ -241,6 +243,7 @@ fn strings_may_be_of_any_bytes_and_in_any_notation() {
     for reading in [r#""a\ufffd/""#, r#""a\ufffd\ufffd\ufffd/""#, r#""a\ud83d/""#, r#""a\udced\udca0\udcbd/""#] {
         assert!(reads_as("61eda0bd2f", reading), "{reading}");
     }
+    // But a reading may neither omit the invalid bytes nor change the valid ones.
     assert!(!reads_as("61eda0bd2f", r#""a/""#));
     assert!(!reads_as("61eda0bd2f", r#""b\ufffd/""#));
 }
@@ -354,7 +357,7 @@ fn dotted_path(pointer: &str) -> String {
     place.collect::<String>().trim_start_matches('.').to_owned()
 }
 
-/// Returns another value of the same type.
+/// Returns a value that differs from `value`.
 fn different_value(value: &Json) -> Json {
     match value {
         Json::Null => "00".into(),

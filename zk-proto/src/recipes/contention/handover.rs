@@ -16,10 +16,10 @@
 //!
 //! **No node is ahead.** New nodes join the queue at the end. So a list that contains the waiter's
 //! node also contains every node that can be ahead of it. It does not matter whether the
-//! predecessor has released the lock, stopped waiting or lost its session. Two kinds of queue break
-//! this rule, and always list again instead: a [downgrade](crate::recipes::WriteGuard::downgrade)
-//! inserts a node ahead, and a name without a unique id can be reused, so that it no longer
-//! identifies the listed node.
+//! predecessor has released the lock, stopped waiting or lost its session. A waiter always lists
+//! again if its queue allows a [downgrade](crate::recipes::WriteGuard::downgrade), which inserts a
+//! node ahead. It also does so if names have no unique id: such a name can be reused, and then no
+//! longer identifies the listed node.
 //!
 //! **The waiter's own node exists.** A read has found the node and set a watch on it. A connection
 //! delivers events in the order of the changes. So if the node had been deleted before the

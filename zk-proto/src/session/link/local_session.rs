@@ -69,8 +69,9 @@ impl<T, W: Clone> Session<T, W> {
 
     /// Returns whether a disconnect with `cause` means that step 3 has failed.
     pub(super) fn has_return_to_last_server_failed(&self, cause: &DisconnectReason) -> bool {
-        // Step 2 sets `is_returning` and then disconnects from B with this cause. If A does not
-        // know the session either, `handle_unknown_session` ends it directly.
+        // `is_returning` is already set when step 2 disconnects from B, which must not count as a
+        // failure of A. Only that disconnect has this cause: if A does not know the session either,
+        // `handle_unknown_session` ends the session instead.
         let is_leaving_other_server = *cause == UNKNOWN_SESSION;
         self.is_returning_to_last_server() && self.phase.attempt().is_some() && !is_leaving_other_server
     }
@@ -80,7 +81,7 @@ impl<T, W: Clone> Session<T, W> {
     pub(super) fn update_last_server(&mut self, cause: &DisconnectReason) {
         if let Phase::Ready(ready) = &self.phase {
             self.last_server = match cause {
-                // Waiting for a silent server would delay the detection of an expiry.
+                // Skip step 3: dialling a silent server would delay the detection of an expiry.
                 DisconnectReason::Silence => None,
                 _ => Some(Box::new(LastServer { server: ready.server.clone(), is_returning: false })),
             };
@@ -92,8 +93,8 @@ impl<T, W: Clone> Session<T, W> {
     /// Returns whether only the server that has accepted `attempt` knows the session.
     pub(super) fn is_session_local_to(&self, attempt: &ConnectAttempt) -> bool {
         let Some(last) = &self.last_server else { return false };
-        let is_known_as_local = self.identity.as_ref().is_some_and(|identity| identity.is_local);
-        let is_unknown_elsewhere = last.is_returning || is_known_as_local;
+        let was_already_local = self.identity.as_ref().is_some_and(|identity| identity.is_local);
+        let is_unknown_elsewhere = last.is_returning || was_already_local;
         last.is_dialled_by(attempt) && is_unknown_elsewhere
     }
 }

@@ -1,7 +1,7 @@
 //! Fault injection for updates, counters, config releases and bulk writes: the reported outcome
 //! must match the server's state.
 //!
-//! Each script is rerun many times, with a fault at another request of `env.client` each time.
+//! Each script is rerun many times, with a fault at a different request of `env.client` each time.
 //! `retry_once` repeats a call only if that fault has made it fail.
 //!
 //! `with_each_refusal_or_write_fault` injects three kinds of fault:
@@ -42,6 +42,7 @@ impl TestEnv {
         if result.as_ref().is_err_and(|error| !error.is_certainly_not_applied()) {
             assert!(self.has_lost_connection());
         } else {
+            // This panics on an error that no injected fault explains.
             let has_succeeded = self.none_if_injected_error(result).is_some();
             assert_eq!(has_succeeded, self.data(path).is_some(), "{path}");
         }
@@ -71,6 +72,7 @@ fn additions_that_share_a_write() {
         let number = AtomicNumber::new(&env.client, "/a").unwrap();
         let add = async |delta| env.retry_once(async || number.add(delta).await).await;
 
+        // A client combines concurrent additions to one number into a single write.
         let (one, two) = zip(add(1), add(2)).await;
 
         let total = env.retry_once(async || number.get().await).await;
@@ -101,6 +103,7 @@ fn a_transaction() {
             nodes.write("/to", job)?;
             nodes.delete("/from")
         };
+        // No other client writes meanwhile, so there is no conflict for a policy to retry.
         let outcome = env.retry_once(async || transact(&env.client, RetryPolicy::never(), move_job).await).await;
         env.expect_eventually_applied(outcome).await;
 
@@ -163,6 +166,7 @@ async fn publish_two_releases(env: TestEnv, batch: usize) {
         assert_eq!(theirs.current().value(), Some(&settings(value)));
         assert_eq!(env.children("/a/releases").len(), 1, "neither an old release nor a draft is left");
     }
+    // Expose `list` and `switch_to` to faults too. The only release left is the current one.
     let names = env.retry_once(async || ours.list().await).await;
     let outcome = env.retry_once(async || ours.switch_to(&names[0]).await).await;
     env.expect_applied(outcome);

@@ -189,6 +189,7 @@ const UNREADABLE: &str = "lack the permission to read this node";
 fn a_watch_of_an_unreadable_node_warns() {
     on_each_server("watch-unreadable", |zk| {
         zk.ok("--auth digest:bob:pw create -p /t/secret --acl auth::cdrwa");
+        // `ADMIN` lets a client read the ACL, but events need `READ`.
         zk.ok("create /administered --acl world:anyone:a");
         for (arguments, node) in
             [("/t/secret", "/t/secret"), ("-R /t", "/t/secret"), ("/administered", "/administered")]
@@ -200,6 +201,7 @@ fn a_watch_of_an_unreadable_node_warns() {
 
             assert!(warning.starts_with(&format!("zk: warning: {node}: ")) && warning.contains(UNREADABLE));
         }
+        // As in zkCli, `addWatch` is recursive by default.
         zk.run_with_stdin("shell", "addWatch /t").warns(&["/t/secret: ", UNREADABLE]);
         // Bob may read the node. `ok` also asserts that stderr is empty, so he gets no warning.
         zk.run_with_stdin("--auth digest:bob:pw shell", "addWatch /t\naddWatch -m PERSISTENT /t/secret").ok();
@@ -211,6 +213,7 @@ fn a_node_that_is_unreadable_for_a_time_causes_a_warning_and_then_a_resync() {
     let (_server, zk) = in_memory();
     zk.ok("create /a");
     let mut watch = zk.start("watch /a");
+    // `mirror --follow` keeps copying `/a` to `/b`, so it depends on events as `watch` does.
     let mut mirror = zk.start("mirror /a /b --follow");
     watch.stderr_line();
     mirror.stderr_line();

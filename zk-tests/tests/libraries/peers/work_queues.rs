@@ -59,8 +59,8 @@ fn our_client_and_kazoo_respect_each_others_claims() {
     assert_eq!(waiting.answer(), "one");
 
     assert_eq!(block_on(two.ack()).unwrap(), Settled::Done);
-    // Unlike Curator's `consume`, kazoo's acknowledges the item that the peer holds.
     assert_eq!(kazoo.request("locking holds /queue"), "yes");
+    // Unlike Curator's `consume`, kazoo's acknowledges the item that the peer holds.
     assert_eq!(kazoo.request("locking consume /queue"), "yes");
     assert_eq!(other.request("locking consume /queue"), "yes");
     assert!(block_on(queue.is_empty()).unwrap());
@@ -77,6 +77,7 @@ fn kazoo_and_curator_ignore_the_marker_of_a_worker() {
     assert_eq!(block_on(kazoo_work_queue(&client).put(b"one")).unwrap(), Put::Done);
     let curator_queue = WorkQueue::new(&client, "/other").unwrap().layout(WorkLayout::Curator);
     assert_eq!(block_on(curator_queue.put(b"two")).unwrap(), Put::Done);
+    // The parents of kazoo's claims and of Curator's.
     for claims in ["/queue/taken", "/claims"] {
         block_on(client.create(claims, b"").into_future()).unwrap();
         block_on(client.create(&format!("{claims}/marker-{:032}", 7), b"").ephemeral().into_future()).unwrap();

@@ -72,7 +72,7 @@ async fn a_walk_does_not_return_one_nodes_data_with_the_acl_of_its_successor() {
     cluster.throttle_request(OpCode::GetAcl);
     let mut walk = TreeWalk::new(&client, "/node").unwrap().with_acl();
     let replace = async {
-        // In virtual time, this ends after the first replies and before the walk's back-off.
+        // In virtual time, this ends after the first replies and before the walk's retry.
         sleep(Duration::from_millis(1)).await;
         operator.multi().delete("/node", None).create("/node", b"public").await.unwrap();
     };

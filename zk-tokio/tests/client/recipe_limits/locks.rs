@@ -30,7 +30,7 @@ async fn holders_give_up_when_bytes_arrive_but_no_recent_request_is_answered() {
     let mut replies = Vec::new();
     // Replies keep arriving, so the connection stays up. But they answer ever older requests, so
     // `valid_until` eventually passes, and the holders must presume that the session has expired.
-    // The delay grows to 12 s, in steps that are too small to look like a silent server.
+    // The delay grows past the session timeout, in steps too small to look like a silent server.
     for step in 1..=60 {
         cluster.delay_replies(SECOND / 5 * step);
         replies.push(client.exists("/").send());
@@ -76,15 +76,15 @@ async fn after_sequence_overflow_a_waiter_gets_the_lock_while_later_ones_keep_le
     let (cluster, client, other) = cluster_and_two_clients().await;
     client.create("/lock", b"").await.unwrap();
     assert!(cluster.set_sequence("/lock", i32::MAX));
-    let impatient = Lock::new(&other, "/lock").unwrap();
-    let guard = impatient.acquire().await.unwrap();
+    let rival = Lock::new(&other, "/lock").unwrap();
+    let guard = rival.acquire().await.unwrap();
     cluster.delay_replies(SECOND);
     let lock = Lock::new(&client, "/lock").unwrap();
     let mut next = pin!(lock.acquire());
     assert!(timeout(MINUTE, &mut next).await.is_err());
     // Later contenders come and go every 2/7 s: several times within each 1 s round trip of `next`,
     // and out of step with it.
-    tokio::spawn(async move { while let Ok(None) = impatient.acquire_timeout(SECOND * 2 / 7).await {} });
+    tokio::spawn(async move { while let Ok(None) = rival.acquire_timeout(SECOND * 2 / 7).await {} });
     sleep(SECOND).await;
 
     drop(guard);
@@ -174,7 +174,8 @@ async fn a_semaphore_acquires_again_if_the_session_expires_in_its_last_step() {
 /// do so while it wants more leases than the maximum.
 #[tokio::test(start_paused = true)]
 async fn a_call_for_more_leases_than_the_maximum_lets_others_pass() {
-    // At 0, no call could pass, so `many` keeps the lock until the maximum rises to 2.
+    // A maximum of 0 is the exception, because no other call could succeed either. `many` then
+    // keeps the lock, and must release it when the maximum rises to 2.
     for initial_max in [0_i32, 2] {
         let (_cluster, client, operator) = cluster_and_two_clients().await;
         operator.create("/max", &initial_max.to_be_bytes()).await.unwrap();

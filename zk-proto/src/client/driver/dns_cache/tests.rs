@@ -1,4 +1,13 @@
-//! Unit tests of `client::driver::dns_cache`.
+//! Tests of the DNS cache, which lets a client reconnect while its name server is slow or fails.
+//!
+//! Each dial (attempt to connect) has three steps:
+//!
+//! 1. `look_up` starts a lookup, unless one is running or has left an answer that no dial has used.
+//! 2. `poll` stores the answers of finished lookups.
+//! 3. `take` consumes the answer, and remembers its addresses as the *fallback*. A later dial gets
+//!    the fallback if its lookup fails, or takes longer than `LOOKUP_HEAD_START`.
+//!
+//! `is_busy` tells the driver to keep polling, because a lookup is running or a dial is waiting.
 
 use core::{future::Ready, task::Waker};
 
@@ -18,7 +27,8 @@ fn answer(number: u8) -> Ready<io::Result<Vec<SocketAddr>>> {
 
 type Lookup = Pin<Box<dyn Future<Output = io::Result<Vec<SocketAddr>>>>>;
 
-/// Returns the addresses that a dial gets, or the time until which it has to wait.
+/// Returns the addresses that a dial gets. If the dial has to wait, the error is the time at which
+/// it will get the fallback, or `None` if there is no fallback.
 fn try_take<F>(cache: &mut DnsCache<F>, server: &Server, now: Instant) -> Result<Vec<SocketAddr>, Option<Instant>>
 where
     F: Future<Output = io::Result<Vec<SocketAddr>>> + Unpin,
@@ -39,8 +49,9 @@ fn poll<F: Future<Output = io::Result<Vec<SocketAddr>>> + Unpin>(cache: &mut Dns
 }
 
 #[test]
-fn the_next_dial_uses_a_late_answer_for_a_minute() {
-    // The first answer, address 1, is never taken. After 60 s, a new lookup finds address 2.
+fn the_next_dial_uses_an_unused_answer_for_a_minute() {
+    // The first dial never takes its answer, address 1, as if it had timed out. Only when that
+    // answer has expired does the second dial start its own lookup, which finds address 2.
     for (seconds, expected) in [(59, 1), (60, 2)] {
         let mut cache = DnsCache::new();
         let server = Server::new("h", 1);
@@ -72,6 +83,8 @@ fn known_addresses_are_used_while_a_lookup_hangs() {
     assert_eq!(try_take(&mut cache, &server, fallback_at), Ok(vec![address(1)]));
     poll(&mut cache, fallback_at);
     assert!(cache.is_busy(), "the lookup goes on");
+
+    // A name that was never resolved has no fallback, however long the dial waits.
     let other = Server::new("other", 1);
     cache.look_up(&other, at(5), never);
     assert_eq!(try_take(&mut cache, &other, at(50)), Err(None), "nothing is known");
@@ -82,6 +95,7 @@ fn known_addresses_are_used_when_a_lookup_fails_and_the_error_is_kept() {
     let mut cache = DnsCache::<Lookup>::new();
     let server = Server::new("h", 1);
     let fail = || -> Lookup { Box::pin(core::future::ready(Err(io::Error::other("try again")))) };
+    // Without a fallback, the dial gets only the error.
     cache.look_up(&server, at(0), fail);
     poll(&mut cache, at(0));
     assert_eq!(expect_ready(cache.take(&server, at(0))).unwrap_err().to_string(), "try again");
@@ -96,19 +110,22 @@ fn known_addresses_are_used_when_a_lookup_fails_and_the_error_is_kept() {
 }
 
 #[test]
-fn the_addresses_of_a_withdrawn_name_are_forgotten() {
-    let unknown = io::Error::other("failed to lookup address information: Name or service not known");
-    for withdrawn in [Err(unknown), Ok(Vec::new())] {
+fn the_addresses_of_a_name_that_no_longer_exists_are_forgotten() {
+    // Unlike a temporary failure, both answers say that the name has no address. The old one may
+    // now belong to another ensemble. The cache recognizes the error by its text, here glibc's.
+    let no_such_name = io::Error::other("failed to lookup address information: Name or service not known");
+    for negative_answer in [Err(no_such_name), Ok(Vec::new())] {
         let mut cache = DnsCache::new();
         let server = Server::new("h", 1);
         cache.look_up(&server, at(0), || answer(1));
         poll(&mut cache, at(0));
         assert_eq!(try_take(&mut cache, &server, at(0)), Ok(vec![address(1)]));
 
-        cache.look_up(&server, at(1), || core::future::ready(withdrawn));
+        cache.look_up(&server, at(1), || core::future::ready(negative_answer));
         poll(&mut cache, at(1));
 
-        assert!(!expect_ready(cache.take(&server, at(1))).is_ok_and(|found| !found.addresses.is_empty()));
+        let addresses = expect_ready(cache.take(&server, at(1))).map(|found| found.addresses).unwrap_or_default();
+        assert!(addresses.is_empty(), "{addresses:?}");
     }
 }
 
@@ -121,15 +138,17 @@ fn two_dials_of_one_server_share_an_answer() {
     poll(&mut cache, at(0));
 
     assert_eq!(try_take(&mut cache, &server, at(0)), Ok(vec![address(1)]));
-    // The second dial gets the same address, but only as its fallback.
-    assert_eq!(try_take(&mut cache, &server, at(0)), Err(Some(at(0) + LOOKUP_HEAD_START)));
+    // The first dial has consumed the answer, so the second waits to get it as the fallback.
+    let fallback_at = at(0) + LOOKUP_HEAD_START;
+    assert_eq!(try_take(&mut cache, &server, at(0)), Err(Some(fallback_at)));
     assert!(cache.is_busy(), "the other dial waits");
-    assert_eq!(try_take(&mut cache, &server, at(1)), Ok(vec![address(1)]));
+    assert_eq!(try_take(&mut cache, &server, fallback_at), Ok(vec![address(1)]));
 }
 
 #[test]
 fn lookups_that_never_end_do_not_pile_up() {
     let mut cache = DnsCache::new();
+    // Each port gets its own entry. Any number above `MAX_NAMES` would do.
     for port in 1..=1000 {
         cache.look_up(&Server::new("h", port), at(0), core::future::pending);
     }

@@ -13,27 +13,29 @@ use super::{
 use crate::{path, record::Stat, request::Children};
 
 impl Mirror {
-    /// Applies the child list of `path`. `stat` is the parent's, if the reply has one.
+    /// Applies the child list of `path`. `stat` is the parent's. A cache with a recursive watch can
+    /// list without it, so that the read can be batched.
     pub(super) fn apply_child_list(&mut self, path: &Arc<str>, names: &Children, stat: Option<&Stat>, sent: &SentRead) {
-        // If an event or a new resync (a reread of the tree) has followed the request, the mirror
-        // lists the node again. Until then, this list is the best that it has.
+        // If an event or a resync (a reread of the tree) has followed the request, another list
+        // will follow. This one is still useful if it is known to belong to the right parent.
         let is_list_current = !sent.is_outdated && sent.resync_id == self.pending_reads.resync_id();
-        let stored = self.nodes.get(path);
-        if stored.is_some() && stat.is_none() && !is_list_current {
-            // The parent may have been recreated meanwhile, and only a `Stat` would show that.
-            return;
-        }
-        let is_parent_new = match stored {
-            None => true,
-            Some(stored) => stat.is_some_and(|stat| stored.node.stat.czxid != stat.czxid),
+        let is_parent_new = match (self.nodes.get(path), stat) {
+            (None, _) => true,
+            (Some(stored), Some(stat)) => stored.node.stat.czxid != stat.czxid,
+            // Recreating the parent would have caused an event, and so outdated the list.
+            (Some(_), None) if is_list_current => false,
+            // The parent may have been recreated, so wait for the next list.
+            (Some(_), None) => return,
         };
         if is_parent_new {
-            match stat {
-                // A `ChildrenCache` hides its root from callers, so it needs only the `Stat`.
-                Some(stat) if self.scope.is_hidden_root(path) => self.store_hidden_root(stat),
-                // The parent has to be read before its children.
-                _ => return self.pending_reads.queue_follow_up(path.clone(), ReadKind::Node, sent),
-            }
+            // A parent is stored before its children. A `ChildrenCache` hides its root from
+            // callers, so there the `Stat` is enough.
+            let Some(root_stat) = stat.filter(|_| self.scope.is_hidden_root(path)) else {
+                // Discard the list. The children are listed again once the parent is read.
+                self.pending_reads.queue_follow_up(path.clone(), ReadKind::Node, sent);
+                return;
+            };
+            self.store_hidden_root(root_stat);
         }
         if is_list_current {
             self.mark_listed(path, stat);
@@ -53,13 +55,14 @@ impl Mirror {
         let Some(stored) = self.nodes.get_mut(path) else { return };
         stored.list.mark_applied(stat, self.pending_reads.resync_id());
         if let Some(stat) = stat {
-            // The successful list proves that this version of the ACL allows reading.
+            // The list proves that this ACL allows reading. A later check that finds another
+            // `aversion` reads the node again.
             stored.acl_version = stat.aversion;
         }
     }
 
-    /// Queues reads of the new children. The missing ones wait in `removals` until those are read,
-    /// so that no view lacks both an old node and its replacement.
+    /// Queues reads of the new children. Deleted children wait in `removals` for those reads: if
+    /// `/service/new` has replaced `/service/old`, callers always see at least one of them.
     fn reconcile_children(&mut self, path: &str, names: &Children, is_parent_new: bool, sent: &SentRead) {
         let mut names: Vec<&str> = names.iter().collect();
         names.sort_unstable();
@@ -71,8 +74,9 @@ impl Mirror {
             child.truncate(prefix_len);
             child.push_str(name);
             let is_new = before.binary_search_by(|stored| (**stored).cmp(&child)).is_err();
-            let is_recreated = || self.removals.contains(&child);
-            let needs_read = is_new || is_parent_new || is_recreated();
+            // A listed child was recreated if its parent was, or if it was seen deleted earlier.
+            let needs_read = is_new || is_parent_new || self.removals.contains(&child);
+            // The parent is in the cache's scope, so only the child has to be tested.
             if needs_read && self.scope.includes_given_parent(&child) {
                 self.pending_reads.queue_follow_up(child.as_str().into(), ReadKind::Node, sent);
             }

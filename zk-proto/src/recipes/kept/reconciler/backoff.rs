@@ -6,13 +6,15 @@ use std::time::Duration;
 use super::{Phase, Reconciler};
 use crate::recipes::support::retry::backoff::jittered;
 
-/// A repair ignores a back-off delay of up to this length. That covers the first two delays, so
-/// waiting begins with the third repair in a row.
+/// The longest delay that is skipped, so that an occasional repair is immediate. Delays double from
+/// 100 ms, so the third repair in a row is the first to wait.
 const SKIPPED_DELAY: Duration = Duration::from_millis(200);
 
 impl Reconciler {
-    /// Runs `repair`, unless repairs come too often. Then the task sleeps, checks the node again,
-    /// and returns here with `has_backed_off` set if the repair is still needed.
+    /// Runs `repair` now, or starts a delay if repairs are too frequent.
+    ///
+    /// After the delay, `Reconciler::run` sets `has_backed_off` and checks the node again. If the
+    /// node still needs a repair, the next call of this method runs it at once.
     pub(super) fn repair_or_back_off(&mut self, repair: impl FnOnce(&mut Self)) {
         if self.has_backed_off {
             self.has_backed_off = false;
@@ -26,10 +28,11 @@ impl Reconciler {
         self.back_off(Phase::BackingOff(sleep));
     }
 
-    /// Enters `phase`, which is `BackingOff` or `Refused`.
+    /// Starts a delay: `BackingOff` before a repair, or `Refused` after a server error.
     ///
-    /// The caller can end `Refused` early, by setting new data (which raises `generation`) or by
-    /// asking for a retry. This records both counters, so that only later calls do so.
+    /// The application can end either delay by asking for a retry, and `Refused` also by setting
+    /// new data, which raises `generation`. Its earlier calls must not end this delay, so they are
+    /// marked as handled.
     pub(super) fn back_off(&mut self, phase: Phase) {
         let status = self.status.get();
         self.handled_generation = status.generation;

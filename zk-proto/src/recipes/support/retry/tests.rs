@@ -1,4 +1,4 @@
-//! Unit tests of `recipes::support::retry`.
+//! Tests of `RetryPolicy`, which decides whether a failed write is retried, and after what pause.
 
 use super::*;
 
@@ -31,7 +31,7 @@ fn each_policy_pauses_and_gives_up_as_documented() {
         Case { policy: fixed.deadline(ms(100)), failures: 1, elapsed: ms(92), random: 0, expected: Some(ms(7)) },
         // 93 ms + 7 ms reaches the deadline.
         Case { policy: fixed.deadline(ms(100)), failures: 1, elapsed: ms(93), random: 0, expected: None },
-        // The maximum pauses are 0, 10, 20, 40 ms and so on, up to 1 s.
+        // The first retry is immediate. Then the maximum pause doubles from 10 ms, up to 1 s.
         Case { policy: exponential, failures: 1, elapsed: ms(0), random: ALL, expected: Some(ms(0)) },
         Case { policy: exponential, failures: 2, elapsed: ms(0), random: HALF, expected: Some(ms(5)) },
         Case { policy: exponential, failures: 3, elapsed: ms(0), random: HALF, expected: Some(ms(10)) },

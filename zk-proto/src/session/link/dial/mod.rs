@@ -16,37 +16,49 @@ use super::{
 };
 use crate::session::{Lapse, Session};
 
-/// Back-offs leave time for about this many attempts within the close timeout.
+/// A closing client still dials, to send `closeSession`. Its back-offs leave time for about this
+/// many attempts within the close timeout.
 const ATTEMPTS_TO_CLOSE: u32 = 8;
 
 impl<T, W: Clone> Session<T, W> {
     pub(in crate::session) fn dial(&mut self) {
         if self.is_round_over(self.rotation.len()) {
-            // If the session's time ran out and no server answered, try a longer attempt next.
+            // Attempts are short while the session can still be saved. This lengthens the next one
+            // if that time has just run out without an answer from any server.
             self.allow_for_slow_servers();
             self.round_began = self.now;
         }
-        // A probe asks a server `srvr` or `isro` on an extra connection, but simple IO loops
-        // support only one connection. Cancel `IsServing`, whose answer is merely reported.
-        self.probe.take_if(|probe| probe.question == Question::IsServing);
-        // Unlike the metric, this count restarts after a stable connection.
-        self.dials = self.dials.saturating_add(1);
-        self.stats.dials += 1;
-        self.stats.note_outage_start(self.now);
-        // A session taken over from another client has had no disconnect, so its outage starts
-        // here. During an outage, the call changes nothing.
-        if self.has_session_id() {
-            self.liveness.handle_disconnected(self.now, Lapse::Disconnected);
-        }
+        self.cancel_status_probe();
+        self.record_dial();
         let mut server = self.rotation.next(&mut self.rng);
-        // A dial for a new session must not use cached addresses. A session that only a read-only
-        // server knows has an id, but cannot be resumed.
+        // This flag forbids old DNS results. An old address may now belong to another ensemble,
+        // which would grant a new session. Having an id is not enough to resume: a session that
+        // only a read-only server knows is replaced too.
         server.starts_session = Identity::resumable(self.identity.as_ref()).is_none();
         let deadline = self.now + self.attempt_timeout();
         let id = self.new_link_id();
         let attempt =
             ConnectAttempt { id, server, since: self.now, deadline, stage: None, addresses: 0, address_deadline: None };
         self.enter(Phase::Dialing(Box::new(attempt)));
+    }
+
+    /// During a back-off, an `IsServing` probe may send `srvr` on a connection of its own. In an IO
+    /// loop that supports only one connection, it would block the dial. Its answer is only for
+    /// diagnostics, whereas the session acts on the answers to other probes.
+    fn cancel_status_probe(&mut self) {
+        self.probe.take_if(|probe| probe.question == Question::IsServing);
+    }
+
+    fn record_dial(&mut self) {
+        // Unlike `stats.dials`, this count restarts once a connection has worked for a while.
+        self.dials = self.dials.saturating_add(1);
+        self.stats.dials += 1;
+        self.stats.note_outage_start(self.now);
+        // Usually a disconnect has already told `liveness` of the outage, and it ignores this call.
+        // But a session taken over from another client begins without a connection.
+        if self.has_session_id() {
+            self.liveness.handle_disconnected(self.now, Lapse::Disconnected);
+        }
     }
 
     fn has_session_id(&self) -> bool {
@@ -59,7 +71,8 @@ impl<T, W: Clone> Session<T, W> {
         self.dials as usize % targets.max(1) == 0
     }
 
-    /// Returns `None` if there is no session, or its time has run out.
+    /// Returns the time left to reconnect. `None` if there is no session, or running servers would
+    /// have expired it by now.
     fn time_left(&self) -> Option<TimeLeft> {
         if self.has_session_id() { self.liveness.time_left(self.now) } else { None }
     }
@@ -71,21 +84,20 @@ impl<T, W: Clone> Session<T, W> {
     /// Returns how long to wait before the next dial, in a round of `targets` dials. A host name
     /// with several addresses can make a round longer than the server list.
     pub(super) fn backoff_among(&mut self, targets: usize) -> Duration {
-        let mut ordinary = self.config.backoff.delay(self.dials, targets, &mut self.rng);
+        let mut delay = self.config.backoff.delay(self.dials, targets, &mut self.rng);
         if self.closing.is_some() {
-            ordinary =
-                time_left::cap_with_jitter(ordinary, self.config.close_wait() / ATTEMPTS_TO_CLOSE, &mut self.rng);
+            delay = time_left::cap_with_jitter(delay, self.config.close_wait() / ATTEMPTS_TO_CLOSE, &mut self.rng);
         }
         let round = if self.is_round_over(targets) {
             Round::Over { took: self.now.saturating_since(self.round_began) }
         } else {
             Round::Open { targets }
         };
-        let Some(identity) = &self.identity else { return ordinary };
+        let Some(identity) = &self.identity else { return delay };
         match self.time_left() {
-            Some(time_left) => time_left.backoff(ordinary, round, &mut self.rng),
+            Some(time_left) => time_left.backoff(delay, round, &mut self.rng),
             // Still hurry: a restarted ensemble keeps its sessions for one more timeout.
-            None => after_expiry::backoff(identity.timeout, ordinary, round, &mut self.rng),
+            None => after_expiry::backoff(identity.timeout, delay, round, &mut self.rng),
         }
     }
 }

@@ -35,7 +35,9 @@ const ANY_VERSION: i32 = -1;
 
 impl<T, W: Clone> Session<T, W> {
     /// Returns whether a burst is under way: more than `RECEIPTS_IN_FLIGHT` requests are queued.
-    /// A recipe may then create many nodes before it learns that an ACL forbids deleting them.
+    ///
+    /// A burst queues all its creates before the first delete can be refused. So recipes then test
+    /// in each transaction that the ACL lets them delete the node (`create_removable`).
     #[cfg(feature = "recipes")]
     pub(crate) fn has_burst(&self) -> bool {
         self.send_queue.len() > RECEIPTS_IN_FLIGHT
@@ -50,8 +52,8 @@ impl<T, W: Clone> Session<T, W> {
             return;
         }
         let Some(mut paths) = created_paths(OpCode::Multi, error, body) else { return };
-        // The last operation of the transaction has created the receipt.
-        if let Some(path) = paths.pop().flatten() {
+        // `paths` has an `Option` for each operation. The last operation has created the receipt.
+        if let Some(Some(path)) = paths.pop() {
             self.delete_receipt_early(&path);
         }
     }
@@ -65,14 +67,15 @@ impl<T, W: Clone> Session<T, W> {
 
     /// Queues the delete of a receipt ahead of the callers' requests. `path` includes the chroot.
     pub(crate) fn delete_receipt_early(&mut self, path: &str) {
-        // On the reply, `ephemerals` removes the node by this hash. It shares the watches' key.
+        // `ephemerals` needs this hash to forget the node on the reply. It hashes paths with the
+        // same key as `watches`.
         let path_hash = self.watches.hash_key.hash(path.as_bytes());
         self.submit_internal(OpCode::Delete, Internal::DeleteReceipt { path_hash }, |out| {
             out.text(path);
             out.int(ANY_VERSION);
         });
-        // Losing a write of the default kind, `Program`, also fails the program's later writes, to
-        // keep them in order. This delete is not part of that order.
+        // If a disconnect fails a write of the default kind, `Program`, the program's later writes
+        // fail too, to keep them in order. This delete must not have that effect.
         if let Some(delete) = self.send_queue.entries.back_mut() {
             delete.write_kind = WriteKind::Recipe;
         }

@@ -157,6 +157,7 @@ fn an_unanswered_deferred_step_causes_a_disconnect_and_is_not_blamed_on_the_serv
     let mut pair = after_first_sasl_step(&[Step::Deferred]);
     pair.take_events();
     pair.advance(PAST_ATTEMPT_LIMIT);
+    // The reason would be `Silence` if the session had been waiting for the server.
     assert_eq!(pair.take_events(), ["LinkFailed a:2181 Deferred"]);
 }
 
@@ -257,8 +258,8 @@ fn only_consecutive_disconnects_after_a_token_count_as_a_refusal() {
         for _ in 0..2 {
             disconnect_after_first_token(&mut pair);
         }
-        // The token is not sent until the test takes it, so the disconnect in `reconnect` does not
-        // count.
+        // A disconnect before the token does not count. The token is not sent until the test takes
+        // it, so `reconnect` drops this connection before that, and opens the next.
         pair.connect(&Handshake::default());
         pair.reconnect();
         // A successful login resets the count for the next round.
@@ -328,8 +329,8 @@ fn a_mechanism_with_new_credentials_survives_one_refusal_of_any_form_for_each_se
     config.sasl = Some(Arc::new(Renewing));
     let mut pair = Pair::new(config);
 
-    // Three servers allow three refusals. Here they are an error code, three disconnects in a row,
-    // and a null token. Then the login succeeds.
+    // Three servers allow three refusals. Here they are an error code, a series of three
+    // disconnects (which counts as one refusal), and a null token. Then the login succeeds.
     pair.connect(&Handshake::default());
     pair.refuse_next(ErrorCode::AuthFailed);
     for _ in 0..3 {

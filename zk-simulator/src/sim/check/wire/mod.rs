@@ -91,8 +91,9 @@ struct ConnectionChecker {
     connect_request_zxid: Zxid,
     /// The lowest zxid from which `setWatches` may restore watches on this connection.
     min_set_watches_zxid: Zxid,
-    /// The last transaction that the process has seen on read-only servers.
-    /// When it leaves such a server, it may send this zxid even in a request for a new session.
+    /// The last transaction that the process has seen on read-only servers. A session that began on
+    /// such a server cannot be resumed elsewhere. The client then asks for a new one, but may keep
+    /// this zxid in its connect request.
     read_only_zxid: Zxid,
     is_read_only: bool,
     /// Whether a reply was dropped in transit, so that later ones do not match.
@@ -178,8 +179,10 @@ struct ClientRecords {
     read_only_zxid: BTreeMap<u32, Zxid>,
     /// The sessions that a client has asked to close.
     closing: BTreeSet<SessionId>,
-    /// `setWatches` normally carries the client's last zxid. If a disconnect may have interrupted
-    /// it, the client may send the same, older zxid again. This is that zxid, by process.
+    /// `setWatches` asks for the events since a zxid, normally the client's last one. If the
+    /// connection breaks before all watches are restored, some of those events are still missing.
+    /// The next `setWatches` may then start from the same zxid again. This is that zxid, by
+    /// process.
     interrupted_set_watches: BTreeMap<u32, Zxid>,
     /// The processes whose `setWatches` was throttled on their latest connection.
     throttled_set_watches: BTreeSet<u32>,
@@ -212,6 +215,7 @@ impl WireChecker {
         let Self { connections, clients, .. } = self;
         let Some(connection) = connections.get_mut(&id) else { return Ok(()) };
         connection.partial_request.extend_from_slice(bytes);
+        // The hash lets two runs be compared without keeping their traces.
         recorder.trace.hash_write(id, bytes, recorder.now);
         if matches!(connection.stage, Stage::New) {
             connection.detect_four_letter_word(&mut recorder);
@@ -268,11 +272,13 @@ impl WireChecker {
     pub(crate) fn close(&mut self, id: u32, now: Instant) {
         let Some(connection) = self.connections.remove(&id) else { return };
         if let Stage::Connecting(session) = connection.stage {
-            // This is the sign of a stalled server, after which other checks tolerate late writes.
+            // An unanswered handshake suggests a stalled server, which may apply a write long after
+            // the client has disconnected. Other checks then tolerate such writes.
             self.clients.refusal_log.handle_unanswered_handshake(session, now);
         }
         if let Stage::Open(_) | Stage::OutOfOrder = connection.stage {
-            // The watches are certainly restored only if the connection was idle.
+            // The checker cannot see whether the client has more watches to restore. It assumes so
+            // unless the connection was idle, and the server has not throttled `setWatches`.
             if connection.is_busy(now) || self.clients.throttled_set_watches.contains(&connection.process) {
                 self.clients.interrupted_set_watches.insert(connection.process, connection.min_set_watches_zxid);
             } else {

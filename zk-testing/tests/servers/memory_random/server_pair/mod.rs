@@ -249,6 +249,7 @@ impl ServerPair {
     /// Sends a request to both servers, and panics if they differ. Opens a new session if the
     /// client has no connection.
     pub(crate) fn compare_request(&mut self, client: usize, op: OpCode, body: Body) {
+        // `perform` skips this step if the client is connected.
         self.compare_action(client, Action::Connect(Handshake::new_session()));
         self.compare_action(client, Action::Call { op, body, damage: Damage::None });
     }

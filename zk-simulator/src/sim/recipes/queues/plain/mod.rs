@@ -5,7 +5,8 @@
 //!
 //! Each call uses a random choice of these queue options:
 //!
-//! * `exact` also writes a node that shows the outcome after a lost reply.
+//! * `exact` adds a *receipt* to the write: a node that shows the outcome after a lost reply. A
+//!   take that is cancelled after it has deleted an item needs the receipt to *put the item back*.
 //! * `put_again` retries a put whose outcome is unknown.
 //! * `limit(2, …)` makes a put wait or fail while the queue has two items.
 //! * `among(3)` takes any of the first three items.
@@ -102,9 +103,9 @@ impl Script for PlainScript {
 
     fn start(worker: Worker<Self>) {
         let shared = worker.shared.clone();
-        let number = worker.number();
+        let process = worker.number();
         let states = worker.client.states();
-        worker.spawn(async move { shared.clients.record_sessions(number, states).await });
+        worker.spawn(async move { shared.clients.record_sessions(process, states).await });
         let wall_clock = WallClock::default();
         for name in QUEUES {
             // Servers delete an empty queue, which is a container, and a waiting take recreates it.
@@ -214,7 +215,8 @@ impl Worker<PlainScript> {
         if let Some(item) = self.shared.history.borrow_mut().items.get_mut(&data) {
             self.count_if(item.times_put > 1, "put twice on demand");
             item.outcome = outcome;
-            // For the priority check: a client is sure to see its own put only in that session.
+            // A take is sure to see its client's put only if both use the same session. The
+            // priority check tests that by comparing their session counts.
             item.session_count = self.session_count();
         }
     }
@@ -285,8 +287,9 @@ impl Worker<PlainScript> {
             // A take that timed out or was dropped may already have deleted an item's node.
             None => match attempt {
                 Attempt::Try => {}
-                // If its delete is in doubt, `take_timeout` returns `Unknown`. So `None` does not
-                // allow it to lose an item, even without `exact`.
+                // Even without `exact`, `take_timeout` must not lose an item: if its delete is in
+                // doubt, it returns `Unknown` instead of `None`. So the checks treat it as strictly
+                // as a take that puts its item back.
                 Attempt::Timeout(_) => self.record_cancelled_take(start, CancelledTake::PutsItemBack),
                 // `Wait` is dropped too, when the run ends.
                 Attempt::Cancel(_) | Attempt::Wait => self.record_cancelled_take(start, if_cancelled),
@@ -307,7 +310,6 @@ impl Worker<PlainScript> {
         if self.once_in(6) {
             queue = map_queue!(queue, Fifo | Priority | Delay, queue => queue.in_turn());
         }
-        // Putting an item back needs the extra node that only `exact` writes.
         let if_cancelled = if is_exact { CancelledTake::PutsItemBack } else { CancelledTake::MayLoseItem };
         TakeOptions { queue, if_cancelled, is_ordered }
     }
@@ -338,6 +340,7 @@ impl Worker<PlainScript> {
 
     /// Records the take for each session that it may have used.
     fn record_cancelled_take(&self, start: TakeStart, take: CancelledTake) {
+        // The count includes the session in which the take started.
         let ended_before_take = start.session_count.saturating_sub(1);
         let sessions = self.shared.clients.sessions_of(self.number()).into_iter().skip(ended_before_take);
         self.shared.history.borrow_mut().cancelled_takes.extend(sessions.map(|session| (session, take)));
