@@ -194,5 +194,6 @@ pub(crate) fn run(adapter: &str, scenario: &str, tickets: Tickets) {
     }
     let output = command.output().unwrap();
     let text = String::from_utf8_lossy(&[output.stdout, output.stderr].concat()).into_owned();
+    // The child would also succeed if the name matched no test.
     assert!(output.status.success() && text.contains("1 passed"), "{text}");
 }

@@ -34,11 +34,13 @@ impl<T, W: Clone> Session<T, W> {
     /// Only the reply to a caller's request may be that large. Any other frame is a violation.
     #[cold]
     pub(super) fn skip_reply(&mut self, input: &mut BytesMut, len: usize, limit: usize) -> Result<Skipped, Violation> {
+        // `handle_frames` calls this only after the handshake.
         let Phase::Ready(ready) = &mut self.phase else { return Ok(Skipped::Incomplete) };
         let too_long = || Violation::from(FrameError::TooLong { len, limit });
         let oldest = ready.in_flight.front().ok_or_else(too_long)?;
         let is_internal = matches!(oldest.owner, Owner::Session(_));
-        if is_internal || !(ReplyHeader::MIN_BYTES..=oversize::MAX_PLAUSIBLE_BYTES).contains(&len) {
+        let is_plausible_reply = (ReplyHeader::MIN_BYTES..=oversize::MAX_PLAUSIBLE_BYTES).contains(&len);
+        if is_internal || !is_plausible_reply {
             return Err(too_long());
         }
         let Some(head) = input.get(LENGTH_FIELD_BYTES..oversize::HEAD_BYTES) else { return Ok(Skipped::Incomplete) };
@@ -51,26 +53,34 @@ impl<T, W: Clone> Session<T, W> {
         let request_count = usize::from(oldest.requests_in_frame);
         let op = oldest.op;
         let promised_size = oldest.promised_size;
-        // `handle_server_message` resends a bundle's reads one by one, unless a later request is in
-        // flight: the reads must not see its effect.
-        let will_resend = request_count > 1 && ready.in_flight.len() == request_count;
-        // An error in the header takes precedence: `handle_server_message` reports it.
-        if header.err == ErrorCode::Ok && !will_resend {
-            // This only detaches the callers. The entries stay in flight, to match the header.
-            let abandoned: Vec<_> = ready.in_flight.iter_mut().take(request_count).map(Entry::abandon).collect();
-            abandoned.into_iter().for_each(|request| self.report_too_large(request, len));
-        }
+        self.fail_callers_unless_resent(&header, request_count, len);
 
         // Bundling relies on the result sizes that callers promise (`submit_small`), and stops
         // trusting a promise that was broken. At least one result is as large as the average.
         let average_size = len.saturating_sub(ReplyHeader::MIN_BYTES) / request_count;
         self.check_promised_size(op, promised_size, average_size);
-        // Retire or resend the entries. No caller is left to decode the empty body.
+        // Remove the entries from `in_flight`. Their callers have already failed, get the header's
+        // error, or wait for a resend, so none of them needs the body.
         self.handle_server_message(&header, Bytes::new())?;
         if let Phase::Ready(ready) = &mut self.phase {
+            // Flow control must count the real size, not the empty body.
             ready.window.add_reply_bytes(len);
         }
         Ok(self.begin_skipping(input, len))
+    }
+
+    /// Fails the oldest `request_count` requests with `ReplyTooLarge`. Their entries stay in flight
+    /// without a caller, because `handle_server_message` still has to match the reply to them.
+    fn fail_callers_unless_resent(&mut self, header: &ReplyHeader, request_count: usize, len: usize) {
+        let Phase::Ready(ready) = &mut self.phase else { return };
+        // A bundle's results may each fit the limit, so its reads are resent one by one. That is
+        // not allowed if a later request is in flight: the reads must not see its effect.
+        let will_resend = request_count > 1 && ready.in_flight.len() == request_count;
+        // An error in the header takes precedence: `handle_server_message` reports it.
+        if header.err == ErrorCode::Ok && !will_resend {
+            let abandoned: Vec<_> = ready.in_flight.iter_mut().take(request_count).map(Entry::abandon).collect();
+            abandoned.into_iter().for_each(|request| self.report_too_large(request, len));
+        }
     }
 
     #[cold]
@@ -94,6 +104,7 @@ impl<T, W: Clone> Session<T, W> {
             return Skipped::Whole;
         }
         if let (Phase::Ready(ready), Some(contact)) = (&mut self.phase, self.liveness.contact_mut()) {
+            // Restart the read timeout now, and again when the part count exceeds `frame_parts`.
             contact.handle_frame_progress(self.now);
             ready.frame_parts = parts_skipped;
             ready.skipping = Some(Box::new(skipping));

@@ -9,7 +9,9 @@ use zk_testing::server::Version;
 
 use crate::test_env::{Fault, run, run_unconnected};
 
-/// Newer servers close the connection after this error. Old ones leave that to the client.
+/// A server answers `SessionMoved` if the session now belongs to another server. A newer server
+/// then closes the connection. The injected error leaves it open, as an older server does, so the
+/// client has to close it.
 #[test]
 fn session_moved_inside_a_multi_causes_a_reconnect() {
     // A guard's transaction begins with a check of the lock's node, so the `set_data` has index 1.
@@ -29,9 +31,12 @@ fn session_moved_inside_a_multi_causes_a_reconnect() {
     }
 }
 
-/// A restore from a backup can bring back the node of a released lock, so the client looks for it
-/// after each reconnect. It must not use `getEphemerals` here, because an old server would close
-/// the connection.
+/// A restore from a backup can bring back the node of a released lock. So after each reconnect, the
+/// client looks for such nodes, normally by listing their parents. It uses `getEphemerals` instead
+/// if the released nodes have more than two parents, or if one had no unique name.
+///
+/// A 3.5 server closes the connection on that request. Nodes that are still held need no search, so
+/// they must not make the client send it.
 #[test]
 fn a_holder_sends_no_unsupported_request_to_an_old_server() {
     run_unconnected(
@@ -40,10 +45,11 @@ fn a_holder_sends_no_unsupported_request_to_an_old_server() {
         async |env| {
             env.connect().await;
             let lock = Lock::new(&env.client, "/lock").unwrap();
+            // The only released node. Listing `/lock` is enough to look for it.
             lock.acquire().await.unwrap().release().await.unwrap();
             let guard = lock.acquire().await.unwrap();
-            // The client would need `getEphemerals` for released nodes below more than two parents,
-            // or without a unique name. These two are still held, so they must not count.
+            // If held nodes counted, these two would meet both conditions: they bring the number of
+            // parents to three, and `job_` replaces the unique name.
             let _lease = Semaphore::new(&env.client, "/leases", Maximum::Fixed(2)).unwrap().acquire().await.unwrap();
             let _named =
                 Lock::new(&env.client, "/named").unwrap().node_prefix("job_").unwrap().acquire().await.unwrap();

@@ -1,8 +1,11 @@
 //! Caches and the recipes built on them: what their snapshots (*views*) show, and how many reads
 //! they need, after reconnects, in bursts of changes, and without read permission.
 //!
-//! Tests run against an in-memory server in virtual time. Faults affect only `env.client`. A resync
-//! is how a cache catches up after a reconnect.
+//! Tests run against an in-memory server in virtual time. Faults affect only `env.client`.
+//!
+//! A view is *stale* while its cache may have missed changes, as after a disconnect, and *fresh*
+//! otherwise. A *resync* makes it fresh again. `cache.synced()` waits for a fresh view, whereas
+//! `view.synced()` returns the zxid of the last resync.
 
 use crate::{hidden_nodes::run_on_3_8_and_3_9, prelude::*};
 
@@ -111,6 +114,8 @@ fn a_resync_notices_a_restore_that_uses_the_same_zxids_and_versions() {
         let backup = env.backup();
         let first = vec![b'1'; 1_000];
         let second = vec![b'2'; 1_000];
+        // Each write comes from a new client, so the same transactions follow the backup both
+        // times.
         let writer = env.new_client();
         let lost = writer.set_data("/t/0", first).await.unwrap();
         env.wait_for_retries().await;
@@ -147,7 +152,7 @@ fn in_a_burst_a_change_costs_one_read_and_deletions_cost_at_most_one() {
         let children_cache = ChildrenCache::new(&env.client, "/t").unwrap();
         let tree_view = tree.synced().await.unwrap();
         let children_view = children_cache.synced().await.unwrap();
-        // These zxids change whenever a stale cache catches up.
+        // If a burst made a cache resync, its zxid here would change.
         let synced_at = (tree_view.synced(), children_view.synced());
 
         let sets = env.other_client.multi().ops(child_paths(2_000).map(|path| Op::set_data(path, b"y", None)));
@@ -155,8 +160,9 @@ fn in_a_burst_a_change_costs_one_read_and_deletions_cost_at_most_one() {
         assert_eq!(count_reads(&env, sets).await, Reads { get_data: 2 * 2_000, exists: 0 });
         assert_eq!(tree.snapshot().iter().filter(|(_, node)| node.data == "y").count(), 2_000);
         let deletes = env.other_client.multi().ops(child_paths(2_000).map(|path| Op::delete(path, None)));
-        // A deletion event needs no read. The children cache sends one anyway: the reply proves
-        // that all events of the transaction have arrived, including any for a replacement node.
+        // A deletion event needs no read. But unlike the tree cache, the children cache guarantees
+        // that a node replaced in one transaction is never missing. So it sends one read, whose
+        // reply proves that all events of the transaction have arrived.
         assert_eq!(count_reads(&env, deletes).await, Reads { get_data: 1, exists: 0 });
 
         // The remaining 1,000 children, and the root.
@@ -179,6 +185,7 @@ fn views_fail_until_they_may_read_their_root() {
             [
                 // A tree view includes its root.
                 tree.synced().await.map(|view| view.len() - 1),
+                // `settled` waits for a second without changes, and fails as `synced` does.
                 children_cache.settled(SECOND).await.map(|view| view.len()),
                 map.ready().await.map(|view| view.iter().count()),
                 members.synced().await.map(|view| view.len()),
@@ -231,7 +238,11 @@ fn a_member_that_one_transaction_replaces_never_leaves_a_group_of_any_size() {
     }
 }
 
-/// The *pointer* is the node `current`, whose data names one of its siblings.
+/// The *pointer* is the node `current`, whose data names one of its siblings. The writer creates
+/// `v2`, points to it, and deletes `v1`, so on the server the pointer never dangles.
+///
+/// The cache hides new nodes while it delays a removal, here that of an earlier app's `v1`. But it
+/// shows data updates at once. So the pointer's update must also reveal the hidden `v2`.
 #[test]
 fn a_fresh_view_shows_a_pointer_only_with_the_node_that_was_created_before_it() {
     run(async |env| {
@@ -261,7 +272,8 @@ fn a_fresh_view_shows_a_pointer_only_with_the_node_that_was_created_before_it() 
     });
 }
 
-/// A cache shows a deleted node until it has read the new nodes, which may replace it.
+/// A cache shows a deleted node until it has read the new nodes, which may replace it. It normally
+/// waits at most 1 s. Giving up during an outage would leave the view with neither node.
 #[test]
 fn a_removal_that_waits_for_an_addition_is_not_applied_during_an_outage() {
     run(async |env| {
@@ -269,7 +281,8 @@ fn a_removal_that_waits_for_an_addition_is_not_applied_during_an_outage() {
         let cache = TreeCache::new(&env.client, "/t").unwrap();
         cache.synced().await.unwrap();
         let shown = || ["/t/old", "/t/new"].map(|path| cache.get(path).is_some());
-        // The cache reads the first new node, and gets no reply for the second.
+        // The removal of `/t/old` begins to wait because `/t/first` is being read. That read is
+        // answered, but the one of `/t/new` is not.
         env.set_fault_filter(|_, request| (request.path.as_deref() == Some("/t/new")).then_some(Fault::StopAnswering));
         env.other_client.multi().create("/t/first", b"").delete("/t/old", None).create("/t/new", b"").await.unwrap();
         env.sleep_ms(100).await;
@@ -306,6 +319,7 @@ fn a_tree_that_one_transaction_replaces_is_read_once_and_its_list_stays_whole() 
             swap.await.unwrap();
             while view.iter().any(|(_, node)| node.data != "y") {
                 view = children_cache.changed(&view).await.unwrap();
+                // If one transaction replaces a child, each view has the old or the new node.
                 assert_eq!(view.len(), 300);
             }
         })
@@ -363,21 +377,23 @@ fn a_large_children_cache_watches_each_child_only_while_grandchildren_are_busy()
     });
 }
 
+/// An ACL change causes no event, so caches poll their nodes, beginning with the root. A client
+/// checks one node every few seconds, so a round over 200 children takes many minutes. Only an
+/// unreadable root makes a view stale, and a denied child prompts an early check of the root.
 #[test]
 fn a_view_that_is_denied_a_child_checks_its_root() {
     run_on_3_8_and_3_9(async |env| {
         create_children(env, 200, 1).await;
         let map = SharedMap::new(&env.client, "/t", Utf8).unwrap();
         let children_cache = ChildrenCache::new(&env.client, "/t").unwrap();
-        // An ACL change causes no event, so caches periodically check their nodes in turn. After
-        // this wait, the root has had its turn, and only a denied child can prompt an early check
-        // of it.
+        // Let both caches get past the root, and start on the children.
         env.sleep_ms(30_000).await;
         assert!(!map.current().is_stale() && !children_cache.snapshot().is_stale());
 
         for path in child_paths(200).chain(["/t".to_owned()]) {
             env.hide_by_acl(&path).await;
         }
+        // Long enough for each cache to check a child, but far too short to finish the round.
         env.sleep_ms(15_000).await;
 
         assert!(map.current().is_stale() && children_cache.snapshot().is_stale());

@@ -26,6 +26,7 @@ fn a_log_names_the_session_that_deleted_a_node_and_its_data() {
         assert_eq!(changes[1]["data"], "host=db2");
         assert_eq!(changes[1]["was"]["data"], "host=db1");
         assert_eq!(changes[2]["was"], json!({ "data": "host=db2", "version": 1 }));
+        // A session id begins with the server's id, and the files were recorded in 2026.
         assert!(changes[2]["session"].as_str().unwrap().starts_with("0x1000"), "{:?}", changes[2]);
         assert!(changes[2]["time"].as_str().unwrap().starts_with("2026-"), "{:?}", changes[2]);
     }
@@ -69,6 +70,7 @@ fn the_history_can_be_filtered() {
     let folder = fixture_dir(NEW);
     let lines = |options: &[&str]| run_offline(&[&["log", &folder], options].concat()).ok().lines().count();
 
+    // Both bounds are inclusive, and each change is one line.
     assert_eq!(lines(&["--since", "0x1e"]), 3);
     assert_eq!(lines(&["--until", "0x2"]), 2);
     assert_eq!(lines(&["--since", "2100-01-01"]), 0);
@@ -88,6 +90,7 @@ fn times_may_be_relative_or_in_a_zone() {
     let in_india = log(&["--since", "0x1e", "--time-zone", "Asia/Kolkata"]);
     let local = time(&in_india).strip_suffix("+05:30").unwrap().to_string();
 
+    // The zone changes the time of day, not only the suffix.
     assert_ne!(format!("{local}Z"), time(&in_utc));
     let expected = log(&["--since", &time(&in_utc)]);
     assert_eq!(log(&["--since", &time(&in_india)]), expected);
@@ -148,6 +151,7 @@ fn missing_and_damaged_pieces_are_named() {
     let outcome = run_offline(&["log", path]);
     assert_eq!(outcome.code, Some(exit::ERROR), "{outcome}");
     assert!(outcome.stderr.contains("log.1: the checksum does not match, at byte"), "{outcome}");
+    // The message names the intact transactions on both sides of the gap.
     assert!(outcome.stderr.contains("0x14 to 0x16: the logs lack the transactions between"), "{outcome}");
     // The missing record may have changed the node.
     assert!(outcome.stdout_text().contains("delete /config/db, the state before is not in these files"), "{outcome}");
@@ -242,8 +246,8 @@ fn an_exported_snapshot_names_the_quotas_that_it_lacks() {
 #[test]
 fn differences_are_printed_node_by_node() {
     // One folder gets the log of `NEW`, and the other its snapshot. Both give the same tree.
-    let log_only = empty_folder("old");
-    let snapshot_only = empty_folder("new");
+    let log_only = empty_folder("diff-log-only");
+    let snapshot_only = empty_folder("diff-snapshot-only");
     fs::copy(Path::new(&fixture_dir(NEW)).join("log.1"), log_only.join("log.1")).unwrap();
     fs::copy(Path::new(&fixture_dir(NEW)).join("snapshot.20"), snapshot_only.join("snapshot.20")).unwrap();
     let log_only = log_only.to_str().unwrap();
@@ -253,6 +257,7 @@ fn differences_are_printed_node_by_node() {
     // Up to transaction 0x8, the files of both releases have the same nodes.
     let differences = run_offline(&["snapshot", "--diff", "--at", "0x8", log_only, &fixture_dir(OLD)]).ok();
     assert_eq!(differences, "");
+    // `/config/db` is deleted, and `/config/m` created, after this snapshot was taken.
     let before = Path::new(&fixture_dir(OLD)).join("snapshot.14");
     let differences = run_offline(&["snapshot", "--diff", before.to_str().unwrap(), &fixture_dir(OLD)]).ok();
     assert_eq!(differences, "- /config/db \"host=db2\"\n+ /config/m \"n\"\n");
@@ -266,6 +271,7 @@ fn snapshots_that_a_server_has_compressed_are_read_and_start_a_server_in_memory(
         let real = Builder::new().system_property("zookeeper.snapshot.compression.method", method).start().unwrap();
         let zk = Zk::on(real.connect_string());
         zk.ok("create /config host=db1");
+        // About 100 kB of data to compress. No assertion depends on the amount.
         let creates: Vec<_> = (0..100).map(|number| format!("create /config/{number} {}", "x".repeat(1000))).collect();
         zk.run_with_stdin("multi -", creates.join("\n")).ok();
         // At its start, a server writes a snapshot of the data that it has read.

@@ -1,4 +1,8 @@
-//! Unit tests of `hosts::backoff`.
+//! Tests the delay before the next dial, given the number of failed dials and of servers.
+//!
+//! A *round* is one dial of each server. By default, the delay within a round is 0 to 100 ms. After
+//! a whole round has failed, the upper bound is 100 ms, and doubles with each further round up to
+//! 2 s. Jitter shortens that pause by up to half.
 
 use super::*;
 
@@ -12,17 +16,20 @@ fn delays_follow_the_table() {
     }
     let backoff = Backoff::default();
     let table = [
+        // The first dial is immediate.
         Case { failures: 0, servers: 1, min_ms: 0, max_ms: 0 },
+        // With one server, each failure ends a round.
         Case { failures: 1, servers: 1, min_ms: 50, max_ms: 100 },
         Case { failures: 2, servers: 1, min_ms: 100, max_ms: 200 },
         Case { failures: 3, servers: 1, min_ms: 200, max_ms: 400 },
         Case { failures: 5, servers: 1, min_ms: 800, max_ms: 1_600 },
         Case { failures: 6, servers: 1, min_ms: 1_000, max_ms: 2_000 },
         Case { failures: 8, servers: 1, min_ms: 1_000, max_ms: 2_000 },
-        // From here on, the factor no longer fits into a `u32`.
+        // 32 or more doublings would overflow a `u32`.
         Case { failures: 33, servers: 1, min_ms: 1_000, max_ms: 2_000 },
         Case { failures: 34, servers: 1, min_ms: 1_000, max_ms: 2_000 },
         Case { failures: u32::MAX, servers: 1, min_ms: 1_000, max_ms: 2_000 },
+        // With three servers, only every third failure ends a round.
         Case { failures: 0, servers: 3, min_ms: 0, max_ms: 0 },
         Case { failures: 1, servers: 3, min_ms: 0, max_ms: 100 },
         Case { failures: 2, servers: 3, min_ms: 0, max_ms: 100 },
@@ -32,7 +39,9 @@ fn delays_follow_the_table() {
         Case { failures: 6, servers: 3, min_ms: 100, max_ms: 200 },
         Case { failures: 9, servers: 3, min_ms: 200, max_ms: 400 },
         Case { failures: 30, servers: 3, min_ms: 1_000, max_ms: 2_000 },
+        // The delay within a round stays short, however many rounds have failed.
         Case { failures: 31, servers: 3, min_ms: 0, max_ms: 100 },
+        // Extreme counts: a round that never ends, and an empty list, which counts as one server.
         Case { failures: 1, servers: usize::MAX, min_ms: 0, max_ms: 100 },
         Case { failures: 1, servers: 0, min_ms: 50, max_ms: 100 },
     ];

@@ -34,7 +34,7 @@ pub(super) trait Operation: Send + Sync {
     ) -> impl Future<Output = Result<Finding<Self::Output>, Error>> + Send;
 
     /// Updates the result of a successful resend, after the retry loop has waited for a late write.
-    /// Only `set_data` needs this: its late write can raise the node's version once more.
+    /// Only a `set_data` without an expected version needs this: both of its copies can succeed.
     fn refresh(
         &self,
         _retried: RetriedCall<'_>,
@@ -117,7 +117,7 @@ where
 impl<R: Request + Clone, T> Call<'_, R, T> {
     /// Returns a copy of the call for one attempt. A resend is bound to the first attempt's
     /// session. It also carries the number of disconnects that this write may have caused: after
-    /// three, the session sends the write alone.
+    /// three, the session sends the write alone, to find out whether it is the cause.
     fn attempt(&self, resend: Option<ResendOptions>) -> Self {
         match resend {
             None => self.clone_for_retry(),

@@ -115,6 +115,7 @@ impl<'a> RetriedCall<'a> {
                 result => result,
             }
         };
+        // The tracker starts before the first attempt, and knows whether a late write is possible.
         with_late_write_tracker(self.client, first_attempt, recover_if_lost).await
     }
 
@@ -258,7 +259,7 @@ impl<'a> RetriedCall<'a> {
     /// expects version 4, and fails. A late create or delete could still succeed, once the program
     /// has deleted or recreated the node. After repeated losses, the call always waits.
     ///
-    /// For a `set_data` without an expected version, `is_applied` is never true.
+    /// Without an expected version, the check cannot recognize the write, so `is_applied` is false.
     fn can_skip_wait(self, is_applied: bool, disconnects: u8) -> bool {
         is_applied && self.op == OpCode::SetData && disconnects == 1
     }

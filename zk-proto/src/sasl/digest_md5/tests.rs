@@ -1,4 +1,7 @@
-//! Unit tests of `sasl::digest_md5`.
+//! Tests the client's side of a SASL login with DIGEST-MD5 (RFC 2831).
+//!
+//! The server sends a *challenge*. The client's *response* proves that it knows the password, and
+//! the server answers with a proof of its own, `rspauth`.
 
 use alloc::{string::ToString, vec};
 
@@ -40,6 +43,7 @@ fn proof_of_bob(cnonce: &[u8]) -> Proof<'_> {
     }
 }
 
+/// Starts a login. The client's first token is empty, and only asks for the challenge.
 fn begin(login: &DigestMd5) -> Box<dyn Mechanism> {
     let mut exchange = login.start(&Server::new("zk1", 2181), [7; 16]);
     assert_eq!(exchange.step(None), Step::Send(Bytes::new()));
@@ -91,6 +95,7 @@ fn optional_directives_have_defaults() {
     let bare = response(&bob(), r#"nonce="n",algorithm=md5-sess"#);
     assert!(bare.starts_with(r#"username="bob",nonce="n","#), "no realm, no charset: {bare}");
     let several = r#"realm="one",realm="two",nonce="n",qop="auth-int, auth",algorithm=md5-sess,stale=true,maxbuf=1"#;
+    // The default is the first realm that the server offers.
     assert!(response(&bob(), several).contains(r#"realm="one""#));
     assert!(response(&bob().realm("two"), several).contains(r#"realm="two""#));
     assert!(response(&bob().realm("mine"), r#"nonce="n",algorithm=md5-sess"#).contains(r#"realm="mine""#));
@@ -107,6 +112,7 @@ fn names_are_quoted() {
     assert!(answer.contains(r#"realm="a \"b\" \\c",nonce="n\"","#), "{answer}");
 }
 
+/// RFC 2831 requires this even if the text is sent as UTF-8. Latin-1 has `é`, but no `€`.
 #[test]
 fn text_is_hashed_as_latin_where_it_can_be() {
     let with_utf8 = |text| encode(text, true);
@@ -123,6 +129,7 @@ fn text_is_hashed_as_latin_where_it_can_be() {
 fn text_goes_over_the_wire_in_the_servers_charset() {
     let login = DigestMd5::new("é", "ü");
     assert!(response(&login, CHALLENGE).contains("username=\"é\""));
+    // A challenge without `charset=utf-8` allows only Latin-1.
     let Step::Send(latin) = begin(&login).step(Some(r#"nonce="n",algorithm=md5-sess"#.into())) else { panic!() };
     assert!(latin.starts_with(b"username=\"\xe9\","));
     let euro = DigestMd5::new("bob", "€");

@@ -99,6 +99,7 @@ impl Simulation {
             self.net.borrow_mut().coverage.count("fault", "late-handshake");
         }
         self.net.borrow_mut().trace_line(|| format!("S{server} ends its stall"));
+        // Step 4: the leader accepts the write only after the handshake has moved the session back.
         let order = if is_handshake_abandoned { ReleaseOrder::HandshakesFirst } else { ReleaseOrder::AsReceived };
         self.ensemble.end_stall(server, order, self.now());
     }

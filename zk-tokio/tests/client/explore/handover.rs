@@ -5,6 +5,7 @@
 //! hand-over*, it does so beforehand. In a queue of A (the holder), B and C, the waiter C watches
 //! A, the second node ahead. When A leaves, C lists the queue, watches B, and reads and watches its
 //! own node to be sure that it still exists. The event of B's deletion then gives C the lock.
+//! A waiter that joins directly behind the holder, as in most tests here, prepares at once.
 //!
 //! C could miss the deletion of its own node, because an ACL can make the server withhold the
 //! event. So it trusts its read for only 20 round trips, and only on the same connection. A
@@ -44,6 +45,7 @@ impl Waiter {
     async fn join_with(cluster: &Cluster, client: Client) -> Self {
         let lock = Lock::new(&client, "/lock").unwrap().fast_handover();
         let acquiring = tokio::spawn(async move { lock.acquire().await });
+        // Enough time to create the node, list the queue and set the watches.
         sleep(ROUND_TRIP * 3).await;
         let names = cluster.children("/lock").unwrap();
         // A name ends with its 10-digit sequence number.
@@ -179,6 +181,7 @@ async fn waiters_that_withdraw_pass_no_lock_on() {
 
         drop(guard);
         let (guard, round_trips) = last.acquired().await;
+        // One for the event, and a second if `last` has to read again.
         assert!(round_trips <= 2, "{round_trips}: {order:?}");
         guard.release().await.unwrap();
         assert_eq!(cluster.watches().len(), 0, "{order:?}");
@@ -198,6 +201,7 @@ async fn a_waiter_that_may_not_read_the_second_node_ahead_watches_its_predecesso
     drop(guard);
     drop(predecessor.acquired().await);
 
+    // `last` could not watch the holder, so only a watch on its predecessor can have woken it.
     assert_eq!(last.acquired().await.0.status(), LockStatus::Held);
 }
 
@@ -213,6 +217,7 @@ async fn a_waiter_gets_no_lock_from_the_end_of_its_own_session() {
     assert!(matches!(waiter.acquiring.await.unwrap(), Err(Error::Ended { .. } | Error::SessionChanged)));
 }
 
+/// A guard from a fast hand-over still notices a disconnect, a revocation and a deletion.
 #[tokio::test(start_paused = true)]
 async fn a_holder_that_has_waited_learns_what_happens_to_its_node() {
     let (cluster, client, guard) = held_lock().await;

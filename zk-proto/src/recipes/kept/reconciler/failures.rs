@@ -34,8 +34,8 @@ pub(super) enum LastStat {
 
 impl Reconciler {
     pub(super) fn handle_failure(&mut self, error: &Error, step: StepKind, freshness: LastStat) {
-        // A step that loses the reply to a sequential create searches for the node. So only a
-        // failure of that search leaves it unknown whether the node exists.
+        // If the reply to a sequential create is lost, the step searches for the node. It fails as
+        // `FindSequential` only if that search fails too, so the node may or may not exist.
         self.may_exist_at_unknown_path = step == StepKind::FindSequential;
         match ErrorClass::of(error) {
             ErrorClass::InDoubt => self.handle_lost_reply(step, freshness),
@@ -56,7 +56,7 @@ impl Reconciler {
 
     fn handle_lost_reply(&mut self, step: StepKind, freshness: LastStat) {
         if step == StepKind::Touch && freshness == LastStat::Stale {
-            // A touch is safe to resend, so it needs no check first.
+            // A touch is safe to resend, so the missing check need not be repeated first.
             return self.start(StepContext::touch);
         }
         // Only the node can show whether the request was applied.
@@ -70,12 +70,13 @@ impl Reconciler {
         match (step, error.code()) {
             // The node has disappeared before its TTL was renewed.
             (StepKind::Touch, Some(ErrorCode::NoNode)) => self.start_check(),
-            // The parents were just created, and have vanished again.
+            // `NoNode` is normally permanent. But here the parents were just created and have
+            // vanished again, so a retry can succeed.
             (StepKind::Create, Some(ErrorCode::NoNode)) if self.spec.on_missing_parent == OnMissingParent::Create => {
                 self.fail_and_retry_later(error);
             }
-            // Without the read, the task cannot adopt another client's data, but can restore its
-            // own.
+            // Adopting another client's data (`accepts_changes`) needs the read. Restoring the
+            // task's own data does not.
             (StepKind::Read, Some(ErrorCode::NoAuth)) if !self.accepts_changes() => self.overwrite_unreadable_node(),
             _ if is_refusal(error) => self.handle_refusal(error, step, freshness),
             _ if is_permanent(error) => self.fail_and_stop(error),
@@ -104,7 +105,7 @@ impl Reconciler {
     fn handle_refusal(&mut self, error: &Error, step: StepKind, freshness: LastStat) {
         let node_exists = freshness == LastStat::Fresh && self.last_stat.is_some();
         if step == StepKind::Create && node_exists {
-            // The create was not needed.
+            // The server checks permissions before existence, so it has refused a needless create.
             return self.act_on_last_stat();
         }
         self.publish_failure(error);
@@ -146,7 +147,7 @@ impl Reconciler {
 }
 
 /// Returns whether the server would return the same error again, unless an operator steps in.
-/// This includes ACL and quota errors, but the task tests `is_refusal` first, and retries those.
+/// `KeptNode::established` fails on all of these. The task still retries ACL and quota errors.
 pub(in crate::recipes::kept) fn is_permanent(error: &Error) -> bool {
     match error {
         Error::Server(_) | Error::Multi(_) => matches!(

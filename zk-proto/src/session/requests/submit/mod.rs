@@ -4,8 +4,8 @@
 //! its size known, so the draft is either enqueued or discarded. The caller's *tag* comes back with
 //! the reply.
 //!
-//! These steps are inlined, here and in the client. A call would copy structs whose fields were
-//! just written, and the processor would stall until those stores complete.
+//! These steps are inlined, here and in the client. A function call would copy structs whose fields
+//! were just written, and the processor would stall until those stores complete.
 //!
 //! [`checks`] validates a request, [`draft`] encodes it, and [`withdraw`] takes it back.
 //! `client_hooks` has the controls that only `Client` needs.
@@ -53,7 +53,7 @@ pub struct SubmitOptions {
     /// [`RequestError::SessionChanged`](crate::session::RequestError::SessionChanged).
     pub pin: Option<SessionId>,
     /// Whether to send the request again if the link is lost before the reply and the session is
-    /// resumed. For reads: a write may have been applied already.
+    /// resumed. Use it only for reads, because a write may have been applied already.
     ///
     /// There are two exceptions. If the server broke the protocol twice while this was the oldest
     /// request, its reply would break the next link too, so it fails with
@@ -95,7 +95,7 @@ impl<T, W: Clone> Session<T, W> {
     /// A false promise can exhaust a server's heap, because it builds the reply in one piece. After
     /// a result that is larger than promised, the session ignores promises of less than that size,
     /// for data and lists separately. For data,
-    /// [`oversized_node_bytes`](crate::metrics::Metrics::oversized_node_bytes) says so.
+    /// [`oversized_node_bytes`](crate::metrics::Metrics::oversized_node_bytes) reports the size.
     ///
     /// # Errors
     ///
@@ -109,11 +109,12 @@ impl<T, W: Clone> Session<T, W> {
         mut options: SubmitOptions,
     ) -> Result<RequestId, SubmitError<T>> {
         let promised_size = PromisedSize::new(bytes).filter(|_| request.can_be_bundled());
-        // A batch may cause a disconnect by its size, which must not fail its reads.
+        // A shared request may cause a disconnect by its size, which must not fail its reads.
         options.resend |= promised_size.is_some();
         let root = options.root.take().unwrap_or_else(|| self.config.root.clone());
         let checked = self.check_submission(request, &options);
 
+        // The opcodes inside a multi, which the results in its reply must match.
         let ops = request.inner_ops();
         // An empty multi or `multiRead` crashes ClickHouse Keeper, so another request replaces it.
         let is_empty_multi = ops.as_deref().is_some_and(<[_]>::is_empty);
@@ -133,7 +134,8 @@ impl<T, W: Clone> Session<T, W> {
         // The session tracks which ephemeral nodes it owns.
         let next_id = RequestId(self.last_request_id + 1);
         self.ephemerals.note_request(next_id, request, &root, self.watches.hash_key);
-        Ok(self.enqueue_draft(draft, root, tag, None, ops, &options))
+        let watch = None;
+        Ok(self.enqueue_draft(draft, root, tag, watch, ops, &options))
     }
 
     /// Queues a request that leaves a watch if it succeeds. An exists also leaves one if the node
@@ -175,7 +177,8 @@ impl<T, W: Clone> Session<T, W> {
             Err(reason) => return Err(SubmitError { tag, reason }),
         };
         let watch = self.watches.get_or_create().add_pending(kind, wire_mode, &path, lookup, &root, watch);
-        Ok((self.enqueue_draft(draft, root.clone(), tag, Some(watch), None, &options), watch))
+        let ops = None;
+        Ok((self.enqueue_draft(draft, root.clone(), tag, Some(watch), ops, &options), watch))
     }
 
     #[inline(always)]
@@ -235,6 +238,7 @@ impl<T, W: Clone> Session<T, W> {
     ) {
         let xid = match internal {
             Internal::Auth(_) => xid::AUTH,
+            // Both are `setWatches` requests, which have a reserved xid.
             Internal::SetWatch { .. } | Internal::TrackerWatch(_) => xid::SET_WATCHES,
             _ => self.take_xid(),
         };

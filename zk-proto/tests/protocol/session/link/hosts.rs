@@ -7,8 +7,8 @@
 //! A *round* is one dial of each server in the list.
 //!
 //! `pair.wait_for_dial()` advances the clock until the session wants a link, and returns its
-//! server. A `disconnect()` right after it makes that dial fail. The event `Suspended(Left)` means
-//! that the client has closed the connection itself.
+//! server. Calling it again returns the same dial. A `disconnect()` right after it makes that dial
+//! fail. The event `Suspended(Left)` means that the client has closed the connection itself.
 
 use std::collections::BTreeSet;
 
@@ -28,6 +28,7 @@ fn all_addresses_of_one_name_are_tried_before_pauses_grow() {
         pair.disconnect();
         pair.wait_for_dial();
 
+        // The five dials are one round. Even the pause that ends it is at most `initial`.
         assert!(pair.now.saturating_since(now) <= Backoff::default().initial);
     }
 }
@@ -222,7 +223,7 @@ fn a_dial_after_set_servers_gets_its_full_timeout_despite_a_stale_clock() {
     assert_eq!(&*pair.wait_for_dial().host, "c");
     pair.take_events();
 
-    // Just under the dial timeout of 7.5 s, which must not include the 8 s above.
+    // Just under the dial timeout of 30 s / 4, which must not include the 8 s above.
     pair.advance(Duration::from_secs(7));
 
     pair.assert_no_events();

@@ -81,6 +81,7 @@ impl DeletionLedger {
 
     fn check_deletion(&mut self, change: &Change, oracle: &Oracle) -> Result<(), Violation> {
         let before_deletion = Zxid(change.zxid.0 - 1);
+        // A node that one transaction both creates and deletes was never visible.
         let Some(node) = oracle.node_at(&change.path, before_deletion) else { return Ok(()) };
         if oracle.node_at(&change.path, change.zxid).is_some() {
             self.saw_atomic_replace = true;
@@ -110,6 +111,7 @@ impl DeletionLedger {
         if self.operator_deletes.contains(path) {
             return true;
         }
+        // The node is not the deleter's, but the delete may have been meant for one that was.
         has_released && raced_with_replacement(deleter, node, change, oracle)
     }
 

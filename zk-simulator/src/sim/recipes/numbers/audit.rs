@@ -90,12 +90,14 @@ impl Audit {
         kinds
     }
 
-    /// Records that the client has left a stalled server during this change.
+    /// Records that the client has left a stalled server during this change to `path`.
     ///
     /// Suppose that the server holds back a write that expects version 3. The client resends it to
     /// another server, which raises the version to 4. The held-back copy can now succeed only if
-    /// the node is deleted, recreated, and reaches version 3 again. The workload recreates only
-    /// `RECREATED_NODE`, so only that node is allowed a late write, whatever `path` is.
+    /// the node is deleted, recreated, and reaches version 3 again.
+    ///
+    /// The workload recreates only `RECREATED_NODE`. So the stall matters only if the held-back
+    /// write may be one to that node, by an earlier call or by this one.
     fn record_stall(&mut self, path: &str, reported: Reported, effect: Effect) {
         let node = self.nodes.entry(RECREATED_NODE).or_default();
         let stalled_write = if node.unknown_writes > 0 {
@@ -131,12 +133,16 @@ impl NodeChanges {
         (self.unknown_writes + held_back).min(commits.len())
     }
 
+    /// Updates the number of open writes after a call during which `commits` writes were committed.
     fn update_unknown_writes(&mut self, reported: Reported, commits: usize) {
         self.unknown_writes = match reported {
-            // No earlier write is pending after a success: requests of one session keep their
-            // order, and servers refuse those of an earlier session.
+            // A success settles all earlier writes: requests of one session keep their order, and
+            // servers refuse those of an earlier session. Only a stalled server breaks that order,
+            // and `stalled_write` covers that case.
             Reported::Applied => 0,
+            // This call has committed nothing, so each commit settles an earlier write.
             Reported::NotApplied(_) | Reported::Failed => self.unknown_writes.saturating_sub(commits),
+            // This call adds an open write. Each commit settles that one or an earlier one.
             Reported::Unknown | Reported::Dropped => (self.unknown_writes + 1).saturating_sub(commits),
         };
     }
@@ -155,14 +161,16 @@ enum StalledWrite {
 }
 
 impl StalledWrite {
+    /// Returns what a held-back copy of this change may do without violating the client's promise.
     fn of_change(reported: Reported, effect: Effect) -> Self {
         if matches!(reported, Reported::Unknown | Reported::Dropped) {
             return Self::Anything;
         }
         match effect {
             Effect::AtLeastOnce => Self::Anything,
-            // The client relies on its resend to make a late `setData` fail, which does not hold on
-            // a recreated node. It does not rely on that for a create or delete of such a node.
+            // A known limit: the client assumes that its resend makes a late `setData` fail, which
+            // is false on a recreated node (see `record_stall`). Creates and deletes get no such
+            // exception: once their outcome is reported as certain, a late copy is a violation.
             Effect::AtMostOnce => Self::SetData,
             // Only exactly-once remains. It uses a marker node, which makes the late write fail.
             _ => Self::Nothing,
@@ -184,6 +192,7 @@ pub(super) enum Reported {
 
 impl Reported {
     /// Classifies the result of a call; `None` means that its future was dropped.
+    /// If the call has failed, `check_error` lets the workload verify that the error is allowed.
     pub(super) fn of<T, E>(outcome: Option<&Result<Outcome<T>, E>>, check_error: impl FnOnce(&E)) -> Self {
         match outcome {
             Some(Ok(Outcome::Applied(_))) => Self::Applied,

@@ -12,9 +12,9 @@
 //! | gone, in a live session | gone | applied |
 //! | gone with its session, or unreadable | gone | unknown: another worker may have finished the item |
 //!
-//! "Not applied" can still turn out to be wrong, because a stalled server may deliver the
-//! transaction after those reads, as a [late write](crate::recipes::support::lost_write). So a last
-//! step checks each reported failure for that risk.
+//! A stalled server may also deliver the lost transaction after those reads, as a [late
+//! write](crate::recipes::support::lost_write). If that copy overtakes the resend, the resend fails
+//! although the item was finished. So a last step checks each failure for that risk.
 
 use super::{ClaimState, ClaimedItem, NextStep, Settled, TentativeResult};
 use crate::{client::Error, recipes::support::lost_write::LateWriteTracker};

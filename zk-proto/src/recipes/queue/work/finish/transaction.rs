@@ -80,6 +80,7 @@ impl ClaimedItem<'_> {
 
         let Some(multi) = self.begin_transaction().await? else { return Ok(SendOutcome::Finished(Settled::ClaimLost)) };
         // With `counts_claims`, each claim raises the entry's version to count the deliveries.
+        // Expecting that version protects a new entry with the same name.
         let version = if self.counts_claims { item.version() } else { Version::Any };
         let mut multi = multi.delete(item.path(), version);
         if let Some(NewEntry { prefix, acl }) = new_entry {
@@ -112,8 +113,8 @@ impl ClaimedItem<'_> {
         }
     }
 
-    /// Starts the transaction with the check of the claim. Returns `None` if the claim was presumed
-    /// lost, and a read confirms that. After any other loss, the returned transaction fails.
+    /// Starts the transaction with the check of the claim. Returns `None` if a read finds the claim
+    /// gone. If the guard already knows that for certain, the returned transaction fails instead.
     async fn begin_transaction(&self) -> Result<Option<Call<'_, Multi<'_>, Vec<OpResult>>>, Error> {
         let Self { store, claim, .. } = *self;
         // `fenced_multi` checks the claim's node. If the guard is lost, it makes the transaction
