@@ -4,6 +4,7 @@
 //!
 //! `with_small_nodes(n)` returns a client that assumes that no node has more than `n` bytes. It
 //! combines up to 128 reads, or 1 MiB of assumed data, into one `multiRead` request.
+//! Several tests break that assumption on purpose.
 //!
 //! `Server` is a real ZooKeeper, and `Cluster` an in-memory one, whose `peaks().reply_bytes` is its
 //! largest reply. The metric `links_lost` counts disconnects.
@@ -93,8 +94,9 @@ fn cluster_with_large_buffers() -> Cluster {
     Cluster::from_builder(TestServer::builder().jute_max_buffer(8 << 20)).unwrap()
 }
 
-/// Returns a client that batches reads. It has already sent its first batch, which probes whether
-/// the server supports `multiRead`.
+/// Returns a client that batches reads, and has already sent its first batch. That one probes
+/// whether the server supports `multiRead`, and holds back later requests until it is answered. A
+/// test could not pipeline anything behind it.
 async fn client_with_reply_limit(server: &Cluster, bytes: usize) -> Client {
     let mut limits = Limits::default();
     limits.receive_frame_bytes = bytes;
@@ -172,7 +174,8 @@ async fn a_leaf_costs_one_read_and_reads_are_batched_only_on_request() {
 
     let small = plain.with_small_nodes(4);
     // A `multiRead` can contain `getData`, but neither `exists` nor `getChildren2`. So even a walk
-    // that needs no data uses `getData` to get each `Stat`, unless nodes may exceed 4 KiB.
+    // that needs no data uses `getData` to get each `Stat`. It does not if nodes may exceed 4 KiB:
+    // the unwanted data would then cost the server more than batching saves.
     let larger = plain.with_small_nodes(5_000);
     // The root's data and child list are read singly. The rest takes five batches: one for the
     // parents' data, one for their child lists, and three for the 300 leaves.
@@ -256,8 +259,8 @@ async fn long_child_names_do_not_count_as_oversized_data() {
 }
 
 /// If the client discarded a large batch reply and resent its reads, they would come after the
-/// deletes and find no nodes. So the reply limit applies to each read, not to their sum: the first
-/// two rows succeed although their totals exceed it.
+/// deletes and find no nodes. So it accepts up to `n * LIMIT` bytes for a batch of `n` reads, and
+/// fails only a read whose own result exceeds `LIMIT`.
 #[tokio::test(start_paused = true)]
 async fn reads_come_before_later_deletes_whatever_the_size_of_their_replies() {
     const LIMIT: usize = 4 << 20;

@@ -60,9 +60,11 @@ impl WriteGuard {
         // number. The create is not sequential, so the node keeps the writer's place in the queue.
         let prefix = (readers.naming.prefix)(new_node_guid(&readers.client, write_node.session(), &readers.path));
         let number = number.expect("it stands in line, so it has a number");
-        // Once the counter is stuck at `i32::MAX`, the waiters have that number too, so
-        // `for_successor` subtracts one to stay ahead. `replacement_at` keeps the fencing token.
-        let read_node = write_node.replacement_at(child(&readers.path, &format!("{prefix}{}", number.for_successor())));
+        // Normally this is the same number. But if the counter is stuck at `i32::MAX`, the waiters
+        // have that number too, so the reader takes one less to stay ahead.
+        let reader_number = number.for_successor();
+        // The replacement keeps the writer's fencing token.
+        let read_node = write_node.replacement_at(child(&readers.path, &format!("{prefix}{reader_number}")));
         loop {
             let mut create = Create2::new(read_node.path(), &*readers.data);
             create.mode = CreateMode::Ephemeral;

@@ -14,7 +14,7 @@
 //! | time | deadline |
 //! |---|---|
 //! | 3 s | `ping_at`: send a heartbeat |
-//! | 8 s | `leave_at`: leave the silent server (with guards, at 7 s or earlier) |
+//! | 8 s | `leave_at`: leave the silent server, in time to reach another (earlier with guards) |
 //! | 9 s | `valid_until`: guards are lost |
 //! | 12 s | `earliest_expiry`: the leader may expire the session |
 //!
@@ -83,6 +83,7 @@ pub(super) struct Liveness {
     connect_time: u64,
     /// Whether the client holds any guard.
     pub(super) has_guards: bool,
+    /// Turns the periodic `sync` off.
     #[cfg(feature = "test-hooks")]
     pub(super) skips_syncs: bool,
 }
@@ -99,7 +100,7 @@ impl Liveness {
             #[cfg(feature = "test-hooks")]
             skips_syncs: false,
         };
-        let timeout = config.credentials.as_ref().map_or(config.session_timeout, |ticket| ticket.timeout);
+        let timeout = config.credentials.as_ref().map_or(config.session_timeout, |credentials| credentials.timeout);
         liveness.set_timeout(config, timeout);
         liveness
     }
@@ -145,7 +146,8 @@ impl Liveness {
 
     /// Returns whether the session is already confirmed as of `sent`, so that a successful reply
     /// can skip `handle_reply`. That is common, because all requests of a batch have the same
-    /// `sent`. While throttled, none may skip it: that reply could end the throttling.
+    /// `sent`. But if an overloaded server has throttled a `sync`, no reply may skip it: a
+    /// successful `sync` or write makes replies count again.
     #[inline]
     pub(super) fn has_confirmed(&self, sent: Instant) -> bool {
         self.confirmed >= Some(sent) && self.contact().is_some_and(|contact| contact.proof != ProofRule::Throttled)
@@ -205,8 +207,8 @@ impl Liveness {
         Some(self.confirmed?.plus_nanos(self.timeout.saturating_sub(self.margin)))
     }
 
-    /// Returns when a connected client loses its guards. This equals `valid_until`, unless the
-    /// configured margin exceeds half the timeout.
+    /// Returns when a connected client loses its guards. This is `valid_until` with the margin
+    /// capped, so that a large margin cannot end guards on a healthy connection.
     pub(super) fn lapses_at(&self) -> Option<Instant> {
         Some(self.confirmed?.plus_nanos(self.timeout - self.capped_margin()))
     }

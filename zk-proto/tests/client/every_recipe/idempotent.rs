@@ -8,6 +8,8 @@
 //!
 //! Tests run against an in-memory server in virtual time. Faults affect only `env.client`. The
 //! `with_each_*` functions rerun a test, with a fault at another request each time.
+//! With `Lost::RequestUntilStallEnds`, a stalled server holds back the request and the client's
+//! next handshake, which makes a late copy possible.
 //!
 //! `zip(a, b)` starts `a` first. Tests use it to apply another client's write `b` between the lost
 //! attempt of `a` and its resend.
@@ -31,6 +33,7 @@ async fn check_write<T>(
         assert_eq!(env.data("/a/b").as_deref(), expected_data.map(str::as_bytes));
         return true;
     };
+    // Resending must hide plain disconnects, so a failure needs another cause.
     let was_refusal_injected = env.faults().iter().any(|fault| !matches!(fault, Fault::Disconnect(_)));
     assert!(was_refusal_injected || env.has_lost_session(), "{error}");
     if error.is_certainly_not_applied() {
@@ -64,16 +67,20 @@ fn a_set_without_a_version_returns_the_version_that_its_late_copy_has_left() {
         let stat = env.client.set_data("/a", b"1").idempotent().await.unwrap();
 
         assert_eq!(Some(stat), env.other_client.exists("/a").await.unwrap());
+        // Without an expected version, the server applies both the resend and the late copy.
         assert_eq!(stat.version, if env.has_late_write() { 2 } else { 1 });
     });
 }
 
 #[test]
 fn an_outage_during_the_wait_for_a_stall_does_not_fail_a_confirmed_write() {
-    // The call waits 12 s for a late copy, and then up to 1 s for a read that refreshes its `Stat`.
-    // The outage begins at 11 s, after the resend has succeeded, and blocks that read. So the call
-    // returns the resend's `Stat` after 13 s, or at its timeout of 12.5 s.
-    for (limit, seconds) in [(Duration::MAX, 13), (SECOND * 25 / 2, 12)] {
+    // The resend succeeds, but the call still waits 12 s for a late copy (the default
+    // `late_write_wait`). Such a copy would change the `Stat`, so the call then reads the node
+    // again, and waits up to 1 s for that (`REFRESH_WAIT`).
+    //
+    // The outage begins at 11 s and blocks that read. The call must return the resend's `Stat` when
+    // it gives up the read: after 13 s, or earlier if its own timeout (here 12.5 s) ends.
+    for (limit, whole_seconds) in [(Duration::MAX, 13), (SECOND * 25 / 2, 12)] {
         run_with_short_session(async |env| {
             lose_at_position(&env, 0, Lost::RequestUntilStallEnds);
             let write = env.client.set_data("/", b"1").timeout(limit).idempotent().into_future();
@@ -82,13 +89,18 @@ fn an_outage_during_the_wait_for_a_stall_does_not_fail_a_confirmed_write() {
                 env.cut_network();
             };
 
-            let took = timed(&env, async { assert_eq!(zip(write, outage).await.0.unwrap().version, 1) }).await;
+            let write_during_outage = async {
+                let (written, ()) = zip(write, outage).await;
+                assert_eq!(written.unwrap().version, 1);
+            };
+            let took = timed(&env, write_during_outage).await;
 
-            assert_eq!(took.as_secs(), seconds);
+            assert_eq!(took.as_secs(), whole_seconds);
         });
     }
 }
 
+/// If the call returned too early, a late copy of its create would bring the deleted node back.
 #[test]
 fn a_node_that_another_client_has_created_first_stays_deleted() {
     for theirs in ["same", "other"] {
@@ -207,6 +219,7 @@ fn retries_stop_at_the_timeout_at_expiry_or_after_four_disconnects() {
             writes: 1,
             is_transient: true,
         },
+        // After four disconnects, the write itself is the likely cause, so a retry would not help.
         Case {
             loss: Lost::Request,
             expected: Error::LostRepeatedly { connections: 4 },
@@ -245,8 +258,9 @@ fn a_burst_on_a_slow_server_outlives_many_connections() {
         let paths = Vec::from_iter((0..4_000).map(|number| format!("/t/{number}")));
         env.other_client.multi().create("/t", b"").ops(paths.iter().map(|path| Op::create(path, b""))).await.unwrap();
         env.limit_replies_per_second(250);
-        // A write gives up after four disconnects. One in every 700 requests adds up to more.
-        // They must not count against deletes that were only waiting in the send queue.
+        // A write gives up after four disconnects. With a disconnect every 700 requests, the last
+        // deletes wait through more than four. They must still succeed, because a request in the
+        // send queue cannot have caused any of them.
         env.set_fault_filter(|position, _| (position % 700 == 10).then_some(Fault::Disconnect(Lost::Reply)));
 
         let deletes = Vec::from_iter(paths.into_iter().map(|path| {
@@ -291,6 +305,9 @@ fn an_equal_write_from_before_the_call_is_a_conflict() {
     });
 }
 
+/// A resent write that meets another disconnect may be its cause. The client eventually sends such
+/// a *suspect* alone, so suspecting a whole burst would cost one round trip per write. It therefore
+/// suspects only the likeliest causes: the 32 oldest resent writes, and the largest.
 #[test]
 fn losses_in_a_row_count_only_against_a_few_writes_of_a_burst() {
     run(async |env| {
@@ -301,9 +318,9 @@ fn losses_in_a_row_count_only_against_a_few_writes_of_a_burst() {
             write.await.unwrap();
         }
 
-        // A resent write that meets another disconnect may have caused it. The client suspects the
-        // 32 oldest of them and the largest one. It sends a `sync` for each, so the syncs count the
-        // suspects. Of the three disconnects, the first comes before any resend.
+        // Before it resends a suspect, the client sends a `sync` to check that the server works.
+        // So the syncs count the suspects. The first of the three disconnects makes no suspects,
+        // because nothing has been resent yet.
         let max_suspects = 32 + 1;
         let disconnects_after_a_resend = 2;
         let syncs = env.sent_count(OpCode::Sync);

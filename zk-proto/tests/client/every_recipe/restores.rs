@@ -96,6 +96,7 @@ fn check_exclusive(recipe: &Exclusive) {
             assert!(!rival.is_finished());
         }
         drop(holder);
+        // Unlike a holder, a waiter survives an expiry: it queues again in its new session.
         env.expect_completes(rival).await.unwrap();
     });
     with_each_restore("a released node comes back", async |env, restore| {
@@ -127,6 +128,7 @@ fn check_exclusive(recipe: &Exclusive) {
         env.other_client.delete(&first.node()).await.unwrap();
         let second = env.expect_completes(second).await.unwrap();
         restore.apply(env, backup).await;
+        // Even if the node of `second` survives, the restored node of `first` is ahead of it.
         env.expect_lost(&*second).await;
         assert_eq!(first.reports_held(), restore.keeps_sessions);
         assert_eq!(first.write().await.is_ok(), restore.keeps_sessions);
@@ -351,6 +353,8 @@ fn a_lost_guard_is_not_confused_with_a_new_node_of_the_same_zxid() {
 
             let guard = lock.acquire_timeout(Duration::from_secs(1)).await.unwrap();
 
+            // The acquire has succeeded, although its node has the zxid that `lost` still refers
+            // to.
             assert_eq!(guard.unwrap().fencing_token(), lost.fencing_token());
         },
     );

@@ -143,6 +143,7 @@ impl Script for Participants {
         }
     }
 
+    /// Checks that each write to an epoch node counts up by one, and comes from a later term.
     fn check_change(&self, change: &Change, oracle: &Oracle) -> Result<(), Violation> {
         let Some(index) = ELECTIONS.iter().position(|election| election.epoch == &*change.path) else { return Ok(()) };
         // The node contains "<epoch> <fencing token>".
@@ -170,6 +171,7 @@ impl Participants {
         let election = &ELECTIONS[index];
         let violation = |what: String| Err(Violation::new(Self::CHECK, format!("{}: {what}", election.path)));
         let queue: Vec<&str> = oracle.children(election.path).collect();
+        // The oldest node is first. Names differ between layouts, so compare creation zxids.
         let first = queue.iter().copied().min_by_key(|path| oracle.node(path).map(|node| node.czxid));
         let mut candidates = 0;
         let mut leading = Vec::new();
@@ -290,6 +292,7 @@ impl Worker<Participants> {
         let election = self.below(ELECTIONS.len());
         let Election { path, layouts, .. } = ELECTIONS[election];
         let latch = LeaderLatch::new(&self.client, path).expect("the path is valid").layout(self.choose(&layouts));
+        // Every second client uses fast handover, so that both kinds contend with each other.
         let latch = if self.number() % 2 == 0 { latch.fast_handover() } else { latch };
         let on_suspend = self.choose(&POLICIES);
         let latch = latch.on_suspend(on_suspend).data(format!("P{}", self.number()).as_bytes());
@@ -398,9 +401,11 @@ impl Worker<Participants> {
         let election = &ELECTIONS[campaign.election];
         let candidate = &campaign.candidate;
         match self.below(14) {
+            // As an operator:
             0 => _ = self.client.delete(term.path()).await,
             1 => delete_election(&self.client, election.path).await,
             2 => self.write_to_random_participant(candidate).await,
+            // As the leader:
             3 | 4 => candidate.relinquish(term),
             5 => _ = self.count_if(candidate.proclaim(term, b"proclaimed").await.is_ok(), "proclaimed"),
             6 | 7 => match candidate.epoch(term, election.epoch).await {

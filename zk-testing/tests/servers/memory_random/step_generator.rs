@@ -231,7 +231,8 @@ impl StepGenerator {
 
     fn delete(&mut self, server: &Server) -> Body {
         let mut path = if self.rng.chance(60) { choices::leaf(&mut self.rng, server) } else { self.path(server) };
-        // Mostly spare the quota definitions, so that quotas last long enough to be exceeded.
+        // Mostly spare the quota definitions, so that quotas last long enough to be exceeded. Aim
+        // at `WITH_QUOTA`, the node that they limit, instead.
         if path.as_ref().is_some_and(|path| path.starts_with(choices::QUOTA)) && self.rng.chance(85) {
             path = Some(Text::from(choices::WITH_QUOTA));
         }
@@ -282,6 +283,7 @@ impl StepGenerator {
         parts
     }
 
+    /// Draws a path. `None` is the protocol's null string, which is sent like any other path.
     fn path(&mut self, server: &Server) -> Option<Text> {
         let path = choices::path(&mut self.rng, server)?;
         if self.has_lost_quorum && &*path == choices::CONFIG {
@@ -307,6 +309,7 @@ impl StepGenerator {
     /// Draws node data. Below `/zookeeper/quota`, the data is a quota definition.
     fn data(&mut self, path: &Option<Text>) -> Option<Bytes> {
         if path.as_ref().is_some_and(|path| path.starts_with(choices::QUOTA)) {
+            // The odd `=;` before the hard limits is part of ZooKeeper's format.
             let limits = self.rng.weighted(&[
                 (4, "count=3,bytes=40=;byteHardLimit=20;countHardLimit=3"),
                 (2, "count=-1,bytes=-1=;countHardLimit=2"),
@@ -496,15 +499,17 @@ fn without_null(list: Option<Vec<Option<Text>>>) -> Option<Vec<Option<Text>>> {
 fn must_run_alone(op: OpCode, body: &Body, damage: &Damage, servers: &ServerPair, client: usize) -> bool {
     use OpCode::*;
     let options = servers.memory.options();
-    // Requests that end the connection, or are answered out of order.
+    // Requests that end the connection, or are answered out of order. Outside a multi, 3.9 refuses
+    // `Check` as unimplemented, and older servers do not answer it if it succeeds.
     let ends_or_reorders =
         matches!(op, Auth | Sasl | CloseSession | CreateSession | Notification | Error | Unknown(_) | Check);
     // Real servers check ACLs and quotas before earlier requests are applied.
     let is_checked_early = op == SetAcl || options.enforce_quota && may_affect_quota(body, damage);
     // A server also closes the connection if authentication is missing, or a frame is too long.
     let lacks_required_auth = !options.required_auth.is_empty() && !servers.has_auth(client);
-    let zxids_ahead = 0;
-    let body_bytes = body.encoded(op, damage, &servers.memory, zxids_ahead).len();
+    // The offset changes the zxids in the body, but not its length.
+    let zxid_offset = 0;
+    let body_bytes = body.encoded(op, damage, &servers.memory, zxid_offset).len();
     let is_too_long = body_bytes + HEADER_BYTES > options.jute_max_buffer;
     // After a multi that fails midway, or a `createContainer` with an ephemeral mode, pipelined
     // requests could see a state that a real server never commits.

@@ -47,8 +47,8 @@
 //! * [`write_once`] creates a node, and searches for it after a lost reply.
 //! * [`conditional::write`] resends a write with the same expected versions.
 //! * [`send_and_check`] returns a [`Verdict`], and leaves a late copy to its caller. For example,
-//!   the [`update`](crate::recipes::update()) recipe then creates a node that the lost transaction
-//!   creates too, so that the transaction must fail. That costs two writes.
+//!   the lost transaction of an [`update`](crate::recipes::update()) creates a node. The recipe
+//!   creates that node first, so a late copy fails with `NodeExists`. That costs two writes.
 //! * [`WriteSequence`] keeps a late write from overwriting the next one.
 //!
 //! If the tracker must outlive a dropped future, or must cover the writes of several
@@ -153,6 +153,7 @@ impl<T> Verdict<T> {
 pub(crate) fn mark_maybe_applied(error: Error) -> Error {
     match error {
         Error::Ended { end, .. } => Error::Ended { end, sent: Sent::Perhaps },
+        // These two have no `sent` field, so report the end of the write's session instead.
         Error::SessionChanged => Error::Ended { end: End::Expired, sent: Sent::Perhaps },
         Error::AuthFailed(_) => Error::Ended { end: End::AuthFailed, sent: Sent::Perhaps },
         Error::TimedOut { .. } => Error::TimedOut { sent: Sent::Perhaps },

@@ -51,7 +51,7 @@ async fn delete_orphans(client: &Client) -> Result<(), Error> {
 ///
 /// Avoids `get_ephemerals` if it can, because a server before 3.6 closes the connection on it.
 async fn list_candidates(client: &Client, session: SessionId) -> Result<Vec<String>, Error> {
-    // `Below` means that all released nodes were tagged, and had at most two parents. Listing those
+    // `Below` means that all released nodes were tagged, and have few enough parents to list. That
     // finds every orphan, except a work queue's claims, whose tags are in their data.
     if let Released::Below(parents) = client.with_ledger(|ledger| ledger.released.clone()) {
         let are_tags_in_names = !parents.iter().any(|parent| has_claims(client, parent));
@@ -71,7 +71,7 @@ async fn list_candidates(client: &Client, session: SessionId) -> Result<Vec<Stri
     listed
 }
 
-/// Returns the session's nodes below these parents that have a tagged name and no owner.
+/// Returns the session's nodes below these parents that have a tagged name and no guard.
 async fn unowned_below(client: &Client, session: SessionId, parents: &[String]) -> Result<Vec<String>, Error> {
     let mut unowned = Vec::new();
     for parent in parents {
@@ -102,7 +102,7 @@ async fn identify_orphan(client: &Client, session: SessionId, path: String) -> R
         let token = String::from_utf8_lossy(&data).into_owned();
         return Ok(is_tagged_and_unowned(client, &path, &token).then_some(NodeToDelete::ByToken { path, token }));
     }
-    // There is no tag.
+    // There is no tag if the program chose the name. Go by the path and `czxid`.
     let Some(own_zxids) = recorded_zxids(client, &path) else { return Ok(None) };
     let Some(stat) = client.exists(&path).in_session(session).retry_throttled().await? else { return Ok(None) };
     let is_recipe_node = stat.ephemeral_owner == session && own_zxids.contains(&stat.czxid);
@@ -116,6 +116,7 @@ async fn identify_orphan(client: &Client, session: SessionId, path: String) -> R
 
 fn is_tagged_and_unowned(client: &Client, path: &str, name_or_data: &str) -> bool {
     client.with_ledger(|ledger| {
+        // The ledger has names without their sequence numbers, which follow the tag.
         truncate_after_tag(ledger, path, name_or_data).is_some_and(|name| !ledger.owned_names.contains(name))
     })
 }

@@ -2,6 +2,9 @@
 //!
 //! If the reply to a create is lost, a stalled server may still apply that create after the client
 //! has resent it. The guard also has to delete the node of such a *late create*.
+//!
+//! The guard starts out assuming the worst: `to_delete` says how to search for its node, and
+//! `late_create` has a tracker for a late create. These methods narrow or clear both.
 
 use super::OwnNode;
 use crate::{
@@ -50,8 +53,8 @@ impl OwnNode {
 
     /// Called when the node exists, after this many `attempts` to create it.
     fn forget_late_create_if_impossible(&mut self, attempts: usize) {
-        // A single attempt may have lost its reply too. If other callers use the same name prefix,
-        // `find` may then have returned their node, while this create has yet to arrive.
+        // Even with one attempt, the node may have come from `find`, after a lost reply. If other
+        // callers use the same name prefix, it may be theirs, while this create has yet to arrive.
         let may_be_other_callers_node = matches!(self.to_delete, Some(NodeToDelete::ByCommonPrefix { .. }));
         if attempts == 1 && !may_be_other_callers_node {
             // The only copy of the create has arrived.
@@ -63,8 +66,8 @@ impl OwnNode {
     }
 
     /// Like [`create`](Self::create), but gives up after a few disconnects: a server closes the
-    /// connection each time that it gets oversized data. `send` must pass the [`DisconnectCount`]
-    /// to the session, which judges whether this write causes the disconnects.
+    /// connection each time that it gets oversized data. `send` receives the [`DisconnectCount`] so
+    /// far. It must pass that to the session, which judges whether this write is the cause.
     ///
     /// # Errors
     ///
@@ -93,6 +96,7 @@ impl OwnNode {
         self.create(write, find).await
     }
 
+    /// Records a created node whose name is unique, so that its path identifies it.
     pub(super) fn set_unique_path(&mut self, path: String, created: Zxid) {
         self.to_delete = Some(NodeToDelete::AtPath { path: path.clone() });
         self.path = path;
@@ -115,11 +119,11 @@ impl OwnNode {
         self.path = path;
     }
 
-    /// Records that a node with a reusable name was created. The client now recognizes it by
-    /// its creation zxid, because other clients can change its data.
+    /// Records a created node whose name can be reused, such as a work queue's claim. Until now, a
+    /// token in its data identified it. The `czxid` is safer, because no client can change it.
     pub(crate) fn identify_by_czxid(&mut self, created: Zxid) {
         self.created = created;
-        // `None` if another caller of this client has reserved the node.
+        // If another caller of this client has reserved the node, keep using the token.
         if let Some(reservation) = NodeReservation::new(&self.client, self.session, created) {
             self.to_delete = Some(NodeToDelete::by_zxid(&self.client, self.path.clone(), reservation));
         }

@@ -1,7 +1,12 @@
 //! Diagnoses an outage in which dials got no answer.
 //!
-//! If TCP connects fail (`Unreachable`), the network is the likely cause. If another step times out
-//! (`Slow`), the cause is that step, or in the case of the handshake a hung server.
+//! A dial has several steps, such as the lookup, the TCP connect and the handshake. If connects
+//! fail (`Unreachable`), the network is the likely cause. If another step times out (`Slow`), the
+//! cause is that step, or in the case of the handshake a hung server. `unreachable_time` and
+//! `slow_time` add up the durations of each kind of dial.
+//!
+//! A dial *proves* its obstacle if no other fits. A timeout in an unknown step, for example, does
+//! not prove that a named host is unreachable: its lookup may have hung.
 //!
 //! `lost` is the connection whose loss began the outage. `lost.is_server_silent` means that a
 //! server's host acknowledged all bytes while the server answered nothing. So the network worked.
@@ -35,8 +40,8 @@ impl Outage<'_> {
     /// The same proof, but unanswered TCP retransmissions on the lost connection
     /// (`has_lost_packets`) stand in for a dial of that server.
     fn lost_packets_prove_network_loss(&self) -> bool {
-        // Servers may be slow for a moment when the network works again, so tolerate a small share
-        // of slow dials.
+        // Servers may be slow for a moment when the network works again, so tolerate slow dials for
+        // up to a quarter of the unreachable time.
         let is_slow_time_minor = self.slow_time() * 4 <= self.unreachable_time();
         let proven = self.failed_with(Obstacle::Unreachable).filter(|dials| dials.is_proven);
         let unreachable_servers = count_distinct(proven.map(|dials| dials.server).chain([&self.lost.server]));
@@ -53,17 +58,14 @@ impl Outage<'_> {
         let slow = self.failures.iter().filter(|dials| matches!(dials.obstacle, Obstacle::Slow(_)));
         let slowest = slow.max_by_key(|dials| dials.total_time);
         let Some(&FailedAttempts { server, obstacle: Obstacle::Slow(stage), total_time, .. }) = slowest else {
-            return Verdict::likely(if began_with_silence {
-                self.blame_lost_connection().cause
-            } else {
-                LossCause::Unclear
-            });
+            let cause = if began_with_silence { self.blame_lost_connection().cause } else { LossCause::Unclear };
+            return Verdict::likely(cause);
         };
         let cause = if stage != Stage::Handshake {
             LossCause::StepTooSlow { stage, waited: total_time }
         } else if began_with_silence || server.same_place(&lost.server) {
-            // Blame the lost server even if another server's handshake hung. If the lost server is
-            // the leader, its followers cannot answer either.
+            // The lost server fell silent first, or hung in a handshake itself. That explains other
+            // servers' silence too: if it is the leader, its followers cannot answer.
             LossCause::ServerSilent { server: lost.server.clone(), silent: until.saturating_since(lost.last_heard) }
         } else {
             LossCause::ServerSilent { server: server.clone(), silent: total_time }

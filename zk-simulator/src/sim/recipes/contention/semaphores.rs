@@ -60,7 +60,8 @@ const SEMAPHORES: [SemaphoreSpec; 3] = [
 ];
 
 const MAX_TASKS: usize = 3;
-/// Relative to trying, timing out and cancelling, which each have the weight 1.
+/// Relative to trying, timing out and cancelling, which each have the weight 1. Interference means
+/// that an operator deletes a node of the semaphore during the wait.
 const ATTEMPT_WEIGHTS: AttemptWeights = AttemptWeights { waits: 5, waits_with_interference: 1 };
 const MAX_POLLS_BEFORE_CANCEL: usize = 20;
 
@@ -169,13 +170,16 @@ impl Worker<Holders> {
         let semaphore = Semaphore::new(&self.client, spec.path, max).expect("the paths are valid").layout(spec.layout);
         // Every second client uses fast handover, so that both kinds contend with each other.
         let semaphore = if self.number() % 2 == 0 { semaphore.fast_handover() } else { semaphore };
+        // Such an acquire fails when its session ends, instead of continuing in the next one.
         let stays_in_session = self.once_in(5);
         let semaphore = if stays_in_session { semaphore.stay_in_session() } else { semaphore };
         let requested_after = self.last_committed();
         let count = self.draw_count(spec.max.unwrap_or(MAX_LEASES));
         let AcquirePlan { attempt, operator_interferes } = self.draw_plan(ATTEMPT_WEIGHTS, MAX_POLLS_BEFORE_CANCEL);
         if operator_interferes {
-            self.spawn(self.task.clone().delete_first_child_after(Pause { max_ms: 500 }, |_| spec.parents.to_vec()));
+            self.spawn(
+                self.task.clone().delete_first_child_after(Pause { max_ms: 500 }, |_task| spec.parents.to_vec()),
+            );
         }
         let call = async {
             match attempt {

@@ -1,4 +1,14 @@
-//! Unit tests of `recipes::queue::entries::name_format`.
+//! Tests how the names of a queue's nodes (*entries*) are formatted, parsed and sorted.
+//!
+//! Clients can share a queue only if they agree on these names. The `Native` formats are this
+//! client's own, and contain a UUID. `Simple` is that of ZooKeeper's own recipe, `Kazoo` that of
+//! the Python client, and the others are Curator's.
+//!
+//! A name ends with the server's ten-digit sequence number. Before that, it may have a `Label`: an
+//! id, or a `Rank`, which is a priority or (for `Delay`) a time in hexadecimal milliseconds.
+//!
+//! Native and Curator priorities must sort as text. So they have a sign digit (0 if negative,
+//! otherwise 1) and eight hex digits in two's complement: -1 is `0FFFFFFFF`, and 5 is `100000005`.
 
 use super::*;
 
@@ -36,6 +46,7 @@ fn names_match_those_of_other_clients() {
         Case { name_format: NameFormat::Simple, label: Label::Nothing, name: "qn-0000000007" },
         Case { name_format: NameFormat::Kazoo, label: Label::Rank(5), name: "entry-005-0000000007" },
         Case { name_format: NameFormat::Curator, label: Label::Nothing, name: "queue-0000000007" },
+        // Curator puts no separator between the priority and the sequence number.
         Case { name_format: NameFormat::CuratorPriority, label: Label::Rank(5), name: "queue-1000000050000000007" },
         Case { name_format: NameFormat::CuratorPriority, label: Label::Rank(-1), name: "queue-0FFFFFFFF0000000007" },
         Case {
@@ -61,12 +72,15 @@ fn labels_are_defaulted_clamped_or_escaped_to_suit_the_format() {
     }
     let cases = [
         Case { name_format: NameFormat::NativePriority, label: Label::Nothing, expected: Label::Rank(0) },
+        // Kazoo's priorities default to 100, and must fit into three digits.
         Case { name_format: NameFormat::Kazoo, label: Label::Nothing, expected: Label::Rank(100) },
         Case { name_format: NameFormat::Kazoo, label: Label::Rank(-5), expected: Label::Rank(0) },
         Case { name_format: NameFormat::Kazoo, label: Label::Rank(1_000), expected: Label::Rank(999) },
         Case { name_format: NameFormat::CuratorPriority, label: Label::Nothing, expected: Label::Rank(0) },
+        // A slash would end the node's name, and `|` would end the id.
         Case { name_format: NameFormat::Id, label: Label::Id("a/b|c"), expected: Label::Id("a_b_c") },
         Case { name_format: NameFormat::Id, label: Label::Nothing, expected: Label::Id("") },
+        // This format has no place for a label.
         Case { name_format: NameFormat::Simple, label: Label::Rank(7), expected: Label::Nothing },
     ];
     for Case { name_format, label, expected } in cases {
@@ -78,27 +92,36 @@ fn labels_are_defaulted_clamped_or_escaped_to_suit_the_format() {
 #[test]
 fn names_in_other_formats_are_not_entries() {
     let table = [
+        // The UUID is missing, or has a `z` among its hex digits.
         (NameFormat::Native, "e-0000000007"),
         (NameFormat::Native, "e-zbe498f4-e420-4aaa-bb40-031367eba665-0000000007"),
-        // The sign digit contradicts the number.
+        // The sign digit says positive, but the priority is -1.
         (NameFormat::NativePriority, "e-1FFFFFFFF-3be498f4-e420-4aaa-bb40-031367eba665-0000000007"),
+        // The priority is missing.
         (NameFormat::NativePriority, "e-3be498f4-e420-4aaa-bb40-031367eba665-0000000007"),
+        // The sequence number is too short.
         (NameFormat::Simple, "qn-7"),
+        // The priority is missing, signed or empty.
         (NameFormat::Kazoo, "entry-0000000007"),
         (NameFormat::Kazoo, "entry-+05-0000000007"),
         (NameFormat::Kazoo, "entry--0000000007"),
+        // These two formats share a prefix, but must reject each other's names.
         (NameFormat::Curator, "queue-1000000050000000007"),
         (NameFormat::CuratorPriority, "queue-0000000007"),
+        // 2 is not a sign digit, and neither `+` nor `é` is a hex digit.
         (NameFormat::CuratorPriority, "queue-2000000050000000007"),
         (NameFormat::CuratorPriority, "queue-1+00000050000000007"),
         (NameFormat::CuratorPriority, "queue-1é"),
+        // The time is empty or negative.
         (NameFormat::Delay, "queue-||0000000007"),
         (NameFormat::Delay, "queue-|-1|0000000007"),
+        // The id and its delimiters are missing.
         (NameFormat::Id, "queue-0000000007"),
     ];
     for (name_format, name) in table {
         assert_eq!(name_format.parse(name), None, "{name_format:?}: {name}");
     }
+    // No format accepts an unrelated node, a bare number or a bare prefix.
     for name_format in FORMATS {
         for name in ["", "config", "receipts", "0000000007", "e-", "entry-", "queue-", "queue-|"] {
             assert_eq!(name_format.parse(name), None, "{name_format:?}: {name}");

@@ -22,6 +22,7 @@ use crate::sim::{Change, Oracle, Violation, report::ensure};
 #[derive(Default)]
 pub(super) struct ItemRecord {
     pub(super) queue: &'static str,
+    /// The id by which clients can remove the item from its queue, if it has one.
     pub(super) id: Option<&'static str>,
     /// Whether the process allowed it to be put twice.
     pub(super) may_duplicate: bool,
@@ -40,6 +41,7 @@ pub(super) struct ClientReports {
     pub(super) acked: BTreeSet<(String, Zxid)>,
     /// Entries and claims that operators tried to delete.
     pub(super) operator_deletes: BTreeSet<String>,
+    /// The ids that clients have tried to remove. Such items may disappear undelivered.
     pub(super) removed_ids: BTreeSet<&'static str>,
     /// The number of puts and deliveries, which makes the data of an item unique.
     pub(super) serial: u64,
@@ -80,6 +82,7 @@ impl ClientReports {
             item.was_diverted = true;
             let claims =
                 moved_from.as_deref().and_then(|path| oracle.node_at(path, zxid_before)).map(|entry| entry.version);
+            // Only a queue with `max_claims` diverts items, so the zeros are mere fallbacks.
             let max_claims = max_claims.map_or(0, |most| i32::try_from(most).unwrap_or(0));
             let has_too_many_claims = claims.is_some_and(|claims| claims > max_claims);
             ensure(has_too_many_claims, "diverted", || format!("{} is there after {claims:?} claims", change.path))?;
@@ -109,7 +112,8 @@ impl ClientReports {
         let claim_path = paths.claim(&change.path);
         let owner = oracle.node_at(&claim_path, zxid_before).map(|claim| claim.owner);
         // After an operator has deleted a claim, its former holder may mistake the next worker's
-        // claim for its own. Only counted claims prevent that.
+        // claim for its own. Only counted claims prevent that, because the next claim then changes
+        // the entry's version.
         let may_be_former_holder = script.max_claims.is_none() && self.operator_deletes.contains(&claim_path);
         let may_be_operator = self.operator_deletes.contains(&*change.path);
         let is_valid = owner == Some(transaction.session) || may_be_operator || may_be_former_holder;
@@ -132,6 +136,7 @@ impl ClientReports {
             // `FOREIGN_CHILD` is not a claim: the workload plants it to test that the recipe
             // ignores it.
             let claims = oracle.children(&paths.claims).filter(|claim| path::name(claim) != FOREIGN_CHILD);
+            // At rest, no worker is processing an item, so any remaining claim has leaked.
             check_none_left(claims, "no client works")?;
             for (text, item) in self.items.iter().filter(|(_, item)| item.queue == queue) {
                 let is_removed = item.id.is_some_and(|id| self.removed_ids.contains(id));
