@@ -23,7 +23,7 @@ const BATCH: usize = 32;
 /// How long to wait for a batch to show in the copy, before the trees are compared again.
 const RETRY: Duration = Duration::from_secs(1);
 
-/// Makes the tree at `root` equal in both ensembles whenever one of them changes. Returns only on
+/// Makes the target's tree at `root` equal to the source's whenever either changes. Returns only on
 /// an error. It has no state of its own, so it can be stopped and started at any time.
 pub(crate) async fn sync(source: &Client, target: &Client, root: &str) -> Result<(), zk_tokio::Error> {
     let original = TreeCache::new(source, root)?;
@@ -50,7 +50,7 @@ pub(crate) async fn sync(source: &Client, target: &Client, root: &str) -> Result
                 }
             }
         }
-        // Wait until the cache shows the batch. That needs a timeout, because all writes may have
+        // Wait until the cache shows a change. That needs a timeout, because all writes may have
         // failed.
         if let Ok(changed) = time::timeout(RETRY, copy.changed(&present)).await {
             present = changed?;

@@ -81,6 +81,7 @@ fn a_timed_out_write_is_an_error_that_says_it_may_have_been_applied() {
     let (server, client) = server_and_client();
     server.pause();
 
+    // The first `?` converts `Elapsed` into an `Error`. That conversion is what this test checks.
     let create = || -> Result<(), Error> {
         client.create("/a", b"").wait_timeout(Duration::from_millis(30))??;
         Ok(())

@@ -37,7 +37,7 @@ impl Client {
     }
 
     /// Sets [`last_lapse`](Self::last_lapse) when a guard is presumed lost. If `validity` has
-    /// recorded the lapse, its cause stays, because the session may have recovered since.
+    /// already recorded the lapse with a cause, keeps that: the session may have recovered since.
     pub(crate) fn record_lapse_cause(&self, ignore_lapses_before: Instant) {
         let mut state = self.session_ref.shared.lock();
         if state.recipes.lapses.lapsed_confirmation_since(ignore_lapses_before).is_none() {

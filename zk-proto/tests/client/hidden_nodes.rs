@@ -1,4 +1,4 @@
-//! Helpers that hide nodes from the client under test, by an ACL that only their owner passes.
+//! Helpers that hide nodes from the client under test, with an ACL that admits only their owner.
 //!
 //! A server withholds the watch events of such nodes. Recipes still notice changes, because they
 //! periodically check their nodes with `exists`.
@@ -43,7 +43,7 @@ pub(crate) fn run_on_3_8_and_3_9(script: impl AsyncFn(&TestEnv)) {
 }
 
 impl TestEnv {
-    /// Takes all permissions on a node from the client under test.
+    /// Revokes all permissions on a node from the client under test.
     pub(crate) async fn hide_by_acl(&self, path: &str) {
         self.other_client.set_acl(path, &Acl::creator_all()).await.unwrap();
     }

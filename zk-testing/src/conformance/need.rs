@@ -40,7 +40,7 @@ pub(super) enum Need {
     /// An in-memory server, which injects faults on request. Such a scenario runs once, in the
     /// setting `Memory`, and is not repeated in the other in-memory settings.
     InMemoryServer,
-    /// A resolver that gives the answers that the scenario sets.
+    /// A resolver that gives the answers that the scenario sets. The setting `MemoryByIo` has one.
     Resolver,
     /// The setting `Memory` or `Real`. This marks scenarios that are not worth repeating in other
     /// settings: they take seconds, or configure their own servers, and would test nothing new.

@@ -29,6 +29,7 @@ fn text_is_read_in_the_encodings_in_which_it_is_saved() {
         // `/a` exists by now, so the conflict shows that standard input was decoded too.
         zk.run_with_stdin("multi", operations).fails(exit::CONFLICT, &["standard input, line 1: /a: node exists"]);
     }
+    // The paths in the file are relative to the target, so `import /b` creates `/b` and `/b/b`.
     for (name, nodes) in encodings("[\n{\"path\":\"/\",\"data\":\"größe\"},\n{\"path\":\"/b\"}\n]\n") {
         let (server, zk) = in_memory();
         zk.ok(&format!("import /a {}", temp_file("encoded-import", &nodes)));
@@ -64,9 +65,10 @@ fn credentials_that_may_be_misread_are_refused_with_their_line() {
 #[test]
 fn text_in_another_encoding_is_refused_with_its_line() {
     let (server, zk) = in_memory();
-    // "größe" in Latin-1.
+    // "größe" in Latin-1. `multi` treats each line as a command line, so this is a usage error.
     let operations = temp_file("latin", b"create /a\ncreate /b gr\xf6\xdfe\n");
     zk.run(&format!("multi {operations}")).fails(exit::USAGE, &["latin, line 2: ", "save the file as UTF-8"]);
+    // For `import`, the file is data, and bad data is an ordinary error.
     let utf32: Vec<u8> = "\u{feff}[]".chars().flat_map(|character| u32::from(character).to_le_bytes()).collect();
     zk.run(&format!("import /a {}", temp_file("utf-32", &utf32)))
         .fails(exit::ERROR, &["utf-32: ", "save the file as UTF-8"]);
@@ -88,10 +90,12 @@ fn a_field_that_import_does_not_know_is_refused_before_anything_is_written() {
 }
 
 #[test]
-fn a_node_is_not_emptied_by_a_command_that_has_failed() {
+fn a_node_is_not_emptied_by_a_pipe_from_a_failed_program() {
     let (_server, zk) = in_memory();
     zk.ok("create /a keep");
 
+    // `false` stands for a program that fails before it prints the data. `zk` sees only empty
+    // input.
     for line in ["false | zk set /a -", "false | zk set /a -f /dev/stdin", "zk set /a -f <(false)"] {
         zk.run_in_bash(line).fails(exit::ERROR, &[": it was empty, so the node was not changed"]);
     }
@@ -108,7 +112,9 @@ fn the_recursive_flag_may_be_lower_or_upper_case() {
     for letter in ["-r", "-R"] {
         zk.ok(&format!("cp {letter} /a /c"));
         assert_eq!(zk.ok(&format!("ls {letter} /c")), "/c\n/c/b\n");
+        // The field `set` counts the nodes whose ACL was set: `/c` and `/c/b`.
         assert_eq!(zk.json(&format!("acl set {letter} /c world:anyone:cdra"))[0]["set"], 2);
+        // `setAcl` is the name of `acl set` in ZooKeeper's `zkCli.sh`.
         zk.run_with_stdin("shell", format!("setAcl {letter} /c world:anyone:dra\nrm {letter} /c")).ok();
         for command in ["watch", "log"] {
             assert!(zk.ok(&format!("{command} {letter} --help")).contains("--recursive"));
@@ -117,7 +123,7 @@ fn the_recursive_flag_may_be_lower_or_upper_case() {
 }
 
 #[test]
-fn zkclis_server_flag_works_and_a_bare_host_gets_a_hint() {
+fn the_server_flag_of_zkcli_works_and_a_bare_host_gets_a_hint() {
     let (server, zk) = in_memory();
 
     // After `--`, the second `-server` is the node's data, and must not be taken for the flag.

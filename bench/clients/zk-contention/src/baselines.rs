@@ -137,7 +137,9 @@ pub(crate) async fn work_in_order(worker: Worker) -> Result {
         };
         rest = &rest[index + 1..];
         let Item { entry, claim } = &candidates[index];
-        early_read.unwrap_or_else(|| client.get_data(entry).send()).await?;
+        // A real consumer needs the data, so the baseline pays for reading it too.
+        let read = early_read.unwrap_or_else(|| client.get_data(entry).send());
+        read.await?;
         client.multi().delete(entry, None).delete(claim, None).delete(&marker, None).await?;
         count_operations(1);
     }

@@ -54,6 +54,7 @@ struct Snapshot {
 struct Deadline<'a> {
     /// `None` if the caller waits without a limit.
     timer: &'a mut Option<Sleep>,
+    /// Set when `timer` ends a `wait_for_change`.
     has_passed: bool,
 }
 
@@ -135,6 +136,7 @@ impl DoubleBarrier {
             EntryState::EnoughMembers => self.open(session, &snapshot.names, snapshot.barrier_version).await?,
             // Only this state has to wait, so only it can time out.
             EntryState::TooFewMembers if deadline.has_passed => {
+                // Fails as a conflict if the barrier has opened since the snapshot.
                 self.withdraw(session, own, snapshot.barrier_version).await?;
                 return Ok(Step::Withdrawn);
             }

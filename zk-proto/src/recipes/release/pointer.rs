@@ -88,6 +88,7 @@ impl Store {
                 // A conflict makes the loop start again.
                 PointerState::ParentDeleted => WriteAttempt::Conflict,
                 PointerState::Known(before) => {
+                    // Tells `switch` which change to look for if the reply is lost.
                     let release_write = ReleaseWrite::BumpVersion { from: stat.version };
                     // Any session may send this transaction.
                     let switch = Switch { before, name, release_write, session: None };
@@ -112,7 +113,8 @@ impl Store {
             return Ok(TIMED_OUT);
         };
         if !expected.is_met_by(pointer.as_ref()) {
-            // The server may lag behind the leader, so sync and read again.
+            // The server may lag behind the leader, so sync and read again. Unlike
+            // `read_after_sync`, `read_latest` also works on a read-only server.
             match retries.retry_step(|| Found::read_latest(client, &paths.current)).await? {
                 Some(synced) if expected.is_met_by(synced.as_ref()) => pointer = synced,
                 Some(_) => return Ok(PointerCheck::Failed(Reason::Declined)),

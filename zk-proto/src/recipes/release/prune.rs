@@ -22,7 +22,7 @@ use crate::{
     session::Sent,
 };
 
-/// How often a prune in the background is retried while the server refuses it.
+/// How many times a prune in the background is retried while the server refuses it.
 const RETRIES: usize = 5;
 
 impl Store {
@@ -51,7 +51,7 @@ impl Store {
             // Pruning is idempotent, so it simply starts over after a connection loss.
             match retries.within_deadline(self.prune_once(&mut deleted)).await {
                 Ok(Some(())) => return Ok(deleted),
-                // The deadline of the retry policy has passed.
+                // The deadline of the retry policy has passed, perhaps after some deletes.
                 Ok(None) => return Err(Error::TimedOut { sent: Sent::Perhaps }),
                 // If the deadline passes during this wait, the next iteration reports it.
                 Err(error) => _ = retries.within_deadline(wait_if_retryable(&self.client, error)).await?,

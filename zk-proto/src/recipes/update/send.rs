@@ -41,6 +41,7 @@ impl Mutation {
     }
 }
 
+/// A write that succeeds only if the node is still as `before`: absent, or at the same version.
 pub(super) struct CompareAndSet<'a> {
     pub(super) update: &'a Update,
     pub(super) retries: &'a RetryLoop<'a>,
@@ -52,8 +53,8 @@ impl CompareAndSet<'_> {
     /// Sends the write. Returns `Unknown` if neither a reply nor a marker shows whether it was
     /// applied.
     ///
-    /// If the write is rejected, calls `on_not_applied` so that the failure is known before any
-    /// back-off. `Update::write` calls it for the other cases of `Retry`.
+    /// A rejected write may have to back off before this returns. So it calls `on_not_applied`
+    /// first, which lets `AtomicNumber` mark its batched calls as not applied at once.
     pub(super) async fn send_and_check_marker(&self, on_not_applied: &(dyn Fn() + Sync)) -> Result<Attempt, Error> {
         let marker = match self.update.effect {
             Effect::AtMostOnce | Effect::AtLeastOnce => None,
@@ -70,9 +71,9 @@ impl CompareAndSet<'_> {
             Ok(Verdict::Unknown) => return Ok(WriteAttempt::Unknown),
             // A stalled server may still deliver the transaction. So the client creates the marker
             // itself: the late transaction then fails with `NodeExists`.
-            Ok(Verdict::MayLand(tracker)) => {
+            Ok(Verdict::MayLand(late_write)) => {
                 let Some(marker) = marker else { return Ok(WriteAttempt::Unknown) };
-                let block = Box::pin(marker::block_late_write(marker, tracker, self.update.acl.as_deref()));
+                let block = Box::pin(marker::block_late_write(marker, late_write, self.update.acl.as_deref()));
                 let Ok(Some(verdict)) = self.retries.within_deadline(block).await else {
                     return Ok(WriteAttempt::Unknown);
                 };
@@ -92,6 +93,7 @@ impl CompareAndSet<'_> {
     }
 
     async fn send(&self, marker: Option<&OwnNode>) -> Result<Option<Stat>, Error> {
+        // Tells the session how this recipe handles a lost reply.
         let kind = match self.update.effect {
             Effect::AtMostOnce => WriteKind::AtMostOnce,
             Effect::AtLeastOnce => WriteKind::Retried,
@@ -100,6 +102,7 @@ impl CompareAndSet<'_> {
         };
         let mut multi = self.update.client.multi().write_kind(kind).op(self.op());
         if let Some(marker) = marker {
+            // This may add operations that test whether the client can delete the marker again.
             let create = create_removable(&self.update.client, marker::create(marker, self.update.acl.as_deref()));
             multi = multi.ops(create).in_session(marker.session());
         }
@@ -108,6 +111,7 @@ impl CompareAndSet<'_> {
         }
         match multi.await {
             Ok(results) => Ok(results.get(WRITE_INDEX).and_then(new_stat)),
+            // Report the write's own failure as a plain call would.
             Err(Error::Multi(failure)) if failure.index == WRITE_INDEX => Err(Error::Server(failure.error)),
             Err(error) => Err(error),
         }

@@ -32,7 +32,7 @@ impl Liveness {
     ///
     /// It reserves twice the duration of the last connect, plus a sixth of the timeout as slack.
     /// With a 12 s timeout and a 0.5 s connect, that is 3 s, so it leaves at 6 s. It never leaves
-    /// before 4 s, so that the server can answer the heartbeat sent at 3 s.
+    /// before 4 s (a third of the timeout), so the server can answer the heartbeat sent at 3 s.
     #[inline]
     fn leave_to_save_guards_at(&self, contact: &Contact) -> Option<Instant> {
         if !self.has_guards || !contact.has_other_address {

@@ -71,7 +71,7 @@ pub(super) fn supporting_error(facts: &[Fact], lost: &LostLink, cause: &LossCaus
 
 fn points_to(cause: &LossCause, obstacle: Obstacle, server: &Server) -> bool {
     match (obstacle, cause) {
-        // Such an error says by itself what failed.
+        // `Obstacle::Error` is an error that names what failed, so it has a cause of its own.
         (Obstacle::Error(error), _) => error.cause(server) == *cause,
         (Obstacle::Refused, LossCause::ServersDown)
         | (Obstacle::Unreachable, LossCause::NetworkLost | LossCause::ServerUnreachable { .. })

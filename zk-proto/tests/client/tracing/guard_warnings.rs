@@ -2,8 +2,8 @@
 //!
 //! * After a disconnect, a program acquires a lock again but keeps the old guard, so it waits for
 //!   itself. The warning calls a guard that has been through a disconnect "doubted".
-//! * Work continues after its guard is lost, because it blocks or is not polled. The program has a
-//!   grace period of 1 s to drop the work.
+//! * Work continues after its guard is lost, or a leader's term has ended, because it blocks or is
+//!   not polled. The program has a grace period of 1 s to drop the work.
 //!
 //! Tests run in virtual time. Faults affect only `env.client`, whose chroot `/app` shows in logs.
 
@@ -32,7 +32,7 @@ fn assert_warns_of_own_guard<T>(path: &str, acquire: impl AsyncFn(&Client) -> T)
         // Neither acquire may finish, because `_held` still has the lock.
         let waits = async {
             zip(acquire(&env.client), acquire(&env.client)).await;
-            panic!("the guard still holds");
+            panic!("acquired although the old guard still holds");
         };
         let checks = async {
             env.sleep_ms(SESSION_MILLIS - 1).await;
@@ -54,6 +54,7 @@ fn an_acquire_warns_once_after_a_session_timeout_behind_a_doubted_guard_of_its_c
     assert_warns_of_own_guard("/app/a", async |client| {
         MultiLock::new(client, ["/a", "/b"]).unwrap().acquire().await.unwrap()
     });
+    // The guard takes both leases, so further acquires wait. Lease nodes are children of `leases`.
     assert_warns_of_own_guard("/app/a/leases", async |client| {
         Semaphore::new(client, "/a", 2).unwrap().acquire_many(2).await.unwrap()
     });
@@ -89,6 +90,7 @@ fn assert_no_warning_after(end_guard: impl AsyncFnOnce(&TestEnv, &mut Option<Loc
         let rival = Lock::new(&env.other_client, "/app/a").unwrap();
         // The task is never awaited, so it keeps the rival's guard until the test ends.
         let _rival = env.spawn(async move { rival.acquire().await.unwrap() });
+        // Let the rival queue behind the holder.
         env.sleep_ms(1).await;
         env.while_disconnected(end_guard(&env, &mut held)).await;
 

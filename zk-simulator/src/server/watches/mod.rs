@@ -122,6 +122,9 @@ impl Watches {
     }
 
     /// Removes watches of a connection. Returns whether it had any.
+    ///
+    /// In 3.9, the kinds `Data` and `Children` match only one-shot watches. In 3.8, they match any
+    /// mode in their table.
     pub(super) fn remove(&mut self, path: &str, connection: ConnectionSlot, kind: WatcherType) -> bool {
         let modes: &[WatchMode] = match kind {
             WatcherType::Children | WatcherType::Data if self.version < Version::V3_9 => &WatchMode::ALL,

@@ -12,7 +12,7 @@ use crate::run::{Fallible, Run, ensure};
 
 /// The number of calls. `Run::scaled` raises it if the test runs with `--scale`.
 const CALLS: usize = 800;
-/// A time at which the first writes of a burst are in flight.
+/// A time at which the first writes of a burst are in flight. The usual round trip takes 10 ms.
 const FIRST_WRITE_MILLIS: usize = 7;
 /// The same for updates, which read before they write.
 const FIRST_UPDATE_MILLIS: usize = 57;

@@ -120,8 +120,8 @@ async fn supervise(test: &mut Test<'_, '_>, recording: &Recording, time_limit: D
         if failed.as_mut().poll(cx).is_ready() {
             return Poll::Ready(());
         }
-        // Polled first, because the test may exhaust tokio's cooperative budget, and then the timer
-        // would return `Pending`.
+        // Polled before the test, which may exhaust tokio's cooperative budget. The timer would
+        // then return `Pending`.
         let is_timed_out = limit.as_mut().poll(cx).is_ready();
         match test.as_mut().poll(cx) {
             Poll::Ready(Ok(())) => {}

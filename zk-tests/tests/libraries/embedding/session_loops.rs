@@ -26,7 +26,8 @@ use super::{
 /// Returns a session that watches [`BUSY`], a node that another client keeps changing.
 fn watching_session<T>(server: &TestServer, tag: T) -> Session<T, ()> {
     let config = Config::from(server.connect_string().parse::<ConnectString>().unwrap());
-    let mut session = Session::new(config, [7; 32]);
+    let any_seed = [7; 32];
+    let mut session = Session::new(config, any_seed);
     let watch = AddWatch { path: BUSY, mode: AddWatchMode::Persistent };
     assert!(session.submit_watched(&watch, tag, (), SubmitOptions::default()).is_ok());
     session
@@ -86,7 +87,7 @@ fn the_frame_loop_writes_under_steady_input() {
     let mut network = frame_loop::Network::new(server.connect_string().parse().unwrap());
     let mut game = frame_loop::Game::default();
     let watch = AddWatch { path: BUSY, mode: AddWatchMode::Persistent };
-    // The example is a game that keeps publishing the position of a piece, in this node.
+    // The example is a game that keeps publishing the position of a piece. Create the piece's node.
     frame_loop::create_piece(&mut network.session).unwrap();
     // The game has no tag for `AddWatch`, so this request borrows `Publish`, and its reply counts
     // as one published position.
@@ -128,6 +129,7 @@ impl no_std::Target for OneStream {
     }
 
     fn read(&mut self, buffer: &mut [u8], timeout: Option<Duration>) -> io::Result<usize> {
+        // `set_read_timeout` rejects a zero duration.
         self.stream.set_read_timeout(timeout.map(|timeout| timeout.max(Duration::from_millis(1))))?;
         // Unlike `Read`, a `Target` returns 0 for a timeout, and fails at the end of the stream.
         match self.stream.read(buffer) {

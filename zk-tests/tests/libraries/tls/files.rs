@@ -1,6 +1,7 @@
 //! Key, certificate and password files that change while the program runs.
 //!
-//! `Tls` checks its files for changes at each connection.
+//! `Tls` checks its files for changes at each connection. If it cannot use the changed files, it
+//! keeps what it loaded before, and counts a *reload failure*.
 
 use zk_proto::tls::{KeyStore, Tls};
 use zk_testing::Authority;
@@ -49,6 +50,7 @@ fn a_key_and_its_password_are_read_again() {
     password.write(PASSWORD);
 
     assert!(is_accepted(&tls));
+    // Decrypting the new key with the old password would have counted as a failure.
     assert_eq!(tls.reload_failures(), 0);
 }
 

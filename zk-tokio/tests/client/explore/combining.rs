@@ -118,6 +118,7 @@ fn write_batcher_caller(client: Client, mode: Mode) -> Caller {
     })
 }
 
+/// Tests `AtomicNumber`. Each write adds 1, so the new value is the write's position.
 fn atomic_number_caller(client: Client, mode: Mode) -> Caller {
     let number = AtomicNumber::new(&client, "/number").unwrap().layout(NumberLayout::Decimal);
     boxed_caller((number, client), move |(number, client), call| async move {
@@ -199,7 +200,7 @@ impl Conditions {
         // A tight limit and a loose one. No plain call here takes more than two round trips.
         let request_timeout = rng.choose(&[None, Some(5), Some(12)]).map(|round_trips| slowest * round_trips);
         // Bursts, or one steady stream.
-        let (spacing, rounds, calls) =
+        let (spacing, round_count, calls_per_round) =
             if rng.once_in(2) { (Duration::ZERO, 30, rng.choose(&[1, 8, 40])) } else { (round_trip / 4, 1, 200) };
         let write_percent = rng.choose(&[10, 50, 100]);
         let fail_percent = rng.choose(&[0, 2, 30]);
@@ -207,9 +208,10 @@ impl Conditions {
         let mut call = |_| Call {
             is_write: rng.below(100) < write_percent,
             fails: rng.below(100) < fail_percent,
+            // After 0.5, 1.5 or 2.5 round trips.
             dropped_after: (rng.below(100) < drop_percent).then(|| round_trip * rng.choose(&[1, 3, 5]) / 2),
         };
-        let rounds = (0..rounds).map(|_| (0..calls).map(&mut call).collect()).collect();
+        let rounds = (0..round_count).map(|_| (0..calls_per_round).map(&mut call).collect()).collect();
         Self { round_trip, jitter, request_timeout, spacing, rounds }
     }
 }

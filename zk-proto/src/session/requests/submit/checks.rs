@@ -51,6 +51,7 @@ impl<T, W: Clone> Session<T, W> {
 
     #[inline(always)]
     pub(super) fn check_size(&self, draft: &Draft) -> Result<(), SubmitErrorKind> {
+        // The limit stands for `jute.maxbuffer`, which excludes the frame's `i32` length prefix.
         let bytes = draft.bytes - LENGTH_BYTES;
         let limit = self.config.limits.send_frame_bytes.min(i32::MAX as usize);
         if bytes > limit {

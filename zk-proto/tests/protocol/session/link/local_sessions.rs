@@ -3,6 +3,9 @@
 //! Other servers refuse such a session as expired. So after such a refusal, the client asks its
 //! *home* server, the one that it was last connected to, before it accepts the expiry.
 //!
+//! A session also reaches another server by a *move*, in which the client leaves its server on
+//! purpose. The tests check that a move is reported as a lost connection only if it is slow.
+//!
 //! Through a [`Pair`], each test plays both the application and the server of a session. A *link*
 //! is one connection to a server. The session timeout is 30 s unless a test sets another.
 //! `Handshake::default()` grants the session id `0x5E55`.
@@ -14,7 +17,8 @@ fn three_servers() -> Config {
     config_with(|config| config.servers = servers("a,b,c"))
 }
 
-/// Returns a session that has been connected for a while (half its timeout), and its server.
+/// Returns a session that has been connected for a while, and its server. The server has answered
+/// its pings, so the session is not close to expiry.
 fn connected_to_home() -> (Pair, Server) {
     let mut pair = Pair::connected_with(three_servers());
     pair.advance_answering_pings(SECOND * 15);
@@ -44,7 +48,9 @@ fn a_local_session_returns_to_its_server_with_its_watches() {
 
 fn assert_returns_home_after(leave: Action, expected_loss_cause: Option<&str>) {
     let (mut pair, home) = connected_to_home();
-    pair.watch(&Exists::new("/config"), 'e', "w");
+    let request_tag = 'e';
+    let watch_tag = "w";
+    pair.watch(&Exists::new("/config"), request_tag, watch_tag);
     // `exists` sets its watch on a missing node too.
     pair.refuse_next(ErrorCode::NoNode);
     leave(&mut pair);
@@ -91,14 +97,16 @@ fn a_session_has_expired_unless_its_last_server_resumes_it_at_once() {
 }
 
 #[test]
-fn the_home_server_is_not_asked_after_a_timeout_silence_or_its_removal() {
+fn the_home_server_is_not_asked_if_it_was_silent_or_removed_or_the_timeout_has_passed() {
     // The client leaves a server that is silent for 20 s, two thirds of the timeout. Waiting for
     // that server again would delay the detection of an expiry.
     let silent: Action = |pair| pair.advance(SECOND * 21);
+    // The program has taken the home server off the server list.
     let removed: Action = |pair| {
         pair.with_session(|session| session.set_servers(servers("x,y")));
         pair.run_timers();
     };
+    // After 30 s without contact, the home server would have expired the session too.
     let disconnected_past_timeout: Action = |pair| {
         pair.disconnect();
         pair.advance_clock_only(SECOND * 31);
