@@ -1,4 +1,8 @@
-//! Unit tests of `acl::text`.
+//! Tests parsing and printing ACLs as text: entries `scheme:id:permissions`, separated by commas.
+//!
+//! An id may itself contain colons and commas. For example, the id of an `x509` entry is a
+//! certificate's *subject*, such as `CN=app,O=Lab`. `str::parse` takes one entry literally.
+//! `Acl::parse_list` is for user input: it finds where entries end, and rejects likely typos.
 
 use alloc::string::ToString;
 
@@ -23,6 +27,7 @@ fn invalid_entries_are_refused() {
 fn a_list_is_split_at_commas_outside_of_subjects() {
     let entries = [
         "x509:CN=a,O=Lab\\, Inc.,C=US:r",
+        // The password is `p,w`.
         "auth:bob:p,w:cdrwa",
         "auth:bob:rw",
         "digest:Doe, Jo:AA==:w",
@@ -36,22 +41,29 @@ fn a_list_is_split_at_commas_outside_of_subjects() {
     }
 }
 
+/// A server compares an entry's id, as text, with the client's subject as Java prints it. Any other
+/// spelling would match no client.
 #[test]
 fn a_subject_gets_the_spelling_of_java() {
     for (typed, stored) in [
         ("CN=app, O=Lab", "CN=app,O=Lab"),
         ("cn=app ; s=CA", "CN=app,ST=CA"),
+        // Spaces around `=` identify OpenSSL's output, which has the reverse of Java's order.
         ("O = Lab, CN = app", "CN=app,O=Lab"),
         ("CN=a + OU=b  c", "CN=a+OU=b  c"),
+        // Java uses backslashes instead of quotes, and does not escape UTF-8.
         (r#"CN=a, O="Lab, Inc.""#, r"CN=a,O=Lab\, Inc."),
         (r#"CN="a=b#c<d>;+\"""#, r#"CN=a\=b\#c\<d\>\;\+\""#),
         (r##"CN="a ", O="#b""##, r"CN=a\ ,O=\#b"),
         (r"CN=M\C3\BCller", "CN=Müller"),
         // Java writes attributes that RFC 2253 does not name as an OID and hex-encoded DER.
         ("EMAILADDRESS=a@b.c, SERIALNUMBER=12", "1.2.840.113549.1.9.1=#16056140622e63,2.5.4.5=#13023132"),
+        // Unchanged: the DER string type of `GIVENNAME` is known only from the certificate.
         ("GIVENNAME=Jo, CN=a", "GIVENNAME=Jo, CN=a"),
+        // Unchanged: this id is not a list of attributes.
         ("spiffe://lab/app", "spiffe://lab/app"),
     ] {
+        // A subject that already has Java's spelling must keep it.
         for subject in [typed, stored] {
             let list = Acl::parse_list(&alloc::format!("x509:{subject}:r, world:anyone:r")).unwrap();
             assert_eq!(list, [Acl::x509(Perms::READ, stored), Acl::anyone(Perms::READ)], "{subject}");
@@ -59,6 +71,8 @@ fn a_subject_gets_the_spelling_of_java() {
     }
 }
 
+/// An entry that was read from a server must parse back exactly, here with the space before `O`. So
+/// neither `str::parse` nor zkCli's output format (see the next test) converts a subject.
 #[test]
 fn a_stored_subject_keeps_its_spelling() {
     let entry = Acl::x509(Perms::READ, "CN=a, O=b");
@@ -66,14 +80,20 @@ fn a_stored_subject_keeps_its_spelling() {
     assert_eq!(Acl::parse_list("'x509,'CN=a%2C O=b\n: r").unwrap(), [entry]);
 }
 
+/// zkCli's `getAcl` prints two lines per entry: `'scheme,'id` and `: permissions`. In the id, it
+/// writes `,` as `%2C`, `}` as `%7D`, and `%` as `%25`.
 #[test]
 fn a_list_is_read_as_zkcli_prints_it() {
+    // As saved on Windows, with a byte order mark and CRLF. `%252C` must be decoded only once.
     let printed = "\u{feff}'x509,'CN=a b%2CO=5%252C%7D\r\n: cdrwa\r\n'world,'anyone\r\n: r\r\n";
     let expected = [Acl::x509(Perms::ALL, "CN=a b,O=5%2C}"), Acl::anyone(Perms::READ)];
     assert_eq!(Acl::parse_list(printed).unwrap(), expected);
+    // The line with the permissions is missing.
     assert_eq!(Acl::parse_list("'world,'anyone"), Err(AclError::Format));
 }
 
+/// Each text could be one entry with a long id, such as `kafka:cdrwa world:anyone`. More likely, it
+/// is two entries with a typo, and the long id would match no client.
 #[test]
 fn an_entry_that_may_be_two_is_refused() {
     for bad in [
@@ -94,7 +114,10 @@ fn an_entry_that_may_be_two_is_refused() {
 
 #[test]
 fn a_mistyped_entry_does_not_merge_with_the_next() {
-    for bad in ["", " ", "auth::r,", ",auth::r", "sasl:bob,auth::r", "sasl:bob:x,auth::r", "x509:CN=a,auth::r"] {
+    let with_empty_entry = ["", " ", "auth::r,", ",auth::r"];
+    // The first entry lacks valid permissions. Its id must not extend to the final `:r`.
+    let with_bad_permissions = ["sasl:bob,auth::r", "sasl:bob:x,auth::r", "x509:CN=a,auth::r"];
+    for bad in with_empty_entry.into_iter().chain(with_bad_permissions) {
         assert!(Acl::parse_list(bad).is_err(), "{bad}");
     }
 }

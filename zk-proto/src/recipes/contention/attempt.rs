@@ -36,6 +36,7 @@ fn already_deleted(own: OwnNode) -> JoinOutcome {
 }
 
 impl ContenderQueue {
+    /// Adds one node to the queue, and waits for its turn if `when_busy` allows that.
     pub(super) async fn join_once(&self, session: SessionId, when_busy: WhenBusy) -> Result<JoinOutcome, Error> {
         let prefix = self.new_node_prefix(session);
 
@@ -51,6 +52,7 @@ impl ContenderQueue {
             None
         };
         let (own, first_list) = self.create_and_list(session, &prefix).await?;
+        // A try counts as pending only until it has its node and its first list.
         drop(pending_try);
 
         // List again if the first list has failed, or may predate the node because the create was
@@ -96,8 +98,9 @@ impl ContenderQueue {
                     let watch = handover_watches.and_then(Watches::into_own).map(Box::new);
                     return Ok(JoinOutcome::First(Acquired { own, watch }));
                 }
-                // No tied node is older, but one was deleted since the list. It may have been a
-                // write lock, downgraded to a read lock that the list does not show.
+                // No tied node is older, but one was deleted since the list. If it was a write
+                // lock, its holder may have downgraded, and still holds the lock through a new read
+                // node. Only a new list shows that node.
                 Position::ListOutdated => {
                     let Some(listed) = self.list(session, &own).await? else { return Ok(already_deleted(own)) };
                     names = listed;
@@ -136,7 +139,10 @@ impl ContenderQueue {
             // List again, because the deleted node may have been a waiter and not the holder. A
             // fast handover sets its watches, on the likely holder and on `own`, in the same round
             // trip.
-            let watch_holder = async { Some(self.watch_as_next(&own, likely_holder?).await) };
+            let watch_holder = async {
+                let holder = likely_holder?;
+                Some(self.watch_as_next(&own, holder).await)
+            };
             let (listed, new_watches) = join(self.list(session, &own), watch_holder).await;
             let Some(listed) = listed? else { return Ok(already_deleted(own)) };
             names = listed;

@@ -53,7 +53,8 @@ async fn warn_when_blocked(client: &Client, parent: &str) -> Result<(), Error> {
         // Start counting at the next connection: until then, the outage is what blocks the acquire.
         let Some(timeout) = session_timeout_once_connected(client).await else { return Ok(()) };
         client.sleep(timeout).await?;
-        // `connection` is `None` while the client is disconnected or its server is read-only.
+        // Only the snapshot matters here. Its `connection` is `None` while the client is
+        // disconnected or its server is read-only.
         let has_quorum = client.record_lapse_and_snapshot().connection.is_some();
         if has_quorum && is_keeping_node(client, &guard) {
             let has_warned = guard.shared.with(|shared| {
@@ -84,7 +85,8 @@ async fn wait_for_possible_blocker(client: &Client, parent: &str) -> StatusReade
     let mut wait = acquires.0.wait();
     poll_fn(|cx| {
         wait.register(cx);
-        // A disconnect puts all guards of a client in doubt, so it is enough to check the oldest.
+        // A disconnect puts all guards of a client in doubt, so it is enough to check the oldest,
+        // which the registry yields first.
         let oldest = Registry::<StatusReader>::at(client, parent).find(|guard| is_keeping_node(client, guard));
         match oldest {
             Some(guard) if guard.shared.with(|shared| shared.has_ever_been_in_doubt) => Poll::Ready(guard),
@@ -97,8 +99,9 @@ async fn wait_for_possible_blocker(client: &Client, parent: &str) -> StatusReade
 /// Returns whether the guard's node may still exist, and will stay until the program acts.
 fn is_keeping_node(client: &Client, guard: &StatusReader) -> bool {
     let shared = guard.shared.get();
+    // A loss that is only presumed, after a long outage, may leave the node in place.
     let is_gone = matches!(shared.status, LockStatus::Lost(Loss::SessionOver | Loss::Removed));
-    // In both cases, the node will be deleted without further help from the program.
+    // The program has allowed the client to delete the node, or the delete has already begun.
     let is_given_up = shared.is_abandoned || shared.deleter.is_some();
     !is_gone && !is_given_up && client.session() == Some(shared.session)
 }

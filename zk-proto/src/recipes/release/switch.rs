@@ -1,4 +1,4 @@
-//! The transaction that switches a configuration to another release.
+//! The transaction that switches a configuration to another *release*, one of its versions.
 //!
 //! It sets the *pointer*, the node that names the current release, by compare-and-set. It also
 //! writes the release's own node. After a lost reply, either node can show whether it was applied.
@@ -37,7 +37,8 @@ use crate::{
 pub(super) enum ReleaseWrite {
     /// Marks a new release as published.
     Publish,
-    /// Rewrites an existing release unchanged, which stops a client that is about to prune it.
+    /// Rewrites an existing release unchanged. A client that is about to prune it expects the old
+    /// version, and so fails.
     BumpVersion { from: i32 },
 }
 
@@ -63,7 +64,7 @@ pub(super) struct Switch<'a> {
     /// The release that becomes current.
     pub(super) name: &'a str,
     pub(super) release_write: ReleaseWrite,
-    /// The session to which the transaction is bound, if any.
+    /// For a release written in several transactions, the session that began it and must finish it.
     pub(super) session: Option<SessionId>,
 }
 
@@ -90,9 +91,10 @@ impl Store {
         };
         loop {
             // After a lost reply, `write` runs `check`, and resends if the lost copy may still
-            // arrive. Only one copy can ever pass the compare-and-set, hence `Permanent`.
+            // arrive. `Permanent` tells it that once a resend has changed the pointer, the lost
+            // copy can never succeed.
             match conditional::write(&self.client, ResendEffect::Permanent, send, check).await? {
-                // Retry here, unless the transaction is bound to a session that has ended.
+                // Not applied, but no conflict either. Retry unless the required session has ended.
                 WriteAttempt::Retry if switch.session.is_none() || switch.session == self.client.session() => {}
                 attempt => return Ok(attempt),
             }
@@ -116,9 +118,9 @@ impl Store {
             }
         };
         let mut multi = self.client.multi().op(set_pointer).ops(ops.iter().cloned());
-        // A resend is not bound, so it still gets a server's answer after an expiry. That is
-        // safe: its `ops` delete an ephemeral node of the old session (see `draft`), so it fails if
-        // that session has really ended.
+        // Only a server's answer settles a lost write, so a resend may use a later session. That is
+        // safe: `ops` delete an ephemeral node of the required session (see `draft`), so they fail
+        // if the server has expired that session.
         if let (Transmission::First, Some(session)) = (transmission, switch.session) {
             multi = multi.in_session(session);
         }
@@ -134,26 +136,27 @@ impl Store {
         }
         let Error::Multi(failure) = error else { return wait_if_transient(retries, error).await };
         match failure.error {
-            // Another client has written first, or the server has deleted an empty container.
+            // Another client has written first, or the server has deleted an empty parent node.
             ErrorCode::BadVersion | ErrorCode::NodeExists | ErrorCode::NoNode => Ok(WriteAttempt::Conflict),
             code => Err(Error::Server(code)),
         }
     }
 
     async fn check_after_lost_reply(&self, switch: &Switch<'_>, pointer: &Bytes) -> Result<Verdict, Error> {
-        let release = self.paths.release(switch.name);
+        let release_path = self.paths.release(switch.name);
         let reads = join(
             Found::read_after_sync(&self.client, &self.paths.current),
-            Found::read_after_sync(&self.client, &release),
+            Found::read_after_sync(&self.client, &release_path),
         );
-        let (pointer_node, release) = reads.await;
+        let (pointer_node, release_node) = reads.await;
         let pointer_node = pointer_node?;
-        let release = release?;
-        if let Some(verdict) = release.and_then(|release| switch.release_write.verdict(&release)) {
+        let release_node = release_node?;
+        if let Some(verdict) = release_node.and_then(|node| switch.release_write.verdict(&node)) {
             return Ok(verdict);
         }
-        // The release's node proves nothing, so decide by the pointer, whose data is unique. If the
-        // write creates it, the parent's `Stat` shows whether it could have been deleted again.
+        // The release's node proves nothing, so decide by the pointer, whose data is unique. A
+        // pointer that is still absent may have been created and deleted again. That would have
+        // changed the parent's `pzxid`.
         let parent = match switch.before {
             PriorState::Absent(_) => self.client.exists(&self.paths.root).resend().await?,
             PriorState::Present { .. } => None,

@@ -74,8 +74,8 @@ enum LossHistory {
 #[cold]
 pub(in crate::session) fn record_connection_loss<T>(in_flight: &mut VecDeque<Entry<T>>, cause: &DisconnectReason) {
     exempt_unlikely_writes(in_flight);
-    // A deliberate disconnect counts against no read. (It does count against a retried write,
-    // because `lost_repeatedly_error` does not know the cause.)
+    // If the client chose to disconnect, no read is to blame. Retried writes get no such exception:
+    // `lost_repeatedly_error` counts their loss later, without knowing the cause.
     if *cause == DisconnectReason::Left {
         return;
     }
@@ -86,7 +86,7 @@ pub(in crate::session) fn record_connection_loss<T>(in_flight: &mut VecDeque<Ent
 }
 
 /// Keeps this loss from counting against the retried writes that are unlikely to have caused it.
-/// The likely causes are the oldest retried writes and the largest one.
+/// The likely causes are the oldest retried writes, and the largest, which may exceed a size limit.
 ///
 /// If every retried write counted the loss, a few disconnects during a burst of writes would make
 /// the session send the whole burst alone, one write per round trip.
@@ -162,9 +162,9 @@ impl<T> Entry<T> {
         match self.loss_history() {
             LossHistory::Clean => false,
             LossHistory::RetriedWrite { losses } => losses >= WRITE_LOSSES_TO_SEND_ALONE,
-            // A huge reply to a lost `multiRead` may have crashed the server. So the session first
-            // estimates the reply's size, with an `exists` for each node. Because the `multiRead`
-            // is sent alone, it waits for those results.
+            // `needs_measuring` means a large lost `multiRead`, whose reply may have crashed the
+            // server. The session estimates that reply's size with an `exists` for each node.
+            // Sending the `multiRead` alone holds it back until those are answered.
             LossHistory::ResentRead { losses } => losses >= READ_LOSSES_TO_SEND_ALONE || self.needs_measuring(),
         }
     }

@@ -1,4 +1,5 @@
-//! Removes watches that no watcher uses from the server, and retries throttled removals.
+//! Tells the server to remove a watch once no watcher uses it. An overloaded server may *throttle*
+//! (refuse) that request, so the session retries it.
 //!
 //! A server has a [`List`] of watched paths for each type of watch: data, child, persistent and
 //! recursive. A `removeWatches` request takes a path off one list, or off all of them.
@@ -32,7 +33,7 @@ pub(in crate::session) struct Removal {
 }
 
 impl<W: Clone> Registry<W> {
-    /// Forgets a server-side watch of the path that no watcher uses, and returns its removal.
+    /// Returns the next request that removes unused watches of the path, and forgets those watches.
     pub(super) fn release_unused(&mut self, path: PathKey) -> Option<Removal> {
         self.stop_tracking_children_if_unused(path);
         let removal = self.next_removal(path);
@@ -69,9 +70,9 @@ impl<W: Clone> Registry<W> {
         if self.server_keeps_all_modes || !all_lists.overlaps(PERSISTENT_LISTS) {
             return true;
         }
-        // Before 3.9, a server keeps one watch mode per path, so removing by type removes the
-        // persistent watches too. But it stores a recursive watch among its data watches, so that
-        // one survives the removal of a child watch.
+        // Before 3.9, a server has no separate lists for the two persistent kinds. It stores a
+        // persistent watch as both a data and a child watch, and a recursive one as a data watch.
+        // So the only safe removal is that of a child watch beside a recursive one.
         list == List::Child && !all_lists.contains(List::Persistent)
     }
 
@@ -87,12 +88,14 @@ impl<W: Clone> Registry<W> {
         used
     }
 
-    /// Returns the lists that must stay for a *carried* watch. It gets its events through a
-    /// persistent or recursive watch of its path, which a watch of its own could replace
-    /// (ZOOKEEPER-4466).
+    /// Returns the lists that must stay for a *carried* watch.
+    ///
+    /// On an old server, a second watch on a path can replace a persistent or recursive one
+    /// (ZOOKEEPER-4466). So the session does not set the second watch, and gives it the events of
+    /// the first, its *carrier*.
     fn carrier_lists(&self, watch: &Watch<W>) -> ListSet {
         match watch.kind {
-            // The server has kept this watch beside the recursive one, so it needs no carrier.
+            // This server holds both watches at once, so the carrier is not needed after all.
             WatchKind::Persistent if self.server_kept_persistent(watch.path) => ListSet::EMPTY,
             WatchKind::Persistent => ListSet::of(List::Recursive),
             // A recursive watch gets no child events. Data events reach both kinds.
@@ -105,11 +108,14 @@ impl<W: Clone> Registry<W> {
     /// Returns the removals to send now. A watch that is in use again is removed later, when its
     /// watchers have left.
     fn release_after_throttling(&mut self, server_path: &str, lists: ListSet) -> Vec<Removal> {
+        // The first removal may have made the registry forget the path, so add it again. If the
+        // registry is full, the unused watch stays on the server.
         if self.paths.has_room_for(server_path) {
             let path = self.paths.add(self.paths.locate(server_path), server_path);
             let record = self.paths.get_mut(path);
             record.removal_throttled = record.removal_throttled.union(lists);
         }
+        // Each list may need a request of its own, so repeat until there is none left to send.
         core::iter::from_fn(|| self.release_unused(self.paths.find(server_path)?)).collect()
     }
 }

@@ -1,5 +1,6 @@
-//! How `Client::last_loss` and the error of `connect` diagnose each kind of connection failure, and
-//! when `fail_fast` makes `connect` give up.
+//! How the client diagnoses each kind of connection failure: in `Client::last_loss`, its report on
+//! the last lost connection, and in the error of `connect`. Also tests when `fail_fast` makes
+//! `connect` give up.
 //!
 //! A `DrivenClient` is a client and its driver on a simulated `Network`, in virtual time that
 //! advances by `STEP` (20 ms). `three_hosts` has the hosts `h1` to `h3` at `ADDRESSES`. A
@@ -126,12 +127,17 @@ fn config() -> Config {
     Config::new("h1,h2,h3".parse().unwrap())
 }
 
-/// Closes the connection, lets a third of the session timeout pass, and returns the report.
-fn report_after_outage(driven: &mut DrivenClient) -> SessionReport {
-    driven.net.socket(0).borrow_mut().is_closed_by_server = true;
-    for _ in 0..TIMEOUT.as_millis() / 3 / STEP.as_millis() {
+fn advance_in_steps(driven: &mut DrivenClient, time: Duration) {
+    for _ in 0..time.as_millis() / STEP.as_millis() {
         driven.advance(STEP);
     }
+}
+
+/// Closes the client's first and only connection, lets a third of the session timeout pass, and
+/// returns the report.
+fn report_after_outage(driven: &mut DrivenClient) -> SessionReport {
+    driven.net.socket(0).borrow_mut().is_closed_by_server = true;
+    advance_in_steps(driven, TIMEOUT / 3);
     driven.client.last_loss().unwrap()
 }
 
@@ -180,9 +186,7 @@ fn a_load_balancer_that_closes_connections_is_not_reported_as_an_election() {
     report_after_outage(&mut driven);
     // Extend the outage from 3 s to 7.4 s. The session, with its timeout of 9 s, survives. But an
     // election of more than three quarters of the timeout would be reported as too long.
-    for _ in 0..220 {
-        driven.advance(STEP);
-    }
+    advance_in_steps(&mut driven, Duration::from_millis(4_400));
 
     driven.net.set_listener(&ADDRESSES, Listener::Answering);
     driven.run_until_connected();
@@ -238,7 +242,8 @@ fn a_name_that_does_not_resolve_is_reported_as_a_failed_lookup() {
 #[test]
 fn a_failed_lookup_is_not_certain_where_the_known_addresses_fail_too() {
     let mut driven = connected(Config::new("h1".parse().unwrap()));
-    // From now on, no name resolves.
+    // From now on, no name resolves. The client falls back to the address from its last lookup,
+    // which refuses. It cannot tell whether the server has moved or is down.
     driven.net.state().names.clear();
     driven.net.set_listener(&ADDRESSES, Listener::Refusing);
 
@@ -308,6 +313,7 @@ fn the_message_says_why_each_server_cannot_be_reached() {
 
     assert!(error.starts_with("no session within 3s: h1:2181: connection refused ("), "{error}");
     assert!(error.contains("; h2:2181: name does not resolve: no such host"), "{error}");
+    // The message ends with a single, most likely cause, which here comes from the refusals.
     assert!(error.ends_with("cause: no server accepted connections"), "{error}");
 }
 

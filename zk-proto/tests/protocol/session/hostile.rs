@@ -70,7 +70,8 @@ fn trailing_bytes_after_a_record_are_ignored() {
 
 #[test]
 fn a_claimed_length_costs_little_memory_and_a_large_frame_is_not_copied_over_and_over() {
-    // Connect a single session by hand, and send one read, which gets the xid 1.
+    // Drive a session without a `Pair`, whose own allocations would distort the measurement. Send
+    // one read, which gets the xid 1.
     let seed = [0; 32];
     let mut session: Session<char> = Session::new(default_config(), seed);
     let now = Instant::ORIGIN;
@@ -97,7 +98,8 @@ fn a_claimed_length_costs_little_memory_and_a_large_frame_is_not_copied_over_and
             session.handle_input(id, &mut input, now);
         }
     });
-    // Reallocating the buffer for each of the 16 pieces would add up to over 8 MiB.
+    // The bound allows for the frame and a few smaller buffers before it. Reallocating the buffer
+    // for each of the 16 pieces would add up to over 8 MiB.
     assert!(received.bytes_total < 3 << 20, "{} bytes for one of a MiB", received.bytes_total);
     assert!(input.is_empty());
 }
@@ -132,8 +134,11 @@ fn debug_output_contains_no_secrets() {
     pair.open();
     let link = pair.link_id();
     let now = pair.now;
-    // Format the output and the session during the handshake, during authentication, and later.
-    for response in [Some(Handshake::default().frame()), Some(reply(AUTH_XID, 0, ErrorCode::Ok, &[])), None] {
+    // Format the output and the session at three stages: handshake, authentication, and connected.
+    // The server's response ends each stage but the last.
+    let connect_response = Handshake::default().frame();
+    let auth_reply = reply(AUTH_XID, 0, ErrorCode::Ok, &[]);
+    for response in [Some(connect_response), Some(auth_reply), None] {
         debug_lines.push(pair.with_session(|session| format!("{:?}", session.poll_transmit(link, now).map(log_line))));
         if let Some(response) = response {
             pair.deliver(&response);
@@ -163,6 +168,7 @@ fn debug_output_contains_no_secrets() {
     }
 }
 
+/// Formats outgoing bytes as a driver might log them.
 fn log_line(transmit: zk_proto::Transmit) -> String {
     format!("{transmit:?} of {} bytes", transmit.remaining())
 }

@@ -34,7 +34,8 @@ const DRIVER_RESUME_DELAY: Duration = Duration::from_millis(1);
 /// Drives the client `peer`, except while its process is *halted*: paused by a fault, or ended.
 ///
 /// An idle client skips its heartbeats while its driver sleeps, so that virtual time passes
-/// quickly. `poll_timer` starts the skipping, and every poll of the driver stops it.
+/// quickly. The server does not expire the session meanwhile. `poll_timer` starts the skipping, and
+/// every poll of the driver stops it. Both sides then act as if the heartbeats had been exchanged.
 pub(super) async fn drive(mut driver: Driver, shared: Arc<Shared>, peer: Arc<Peer>) {
     let caller_clock = install_clock(&mut driver, shared.clock);
     let io = ClusterIo { shared: shared.clone(), peer: peer.clone(), caller_clock };
@@ -56,8 +57,8 @@ pub(super) async fn drive(mut driver: Driver, shared: Arc<Shared>, peer: Arc<Pee
 
 /// Makes the driver use the cluster's clock. Returns a function that reads it from any thread.
 fn install_clock(driver: &mut Driver, clock: Clock) -> Arc<dyn Fn() -> Instant + Send + Sync> {
-    // An origin converts the driver's time to a clock's. The driver stores one per clock type: here
-    // tokio's `Instant` and that of `std`.
+    // An origin lets callers convert the driver's times, such as a guard's deadline, to another
+    // `Instant` type. Set one for tokio's type and one for that of `std`.
     driver.set_origin(clock.origin());
     driver.set_origin(clock.origin().into_std());
     let runtime = Handle::current();
@@ -146,10 +147,11 @@ impl Io for ClusterIo {
         let heartbeats = self.shared.lock().try_skip_heartbeats(&self.peer, &self.caller_clock);
         let deadline = match heartbeats {
             Heartbeats::Required => deadline,
-            Heartbeats::SkippedUntil(other_deadline) => other_deadline,
+            Heartbeats::SkippedUntil(non_heartbeat_deadline) => non_heartbeat_deadline,
             Heartbeats::SkippedIndefinitely => return Poll::Pending,
         };
         ready!(self.shared.clock.poll_until(timer.as_mut(), cx, deadline));
+        // The timer is due, so the driver continues in this poll. Stop any skipping begun above.
         self.shared.lock().resume_heartbeats(self.peer.number);
         Poll::Ready(())
     }

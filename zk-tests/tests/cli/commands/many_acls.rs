@@ -1,7 +1,8 @@
 //! Access control lists of large trees, which are read over several connections.
 //!
-//! Each ACL needs a request of its own. So `zk` walks the tree and reads the data in one session,
-//! and opens extra sessions to share the ACL reads.
+//! Each ACL needs a request of its own, and a server reads only one request per connection each
+//! time it wakes up. Several connections therefore save it CPU time. So `zk` walks the tree and
+//! reads the data in one session, and opens extra sessions to share the ACL reads.
 
 use crate::prelude::*;
 
@@ -9,7 +10,8 @@ use crate::prelude::*;
 const NODES: usize = 9_000;
 const ACLS: [&str; 3] = ["world:anyone:r", "world:anyone:ra", "world:anyone:rwa"];
 
-/// Creates `/t`. The data of each node is its ACL; `shift` chooses which node gets which.
+/// Creates `/t`. Each node's data is the text of its ACL, so an export shows by itself whether an
+/// ACL has ended up at the wrong node. `shift` chooses which node gets which ACL.
 fn create_tree(zk: &Zk, shift: usize) {
     let node = |path: String, acl: &str| json!({ "path": path, "data": acl, "acl": [acl] });
     let mut nodes = vec![node("/".into(), "world:anyone:cdrwa")];
@@ -73,6 +75,7 @@ fn a_walk_that_times_out_ends_the_command_before_it_reads_acls() {
     let (server, zk) = in_memory();
     zk.ok("create /t");
     let client = zk_blocking::connect(&server.connect_string()).unwrap();
+    // Enough children for the walk to batch its reads.
     for child in 0..200 {
         Wait::wait(client.create(&format!("/t/{child}"), b"")).unwrap();
     }
@@ -101,7 +104,8 @@ fn a_server_that_refuses_more_connections_gives_the_same_result() {
 fn a_process_with_few_file_descriptors_gives_the_same_result() {
     let (_server, zk) = in_memory();
     create_tree(&zk, 0);
-    // `zk` allows five descriptors for each extra session, so 20 are too few for all seven.
+    // `zk` opens an extra session only if five descriptors are free for it. So 20 are too few for
+    // all seven extra sessions.
     let mut shell = isolated_command("sh");
     shell.args(["-c", r#"ulimit -n 20 && exec "$0" export --acl /t"#, crate::zk_binary()]);
 

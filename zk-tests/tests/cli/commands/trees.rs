@@ -74,6 +74,7 @@ fn rm_of_the_root_needs_a_flag_and_keeps_the_zookeeper_node() {
     create_nodes(&zk);
     zk.run("rm /").fails(exit::USAGE, &["this is the root"]);
     zk.run("rm -r /").fails(exit::USAGE, &["--no-preserve-root"]);
+    // The flag counts only together with `-r`.
     zk.run("rm --no-preserve-root /").fails(exit::USAGE, &["this is the root"]);
     zk.run("rm -r /zookeeper").fails(exit::USAGE, &["the servers' own nodes cannot be deleted"]);
     assert!(server.get("/t/a").is_some());
@@ -105,7 +106,8 @@ fn a_node_that_is_created_while_its_tree_is_deleted_is_deleted_too() {
     server.delay_replies(Duration::from_millis(500));
     let mut removing = zk.start("--json rm -r /t");
     wait_until(|| server.requests().contains_key(&OpCode::GetChildren2));
-    // The root's child list was already sent, and does not contain the new node.
+    // The server has built its delayed reply with the children of `/t`, so `rm` does not see these
+    // two nodes at first. It must still delete them, in addition to the six others.
     other.multi().create("/t/late", b"").create("/t/late/child", b"").wait().unwrap();
 
     let deleted = json_lines(&removing.stdout_line()).remove(0);
@@ -121,7 +123,8 @@ fn recursive_rm_retries_after_a_disconnect() {
     create_nodes(&zk);
     // The server applies the first batch of deletes, but never replies to it.
     server.swallow_reply(OpCode::Multi);
-    // A later reply would reveal the missing one. The delay lets the disconnect come first.
+    // If a later reply arrived, the client would notice the gap and disconnect by itself. Delay the
+    // replies, so that the cut below is what interrupts `rm`.
     server.delay_replies(Duration::from_millis(200));
     let removing = zk.start("rm -r /t");
     wait_until(|| server.requests().contains_key(&OpCode::Multi));
@@ -306,6 +309,7 @@ fn a_tree_is_exported_and_imported_elsewhere() {
         let path = temp_file("export", exported.as_bytes());
         zk.run(&format!("import /u {path}")).fails(exit::CONFLICT, &["zk: /u: node exists (--overwrite replaces it)"]);
         zk.ok("set /u/a changed");
+        // The count includes the five nodes whose data was already right.
         assert_eq!(zk.json(&format!("import --overwrite /u {path}"))[0]["written"], 6);
         assert_eq!(zk.ok("export /u"), exported);
     });
@@ -417,18 +421,18 @@ fn a_deep_tree_is_walked_like_a_broad_one() {
 }
 
 #[test]
-fn nodes_deleted_during_a_walk_are_omitted() {
+fn a_walk_succeeds_while_nodes_are_being_deleted() {
     let (server, zk) = in_memory();
     create_nodes(&zk);
     server.delay_replies(Duration::from_millis(500));
     let mut listing = zk.start("ls -R /t");
     wait_until(|| server.requests().contains_key(&OpCode::GetChildren2));
-    // The server has already built the child list of `/t`, which contains `b`. The deletes race
-    // with the rest of the walk, and their replies are delayed too. The four lines that are read
-    // below come before `/t/b` in either case.
+    // The delayed child list of `/t` contains `b`, so the walk will visit that subtree, and may
+    // find nodes missing. That must not be an error.
     zk.ok("rm /t/b/z");
     zk.ok("rm /t/b");
 
+    // Whether `/t/b` is printed depends on timing, so compare only the lines before it.
     let lines: Vec<String> = (0..4).map(|_| listing.stdout_line()).collect();
 
     assert_eq!(lines, ["/t", "/t/a", "/t/a/x", "/t/a/y"]);

@@ -46,10 +46,12 @@ fn hashes_and_times_beside_a_sequence_do_not_stop_an_import() {
 
 #[test]
 fn an_export_keeps_the_counter_of_a_drained_queue_or_says_that_it_is_lost() {
-    let back_up = |zk: &Zk| {
+    let check_export_and_import = |zk: &Zk| {
         let drained = "create -p -s /t/q/\ncreate -s /t/q/\nrm /t/q/0000000000 /t/q/0000000001\n";
         let in_use = "create -p -s /t/r/\ncreate -s /t/r/\nrm /t/r/0000000000\n";
-        // Neither a name that only looks sequential nor a `set` may affect an exported counter.
+        // Two traps for the export. The phone number only looks like a sequence number. And
+        // counters are computed from `cversion`, which ClickHouse Keeper also raises for each `set`
+        // of a child.
         let phone_number_and_sets = "create -p /t/phones/0987654321\nset /t/r a\nset /t/r b\n";
         zk.run_with_stdin("shell", [drained, in_use, phone_number_and_sets].concat()).ok();
 
@@ -70,10 +72,9 @@ fn an_export_keeps_the_counter_of_a_drained_queue_or_says_that_it_is_lost() {
             assert_eq!(zk.ok(&format!("create -s {parent}/")), format!("{parent}/{next:010}\n"));
         }
     };
-    on_each_server("counters", back_up);
-    // Keeper's `cversion`, from which counters are computed, also counts each `set` of a child.
+    on_each_server("counters", check_export_and_import);
     let keeper = TestServer::builder().version(Version::Keeper26).start().unwrap();
-    back_up(&Zk::on(keeper.connect_string()));
+    check_export_and_import(&Zk::on(keeper.connect_string()));
 }
 
 #[test]
@@ -117,7 +118,9 @@ fn counters_with_children_come_first_and_the_advised_run_finishes_the_others() {
     let backup = zk.ok("export --counters /t");
     let advice = "--overwrite --max-counter-steps 5 ";
 
-    // The queue needs all 9 steps, which leaves none of the 5 that the lock needs.
+    // The queue comes first, because with a low counter its new items would sort before the
+    // existing one. Its counter must reach 10: one for creating that item, and 9 steps. That leaves
+    // none of the 5 steps that the lock needs.
     zk.run_with_stdin("import /u --max-counter-steps 9", &*backup)
         .fails(exit::COUNTER_SKIPPED, &["/u/lock: counter skipped", advice]);
     zk.run_with_stdin(&format!("import /u {advice}"), backup).ok();
@@ -129,7 +132,9 @@ fn counters_with_children_come_first_and_the_advised_run_finishes_the_others() {
 fn every_command_warns_if_a_counter_stays_below_a_childs_number() {
     let (_server, zk) = with_lock_and_queue(5);
     let backup = temp_file("queue-backup", zk.ok("export --counters /t").as_bytes());
+    // `upload` needs the tree as a directory.
     zk.ok(&format!("download /t {backup}.d"));
+    // Only the first command is meant to restore counters, so the others succeed with a warning.
     for (line, code) in [
         (&*format!("import /u {backup} --max-counter-steps 0"), exit::COUNTER_SKIPPED),
         (&format!("import /u {backup} --no-counters"), 0),
@@ -177,7 +182,7 @@ fn a_backup_names_the_versions_and_quotas_that_it_lacks() {
             "create -p /t/brokers/seqid\ncreate /t/config\ncreate /other\nquota /other --nodes 9",
         )
         .ok();
-        let unchanged = zk.ok("export --acl --counters /t");
+        let export_before_changes = zk.ok("export --acl --counters /t");
         zk.run_with_stdin("shell", "set /t/brokers/seqid ''\nset /t/config ''\nquota /t/brokers --nodes 9").ok();
 
         for option in ["--acl", "--counters"] {
@@ -188,7 +193,7 @@ fn a_backup_names_the_versions_and_quotas_that_it_lacks() {
             // follows, and ignores `/other`, which is outside the tree.
             assert!(stderr.contains("1 other node\nzk: /t/brokers: an import does not restore the quota"), "{stderr}");
         }
-        assert_eq!(zk.run("export --acl --counters /t").stdout_text(), unchanged);
+        assert_eq!(zk.run("export --acl --counters /t").stdout_text(), export_before_changes);
         // A plain export prints no such note.
         zk.ok("export /t");
         assert!(
@@ -220,7 +225,8 @@ fn import_as_eve_skipping_counter(server: &TestServer, zk: &Zk, export: &str) ->
     outcome.stderr
 }
 
-/// Once the first run has set these ACLs, Eve lacks a permission on `/log` or `/other`.
+/// Once the first run has set these ACLs, Eve lacks a permission on `/log` or `/other`. The import
+/// warns before it writes, so the warning is the first line of stderr.
 #[test]
 fn import_warns_early_if_a_second_run_needs_other_credentials() {
     let bob = full_access_for("bob");

@@ -1,9 +1,12 @@
 //! Queues with many consumers: round trips, requests and order.
 //!
-//! A *worker* is a consumer of a `WorkQueue`. It reserves an item in `/q/entries` with a *claim*, a
-//! node in `/q/taken`, and acknowledges it later. `among(n)` takes a random one of the first `n`
-//! items, and `keep_list_above(0)` always caches the child list. The numeric bounds guard against
-//! regressions; they are measured in virtual time.
+//! A *plain* consumer takes an item from a `Queue` by deleting it. A *worker* is a consumer of a
+//! `WorkQueue`. It reserves an item in `/q/entries` with a *claim*, a node in `/q/taken`, and
+//! acknowledges it later. `among(n)` takes a random one of the first `n` items, and
+//! `keep_list_above(0)` always caches the child list.
+//!
+//! Unless a comment derives it, a numeric bound comes from a measurement in virtual time, and only
+//! guards against regressions.
 
 use std::collections::BTreeSet;
 use std::sync::{Arc, Mutex};
@@ -83,8 +86,7 @@ fn item_number(item: &Item) -> usize {
 }
 
 /// Starts a server that answers a create in a transaction without a `Stat` (ZOOKEEPER-4026). That
-/// is the harder case for a worker, which needs the zxid of its claim and has to get it another
-/// way.
+/// is the harder case for a worker, which then learns the `czxid` of its claim only from a read.
 fn cluster_v3_8() -> Cluster {
     Cluster::from_builder(TestServer::builder().version(Version::V3_8)).unwrap()
 }
@@ -146,6 +148,7 @@ async fn measure(
     let is_ordered = is_ordered_per_consumer(&log);
     let distinct_items: BTreeSet<usize> = log.iter().map(|(_, number)| *number).collect();
     assert_eq!(distinct_items.len(), log.len(), "an item was consumed twice");
+    // Each task may be taking one more item, which is not in the log yet.
     assert!(log.len() + sessions * tasks_per_session < items, "the queue ran empty");
     let consumed = items_after - items_before;
     let throughput = Throughput {
@@ -186,8 +189,9 @@ async fn workers_that_choose_at_random_rarely_need_a_third_round_trip() {
     let five = measure(worker_among_64, Load { sessions: 5, tasks_per_session: 1, items: 250 }).await;
     let twenty = measure(worker_among_64, Load { sessions: 20, tasks_per_session: 1, items: 650 }).await;
 
-    // At two round trips per item, 5 and 20 workers would reach 2.5 and 10 items per round trip. At
-    // three, they would reach 1.7 and 6.7.
+    // An item takes two round trips, or more if another worker claims the chosen one first. At two,
+    // 5 and 20 workers would reach 2.5 and 10 items per round trip. At three, they would reach 1.7
+    // and 6.7.
     assert!(five.items_per_round_trip >= 2.1, "{five:?}");
     assert!(twenty.items_per_round_trip >= 7.5 && twenty.requests_per_item <= 7.0, "{twenty:?}");
 }
@@ -275,9 +279,9 @@ async fn a_throttled_claim_lets_no_later_item_overtake() {
     let (first, second) = two_workers(&cluster, 0).await;
     cluster.delay_replies(ROUND_TRIP);
     // Both workers compete for item 0, and end up holding items 0 and 1. From then on, the loser
-    // sends claims for several items at once. Each of these transactions also creates the same
-    // temporary *marker* node, so only one succeeds. If the first is throttled, the claim for a
-    // later item could be that one.
+    // sends claims for several items at once, oldest first. Each of these transactions also creates
+    // the same temporary *marker* node, so only one succeeds. If the server throttles the claim for
+    // item 2, the claim for item 3 could thus succeed out of order.
     let _deliveries = tokio::try_join!(first.take(), second.take()).unwrap();
 
     // Either worker may be the loser, so test both.
@@ -288,6 +292,7 @@ async fn a_throttled_claim_lets_no_later_item_overtake() {
         assert_eq!(Consumer::Work(queue).consume().await, next);
     }
 
+    // After the background cleanup, only the two claims of `_deliveries` remain.
     sleep_secs(1).await;
     assert_eq!(child_count(&cluster, "/q/taken"), 2, "neither a marker nor another claim is left");
 }

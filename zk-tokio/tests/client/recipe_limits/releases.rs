@@ -1,5 +1,6 @@
-//! Edge cases of `ConfigReleases`. A release is one version of the settings, and the pointer is the
-//! node that names the current release.
+//! Edge cases of `ConfigReleases`. A *release* is one version of the settings: the node
+//! `<path>/releases/<name>`, with a child for each setting. The *pointer*, `<path>/current`, names
+//! the current release. `follow` returns a subscriber, which loads that release.
 //!
 //! The tests run on an in-memory server. `expire_before(op)` expires the session instead of
 //! applying the request.
@@ -20,7 +21,8 @@ async fn an_unreadable_value_reports_no_auth() {
     operator.create("/config", b"").await.unwrap();
     operator.create("/config/current", b"").acl(&Acl::creator_all()).await.unwrap();
 
-    // `/config/current` is the pointer. A plain `SharedValue` on it must report the same error.
+    // `client` may not read the pointer. Both a subscriber and a plain `SharedValue` on that node
+    // must report `NoAuth` instead of waiting forever.
     let value = SharedValue::new(&client, "/config/current", Utf8).unwrap();
     let followed = ConfigReleases::new(&client, "/config", RawSettings).unwrap().follow().unwrap();
 
@@ -49,7 +51,9 @@ async fn publishers_that_race_write_a_large_release_once_each() {
     let (cluster, client, _) = cluster_and_two_clients().await;
     // With some latency, the publishers overlap, and conflict when they set the pointer.
     cluster.delay_replies(SECOND / 100);
-    // One setting per transaction, and no old release is deleted.
+    // A release is large if it needs several transactions, which `batch(1)` forces for our three
+    // settings. It is then written before the pointer is set, so a publisher that loses the race
+    // can reuse it. `keep(100)` prevents the deletion of old releases.
     let releases = ConfigReleases::new(&client, "/config", RawSettings).unwrap().batch(1).keep(100);
     let mut publishers = tokio::task::JoinSet::new();
     for releases in std::iter::repeat_n(releases, 10) {
@@ -76,6 +80,7 @@ async fn a_subscriber_accepts_a_rejected_release_once_it_is_complete() {
     assert!(followed.ready().await.unwrap().rejected().is_some());
 
     operator.create(&setting, b"b").await.unwrap();
+    // The pointer does not change. Allow ample time for the subscriber to notice the repair.
     sleep(MINUTE).await;
 
     assert_eq!(followed.current().value(), Some(&settings()));
@@ -99,6 +104,7 @@ async fn a_release_that_lost_its_session_is_published_in_the_next() {
     client.create("/current", b"").await.unwrap();
     let releases = ConfigReleases::new(&client, "/", RawSettings).unwrap();
 
+    // The session expires at the publisher's first transaction.
     cluster.expire_before(OpCode::Multi);
     assert!(releases.publish(&settings()).await.unwrap().applied().is_some());
 }

@@ -95,17 +95,19 @@ impl Drop for Receipt {
     fn drop(&mut self) {
         let client = &self.client;
         let session = self.session;
-        // `RemoveWithLateCopy` repeats a removal if a late copy creates the receipt afterwards.
+        // If the transaction is still in flight, it is not yet known whether it can arrive late. So
+        // `RemoveWithLateCopy` checks that after the removal, and repeats the removal if needed.
         match std::mem::replace(&mut self.on_drop, OnDrop::Nothing) {
             OnDrop::Nothing => {}
             OnDrop::Delete => {
-                // Keep the receipt until no late copy can arrive any more.
+                // If a late copy is already expected, keep the receipt so that the copy fails.
                 let receipt = NodeToDelete::AtPath { path: std::mem::take(&mut self.path) };
                 let removal = RemoveWithLateCopy::new(receipt, self.tracker);
                 self.tracker.remove_after_longest_stall(client, session, removal);
             }
             OnDrop::PutBack(entry) => {
-                // Removing a `PutBack` deletes the receipt and recreates the entry.
+                // This job deletes the receipt and recreates the entry. It starts at once: until it
+                // has run, no consumer can get the item.
                 let put_back = PutBack { receipt: std::mem::take(&mut self.path), entry };
                 remove_in_background(client, session, RemoveWithLateCopy::new(put_back, self.tracker));
             }

@@ -3,8 +3,13 @@
 //! too.
 //!
 //! A *round* is one dial to each server. By default, the back-off between rounds doubles from
-//! 100 ms to 2 s, and jitter takes off up to half. As expiry nears, the client shortens it: a round
-//! starts within half of the remaining time, down to a twentieth of the session timeout.
+//! 100 ms to 2 s, and jitter takes off up to half. An attempt to connect gets up to a quarter of the
+//! session timeout. A server that stays silent may only be slow, so some later rounds give it two
+//! or four times as long.
+//!
+//! As expiry nears, the client shortens both back-offs and attempts, so that two more rounds fit
+//! into the remaining time. With 6 s left, a round starts about every 3 s. This interval stops
+//! shrinking at a twentieth of the session timeout: 500 ms for a timeout of 10 s.
 //!
 //! Tests with an `Outage` simulate all servers. With a `Pair`, the test plays the server step by
 //! step. A *link* is one connection. `sized(a, b)` is `a` in a quick test run, and `b` if
@@ -154,6 +159,9 @@ impl Client<'_> {
     }
 }
 
+/// The shortest interval between rounds is chosen to meet this goal: two such intervals fit
+/// into a tenth of the timeout. Dead servers cannot use up that time, because all silent servers
+/// together get only one server's share of it.
 #[test]
 fn a_server_that_is_reachable_for_a_tenth_of_the_timeout_saves_the_session() {
     use Behavior::{Silent, Unreachable};
@@ -167,13 +175,14 @@ fn a_server_that_is_reachable_for_a_tenth_of_the_timeout_saves_the_session() {
         ];
         for outage in &outages {
             for seed in 0..sized(35, 300) {
-                // The last heartbeat was sent up to a third of the timeout ago.
+                // The connection breaks 0 to 32 % of the timeout after the last heartbeat. That
+                // covers the whole heartbeat interval, which is 25 %.
                 let disconnected_at = outage.timeout * (seed % 33) / 100;
                 // The servers are back at one of seven evenly spaced times, the last at 90 % of the
                 // timeout.
                 let outage_end = disconnected_at + (outage.timeout * 9 / 10 - disconnected_at) * (seed % 7 + 1) / 7;
                 let reconnected_at = outage.reconnect_time(seed, disconnected_at, outage_end);
-                // The client must be back with 1 % of the timeout to spare.
+                // Reconnecting at the very moment of expiry is not enough, so require 1 % to spare.
                 let deadline = outage.timeout - outage.timeout / 100;
                 assert!(
                     reconnected_at <= deadline,
@@ -235,7 +244,7 @@ fn thousands_of_clients_do_not_reconnect_at_the_same_moment() {
     //
     // * After 1 s, the back-off has grown to 800 ms.
     // * After 4 s, it has reached its maximum of 2 s.
-    // * After 7 s, expiry is near, so it is cut to less than half of the remaining 3 s.
+    // * After 7 s, it is cut to about 1.2 s: half of the 3 s left, after a reserve of 625 ms.
     // * After 60 s, it is 2 s again. Only a restarted ensemble would still have the session.
     for (outage_secs, window_ms) in [(1, 1_000), (4, 2_000), (7, 1_300), (60, 2_000)] {
         let outage_end = Duration::from_secs(outage_secs);
@@ -272,9 +281,10 @@ fn dials_become_rare_when_the_session_cannot_be_alive_any_more() {
 
     // Back-offs of 0.1, 0.2, 0.4, 0.8, 1.6 and 2 s give about seven dials, depending on jitter.
     assert!((5..=9).contains(&dials_between_secs(0, 5)), "{dial_times_secs:?}");
-    // A session can outlive its timeout by a tick, at most 5 s. Until then, dials are at most
-    // 500 ms apart.
+    // A session can outlive its timeout by one server tick. A timeout is at least two ticks, so the
+    // session may last until 15 s. Until then, dials are at most 500 ms apart.
     assert!(dials_between_secs(10, 15) >= 10, "the session may end at any moment: {dial_times_secs:?}");
+    // Afterwards, the back-off averages 1.5 s, which gives about 27 dials in 40 s.
     assert!(dials_between_secs(20, 60) <= 30, "every 1 to 2 s: {dial_times_secs:?}");
 }
 
@@ -334,14 +344,15 @@ fn a_running_client_reaches_a_slow_server_about_as_soon_as_a_new_one() {
             running.advance_answering_pings(idle * SECOND);
             running.disconnect();
 
-            let new = time_to_connect(Pair::new(config), delay);
-            let running = time_to_connect(running, delay);
+            let new_took = time_to_connect(Pair::new(config), delay);
+            let running_took = time_to_connect(running, delay);
 
-            assert!(running <= new + 30 * SECOND, "{list}, {delay:?}: {running:?} against {new:?}");
+            assert!(running_took <= new_took + 30 * SECOND, "{list}, {delay:?}: {running_took:?} against {new_took:?}");
         }
     }
 }
 
+/// The client shortens only its default time limits, never a `link_timeout` that the program set.
 #[test]
 fn a_running_client_gives_a_slow_server_the_whole_link_timeout() {
     let mut pair = Pair::connected_with(config_with(|config| config.link_timeout = Some(16 * SECOND)));

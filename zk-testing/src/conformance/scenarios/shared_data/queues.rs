@@ -6,8 +6,8 @@
 //! A [`Line`](crate::conformance::Line) is a proxy, which clients reach at `line.through`. `expire`
 //! disconnects a client and ends its session, and `mend` allows reconnects again.
 //!
-//! `losing_replies` reruns a closure, and each run loses the reply to a different write.
-//! `lost_write` is that write's index.
+//! `losing_replies` reruns a closure, and each run loses the reply to a different write, which the
+//! server has processed. `lost_write` is that write's index, from 0.
 
 use std::{
     pin::pin,
@@ -67,8 +67,9 @@ pub async fn an_item_with_any_data_is_taken(context: TestContext) {
         }
     }
 
-    // Data that is not in Curator's format is returned unchanged. That format is a four-byte
-    // version, then `01`, a length and the bytes for each part, and `02` as the end marker.
+    // Curator can store several messages, or *parts*, in one item. Its format is a four-byte
+    // version, then `01`, a length and the bytes for each part, and `02` as the end marker. Any
+    // other data is returned unchanged, as a single part.
     let curator = Queue::new(&client, "/queues/poison").unwrap().layout(QueueLayout::Curator);
     client.create("/queues/poison", b"").await.unwrap();
     let malformed = [
@@ -200,8 +201,8 @@ pub async fn delayed_items_are_taken_when_due_and_earlier_ones_shorten_the_wait(
 pub async fn numbers_of_existing_entries_are_skipped(context: TestContext) {
     let client = context.client().await;
     client.create("/numbered", b"").await.unwrap();
-    // Imitates two items, in Curator's format, that were restored into a recreated queue. The
-    // parent's counter is now 2, so the next sequential names collide with theirs.
+    // Imitates two items, in Curator's format, that were restored into a recreated queue. These two
+    // creates raise the parent's counter to 2, so the next sequential names are already taken.
     for path in ["/numbered/queue-0000000002", "/numbered/queue-0000000003"] {
         client.create(path, b"\0\x01\0\x01\x01\0\0\0\x03old\x02").await.unwrap();
     }
@@ -249,7 +250,8 @@ pub async fn whichever_reply_is_lost_an_unknown_outcome_is_reported_as_unknown(c
     losing_replies(&context, async |client, path, lost_write| {
         // The queue's node exists, so the put and the take are the only writes.
         let case = match lost_write {
-            // The put's reply is lost. This layout cannot tell whether the item was stored.
+            // The put's reply is lost. Names in this layout have no GUID, so the client cannot
+            // recognize its item.
             0 => Case { layout: QueueLayout::Simple, put: Put::Unknown, is_take_certain: true },
             // The take's reply is lost. The client cannot tell which consumer deleted the item.
             1 => Case { layout: QueueLayout::Native, put: Put::Done, is_take_certain: false },
@@ -266,8 +268,8 @@ pub async fn whichever_reply_is_lost_an_unknown_outcome_is_reported_as_unknown(c
     .await;
 }
 
-/// After a lost reply, the native layout finds its item by name. With `put_again`, the simple
-/// layout puts it a second time.
+/// After a lost reply, the native layout finds its item by the GUID in its name. The simple layout
+/// has no GUID, so with `put_again` it puts the item a second time.
 pub async fn an_item_in_doubt_is_found_by_its_name_or_put_again_on_request(context: TestContext) {
     losing_replies(&context, async |client, path, lost_write| {
         let native = Queue::new(&client, &path).unwrap();

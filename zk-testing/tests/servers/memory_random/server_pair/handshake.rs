@@ -52,15 +52,17 @@ impl ServerPair {
         } else {
             self.memory.handle_disconnected(memory_id);
             // A real server that refuses with a connect response closes the connection afterwards.
-            // That close also makes it forget the session's current connection, so wait for it.
-            // Otherwise it would race with the test's next step.
+            // The request may have named a live session, with a wrong password. The close then
+            // makes the server forget which connection that session has. Wait for it, or it would
+            // race with the test's next step.
             if real_response.is_some() {
                 let pending_op = None;
                 compare_lines(client, "hung up".into(), self.real_normalizer.receive_line(&mut stream, pending_op))?;
             }
         }
-        // If the session was resumed, both servers must close its previous connection. So expect
-        // from the real server whatever the in-memory one has done on the other connections.
+        // If the session was resumed, both servers must close its previous connection. Record what
+        // the in-memory server has done on the other connections. `flush` then checks that the real
+        // one does the same.
         let sent_request = None;
         self.queue_expected_output(sent_request);
         self.flush()
@@ -71,12 +73,14 @@ impl ServerPair {
     fn connect_frames(&self, handshake: &Handshake) -> (Vec<u8>, Vec<u8>) {
         let request = |credentials_of: fn(&Session) -> &Credentials, zxid: i64| {
             let (session_id, passwd) = self.id_and_password(&handshake.session, credentials_of);
+            // The client claims to be `zxids_ahead` of the server, or else to have seen nothing.
             let last_zxid_seen = Zxid(handshake.zxids_ahead.map_or(0, |zxids_ahead| zxid + zxids_ahead));
             let Handshake { protocol_version, timeout_ms, read_only, .. } = *handshake;
             let request =
                 ConnectRequest { protocol_version, last_zxid_seen, timeout_ms, session_id, passwd, read_only };
             framed(&encoded(&request))
         };
+        // The two servers' zxids differ by an offset, which `server_zxid` adds.
         let zxid = self.memory.zxid().0;
         let for_memory = request(|session| &session.memory, zxid);
         let for_real = request(|session| &session.real, self.real_normalizer.server_zxid(zxid));
@@ -96,10 +100,10 @@ impl ServerPair {
             RequestedSession::Unknown(id) => (SessionId(*id), zero_password()),
             // There is no session to resume yet, so ask for a new one.
             RequestedSession::Existing { .. } if self.sessions.is_empty() => (SessionId(0), zero_password()),
-            RequestedSession::Existing { number, has_password } => {
+            RequestedSession::Existing { number, has_password: knows_password } => {
                 // The number wraps around: a shrunk sequence of steps may have fewer sessions.
                 let known = credentials_of(&self.sessions[number % self.sessions.len()]);
-                let passwd = if *has_password { known.passwd.clone() } else { wrong_password() };
+                let passwd = if *knows_password { known.passwd.clone() } else { wrong_password() };
                 (known.id, passwd)
             }
         }
@@ -151,6 +155,8 @@ fn decode_response(answer: &Bytes) -> Option<ConnectResponse> {
         .then(|| Decoder::new(answer.clone()).get().expect("the server answers with a connect response"))
 }
 
+/// Formats what must be equal in both responses. The passwords differ, so the line has only their
+/// length, and whether they are nonzero.
 fn response_line(answer: Option<&Bytes>, normalizer: &Normalizer) -> String {
     let Some(answer) = answer else { return "handshake: hung up".into() };
     // In a reply header, the error code begins at byte 12.

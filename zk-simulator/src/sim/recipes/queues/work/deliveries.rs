@@ -6,6 +6,9 @@
 //!
 //! Items must come in order, no two live workers may hold the same one, and an acknowledged one
 //! must be gone. The checks allow for a simulated operator, who deletes nodes by hand.
+//!
+//! `fail` and `ensure` take the name of the violated rule. `count` only records that a run has
+//! reached a case, which is not a failure.
 
 use zk_proto::{
     SessionId, Zxid, path,
@@ -62,7 +65,8 @@ impl Worker<WorkScript> {
     pub(super) fn check_delivery(&self, paths: &QueuePaths, delivery: &Delivery) {
         self.count("delivered");
         self.count_if(self.was_claimed_in_batch(delivery.claim()), "claimed with a marker");
-        // The worker may have lost its session without having learned of that yet.
+        // The worker's session may have ended without its knowledge. Its claim is then gone, so
+        // another worker may rightly hold or have finished the item.
         if self.oracle(|oracle| oracle.is_alive(delivery.session())) {
             self.check_not_acked_before(delivery);
             self.check_no_other_holder(delivery);
@@ -125,6 +129,7 @@ impl Worker<WorkScript> {
         // `record.id` is the key that the producer chose, and is unrelated to `Item::id`.
         match history.items.get_mut(&text) {
             Some(record) if record.queue == paths.queue && (record.id.is_none() || record.id == item.key()) => {
+                // Redelivery is legal for an item that was not acknowledged, so only count it.
                 self.count_if(record.was_delivered, "delivered again");
                 record.was_delivered = true;
             }
@@ -144,6 +149,8 @@ impl Worker<WorkScript> {
     /// Checks that an acknowledgement was refused for a reason: the session has ended, or an
     /// operator interfered. A refusal is possible even after the faults have stopped, because the
     /// session may have ended earlier without the client knowing.
+    ///
+    /// `czxid` is that of `entry`.
     pub(super) fn check_refusal(&self, refused: &Settled, entry: &str, czxid: Zxid, claim: &str, session: SessionId) {
         let history = self.shared.history.borrow();
         let has_session_ended = !self.oracle(|oracle| oracle.is_alive(session));
@@ -171,6 +178,7 @@ impl Worker<WorkScript> {
 /// Returns the length of the name prefix that entries of one priority share. A native name is
 /// `e-<priority>-<GUID>-<sequence>`. In other layouts, only the sequence number follows the prefix.
 fn priority_prefix_len(name: &str) -> usize {
+    // Every priority has nine characters: a sign digit and eight hex digits. This sample is 5.
     const NATIVE_PREFIX_LEN: usize = "e-100000005-".len();
     if name.starts_with("e-") { NATIVE_PREFIX_LEN } else { name.len() - SEQUENCE_DIGITS }
 }
