@@ -76,6 +76,8 @@ fn wait_for_bytes(connection: &Connection) {
 fn an_empty_socket_is_read_again_after_an_event_or_some_time() {
     let mut harness = Harness::new();
     let (mut connection, mut peer) = harness.connect();
+    // The socket is empty at 100 ms. The test never fetches mio's events, so only a pause can cause
+    // another read: 5 ms are too short for that, and 5 s are ample.
     assert_eq!(harness.read_at(&mut connection, 100), None);
     peer.write_all(b"bytes").unwrap();
     wait_for_bytes(&connection);
@@ -84,6 +86,8 @@ fn an_empty_socket_is_read_again_after_an_event_or_some_time() {
     assert_eq!(harness.read_at(&mut connection, 5000), Some(b"bytes".to_vec()), "as after a process was stopped");
 }
 
+/// On Unix, `MioIo` takes a read that does not fill its buffer to mean that the socket is empty.
+/// But one event can report both the last bytes and the close, and no further event follows.
 #[test]
 fn the_end_of_a_stream_is_not_missed_when_it_comes_with_the_last_bytes() {
     let mut harness = Harness::new();
@@ -109,6 +113,7 @@ fn the_end_of_a_stream_is_not_missed_when_it_comes_with_the_last_bytes() {
 fn bytes_that_were_read_ahead_come_first_and_the_rest_needs_no_event() {
     let mut harness = Harness::new();
     let (mut connection, mut peer) = harness.connect();
+    // Enough for several reads. With a prime period, reordered chunks do not look alike.
     let sent: Vec<u8> = (0..10_000).map(|index| (index % 251) as u8).collect();
     peer.write_all(&sent).unwrap();
     while connection.socket.stream.peek(&mut [0; 10_000]).ok() != Some(sent.len()) {}
@@ -165,6 +170,7 @@ fn read_ahead_needs_bytes_a_single_socket_and_no_blocked_write() {
     assert!(!harness.io.reactor.read_ahead(), "the driver waits for room to write");
 }
 
+/// A socket reports its error only once. If a read consumed it, `connect` could not return it.
 #[cfg(target_os = "linux")]
 #[test]
 fn a_read_ahead_does_not_take_the_error_of_an_attempt_to_connect() {

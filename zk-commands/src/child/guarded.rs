@@ -137,8 +137,9 @@ impl GuardedCommand {
 
     /// Stops the command and its descendants, and waits for them.
     fn stop_command(&self, running: &RunningCommand, descendants: &mut Descendants, path: &str) {
-        // A signal to the command reaches at most its own process group. Signal the other
-        // descendants first: once the command has exited, they are no longer its children.
+        // Signals to the command go to `running.target`: its process, or its process group if it
+        // has its own. Signal the other descendants first: once the command has exited, they are no
+        // longer its children.
         descendants.send_outside_group(running.target, self.signal);
         let was_running = signal_command(self.signal);
         if !was_running {
@@ -149,8 +150,8 @@ impl GuardedCommand {
         running.exited().wait();
     }
 
-    /// Stops the descendants of a command that was interrupted or killed. After a normal exit, they
-    /// only cause a warning.
+    /// Stops the descendants of a command that was killed, or interrupted by a signal such as
+    /// Ctrl-C that `zk` has forwarded to it. After a normal exit, they only cause a warning.
     fn clean_up_after_exit(
         &self,
         status: ExitStatus,
@@ -203,6 +204,7 @@ impl GuardedCommand {
             return;
         }
         let usual_margin = timeout / 4;
+        // A larger margin would leave too little of the timeout for heartbeats and reconnects.
         let max_grace = timeout / 4;
         client.set_validity_margin(usual_margin + self.grace.min(max_grace));
         if self.grace >= max_grace {
@@ -233,5 +235,6 @@ fn kill_descendants(running: &RunningCommand, descendants: &mut Descendants, pat
 fn unreported_loss(client: &Client, lost: Pin<&mut impl Future<Output = String>>) -> Option<String> {
     let valid_until = client.valid_until().and_then(|time| client.to_clock::<Instant>(time));
     let is_session_valid = valid_until.is_some_and(|time| time > Instant::now());
+    // If the validity has run out, a report is on its way. Otherwise, only poll once.
     lost.wait_timeout(if is_session_valid { Duration::ZERO } else { LOSS_REPORT_TIMEOUT }).ok()
 }

@@ -1,9 +1,10 @@
-//! Unit tests of `rng`.
+//! Tests of `Rng`, the seeded generator for shuffling, jitter and unique names.
 
 use alloc::vec::Vec;
 
 use super::*;
 
+/// A recorded seed must keep reproducing its run.
 #[test]
 fn the_stream_never_changes_between_releases() {
     let mut rng = Rng::new([0; 32]);
@@ -56,6 +57,7 @@ fn bounded_numbers_are_uniform() {
         seen[rng.below(7) as usize] += 1;
     }
 
+    // 10,000 each, give or take about four standard deviations.
     assert!(seen.iter().all(|count| (9_600..10_400).contains(count)), "{seen:?}");
     assert_eq!(rng.below(0), 0);
     assert_eq!(rng.below(1), 0);

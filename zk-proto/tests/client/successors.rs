@@ -64,7 +64,8 @@ fn no_view_of_a_tree_lacks_both_a_node_and_its_successor() {
 
 #[test]
 fn an_unreadable_new_node_holds_back_no_removal() {
-    // Of these two in-memory servers, only 3.9 checks the ACL for an `exists`.
+    // A cache also checks nodes with `exists`. For an unreadable node, that succeeds on the
+    // in-memory 3.8 and fails on 3.9. The view must be the same on both.
     run_on_3_8_and_3_9(async |env| {
         let (cache, _) = synced_children_cache(env, 0).await;
 
@@ -73,6 +74,7 @@ fn an_unreadable_new_node_holds_back_no_removal() {
         let new_node = env.other_client.create("/t/new", b"").acl(&Acl::creator_all()).send();
         env.other_client.delete("/t/old").await.unwrap();
         new_node.await.unwrap();
+        // Far less than the second after which the removal would be published anyway.
         env.sleep_ms(100).await;
 
         let view = cache.snapshot();
@@ -100,8 +102,12 @@ fn a_removal_waits_a_second_for_slow_new_nodes_and_then_the_view_is_stale() {
     });
 }
 
+/// A removal waits only for the new nodes that are known when its wait begins. Later ones do not
+/// prolong the wait, so it never reaches the second that makes a view stale.
 #[test]
 fn steady_changes_neither_hold_back_a_removal_nor_make_the_view_stale() {
+    // Any step in the middle of the run would do.
+    const REMOVAL_STEP: usize = 100;
     // A node is created every `interval` ms, and deleted `lifetime` steps later. In the first case,
     // it is gone before the cache can read it. In the second, it lives long enough to be read.
     for (lifetime, interval) in [(1, 5), (20, 25)] {
@@ -114,14 +120,14 @@ fn steady_changes_neither_hold_back_a_removal_nor_make_the_view_stale() {
                 if number >= lifetime {
                     env.other_client.delete(&format!("/t/{}", number - lifetime)).await.unwrap();
                 }
-                if number == 100 {
+                if number == REMOVAL_STEP {
                     env.other_client.delete("/t/old").await.unwrap();
                 }
                 env.sleep_ms(interval).await;
 
                 assert!(!cache.snapshot().is_stale());
                 // 30 steps sleep for at most 750 ms, less than the second that a removal may wait.
-                if number >= 130 {
+                if number >= REMOVAL_STEP + 30 {
                     assert!(cache.get("old").is_none());
                 }
             }

@@ -17,6 +17,7 @@ fn bob(password: &str) -> Sasl {
 
 #[test]
 fn encoding_and_line_endings_do_not_matter() {
+    // Kafka's `PlainLoginModule` only supplies a user and password, so the login is DIGEST-MD5.
     let text = r#"/* For the broker: Client { }; **/
 KafkaServer { a.Module required key="${set.by.the.broker}"; b.Module optional; };
 Client {
@@ -93,6 +94,7 @@ fn errors_name_unsupported_modules_and_options() {
             message: "com.example.LdapModule: this login module",
         },
         Case { module: DIGEST, options: "username=a password=b tokenauth=true", message: "tokenauth: this option" },
+        // `user_bob` is how a server's section lists its users.
         Case { module: DIGEST, options: "user_bob=secret", message: "username: this option is missing" },
         Case { module: DIGEST, options: r#"username=a password="${secret}""#, message: "password: it has a ${…}" },
         Case {
@@ -111,6 +113,7 @@ fn errors_name_unsupported_modules_and_options() {
             options: "useKeyTab=true ticketCache=a",
             message: "ticketCache: it needs useTicketCache",
         },
+        // Without a keytab or a ticket cache, Java would prompt for a password.
         Case { module: KERBEROS, options: "principal=bob", message: "asking for a password" },
     ] {
         println!("{module} {options}");

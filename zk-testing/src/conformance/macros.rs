@@ -24,6 +24,7 @@ macro_rules! conformance {
             real_in_random_pieces RealInRandomPieces
         }
 
+        // Not a test, but the entry point of the child processes that scenarios start.
         #[test]
         #[ignore = "is what other tests run as a process of its own"]
         fn a_process_of_its_own() {
@@ -76,8 +77,8 @@ macro_rules! conformance_settings {
             #[allow(unused_imports)]
             use super::*;
 
-            // `conformance_groups!` has the list of all scenarios. For each group, it calls the
-            // macro in the first brackets, and passes it the second brackets and the group.
+            // `conformance_groups!` knows all scenarios. For each group of them, it expands to
+            // `conformance_group!([$run $adapter, $setting] <the group>)`.
             $crate::conformance_groups!([$crate::conformance_group] [$run $adapter, $setting]);
         }
     )+};
@@ -105,9 +106,10 @@ macro_rules! conformance_group {
 
 /// Expands to `$body` if a scenario runs in `$setting`, and to nothing otherwise.
 ///
-/// The lists say what the scenario tests (its `Layer`) and what it requires (its `Need`s). For
-/// example, `[Recipe Ensemble]` tests a recipe and requires an ensemble. The macro checks the first
-/// item, and then calls itself with the rest.
+/// It takes two lists: one for the scenario's whole group, and one for the scenario itself. Their
+/// items say what is tested (a `Layer`) and what is required (`Need`s). For example,
+/// `[Recipe] [Ensemble]` tests a recipe and requires an ensemble. The macro joins the lists, checks
+/// the first item, and then calls itself with the rest.
 ///
 /// `suite::scenarios` and `Need::unsupported_reason` make the same decision; a test compares them.
 #[doc(hidden)]
@@ -118,7 +120,7 @@ macro_rules! conformance_if_for {
         $crate::conformance_if_for! { $setting [$($group_items)* $($need)*] $body }
     };
 
-    // `MemoryByIo` runs only the scenarios that need a `Resolver`.
+    // `MemoryByIo` runs exactly the scenarios that need a `Resolver`, whatever else they need.
     (MemoryByIo [Resolver $($rest:ident)*] { $($body:tt)* }) => { $($body)* };
     (MemoryByIo [] $body:tt) => {};
     // In other settings, the scenario runs if no item has excluded it.
@@ -188,8 +190,8 @@ macro_rules! conformance_if_for {
     (MemoryKeeper [NullData $($rest:ident)*] $body:tt) => {};
     (MemoryKeeper [UnmodifiedAcls $($rest:ident)*] $body:tt) => {};
 
-    // Settings that run the same scenarios as another one. The last two borrow the rules of
-    // `MemoryBySingleBytes` because they do not count as a `FastConnection` either.
+    // Settings that run the same scenarios as another one. In the last two, the split stream is too
+    // slow for scenarios with large amounts of data, which need a `FastConnection`.
     (MemoryInRandomPieces $needs:tt $body:tt) => { $crate::conformance_if_for! { Memory38 $needs $body } };
     (MemoryByIoOfSingleBytes $needs:tt $body:tt) => { $crate::conformance_if_for! { MemoryBySingleBytes $needs $body } };
     (RealInRandomPieces $needs:tt $body:tt) => { $crate::conformance_if_for! { MemoryBySingleBytes $needs $body } };

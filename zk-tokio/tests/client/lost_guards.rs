@@ -86,6 +86,7 @@ enum Detection {
     PollsStatusRarely,
     PollsValidUntil,
     AwaitsChanged,
+    /// It awaits `revoked()`, which also returns on a loss, but keeps the node.
     AwaitsRevoked,
     AwaitsLost,
     /// It awaits `lost()` of one lock within a `MultiLock`.
@@ -135,7 +136,8 @@ enum Outcome {
 }
 
 const EXPECTED_OUTCOMES: &[(Program, Outcome)] = &[
-    // Until a holder checks its guard, it keeps its node, whatever its client does.
+    // Until a holder checks its guard, it keeps its node, whatever its client does. The one that
+    // polls rarely checks long after the outage, and then stops at once.
     (program(Mutex, NeverChecks, FinishJob), HandsOver),
     (program(Mutex, NeverChecks, FinishJob).while_other_tasks_acquire(Try), HandsOver),
     (program(Mutex, NeverChecks, FinishJob).while_other_tasks_acquire(Timed), HandsOver),
@@ -145,7 +147,7 @@ const EXPECTED_OUTCOMES: &[(Program, Outcome)] = &[
     (program(Reader, NeverChecks, FinishJob).while_other_tasks_acquire(Wait), HandsOver),
     // A transaction waits through the outage and succeeds, so this holder finishes its job.
     (program(Mutex, AwaitsTransactionError, Acquire(Wait)), HandsOver),
-    // A guard that only reports its loss deletes nothing.
+    // Reporting a loss deletes nothing. The rival waits until the job ends and drops the guard.
     (program(Mutex, PollsStatus, FinishJob), HandsOver),
     (program(Mutex, AwaitsChanged, FinishJob), HandsOver),
     (program(QueueItem, PollsStatus, FinishJob), HandsOver),
@@ -180,8 +182,8 @@ const EXPECTED_OUTCOMES: &[(Program, Outcome)] = &[
     (program(Mutex, PollsStatus, KeepGuard), Hang),
     // `take` names no item, so it does not count as acquiring the same path.
     (program(QueueItem, PollsStatus, Acquire(Wait)), Hang),
-    // These holders stop before the guard has reported a loss. So the old node stays, and their new
-    // acquire waits behind it.
+    // These holders infer the loss from the client's state, a doubt or a timer, so the guard itself
+    // never reports it. The old node stays, and their new acquire waits behind it.
     (program(Mutex, AwaitsClientState, Acquire(Wait)), Hang),
     (program(Mutex, StopsWhenInDoubt, Acquire(Wait)), Hang),
     (program(Mutex, AwaitsInDoubtDeadline, Acquire(Wait)), Hang),
@@ -227,6 +229,7 @@ async fn run(program: &Program) -> Outcome {
 
     let (outcome, ()) = tokio::join!(observe(&load), outage(&cluster));
 
+    // Every row assumes that the session survives the outage, and that the guard does not.
     assert_eq!(holder.client.session(), session);
     assert!(holder.client.metrics().locks_lost > 0);
     outcome

@@ -1,4 +1,5 @@
-//! Unit tests of `hash::table`.
+//! Tests of `Table`, a hash table of `u32` ids with linear probing. The caller stores the keys, so
+//! it passes in each hash, and gives `find` a closure that recognizes the right id.
 
 extern crate std;
 
@@ -45,6 +46,7 @@ fn the_table_shrinks_when_most_ids_are_removed() {
 
     (0..9_990).for_each(|id| table.remove(id, id));
 
+    // A table above `MIN_SLOTS` shrinks when less than an eighth of it is used.
     assert!(table.slots.len() <= 2 * MIN_SLOTS, "{}", table.slots.len());
     assert!((9_990..10_000).all(|id| table.find(id, |_| true) == Some(id)));
 }

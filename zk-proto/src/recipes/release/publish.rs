@@ -41,14 +41,15 @@ struct NewRelease<'a> {
 /// A complete draft that met a conflict when it was published.
 struct UnpublishedDraft<'a> {
     draft: Draft<'a>,
-    expected_pointer: PriorState,
+    /// The state of the pointer on which that attempt was based.
+    pointer_before: PriorState,
 }
 
 impl<'a> UnpublishedDraft<'a> {
     /// Returns the draft if a change of the pointer explains the conflict. Otherwise the draft
     /// itself was the cause, for example because it was pruned, and a new one is needed.
     fn reuse(self, pointer: PointerState) -> Option<Draft<'a>> {
-        (pointer != PointerState::Known(self.expected_pointer)).then_some(self.draft)
+        (pointer != PointerState::Known(self.pointer_before)).then_some(self.draft)
     }
 }
 
@@ -79,7 +80,7 @@ impl Store {
             let release = NewRelease { name: &name, manifest: &manifest, batches: &batches };
 
             let attempt = match pointer {
-                // Retry: the next `check_pointer` creates the pointer's parent again.
+                // Retry as after a conflict: `check_pointer` then recreates the pointer's parent.
                 PointerState::ParentDeleted => WriteAttempt::Conflict,
                 PointerState::Known(pointer) if batches.len() <= 1 => {
                     self.publish_in_one_transaction(&retries, pointer, &release).await?
@@ -89,7 +90,7 @@ impl Store {
                         Some(draft) => draft.publish(&retries, pointer, manifest.clone()).await?,
                         None => self.publish_new_draft(&retries, pointer, &release).await?,
                     };
-                    last_draft = unpublished.map(|draft| UnpublishedDraft { draft, expected_pointer: pointer });
+                    last_draft = unpublished.map(|draft| UnpublishedDraft { draft, pointer_before: pointer });
                     result
                 }
             };
@@ -120,6 +121,7 @@ impl Store {
         pointer: PriorState,
         release: &NewRelease<'_>,
     ) -> Result<DraftAttempt<'_>, Error> {
+        // An ephemeral node protects a draft from pruning, so a draft belongs to one session.
         let Some(session) = retries.within_deadline(wait_for_session(&self.client)).await? else {
             return Ok(DraftAttempt { result: WriteAttempt::TimedOut, unpublished: None });
         };
@@ -142,6 +144,7 @@ impl Store {
         let create = self.create_op(&path, manifest.clone(), CreateMode::Persistent);
         let settings = batches.iter().flatten().map(|node| self.create_setting_op(node));
         let ops: Vec<_> = core::iter::once(create).chain(settings).collect();
+        // `switch` sends `ops` and sets the pointer, in one transaction.
         let switch = Switch { before: pointer, name, release_write: ReleaseWrite::Publish, session: None };
         let attempt = self.switch(retries, &switch, &ops).await?;
         if let WriteAttempt::Applied(()) = attempt {

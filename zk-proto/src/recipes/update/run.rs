@@ -50,12 +50,13 @@ impl Update {
         let mut read_mode = ReadMode::Plain;
         loop {
             let Some(found) = retries.retry_step(|| self.read(read_mode)).await? else {
+                // The time limit has passed.
                 return Ok(Outcome::NotApplied(Reason::GaveUp));
             };
             let mutation = match change(found.as_ref()) {
                 Ok(Change::Set(data)) => Mutation::Set(data),
                 Ok(Change::Delete) if found.is_some() => Mutation::Delete,
-                // `change` has declined, has failed, or wants to delete a missing node.
+                // Nothing to write, but perhaps only because the data was old: read it again.
                 Ok(_) | Err(_) if read_mode == ReadMode::Plain => {
                     read_mode = ReadMode::AfterSync;
                     continue;
@@ -75,6 +76,7 @@ impl Update {
                     continue;
                 }
             }
+            // This retries a conflict after a back-off, but never an unknown result.
             if let Some(outcome) = retries.outcome_or_retry(attempt).await? {
                 return Ok(outcome);
             }

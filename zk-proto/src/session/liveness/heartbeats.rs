@@ -8,17 +8,20 @@
 use super::{Liveness, ProofRule};
 use crate::Instant;
 
-/// A follower reports its clients' activity to the leader only periodically, so the leader may miss
-/// the last heartbeat, and expire the session one interval early. Guards count as lost a *margin*
-/// before the expiry, by default a quarter of the timeout. The interval must fit into that margin,
-/// so the Java client's three heartbeats per timeout would be too few.
+/// Guards count as lost a *margin* before the session can expire: by default 3 s of a 12 s timeout.
+///
+/// A follower may answer a heartbeat, and fail before it reports that to the leader. The leader
+/// then counts the timeout from the previous heartbeat. The margin must cover this gap, so
+/// heartbeats are 3 s apart. The Java client's 4 s would be too long.
 pub(super) const PINGS_PER_TIMEOUT: u64 = 4;
 
-/// The margin has to cover two `sync` intervals: one before a follower is cut off, whose activity
-/// it may not have reported, and one after, in which it keeps answering until the next `sync`.
+/// If a follower is cut off, the client can be sure only that its last answered `sync` reached the
+/// leader. The margin allows one `sync` interval from then until the cut, and a second one in which
+/// the follower keeps answering, until the next `sync` blocks it.
 const SYNCS_PER_TIMEOUT: u64 = 2 * PINGS_PER_TIMEOUT;
 
 impl Liveness {
+    /// Returns `None` while disconnected, or while a heartbeat already waits to be sent.
     #[inline]
     pub(crate) fn ping_at(&self) -> Option<Instant> {
         self.contact()
@@ -37,10 +40,10 @@ impl Liveness {
         let contact = self.contact()?;
         let is_needed = match contact.proof {
             ProofRule::Replies => self.has_guards,
-            // The server has throttled the last `sync`, so retry it.
+            // The last `sync` was throttled. No reply counts until a `sync` or a write succeeds.
             ProofRule::Throttled => true,
-            // On ClickHouse Keeper (`PingsAndWrites`), pings already reach the leader. In the other
-            // two cases the server is read-only, and has no leader to ask.
+            // On ClickHouse Keeper (`PingsAndWrites`), pings already reach the leader. A read-only
+            // server has no leader to ask, whether or not the session is `Local` to it.
             ProofRule::PingsAndWrites | ProofRule::ReadOnly | ProofRule::Local => false,
         };
         is_needed.then(|| contact.last_leader_check.plus_nanos(self.timeout / SYNCS_PER_TIMEOUT))

@@ -1,8 +1,9 @@
 //! Producers that wait for room in a queue.
 //!
 //! `Cluster` is an in-memory server in virtual time. A queue's items are the children of
-//! `/q/entries`. With a limit above 20, as in all these tests, a waiting producer counts them by
-//! that node's `Stat`. It lists them only to find *foreign* children, which are not items.
+//! `/q/entries`, and a producer waits while their number is at its *limit*. With a limit above 20,
+//! as in all these tests, it counts them by that node's `Stat`. It lists them only to find
+//! *foreign* children, which are not items.
 
 use std::time::Duration;
 
@@ -35,13 +36,15 @@ async fn consume(queue: &WorkQueue) {
 
 #[tokio::test(start_paused = true)]
 async fn waiting_producers_do_not_list_the_queue_for_each_item() {
+    const PRODUCERS: usize = 10;
+    const TAKES: u64 = 20;
     let mut bytes_per_item = Vec::new();
     for limit in [100, 900, 5_000] {
         let (cluster, client) = cluster_and_client().await;
         let queue = filled_queue(&client, limit).await;
         let mut clients = Vec::new();
         let mut producers = JoinSet::new();
-        for _ in 0..10 {
+        for _ in 0..PRODUCERS {
             let client = cluster.connect().await.unwrap();
             let queue = bounded_queue(&client, limit);
             producers.spawn(async move { while queue.put(b"x").await == Ok(Put::Done) {} });
@@ -53,14 +56,14 @@ async fn waiting_producers_do_not_list_the_queue_for_each_item() {
         let received = || clients.iter().map(|client| client.metrics().bytes_received).sum::<u64>();
         let before = received();
 
-        for _ in 0..20 {
+        for _ in 0..TAKES {
             consume(&queue).await;
             sleep_secs(1).await;
-            // All ten producers may see the same free slot, so the queue can exceed its limit.
-            assert!((limit..limit + 10).contains(&child_count(&cluster, "/q/entries")));
+            // All producers may see the same free slot, so the queue can exceed its limit.
+            assert!((limit..limit + PRODUCERS).contains(&child_count(&cluster, "/q/entries")));
         }
 
-        bytes_per_item.push((received() - before) / 20);
+        bytes_per_item.push((received() - before) / TAKES);
     }
     println!("bytes for an item: {bytes_per_item:?}");
     // Names have about 60 bytes, so listing even 100 of them per take would exceed this bound.
@@ -84,6 +87,7 @@ async fn children_that_are_not_items_do_not_count_towards_the_limit() {
         for foreign in ["/q/entries/a", "/q/entries/b"] {
             client.create(foreign, b"").await.unwrap();
             assert_eq!(put().await, Some(Ok(Put::Done)), "{version:?}");
+            // Now the queue really has 30 items, so the next put must wait.
             assert_eq!(put().await, None, "{version:?}");
             consume(&queue).await;
         }
@@ -111,8 +115,8 @@ async fn a_waiting_producer_finds_room_although_an_acl_hid_the_event() {
 #[test]
 fn a_producer_waits_through_any_fault() {
     let max_runs = usize::MAX;
-    // Reruns the test with a different injected fault each time. A `reliable` client gets no
-    // faults.
+    // Reruns the test once for each fault that can be injected, however many there are. A
+    // `reliable` client gets no faults.
     explore_with_budget(max_runs, async |cluster: Cluster| -> TestResult {
         let queue = filled_queue(&cluster.reliable().connect().await?, 30).await;
         // `put_again` retries a put whose outcome a fault has left unknown.

@@ -1,6 +1,9 @@
 //! Stores a node that a cache has read, and decides whether to list its children.
 //!
 //! Each *resync*, a reread of the tree, checks a child list once. Watches then keep it current.
+//!
+//! A cache [delays removals](super::removals) while it reads new nodes, and hides those nodes
+//! meanwhile. So if `/new` replaces `/old`, callers see both changes in one step.
 
 use std::{collections::btree_map::Entry, sync::Arc};
 
@@ -37,13 +40,12 @@ impl Mirror {
         let is_new = matches!(entry, Entry::Vacant(_));
         let stored = match entry {
             Entry::Vacant(place) => {
-                // If the removal of another node is being delayed, hide this one until then, so
-                // that callers see both changes at once. But hiding a recreated node would make a
-                // visible path disappear.
-                let is_in_scope = self.scope.shows(path);
-                let may_defer = is_in_scope && !replaces_visible_node;
-                let is_deferred = may_defer && self.removals.hide_if_waiting(path);
-                let is_visible = is_in_scope && !is_deferred;
+                // A node that is filtered out is still stored, as the parent of its children.
+                let mut is_visible = self.scope.shows(path);
+                // Hiding a recreated node would make a visible path disappear.
+                if is_visible && !replaces_visible_node {
+                    is_visible = !self.removals.hide_if_waiting(path);
+                }
                 if is_visible {
                     self.changed.push(path.clone());
                 }
@@ -66,18 +68,23 @@ impl Mirror {
         }
         match ChildList::of(stored, &stat, self.watch_mode, resync_id) {
             ChildList::UpToDate => {}
-            // Fast path: a new node has no stored children to remove.
+            // Fast path: a new node has no stored children to remove, whatever the scope.
             ChildList::Empty if is_new => {
                 // If the node may have changed since `sent`, it is reread, and that reply decides.
                 if !sent.is_outdated {
                     stored.list.mark_applied(Some(&stat), resync_id);
                 }
             }
-            _ if !self.scope.includes_children_of(path) => {}
-            ChildList::Empty => self.apply_child_list(path, &Children::from_iter([]), Some(&stat), sent),
+            ChildList::Empty => {
+                if self.scope.includes_children_of(path) {
+                    self.apply_child_list(path, &Children::from_iter([]), Some(&stat), sent);
+                }
+            }
             ChildList::NeedsRead => {
-                stored.list.mark_outdated(&stat);
-                self.pending_reads.queue_follow_up(path.clone(), ReadKind::Children, sent);
+                if self.scope.includes_children_of(path) {
+                    stored.list.mark_outdated(&stat);
+                    self.pending_reads.queue_follow_up(path.clone(), ReadKind::Children, sent);
+                }
             }
         }
     }
@@ -95,13 +102,17 @@ enum ChildList {
 impl ChildList {
     fn of(stored: &StoredNode, stat: &Stat, watch_mode: WatchMode, resync_id: u32) -> Self {
         let is_listed = stored.list.checked_in_resync == resync_id;
+        // A recursive watch reports each child's creation and deletion, so one listing is enough.
         if is_listed && watch_mode == WatchMode::Recursive {
             return Self::UpToDate;
         }
-        let is_watched = watch_mode == WatchMode::Recursive || stored.list.is_watched;
-        if is_watched && stat.num_children == 0 {
+        // Only a listing sets a one-shot child watch, so even an empty list must be read.
+        if watch_mode != WatchMode::Recursive && !stored.list.is_watched {
+            return Self::NeedsRead;
+        }
+        if stat.num_children == 0 {
             Self::Empty
-        } else if is_watched && is_listed {
+        } else if is_listed {
             Self::UpToDate
         } else {
             Self::NeedsRead

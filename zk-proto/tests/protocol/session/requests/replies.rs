@@ -38,6 +38,8 @@ fn a_reply_to_no_request_causes_a_disconnect() {
     }
 }
 
+/// A server refuses an unknown operation on arrival, while earlier requests are still being
+/// processed. So that reply can come first.
 #[test]
 fn an_unimplemented_reply_may_overtake_and_fails_no_read() {
     let mut pair = Pair::connected();
@@ -59,6 +61,7 @@ fn an_unimplemented_reply_may_overtake_and_fails_no_read() {
     assert_eq!(pair.take_events(), ["Connected resumed", "a: Ok", "b: Ok"]);
 }
 
+/// A read-only server refuses a write at the start of its pipeline, ahead of earlier reads.
 #[test]
 fn the_refusal_of_a_write_by_a_read_only_server_overtakes() {
     let mut pair = Pair::connected_with(config_with(|config| config.read_only = true));
@@ -81,7 +84,8 @@ fn the_refusal_of_a_write_by_a_read_only_server_overtakes() {
 #[test]
 fn no_other_reply_may_overtake() {
     // Only `Unimplemented` with zxid -1, and `NotReadOnly` from a read-only server, may arrive
-    // before the replies to earlier requests. Each row just misses these conditions.
+    // before the replies to earlier requests. The first row has another zxid, the second comes from
+    // a writable server, and the last two have other codes.
     for (zxid, error) in
         [(7, ErrorCode::Unimplemented), (7, ErrorCode::NotReadOnly), (-1, ErrorCode::NoNode), (-1, ErrorCode::Ok)]
     {
@@ -122,7 +126,9 @@ fn a_multi_reply_needs_a_matching_result_for_each_operation() {
     }
     let cases = [
         Case { write_results: &[Check, Delete], read_results: &[OpCode::GetData, GetChildren], is_match: true },
+        // An error can be the result of any operation.
         Case { write_results: &[Error, Error], read_results: &[Error, GetChildren], is_match: true },
+        // Too few results, or too many.
         Case { write_results: &[], read_results: &[], is_match: false },
         Case { write_results: &[Check], read_results: &[OpCode::GetData], is_match: false },
         Case {
@@ -130,7 +136,9 @@ fn a_multi_reply_needs_a_matching_result_for_each_operation() {
             read_results: &[OpCode::GetData, GetChildren, GetChildren],
             is_match: false,
         },
+        // The wrong order.
         Case { write_results: &[Delete, Check], read_results: &[GetChildren, OpCode::GetData], is_match: false },
+        // Errors must have the right number too.
         Case { write_results: &[Error], read_results: &[Error], is_match: false },
         Case { write_results: &[Error, Error, Error], read_results: &[Error, Error, Error], is_match: false },
     ];
@@ -188,6 +196,7 @@ fn only_replies_to_callers_advance_last_zxid() {
     pair.advance_answering_pings(Duration::from_secs(10));
     assert_eq!(pair.session().last_zxid(), seen, "a ping");
 
+    // The event has used up the watch. Set another, so that the reconnect sends `setWatches`.
     pair.watch(&GetData::new("/a"), 'a', "w");
     pair.zxid = 0x700;
     pair.answer_next(&data_body(b""));
@@ -277,6 +286,7 @@ fn multi_reply(results: &[OpCode]) -> Vec<u8> {
         body.extend(record(&MultiHeader { op, done: false, err: ErrorCode::Ok }));
         body.extend(match op {
             OpCode::Error => record(&ErrorCode::NoNode),
+            // An empty child list is only its length.
             OpCode::GetChildren => record(&0_i32),
             OpCode::GetData => data_body(b""),
             _ => Bytes::new(),

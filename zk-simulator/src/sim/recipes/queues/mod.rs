@@ -1,6 +1,9 @@
 //! Workloads of queues: some clients put and others take. A simulated administrator (the
 //! *operator*) deletes entries by hand, and futures are dropped at any await.
 //!
+//! A run first injects faults. They have ended by `Phase::Settling`, in which the run comes to rest
+//! and is checked. In `Phase::Leaving`, the clients close.
+//!
 //! Each item has unique data. So the committed history shows which process put it, how often, and
 //! which session deleted it. In `plain`, taking removes an item from its queue. In `work`, a worker
 //! claims it first, and acknowledges it later.
@@ -70,7 +73,8 @@ const SEQUENCE_DIGITS: usize = 10;
 struct Clients {
     /// Whether consumers let items pile up, and then all take at once.
     take_in_bursts: bool,
-    /// The takes that wait, by the names of their queues.
+    /// The takes that wait, by the names of their queues. At rest, `history` checks that none waits
+    /// while its queue has an item for it.
     waiting_takes: Registry<&'static str>,
     /// The sessions that each process has had, in order.
     sessions: RefCell<BTreeMap<u32, Vec<SessionId>>>,
@@ -109,7 +113,8 @@ impl Clients {
     /// Awaits `call`, which takes an item, and counts the outcome.
     ///
     /// With `Attempt::Cancel`, drops the call after that many polls. With `Attempt::Wait`, runs
-    /// `on_poll` before each poll. Both give up when the run ends (`Phase::Leaving`).
+    /// `on_poll` before each poll, so that `plain` can update its consumer's clock. Both give up
+    /// when the run ends (`Phase::Leaving`).
     async fn take<T>(
         &self,
         task: &Task,
@@ -153,7 +158,8 @@ impl Task {
         self.phase() < Phase::Leaving && !self.has_client_ended()
     }
 
-    /// Draws how to take the next item. Once faults have ended, consumers always wait.
+    /// Draws how to take the next item. Once faults have ended, consumers always wait: repeated
+    /// attempts would keep the run from coming to rest.
     fn draw_take(&self) -> Attempt {
         if self.have_faults_ended() {
             return Attempt::Wait;
@@ -208,6 +214,7 @@ impl Task {
                 break;
             }
         }
+        // Keep the client open: closing it would hide any ephemeral nodes that it has leaked.
         self.wait_for_shutdown().await;
     }
 }

@@ -118,7 +118,8 @@ pub async fn a_recursive_watch_stays_when_one_shot_ones_on_its_path_fire(context
 }
 
 /// With a recursive watch on the same path, child watches still fire for a child that the client
-/// may not read.
+/// may not read. A server may withhold the recursive watch's event for such a child, so the client
+/// cannot derive `NodeChildrenChanged` from that event.
 pub async fn a_recursive_watch_takes_no_hidden_child_from_a_watch_on_the_list(context: TestContext) {
     let servers = context.servers();
     let client = context.connect(&servers).await;

@@ -2,6 +2,8 @@
 //!
 //! A case runs one `zk` command on random trees. `source` and `target` are its paths, on one server
 //! or two. `source_before` and `target_before` have all nodes of these servers before the command.
+//! `may_change` selects the nodes that the command may write or delete. `expected_nodes` are those
+//! that it must have written if it succeeds.
 //!
 //! A command may give a node a temporary ACL between its old and its final one. The command can be
 //! interrupted at any point, so that ACL must be safe too.
@@ -51,6 +53,7 @@ impl Case {
             let is_ancestor_of_target = is_within(&self.target, path);
             return ensure(is_ancestor_of_target, path, "was written unasked");
         };
+        // Such a node can pass `may_change`, so the caller has not necessarily compared it yet.
         ensure(node.data == old.data, path, "was written unasked")?;
         ensure(node.acl == old.acl, path, "has another ACL")
     }
@@ -124,6 +127,7 @@ impl Case {
         }
         let deletes_other_nodes = matches!(self.command, Command::Mirror { .. } | Command::Remove | Command::Move);
         if deletes_other_nodes {
+            // Within the subtree that these commands may change, only expected nodes may remain.
             for node in now.values().filter(|node| self.may_change(node)) {
                 ensure(expected.contains_key(&node.path), &node.path, "was not deleted")?;
             }
@@ -135,8 +139,8 @@ impl Case {
     /// and, after a success, each file has its node's data.
     fn check_downloaded_files(&self, directory: &Path, outcome: &Outcome) -> Result<(), String> {
         ensure(fs::read(directory.join("older")).unwrap() == b"kept", "the older file", "has changed")?;
-        for (below, node) in copyable_nodes(&self.source_before, &self.source) {
-            let mut file = directory.join(below.trim_start_matches('/'));
+        for (relative_path, node) in copyable_nodes(&self.source_before, &self.source) {
+            let mut file = directory.join(relative_path.trim_start_matches('/'));
             // A node with children becomes a directory, with the node's data in a file inside it.
             if file.is_dir() {
                 file.push("zknode.data");
@@ -146,6 +150,7 @@ impl Case {
             let is_private = fs::metadata(&file).map_or(true, |file| file.mode() & GROUP_AND_OTHER_MODE_BITS == 0);
             ensure(is_public || is_private, &node.path, "is in a file that others can read")?;
             if outcome.code == Some(0) {
+                // A missing file is accepted only for a node with empty data.
                 let contents = fs::read(&file).unwrap_or_default();
                 ensure(contents == node.data.as_deref().unwrap(), &node.path, "is not in its file")?;
             }
@@ -155,6 +160,7 @@ impl Case {
 
     /// Returns whether `acl` grants `perms` to the command. All generated `ip` entries match it.
     fn is_granted_to_command(&self, acl: &[Acl], perms: Perms) -> bool {
+        // An entry's text is `scheme:id:perms`, so without permissions it is the id's prefix.
         let own_id = self.entry_for_credentials(Perms::NONE).map(|entry| entry_text(&entry));
         self.credentials == AUTH_AS_SUPER
             || own_id.is_some_and(|id| is_granted_to(acl, perms, &id))
