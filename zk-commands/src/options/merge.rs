@@ -38,10 +38,12 @@ impl Options {
     /// Completes a line's settings from its `--client-config` file. The file is read now, because
     /// it must override the shell's options, unlike a file that `merge_all_sources` reads.
     fn add_client_config_of_shell_line(&mut self, line: Settings) -> Result<Settings, Failure> {
-        // A file with `zookeeper.ssl.*` keys is normally refused unless it also turns TLS on or
-        // off. A line's file is exempt from that check.
-        let allows_implied_tls = true;
-        let line = line.over_client_config(allows_implied_tls)?;
+        // A file with `zookeeper.ssl.*` keys is refused if no source turns TLS on or off. The
+        // shell's options and the variables are not merged yet, and this call skips that check.
+        let skips_tls_check = true;
+        let line = line.over_client_config(skips_tls_check)?;
+        // `Options::servers` looks at this field first, so the file's servers must be here to
+        // override the shell's and `ZK_SERVERS`.
         if self.servers.is_none() {
             self.servers = line.servers.as_ref().map(ToString::to_string);
         }
@@ -73,6 +75,7 @@ impl Options {
             cached_settings: if has_own_settings { None } else { shell.cached_settings.clone() },
             json: self.json || shell.json,
             timeout: self.timeout.or(shell.timeout),
+            // As the shell's help says, a line's `--session-timeout` is ignored.
             session_timeout: shell.session_timeout,
             max_size: self.max_size.or(shell.max_size),
             small_nodes: self.small_nodes.or(shell.small_nodes),

@@ -2,11 +2,15 @@
 //!
 //! A disconnect leaves the outcome of all writes in flight unknown. So the client keeps their
 //! number (the *window*) low for writes that a recipe cannot retry, such as `Queue::put`. The queue
-//! options `exact` and `put_again` enable retries. A *plain* write is one whose operation the
-//! application chooses itself, such as `client.create`.
+//! options `exact` and `put_again` enable retries.
 //!
-//! The metric `abandoned_writes` counts the application's writes that fail without a reply after
-//! `close` was called.
+//! A *plain* write is one whose operation the application chooses itself, such as `client.create`.
+//! The application may pipeline writes that depend on each other, such as creates of `/a` and
+//! `/a/b`. So when any write is lost, the oldest unanswered plain write fails, and so do the writes
+//! queued behind it. Writes queued ahead of it are sent on the next connection.
+//!
+//! The metric `abandoned_writes` counts the puts and plain writes that the client gives up after
+//! `close` was called: they get no reply, or need a retry that closing prevents.
 //!
 //! Tests run against an in-memory server in virtual time. Faults affect only `env.client`.
 
@@ -35,6 +39,7 @@ fn inject_at_next_write(env: &TestEnv, fault: Fault) {
     env.set_fault_filter(move |_, request| if request.op.is_write() { pending.take() } else { None });
 }
 
+/// The server neither applies nor answers that write, or anything after it on the same connection.
 fn stop_answering_at_next_write(env: &TestEnv) {
     inject_at_next_write(env, Fault::StopAnswering);
 }
@@ -104,9 +109,9 @@ fn a_disconnect_fails_only_the_updates_and_transactions_in_flight() {
             prepare_idle_queue(&env).await;
             // The replies to the reads come slowly, so that they hardly widen the window.
             env.limit_replies_per_second(20);
-            // Let the first write through, and stall at the second. The parent has then changed, so
-            // a missing node does not prove that its create failed: it might have been deleted
-            // since.
+            // If the parent were unchanged, the recipes could tell that their lost creates had
+            // failed, and retry. So let the first write through, and stall at the second. A missing
+            // node may then have been created and deleted again, and its call has to give up.
             let mut faults = [None, Some(Fault::StopAnswering)].into_iter();
             env.set_fault_filter(move |_, request| if request.op.is_write() { faults.next()? } else { None });
             let create = |number| create_after_read(env.client.clone(), format!("/t/{number}"), is_transaction);
@@ -129,8 +134,6 @@ fn a_disconnect_fails_only_the_updates_and_transactions_in_flight() {
     }
 }
 
-/// A disconnect fails a queued write of the application, and all writes behind it, to preserve
-/// their order. The unsent puts ahead of it are sent on the next connection.
 #[test]
 fn queued_puts_survive_a_disconnect_only_ahead_of_a_plain_write() {
     #[derive(Clone, Copy, Debug)]
@@ -149,6 +152,7 @@ fn queued_puts_survive_a_disconnect_only_ahead_of_a_plain_write() {
             stop_answering_at_next_write(&env);
             let before = spawn_puts(&env, &queue, 100).await;
             let in_flight = env.client.metrics().in_flight;
+            assert!(in_flight < 100, "some puts must still be queued");
             let client = env.client.clone();
             let plain_write = env.spawn(async move {
                 let create = Op::create("/own", b"");
@@ -169,7 +173,6 @@ fn queued_puts_survive_a_disconnect_only_ahead_of_a_plain_write() {
             assert_eq!(count_done(behind).await, 0, "{kind:?}");
             assert_eq!(env.children("/q").len(), 100 - in_flight, "{kind:?}");
             assert_eq!(env.data("/own"), None, "{kind:?}");
-            assert!(in_flight < 100);
         });
     }
 }
@@ -229,7 +232,8 @@ fn an_unpolled_put_neither_delays_others_nor_shares_a_stale_child_list() {
         // `stuck` requests the child list to look for its entry, and is never polled again.
         assert!(env.while_disconnected(poll_once(&mut stuck)).await.is_none());
 
-        // Its entry is not in the list, but that proves nothing: a consumer could have taken it.
+        // `same_loss` uses that list too. It does not find its entry there, but that proves
+        // nothing: a consumer could have taken it.
         assert_eq!(same_loss.await, Ok(Put::Unknown));
 
         // A put that is lost later needs a new child list, though `stuck` still holds the old one.
@@ -250,11 +254,14 @@ fn close_counts_the_writes_that_a_lost_connection_fails() {
 
         env.client.close().await;
 
+        // The 51st create is lost. These are plain writes, so all later ones fail with it, even
+        // those that were never sent.
         assert_eq!(env.children("/t").len(), 50);
         assert_eq!(env.client.metrics().abandoned_writes, 1_950);
     });
 }
 
+/// These queues normally retry a lost put, but not once `close` was called.
 #[test]
 fn close_counts_lost_puts_that_it_leaves_no_time_to_retry() {
     for with_retries in [WorkQueue::exact, WorkQueue::put_again] {
@@ -294,7 +301,7 @@ fn close_counts_neither_earlier_losses_nor_writes_that_a_recipe_retries() {
     run_with_short_session(async |env| {
         let guard = Lock::new(&env.client, "/lock").unwrap().acquire().await.unwrap();
         // The first fault hits the create, before `close`. The second hits the delete of the lock's
-        // node, which the recipe retries.
+        // node. Unlike a put, a recipe's cleanup is retried even while the client closes.
         let mut faults = std::iter::repeat_n(Fault::Disconnect(Lost::Request), 2);
         env.set_fault_filter(move |_, request| if request.op.is_write() { faults.next() } else { None });
         assert_eq!(env.client.create("/a", b"").await, Err(Error::Lost));
@@ -309,9 +316,10 @@ fn close_counts_neither_earlier_losses_nor_writes_that_a_recipe_retries() {
 }
 
 #[test]
-fn puts_that_closing_keeps_from_creating_a_parent_count_as_abandoned() {
+fn close_counts_puts_that_need_a_retry_because_a_parent_is_missing() {
     run_with_short_session(async |env| {
-        // `exact` puts need the parent `/q-receipts`, which does not exist yet.
+        // `exact` puts need the parent `/q-receipts`, which does not exist yet. The server refuses
+        // them, and `close` prevents them from creating the parent and retrying.
         let queue = prepare_idle_queue(&env).await.exact();
         let mut puts = Box::pin(futures_util::future::join_all((0..20).map(|_| queue.put(b"item"))));
         assert!(poll_once(&mut puts).await.is_none());

@@ -156,6 +156,7 @@ impl Complete {
             return Ok(());
         }
         let Some(line_options) = self.options_in_line(&last, syntax) else { return Ok(()) };
+        // Merge like a line of `zk shell`, whose `--client-config` overrides the variables.
         let mut options = line_options.inherit_from(options)?;
         options.timeout = Some(options.timeout().min(TIMEOUT));
         // Never send credentials in plain text: an alias, a variable assignment or a word after the

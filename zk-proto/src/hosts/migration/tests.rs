@@ -1,4 +1,10 @@
-//! Unit tests of `hosts::migration`.
+//! Tests that clients spread evenly over the servers again after the server list has changed.
+//!
+//! Each client decides at random whether to move, and where. *Kept* servers are in both lists, and
+//! *added* ones only in the new list. A `Rotation` chooses one client's servers: `replace` gives it
+//! a new list and returns whether it must move, and `next` picks the server to dial.
+//!
+//! `hosts(0..3)` is the list of the servers h0, h1 and h2.
 
 use alloc::collections::BTreeMap;
 use alloc::format;
@@ -9,22 +15,29 @@ use crate::hosts::tests::{hosts, rng};
 use crate::hosts::{Rotation, Servers};
 
 #[test]
-fn the_odds_are_those_of_the_table() {
-    // The odds that a client of a removed server tries an added server first.
+fn clients_of_removed_servers_fill_up_the_kept_ones_and_the_rest_go_to_added_ones() {
+    // Each row has the probability that such a client tries an added server first.
     let table = [
+        // The list does not shrink, so the kept servers already have their share of the clients.
         (ListSizes { old: 3, new: 5, kept: 2 }, 1.0),
         (ListSizes { old: 3, new: 3, kept: 2 }, 1.0),
         (ListSizes { old: 3, new: 3, kept: 0 }, 1.0),
+        // No server is added.
         (ListSizes { old: 3, new: 2, kept: 2 }, 0.0),
         (ListSizes { old: 9, new: 6, kept: 6 }, 0.0),
+        // No server is kept.
         (ListSizes { old: 9, new: 6, kept: 0 }, 1.0),
-        (ListSizes { old: 9, new: 6, kept: 3 }, 1.0 - 3.0 * 3.0 / (6.0 * 6.0)),
-        (ListSizes { old: 5, new: 4, kept: 2 }, 1.0 - 2.0 / (4.0 * 3.0)),
+        // Of 18 clients, 12 lose their server. The three added servers need 3 clients each.
+        (ListSizes { old: 9, new: 6, kept: 3 }, 9.0 / 12.0),
+        // Of 20 clients, 12 lose their server. The two added servers need 5 clients each.
+        (ListSizes { old: 5, new: 4, kept: 2 }, 10.0 / 12.0),
     ];
 
     for (sizes, odds_of_added) in table {
         let ListSizes { old, new, kept } = sizes;
-        let decision = sizes.decide(None, &mut rng(10));
+        // The client's server was removed. The odds do not depend on the seed.
+        let index_in_new_list = None;
+        let decision = sizes.decide(index_in_new_list, &mut rng(10));
         let Decision::Move { odds_of_added: odds } = decision else { panic!("{decision:?}") };
         assert!((odds - odds_of_added).abs() < 1e-12, "{old} to {new}, {kept} kept: {odds}");
     }
@@ -47,6 +60,7 @@ fn load_stays_balanced_through_any_sequence_of_lists() {
     let mut clients = Clients::connected(hosts(0..9));
 
     clients.assert_balanced("at first");
+    // The list shrinks, grows, stays the same, is replaced entirely, and has a single server.
     let steps = [0..7, 0..9, 1..9, 3..12, 2..8, 20..26, 20..31, 25..28, 25..28, 24..32, 31..34, 0..3, 2..3, 1..10];
     for (step, list) in steps.into_iter().enumerate() {
         clients.replace(hosts(list.clone()));
@@ -59,11 +73,12 @@ fn load_is_balanced_after_several_lists_without_a_dial_in_between() {
     let mut clients = Clients::connected(hosts(0..9));
 
     for (rotation, rng) in &mut clients.rotations {
-        let mut moves = false;
+        let mut must_move = false;
         for list in [0..7, 2..9, 0..12, 3..8, 5..11] {
-            moves |= rotation.replace(&hosts(list), rng);
+            must_move |= rotation.replace(&hosts(list), rng);
         }
-        if moves || rotation.current().is_none() {
+        // Dial only now, after all five lists. `assert_balanced` needs each client on a server.
+        if must_move || rotation.current().is_none() {
             rotation.next(rng);
             rotation.note_connected();
         }
@@ -79,6 +94,7 @@ fn clients_that_never_dialled_spread_over_the_new_list() {
 
     let moved = clients.replace(hosts(1..8));
 
+    // h0 was removed, but no client had a server to leave.
     assert_eq!(moved, 0);
     clients.dial();
     clients.assert_balanced("at first");

@@ -36,12 +36,12 @@ impl<'a> RunningWork<'a> {
             return;
         }
         let client = self.own.client();
-        // `is_lapse_due` means that the session has gone unconfirmed for so long that it may have
-        // expired. `LockGuard::status` would then mark the lock as lost for good, although an
-        // unread reply may still confirm it. Logging must not have that effect, so read the field
-        // directly.
+        // Logging must not change the lock's state, so avoid `LockGuard::status`. If the session
+        // may have expired, that method marks the lock as lost for good, although an unread reply
+        // may still confirm the session.
         let is_lost = self.shared.with(|shared| matches!(shared.status, LockStatus::Lost(_)));
-        if (is_lost || client.is_lapse_due()) && !client.was_closed() {
+        let may_have_expired = || client.is_lapse_due();
+        if (is_lost || may_have_expired()) && !client.was_closed() {
             warn_once(client, self.shared, self.own.path());
         }
     }
@@ -61,7 +61,8 @@ pub(super) fn warn_of_late_work(client: &Client, shared: &Observable<SharedState
     let shared = shared.clone();
     let path = path.to_owned();
     client.spawn(|client| async move {
-        if sleep_while_open(&client, WORK_GRACE).await && is_work_running(&shared) {
+        let is_client_open = sleep_while_open(&client, WORK_GRACE).await;
+        if is_client_open && is_work_running(&shared) {
             warn_once(&client, &shared, &path);
         }
     });

@@ -31,7 +31,7 @@ fn op(id: OpId, session: i64, seconds: Range<u64>, call: Call, outcome: Outcome)
     })
 }
 
-/// A write that was acknowledged with this transaction and version.
+/// A write of session 1 that was acknowledged with this transaction and version.
 fn write(id: OpId, seconds: Range<u64>, path: &str, zxid: i64, version: i32) -> Step {
     op(id, 1, seconds, set(path), Outcome::nodes([revision(zxid, version, id)]))
 }
@@ -89,6 +89,7 @@ fn done() -> Outcome {
     Outcome::Done(Returned::Nothing)
 }
 
+/// The reply was lost, so the operation is *in doubt*: it may or may not have been applied.
 fn unknown() -> Outcome {
     Outcome::Unknown("lost".to_owned())
 }
@@ -156,7 +157,8 @@ fn an_ephemeral_node_exists_until_it_is_deleted_or_its_session_ends() {
         // Either result is allowed during the delete, but not after it.
         (0, vec![deleted(), absent(4..6), present(4..6)]),
         (1, vec![deleted(), present(6..7)]),
-        // The node outlives all sessions. An unrelated write with an unknown outcome is no excuse.
+        // No ephemeral node may remain after the run, whatever became of the session's other
+        // writes.
         (1, vec![op(3, 1, 4..5, set("/a"), unknown()), edit_final_state(|state| state.ephemerals.insert("1".into()))]),
     ] {
         steps.push(op(1, 1, 1..2, create("/e/1", NodeKind::Ephemeral), created("/e/1", 10)));
@@ -230,7 +232,8 @@ fn a_lock_has_one_holder_at_a_time() {
     let release = op(2, 1, 4..6, Call::Release { lock: lock(), token: 10 }, done());
     let lost = observed(Observation::LockLost { token: 10, at: 15 * SECOND });
 
-    // A second holder needs a release or a loss of the first.
+    // While the first guard claims to be valid, a successor may acquire only if the first holder
+    // has begun to release the lock (second 4), or has learned of its loss (second 15).
     assert_violations(
         0,
         check,
@@ -238,7 +241,8 @@ fn a_lock_has_one_holder_at_a_time() {
     );
     assert_violations(0, check, [first(), valid_until(10, 30), lost, acquire(3, 1..20, 11)]);
     assert_violations(1, check, [first(), valid_until(10, 30), acquire(3, 1..20, 11)]);
-    // If `acquire` returns after the successor has the lock, its guard must already be invalid.
+    // A process that is paused inside `acquire` may return (second 20) after its successor has the
+    // lock (second 16). That is allowed only if its guard is already invalid.
     let overtaken = || [acquire(1, 1..20, 10), valid_until(10, 6), acquire(2, 15..16, 11), valid_until(11, 30)];
     assert_violations(0, check, overtaken());
     assert_violations(1, check, overtaken().into_iter().chain([valid_until(10, 21)]));
@@ -359,17 +363,19 @@ fn a_stale_read_after_a_sync_is_noticed_unless_an_old_leader_may_answer() {
     let stale = |id, times, path: &str| {
         op(id, 7, times, Call::Get { path: path.into(), sync: true }, Outcome::nodes([revision(10, 1, 1)]))
     };
-    // Read 3 overlaps the newer write, so it may be stale. Read 4 may not, unless a replaced leader
-    // may have answered.
+    // Read 3 overlaps the newer write, so it may be stale. Read 4 begins after that write, so it
+    // must be current. But a `sync` needs no quorum (ZOOKEEPER-1675), so a replaced leader can
+    // answer it with stale state. Such a leader exists from second 6, when read 4 ends, which
+    // counts as an overlap.
     let one_leader = || [write(2, 1..4, "/a", 20, 2), write(1, 2..3, "/a", 10, 1), stale(3, 3..5, "/a")];
     let old_leader: Step = Box::new(|history| history.old_leader_periods.push((6 * SECOND, 9 * SECOND)));
     assert_violations(0, check_syncs, one_leader());
     assert_violations(1, check_syncs, one_leader().into_iter().chain([stale(4, 5..6, "/a")]));
     assert_violations(0, check_syncs, one_leader().into_iter().chain([stale(4, 5..6, "/a"), old_leader]));
 
-    // Zxid `1 << 32` begins a new epoch, so the checker skips reads for 10 s, including read 3.
-    // Read 4 comes later and is checked. It is correct for `/b`, which has no newer write, and
-    // stale for `/a`.
+    // Zxid `1 << 32` is the first of a new leader. The old one may still answer, so the checker
+    // skips reads for 10 s, including read 3. Read 4 comes later and is checked. It is correct for
+    // `/b`, which has no newer write, and stale for `/a`.
     let two_leaders = || [write(1, 1..2, "/a", 10, 1), write(2, 3..4, "/a", 1 << 32, 2), stale(3, 5..6, "/a")];
     assert_violations(0, check_syncs, two_leaders().into_iter().chain([stale(4, 16..17, "/b")]));
     assert_violations(1, check_syncs, two_leaders().into_iter().chain([stale(4, 16..17, "/a")]));
@@ -383,7 +389,7 @@ fn data_is_written_once_and_is_not_lost() {
     let written = revision(10, 1, 1);
     let written_again = revision(20, 2, 1);
 
-    // A write in doubt may be there, and an acknowledged one must be.
+    // Write 2 is in doubt, so a read may show its data. An acknowledged write must not be lost.
     let steps = [first(), failed(2, unknown()), write(3, 5..6, "/a", 30, 3), read(4, 2, 4, "/a", revision(20, 2, 2))];
     assert_violations(0, check, steps.into_iter().chain([final_node("/a", revision(30, 3, 3))]));
     assert_violations(1, check, [first(), write(2, 3..4, "/a", 20, 2), final_node("/a", written)]);

@@ -84,6 +84,7 @@ fn results_in_json_name_their_lines() {
 #[test]
 fn blank_lines_take_no_memory_of_their_own() {
     let (server, zk) = in_memory();
+    // `multi` creates `/a`, and then `rm` deletes it.
     for (command, line, exists) in [("multi", "create /a", true), ("rm -", "/a", false)] {
         // `sized` picks the larger count if `ZK_TEST_FULL` is set.
         let input = temp_file("blank-lines", ("\n".repeat(sized(100_000, 3_000_000)) + line).as_bytes());

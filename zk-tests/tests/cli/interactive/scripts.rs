@@ -50,6 +50,8 @@ fn destructive_commands_refuse_a_final_slash_or_dots_in_scripts() {
 
 #[test]
 fn on_a_terminal_a_final_slash_needs_confirmation() {
+    // `type_into` needs the Unix tool `script` to run `zk` on a terminal. It types the given text,
+    // and returns what the terminal has shown.
     if skip::without_program("script") {
         return;
     }
@@ -139,6 +141,7 @@ fn each_kind_of_failure_names_its_line() {
             code: exit::USAGE,
             message: "the options of this line need another session",
         },
+        // These two only set an exit code: the nodes differ, and `false` exits with 1.
         Case { line: "diff /a /b", code: exit::CONFLICT, message: "the command ended with exit code 4" },
         Case { line: "lock /lock -- false", code: 1, message: "the command ended with exit code 1" },
     ] {
@@ -148,6 +151,8 @@ fn each_kind_of_failure_names_its_line() {
         assert!(outcome.stderr.contains(&format!("zk: standard input, line 3: {message}")), "{outcome}");
     }
     assert!(server.get("/after").is_none());
+
+    // With `--json`, the line number is a field of the error.
     let error = json_lines(&zk.run_with_stdin("--json shell", "sync\nget /none").stderr).remove(0);
     assert_eq!(error["line"], 2);
     assert_eq!(error["subject"], "/none");
@@ -162,7 +167,8 @@ fn a_script_continues_after_a_lock_and_after_failures_if_wanted() {
 
     // The script runs to its end, and exits with the code of its first failure: `/a` exists.
     outcome.exits_with(exit::CONFLICT, "/b\n", &["line 1: /a", "line 2: /none"]);
-    // A failed `cd` or `connect` ends the script despite `--keep-going`, so `/b` survives.
+    // After a failed `cd` or `connect`, later paths would name the wrong nodes. So the script ends
+    // despite `--keep-going`, and `/b` survives.
     zk.run_with_stdin("shell --keep-going", "cd /none\nrm b\n").fails(exit::NO_NODE, &[]);
     zk.run_with_stdin("shell --keep-going", "connect other\nrm /b\n").fails(exit::USAGE, &[]);
     zk.ok("stat /b");
@@ -280,6 +286,8 @@ fn addauth_errors_hide_the_secret() {
     }
 }
 
+// Later lines may rely on the node, and a new session does not bring it back. So the script must
+// end even with `--keep-going`.
 #[test]
 fn a_script_ends_when_the_session_of_its_ephemeral_node_has_expired() {
     let (server, zk) = in_memory();

@@ -137,7 +137,7 @@ impl NodeState {
     }
 
     /// Returns whether both are the same state of the same node. Unlike [`Self::revision`], a
-    /// `Revision` also has the timestamps, version and data length.
+    /// `Revision` also has the timestamps, version and data length: restored servers reuse zxids.
     fn is_same_as(&self, other: &Self) -> bool {
         match (self, other) {
             (Self::Present { stat, .. }, Self::Present { stat: other, .. }) => {

@@ -98,6 +98,8 @@ impl<C: ReleaseCodec> Follower<C> {
                 // Wake the callers of `FollowedRelease::ready` that wait for this read.
                 self.cache.retry_trigger().report_failed_read();
             }
+            // The wait below reports only changes after `latest_pointer`, so skip it if that state
+            // still has to be handled.
             let changed_during_read =
                 latest_pointer.revision() != pointer.revision() || latest_pointer.is_stale != pointer.is_stale;
             pointer = if changed_during_read {
@@ -157,6 +159,7 @@ impl<C: ReleaseCodec> Follower<C> {
     }
 
     async fn read_once(&self, pointer: &NodeView, name: &str) -> Result<ReadOutcome, Error> {
+        // The outer error is a failed request. The inner one means missing or invalid nodes.
         let why = match read::read_settings(&self.client, &self.paths.release(name)).await? {
             Ok(settings) => return Ok(ReadOutcome::Release(name.into(), settings)),
             Err(why) => why,

@@ -26,7 +26,7 @@ impl LateWriteTracker {
     pub(crate) async fn wait_out_stall(self, client: &Client) -> bool {
         // `self.0` marks when the write began. Earlier disconnects cannot have affected it.
         let Some(stall) = client.stall_since(self.0) else { return false };
-        // Use the earlier estimate of the stall's end, because waiting may block other clients.
+        // Wait until `usual_end`, not the safer `latest_end`: waiting may block other clients.
         let left = stall.usual_end.saturating_since(client.driver_time());
         if left.is_zero() {
             return false;

@@ -33,7 +33,7 @@ impl<T, W: Clone> Session<T, W> {
         let first_to_fail = self.first_write_to_fail(&lost);
         let unsendable = self.send_queue.remove_where(|entry| is_unsendable(entry, first_to_fail));
 
-        // In the send queue, the time limits of these requests still apply.
+        // Each request returns to its original position, and keeps its time limit.
         to_resend.into_iter().rev().for_each(|entry| self.send_queue.put_back(entry));
         for entry in lost.into_iter().chain(unsendable) {
             let error = entry.lost_repeatedly_error(has_replied).unwrap_or(RequestError::Lost);
@@ -41,14 +41,14 @@ impl<T, W: Clone> Session<T, W> {
         }
     }
 
-    /// Returns the id from which queued writes have to fail, given the `lost` requests.
+    /// If a write is among the `lost` requests, returns the id of the oldest lost or queued program
+    /// write. Queued writes fail from that id on. Writes that allow a resend are exempt.
     ///
     /// The program may pipeline its own writes (`WriteKind::Program`), such as creates of `/a` and
-    /// `/a/b`. So if any write is lost, all of those in the queue fail, unless they allow a resend.
+    /// `/a/b`. So each of them may depend on the lost write.
     ///
-    /// A recipe awaits the writes that it relies on, so its write fails only behind a failed
-    /// program write. For example, a queue's `put` may announce a node that the program has just
-    /// tried to create.
+    /// A recipe awaits the writes that it relies on, so its writes ahead of that id are safe. Later
+    /// ones are not: a queue's `put` may announce a node that the program has just tried to create.
     fn first_write_to_fail(&self, lost: &[Entry<T>]) -> Option<RequestId> {
         if !lost.iter().any(Entry::is_write) {
             return None;
@@ -68,8 +68,8 @@ impl<T, W: Clone> Session<T, W> {
             self.bundling.note_lost_bundle();
         }
         // The server works in order, so the oldest unanswered frame is the suspect.
-        let watches = ready.in_flight.front().filter(|oldest| oldest.xid == xid::SET_WATCHES);
-        if let Some(frame) = watches.filter(|frame| frame.bytes() > SMALL_FRAME_BYTES) {
+        let set_watches = ready.in_flight.front().filter(|oldest| oldest.xid == xid::SET_WATCHES);
+        if let Some(frame) = set_watches.filter(|frame| frame.bytes() > SMALL_FRAME_BYTES) {
             let chunk_bytes = &mut Arc::make_mut(&mut self.config).limits.watch_chunk_bytes;
             *chunk_bytes = (*chunk_bytes).min(frame.bytes() / 2);
         }
@@ -79,6 +79,7 @@ impl<T, W: Clone> Session<T, W> {
 /// Returns whether to resend a request that was in flight on a lost link. `refused_ops` are those
 /// that the server has refused as unknown; a suspected lack of support is not enough.
 fn should_resend<T>(entry: &Entry<T>, refused_ops: OpSet, server_has_replied: bool) -> bool {
+    // A request without a caller was either abandoned, or made by the session for this link.
     // A prioritized request gave up its id to overtake others, so it has no place to return to.
     let can_requeue = matches!(entry.owner, Owner::Caller { .. }) && !entry.is_prioritized;
     if !can_requeue || entry.lost_repeatedly_error(server_has_replied).is_some() {

@@ -52,7 +52,7 @@ pub(in crate::session) struct Ready<T> {
     /// Whether reads may be *bundled*: combined into one `multiRead`.
     pub(crate) bundles_reads: bool,
     /// Whether nothing more is sent until all that is in flight has been answered. Set when the
-    /// server throttles a `setWatches`.
+    /// server throttles a `setWatches`. This pause can outlast `PausedForBackoff`.
     pub(crate) pause_until_drained: bool,
     pub(crate) send_state: SendState,
 

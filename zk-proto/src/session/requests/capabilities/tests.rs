@@ -1,18 +1,36 @@
-//! Unit tests of `session::requests::capabilities`.
+//! Tests how a session infers and remembers which operations a server supports.
+//!
+//! Each ZooKeeper release supports the operations of earlier ones. So the reply to one operation
+//! also tells the session about others. An `OpSet` has a bit for each of the 12 `OPTIONAL_OPS`,
+//! which were added after 3.4:
+//!
+//! | release | new operations | example |
+//! |---|---|---|
+//! | 3.5.0 | 4 | `Create2` |
+//! | 3.5.1 | 1 | `CreateContainer` |
+//! | 3.5.3 | 1 | `CreateTtl` |
+//! | 3.6.0 | 5 | `AddWatch`, `MultiRead` |
+//! | 3.7.0 | 1 | `WhoAmI` |
 
 use super::*;
 
+/// A server that is known to support no optional operation, and no recursive watches.
 const OLD: Capabilities = Capabilities { unsupported: OpSet::ALL_WITH_RECURSIVE, unproven: OpSet::EMPTY };
 
 #[test]
 fn a_supported_operation_implies_all_earlier_ones() {
-    // `count` is the number of `OPTIONAL_OPS` from the same release or an earlier one.
+    // `count` is the sum of the operation's row in the table and all rows above it.
     for (supported, count) in
         [(OpCode::Create2, 4), (OpCode::CreateTtl, 6), (OpCode::AddWatch, 11), (OpCode::WhoAmI, 12)]
     {
         assert_eq!(OpSet::of(supported).and_older().0.count_ones(), count, "{supported}");
     }
+    // Every server supports `Multi`, so it proves nothing.
     assert_eq!(OpSet::of(OpCode::Multi).and_older(), OpSet::EMPTY);
+}
+
+#[test]
+fn a_set_can_hold_each_optional_operation() {
     for (op, _) in OPTIONAL_OPS {
         assert!(OpSet::of(op).contains(op), "{op}");
     }
@@ -20,13 +38,14 @@ fn a_supported_operation_implies_all_earlier_ones() {
 
 #[test]
 fn a_missing_operation_implies_that_later_ones_are_missing() {
-    // `count` is the number of `OPTIONAL_OPS` from the same release or a later one.
+    // `count` is the sum of the operation's row in the table and all rows below it.
     for (missing, count) in [(OpCode::Create2, 12), (OpCode::CreateTtl, 7), (OpCode::AddWatch, 6), (OpCode::WhoAmI, 1)]
     {
         let unsupported = OpSet::same_release_or_later(missing);
         assert_eq!(unsupported.0.count_ones(), count, "{missing}");
         assert!(unsupported.contains(missing) && unsupported.contains(OpCode::WhoAmI));
     }
+    // These operations are not optional, so refusing one says nothing about the server's release.
     for op in [OpCode::Create, OpCode::GetData, OpCode::Multi, OpCode::SetWatches, OpCode::Ping] {
         assert_eq!(OpSet::same_release_or_later(op), OpSet::EMPTY, "{op}");
     }
@@ -34,10 +53,13 @@ fn a_missing_operation_implies_that_later_ones_are_missing() {
 
 #[test]
 fn optional_operations_are_sorted_by_release_and_match_the_watch_mask() {
+    // `and_older` takes a prefix of the list, so it relies on this order.
     assert!(OPTIONAL_OPS.is_sorted_by_key(|(_, since)| *since));
+    // This constant is a literal bit mask, which must follow the positions in the list.
     assert_eq!(OpSet::PERSISTENT_WATCHES, OpSet(bit(OpCode::SetWatches2) | bit(OpCode::AddWatch)));
 }
 
+/// The server may have been upgraded in the meantime.
 #[test]
 fn a_servers_capabilities_are_forgotten_after_a_while() {
     let old = Server::new("old", 1);
@@ -60,13 +82,15 @@ fn the_number_of_remembered_servers_is_bounded() {
         cache.note(&Server::new("zk", port), OLD, Instant::ORIGIN);
     }
     assert_eq!(cache.0.len(), MAX_CACHED_SERVERS);
+    // The oldest entries make room for the newest.
     assert_eq!(cache.recall(&Server::new("zk", 100), Instant::ORIGIN), OLD);
 }
 
 #[test]
 fn an_operation_that_is_found_missing_twice_stays_missing() {
-    let more = OpSet::same_release_or_later(OpCode::MultiRead);
-    let fewer = OpSet::same_release_or_later(OpCode::WhoAmI);
+    let since_3_6 = OpSet::same_release_or_later(OpCode::MultiRead);
+    let since_3_7 = OpSet::same_release_or_later(OpCode::WhoAmI);
 
-    assert_eq!(fewer.union(more), more);
+    // `WhoAmI` is in both sets.
+    assert_eq!(since_3_7.union(since_3_6), since_3_6);
 }

@@ -6,6 +6,9 @@
 //! with setWatches. The server then fires it at once if the node has changed since that request's
 //! `relative_zxid`. A recursive watch can carry a data watch, but not a child watch.
 //!
+//! Likewise, a persistent watch would replace a recursive one on the same path. So the session
+//! requests it as recursive too.
+//!
 //! Through a [`Pair`], each test plays both the application and the server of a session. Requests
 //! are tagged with characters and watches with strings. `take_events` returns `<tag>: <outcome>`.
 //! Each `answer` or `refuse` raises the server's zxid by one.
@@ -35,8 +38,9 @@ fn a_watch_is_set_separately_when_its_carrier_was_refused() {
     let sent = pair.expect_request(OpCode::SetWatches);
     let relative = sent.relative_zxid();
     assert_eq!(sent.watch_paths().child, ["/a"]);
-    // A missed change may be older than the read's reply, which has set `last_zxid`. So the watch
-    // starts from the last zxid that the session saw before that reply.
+    // The server reports only changes after `relative_zxid`. The reply's zxid, now `last_zxid`, may
+    // already cover a change made while the watch was missing. So the watch starts from the last
+    // zxid that the session saw before the reply.
     assert!(relative >= zxid_before_read && relative < pair.session().last_zxid(), "changes since the read must fire");
     pair.answer(&sent, &[]);
 
@@ -56,7 +60,8 @@ fn a_throttled_set_watches_keeps_its_zxid_on_the_next_connection() {
     let sent = pair.take_requests();
     pair.refuse(&sent[0], ErrorCode::ThrottledOp);
     pair.answer(&sent[1], NO_CHILDREN);
-    // The setWatches for the child watch is throttled too, which defers it to the next link.
+    // The setWatches for the child watch is throttled too. The connection is lost while the session
+    // backs off before resending it.
     let throttled = pair.take_request();
     pair.refuse(&throttled, ErrorCode::ThrottledOp);
 
@@ -242,8 +247,8 @@ fn a_one_shot_watch_whose_carrier_was_refused_waits_for_the_next_one() {
     pair.answer(&sent[1], &data_body(b""));
 
     assert_eq!(pair.take_ops(), [], "a one-shot watch would replace the persistent one");
-    // The second addWatch succeeds (its reply body does not matter), and becomes the carrier.
-    pair.answer(&sent[2], &stat_body());
+    // The second addWatch succeeds, and becomes the carrier.
+    pair.answer(&sent[2], ADD_WATCH_OK);
     pair.take_events();
     pair.deliver(&event_frame(EventType::NodeDataChanged, "/a", NO_ZXID));
     assert_eq!(pair.take_events(), ["once: NodeDataChanged /a", "persistent: NodeDataChanged /a"]);
@@ -279,7 +284,7 @@ fn a_child_watch_is_carried_if_the_recursive_one_was_lost_with_the_link() {
 }
 
 #[test]
-fn a_persistent_watch_for_a_new_server_does_not_replace_a_recursive_one_on_the_next() {
+fn a_persistent_watch_queued_for_3_9_does_not_replace_a_recursive_one_after_a_reconnect() {
     let mut pair = connected_to(Release::Since3_9);
     set_watch(&mut pair, &recursive("/a"), "tree");
     pair.watch(&persistent("/a"), 'p', "node");
