@@ -140,6 +140,7 @@ fn an_acquire_that_is_cancelled_before_the_driver_runs_writes_nothing() {
         env.client.create("/l", b"").await.unwrap();
         let before = env.zxid();
 
+        // `poll_once` takes the future by value, so it drops the acquire after that poll.
         assert!(poll_once(prefixed_lock(&env.client).acquire()).await.is_none());
         env.wait_for_retries().await;
 

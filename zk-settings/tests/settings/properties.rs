@@ -66,10 +66,12 @@ fn both_spellings_mean_the_same_however_they_were_saved() {
     for contents in [ZOOKEEPER, KAFKA].into_iter().flat_map(encoding_variants) {
         let parsed = Settings::from_properties(&contents).unwrap();
         assert_eq!([parsed.tls.accept_common_name, parsed.tls.dangerous_without_name_check], [Some(true); 2]);
-        // A Java trust store implies `accept_common_name`, whereas `AS_TOML` sets it explicitly,
-        // and `==` sees that difference. So override it with an explicit value. That override
-        // discards the parsed `dangerous_without_name_check`, which must therefore be set too. The
-        // assertion above has already checked both parsed values.
+        // `parsed` differs from `AS_TOML` in a private flag, which says that `accept_common_name`
+        // was only implied by a Java trust store. Merging with an explicit value clears that flag.
+        //
+        // The merge also drops the parsed `dangerous_without_name_check`, because configuring the
+        // name check conflicts with turning it off. So `explicit` repeats both values, which the
+        // assertion above has already checked.
         let explicit = toml("tls = { accept_common_name = true, dangerous_without_name_check = true }");
         assert_eq!(explicit.or(parsed), toml(AS_TOML), "{contents:?}");
     }
@@ -154,7 +156,7 @@ fn the_syntax_is_that_of_java() {
 #[test]
 fn a_security_setting_is_never_ignored() {
     for (key, value) in [
-        // Unsupported, invalid, or in conflict with the first line.
+        // Unsupported or invalid.
         ("zookeeper.ssl.ocsp", "true"),
         ("zookeeper.ssl.crl.enable", "true"),
         ("zookeeper.fips-mode", "true"),
@@ -163,8 +165,9 @@ fn a_security_setting_is_never_ignored() {
         ("zookeeper.ssl.keyStore.type", "BCFKS"),
         ("zookeeper.ssl.endpoint.identification.algorithm", "LDAPS"),
         ("zookeeper.ssl.hostnameVerification", "yes"),
-        ("zookeeper.ssl.client.enable", "false"),
         ("zookeeper.sasl.client", "true # comment"),
+        // Contradicts `zookeeper.client.secure=true`, which the loop puts before each case.
+        ("zookeeper.ssl.client.enable", "false"),
         // Misspelled or unknown keys.
         ("zookeeper.ssl.keyStore.locaton", "a"),
         ("zookeeper.sasl.mechanism", "PLAIN"),
@@ -219,7 +222,8 @@ fn a_jaas_file_is_refused() {
 
 #[test]
 fn a_stray_backslash_swallows_no_property() {
-    // A backslash at the end of `first` would make `next` part of its value.
+    // A backslash at the end of `first` would make `next` part of its value. The error must not
+    // quote that value, because it may contain a password, here `secret`.
     for (first, next) in [
         ("zookeeper.ssl.trustStore.location=a ", "zookeeper.ssl.trustStore.password=secret"),
         ("zookeeper.ssl.trustStore.location=a", "  -Dzookeeper.ssl.trustStore.password : secret"),
@@ -274,8 +278,8 @@ fn a_value_that_only_resembles_a_second_property_is_accepted() {
 fn kafkas_default_acl_is_world_readable_except_for_secrets() {
     use zk_blocking::{Acl, Wait};
     let server = zk_testing::TestServer::start().unwrap();
-    let own = toml(&format!("servers = '{}/kafka'\nauth = 'digest:kafka:pw'", server.connect_string()));
-    let client = crate::support::connect(&own.or(parse_properties("zookeeper.set.acl=true").unwrap())).unwrap();
+    let connection = toml(&format!("servers = '{}/kafka'\nauth = 'digest:kafka:pw'", server.connect_string()));
+    let client = crate::support::connect(&connection.or(parse_properties("zookeeper.set.acl=true").unwrap())).unwrap();
 
     // The first entry gives the creator all permissions. The rest applies to other clients.
     let acl_after_creator_entry = |path: &str| {

@@ -1,4 +1,5 @@
-//! Unit tests of `path::validation`.
+//! Tests that path validation accepts the same paths as the Java server, and that its errors say
+//! what is wrong and at which byte.
 
 use alloc::format;
 use alloc::string::String;
@@ -48,16 +49,21 @@ fn every_short_path_is_judged_as_java_judges_it() {
 
     for path in &paths {
         assert_eq!(validate(path).is_ok(), java_accepts(path), "{path:?}");
+        // The server appends digits to a sequential path. Any digit can stand for them.
         assert_eq!(validate_sequential(path).is_ok(), java_accepts(&format!("{path}1")), "{path:?} sequential");
     }
 }
 
+/// `is_plain` is the fast path, which accepts only paths that are obviously valid. It leaves
+/// non-ASCII text and names with a leading dot to the full check, even valid ones such as `/.a`.
 #[test]
 fn the_fast_path_treats_a_byte_the_same_at_every_position() {
+    // `is_plain` checks eight bytes at a time. This length has two full groups and a partial one.
+    const PATH_BYTES: usize = 21;
     for (before, byte) in (0..=u8::MAX).flat_map(|byte| [(b'/', byte), (b'a', byte)]) {
-        let is_good = matches!(byte, b' '..=b'~') && !(before == b'/' && matches!(byte, b'/' | b'.'));
-        for at in 1..20 {
-            let mut path = [b'a'; 21];
+        let is_plain_pair = matches!(byte, b' '..=b'~') && !(before == b'/' && matches!(byte, b'/' | b'.'));
+        for at in 1..PATH_BYTES - 1 {
+            let mut path = [b'a'; PATH_BYTES];
             path[0] = b'/';
             path[at] = before;
             path[at + 1] = byte;
@@ -66,12 +72,13 @@ fn the_fast_path_treats_a_byte_the_same_at_every_position() {
             let is_plain_at_end = is_plain(&path[..at + 2]);
             assert_eq!(
                 is_plain_at_end,
-                is_good && byte != b'/' && !starts_with_two_slashes,
+                is_plain_pair && byte != b'/' && !starts_with_two_slashes,
                 "{before} and {byte} at {at}"
             );
-            // In the middle of the path, a single slash is fine. At 19, `byte` is the last one.
-            if at < 19 {
-                assert_eq!(is_plain(&path), is_good && !starts_with_two_slashes);
+            // In the middle of the path, a single slash is fine.
+            let is_in_middle = at + 2 < PATH_BYTES;
+            if is_in_middle {
+                assert_eq!(is_plain(&path), is_plain_pair && !starts_with_two_slashes);
             }
         }
     }

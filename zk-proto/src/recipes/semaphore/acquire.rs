@@ -19,7 +19,8 @@
 //! A *try* is a call that does not wait (`WhenBusy::Return`). Concurrent tries would fail on the
 //! internal lock although leases are free. So a try for one lease skips the lock, and relies on
 //! counting alone: the oldest nodes win. This needs a fixed maximum, and Curator's layout, whose
-//! sequence numbers show which nodes are older. Only that layout has a `holder_limit`.
+//! sequence numbers show which nodes are older. A `HolderLimit` has the maximum and the parser for
+//! those numbers, so kazoo's layout has none.
 
 use super::{
     Maximum, Semaphore, SemaphoreError, SemaphoreLayout,
@@ -98,7 +99,8 @@ impl Semaphore {
     async fn attempt(&self, session: SessionId, count: usize, when_busy: WhenBusy) -> Result<Attempt, SemaphoreError> {
         // kazoo stores the maximum in the semaphore's node, and all clients must agree with it.
         self.check_stored_maximum().await?;
-        // A call for one lease has no smaller requests to block.
+        // A maximum that is stored in a node can change. A call for 5 leases under a maximum of 3
+        // waits for that without the lock, because it would block calls for fewer leases.
         if when_busy == WhenBusy::Wait && count > 1 && self.wait_if_maximum_too_low(session, count).await? {
             return Ok(Attempt::MaximumChanged);
         }
@@ -119,8 +121,8 @@ impl Semaphore {
             SemaphoreLayout::Curator => self.create_then_wait(&lock.own, count, when_busy).await?,
             SemaphoreLayout::Kazoo => self.wait_then_create(&lock.own, count, when_busy).await?,
         };
-        // `lock` may still have a watcher on this node, and the delete fires it. Dropping that
-        // watcher first would cost a request to remove the watch.
+        // The rest of `lock` outlives this delete on purpose. It may have a watcher on the node,
+        // which the delete fires. Dropping it first would cost a request to remove the watch.
         lock.own.delete().await?;
         // The delete also succeeds if the session has ended, and then the leases are gone too.
         if self.lock_queue.client.session() != Some(session) {
@@ -235,7 +237,8 @@ impl Semaphore {
         }
     }
 
-    /// Returns whether the caller's new lease nodes `own` fit within the maximum.
+    /// Returns whether the caller's new lease nodes `own` fit within the maximum. `own` is empty in
+    /// a call for zero leases.
     fn fits(&self, snapshot: &Snapshot, own: &[OwnNode], when_busy: WhenBusy) -> bool {
         if snapshot.is_within_maximum() {
             return true;

@@ -15,8 +15,8 @@ impl<T, W: Clone> Session<T, W> {
     pub(in crate::session) fn end(&mut self, end: End) {
         // While closing, an expiry may only mean that the reply to the close request was lost.
         let end = if self.closing.is_some() && end == End::Expired { End::Closed } else { end };
-        // `last_loss` explains an expiry or rejection, starting from the recorded disconnect. If
-        // the link is still up, there is none yet, so record a plain hangup.
+        // An expiry or rejection gets a loss report (`last_loss`), which is built from the record
+        // of the disconnect. A link that is still up has no such record yet, so add one.
         if matches!((&self.phase, end), (Phase::Ready(_), End::Expired | End::Rejected)) {
             self.record_link_end(&DisconnectReason::Hangup);
         }
@@ -57,8 +57,9 @@ impl<T, W: Clone> Session<T, W> {
 
     /// Reports that a request has ended without a reply.
     pub(in crate::session) fn fail_entry(&mut self, entry: Entry<T>, error: RequestError) {
+        // A frame that was kept for a resend counts towards the send queue's size.
         self.send_queue.release_kept_frame(&entry);
-        // The metrics count the writes that are given up while the client closes. That excludes
+        // `count_if_abandoned` counts the writes that fail after a call of `close`. Leave out
         // internal requests, and writes that a recipe will retry.
         let is_given_up = !self.may_be_retried(&entry, error) && !matches!(entry.owner, Owner::Session(_));
         if is_given_up {
@@ -68,7 +69,7 @@ impl<T, W: Clone> Session<T, W> {
             let removal = self.watches.get_or_create().cancel(watch);
             self.remove_from_server(removal);
         }
-        // Needs no id, because deadlines of finished requests are pruned lazily.
+        // Lets the deadline heap prune the entries of finished requests.
         self.release_deadline(entry.has_timeout);
         if let Owner::Caller { tag, .. } = entry.owner {
             self.stats.failed(entry.op, error);

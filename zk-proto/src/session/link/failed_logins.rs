@@ -35,9 +35,9 @@ impl<T, W: Clone> Session<T, W> {
         if !has_login_failed || !has_renewed_session || !self.may_block_others_forever() {
             return None;
         }
-        // `time_left` is `Some` until the session would have expired without these renewals. The
-        // client divides that time into short attempts. Their failures do not count, because a slow
-        // login may succeed with more time.
+        // Early in an outage, while `time_left` is `Some`, attempts have short timeouts so as to
+        // reach a server before the session expires. A login that is only slow fails then too, so
+        // these failures do not count.
         if self.liveness.time_left(self.now).is_some() {
             return None;
         }
@@ -49,7 +49,7 @@ impl<T, W: Clone> Session<T, W> {
         let first = series.map_or(self.now, |series| series.first);
         self.failed_logins = Some(Box::new(FailedLogins { first, last: self.now }));
         let has_failed_for_a_timeout = self.now >= first + timeout;
-        // Servers expire sessions only at the end of a tick, so wait for one tick more.
+        // Servers expire sessions only at the end of a tick, which is at most half a timeout.
         has_failed_for_a_timeout.then(|| timeout + MAX_SERVER_TICK.of(timeout))
     }
 

@@ -14,8 +14,8 @@ pub(super) struct Watch<W> {
     /// The length of the chroot, which the watch's owner does not see.
     pub(super) root_len: u32,
     pub(super) kind: WatchKind,
-    /// Whether this watch relies on a persistent watch of the same path, its *carrier*, for its
-    /// events, instead of on a server-side watch of its own.
+    /// Whether this watch gets its events through a persistent or recursive watch of the same path,
+    /// its *carrier*. Before 3.9, a server-side watch of its own would replace that one.
     pub(super) carried: bool,
     pub(super) stage: Stage,
     pub(super) handle: W,
@@ -55,7 +55,8 @@ impl<W> Watch<W> {
         }
     }
 
-    /// Returns the key by which `Slots` groups a path's watches. Queries check one watch per group.
+    /// Returns the key by which `Slots` groups a path's watches. To learn which kinds a path has,
+    /// the registry then needs to visit only one watch per group.
     pub(super) fn group(&self) -> (WatchKind, Stage, bool) {
         (self.kind, self.stage, self.carried)
     }
@@ -64,14 +65,16 @@ impl<W> Watch<W> {
         self.kind.is_persistent() && self.stage == Stage::Confirmed
     }
 
-    /// Returns whether this is a pending one-shot watch that relies on a carrier.
+    /// Returns whether this is a one-shot watch whose unanswered read has no watch flag. Once it is
+    /// confirmed, a replay can set it without a carrier.
     pub(super) fn needs_carrier(&self) -> bool {
         self.carried && !self.kind.is_persistent() && self.stage == Stage::Pending
     }
 
-    /// Returns the kind that the request asks for. A persistent watch whose carrier is recursive
-    /// asks for a recursive one, because before 3.9 it would replace the carrier (ZOOKEEPER-4466).
-    /// After the reply, returns the watch's own kind.
+    /// Returns the kind that the request asks for, or after the reply the watch's own kind.
+    ///
+    /// The carrier of a persistent watch is always recursive. The request asks for that kind again,
+    /// so as not to replace the carrier (ZOOKEEPER-4466).
     pub(super) fn requested_kind(&self) -> WatchKind {
         match self.kind {
             WatchKind::Persistent if self.carried && self.stage != Stage::Confirmed => WatchKind::PersistentRecursive,

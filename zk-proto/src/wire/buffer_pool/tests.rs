@@ -1,13 +1,24 @@
-//! Unit tests of `wire::buffer_pool`.
+//! Tests that `BufferPool` reuses the memory of large frames.
+//!
+//! Socket reads fill the caller's buffer `input`, and a frame is a slice of that buffer. When a
+//! large frame is complete, the pool expects another of the same size. So it takes the used buffer
+//! back, and at once *lends* the caller another, by swapping it into `input`. It can lend a buffer
+//! again only after the frames in it were dropped.
+//!
+//! The tests recognize a reused buffer by the address of its frame. On the wire, a frame has a
+//! 4-byte length and a payload, here filled with an arbitrary 7.
 
 use alloc::vec::Vec;
 
 use super::*;
 
+/// Above `LARGE_BYTES`, from which frames use the pool.
 const FRAME_BYTES: usize = 300_000;
+/// The maximum frame size, which no test reaches.
 const LIMIT_BYTES: usize = 4 << 20;
 
-/// Receives a frame in pieces, as from a socket. Also returns how many of its bytes were moved.
+/// Receives a frame in pieces, as from a socket. Also returns how many of its bytes had to be moved
+/// to a larger buffer on the way.
 fn receive(buffer_pool: &mut BufferPool, input: &mut BytesMut) -> (Bytes, usize) {
     // `vec!` is fast in Miri, where filling a vector with `resize` would take minutes.
     let mut stream = alloc::vec![7; 4 + FRAME_BYTES];
@@ -36,7 +47,8 @@ fn memory_is_used_again_when_the_frame_in_it_is_dropped() {
     let mut input = BytesMut::new();
     let [first, second, third, fourth] = [(); 4].map(|()| receive(&mut buffer_pool, &mut input).0.as_ptr());
 
-    // Two buffers alternate, because the next is chosen while the last frame is still alive.
+    // Each frame is dropped at once, but by then the pool has lent the buffer for the next one. So
+    // two buffers alternate.
     assert_eq!([third, fourth], [first, second]);
 }
 
@@ -48,8 +60,8 @@ fn memory_that_was_used_last_is_used_first() {
     let last = held[4].as_ptr();
     drop(held);
 
-    // The buffer for `next` was chosen before `held` was dropped. So only the frame after
-    // `next` can reuse `last`.
+    // The buffer for `next` was lent before `held` was dropped. So only the frame after `next` can
+    // reuse `last`.
     let (next, _) = receive(&mut buffer_pool, &mut input);
 
     assert_ne!(next.as_ptr(), last);
@@ -84,8 +96,10 @@ fn memory_is_used_again_when_frames_are_of_several_sizes() {
     places.sort();
     places.dedup();
 
-    // A few buffers serve all 40 frames: at most three in the pool, and the lent one. Check the
-    // pool too, because the allocator might repeat addresses even without it.
+    // Three buffers can be in use at once: for `held`, for the new frame, and for `input`. The
+    // limit of four allows one more, because a free buffer may be too small for the next frame. One
+    // buffer is lent, so the pool has at most three. Check the pool too, because the allocator
+    // might repeat addresses even without it.
     assert!((1..4).contains(&buffer_pool.buffers.len()), "{} kept", buffer_pool.buffers.len());
     assert!(places.len() <= 4, "{} places for 40 frames", places.len());
 }
@@ -121,7 +135,8 @@ fn frames_of_one_size_are_read_into_their_final_place() {
         })
         .collect();
 
-    // Only the first frame begins in an ordinary buffer, because its size was not expected.
+    // The first frame outgrows the caller's own buffer. For each later one, the pool has lent a
+    // buffer of the right size in advance.
     assert!(moved[0] > 0);
     assert_eq!(moved[1..], [0; 9]);
 }
@@ -132,10 +147,12 @@ fn a_buffer_that_its_owner_has_replaced_is_not_kept() {
     let mut input = BytesMut::new();
     for _ in 0..10 {
         drop(receive(&mut buffer_pool, &mut input));
+        // The caller discards the lent buffer, and continues with one of its own.
         input = BytesMut::with_capacity(100);
     }
 
-    // The pool may keep the buffer of the last frame, but none of the ten replaced ones.
+    // The pool takes back only what it has lent, so the caller's ten buffers do not pile up in it.
+    // It may keep the buffer of the last frame.
     assert!(buffer_pool.buffers.len() <= 1, "{} kept", buffer_pool.buffers.len());
 }
 
@@ -144,17 +161,20 @@ fn the_first_small_frame_after_clear_releases_the_large_input_buffer() {
     let mut buffer_pool = BufferPool::default();
     let mut input = BytesMut::new();
     receive(&mut buffer_pool, &mut input);
+    // The pool has lent a buffer for another large frame.
     assert!(input.capacity() > FRAME_BYTES);
-    let mut receive_small = |buffer_pool: &mut BufferPool| {
+    let mut capacity_after_small_frame = |buffer_pool: &mut BufferPool| {
         input.extend_from_slice(b"\0\0\0\x01a");
         assert_eq!(buffer_pool.split_frame(&mut input, LIMIT_BYTES).unwrap().unwrap(), "a");
         input.capacity()
     };
-    assert!(receive_small(&mut buffer_pool) >= LARGE_BYTES);
+    // Normally, a small frame leaves that buffer in place.
+    assert!(capacity_after_small_frame(&mut buffer_pool) >= LARGE_BYTES);
 
     buffer_pool.clear();
 
-    assert_eq!(receive_small(&mut buffer_pool), 0);
+    // `clear` has no access to `input`, so the next `split_frame` replaces it with an empty buffer.
+    assert_eq!(capacity_after_small_frame(&mut buffer_pool), 0);
 }
 
 #[test]

@@ -47,9 +47,12 @@ fn nodes_that_lock_the_importer_out_are_complete_in_any_order() {
         let imported: Vec<Value> = serde_json::from_str(&zk.ok(&format!("{AUTH_AS_BOB} export --acl /t"))).unwrap();
         // The other five are `/`, `/a`, `/b`, `/a/x` and `/a/x/y`.
         assert_eq!(imported.len(), leaves.len() + 5);
-        assert_eq!(imported.iter().find(|node| **node != secret_node(node["path"].as_str().unwrap())), None);
+        // No node has lost its data, or kept eve's temporary entry.
+        let wrong_node = imported.iter().find(|node| **node != secret_node(node["path"].as_str().unwrap()));
+        assert_eq!(wrong_node, None);
     };
     on_each_server("any-order", import);
+    // The same must hold on the oldest supported version.
     let old = TestServer::builder().version(Version::V3_4).start().unwrap();
     import(&Zk::on(old.connect_string()));
 }
@@ -58,7 +61,8 @@ fn nodes_that_lock_the_importer_out_are_complete_in_any_order() {
 fn the_scheme_auth_means_only_the_credentials_of_the_command() {
     on_each_server("auth-scheme", |zk| {
         // The server expands `auth` to all identities of the session. Eve needs a temporary entry
-        // on bob's root to create `/a`, and that must not add an identity to her session.
+        // on bob's root to create `/a`. If `zk` added an identity of its own for that entry, the
+        // ACL of `/a` would name that identity too.
         let export = json!([secret_node("/"), { "path": "/a", "acl": ["auth::cdrwa"] }]);
 
         zk.run_with_stdin("--auth digest:eve:pw import /t", export.to_string()).ok();
@@ -118,12 +122,14 @@ fn a_user_in_both_the_old_and_the_new_acl_never_loses_access() {
 fn an_export_without_acls_warns_of_protected_nodes() {
     on_each_server("export-warns", |zk| {
         zk.ok("create -p /app/open");
+        // All nodes are open so far, so there is no warning.
         zk.ok("export /app");
         zk.ok(&format!("create /app/key password --acl {}", full_access_for("bob")));
 
         let stderr = stderr_of_success(zk.run(&format!("{AUTH_AS_BOB} export /app")));
 
         assert!(stderr.contains("/app/key is protected") && stderr.contains("--acl"), "{stderr}");
+        // Nor is there one if the user leaves the ACLs out on purpose.
         zk.ok(&format!("{AUTH_AS_BOB} export --no-acl /app"));
     });
 }
@@ -198,8 +204,10 @@ fn an_import_interrupted_while_setting_final_acls_can_be_rerun() {
 
     let stderr = stderr_of_success(zk.run_with_stdin(&format!("{AUTH_AS_BOB} import --overwrite /t"), export));
 
-    // Two nodes already have their final ACL, which does not give bob `ADMIN`. He can neither see
-    // eve's hash there nor set the ACL again, so `zk` takes them as finished, and says so.
+    // The leaf `/t/a/b` was created with its final ACL. The others get theirs children first, so
+    // `/t/a` got it just before the disconnect. That ACL does not give bob `ADMIN`. He can neither
+    // see eve's hash on these two nodes nor set their ACL again, so `zk` treats them as finished,
+    // and says so.
     assert!(stderr.contains("2 nodes keep their lists"), "{stderr}");
     for path in ["/t", "/t/a", "/t/a/b"] {
         assert_eq!(acl_of(&server, path), acl);

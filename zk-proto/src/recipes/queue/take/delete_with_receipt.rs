@@ -76,8 +76,8 @@ impl Store {
         };
         // If this future is dropped before the result is known, the receipt puts the entry back.
         let receipt = Receipt::new(&self.client, session, receipts_path, &guid, OnDrop::PutBack(entry));
-        // `resolve` gets the output of `send`. Both need the receipt, so it is part of that output.
-        // The tracker knows whether a stalled server may still deliver a lost transaction.
+        // `with_late_write_tracker` runs `send`, and passes its output to `resolve`. The tracker
+        // knows whether a stalled server may still deliver a lost transaction.
         let send = || async move {
             let result = self.send_delete_with_receipt(&receipt, item).await;
             (receipt, result)
@@ -98,8 +98,8 @@ impl Store {
     ) -> Result<DeleteOutcome, Error> {
         match result {
             Ok(()) => {
-                // This delete skips the send queue, so that receipts do not pile up. It is sent
-                // only if the session has many ephemeral nodes, so the guard deletes too.
+                // If the session has many ephemeral nodes, this deletes the receipt ahead of the
+                // send queue. Otherwise it does nothing, so the guard must delete the receipt too.
                 self.client.delete_receipt_early(receipt.path());
                 receipt.on_drop = OnDrop::Delete;
                 Ok(DeleteOutcome::Done)
@@ -115,8 +115,8 @@ impl Store {
 
     async fn send_delete_with_receipt(&self, receipt: &Receipt, item: &Item) -> Result<(), Error> {
         let multi = self.client.multi().delete(item.path(), item.version()).ops(receipt.ops());
-        // The receipt must outlast the reply: a take that is dropped before it reads the reply
-        // needs it to put the item back.
+        // This kind keeps the session from deleting the receipt as soon as the reply arrives. A
+        // take that is dropped before it reads the reply needs the receipt to put the item back.
         multi.write_kind(WriteKind::WithKeptReceipt).in_session(receipt.session()).await.map(|_| ())
     }
 
@@ -149,8 +149,8 @@ impl Store {
             // An ACL, a quota or a missing quorum prevents the check. `on_drop` stays `PutBack`: a
             // background task finds out later, and puts the entry back if it was deleted.
             Err(error) if is_refusal(&error) => return Err(error),
-            // The session has ended, and the server has deleted any receipt with it. Only the entry
-            // can tell now, as in a plain queue. The client reads it in its next session.
+            // The session has ended, and the server has deleted any receipt with it. As in a plain
+            // queue, the client can now only check whether the entry still exists.
             Err(_) => {
                 receipt.on_drop = OnDrop::Nothing;
                 return self.resolve_by_entry(receipt.session(), tracker, item).await;

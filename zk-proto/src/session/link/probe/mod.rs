@@ -106,6 +106,7 @@ impl Probe {
             Question::LastZxid => parse_last_zxid(input),
             Question::IsServing => {
                 let has = |words: &[u8]| input.windows(words.len()).any(|window| window == words);
+                // A server becomes read-only when it has lost its leader.
                 if has(b"not currently serving") || has(b"Mode: read-only") {
                     return Some(Answer::ServerStatus(ServerStatus::NoLeader));
                 }
@@ -114,8 +115,8 @@ impl Probe {
         }
     }
 
-    /// Returns the result of a probe whose connection has closed early. For `IsServing`, that is
-    /// informative: it rules out a missing leader, because such a server would have answered.
+    /// Returns the result of a probe whose connection has closed early. A server without a leader
+    /// still answers `srvr`, so for `IsServing` a close rules out that cause.
     pub(crate) fn answer_on_close(&self) -> Answer {
         if self.question == Question::IsServing && self.stage != Stage::Dialing {
             Answer::ServerStatus(ServerStatus::Closed)
@@ -162,7 +163,8 @@ impl<T, W: Clone> Session<T, W> {
         match answer {
             // The search for a writable server has found one.
             Answer::Writable => self.move_to_probed(&probe.server),
-            // This server would refuse the session. If all of them are behind, the session ends.
+            // This server would refuse the session, so no search may move there. If all servers are
+            // behind, the session ends.
             Answer::Serving(zxid) if zxid < self.last_zxid => self.note_server_behind(probe.server),
             // A preferred server is available and up to date.
             Answer::Serving(_) if seeks_preferred => self.move_to_probed(&probe.server),

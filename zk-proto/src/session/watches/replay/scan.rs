@@ -1,8 +1,10 @@
 //! Chooses the watches for each `setWatches` frame after a reconnect.
 //!
-//! Usually one round over the watched paths is enough. But on servers older than 3.9, a recursive
-//! watch replaces the child watch of its path (ZOOKEEPER-4466), and a server sets the recursive
-//! watches of a frame last. So if a path has both, its child watch is sent in a second round.
+//! Before 3.9, a server keeps only the last watch mode set on a path (ZOOKEEPER-4466). So order
+//! matters on a *shared* path, which has a persistent or recursive watch and also another kind.
+//!
+//! Usually one round over the paths is enough. But a server sets the recursive watches of a frame
+//! last, which would replace a child watch of the same path. That one is sent in a second round.
 
 use super::{ReplayFrame, frame::FrameBuilder};
 use crate::{
@@ -22,8 +24,8 @@ pub(super) struct ReplayCursor {
     /// frame became full in the middle of the path.
     kinds_done: usize,
     round: Round,
-    /// Set for the extra replay after a throttled frame was resent out of order. Order matters only
-    /// on *shared* paths, which have a persistent or recursive watch and also another kind.
+    /// A frame that the server has throttled is resent after later frames. An extra replay, with
+    /// this flag set, then restores the order on shared paths.
     only_shared_paths: bool,
 }
 
@@ -85,8 +87,8 @@ impl<W: Clone> Registry<W> {
                 self.paths.get_mut(path).on_server.insert(List::of(kind));
             }
             cursor.move_to(next_index);
-            // Before 3.9, the recursive watch replaces the persistent one, but does not report
-            // `NodeChildrenChanged`. The session then has to track the child list itself.
+            // If the server is older than 3.9, the recursive watch replaces the persistent one, but
+            // does not report `NodeChildrenChanged`. The session then tracks the child list itself.
             if kinds.contains(WatchKind::PersistentRecursive) && kinds.contains(WatchKind::Persistent) {
                 self.track_children_if_replaced(path, since);
             }
@@ -102,8 +104,8 @@ impl<W: Clone> Registry<W> {
         let mut kinds = self.kinds_to_set(path);
         let has_recursive = kinds.contains(WatchKind::PersistentRecursive);
         if cursor.round == Round::Second {
-            // The first round may also have skipped the child watch because of a recursive watch
-            // that the caller has dropped since.
+            // The first round has skipped the child watch if the path had a recursive watch. If the
+            // caller has dropped that one since, only `on_server` still shows the skip.
             let is_child_watch_missing = !self.paths.get(path).on_server.contains(List::Child);
             let was_skipped = kinds.contains(WatchKind::Child) && (has_recursive || is_child_watch_missing);
             return if was_skipped { KindSet::of(WatchKind::Child) } else { KindSet::EMPTY };
@@ -134,11 +136,13 @@ impl<W: Clone> Registry<W> {
             }
             needs_carrier |= watch.needs_carrier();
         }
-        // A queued read may have omitted its watch flag because a persistent watch would carry it.
-        // If that watch was dropped since, set one anyway, or the read would get no event.
+        // A read on a path with a persistent watch omits its watch flag, so as not to replace that
+        // watch. If the persistent watch was dropped while the read was queued, set one anyway, or
+        // the read would get no event.
         if needs_carrier && !can_carry(kinds, WatchKind::Data) && !self.persistent_unsupported {
             kinds.insert(WatchKind::Persistent);
         }
+        // `None` would leave a kind unchanged.
         let is_carried = |kind| Some(can_carry(kinds, kind));
         self.slots.set_carried(&mut self.paths.get_mut(path).watches, is_carried);
         kinds

@@ -65,7 +65,7 @@ pub async fn a_removed_member_disappears_from_the_configuration(context: TestCon
 /// These checks share one ensemble, because it is slow to start. Its servers all run on one host,
 /// so the port identifies the server that a client is connected to.
 pub async fn a_local_session_survives_a_move_and_its_client_follows_the_members(context: TestContext) {
-    // `read_only` also enables local sessions.
+    // Read-only mode needs local sessions, so `read_only` enables them.
     let builder = Builder::new().read_only().super_digest(SUPER_DIGEST).property("reconfigEnabled", "true");
     let ensemble = builder.start_ensemble(3).unwrap();
     let leader = ensemble.leader().unwrap();
@@ -88,7 +88,7 @@ pub async fn a_local_session_survives_a_move_and_its_client_follows_the_members(
     assert_eq!(next_event(&mut watcher).await, (NodeCreated, "/config".to_string()));
 
     // An ephemeral node makes the session known to all servers, so now it can move. That may take
-    // several tries, because the other servers may lag behind.
+    // several tries, because a server refuses the client until it has applied this create itself.
     client.create("/mine", b"").ephemeral().await.unwrap();
     while client.server().unwrap().port == first_port {
         client.move_to_another_server();

@@ -148,8 +148,9 @@ pub async fn a_server_without_extended_types_refuses_only_ttls(context: TestCont
     let client = context.connect(&server.connect_string()).await;
     let session = client.session();
 
-    // A server also answers `Unimplemented` to an unknown operation, and then disconnects. This
-    // refusal must harm neither the request queued behind it nor the session.
+    // This server answers `Unimplemented` to a TTL. An unknown operation gets the same code,
+    // followed by a disconnect, and the client must not confuse the two. This refusal must harm
+    // neither the request queued behind it nor the session.
     let refused = client.create("/node", b"").ttl(Duration::from_secs(60)).send();
     let after = client.create("/node", b"").container().send();
 

@@ -102,8 +102,9 @@ struct QueuePaths {
 
 impl QueuePaths {
     fn new(queue: &'static str, layout: WorkLayout) -> Self {
-        // These layouts have a child node each for entries and claims. In the others, the entries
-        // are the queue's own children, and the claims are below a sibling.
+        // The native and kazoo layouts keep entries and claims below two children of the queue. In
+        // Curator's layouts, the entries are the queue's own children, and the claims are below a
+        // sibling. The `IdQueue` does not use `layout`, and always has Curator's paths.
         let is_nested = queue == PLAIN && matches!(layout, WorkLayout::Native | WorkLayout::Kazoo);
         let suffixes = if is_nested { ["/entries", "/taken", "-dead/entries"] } else { ["", "-claims", "-dead"] };
         let [entries, claims, dead_letters] = suffixes.map(|suffix| format!("{queue}{suffix}"));
@@ -147,6 +148,7 @@ impl Script for WorkScript {
             if worker.once_in(2) {
                 worker.spawn(worker.clone().produce(queue_index, queue.clone()));
             }
+            // A burst needs consumers that race each other, so each worker then has at least one.
             let min_consumers = usize::from(worker.shared.clients.take_in_bursts);
             let consumers = min_consumers + worker.below(3);
             for _ in 0..consumers {
@@ -188,6 +190,7 @@ impl Worker<WorkScript> {
     }
 
     async fn produce(self, queue_index: usize, queue: AnyQueue) {
+        // Faster puts let more items pile up before a burst.
         let max_pause_ms = if self.shared.clients.take_in_bursts { 400 } else { 1_000 };
         _ = self
             .repeat_while_active(Pause { max_ms: max_pause_ms }, async || self.put_once(queue_index, &queue).await)
@@ -262,7 +265,8 @@ impl Worker<WorkScript> {
         let queue = if is_ordered { queue } else { map_queue!(queue, Plain | Ids, queue => queue.among(3)) };
         while self.should_keep_taking() {
             let was_delivered = self.take_and_process(paths, &queue, is_ordered).await;
-            // The client may have ended while it worked on the item.
+            // If the client has ended while it worked on the item, skip the rest of this round. In
+            // all other cases, `should_keep_taking` notices the end before the next take.
             if was_delivered && self.has_client_ended() {
                 break;
             }
@@ -295,6 +299,7 @@ impl Worker<WorkScript> {
         };
         // The scope lets `check_error` find the refusals that were injected into this call.
         let scope = self.call_scope(&[paths.queue]);
+        // `take` can report each poll of the call, but only the `plain` workload needs that.
         let ignore_polls = || {};
         // Both checks below assume that the take saw everything up to `zxid_before`. ZooKeeper
         // guarantees that only within one session.
@@ -344,10 +349,10 @@ impl Worker<WorkScript> {
         let unsettled = self.shared.unsettled.add(self, delivery);
         self.maybe_delete_claim_or_entry(&unsettled).await;
         // Some work lasts long enough for a session to expire, and so for the claim to be lost.
-        let limit = if self.once_in(4) { self.millis(0, 12_000) } else { self.millis(0, 800) };
+        let work_time = if self.once_in(4) { self.millis(0, 12_000) } else { self.millis(0, 800) };
         // A burst is short, so the work must be short too.
-        let limit = if self.shared.clients.take_in_bursts { limit / 50 } else { limit };
-        if let Ok(loss) = self.client.timeout(limit, unsettled.lost()).await {
+        let work_time = if self.shared.clients.take_in_bursts { work_time / 50 } else { work_time };
+        if let Ok(loss) = self.client.timeout(work_time, unsettled.lost()).await {
             self.count_loss(loss);
         }
         self.settle_randomly(paths, unsettled.into_value()).await;
