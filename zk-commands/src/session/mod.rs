@@ -125,7 +125,7 @@ impl Session {
         }
     }
 
-    /// Labels this session's errors as "source" or "target", say, in a command with two trees.
+    /// In a command with two trees, labels this session's errors with a side, such as "source".
     pub(crate) fn on_side(mut self, side: &'static str) -> Self {
         self.failures.side = Some(side);
         self
@@ -141,7 +141,8 @@ impl Session {
         self.builder.clone().connect_lazy().pipelined().chroot(self.client.root().as_str())
     }
 
-    /// Opens a session with other servers. Both share the reported failures.
+    /// Opens a session with other servers. It shares the record of reported failures with `self`.
+    /// As with [`run`], it is replaced if it expires.
     pub(crate) fn connect_to(&self, options: &Options, servers: &str) -> Result<Self, Failure> {
         let servers = parse(servers)?;
         let connected = connect(options, &servers, OnExpiry::Renew);
@@ -190,12 +191,14 @@ pub(crate) fn share_with_shell_commands<T>(session: &Session, work: impl FnOnce(
 /// Adds credentials to the shell's session, and to any extra sessions that its commands open.
 pub(crate) fn add_shared_auth(session: &Session, auth: AuthInfo) -> Result<(), Failure> {
     let added = session.client.add_auth(auth.clone()).wait_timeout(session.request_timeout);
+    // The outer error is the timeout, and the inner one comes from `add_auth`.
     added.unwrap_or_else(|elapsed| Err(elapsed.into()))?;
     SHELL_SESSION.set(SHELL_SESSION.take().map(|(client, builder)| (client, builder.auth(auth))));
     Ok(())
 }
 
-/// Returns whether the command runs inside `zk shell`, whose session outlives the command.
+/// Returns whether commands share a session, which they do inside `zk shell`. That session outlives
+/// each command.
 pub(crate) fn is_shared() -> bool {
     SHELL_SESSION.with_borrow(Option::is_some)
 }
@@ -238,6 +241,7 @@ pub(crate) fn builder(options: &Options, servers: &ConnectString, on_expiry: OnE
     let mut settings = options.settings()?;
     let all_require_tls = servers.iter().all(|server| server.security == Security::Tls);
     if all_require_tls && !settings.tls.is_enabled() {
+        // The list is never empty. The message names its first server.
         if let Some(server) = servers.iter().next() {
             let message = "this server requires TLS, and zk is not configured for it: add --tls, which trusts \
                        the platform's authorities, or --tls-ca FILE";

@@ -9,7 +9,8 @@
 //! | disconnected | `valid_until` | the session timeout minus a safety margin |
 //! | connected | `lapses_at` | the same, but at least half the timeout |
 //!
-//! Without that minimum, a very large margin would make guards lapse between two heartbeats.
+//! Without that minimum, a very large margin would make guards lapse between two heartbeats of a
+//! healthy connection. After a disconnect the session is really at risk, so all the margin applies.
 
 use super::Session;
 #[cfg(feature = "recipes")]
@@ -39,7 +40,8 @@ impl<T, W: Clone> Session<T, W> {
 
     /// Returns `valid_until` as last published in `State::Suspended`, or else its current value.
     /// The two can differ during a reconnect, whose handshake confirms the session before the state
-    /// changes. A guard's getters use this to agree with its task, which reads that state.
+    /// changes. A background task ends each guard according to the published state, and the guard's
+    /// getters must agree with that task.
     #[cfg(feature = "recipes")]
     pub(crate) fn announced_valid_until(&self) -> Option<Instant> {
         match self.state() {
@@ -61,7 +63,8 @@ impl<T, W: Clone> Session<T, W> {
         let confirmed = self.last_confirmed().unwrap_or(now);
         // If the driver's own delays explain most of the silence, blame the program (`Late`).
         let past_delays = self.history.late_since(confirmed);
-        let total_delay = past_delays + self.driver_lateness(now);
+        let current_delay = self.driver_lateness(now);
+        let total_delay = past_delays + current_delay;
         let silence = now.saturating_since(confirmed);
         let is_stalled = super::loss::is_program_stalled(total_delay, silence, self.timeout());
         if is_stalled { super::Lapse::Late } else { self.liveness.why_unconfirmed() }

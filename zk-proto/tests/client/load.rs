@@ -1,9 +1,12 @@
 //! A client that submits requests faster than its server answers them.
 //!
 //! A lock stays valid only while the holder's heartbeats get replies, and a server answers in
-//! order. So the *window* limits the requests in flight, and the rest wait in the send queue. The
-//! window is a minimum (by default 32 reads, or 16 times as many writes) plus what the server has
-//! answered recently: in the last sixteenth of the session timeout, and within the last 8 MiB.
+//! order. So the *window* limits the requests in flight, and the rest wait in the send queue.
+//!
+//! The window starts at a minimum, by default 32 reads or 512 writes. It grows by the requests that
+//! the server has answered in the last sixteenth of the session timeout. At 100 replies a second
+//! and a timeout of 10 s, those are 62. To bound the server's memory, only the latest 8 MiB of
+//! requests and replies count.
 //!
 //! The tests also cover large reads and bursts that lose their connection, the transaction sizes of
 //! `BulkWrites`, and closing with a backlog.
@@ -51,8 +54,9 @@ fn a_busy_holder_keeps_its_lock_only_with_the_window() {
     }
 }
 
-/// A read takes as much of the window as 16 writes. So the window that 3 s of reads have opened
-/// could admit all the writes at once. They take 12 s, longer than the session timeout.
+/// A read weighs as much as 16 writes. By weight alone, the window that the reads have opened would
+/// admit all 2,400 writes at once, and a heartbeat would wait behind them for 12 s. The lock
+/// survives because the window also limits the number of requests, whatever their weight.
 #[test]
 fn a_lock_survives_a_read_burst_followed_by_a_write_burst() {
     run_with_short_session(async |env| {
@@ -82,12 +86,14 @@ fn a_holders_sync_and_check_overtake_a_full_send_queue() {
             let read = |client: Client| env.spawn(async move { client.get_data("/").await });
             let _reads = Vec::from_iter((0..4_000).map(|_| read(env.client.clone())));
 
-            // After a reconnect, the holder checks its node. That must not wait for 40 s of reads.
+            // After a reconnect, the holder checks its node. 1.5 s suffice for the reconnect and
+            // one window of reads, but not for the whole backlog of 40 s.
             env.while_disconnected(async { assert_ne!(held.status(), LockStatus::Held) }).await;
             env.sleep_ms(1_500).await;
             assert_eq!(held.status(), LockStatus::Held);
 
-            // A holder sends a `sync` every 1.25 s. The fault only serves to record its arrival.
+            // A holder sends a `sync` every 1.25 s, to prove that its server still reaches the
+            // leader. The fault only serves to record the arrival of the next one.
             env.set_fault_filter(|_, request| (request.op == OpCode::Sync).then_some(Fault::StopAnswering));
             env.sleep_ms(1_300).await;
             assert_eq!(env.faults().len(), 1, "the sync has reached the server");
@@ -126,8 +132,8 @@ fn a_call_beside_caches_and_a_walk_waits_about_one_window() {
 
         for _ in 0..10 {
             let took = timed(&env, env.client.exists("/")).await;
-            // The window is about 32 + 62 reads, which take 1 s. The whole backlog takes 30 s or
-            // more.
+            // The window is the minimum of 32 reads plus 62 recent ones (see the header), which
+            // take 1 s. The whole backlog takes 30 s or more.
             assert!(took <= SECOND * 3 / 2, "{took:?}");
         }
 
@@ -191,9 +197,10 @@ fn a_lost_multi_read_is_judged_by_the_sizes_of_all_its_nodes() {
     for (large_nodes, expected) in [(30, Ok(500)), (34, Err(Error::LostRepeatedly { connections: 1 }))] {
         run(async |env| {
             env.other_client.create("/huge", vec![0; 1_000_000]).await.unwrap();
-            // Spread the large nodes over the request: they take every 14th place.
+            // Spread the large nodes over the whole request: 500 / 34 gives every 14th place.
             let paths = (0..500).map(|index| if index % 14 == 0 && index / 14 < large_nodes { "/huge" } else { "/" });
-            // The result must be the same each time. Any number of repetitions would do.
+            // A client that measured only a random sample of the nodes could be right by chance. So
+            // repeat the read a few times.
             for _ in 0..5 {
                 env.disconnect_at_next(OpCode::MultiRead, Lost::Request);
 
@@ -252,8 +259,9 @@ fn low_limits_shed_the_load_that_a_server_cannot_take() {
     let mut low = zk_proto::Limits::default();
     low.in_flight_requests = 200;
     low.backlog_requests = 100;
-    // Counts the last 1,500 writes (5 s). With the default limits, all time out in the backlog.
-    // With low limits, about 5 × 250 succeed.
+    // Counts the last 1,500 writes (5 s). With the default limits, the backlog grows by 50 writes a
+    // second, until every write waits longer than its timeout. Low limits keep the backlog short,
+    // so the writes that reach the server succeed: about 5 × 250.
     for (limits, successes) in [(zk_proto::Limits::default(), 0..1), (low, 1_200..1_300)] {
         run_with(
             |builder| builder.session_timeout(10 * SECOND).limits(limits).request_timeout(2 * SECOND),
@@ -290,6 +298,7 @@ fn bulk_writes_cause_no_failed_transaction_for_a_user_who_may_only_create() {
             written.result.unwrap();
         }
 
+        // `BulkWrites` does not wait for its padding. The `sync` is answered after it.
         env.client.sync("/").await.unwrap();
         // The caller never sees the result of padding, so send the same `check` to learn it.
         let padding = env.requests().into_iter().find(|request| request.entries == [OpCode::Check]).unwrap();
@@ -309,6 +318,7 @@ fn bulk_writes_average_64_kib_a_transaction() {
             written.result.unwrap();
         }
 
+        // Wait for the last padding.
         env.client.sync("/").await.unwrap();
         // Each write has 1 KiB, and each transaction takes one zxid.
         let average = 2_000 / (env.zxid().0 - before);
@@ -358,6 +368,7 @@ fn close_ends_the_session_despite_a_read_backlog_and_removes_no_watches() {
         env.client.create("/alive", b"").ephemeral().await.unwrap();
         let watched = env.client.exists("/alive").watch().await.unwrap();
         env.limit_replies_per_second(100);
+        // This queues a `removeWatches`. It stays unsent, because nothing is awaited until `close`.
         drop(watched);
         let _reads = Vec::from_iter((0..5_000).map(|_| env.client.get_data("/").send()));
 

@@ -34,6 +34,7 @@ fn properties_check_names_as_java_does() {
     let directory = Directory::new("names");
     let authority = Authority::new("an authority");
     let server = TestServer::builder().tls(&authority.issue_by_common_name("elsewhere")).start().unwrap();
+    // A backslash in a Windows path would start an escape sequence in the properties.
     let store = directory.write("ca.pem", authority.pem()).display().to_string().replace('\\', "/");
     let settings = |more: &str| {
         let servers = server.connect_string();

@@ -1,8 +1,10 @@
 //! The transactions that a member sends while it tries to enter a double barrier.
 //!
 //! The barrier is open while its child `ready` exists. Opening, closing and entering late all raise
-//! the version of the barrier's node, by writing empty data to it. `version` below is the one that
-//! the member has last read, so its transaction fails if another member was faster.
+//! the version of the barrier's node, by writing empty data to it.
+//!
+//! A member first reads that node's `version` and the `names` of its children, in `session`. A
+//! transaction that takes `version` fails if another member has raised it since.
 
 use super::{DoubleBarrier, state::members};
 use crate::{
@@ -13,7 +15,7 @@ use crate::{
 };
 
 impl DoubleBarrier {
-    /// Opens the barrier, if the first `min_members` members still exist. It needs no others.
+    /// Opens the barrier, if the first `min_members` members still exist. Any others may have left.
     pub(super) async fn open(&self, session: SessionId, names: &Children, version: i32) -> Result<(), Error> {
         let checked: Vec<String> =
             members(names.iter()).take(self.min_members).map(|name| child(&self.path, name)).collect();
@@ -32,7 +34,8 @@ impl DoubleBarrier {
         multi.in_session(session).await.map(|_| ())
     }
 
-    /// Deletes the member's own node, unless the barrier has opened since it was last read.
+    /// Deletes the member's own node after a timeout. Fails if the barrier has opened since it was
+    /// last read, because the member is then inside.
     pub(super) async fn withdraw(&self, session: SessionId, own: &OwnNode, version: i32) -> Result<(), Error> {
         let multi = self.client.multi().check(&self.path, version);
         multi.delete(own.path(), None).in_session(session).await.map(|_| ())

@@ -14,6 +14,7 @@ pub(super) struct Ensemble {
     seeds: Servers,
     /// Whether the client uses TLS with servers that have no scheme.
     has_tls: bool,
+    /// All past and present members.
     ever_listed: Vec<Server>,
     /// The members of the current version, each with the `N` of its `server.N` line.
     members: Vec<(u64, Server)>,
@@ -59,9 +60,9 @@ impl Ensemble {
     /// Records a configuration, and returns the servers to use from now on. Returns `None` if the
     /// configuration is outdated or lists no server for clients.
     ///
-    /// A change of the list may move the session to another server, whose copy of the configuration
-    /// may differ. This cannot loop for ever, because each version counts once, and further copies
-    /// of it can only add servers.
+    /// Copies of one version can differ: a server may list itself as `0.0.0.0`, for example. A new
+    /// list may move the session to another server, whose copy changes the list again. This cannot
+    /// loop for ever: only the first copy of a version removes servers, and later ones only add.
     fn update(&mut self, config: &str) -> Option<Servers> {
         let version = config.lines().find(|line| line.starts_with("version=")).unwrap_or(config);
         let is_outdated = version != self.version && self.seen_versions.contains(version);
@@ -110,6 +111,7 @@ impl Ensemble {
         let current: Vec<Server> = self.members.iter().map(|(_, server)| server.clone()).collect();
         let stays =
             |server: &&Server| contains_address(&current, server) || !contains_address(&self.ever_listed, server);
+        // `Servers::new` drops duplicates, so a member that is also a seed keeps the seed's scheme.
         Servers::new(self.seeds.iter().filter(stays).chain(&current).cloned()).ok()
     }
 }

@@ -44,7 +44,8 @@ fn random_operations_have_the_same_outcome_as_on_a_real_server_without_quorum() 
     let servers = run(ReadOnly::LocalSessions, STEPS);
 
     println!("{}", servers.coverage);
-    // Writes, `sync` and `reconfig` all go through the leader, so the server refuses them.
+    // Writes, `sync` and `reconfig` all go through the leader, so the server refuses them. Its
+    // error `NotReadOnly` means that the request is not a read-only one.
     let leader_ops = [
         "create",
         "create2",
@@ -76,6 +77,7 @@ fn random_operations_have_the_same_outcome_as_on_a_real_server_without_quorum() 
 #[test]
 #[ignore = "nightly"]
 fn a_read_only_server_accepts_no_client_if_local_sessions_are_disabled() {
+    // No session can be opened, so a few steps are enough to see both kinds of refusal.
     let servers = run(ReadOnly::NoSessions, 60);
 
     // Only a leader can create a global session, so the server hangs up even on a read-only client.
@@ -93,14 +95,15 @@ fn run(kind: ReadOnly, steps: usize) -> ServerPair {
     let builder = builder.property("localSessionsEnabled", has_local_sessions.to_string());
     let ensemble = builder.start_ensemble(3).expect("an ensemble starts");
     let real = ensemble.server(0);
-    // To compare replies, the pair must know how far the real server's zxids are ahead. A failed
-    // write changes no node, but its reply has the current zxid.
+    // To compare replies, the pair must know how far the real server's zxids are ahead. The new
+    // in-memory server starts at 0, so the lead is the real server's current zxid. A failed write
+    // reveals that without changing a node.
     let mut probe =
         Client::handshake(real.address(), &connect_request(LONG_TIMEOUT_MS)).expect("a server takes new sessions");
     let request = DeleteRequest { path: text("/none"), version: -1 };
     let Zxid(last_zxid) = probe.call(OpCode::Delete, &request).header.zxid;
-    // Opening the next session takes a zxid on the in-memory server. A local session on the real
-    // server takes none, which reduces its lead by one.
+    // `create_nodes` will open a session on both servers, which takes a zxid on the in-memory one.
+    // A local session on the real server takes none, which reduces its lead by one.
     let zxid_offset = if has_local_sessions { last_zxid - 1 } else { last_zxid };
     let server_seed = 0;
     let memory = Server::new(Settings::Default.options(real), server_seed);
@@ -118,7 +121,7 @@ fn run(kind: ReadOnly, steps: usize) -> ServerPair {
 }
 
 /// Creates the same tree on both servers through client 0, with one unreadable and one read-only
-/// node.
+/// node. The random steps read these paths, but cannot create them without a quorum.
 fn create_nodes(servers: &mut ServerPair) {
     for path in ["/a", "/a/a", "/a/b", "/b", "/b/a", "/c", "/q"] {
         servers.compare_request(0, OpCode::Create, create_body(path, CreateMode::Persistent));

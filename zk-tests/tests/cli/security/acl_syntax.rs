@@ -69,6 +69,7 @@ fn kafkas_default_acl_keeps_secrets_and_protected_subtrees_unreadable() {
             zk.run_with_stdin(&format!("{kafka} multi"), format!("create {parent}/b\ncreate {parent}/b/key")).ok();
             zk.run_with_stdin(&format!("{kafka} import {parent}/c"), r#"[{"path":"/"},{"path":"/key"}]"#).ok();
 
+            // Read without Kafka's credentials.
             for node in ["a", "a/key", "b/key", "c/key"] {
                 assert_eq!(zk.run(&format!("get {parent}/{node}")).code, Some(code), "{parent}/{node}");
             }

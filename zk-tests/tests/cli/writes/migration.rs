@@ -64,6 +64,7 @@ fn counters_that_are_behind_are_differences() {
     // behind `e-0000000005`. With `--other`, it reports every counter that is behind the source's.
     zk.run("diff /old /new").exits_with(exit::CONFLICT, "~ /log counter 6 -> 3\n", &[]);
     zk.run(&between_ensembles).exits_with(exit::CONFLICT, "~ /ids counter 6 -> 0\n~ /log counter 6 -> 3\n", &[]);
+    // `diff` prints `source -> copy`, whereas a dry run prints the copy's `before -> after`.
     assert_eq!(zk.ok("mirror /old /new --dry-run"), "~ /ids counter 0 -> 6\n~ /log counter 3 -> 6\n");
 
     stderr_of_success(zk.run("mirror /old /new"));
@@ -112,6 +113,7 @@ fn trees_move_between_keeper_and_zookeeper_with_acls_and_counters() {
         on_keeper.run_with_stdin("multi", "set /old/log/e-0000000005 x\n".repeat(10)).ok();
 
         stderr_of_success(on_keeper.run(&format!("mirror /old /new --other {}", zookeeper.connect_string())));
+        // Because of those changes, `export` notes that an import does not restore data versions.
         zk.run_with_stdin("import /imported", on_keeper.run("export --acl --no-counters /old").ok_with_version_note())
             .ok();
         // Keeper reports an open ACL as an empty one, so an import must treat `[]` as open.
@@ -136,6 +138,7 @@ fn quotas_are_compared_and_copied_with_their_protection() {
     let [(_old, zk), (new, on_new)] = [server_with_super_user_and_quotas(), server_with_super_user_and_quotas()];
     zk.ok("create -p /app/jobs/x");
     zk.ok("quota /app/jobs --hard-nodes 2");
+    // Protect the quota. Without the permission `a`, this user cannot change the ACL back.
     zk.set_irreversible_acl("/zookeeper/quota/app/jobs/zookeeper_limits", "world:anyone:r");
     let trees = format!("/app /moved --other {}", new.connect_string());
     stderr_of_success(zk.run(&format!("mirror {trees} --no-quotas")));
@@ -147,8 +150,8 @@ fn quotas_are_compared_and_copied_with_their_protection() {
     assert_eq!(zk.ok(&format!("diff {trees}")), "");
     assert_eq!(on_new.ok("quota /moved/jobs"), zk.ok("quota /app/jobs"));
     assert_eq!(acl_of(&new, "/zookeeper/quota/moved/jobs/zookeeper_limits"), ["world:anyone:r"]);
-    // The source's quota is raised, and its tree grows beyond the target's old quota. Both quota
-    // nodes are read-only by now, so only the super user can change them.
+    // The source's quota is raised, and its tree grows beyond the target's old quota, which must
+    // not stop `mirror`. Both quota nodes are read-only, so only the super user can change them.
     zk.ok(&format!("{AUTH_AS_SUPER} quota /app/jobs --hard-nodes 3"));
     zk.ok("create /app/jobs/y");
     stderr_of_success(zk.run(&format!("{AUTH_AS_SUPER} mirror {trees}")));
@@ -203,6 +206,8 @@ fn a_tree_too_large_to_keep_in_memory_is_checked_and_copied() {
     // One node too few for `/q` and two copies of 71 nodes each.
     zk.ok("quota /q --hard-nodes 142");
 
+    // `/q/mirrored` exists, so only the children are created. `old` is deleted, and frees its place
+    // in the quota.
     assert_eq!(stderr_of_success(zk.run("mirror /big /q/mirrored")), "zk: 70 nodes created, 0 changed, 1 deleted\n");
     zk.run("cp -r /big /q/copied").fails(exit::ERROR, &["143 nodes, and its hard quota is 142"]);
 
@@ -238,6 +243,7 @@ fn following_says_when_a_side_is_unreachable_and_when_it_is_back() {
 
 #[test]
 fn mirror_shows_progress_although_nothing_differs() {
+    // Progress is shown only on a terminal, which `script` provides.
     if skip::without_program("script") {
         return;
     }
@@ -249,6 +255,7 @@ fn mirror_shows_progress_although_nothing_differs() {
 
     let shown = zk.on_terminal("mirror /a /c");
 
+    // The two nodes are `/a` and `/a/b`.
     assert!(shown.stdout_text().contains("comparing [") && shown.stdout_text().contains(" of 2"), "{shown}");
 }
 
@@ -351,6 +358,7 @@ fn create_application_nodes(zk: &Zk) {
 fn assert_lock_acls_and_quota_work(client: &Client, zk: &Zk) {
     let lock = Lock::new(client, "/app/lock").unwrap();
     let _guard = lock.acquire().wait().unwrap();
+    // If the lock is taken, `--try` exits with the same code as a timeout.
     zk.run("lock --try /app/lock -- true").fails(exit::TIMED_OUT, &[]);
     zk.run("get /app/private/last").fails(exit::NO_AUTH, &[]);
     assert_eq!(zk.ok(&format!("{AUTH_AS_BOB} acl get /app/private")).trim(), full_access_for("bob"));

@@ -168,7 +168,8 @@ async fn the_events_for_idle_workers_do_not_grow_with_a_batch() {
         let before = events();
 
         assert_eq!(queue.put_all(&[&b"0"[..]; 500]).await, Ok(Put::Done));
-        // The events have arrived by then, but no worker has had time to claim an item.
+        // The events arrive together with the reply to the put. Let the workers receive them, but
+        // stop before any of them has listed the queue and claimed an item.
         sleep(ROUND_TRIP / 2).await;
 
         // One event for each worker, not one for each item.
@@ -176,8 +177,12 @@ async fn the_events_for_idle_workers_do_not_grow_with_a_batch() {
     }
 }
 
-/// An ack deletes an item, which wakes the worker for nothing and lengthens its back-off. But a
-/// worker without competitors backs off before it waits for an event, so a later item is on time.
+/// An ack deletes an item, which fires the worker's own watch. The worker finds no new item, so its
+/// back-off grows.
+///
+/// A worker with competitors sleeps for its back-off after the next event, which delays the item. A
+/// worker that has never lost a claim sleeps first, and then waits for the event. Here, that sleep
+/// is over when the new item arrives.
 #[tokio::test(start_paused = true)]
 async fn the_acks_of_a_single_worker_do_not_delay_its_next_item() {
     let mut fleet = Fleet::without_workers().await;
@@ -205,7 +210,7 @@ async fn no_item_waits_for_workers_that_end_without_close() {
     let mut longest = Duration::ZERO;
 
     // A rolling deploy: every 5 s, one worker disappears without closing its session, and a new one
-    // starts. Meanwhile, items arrive steadily, about five a second.
+    // starts. Meanwhile, 24 items arrive at even intervals, to sample the latency.
     for old in fleet.add_workers(10, Worker::INSTANT_JOBS).await {
         longest = longest.max(fleet.put_and_measure_latency(24, SECOND * 5 / 24).await);
         assert!(old.detach().is_some());
@@ -213,8 +218,9 @@ async fn no_item_waits_for_workers_that_end_without_close() {
     }
 
     println!("the longest wait in a deploy: {longest:?}");
-    // Even if the winner has disappeared, an item waits only for the shortest back-off among the
-    // other workers, and not for a session to expire.
+    // Even if the winner has disappeared, an item does not wait for a session to expire. It takes
+    // `MIN_LATENCY` (40 ms) plus the shortest of the other workers' random back-offs. With ten
+    // workers, that is about a tenth of `MAX_BACKOFF`.
     assert!(longest <= SECOND / 10, "{longest:?}");
 }
 
@@ -229,7 +235,8 @@ async fn idle_workers_that_poll_write_nothing() {
 
     assert_eq!(fleet.cluster.zxid(), zxid_before);
     // Each of the ten workers has called `take_timeout` once a second. A call sends three requests
-    // for each of the two child lists: it lists, lists again with a watch, and removes the watch.
+    // for each of the two child lists. It first lists without a watch, in case an item is ready.
+    // Then it lists with a watch in order to wait, and removes the watch when it times out.
     let calls = 10 * 60;
     assert_eq!((request_count(&fleet.cluster) - requests_before) / calls, 6, "requests for a wait");
 }
@@ -240,6 +247,7 @@ async fn few_of_many_idle_workers_claim_an_item() {
         |queue| queue,
         |queue| queue.layout(WorkLayout::Kazoo),
         |queue| queue.layout(WorkLayout::Curator),
+        // Counts the deliveries of each item, and sets the item aside after three.
         |queue| queue.divert_after(3),
         // Picks one of the first eight items at random, and keeps the claims outside `/q`.
         |queue| queue.among(8).claims_below("/claims").unwrap(),
@@ -309,18 +317,20 @@ async fn the_last_winner_claims_at_once_and_the_others_after_a_pause() {
 async fn no_item_waits_for_a_worker_that_is_not_polled() {
     let mut fleet = Fleet::without_workers().await;
     let queue = fleet.queue(&fleet.producer);
-    let mut hanging = pin!(queue.take());
-    assert!(timeout(SECOND, hanging.as_mut()).await.is_err());
-    // This worker stays busy with the first item, which leaves the second for `hanging`.
+    // Poll a take until it waits for an item, and then stop polling it. It is pinned outside the
+    // `timeout`, so it stays alive.
+    let mut unpolled_take = pin!(queue.take());
+    assert!(timeout(SECOND, unpolled_take.as_mut()).await.is_err());
+    // This worker stays busy with the first item, which leaves the second for `unpolled_take`.
     fleet.add_workers(1, Worker::ENDLESS_JOBS).await;
 
-    // One extra round trip: a session sends nothing behind its first claim until the reply shows
-    // what the server supports. In the other tests, a worker has learned that by creating the
-    // queue's parent nodes. Here, `hanging` has created them.
+    // One extra round trip: the worker's session does not know yet what the server supports, so it
+    // holds back further requests until its first claim is answered. In the other tests, a worker
+    // has learned that by creating the queue's parent nodes. Here, `unpolled_take` created them.
     assert_eq!(fleet.put_and_measure_latency(1, SECOND).await, MIN_LATENCY + ROUND_TRIP);
 
     assert_eq!(queue.put(b"last").await, Ok(Put::Done));
-    assert_eq!(timeout(SECOND, hanging).await.unwrap().unwrap().item().data(), "last");
+    assert_eq!(timeout(SECOND, unpolled_take).await.unwrap().unwrap().item().data(), "last");
 }
 
 /// In an earlier release of this crate, idle workers queued up in nodes below these paths. Such
@@ -356,7 +366,8 @@ async fn waiting_workers_take_no_room_below_a_quota() {
     let server = TestServer::builder().options(|options| options.enforce_quota = true);
     let mut fleet = Fleet::new(Cluster::from_builder(server).unwrap(), |queue| queue).await;
     fleet.add_workers(20, Worker::INSTANT_JOBS).await;
-    // Five nodes suffice for the queue with one claimed item, but not for a node per worker.
+    // Five nodes suffice for the queue's parent nodes, one item and its claim, but not for a node
+    // per worker.
     let limits = "count=-1,bytes=-1=;byteHardLimit=-1;countHardLimit=5";
     fleet.producer.create("/zookeeper/quota/q/zookeeper_limits", limits).parents().await.unwrap();
     fleet.producer.create("/zookeeper/quota/q/zookeeper_stats", b"").await.unwrap();
@@ -414,7 +425,8 @@ async fn only_the_winner_transfers_the_data_of_an_item() {
 async fn periodic_checks_do_not_make_waiting_workers_list_the_queue() {
     let fleet = Fleet::with_workers(10, Worker::ENDLESS_JOBS).await;
     // Recipes periodically call `exists` to find changes whose events an ACL has hidden. A
-    // `Cluster` suppresses these checks until an ACL denies a read.
+    // `Cluster` suppresses these checks until an ACL denies a read. `/secret` only serves to turn
+    // them on.
     let unreadable = Acl::parse_list("world:anyone:a").unwrap();
     fleet.producer.create("/secret", b"").acl(&unreadable).await.unwrap();
     // Three workers become busy. The other seven wait on child lists that are not empty.

@@ -44,7 +44,7 @@ impl Scope {
         is_within_depth && passes(self.descend.as_ref(), path)
     }
 
-    /// Returns whether a node belongs to the scope, given that its parent does.
+    /// Returns whether a node belongs to the scope, given that its parent's children are read.
     pub(crate) fn includes_given_parent(&self, path: &str) -> bool {
         path == &*self.root || self.shows(path) || self.includes_children_of(path)
     }

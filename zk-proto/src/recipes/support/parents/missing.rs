@@ -91,7 +91,7 @@ async fn create_one(
             Err(Error::Server(ErrorCode::Unimplemented)) if mode == CreateMode::Container => {
                 mode = CreateMode::Persistent
             }
-            // Servers may return `NoAuth`, for example, although the node exists.
+            // A server checks permissions first, so it may refuse even though the node exists.
             Err(error) if is_refusal(&error) => match client.exists(path).resend().await {
                 Ok(Some(_)) => return Ok(()),
                 // The check was inconclusive, for example throttled, so start over.
@@ -140,13 +140,14 @@ impl<'a> AclSource<'a> {
             Self::Call(None) | Self::Recipe(None) => return Ok(None),
             Self::Call(Some(acl)) | Self::Recipe(Some(acl)) => acl,
         };
-        // `/` always exists, so there is no point in deriving an ACL for it.
+        // `/` is the parent of a node such as `/a`. It always exists, so its ACL is never used.
         if role == Role::Node || path == "/" {
             return Ok(Some(acl.into()));
         }
         let takes_default = client.default_acl().is_some_and(|default| match (self, role) {
             // A recipe's ACL yields only to a default for this specific path.
             (Self::Recipe(_), Role::Parent) => default.chosen_for(path).is_some(),
+            // Otherwise, the client's general default counts too.
             _ => default.for_node(path).is_some(),
         });
         // `derive_from_child` extends `acl` if it would keep this client from creating the child.

@@ -1,8 +1,10 @@
 //! Creates missing parent nodes, like `mkdir -p`.
 //!
-//! The `ensure_*` functions differ only in what they pass to [`create_missing`]: the modes of the
-//! last node and its ancestors (persistent if empty), whose ACL the caller has given
-//! ([`AclSource`]), and whether the path names that ACL's node or its parent ([`Role`]).
+//! The `ensure_*` functions differ only in what they pass to [`create_missing`]:
+//!
+//! * [`AclSource`]: whether the ACL belongs to a single call or to a recipe.
+//! * The modes, from the last node upwards. `&[]` makes all nodes persistent.
+//! * [`Role`]: whether the ACL is meant for the last node, or for a child of it.
 //!
 //! A recipe's *own node* is the one at the path that the program gave it. For a lock at `/locks/a`,
 //! `ensure_container` creates that node as a container, and `/locks` by default as persistent.
@@ -46,7 +48,8 @@ pub async fn ensure_path(client: &Client, path: &str, acl: Option<&[Acl]>) -> Re
     client.with_request_timeout(create_missing(&client, path, acl_source, &[], Role::Node)).await
 }
 
-/// Creates `parent` and the nodes above it as `Call::parents` does for a node with this `acl`.
+/// Creates `parent` and the nodes above it as `Call::parents` does for a node with this `acl`. If
+/// `parents_acl` is given, they all get exactly that ACL.
 pub(in crate::recipes) async fn ensure_parent_of_call(
     client: &Client,
     parent: &str,
@@ -77,7 +80,8 @@ pub(in crate::recipes) async fn ensure_nested_container(
     create_missing(client, path, AclSource::Recipe(acl), &[CreateMode::Container; 2], Role::Node).await
 }
 
-/// Creates the missing nodes above a recipe's own `node`. Programs may store data in them.
+/// Creates the missing nodes above a recipe's own `node`. Programs may store data in them, so by
+/// default they are not containers, which the server would delete.
 pub(in crate::recipes) async fn ensure_ancestors(
     client: &Client,
     node: &str,

@@ -8,9 +8,9 @@
 //! * If such a request reads and watches `/a`, and the frame also names `/a`, the new watch can
 //!   fire for a change that the read has already shown.
 //!
-//! Persistent watches got a `Resync` event at the reconnect. They miss all changes until the
-//! resend, so they get a second one. The caller sees it before those replies, and any reads that it
-//! then submits are sent after the resent frame.
+//! Persistent watches miss all changes until the resend. So they get a `Resync` event, which tells
+//! the caller to reread its nodes, although they already got one at the reconnect. The event comes
+//! before the replies to the requests in flight. The rereads are sent after the resent frame.
 
 use alloc::{boxed::Box, collections::VecDeque};
 use core::time::Duration;
@@ -29,8 +29,12 @@ use crate::{
 pub(in crate::session::watches) const THROTTLE_BACKOFF: Duration = Duration::from_millis(200);
 
 impl<T, W: Clone> Session<T, W> {
-    /// Stores a throttled `setWatches` for a resend. It is either part of the replay, or sets a
-    /// single one-shot watch (`SetWatch`, `TrackerWatch`). Both are stored as a `ReplayFrame`.
+    /// Stores a throttled `setWatches` for a resend. There are three kinds, and despite its name, a
+    /// `ReplayFrame` can hold any of them:
+    ///
+    /// * `SetWatches` is part of the replay.
+    /// * `SetWatch` restores a single one-shot watch that the server has lost.
+    /// * `TrackerWatch` sets the watch of a *tracker*, which emulates child events before 3.9.
     #[cold]
     pub(in crate::session) fn handle_throttled_replay(&mut self, entry: &Entry<T>) {
         let (Phase::Ready(ready), &Owner::Session(internal)) = (&mut self.phase, &entry.owner) else { return };
@@ -38,7 +42,8 @@ impl<T, W: Clone> Session<T, W> {
         let throttled =
             ready.throttled_replay.get_or_insert_with(|| Box::new(Throttled { until, frames: VecDeque::new() }));
         let is_part_of_replay = matches!(internal, Internal::SetWatches { .. });
-        if is_part_of_replay && !throttled.has_replay_frame() {
+        let is_replay_newly_throttled = is_part_of_replay && !throttled.has_replay_frame();
+        if is_replay_newly_throttled {
             // Only the replay carries persistent watches. `resync` is the index of the next watch
             // to get a `Resync` event, so rewind it, once for each back-off.
             let first_index = 0;
@@ -89,6 +94,7 @@ impl<T> Ready<T> {
         match request {
             Internal::SetWatches { .. } => Some(self.replay_zxid),
             Internal::SetWatch { since } => Some(since),
+            // This includes `TrackerWatch`: trackers end with their link, and are not replayed.
             _ => None,
         }
     }

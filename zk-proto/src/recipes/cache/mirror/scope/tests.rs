@@ -1,4 +1,4 @@
-//! Unit tests of `recipes::cache::mirror::scope`.
+//! Tests which nodes a cache contains, given its root, depth limit and filters.
 
 use super::*;
 
@@ -12,22 +12,22 @@ fn a_depth_counts_from_the_root() {
         root: &'a str,
         depth: usize,
         path: &'a str,
-        expected: bool,
+        is_included: bool,
     }
     let cases = [
-        Case { root: "/a", depth: 0, path: "/a", expected: true },
-        Case { root: "/a", depth: 0, path: "/a/b", expected: false },
-        Case { root: "/a", depth: 1, path: "/a/b", expected: true },
-        Case { root: "/a", depth: 1, path: "/a/b/c", expected: false },
-        Case { root: "/a", depth: 9, path: "/ab", expected: false },
-        Case { root: "/a", depth: 9, path: "/", expected: false },
-        Case { root: "/", depth: 0, path: "/", expected: true },
-        Case { root: "/", depth: 1, path: "/a", expected: true },
-        Case { root: "/", depth: 1, path: "/a/b", expected: false },
-        Case { root: "/", depth: 2, path: "/a/b", expected: true },
+        Case { root: "/a", depth: 0, path: "/a", is_included: true },
+        Case { root: "/a", depth: 0, path: "/a/b", is_included: false },
+        Case { root: "/a", depth: 1, path: "/a/b", is_included: true },
+        Case { root: "/a", depth: 1, path: "/a/b/c", is_included: false },
+        Case { root: "/a", depth: 9, path: "/ab", is_included: false },
+        Case { root: "/a", depth: 9, path: "/", is_included: false },
+        Case { root: "/", depth: 0, path: "/", is_included: true },
+        Case { root: "/", depth: 1, path: "/a", is_included: true },
+        Case { root: "/", depth: 1, path: "/a/b", is_included: false },
+        Case { root: "/", depth: 2, path: "/a/b", is_included: true },
     ];
-    for Case { root, depth, path, expected } in cases {
-        assert_eq!(scope(root, depth).includes(path), expected, "{path} from {root} to {depth}");
+    for Case { root, depth, path, is_included } in cases {
+        assert_eq!(scope(root, depth).includes(path), is_included, "{path} from {root} to {depth}");
     }
 }
 
