@@ -1,4 +1,6 @@
-//! Unit tests of `hosts`.
+//! Tests how server addresses are compared, and how a server list is validated and deduplicated.
+//!
+//! A server's `attempt` counts how often it was dialled. It is not part of the address.
 
 use alloc::format;
 use core::ops::Range;
@@ -16,6 +18,7 @@ fn the_place_of_a_server_is_its_name_and_port() {
     assert!(!server.same_place(&Server::new("zk2", 2181)));
 }
 
+/// A *service* is a DNS name that stands for all servers in its SRV records.
 #[cfg(feature = "dns-srv")]
 #[test]
 fn a_service_differs_from_a_host_and_must_be_alone_in_its_list() {
@@ -44,6 +47,7 @@ fn a_list_keeps_its_order_and_drops_duplicates() {
 
     assert_eq!(servers.len(), 3);
     assert_eq!(servers.to_string(), "b:1,A:1,b:2");
+    // A new list forgets earlier dials.
     assert!(servers.iter().all(|server| server.attempt == 0));
 }
 
@@ -67,6 +71,8 @@ fn a_list_refuses_what_cannot_be_dialled() {
         (Server::new("a,b", 1), BadHost { character: ',' }),
         (Server::new("a/b", 1), BadHost { character: '/' }),
         (Server::new("[a]", 1), BadHost { character: '[' }),
+        // A host with a colon must be a bare IPv6 address. Brackets and ports belong only in
+        // connect strings.
         (Server::new("[::1]", 1), BadIpv6),
         (Server::new("a:1", 1), BadIpv6),
     ];

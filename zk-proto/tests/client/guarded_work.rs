@@ -1,10 +1,12 @@
-//! A guard's `run` method, which polls a future only until the guard is lost.
+//! A guard's `run` method, which polls a future (the *work*) only until the guard is lost. It then
+//! drops the work, gives up the guard's node, and returns the loss.
 //!
 //! The session timeout is 10 s. After 7.5 s without a reply, a guard reports `Loss::Presumed`,
 //! because the session could expire soon. `while_disconnected` ends the outage as soon as its
 //! future completes. So if that future is `run`, the client reconnects in time to keep its session.
 //!
 //! Tests run against an in-memory server in virtual time. Faults affect only `env.client`.
+//! `wait_for_retries` sleeps for 12 s, which lets the client finish any background cleanup.
 
 use std::{cell::Cell, future::pending};
 
@@ -105,6 +107,7 @@ fn work_is_not_polled_past_the_deadline_while_the_driver_is_blocked() {
                 env.sleep_ms(STEP_MS).await;
             }
         };
+        // A blocked driver cannot announce the loss, so `run` has to notice the deadline itself.
         env.block_driver();
 
         assert_eq!(guard.run(Box::pin(work)).await, Err(Loss::Presumed));
@@ -142,12 +145,12 @@ fn the_deletion_of_a_node_ends_the_work() {
     });
 }
 
-/// If the session survives a presumed loss, so does the guard's node. It would block the client's
-/// next acquire of that lock. So an acquire deletes the node, provided that the guard has
-/// *reported* the loss to the program.
+/// A guard's node outlives a presumed loss if the session does, and would block the same client's
+/// next acquire. So an acquire deletes the node of a guard that has *reported* its loss.
 ///
-/// Deleting the node lets another client take the lock, which is unsafe while the work exists. This
-/// test acquires at the last such moment, in the work's destructor, and expects the node to stay.
+/// That deletion lets another client take the lock, which is unsafe while the work still exists. So
+/// `run` must drop the work first, and report the loss afterwards. To check the order, this test
+/// starts an acquire in the work's destructor. That acquire must leave the node alone.
 #[test]
 fn the_loss_counts_as_reported_only_after_the_work_is_dropped() {
     /// Begins an acquire in its destructor, as another thread may at that moment.
@@ -210,6 +213,8 @@ fn a_transaction_of_an_expired_session_yields_once_before_it_fails() {
     });
 }
 
+/// `run` cannot interrupt a poll. So `Ok` says that the work has finished, not that the guard was
+/// held throughout.
 #[test]
 fn work_that_completes_after_the_loss_returns_its_output() {
     with_each_guard(async |env, guard| {

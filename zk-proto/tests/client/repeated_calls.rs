@@ -1,6 +1,9 @@
 //! Retrying a call such as `synced` or `established` while the recipe's background task fails with
 //! `NoAuth`.
 //!
+//! Left alone, the task retries with a growing back-off. A repeated call makes it retry sooner, at
+//! most twice a second, and returns the result of that attempt.
+//!
 //! Tests run against an in-memory server in virtual time. Faults affect only `env.client`.
 
 use crate::{hidden_nodes::run_on_3_8_and_3_9, prelude::*};
@@ -83,6 +86,7 @@ fn new_credentials_cause_an_attempt() {
         env.client.add_auth(AuthInfo::digest("new", "secret")).await.unwrap();
         env.sleep_ms(100).await;
 
+        // The call is ready at its first poll, so the task had succeeded before the call.
         assert_eq!(poll_once(call()).await, Some(Ok(())), "{path}");
     });
 }
@@ -107,8 +111,9 @@ fn new_credentials_make_a_cache_read_a_denied_child() {
 #[test]
 fn a_repeated_call_fails_during_an_outage_and_reports_the_end_of_the_client() {
     with_each_denied_recipe(async |env, path, call| {
-        // `/key` is exempt: on a disconnect, a `ConfigReleases` subscriber forgets that a setting
-        // was denied, so the call would wait.
+        // No attempt can finish without a connection, so the call returns the last error. `/key` is
+        // exempt: on a disconnect, a `ConfigReleases` subscriber forgets that a setting was denied,
+        // so the call would wait.
         if !path.ends_with("/key") {
             assert_eq!(env.while_disconnected(call()).await, NO_AUTH);
         }

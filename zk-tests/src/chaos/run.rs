@@ -94,7 +94,8 @@ fn print_checks_and_violations(checked: &[(&str, usize)], violations: &[Violatio
 
 fn ensure_conclusive(checked: &[(&str, usize)]) -> io::Result<()> {
     for &(guarantee, compared) in checked {
-        // `sync` cannot be checked during leader changes, which may take up the whole run.
+        // The guarantee about `sync`, recognized here by its description, cannot be checked during
+        // leader changes. Those may take up the whole run.
         let is_exempt = guarantee.contains("sync");
         if compared == 0 && !is_exempt {
             return Err(io::Error::other(format!("the run was too short to check that {guarantee}")));
@@ -106,7 +107,7 @@ fn ensure_conclusive(checked: &[(&str, usize)]) -> io::Result<()> {
 /// Lets the clients work under faults until the time is up, and then finish.
 ///
 /// One thread starts the client processes and injects their faults. Another waits for that start,
-/// and injects server faults. The calling thread ends all faults before it calls `finish`.
+/// and injects server faults. The calling thread stops both injections before it calls `finish`.
 fn run_clients(
     plan: &Plan,
     testbed: &Testbed,
@@ -151,7 +152,8 @@ fn run_clients(
     })
 }
 
-/// Waits until the time is up, a fault cannot be ended, or a client process ends by itself.
+/// Waits until the time is up, a fault-injecting thread fails, or a client process ends by itself.
+/// Only the last is a violation.
 fn wait_for_end_of_run(plan: &Plan, testbed: &Testbed, schedule: &FaultSchedule) -> Option<Violation> {
     let end = Instant::now() + plan.duration;
     while Instant::now() < end && !schedule.has_failed() {
@@ -186,9 +188,9 @@ fn finish(plan: &Plan, testbed: &Testbed, admin: &Admin, violations: &mut Vec<Vi
             violations.push(Violation::new("liveness", what, hanging_ops(&history, process).take(MAX_LISTED_OPS)));
         }
     }
-    // Ephemeral nodes of killed processes stay until their sessions expire. So allow a session
-    // timeout and a generous margin: first for the lock nodes, which `read_final_state` waits for,
-    // and then for the nodes below `EPHEMERALS`.
+    // Ephemeral nodes of killed processes stay until their sessions expire. That takes one session
+    // timeout; the rest is a generous margin. The limit applies twice: `read_final_state` waits for
+    // the lock nodes, and `wait_until_childless` for the nodes below `EPHEMERALS`.
     let timeout = plan.session_timeout * 2 + Duration::from_secs(20);
     let mut final_state = admin.read_final_state(timeout)?;
     testbed.collector.send_command(EXIT);

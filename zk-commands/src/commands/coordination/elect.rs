@@ -115,7 +115,8 @@ impl Elect {
         let term_ended = announce_term_and_wait_for_end(client, &self.path, candidacy, &term);
         let outcome = self.guarded_command.run_until_lost(options, client, &held_node, term_ended)?;
 
-        // Stopping the command takes time, in which the candidate may have regained leadership.
+        // The command has ended, so a leader must make way for the next candidate. That can apply
+        // after a loss too: the candidate may have regained leadership while the command stopped.
         let is_still_lost = matches!(outcome, CommandOutcome::Lost(_)) && !candidacy.is_leading();
         if is_still_lost {
             // Do not step down: a term that a disconnect has only interrupted resumes on reconnect.
@@ -150,6 +151,7 @@ async fn announce_term_and_wait_for_end(client: &Client, path: &str, candidacy: 
     note(format_args!("zk: {path}: elected"));
     let loss = candidacy.lost(term).await;
     if matches!(loss, LeadershipLoss::Suspended | LeadershipLoss::Presumed | LeadershipLoss::SessionOver) {
+        // Prints the underlying connection or session failure, on a line of its own.
         session::print_why_lost(client, path);
     }
     match loss {

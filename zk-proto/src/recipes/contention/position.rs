@@ -15,11 +15,13 @@ use crate::{
 };
 
 pub(super) enum Position<'a> {
+    /// The contender's own node is not in the list.
     Missing,
     First,
     After(&'a str),
-    /// The node seems to be first, but a tied node was deleted after the list was read. If that was
-    /// a write lock, its holder may have replaced it with a read lock that the list does not show.
+    /// The node seems to be first, but a tied node was deleted after the list was read. That may
+    /// have been a writer that downgraded. Its new read node is not in the list, and takes a lower
+    /// number to stay ahead of the tied nodes.
     ListOutdated,
 }
 

@@ -24,6 +24,7 @@ use crate::{
 pub(super) enum Finding<T> {
     /// The attempt was applied, with this result.
     Applied(T),
+    /// The attempt was not applied, or nothing of it remains.
     NotApplied,
     Unknown,
 }

@@ -32,6 +32,7 @@ pub(super) struct Watchers {
     leases: Option<CheckedWatcher>,
     /// `None` if the maximum is fixed.
     max: Option<CheckedWatcher>,
+    /// Always `Some`: without this node, `watch_snapshot` returns no watchers.
     lock_node: Option<CheckedWatcher>,
 }
 
@@ -45,8 +46,8 @@ impl Snapshot {
     }
 
     /// Returns whether `own` and all older lease nodes together fit within the maximum. Newer nodes
-    /// can be ignored, because their owners count `own`. `limit` holds `self.max`, and the parser
-    /// for the nodes' sequence numbers.
+    /// can be ignored, because their owners include `own` when they check for room. `limit` holds
+    /// `self.max`, and the parser for the nodes' sequence numbers.
     pub(super) fn fits_with_older_nodes(&self, own: &[OwnNode], limit: HolderLimit) -> bool {
         let number = |name: &str| Some((limit.parse)(name)?.number);
         let is_newer_than = |name: &str, node: &OwnNode| match (number(name), number(node.name())) {
@@ -105,8 +106,8 @@ impl Semaphore {
         Ok(Snapshot { leases, max: max? })
     }
 
-    /// Like [`snapshot`](Self::snapshot), but also sets watches. Returns `None` if `lock_node`
-    /// has been deleted.
+    /// Like [`snapshot`](Self::snapshot), but also sets watches. `lock_node` is the caller's node
+    /// in the lock that serializes acquires. Returns `None` if it has been deleted.
     pub(super) async fn watch_snapshot(
         &self,
         lock_node: &OwnNode,

@@ -34,6 +34,7 @@ use crate::{
 pub(super) struct Commit {
     pub(super) client: Client,
     pub(super) nodes: BTreeMap<String, Node>,
+    /// The ACL of new nodes. `None` means the client's default.
     pub(super) acl: Option<Vec<Acl>>,
 }
 
@@ -88,6 +89,7 @@ impl Commit {
         };
         let plan = self.plan(&must_stay_absent);
         if plan.ops.is_empty() {
+            // There is nothing to check or to write.
             return Ok(WriteAttempt::Applied(()));
         }
         let on_lost_reply = || async {
@@ -96,12 +98,16 @@ impl Commit {
                 Ok(None) | Err(_) => WriteAttempt::Unknown,
             }
         };
-        // A stalled server may still deliver a lost `multi`. If it sets data, this resends it: both
-        // copies expect the same version, so only the first to arrive succeeds.
-        conditional::write(&client, ResendEffect::of(&plan.ops), |_| self.send(retries, &plan), on_lost_reply).await
+        // Finding the nodes unchanged is not enough, because a stalled server may deliver the lost
+        // `multi` later. `conditional::write` then resends a `multi` that sets data: both copies
+        // expect the same version, so only one can succeed. Creates and deletes raise no version
+        // that would stop the late copy, so their result is `Unknown` while it may arrive.
+        let send_copy = |_transmission| self.send(retries, &plan);
+        conditional::write(&client, ResendEffect::of(&plan.ops), send_copy, on_lost_reply).await
     }
 
     async fn send(&self, retries: &RetryLoop<'_>, plan: &Plan<'_>) -> Result<WriteAttempt, Error> {
+        // A disconnect can leave the result unknown, so flow control admits fewer such writes.
         let mut multi = self.client.multi().write_kind(WriteKind::AtMostOnce).ops(plan.ops.iter().cloned());
         if let Some(limit) = retries.time_left() {
             multi = multi.timeout(limit);
@@ -158,8 +164,8 @@ impl Commit {
                 _ => None,
             };
             let after = CurrentState::new(found.as_ref(), parent.as_ref());
-            // Other data than `written` can disprove the write. The same data cannot prove it,
-            // because another client may have written that too (`Shared`).
+            // Data that differs from `written` can disprove the write. Equal data cannot prove it,
+            // because another client may have written the same (`Shared`).
             match evidence::verdict(*before, written, Content::Shared, after) {
                 Verdict::Unknown => {}
                 verdict => return Ok(verdict),

@@ -154,6 +154,7 @@ impl<T, W: Clone> Session<T, W> {
                 check_watches_set(error)?;
                 self.watches.get_or_create().confirm_tracker_watch(tracker);
             }
+            // `lists` names the server's watch lists from which the path was to be removed.
             Internal::RemoveWatches { lists } => match error {
                 ErrorCode::ThrottledOp => self.handle_throttled_removal(entry, lists),
                 // The server is not throttling now, so retry a removal that it throttled earlier.

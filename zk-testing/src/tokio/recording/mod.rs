@@ -1,7 +1,7 @@
 //! The record of one run of `explore`: its steps, the injected faults, and why it failed.
 //!
-//! `explore` runs a test many times, each time with different faults. The run's in-memory servers
-//! report each frame here, and get back the fault to inject, if any.
+//! `explore` runs a test once without faults, and then many times with different faults. The run's
+//! in-memory servers report each frame here, and get back the fault to inject, if any.
 //!
 //! A step at which a fault can be injected is a *fault point*, such as "request 3 of client 1".
 //! The run's [`FaultPlan`] says which points get which fault.
@@ -98,7 +98,7 @@ pub(super) struct Recording {
     fault_point_limit: usize,
     /// Whether panics are printed as usual, with their backtraces.
     pub(super) prints_panics: bool,
-    /// Outside the mutex, because the panic hook sets it.
+    /// Outside the mutex, because the panic hook sets it, and a thread may panic with `log` locked.
     cause: OnceLock<FailureCause>,
     failed: Notify,
     step_count: AtomicU64,
@@ -268,8 +268,11 @@ impl Recording {
         self.add_fault_point(&mut log, client, PointKind::FirstConnect, context, Description::of("connect"))?.fault
     }
 
-    /// Records the server's answer to a reconnect. For a client in a simulated process,
-    /// also records the first connect.
+    /// Adds the server's answer to a connect request to the report. Unlike `record_first_connect`,
+    /// this creates no fault point.
+    ///
+    /// The report shows every reconnect. It shows a first connect only for a client in a simulated
+    /// process, where that marks a start or restart.
     pub(super) fn record_handshake(&self, client: usize, outcome: &str) {
         let mut log = self.log();
         let client_log = log.client_mut(client);
@@ -304,8 +307,9 @@ impl Recording {
         let (kind, description) = match op {
             OpCode::Auth | OpCode::Sasl => return None,
             OpCode::Ping => {
-                // An idle period begins at the first heartbeat after a request, but only if virtual
-                // time has passed since that request.
+                // Each idle period is one fault point, at its first heartbeat. A heartbeat at the
+                // same virtual instant as the last request does not count: the client has not been
+                // idle yet.
                 let begins_idle_period = last_request.is_some_and(|at| at < self.elapsed());
                 if !begins_idle_period {
                     return None;
@@ -374,8 +378,11 @@ impl Recording {
     /// The limit is meant to catch endless retries, so it ignores two harmless cases:
     ///
     /// * A client polls until a fault has healed.
-    /// * A fault-exempt client prepares or checks the test, in a run without faults. Runs with
-    ///   faults do count that client, because their limit grows with the first run's length.
+    /// * In the first run, a client that is exempt from faults (`Cluster::reliable`) prepares or
+    ///   checks the test. It may need many requests for that.
+    ///
+    /// Later runs do not need the second exception. `explore` raises their limit by twice the first
+    /// run's steps, which leaves room for those requests.
     fn counts_toward_limit(&self, log: &Log, context: FaultContext) -> bool {
         let is_waiting_for_recovery = context.is_repeated_read && self.elapsed() < log.recovery_deadline;
         let is_test_setup = context.is_fault_exempt && self.plan.injections.is_empty();

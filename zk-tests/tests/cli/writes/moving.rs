@@ -35,6 +35,7 @@ fn mv_keeps_acls_and_counters_and_is_atomic_if_it_fits_one_request() {
         assert_eq!(zk.json("stat /")[0]["stat"]["pzxid"], zk.json("stat /b/q")[0]["stat"]["czxid"]);
         assert_eq!(zk.json(&format!("{AUTH_AS_BOB} {SMALL_REQUESTS} mv /b /c"))[0]["atomic"], false);
 
+        // `on_each_server` uses a chroot, so `/zookeeper` is not listed.
         assert_eq!(zk.ok("ls /"), "c\n");
         assert_eq!(zk.ok(&format!("{AUTH_AS_BOB} export --acl --counters /c")), export);
         assert_eq!(zk.ok("create -s /c/q/n-"), "/c/q/n-0000000001\n");
@@ -69,7 +70,7 @@ fn mv_changes_nothing_unless_it_can_move_the_whole_tree() {
         Case { line: "/zookeeper/quota /b", code: exit::USAGE, message: "own nodes" },
     ] {
         let outcome = zk.run(&format!("mv {line}"));
-        // Unlike `cp` and `mirror`, `mv` does not label its errors with a side.
+        // `cp` and `mirror` end their errors with "source)" or "target)", but `mv` does not.
         assert!(!outcome.stderr.contains("target)"), "{outcome}");
         outcome.fails(code, &[message]);
     }
@@ -84,7 +85,7 @@ struct ConcurrentChange {
     /// Returns whether the node at a path has the change.
     has_change: fn(&TestServer, &str) -> bool,
     /// Whether `mv` may lose the change and report that. True if the data version stays the same.
-    may_be_reported: bool,
+    may_be_lost: bool,
 }
 
 fn has_their_data(server: &TestServer, path: &str) -> bool {
@@ -122,7 +123,7 @@ fn move_with_change(
 
 /// Runs `mv /a /b` repeatedly, and applies the change after a later request each time. Checks that
 /// the change is kept or reported. Stops when the change comes too late to find `/a/q`.
-fn assert_change_is_kept_or_reported(ConcurrentChange { apply, has_change, may_be_reported }: ConcurrentChange) {
+fn assert_change_is_kept_or_reported(ConcurrentChange { apply, has_change, may_be_lost }: ConcurrentChange) {
     for options in ["", SMALL_REQUESTS] {
         // Try every seventh request in a quick run, and each one in CI.
         for change_after_request in (1..).step_by(sized(7, 1)) {
@@ -140,7 +141,7 @@ fn assert_change_is_kept_or_reported(ConcurrentChange { apply, has_change, may_b
             let is_loss_reported = outcome.stderr.contains("/a/q: another client has replaced the node");
             if is_loss_reported {
                 // Only a change after the final `exists` check can be lost.
-                assert!(may_be_reported, "{outcome}");
+                assert!(may_be_lost, "{outcome}");
                 assert_eq!(op_before_change, OpCode::Exists, "a change at any other time must be kept: {outcome}");
                 assert_eq!(outcome.code, Some(exit::CONFLICT), "{outcome}");
                 continue;
@@ -161,7 +162,7 @@ fn a_change_of_data_during_a_move_is_never_lost() {
     assert_change_is_kept_or_reported(ConcurrentChange {
         apply: |other| other.set_data("/a/q", b"theirs").wait().is_ok(),
         has_change: has_their_data,
-        may_be_reported: false,
+        may_be_lost: false,
     });
 }
 
@@ -172,7 +173,7 @@ fn a_node_that_is_replaced_during_a_move_is_kept_or_reported() {
     assert_change_is_kept_or_reported(ConcurrentChange {
         apply: replace,
         has_change: has_their_data,
-        may_be_reported: true,
+        may_be_lost: true,
     });
 }
 
@@ -183,7 +184,7 @@ fn an_acl_change_during_a_move_is_kept_or_reported() {
     assert_change_is_kept_or_reported(ConcurrentChange {
         apply: restrict,
         has_change: |server, path| server.node(path).unwrap().acl != Acl::open(),
-        may_be_reported: true,
+        may_be_lost: true,
     });
 }
 
@@ -195,7 +196,7 @@ fn a_number_that_is_taken_during_a_move_is_kept_or_reported() {
         apply: take,
         // Two creates and two deletes: one pair by `create_tree`, and one by `take`.
         has_change: |server, path| server.node(path).unwrap().stat.cversion == 4,
-        may_be_reported: true,
+        may_be_lost: true,
     });
 }
 
@@ -210,6 +211,7 @@ fn create_wide_tree(zk: &Zk) {
 fn mv_handles_wide_trees_and_read_only_nodes() {
     let move_twice = |zk: &Zk| {
         create_wide_tree(zk);
+        // A read-only leaf can be moved, because only the parent's ACL governs a delete.
         zk.ok("create /a/fixed --acl world:anyone:r");
 
         assert_eq!(zk.json("mv /a /b")[0]["atomic"], true);

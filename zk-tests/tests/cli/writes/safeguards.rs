@@ -33,12 +33,14 @@ fn a_mirror_refuses_an_overlap_behind_chroots_and_other_names() {
         }
 
         assert_eq!(zk.ok("ls -l -R /"), before);
+        // Trees that do not overlap may be on the same ensemble.
         stderr_of_success(zk.run(&format!("-s {servers}/app/v2 mirror / /beside --other {alias}")));
     });
 }
 
-// One ensemble can have many names, so `mirror` recognizes it by comparing the zxids of both
-// sessions. Two ensembles whose zxids happen to be equal must not look like one.
+// One ensemble can have many names. So `mirror` commits empty transactions through both sessions:
+// within one ensemble, their zxids never decrease. It commits several in a row on each side, so
+// that two ensembles drift apart even if they start at the same zxid, as these do.
 #[test]
 fn two_ensembles_with_the_same_history_do_not_overlap() {
     let [(_old, on_old), (new, on_new)] = [in_memory(), in_memory()];
@@ -91,6 +93,7 @@ fn no_command_for_trees_writes_the_servers_own_nodes() {
     let before = new.dump("/zookeeper");
     let export = zk.ok("export /app");
 
+    // The target `/` is valid, but the copy of `/app/zookeeper` conflicts with `/zookeeper`.
     let refusal = ["/zookeeper: not written, because the servers own"];
     on_new.run(&format!("{AUTH_AS_SUPER} cp -r --overwrite /app /")).fails(exit::CONFLICT, &refusal);
     zk.run(&format!("{AUTH_AS_SUPER} -s {}/app mirror / / --other {}", zk.servers(), new.connect_string()))
@@ -100,6 +103,7 @@ fn no_command_for_trees_writes_the_servers_own_nodes() {
         stderr_of_success(on_new.run_with_stdin(&format!("{AUTH_AS_SUPER} import --overwrite /"), export.clone()))
             .contains(refusal[0])
     );
+    // Naming a target in `/zookeeper` is a usage error.
     on_new
         .run_with_stdin(&format!("{AUTH_AS_SUPER} import --overwrite /zookeeper"), export)
         .fails(exit::USAGE, &["own nodes"]);
@@ -175,7 +179,8 @@ struct RootReplacement {
 
 /// Starts a server, and calls `run` with `line`, in which its address replaces the word `SERVER`.
 ///
-/// Each `line` overwrites a root: the chroot `/all`, or the server's own. Either changes `/all`.
+/// Each `line` overwrites `/`, either in the chroot `/all` or on the whole server. Both include
+/// `/all`, so comparing that subtree shows whether the command has written anything.
 fn replace_root(line: &str, run: impl FnOnce(&Zk, &str) -> String) -> RootReplacement {
     let (server, zk) = in_memory();
     zk.run_with_stdin("shell", "create -p /template/app/new x\ncreate -p /all/app/new").ok();

@@ -69,7 +69,8 @@ impl Bundling {
         }
     }
 
-    /// `bytes` excludes `RESULT_OVERHEAD`. Changes nothing, despite `&mut self`.
+    /// Returns whether a promise of `bytes`, without `RESULT_OVERHEAD`, is still accepted.
+    /// Changes nothing: it takes `&mut self` only to share `oversized_bytes_mut`.
     #[inline]
     pub(in crate::session::requests) fn trusts_promise(&mut self, op: OpCode, bytes: usize) -> bool {
         bytes >= *self.oversized_bytes_mut(op)

@@ -5,6 +5,8 @@
 //!
 //! A connection keeps two records. `gate` knows which operations still need a trial, and
 //! `unsupported` lists those that must not be sent.
+//!
+//! An entry's `required_op` is what its trial tests: `op`, or the newest operation in a multi.
 
 use bytes::Bytes;
 
@@ -98,6 +100,7 @@ impl<T, W: Clone> Session<T, W> {
         zxid_before: Zxid,
         body: Bytes,
     ) -> Result<(), Violation> {
+        // A resend needs the encoded request, which not every entry keeps.
         let can_resend = entry.keeps_frame() && matches!(entry.owner, Owner::Caller { .. });
         let result = if can_resend && refusal.has_fallback(entry.op) {
             // The send queue rewrites the request when it sends it.

@@ -1,4 +1,8 @@
-//! Unit tests of `session::requests::send_queue`.
+//! Tests the queue of requests that wait to be sent, whose frames share one buffer.
+//!
+//! Removing a frame from the middle would move all later ones. So `remove` only marks the request's
+//! entry as a *hole*, which is skipped when sending. The queue *compacts* itself when it has more
+//! than `MAX_IGNORED_HOLES` holes and they make up more than half of its entries.
 
 use bytes::{BufMut, Bytes};
 
@@ -20,18 +24,29 @@ fn an_entry_is_small_enough_to_be_moved_without_memcpy() {
 }
 
 fn push(send_queue: &mut SendQueue<char>, number: u64, tag: char, payload: &Payload<'_>) {
+    let xid = 1;
+    let default_acl = None;
     let watch = false;
     let resend = false;
     let has_timeout = false;
-    let draft = send_queue.draft(1, OpCode::SetData, &Chroot::default(), None, watch, |out| out.payload(payload));
+    let draft =
+        send_queue.draft(xid, OpCode::SetData, &Chroot::default(), default_acl, watch, |out| out.payload(payload));
     send_queue.push(draft, id(number), caller(tag), resend, has_timeout);
 }
 
-fn drain_into(
-    send_queue: &mut SendQueue<char>,
-    limit_bytes: usize,
-    limit_frames: usize,
-) -> (Vec<Entry<char>>, Vec<u8>) {
+const UNLIMITED: usize = usize::MAX;
+
+struct Batch {
+    entries: Vec<Entry<char>>,
+    bytes: Vec<u8>,
+}
+
+fn take_all(send_queue: &mut SendQueue<char>) -> Batch {
+    take_batch(send_queue, UNLIMITED, UNLIMITED)
+}
+
+/// Takes one write batch from the queue, for a server that supports every operation.
+fn take_batch(send_queue: &mut SendQueue<char>, limit_bytes: usize, limit_frames: usize) -> Batch {
     let mut transmit = Transmit::default();
     let mut entries = Vec::new();
     let now = Instant::ORIGIN;
@@ -47,15 +62,17 @@ fn drain_into(
     };
     let refused = |entry: Entry<char>| panic!("{entry:?}");
     let sent = |entry| entries.push(entry);
-    send_queue.drain_into(&mut transmit, limits, None, &mut Gate::new(OpSet::EMPTY), sent, refused);
+    let bundler = None;
+    send_queue.drain_into(&mut transmit, limits, bundler, &mut Gate::new(OpSet::EMPTY), sent, refused);
     let mut bytes = Vec::new();
     bytes.put(transmit);
-    (entries, bytes)
+    Batch { entries, bytes }
 }
 
 /// Returns the frame that `push` encodes: length, xid 1, operation 5 (`setData`) and payload.
 fn frame(payload: &[u8]) -> Vec<u8> {
     let mut frame = Vec::new();
+    // The xid, the operation and the payload's length take four bytes each.
     frame.put_i32(i32::try_from(12 + payload.len()).unwrap());
     frame.put_slice(&[0, 0, 0, 1, 0, 0, 0, 5]);
     frame.put_i32(i32::try_from(payload.len()).unwrap());
@@ -65,18 +82,20 @@ fn frame(payload: &[u8]) -> Vec<u8> {
 
 #[test]
 fn holes_and_large_payloads_do_not_damage_the_stream() {
+    // A large payload is not copied into the buffer, but spliced in when its frame is sent.
     let large = Bytes::from(alloc::vec![7; 10_000]);
     let mut send_queue = SendQueue::new();
     for (number, tag) in ('a'..='f').enumerate() {
         let payload = if tag == 'c' { Payload::from(large.clone()) } else { Payload::from(&[1, 2][..]) };
         push(&mut send_queue, number as u64, tag, &payload);
     }
+    // Remove the request before the large one, and the last request.
     assert_eq!(send_queue.remove(id(1)).and_then(|removed| removed.tag), Some('b'));
     assert_eq!(send_queue.remove(id(5)).and_then(|removed| removed.tag), Some('f'));
     assert!(send_queue.remove(id(1)).is_none());
     assert_eq!(send_queue.len(), 4);
 
-    let (entries, bytes) = drain_into(&mut send_queue, usize::MAX, usize::MAX);
+    let Batch { entries, bytes } = take_all(&mut send_queue);
     assert_eq!(entries.iter().map(|entry| entry.id).collect::<Vec<_>>(), [id(0), id(2), id(3), id(4)]);
     assert_eq!(bytes, [frame(&[1, 2]), frame(&large), frame(&[1, 2]), frame(&[1, 2])].concat());
     assert!(send_queue.is_empty() && send_queue.bytes() == 0 && send_queue.buffer.is_empty());
@@ -88,11 +107,16 @@ fn one_transmit_is_bounded_in_bytes_and_in_requests() {
     for number in 0..10 {
         push(&mut send_queue, number, 'x', &Payload::from(&[0; 16][..]));
     }
-    let each = frame(&[0; 16]).len();
-    assert_eq!(drain_into(&mut send_queue, 3 * each, usize::MAX).1.len(), 3 * each);
+    let frame_bytes = frame(&[0; 16]).len();
+
+    let limit_bytes = 3 * frame_bytes;
+    assert_eq!(take_batch(&mut send_queue, limit_bytes, UNLIMITED).bytes.len(), limit_bytes);
     // The first frame is sent even if it exceeds the limit.
-    assert_eq!(drain_into(&mut send_queue, 1, usize::MAX).1.len(), each);
-    assert_eq!(drain_into(&mut send_queue, usize::MAX, 4).0.len(), 4);
+    let limit_bytes = 1;
+    assert_eq!(take_batch(&mut send_queue, limit_bytes, UNLIMITED).bytes.len(), frame_bytes);
+    let limit_frames = 4;
+    assert_eq!(take_batch(&mut send_queue, UNLIMITED, limit_frames).entries.len(), limit_frames);
+    // The batches have taken 3 + 1 + 4 of the ten requests.
     assert_eq!(send_queue.len(), 2);
 }
 
@@ -106,9 +130,9 @@ fn many_holes_are_closed() {
         send_queue.remove(id(number));
     }
     assert_eq!(send_queue.len(), 1);
-    // Up to `MAX_IGNORED_HOLES` holes may stay. The bound is generous.
+    // Up to `MAX_IGNORED_HOLES` (32) holes may stay. The bound allows about twice that.
     assert!(send_queue.entries.len() < 70, "{} entries left for one request", send_queue.entries.len());
-    assert_eq!(drain_into(&mut send_queue, usize::MAX, usize::MAX).1, frame(&[3; 10]));
+    assert_eq!(take_all(&mut send_queue).bytes, frame(&[3; 10]));
 }
 
 #[test]
@@ -119,11 +143,13 @@ fn withdrawing_all_requests_moves_no_more_entries_than_there_are() {
     let mut moved = 0;
     for number in 0..1000 {
         send_queue.remove(id(number));
-        // No withdrawn entries right after a removal means that the queue was just rebuilt.
+        // If the removal has left no hole, the queue has compacted, which moves every entry.
         if send_queue.holes == 0 {
             moved += send_queue.len();
         }
     }
 
+    // Each compaction at least halves the queue, so the total is below 500 + 250 + 125 + ... Zero
+    // would mean that the queue never compacted.
     assert!((1..=1000).contains(&moved), "{moved} entries");
 }

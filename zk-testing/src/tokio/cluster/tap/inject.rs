@@ -78,6 +78,7 @@ impl Tap {
         match fault {
             Fault::Paused => self.peer.lifecycle.pause(timeout * PAUSE_IN_TIMEOUTS),
             Fault::Throttled => {
+                // `pending` is the request that the server is about to receive.
                 if let Some(request) = self.pending {
                     server.throttle_request(request.op);
                 }
@@ -90,14 +91,16 @@ impl Tap {
             Fault::Expired => self.cut_off_client(Outage { until: expired_at, is_silent: false }),
             Fault::Isolated => {
                 self.cut_off_client(Outage { until: now + timeout * ISOLATION_IN_TIMEOUTS, is_silent: true });
+                // As in a network partition, the client does not see this connection close either.
                 link.is_silent = true;
             }
             // The client loses its session, but the ephemeral nodes stay for a while.
             Fault::Leftover => {
                 self.cut_off_client(Outage { until: expired_at, is_silent: false });
                 self.peer.fault_state().unresumable_session = Some(session);
-                // Keeps the old session alive through the client's reconnect back-off. The tap
-                // renews it once more when the client gets a new session.
+                // Restarts the old session's timeout at a future instant, so that it outlives the
+                // client's reconnect back-off. The tap renews it once more when the client gets a
+                // new session.
                 server.renew_session(session, expired_at + timeout);
             }
             Fault::Crashed => {
@@ -135,7 +138,8 @@ impl Tap {
         self.is_cut = true;
     }
 
-    /// Includes the timeout that this client has requested, if it has no session yet.
+    /// Returns the longest timeout of any session. If this client has no session yet, the timeout
+    /// that it has requested counts too.
     fn longest_session_timeout(&self, server: &Server) -> Duration {
         let requested = self.granted.is_none().then_some(self.requested_timeout_ms);
         let longest = server.sessions().iter().map(|session| session.timeout_ms).chain(requested).max();
