@@ -1,4 +1,7 @@
-//! Unit tests of `metrics`.
+//! Tests [`Histogram`], which counts durations such as request latencies in fixed buckets.
+//!
+//! Sixteen buckets have an inclusive upper bound: 100 µs, 250 µs, 500 µs, 1 ms, and so on up to
+//! 10 s. A seventeenth holds all longer durations.
 
 use super::*;
 
@@ -38,13 +41,16 @@ fn percentiles_are_the_bounds_of_their_buckets_and_never_beyond_the_longest() {
     assert_eq!(hundred.percentile(98), Some(MS));
     assert_eq!(hundred.percentile(99), Some(25 * MS));
     assert_eq!(hundred.percentile(100), Some(60_000 * MS));
+    // A percentage above 100 counts as 100.
     assert_eq!(hundred.percentile(255), Some(60_000 * MS));
+    // This bucket's bound is 5 ms, which exceeds the longest sample.
     assert_eq!(histogram([3 * MS]).percentile(50), Some(3 * MS));
     assert_eq!(hundred.count(), 100);
     assert_eq!(hundred.sum(), 60_118 * MS);
     assert_eq!(hundred.longest(), 60_000 * MS);
 }
 
+/// A `SlowHistogram` is for rare events, so it saves memory with 32-bit counts.
 #[test]
 fn a_slow_histogram_counts_like_a_full_size_one() {
     let mut small = SlowHistogram::default();
@@ -59,6 +65,7 @@ fn a_slow_histogram_counts_like_a_full_size_one() {
 #[test]
 fn cumulative_counts_end_with_all() {
     let counts: Vec<_> = histogram([MS, 2 * MS, 60_000 * MS]).cumulative().collect();
+    // Each entry is a bucket's bound, and the number of samples up to that bound.
     assert_eq!(counts.len(), 17);
     assert_eq!(counts[2], (Some(Duration::from_micros(500)), 0));
     assert_eq!(counts[3], (Some(MS), 1));

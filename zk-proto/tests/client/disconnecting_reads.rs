@@ -5,9 +5,9 @@
 //! `env.client` is under test, and `env.other_client` is free of faults. `env.faults()` has one
 //! entry for each disconnect, so a bound on its length shows that the cache backs off.
 //!
-//! The client blames a read after six disconnects. A tree cache then reads only the node's `Stat`,
-//! until that shows a smaller size or a back-off has passed. Each back-off doubles the one before,
-//! and jitter shortens it by up to half.
+//! A few disconnects may be a rolling restart, so a read fails with `LostRepeatedly` only after at
+//! least six. A tree cache then reads only the node's `Stat`, until that shows a smaller size or a
+//! back-off has passed. Each back-off doubles the one before, and jitter shortens it by up to half.
 
 use crate::prelude::*;
 
@@ -45,8 +45,9 @@ fn a_tree_cache_reports_the_node_serves_the_others_and_backs_off() {
                     env.other_client.set_data(BAD_NODE, b"other").await.unwrap();
                     env.sleep_ms(10_000).await;
                 }
-                // The back-off starts at 30 s, so at most five attempts fit into 300 s. That makes
-                // 30 disconnects, and the rest is slack.
+                // The back-off starts at 30 s, so at most five attempts fit into 300 s. Each is a
+                // new request, which the session resends until it has caused six or seven
+                // disconnects. That makes up to 35, and the rest is slack.
                 assert!(env.faults().len() <= 40, "{} connections in 300 s", env.faults().len());
 
                 env.clear_fault_filter();
@@ -87,8 +88,9 @@ fn a_node_cache_reports_the_error_and_backs_off() {
         env.sleep_ms(300_000).await;
         assert!(matches!(bad.current().trouble, Some(Error::LostRepeatedly { .. })));
         assert_eq!(harmless.current().data().unwrap(), "large");
-        // Six disconnects to blame the read, and one for each retry. A node cache's back-off grows
-        // from 1 s to 64 s, so at most 14 retries fit into 300 s.
+        // Unlike a tree cache, a node cache counts its lost reads itself. So the first error takes
+        // six disconnects, and each retry only one more. The back-off grows from 1 s to 64 s, so at
+        // most 14 retries fit into 300 s.
         assert!(env.faults().len() <= 20, "{} connections in 300 s", env.faults().len());
 
         env.clear_fault_filter();

@@ -1,16 +1,21 @@
 //! Recipes stay correct with *late writes*: a stalled server holds a request, the client reconnects
 //! and continues, and only then is the request applied.
 //!
-//! For example, a holder's delete of `/l/n_0000000000` stalls. If the holder simply resent it, the
-//! next holder could get the same name, and the late delete would remove that holder's node. So a
-//! recipe must make the late write fail, clean up after it, or wait until it can no longer arrive.
+//! For example, a holder's delete of `/l/n_0000000000` stalls. Suppose that the holder simply
+//! resent it. The server would remove the empty container `/l`, and with it the sequence counter.
+//! The next holder's node would get the same name, and the late delete would remove it. So a recipe
+//! must make the late write fail, clean up after it, or wait until it can no longer arrive.
 //!
 //! With the fault `Lost::RequestUntilStallEnds`, the write is late. With
 //! `Lost::ReplyOfStalledServer`, the client sees the same stall, but the write is already applied.
 //! With `Lost::Request`, no server stalls: the connection breaks, and the write never arrives.
 //!
-//! Tests run against an in-memory server in virtual time. Faults affect only `env.client`. Its
-//! short session has a timeout of 10 s.
+//! Tests run against an in-memory server in virtual time. Faults affect only `env.client`, whose
+//! session timeout is 10 s. Counted from the lost write, a stall goes like this:
+//!
+//! * At 2 s, the client abandons its handshake with the stalled server, and reconnects.
+//! * At 10 s, [`with_late_write`] ends the stall, and the write arrives.
+//! * At 12 s, calls stop waiting for the write. That is the default `late_write_wait`.
 
 use smol::future::FutureExt;
 
@@ -87,9 +92,9 @@ fn a_release_waits_only_if_names_are_reused_and_a_server_stalled() {
         loss: Lost,
         release_secs: u64,
     }
-    // Reconnecting past the stalled server takes 2 s. With reusable names, the release waits until
-    // the late delete can no longer arrive: 12 s in all (`late_write_wait`). With a unique name, a
-    // late delete cannot hit another holder's node.
+    // With reusable names, the release waits for all of `late_write_wait`, unless no server has
+    // stalled. With a unique name, a late delete cannot hit another holder's node, so the release
+    // waits only for the reconnect.
     let cases = [
         Case { reuses_names: true, loss: Lost::RequestUntilStallEnds, release_secs: 12 },
         Case { reuses_names: true, loss: Lost::Request, release_secs: 0 },
@@ -101,6 +106,7 @@ fn a_release_waits_only_if_names_are_reused_and_a_server_stalled() {
         run_with_short_session(async |env| {
             let lock = if reuses_names { prefixed_lock(&env.client) } else { Lock::new(&env.client, "/l").unwrap() };
             let held = lock.acquire().await.unwrap();
+            // Once a connection has lasted a second, the client replaces it without a back-off.
             env.sleep_ms(2_000).await;
             env.disconnect_at_next(OpCode::Delete, loss);
 
@@ -112,6 +118,8 @@ fn a_release_waits_only_if_names_are_reused_and_a_server_stalled() {
     }
 }
 
+/// A worker reserves an item with a *claim* node, which `nack` deletes. If the late delete removed
+/// the next worker's claim, that worker could not acknowledge the item.
 #[test]
 fn a_late_nack_leaves_the_next_claim_alone() {
     run_with_short_session(async |env| {
@@ -148,6 +156,10 @@ fn a_late_write_does_not_undo_the_next_change_of_a_barrier() {
     });
 }
 
+/// The create of our member's node stalls, and the member enters with a resent create. If it then
+/// left at once, the late create would bring its node back, and `theirs` could enter the next round
+/// without a partner. So the member keeps its node until the stall is over, which makes the late
+/// create fail.
 #[test]
 fn a_member_that_has_left_does_not_count_in_the_next_round_of_a_double_barrier() {
     for drops_guard in [false, true] {
@@ -170,7 +182,8 @@ fn a_member_that_has_left_does_not_count_in_the_next_round_of_a_double_barrier()
                 // Wait until the stalled create of our member node arrives.
                 env.other_client.sleep_until(stall_end).await.unwrap();
                 // Wait until the first round's member nodes are gone, or `theirs` would join that
-                // round.
+                // round. A node from the late create would be newer, and would not prolong this
+                // wait. `ready` is not a member: it marks the barrier as open.
                 let is_of_first_round =
                     |name: &String| name != "ready" && env.czxid(&format!("/b/{name}")) <= Some(first_round_end);
                 while env.children("/b").iter().any(is_of_first_round) {
@@ -180,7 +193,7 @@ fn a_member_that_has_left_does_not_count_in_the_next_round_of_a_double_barrier()
             })
             .await;
 
-            // The late create must not count as the second member.
+            // The barrier needs two members, so `theirs` has timed out.
             assert!(entered_alone.is_none(), "dropped: {drops_guard}");
         });
     }
@@ -220,6 +233,7 @@ fn a_late_proclamation_does_not_replace_the_next_one() {
     }
 }
 
+/// A `KeptNode` creates its node in a background task, and maintains it until `remove` is called.
 #[test]
 fn a_late_create_does_not_leave_a_kept_node_after_its_removal() {
     for mode in [KeptMode::Persistent, KeptMode::Ephemeral, KeptMode::EphemeralSequential] {
@@ -230,7 +244,8 @@ fn a_late_create_does_not_leave_a_kept_node_after_its_removal() {
                 let kept = KeptNode::new(&env.client, "/k/n").unwrap().mode(mode).keep();
                 kept.established().await.unwrap();
                 kept.remove().await.unwrap();
-                // Resets the sequence counter.
+                // Reset the sequence counter, so that a late sequential create would get the name
+                // of the node that was just removed.
                 env.other_client.multi().delete("/k", None).create("/k", b"").await.unwrap();
             })
             .await;
@@ -259,6 +274,7 @@ fn an_exact_update_does_not_bring_a_deleted_node_back() {
             .await;
 
             assert_eq!(env.data("/x"), None);
+            // No marker is left behind.
             assert_eq!(env.ephemerals(), [""; 0]);
         });
     }
@@ -286,6 +302,7 @@ fn an_exact_update_is_applied_once_whichever_write_creates_its_marker() {
 
             assert_eq!(added.unwrap().map(|counted| counted.after), Outcome::Applied(1), "{fault:?}");
             assert_eq!(number.get().await.unwrap(), 1, "{fault:?}");
+            // No marker is left behind.
             assert_eq!(env.ephemerals(), [""; 0], "{fault:?}");
         });
     }
@@ -442,6 +459,7 @@ fn a_late_create_of_a_removed_kept_node_is_deleted_even_if_the_retry_was_refused
             with_late_write(&env, OpCode::Create2, async {
                 let kept = KeptNode::new(&env.client, "/n").unwrap().mode(mode).keep();
                 let_task_start(&env).await;
+                // This affects only the retries. The stalled server already holds the first create.
                 env.refuse_all(&[OpCode::Create2], ErrorCode::QuotaExceeded);
                 assert_eq!(kept.established().await.unwrap_err().code(), Some(ErrorCode::QuotaExceeded));
                 kept.remove().await.unwrap();

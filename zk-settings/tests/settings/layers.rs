@@ -3,6 +3,10 @@
 //! `higher.or(lower)` merges two layers. `resolve` then reads the Java properties and the JAAS file
 //! that the result names.
 //!
+//! Constants such as `CA` are [`Setting`]s: one setting, spelled in each layer's format. Those in
+//! `IMPLYING_TLS` turn TLS on by themselves, and those in `REQUIRING_CREDENTIALS` need a SASL
+//! login.
+//!
 //! The last two tests cover layers whose file has no settings.
 
 use zk_settings::{Settings, SettingsError};
@@ -29,6 +33,7 @@ enum Layer {
 const LAYERS: [Layer; 4] = [Layer::Code, Layer::Environment, Layer::File, Layer::Properties];
 
 impl Setting {
+    /// Returns an empty text if the layer's format cannot express this setting.
     fn text_in(self, layer: Layer) -> &'static str {
         match layer {
             Layer::Code | Layer::File => self.toml,
@@ -213,15 +218,20 @@ fn nothing_of_a_replaced_setting_overrides_the_higher_one() {
         kept: &'static str,
     }
     for Case { higher, lower, kept } in [
+        // A principal is `service/host@REALM`, so the lower one would override the higher service.
         Case { higher: "kerberos.service = 'a'", lower: "kerberos.server_principal = 'b/c'", kept: "" },
+        // Here, only the principal's realm conflicts.
         Case {
             higher: "kerberos.server_realm = 'A'",
             lower: "kerberos.server_principal = 'b/c@D'",
             kept: "kerberos.server_principal = 'b/c'",
         },
+        // Naming a JAAS section chooses the JAAS file's login, which `sasl` would override.
         Case { higher: "jaas_section = 'a'", lower: "sasl = 'kerberos'", kept: "" },
         // The password belongs to the replaced PEM key, so it must not be tried on the store's key.
         Case { higher: "tls.key_store = 'a'", lower: "tls = { cert = 'b', key = 'b', key_password = 'p' }", kept: "" },
+        // `accept_common_name` is explicit here, so it outlives the trust store. It is dropped only
+        // where Java's trust store property implies it.
         Case {
             higher: "tls.ca = 'a'",
             lower: "tls = { trust_store = 'b', accept_common_name = true }",
@@ -261,6 +271,7 @@ fn tls_fails_if_a_lower_layer_leaves_it_no_server() {
     }
 }
 
+/// A blank file may mean that the program that wrote it has failed.
 #[test]
 fn a_file_without_settings_is_refused() {
     let directory = Directory::new("empty");
@@ -273,6 +284,7 @@ fn a_file_without_settings_is_refused() {
     }
 }
 
+/// A comment shows that the file has no settings on purpose.
 #[test]
 fn a_file_of_comments_causes_a_warning() {
     let directory = Directory::new("comments");

@@ -107,8 +107,8 @@ impl WriteBatcher {
         op.validate().map_err(|error| Error::Invalid(Box::new(error)))?;
         self.client.ensure_open()?;
 
-        // Wait until the queue has room for a copy of the operation. The copy does not include the
-        // chroot, the default ACL or the client's auth identities, so they do not count.
+        // Wait until the queue has room for a copy of the operation. Its size in a server's log is
+        // the estimate, without what the copy lacks: chroot, default ACL and auth identities.
         let bytes = op.logged_bytes(&Chroot::default(), None, 0);
         let id = self.queue.with(|queue| queue.push(bytes));
         let _guard = RemoveOnDrop { batcher: self, id };
@@ -118,9 +118,11 @@ impl WriteBatcher {
         let op = op.into_owned();
         self.update_and_start_sender(|queue| queue.set_op(id, op));
         let result = poll_fn(|cx| self.queue.with(|queue| queue.poll_result(id, cx.waker()))).await;
+        // The outer error means that the client has ended. The inner result is the write's own.
         result.map_err(|sent| self.ended_error(sent))?
     }
 
+    /// Runs `change`, and spawns a sender if a write is then ready and none is running.
     fn update_and_start_sender<T>(&self, change: impl FnOnce(&mut WriteQueue) -> T) -> T {
         let (changed, must_start_sender) = self.queue.with(|queue| (change(queue), queue.try_start_sender()));
         if must_start_sender {
@@ -133,6 +135,7 @@ impl WriteBatcher {
     /// Returns the error for a write that was unfinished when the client ended. `sent` says whether
     /// it may have reached a server.
     fn ended_error(&self, sent: Sent) -> Error {
+        // `client_ended_error` assumes that nothing was sent. Only `Ended` can say otherwise.
         match client_ended_error(&self.client) {
             error if sent == Sent::No => error,
             Error::AuthFailed(_) => Error::Ended { end: End::AuthFailed, sent },
@@ -193,11 +196,13 @@ impl Sender {
         let callers_gone = || poll_fn(|cx| self.queue.with(|queue| queue.poll_callers_gone(cx.waker())));
         loop {
             let mut batch = Batch::new(client);
+            // The mode is one transaction, or single requests after a recent failure.
             let mode = self.queue.with(|queue| {
                 queue.fill_batch(&mut batch);
                 queue.send_mode()
             });
             if batch.ops.is_empty() {
+                // `fill_batch` has marked the sender as idle, so the next write spawns a new one.
                 break;
             }
             let written = first! {

@@ -133,7 +133,8 @@ impl<W> Registry<W> {
 }
 
 impl<W: Clone> Registry<W> {
-    /// Forgets every watch. Ids that were in use are not reused.
+    /// Forgets every watch. Ids that were in use are not reused. Keeps `persistent_unsupported`,
+    /// which describes the servers rather than one session or connection.
     pub(super) fn clear(&mut self) {
         self.slots.clear();
         self.paths.clear();
@@ -149,6 +150,7 @@ impl<W: Clone> Registry<W> {
         self.slots.len()
     }
 
+    /// Returns whether the path fits into the 4 GiB that all watched paths may take.
     pub(super) fn has_room_for(&self, server_path: &str) -> bool {
         self.paths.has_room_for(server_path)
     }
@@ -209,7 +211,8 @@ impl<W: Clone> Registry<W> {
         }
     }
 
-    /// Returns the handle and path of the next confirmed persistent watch, and the next `from`.
+    /// Iterates over the confirmed persistent watches. `from` is a cursor that starts at 0. Returns
+    /// a watch's handle and path, and the cursor for the next call.
     pub(super) fn next_persistent(&self, from: usize) -> Option<(W, Text, usize)> {
         let (id, next) = self.slots.next(from, Watch::is_confirmed_persistent)?;
         let watch = self.slots.get(id)?;
@@ -251,6 +254,7 @@ impl<W: Clone> Registry<W> {
         self.slots.groups(self.paths.get(path).watches)
     }
 
+    /// Changes a watch. Equal watches on a path form a group, so this may regroup those of `path`.
     fn change(&mut self, id: WatchId, path: PathKey, change: impl FnOnce(&mut Watch<W>)) {
         self.slots.change(id, &mut self.paths.get_mut(path).watches, change);
     }
@@ -266,7 +270,8 @@ impl<W: Clone> Registry<W> {
         self.slots.remove(id, &mut self.paths.get_mut(path).watches);
     }
 
-    /// If the server has throttled the removal of a watch, the path is still in use there.
+    /// Forgets a path once neither a caller nor the server has a watch on it. The server may still
+    /// have a watch whose removal it has throttled.
     fn forget_path_if_unused(&mut self, path: PathKey) {
         let record = self.paths.get(path);
         if record.watches.is_empty() && record.on_server.is_empty() && record.removal_throttled.is_empty() {

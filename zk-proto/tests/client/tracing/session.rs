@@ -289,7 +289,7 @@ fn dial_and_slow_reply_warnings_are_limited_to_five_a_minute() {
                     .map(|level| lines.iter().filter(|line| line.starts_with(&format!("{level} {text}"))).count())
             };
 
-            // Nearly two minutes allow ten warnings.
+            // Nearly two minutes allow ten warnings. The other failures are logged at debug level.
             env.while_disconnected(env.sleep_ms(110_000)).await;
             assert_eq!(count("could not connect"), [10, env.client.metrics().links_failed as usize - 10]);
 

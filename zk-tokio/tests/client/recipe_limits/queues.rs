@@ -4,6 +4,9 @@
 //! *delivery*: the item, and a guard for its claim. An `exact` queue writes a receipt node with
 //! each operation, to learn its outcome after a lost reply.
 //!
+//! `Queue::take` deletes the item instead of claiming it. If it cannot tell whether its own delete
+//! was applied, it returns the item as `Taken::Unknown`.
+//!
 //! The tests run on an in-memory server. `cut_after(op)` makes it apply the next such request and
 //! disconnect without a reply. `expire_before(op)` expires the session instead of applying the
 //! request.
@@ -44,7 +47,7 @@ async fn a_presumed_lost_delivery_cannot_ack_the_next_workers_claim() {
 }
 
 /// With `divert_after`, each claim counts the delivery in the item's node, which changes its
-/// version.
+/// version. A delivery's transactions check that version, so they fail after a newer claim.
 #[tokio::test(start_paused = true)]
 async fn a_counted_delivery_cannot_write_after_an_unnoticed_new_claim() {
     let (cluster, client, operator) = cluster_and_two_clients().await;
@@ -69,12 +72,14 @@ async fn receipts_that_a_producer_may_not_delete_do_not_pile_up() {
     let (_cluster, client, _) = cluster_and_two_clients().await;
     let queue = Queue::new(&client, "/queue").unwrap().exact().acl(&[Acl::anyone(Perms::READ | Perms::CREATE)]);
     _ = queue.put(b"first").await.unwrap();
+    // Give the queue time to try to delete the receipt. The ACL lacks `DELETE`.
     sleep(SECOND).await;
 
     // The first receipt could not be deleted, so the queue refuses to write another.
     assert_eq!(queue.put(b"second").await.unwrap_err().code(), Some(ErrorCode::NoAuth));
 }
 
+/// Moving an item creates a new node. A worker that has no ACL configured copies the old node's.
 #[tokio::test(start_paused = true)]
 async fn a_worker_without_an_acl_keeps_moved_items_protected() {
     let (_cluster, client, stranger) = cluster_and_two_clients().await;
@@ -158,6 +163,7 @@ async fn an_item_that_is_put_back_stays_protected() {
     drop(take);
     sleep(MINUTE).await;
 
+    // The item is back at its old path, or the error would be `NoNode`.
     assert_eq!(stranger.get_data(&path).await, Err(Error::Server(ErrorCode::NoAuth)));
 }
 
@@ -180,8 +186,9 @@ async fn an_exact_take_that_cannot_confirm_its_deletion_in_time_is_unknown() {
     assert!(!takes.is_empty() && takes.iter().all(|taken| matches!(taken, Taken::Unknown(_))), "{takes:?}");
 }
 
-/// Takes the only item of a new queue, with timeouts of 1.5 to 5.5 round trips. Asserts that each
-/// take returns the item if and only if it has deleted it.
+/// Takes the only item of a new queue, with timeouts of 1.5 to 5.5 round trips, so that the time
+/// runs out at a different step of each take. Asserts that a take returns the item if and only if
+/// it has deleted it. Returns the results of the takes that got that far.
 async fn exact_takes_with_growing_timeouts(inject_fault: fn(&Cluster)) -> Vec<Taken> {
     let mut takes = Vec::new();
     for round_trips in 1..6 {

@@ -143,8 +143,8 @@ struct Engine {
     window_share: WindowShare,
     /// Reads that are suspended because they have repeatedly caused disconnects.
     quarantine: Quarantine,
-    /// Set from a lost read until the mirror is complete. The session then resends lost reads
-    /// itself, and so can detect one that causes disconnects: see [`reads`].
+    /// Set from a lost read until the mirror is complete. The session then also resends reads that
+    /// set a watch, and so can detect one that causes disconnects: see [`reads`].
     resend_watched_reads: bool,
     /// The session of the latest connection, to detect a new session.
     session: Option<SessionId>,
@@ -166,7 +166,7 @@ struct Engine {
     throttle_pause: Option<Sleep>,
     removal_timer: Option<RemovalTimer>,
     /// The next periodic `exists`. It checks the nodes in turn, to find changes whose events the
-    /// server has withheld.
+    /// server has withheld because of an ACL.
     periodic_check: PeriodicCheck,
     /// The last zxid that the client had seen when the latest resync began. Once the resync is
     /// complete, the view includes every change up to this zxid.

@@ -74,8 +74,8 @@ impl<T, W: Clone> Session<T, W> {
         Some(handle)
     }
 
-    /// Removes a waiting request from the send queue, and its watch. The caller must then cancel
-    /// the request's timeout with `release_deadline`.
+    /// Removes a waiting request from the send queue, and its watch. Follow this with
+    /// `release_deadline`, to cancel the request's timeout.
     ///
     /// Other watches may depend on that watch: if it is a persistent watch on `/a`, a later
     /// one-shot watch on `/a` shares its events and is not set on the server. The request then

@@ -1,4 +1,7 @@
-//! Unit tests of `session::watches::paths`.
+//! Tests [`Paths`], which stores each watched path once and identifies it by a `PathKey`.
+//!
+//! All paths are packed into one string, `text`, where a forgotten path leaves a *hole*. Once holes
+//! take up more than half of it (and over 4 KiB), the remaining paths are copied to a new string.
 
 use alloc::format;
 
@@ -7,10 +10,12 @@ use super::*;
 #[test]
 fn a_path_is_found_until_it_is_forgotten() {
     let mut paths = Paths::new(HashKey::new([1, 2]));
+    // The names vary in length and have multi-byte characters, to expose wrong offsets.
     let names: Vec<String> = (0..3_000).map(|number| format!("/{}/{number}", "ä".repeat(number % 7))).collect();
     let keys: Vec<PathKey> = names.iter().map(|name| paths.add(paths.locate(name), name)).collect();
     assert_eq!(paths.add(paths.locate(&names[7]), &names[7]), keys[7], "it is there already");
 
+    // Forgetting two thirds of the paths is enough to trigger a copy.
     (0..3_000).filter(|number| number % 3 > 0).for_each(|number| paths.forget(keys[number]));
     let late = paths.add(paths.locate("/late"), "/late");
 
@@ -51,6 +56,7 @@ fn forgetting_all_paths_copies_no_more_than_their_length() {
         }
     }
 
-    // Each copy is less than half as long as the previous one: 1/2 + 1/4 + … < 1.
+    // A copy happens only when more than half of the text is holes. So each is less than half as
+    // long as the previous one: 1/2 + 1/4 + … < 1.
     assert!((1..=length).contains(&copied), "{copied} of {length} bytes");
 }

@@ -15,6 +15,7 @@ fn resent_reads_go_first_and_keep_their_order_and_xids() {
     pair.submit(&SetData { path: "/2", data: Default::default(), version: Version::Any }, '2');
     pair.submit_with(&GetData::new("/3"), '3', with_resend()).unwrap();
     let first = pair.take_requests();
+    // These two are still unsent when the connection is lost.
     pair.submit(&GetData::new("/4"), '4');
     pair.submit_with(&GetData::new("/5"), '5', with_resend()).unwrap();
 
@@ -175,6 +176,7 @@ fn a_read_that_keeps_causing_disconnects_is_sent_alone_and_then_fails() {
         pair.expect_request(OpCode::Sync);
         pair.reconnect();
     }
+    // Once the `sync` is answered, `/fatal` is lost for the last time. Then `/after` succeeds.
     pair.answer_next(&[]);
     assert_eq!(pair.take_request().path(), "/fatal");
     pair.reconnect();

@@ -87,6 +87,7 @@ struct RoomHistory {
     members: BTreeMap<Arc<str>, Membership>,
     /// The transactions that opened it.
     openings: Vec<Zxid>,
+    /// How many of `openings` have already been checked for enough members.
     checked_openings: usize,
 }
 
@@ -260,8 +261,8 @@ impl Worker<BarrierScript> {
         });
 
         // The rest only counts which case the run has covered.
-        let joined_after = |opening: Zxid| member.is_some_and(|member| member.since >= opening);
-        let is_latecomer = open_states.iter().all(|state| joined_after(state.opened_by));
+        let arrived_after = |opening: Zxid| member.is_some_and(|member| member.since >= opening);
+        let is_latecomer = open_states.iter().all(|state| arrived_after(state.opened_by));
         self.count(if is_latecomer { "entered late" } else { "entered" });
         // If the room was open when the call began, and opened again after the member's node was
         // created, the member arrived during one round and was present at the start of a later one.
@@ -269,13 +270,16 @@ impl Worker<BarrierScript> {
         self.count_if(was_already_open && !is_latecomer, "entered behind an earlier round");
     }
 
-    /// Checks a member whose `enter_timeout` has timed out: the room must not have opened while the
-    /// member's node existed.
+    /// Checks a member whose `enter_timeout` has timed out. If the room had opened while the
+    /// member's node existed, the others would have counted that member, so it would have had to
+    /// enter even though its time was up.
     fn check_withdrawn(&self, room_index: usize, session: Option<SessionId>, zxid_before: Zxid) {
         self.count("withdrew");
         // The end of a session deletes the node even if the room has opened, so there is no check.
         let Some(session) = session.filter(|session| self.oracle(|oracle| oracle.is_alive(*session))) else { return };
         let room = &self.shared.rooms.borrow()[room_index];
+        // There is no guard to name the member's node. So look for the nodes that this session has
+        // created since the call began.
         for (path, member) in room.members.iter().filter(|(_, member)| member.since > zxid_before) {
             let owner = self.oracle(|oracle| oracle.node_at(path, member.since).map(|node| node.owner));
             if owner != Some(session) {

@@ -153,6 +153,7 @@ pub async fn a_dropped_cache_ends_its_events_and_leaves_no_watch(context: TestCo
 
     drop((cache, absent));
 
+    // Nothing updates the cache any more, so its last event is `stale`.
     expect_events(&mut events, ["stale"]).await;
     assert_eq!(with_timeout(events.next()).await, None);
     wait_until(|| context.watched_paths(session).is_empty()).await;
