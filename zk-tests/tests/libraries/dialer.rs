@@ -216,6 +216,7 @@ fn a_tls_server_is_dialled_if_the_machine_or_the_loop_has_tls() {
         let began = std::time::Instant::now();
         while pump.streams().next().is_none() {
             assert!(began.elapsed() < Duration::from_secs(30), "no stream is opened");
+            // A real loop with `own_tls` would wrap the stream here. This test needs only the dial.
             dialer.turn_with(&mut pump, &mut machine, Instant::ORIGIN, |_, _, stream| Ok(stream));
             thread::yield_now();
         }
@@ -224,7 +225,8 @@ fn a_tls_server_is_dialled_if_the_machine_or_the_loop_has_tls() {
     let listener = TcpListener::bind("127.0.0.1:0").unwrap();
     let address = listener.local_addr().unwrap();
     let servers = format!("tls://{address}");
-    let (_client, driver) = Builder::new(&servers).unwrap().build([7; 32]);
+    let any_seed = [7; 32];
+    let (_client, driver) = Builder::new(&servers).unwrap().build(any_seed);
 
     for stream in [dial(Dialer::new(), driver), dial(Dialer::new().own_tls(), session(&servers))] {
         assert_eq!(stream.peer_addr().unwrap(), address);

@@ -34,6 +34,7 @@ impl WriteBudget {
         let (frame_bytes, id_bytes) = client.write_sizes();
         Self {
             client: client.clone(),
+            // Keep the same margin below `frame_bytes`, the maximum size of a request.
             limit: TRANSACTION_BYTES.min(frame_bytes / 2),
             default_acl: client.default_acl(),
             auth_bytes: id_bytes + UNKNOWN_IDS_BYTES,
@@ -46,15 +47,15 @@ impl WriteBudget {
     }
 
     /// Accounts for `ops`, which a server has applied in `transaction_count` transactions. Sends
-    /// padding until the average size is down to [`AVERAGE_BYTES`], or to the size that unbatched
-    /// writes would have.
+    /// padding until the average size is down to [`AVERAGE_BYTES`], or until there are as many
+    /// transactions as there would be without batching.
     ///
     /// A padding transaction is a `check` of `/zookeeper/config`. Every user may read that node, so
     /// the check causes no failure entry in the audit log. Padding also works without that node,
     /// because a server logs a failed check as a transaction too.
     ///
     /// Sending smaller transactions instead would cost a round trip each. They cannot be pipelined:
-    /// if one has to be resent, the next would overtake it.
+    /// if one has to be resent, the next would overtake it. For padding, order does not matter.
     pub(crate) fn send_padding_transactions(&self, ops: &[Op<'_>], transaction_count: usize) {
         let bytes: usize = ops.iter().map(|op| self.size(op)).sum();
         let padding_count = self.client.with_write_credit(|credit| {

@@ -1,7 +1,7 @@
 //! Fault injection for locks, semaphores, elections, time leases, partitioners, barriers, kept
 //! nodes, groups, service discovery, caches and `follow_ensemble`.
 //!
-//! Each test is rerun many times, with a fault at another request of `env.client` (`ours`) each
+//! Each test is rerun many times, with a fault at a different request of `env.client` (`ours`) each
 //! time. `env.other_client` (`theirs`) gets no faults. `retry_once` retries a call that the fault
 //! made fail, and `wait_for_retries` sleeps for 12 s, which outlasts the client's back-off.
 //! `none_if_injected_error` does not retry: it tolerates the injected error, and panics on others.
@@ -16,9 +16,9 @@ use super::fault_injection::{with_each_fault, with_each_refusal_or_write_fault, 
 use crate::prelude::*;
 
 /// Tries a lock that a rival holds, gets it by revoking the rival, and then loses its node.
-async fn revoke_rival_then_lose_lock(env: TestEnv, new: fn(&Client) -> Lock) {
-    let ours = new(&env.client);
-    let theirs = new(&env.other_client);
+async fn revoke_rival_then_lose_lock(env: TestEnv, new_lock: fn(&Client) -> Lock) {
+    let ours = new_lock(&env.client);
+    let theirs = new_lock(&env.other_client);
     let rival = theirs.acquire().await.unwrap();
     assert!(env.retry_once(async || ours.try_acquire().await).await.is_none());
     assert_eq!(env.retry_once(async || ours.participants().await).await[0].path, rival.path());
@@ -141,7 +141,8 @@ async fn take_lose_and_await_leases(env: TestEnv, layout: SemaphoreLayout, max: 
     assert!(theirs.try_acquire().await.unwrap().is_none());
     env.delete_holder_node(leases[0].path()).await;
     assert_eq!(leases[0].status(), LockStatus::Lost(Loss::Removed));
-    env.none_if_injected_error(leases.pop().unwrap().release().await);
+    let second_lease = leases.pop().unwrap();
+    env.none_if_injected_error(second_lease.release().await);
 
     let rivals = theirs.acquire_many(2).await.unwrap();
     assert!(env.retry_once(async || ours.try_acquire().await).await.is_none());
@@ -199,6 +200,7 @@ fn an_election() {
         // The rival has led in between, but did not call `epoch`.
         assert_eq!(env.retry_once(async || ours.epoch(&second, "/epochs/a").await).await, 2);
         let theirs = LeaderLatch::new(&env.other_client, "/a").unwrap().campaign();
+        // Give the new rival time to queue behind us.
         env.wait_for_retries().await;
         assert!(!theirs.is_leading());
         ours.relinquish(&second);
@@ -221,7 +223,8 @@ fn a_time_lease() {
         // `Held` is a refusal: another holder has the lease.
         assert!(matches!(theirs.try_obtain(SECOND).await, Ok(Leased::Held { .. })));
         let is_given_up = env.retry_once(async || ours.give_up().await).await;
-        // After some faults, the client cannot tell whether its own write took effect.
+        // A call can delete the lease and still fail. Its retry then finds nothing to give up, and
+        // returns false. The lease is free either way.
         assert!(is_given_up || !env.can_determine_outcome());
         assert!(matches!(theirs.try_obtain(SECOND).await, Ok(Leased::Obtained { .. })));
         assert!(matches!(env.retry_once(async || ours.try_obtain(SECOND).await).await, Leased::Held { .. }));
@@ -250,11 +253,14 @@ fn a_barrier() {
         assert!(env.retry_once(async || ours.is_set().await).await);
         let wait = async {
             env.retry_once(async || ours.wait().await).await;
+            // `wait` must not return before the removal.
             assert_eq!(env.data("/a/b"), None);
         };
         let remove = async {
             env.wait_for_retries().await;
             let is_removed = env.retry_once(async || ours.remove().await).await;
+            // If the first attempt has deleted the node unnoticed, the retry finds nothing to
+            // remove.
             assert!(is_removed || !env.can_determine_outcome());
         };
         zip(wait, remove).await;
@@ -279,25 +285,28 @@ fn a_double_barrier() {
         // The barrier needs two members, so entering alone times out.
         assert!(enter(SECOND).await.is_none());
 
-        // Each member is once the first to enter and the last to leave. A delay of 20 s keeps that
-        // order even if the other member waits 12 s to retry.
-        for (our_entry_delay, our_exit_delay) in [(0, 20_000), (20_000, 0)] {
-            let their_entry_delay = our_exit_delay;
-            let their_exit_delay = our_entry_delay;
+        // In the first round, we enter first and leave last. In the second, the other member does.
+        // A delay of 20 s keeps that order even if we wait 12 s to retry.
+        for (our_entry_delay_ms, our_exit_delay_ms) in [(0, 20_000), (20_000, 0)] {
+            let their_entry_delay_ms = our_exit_delay_ms;
+            let their_exit_delay_ms = our_entry_delay_ms;
             let our_part = async {
-                env.sleep_ms(our_entry_delay).await;
-                // After a timeout, we are not inside, and so have nothing to leave.
+                env.sleep_ms(our_entry_delay_ms).await;
+                // Our attempt can fail after its node has helped to open the barrier. The other
+                // member may then finish the round without us, so our retry waits alone and times
+                // out.
                 let Some(inside) = enter(SECOND * 60).await else { return };
-                env.sleep_ms(our_exit_delay).await;
+                env.sleep_ms(our_exit_delay_ms).await;
                 env.none_if_injected_error(inside.leave().await);
             };
             let their_part = async {
-                env.sleep_ms(their_entry_delay).await;
+                env.sleep_ms(their_entry_delay_ms).await;
                 let inside = theirs.enter().await.unwrap();
-                env.sleep_ms(their_exit_delay).await;
+                env.sleep_ms(their_exit_delay_ms).await;
                 inside.leave().await.unwrap();
             };
             zip(our_part, their_part).await;
+            // If `leave` has failed, let the client delete our node before the next round.
             env.wait_for_retries().await;
         }
     });
@@ -307,7 +316,7 @@ fn a_double_barrier() {
 async fn wait_and_check_node(env: &TestEnv, kept: &Kept, data: &str) -> String {
     env.wait_for_retries().await;
     let presence = kept.presence().unwrap_or_else(|| panic!("{:?}", kept.state()));
-    assert!(presence.is_current);
+    assert!(presence.is_current, "the node lacks the latest data");
     assert_eq!(env.children("/a").len(), 1);
     assert_eq!(env.data(&presence.path).unwrap(), data);
     presence.path.to_string()
@@ -347,6 +356,8 @@ fn members_of_kazoos_parties() {
     with_each_fault(async |env| {
         for layout in [GroupLayout::KazooParty, GroupLayout::KazooShallowParty] {
             let member = Group::new(&env.client, "/a").unwrap().layout(layout).join("us", b"").unwrap();
+            // If the previous member's `leave` has failed, the client deletes its node during this
+            // wait.
             env.wait_for_retries().await;
             assert_eq!(env.children("/a"), [member.name()]);
             env.none_if_injected_error(member.leave().await);

@@ -11,7 +11,8 @@ fn create_slot(client: &Client) -> ProtectedCreate<'_> {
 }
 
 /// As [`TestEnv::none_if_injected_error`], but also accepts `Error::Lost` if the create's reply was
-/// lost and the server then refused the search for the node. A throttled search must be retried.
+/// lost and the server then refused the search for the node. Throttling is the exception, because
+/// the client must retry such a search itself.
 fn none_if_injected_or_unknown<T>(env: &TestEnv, result: Result<T, Error>) -> Option<T> {
     match (result, &env.faults()[..]) {
         (Err(Error::Lost), [Fault::Disconnect(_), Fault::Refuse(code)]) if *code != ErrorCode::ThrottledOp => None,
@@ -40,6 +41,7 @@ fn the_caller_gets_one_node_and_keeps_it_after_any_fault() {
             // `with_each_fault` requires that no ephemeral node is left.
             env.other_client.delete(&path).await.unwrap();
         } else {
+            // The node was deleted with its session. Only an injected fault may cause that.
             assert!(env.has_lost_session());
         }
     });
@@ -140,6 +142,7 @@ fn an_answered_call_costs_one_request_and_names_its_node_as_curator_does() {
             let acl = Acl::read_only();
 
             let (path, _) = client.create(requested, b"").ephemeral().sequential().acl(&acl).protected().await.unwrap();
+            // Any background request would be sent during this wait, and counted below.
             env.wait_for_retries().await;
 
             let (uuid, rest) = path.strip_prefix("/_c_").unwrap().split_at(36);

@@ -1,6 +1,6 @@
 //! The [`TimeLease`] workload. Such a lease expires at a wall-clock time, and each client's clock
-//! differs from the true time by up to `MAX_SKEW`. So by the true time, a client may take over a
-//! lease that much before its stored expiry, but no earlier.
+//! differs from the true time by up to `MAX_SKEW` (2 s). So if a lease expires at 01:00:10, a
+//! client with a fast clock may take it over at 01:00:08 true time, but no earlier.
 //!
 //! [`script`](crate::sim::recipes::script) explains the structure and the terms of a workload.
 //!
@@ -120,6 +120,7 @@ impl Script for Holders {
     fn check_change(&self, change: &Change, oracle: &Oracle) -> Result<(), Violation> {
         let Some(path) = change.path.strip_suffix("/lease_holder") else { return Ok(()) };
         let record_at = |zxid| parse_holder(oracle.data_at(&change.path, zxid));
+        // Without a record both before and after, the lease was free or is being given up.
         let Some((old_holder, end)) = record_at(Zxid(change.zxid.0 - 1)) else { return Ok(()) };
         let Some((new_holder, _)) = record_at(change.zxid) else { return Ok(()) };
         if old_holder == new_holder {
@@ -137,7 +138,8 @@ impl Script for Holders {
 
     /// Checks that no lock node is left behind once all calls have returned.
     fn check_at_rest(&self, oracle: &Oracle) -> Result<(), Violation> {
-        check_none_left(LEASES.into_iter().flat_map(|lease| lock_nodes(oracle, lease)), "no client obtains the lease")
+        let why_none_is_expected = "no client obtains the lease";
+        check_none_left(LEASES.into_iter().flat_map(|lease| lock_nodes(oracle, lease)), why_none_is_expected)
     }
 
     fn killed(&self, process: u32) {
@@ -258,7 +260,8 @@ impl Worker<Holders> {
     fn check_no_other_holder(&self, path: &str, own_expiry: SystemTime) {
         let now = self.shared.time.get();
         if own_expiry <= now + MAX_SKEW {
-            // A fast clock shows the new lease as expired already, so it may have a new holder.
+            // The lease was short, or the reply was slow. A client with a fast clock may have seen
+            // it expire and taken it over before our call returned.
             return;
         }
         for ((lease_path, holder), AssumedLease { until, clock }) in self.shared.assumed_leases.borrow().iter() {
@@ -268,6 +271,7 @@ impl Worker<Holders> {
             self.require(*until <= now + MAX_SKEW, || {
                 format!("{path} is had at {now:?}, and by P{holder} until {until:?}")
             });
+            // Skew makes this unavoidable: the old holder's clock can be slower than ours.
             self.count_if(*until > clock.get(), "obtained while another holder still believes to hold it");
         }
     }
@@ -277,7 +281,8 @@ impl Worker<Holders> {
         self.shared.assumed_leases.borrow_mut().remove(&(path, self.number())).is_some()
     }
 
-    /// Deletes nodes of the lease's lock, as an operator might, until the faults end.
+    /// Deletes nodes of the lease's lock, as an operator might, until the faults end. A client that
+    /// loses the lock in the middle of a call must not overwrite another client's lease.
     async fn delete_lock_nodes(self, path: &str) {
         while !self.have_faults_ended() {
             if self.sleep_up_to_ms(10_000).await.is_err() || self.have_faults_ended() {

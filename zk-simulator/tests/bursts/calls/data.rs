@@ -88,6 +88,7 @@ fn values(table: &mut Table) {
             let value = SharedValue::new(&target.client, &target.path, Utf8)?;
             Ok((value.ready().await?, value))
         })
+        // Even the unconditional `set` reads the node first, and writes with a version check.
         .burst("set", &[Shared(Superlinear)], async |(_, value), text| value.set(&text).await)
         .burst("set_if_missing", &[Shared(Linear)], async |(_, value), text| value.set_if_missing(&text).await)
         .burst("compare_and_set", &[Shared(Linear)], async |(view, value), text| {
@@ -103,7 +104,7 @@ fn values(table: &mut Table) {
             Ok((map.ready().await?, map))
         })
         .burst("set(one key)", &[Shared(Superlinear)], async |(_, map), text| map.set("key", &text).await)
-        // From here on, each call has its own key, so there are no conflicts.
+        // In the map's other rows, each call has its own key, so there are no conflicts.
         .burst("set+remove", &[Shared(Linear)], async |(_, map), key| {
             _ = map.set(&key, &key).await?;
             map.remove(&key).await

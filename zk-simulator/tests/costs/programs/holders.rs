@@ -61,6 +61,7 @@ pub(super) async fn tasks_share_a_lock(run: &Run, client: &Client) -> Fallible {
 }
 
 /// Calls `try_acquire` on an uncontended lock, each time right after dropping the previous guard.
+/// That guard's node is deleted in the background, and must not make the next call miss the lock.
 pub(super) async fn try_after_drop(run: &Run, client: &Client) -> Fallible {
     let lock = Lock::new(client, "/lock")?;
     run.start_measuring_with_fault_at_ms(FAULT_DELAY_MS).await;

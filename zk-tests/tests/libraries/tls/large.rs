@@ -47,6 +47,7 @@ fn a_large_message_is_encrypted_as_the_transport_takes_it() {
     let rest = measure(|| while pair.tls_session.poll_transmit(link, pair.now).is_some() {});
     // rustls allocates each record once, which accounts for 900 kB. A second copy would not fit.
     assert!(rest.bytes_total < 1_000_000, "{} bytes for all others", rest.bytes_total);
+    // The request was allocated before this measurement, and is freed once it is sent.
     assert!(rest.bytes_current < 0, "the memory for it is not given back");
 }
 
@@ -72,6 +73,7 @@ fn memory_for_large_messages_is_reused_and_released_when_the_link_is_idle() {
         }
     });
 
+    // Memory use stays level: keeping even one more reply would add 900 kB.
     assert!(further_reads.bytes_current.abs() < 10_000, "ten more leave {} bytes", further_reads.bytes_current);
     // Two buffers are freed: that of the last reply, and the one reserved for the next reply.
     assert!(idle_period.bytes_current <= -2 * 900_000, "{} bytes are given back", -idle_period.bytes_current);

@@ -1,4 +1,5 @@
-//! Unit tests of `recipes::discovery::instance`.
+//! Tests the JSON in which service discovery stores a `ServiceInstance`. Curator's clients share
+//! these nodes, so each side must read what the other writes.
 
 use serde_json::json;
 
@@ -13,6 +14,7 @@ fn json_has_the_fields_of_curator_in_its_order_and_null_for_unset_ones() {
     let bare = ServiceInstance::new("svc", "id1");
     let rest = r#""payload":null,"registrationTimeUTC":0,"serviceType":"DYNAMIC","uriSpec":null"#;
     let expected = format!(r#"{{"name":"svc","id":"id1","address":null,"port":null,"sslPort":null,{rest}"#);
+    // The legacy format omits `enabled`, on which Curator fails before 4.0.
     assert_eq!(text(&bare, Format::LegacyFields), format!("{expected}}}"));
     assert_eq!(text(&bare, Format::Full), format!(r#"{expected},"enabled":true}}"#));
 
@@ -73,12 +75,12 @@ fn values_of_other_types_are_read_as_curator_reads_them() {
         (r#""registrationTimeUTC":"17","address":7"#, r#""registrationTimeUTC":17,"address":"7""#),
         (r#""enabled":"FALSE""#, r#""enabled":false"#),
         (r#""enabled":0"#, r#""enabled":false"#),
-        // A numeric type is the enum's ordinal, from 0 to 3.
+        // A numeric `serviceType` is the enum's ordinal, from 0 to 3.
         (r#""enabled":2,"serviceType":1"#, r#""enabled":true,"serviceType":"STATIC""#),
         (r#""uriSpec":"{id}""#, r#""uriSpec":{"parts":[{"value":"id","variable":true}]}"#),
         (r#""uriSpec":{"parts":[{"value":7,"variable":null}]}"#, r#""uriSpec":{"parts":[{"value":"7"}]}"#),
         (r#""port":1,"port":2"#, r#""port":2"#),
-        // This closes the object early, so that a second object follows it.
+        // This closes the object early. The second object that follows is ignored.
         (r#""port":1} {"#, r#""port":1"#),
     ];
     let read = |fields| ServiceInstance::from_json(format!(r#"{{"name":"s","id":"i",{fields}}}"#).as_bytes());

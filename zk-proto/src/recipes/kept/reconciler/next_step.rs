@@ -12,8 +12,8 @@ impl Reconciler {
     /// that it is missing.
     pub(super) fn act_on_last_stat(&mut self) {
         let Some(session) = self.session else { return };
-        // The generation increases whenever the caller sets new data. Taking the data only marks it
-        // as handled, so it can be taken again.
+        // The generation increases whenever the caller sets new data. This call copies the data,
+        // and marks its generation as handled.
         let generation = self.take_desired_data().generation;
         let Some(stat) = self.last_stat else { return self.recreate() };
         let view = LocalView {
@@ -25,10 +25,11 @@ impl Reconciler {
             known: self.known_data,
         };
         match next_action(Some(&stat), &view) {
+            // Only for a missing node, which was handled above.
             Action::Create => self.recreate(),
             Action::UpToDate => {
-                // Frequent repairs are delayed, and this flag lets one run after its delay. None is
-                // needed now, so a later repair must not skip its own delay.
+                // The flag lets a delayed repair, such as recreating the node, run at once. That
+                // repair is no longer needed, and a later one must wait for its own delay.
                 self.has_backed_off = false;
                 self.publish_up_to_date(stat, generation);
                 self.renew_ttl_or_watch();
@@ -42,7 +43,7 @@ impl Reconciler {
                 self.publish_present(stat);
                 self.start_write(stat);
             }
-            // The remaining actions concern a node with the wrong owner.
+            // Below, the node has the wrong owner. For another client's node, `on_foreign` decides.
             Action::TakeOver => self.repair_or_back_off(|reconciler| reconciler.start_take_over(stat)),
             // The parent was recreated, so its sequence numbers restarted, and another client got
             // this node's number. Forget the path, and create a node with a new number.
@@ -58,8 +59,8 @@ impl Reconciler {
         }
     }
 
-    /// Starts the periodic renewal (`touch`) of a TTL node, unless it is scheduled already.
-    /// Otherwise waits for the next change.
+    /// Renews (`touch`) a TTL node that has no renewal scheduled. For any other node, waits for the
+    /// next change.
     fn renew_ttl_or_watch(&mut self) {
         let needs_renewal = matches!(self.spec.mode, KeptMode::Ttl(_)) && self.next_touch.is_none();
         if needs_renewal { self.start(StepContext::touch) } else { self.phase = Phase::Watching }

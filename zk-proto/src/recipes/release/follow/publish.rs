@@ -33,20 +33,21 @@ impl<C: ReleaseCodec> Follower<C> {
         self.publisher.update(|published| {
             // A client that may not read the current release cannot keep its view up to date.
             published.observed.is_stale = latest_pointer.is_stale || is_forbidden;
-            if matches!(change, ViewChange::Superseded) {
-                return true;
+            match change {
+                // This says nothing about the current release, which the task reads next.
+                ViewChange::Superseded => return true,
+                // If the first read gets `NoAuth`, `ready` must fail with `read_error`, so the view
+                // stays uninitialized. A later skipped read must not change that.
+                _ if is_forbidden || matches!(change, ViewChange::Keep) => {}
+                // `ready` succeeds from now on, even if the release was rejected. But a pointer
+                // that has not been read yet also gives `Clear`, which must not count.
+                _ => published.is_initialized |= pointer.is_initialized(),
             }
-            let has_result = !matches!(change, ViewChange::Keep);
             change.apply(published);
             published.observed.revision = pointer.revision();
-
-            // `ready` succeeds once `is_initialized` is set, even if the release was rejected. But
-            // after `NoAuth` on the first read, it must fail with `read_error` instead.
             if is_forbidden {
                 published.read_error = Some(Error::Server(ErrorCode::NoAuth));
             } else {
-                // A pointer that has not been read yet also gives `Clear`, which must not count.
-                published.is_initialized |= pointer.is_initialized() && has_result;
                 published.read_error.clone_from(&latest_pointer.trouble);
             }
             true
@@ -67,6 +68,7 @@ impl<C: ReleaseCodec> Follower<C> {
                 Ok(value) => ViewChange::Show(NamedRelease { name, value: Arc::new(value) }),
                 Err(why) => ViewChange::Reject(why),
             },
+            // These differ only in whether the task retries.
             ReadOutcome::Unreadable(why) | ReadOutcome::Damaged(why) => ViewChange::Reject(why),
             ReadOutcome::Refused(code) => ViewChange::Reject(CodecError::new(code)),
             ReadOutcome::PointerChanged => ViewChange::Superseded,

@@ -1,7 +1,7 @@
 //! Diagnoses an outage from how the connection ended, and how the dials since then have failed.
 //!
-//! If the client has reconnected almost at once, the lost connection itself shows the cause.
-//! Otherwise the dials do, which ended in [`quick_failures`] or in [`timeouts`].
+//! If no dial has failed, the lost connection is the only evidence. Otherwise, [`quick_failures`]
+//! diagnoses the dials that failed at once, and [`timeouts`] those that got no answer.
 //!
 //! An [`Obstacle`] is the way in which a dial failed. It is *proven*, and a [`Verdict`] is
 //! *certain*, if the recorded [`Fact`]s allow no other explanation.
@@ -35,9 +35,10 @@ pub(super) struct Outage<'a> {
 }
 
 impl<'a> Outage<'a> {
-    /// `end` is set if the session has ended.
+    /// Describes the outage up to `until`. An outage is over when the client reconnects, or when
+    /// the session ends, in which case `end` is set.
     pub(super) fn new(facts: &'a [Fact], lost: &'a LostLink, end: Option<End>, until: Instant) -> Self {
-        // Neither explains an outage: the server has answered, or the client itself has hung up.
+        // A dial explains no outage if the server has answered it, or the client has abandoned it.
         let is_failure =
             |dials: &FailedAttempts<'_>| !matches!(dials.obstacle, Obstacle::UnknownSession | Obstacle::Left);
         Self {
@@ -58,9 +59,11 @@ impl<'a> Outage<'a> {
         }
         // A single closed handshake adds nothing: the fault that closed the lost connection may
         // have closed it too.
-        if self.has_reconnected && self.closed_count() == 1 && self.failures.len() == 1 {
+        let is_single_closed_handshake = self.closed_count() == 1 && self.failures.len() == 1;
+        if self.has_reconnected && is_single_closed_handshake {
             return Verdict::likely(self.blame_lost_connection().cause);
         }
+        // An outage can have both quick failures and timeouts. Blame the kind that took more time.
         if !self.was_mostly_waiting() {
             let quick_failure = self
                 .blame_explicit_error()
@@ -73,7 +76,8 @@ impl<'a> Outage<'a> {
         self.blame_network().unwrap_or_else(|| self.blame_slow_step(until))
     }
 
-    /// Returns whether only the lost server has failed, which proves nothing about the others.
+    /// Returns whether the client has reconnected, and only the lost server's dials have failed.
+    /// Those say nothing about the ensemble, unless that server is its only one.
     fn is_limited_to_lost_server(&self) -> bool {
         let no_other_failed = self.failures.iter().all(|dials| dials.server.same_place(&self.lost.server));
         self.has_reconnected && no_other_failed && self.lost.server_count > 1
@@ -99,13 +103,17 @@ impl<'a> Outage<'a> {
             Obstacle::Unreachable => Verdict::likely(LossCause::ServerUnreachable { server, silent }),
             Obstacle::Error(culprit) => Verdict { cause: culprit.cause(&server), is_certain: is_proven },
             Obstacle::Left => Verdict::certain(LossCause::Moved),
+            // These describe failed dials, and give no cause for an established connection.
             Obstacle::Refused | Obstacle::NoLeader | Obstacle::UnknownSession => {
                 Verdict::likely(LossCause::ConnectionFailed { server })
             }
         }
     }
 
-    /// Distinguishes a hung server from an unreachable one.
+    /// Distinguishes a hung server from an unreachable one. The kernel of a hung server still
+    /// accepts connections and acknowledges bytes, so either proves that the network works.
+    ///
+    /// `delivery` has TCP's counters for the lost connection, if they are known.
     fn blame_silence(&self, server: Server, silent: Duration) -> Verdict {
         let accepts_connections =
             self.failed_with(Obstacle::Slow(Stage::Handshake)).any(|dials| dials.server.same_place(&server));

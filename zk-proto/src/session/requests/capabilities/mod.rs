@@ -8,7 +8,8 @@
 //! forgets a server that was unreachable or unused for a while, as it may have been upgraded.
 //!
 //! * [`refusals`] learns what a server does not support.
-//! * [`gate`] keeps writes from being in flight together with an operation that may be unsupported.
+//! * [`gate`] keeps writes apart from an operation that may be unsupported, because the disconnect
+//!   would leave their outcome unknown.
 //! * [`adapt`] rewrites requests for ZooKeeper 3.4, and [`keeper`] handles ClickHouse Keeper.
 
 pub(super) mod adapt;
@@ -60,6 +61,7 @@ impl OpSet {
     /// events at the watch's own path, whichever descendant changed.
     pub(super) const RECURSIVE: Self = Self(1 << OPTIONAL_OPS.len());
     const ALL_OPTIONAL: Self = Self::oldest(OPTIONAL_OPS.len());
+    /// One bit for each optional operation, and one more for `RECURSIVE`.
     pub(super) const ALL_WITH_RECURSIVE: Self = Self((1 << (OPTIONAL_OPS.len() + 1)) - 1);
 
     /// Returns the set with this operation. It is empty if all servers support the operation.
@@ -79,6 +81,7 @@ impl OpSet {
     }
 
     pub(in crate::session) fn contains(self, op: OpCode) -> bool {
+        // Skip the search in `bit` if the set is empty.
         self.0 != 0 && self.0 & bit(op) != 0
     }
 
@@ -125,7 +128,8 @@ fn bit(op: OpCode) -> u16 {
 /// back to `create` is harmless even if the guess is wrong.
 pub(super) fn guess_unsupported(newest: OpSet) -> OpSet {
     match OPTIONAL_OPS.iter().find(|(op, _)| bit(*op) == newest.0) {
-        // A guess at `create2` must not disable all later operations. An empty set stays empty.
+        // `create2` is the oldest, so a wrong guess would disable every optional operation. An
+        // empty set stays empty.
         Some((OpCode::Create2, _)) | None => newest,
         Some((op, _)) => OpSet::same_release_or_later(*op).union(OpSet::CREATE2),
     }
@@ -143,7 +147,7 @@ impl Capabilities {
     pub(in crate::session) const UNKNOWN: Self = Self { unsupported: OpSet::EMPTY, unproven: OpSet::ALL_OPTIONAL };
 }
 
-/// The capabilities of the servers that the session was connected to.
+/// The capabilities of the servers that the session was connected to, oldest first.
 #[derive(Debug, Default)]
 pub(in crate::session) struct CapabilityCache(Vec<CachedServer>);
 

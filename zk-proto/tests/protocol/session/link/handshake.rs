@@ -40,7 +40,8 @@ fn a_later_handshake_names_the_session_its_password_and_the_last_transaction_see
 }
 
 /// Servers log only the timeout that a session was created with, so a new leader would not know of
-/// a longer one that was granted later. The client therefore never raises its timeout.
+/// a longer one that was granted later. So the client accepts any timeout from the first server,
+/// but after that only a shorter one.
 #[test]
 fn every_link_asks_for_the_wanted_timeout_and_the_shortest_granted_one_counts() {
     let mut pair = Pair::new(default_config());

@@ -1,11 +1,14 @@
 //! A persistent and a recursive watch on one path.
 //!
-//! A server before 3.9 keeps only the last mode that was set on a path. So that the recursive mode
-//! stays, the session requests a later persistent watch as recursive too. That mode has no
-//! `NodeChildrenChanged` events, so the session derives them from the events of the children.
+//! A server before 3.9 keeps only the last mode that was set on a path, so a persistent watch would
+//! replace a recursive one. To prevent that, the session requests it as recursive too. That mode
+//! has no `NodeChildrenChanged` events, so the session derives them from the events of the
+//! children.
 //!
 //! The server sends no events for children that the session may not read. To notice those too, the
-//! session sets a one-shot child watch, and reads the parent's `cversion` with `exists`.
+//! session sets a one-shot child watch. Each time before it sets that watch, it reads the parent's
+//! `cversion` with `exists`. `cversion` counts all changes of the child list, so if it has risen by
+//! more than the session has reported, the session emits another `NodeChildrenChanged`.
 //!
 //! Through a [`Pair`], each test plays both the application and the server of a session. Requests
 //! are tagged with characters and watches with strings. `take_events` returns `<tag>: <outcome>`.
@@ -22,6 +25,7 @@ fn on_a_new_server_that_keeps_both_modes_a_persistent_watch_reports_its_children
     set_watch(&mut pair, &persistent("/a"), "node");
     set_watch(&mut pair, &recursive("/a"), "tree");
 
+    // The server sends one event for each mode. "node" must not get a derived event as well.
     pair.deliver(&event_frame(EventType::NodeCreated, "/a/child", EVENT_ZXID));
     pair.deliver(&event_frame(EventType::NodeChildrenChanged, "/a", EVENT_ZXID));
 
@@ -69,6 +73,8 @@ fn a_persistent_watch_that_is_requested_as_recursive_counts_as_recursive() {
     pair.watch(&GetChildren::new("/a"), 'c', "once");
 
     let sent = pair.take_requests();
+    // The session now expects the events of the recursive mode for "first". A plain persistent
+    // request for "second" would switch the path to the other mode.
     let modes = [0, 1].map(|index| sent[index].record::<AddWatchRequest>().mode);
     assert_eq!(modes, [AddWatchMode::PersistentRecursive; 2], "the second must not replace the first");
     // The recursive mode has no `NodeChildrenChanged`, so "once" needs its own server-side watch.
@@ -100,7 +106,8 @@ fn a_persistent_watch_that_is_set_as_recursive_reports_a_child_once_since_3_9() 
     set_watch(&mut pair, &recursive("/a"), "tree");
     set_watch(&mut pair, &persistent("/a"), "node");
 
-    // If the server sends its own event after the session has derived one, that is a duplicate.
+    // The session derives a `NodeChildrenChanged` from the first event. A server that also has a
+    // child watch on `/a` sends its own for the same change, which the session must drop.
     pair.deliver(&event_frame(EventType::NodeCreated, "/a/b", EVENT_ZXID));
     pair.deliver(&event_frame(EventType::NodeChildrenChanged, "/a", EVENT_ZXID));
 
@@ -117,31 +124,40 @@ fn before_3_9_a_persistent_watch_beside_a_recursive_one_reports_unreadable_child
             set_watch(&mut pair, &request, tag);
         }
         // The first `cversion` is only the baseline, so any value would do.
-        answer_with_cversion(&mut pair, 7);
+        let mut cversion = 7;
+        answer_with_cversion(&mut pair, cversion);
         assert_eq!(pair.take_events(), [] as [&str; 0], "nothing has changed since");
 
         // An unreadable child changes, which only the one-shot child watch reports.
+        cversion += 1;
         pair.deliver(&event_frame(EventType::NodeChildrenChanged, "/a", NO_ZXID));
         assert_eq!(pair.take_events(), ["node: NodeChildrenChanged /a"]);
 
-        // The child watch has fired, so the server now reports only readable children. Two changes
-        // were reported, but `cversion` rises by three: the third was an unreadable child.
+        // That has used up the child watch. Before it is set again, a readable child is created,
+        // which the recursive watch reports.
+        cversion += 1;
         pair.deliver(&event_frame(EventType::NodeCreated, "/a/seen", NO_ZXID));
         assert_eq!(pair.take_events(), ["tree: NodeCreated /a/seen", "node: NodeChildrenChanged /a"]);
-        answer_with_cversion(&mut pair, 10);
+
+        // An unreadable child changes in the same gap, without any event. Only `cversion` reveals
+        // it.
+        cversion += 1;
+        answer_with_cversion(&mut pair, cversion);
         assert_eq!(pair.take_events(), ["node: NodeChildrenChanged /a"]);
 
         // The recursive watch and the child watch report the same change, which counts once.
+        cversion += 1;
         pair.deliver(&event_frame(EventType::NodeDeleted, "/a/seen", NO_ZXID));
         pair.deliver(&event_frame(EventType::NodeChildrenChanged, "/a", NO_ZXID));
         assert_eq!(pair.take_events(), ["tree: NodeDeleted /a/seen", "node: NodeChildrenChanged /a"]);
-        answer_with_cversion(&mut pair, 11);
+        answer_with_cversion(&mut pair, cversion);
         assert_eq!(pair.take_events(), [] as [&str; 0]);
 
         // A deleted node needs no `exists`, because the recursive watch will report its creation.
-        // It then starts at `cversion` 0, so 1 reveals a change.
         pair.deliver(&event_frame(EventType::NodeDeleted, "/a", NO_ZXID));
         assert_eq!(pair.take_ops(), []);
+
+        // The recreated node starts at `cversion` 0, so 1 reveals an unreported change.
         pair.deliver(&event_frame(EventType::NodeCreated, "/a", NO_ZXID));
         pair.take_events();
         answer_with_cversion(&mut pair, 1);

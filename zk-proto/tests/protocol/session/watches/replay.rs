@@ -89,7 +89,8 @@ fn requests_wait_for_credentials_and_watches() {
 
 #[test]
 fn requests_wait_until_the_last_of_many_frames_of_watches_is_out() {
-    // A reply in between could show a change before its event.
+    // If the read overtook the frame that restores the watch on `/path/8`, its reply could show a
+    // change before the watch has reported it.
     let mut pair = with_one_small_frame_per_transmit();
     for n in 0..9 {
         register_watch(&mut pair, &GetData::new(&format!("/path/{n}")));
@@ -107,6 +108,7 @@ fn requests_wait_until_the_last_of_many_frames_of_watches_is_out() {
 
 #[test]
 fn a_server_that_is_too_busy_to_set_watches_is_asked_again_after_a_pause() {
+    // Frames of 64 bytes split the replay, so the server can throttle just a part of it.
     let mut pair = Pair::connected_with(config_with(|config| config.limits.watch_chunk_bytes = 64));
     for n in 0..9 {
         register_watch(&mut pair, &GetData::new(&format!("/path/{n}")));
@@ -168,6 +170,7 @@ fn a_watch_that_relies_on_a_deferred_persistent_one_catches_up() {
     let exists = &sent[1];
     pair.refuse(set_watches, ErrorCode::ThrottledOp);
     pair.take_events();
+    // `NoNode` is a normal result of `exists`: the watch now waits for the node's creation.
     pair.refuse(exists, ErrorCode::NoNode);
 
     pair.advance(BACK_OFF);
@@ -211,6 +214,7 @@ fn catch_up_events_precede_the_reply_and_use_up_watches() {
     pair.answer(&sent, &[]);
 
     assert_eq!(pair.take_events(), ["Suspended(Hangup)", "Connected resumed", "w: NodeDataChanged /a"]);
+    // The watch has fired, so the next link has nothing to replay.
     pair.reconnect();
     assert_eq!(pair.take_ops(), []);
 }
@@ -226,6 +230,7 @@ fn every_persistent_watch_gets_a_resync_after_a_reconnect_before_any_other_event
         pair.reconnect();
         let set_watches = pair.take_request();
         pair.deliver(&event_frame(EventType::NodeDataChanged, "/b/c", 7));
+        // The session pauses its input, so that this change cannot overtake the `Resync` events.
         assert!(!pair.session().wants_input(), "until the resync events are fetched");
 
         let reported = ["Suspended(Hangup)", "Connected resumed", "w: Resync /a", "w: Resync /b"];
@@ -302,9 +307,11 @@ fn watches_that_were_removed_meanwhile_are_not_set_again() {
     let paths: Vec<_> = (0..9).map(|n| format!("/path/{n}")).collect();
     let watches: Vec<_> = paths.iter().map(|path| pair.watch(&GetData::new(path), 'a', "w")).collect();
     pair.take_requests().iter().for_each(|request| pair.answer(request, &stat_body()));
+    // The harness starts at zxid 100, and adds one for each of the nine replies.
+    let zxid_after_reads = Zxid(109);
     pair.reconnect();
     let link = pair.link_id();
-    // Send the first four frames, so that the removal comes in the middle of the replay.
+    // Send part of the replay. Four frames do not reach the last path, `/path/8`.
     for _ in 0..4 {
         pair.flush_one_transmit(link);
     }
@@ -315,8 +322,7 @@ fn watches_that_were_removed_meanwhile_are_not_set_again() {
     assert!(sent.iter().all(|request| request.op == OpCode::SetWatches));
     let set: Vec<_> = sent.iter().flat_map(|request| request.watch_paths().all()).collect();
     assert_eq!(set, paths[..8], "the removed watch is not replayed");
-    // Checks the setup: the harness starts at zxid 100, and all nine reads were answered.
-    assert_eq!(pair.session().last_zxid(), Zxid(109));
+    assert_eq!(pair.session().last_zxid(), zxid_after_reads, "all reads were answered");
 }
 
 #[test]
@@ -354,6 +360,7 @@ fn a_child_watch_is_set_again_when_the_recursive_watch_beside_it_is_removed_duri
     pair.take_requests().iter().for_each(|request| pair.answer(request, &stat_body()));
     register_watch(&mut pair, &GetChildren::new("/a"));
     pair.reconnect();
+    // Send only the first frame, which has the recursive watch.
     pair.flush_one_transmit(pair.link_id());
 
     pair.with_session(|session| session.unwatch(recursive));

@@ -121,7 +121,8 @@ impl Worker<MultiLocks> {
                 writes = writes.set_data(GUARDED[index], guard.fencing_token().to_string(), None);
             }
             self.count_guarded_write(writes.await);
-            if self.timeout_up_to_ms(2_000, guards.lost()).await.is_ok() {
+            let is_lost = self.timeout_up_to_ms(2_000, guards.lost()).await.is_ok();
+            if is_lost {
                 self.count("lost one of them");
                 break;
             }

@@ -63,8 +63,8 @@ impl Seen {
     }
 }
 
-/// Returns whether a node has data. Maps treat an empty node as missing, and the shared check
-/// allows that for both workloads.
+/// Returns whether a node has data. Maps treat an empty node as missing. Both workloads use
+/// `check_viewed_value`, so it allows that for single values too.
 fn has_value(node: &NodeState) -> bool {
     node.data.as_ref().is_some_and(|data| !data.is_empty())
 }
@@ -72,8 +72,11 @@ fn has_value(node: &NodeState) -> bool {
 /// # Shared values and maps
 impl Task {
     /// Checks a view against the committed history and the previous view.
+    ///
+    /// The node must have existed at the view's zxid. If its data was valid then, the view must
+    /// show that value. If it was `INVALID_DATA` ("nonsense"), the view must report a rejection.
     fn check_viewed_value(&self, path: &str, previous: Option<Seen>, seen: Seen) {
-        // A violation prints the problem, this view and the previous one.
+        // A violation prints what the view wrongly shows, then this view and the previous one.
         let require =
             |holds, what: &str| self.require(holds, || format!("{path}: {what}: {seen:?} behind {previous:?}"));
         let data = self.oracle(|oracle| oracle.node_at(path, seen.set_by).and_then(|node| node.data.clone()));
@@ -119,7 +122,8 @@ impl Task {
         None
     }
 
-    /// Counts the outcome of a conditional write. Returns its zxid, if that is known.
+    /// Counts the outcome of a conditional write. Returns its zxid if it was applied. After a lost
+    /// reply, even an applied write may have no `Stat`, and so no known zxid.
     fn count_compare_and_set(&self, scope: &CallScope, outcome: Result<Outcome<Option<Stat>>, Error>) -> Option<Zxid> {
         self.count_if(matches!(outcome, Ok(Outcome::NotApplied(_))), "not set: it was not as expected");
         let stat_if_known = self.count_outcome(scope, "set as expected", outcome)?;

@@ -49,7 +49,7 @@ impl Store {
     /// least 1) entries that are due, so that consumers collide less often. `until_due` returns an
     /// entry's remaining delay, which is always zero except in a delay queue.
     pub(crate) fn choose_from_cached_list(&self, among: usize, until_due: impl Fn(&Entry<'_>) -> Duration) -> Choice {
-        // Drawn before `with_list`, which holds the list's lock.
+        // Drawing takes the client's lock, so do it before `with_list` takes the list's.
         let random = random_below(&self.client, among);
         let delay_of =
             |key: &EntryKey| self.name_format.parse(&key.name).map_or(Duration::ZERO, |entry| until_due(&entry));
@@ -59,6 +59,7 @@ impl Store {
                 return Some(Choice::NotDue { until_due: first_delay, insertions: list.insertions });
             }
             let candidates = || list.entries.iter().take(among.max(1)).take_while(|key| delay_of(key).is_zero());
+            // Fewer than `among` entries may be due.
             let index = random % candidates().count().max(1);
             let key = candidates().nth(index)?.clone();
             list.remove(&key);
@@ -69,7 +70,7 @@ impl Store {
                 key: Some(key),
             }))
         });
-        // If the cached list is used up, the caller lists the queue again too.
+        // The outer `None` is a missing list, and the inner an empty one. Both need a new listing.
         choice.flatten().unwrap_or(Choice::NoList)
     }
 
